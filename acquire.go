@@ -95,10 +95,11 @@ func (a *acquisition) wait(ctx context.Context) (*Lock, error) {
 	if err := a.checkServer(ctx); err != nil {
 		return nil, err
 	}
-	if err := a.enterQueue(ctx); err != nil {
+	handed, err := a.enterQueue(ctx)
+	if err != nil {
 		return nil, err
 	}
-	lk, err := a.contend(ctx)
+	lk, err := a.contend(ctx, handed)
 	if err != nil {
 		a.c.mu.Lock()
 		a.queue.pass()
@@ -149,11 +150,11 @@ func (c *Client) check(ctx context.Context) error {
 	return err
 }
 
-// contend makes attempts until one succeeds, ctx is done, or retrying cannot help.
-func (a *acquisition) contend(ctx context.Context) (*Lock, error) {
+// contend makes attempts until one succeeds, ctx is done, or retrying cannot help. l is the
+// lock that the last holder has handed off, or nil. Later it is the last attempt, if that goes on.
+func (a *acquisition) contend(ctx context.Context, l *serverLock) (*Lock, error) {
 	c := a.c
 	defer a.leaveSubscription()
-	var l *serverLock // the last attempt, if its outcome is unknown
 	// quiet is set after a full pause without a notification. A poll that fails then is not
 	// urgent.
 	quiet := false
@@ -211,8 +212,8 @@ func (a *acquisition) contend(ctx context.Context) (*Lock, error) {
 }
 
 // attempt asks the server once for the lock, or waits in the server's queue. l is an
-// earlier attempt whose outcome is unknown, or nil. If the outcome is unknown again,
-// attempt returns the serverLock to pass to the next call.
+// earlier attempt that goes on, or nil. An attempt goes on if its outcome is unknown, or if it
+// has a place in the queue of a Poller. Then attempt returns the serverLock for the next call.
 func (a *acquisition) attempt(ctx context.Context, l *serverLock) (*Lock, *serverLock, error) {
 	if l == nil {
 		var err error
@@ -222,10 +223,13 @@ func (a *acquisition) attempt(ctx context.Context, l *serverLock) (*Lock, *serve
 	}
 	number, err := a.take(ctx, l)
 	_, hung := errors.AsType[*noAnswerError](err)
+	_, polls := l.lock.(driver.Poller)
 	switch {
 	case err == nil:
 		lk, err := a.accept(ctx, l, number)
 		return lk, nil, err
+	case errors.Is(err, ErrHeld) && polls && !a.try:
+		return nil, l, err
 	case errors.Is(err, ErrHeld), isPermanent(err) && !l.mayRemain: // nothing to clean up at the server
 		a.c.mu.Lock()
 		l.s.remove(l)
@@ -256,9 +260,20 @@ func (a *acquisition) newServerLock(ctx context.Context) (*serverLock, error) {
 	return l, nil
 }
 
-// take acquires the lock through the driver: with Enqueue and Wait if the server has a
-// queue, otherwise with Acquire. It returns the lock's number.
+// take acquires the lock through the driver: with Poll, or Enqueue and Wait, if the server has
+// a queue, otherwise with Acquire. It returns the lock's number.
 func (a *acquisition) take(ctx context.Context, l *serverLock) (uint64, error) {
+	if l.handOffs > 0 {
+		return l.number, nil // this process has the lock already
+	}
+	if p, ok := l.lock.(driver.Poller); ok && !a.try {
+		// The lease of such a grant counts from the last poll. If that makes it too short,
+		// another poll gets the full TTL.
+		if number, ok := p.Granted(); ok && a.cfg.fixed == 0 && time.Since(l.sent) < l.ttl/10 {
+			return number, nil
+		}
+		return ask(ctx, a, l, p.Poll)
+	}
 	q, ok := l.lock.(driver.Queuer)
 	if a.try || !ok {
 		return ask(ctx, a, l, l.lock.Acquire)
@@ -283,13 +298,12 @@ func ask[T any](ctx context.Context, a *acquisition, l *serverLock, f func(conte
 	a.attempts++
 	ctx, cancel := context.WithTimeout(ctx, a.limit)
 	defer cancel()
-	sent := time.Now()
+	l.sent = time.Now()
 	v, err := callLock(ctx, l, f, nil)
 	if !isPermanent(err) {
 		l.mayRemain = true
 	}
 	if err == nil {
-		l.sent = sent
 		return v, nil
 	}
 	l.c.mu.Lock()
@@ -363,6 +377,12 @@ func (a *acquisition) accept(ctx context.Context, l *serverLock, number uint64) 
 		return nil, err
 	}
 	now := time.Now()
+	if l.handOffs == 0 && a.cfg.mayHandOff() {
+		l.number, l.handOffTime = number, span{now, c.cfg.handOff}
+	}
+	if c.caps.Fencing {
+		token += Token(l.handOffs)
+	}
 	h := &holder{
 		c: c, l: l, token: token, since: now, max: span{now, a.cfg.maxHold}, queue: a.queue,
 		ctx: context.WithoutCancel(a.ctx),
@@ -417,7 +437,7 @@ func (a *acquisition) ensureValid(ctx context.Context, l *serverLock) error {
 	}
 }
 
-// abandon cleans up after an attempt whose outcome is unknown.
+// abandon cleans up after an attempt that may have left something at the server.
 func (a *acquisition) abandon(l *serverLock) {
 	if l != nil {
 		a.c.mu.Lock()

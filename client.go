@@ -117,7 +117,7 @@ func (c *Client) TryLock(ctx context.Context, name string, opts ...LockOption) (
 // Close gives the holders time to stop: until they have called Unlock, or the time of
 // [WithSafetyMargin] is over. Then it releases the locks, which takes at most as long as
 // [WithReleaseTimeout] says. After that it returns an error, and the server frees the remaining
-// locks after their TTL.
+// locks after their TTL. The same goes for the places of waiters in the server's queues.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	if c.closing {
@@ -253,10 +253,10 @@ func (c *Client) checkIdle() {
 // Info describes a lock at the server.
 type Info struct {
 	Held      bool
-	Token     Token     // of the holder
+	Token     Token     // of the holder; after hand-offs, of the first one (see WithHandOff)
 	Metadata  string    // of the holder; see WithMetadata
 	Requested time.Time // when the holder asked for the lock; it may have waited since then
-	Waiters   int       // on ZooKeeper and etcd; 0 on Redis and Redlock, which have no queue
+	Waiters   int       // Clients in the queue; 0 on Redlock, which has none
 }
 
 // Inspect returns who holds the lock called name, without acquiring it. It does not
@@ -265,8 +265,11 @@ func (c *Client) Inspect(ctx context.Context, name string) (Info, error) {
 	i, err := inspect(ctx, c, "inspect", name, func(ctx context.Context, d driver.Inspector) (driver.Info, error) {
 		return d.Inspect(ctx, name)
 	})
-	if err != nil || i.Number == 0 {
+	switch {
+	case err != nil:
 		return Info{}, err
+	case i.Number == 0:
+		return Info{Waiters: i.Waiters}, nil
 	}
 	return Info{Held: true, Token: Token(i.Number << reservedBits), Metadata: i.Metadata, Requested: i.Requested, Waiters: i.Waiters}, nil
 }
@@ -289,7 +292,7 @@ func (c *Client) ForceUnlock(ctx context.Context, name string, token Token) erro
 		c.mu.Lock()
 		defer c.unlock()
 		for h := range c.holders { // this process need not wait for the next renewal
-			if h.l.name == name && h.token == token {
+			if h.l.name == name && h.token.number() == token.number() {
 				h.lose(ReasonRevoked, nil)
 			}
 		}

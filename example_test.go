@@ -72,6 +72,27 @@ func ExampleWithWait() {
 	// the wait took too long: true
 }
 
+// With hand-off, a goroutine that waits usually gets the lock without a request to the server.
+// Each still has a token of its own.
+func ExampleWithHandOff() {
+	client, _ := membackend.New(membackend.NewStore(), distlock.WithHandOff(50*time.Millisecond))
+	defer client.Close()
+
+	tokens := map[distlock.Token]bool{}
+	var wg sync.WaitGroup
+	for range 100 {
+		wg.Go(func() {
+			_ = distlock.Do(context.Background(), client, "stock", func(_ context.Context, lock *distlock.Lock) error {
+				tokens[lock.Token()] = true
+				return nil
+			})
+		})
+	}
+	wg.Wait()
+	fmt.Println(len(tokens), "tokens")
+	// Output: 100 tokens
+}
+
 func ExampleClient_TryLock() {
 	ctx, store := context.Background(), membackend.NewStore()
 	ours, _ := membackend.New(store, distlock.WithMetadata("web-1"))

@@ -21,7 +21,7 @@ type holder struct {
 	limit   timer           // fires at the end of max or fixed, whichever is earlier
 	ended   error           // nil while the lock is held; then ErrReleased or a *LostError
 	handles []*Lock         // whose Unlock has not been called
-	release *cleanup        // set when ended
+	release *cleanup        // set when ended, except by a hand-off
 	ctx     context.Context // passed to the observers and the logger
 	queue   *localQueue
 }
@@ -211,7 +211,8 @@ func (l *Lock) Renew(ctx context.Context) error {
 
 // Unlock releases the lock, and returns nil when the server has confirmed it. It retries
 // after network errors, until the time of [WithReleaseTimeout] is over. After that, the
-// release goes on in the background, and another Unlock waits for it.
+// release goes on in the background, and another Unlock waits for it. With [WithHandOff], Unlock
+// may instead pass the lock to another goroutine, and then returns nil at once.
 //
 // The error matches ErrLost if the lock was lost, and ErrNotHeld if it was released before.
 // Call Unlock after a loss, too, when the work has stopped: the next holder need not wait for
@@ -230,7 +231,11 @@ func (l *Lock) Unlock() error {
 		l.endHandle(ErrReleased)
 		return nil
 	case l.err == nil:
+		if h.handOff() {
+			return nil
+		}
 		h.end(ErrReleased)
+		h.release = h.l.cleanup()
 		l.release = h.release
 		h.queue.set(queueBusy)
 		now := time.Now()
@@ -321,14 +326,13 @@ func (h *holder) setLimit() {
 	}
 }
 
-// end ends h and all its handles, with the reason why. The caller starts h.release, which
-// releases the lock at the server.
+// end ends h and all its handles, with the reason why. The caller releases the lock at the
+// server, or hands it off.
 func (h *holder) end(why error) {
 	h.ended = why
 	h.l.h = nil
 	h.limit.stop(h.c)
 	delete(h.c.holders, h)
-	h.release = h.l.cleanup()
 	for _, l := range h.handles {
 		l.endHandle(why)
 	}
@@ -357,6 +361,7 @@ func (h *holder) lose(reason Reason, err error) {
 	now := time.Now()
 	lost := &LostError{Name: h.l.name, Token: h.token, Reason: reason, At: now, Err: err}
 	h.end(lost)
+	h.release = h.l.cleanup()
 	h.c.emit(h.ctx, Event{Kind: EventLost, Name: h.l.name, Token: h.token, At: now, Held: now.Sub(h.since), Err: lost})
 	h.release.startAfter(h.c.graceFor(reason, h.l.ttl))
 	h.queue.pass()

@@ -303,6 +303,14 @@ func (m *machine) heal() {
 	m.heals = nil
 }
 
+// clientOptions returns the options of Client i. Every other one hands locks off.
+func clientOptions(i int) []distlock.Option {
+	if i%2 == 1 {
+		return []distlock.Option{distlock.WithTTL(ttl), handOff}
+	}
+	return []distlock.Option{distlock.WithTTL(ttl)}
+}
+
 func newMachine(kinds ...kind) (*machine, error) {
 	m := &machine{holders: map[string][]*holder{}, last: map[string]distlock.Token{}, revoked: map[uint64]bool{}}
 	m.s = memserver.NewStore(memserver.Strict(func(v string) { m.breach("driver contract: %s", v) }))
@@ -313,7 +321,7 @@ func newMachine(kinds ...kind) (*machine, error) {
 		if err != nil {
 			return nil, err
 		}
-		l, err := distlock.New(o.of(d), distlock.WithTTL(ttl))
+		l, err := distlock.New(o.of(d), clientOptions(i)...)
 		if err != nil {
 			return nil, err
 		}
@@ -428,7 +436,7 @@ func TestStress(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				l, err := distlock.New(o.of(d), distlock.WithTTL(ttl))
+				l, err := distlock.New(o.of(d), clientOptions(i)...)
 				if err != nil {
 					t.Fatal(err)
 				}

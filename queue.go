@@ -16,9 +16,16 @@ type localQueue struct {
 	state   queueState
 	isHeld  bool          // the latest reply has said that somebody has the lock
 	holder  string        // metadata of the last known holder; "" if unknown
-	waiters list.List     // each element is a chan struct{} that is closed when its waiter's turn comes
+	waiters list.List     // of *waiter
 	changed chan struct{} // closed when the state changes; nil unless a TryLock waits for it
 	trying  int           // number of TryLocks that wait for changed
+}
+
+// A waiter is a call of Lock in a localQueue.
+type waiter struct {
+	a    *acquisition
+	turn chan struct{} // closed when the waiter's turn comes
+	lock *serverLock   // set before that if the last holder has handed the lock off
 }
 
 type queueState uint8
@@ -29,9 +36,9 @@ const (
 	queueHeld            // the lock is held, by a caller of this Client or by somebody else
 )
 
-// enterQueue waits for a's turn. For TryLock, it returns ErrHeld if the lock is held or has
-// other waiters.
-func (a *acquisition) enterQueue(ctx context.Context) error {
+// enterQueue waits for a's turn. After a hand-off, it returns the lock. For TryLock, it returns
+// ErrHeld if the lock is held or has other waiters.
+func (a *acquisition) enterQueue(ctx context.Context) (*serverLock, error) {
 	c := a.c
 	c.mu.Lock()
 	defer c.unlock()
@@ -42,33 +49,33 @@ func (a *acquisition) enterQueue(ctx context.Context) error {
 	}
 	a.queue = q
 	if a.try {
-		return q.tryEnter(ctx, a)
+		return nil, q.tryEnter(ctx, a)
 	}
 	defer a.joinSubscription()
 	if q.state == queueFree {
 		q.set(queueBusy)
-		return nil
+		return nil, nil
 	}
 	a.waitsForHolder(q.heldErr())
-	turn := make(chan struct{})
-	place := q.waiters.PushBack(turn)
+	w := &waiter{a: a, turn: make(chan struct{})}
+	place := q.waiters.PushBack(w)
 	c.unlocked(func() {
 		select {
-		case <-turn:
+		case <-w.turn:
 		case <-ctx.Done():
 		}
 	})
 	select {
-	case <-turn: // a has its turn, even if ctx ended at the same time
-		if ctx.Err() == nil {
-			return nil
+	case <-w.turn: // a has its turn, even if ctx ended at the same time
+		if w.lock != nil || ctx.Err() == nil { // if ctx has ended, accept releases the lock
+			return w.lock, nil
 		}
 		q.pass()
 	default:
 		q.waiters.Remove(place)
 		a.heldErr = q.heldErr()
 	}
-	return a.gaveUp(ctx)
+	return nil, a.gaveUp(ctx)
 }
 
 // tryEnter is enterQueue for TryLock. While the state is queueBusy, it waits for the
@@ -142,14 +149,24 @@ func (q *localQueue) set(s queueState) {
 
 // pass gives the next waiter its turn.
 func (q *localQueue) pass() {
-	if first := q.waiters.Front(); first != nil {
+	if q.first() != nil {
 		q.set(queueBusy)
-		close(q.waiters.Remove(first).(chan struct{}))
+		q.wakeFirst()
 		return
 	}
 	q.isHeld = false
 	q.set(queueFree)
 }
+
+// first returns the first waiter, or nil.
+func (q *localQueue) first() *waiter {
+	if e := q.waiters.Front(); e != nil {
+		return e.Value.(*waiter)
+	}
+	return nil
+}
+
+func (q *localQueue) wakeFirst() { close(q.waiters.Remove(q.waiters.Front()).(*waiter).turn) }
 
 func (q *localQueue) removeIfUnused() {
 	if q.state == queueFree && q.trying == 0 && q.waiters.Len() == 0 {

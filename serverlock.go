@@ -18,7 +18,7 @@ type serverLock struct {
 	lock      driver.Lock
 	s         *session
 	mayRemain bool          // an earlier call may have left something at the server
-	sent      time.Time     // when the call was sent that has acquired the lock or a place in the queue
+	sent      time.Time     // start of the latest call of Acquire, Enqueue or Poll
 	returned  chan struct{} // closed when f of the latest callLock has returned
 
 	// Guarded by the Client's mutex.
@@ -27,6 +27,11 @@ type serverLock struct {
 	leaveQueue func()   // ends the wait in the server's queue; nil if l is not waiting there
 	revoked    error    // set when the server has announced that the lock is lost
 	blocked    *cleanup // a cleanup that waits until the latest call has returned
+
+	// For hand-offs.
+	number      uint64 // from the server
+	handOffs    int    // how often the lock has passed to another caller
+	handOffTime span   // in which it may do so
 }
 
 // join adds l to the shared session for its TTL. If the driver has no sessions, l gets a
@@ -74,7 +79,7 @@ func (l *serverLock) onLost(reason error) {
 	})
 }
 
-// callLock calls f, which calls Acquire, Enqueue, Wait or Release of l.lock. None of them
+// callLock calls f, which calls Acquire, Enqueue, Wait, Poll or Release of l.lock. None of them
 // may be called again before f has returned; see busy. If ctx ends and callLock returns
 // before f, late receives the error of f, with the mutex held. A driver that is Prompt always
 // returns in time.

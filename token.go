@@ -7,8 +7,8 @@ import (
 	"example.com/distlock/driver"
 )
 
-// A token is the backend's number, shifted left by reservedBits. The low bits are 0. They
-// are reserved for handing a lock over within a process without a request to the server.
+// A token is the backend's number, shifted left by reservedBits. The low bits count the
+// hand-offs since the server has granted the lock; see handoff.go.
 const reservedBits = 5
 
 // Token is a fencing token: a number that increases from holder to holder of a lock, so

@@ -57,7 +57,7 @@ func (r *Report) intro() []string {
 }
 
 // notMeasured lists topics of the textbook's comparison that the benchmark does not cover.
-const notMeasured = "Not covered yet: the cost of fairness; whether two clients can hold a lock during a network partition, and for how long; the load at which writes become the bottleneck; latency over a real network."
+const notMeasured = "`make peers` measures the cost of fairness. Not covered yet: whether two clients can hold a lock during a network partition, and for how long; the load at which writes become the bottleneck; latency over a real network."
 
 func (r *Report) closing() []string {
 	lines := []string{notMeasured}

@@ -217,7 +217,10 @@ var dimensions = []dimension{
 					c.Reason = "clients do not get the lock in order of arrival: the first request after a release wins"
 				}
 				c.Verdict = Differs
-				if fifo == (r.Backend != "redis") {
+				if fifo && r.Backend == "redis" {
+					c.Reason += ": Redis has no order of its own, so this library keeps a queue, as Redisson does"
+				}
+				if fifo {
 					c.Verdict = Reproduced
 				}
 				return c

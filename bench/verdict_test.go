@@ -114,7 +114,7 @@ func TestFairnessVerdicts(t *testing.T) {
 		overtaken float64
 		want      Verdict
 	}{
-		{"redis", 0.3, Reproduced}, {"redis", 0, Differs},
+		{"redis", 0, Reproduced}, {"redis", 0.3, Differs},
 		{"zookeeper", 0, Reproduced}, {"zookeeper", 0.3, Differs},
 		{"etcd", 0.004, Reproduced}, {"etcd", 0.02, Differs},
 	} {

@@ -40,6 +40,10 @@
 // Some cases run only if the backend claims a capability, such as FIFO. The cases in the
 // "capabilities" area fail if a backend can do more than it claims.
 //
+// # Hand-off
+//
+// A few cases use [distlock.WithHandOff]. If the environment has DISTLOCK_HANDOFF=1, all do.
+//
 // # Duration
 //
 // A run takes 5 to 60 seconds, depending on the shortest TTL. The cases wait for events and

@@ -31,7 +31,7 @@ func driverArea() []Case {
 		},
 		{
 			Name:  "driver/interfaces",
-			Rule:  "Capabilities match the interfaces of the driver: SharedSession needs a SessionDriver, Inspect an Inspector, Marks a Marker, Push a Queuer or Notifier, and FIFO a Queuer.",
+			Rule:  "Capabilities match the interfaces of the driver: SharedSession needs a SessionDriver, Inspect an Inspector, Marks a Marker, Push a Queuer or Notifier, and FIFO a Queuer or Poller.",
 			needs: all(opens),
 			run: func(e *env) {
 				c := e.client(e.long)
@@ -42,8 +42,8 @@ func driverArea() []Case {
 				if sessions != e.caps.SharedSession {
 					e.Errorf("SharedSession is %v, but the driver implements SessionDriver: %v", e.caps.SharedSession, sessions)
 				}
-				if e.caps.FIFO && !queues {
-					e.Error("FIFO is claimed, but the locks are not Queuers")
+				if _, polls := lk.(driver.Poller); e.caps.FIFO && !queues && !polls {
+					e.Error("FIFO is claimed, but the locks are neither Queuers nor Pollers")
 				}
 				if _, ok := c.d.(driver.Inspector); ok != e.caps.Inspect {
 					e.Errorf("Inspect is %v, but the driver implements Inspector: %v", e.caps.Inspect, ok)
@@ -248,7 +248,7 @@ func driverArea() []Case {
 		},
 		{
 			Name:  "driver/release-leaves-the-queue",
-			Rule:  "Release removes a waiter from the queue, even if Enqueue was repeated or the waiter has just been granted the lock. The next waiter gets the lock.",
+			Rule:  "Release removes a waiter from the queue, even if Enqueue or Poll was repeated or the waiter has just been granted the lock. The next waiter gets the lock.",
 			needs: all(opens, fifo),
 			run: func(e *env) {
 				owner, name := e.client(e.long).take(e.name("x")), e.name("x")
@@ -294,7 +294,12 @@ func driverArea() []Case {
 				})
 				for range 3 { // the first value may be due to an earlier release
 					e.eventually("the subscriber is notified of a release", func() bool {
-						a.take(name).release()
+						owner, waiter := a.take(name), b.newLock(name)
+						if _, ok := waiter.Lock.(driver.Poller); ok { // only the first waiter is notified
+							waiter.enqueue()
+							defer waiter.release()
+						}
+						owner.release()
 						select {
 						case <-released:
 							return true

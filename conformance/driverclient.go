@@ -124,11 +124,17 @@ func (c *client) newLock(name string) *attempt {
 }
 
 // try calls Acquire, and reports whether the lock was granted.
-func (lk *attempt) try() (granted bool) {
+func (lk *attempt) try() bool {
+	lk.e.Helper()
+	return lk.ask("Acquire", lk.Acquire)
+}
+
+// ask calls f, which is Acquire or Poll, and reports whether the lock was granted.
+func (lk *attempt) ask(method string, f func(context.Context) (uint64, error)) (granted bool) {
 	e := lk.e
 	e.Helper()
-	e.retry("Acquire", func() error {
-		number, err := lk.Acquire(e.ctx)
+	e.retry(method, func() error {
+		number, err := f(e.ctx)
 		if _, held := errors.AsType[*driver.HeldError](err); held {
 			return nil
 		}
@@ -153,6 +159,12 @@ func (lk *attempt) acquire() {
 func (lk *attempt) enqueue() {
 	e := lk.e
 	e.Helper()
+	if p, ok := lk.Lock.(driver.Poller); ok {
+		if _, granted := p.Granted(); granted || lk.ask("Poll", p.Poll) {
+			e.Fatalf("two holders at once: a poll for %q granted a lock that another owner holds", lk.name)
+		}
+		return
+	}
 	e.retry("Enqueue", func() error {
 		_, granted, err := lk.Lock.(driver.Queuer).Enqueue(e.ctx)
 		if granted {
@@ -166,6 +178,10 @@ func (lk *attempt) enqueue() {
 func (lk *attempt) wait() {
 	e := lk.e
 	e.Helper()
+	if p, ok := lk.Lock.(driver.Poller); ok {
+		e.eventually("Poll acquires the lock", func() bool { return lk.ask("Poll", p.Poll) })
+		return
+	}
 	ctx, cancel := e.withTimeout()
 	defer cancel()
 	e.retry("Wait", func() error {
@@ -178,10 +194,14 @@ func (lk *attempt) wait() {
 }
 
 // waitBriefly calls Wait with a short timeout. Another owner holds the lock, so Wait must
-// fail.
+// fail. A Poller polls once more instead.
 func (lk *attempt) waitBriefly() {
 	e := lk.e
 	e.Helper()
+	if _, ok := lk.Lock.(driver.Poller); ok {
+		lk.enqueue()
+		return
+	}
 	ctx, cancel := context.WithTimeout(e.ctx, 50*time.Millisecond)
 	defer cancel()
 	if _, err := lk.Lock.(driver.Queuer).Wait(ctx); err == nil {

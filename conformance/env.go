@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"log/slog"
+	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -49,6 +50,9 @@ func (e *env) name(s string) string { return e.base + "/" + s }
 
 // quiet hides the warnings that the suite causes.
 var quiet = distlock.WithLogger(slog.New(slog.DiscardHandler))
+
+// withHandOff allows hand-offs for longer than any case takes.
+var withHandOff = distlock.WithHandOff(time.Hour)
 
 // eventCounter counts events of a Client.
 type eventCounter struct {
@@ -99,6 +103,9 @@ func (e *env) open(ttl time.Duration, opts []distlock.Option) *distlock.Client {
 	e.Helper()
 	events := &eventCounter{counts: map[eventKey]int{}}
 	opts = append([]distlock.Option{distlock.WithTTL(ttl), distlock.WithObserver(events.observe), quiet}, opts...)
+	if os.Getenv("DISTLOCK_HANDOFF") == "1" {
+		opts = append(opts, withHandOff)
+	}
 	l := e.h.NewClient(e.T, opts...)
 	e.mu.Lock()
 	e.events[l] = events
@@ -241,6 +248,14 @@ func (e *env) held(lk *distlock.Lock) {
 	}
 	if err := lk.Context(e.ctx).Err(); err != nil {
 		e.Fatalf("lock %q: Context() has ended (%v) while Err() is nil", lk.Name(), context.Cause(lk.Context(e.ctx)))
+	}
+}
+
+// follows checks that next has a larger token than previous, if the backend claims Fencing.
+func (e *env) follows(next, previous *distlock.Lock) {
+	e.Helper()
+	if e.caps.Fencing && next.Token() <= previous.Token() {
+		e.Errorf("tokens out of order: %d of the next holder is not larger than %d", next.Token(), previous.Token())
 	}
 }
 

@@ -115,6 +115,27 @@ func fairness() []Case {
 				e.held(last)
 			},
 		},
+		{
+			Name:  "fairness/hand-offs-are-limited",
+			Rule:  "With FIFO, a waiter of another Client gets the lock after 31 hand-offs. Tokens increase throughout.",
+			needs: all(fifo),
+			run: func(e *env) {
+				a, b, name := e.locker(withHandOff), e.locker(), e.name("x")
+				lk := e.take(a, name)
+				other := e.wait(e.ctx, b, name)
+				var ps []*pending
+				for range 31 {
+					ps = append(ps, e.wait(e.ctx, a, name))
+				}
+				ps = append(ps, other, e.wait(e.ctx, a, name))
+				e.unlock(lk)
+				e.servedInOrder(ps)
+				for _, p := range ps {
+					e.follows(p.lk, lk)
+					lk = p.lk
+				}
+			},
+		},
 	}
 }
 

@@ -77,9 +77,7 @@ func inspection() []Case {
 				if le := e.lossOf(lk); le.Reason != distlock.ReasonRevoked {
 					e.Errorf("the former holder lost the lock with reason %v, want %v", le.Reason, distlock.ReasonRevoked)
 				}
-				if e.caps.Fencing && got.Token() <= lk.Token() {
-					e.Errorf("tokens out of order: %d of the next holder is not larger than %d", got.Token(), lk.Token())
-				}
+				e.follows(got, lk)
 				e.sleep(e.ttl, "late requests of the former holder arrive")
 				e.held(got)
 				e.refused(a, name)

@@ -501,6 +501,31 @@ func loss() []Case {
 				e.unlock(e.lock(e.locker(), name))
 			},
 		},
+		{
+			Name:  "loss/after-a-hand-off",
+			Rule:  "A holder that got the lock by a hand-off, and is then cut off, loses it before another Client gets it. A lost lock is not handed off.",
+			needs: all(partitions),
+			waits: true,
+			run: func(e *env) {
+				a, b, name := e.open(e.renewTTL(), []distlock.Option{withHandOff}), e.locker(), e.name("x")
+				first := e.lock(a, name)
+				second, third := e.wait(e.ctx, a, name), e.wait(e.ctx, a, name)
+				e.unlock(first)
+				lk := second.got()
+				e.follows(lk, first)
+				heal := e.partition(a)
+				rival := e.lock(b, name)
+				if lk.Err() == nil {
+					e.Fatal("two holders at once: a rival got the lock while Err() of the holder was nil")
+				}
+				e.follows(rival, lk)
+				e.wantErr("Unlock of a lost lock", lk.Unlock(), distlock.ErrLost)
+				third.mustWait("a rival holds the lock")
+				heal()
+				e.unlock(rival)
+				e.follows(third.got(), rival)
+			},
+		},
 	}
 }
 

@@ -33,6 +33,7 @@ var planted = []struct {
 	{"false claim of FIFO", "fairness/arrival-order", claim(polling, func(c *driver.Capabilities) { c.FIFO = true })},
 	{"false claim of FIFO", "fairness/trylock-does-not-overtake", claim(polling, func(c *driver.Capabilities) { c.FIFO = true })},
 	{"failed renewals count as successful", "loss/err-before-next-holder", broken(func(f *faults) { f.renew = renewAnyway })},
+	{"failed renewals count as successful", "loss/after-a-hand-off", broken(func(f *faults) { f.renew = renewAnyway })},
 	{"deadline from a time after the request", "loss/err-before-next-holder", expiry(func(x *driver.Expiry) { x.From = x.From.Add(x.TTL / 4) })},
 	{"deadline from the reply", "loss/deadline-counts-from-the-request", expiry(func(x *driver.Expiry) { x.From = time.Now() })},
 	{"ErrNotHeld counts as renewed", "loss/dropped-by-backend", broken(func(f *faults) { f.renew = renewAnyway })},

@@ -26,7 +26,7 @@
 // it better:
 //
 //   - [Notifier], if the server can announce releases
-//   - [Queuer], if the server can keep a queue of waiters
+//   - [Queuer] or [Poller], if the server can keep a queue of waiters
 //   - [BatchRenewer], if one request can renew many locks
 //   - [SessionDriver], if the server has sessions that carry many locks, as etcd and
 //     ZooKeeper do
@@ -103,7 +103,7 @@ func (e *PermanentError) Unwrap() error { return e.Err }
 type Capabilities struct {
 	Backend        string        // name in errors and events, such as "redis"
 	Fencing        bool          // numbers increase from owner to owner; see Lock.Acquire
-	FIFO           bool          // waiters get the lock in order of arrival; needs a Queuer
+	FIFO           bool          // waiters get the lock in order of arrival; needs a Queuer or Poller
 	SharedSession  bool          // one session carries many locks; true for a SessionDriver
 	LockTTL        bool          // locks of one Client may have different TTLs
 	Push           bool          // the server wakes waiters; true for a Queuer or Notifier
@@ -114,8 +114,8 @@ type Capabilities struct {
 	TTLQuantum     time.Duration // distlock rounds TTLs up to a multiple of it
 	RenewalsPerTTL int           // how often distlock renews a lock in one TTL; at least 3
 
-	// Prompt promises that Acquire, Enqueue, Wait and Release always return soon after their
-	// context is done. Then distlock calls them without a goroutine to guard the call.
+	// Prompt promises that Acquire, Enqueue, Wait, Poll and Release always return soon after
+	// their context is done. Then distlock calls them without a goroutine to guard the call.
 	Prompt bool
 }
 
@@ -218,6 +218,28 @@ type Queuer interface {
 	Wait(ctx context.Context) (number uint64, err error)
 }
 
+// A Poller is a Lock whose waiters keep their places in the server's queue by polling. It suits
+// servers that do not act when a lock expires, such as Redis. distlock.Client.Lock calls Poll
+// instead of Acquire. TryLock still calls Acquire. If the driver is a Notifier, it needs to
+// notify only the first waiter.
+type Poller interface {
+	Lock
+
+	// Poll is like Acquire, but after a *HeldError the owner has a place in the queue. distlock
+	// then calls either Release, which removes the place, or Poll again: after a notification,
+	// after HeldError.Remaining, or after about a second, whichever is first. The server should
+	// remove a place that has missed several polls. After ErrNotHeld, distlock starts again
+	// with a new owner.
+	Poll(ctx context.Context) (number uint64, err error)
+
+	// Granted reports whether a notification has said that the owner now has the lock. That
+	// saves the next Poll. Granted sends no request, and may always return false.
+	//
+	// distlock counts the TTL from the start of the latest Poll. So Granted must ignore a
+	// notification unless the server has granted the lock after it received that Poll.
+	Granted() (number uint64, ok bool)
+}
+
 // A Marker is a Lock that can mark its name as done, for distlock.Once. The mark is stored at
 // the server and outlives the lock, its session and the client.
 //
@@ -278,7 +300,7 @@ type Warner interface {
 type Inspector interface {
 	Driver
 
-	// Inspect describes a lock. It returns the zero Info if the lock is free.
+	// Inspect describes a lock. It returns the zero Info if the lock is free and has no waiters.
 	Inspect(ctx context.Context, name string) (Info, error)
 
 	// Remove releases the lock if the owner with this number holds it, and returns
@@ -292,7 +314,7 @@ type Info struct {
 	Number    uint64    // of the holder; 0 if the lock is free
 	Metadata  string    // Request.Metadata of the holder
 	Requested time.Time // when the holder asked for the lock; zero if unknown
-	Waiters   int       // length of the queue; 0 without a Queuer
+	Waiters   int       // length of the queue; 0 if there is none
 }
 
 // A SessionDriver is a Driver whose locks belong to sessions. One request renews all locks

@@ -1,62 +1,62 @@
--- Acquires a lock if it is free.
+-- Acquires a lock if it is free and no other waiter is first. Otherwise a waiter joins the
+-- queue, or keeps its place there. The keys are in queue.lua.
 --
--- KEYS[1]  lock key
--- KEYS[2]  clock key of the bucket: the last number of a lock in the bucket
--- KEYS[3]  tombstone of the owner
 -- ARGV[1]  owner
 -- ARGV[2]  TTL in milliseconds
 -- ARGV[3]  lifetime of a tombstone in milliseconds; 0 if no earlier copy of this
 --          request can arrive later; "withdrawn" if the client no longer wants the lock
 -- ARGV[4]  metadata, stored for people
+-- ARGV[5]  "<life> <poll> <client>" for the place; empty if the owner does not wait
 -- reply    number            the owner now has the lock, or had it already
---          held, ms, data    another owner has the lock: the time until it expires
---                            (0 if it never does), and that owner's metadata
+--          held, ms, data    another owner has the lock, or is first: the time until its lock
+--                            or place expires (0 if never), and the holder's metadata
+--          dead              this owner was refused before, or has released the lock
 --          conflict, key     the key contains foreign data
 --
 -- Redis runs one script at a time, so only one owner gets the lock, and its number is
--- larger than those of all earlier owners. The number is the server's time in units of
--- 10 µs, or the last number + 1 if that is larger. A counter alone would start again
--- after a loss of data.
---
--- If the owner already has the lock, the reply to an earlier copy of the request was
--- lost. Then the script grants the lock again, with its full TTL. If another owner has
--- the lock, the script writes a tombstone unless ARGV[3] is 0. Without the tombstone, an
--- earlier copy that arrives later could acquire the lock for an owner that has given up.
-if ARGV[3] == 'withdrawn' or redis.call('GET', KEYS[3]) then
-  -- This owner was refused before, or has released the lock. If the client still waits
-  -- for a reply, the lock may be free by now. A remaining time of 1 ms makes the client
-  -- try again at once, as a new owner.
-  return {'held', 1, ''}
+-- larger than those of all earlier owners.
+local me, ttl, late, metadata, waiter = unpack(ARGV)
+if late == 'withdrawn' or redis.call('GET', tombstone) then
+  return {'dead'}
 end
 
-local value = redis.call('GET', KEYS[1])
+local left, holder
+local value = redis.call('GET', lock)
 if value then
-  local owner, number, metadata = string.match(value, '^dl1 (%S+) (%d+) %d+ %d+ (.*)$')
+  local owner, number, data = string.match(value, '^dl1 (%S+) (%d+) %d+ %d+ (.*)$')
   if not owner then
-    return {'conflict', KEYS[1]}
+    return {'conflict', lock}
   end
-  local left = redis.call('PTTL', KEYS[1])
-  if owner == ARGV[1] then
-    redis.call('PEXPIRE', KEYS[1], math.max(tonumber(ARGV[2]), left))
+  left, holder = redis.call('PTTL', lock), data
+  if owner == me then -- a reply or a message was lost
+    redis.call('PEXPIRE', lock, math.max(tonumber(ttl), left))
     return number
   end
-  if ARGV[3] ~= '0' then
-    redis.call('SET', KEYS[3], '1', 'PX', ARGV[3])
+else
+  local owner, place = first()
+  if not owner or owner == me then
+    if owner then
+      leave(me)
+    end
+    return grant(me, ttl, metadata) or {'conflict', clock}
   end
-  return {'held', left < 0 and 0 or math.max(left, 1), metadata}
+  left, holder = remaining(place), ''
 end
 
-local last = tonumber(redis.call('GET', KEYS[2]) or 0)
-if not last or last < 0 or last >= 2 ^ 53 then
-  return {'conflict', KEYS[2]}
+if waiter ~= '' then
+  local joined = redis.call('ZADD', queue, 'NX', now(), me) == 1
+  redis.call('HSET', places, me, now() .. ' ' .. waiter .. ' ' .. ttl .. ' ' .. metadata)
+  redis.call('PEXPIRE', queue, '3000') -- the longest life of a place
+  redis.call('PEXPIRE', places, '3000')
+  if not joined then
+    -- Check one place. Otherwise dead waiters would pile up behind a leader that stays for months.
+    local other = redis.call('HRANDFIELD', places, '1', 'WITHVALUES')
+    if remaining(other[2]) <= 0 then
+      leave(other[1])
+    end
+  end
+elseif late ~= '0' then
+  -- The owner gives up. An earlier copy of its request must not acquire the lock later.
+  redis.call('SET', tombstone, '1', 'PX', late)
 end
-local time = redis.call('TIME')
-local sec, usec = time[1], string.format('%06d', time[2])
-local number = sec .. string.sub(usec, 1, 5)
-if last >= tonumber(number) then
-  number = string.format('%.0f', last + 1)
-end
-local since = sec .. string.sub(usec, 1, 3)
-redis.call('SET', KEYS[2], number)
-redis.call('SET', KEYS[1], 'dl1 ' .. ARGV[1] .. ' ' .. number .. ' ' .. since .. ' ' .. ARGV[2] .. ' ' .. ARGV[4], 'PX', ARGV[2])
-return number
+return {'held', left < 0 and 0 or math.max(left, 1), holder}

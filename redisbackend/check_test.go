@@ -157,7 +157,7 @@ func TestMissingPermissions(t *testing.T) {
 	// EVAL comes first, on a server that does not know Check's script yet. If the server knew
 	// the script, EVALSHA would run it and write the version key, although EVAL is refused.
 	addr := testbed.Redis(t, testbed.Own()).Addr()
-	for _, command := range []string{"EVAL", "GET", "SET", "DEL", "PTTL", "PEXPIRE", "TIME", "PUBLISH"} {
+	for _, command := range []string{"EVAL", "GET", "SET", "DEL", "PTTL", "PEXPIRE", "TIME", "PUBLISH", "ZADD", "ZREM", "HSET", "HRANDFIELD"} {
 		for _, prefix := range []string{"acl-1-" + command, "acl-2-" + command} {
 			text := command + ": "
 			if command == "EVAL" {
@@ -211,12 +211,15 @@ func TestAdvisedPermissionsSuffice(t *testing.T) {
 			t.Error(err)
 		}
 		g = n.acquire(request("n"))
+		waiter := n.join(request("n"), fresh)
+		n.wantQueued(waiter)
 		if info, err := n.Inspect(t.Context(), "n"); err != nil || info.Number != g.Number {
 			t.Errorf("Inspect: %+v, %v", info, err)
 		}
 		if err := n.Remove(t.Context(), "n", g.Number); err != nil {
 			t.Error(err)
 		}
+		n.wantTurn(waiter)
 		if without != "subscribe" {
 			_, stop := n.mustSubscribe("n")
 			stop()

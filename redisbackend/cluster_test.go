@@ -120,7 +120,7 @@ func TestCluster(t *testing.T) {
 	for i := range 3 {
 		name := k.nameOn(i, d.layout)
 		locks = append(locks, d.acquire(request(name)))
-		waiter.wantHeld(waiter.lock(request(name)))
+		waiter.join(request(name), fresh)
 		r, stop := waiter.mustSubscribe(name)
 		defer stop()
 		released = append(released, r)
@@ -251,12 +251,12 @@ func TestClusterSlotMoves(t *testing.T) {
 	}
 	renew("after the slot has moved")
 	wantNotification(t, released, "after the slot has moved")
-	ch := d.layout.Hints(name)
+	ch := waiter.inbox(name)
 	eventually(t, "the waiter has subscribed at the new shard", func() bool {
 		n, err := k.nodes[to].PubSubShardNumSub(ctx, ch).Result()
 		return err == nil && n[ch] == 1
 	})
-	waiter.wantHeld(waiter.lock(request(name)))
+	next := waiter.join(request(name), fresh)
 	for len(released) > 0 {
 		<-released
 	}
@@ -264,8 +264,9 @@ func TestClusterSlotMoves(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantNotification(t, released, "from the new shard")
-	if next := waiter.acquire(request(name)); next.Number <= g.Number {
-		t.Errorf("tokens out of order: %d after %d, when the slot had moved", next.Number, g.Number)
+	eventually(t, "the release has granted the lock", func() bool { _, ok := next.Granted(); return ok })
+	if number := waiter.wantTurn(next); number <= g.Number {
+		t.Errorf("tokens out of order: %d after %d, when the slot had moved", number, g.Number)
 	}
 }
 
@@ -293,7 +294,7 @@ func TestRedirections(t *testing.T) {
 			if left.Add(-1) >= 0 {
 				return fmt.Sprintf("-%s 1 %s\r\n", kind.Load(), f.addr())
 			}
-			if strings.Contains(args[3], ":lock:") && args[2] == "3" {
+			if args[1] == acquireScript.Hash() {
 				return bulk("7")
 			}
 			return ":1\r\n"

@@ -2,7 +2,7 @@
 // replicas, or in a Redis Cluster.
 //
 // [New] returns a distlock.Client. Acquiring, renewing and releasing a lock take one round
-// trip each. Waiters are notified of releases, but do not get the lock in order of arrival.
+// trip each. Waiters get the lock in order of arrival.
 //
 // # Guarantees
 //
@@ -20,6 +20,11 @@
 // the lock. This takes a delay of one TTL or three minutes, whichever is less. Nobody holds
 // the lock then, and it becomes free after one TTL.
 //
+// A waiter whose process dies delays the others by at most 3 s. So does one that freezes or is
+// cut off, unless its turn comes within 100 ms after its last request. On a hot name it usually
+// does. Then the waiter gets the lock, and the others wait for its TTL, as after the crash of a
+// holder. So give hot names a short TTL.
+//
 // # Servers
 //
 // The backend needs Redis 6.2 or newer, or 7.0 or newer for a Cluster. It is not tested with
@@ -29,12 +34,14 @@
 // With ACLs, the user needs these rules. Replace "distlock" if you set Options.Prefix:
 //
 //	~distlock:* &distlock:* +eval +evalsha +get +set +del +pttl +pexpire +time +ping +info +@pubsub
+//	+zadd +zrange +zrem +hset +hget +hdel +hvals +hrandfield
 //
 // A Cluster also needs +cluster|slots and +command, and ReplicaAck needs +wait. The Client
 // tries the commands before the first lock, and returns an error that says what is missing.
 // Two permissions are optional:
 //
 //   - Without SUBSCRIBE, waiters poll, so a released lock may stay free for up to 200 ms.
+//     That happens at each turn of such a waiter, and limits a busy lock to few holders a second.
 //   - Without INFO, the Client cannot check the server's version, role and
 //     maxmemory-policy, and logs a warning.
 //
@@ -56,8 +63,11 @@
 // The algorithm is the pattern for a single instance in
 // https://redis.io/docs/latest/develop/use/patterns/distributed-locks/, with a fencing
 // token. A lock is a key with an expiry. One script sets the key. Other scripts extend or
-// delete it if it still belongs to the caller. Waiters subscribe to a channel on which
-// releases are published, and also retry when the lock would expire.
+// delete it if it still belongs to the caller.
+//
+// Waiters stand in a sorted set. The script that releases a lock gives it to the first waiter,
+// or tells that waiter to ask for it. Waiters also poll once a second, which keeps their places,
+// and when the lock would expire.
 //
 // The fencing token is made from the server's clock, in units of 10 µs, or from the last
 // number + 1 if that is larger.

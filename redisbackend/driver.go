@@ -18,6 +18,7 @@ import (
 var capabilities = driver.Capabilities{
 	Backend:    "redis",
 	Fencing:    true,
+	FIFO:       true,
 	LockTTL:    true,
 	Push:       true,
 	Inspect:    true,
@@ -34,6 +35,7 @@ type redisDriver struct {
 	c        redis.UniversalClient
 	opt      Options
 	layout   redisnode.Layout
+	id       string // of this client, in the names of its inboxes
 	publish  string // PUBLISH, or SPUBLISH in a Cluster
 	warn     func(error)
 	notifier *notifier
@@ -71,9 +73,12 @@ func (d *redisDriver) Capabilities() driver.Capabilities { return capabilities }
 // OnWarning implements driver.Warner.
 func (d *redisDriver) OnWarning(warn func(error)) { d.warn = warn }
 
+// queueCommands are the commands that the queue needs, for redisnode.Probe.
+var queueCommands = []string{"ZADD 0 x", "ZRANGE 0 0", "ZREM x", "HSET x x", "HGET x", "HDEL x", "HVALS", "HRANDFIELD"}
+
 // Check implements driver.Driver.
 func (d *redisDriver) Check(ctx context.Context) error {
-	report, err := redisnode.Probe(ctx, d.c, d.layout, wire)
+	report, err := redisnode.Probe(ctx, d.c, d.layout, wire, queueCommands...)
 	if err == nil && d.opt.ReplicaAck.N > 0 {
 		err = d.c.Do(ctx, "WAIT", 0, 0).Err() // fails if the user may not call WAIT
 	}

@@ -10,7 +10,14 @@ import (
 // Inspect implements driver.Inspector.
 func (d *redisDriver) Inspect(ctx context.Context, name string) (driver.Info, error) {
 	v, err := d.holder(ctx, name)
-	return v.Info(), err
+	if err != nil {
+		return driver.Info{}, err
+	}
+	reply, err := inspectScript.Run(ctx, d.c, []string{d.layout.Places(name)})
+	waiters, _ := reply.(int64)
+	info := v.Info()
+	info.Waiters = int(waiters)
+	return info, d.failure(err)
 }
 
 // Remove implements driver.Inspector. It calls Release with the owner of the holder.

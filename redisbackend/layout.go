@@ -8,7 +8,9 @@ package redisbackend
 //	<prefix>:{b}:clock           string   the last number of a lock in the bucket
 //	<prefix>:{b}:dead:<owner>    string   a tombstone: the owner can no longer get the lock
 //	<prefix>:{b}:done:<name>     string   a mark: the work of the lock is done; a copy of the lock
-//	<prefix>:{b}:hints           channel  announces releases; the message is the name
+//	<prefix>:{b}:queue:<name>    zset     the owners that wait, by time of arrival
+//	<prefix>:{b}:places:<name>   hash     the details of each waiter; see queue.lua
+//	<prefix>:{b}:inbox:<client>  channel  tells a waiter that its turn has come; see message
 //
 // b is the bucket of the name, one of 1024. The braces make b the hash tag, so all keys of
 // a lock are in the same slot of a Redis Cluster. redisnode.Layout returns the keys.

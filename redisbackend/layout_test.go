@@ -61,11 +61,13 @@ func TestWireDocument(t *testing.T) {
 		t.Errorf("found %d keys and %d values in the tables, want 5 and 2", keys, values)
 	}
 	for got, want := range map[string]string{
-		l.Version():        "distlock:version",
-		l.Clock("job"):     "distlock:{988}:clock",
-		l.Dead("job", "o"): "distlock:{988}:dead:o",
-		l.Done("job"):      "distlock:{988}:done:job",
-		l.Hints("job"):     "distlock:{988}:hints",
+		l.Version():         "distlock:version",
+		l.Clock("job"):      "distlock:{988}:clock",
+		l.Dead("job", "o"):  "distlock:{988}:dead:o",
+		l.Done("job"):       "distlock:{988}:done:job",
+		l.Queue("job"):      "distlock:{988}:queue:job",
+		l.Places("job"):     "distlock:{988}:places:job",
+		l.Inbox("job", "c"): "distlock:{988}:inbox:c",
 	} {
 		if got != want {
 			t.Errorf("key is %q, want %q", got, want)
@@ -79,7 +81,7 @@ func TestOneSlotPerLock(t *testing.T) {
 	l := redisnode.Layout{Prefix: "p"}
 	for _, name := range []string{"plain", "{tag}", "a{}b", "a{b", "a}b", "}{", "{x}{y}"} {
 		tag := fmt.Sprintf("{%d}", redisnode.Bucket(name))
-		for _, key := range []string{l.Lock(name), l.Clock(name), l.Dead(name, "o"), l.Done(name), l.Hints(name)} {
+		for _, key := range []string{l.Lock(name), l.Clock(name), l.Dead(name, "o"), l.Done(name), l.Queue(name), l.Places(name), l.Inbox(name, "c")} {
 			open, end := strings.Index(key, "{"), strings.Index(key, "}")
 			if end < open || key[open:end+1] != tag {
 				t.Errorf("name %q: hash tag of key %q is not %s", name, key, tag)

@@ -15,43 +15,100 @@ import (
 	"example.com/distlock/internal/redisnode"
 )
 
-//go:embed acquire.lua
-var acquireSource string
+var (
+	//go:embed queue.lua
+	queueSource string
+	//go:embed acquire.lua
+	acquireSource string
+	//go:embed release.lua
+	releaseSource string
+	//go:embed inspect.lua
+	inspectSource string
 
-var acquireScript = redisnode.NewScript(acquireSource)
+	acquireScript = redisnode.NewScript(queueSource + acquireSource)
+	releaseScript = redisnode.NewScript(queueSource + releaseSource)
+	inspectScript = redisnode.NewScript(queueSource + inspectSource)
+)
 
-// lock implements driver.Lock and driver.Marker. Each method runs one script, which compares the
+// lock implements driver.Poller and driver.Marker. Each request is one script, which compares the
 // owner before it changes anything.
 type lock struct {
 	d *redisDriver
 	driver.Request
-	key, tombstone string // names of keys
+	key  string   // the lock key
+	keys []string // for queue.lua
 
-	late     bool // a request of an earlier Acquire may still reach the server
+	polls    int  // calls of Poll
+	waiting  bool // the owner has polled, and knows of no grant
+	late     bool // a request of an earlier Acquire or Poll may still reach the server
 	released bool // a request of Release whose reply was lost may have removed the lock
 }
 
+var _ driver.Poller = (*lock)(nil)
+
 // NewLock implements driver.Driver.
 func (d *redisDriver) NewLock(r driver.Request) driver.Lock {
-	return &lock{d: d, Request: r, key: d.layout.Lock(r.Name), tombstone: d.layout.Dead(r.Name, r.Owner)}
+	l, name := d.layout, r.Name
+	keys := []string{l.Places(name), l.Queue(name), l.Lock(name), l.Clock(name), l.Dead(name, r.Owner)}
+	return &lock{d: d, Request: r, key: keys[2], keys: keys}
 }
 
 // Acquire implements driver.Lock.
+func (l *lock) Acquire(ctx context.Context) (uint64, error) {
+	number, err := l.acquire(ctx, "")
+	if errors.Is(err, driver.ErrNotHeld) { // an earlier copy of the request was refused
+		err = &driver.HeldError{Remaining: time.Millisecond}
+	}
+	return number, err
+}
+
+// heartbeat returns the time between the polls of a waiter. Its place lasts three times as long.
+func (l *lock) heartbeat() time.Duration { return min(max(l.TTL/3, 100*time.Millisecond), time.Second) }
+
+// Poll implements driver.Poller.
+func (l *lock) Poll(ctx context.Context) (uint64, error) {
+	l.polls++
+	life := 3 * l.heartbeat().Milliseconds()
+	number, err := l.acquire(ctx, strconv.FormatInt(life, 10)+" "+strconv.Itoa(l.polls)+" "+l.d.id)
+	l.waiting = err != nil
+	if held, ok := errors.AsType[*driver.HeldError](err); ok && (held.Remaining == 0 || held.Remaining > l.heartbeat()) {
+		held.Remaining = l.heartbeat()
+	}
+	return number, err
+}
+
+// Granted implements driver.Poller. A grant names the last poll that the server has received.
+// One for an earlier poll does not count: it may have expired before the latest poll.
+func (l *lock) Granted() (number uint64, ok bool) {
+	if !l.waiting || l.d.opt.ReplicaAck.N > 0 { // only a poll waits for the replicas
+		return 0, false
+	}
+	poll := l.Owner + "." + strconv.Itoa(l.polls)
+	l.d.notifier.each(l.d.inbox(l.Name), func(s *subscription) {
+		if s.last.poll == poll {
+			number = s.last.number
+		}
+	})
+	l.waiting = number == 0
+	return number, !l.waiting
+}
+
+// acquire runs acquire.lua. waiter describes the place in the queue, or is empty if the owner
+// does not wait. The error is ErrNotHeld if the owner has a tombstone.
 //
 // go-redis may repeat the request after a lost reply. If the server then refuses the user's
-// credentials, Acquire returns a PermanentError although the first request may have acquired
+// credentials, acquire returns a PermanentError although the first request may have acquired
 // the lock. Nobody releases that lock, so it stays until its TTL ends.
-func (l *lock) Acquire(ctx context.Context) (uint64, error) {
+func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 	sends := &redisnode.Sends{TTL: l.TTL, Before: l.late}
 	reply, err := l.d.call(ctx, l.d.acquires, redisnode.Call{
 		Script: acquireScript,
-		Keys:   []string{l.key, l.d.layout.Clock(l.Name), l.tombstone},
-		Args:   []any{l.Owner, l.TTL.Milliseconds(), sends, l.Metadata},
+		Keys:   l.keys,
+		Args:   []any{l.Owner, l.TTL.Milliseconds(), sends, l.Metadata, waiter},
 	}, sends)
 	l.late = sends.Doubt() || err != nil && sends.Count() > 0
 	if redisnode.WrongType(err) {
-		return 0, &driver.PermanentError{Err: fmt.Errorf("key %q or %q holds foreign data; use another Prefix or remove the key",
-			l.key, l.d.layout.Clock(l.Name))}
+		return 0, &driver.PermanentError{Err: fmt.Errorf("one of the keys %q holds foreign data; use another Prefix or remove the key", l.keys)}
 	}
 	if number, ok := reply.(string); ok && err == nil { // with an error, too few replicas have confirmed the lock
 		return strconv.ParseUint(number, 10, 64)
@@ -60,6 +117,8 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 	switch {
 	case !ok:
 		return 0, err
+	case list[0] == "dead":
+		return 0, driver.ErrNotHeld
 	case list[0] == "conflict":
 		return 0, redisnode.Conflict(fmt.Sprint(list[1]))
 	}
@@ -144,9 +203,9 @@ func (d *redisDriver) renew(ctx context.Context, locks []driver.Lock) []error {
 func (l *lock) Release(ctx context.Context) error {
 	sends := &redisnode.Sends{TTL: l.TTL, Before: l.late}
 	reply, err := l.d.call(ctx, l.d.releases, redisnode.Call{
-		Script: redisnode.Release,
-		Keys:   []string{l.key, l.tombstone},
-		Args:   []any{l.Owner, sends, l.d.publish, l.d.layout.Hints(l.Name), l.Name},
+		Script: releaseScript,
+		Keys:   l.keys,
+		Args:   []any{l.Owner, sends, l.d.publish, l.d.layout.Inbox(l.Name, ""), l.Name},
 	}, sends)
 	if redisnode.WrongType(err) {
 		reply, err = nil, nil // the key has foreign data, so the lock no longer exists
@@ -156,7 +215,7 @@ func (l *lock) Release(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case reply == int64(1), l.released:
+	case reply == int64(1), l.released, l.waiting:
 		return nil
 	}
 	return driver.ErrNotHeld

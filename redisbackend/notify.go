@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -12,8 +13,8 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// notifier subscribes to releases. It has one connection or, in a Cluster, one for each shard
-// with subscriptions. One goroutine reads each connection.
+// notifier subscribes to the client's inboxes. It has one connection or, in a Cluster, one for
+// each shard with subscriptions. One goroutine reads each connection.
 //
 // If a connection fails, the notifier opens a new one and subscribes to the channels again.
 // go-redis could do this itself, but not in a Cluster: it would subscribe to channels of
@@ -45,13 +46,30 @@ const (
 	reconnectAfter = 25 * time.Millisecond
 )
 
-// subscription is one caller's subscription to the releases of a name. notifier.mu guards
-// ready.
+// subscription is one caller's subscription to the messages about a name. notifier.mu guards
+// ready and last.
 type subscription struct {
 	name     string
 	released chan struct{} // buffered: one notification is enough
 	ready    chan error    // receives the result of Subscribe; buffered; nil after that
+	last     message
 }
+
+// A message tells a waiter that its turn has come. release.lua sends it.
+type message struct {
+	poll   string // the waiter's last poll: "<owner>.<count>"
+	number uint64 // of the lock; 0 if the waiter must ask for it
+	name   string
+}
+
+func parseMessage(text string) (m message) {
+	m.poll, text, _ = strings.Cut(text, " ")
+	text, m.name, _ = strings.Cut(text, " ")
+	m.number, _ = strconv.ParseUint(text, 10, 64)
+	return m
+}
+
+func (d *redisDriver) inbox(name string) string { return d.layout.Inbox(name, d.id) }
 
 // conn is a connection for subscriptions.
 type conn struct {
@@ -77,7 +95,7 @@ func newNotifier(c redis.UniversalClient) *notifier {
 
 // Subscribe implements driver.Notifier.
 func (d *redisDriver) Subscribe(ctx context.Context, name string) (<-chan struct{}, func(), error) {
-	n, channel := d.notifier, d.layout.Hints(name)
+	n, channel := d.notifier, d.inbox(name)
 	ready := make(chan error, 1)
 	s := &subscription{name: name, released: make(chan struct{}, 1), ready: ready}
 	n.mu.Lock()
@@ -188,8 +206,10 @@ func (n *notifier) receive(cn *conn) error {
 
 	switch msg := msg.(type) {
 	case *redis.Message:
+		m := parseMessage(msg.Payload)
 		wanted := n.each(msg.Channel, func(s *subscription) {
-			if s.name == msg.Payload {
+			if s.name == m.name {
+				s.last = m
 				s.notify()
 			}
 		})

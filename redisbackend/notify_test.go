@@ -40,10 +40,18 @@ func (n *node) acquireAndRelease(name string) {
 	}
 }
 
+// takeTurn makes the server notify n: it waits for a lock, which is then released.
+func (n *node) takeTurn(name string) {
+	n.t.Helper()
+	holder, waiter := n.acquire(request(name)), n.join(request(name), fresh)
+	n.release(holder)
+	n.release(waiter)
+}
+
 // subscribers returns how many connections have subscribed to the channel of name.
 func (n *node) subscribers(name string) int64 {
 	n.t.Helper()
-	ch := n.layout.Hints(name)
+	ch := n.inbox(name)
 	m, err := n.raw.PubSubNumSub(n.t.Context(), ch).Result()
 	if err != nil {
 		n.t.Fatal(err)
@@ -52,9 +60,7 @@ func (n *node) subscribers(name string) int64 {
 }
 
 func TestNotificationOfRelease(t *testing.T) {
-	addr := testbed.Redis(t).Addr()
-	holder := open(t, addr, nil)
-	waiter := open(t, addr, &Options{Prefix: holder.opt.Prefix})
+	waiter := open(t, testbed.Redis(t).Addr(), nil)
 	other := sameBucket("n")
 	otherReleased, stopOther := waiter.mustSubscribe(other)
 	defer stopOther()
@@ -62,12 +68,12 @@ func TestNotificationOfRelease(t *testing.T) {
 	defer stop()
 	wantNotification(t, otherReleased, "when the channel was subscribed a second time")
 
-	holder.acquireAndRelease("n")
+	waiter.takeTurn("n")
 	wantNotification(t, released, "after the release")
 	if len(otherReleased) != 0 {
 		t.Error("waiters for another name in the bucket were notified")
 	}
-	holder.acquireAndRelease(other)
+	waiter.takeTurn(other)
 	wantNotification(t, otherReleased, "after the release of the other name")
 	if len(released) != 0 {
 		t.Error("waiters for the first name were notified of the second name's release")
@@ -77,7 +83,7 @@ func TestNotificationOfRelease(t *testing.T) {
 func TestWaitersShareConnection(t *testing.T) {
 	proxy := testbed.Redis(t).Proxy(t)
 	n := open(t, proxy.Addr(), nil)
-	n.acquireAndRelease("a")
+	n.takeTurn("a")
 	before := proxy.Stats().Open
 	var stops []func()
 	for _, name := range []string{"a", "b", "c", "a", sameBucket("a")} {
@@ -94,11 +100,11 @@ func TestWaitersShareConnection(t *testing.T) {
 	if n.subscribers("b") != 1 {
 		t.Error("not subscribed to b")
 	}
-	n.acquireAndRelease("b") // with no waiters left, the first release ends the subscription
+	n.takeTurn("b") // with no waiters left, the first release ends the subscription
 	eventually(t, "the channel is unsubscribed", func() bool { return n.subscribers("b") == 0 })
 	released, stop := n.mustSubscribe("b")
 	defer stop()
-	n.acquireAndRelease("b")
+	n.takeTurn("b")
 	wantNotification(t, released, "after a new subscription")
 }
 
@@ -109,12 +115,12 @@ func TestSubscribeDuringUnsubscribe(t *testing.T) {
 	for range 100 {
 		_, stop := n.mustSubscribe("n")
 		stop()
-		n.acquireAndRelease("n")
+		n.takeTurn("n")
 		released, stop := n.mustSubscribe("n")
 		for len(released) > 0 {
 			<-released
 		}
-		n.acquireAndRelease("n")
+		n.takeTurn("n")
 		wantNotification(t, released, "after a subscription during an unsubscribe")
 		stop()
 	}
@@ -128,11 +134,11 @@ func TestUnexpectedUnsubscribe(t *testing.T) {
 	n.notifier.mu.Lock()
 	ps := n.notifier.conns[""].ps
 	n.notifier.mu.Unlock()
-	if err := ps.Unsubscribe(t.Context(), n.layout.Hints("n")); err != nil {
+	if err := ps.Unsubscribe(t.Context(), n.inbox("n")); err != nil {
 		t.Fatal(err)
 	}
 	wantNotification(t, released, "when the channel was subscribed again")
-	n.acquireAndRelease("n")
+	n.takeTurn("n")
 	wantNotification(t, released, "at the release")
 }
 
@@ -161,7 +167,7 @@ func TestNotificationAfterLostConnection(t *testing.T) {
 	}
 	proxy.Heal()
 	wantNotification(t, released, "after the outage")
-	open(t, srv.Addr(), &Options{Prefix: n.opt.Prefix}).acquireAndRelease("n")
+	n.takeTurn("n")
 	wantNotification(t, released, "at the release")
 }
 
@@ -186,7 +192,7 @@ func TestSubscribeRefused(t *testing.T) {
 			t.Fatalf("Subscribe: %v, want the server's refusal", err)
 		}
 	}
-	n.acquireAndRelease("n") // works, although this user may not publish to the channel
+	n.takeTurn("n") // works, although this user may not publish to the channel
 	if n.exists(n.layout.Lock("n")) {
 		t.Error("the lock still exists")
 	}

@@ -1,6 +1,7 @@
 package redisbackend
 
 import (
+	"crypto/rand"
 	"fmt"
 	"time"
 
@@ -80,6 +81,7 @@ func newDriver(c redis.UniversalClient, o *Options) (*redisDriver, error) {
 		c:        c,
 		opt:      opt,
 		layout:   layout,
+		id:       rand.Text(),
 		publish:  redisnode.PublishCommand(cluster),
 		notifier: newNotifier(c),
 		warn:     func(error) {},

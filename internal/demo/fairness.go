@@ -16,7 +16,7 @@ var fairness = story{
 	setting: `Process A has the lock. Processes B, C, D and E begin to wait, one after the other. Then A
 		releases the lock and asks again at once. The fair order is B C D E A.`,
 	scenes: []scene{
-		{title: "Waiters race for the lock", on: bothRedis, play: func(s *stage) string {
+		{title: "Waiters race for the lock", on: onlyRedlock, play: func(s *stage) string {
 			actors := s.actors("A", "B", "C", "D", "E")
 			order := lineUp(s, actors)
 			for round := 1; order == fairOrder; round++ {
@@ -26,13 +26,13 @@ var fairness = story{
 			}
 			return "UNFAIR: the order was " + order + ". A release wakes all waiters, and the fastest wins."
 		}},
-		{title: "Waiters stand in a queue", on: consensus, play: func(s *stage) string {
+		{title: "Waiters stand in a queue", on: []backend{onRedis, onZooKeeper, onEtcd}, play: func(s *stage) string {
 			order := lineUp(s, s.actors("A", "B", "C", "D", "E"))
 			s.expect(order == fairOrder, "the order was %s", order)
 			return "Fair: the order was " + order + ". A release wakes only the next in line."
 		}},
 	},
-	answer: "ZooKeeper and etcd serve waiters in order, so nobody starves; on Redis and Redlock distlock keeps no queue, so a latecomer can overtake.",
+	answer: "On Redis, ZooKeeper and etcd, distlock serves waiters in order, so nobody starves; on Redlock it keeps no queue, so a latecomer can overtake.",
 }
 
 const fairOrder = "B C D E A"

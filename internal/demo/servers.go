@@ -199,7 +199,7 @@ func (s *stage) deleteKeys() error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.ctx), 5*time.Second)
 	defer cancel()
 	l := s.layout()
-	keys := []string{s.plainKey(), l.Version(), l.Lock(s.name), l.Clock(s.name)}
+	keys := []string{s.plainKey(), l.Version(), l.Lock(s.name), l.Clock(s.name), l.Queue(s.name), l.Places(s.name)}
 	for _, name := range s.warmUps {
 		keys = append(keys, l.Clock(name))
 	}

@@ -47,23 +47,36 @@ func Bucket(name string) int {
 	return int(h.Sum32() % Buckets)
 }
 
-func (l Layout) bucket(b int) string { return l.Prefix + ":{" + strconv.Itoa(b) + "}:" }
+// key returns a key in the bucket of name.
+func (l Layout) key(name, kind, id string) string {
+	var digits [4]byte // saves an allocation
+	return l.Prefix + ":{" + string(strconv.AppendInt(digits[:0], int64(Bucket(name)), 10)) + "}:" + kind + id
+}
 
 // Lock returns the lock key, which contains a Value.
-func (l Layout) Lock(name string) string { return l.bucket(Bucket(name)) + "lock:" + name }
+func (l Layout) Lock(name string) string { return l.key(name, "lock:", name) }
 
 // Clock returns the clock key, which contains the last number of a lock in the bucket.
-func (l Layout) Clock(name string) string { return l.bucket(Bucket(name)) + "clock" }
+func (l Layout) Clock(name string) string { return l.key(name, "clock", "") }
 
 // Dead returns the key of the owner's tombstone. While the key exists, late requests of the
 // owner cannot acquire the lock.
-func (l Layout) Dead(name, owner string) string { return l.bucket(Bucket(name)) + "dead:" + owner }
+func (l Layout) Dead(name, owner string) string { return l.key(name, "dead:", owner) }
 
 // Done returns the key that exists while the name is marked as done. It contains a Value.
-func (l Layout) Done(name string) string { return l.bucket(Bucket(name)) + "done:" + name }
+func (l Layout) Done(name string) string { return l.key(name, "done:", name) }
 
-// Hints returns the channel that announces releases of the locks in the bucket.
-func (l Layout) Hints(name string) string { return l.bucket(Bucket(name)) + "hints" }
+// Queue returns the key that has the order of a lock's waiters.
+func (l Layout) Queue(name string) string { return l.key(name, "queue:", name) }
+
+// Places returns the key that has the details of a lock's waiters.
+func (l Layout) Places(name string) string { return l.key(name, "places:", name) }
+
+// Inbox returns the channel that notifies a client's waiters for the locks in the bucket.
+func (l Layout) Inbox(name, client string) string { return l.key(name, "inbox:", client) }
+
+// Hints returns the channel on which Redlock announces releases of the locks in the bucket.
+func (l Layout) Hints(name string) string { return l.key(name, "hints", "") }
 
 // Version returns the key that contains the backend and the wire version of the prefix.
 func (l Layout) Version() string { return l.Prefix + ":version" }

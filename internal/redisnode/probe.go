@@ -41,7 +41,10 @@ func CheckClient(c redis.UniversalClient) error {
 // need, so that no client acquires a lock that it cannot release. If all commands work, Probe
 // writes wire, a version like "redis 1", to the version key of the prefix. It returns an error
 // if the key already contains another version.
-func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string) (Report, error) {
+//
+// more lists commands that only this backend needs, each with the arguments after its key, such
+// as "HGET field".
+func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, more ...string) (Report, error) {
 	var r Report
 	cluster, isCluster := c.(*redis.ClusterClient)
 	info := c.Info
@@ -67,6 +70,9 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string) 
 	// Locks need both commands: EVALSHA, and EVAL because the server may forget scripts.
 	p := c.Pipeline()
 	keys, args := []string{l.Version(), l.probe()}, []any{wire, PublishCommand(isCluster)}
+	for _, command := range more {
+		args = append(args, command)
+	}
 	eval, evalSha := probeScript.Eval(ctx, p, keys, args...), probeScript.EvalSha(ctx, p, keys, args...)
 	_, _ = p.Exec(ctx) // each command has its own error
 	v, err := eval.Result()
@@ -80,7 +86,7 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string) 
 	case WrongType(err):
 		return r, Conflict(l.Version())
 	case Permanent(err):
-		return r, permanent("%w; locks need a user with the ACL rules %s", err, l.rules(isCluster))
+		return r, permanent("%w; locks need a user with the ACL rules %s", err, l.rules(isCluster, more))
 	case err != nil:
 		return r, err
 	case v != wire:
@@ -90,8 +96,11 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string) 
 }
 
 // rules returns the ACL rules that a user of the prefix needs.
-func (l Layout) rules(cluster bool) string {
+func (l Layout) rules(cluster bool, more []string) string {
 	rules := fmt.Sprintf("~%[1]s:* &%[1]s:* +eval +evalsha +get +set +del +pttl +pexpire +time +ping +info +@pubsub", l.Prefix)
+	for _, command := range more {
+		rules += " +" + strings.ToLower(strings.Fields(command)[0])
+	}
 	if cluster {
 		rules += " +cluster|slots +command"
 	}

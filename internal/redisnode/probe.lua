@@ -4,10 +4,12 @@
 -- KEYS[2]  a key that never exists, and a channel without subscribers
 -- ARGV[1]  the client's wire version
 -- ARGV[2]  PUBLISH, or SPUBLISH in a Cluster
+-- ARGV[3…] more commands, without their key
 -- reply    the content of the version key; or, if commands failed, a list of
 --          "command: error"
 --
--- No command creates KEYS[2], not even SET, because of its option XX. SET comes first,
+-- The script does not leave KEYS[2] behind. SET does nothing because of its option XX, and
+-- the further commands, which may create the key, run only if DEL works. SET comes first,
 -- since the server checks its memory limit only before the first write of a script.
 local failed = {}
 local function try(...)
@@ -23,6 +25,16 @@ try('PEXPIRE', KEYS[2], 1)
 try('DEL', KEYS[2])
 try('TIME')
 try(ARGV[2], KEYS[2], '')
+if #failed == 0 then
+  for i = 3, #ARGV do
+    local words = {}
+    for word in string.gmatch(ARGV[i], '%S+') do
+      table.insert(words, word)
+    end
+    try(words[1], KEYS[2], unpack(words, 2))
+    redis.call('DEL', KEYS[2])
+  end
+end
 if #failed > 0 then
   return failed
 end

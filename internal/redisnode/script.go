@@ -14,15 +14,11 @@ import (
 var (
 	//go:embed extend.lua
 	extendSource string
-	//go:embed release.lua
-	releaseSource string
 	//go:embed mark.lua
 	markSource string
 
 	// Extend renews a lock; see extend.lua.
 	Extend = NewScript(extendSource)
-	// Release removes a lock; see release.lua.
-	Release = NewScript(releaseSource)
 	// Mark marks the name of a lock as done; see mark.lua.
 	Mark = NewScript(markSource)
 
