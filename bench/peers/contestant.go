@@ -12,20 +12,24 @@ import (
 
 const (
 	distlockName = "distlock"
-	rawName      = "raw" // the plain commands of a server
+	unfairName   = "distlock, unfair" // polls with TryLock, and so stays out of the queue
+	rawName      = "raw"              // the plain commands of a server
 )
 
 // ttl is the time after which a lock expires, for all contestants.
 const ttl = 10 * time.Second
 
-// distlockOptions are the options of all distlock clients. The results show failures, so
+// distlockOptions returns the options of a distlock client. The results show failures, so
 // the log does not have to.
-var distlockOptions = []distlock.Option{
-	distlock.WithTTL(ttl),
-	distlock.WithLogger(slog.New(slog.DiscardHandler)),
+func distlockOptions(w workload) []distlock.Option {
+	opts := []distlock.Option{distlock.WithTTL(ttl), distlock.WithLogger(slog.New(slog.DiscardHandler))}
+	if w.handOff {
+		opts = append(opts, distlock.WithHandOff(50*ms))
+	}
+	return opts
 }
 
-// A contestant is a lock library, or rawName.
+// A contestant is a lock library, rawName or unfairName.
 type contestant struct {
 	name  string
 	waits bool // can wait for a lock that is taken
@@ -41,8 +45,22 @@ type client struct {
 // A mutex is the lock called name, as used by one goroutine.
 type mutex struct{ lock, unlock func(context.Context) error }
 
+// takesPart reports whether c runs the workload w.
+func (c contestant) takesPart(w workload) bool {
+	if c.name == unfairName {
+		return w == clients
+	}
+	return c.waits || !w.contended()
+}
+
+// A locker is a distlock.Client, or an unfair one.
+type locker interface {
+	distlock.Locker
+	io.Closer
+}
+
 // distlockClient returns the client for l. closeServer closes the connections that l uses.
-func distlockClient(l *distlock.Client, err error, closeServer func() error) (*client, error) {
+func distlockClient(l locker, err error, closeServer func() error) (*client, error) {
 	if err != nil {
 		return nil, errors.Join(err, closeServer())
 	}

@@ -15,12 +15,12 @@ import (
 var etcdContestants = []contestant{
 	{name: rawName, open: rawEtcd},
 	{name: "concurrency", waits: true, open: openConcurrency},
-	{name: distlockName, waits: true, open: func(addrs []string, _ workload) (*client, error) {
+	{name: distlockName, waits: true, open: func(addrs []string, w workload) (*client, error) {
 		c, err := newEtcd(addrs)
 		if err != nil {
 			return nil, err
 		}
-		l, err := etcdbackend.New(c, nil, distlockOptions...)
+		l, err := etcdbackend.New(c, nil, distlockOptions(w)...)
 		return distlockClient(l, err, c.Close)
 	}},
 }

@@ -140,7 +140,7 @@ func runRow(ctx context.Context, cfg config, b backend, r row, servers []*testbe
 	res := result{backend: b.name, row: r}
 	var order []func(round int)
 	for _, c := range b.contestants {
-		if r.contended() && !c.waits {
+		if !c.takesPart(r.workload) {
 			continue
 		}
 		s := &score{contestant: c.name}

@@ -82,9 +82,22 @@ func TestOverlapIsAnError(t *testing.T) {
 			close: func() error { return nil },
 		}, nil
 	}}
-	_, err := runTurn(t.Context(), broken, workload{32, 1, 1}, nil, time.Second, "")
+	_, err := runTurn(t.Context(), broken, goroutines, nil, time.Second, "")
 	if !errors.Is(err, errOverlap) {
 		t.Error(err)
+	}
+}
+
+func TestPriceOfFairness(t *testing.T) {
+	text := render([]result{{row: row{workload: clients}, scores: []*score{
+		{contestant: "other", turns: []turn{{cycles: 800, passed: 0.07}}},
+		{contestant: unfairName, turns: []turn{{cycles: 1000}}},
+		{contestant: distlockName, turns: []turn{{cycles: 600}}},
+	}}})
+	for _, want := range []string{"makes 40 % fewer", "| 800 other", "0.75 × other", "| 7 %"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("missing %q in:\n%s", want, text)
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"math"
 	"strconv"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/redis/rueidis"
 	"github.com/redis/rueidis/rueidislock"
 
+	"example.com/distlock"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
 )
@@ -29,17 +31,35 @@ var redisContestants = []contestant{
 	{name: "redsync", waits: true, open: openRedsync},
 	{name: "redislock", waits: true, open: openRedislock},
 	{name: "rueidislock", waits: true, open: openRueidislock},
-	{name: distlockName, waits: true, open: func(addrs []string, _ workload) (*client, error) {
+	{name: distlockName, waits: true, open: func(addrs []string, w workload) (*client, error) {
 		c := newRedis(addrs[0])
-		l, err := redisbackend.New(c, nil, distlockOptions...)
+		l, err := redisbackend.New(c, nil, distlockOptions(w)...)
 		return distlockClient(l, err, c.Close)
 	}},
+	{name: unfairName, waits: true, open: func(addrs []string, w workload) (*client, error) {
+		c := newRedis(addrs[0])
+		l, err := redisbackend.New(c, nil, distlockOptions(w)...)
+		return distlockClient(unfair{l}, err, c.Close)
+	}},
+}
+
+// unfair waits for a lock as redsync and redislock do. It shows what the queue costs.
+type unfair struct{ *distlock.Client }
+
+func (u unfair) Lock(ctx context.Context, name string, opts ...distlock.LockOption) (*distlock.Lock, error) {
+	for {
+		lock, err := u.TryLock(ctx, name, opts...)
+		if !errors.Is(err, distlock.ErrHeld) {
+			return lock, err
+		}
+		sleep(ctx, pollInterval)
+	}
 }
 
 // redlockContestants use five servers. The other libraries support only one.
 var redlockContestants = []contestant{
 	{name: "redsync", waits: true, open: openRedsync},
-	{name: distlockName, waits: true, open: func(addrs []string, _ workload) (*client, error) {
+	{name: distlockName, waits: true, open: func(addrs []string, w workload) (*client, error) {
 		var nodes []redis.UniversalClient
 		var opened closers
 		for _, addr := range addrs {
@@ -48,7 +68,7 @@ var redlockContestants = []contestant{
 		}
 		// With this TTL, redsync waits as long for a node.
 		options := &redlockbackend.Options{NodeTimeout: 500 * time.Millisecond}
-		l, err := redlockbackend.New(nodes, options, distlockOptions...)
+		l, err := redlockbackend.New(nodes, options, distlockOptions(w)...)
 		return distlockClient(l, err, opened.Close)
 	}},
 }

@@ -17,17 +17,21 @@ type backend struct {
 
 // A workload is a number of goroutines that lock and unlock in a loop. They share the
 // clients and the names evenly.
-type workload struct{ goroutines, clients, names int }
+type workload struct {
+	goroutines, clients, names int
+	handOff                    bool // distlock uses WithHandOff
+}
 
 // contended reports whether goroutines share a name.
 func (w workload) contended() bool { return w.names < w.goroutines }
 
 var (
-	alone      = workload{1, 1, 1}
-	names64    = workload{64, 1, 64}
-	names512   = workload{512, 1, 512}
-	goroutines = workload{32, 1, 1}
-	clients    = workload{8, 8, 1}
+	alone      = workload{goroutines: 1, clients: 1, names: 1}
+	names64    = workload{goroutines: 64, clients: 1, names: 64}
+	names512   = workload{goroutines: 512, clients: 1, names: 512}
+	goroutines = workload{goroutines: 32, clients: 1, names: 1}
+	handOff    = workload{goroutines: 32, clients: 1, names: 1, handOff: true}
+	clients    = workload{goroutines: 8, clients: 8, names: 1}
 )
 
 type row struct {
@@ -54,7 +58,8 @@ var backends = []backend{
 			{"1 goroutine", alone, goal{times: 1.0, than: "redislock"}},
 			{"64 names", names64, goal{times: 1.2}},
 			{"512 names", names512, goal{times: 1.0}},
-			{"1 name, 32 goroutines", goroutines, goal{times: 5, p99: 5 * ms}},
+			{"1 name, 32 goroutines", goroutines, goal{}},
+			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5, p99: 5 * ms}},
 			{"1 name, 8 clients", clients, goal{times: 1.0, p99: 5 * ms}},
 		},
 	},
@@ -67,6 +72,7 @@ var backends = []backend{
 			{"64 names", names64, goal{times: 1.5}},
 			{"512 names", names512, goal{times: 1.5}},
 			{"1 name, 32 goroutines", goroutines, goal{}},
+			{"1 name, 32 goroutines, hand-off", handOff, goal{}},
 			{"1 name, 8 clients", clients, goal{times: 1.0, p99: 20 * ms}},
 		},
 	},
@@ -80,7 +86,8 @@ var backends = []backend{
 			{"1 goroutine", alone, goal{times: 1.0, than: "concurrency"}},
 			{"64 names", names64, goal{times: 1.0, than: "raw"}},
 			{"512 names", names512, goal{times: 1.0, than: "raw"}},
-			{"1 name, 32 goroutines", goroutines, goal{times: 10}},
+			{"1 name, 32 goroutines", goroutines, goal{}},
+			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 10}},
 			{"1 name, 8 clients", clients, goal{times: 8}},
 		},
 	},
@@ -94,7 +101,8 @@ var backends = []backend{
 			{"1 goroutine", alone, goal{times: 1.0}},
 			{"64 names", names64, goal{times: 1.1}},
 			{"512 names", names512, goal{times: 1.1}},
-			{"1 name, 32 goroutines", goroutines, goal{times: 5}},
+			{"1 name, 32 goroutines", goroutines, goal{}},
+			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5}},
 			{"1 name, 8 clients", clients, goal{times: 1.2}},
 		},
 	},

@@ -70,38 +70,53 @@ const intro = `
 raw, best peer, distlock: calls of Lock and Unlock per second, also called cycles/s. raw is the
 bare commands of the server, without renewal or waiting. best peer is the fastest other library.
 p99: 99th percentile of the time to lock. ratio: cycles/s of distlock divided by those of the other
-contestant in the same round. CPU: time per cycle of this process, and of all servers together. All
-values are medians of the rounds.
+contestant in the same round. CPU: time per cycle of this process, and of all servers together. new
+holder: share of the cycles in which the lock passed to another goroutine. All values are medians of
+the rounds.
 
+`
+
+const priceOfFairness = `
+The price of fairness on Redis: with its queue, distlock makes %.0f %% fewer cycles/s than with waiters
+that poll. The textbook claims 30 to 50 %%. p99 is %s with the queue, and %s without.
 `
 
 // render returns the results as Markdown that is readable in a terminal.
 func render(results []result) string {
 	goals := [][]string{{"workload", "raw", "best peer", "distlock", "p99 peer", "p99", "ratio", "goal", "reached"}}
-	details := [][]string{{"workload", "contestant", "cycles/s", "p99", "client CPU", "server CPU", "ratio (smallest–largest)"}}
+	details := [][]string{{"workload", "contestant", "cycles/s", "p99", "client CPU", "server CPU", "ratio (smallest–largest)", "new holder"}}
+	price := ""
 	for _, r := range results {
 		goals = append(goals, r.summary())
 		own := r.fastest(isDistlock)
 		for _, s := range r.scores {
-			cells := []string{title(r.backend, r.row), s.contestant, "failed", none, none, none, none}
+			cells := []string{title(r.backend, r.row), s.contestant, "failed", none, none, none, none, none}
 			if s.err == nil {
 				cells[2], cells[3] = number(s.cycles()), short(s.p99())
 				cells[4] = short(s.time(func(t turn) time.Duration { return t.clientCPU }))
 				cells[5] = short(s.time(func(t turn) time.Duration { return t.serverCPU }))
 			}
+			if s.err == nil && r.contended() {
+				cells[7] = fmt.Sprintf("%.0f %%", 100*median(s.all(func(t turn) float64 { return t.passed })))
+			}
 			if s.err == nil && own != nil && own != s {
 				ratios := own.ratios(s)
 				cells[6] = fmt.Sprintf("%.2f (%.2f–%.2f)", median(ratios), slices.Min(ratios), slices.Max(ratios))
+				if s.contestant == unfairName {
+					price = fmt.Sprintf(priceOfFairness, 100*(1-median(ratios)), short(own.p99()), short(s.p99()))
+				}
 			}
 			details = append(details, cells)
 		}
 	}
-	return table(goals) + intro + table(details)
+	return table(goals) + price + intro + table(details)
 }
 
 const none = "–"
 
 func isDistlock(contestant string) bool { return contestant == distlockName }
+
+func isOwn(contestant string) bool { return isDistlock(contestant) || contestant == unfairName }
 
 func title(backend string, r row) string { return backend + ", " + r.name }
 
@@ -109,9 +124,9 @@ func title(backend string, r row) string { return backend + ", " + r.name }
 func (r result) summary() []string {
 	own := r.fastest(isDistlock)
 	raw := r.fastest(func(c string) bool { return c == rawName })
-	peer := r.fastest(func(c string) bool { return c != distlockName && c != rawName })
+	peer := r.fastest(func(c string) bool { return !isOwn(c) && c != rawName })
 	other := r.fastest(func(c string) bool {
-		return c != distlockName && (r.goal.than == "" || c == r.goal.than)
+		return !isOwn(c) && (r.goal.than == "" || c == r.goal.than)
 	})
 	cells := []string{title(r.backend, r.row), none, none, none, none, none, none, none, none}
 	if raw != nil {

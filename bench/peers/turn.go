@@ -22,6 +22,7 @@ import (
 // A turn is the result of one contestant in one round.
 type turn struct {
 	cycles    float64       // calls of lock and unlock per second
+	passed    float64       // share of the cycles in which the lock had another holder than before
 	p99       time.Duration // 99th percentile of the time to lock
 	clientCPU time.Duration // CPU time of this process per cycle
 	serverCPU time.Duration // CPU time of all servers per cycle; 0 if unknown
@@ -67,14 +68,14 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	defer context.AfterFunc(ctx, closeAll)() // ends calls that have no context
 
 	var phase atomic.Int32
-	holders := make([]atomic.Int32, w.names)
+	holders, last := make([]atomic.Int32, w.names), make([]atomic.Int32, w.names)
 	workers := make([]*worker, w.goroutines)
 	for i := range workers {
 		m, err := clients[i%w.clients].mutex(fmt.Sprintf("%s-%d", c.name, i%w.names))
 		if err != nil {
 			return turn{}, err
 		}
-		workers[i] = &worker{id: int32(i + 1), mutex: m, holder: &holders[i%w.names], phase: &phase}
+		workers[i] = &worker{id: int32(i + 1), mutex: m, holder: &holders[i%w.names], last: &last[i%w.names], phase: &phase}
 	}
 
 	// The first cycle of each worker is slow: it opens connections and creates nodes.
@@ -97,10 +98,11 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	}
 
 	var waits []time.Duration
-	cycles := 0
+	cycles, passed := 0, 0
 	for _, w := range workers {
 		waits = append(waits, w.waits...)
 		cycles += w.cycles
+		passed += w.passed
 	}
 	if cycles == 0 || len(waits) == 0 {
 		return turn{}, errors.New("no cycle was completed")
@@ -108,6 +110,7 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	slices.Sort(waits)
 	return turn{
 		cycles:    float64(cycles) / elapsed.Seconds(),
+		passed:    float64(passed) / float64(cycles),
 		p99:       waits[len(waits)*99/100],
 		clientCPU: client / time.Duration(cycles),
 		serverCPU: server / time.Duration(cycles),
@@ -136,10 +139,12 @@ type worker struct {
 	id     int32 // not 0
 	mutex  mutex
 	holder *atomic.Int32 // the worker that has the lock, or 0
+	last   *atomic.Int32 // the worker that had it last
 	phase  *atomic.Int32
 
 	waits  []time.Duration
 	cycles int
+	passed int // cycles that followed one of another worker
 }
 
 // loop ends when the turn is over. A worker that waits at that moment first gets the lock,
@@ -164,6 +169,7 @@ func (w *worker) cycle(ctx context.Context) error {
 		w.waits = append(w.waits, time.Since(began))
 	}
 	overlap := w.holder.Swap(w.id) != 0
+	passed := w.last.Swap(w.id) != w.id
 	runtime.Gosched() // without a pause, two holders would hardly ever overlap
 	if w.holder.Swap(0) != w.id || overlap {
 		return errOverlap
@@ -173,6 +179,9 @@ func (w *worker) cycle(ctx context.Context) error {
 	}
 	if w.phase.Load() == measuring {
 		w.cycles++
+		if passed {
+			w.passed++
+		}
 	}
 	return nil
 }

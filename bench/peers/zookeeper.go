@@ -10,8 +10,8 @@ import (
 
 var zookeeperContestants = []contestant{
 	{name: "zk.Lock", waits: true, open: openZKLock},
-	{name: distlockName, waits: true, open: func(addrs []string, _ workload) (*client, error) {
-		l, err := zkbackend.New(addrs, nil, distlockOptions...)
+	{name: distlockName, waits: true, open: func(addrs []string, w workload) (*client, error) {
+		l, err := zkbackend.New(addrs, nil, distlockOptions(w)...)
 		return distlockClient(l, err, func() error { return nil })
 	}},
 }
