@@ -43,10 +43,11 @@ type Batcher[C, R any] struct {
 }
 
 type call[C, R any] struct {
-	c     C
-	ctx   context.Context
-	reply chan R
-	req   *request // nil if the call has not been sent
+	c        C
+	deadline time.Time // zero if there is none
+	reply    chan R    // for Do
+	done     func(R)   // for Go
+	req      *request  // nil if the call has not been sent
 }
 
 // A request carries the calls of several callers.
@@ -84,7 +85,8 @@ func (b *Batcher[C, R]) Do(ctx context.Context, c C) (reply R, sent bool, err er
 	if err := ctx.Err(); err != nil {
 		return reply, false, err
 	}
-	w := &call[C, R]{c: c, ctx: ctx, reply: make(chan R, 1)}
+	w := &call[C, R]{c: c, reply: make(chan R, 1)}
+	w.deadline, _ = ctx.Deadline()
 	if !b.add(w) {
 		return reply, false, ErrClosed
 	}
@@ -109,6 +111,16 @@ func (b *Batcher[C, R]) Do(ctx context.Context, c C) (reply R, sent bool, err er
 		w.req.cancel()
 	}
 	return reply, true, ctx.Err()
+}
+
+// Go is like Do, but does not wait, and the call cannot be canceled. Unless Go returns ErrClosed,
+// it passes the reply to done when the request has returned, which may be after the deadline.
+// done must not block.
+func (b *Batcher[C, R]) Go(deadline time.Time, c C, done func(R)) error {
+	if !b.add(&call[C, R]{c: c, deadline: deadline, done: done}) {
+		return ErrClosed
+	}
+	return nil
 }
 
 // Waiting returns the number of calls that have not been sent yet.
@@ -182,10 +194,9 @@ func (b *Batcher[C, R]) request() {
 	for i, w := range calls {
 		w.req = req
 		cs[i] = w.c
-		end, ok := w.ctx.Deadline()
-		limited = limited && ok
-		if end.After(latest) {
-			latest = end
+		limited = limited && !w.deadline.IsZero()
+		if w.deadline.After(latest) {
+			latest = w.deadline
 		}
 	}
 	var ctx context.Context
@@ -211,7 +222,11 @@ func (b *Batcher[C, R]) request() {
 	b.coming = b.finish(req) || b.coming
 	b.mu.Unlock()
 	for i, r := range replies {
-		calls[i].reply <- r
+		if w := calls[i]; w.done != nil {
+			w.done(r)
+		} else {
+			w.reply <- r
+		}
 	}
 	// Many callers make their next call as soon as they have a reply. Let them run first, so
 	// that the next request carries these calls too.

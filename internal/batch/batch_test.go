@@ -281,3 +281,28 @@ func BenchmarkLoneCall(b *testing.B) {
 		}
 	}
 }
+
+// Calls of Go share requests, and each gets its own reply.
+func TestGo(t *testing.T) {
+	run(t, 1, 10, func(t *testing.T, s *server, b *Batcher[string, string]) {
+		var wg sync.WaitGroup
+		for _, c := range []string{"a", "b", "c"} {
+			wg.Add(1)
+			if err := b.Go(time.Now().Add(time.Second), c, func(r string) {
+				defer wg.Done()
+				if r != c+"!" {
+					t.Errorf("reply to %q is %q", c, r)
+				}
+			}); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		wg.Wait()
+		s.want(t, "[a]", "[b c]")
+		b.Close()
+		if err := b.Go(time.Time{}, "d", func(string) { t.Error("reply after Close") }); !errors.Is(err, ErrClosed) {
+			t.Errorf("Go after Close: %v", err)
+		}
+	})
+}
