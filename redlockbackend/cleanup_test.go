@@ -184,7 +184,7 @@ func TestEarlierTryArrivesLate(t *testing.T) {
 			}
 			for i, n := range r.nodes {
 				r.deleteKey(i, name)
-				if v, err := l.acquireOn(t.Context(), n, 1, uint64(time.Now().UnixMicro()/10)); err != nil || v.verdict != "dead" {
+				if v, err := l.acquireOn(n, 1, uint64(time.Now().UnixMicro()/10)); err != nil || v.verdict != "dead" {
 					t.Errorf("node %d answers the first try with %+v, %v", i+1, v, err)
 				}
 			}

@@ -27,6 +27,7 @@ var capabilities = driver.Capabilities{
 	MinTTL:     minTTL,
 	MaxTTL:     maxTTL,
 	TTLQuantum: time.Millisecond,
+	Prompt:     true,
 }
 
 // redlockDriver implements driver.Driver and the optional interfaces that are listed below.
@@ -96,6 +97,7 @@ func (d *redlockDriver) Close(ctx context.Context) error {
 	d.subscriptions.clear()
 	for _, n := range d.nodes {
 		d.start(func() { d.unsubscribe(n) })
+		defer n.calls.Close()
 	}
 	d.mu.Lock()
 	d.closed = true
@@ -112,6 +114,26 @@ func (d *redlockDriver) Close(ctx context.Context) error {
 		return context.Cause(ctx)
 	}
 	return nil
+}
+
+// begin makes Close wait until end is called.
+func (d *redlockDriver) begin() (end func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.closed { // a call that started before Close is still running
+		return func() {}
+	}
+	d.requests.Add(1)
+	return d.requests.Done
+}
+
+// start runs fn in a goroutine that Close waits for.
+func (d *redlockDriver) start(fn func()) {
+	end := d.begin()
+	go func() {
+		defer end()
+		fn()
+	}()
 }
 
 // longTimeout limits the wait for nodes in operations whose duration does not shorten the

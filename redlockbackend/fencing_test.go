@@ -122,7 +122,7 @@ func TestSecondRound(t *testing.T) {
 		name := testbed.Name(t)
 		l := r.lock(request(name))
 		try, _ := l.nextTry()
-		v, err := l.acquireOn(t.Context(), r.nodes[0], try, now()-minute)
+		v, err := l.acquireOn(r.nodes[0], try, now()-minute)
 		if err != nil || v.verdict != "granted" || v.counter < now()-300_000 {
 			t.Errorf("first proposal a minute behind: %+v, %v; want the verdict granted and a counter near the node's time", v, err)
 		}
@@ -167,7 +167,7 @@ func TestNodeVotes(t *testing.T) {
 		}
 		l := r.lock(request(name))
 		number := at + uint64(c.number)
-		v, err := l.acquireOn(t.Context(), n, 1, number)
+		v, err := l.acquireOn(n, 1, number)
 		if err != nil || v.verdict != c.want {
 			t.Errorf("counter now%+d, proposal now%+d: %v, %v; want %v", c.counter, c.number, v.verdict, err, c.want)
 			continue
@@ -175,17 +175,17 @@ func TestNodeVotes(t *testing.T) {
 		// If the node has not accepted the number, it accepts its counter + 1 in the second
 		// round.
 		if v.verdict == granted {
-			if w, err := l.acceptOn(t.Context(), n, 1, v.counter+1); err != nil || w.verdict != accepted {
+			if w, err := l.acceptOn(n, 1, v.counter+1); err != nil || w.verdict != accepted {
 				t.Errorf("second round with %d + 1: %v, %v", v.counter, w.verdict, err)
 			}
-			if w, err := l.acceptOn(t.Context(), n, 1, v.counter+1); err != nil || w.verdict != accepted {
+			if w, err := l.acceptOn(n, 1, v.counter+1); err != nil || w.verdict != accepted {
 				t.Errorf("the same request again: %v, %v", w.verdict, err)
 			}
-			if w, err := l.acceptOn(t.Context(), n, 1, v.counter); err != nil || w.verdict != "behind" {
+			if w, err := l.acceptOn(n, 1, v.counter); err != nil || w.verdict != "behind" {
 				t.Errorf("second round with the counter itself: %v, %v", w.verdict, err)
 			}
 		}
-		if w, err := r.lock(request(name)).acceptOn(t.Context(), n, 1, at+7200*second); err != nil || w.verdict != "lost" {
+		if w, err := r.lock(request(name)).acceptOn(n, 1, at+7200*second); err != nil || w.verdict != "lost" {
 			t.Errorf("second round of an owner without the lock: %v, %v", w.verdict, err)
 		}
 	}

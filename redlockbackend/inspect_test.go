@@ -127,7 +127,7 @@ func TestLateRequestsAfterRemove(t *testing.T) {
 		if reply, err := refill.Script.Run(t.Context(), r.raw[i], refill.Keys, refill.Args...); err != nil || reply != int64(0) {
 			t.Errorf("node %d answers a late refill with %v, %v", i+1, reply, err)
 		}
-		if v, err := g.acquireOn(t.Context(), n, g.try, g.Number+1); err != nil || v.verdict != "dead" {
+		if v, err := g.acquireOn(n, g.try, g.Number+1); err != nil || v.verdict != "dead" {
 			t.Errorf("node %d answers a late acquire with %+v, %v", i+1, v, err)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	_ "embed"
 	"strconv"
 
+	"example.com/distlock/driver"
 	"example.com/distlock/internal/redisnode"
 )
 
@@ -38,6 +39,13 @@ var (
 	releaseScript = redisnode.NewScript(releaseSource)
 	refillScript  = redisnode.NewScript(refillSource)
 )
+
+// keys contains the names of the keys and the channel of one lock.
+type keys struct{ lock, clock, dead, hints string }
+
+func (d *redlockDriver) keys(r driver.Request) keys {
+	return keys{d.layout.Lock(r.Name), d.layout.Clock(r.Name), d.layout.Dead(r.Name, r.Owner), d.layout.Hints(r.Name)}
+}
 
 // wireOwner returns the owner as it appears in the value of a lock key.
 func wireOwner(owner string, try uint64) string {

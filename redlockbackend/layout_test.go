@@ -97,12 +97,12 @@ func TestWrittenValues(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v", when, got, want)
 		}
 	}
-	v, err := l.acquireOn(t.Context(), r.nodes[0], 1, now-3600*second)
+	v, err := l.acquireOn(r.nodes[0], 1, now-3600*second)
 	if err != nil {
 		t.Fatal(err)
 	}
 	check("granted", 0)
-	if _, err := l.acceptOn(t.Context(), r.nodes[0], 1, v.counter+1); err != nil {
+	if _, err := l.acceptOn(r.nodes[0], 1, v.counter+1); err != nil {
 		t.Fatal(err)
 	}
 	check("accepted in the second round", v.counter+1)
@@ -115,7 +115,7 @@ func TestWrittenValues(t *testing.T) {
 	if _, err := sub.Receive(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := l.releaseOn(t.Context(), r.nodes[0], 1); err != nil {
+	if _, err := l.releaseOn(r.nodes[0], 1); err != nil {
 		t.Fatal(err)
 	}
 	msg, err := sub.ReceiveMessage(t.Context())
@@ -125,7 +125,7 @@ func TestWrittenValues(t *testing.T) {
 
 	want.Owner = req.Owner + ".2"
 	number := uint64(time.Now().UnixMicro() / 10)
-	if _, err := l.acquireOn(t.Context(), r.nodes[0], 2, number); err != nil {
+	if _, err := l.acquireOn(r.nodes[0], 2, number); err != nil {
 		t.Fatal(err)
 	}
 	check("accepted in the first round", number)

@@ -1,7 +1,6 @@
 package redlockbackend
 
 import (
-	"context"
 	"sync"
 	"time"
 )
@@ -31,22 +30,28 @@ func (o *leftovers) add(tries ...leftover) {
 	}
 }
 
-// remove releases the leftovers on n. It is called when n has answered a request.
-func (o *leftovers) remove(n *node) {
+// removeLeftovers releases the leftovers on n in the background. It is called when n has
+// answered a request.
+func (d *redlockDriver) removeLeftovers(n *node) {
+	o := &n.leftovers
 	o.mu.Lock()
 	tries := o.tries
 	o.tries = nil
 	o.mu.Unlock()
-	for i, t := range tries {
-		if time.Now().After(t.expires) {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(context.Background(), t.lock.d.longTimeout())
-		_, err := t.lock.releaseOn(ctx, n, t.try)
-		cancel()
-		if err != nil { // releaseOn has added t again
-			o.add(tries[i+1:]...)
-			return
-		}
+	if len(tries) == 0 {
+		return
 	}
+	d.start(func() {
+		result := make(chan error, 1)
+		for i, t := range tries {
+			if time.Now().After(t.expires) {
+				continue
+			}
+			t.lock.startRelease(n, time.Now().Add(d.longTimeout()), t.try, func(_ bool, err error) { result <- err })
+			if <-result != nil { // startRelease has added t again
+				o.add(tries[i+1:]...)
+				return
+			}
+		}
+	})
 }

@@ -15,8 +15,9 @@ import (
 type lock struct {
 	d        *redlockDriver
 	req      driver.Request
+	keys     keys
 	try      uint64          // the latest try
-	answered []chan struct{} // one for each node, closed when acquireOn has returned
+	answered []chan struct{} // one for each node, closed when the acquire has a result there
 	number   uint64          // the number that a majority has accepted
 
 	mu       sync.Mutex // guards the fields below
@@ -32,7 +33,7 @@ type nodeState struct {
 }
 
 func (d *redlockDriver) NewLock(r driver.Request) driver.Lock {
-	return &lock{d: d, req: r, nodes: make([]nodeState, len(d.nodes))}
+	return &lock{d: d, req: r, keys: d.keys(r), nodes: make([]nodeState, len(d.nodes))}
 }
 
 // drift returns the margin for clocks that run at different speeds, and for Redis, which
@@ -86,11 +87,14 @@ func (l *lock) acquire(ctx context.Context) (again bool, err error) {
 	d, start := l.d, time.Now()
 	try, answered := l.nextTry()
 	proposal := uint64(d.clock().UnixMicro() / 10)
+	r := newRound(d, l.timeout(), func(n *node, deadline time.Time, done func(vote, error)) {
+		l.startAcquire(n, deadline, try, proposal, func(v vote, err error) {
+			close(answered[n.index])
+			done(v, err)
+		})
+	})
 	var b ballot
-	failed := ask(ctx, d, d.nodes, l.timeout(), func(ctx context.Context, n *node) (vote, error) {
-		defer close(answered[n.index])
-		return l.acquireOn(ctx, n, try, proposal)
-	}, func(n *node, v vote) bool {
+	failed := r.ask(ctx, d.nodes, func(n *node, v vote) bool {
 		b.add(n, v)
 		return b.accepted >= d.quorum
 	})
@@ -119,9 +123,9 @@ func (l *lock) agree(ctx context.Context, b *ballot) (again bool, err error) {
 	d, try := l.d, l.try
 	number, voters := b.nextNumber(d.quorum)
 	accepted, refused := 0, 0
-	failed := ask(ctx, d, voters, l.timeout(), func(ctx context.Context, n *node) (vote, error) {
-		return l.acceptOn(ctx, n, try, number)
-	}, func(_ *node, v vote) bool {
+	failed := newRound(d, l.timeout(), func(n *node, deadline time.Time, done func(vote, error)) {
+		l.startAccept(n, deadline, try, number, done)
+	}).ask(ctx, voters, func(_ *node, v vote) bool {
 		if v.verdict == "accepted" {
 			accepted++
 		} else {
@@ -155,34 +159,46 @@ func (l *lock) nextTry() (try uint64, answered []chan struct{}) {
 	return l.try, l.answered
 }
 
-func (l *lock) acquireOn(ctx context.Context, n *node, try, number uint64) (vote, error) {
-	key, sends := l.d.layout.Lock(l.req.Name), &redisnode.Sends{TTL: l.req.TTL}
-	reply, err := acquireScript.Run(ctx, n.c, []string{key, l.d.layout.Clock(l.req.Name), l.d.layout.Dead(l.req.Name, l.req.Owner)},
-		l.req.Owner, try, number, l.req.TTL.Milliseconds(), l.req.Metadata, sends)
-	if redisnode.WrongType(err) {
-		err = redisnode.Conflict(key)
-	}
-	if err != nil {
-		return vote{}, err
-	}
-	v, err := parseVote(reply)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	s := &l.nodes[n.index]
-	if !sends.Doubt() {
-		s.unresolved--
-	}
-	s.has = s.has || v.granted()
-	return v, err
+// startAcquire asks n for the lock, and proposes number.
+func (l *lock) startAcquire(n *node, deadline time.Time, try, number uint64, done func(vote, error)) {
+	sends := &redisnode.Sends{TTL: l.req.TTL}
+	n.run(deadline, redisnode.Call{
+		Script: acquireScript,
+		Keys:   []string{l.keys.lock, l.keys.clock, l.keys.dead},
+		Args:   []any{l.req.Owner, try, number, l.req.TTL.Milliseconds(), l.req.Metadata, sends},
+	}, func(r redisnode.Reply) {
+		if redisnode.WrongType(r.Err) {
+			r.Err = redisnode.Conflict(l.keys.lock)
+		}
+		if r.Err != nil {
+			done(vote{}, r.Err)
+			return
+		}
+		v, err := parseVote(r.Value)
+		l.mu.Lock()
+		s := &l.nodes[n.index]
+		if !sends.Doubt() {
+			s.unresolved--
+		}
+		s.has = s.has || v.granted()
+		l.mu.Unlock()
+		done(v, err)
+	})
 }
 
-func (l *lock) acceptOn(ctx context.Context, n *node, try, number uint64) (vote, error) {
-	reply, err := acceptScript.Run(ctx, n.c, []string{l.d.layout.Lock(l.req.Name), l.d.layout.Clock(l.req.Name)},
-		l.req.Owner, try, number)
-	if err != nil {
-		return vote{}, err
-	}
-	return parseVote(reply)
+// startAccept proposes the number of the second round to n.
+func (l *lock) startAccept(n *node, deadline time.Time, try, number uint64, done func(vote, error)) {
+	n.run(deadline, redisnode.Call{
+		Script: acceptScript,
+		Keys:   []string{l.keys.lock, l.keys.clock},
+		Args:   []any{l.req.Owner, try, number},
+	}, func(r redisnode.Reply) {
+		if r.Err != nil {
+			done(vote{}, r.Err)
+			return
+		}
+		done(parseVote(r.Value))
+	})
 }
 
 // Release removes the lock from all nodes. It succeeds when a majority of the nodes no
@@ -211,16 +227,25 @@ func (l *lock) Release(ctx context.Context) error {
 // these two numbers.
 func (l *lock) release(ctx context.Context, enough func(had, not int) bool) (had, not int, failed []NodeError) {
 	try, answered := l.try, l.answered
-	failed = ask(ctx, l.d, l.d.nodes, l.d.longTimeout(), func(ctx context.Context, n *node) (bool, error) {
+	r := newRound(l.d, l.d.longTimeout(), func(n *node, deadline time.Time, done func(bool, error)) {
+		select {
+		case <-answered[n.index]:
+			l.startRelease(n, deadline, try, done)
+			return
+		default:
+		}
 		// The program may release the lock before the slower nodes have answered the
 		// acquire. Usually they answer a moment later. A release that is sent earlier must
 		// leave a tombstone there, a key that can exist as long as the TTL.
-		select {
-		case <-answered[n.index]:
-		case <-time.After(l.d.opt.NodeTimeout / 2):
-		}
-		return l.releaseOn(ctx, n, try)
-	}, func(_ *node, removed bool) bool {
+		go func() {
+			select {
+			case <-answered[n.index]:
+			case <-time.After(l.d.opt.NodeTimeout / 2):
+			}
+			l.startRelease(n, deadline, try, done)
+		}()
+	})
+	failed = r.ask(ctx, l.d.nodes, func(_ *node, removed bool) bool {
 		if removed {
 			had++
 		} else {
@@ -231,11 +256,11 @@ func (l *lock) release(ctx context.Context, enough func(had, not int) bool) (had
 	return had, not, failed
 }
 
-// releaseOn removes the lock from n. It reports whether n had the lock, or may have had it.
-func (l *lock) releaseOn(ctx context.Context, n *node, try uint64) (had bool, err error) {
+// startRelease removes the lock from n. It tells done whether n had the lock, or may have had it.
+func (l *lock) startRelease(n *node, deadline time.Time, try uint64, done func(had bool, err error)) {
 	l.mu.Lock()
 	s := &l.nodes[n.index]
-	had = s.removed == try // an earlier release has removed the lock, or may have removed it
+	had := s.removed == try // an earlier release has removed the lock, or may have removed it
 	unresolved := s.unresolved > 0
 	needed := s.has || unresolved
 	if needed {
@@ -243,26 +268,31 @@ func (l *lock) releaseOn(ctx context.Context, n *node, try uint64) (had bool, er
 	}
 	l.mu.Unlock()
 	if !needed {
-		return had, nil
+		done(had, nil)
+		return
 	}
 	sends := &redisnode.Sends{TTL: l.req.TTL, Before: unresolved}
-	reply, err := releaseScript.Run(ctx, n.c, []string{l.d.layout.Lock(l.req.Name), l.d.layout.Dead(l.req.Name, l.req.Owner)},
-		l.req.Owner, try, sends, l.d.layout.Hints(l.req.Name), l.req.Name)
-	removed := false
-	if err == nil {
-		removed, err = parseCount(reply)
-	} else if redisnode.WrongType(err) { // the key holds data of another program
-		err = nil
-	}
-	if err != nil {
-		n.leftovers.add(leftover{l, try, time.Now().Add(l.req.TTL)})
-		removed = sends.Count() > 0
-	}
-	had = had || removed || sends.Count() > 1
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !had && s.removed == try {
-		s.removed = 0
-	}
-	return had, err
+	n.run(deadline, redisnode.Call{
+		Script: releaseScript,
+		Keys:   []string{l.keys.lock, l.keys.dead},
+		Args:   []any{l.req.Owner, try, sends, l.keys.hints, l.req.Name},
+	}, func(r redisnode.Reply) {
+		removed, err := false, r.Err
+		if err == nil {
+			removed, err = parseCount(r.Value)
+		} else if redisnode.WrongType(err) { // the key holds data of another program
+			err = nil
+		}
+		if err != nil {
+			n.leftovers.add(leftover{l, try, time.Now().Add(l.req.TTL)})
+			removed = sends.Count() > 0
+		}
+		had := had || removed || sends.Count() > 1
+		l.mu.Lock()
+		if !had && s.removed == try {
+			s.removed = 0
+		}
+		l.mu.Unlock()
+		done(had, err)
+	})
 }

@@ -126,7 +126,7 @@ func TestAcquireAgain(t *testing.T) {
 		return true
 	})
 	// A late release of the first try must not remove the lock of the second try.
-	if _, err := first.releaseOn(t.Context(), r.nodes[0], 1); err != nil {
+	if _, err := first.releaseOn(r.nodes[0], 1); err != nil {
 		t.Error(err)
 	}
 	if r.countNodes(name, owner) != 5 {
@@ -149,7 +149,7 @@ func TestAcquireArrivesAfterRelease(t *testing.T) {
 		eventually(t, "the node has a tombstone", func() bool { // Release waits only for a majority
 			return r.raw[n.index].Exists(t.Context(), r.layout.Dead(name, l.req.Owner)).Val() == 1
 		})
-		if v, err := l.acquireOn(t.Context(), n, try, uint64(time.Now().UnixMicro()/10)); err != nil || v.verdict != "dead" {
+		if v, err := l.acquireOn(n, try, uint64(time.Now().UnixMicro()/10)); err != nil || v.verdict != "dead" {
 			t.Errorf("a late request: %+v, %v", v, err)
 		}
 	}

@@ -313,3 +313,23 @@ func wantQuorum(t testing.TB, err error, isPermanent bool) *QuorumError {
 	}
 	return q
 }
+
+// await starts a request and waits for its result.
+func await[T any](start func(deadline time.Time, done func(T, error))) (T, error) {
+	result := make(chan answer[T], 1)
+	start(time.Now().Add(ttl), func(v T, err error) { result <- answer[T]{value: v, err: err} })
+	a := <-result
+	return a.value, a.err
+}
+
+func (l *lock) acquireOn(n *node, try, number uint64) (vote, error) {
+	return await(func(end time.Time, done func(vote, error)) { l.startAcquire(n, end, try, number, done) })
+}
+
+func (l *lock) acceptOn(n *node, try, number uint64) (vote, error) {
+	return await(func(end time.Time, done func(vote, error)) { l.startAccept(n, end, try, number, done) })
+}
+
+func (l *lock) releaseOn(n *node, try uint64) (bool, error) {
+	return await(func(end time.Time, done func(bool, error)) { l.startRelease(n, end, try, done) })
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/batch"
 	"example.com/distlock/internal/redisnode"
 )
 
@@ -20,18 +21,25 @@ type node struct {
 	index     int
 	name      string // "node 2 (127.0.0.1:6379)"
 	c         redis.UniversalClient
+	calls     *batch.Batcher[redisnode.Call, redisnode.Reply]
 	silent    atomic.Bool            // the node did not answer the previous request
 	runID     atomic.Pointer[string] // run_id of the server; nil until check has succeeded
 	listener  listener
 	leftovers leftovers
 }
 
-func newNode(i int, c redis.UniversalClient) *node {
+func (d *redlockDriver) newNode(i int, c redis.UniversalClient) *node {
 	addr := ""
 	if o, ok := c.(interface{ Options() *redis.Options }); ok {
 		addr = " (" + o.Options().Addr + ")"
 	}
-	return &node{index: i, name: fmt.Sprintf("node %d%s", i+1, addr), c: c}
+	n := &node{index: i, name: fmt.Sprintf("node %d%s", i+1, addr), c: c}
+	// With one request in flight, a node that lags behind the majority catches up in one round trip.
+	n.calls = batch.New(1, 256, func(ctx context.Context, calls []redisnode.Call) []redisnode.Reply {
+		return d.roundTrip(ctx, n, calls)
+	})
+	n.calls.Slow = min(n.calls.Slow, d.opt.NodeTimeout/10) // the wait to be sent is part of NodeTimeout
+	return n
 }
 
 var (
@@ -39,91 +47,24 @@ var (
 	errSameServer = errors.New("each node must be a separate server")
 )
 
-// ask sends a request to all nodes at the same time. It passes the answers to the function
-// enough, one at a time. It returns when enough returns true, when all nodes have answered,
-// or after timeout. failed contains the errors of the nodes that had not succeeded by then.
-//
-// Once a majority has answered, ask waits for the other nodes for at most NodeTimeout. Their
-// answers may be decisive, since nodes of the majority may have refused. ask does not wait
-// for nodes that did not answer the previous request. Otherwise each attempt to acquire a lock
-// would wait for a dead node, and would block the lock on the live nodes for that long.
-//
-// Requests continue in the background until timeout, so that the lock is also acquired
-// or released on slow nodes.
-func ask[T any](ctx context.Context, d *redlockDriver, nodes []*node, timeout time.Duration,
-	send func(context.Context, *node) (T, error), enough func(*node, T) bool) (failed []NodeError) {
-	type answer struct {
-		node  *node
-		value T
-		err   error
+// run runs a script on n, and passes the reply to done, which must not block. Calls that are made
+// at about the same time share a round trip.
+func (n *node) run(deadline time.Time, c redisnode.Call, done func(redisnode.Reply)) {
+	if err := n.calls.Go(deadline, c, done); err != nil {
+		done(redisnode.Reply{Err: err})
 	}
-	answers := make(chan answer, len(nodes))
-	var expected []*node // nodes that have not answered yet, but did answer the previous request
-	for _, n := range nodes {
-		if !n.silent.Load() {
-			expected = append(expected, n)
-		}
-		d.start(func() {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-			defer cancel()
-			a := answer{node: n}
-			if a.err = d.check(ctx, n); a.err == nil {
-				a.value, a.err = send(ctx, n)
-			}
-			n.silent.Store(a.err != nil && !isAnswer(a.err))
-			answers <- a
-			if a.err == nil {
-				n.leftovers.remove(n)
-			}
-		})
-	}
-	open := slices.Clone(nodes) // nodes that have not answered yet
-	var minorityEnd <-chan time.Time
-	for end := time.After(timeout); len(open) > 0; {
-		if len(open) <= len(d.nodes)-d.quorum {
-			if len(expected) == 0 {
-				break
-			}
-			if minorityEnd == nil {
-				minorityEnd = time.After(d.opt.NodeTimeout)
-			}
-		}
-		select {
-		case a := <-answers:
-			answered := func(n *node) bool { return n == a.node }
-			open, expected = slices.DeleteFunc(open, answered), slices.DeleteFunc(expected, answered)
-			if a.err != nil {
-				failed = append(failed, nodeError(a.node, a.err))
-			} else if enough(a.node, a.value) {
-				return failed
-			}
-			continue
-		case <-end:
-		case <-minorityEnd:
-		case <-ctx.Done():
-		}
-		break
-	}
-	for _, n := range open {
-		err := context.Cause(ctx)
-		if err == nil {
-			n.silent.Store(true)
-			err = errNoAnswer
-		}
-		failed = append(failed, nodeError(n, err))
-	}
-	return failed
 }
 
-// start runs fn in a goroutine that Close waits for.
-func (d *redlockDriver) start(fn func()) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.closed { // a call that started before Close is still running
-		go fn()
-		return
+// roundTrip sends the calls that run has gathered.
+func (d *redlockDriver) roundTrip(ctx context.Context, n *node, calls []redisnode.Call) []redisnode.Reply {
+	if err := d.check(ctx, n); err != nil {
+		return slices.Repeat([]redisnode.Reply{{Err: err}}, len(calls))
 	}
-	d.requests.Go(fn)
+	if len(calls) == 1 { // go-redis opens extra connections for pipelines
+		v, err := calls[0].Script.Run(ctx, n.c, calls[0].Keys, calls[0].Args...)
+		return []redisnode.Reply{{Value: v, Err: err}}
+	}
+	return redisnode.RunAll(ctx, n.c, calls, nil)
 }
 
 // isAnswer reports whether err shows that the server has answered.

@@ -150,7 +150,7 @@ func runAll(ctx context.Context, n *node, locks []driver.Lock, call func(*lock) 
 func (l *lock) extendCall() redisnode.Call {
 	return redisnode.Call{
 		Script: redisnode.Extend,
-		Keys:   []string{l.d.layout.Lock(l.req.Name)},
+		Keys:   []string{l.keys.lock},
 		Args:   []any{wireOwner(l.req.Owner, l.try), l.req.TTL.Milliseconds()},
 	}
 }
@@ -159,7 +159,7 @@ func (l *lock) refillCall(renewed time.Time) redisnode.Call {
 	left := max(validity(l.req.TTL, time.Since(renewed)), time.Millisecond)
 	return redisnode.Call{
 		Script: refillScript,
-		Keys:   []string{l.d.layout.Lock(l.req.Name), l.d.layout.Clock(l.req.Name), l.d.layout.Dead(l.req.Name, l.req.Owner)},
+		Keys:   []string{l.keys.lock, l.keys.clock, l.keys.dead},
 		Args:   []any{l.req.Owner, l.try, l.number, left.Milliseconds(), l.req.TTL.Milliseconds(), l.req.Metadata},
 	}
 }

@@ -24,9 +24,8 @@ func (v vote) granted() bool { return v.verdict == "accepted" || v.verdict == "g
 
 func parseVote(reply any) (vote, error) {
 	f, _ := reply.([]any)
-	bad := fmt.Errorf("unexpected reply %v", reply)
 	if len(f) < 2 {
-		return vote{}, bad
+		return vote{}, unexpected(reply)
 	}
 	var v vote
 	v.verdict, _ = f[0].(string)
@@ -54,15 +53,17 @@ func parseVote(reply any) (vote, error) {
 			}
 		}
 	}
-	return vote{}, bad
+	return vote{}, unexpected(reply)
 }
+
+func unexpected(reply any) error { return fmt.Errorf("unexpected reply %v", reply) }
 
 // parseCount parses a reply that must be 1 or 0. Any other reply is an error, and so never
 // counts as success.
 func parseCount(reply any) (bool, error) {
 	n, ok := reply.(int64)
 	if !ok || n != 0 && n != 1 {
-		return false, fmt.Errorf("unexpected reply %v", reply)
+		return false, unexpected(reply)
 	}
 	return n == 1, nil
 }

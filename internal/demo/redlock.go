@@ -161,26 +161,35 @@ type voteHook struct {
 
 func (voteHook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
-func (voteHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
+func (h voteHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		err := next(ctx, cmds)
+		for _, cmd := range cmds {
+			h.show(cmd)
+		}
+		return err
+	}
 }
 
 func (h voteHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	var key any = redisnode.Layout{Prefix: h.p.Prefix}.Lock(h.p.Lock)
 	return func(ctx context.Context, cmd redis.Cmder) error {
-		err := next(ctx, cmd)
-		script, ok := cmd.(*redis.Cmd)
-		if !ok || !slices.Contains(cmd.Args(), key) {
-			return err
-		}
-		who := fmt.Sprint("node ", h.node+1)
-		switch reply, _ := script.Val().([]any); {
-		case len(reply) == 0:
-		case reply[0] == "accepted", reply[0] == "granted":
-			h.p.send(message{Who: who, Text: "grants the key"})
-		case reply[0] == "held":
-			h.p.send(message{Who: who, Text: fmt.Sprintf("refuses: %s has the key", reply[len(reply)-1])})
-		}
-		return err
+		defer h.show(cmd)
+		return next(ctx, cmd)
+	}
+}
+
+func (h voteHook) show(cmd redis.Cmder) {
+	var key any = redisnode.Layout{Prefix: h.p.Prefix}.Lock(h.p.Lock)
+	script, ok := cmd.(*redis.Cmd)
+	if !ok || !slices.Contains(cmd.Args(), key) {
+		return
+	}
+	who := fmt.Sprint("node ", h.node+1)
+	switch reply, _ := script.Val().([]any); {
+	case len(reply) == 0:
+	case reply[0] == "accepted", reply[0] == "granted":
+		h.p.send(message{Who: who, Text: "grants the key"})
+	case reply[0] == "held":
+		h.p.send(message{Who: who, Text: fmt.Sprintf("refuses: %s has the key", reply[len(reply)-1])})
 	}
 }
