@@ -252,7 +252,7 @@ func (a *acquisition) newServerLock(ctx context.Context) (*serverLock, error) {
 	_, _ = rand.Read(id[:]) // never fails
 	l.lock = a.c.d.NewLock(driver.Request{
 		Name: a.name, Owner: base64.RawURLEncoding.EncodeToString(id[:]), TTL: a.ttl, Metadata: a.cfg.metadata,
-		Session: l.s.server, Lost: l.onLost,
+		Waits: !a.try, Session: l.s.server, Lost: l.onLost,
 	})
 	if l.s.server == nil {
 		l.s.lock = l.lock

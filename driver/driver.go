@@ -149,6 +149,11 @@ type Request struct {
 	TTL      time.Duration // within the limits of Capabilities
 	Metadata string        // stored with the lock, for people
 
+	// Waits is true if the caller tries again after a HeldError, and false for TryLock. If it
+	// is true, the driver may refuse a lock that another owner is probably about to get. It must
+	// then set a short HeldError.Remaining.
+	Waits bool
+
 	// Session is the session that carries the lock. It is nil unless the driver is a
 	// SessionDriver.
 	Session Session
