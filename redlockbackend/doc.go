@@ -58,7 +58,11 @@
 // The client sends each request to all nodes at the same time, as described in
 // https://redis.io/docs/latest/develop/use/patterns/distributed-locks/. The time that it
 // takes to acquire a lock is subtracted from the TTL. If no majority grants the lock, the
-// client releases it on the nodes that did.
+// client releases it on the nodes that did. Concurrent calls share round trips to each node.
+//
+// While clients compete for a lock, waiters first ask one node, which the previous holder has
+// chosen. Only the waiter that gets the lock there asks the other nodes, so waiters rarely split
+// the vote. If that node fails or is slow, they ask all nodes. TryLock always asks all nodes.
 //
 // A renewal also needs a majority. It gives the lock back to nodes that have lost it.
 // Otherwise a lock that is held for a long time could lose its majority node by node. If a

@@ -15,7 +15,7 @@ import (
 //	<prefix>:{b}:clock         string   the largest number accepted in the bucket; no expiry
 //	<prefix>:{b}:dead:<owner>  string   tombstone: the tries of the owner up to this one are over
 //	<prefix>:{b}:done:<name>   string   a mark: the work of the lock is done; a copy of the lock
-//	<prefix>:{b}:hints         channel  releases; the message is <owner>.<try> <name>
+//	<prefix>:{b}:hints         channel  releases; the message is <owner>.<try>[*] <name>
 //
 // In the value of a lock key, the owner is <owner>.<try>, and the number is the one that this
 // node has accepted, or 0. See docs/wire.md for the details and test vectors.

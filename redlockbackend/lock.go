@@ -22,6 +22,7 @@ type lock struct {
 
 	mu       sync.Mutex // guards the fields below
 	released bool       // Release was called, so no node may get the lock back
+	gate     *node      // the gate for the next owner; nil unless the lock was acquired
 	nodes    []nodeState
 }
 
@@ -51,7 +52,11 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 	const maxTries = 6
 	for i := 1; ; i++ {
 		start := time.Now()
-		again, err := l.acquire(ctx)
+		r, proposal := l.firstRound()
+		if held := l.askGate(ctx, r); held != nil {
+			return 0, held // no node has granted the lock
+		}
+		again, err := l.acquire(ctx, r, proposal, start)
 		if err == nil {
 			return l.number, nil
 		}
@@ -81,18 +86,23 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// acquire makes one try. If it fails and again is true, the next try is likely to succeed.
-// Then the caller should keep the nodes that have granted the lock, and try again soon.
-func (l *lock) acquire(ctx context.Context) (again bool, err error) {
-	d, start := l.d, time.Now()
+// firstRound starts a try. It returns its first round, which has sent nothing yet, and the number
+// that the round proposes.
+func (l *lock) firstRound() (*round[vote], uint64) {
 	try, answered := l.nextTry()
-	proposal := uint64(d.clock().UnixMicro() / 10)
-	r := newRound(d, l.timeout(), func(n *node, deadline time.Time, done func(vote, error)) {
+	proposal := uint64(l.d.clock().UnixMicro() / 10)
+	return newRound(l.d, l.timeout(), func(n *node, deadline time.Time, done func(vote, error)) {
 		l.startAcquire(n, deadline, try, proposal, func(v vote, err error) {
 			close(answered[n.index])
 			done(v, err)
 		})
-	})
+	}), proposal
+}
+
+// acquire completes a try. If it fails and again is true, the next try is likely to succeed.
+// Then the caller should keep the nodes that have granted the lock, and try again soon.
+func (l *lock) acquire(ctx context.Context, r *round[vote], proposal uint64, start time.Time) (again bool, err error) {
+	d := l.d
 	var b ballot
 	failed := r.ask(ctx, d.nodes, func(n *node, v vote) bool {
 		b.add(n, v)
@@ -114,6 +124,9 @@ func (l *lock) acquire(ctx context.Context) (again bool, err error) {
 	if took := time.Since(start); validity(l.req.TTL, took) <= 0 {
 		return false, fmt.Errorf("a majority granted the lock, but that took %v, which is too long for a TTL of %v", took, l.req.TTL)
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.gate = b.granted[0]
 	return false, nil
 }
 
@@ -266,6 +279,10 @@ func (l *lock) startRelease(n *node, deadline time.Time, try uint64, done func(h
 	if needed {
 		s.removed = max(s.removed, try)
 	}
+	suffix := ""
+	if n == l.gate {
+		suffix = gateSuffix
+	}
 	l.mu.Unlock()
 	if !needed {
 		done(had, nil)
@@ -275,7 +292,7 @@ func (l *lock) startRelease(n *node, deadline time.Time, try uint64, done func(h
 	n.run(deadline, redisnode.Call{
 		Script: releaseScript,
 		Keys:   []string{l.keys.lock, l.keys.dead},
-		Args:   []any{l.req.Owner, try, sends, l.keys.hints, l.req.Name},
+		Args:   []any{l.req.Owner, try, sends, l.keys.hints, l.req.Name, suffix},
 	}, func(r redisnode.Reply) {
 		removed, err := false, r.Err
 		if err == nil {

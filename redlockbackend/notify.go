@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -62,7 +63,7 @@ func (d *redlockDriver) subscribe(ctx context.Context, n *node, channel string) 
 			return err
 		}
 		l.ps, l.channels = ps, make(map[string]bool)
-		go d.subscriptions.listen(ps, d.quorum)
+		go d.subscriptions.listen(n, ps, d.quorum)
 	}
 	l.channels[channel] = true
 	return nil
@@ -98,6 +99,9 @@ type subscription struct {
 	released  chan struct{}
 	published map[string]int // number of nodes that have published a release, by owner
 	confirmed int            // confirmations from nodes, including those after reconnections
+	latest    string         // owner of the latest release that a majority has published
+	gate      *node          // nil until a release has named one
+	yielded   atomic.Value   // argument of the latest yieldTo
 }
 
 func (s *subscriptions) add(channel string, sub *subscription) {
@@ -133,7 +137,7 @@ func (s *subscriptions) need(channel string) bool {
 }
 
 // listen handles the messages of one node until ps is closed.
-func (s *subscriptions) listen(ps *redis.PubSub, quorum int) {
+func (s *subscriptions) listen(n *node, ps *redis.PubSub, quorum int) {
 	for msg := range ps.ChannelWithSubscriptions() {
 		s.mu.Lock()
 		switch msg := msg.(type) {
@@ -141,7 +145,7 @@ func (s *subscriptions) listen(ps *redis.PubSub, quorum int) {
 			owner, name, _ := strings.Cut(msg.Payload, " ")
 			for sub := range s.byChannel[msg.Channel] {
 				if sub.name == name {
-					sub.onRelease(owner, quorum)
+					sub.onRelease(n, owner, quorum)
 				}
 			}
 		case *redis.Subscription:
@@ -156,9 +160,20 @@ func (s *subscriptions) listen(ps *redis.PubSub, quorum int) {
 // onRelease is called for each node that publishes the release of a lock by owner. It
 // notifies the waiter when a majority of the nodes has done so. Before that, an attempt would
 // fail, since the other nodes still have the lock.
-func (s *subscription) onRelease(owner string, quorum int) {
+//
+// If the gate is later than the majority, it may have refused the waiter. So onRelease notifies
+// the waiter again.
+func (s *subscription) onRelease(n *node, owner string, quorum int) {
+	owner, isGate := strings.CutSuffix(owner, gateSuffix)
+	if n == s.gate && owner == s.latest {
+		s.notify()
+	}
+	if isGate {
+		s.gate = n
+	}
 	if s.published[owner]++; s.published[owner] == quorum {
 		clear(s.published) // older releases no longer matter
+		s.latest = owner
 		s.notify()
 	}
 }

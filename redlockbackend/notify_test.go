@@ -72,7 +72,7 @@ func TestEveryReleaseNotifies(t *testing.T) {
 	for i := range 3000 {
 		owner := strconv.Itoa(i)
 		for n := range 3 {
-			s.onRelease(owner, 3)
+			s.onRelease(&node{}, owner, 3)
 			if got := len(s.released); got != n/2 {
 				t.Fatalf("release %d, published by %d nodes: %d notifications", i, n+1, got)
 			}

@@ -9,6 +9,7 @@
 --          still arrive, otherwise 0
 -- ARGV[4]  channel for the releases of the bucket
 -- ARGV[5]  name of the lock
+-- ARGV[6]  "*" if waiters should ask this node first, otherwise empty
 -- reply    1 if the lock was removed, 0 if the owner did not have it
 --
 -- Redis runs a script atomically, so the lock cannot pass to another owner between the
@@ -23,5 +24,5 @@ if owner ~= ARGV[1] or tonumber(t) > try then
   return 0
 end
 redis.call('DEL', KEYS[1])
-redis.pcall('PUBLISH', ARGV[4], ARGV[1] .. '.' .. ARGV[2] .. ' ' .. ARGV[5])
+redis.pcall('PUBLISH', ARGV[4], ARGV[1] .. '.' .. ARGV[2] .. ARGV[6] .. ' ' .. ARGV[5])
 return 1

@@ -1,0 +1,183 @@
+package redlockbackend
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/faultproxy"
+	"example.com/distlock/internal/testbed"
+)
+
+// waiting returns the request of a caller that waits.
+func waiting(name string) driver.Request {
+	req := request(name)
+	req.Waits = true
+	return req
+}
+
+// publish announces a release on node i.
+func (r *testDriver) publish(i int, name, owner string) {
+	r.t.Helper()
+	if err := r.raw[i].Publish(r.t.Context(), r.layout.Hints(name), owner+" "+name).Err(); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *testDriver) hasGate(name string, i int) bool {
+	_, gate := r.subscriptions.gate(r.layout.Hints(name), name)
+	return gate == r.nodes[i]
+}
+
+// subscribeOnAll returns when all nodes have confirmed the subscription.
+func (r *testDriver) subscribeOnAll(name string) <-chan struct{} {
+	r.t.Helper()
+	released := r.mustSubscribe(name)
+	for _, n := range r.nodes {
+		eventually(r.t, "the node has a subscriber", func() bool { return r.subscribe(r.t.Context(), n, r.layout.Hints(name)) == nil })
+	}
+	return released
+}
+
+// subscribeWithGate subscribes to name, and makes node 0 its gate.
+func (r *testDriver) subscribeWithGate(name string) <-chan struct{} {
+	r.t.Helper()
+	released := r.subscribeOnAll(name)
+	r.publish(0, name, "earlier.1*")
+	eventually(r.t, "node 0 is the gate", func() bool { return r.hasGate(name, 0) })
+	r.requests.Wait()
+	r.nodes[0].silent.Store(false)
+	return released
+}
+
+// openPatient returns a driver on three nodes that waits for the gate even on a busy machine.
+func openPatient(t *testing.T) *testDriver {
+	s := testbed.RedisNodes(t, 3)
+	return open(t, s, addrs(s), &Options{NodeTimeout: ttl})
+}
+
+// Clients that list the nodes in different orders learn of the same gate. It is a node on which
+// the holder had the lock.
+func TestGateIsAgreed(t *testing.T) {
+	s, name := testbed.RedisNodes(t, 4), testbed.Name(t)
+	a := open(t, s, addrs(s), nil)
+	reversed := addrs(s)
+	slices.Reverse(reversed)
+	b := open(t, nil, reversed, &a.opt)
+	a.subscribeOnAll(name)
+	b.subscribeOnAll(name)
+	a.occupy(0, name)
+	l := a.mustAcquire(request(name))
+	a.mustRelease(l)
+	eventually(t, "both have the holder's gate", func() bool { return a.hasGate(name, l.gate.index) && b.hasGate(name, 3-l.gate.index) })
+}
+
+// A waiter that passes the gate gets the lock on all nodes, and keeps the gate.
+func TestGateGrants(t *testing.T) {
+	r, name := openPatient(t), testbed.Name(t)
+	r.subscribeWithGate(name)
+	l := r.mustAcquire(waiting(name))
+	eventually(t, "all nodes have granted the lock once", func() bool { return l.grants() == 3 })
+	if l.gate != r.nodes[0] {
+		t.Errorf("the gate has moved to %s", l.gate.name)
+	}
+}
+
+// A waiter that the gate refuses asks no other node. But a key that stays on the gate refuses it
+// only once.
+func TestGateRefuses(t *testing.T) {
+	r, name := openPatient(t), testbed.Name(t)
+	r.subscribeWithGate(name)
+	r.occupy(0, name)
+	if left := r.wantHeld(waiting(name)).Remaining; left <= 0 || left > ttl/4 {
+		t.Errorf("remaining %v, want at most the timeout of a round", left)
+	}
+	r.requests.Wait()
+	for i, c := range r.raw {
+		if c.Exists(t.Context(), r.layout.Clock(name), r.layout.Lock(name)).Val() != 0 && i != 0 {
+			t.Errorf("node %d was asked", i+1)
+		}
+	}
+	r.mustRelease(r.mustAcquire(waiting(name)))
+	eventually(t, "the gate has moved", func() bool { return !r.hasGate(name, 0) })
+}
+
+// Lock asks the gate first, and TryLock does not.
+func TestOnlyWaitersAskGate(t *testing.T) {
+	for _, waits := range []bool{false, true} {
+		r, name := openPatient(t), testbed.Name(t)
+		c, err := distlock.New(r.redlockDriver)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = c.Close() })
+		r.subscribeWithGate(name)
+		sub, _ := r.subscriptions.gate(r.layout.Hints(name), name)
+		r.occupy(0, name)
+		acquire := c.TryLock
+		if waits {
+			acquire = c.Lock
+		}
+		if _, err := acquire(t.Context(), name); err != nil {
+			t.Errorf("waits=%v: a key on the gate blocks a free lock: %v", waits, err)
+		}
+		if yielded := sub.yielded.Load() != nil; yielded != waits {
+			t.Errorf("waits=%v, but refused by the gate: %v", waits, yielded)
+		}
+	}
+}
+
+// A repeated Acquire does not stop at the gate, since it must release the keys of the earlier try.
+func TestGateAfterEarlierTry(t *testing.T) {
+	r, name := openPatient(t), testbed.Name(t)
+	r.subscribeWithGate(name)
+	l := r.mustAcquire(waiting(name))
+	r.requests.Wait()
+	r.occupy(0, name)
+	r.occupy(1, name)
+	if _, err := l.Acquire(t.Context()); err == nil || strings.HasPrefix(r.value(2, name).Owner, l.req.Owner) {
+		t.Errorf("Acquire: %v; the last node has %+v", err, r.value(2, name))
+	}
+}
+
+// If the gate fails, the same attempt gets the lock from the other nodes.
+func TestGateFails(t *testing.T) {
+	for fault, kill := range map[string]func(*faultproxy.Proxy){
+		"refuses":      func(p *faultproxy.Proxy) { p.Refuse(); p.Reset() },
+		"silent":       (*faultproxy.Proxy).Cut,
+		"answers late": (*faultproxy.Proxy).CutReplies,
+	} {
+		t.Run(fault, func(t *testing.T) {
+			r, ps := openProxied(t, 3, nil, readTimeout(ttl))
+			name := testbed.Name(t)
+			r.subscribeWithGate(name)
+			kill(ps[0])
+			r.mustRelease(r.mustAcquire(waiting(name)))
+			eventually(t, "the gate has moved", func() bool { return !r.hasGate(name, 0) })
+			ps[0].Heal()
+			eventually(t, "no node has the lock", func() bool { return r.countNodes(name, "") == 0 })
+		})
+	}
+}
+
+// A gate that did not answer the previous request is not asked first.
+func TestSilentGateIsSkipped(t *testing.T) {
+	r, name := openPatient(t), testbed.Name(t)
+	r.subscribeWithGate(name)
+	r.occupy(0, name)
+	r.nodes[0].silent.Store(true)
+	r.mustAcquire(waiting(name))
+}
+
+// Waiters are notified again if the gate releases the lock after the majority.
+func TestLateGateNotifies(t *testing.T) {
+	r, name := openPatient(t), testbed.Name(t)
+	released := r.subscribeWithGate(name)
+	r.publish(1, name, "holder.1")
+	r.publish(2, name, "holder.1")
+	wantNotified(t, released)
+	r.publish(0, name, "holder.1*")
+	wantNotified(t, released)
+}
