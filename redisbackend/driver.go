@@ -150,17 +150,13 @@ func respectsDeadlines(o *redis.Options) bool {
 // run makes all calls in one round trip. If ack is set and too few replicas confirm the writes,
 // each Reply has both a Value and an Err.
 func (d *redisDriver) run(ctx context.Context, ack ReplicaAck, calls ...redisnode.Call) []redisnode.Reply {
-	if len(calls) == 1 && ack.N == 0 { // go-redis opens extra connections for pipelines
-		v, err := calls[0].Script.Run(ctx, d.c, calls[0].Keys, calls[0].Args...)
-		return []redisnode.Reply{{Value: v, Err: d.failure(err)}}
-	}
 	var unconfirmed error
 	var waits []*redis.Cmd
-	replies := redisnode.RunAll(ctx, d.c, calls, func(p redis.Pipeliner) {
-		if ack.N > 0 { // in the same pipeline, since WAIT covers only writes of its own connection
-			waits = append(waits, p.Do(ctx, "WAIT", ack.N, ack.Timeout.Milliseconds()))
-		}
-	})
+	var then func(redis.Pipeliner)
+	if ack.N > 0 { // in the same pipeline, since WAIT covers only writes of its own connection
+		then = func(p redis.Pipeliner) { waits = append(waits, p.Do(ctx, "WAIT", ack.N, ack.Timeout.Milliseconds())) }
+	}
+	replies := redisnode.RunAll(ctx, d.c, calls, then)
 	for _, wait := range waits {
 		n, err := wait.Int()
 		if err == nil && n < ack.N {

@@ -60,10 +60,6 @@ func (d *redlockDriver) roundTrip(ctx context.Context, n *node, calls []redisnod
 	if err := d.check(ctx, n); err != nil {
 		return slices.Repeat([]redisnode.Reply{{Err: err}}, len(calls))
 	}
-	if len(calls) == 1 { // go-redis opens extra connections for pipelines
-		v, err := calls[0].Script.Run(ctx, n.c, calls[0].Keys, calls[0].Args...)
-		return []redisnode.Reply{{Value: v, Err: err}}
-	}
 	return redisnode.RunAll(ctx, n.c, calls, nil)
 }
 

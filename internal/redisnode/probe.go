@@ -97,14 +97,14 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 
 // rules returns the ACL rules that a user of the prefix needs.
 func (l Layout) rules(cluster bool, more []string) string {
-	rules := fmt.Sprintf("~%[1]s:* &%[1]s:* +eval +evalsha +get +set +del +pttl +pexpire +time +ping +info +@pubsub", l.Prefix)
+	rules := []string{fmt.Sprintf("~%[1]s:* &%[1]s:* +eval +evalsha +get +set +del +pttl +pexpire +time +ping +info +@pubsub", l.Prefix)}
 	for _, command := range more {
-		rules += " +" + strings.ToLower(strings.Fields(command)[0])
+		rules = append(rules, "+"+strings.ToLower(strings.Fields(command)[0]))
 	}
 	if cluster {
-		rules += " +cluster|slots +command"
+		rules = append(rules, "+cluster|slots +command")
 	}
-	return rules
+	return strings.Join(rules, " ")
 }
 
 // checkInfo checks the reply to INFO.

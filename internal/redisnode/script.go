@@ -96,6 +96,10 @@ func result(cmd *redis.Cmd) Reply {
 // RunAll repeats their calls in a second pipeline, with the text of the scripts. If then is
 // not nil, it can append commands to each pipeline.
 func RunAll(ctx context.Context, c redis.Cmdable, calls []Call, then func(redis.Pipeliner)) []Reply {
+	if len(calls) == 1 && then == nil { // go-redis opens extra connections for pipelines
+		v, err := calls[0].Script.Run(ctx, c, calls[0].Keys, calls[0].Args...)
+		return []Reply{{v, err}}
+	}
 	replies := make([]Reply, len(calls))
 	run := func(which []int, add func(redis.Pipeliner, Call) *redis.Cmd) {
 		p := c.Pipeline()
