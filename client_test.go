@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"strings"
 	"sync/atomic"
@@ -233,6 +234,27 @@ func TestCloseReleasesManyLocksWithoutPauses(t *testing.T) {
 		}
 		e.free()
 	})
+}
+
+// This test runs in real time: in virtual time, Close tells all holders at the same instant.
+func TestCloseEndsLargeSessionWithOneRequest(t *testing.T) {
+	s := memserver.NewStore()
+	c, err := memserver.New(s, &memserver.Options{Sessions: true}, distlock.WithLogger(slog.New(slog.DiscardHandler)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for i := range 5000 {
+		if _, err := c.Lock(t.Context(), fmt.Sprint("lock-", i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := c.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if n := s.Requests(memserver.Release, memserver.End); n != 1 {
+		t.Errorf("Close sent %d requests, want 1", n)
+	}
 }
 
 func TestCloseWithoutServerStopsRenewals(t *testing.T) {

@@ -425,13 +425,22 @@ func (s *session) lose(reason Reason, err error) {
 		return
 	}
 	s.stop()
+	var graces []*timer
 	for _, l := range slices.Clone(s.locks) { // a lost lock leaves the session
 		if l.leaveQueue != nil {
 			l.leaveQueue()
 		}
-		if l.h != nil {
-			l.h.lose(reason, err)
+		if h := l.h; h != nil {
+			h.lose(reason, err)
+			if h.release.grace.running() {
+				graces = append(graces, &h.release.grace)
+			}
 		}
+	}
+	// Telling many holders takes a while. Their time to stop ends together, since otherwise
+	// the first locks would be released one by one just before the session ends.
+	for _, t := range graces {
+		t.set(s.c, graces[len(graces)-1].at)
 	}
 	s.end()
 }
