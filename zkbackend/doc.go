@@ -49,6 +49,12 @@
 //
 // # Limits
 //
+// The paths of the locks that a Client holds or waits for may add up to 2 MB. Beyond that, Lock
+// and TryLock return an error, since ZooKeeper could not end the session. With the default Root,
+// this is enough for 25,000 names of 20 letters, or 10,000 names of 140. Each byte other than an
+// ASCII letter, a digit, "_" and "-" counts as three. For more locks, use several Clients. The
+// limit assumes that the servers' jute.maxbuffer has not been lowered.
+//
 // A TryLock that fails is in the queue for a moment. If the holder releases the lock at
 // that moment, another TryLock can fail although nobody holds the lock.
 //

@@ -30,6 +30,7 @@ type lock struct {
 	deleted bool   // an unanswered request may have deleted the node
 	czxid   int64  // of the node
 	holder  string // path of the first node in the queue when findPlace read it
+	size    int    // this attempt's part of session.size
 
 	// Guarded by session.mu.
 	first       bool   // the node is the first in the queue, and remains so
@@ -70,10 +71,15 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 
 // Enqueue creates the node and finds its place in the queue.
 func (l *lock) Enqueue(ctx context.Context) (number uint64, granted bool, err error) {
+	if err := l.reserve(); err != nil {
+		return 0, false, err
+	}
 	err = l.session.do(ctx, l.join)
 	if isPermanent(err) {
 		if left := l.Release(ctx); left != nil && !isPermanent(left) && !errors.Is(left, driver.ErrNotHeld) {
 			err = left
+		} else if l.path == "" {
+			l.unreserve() // even if Release was not allowed to look for the node
 		}
 	}
 	if err != nil {
@@ -108,6 +114,11 @@ func (l *lock) Renew(context.Context) error { return nil }
 
 // Release deletes the node.
 func (l *lock) Release(ctx context.Context) error {
+	defer func() {
+		if l.path == "" && !l.unsure {
+			l.unreserve()
+		}
+	}()
 	l.session.untrack(l)
 	if l.path == "" && !l.unsure {
 		return driver.ErrNotHeld

@@ -32,6 +32,7 @@ type session struct {
 	from     time.Time        // the leader extended the session at this time or later; see type proof
 	nodes    map[string]*lock // this session's locks, by the path of their node
 	waiters  map[string]*lock // this session's waiting locks, by the path of their predecessor
+	size     int              // of the paths of all nodes that may exist; see maxSessionSize
 
 	// Paths of the nodes of granted locks, for watchNodes.
 	granted, grantedBefore []string
