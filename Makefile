@@ -47,7 +47,7 @@ test-backends: deps $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp s
 	@$(RACE_TEST) "$(SERVER_PACKAGES)" $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(RUN)')
 
 ifeq ($(DISTLOCK_TESTBED),containers)
-test-backends bench bench-smoke peers: images
+test-backends bench bench-smoke peers held: images
 endif
 
 .PHONY: bench
@@ -66,6 +66,10 @@ demo: deps ## Show on real servers how locks work and fail (STORY=name chooses o
 peers: deps ## Compare with other lock libraries (ARGS=-help lists the flags)
 	@$(GO) build -C bench/peers -o $(BIN)/peers .
 	@$(BIN)/peers $(ARGS)
+
+.PHONY: held
+held: deps ## Hold 10,000 locks for five minutes on each backend (ARGS=-help lists the flags)
+	@$(GO) run ./bench/held $(ARGS)
 
 .PHONY: lint
 lint: deps $(GOLANGCI_LINT) ## Check formatting, golangci-lint (with go vet) and go.mod

@@ -14,9 +14,10 @@ import (
 
 // servers starts and stops the servers of all backends.
 type servers struct {
-	provider string
-	log      io.Writer
-	bed      *testbed.Bed // opened when it is first needed
+	provider  string
+	log       io.Writer
+	zookeeper []testbed.Option // added to the options of ZooKeeper
+	bed       *testbed.Bed     // opened when it is first needed
 }
 
 // name returns the name of the provider in use.
@@ -61,7 +62,7 @@ func (s *servers) start(ctx context.Context, backend string) (t *target, err err
 	case "redlock":
 		list, err = s.bed.RedisNodes(ctx, 5)
 	case "zookeeper":
-		list, err = members(s.bed.ZooKeeper(ctx, 3, testbed.Durable()))
+		list, err = members(s.bed.ZooKeeper(ctx, 3, append(slices.Clip(s.zookeeper), testbed.Durable())...))
 		durability = "each write synced to disk before the reply"
 	case "etcd":
 		list, err = members(s.bed.Etcd(ctx, 3, testbed.Durable()))
@@ -82,6 +83,7 @@ func (s *servers) start(ctx context.Context, backend string) (t *target, err err
 
 // use sets the servers of t.
 func (t *target) use(list []*testbed.Server) {
+	t.servers = list
 	for _, server := range list {
 		t.addrs = append(t.addrs, server.Addr())
 	}

@@ -31,12 +31,14 @@ import (
 type target struct {
 	backend string
 	addrs   []string
+	servers []*testbed.Server
 	store   *memserver.Store // only for the backend "memory"
 
 	durability string                          // describes when writes are safe
 	fault      func(addr string) testbed.Fault // nil for external servers, which cannot be killed
 
 	sent           atomic.Int64 // requests sent by all conns; not used for ZooKeeper, see requests
+	pipelined      atomic.Int64 // Redis only: requests that shared the round trip of an earlier one
 	statusRequests atomic.Int64 // ZooKeeper only: status requests sent by the method requests
 }
 
@@ -124,7 +126,7 @@ func (t *target) redis(addr string) *redis.Client {
 			if err != nil {
 				return nil, err
 			}
-			return &countedConn{Conn: c, sent: &t.sent}, nil
+			return &countedConn{Conn: c, t: t}, nil
 		},
 	})
 }
@@ -222,14 +224,25 @@ func zkStatus(ctx context.Context, addr string) (map[string]string, error) {
 // A countedConn counts the Redis commands written to it.
 type countedConn struct {
 	net.Conn
-	sent *atomic.Int64
-	scan commandScanner // needs no lock: go-redis never calls Write concurrently
+	t          *target
+	unanswered atomic.Bool    // a command was written since the last Read
+	scan       commandScanner // needs no lock: go-redis never calls Write concurrently
 }
 
 func (c *countedConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
-	c.sent.Add(c.scan.commands(p[:n]))
+	commands := c.scan.commands(p[:n])
+	c.t.sent.Add(commands)
+	if commands > 0 && !c.unanswered.Swap(true) {
+		commands-- // the first one begins a round trip
+	}
+	c.t.pipelined.Add(commands)
 	return n, err
+}
+
+func (c *countedConn) Read(p []byte) (int, error) {
+	defer c.unanswered.Store(false)
+	return c.Conn.Read(p)
 }
 
 // A commandScanner counts the commands that a client sends in the Redis protocol. Each

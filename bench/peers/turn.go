@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,8 +8,6 @@ import (
 	"runtime"
 	"runtime/pprof"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -87,12 +84,12 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 
 	sleep(ctx, warmup)
 	stopProfile, err := startProfile(profile)
-	began, client, server := time.Now(), clientCPU(), serverCPU(servers)
+	began, client, server := time.Now(), clientCPU(), testbed.ServerCPU(servers)
 	phase.Store(measuring)
 	sleep(ctx, d)
 	phase.Store(done)
 	elapsed := time.Since(began)
-	client, server = clientCPU()-client, serverCPU(servers)-server
+	client, server = clientCPU()-client, testbed.ServerCPU(servers)-server
 	if err := errors.Join(err, stopProfile(), <-finished); err != nil {
 		return turn{}, err
 	}
@@ -217,24 +214,4 @@ func clientCPU() time.Duration {
 		return 0
 	}
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
-
-// serverCPU returns the CPU time that the servers have used, or 0 if it is unknown. It is
-// known for local processes on Linux.
-func serverCPU(servers []*testbed.Server) (sum time.Duration) {
-	const tick = 10 * time.Millisecond // on all architectures that Go supports
-	for _, s := range servers {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", s.PID()))
-		if err != nil {
-			return 0
-		}
-		// The name of the program is in parentheses and may contain spaces. The fields after
-		// it start with number 3. Fields 14 and 15 are the times in user and system mode.
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		for _, f := range fields[14-3 : 16-3] {
-			n, _ := strconv.ParseInt(f, 10, 64)
-			sum += time.Duration(n) * tick
-		}
-	}
-	return sum
 }
