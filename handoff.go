@@ -15,7 +15,7 @@ func (c *lockConfig) mayHandOff() bool { return c.fixed == 0 && !c.standby }
 // false, and does nothing, if the lock must go back to the server. The mutex is held.
 //
 // The waiter treats the lock like one that the server has just granted. So it notices if the
-// lock is lost, or the Client is closed, before its goroutine runs.
+// lease ends, or the Client is closed, before its goroutine runs.
 func (h *holder) handOff() bool {
 	c, l, w := h.c, h.l, h.queue.first()
 	switch {

@@ -287,3 +287,16 @@ func TestLateRefusalAfterRefill(t *testing.T) {
 	r.mustRelease(l)
 	eventually(t, "no node has the lock", func() bool { return r.countNodes(req.Name, "") == 0 })
 }
+
+// The room for leftovers is limited, so it is only for tries that may have reached the node.
+func TestUnsentAcquireIsNoLeftover(t *testing.T) {
+	s := testbed.RedisNodes(t, 3)
+	through := addrs(s)
+	through[2] = "127.0.0.1:1"
+	r := open(t, s, through, &Options{NodeTimeout: ttl}, noRetries)
+	r.mustRelease(r.mustAcquire(request(testbed.Name(t))))
+	r.requests.Wait()
+	if n := len(r.nodes[2].leftovers.tries); n != 0 {
+		t.Errorf("%d leftovers for a node that never had a connection", n)
+	}
+}

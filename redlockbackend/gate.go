@@ -10,7 +10,7 @@ import (
 // A release wakes all waiters at once. If each of them asked all nodes, they would split the vote.
 // So they first ask one node, the gate, and only the waiter that gets the lock there goes on.
 //
-// The holder chooses the gate: the node whose grant arrived first. The release message of that
+// The holder chooses the gate: a random node of its majority. The release message of that
 // node has a suffix. So all waiters learn of the same node, in whatever order they list the nodes.
 //
 // The gate only saves requests. A lock still needs a majority, which need not include the gate.

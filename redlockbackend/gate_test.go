@@ -74,15 +74,27 @@ func TestGateIsAgreed(t *testing.T) {
 	eventually(t, "both have the holder's gate", func() bool { return a.hasGate(name, l.gate.index) && b.hasGate(name, 3-l.gate.index) })
 }
 
-// A waiter that passes the gate gets the lock on all nodes, and keeps the gate.
+// A waiter that passes the gate gets the lock on all nodes.
 func TestGateGrants(t *testing.T) {
 	r, name := openPatient(t), testbed.Name(t)
 	r.subscribeWithGate(name)
 	l := r.mustAcquire(waiting(name))
 	eventually(t, "all nodes have granted the lock once", func() bool { return l.grants() == 3 })
-	if l.gate != r.nodes[0] {
-		t.Errorf("the gate has moved to %s", l.gate.name)
+}
+
+// The gate answers first, but must not stay the gate: the client nearest to it would always win.
+func TestGateMoves(t *testing.T) {
+	r, name := openPatient(t), testbed.Name(t)
+	r.subscribeWithGate(name)
+	for range 40 {
+		l := r.mustAcquire(waiting(name))
+		if l.gate != r.nodes[0] {
+			return
+		}
+		r.mustRelease(l)
+		r.requests.Wait()
 	}
+	t.Error("40 holders in a row have kept the gate")
 }
 
 // A waiter that the gate refuses asks no other node. But a key that stays on the gate refuses it

@@ -3,6 +3,7 @@ package redlockbackend
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -126,7 +127,7 @@ func (l *lock) acquire(ctx context.Context, r *round[vote], proposal uint64, sta
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.gate = b.granted[0]
+	l.gate = b.granted[rand.N(d.quorum)]
 	return false, nil
 }
 
@@ -183,14 +184,13 @@ func (l *lock) startAcquire(n *node, deadline time.Time, try, number uint64, don
 		if redisnode.WrongType(r.Err) {
 			r.Err = redisnode.Conflict(l.keys.lock)
 		}
-		if r.Err != nil {
-			done(vote{}, r.Err)
-			return
+		v, err := vote{}, r.Err
+		if err == nil {
+			v, err = parseVote(r.Value)
 		}
-		v, err := parseVote(r.Value)
 		l.mu.Lock()
 		s := &l.nodes[n.index]
-		if !sends.Doubt() {
+		if r.Err == nil && !sends.Doubt() || sends.Count() == 0 {
 			s.unresolved--
 		}
 		s.has = s.has || v.granted()
@@ -253,7 +253,7 @@ func (l *lock) release(ctx context.Context, enough func(had, not int) bool) (had
 		go func() {
 			select {
 			case <-answered[n.index]:
-			case <-time.After(l.d.opt.NodeTimeout / 2):
+			case <-time.After(l.d.opt.NodeTimeout):
 			}
 			l.startRelease(n, deadline, try, done)
 		}()
@@ -301,11 +301,15 @@ func (l *lock) startRelease(n *node, deadline time.Time, try uint64, done func(h
 			err = nil
 		}
 		if err != nil {
-			n.leftovers.add(leftover{l, try, time.Now().Add(l.req.TTL)})
 			removed = sends.Count() > 0
 		}
 		had := had || removed || sends.Count() > 1
 		l.mu.Lock()
+		// By now it may be known that the acquire was never sent. Such tries would crowd out the
+		// real leftovers of a node that is down.
+		if err != nil && (s.has || s.unresolved > 0) {
+			n.leftovers.add(leftover{l, try, time.Now().Add(l.req.TTL)})
+		}
 		if !had && s.removed == try {
 			s.removed = 0
 		}

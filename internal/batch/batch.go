@@ -17,6 +17,10 @@ var ErrClosed = errors.New("connection is closed")
 // is long enough for the callers to leave first, with the errors of their own contexts.
 const grace = 100 * time.Millisecond
 
+// maxWaiting is how many calls may wait. With more, a request starts however many are in flight.
+// Callers of Go do not wait, so their calls could otherwise pile up behind a silent server.
+const maxWaiting = 1 << 14
+
 // maxIdle is how many goroutines wait for calls. Others end.
 const maxIdle = 8
 
@@ -142,11 +146,16 @@ func (b *Batcher[C, R]) add(w *call[C, R]) bool {
 	return true
 }
 
+// canSend reports whether calls wait, and another request may start. The mutex is held.
+func (b *Batcher[C, R]) canSend() bool {
+	return len(b.waiting) > 0 && b.inFlight < b.maxInFlight || len(b.waiting) > maxWaiting
+}
+
 // next starts a request if there are waiting calls that nobody is about to take, and not too
 // many requests in flight. The mutex is held.
 func (b *Batcher[C, R]) next() {
 	switch {
-	case len(b.waiting) == 0 || b.coming || b.inFlight == b.maxInFlight:
+	case b.coming || !b.canSend():
 		return
 	case b.idle > 0:
 		b.idle--
@@ -165,7 +174,7 @@ func (b *Batcher[C, R]) run() {
 	defer b.mu.Unlock()
 	for {
 		b.coming = false
-		for len(b.waiting) > 0 && b.inFlight < b.maxInFlight {
+		for b.canSend() {
 			b.request()
 		}
 		if b.closed || b.idle == maxIdle {

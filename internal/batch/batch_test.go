@@ -306,3 +306,19 @@ func TestGo(t *testing.T) {
 		}
 	})
 }
+
+func TestCallsDoNotPileUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		silent := make(chan struct{})
+		b := New(1, 256, func(_ context.Context, calls []int) []int { <-silent; return calls })
+		defer b.Close()
+		defer close(silent)
+		for i := range 2 * maxWaiting {
+			_ = b.Go(time.Time{}, i, func(int) {})
+		}
+		synctest.Wait()
+		if n := b.Waiting(); n > maxWaiting {
+			t.Errorf("%d calls wait, want at most %d", n, maxWaiting)
+		}
+	})
+}
