@@ -52,6 +52,7 @@ func openWithScripts(t *testing.T, n int) *testDriver {
 	eventually(t, "all nodes have answered", func() bool { return g.grants() == n })
 	r.mustRelease(g)
 	eventually(t, "all nodes have released the lock", func() bool { return r.countNodes(testbed.Name(t)+"-first", "") == 0 })
+	r.requests.Wait() // so that no later call shares a pipeline, which a scriptHook would not see
 	return r
 }
 
@@ -264,10 +265,12 @@ func TestCloseWaitsForReleases(t *testing.T) {
 func TestLateRefusalAfterRefill(t *testing.T) {
 	r := openNodes(t, 3)
 	r.warmUp()
+	r.requests.Wait()
+	var seen atomic.Bool // a refill has as many keys as the acquire
 	refused, answer := make(chan struct{}), make(chan struct{})
 	r.nodes[2].c.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
 		err := send()
-		if keys == acquireKeys && !redis.HasErrorPrefix(err, "NOSCRIPT") {
+		if keys == acquireKeys && !redis.HasErrorPrefix(err, "NOSCRIPT") && !seen.Swap(true) {
 			close(refused)
 			<-answer
 		}
