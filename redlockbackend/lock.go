@@ -31,6 +31,7 @@ type lock struct {
 type nodeState struct {
 	has        bool   // the node has granted the lock
 	unresolved int    // requests with an unknown outcome, which may still acquire the lock there
+	unsent     int    // those of them that have failed before they were sent
 	removed    uint64 // the latest try that a release has removed, or may have removed
 }
 
@@ -190,8 +191,10 @@ func (l *lock) startAcquire(n *node, deadline time.Time, try, number uint64, don
 		}
 		l.mu.Lock()
 		s := &l.nodes[n.index]
-		if r.Err == nil && !sends.Doubt() || sends.Count() == 0 {
+		if r.Err == nil && !sends.Doubt() {
 			s.unresolved--
+		} else if sends.Count() == 0 {
+			s.unsent++
 		}
 		s.has = s.has || v.granted()
 		l.mu.Unlock()
@@ -253,7 +256,7 @@ func (l *lock) release(ctx context.Context, enough func(had, not int) bool) (had
 		go func() {
 			select {
 			case <-answered[n.index]:
-			case <-time.After(l.d.opt.NodeTimeout):
+			case <-time.After(min(l.d.opt.NodeTimeout, l.d.longTimeout()/2)):
 			}
 			l.startRelease(n, deadline, try, done)
 		}()
@@ -307,7 +310,7 @@ func (l *lock) startRelease(n *node, deadline time.Time, try uint64, done func(h
 		l.mu.Lock()
 		// By now it may be known that the acquire was never sent. Such tries would crowd out the
 		// real leftovers of a node that is down.
-		if err != nil && (s.has || s.unresolved > 0) {
+		if err != nil && (s.has || s.unresolved > s.unsent) {
 			n.leftovers.add(leftover{l, try, time.Now().Add(l.req.TTL)})
 		}
 		if !had && s.removed == try {
