@@ -303,3 +303,20 @@ func TestUnsentAcquireIsNoLeftover(t *testing.T) {
 		t.Errorf("%d leftovers for a node that never had a connection", n)
 	}
 }
+
+// Slow nodes may still have the keys of several earlier owners. TryLock must not take them for a
+// holder.
+func TestTryLockRetriesIfNobodyHasAMajority(t *testing.T) {
+	r, name := openWithScripts(t, 5), testbed.Name(t)
+	for i, owner := range []string{"a", "a", "b", "b"} {
+		r.raw[i].Set(t.Context(), r.layout.Lock(name), "dl1 "+owner+".1 0 0 1 ", ttl)
+	}
+	r.nodes[4].c.AddHook(scriptHook(func(keys int, send func() error) error {
+		if keys == releaseKeys { // the first try has failed
+			r.deleteKey(0, name)
+			r.deleteKey(1, name)
+		}
+		return send()
+	}))
+	r.mustAcquire(request(name))
+}

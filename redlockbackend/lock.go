@@ -66,9 +66,7 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 		if again && i < maxTries && sleep(ctx, time.Since(start)) {
 			continue
 		}
-		releaseCtx, cancel := context.WithTimeout(ctx, l.d.opt.NodeTimeout)
-		defer cancel()
-		l.release(releaseCtx, func(int, int) bool { return false })
+		l.undo(ctx)
 		// If ctx has ended, the release may be incomplete. Then Acquire must not return a
 		// HeldError, which promises that the attempt has left nothing at the nodes.
 		if ctx.Err() != nil {
@@ -76,6 +74,13 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 		}
 		return 0, err
 	}
+}
+
+// undo releases the nodes that a failed try has got.
+func (l *lock) undo(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, l.d.opt.NodeTimeout)
+	defer cancel()
+	l.release(ctx, func(int, int) bool { return false })
 }
 
 // sleep waits for d. It returns false if ctx ends earlier.
@@ -102,7 +107,7 @@ func (l *lock) firstRound() (*round[vote], uint64) {
 }
 
 // acquire completes a try. If it fails and again is true, the next try is likely to succeed.
-// Then the caller should keep the nodes that have granted the lock, and try again soon.
+// Then the caller should try again soon, without a release.
 func (l *lock) acquire(ctx context.Context, r *round[vote], proposal uint64, start time.Time) (again bool, err error) {
 	d := l.d
 	var b ballot
@@ -119,7 +124,14 @@ func (l *lock) acquire(ctx context.Context, r *round[vote], proposal uint64, sta
 			return again, err
 		}
 	case granted+held >= d.quorum, held > len(d.nodes)-d.quorum:
-		return b.leads(l.req.Owner, d.quorum), b.refusal(d.quorum, time.Since(start))
+		again, err = b.leads(l.req.Owner, d.quorum), b.refusal(d.quorum, time.Since(start))
+		if !again && !l.req.Waits && len(b.strongestRival())+len(failed) < d.quorum {
+			// Nobody holds the lock, so TryLock should not give up yet. The keys may belong to
+			// earlier owners whose releases are still on the way.
+			l.undo(ctx)
+			again = true
+		}
+		return again, err
 	default:
 		return false, d.noQuorum("acquire", granted, held, failed)
 	}
