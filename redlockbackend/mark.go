@@ -13,6 +13,12 @@ var _ driver.Marker = (*lock)(nil)
 // Mark marks the name as done on a majority of the nodes. Only nodes where this owner has the
 // lock accept the mark. So Mark waits for the slower nodes, too: after the release, they refuse.
 func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
+	l.mu.Lock()
+	released := l.released
+	l.mu.Unlock()
+	if released { // a slow node may still have the lock, and would accept the mark
+		return driver.ErrNotHeld
+	}
 	d, marked, refused := l.d, 0, 0
 	failed := ask(ctx, d, d.nodes, d.longTimeout(), func(ctx context.Context, n *node) (bool, error) {
 		reply, err := redisnode.Mark.Run(ctx, n.c, []string{l.keys.lock, d.layout.Done(l.req.Name)},

@@ -45,3 +45,15 @@ func TestMarkReachesSlowerNodes(t *testing.T) {
 		}
 	}
 }
+
+func TestNoMarkAfterRelease(t *testing.T) {
+	r, name := openNodes(t, 3), testbed.Name(t)
+	l := r.mustAcquireOnAll(name)
+	v := r.value(0, name)
+	r.mustRelease(l)
+	r.requests.Wait()
+	r.raw[0].Set(t.Context(), l.keys.lock, v.String(), ttl) // as if the release had not arrived yet
+	if err := l.Mark(t.Context(), time.Minute); err == nil || r.raw[0].Exists(t.Context(), r.layout.Done(name)).Val() != 0 {
+		t.Errorf("a former owner has marked the name (%v)", err)
+	}
+}
