@@ -267,8 +267,8 @@ func (a *acquisition) take(ctx context.Context, l *serverLock) (uint64, error) {
 		return l.number, nil // this process has the lock already
 	}
 	if p, ok := l.lock.(driver.Poller); ok && !a.try {
-		// The lease of such a grant counts from the last poll. If that makes it too short,
-		// another poll gets the full TTL.
+		// If a notification has granted the lock, its lease counts from the last poll. If that
+		// makes it too short, another poll gets the full TTL.
 		if number, ok := p.Granted(); ok && a.cfg.fixed == 0 && time.Since(l.sent) < l.ttl/10 {
 			return number, nil
 		}

@@ -19,7 +19,7 @@ func (c *lockConfig) mayHandOff() bool { return c.fixed == 0 && !c.standby }
 func (h *holder) handOff() bool {
 	c, l, w := h.c, h.l, h.queue.first()
 	switch {
-	case w == nil, l.handOffs == maxHandOffs, l.handOffTime.length == 0, c.remaining(l.handOffTime) <= 0:
+	case w == nil, l.handOffs == maxHandOffs, c.remaining(l.handOffTime) <= 0:
 		return false
 	case !w.a.cfg.mayHandOff(), w.a.ttl != l.ttl, w.a.cfg.metadata != h.queue.holder:
 		return false

@@ -41,7 +41,7 @@
 // Two permissions are optional:
 //
 //   - Without SUBSCRIBE, waiters poll, so a released lock may stay free for up to 200 ms.
-//     That happens at each turn of such a waiter, and limits a busy lock to few holders a second.
+//     That happens at each turn: eight such clients took a lock only 14 times a second.
 //   - Without INFO, the Client cannot check the server's version, role and
 //     maxmemory-policy, and logs a warning.
 //
@@ -65,9 +65,9 @@
 // token. A lock is a key with an expiry. One script sets the key. Other scripts extend or
 // delete it if it still belongs to the caller.
 //
-// Waiters stand in a sorted set. The script that releases a lock gives it to the first waiter,
-// or tells that waiter to ask for it. Waiters also poll once a second, which keeps their places,
-// and when the lock would expire.
+// The queue is a sorted set. The script that releases a lock gives it to the first waiter,
+// or tells that waiter to ask for it. Waiters also poll at least once a second, which keeps their
+// places, and when the lock would expire.
 //
 // The fencing token is made from the server's clock, in units of 10 µs, or from the last
 // number + 1 if that is larger.

@@ -154,7 +154,12 @@ func TestWaiterListensOnReplica(t *testing.T) {
 	} else if _, ok := waiter.Granted(); ok {
 		t.Error("two holders at once: the waiter believes in a grant, but the lock is free")
 	}
-	if info, err := n.Inspect(t.Context(), "n"); info != (driver.Info{Waiters: 1}) {
+	client, err := New(n.c, &n.opt)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if info, err := client.Inspect(t.Context(), "n"); info != (distlock.Info{Waiters: 1}) {
 		t.Errorf("Inspect: %+v, %v; want a free lock with one waiter", info, err)
 	}
 	n.wantTurn(waiter)

@@ -81,8 +81,8 @@ func (l Layout) Hints(name string) string { return l.key(name, "hints", "") }
 // Version returns the key that contains the backend and the wire version of the prefix.
 func (l Layout) Version() string { return l.Prefix + ":version" }
 
-// probe returns a key that never exists, in the slot of the version key. It is also the name
-// of a channel without subscribers.
+// probe returns a key that only probe.lua uses, in the slot of the version key. It is also the
+// name of a channel without subscribers.
 func (l Layout) probe() string { return l.Prefix + ":{" + l.Version() + "}:probe" }
 
 // A Value is the content of a lock key:

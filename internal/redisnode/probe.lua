@@ -1,7 +1,7 @@
 -- Tries the commands that the scripts need, and writes the version key if there is none.
 --
 -- KEYS[1]  version key
--- KEYS[2]  a key that never exists, and a channel without subscribers
+-- KEYS[2]  a key that exists only during this script, and a channel without subscribers
 -- ARGV[1]  the client's wire version
 -- ARGV[2]  PUBLISH, or SPUBLISH in a Cluster
 -- ARGV[3…] more commands, without their key
