@@ -29,6 +29,10 @@ type slot struct {
 	dir  string // directory of the bed's servers; removed by close
 	lock *os.File
 
+	// guard listens on the slot's first port. Programs of other users, or with another TMPDIR, do not
+	// see the file lock. They could start a server on the port of one that this Bed has killed.
+	guard net.Listener
+
 	// janitor is a process that waits until this process ends. Then it kills the
 	// remaining servers and removes dir. It has a copy of lock's file descriptor, so that
 	// no other Bed can take the slot before it has finished.
@@ -74,12 +78,16 @@ func takeSlot() (*slot, error) {
 			continue
 		}
 		s := &slot{dir: dir, lock: f, used: make(map[int]bool), base: firstPort + i*portsPerSlot}
+		if s.guard, err = net.Listen("tcp", loopback(s.base)); err != nil {
+			_ = f.Close()
+			continue
+		}
+		s.used[s.base] = true
 		// Start at a random port. Clients of the previous Bed may still try to reach its
 		// servers, and should not find new servers at the same ports.
 		s.next = rand.IntN(portsPerSlot)
 		if err := s.prepare(); err != nil {
-			_ = f.Close()
-			return nil, err
+			return nil, errors.Join(err, s.guard.Close(), f.Close())
 		}
 		return s, nil
 	}
@@ -132,7 +140,7 @@ func (s *slot) close() error {
 	} else {
 		err = os.RemoveAll(s.dir)
 	}
-	return errors.Join(err, s.lock.Close())
+	return errors.Join(err, s.guard.Close(), s.lock.Close())
 }
 
 // port reserves a port of the slot on which no program listens.
