@@ -37,13 +37,17 @@ deps: ## Install the servers and a C compiler for the race detector (Debian, Ubu
 		echo "deps: etcd is $$($(GO) run ./internal/testbed/cmd/testbed etcd)"; \
 	fi
 
+.PHONY: browser
+browser: deps ## Install Chromium, for the tests of the demo's page
+	@DEPS=browser internal/testbed/install-deps.sh
+
 .PHONY: test
-test: deps $(GOTESTSUM) ## Run all tests on real servers, with the race detector
+test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race detector
 	@$(RACE_TEST) ./... $(RACE_FLAGS) -p $(TEST_JOBS)
 	@cd bench/peers && $(RACE_TEST) ./... $(RACE_FLAGS)
 
 .PHONY: test-backends
-test-backends: deps $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp selects tests; DISTLOCK_TESTBED=containers builds the images first)
+test-backends: deps browser $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp selects tests; DISTLOCK_TESTBED=containers builds the images first)
 	@$(RACE_TEST) "$(SERVER_PACKAGES)" $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(RUN)')
 
 ifeq ($(DISTLOCK_TESTBED),containers)
@@ -61,6 +65,14 @@ bench-smoke: deps ## Run a short benchmark with the race detector, to check that
 .PHONY: demo
 demo: deps ## Show on real servers how locks work and fail (STORY=name chooses one story)
 	@$(GO) run ./cmd/distlock demo $(or $(STORY),all)
+
+.PHONY: demo-web
+demo-web: deps ## Serve a page that animates the stories
+	@$(GO) run ./cmd/distlock demo -web
+
+.PHONY: screenshots
+screenshots: browser ## Save pictures of that page in .cache/screenshots
+	@$(GO) test ./internal/demo -count=1 -run '^TestPage$$' -screenshots "$(CURDIR)/.cache/screenshots"
 
 .PHONY: peers
 peers: deps ## Compare with other lock libraries (ARGS=-help lists the flags)

@@ -17,7 +17,8 @@ import (
 func runDemo(ctx context.Context, env env, args []string) error {
 	flags := flag.NewFlagSet("distlock demo", flag.ContinueOnError)
 	flags.Usage = func() {
-		fmt.Fprint(flags.Output(), "usage: distlock demo [flags] story ...\n\n"+
+		fmt.Fprint(flags.Output(), "usage: distlock demo [flags] story ...\n"+
+			"       distlock demo -web [flags] [story ...]\n\n"+
 			"distlock demo shows on real servers how locks work and fail. The stories are:\n\n")
 		demo.List(flags.Output())
 		fmt.Fprint(flags.Output(), "  all        all stories and a summary, in about four minutes\n\n"+
@@ -32,6 +33,8 @@ func runDemo(ctx context.Context, env env, args []string) error {
 	flags.Func("zookeeper", "`host:port` of your ZooKeeper, or a list", list(&cfg.ZooKeeper))
 	flags.Func("etcd", "`host:port` of your etcd, or a list", list(&cfg.Etcd))
 	flags.StringVar(&cfg.Provider, "provider", "processes", "`how` to start servers: processes or containers")
+	web := flags.Bool("web", false, "serve a page on 127.0.0.1 that animates evolution, watchdog, redlock and the five attacks,\nand has a playground where you cause the faults")
+	port := flags.Int("port", 0, "`number` of the port for -web (default: any free port)")
 	for ; ; args = flags.Args()[1:] { // flags may follow stories
 		if err := parseFlags(env, flags, args); err != nil {
 			return err
@@ -41,7 +44,10 @@ func runDemo(ctx context.Context, env env, args []string) error {
 		}
 		cfg.Stories = append(cfg.Stories, flags.Arg(0))
 	}
-	if cfg.Stories == nil {
+	if *port != 0 && !*web {
+		return &statusError{exitUsage, errors.New("-port needs -web")}
+	}
+	if cfg.Stories == nil && !*web {
 		flags.Usage()
 		return &statusError{code: exitUsage}
 	}
@@ -58,11 +64,19 @@ func runDemo(ctx context.Context, env env, args []string) error {
 	defer signal.Stop(pipe)
 
 	redis.SetLogger(silent{}) // stories kill servers on purpose
-	switch err := demo.Run(ctx, cfg, env.stdout); {
+	var err error
+	if *web {
+		err = demo.Serve(ctx, cfg, *port, env.stdout)
+	} else {
+		err = demo.Run(ctx, cfg, env.stdout)
+	}
+	switch {
 	case errors.Is(err, demo.ErrInvalid):
 		return &statusError{exitUsage, err}
 	case errors.Is(err, syscall.EPIPE):
 		return &statusError{code: exitError}
+	case ctx.Err() != nil && *web: // the usual way to end it
+		return nil
 	case ctx.Err() != nil:
 		return &statusError{exitInterrupted, errors.New("interrupted")}
 	default:

@@ -59,6 +59,9 @@ func TestDemo(t *testing.T) {
 		{"all -etcd a:1,a:1", exitUsage, "twice"},
 		{"all -zookeeper host", exitUsage, "must be host:port"},
 		{"all -redis redis://u:secret@host:1", exitUsage, "must be host:port"},
+		{"--web counter", exitUsage, "choose from all, evolution, watchdog"},
+		{"--web -port 65536", exitUsage, "port must be"},
+		{"all -port 8080", exitUsage, "needs -web"},
 		{"all -provider external", exitUsage, "unknown provider"},
 	} {
 		code, out, errs := program(t.Context(), strings.Fields("demo "+c.args)...)
@@ -71,5 +74,8 @@ func TestDemo(t *testing.T) {
 	cancel()
 	if code, out, _ := program(ctx, "demo", "all"); code != exitInterrupted {
 		t.Errorf("interrupted: exit %d\n%s", code, out)
+	}
+	if code, out, _ := program(ctx, "demo", "--web"); code != exitOK || !strings.Contains(out, "http://127.0.0.1:") {
+		t.Errorf("interrupted page: exit %d\n%s", code, out)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/fence"
 	"example.com/distlock/internal/faultproxy"
 	"example.com/distlock/redisbackend"
 )
@@ -43,6 +44,8 @@ const (
 type actor struct {
 	s     *stage
 	name  string
+	addrs []string // of its servers
+	view  actorView
 	links []*faultproxy.Proxy // one for each server, if the role is Cuttable
 
 	grant   reply // of the call that has acquired the lock
@@ -70,6 +73,7 @@ func (s *stage) actor(name string, r role) *actor {
 			su.Addrs, su.Databases = s.servers.addrs, s.servers.databases
 		}
 	}
+	a.addrs, a.view = su.Addrs, actorView{Name: name, State: running, Belief: idle, Generation: r.Generation}
 	if r.Cuttable {
 		su.Addrs = slices.Clone(su.Addrs)
 		for i, addr := range su.Addrs {
@@ -94,6 +98,12 @@ func (s *stage) actor(name string, r role) *actor {
 	if ready.ValidUntil.Sub(ready.End) > r.TTL {
 		s.note("These servers give %s a longer lease than the %s that it asks for.", name, short(r.TTL))
 	}
+	s.readDatabase("")
+	s.update(func() {
+		// A new process replaces an earlier one of the same name.
+		s.cast = append(slices.DeleteFunc(s.cast, func(b *actor) bool { return b.name == name }), a)
+		s.sendFrame(time.Now(), nil)
+	})
 	return a
 }
 
@@ -137,8 +147,9 @@ func (a *actor) listen(out io.Reader) {
 			_ = a.cmd.Wait() // ProcessState has the result
 			return
 		}
-		if m.Text != "" {
-			a.s.say(m.Who, "%s", m.Text)
+		a.s.update(func() { a.follow(&m) })
+		if m.Line.Text != "" {
+			a.s.tell(m.Line.Kind, m.Line.Who, "%s", m.Line.Text)
 		}
 		if m.Event != 0 {
 			a.mu.Lock()
@@ -157,6 +168,7 @@ func (a *actor) stop() {
 	for open := true; open; {
 		_, open = <-a.replies
 	}
+	a.setState(dead)
 }
 
 func (a *actor) crash() error {
@@ -169,8 +181,10 @@ func (a *actor) begin(req request) {
 }
 
 // finish waits for the reply to begin.
-func (a *actor) finish() reply {
-	r := receive(a.s, a.replies)
+func (a *actor) finish() reply { return a.alive(receive(a.s, a.replies)) }
+
+// alive ends the scene if r comes from the closed channel of a process that has ended.
+func (a *actor) alive(r reply) reply {
 	if r.End.IsZero() {
 		a.s.must(a.crash())
 	}
@@ -179,7 +193,14 @@ func (a *actor) finish() reply {
 
 func (a *actor) call(req request) reply {
 	a.begin(req)
-	return a.finish()
+	r := a.finish()
+	switch {
+	case r.is(fence.ErrStale):
+		a.s.readDatabase(a.name)
+	case req.Op == opRead, req.Op == opWrite, req.Op == opPay:
+		a.s.readDatabase("")
+	}
+	return r
 }
 
 // succeeded ends the scene if r has an error.
@@ -222,6 +243,14 @@ func (a *actor) times(kind distlock.EventKind) []time.Time {
 
 func (a *actor) say(format string, args ...any) { a.s.say(a.name, format, args...) }
 
+func (a *actor) tell(k kind, format string, args ...any) { a.s.tell(k, a.name, format, args...) }
+
+// beginWaiting shows that the actor is about to ask for the lock.
+func (a *actor) beginWaiting(text string) {
+	a.believe(waiting, reply{})
+	a.tell(kindRequest, "%s", text)
+}
+
 // lock acquires the lock, with renewal.
 func (a *actor) lock() { a.granted(a.call(request{Op: opLock, Wait: patience}), "") }
 
@@ -232,12 +261,13 @@ func (a *actor) lease(d time.Duration) {
 
 // wait acquires a lock that is not free yet.
 func (a *actor) wait() {
-	a.say("waits for the lock")
+	a.beginWaiting("waits for the lock")
 	a.lock()
 }
 
 func (a *actor) granted(r reply, how string) {
 	a.grant = a.succeeded(r)
+	a.believe(holding, r)
 	if a.s.attack {
 		how += ", token " + r.Token.String()
 		if first := a.s.firstHolder; first == nil {
@@ -247,7 +277,7 @@ func (a *actor) granted(r reply, how string) {
 			how += fmt.Sprintf(" (%s %s's)", relation, first.name)
 		}
 	}
-	a.say("gets the lock%s", how)
+	a.tell(kindReply, "gets the lock%s", how)
 }
 
 // try calls TryLock until the servers give an answer, and reports whether it has the lock.
@@ -266,13 +296,14 @@ func (a *actor) try() bool {
 // refused asks for the lock, and must not get it.
 func (a *actor) refused() {
 	a.s.expect(!a.try(), "%s got a lock that should be taken", a.name)
-	a.say("asks for the lock and is refused")
+	a.tell(kindRequest, "asks for the lock and is refused")
 }
 
 // giveUp waits for the lock for d, and must not get it.
 func (a *actor) giveUp(d time.Duration) {
-	a.say("waits for the lock, at most %s", short(d))
+	a.beginWaiting("waits for the lock, at most " + short(d))
 	a.mustFail(request{Op: opLock, Wait: d}, distlock.ErrHeld)
+	a.believe(idle, reply{})
 	a.say("gives up: the lock is still taken")
 }
 
@@ -283,7 +314,8 @@ func (a *actor) check() {
 }
 
 func (a *actor) unlock() {
-	a.say("releases the lock")
+	a.believe(idle, reply{})
+	a.tell(kindRequest, "releases the lock")
 	a.must(request{Op: opUnlock})
 }
 
@@ -306,17 +338,21 @@ func (a *actor) kill() {
 
 func (a *actor) freeze() {
 	a.s.must(freeze(a.cmd.Process))
+	a.setState(frozen)
 	a.s.fault("%s freezes (SIGSTOP), as in a long garbage collection", a.name)
 }
 
 func (a *actor) thaw() {
+	a.setState(running)
 	a.say("wakes up (SIGCONT)")
 	a.s.must(thaw(a.cmd.Process))
 }
 
-func (a *actor) cutOff() {
-	each(a.links, (*faultproxy.Proxy).Cut)
-	a.s.fault("the network drops everything between %s and the lock servers", a.name)
+func (a *actor) cutOff() { a.cut(a.links, "the lock servers") }
+
+func (a *actor) cut(links []*faultproxy.Proxy, to string) {
+	each(links, (*faultproxy.Proxy).Cut)
+	a.s.fault("the network drops everything between %s and %s", a.name, to)
 }
 
 // each causes or ends a fault on each link.

@@ -20,10 +20,10 @@ var amnesia = story{
 			a, b := s.actor("A", role{}), s.actor("B", role{})
 			a.beginDeposit()
 			b.refused()
-			forget(s, 0, "Redis")
+			forget(s, 0)
 			s.showKeys(nobody)
 			s.breakIn(a, b)
-			a.say("works on; distlock asks the server again at the next renewal")
+			a.say("has no loss signal yet: distlock asks the server again at the next renewal")
 			return fmt.Sprintf("For %s after B got the lock, distlock still told A that it was the holder.", short(a.lost().Sub(b.grant.End)))
 		}},
 		{title: "The only server forgets", on: consensus, holders: twoNewTokens, play: tokensStartAgain},
@@ -32,7 +32,7 @@ var amnesia = story{
 			a, b := s.actor("A", role{}), s.actor("B", role{})
 			a.beginDeposit()
 			s.showKeys("A A A A A")
-			forget(s, 2, "node 3")
+			forget(s, 2)
 			s.showKeys("A A - A A")
 			s.keptOut(a, b)
 			return "A still had a majority."
@@ -43,7 +43,7 @@ var amnesia = story{
 			a, b := s.actor("A", role{Cuttable: true}), s.actor("B", role{})
 			a.beginDepositOnThree()
 			b.refused()
-			forget(s, 2, "node 3")
+			forget(s, 2)
 			s.showKeys("A A - - -")
 			s.breakIn(a, b)
 			return "Node 3 forgot its vote for A, and voted for B."
@@ -56,14 +56,9 @@ var amnesia = story{
 }
 
 // forget restarts a server without its data.
-func forget(s *stage, i int, name string) {
-	s.killServer(i, name)
-	restartEmpty(s, i, name)
-}
-
-func restartEmpty(s *stage, i int, name string) {
-	s.must(s.servers.members[i].Fault().Restart(s.ctx, false))
-	s.say(name, "starts again, without its data")
+func forget(s *stage, i int) {
+	s.killServer(i)
+	s.restartServer(i, false)
 }
 
 func tokensStartAgain(s *stage) string {
@@ -77,15 +72,16 @@ func tokensStartAgain(s *stage) string {
 	a.beginDeposit()
 	b.refused()
 	b.stop() // it starts again after the server, with a new session
+	b.say("is shut down for a while")
 	a.links[0].Cut()
 	s.fault("A is cut off from the server; otherwise it would soon learn of the restart")
-	forget(s, 0, string(s.backend))
+	forget(s, 0)
 
 	b = s.actor("B", role{})
 	b.lock()
-	b.say("tries to read the balance")
+	b.tell(kindQuery, "tries to read the balance")
 	b.mustFail(request{Op: opRead}, fence.ErrStale)
-	s.say("database", "fenced: REFUSES B, the rightful holder: its token is smaller than A's")
+	s.tell(kindHarm, "database", "REFUSES B, the rightful holder, at the fence: its token is smaller than A's")
 	b.unlock()
 	s.say("operator", "restarts B with a larger generation, a number that the fence compares before the token")
 	s.breakIn(a, s.actor("B", role{Generation: 1}))
@@ -98,16 +94,16 @@ func followerForgets(s *stage) string {
 	a.beginDeposit()
 	leader := s.leader()
 	i := (leader + 1) % 3
-	name := fmt.Sprint("server ", i+1)
+	name := s.serverName(i)
 	if s.backend == onEtcd {
-		s.killServer(i, name)
+		s.killServer(i)
 		err := s.servers.members[i].Fault().Restart(s.ctx, false)
 		s.expect(errors.Is(err, testbed.ErrExited), "%s should refuse to start, but its start returned: %v", name, err)
 		s.say(name, "starts again, without its data, and exits")
 		s.keptOut(a, s.actor("B", role{Addrs: s.servers.addrs[leader : leader+1]}))
 		return "etcd does not let a member come back without its data. The other two knew the lock."
 	}
-	forget(s, i, name)
+	forget(s, i)
 	b := s.actor("B", role{Addrs: s.servers.addrs[i : i+1]})
 	b.say("connects to %s", name)
 	s.keptOut(a, b)
@@ -119,12 +115,12 @@ func delayedRestart(s *stage) string {
 	s.startServers(redlockNodes)
 	a, b := s.actor("A", role{TTL: shortTTL, Margin: timeToStop, Cuttable: true}), s.actor("B", role{NodeTimeout: nodeTimeout})
 	a.beginDepositOnThree()
-	s.killServer(2, "node 3")
+	s.killServer(2)
 	a.say("cannot renew: it reaches only 2 of 5 nodes")
 	downtime := time.After(shortTTL)
 	b.wait()
 	receive(s, downtime)
-	restartEmpty(s, 2, "node 3")
+	s.restartServer(2, false)
 	return "While node 3 was down, it could not vote for B. So B had to wait until A's other keys expired. " + s.toldFirst(a, b)
 }
 
@@ -133,14 +129,13 @@ func durableRestart(s *stage) string {
 		"The demo only kills the process. It does not test a power failure.")
 	s.startServers(usualSize[s.backend], testbed.Durable())
 	a, b := s.actor("A", role{Cuttable: true}), s.actor("B", role{})
-	i, name, keys, begin := 0, "Redis", "A", a.beginDeposit
+	i, keys, begin := 0, "A", a.beginDeposit
 	if s.backend == onRedlock {
-		i, name, keys, begin = 2, "node 3", "A A A - -", a.beginDepositOnThree
+		i, keys, begin = 2, "A A A - -", a.beginDepositOnThree
 	}
 	begin()
-	s.killServer(i, name)
-	s.must(s.servers.members[i].Fault().Restart(s.ctx, true))
-	s.say(name, "starts again, and reads its data from disk")
+	s.killServer(i)
+	s.restartServer(i, true)
 	s.showKeys(keys)
 	s.keptOut(a, b)
 	return "The lock survived the restart."

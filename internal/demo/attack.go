@@ -55,15 +55,17 @@ func (a *actor) beginDepositOnThree() {
 	a.s.showKeys("A A A - -")
 }
 
-func (a *actor) read() {
-	a.balance = a.must(request{Op: opRead}).N
-	a.say("reads the balance: %d", a.balance)
+func (a *actor) read() { a.hasRead(a.call(request{Op: opRead})) }
+
+func (a *actor) hasRead(r reply) {
+	a.balance = a.succeeded(r).N
+	a.tell(kindQuery, "reads the balance: %d", a.balance)
 }
 
 // write adds amount to the balance that the actor has read. The fence must accept that.
 func (a *actor) write(amount int) {
 	a.must(request{Op: opWrite, N: a.balance + amount})
-	a.say("writes %d + %d = %d", a.balance, amount, a.balance+amount)
+	a.tell(kindQuery, "writes %d + %d = %d", a.balance, amount, a.balance+amount)
 }
 
 // deposit makes the deposit of the second holder.
@@ -88,9 +90,10 @@ func (s *stage) breakIn(a, b *actor) {
 // lateWrite ends an attack after which A writes, although B has the lock and has made its deposit.
 func (s *stage) lateWrite(a, b *actor) {
 	b.must(request{Op: opCheck})
-	s.say("A and B", "TWO HOLDERS: B has the lock, and A acts as if it had it, too")
+	a.setBlind(true)
+	s.tell(kindHarm, "A and B", "are TWO HOLDERS: B has the lock, and A acts as if it had it, too")
 	stale := a.balance + depositOfA
-	a.say("writes %d + %d = %d", a.balance, depositOfA, stale)
+	a.tell(kindQuery, "writes %d + %d = %d", a.balance, depositOfA, stale)
 	a.mustFail(request{Op: opWrite, N: stale}, fence.ErrStale)
 	s.expectBalances(stale, openingBalance+depositOfB)
 	why := "A's token is smaller than B's"
@@ -98,8 +101,9 @@ func (s *stage) lateWrite(a, b *actor) {
 	if a.grant.Token >= b.grant.Token {
 		why, s.holders = "A's generation is older than B's", twoNewTokens
 	}
-	s.say("database", "unfenced: accepts it. Balance %d: B's deposit is LOST", stale)
-	s.say("database", "fenced: REFUSES it, %s. Balance %d", why, openingBalance+depositOfB)
+	s.tell(kindHarm, "database", "accepts it in the unfenced copy. Balance %d: B's deposit is LOST", stale)
+	s.tell(kindRescue, "database", "REFUSES it at the fence: %s. Balance %d", why, openingBalance+depositOfB)
+	a.setBlind(false)
 	a.say("gets an error, and can repeat its deposit with a new lock")
 }
 

@@ -2,12 +2,8 @@ package demo
 
 import (
 	"fmt"
-	"io"
-	"log"
 	"strings"
 	"time"
-
-	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/internal/testbed"
 )
@@ -15,8 +11,8 @@ import (
 var clock = story{
 	name:     "clock",
 	question: "What if the clock of a server is wrong?",
-	setting: `This is Kleppmann's second attack on Redlock. Redis expires keys by its wall clock, which an
-		operator or NTP can step forward or back. antirez answered that clocks should be slewed instead:
+	setting: `This is Kleppmann's second attack on Redlock. Redis expires keys by the time of day, which an
+		operator or a time service can step forward or back. antirez answered that clocks should be slewed instead:
 		run a little faster or slower until they are right. The demo shifts the time that the servers
 		see. It cannot do that to etcd, which is left out. Redlock needs the key on 3 of 5 nodes.` + account,
 	scenes: []scene{
@@ -119,6 +115,7 @@ func clocksOf(s *stage, servers []int) string {
 func shift(s *stage, by time.Duration, servers []int) {
 	for _, i := range servers {
 		s.must(s.servers.members[i].Fault().ShiftClock(s.ctx, by))
+		s.annotate(i, fmt.Sprintf("clock %+g s", by.Round(time.Millisecond).Seconds()))
 	}
 }
 
@@ -140,7 +137,7 @@ func showClocks(s *stage, want time.Duration, shifted []int) {
 		offsets[i], slack[i] = offset(s, i)
 		texts[i] = fmt.Sprintf("%+.3f", offsets[i].Round(time.Millisecond).Seconds())
 	}
-	s.say("clocks", "measured against the true time: %s s", strings.Join(texts, " "))
+	s.say("clocks", "differ from the true time by %s s", strings.Join(texts, " "))
 	for _, i := range shifted {
 		s.expect((offsets[i]-want).Abs() <= slack[i], "the clock of server %d was not shifted by %s", i+1, short(want))
 	}
@@ -150,7 +147,7 @@ func showClocks(s *stage, want time.Duration, shifted []int) {
 func offset(s *stage, server int) (offset, slack time.Duration) {
 	read := func() (time.Time, error) { return s.servers.nodes[server].Time(s.ctx).Result() }
 	if s.backend == onZooKeeper {
-		conn, _, err := zk.Connect(s.servers.addrs, patience, zk.WithLogger(log.New(io.Discard, "", 0)))
+		conn, err := dialZooKeeper(s.servers.addrs)
 		s.must(err)
 		defer conn.Close()
 		read = func() (time.Time, error) {
@@ -200,7 +197,7 @@ func slew(s *stage, rate float64, r role) (a, b *actor, lead time.Duration) {
 	a.lease(slewLease)
 	a.read()
 	s.fault("%s runs %.2g %% too fast", clocksOf(s, majority(s)), 100*rate)
-	b.say("asks for the lock again and again")
+	b.beginWaiting("asks for the lock again and again")
 	var ahead time.Duration
 	s.until("B gets the lock", func() bool {
 		ahead = time.Duration(rate * float64(time.Since(a.grant.End)))

@@ -37,18 +37,27 @@ func (a *actor) redis(commands string) (reply string) {
 
 // send sends commands that must get the reply want, and shows what that means.
 func (a *actor) send(commands, want, meaning string) {
+	a.sendAnd("", commands, want, meaning)
+}
+
+// sendAnd is send for commands after which the actor holds the lock, or waits for it.
+func (a *actor) sendAnd(then belief, commands, want, meaning string) {
 	got := a.redis(commands)
 	a.s.expect(got == want, "%s: the reply to %s is %s, not %s", a.name, commands, got, want)
-	a.say("%s → %s (%s)", commands, got, meaning)
+	if then != "" {
+		a.believe(then, reply{})
+	}
+	a.tell(kindRequest, "sends %s → %s (%s)", commands, got, meaning)
 }
 
 // retry repeats a SET NX every 50 ms until it succeeds, for at most 10 s.
 func (a *actor) retry(command string) {
-	a.send(command, "nil", "refused; retries every 50 ms")
+	a.sendAnd(waiting, command, "nil", "refused; retries every 50 ms")
 	for start := time.Now(); a.redis(command) != "OK"; a.s.sleep(50 * time.Millisecond) {
 		a.s.expect(time.Since(start) < 10*time.Second, "%s did not get the lock in 10 s", a.name)
 	}
-	a.say("%s → OK (the key has expired; %s has the lock)", command, a.name)
+	a.believe(holding, reply{})
+	a.tell(kindReply, "sends %s → OK (the key has expired; %s has the lock)", command, a.name)
 }
 
 func (p *process) command(ctx context.Context, args []any) (string, error) {

@@ -9,7 +9,9 @@
 //	actor.go, process.go   an actor as the scene sees it, and the program that it runs
 //	database.go            the data that the lock protects
 //	attack.go              the beginning and the endings that all attacks share
-//	print.go               the output
+//	print.go               the output in a terminal
+//	web.go, page/          the web page
+//	frame.go, probe.go     what the page draws, and how that is read from the servers
 package demo
 
 import (
@@ -43,6 +45,8 @@ type scene struct {
 	on      []backend // the scene is played once on each; nil if it needs no lock server
 	holders holders   // how an attack must end; empty in other scenes
 	play    func(*stage) (conclusion string)
+
+	interactive bool // the user causes the faults
 }
 
 type backend string
@@ -112,7 +116,7 @@ var ErrInvalid = errors.New("invalid argument")
 // Run plays stories and writes their timelines to out. It returns an error unless all scenes
 // have happened. A program that calls Run must handle [ActorCommand].
 func Run(ctx context.Context, cfg Config, out io.Writer) (err error) {
-	chosen, backends, err := cfg.check()
+	chosen, backends, err := cfg.check(stories)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
@@ -172,7 +176,7 @@ func failures(takes []take) (n int) {
 }
 
 // check returns the stories and backends that cfg chooses.
-func (cfg Config) check() (chosen []story, backends []backend, err error) {
+func (cfg Config) check(stories []story) (chosen []story, backends []backend, err error) {
 	for _, name := range cfg.Backends {
 		i := slices.IndexFunc(everyBackend, func(b backend) bool { return strings.EqualFold(string(b), name) })
 		if i < 0 {

@@ -5,6 +5,7 @@ package demo
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -49,6 +50,8 @@ func quick(t take) bool {
 	return !strings.Contains(t.title, "slew") && !strings.Contains(t.title, "step back") && t.title != "The only server forgets"
 }
 
+var allScenes = flag.Bool("all", false, "let TestQuickScenes play the other scenes, too")
+
 func testPool(t *testing.T, cfg Config) *pool {
 	p := newPool(cfg)
 	t.Cleanup(func() {
@@ -63,33 +66,75 @@ func playTake(t *testing.T, p *pool, tk take, sabotage func(*setup)) (timeline s
 	var out strings.Builder
 	s := newStage(t.Context(), p, printer{&out}, tk.backend)
 	s.sabotage = sabotage
-	_, err = s.play(tk.scene)
+	var frames []*frame
+	if slices.ContainsFunc(animations, func(st story) bool { return st.name == tk.story }) {
+		s.page = func(r report) {
+			if r.Frame != nil {
+				frames = append(frames, r.Frame)
+			}
+		}
+	}
+	if _, err = s.play(tk.scene); err == nil && s.page != nil {
+		err = checkFrames(tk, frames)
+	}
 	if _, missing := errors.AsType[*testbed.MissingError](err); missing && os.Getenv("DISTLOCK_REQUIRE_SERVERS") != "1" {
 		t.Skip(err)
 	}
 	return out.String(), err
 }
 
+// checkFrames compares what the page would draw with what the scene has found.
+func checkFrames(tk take, frames []*frame) error {
+	if tk.holders == "" {
+		return nil
+	}
+	broken := tk.holders != one
+	if shown := slices.ContainsFunc(frames, func(f *frame) bool { return f.TwoHolders }); shown != broken {
+		return fmt.Errorf("the attack ends with %s holders, but TwoHolders is %t", tk.holders, shown)
+	}
+	last := frames[len(frames)-1]
+	db := last.Database
+	if (*db.Fenced != *db.Unfenced) != broken || (db.Refused == "A") != broken {
+		return fmt.Errorf("the last frame has the balances %d and %d, and a refusal of %q", *db.Fenced, *db.Unfenced, db.Refused)
+	}
+	for _, a := range last.Actors {
+		if a.Acts && a.Token == db.Token && slices.ContainsFunc(last.Servers, func(v serverView) bool { return v.Owner == a.Name }) {
+			return nil
+		}
+	}
+	return fmt.Errorf("in the last frame, nobody has both a key and the token of the fence: %+v", last)
+}
+
 func TestQuickScenes(t *testing.T) {
 	p := testPool(t, Config{ZooKeeper: testbed.ZooKeeper(t, 1).Addrs(), Etcd: testbed.Etcd(t, 1).Addrs()})
-	// Scenes mostly wait, so more can run at once than t.Parallel allows on a small machine.
-	running := make(chan struct{}, 4)
-	var wg sync.WaitGroup
+	tests := newSideBySide()
+	defer tests.Wait()
 	for _, tk := range allTakes() {
-		if !quick(tk) {
-			continue
-		}
-		running <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-running }()
-			t.Run(tk.id(), func(t *testing.T) {
+		if quick(tk) || *allScenes {
+			tests.run(t, tk.id(), func(t *testing.T) {
 				if timeline, err := playTake(t, p, tk, nil); err != nil {
 					t.Errorf("%v\n%s", err, timeline)
 				}
 			})
-		})
+		}
 	}
-	wg.Wait()
+}
+
+// sideBySide runs subtests. Scenes mostly wait, so more can run at once than t.Parallel allows on a
+// small machine.
+type sideBySide struct {
+	sync.WaitGroup
+	running chan struct{}
+}
+
+func newSideBySide() *sideBySide { return &sideBySide{running: make(chan struct{}, 4)} }
+
+func (s *sideBySide) run(t *testing.T, name string, f func(*testing.T)) {
+	s.running <- struct{}{}
+	s.Go(func() {
+		defer func() { <-s.running }()
+		t.Run(name, f)
+	})
 }
 
 // A scene must not tell what has not happened.

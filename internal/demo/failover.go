@@ -15,19 +15,21 @@ import (
 var failover = story{
 	name:     "failover",
 	question: "What if the server dies just after it has granted the lock?",
-	setting: `A Redis primary answers first and copies the write to its replicas later. If it dies, a
-		replica is promoted, usually by Sentinel. With "WAIT 1 100" (distlock's option ReplicaAck), a
+	setting: `A Redis server, the primary, answers first and copies the write to its standby servers, the
+		replicas, later. If it dies, a replica takes over.
+		With "WAIT 1 100" (distlock's option ReplicaAck), a
 		client waits up to 100 ms until one replica has the write. The other backends write to a majority
 		of their servers before they grant a lock.` + account,
 	scenes: []scene{
 		{title: "A server dies after the grant", on: onlyRedis, holders: two, play: func(s *stage) string {
+			s.note("Tokens come from the server's clock, so they keep growing unless the replica's clock is behind.")
 			link := replicate(s, 1)
 			a, b := s.actor("A", role{}), s.actor("B", role{})
 			lag(s, link)
 			a.beginDeposit()
 			b.refused()
 			s.breakIn(a, promote(s, nobody))
-			return "The lock died with the primary. Tokens come from the server's clock, so B's is still larger unless the replica's clock is behind."
+			return "The lock died with the primary. Only the fence saved B's deposit."
 		}},
 		{title: "WAIT 1; the replica lags", on: onlyRedis, holders: one, play: func(s *stage) string {
 			link := replicate(s, 1)
@@ -36,7 +38,7 @@ var failover = story{
 			r := a.call(request{Op: opTry})
 			s.expect(r.Err != "", "A got a lock that no replica has")
 			s.expect(strings.Contains(r.Err, "0 of 1 replicas"), "A: %s", r.Err)
-			a.say("does not get the lock: WAIT says that no replica has it after 100 ms")
+			a.tell(kindReply, "does not get the lock: WAIT says that no replica has it after 100 ms")
 			b := promote(s, nobody)
 			b.lock()
 			s.soleHolder(b, openingBalance)
@@ -61,7 +63,7 @@ var failover = story{
 			b.refused()
 			s.expect(s.owner(2) == "A", "replica 2 does not have the lock")
 			s.say("replica 2", "confirmed the key before A got the lock")
-			s.killServer(2, "replica 2")
+			s.killServer(2)
 			s.breakIn(a, promote(s, nobody))
 			return "WAIT helps only if a replica that has confirmed the lock is promoted."
 		}},
@@ -70,7 +72,7 @@ var failover = story{
 			s.startServers(redlockNodes)
 			a, b := s.actor("A", role{}), s.actor("B", role{NodeTimeout: nodeTimeout})
 			a.beginDeposit()
-			s.killServer(0, "node 1")
+			s.killServer(0)
 			s.showKeys("down A A A A")
 			s.keptOut(a, b)
 			return "A still had the key on 4 of 5 nodes."
@@ -80,8 +82,9 @@ var failover = story{
 			a, b := s.actor("A", role{}), s.actor("B", role{})
 			a.beginDeposit()
 			leader := s.leader()
-			s.killServer(leader, fmt.Sprintf("server %d, the leader,", leader+1))
-			s.say(fmt.Sprint("server ", s.leader()+1), "is elected as the new leader")
+			s.say(s.serverName(leader), "is the leader")
+			s.killServer(leader)
+			s.say(s.serverName(s.leader()), "is elected as the new leader")
 			s.keptOut(a, b)
 			return "Most servers had stored the lock before A was told, so the new leader knew it."
 		}},
@@ -114,22 +117,26 @@ func replicate(s *stage, n int) *faultproxy.Proxy {
 
 func lag(s *stage, link *faultproxy.Proxy) {
 	link.Cut()
+	s.annotate(1, "gets no copies")
 	s.fault("the primary's writes no longer reach replica 1")
 }
 
 // promote replaces the primary with the first replica, where the key must have this owner. It
 // starts a new process for B there.
 func promote(s *stage, owner string) (b *actor) {
-	s.killServer(0, "the primary")
+	s.killServer(0)
 	s.must(s.servers.members[1].Fault().Promote(s.ctx))
+	s.update(func() { s.primary = 1 })
+	s.annotate(1, "new primary")
 	s.expect(s.owner(1) == owner, "the key on the replica has the owner %q, not %q", s.owner(1), owner)
 	if owner == nobody {
 		s.say("replica 1", "becomes the primary. It has no key for the lock")
 	} else {
 		s.say("replica 1", "becomes the primary. It has %s's key", owner)
 	}
-	s.say("B", "connects to the new primary, without WAIT")
-	return s.actor("B", role{Addrs: s.servers.addrs[1:2]})
+	b = s.actor("B", role{Addrs: s.servers.addrs[1:2]})
+	b.say("connects to the new primary, without WAIT")
+	return b
 }
 
 func minReplicas(s *stage) string {

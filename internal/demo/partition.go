@@ -22,7 +22,7 @@ var partition = story{
 }
 
 func isolatedHolder(s *stage) (a, b *actor) {
-	a, b = s.actor("A", role{TTL: shortTTL, Margin: timeToStop, Cuttable: true}), s.actor("B", role{})
+	a, b = s.actor("A", role{TTL: shortTTL, Margin: timeToStop, Cuttable: true}), s.actor("B", role{TTL: shortTTL})
 	a.beginDeposit()
 	a.cutOff()
 	return a, b

@@ -8,13 +8,12 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ncruces/go-sqlite3"
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"example.com/distlock"
 	"example.com/distlock/etcdbackend"
@@ -86,19 +85,23 @@ var sentinels = []error{distlock.ErrHeld, distlock.ErrLost, distlock.ErrDeadlock
 
 // A message is a reply, or something that has happened in the process.
 type message struct {
-	Reply     *reply
-	Who, Text string             // for the timeline
-	Event     distlock.EventKind // of the scene's lock
-	At        time.Time          // of Event
+	Reply      *reply
+	Line       event // for the timeline, if it has a text
+	Vote       *vote
+	Event      distlock.EventKind // of the scene's lock
+	At         time.Time          // of Event, or of the request for Vote
+	Token      distlock.Token     // of Event
+	ValidUntil time.Time          // after a renewal
 }
 
 // A process is the program that an actor runs. It uses distlock as any program would.
 type process struct {
 	setup
 	db     *database
-	client *distlock.Client // nil without a backend
-	redis  *redis.Conn      // for opRedis
-	locks  []*distlock.Lock // more than one after a re-entry
+	client *distlock.Client              // nil without a backend
+	redis  *redis.Conn                   // for opRedis
+	locks  []*distlock.Lock              // more than one after a re-entry
+	latest atomic.Pointer[distlock.Lock] // for observe; a nil Lock is valid
 
 	mu  sync.Mutex
 	out *json.Encoder
@@ -138,7 +141,7 @@ func (p *process) send(m message) {
 }
 
 func (p *process) say(format string, args ...any) {
-	p.send(message{Who: p.Name, Text: fmt.Sprintf(format, args...)})
+	p.send(message{Line: event{Who: p.Name, Text: fmt.Sprintf(format, args...)}})
 }
 
 func (p *process) serve(ctx context.Context, req request) *reply {
@@ -215,6 +218,7 @@ func (p *process) acquire(ctx context.Context, req request) error {
 	lock, err := call(ctx, p.Lock, opts...)
 	if err == nil {
 		p.locks = append(p.locks, lock)
+		p.latest.Store(lock)
 	}
 	return err
 }
@@ -275,28 +279,31 @@ func (p *process) connect(ctx context.Context) (*distlock.Client, error) {
 	case onRedlock:
 		return redlockbackend.New(p.redlockNodes(ctx), &redlockbackend.Options{Prefix: p.Prefix, NodeTimeout: p.NodeTimeout}, opts...)
 	case onZooKeeper:
-		return zkbackend.New(p.Addrs, &zkbackend.Options{Root: "/distlock-demo"}, opts...)
+		return zkbackend.New(p.Addrs, &zkbackend.Options{Root: "/" + consensusRoot}, opts...)
 	}
-	server, err := clientv3.New(clientv3.Config{Endpoints: p.Addrs, Logger: zap.NewNop()})
+	server, err := dialEtcd(p.Addrs)
 	if err != nil {
 		return nil, err
 	}
-	return etcdbackend.New(server, &etcdbackend.Options{Prefix: "distlock-demo"}, opts...)
+	return etcdbackend.New(server, &etcdbackend.Options{Prefix: consensusRoot}, opts...)
 }
 
 // observe reports the events that scenes show or wait for.
 func (p *process) observe(_ context.Context, e distlock.Event) {
-	m := message{Who: p.Name, Event: e.Kind, At: e.At}
+	m := message{Line: event{Who: p.Name}, Event: e.Kind, At: e.At, Token: e.Token}
 	lost, _ := errors.AsType[*distlock.LostError](e.Err)
 	switch {
 	case e.Name != p.Lock:
 		return
 	case e.Kind == distlock.EventLost && lost.Reason == distlock.ReasonExpired:
-		m.Text = "gets the loss signal: by its own clock, the lease is over"
+		m.Line.Text = "gets the loss signal: by its own clock, the lease is over"
 	case e.Kind == distlock.EventLost:
-		m.Text = "gets the loss signal: the server says that the lock is no longer " + p.Name + "'s"
-	case e.Kind == distlock.EventRenewed && e.Err == nil && p.ShowRenewals:
-		m.Text = "watchdog renews the lease"
+		m.Line.Text = "gets the loss signal: the server says that the lock is no longer " + p.Name + "'s"
+	case e.Kind == distlock.EventRenewed && e.Err == nil:
+		m.ValidUntil = p.latest.Load().ValidUntil()
+		if p.ShowRenewals {
+			m.Line.Kind, m.Line.Text = kindRequest, "renews the lease (watchdog)"
+		}
 	case e.Kind != distlock.EventWaiting || e.Err != nil:
 		return
 	}

@@ -16,10 +16,11 @@ import (
 var redlock = story{
 	name:     "redlock",
 	question: "How does a lock on five independent servers work?",
-	setting: `Process A asks five Redis servers, the nodes, for the lock's key. It asks all at once, and
+	setting: `One Redis server can die, and take the lock with it. Redlock uses five, the nodes, so that
+		two may fail. Process A asks all nodes at once for the lock's key, and
 		waits at most 50 ms. It has the lock as soon as a majority, 3 of 5, has granted it. The keys
 		expire after a TTL of 30 s. A may use the lock for less: it subtracts the time that it took to
-		ask, and 1 % + 2 ms for clocks that drift.`,
+		ask, and 1 % + 2 ms for drift: no two clocks run at quite the same speed.`,
 	scenes: []scene{
 		{title: "All nodes are free", on: onlyRedlock, play: func(s *stage) string {
 			a := voter(s)
@@ -39,8 +40,9 @@ var redlock = story{
 		{title: "3 of 5 nodes are taken", on: onlyRedlock, play: func(s *stage) string {
 			a := voter(s)
 			occupy(s, 3)
-			a.say("asks all nodes")
+			a.beginWaiting("asks all nodes")
 			a.mustFail(request{Op: opTry}, distlock.ErrHeld)
+			a.loseVote()
 			a.say("has no majority, and gives back the keys that it got")
 			s.showKeys("X X X - -")
 			return "Refused: 2 of 5 are no majority."
@@ -64,18 +66,29 @@ var redlock = story{
 var nodeTimeout = 50 * time.Millisecond
 
 func voter(s *stage) *actor {
+	s.update(func() { s.ballot.Quorum = redlockNodes/2 + 1 })
 	return s.actor("A", role{NodeTimeout: nodeTimeout, Cuttable: true, ShowVotes: true})
 }
 
 // winVote acquires the lock, and shows how long it is valid.
 func (a *actor) winVote() {
 	const drift = longTTL/100 + 2*time.Millisecond
-	a.say("asks all nodes")
-	a.granted(a.call(request{Op: opLock, Wait: patience}), ": a majority has granted it")
-	valid := a.grant.ValidUntil.Sub(a.grant.End)
+	a.beginWaiting("asks all nodes")
+	r := a.must(request{Op: opLock, Wait: patience})
+	valid := r.ValidUntil.Sub(r.End)
 	elapsed := longTTL - drift - valid
-	a.s.expect(elapsed > 0 && elapsed <= a.grant.took(), "the lock is valid for %s after a call of %s", millis(valid), millis(a.grant.took()))
+	a.s.expect(elapsed > 0 && elapsed <= r.took(), "the lock is valid for %s after a call of %s", millis(valid), millis(r.took()))
+	a.s.update(func() {
+		a.s.ballot = ballot{Quorum: a.s.ballot.Quorum, Outcome: "won", TTL: longTTL, Elapsed: elapsed, Drift: drift, Valid: valid}
+	})
+	a.granted(r, ": a majority has granted it")
 	a.say("may use it for %d ms - %s elapsed - %s drift = %s", longTTL.Milliseconds(), millis(elapsed), short(drift), millis(valid))
+}
+
+// loseVote shows that an attempt has failed.
+func (a *actor) loseVote() {
+	a.believe(idle, reply{})
+	a.s.update(func() { a.s.ballot.Outcome = "lost" })
 }
 
 // occupy gives the key on the first n nodes to another client.
@@ -97,7 +110,7 @@ func deadNode(s *stage) string {
 	} else {
 		s.startServers(redlockNodes)
 		a = voter(s)
-		s.killServer(2, "node 3")
+		s.killServer(2)
 	}
 	a.winVote()
 	s.showKeys("A A down A A")
@@ -108,17 +121,19 @@ func lostAnswers(s *stage) string {
 	a := voter(s)
 	each(a.links[:3], (*faultproxy.Proxy).CutReplies)
 	s.fault("nodes 1 to 3 get A's requests, but their answers do not arrive")
-	a.say("asks all nodes")
-	r := a.call(request{Op: opTry})
-	s.expect(r.Err != "", "A got the lock without a majority")
+	a.beginWaiting("asks all nodes")
+	a.begin(request{Op: opTry})
 	for _, node := range s.servers.nodes[:3] {
 		// The key may be gone already, but the node keeps the number of its last grant.
 		s.until("the silent nodes grant the key", func() bool { return node.Exists(s.ctx, s.layout().Clock(s.name)).Val() == 1 })
 	}
 	s.say("nodes 1-3", "have granted the key, but A does not know")
+	r := a.finish()
+	s.expect(r.Err != "", "A got the lock without a majority")
+	a.loseVote()
 	a.say("has given up after %s, sent a release to all five nodes, and waited up to %[1]s for that", short(nodeTimeout))
+	s.say("network", "is about to work again")
 	each(a.links[:3], (*faultproxy.Proxy).Heal)
-	s.say("network", "works again")
 	s.showKeys("- - - - -")
 	return "Not acquired. A also released the key on the silent nodes. Otherwise those keys would block everybody for 30 s."
 }
@@ -153,6 +168,12 @@ func (disguised) Info(context.Context, ...string) *redis.StringCmd {
 	return redis.NewStringResult("", nil)
 }
 
+// A vote is the reply of one node.
+type vote struct {
+	Node int
+	TTL  time.Duration // of the key that the node has granted; 0 if it has refused
+}
+
 // A voteHook shows a node's replies to acquire.lua of redlockbackend.
 type voteHook struct {
 	p    *process
@@ -163,9 +184,10 @@ func (voteHook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 func (h voteHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
+		sent := time.Now()
 		err := next(ctx, cmds)
 		for _, cmd := range cmds {
-			h.show(cmd)
+			h.show(cmd, sent)
 		}
 		return err
 	}
@@ -173,23 +195,25 @@ func (h voteHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proc
 
 func (h voteHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
-		defer h.show(cmd)
+		defer h.show(cmd, time.Now())
 		return next(ctx, cmd)
 	}
 }
 
-func (h voteHook) show(cmd redis.Cmder) {
+func (h voteHook) show(cmd redis.Cmder, sent time.Time) {
 	var key any = redisnode.Layout{Prefix: h.p.Prefix}.Lock(h.p.Lock)
 	script, ok := cmd.(*redis.Cmd)
 	if !ok || !slices.Contains(cmd.Args(), key) {
 		return
 	}
-	who := fmt.Sprint("node ", h.node+1)
+	m := message{Line: event{Kind: kindVote, Who: fmt.Sprint("node ", h.node+1)}, Vote: &vote{Node: h.node}, At: sent}
 	switch reply, _ := script.Val().([]any); {
 	case len(reply) == 0:
 	case reply[0] == "accepted", reply[0] == "granted":
-		h.p.send(message{Who: who, Text: "grants the key"})
+		m.Line.Text, m.Vote.TTL = "grants the key", h.p.TTL
+		h.p.send(m)
 	case reply[0] == "held":
-		h.p.send(message{Who: who, Text: fmt.Sprintf("refuses: %s has the key", reply[len(reply)-1])})
+		m.Line.Text = fmt.Sprintf("refuses: %s has the key", reply[len(reply)-1])
+		h.p.send(m)
 	}
 }

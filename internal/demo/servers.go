@@ -6,13 +6,19 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/go-zookeeper/zk"
 	"github.com/redis/go-redis/v9"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 
 	"example.com/distlock/internal/faultproxy"
 	"example.com/distlock/internal/redisnode"
@@ -177,6 +183,24 @@ func (s *stage) use(sv servers) {
 		s.cleanup(node.Close)
 	}
 	s.servers = &sv
+	for i := range sv.addrs {
+		s.update(func() { s.serverViews = append(s.serverViews, serverView{Name: s.serverName(i)}) })
+		s.setServer(i, running)
+	}
+}
+
+func (s *stage) serverName(i int) string {
+	switch {
+	case len(s.servers.addrs) == 1:
+		return string(s.backend)
+	case s.backend == onRedlock:
+		return fmt.Sprint("node ", i+1)
+	case s.backend != onRedis:
+		return fmt.Sprint("server ", i+1)
+	case i == 0:
+		return "primary"
+	}
+	return fmt.Sprint("replica ", i)
 }
 
 func dialRedis(addrs []string, databases bool) []*redis.Client {
@@ -190,6 +214,20 @@ func dialRedis(addrs []string, databases bool) []*redis.Client {
 	}
 	return nodes
 }
+
+func dialZooKeeper(addrs []string) (*zk.Conn, error) {
+	conn, _, err := zk.Connect(addrs, patience, zk.WithLogger(log.New(io.Discard, "", 0)))
+	return conn, err
+}
+
+func dialEtcd(addrs []string) (*clientv3.Client, error) {
+	retry := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: patience}
+	retry.Backoff.MaxDelay = time.Second // by default, it can take two minutes to notice a restart
+	return clientv3.New(clientv3.Config{Endpoints: addrs, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithConnectParams(retry)}})
+}
+
+// consensusRoot begins all of the demo's keys in ZooKeeper and etcd.
+const consensusRoot = "distlock-demo"
 
 // layout returns the names of the scene's keys in Redis.
 func (s *stage) layout() redisnode.Layout { return redisnode.Layout{Prefix: "distlock-" + s.name} }
@@ -228,8 +266,10 @@ func (s *stage) showKeys(owners string) {
 		s.until(fmt.Sprintf("node %d has the owner %q", i+1, owner), func() bool { return owner == "down" || s.owner(i) == owner })
 	}
 	switch {
+	case owners == "- - - - -":
+		s.say("nodes 1-5", "have no key for the lock")
 	case len(want) > 1:
-		s.say("nodes 1-5", "owner of the key on each: %s", strings.ReplaceAll(strings.Join(want, ", "), nobody, "none"))
+		s.say("nodes 1-5", "have the keys of: %s", strings.ReplaceAll(strings.Join(want, ", "), nobody, "none"))
 	case owners == nobody:
 		s.say("Redis", "has no key for the lock")
 	default:
@@ -246,14 +286,33 @@ func (s *stage) proxy(addr string) *faultproxy.Proxy {
 }
 
 // killServer kills a server that the scene has started.
-func (s *stage) killServer(i int, name string) {
+func (s *stage) killServer(i int) {
 	s.must(s.servers.members[i].Fault().Kill(s.ctx))
-	s.fault("%s dies (SIGKILL)", name)
+	s.setServer(i, dead)
+	s.fault("%s dies (SIGKILL)", s.serverName(i))
+}
+
+// restartServer starts a server that the scene has killed.
+func (s *stage) restartServer(i int, keepData bool) {
+	s.setServer(i, starting)
+	s.must(s.servers.members[i].Fault().Restart(s.ctx, keepData))
+	s.setServer(i, running)
+	s.showRestart(i, keepData)
+}
+
+func (s *stage) showRestart(i int, keepData bool) {
+	if keepData {
+		s.say(s.serverName(i), "starts again, and reads its data from disk")
+	} else {
+		s.say(s.serverName(i), "starts again, without its data")
+	}
 }
 
 // leader returns the index of the leader of ZooKeeper or etcd. It waits for an election.
 func (s *stage) leader() int {
 	leader, err := s.servers.cluster.FindLeader(s.ctx)
 	s.must(err)
-	return slices.Index(s.servers.members, leader)
+	i := slices.Index(s.servers.members, leader)
+	s.annotate(i, "leader")
+	return i
 }

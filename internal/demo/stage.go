@@ -14,7 +14,7 @@ import (
 )
 
 // A stage is to a scene what testing.T is to a test. If something goes wrong, its methods and
-// those of its actors end the scene. Only say may be called from other goroutines.
+// those of its actors end the scene. Other goroutines may only call methods that cannot fail.
 type stage struct {
 	ctx     context.Context
 	pool    *pool
@@ -28,13 +28,24 @@ type stage struct {
 	holders     holders  // what the ending of an attack has found
 	warmUps     []string // the names of the other locks that actors have taken
 	cleanups    []func() error
+	background  sync.WaitGroup // goroutines that end with ctx
 
-	sabotage func(*setup) // lets tests break the locks of actors
+	page     func(report)   // nil in a terminal; called with mu held
+	controls <-chan control // from the page
+	sabotage func(*setup)   // lets tests break the locks of actors
 
 	mu    sync.Mutex
 	out   printer
 	start time.Time // of the first event
 	over  bool
+
+	// What frames show. mu guards these fields and the view of each actor.
+	hint         string
+	cast         []*actor
+	serverViews  []serverView
+	primary      int // the index of the Redis server that grants locks
+	ballot       ballot
+	databaseView databaseView
 }
 
 // sceneTimeout ends a scene that hangs.
@@ -49,13 +60,16 @@ type failure struct{ err error }
 
 // play plays a scene, and removes everything that it has started.
 func (s *stage) play(sc scene) (conclusion string, err error) {
+	timeout := sceneTimeout
+	if sc.interactive {
+		timeout += playTime
+	}
 	var cancel context.CancelFunc
-	s.ctx, cancel = context.WithTimeoutCause(s.ctx, sceneTimeout, fmt.Errorf("the scene has not ended after %v", sceneTimeout))
+	s.ctx, cancel = context.WithTimeoutCause(s.ctx, timeout, fmt.Errorf("the scene has not ended after %v", timeout))
 	defer func() {
+		s.update(func() { s.over = true })
 		cancel()
-		s.mu.Lock()
-		s.over = true
-		s.mu.Unlock()
+		s.background.Wait()
 		for _, cleanup := range slices.Backward(s.cleanups) {
 			err = errors.Join(err, cleanup())
 		}
@@ -78,6 +92,9 @@ func (s *stage) play(sc scene) (conclusion string, err error) {
 
 	if sc.holders != "" {
 		s.openAccount()
+	}
+	if s.page != nil {
+		s.repeat(s.ctx, s.tick)
 	}
 	conclusion = sc.play(s)
 	s.expect(s.holders == sc.holders, "the attack ended with %q holders, not %q", s.holders, sc.holders)
@@ -105,23 +122,44 @@ func (s *stage) expect(ok bool, format string, args ...any) {
 func (s *stage) note(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.out.note(fmt.Sprintf(format, args...))
+	text := fmt.Sprintf(format, args...)
+	s.out.note(text)
+	if s.page != nil {
+		s.page(report{Note: text})
+	}
 }
 
 // say adds an event to the timeline.
-func (s *stage) say(who, format string, args ...any) {
+func (s *stage) say(who, format string, args ...any) { s.tell("", who, format, args...) }
+
+// tell is say for an event that the page also draws.
+func (s *stage) tell(k kind, who, format string, args ...any) {
+	if k != kindVote { // by now, the servers would show the later votes, too
+		s.readServers()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	now, text := time.Now(), fmt.Sprintf(format, args...)
 	if s.start.IsZero() {
-		s.start = time.Now()
+		s.start = now
 	}
 	if !s.over {
-		s.out.event(time.Since(s.start), who, fmt.Sprintf(format, args...))
+		s.out.event(now.Sub(s.start), who, text)
+		s.sendFrame(now, &event{k, who, text})
+	}
+}
+
+// tick sends a frame between two events.
+func (s *stage) tick() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.start.IsZero() && s.ctx.Err() == nil {
+		s.sendFrame(time.Now(), nil)
 	}
 }
 
 // fault adds a fault that the scene causes to the timeline.
-func (s *stage) fault(format string, args ...any) { s.say("FAULT", format, args...) }
+func (s *stage) fault(format string, args ...any) { s.tell(kindFault, "FAULT", format, args...) }
 
 // sleep lets time pass where that is a part of the story.
 func (s *stage) sleep(d time.Duration) { receive(s, time.After(d)) }

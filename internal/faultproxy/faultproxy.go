@@ -154,6 +154,19 @@ func (p *Proxy) Reset() {
 	}
 }
 
+// Faults are the faults that affect all connections of a proxy.
+type Faults struct {
+	RequestsCut, RepliesCut, Refusing bool
+	Delay                             time.Duration
+}
+
+// Faults returns the faults that are in effect.
+func (p *Proxy) Faults() Faults {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return Faults{RequestsCut: p.cut[requests], RepliesCut: p.cut[replies], Refusing: p.refuse, Delay: p.delay}
+}
+
 // Stats returns the counters.
 func (p *Proxy) Stats() Stats {
 	p.mu.Lock()

@@ -2,7 +2,8 @@
 # Installs the programs that the tests need, on Debian and Ubuntu: redis-server,
 # ZooKeeper's jars, a Java runtime, PostgreSQL, and a C compiler for Go's race detector. On
 # other systems it prints what to install. It does not start or stop services. With
-# DEPS=images, it installs the tools for building container images instead.
+# DEPS=images, it installs the tools for building container images instead. With
+# DEPS=browser, it installs Chromium.
 set -euo pipefail
 
 say() { printf 'deps: %s\n' "$*"; }
@@ -12,6 +13,9 @@ need() { packages+=("$1"); }
 
 if [ "${DEPS:-servers}" = images ]; then
 	PATH=$PATH:/usr/sbin command -v debootstrap >/dev/null || need debootstrap
+elif [ "${DEPS:-servers}" = browser ]; then
+	# Only Linux runs the tests of the demo's page.
+	[ "$(uname)" != Linux ] || command -v chromium chromium-browser google-chrome >/dev/null || need chromium
 else
 	command -v redis-server >/dev/null || need redis-server
 	if [ -z "${JAVA_HOME:-}" ]; then command -v java >/dev/null || need default-jre-headless; fi
@@ -47,6 +51,7 @@ if ! command -v apt-get >/dev/null; then
 	  default-jre-headless  Java 11 or newer, in PATH or JAVA_HOME
 	  postgresql            PostgreSQL 9.5 or newer, with initdb in PATH (macOS: brew install postgresql)
 	  gcc, libc6-dev        a C compiler for the race detector (macOS: xcode-select --install)
+	  chromium              only needed for the tests of the demo's page
 	  debootstrap           only needed for make images
 	TEXT
 	exit 1
