@@ -15,9 +15,9 @@ type frame struct {
 	Servers    []serverView
 	Actors     []actorView
 	TwoHolders bool
-	Hint       string       // what to try next in the playground
-	Ballot     ballot       `json:",omitzero"`
-	Database   databaseView `json:",omitzero"`
+	Hint       string        // what to try next in the playground
+	Ballot     ballot        `json:",omitzero"`
+	Database   *databaseView `json:",omitzero"`
 }
 
 // An event is a line of the timeline.
@@ -76,14 +76,15 @@ type actorView struct {
 	Belief     belief
 	Token      distlock.Token `json:",omitzero"`
 	Generation uint32
-	Blind      bool // it works without looking at the loss signal
+	Blind      bool          // it works without looking at the loss signal
+	Work       time.Duration // how long its work takes; 0 if it has none
 
 	// These are computed for each frame.
-	Acts         bool          // as the holder, rightly or not
-	Backed       bool          // by its key on the primary, or on most servers
-	Left         time.Duration // of the lease, by the actor's clock
-	Worked, Work time.Duration
-	Links        []string // for each server; see actor.link
+	Acts   bool          // as the holder, rightly or not
+	Backed bool          // by its key on the primary, or on most servers
+	Left   time.Duration // of the lease, by the actor's clock
+	Worked time.Duration // of Work
+	Links  []string      // for each server; see actor.link
 
 	validUntil, workBegan time.Time
 }
@@ -96,7 +97,6 @@ type ballot struct {
 }
 
 type databaseView struct {
-	Open             bool
 	Unfenced, Fenced *int // nil in a scene about payments
 	Payments         int
 	Token            distlock.Token `json:",omitzero"` // the largest that the fence has seen

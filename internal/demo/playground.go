@@ -39,14 +39,15 @@ type control struct {
 	Server *int   // counted from 0; cut and heal default to all
 }
 
+func (c control) atServer() bool { return c.Do == "kill" || c.Do == "restart" }
+
 func (c control) check(servers int) error {
-	atServer := c.Do == "kill" || c.Do == "restart"
 	switch {
-	case !atServer && !slices.Contains([]string{"freeze", "wake", "cut", "heal"}, c.Do):
+	case !c.atServer() && !slices.Contains([]string{"freeze", "wake", "cut", "heal"}, c.Do):
 		return errors.New("field Do must be freeze, wake, cut, heal, kill or restart")
-	case !atServer && c.Actor != "A" && c.Actor != "B":
+	case !c.atServer() && c.Actor != "A" && c.Actor != "B":
 		return errors.New("field Actor must be A or B")
-	case atServer && c.Server == nil, c.Server != nil && (*c.Server < 0 || *c.Server >= servers):
+	case c.atServer() && c.Server == nil, c.Server != nil && (*c.Server < 0 || *c.Server >= servers):
 		return fmt.Errorf("field Server must be 0 to %d", servers-1)
 	}
 	return nil
@@ -68,7 +69,7 @@ func playFreely(s *stage) string {
 	for end := time.Now().Add(playTime); time.Now().Before(end); s.sleep(10 * time.Millisecond) {
 		select {
 		case c := <-s.controls:
-			if c.Do == "kill" || c.Do == "restart" {
+			if c.atServer() {
 				controlServer(s, c, restarts)
 			} else {
 				workers[c.Actor].control(c)

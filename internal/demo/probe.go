@@ -104,8 +104,8 @@ func (s *stage) readServer(i int, p *probe, timeout time.Duration) bool {
 	}
 }
 
-// readServers lets the frame of an event show its effect. The scene waits for it, so it leaves
-// slow servers to their polls.
+// readServers reads the servers now, so that the frame of an event shows its effect. It skips silent
+// servers, which would delay the scene.
 func (s *stage) readServers() {
 	var wg sync.WaitGroup
 	s.update(func() {
@@ -192,7 +192,7 @@ func (s *stage) readDatabase(refused string) {
 	if s.page == nil || !s.attack {
 		return
 	}
-	v := databaseView{Open: true, Refused: refused}
+	v := &databaseView{Refused: refused}
 	s.must(s.db.QueryRowContext(s.ctx, `SELECT
 		(SELECT n FROM numbers WHERE name = ?), (SELECT n FROM numbers WHERE name = ?), (SELECT count(*) FROM payments),
 		coalesce(max(token), 0), coalesce(max(generation), 0) FROM distlock_fence`,

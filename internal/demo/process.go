@@ -101,7 +101,7 @@ type process struct {
 	client *distlock.Client              // nil without a backend
 	redis  *redis.Conn                   // for opRedis
 	locks  []*distlock.Lock              // more than one after a re-entry
-	latest atomic.Pointer[distlock.Lock] // for observe; a nil Lock is valid
+	latest atomic.Pointer[distlock.Lock] // for observe; its methods accept nil
 
 	mu  sync.Mutex
 	out *json.Encoder

@@ -14,7 +14,8 @@ import (
 )
 
 // A stage is to a scene what testing.T is to a test. If something goes wrong, its methods and
-// those of its actors end the scene. Other goroutines may only call methods that cannot fail.
+// those of its actors end the scene. Other goroutines may call only say, tell, tick, update and
+// readServer.
 type stage struct {
 	ctx     context.Context
 	pool    *pool
@@ -45,7 +46,7 @@ type stage struct {
 	serverViews  []serverView
 	primary      int // the index of the Redis server that grants locks
 	ballot       ballot
-	databaseView databaseView
+	databaseView *databaseView // nil in a scene without a fence
 }
 
 // sceneTimeout ends a scene that hangs.

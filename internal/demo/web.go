@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -73,9 +74,7 @@ type site struct {
 	out      printer
 
 	playing sync.Mutex // held from the start of a scene until it has cleaned up
-
-	mu     sync.Mutex
-	latest *show
+	latest  atomic.Pointer[show]
 }
 
 // A show is a take that a page has asked for.
@@ -147,12 +146,9 @@ func (s *site) play(w http.ResponseWriter, r *http.Request) {
 	ctx, stop := context.WithCancelCause(r.Context())
 	defer stop(nil)
 	sh := &show{take: takes[n-1], over: ctx.Done(), stop: stop, controls: make(chan control)}
-	s.mu.Lock()
-	if s.latest != nil {
-		s.latest.stop(errors.New("another scene was started, and only one plays at a time"))
+	if previous := s.latest.Swap(sh); previous != nil {
+		previous.stop(errors.New("another scene was started, and only one plays at a time"))
 	}
-	s.latest = sh
-	s.mu.Unlock()
 
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	rc, enc := http.NewResponseController(w), json.NewEncoder(w)
@@ -187,9 +183,7 @@ func (s *site) play(w http.ResponseWriter, r *http.Request) {
 
 // control passes a control to the playground.
 func (s *site) control(w http.ResponseWriter, r *http.Request) {
-	s.mu.Lock()
-	sh := s.latest
-	s.mu.Unlock()
+	sh := s.latest.Load()
 	if sh == nil || !sh.interactive {
 		http.Error(w, "the playground is not running", http.StatusConflict)
 		return

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock/internal/faultproxy"
 	"example.com/distlock/internal/testbed"
 )
 
@@ -105,6 +106,18 @@ func TestRefusedRequests(t *testing.T) {
 	if out := s.end(); out != "" {
 		t.Error("a scene was started")
 	}
+}
+
+func TestForwardedPort(t *testing.T) {
+	s := serve(t)
+	forward, err := faultproxy.New(strings.TrimPrefix(s.url, "http://"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer forward.Close()
+	s.url = "http://" + strings.Replace(forward.Addr(), "127.0.0.1", "localhost", 1)
+	reports := json.NewDecoder(s.do(t, "POST /play/redlock/1", "", http.StatusOK, "Origin", s.url).Body)
+	readUntil(t, reports, "the scene ends", func(r report) bool { return r.Conclusion != "" })
 }
 
 func TestEndOfScene(t *testing.T) {
