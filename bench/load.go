@@ -52,7 +52,21 @@ type Load struct {
 	Repeated  int64   `json:"repeated"`         // calls of Unlock that were repeated because their outcome was unknown
 	Open      string  `json:"open,omitempty"`   // error of one of those calls
 
+	OutOfTurn float64   `json:"out_of_turn"`     // share of grants to a contender that had the lock during a wait that still goes on
+	Rates     []float64 `json:"rates,omitempty"` // cycles per second in each round
+	Cores     Cores     `json:"cores"`
+
 	Violations []string `json:"violations,omitempty"`
+}
+
+// Cores reports how many CPU cores were in use during a load, on average. A field is 0 if it is
+// unknown.
+type Cores struct {
+	Client  float64 `json:"client"`         // by this process
+	Servers float64 `json:"servers"`        // by all servers of the backend
+	Busiest float64 `json:"busiest_server"` // by the busiest of them
+	Idle    float64 `json:"idle"`           // by no process of the machine
+	Disk    float64 `json:"idle_for_disk"`  // the part of Idle in which a process waited for the disk
 }
 
 // errHung is returned if calls go on after their contexts have ended.

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"encoding/json"
+	"math"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
@@ -45,20 +46,31 @@ type Quantiles struct {
 	P50, P90, P99, P999, Max time.Duration
 }
 
+type quantilesJSON struct {
+	Count int64   `json:"count"`
+	P50   float64 `json:"p50_us"`
+	P90   float64 `json:"p90_us"`
+	P99   float64 `json:"p99_us"`
+	P999  float64 `json:"p999_us"`
+	Max   float64 `json:"max_us"`
+}
+
 // MarshalJSON writes durations in microseconds. If Count is 0, it writes null.
 func (q Quantiles) MarshalJSON() ([]byte, error) {
 	if q.Count == 0 {
 		return []byte("null"), nil
 	}
 	us := func(d time.Duration) float64 { return float64(d.Nanoseconds()) / 1000 }
-	return json.Marshal(struct {
-		Count int64   `json:"count"`
-		P50   float64 `json:"p50_us"`
-		P90   float64 `json:"p90_us"`
-		P99   float64 `json:"p99_us"`
-		P999  float64 `json:"p999_us"`
-		Max   float64 `json:"max_us"`
-	}{q.Count, us(q.P50), us(q.P90), us(q.P99), us(q.P999), us(q.Max)})
+	return json.Marshal(quantilesJSON{q.Count, us(q.P50), us(q.P90), us(q.P99), us(q.P999), us(q.Max)})
+}
+
+// UnmarshalJSON reads what MarshalJSON has written.
+func (q *Quantiles) UnmarshalJSON(data []byte) error {
+	var j quantilesJSON
+	err := json.Unmarshal(data, &j)
+	d := func(us float64) time.Duration { return time.Duration(math.Round(us * 1000)) }
+	*q = Quantiles{j.Count, d(j.P50), d(j.P90), d(j.P99), d(j.P999), d(j.Max)}
+	return err
 }
 
 // jain returns Jain's fairness index of shares: 1 if all shares are equal, 1/n if one of n

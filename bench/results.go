@@ -33,6 +33,16 @@ func (o Outcome[T]) MarshalJSON() ([]byte, error) {
 	return []byte("null"), nil
 }
 
+// UnmarshalJSON reads what MarshalJSON has written.
+func (o *Outcome[T]) UnmarshalJSON(data []byte) error {
+	var failed *struct{ Failure string }
+	if err := json.Unmarshal(data, &failed); err != nil || failed == nil {
+		return err
+	}
+	*o = Outcome[T]{Ran: failed.Failure == "", Failure: failed.Failure}
+	return json.Unmarshal(data, &o.Value)
+}
+
 // Result contains all results of one backend.
 type Result struct {
 	Backend    string `json:"backend"`
@@ -41,6 +51,8 @@ type Result struct {
 	Durability string `json:"durability"`
 	Loopback   bool   `json:"loopback"`
 	Code       Code   `json:"code"`
+
+	Settings []string `json:"settings,omitempty"` // server settings that are not defaults
 
 	// Failure is set if the servers did not start or no longer respond. No workload runs
 	// after that.
@@ -57,6 +69,35 @@ type Result struct {
 	Killed  Outcome[Recovery] `json:"server_killed"`
 	Silent  Outcome[Recovery] `json:"server_silent"`
 	Loss    Outcome[Loss]     `json:"server_loss"`
+
+	Warmup    Outcome[Warmup]    `json:"warmup"`
+	Few       Outcome[Load]      `json:"few_names"`   // like Many, with fewer callers
+	Most      Outcome[Load]      `json:"most_names"`  // like Many, with more callers
+	Polling   Outcome[Load]      `json:"hot_polling"` // like Hot, but waiters poll with TryLock
+	Reads     Outcome[Load]      `json:"reads"`       // like Many, but a cycle is one read and takes no lock
+	Latency   Latencies          `json:"latency"`
+	Partition Outcome[Partition] `json:"partition"`
+	Failover  Outcome[Failover]  `json:"failover"` // only for Redis
+
+	Plain Plain `json:"plain"`
+}
+
+// Plain contains the results of the plain recipe: the lock that the server's documentation
+// describes, without this library. The fields mean the same as in Result.
+type Plain struct {
+	Alone   Outcome[Load] `json:"alone"`
+	Few     Outcome[Load] `json:"few_names"`
+	Many    Outcome[Load] `json:"many_names"`
+	Most    Outcome[Load] `json:"most_names"`
+	Hot     Outcome[Load] `json:"hot_name"`
+	Latency Latencies     `json:"latency"`
+}
+
+// Latencies contains the results of open loops, by the time that was added to each round trip.
+type Latencies struct {
+	Direct Outcome[Latency] `json:"direct"`
+	Near   Outcome[Latency] `json:"plus_1ms"`
+	Far    Outcome[Latency] `json:"plus_5ms"`
 }
 
 // violations lists all cases of two holders at once or of tokens out of order.

@@ -554,3 +554,6 @@ func percent(v float64) string {
 	}
 	return fmt.Sprintf("%.1f %%", 100*v)
 }
+
+// chapter names the source of the claims. It is the first line of each report.
+const chapter = `Claims of "Chapter 11: Distributed locks, with the Redlock debate", measured`
