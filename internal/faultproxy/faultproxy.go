@@ -10,11 +10,14 @@
 package faultproxy
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"net"
 	"sync"
 	"time"
+
+	"example.com/distlock/internal/pace"
 )
 
 // direction is the direction in which data passes the proxy.
@@ -126,7 +129,8 @@ func (p *Proxy) Heal() {
 }
 
 // Delay delays all data by d, in each direction. It does not limit the throughput. Delay(0)
-// ends the delay for data that is sent afterwards.
+// ends the delay for data that is sent afterwards. Delays below a millisecond work too, with
+// the precision of [pace.Until].
 func (p *Proxy) Delay(d time.Duration) { p.update(func() { p.delay = d }) }
 
 // SwallowReplies drops the next n replies, and all later replies on their connections. The
@@ -284,11 +288,11 @@ func (c *conn) pump(dir direction, from, to net.Conn) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		first := true
+		buf := make([]byte, 32<<10)
 		for {
-			buf := make([]byte, 32<<10)
 			n, err := from.Read(buf)
 			if n > 0 {
-				data := buf[:n:n]
+				data := bytes.Clone(buf[:n])
 				if dir == requests && c.p.inspect != nil {
 					var tag string
 					if data, tag = c.p.inspect(first, data); tag != "" {
@@ -354,8 +358,8 @@ func (c *conn) pump(dir direction, from, to net.Conn) {
 // pass waits until the chunk is due and its direction is not cut. It returns false if the
 // connection is reset during the wait.
 func (c *conn) pass(dir direction, ch chunk) bool {
-	if d := time.Until(ch.due); !ch.due.IsZero() && d > 0 {
-		t := time.NewTimer(d)
+	if d := time.Until(ch.due); d > pace.Window {
+		t := time.NewTimer(d - pace.Window)
 		defer t.Stop()
 		select {
 		case <-t.C:
@@ -363,6 +367,7 @@ func (c *conn) pass(dir direction, ch chunk) bool {
 			return false
 		}
 	}
+	pace.Until(ch.due)
 	for {
 		c.p.mu.Lock()
 		cut := c.p.cut[dir] || c.p.cutTags[c.tag]

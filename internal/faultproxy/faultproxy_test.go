@@ -316,6 +316,22 @@ func TestDelayKeepsThroughput(t *testing.T) {
 	}
 }
 
+func TestShortDelayIsNeverEarly(t *testing.T) {
+	_, p := setup(t)
+	c := dial(t, p)
+	for _, d := range []time.Duration{500 * time.Microsecond, 3 * time.Millisecond} {
+		p.Delay(d)
+		for range 5 {
+			start := time.Now()
+			c.send("a")
+			c.want("a")
+			if took := time.Since(start); took < 2*d {
+				t.Errorf("a round trip took %v with a delay of %v", took, d)
+			}
+		}
+	}
+}
+
 func TestInspect(t *testing.T) {
 	inspect := func(first bool, data []byte) ([]byte, string) {
 		if first {
