@@ -7,13 +7,17 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"example.com/distlock/internal/faultproxy"
 )
 
 // Cluster is a ZooKeeper ensemble or an etcd cluster. It may consist of a single server.
 type Cluster struct {
-	servers []*Server
-	leads   func(ctx context.Context, addr string) (bool, error)
-	cut     func(*Server) (heal func(), err error) // nil for external servers
+	servers  []*Server
+	leads    func(ctx context.Context, addr string) (bool, error)
+	cut      func(*Server) (heal func(), err error) // nil for external servers
+	links    []*faultproxy.Proxy                    // each message between members passes exactly one
+	cuttable bool
 }
 
 var (
@@ -51,6 +55,24 @@ func (c *Cluster) Cut(t testing.TB, s *Server) (heal func()) {
 	heal, err := c.Isolate(s)
 	check(t, err)
 	return heal
+}
+
+// Delay delays all data between the members by d, in each direction. It does not delay
+// their clients. Delay(0) ends the delay. For external servers and without the option
+// [Cuttable], the error matches [errors.ErrUnsupported].
+func (c *Cluster) Delay(d time.Duration) error {
+	switch {
+	case c.cut == nil:
+		return fmt.Errorf("testbed: delay: external servers cannot be controlled: %w", errors.ErrUnsupported)
+	case !c.cuttable:
+		return errNotCuttable
+	case c.servers[0].shared:
+		return errors.New("testbed: delay: the servers are shared with other tests; use the option testbed.Own()")
+	}
+	for _, p := range c.links {
+		p.Delay(d)
+	}
+	return nil
 }
 
 // FindLeader is Leader without a testing.TB.

@@ -72,6 +72,13 @@ func TestZooKeeperEnsemble(t *testing.T) {
 	others := without(c.Servers(), leader)
 	name := "/" + testbed.Name(t)
 
+	direct := zkConn(t, []string{leader.Addr()})
+	checkDelay(t, c, func() error {
+		_, err := direct.Set("/", nil, -1)
+		return err
+	})
+	direct.Close()
+
 	heal := c.Cut(t, leader)
 	var next *testbed.Server
 	took := eventually(t, 30*time.Second, "a new leader among the others", func() bool {
@@ -108,6 +115,32 @@ func TestZooKeeperEnsemble(t *testing.T) {
 	if data, _, err := again.Get(name); string(data) != "v" {
 		t.Errorf("a member that restarted without data reads %q, %v", data, err)
 	}
+}
+
+// checkDelay checks that a write at the leader takes one round trip to a follower.
+func checkDelay(t *testing.T, c *testbed.Cluster, write func() error) {
+	t.Helper()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	const d = 100 * time.Millisecond
+	must(c.Delay(d))
+	for _, s := range c.Servers() {
+		c.Cut(t, s)() // healing a cut keeps the delay
+	}
+	eventually(t, 20*time.Second, "a write with only one delay in each direction", func() bool {
+		start := time.Now()
+		must(write())
+		took := time.Since(start)
+		if took < 2*d {
+			t.Fatalf("a write took %v with a delay of %v", took, d)
+		}
+		return took < 3*d
+	})
+	must(c.Delay(0))
 }
 
 func without(all []*testbed.Server, one *testbed.Server) []*testbed.Server {
@@ -158,6 +191,7 @@ func zkMode(ctx context.Context, s *testbed.Server) string {
 func TestEtcdCluster(t *testing.T) {
 	t.Parallel()
 	c := testbed.Etcd(t, 3, testbed.Own())
+	checkDelay(t, c, func() error { return etcdPut(t, []string{c.Leader(t).Addr()}, "delayed", 20*time.Second) })
 	leader := c.Leader(t)
 	others := without(c.Servers(), leader)
 	addrs := []string{others[0].Addr(), others[1].Addr()}
@@ -239,5 +273,10 @@ func TestSharedEnsembles(t *testing.T) {
 	}
 	if _, err := z.Isolate(z.Servers()[0]); err == nil {
 		t.Error("Isolate works on a shared ensemble")
+	}
+	for _, c := range []*testbed.Cluster{z, e} {
+		if err := c.Delay(time.Millisecond); !errors.Is(err, errors.ErrUnsupported) {
+			t.Errorf("Delay without proxies: %v, want ErrUnsupported", err)
+		}
 	}
 }

@@ -198,9 +198,34 @@ type ctr struct {
 	c    *containers
 	spec *spec
 	id   string // empty while there is no container
+
+	process int // 0 if unknown
 }
 
 func (c *ctr) start(ctx context.Context) error {
+	c.process = 0
+	if err := c.run(ctx); err != nil {
+		return err
+	}
+	got, err := c.c.docker.ContainerInspect(ctx, c.id, client.ContainerInspectOptions{})
+	if err == nil && got.Container.State != nil && inContainer(got.Container.State.Pid, c.id) {
+		c.process = got.Container.State.Pid
+	}
+	return err
+}
+
+// inContainer reports whether the process pid belongs to the container id. The engine may
+// run in another PID namespace or in a virtual machine. Its process IDs then mean other
+// processes here.
+func inContainer(pid int, id string) bool {
+	groups, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
+	return err == nil && strings.Contains(string(groups), id)
+}
+
+func (c *ctr) pid() int { return c.process }
+
+// run starts the container, and creates it first if necessary.
+func (c *ctr) run(ctx context.Context) error {
 	if c.id != "" {
 		_, err := c.c.docker.ContainerStart(ctx, c.id, client.ContainerStartOptions{})
 		return err

@@ -10,7 +10,7 @@ import (
 )
 
 // ServerCPU returns the CPU time that the servers have used, or 0 if it is unknown. It is
-// known for local processes on Linux.
+// known on Linux, for servers that have a [Server.PID].
 func ServerCPU(servers []*Server) (sum time.Duration) {
 	for _, s := range servers {
 		sum += ProcessCPU(s.PID())

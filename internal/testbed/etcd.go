@@ -47,7 +47,7 @@ func (b *Bed) etcd(ctx context.Context, n int, o options) (*group, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.cluster = &Cluster{servers: g.servers, leads: etcdLeads}
+	g.cluster = &Cluster{servers: g.servers, leads: etcdLeads, links: e.links, cuttable: o.cut}
 	if e.links != nil {
 		ids := make([]string, n)
 		for i, s := range g.servers {

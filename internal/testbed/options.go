@@ -12,6 +12,7 @@ type Option func(*options)
 type options struct {
 	own       bool
 	durable   bool
+	quickJIT  bool
 	cut       bool
 	ownClock  bool
 	tick      time.Duration
@@ -26,8 +27,12 @@ func Own() Option { return func(o *options) { o.own, o.cut = true, true } }
 // Durable sets [Config.Durable] for these servers.
 func Durable() Option { return func(o *options) { o.durable = true } }
 
+// QuickJIT limits the JVM of a [Durable] ZooKeeper to its quick compiler, as for all other
+// ZooKeeper servers. The server then warms up sooner, but reaches a lower peak performance.
+func QuickJIT() Option { return func(o *options) { o.quickJIT = true } }
+
 // Cuttable connects the members of a cluster through fault proxies, so that [Cluster.Cut]
-// works. Own implies Cuttable.
+// and [Cluster.Delay] work. Own implies Cuttable.
 func Cuttable() Option { return func(o *options) { o.cut = true } }
 
 // Direct connects the members of a cluster without fault proxies. It must come after Own
@@ -62,5 +67,5 @@ func (b *Bed) options(opts []Option) options {
 
 // key returns a string that is equal for options that allow tests to share servers.
 func (o options) key() string {
-	return fmt.Sprintf("durable=%t cut=%t tick=%v %s", o.durable, o.cut, o.tick, strings.Join(o.redisArgs, " "))
+	return fmt.Sprintf("durable=%t quickJIT=%t cut=%t tick=%v %s", o.durable, o.quickJIT, o.cut, o.tick, strings.Join(o.redisArgs, " "))
 }

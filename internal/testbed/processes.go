@@ -185,6 +185,8 @@ func (p *process) exited(context.Context) bool {
 	}
 }
 
+func (p *process) pid() int { return p.cmd.Process.Pid }
+
 func (p *process) pause(context.Context) error  { return pauseProcess(p.cmd.Process) }
 func (p *process) resume(context.Context) error { return resumeProcess(p.cmd.Process) }
 

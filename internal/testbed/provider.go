@@ -56,6 +56,8 @@ type instance interface {
 	remove(ctx context.Context) error
 	// exited reports whether the server has ended, by itself or by kill.
 	exited(ctx context.Context) bool
+	// pid returns the ID of the server's process, or 0 if it is unknown.
+	pid() int
 	// logs returns the last lines of the server's output.
 	logs(ctx context.Context) string
 }

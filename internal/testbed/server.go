@@ -32,13 +32,22 @@ type Server struct {
 // Addr returns the server's host:port for clients.
 func (s *Server) Addr() string { return s.addr }
 
-// PID returns the process ID of a server that runs as a local process. Otherwise it
-// returns 0.
+// PID returns the server's process ID, which changes with each restart. It returns 0 for an
+// external server, and for a container whose process is not visible in /proc.
 func (s *Server) PID() int {
-	if p, ok := s.inst.(*process); ok {
-		return p.cmd.Process.Pid
+	if s.inst == nil {
+		return 0
 	}
-	return 0
+	return s.inst.pid()
+}
+
+// Ping checks once whether the server is ready for clients. A member of a cluster is ready
+// only while it has a quorum.
+func (s *Server) Ping(ctx context.Context) error {
+	if err := s.ready(ctx, s.addr); err != nil {
+		return fmt.Errorf("testbed: ping %s at %s: %w", s.kind, s.addr, err)
+	}
+	return nil
 }
 
 // Link returns the proxy between a Redis replica and its primary. Cut it to stop the
@@ -218,11 +227,7 @@ func askAll(ctx context.Context, addr, text string, enough func(string) bool) (s
 		return "", err
 	}
 	defer c.Close()
-	if deadline, ok := ctx.Deadline(); ok {
-		if err := c.SetDeadline(deadline); err != nil {
-			return "", err
-		}
-	}
+	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
 	if _, err := io.WriteString(c, text); err != nil {
 		return "", err
 	}

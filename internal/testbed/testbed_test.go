@@ -154,7 +154,15 @@ func TestRedisFaults(t *testing.T) {
 	if err := c.Ping(soon).Err(); err == nil {
 		t.Error("a paused server answered")
 	}
+	cancelled, cancel := context.WithCancel(ctx)
+	time.AfterFunc(10*time.Millisecond, cancel)
+	if s.Ping(cancelled) == nil {
+		t.Error("Ping of a paused server succeeded")
+	}
 	s.Resume(t)
+	if err := s.Ping(ctx); err != nil {
+		t.Errorf("after Resume: %v", err)
+	}
 	if err := c.Ping(ctx).Err(); err != nil {
 		t.Errorf("after Resume: %v", err)
 	}

@@ -32,13 +32,14 @@ func (b *Bed) zooKeeper(ctx context.Context, n int, o options) (*group, error) {
 		return g, nil
 	}
 	var cuts func(*Server) (func(), error)
+	var ens *zkEnsemble
 	g, err := b.start(ctx, 3*n, func(ports []int) (servers []*Server, links []io.Closer, err error) {
-		ens := zkEnsemble{n: n, o: o, client: ports[:n], quorum: ports[n : 2*n], election: ports[2*n:]}
+		ens = &zkEnsemble{n: n, o: o, client: ports[:n], quorum: ports[n : 2*n], election: ports[2*n:]}
 		if o.cut && n > 1 {
 			links, err = ens.connect()
 		}
 		for i := range n {
-			servers = append(servers, b.zooKeeperServer(&ens, i))
+			servers = append(servers, b.zooKeeperServer(ens, i))
 		}
 		cuts = func(s *Server) (func(), error) {
 			if ens.pairs == nil {
@@ -56,7 +57,10 @@ func (b *Bed) zooKeeper(ctx context.Context, n int, o options) (*group, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.cluster = &Cluster{servers: g.servers, leads: zooKeeperLeads, cut: cuts}
+	g.cluster = &Cluster{servers: g.servers, leads: zooKeeperLeads, cut: cuts, cuttable: o.cut}
+	for _, p := range ens.pairs {
+		g.cluster.links = append(g.cluster.links, p.quorum, p.election)
+	}
 	return g, nil
 }
 
@@ -134,7 +138,7 @@ func (e *zkEnsemble) each(member int, f func(*faultproxy.Proxy)) {
 
 func (e *zkEnsemble) cut(member int) (heal func()) {
 	e.each(member, (*faultproxy.Proxy).Cut)
-	return func() { e.each(member, (*faultproxy.Proxy).Heal) }
+	return func() { e.each(member, (*faultproxy.Proxy).Uncut) }
 }
 
 // conf returns the configuration file of one member.
@@ -167,7 +171,7 @@ func (e *zkEnsemble) conf(i int, dir string) string {
 
 func (b *Bed) zooKeeperServer(e *zkEnsemble, i int) *Server {
 	jvm := "-Xmx192m -XX:+UseSerialGC -XX:-UsePerfData -Xshare:auto"
-	if !e.o.durable {
+	if !e.o.durable || e.o.quickJIT {
 		jvm += " -XX:TieredStopAtLevel=1" // starts faster, but reaches a lower peak performance
 	}
 	s := &spec{
