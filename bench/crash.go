@@ -46,8 +46,7 @@ func crashes(ctx context.Context, t *target, holder []string, ttl time.Duration,
 	)
 	for i, name := range numbered("crash", n) {
 		wg.Go(func() {
-			phase := ttl / 3 * time.Duration(i) / time.Duration(n)
-			d, violation, err := crash(ctx, t, holder, name, ttl, phase)
+			d, violation, err := crash(ctx, t, holder, name, ttl, phase(ttl, i, n))
 			mu.Lock()
 			defer mu.Unlock()
 			switch {

@@ -1,6 +1,22 @@
 package bench
 
-import "time"
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/testbed"
+	"example.com/distlock/redisbackend"
+)
 
 // Failover reports what happened to locks that a Redis primary granted and had not copied to
 // its replica when it died. The lists say for how long each lock had two holders, in ascending
@@ -12,4 +28,93 @@ type Failover struct {
 	Stranded  []time.Duration `json:"stranded_ns"`  // holders that do not
 
 	Violations []string `json:"violations,omitempty"`
+}
+
+// failover holds back the replication, lets 2n clients take a lock each, kills the primary and
+// promotes the replica at once. The two holders that follow are the result, not a violation: Redis
+// does not promise more. A token that does not grow is one.
+func failover(ctx context.Context, primary, replica *testbed.Server, ttl time.Duration, n int) (Failover, error) {
+	res := Failover{TTL: ttl}
+	ctx, cancel := context.WithTimeout(ctx, 5*ttl+electionLimit)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+
+	var promoted atomic.Bool
+	connect := func(follows bool) (*conn, error) {
+		r := redis.NewClient(&redis.Options{
+			Addr: primary.Addr(), ContextTimeoutEnabled: true,
+			Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if follows && promoted.Load() { // as Sentinel or a DNS name would tell it
+					addr = replica.Addr()
+				}
+				return new(net.Dialer).DialContext(ctx, network, addr)
+			},
+		})
+		c, err := redisbackend.New(r, nil, distlock.WithTTL(ttl), distlock.WithReleaseTimeout(100*time.Millisecond),
+			distlock.WithLogger(slog.New(slog.DiscardHandler)))
+		if err != nil {
+			return nil, errors.Join(err, r.Close())
+		}
+		return &conn{c, []func() error{r.Close}}, nil
+	}
+
+	type holder struct {
+		lock          *distlock.Lock
+		list          *[]time.Duration
+		told, rivalIn time.Time
+	}
+	var holders []*holder
+	replica.Link().Cut()
+	for i, name := range numbered("failover", 2*n) {
+		h := &holder{list: &res.Following}
+		if i%2 == 1 {
+			h.list = &res.Stranded
+		}
+		c, err := connect(h.list == &res.Following)
+		if err != nil {
+			return res, err
+		}
+		defer c.Close()
+		if h.lock, err = c.Lock(ctx, name); err != nil {
+			return res, err
+		}
+		holders = append(holders, h)
+		wg.Go(func() { h.told = whenLost(ctx, h.lock) })
+		// Spread the renewals evenly over their interval.
+		if err := sleep(ctx, phase(ttl, 1, 2*n)); err != nil {
+			return res, err
+		}
+	}
+
+	if err := errors.Join(primary.Fault().Kill(ctx), replica.Fault().Promote(ctx)); err != nil {
+		return res, err
+	}
+	promoted.Store(true)
+	rival, err := connect(true)
+	if err != nil {
+		return res, err
+	}
+	defer rival.Close()
+	for _, h := range holders {
+		lk, err := rival.Lock(ctx, h.lock.Name())
+		if err != nil {
+			return res, fmt.Errorf("lock after the failover: %w", err)
+		}
+		h.rivalIn = time.Now()
+		defer func() { _ = lk.Unlock() }() // the result does not depend on it
+		if lk.Token() <= h.lock.Token() {
+			res.Violations = append(res.Violations, fmt.Sprintf("%s: tokens out of order: %d after a failover, %d before", lk.Name(), lk.Token(), h.lock.Token()))
+		}
+	}
+	wg.Wait()
+	for _, h := range holders {
+		if h.told.IsZero() {
+			return res, fmt.Errorf("wait for the loss signal after the failover: %w", context.Cause(ctx))
+		}
+		*h.list = append(*h.list, max(0, h.told.Sub(h.rivalIn)))
+	}
+	slices.Sort(res.Following)
+	slices.Sort(res.Stranded)
+	return res, nil
 }

@@ -1,6 +1,15 @@
 package bench
 
-import "time"
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"example.com/distlock"
+)
 
 // Partition reports what happened to holders that were cut off from the servers, while a rival
 // waited. Index i of both lists belongs to the same holder. Times count from the cut.
@@ -10,4 +19,103 @@ type Partition struct {
 	Rival []time.Duration `json:"rival_in_ns"` // until the rival got the lock
 
 	Violations []string `json:"violations,omitempty"`
+}
+
+// leads returns for each holder how much earlier it was told than its rival got the lock, in
+// ascending order.
+func (p Partition) leads() []time.Duration {
+	leads := make([]time.Duration, len(p.Told))
+	for i := range leads {
+		leads[i] = p.Rival[i] - p.Told[i]
+	}
+	slices.Sort(leads)
+	return leads
+}
+
+// partitions cuts off n holders of different locks, each behind its own proxies. Like the kills
+// of crashes, the cuts are spread evenly over the renewal interval.
+func partitions(ctx context.Context, t *target, ttl time.Duration, n int) (Partition, error) {
+	res := Partition{TTL: ttl, Told: make([]time.Duration, n), Rival: make([]time.Duration, n)}
+	violations, errs := make([][]string, n), make([]error, n)
+	var wg sync.WaitGroup
+	for i, name := range numbered("partition", n) {
+		wg.Go(func() {
+			res.Told[i], res.Rival[i], violations[i], errs[i] = partition(ctx, t, name, ttl, phase(ttl, i, n))
+		})
+	}
+	wg.Wait()
+	res.Violations = slices.Concat(violations...)
+	return res, errors.Join(errs...)
+}
+
+// phase returns the i-th of n moments that are spread evenly over the renewal interval.
+func phase(ttl time.Duration, i, n int) time.Duration {
+	return ttl / 3 * time.Duration(i) / time.Duration(n)
+}
+
+func partition(ctx context.Context, t *target, name string, ttl, phase time.Duration) (told, rivalIn time.Duration, violations []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*ttl+electionLimit)
+	defer cancel()
+	via, links, err := t.behindProxies()
+	if err != nil {
+		return 0, 0, nil, err
+	}
+	defer links.close()
+	holder, err := via.dial(distlock.WithTTL(ttl), distlock.WithReleaseTimeout(100*time.Millisecond))
+	if err != nil {
+		return 0, 0, nil, err
+	}
+	defer holder.Close()
+	rival, err := t.dial(distlock.WithTTL(ttl))
+	if err != nil {
+		return 0, 0, nil, err
+	}
+	defer rival.Close()
+
+	held, err := holder.Lock(ctx, name)
+	if err != nil {
+		return 0, 0, nil, err
+	}
+	w := newChecker(2)
+	w.acquired(0, held, time.Now())
+
+	var toldAt, rivalAt time.Time
+	var rivalErr error
+	var wg sync.WaitGroup
+	wg.Go(func() { toldAt = whenLost(ctx, held) })
+	wg.Go(func() {
+		var lk *distlock.Lock
+		lk, rivalErr = rival.Lock(ctx, name)
+		if rivalAt = time.Now(); rivalErr == nil {
+			w.acquired(1, lk, rivalAt)
+			_ = lk.Unlock() // the result does not depend on it
+		}
+	})
+	_ = sleep(ctx, ttl/2+phase) // long enough for a first renewal; if ctx ends, so does the rival's Lock
+	early := held.Err()
+	for _, p := range links {
+		p.Cut()
+	}
+	cut := time.Now()
+	wg.Wait()
+
+	switch {
+	case rivalErr != nil:
+		err = fmt.Errorf("wait for the lock of a holder that is cut off: %w", rivalErr)
+	case early != nil:
+		err = fmt.Errorf("before the partition: %w", early)
+	case toldAt.IsZero():
+		err = errors.New("the holder that is cut off got no loss signal")
+	}
+	return toldAt.Sub(cut), rivalAt.Sub(cut), w.violations(name), err
+}
+
+// whenLost waits for the loss signal and returns its time. It returns zero if ctx ends first.
+func whenLost(ctx context.Context, lk *distlock.Lock) time.Time {
+	select {
+	case <-lk.Lost():
+		return time.Now()
+	case <-ctx.Done():
+		return time.Time{}
+	}
 }

@@ -9,8 +9,7 @@ import (
 )
 
 // A recorder keeps durations from 1 ns to 2 minutes with three significant digits. It is
-// not safe for concurrent use. Each contender has its own recorder, so that recording
-// needs no lock. They are merged after the run.
+// not safe for concurrent use.
 type recorder struct{ h *hdrhistogram.Histogram }
 
 const longest = 2 * time.Minute

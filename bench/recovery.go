@@ -99,15 +99,14 @@ func recovery(ctx context.Context, t *target, ttl time.Duration, pause bool) (re
 		}
 		w := newChecker(2)
 		checkers[passed.Name()] = w
-		w.acquired(0, w.startWait(), passed, time.Now())
+		w.acquired(0, passed, time.Now())
 		measure(&res.Release, "release", func(context.Context) error { return passed.Unlock() })
 		got := make(chan error, 1)
 		wg.Go(func() {
-			grantsBefore := w.startWait()
 			got <- persist(callCtx, func(ctx context.Context) error {
 				lk, err := waiter.Lock(ctx, passed.Name())
 				if err == nil {
-					w.acquired(1, grantsBefore, lk, time.Now())
+					w.acquired(1, lk, time.Now())
 				}
 				return err
 			})

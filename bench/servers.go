@@ -14,10 +14,11 @@ import (
 
 // servers starts and stops the servers of all backends.
 type servers struct {
-	provider  string
-	log       io.Writer
-	zookeeper []testbed.Option // added to the options of ZooKeeper
-	bed       *testbed.Bed     // opened when it is first needed
+	provider    string
+	log         io.Writer
+	zookeeper   []testbed.Option // added to the options of ZooKeeper
+	buildImages bool             // see testbed.Config
+	bed         *testbed.Bed     // opened when it is first needed
 }
 
 // name returns the name of the provider in use.
@@ -38,7 +39,7 @@ func (s *servers) close() error {
 // start starts the servers of one backend. Redis runs without persistence, as it often
 // does. ZooKeeper and etcd write to disk before they reply, since their guarantees depend
 // on it.
-func (s *servers) start(ctx context.Context, backend string) (t *target, err error) {
+func (s *servers) start(ctx context.Context, backend string, opts ...testbed.Option) (t *target, err error) {
 	t = &target{backend: backend}
 	if backend == "memory" {
 		t.store = memserver.NewStore()
@@ -62,16 +63,19 @@ func (s *servers) start(ctx context.Context, backend string) (t *target, err err
 	case "redlock":
 		list, err = s.bed.RedisNodes(ctx, 5)
 	case "zookeeper":
-		list, err = members(s.bed.ZooKeeper(ctx, 3, append(slices.Clip(s.zookeeper), testbed.Durable())...))
+		t.cluster, err = s.bed.ZooKeeper(ctx, 3, slices.Concat(opts, s.zookeeper, []testbed.Option{testbed.Durable()})...)
 		durability = "each write synced to disk before the reply"
 	case "etcd":
-		list, err = members(s.bed.Etcd(ctx, 3, testbed.Durable()))
+		t.cluster, err = s.bed.Etcd(ctx, 3, append(slices.Clip(opts), testbed.Durable())...)
 		durability = "each write synced to disk before the reply"
 	default:
 		err = fmt.Errorf("unknown backend %q", backend)
 	}
 	if err != nil {
 		return nil, err
+	}
+	if t.cluster != nil {
+		list = t.cluster.Servers()
 	}
 	t.use(list)
 	t.durability = durability
@@ -88,13 +92,6 @@ func (t *target) use(list []*testbed.Server) {
 		t.addrs = append(t.addrs, server.Addr())
 	}
 	t.fault = func(addr string) testbed.Fault { return list[slices.Index(t.addrs, addr)].Fault() }
-}
-
-func members(c *testbed.Cluster, err error) ([]*testbed.Server, error) {
-	if err != nil {
-		return nil, err
-	}
-	return c.Servers(), nil
 }
 
 // version asks a server of t for its version.

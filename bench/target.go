@@ -20,6 +20,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/etcdbackend"
+	"example.com/distlock/internal/faultproxy"
 	"example.com/distlock/internal/memserver"
 	"example.com/distlock/internal/testbed"
 	"example.com/distlock/redisbackend"
@@ -32,10 +33,12 @@ type target struct {
 	backend string
 	addrs   []string
 	servers []*testbed.Server
+	cluster *testbed.Cluster // only for ZooKeeper and etcd
 	store   *memserver.Store // only for the backend "memory"
 
-	durability string                          // describes when writes are safe
-	fault      func(addr string) testbed.Fault // nil for external servers, which cannot be killed
+	durability    string                          // describes when writes are safe
+	delaysMembers bool                            // the proxies at addrs delay data, and so do those between the servers
+	fault         func(addr string) testbed.Fault // nil for external servers, which cannot be killed
 
 	sent           atomic.Int64 // requests sent by all conns; not used for ZooKeeper, see requests
 	pipelined      atomic.Int64 // Redis only: requests that shared the round trip of an earlier one
@@ -112,15 +115,11 @@ func (t *target) dialAll(n int, opts ...distlock.Option) (conns []*conn, closeAl
 	return conns, closeAll, nil
 }
 
-// redisPool is the size of a Redis client's connection pool. The largest workload has as
-// many goroutines, so none of them waits for a connection.
-const redisPool = manyContenders
-
 func (t *target) redis(addr string) *redis.Client {
 	var d net.Dialer
 	return redis.NewClient(&redis.Options{
-		Addr:     addr,
-		PoolSize: redisPool,
+		Addr:                  addr,
+		ContextTimeoutEnabled: true, // as redisbackend recommends
 		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := d.DialContext(ctx, network, addr)
 			if err != nil {
@@ -177,21 +176,38 @@ func (t *target) requests(ctx context.Context) (int64, error) {
 	return t.sent.Load(), nil
 }
 
-// reachable returns an error if a server does not accept connections. A cluster may work
-// without that server, but its results would not be those of the described set-up.
+// reachable returns an error if a server does not respond. A cluster may work without that
+// server, but its results would not be those of the described set-up.
 func (t *target) reachable(ctx context.Context) error {
-	for i, addr := range t.addrs {
-		if _, hostPort, ok := strings.Cut(addr, "://"); ok { // an etcd address may be a URL
-			addr = hostPort
+	for i, s := range t.servers {
+		if err := s.Ping(ctx); err != nil {
+			return fmt.Errorf("server %d of %d: %w", i+1, len(t.servers), err)
 		}
-		var d net.Dialer
-		c, err := d.DialContext(ctx, "tcp", addr)
-		if err != nil {
-			return fmt.Errorf("server %d of %d: %w", i+1, len(t.addrs), err)
-		}
-		_ = c.Close()
 	}
 	return nil
+}
+
+// behindProxies returns a target whose clients reach the servers of t through fault proxies.
+func (t *target) behindProxies() (*target, proxies, error) {
+	via := &target{backend: t.backend, servers: t.servers}
+	var all proxies
+	for _, addr := range t.addrs {
+		p, err := faultproxy.New(addr)
+		if err != nil {
+			all.close()
+			return nil, nil, err
+		}
+		all, via.addrs = append(all, p), append(via.addrs, p.Addr())
+	}
+	return via, all, nil
+}
+
+type proxies []*faultproxy.Proxy
+
+func (all proxies) close() {
+	for _, p := range all {
+		_ = p.Close() // the result does not depend on it
+	}
 }
 
 // zkStatus asks a ZooKeeper server for its status. It sends the command "srvr", which

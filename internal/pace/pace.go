@@ -4,7 +4,7 @@ package pace
 
 import "time"
 
-// Window is the last part of a wait, in which Until may block a thread. A caller that must
+// Window is the last part of a wait, in which Until uses no timer of the runtime. A caller that must
 // be able to cancel a long wait uses a timer until Window before the end, and then Until.
 const Window = 2 * time.Millisecond
 

@@ -1,0 +1,123 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A job is one step of a run.
+type job struct {
+	step
+	run func(ctx context.Context)
+}
+
+// expected says how long some jobs take on a small machine. Only the progress uses it.
+var expected = map[string]struct{ start, warmup, recovery time.Duration }{
+	"redis":     {time.Second, 4 * time.Second, time.Second},
+	"redlock":   {time.Second, 4 * time.Second, time.Second},
+	"zookeeper": {6 * time.Second, 60 * time.Second, 8 * time.Second},
+	"etcd":      {4 * time.Second, 4 * time.Second, 5 * time.Second},
+}
+
+// plan adds a Result for each backend to the report, and returns the jobs that fill them.
+func (r *runner) plan() (jobs []job) {
+	var subjects []*subject
+	for _, name := range r.cfg.Backends {
+		s := newSubject(name)
+		subjects, r.report.Results = append(subjects, s), append(r.report.Results, s.res)
+	}
+	// inTurn adds a job for each backend: they share the CPU cores.
+	inTurn := func(what string, takes func(*subject) time.Duration, run func(context.Context, *subject)) {
+		for _, s := range subjects {
+			jobs = append(jobs, job{step{s.res.Backend + ": " + what, takes(s)}, func(ctx context.Context) { run(ctx, s) }})
+		}
+	}
+	// together adds one job for all backends, for workloads that mostly wait.
+	together := func(what string, takes time.Duration, run func(context.Context, *subject)) {
+		jobs = append(jobs, job{step{"all: " + what, takes}, func(ctx context.Context) {
+			var wg sync.WaitGroup
+			for _, s := range subjects {
+				if s.res.Backend != "memory" { // it has no servers, and its locks vanish with the process
+					wg.Go(func() { run(ctx, s) })
+				}
+			}
+			wg.Wait()
+		}})
+	}
+	cfg := r.cfg
+
+	inTurn("start servers", func(s *subject) time.Duration { return expected[s.res.Backend].start }, r.start)
+	if slices.ContainsFunc(closedLoops, func(l closedLoop) bool { return cfg.runs(l.workload) }) {
+		inTurn("warm up until the rate is steady", func(s *subject) time.Duration { return min(cfg.Warmup, expected[s.res.Backend].warmup) },
+			func(ctx context.Context, s *subject) {
+				measure(ctx, r, s, &s.res.Warmup, func() (Warmup, error) { return r.warmUp(ctx, s.target, cfg.Warmup) })
+			})
+		for round := range rounds {
+			inTurn(fmt.Sprintf("throughput and latency, round %d of %d", round+1, rounds), r.roundTime,
+				func(ctx context.Context, s *subject) { r.round(ctx, s, round) })
+		}
+	}
+	if cfg.runs("distance") {
+		inTurn("latency at a distance", r.distanceTime, r.distance)
+	}
+	if cfg.runs("reentry") {
+		inTurn("re-entry", func(*subject) time.Duration { return 0 }, func(ctx context.Context, s *subject) {
+			measure(ctx, r, s, &s.res.Reentry, func() (Reentry, error) { return reentry(ctx, s.target) })
+		})
+	}
+	if cfg.runs("crash") {
+		together("kill processes that hold a lock", 2*cfg.CrashTTL+time.Second, func(ctx context.Context, s *subject) {
+			measure(ctx, r, s, &s.res.Crash, func() (Crash, error) { return crashes(ctx, s.target, cfg.Hold, cfg.CrashTTL, cfg.Crashes) })
+		})
+	}
+	if cfg.runs("partition") {
+		together("cut holders off", 2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
+			measure(ctx, r, s, &s.res.Partition, func() (Partition, error) { return partitions(ctx, s.target, cfg.CrashTTL, cfg.Crashes) })
+		})
+	}
+	if i := slices.Index(cfg.Backends, "redis"); i >= 0 && cfg.runs("failover") {
+		s := subjects[i]
+		jobs = append(jobs, job{step{"redis: failover to a replica", cfg.CrashTTL + 2*time.Second}, func(ctx context.Context) {
+			measure(ctx, r, s, &s.res.Failover, func() (Failover, error) { return r.failover(ctx, s) })
+		}})
+	}
+	if cfg.runs("recovery") { // after the loads, because a restarted server is cold
+		inTurn("kill a server, then pause one", func(s *subject) time.Duration { return 2 * expected[s.res.Backend].recovery },
+			func(ctx context.Context, s *subject) {
+				measure(ctx, r, s, &s.res.Killed, func() (Recovery, error) { return recovery(ctx, s.target, cfg.TTL, false) })
+				measure(ctx, r, s, &s.res.Silent, func() (Recovery, error) { return recovery(ctx, s.target, cfg.TTL, true) })
+			})
+	}
+	if cfg.runs("loss") { // last, because it does not restart the servers
+		together("kill the majority of the servers", refusalWait+3*time.Second, r.loss)
+	}
+	return jobs
+}
+
+func (r *runner) failover(ctx context.Context, s *subject) (Failover, error) {
+	if s.fault == nil {
+		return Failover{}, errExternal
+	}
+	primary, replica, err := r.servers.bed.RedisPair(ctx)
+	if err != nil {
+		return Failover{}, err
+	}
+	return failover(ctx, primary, replica, r.cfg.CrashTTL, r.cfg.Crashes)
+}
+
+// loss cannot use measure: in the end, the servers do not respond.
+func (r *runner) loss(ctx context.Context, s *subject) {
+	if !r.responding(ctx, s) {
+		return
+	}
+	res, err := loss(ctx, s.target, r.cfg.TTL)
+	if errors.Is(err, errExternal) {
+		s.res.Loss.Skipped = err.Error()
+		return
+	}
+	s.res.Loss.set(res, err)
+}
