@@ -28,6 +28,13 @@ func memory(t *testing.T, store *memserver.Store, n int) []distlock.Locker {
 	return lockers
 }
 
+func waiting(lockers ...distlock.Locker) (locks []lockFunc) {
+	for _, l := range lockers {
+		locks = append(locks, waitWith(l))
+	}
+	return locks
+}
+
 // A client that has lost its lock may call acquired after the next holder has. Its token is
 // then smaller than the last one.
 func TestLostHolderReportedLateIsNotAViolation(t *testing.T) {
@@ -44,8 +51,8 @@ func TestLostHolderReportedLateIsNotAViolation(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := newChecker(2)
-	w.acquired(1, w.startWait(), next, time.Now())
-	w.acquired(0, 0, late, time.Now())
+	w.acquired(1, next, time.Now())
+	w.acquired(0, late, time.Now())
 	if v := w.violations("n"); len(v) > 0 {
 		t.Error(v)
 	}
@@ -54,7 +61,7 @@ func TestLostHolderReportedLateIsNotAViolation(t *testing.T) {
 func TestLoad(t *testing.T) {
 	for _, c := range []struct{ contenders, lockers, names int }{{1, 1, 1}, {8, 8, 1}, {8, 1, 1}, {8, 1, 8}} {
 		l := load{
-			contenders: c.contenders, lockers: memory(t, memserver.NewStore(), c.lockers), names: numbered("n", c.names),
+			contenders: c.contenders, lockers: waiting(memory(t, memserver.NewStore(), c.lockers)...), names: numbered("n", c.names),
 			warmup: 20 * time.Millisecond, duration: 300 * time.Millisecond, opTimeout: 10 * time.Second,
 		}
 		got, err := l.run(t.Context())
@@ -115,7 +122,7 @@ func TestMissingExclusionIsReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		l.lockers = append(l.lockers, c)
+		l.lockers = append(l.lockers, waitWith(c))
 	}
 	res := &Result{Backend: "redis"}
 	res.Hot.set(l.run(t.Context()))
@@ -148,7 +155,7 @@ func TestTokenOrderIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	l := load{contenders: 1, lockers: []distlock.Locker{c}, names: numbered("n", 1), duration: 300 * time.Millisecond, opTimeout: 5 * time.Second}
+	l := load{contenders: 1, lockers: waiting(c), names: numbered("n", 1), duration: 300 * time.Millisecond, opTimeout: 5 * time.Second}
 	got, err := l.run(t.Context())
 	if err != nil || len(got.Violations) != 1 || !regexp.MustCompile(`: 0 overlapping holders, [1-9]\d* unordered tokens`).MatchString(got.Violations[0]) {
 		t.Errorf("%q, %v", got.Violations, err)
@@ -164,14 +171,14 @@ func TestLostLockIsNotAViolation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.acquired(0, w.startWait(), first, time.Now())
+	w.acquired(0, first, time.Now())
 	store.Expire("n")
 	<-first.Lost()
 	second, err := lockers[1].Lock(t.Context(), "n")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.acquired(1, w.startWait(), second, time.Now())
+	w.acquired(1, second, time.Now())
 	if v := w.violations("n"); v != nil {
 		t.Error(v)
 	}
@@ -183,28 +190,32 @@ func TestLostLockIsNotAViolation(t *testing.T) {
 func TestOvertaking(t *testing.T) {
 	l := memory(t, memserver.NewStore(), 1)[0]
 	w := newChecker(3)
-	serve := func(contender, grantsBefore int) bool {
+	serve := func(contender int) grant {
 		lk, err := l.Lock(t.Context(), "n")
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer lk.Unlock()
 		defer w.releasing(lk, time.Now())
-		return w.acquired(contender, grantsBefore, lk, time.Now()).overtaken
+		return w.acquired(contender, lk, time.Now())
 	}
-	waiting := w.startWait() // contender 0 waits from here on
-	if serve(1, w.startWait()) || serve(2, w.startWait()) || serve(2, w.startWait()) {
-		t.Error("reported as overtaken, but nobody else got the lock during the wait")
+	arrive := func(contender int) grant { w.startWait(contender); return serve(contender) }
+	expect := func(what string, g grant, overtaken, outOfTurn bool) {
+		t.Helper()
+		if g.overtaken != overtaken || g.outOfTurn != outOfTurn {
+			t.Errorf("%s: %+v", what, g)
+		}
 	}
-	if !serve(0, waiting) {
-		t.Error("not reported as overtaken, but contender 2 got the lock twice while 0 waited")
-	}
-	waiting = w.startWait()
-	serve(1, w.startWait())
-	serve(2, w.startWait())
-	if serve(0, waiting) {
-		t.Error("reported as overtaken, but each rival got the lock only once")
-	}
+	w.startWait(0)
+	expect("a first grant during the wait of 0", arrive(1), false, false)
+	expect("another first grant", arrive(2), false, false)
+	expect("a second grant during the wait of 0", arrive(2), false, true)
+	expect("the end of that wait", serve(0), true, false)
+	expect("a second grant while nobody waits", arrive(2), false, false)
+	w.startWait(0)
+	arrive(1)
+	arrive(2)
+	expect("a wait with one grant to each rival", serve(0), false, false)
 }
 
 // If the servers stop responding during the load, run must return an error in time and the
@@ -215,7 +226,7 @@ func TestLoadFailsWhenServersDie(t *testing.T) {
 			t.Parallel()
 			store := memserver.NewStore()
 			l := load{
-				contenders: 4, lockers: memory(t, store, 4), names: numbered("n", 1),
+				contenders: 4, lockers: waiting(memory(t, store, 4)...), names: numbered("n", 1),
 				warmup: 10 * time.Millisecond, duration: 20 * time.Second, opTimeout: 500 * time.Millisecond,
 			}
 			time.AfterFunc(100*time.Millisecond, func() {
@@ -231,7 +242,7 @@ func TestLoadFailsWhenServersDie(t *testing.T) {
 			if took := time.Since(start); took > 10*time.Second {
 				t.Errorf("run returned after %v", took)
 			}
-			if c := cellOf(t, compare([]*Result{res}), "contended lock", "redis"); c.Verdict != NotMeasured || c.Figure != "" || c.Reason == "" {
+			if c := cellOf(t, compare([]*Result{res}, 2), "contended lock", "redis"); c.Verdict != NotMeasured || c.Figure != "" || c.Reason == "" {
 				t.Errorf("%+v", c)
 			}
 		})
@@ -242,7 +253,7 @@ func TestLoadFailsWhenServersDie(t *testing.T) {
 func TestLateUnlockFailureIsReported(t *testing.T) {
 	store := memserver.NewStore()
 	l := load{
-		contenders: 1, lockers: memory(t, store, 1), names: numbered("n", 1),
+		contenders: 1, lockers: waiting(memory(t, store, 1)...), names: numbered("n", 1),
 		duration: 300 * time.Millisecond, opTimeout: time.Second,
 	}
 	// run counts the requests at the beginning and at the end of the measurement.
@@ -274,7 +285,7 @@ func TestInterrupt(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	time.AfterFunc(50*time.Millisecond, func() { cancel(errors.New("enough")) })
 	l := load{
-		contenders: 4, lockers: memory(t, memserver.NewStore(), 4), names: numbered("n", 1),
+		contenders: 4, lockers: waiting(memory(t, memserver.NewStore(), 4)...), names: numbered("n", 1),
 		duration: 20 * time.Second, opTimeout: 5 * time.Second,
 	}
 	if got, err := l.run(ctx); err == nil || got.Cycles != 0 || !strings.Contains(err.Error(), "enough") {

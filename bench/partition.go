@@ -21,15 +21,15 @@ type Partition struct {
 	Violations []string `json:"violations,omitempty"`
 }
 
-// leads returns for each holder how much earlier it was told than its rival got the lock, in
+// overlaps returns for each holder when it was told minus when its rival got the lock, in
 // ascending order.
-func (p Partition) leads() []time.Duration {
-	leads := make([]time.Duration, len(p.Told))
-	for i := range leads {
-		leads[i] = p.Rival[i] - p.Told[i]
+func (p Partition) overlaps() []time.Duration {
+	overlaps := make([]time.Duration, len(p.Told))
+	for i := range overlaps {
+		overlaps[i] = p.Told[i] - p.Rival[i]
 	}
-	slices.Sort(leads)
-	return leads
+	slices.Sort(overlaps)
+	return overlaps
 }
 
 // partitions cuts off n holders of different locks, each behind its own proxies. Like the kills

@@ -4,15 +4,18 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/term"
 )
 
 // A progress shows the running step and the remaining time. On a terminal, it redraws one
-// line. Elsewhere it prints one line per step.
+// bar. Elsewhere it prints one line per step.
 type progress struct {
-	w        io.Writer
-	terminal bool
+	w       io.Writer
+	columns func() int // nil if w is no terminal
 
 	mu    sync.Mutex
 	steps []step
@@ -30,11 +33,11 @@ type step struct {
 
 // newProgress returns a progress that writes to w. If w is nil, it prints nothing.
 func newProgress(w io.Writer, steps []step) *progress {
-	p := &progress{w: w, terminal: isTerminal(w), steps: steps, at: -1, halt: make(chan struct{})}
+	p := &progress{w: w, columns: columnsOf(w), steps: steps, at: -1, halt: make(chan struct{})}
 	if p.w == nil {
 		p.w = io.Discard
 	}
-	if p.terminal {
+	if p.columns != nil {
 		p.idle.Go(p.redraw)
 	}
 	return p
@@ -46,7 +49,7 @@ func (p *progress) next() {
 	defer p.mu.Unlock()
 	p.at++
 	p.since = time.Now()
-	if p.terminal {
+	if p.columns != nil {
 		p.draw()
 		return
 	}
@@ -59,7 +62,7 @@ func (p *progress) say(format string, args ...any) {
 	defer p.mu.Unlock()
 	p.wipe()
 	fmt.Fprintf(p.w, format+"\n", args...)
-	if p.terminal && p.at >= 0 {
+	if p.columns != nil && p.at >= 0 {
 		p.draw()
 	}
 }
@@ -90,34 +93,51 @@ func (p *progress) redraw() {
 	}
 }
 
-// line describes the running step and the time that is left for it and the steps after it.
-func (p *progress) line() string {
-	s := p.steps[p.at]
-	left := max(0, s.time-time.Since(p.since))
+// left returns the expected time of the rest of the running step, and of the steps after it.
+func (p *progress) left() time.Duration {
+	left := max(0, p.steps[p.at].time-time.Since(p.since))
 	for _, later := range p.steps[p.at+1:] {
 		left += later.time
 	}
-	return fmt.Sprintf("[%2d/%d] %s, about %s left", p.at+1, len(p.steps), s.what, left.Round(time.Second))
+	return left
 }
 
+func (p *progress) line() string {
+	return fmt.Sprintf("[%2d/%d] %s, about %s left", p.at+1, len(p.steps), p.steps[p.at].what, p.left().Round(time.Second))
+}
+
+// draw shows a bar. A line that is wider than the terminal could not be drawn over.
 func (p *progress) draw() {
-	line := p.line()
-	fmt.Fprintf(p.w, "\r%-*s", p.width, line)
-	p.width = len(line)
+	const barWidth = 20
+	total := time.Nanosecond
+	for _, s := range p.steps {
+		total += s.time
+	}
+	left := p.left()
+	done := int(barWidth * (total - left) / total)
+	line := fmt.Sprintf("%s%s %5s left  %s", strings.Repeat("█", done), strings.Repeat("░", barWidth-done), left.Round(time.Second), p.steps[p.at].what)
+	p.width = p.columns() - 1
+	fmt.Fprintf(p.w, "\r%-*.*s", p.width, p.width, line)
 }
 
 func (p *progress) wipe() {
-	if p.terminal && p.width > 0 {
+	if p.width > 0 {
 		fmt.Fprintf(p.w, "\r%*s\r", p.width, "")
 		p.width = 0
 	}
 }
 
-func isTerminal(w io.Writer) bool {
+// columnsOf returns a function that tells the width of w. It returns nil if w is no terminal that
+// can redraw a line.
+func columnsOf(w io.Writer) func() int {
 	f, ok := w.(*os.File)
-	if !ok || f == nil {
-		return false
+	if !ok || f == nil || !term.IsTerminal(int(f.Fd())) || os.Getenv("TERM") == "dumb" {
+		return nil
 	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0 && os.Getenv("TERM") != "dumb"
+	return func() int {
+		if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 0 {
+			return width
+		}
+		return 80
+	}
 }

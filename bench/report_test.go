@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"regexp"
 	"slices"
@@ -13,12 +14,11 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"example.com/distlock"
 	"example.com/distlock/internal/testbed"
 )
 
 func writers(r *Report) map[string]func(io.Writer) error {
-	return map[string]func(io.Writer) error{"terminal": r.WriteTerminal, "Markdown": r.WriteMarkdown, "JSON": r.WriteJSON}
+	return map[string]func(io.Writer) error{"summary": r.WriteSummary, "terminal": r.WriteTerminal, "Markdown": r.WriteMarkdown, "JSON": r.WriteJSON}
 }
 
 func render(t *testing.T, write func(io.Writer) error) string {
@@ -35,12 +35,21 @@ func full() *Report {
 	r := &Report{Setup: describe(time.Now())}
 	for i, b := range Default {
 		res := &Result{Backend: b, Servers: 3, Version: "v1", Durability: "on disk", Loopback: true, Code: Code{Own: 900 + i, Lua: 100}}
-		l := Load{Cycles: 1000, CyclesPerSecond: 9000 / float64(i+1), RequestsPerCycle: 2, Jain: 1,
-			Acquire: Quantiles{1, 1e6, 2e6, 3e6, 4e6, 5e6}, Handoff: Quantiles{1, 1e6, 2e6, 3e6, 4e6, 5e6}}
-		res.Alone.set(l, nil)
-		res.Many.set(l, nil)
-		res.Hot.set(l, nil)
-		res.Local.set(l, nil)
+		q := Quantiles{1, 1e6, 2e6, 3e6, 4e6, 5e6}
+		for _, l := range closedLoops {
+			if rate := 9000 / float64(i+1); l.applies(res) {
+				l.outcome(res).set(Load{Contenders: l.contenders, Cycles: 1000, CyclesPerSecond: rate, Rates: []float64{0.9 * rate, rate, 1.1 * rate},
+					RequestsPerCycle: 2, Jain: 1, Acquire: q, Handoff: q, Cores: Cores{Client: 0.5, Servers: 1.4, Busiest: 0.6}}, nil)
+			}
+		}
+		latency := Outcome[Latency]{Ran: true, Value: Latency{Rate: 300, Acquire: q, Medians: []time.Duration{1e6, 1e6, 1e6}}}
+		res.Latency = Latencies{latency, latency, latency}
+		res.Plain.Latency = res.Latency
+		res.Warmup.set(Warmup{Seconds: 4, Rates: []float64{9000}, Steady: true}, nil)
+		res.Partition.set(Partition{TTL: 3e9, Told: []time.Duration{2e9}, Rival: []time.Duration{21e8}}, nil)
+		if b == "redis" {
+			res.Failover.set(Failover{TTL: 3e9, Following: []time.Duration{5e8}, Stranded: []time.Duration{25e8}}, nil)
+		}
 		res.Crash.set(Crash{TTL: 3 * time.Second, Samples: []time.Duration{2e9, 25e8, 3e9}}, nil)
 		res.Reentry.set(Reentry{Counted: true, Refused: true}, nil)
 		once := []time.Duration{1e9}
@@ -84,7 +93,7 @@ func TestTable(t *testing.T) {
 func TestTerminal(t *testing.T) {
 	out := render(t, full().WriteTerminal)
 	for line := range strings.Lines(out) {
-		if n := utf8.RuneCountInString(strings.TrimRight(line, "\n")); n > 120 {
+		if n := utf8.RuneCountInString(strings.TrimRight(line, "\n")); n > 100 {
 			t.Errorf("%d columns: %s", n, line)
 		}
 	}
@@ -141,6 +150,59 @@ func TestJSON(t *testing.T) {
 	}
 }
 
+// A report that is read back must say the same, also about workloads without a result.
+func TestJSONRoundTrip(t *testing.T) {
+	r := full()
+	r.Results[0].Hot = Outcome[Load]{Failure: "no reply"}
+	r.Results[1].Local = Outcome[Load]{}
+	written := render(t, r.WriteJSON)
+	var back Report
+	if err := json.Unmarshal([]byte(written), &back); err != nil {
+		t.Fatal(err)
+	}
+	if again := render(t, back.WriteJSON); again != written {
+		t.Errorf("got\n%s\nwant\n%s", again, written)
+	}
+}
+
+func TestFirstLineNamesChapter(t *testing.T) {
+	for name, write := range writers(full()) {
+		lines := 1
+		if name == "JSON" {
+			lines = 2 // after the brace
+		}
+		if head := strings.Join(strings.Split(render(t, write), "\n")[:lines], ""); !strings.Contains(head, "Chapter 11: Distributed locks") {
+			t.Errorf("%s begins with %q", name, head)
+		}
+	}
+}
+
+func TestSummaryFitsOneScreen(t *testing.T) {
+	failed := full()
+	for _, res := range failed.Results {
+		for _, l := range closedLoops {
+			l.outcome(res).set(Load{}, errors.New(strings.Repeat("no\nreply \x1b[2J", 50)))
+		}
+	}
+	failed.finish(time.Now())
+	for says, r := range map[string]*Report{"9,000 ±10 %": full(), "Not measured: redis: uncontended lock: no reply": failed} {
+		out := render(t, r.WriteSummary)
+		if n := strings.Count(out, "\n"); n > 43 || !strings.Contains(out, says) || strings.Contains(out, "\x1b") {
+			t.Errorf("%d lines, want at most 43, with %q and without escape sequences:\n%s", n, says, out)
+		}
+		for line := range strings.Lines(out) {
+			if n := utf8.RuneCountInString(line) - 1; n > 100 {
+				t.Errorf("%d columns: %s", n, line)
+			}
+		}
+		for _, row := range textbookRows {
+			if !strings.Contains(out, "\n"+row.name+": ") {
+				t.Errorf("no row %q", row.name)
+			}
+		}
+	}
+}
+
 func TestErr(t *testing.T) {
 	for _, c := range []struct {
 		r    Report
@@ -159,14 +221,14 @@ func TestErr(t *testing.T) {
 
 func TestRunInMemory(t *testing.T) {
 	var progress bytes.Buffer
-	r, err := Run(t.Context(), Config{Backends: []string{"memory"}, Duration: 300 * time.Millisecond, Progress: &progress})
+	r, err := Run(t.Context(), Config{Backends: []string{"memory"}, Duration: 150 * time.Millisecond, Warmup: time.Millisecond, Progress: &progress})
 	if err != nil || r.Err() != nil {
 		t.Fatalf("%v, %v", err, r.Err())
 	}
 	if c := cellOf(t, r.Table, "re-entry", "memory"); !strings.HasPrefix(c.Figure, "counted") {
 		t.Errorf("%+v", c)
 	}
-	if lines := strings.Split(strings.TrimSpace(progress.String()), "\n"); len(lines) != 10 || !strings.HasPrefix(lines[1], "[ 2/10] memory: one caller") {
+	if lines := strings.Split(strings.TrimSpace(progress.String()), "\n"); len(lines) < 5 || !strings.HasPrefix(lines[1], fmt.Sprintf("[ 2/%d] memory: warm up", len(lines))) {
 		t.Errorf("progress:\n%s", progress.String())
 	}
 }
@@ -186,7 +248,7 @@ func TestRunInterrupted(t *testing.T) {
 
 func TestRunRejectsInvalidConfig(t *testing.T) {
 	for _, cfg := range []Config{
-		{Backends: []string{"abacus"}}, {Workloads: []string{"sleep"}}, {Duration: -time.Second},
+		{Backends: []string{"abacus"}}, {Workloads: []string{"sleep"}}, {Duration: -time.Second}, {Warmup: -time.Second},
 	} {
 		if _, err := Run(t.Context(), cfg); err == nil {
 			t.Errorf("%+v: no error", cfg)
@@ -247,7 +309,7 @@ func TestRequestsAreCounted(t *testing.T) {
 		}
 		defer c.Close()
 		l := load{
-			contenders: 1, lockers: []distlock.Locker{c}, names: []string{testbed.Name(t)},
+			contenders: 1, lockers: waiting(c), names: []string{testbed.Name(t)},
 			warmup: 50 * time.Millisecond, duration: 2 * time.Second, opTimeout: 20 * time.Second, requests: s.requests,
 		}
 		got, err := l.run(t.Context())
@@ -265,49 +327,6 @@ func TestRequestsAreCounted(t *testing.T) {
 	})
 }
 
-// If the only server is killed during a run, the running workload and those after it must
-// report the failure, and none may hang.
-func TestServerDiesDuringRun(t *testing.T) {
-	t.Parallel()
-	server := testbed.Redis(t, testbed.Own())
-	s := &subject{target: &target{backend: "redis", addrs: []string{server.Addr()}}, res: &Result{Backend: "redis"}}
-	r := &runner{cfg: Config{Duration: 20 * time.Second, TTL: 2 * time.Second, callLimit: 3 * time.Second}, progress: newProgress(nil, nil)}
-	defer r.progress.stop()
-	time.AfterFunc(time.Second, func() { server.Kill(t) })
-	start := time.Now()
-	r.loop(4, 4, 1, func(res *Result) *Outcome[Load] { return &res.Hot })(t.Context(), s)
-	if s.res.Hot.Ran || s.res.Hot.Failure == "" {
-		t.Errorf("hot: %+v", s.res.Hot)
-	}
-	if r.responding(t.Context(), s) || s.res.Failure == "" {
-		t.Error("responding = true for a dead server")
-	}
-	if took := time.Since(start); took > 30*time.Second {
-		t.Errorf("took %v", took)
-	}
-	if c := cellOf(t, compare([]*Result{s.res}), "acquire latency", "redis"); c.Verdict != NotMeasured || !strings.Contains(c.Reason, "do not respond") {
-		t.Errorf("%+v", c)
-	}
-}
-
-// If one of five nodes dies during a run, no call fails. The run must still report a
-// failure, since its results are not those of five nodes.
-func TestRedlockNodeDiesDuringRun(t *testing.T) {
-	t.Parallel()
-	nodes := testbed.RedisNodes(t, 5, testbed.Own())
-	s := &subject{target: &target{backend: "redlock"}, res: &Result{Backend: "redlock"}}
-	for _, n := range nodes {
-		s.addrs = append(s.addrs, n.Addr())
-	}
-	r := &runner{cfg: Config{Duration: 2 * time.Second, TTL: 2 * time.Second, callLimit: 10 * time.Second}, progress: newProgress(nil, nil)}
-	defer r.progress.stop()
-	time.AfterFunc(500*time.Millisecond, func() { nodes[3].Kill(t) })
-	r.loop(2, 2, 1, func(res *Result) *Outcome[Load] { return &res.Hot })(t.Context(), s)
-	if s.res.Hot.Ran || !strings.Contains(s.res.Hot.Failure, "server 4 of 5") {
-		t.Errorf("hot: %+v", s.res.Hot)
-	}
-}
-
 // Redlock on five nodes grants locks after the loss of two nodes, but not of three.
 func TestLoss(t *testing.T) {
 	t.Parallel()
@@ -321,7 +340,7 @@ func TestLoss(t *testing.T) {
 	}
 	res := &Result{Backend: "redlock"}
 	res.Loss.set(got, err)
-	if c := cellOf(t, compare([]*Result{res}), "loss of the majority", "redlock"); !strings.HasPrefix(c.Figure, "3 of 5 killed: no lock in ") {
+	if c := cellOf(t, compare([]*Result{res}, 2), "loss of the majority", "redlock"); !strings.HasPrefix(c.Figure, "3 of 5 killed: no lock in ") {
 		t.Errorf("%+v", c)
 	}
 }
@@ -382,28 +401,6 @@ func TestWrap(t *testing.T) {
 	} {
 		if got := wrap(c.s, c.width, c.parts); !slices.Equal(got, c.want) {
 			t.Errorf("%q in %d columns: %q, want %q", c.s, c.width, got, c.want)
-		}
-	}
-}
-
-func TestDirections(t *testing.T) {
-	for _, c := range []struct {
-		p50  time.Duration
-		qps  float64
-		want [2]string // directions of latency and throughput
-	}{
-		{30 * time.Microsecond, 1_000, [2]string{faster, slower}},
-		{2 * time.Millisecond, 200_000, [2]string{"", ""}},
-		{time.Second, 200_000, [2]string{slower, ""}},
-	} {
-		r := &Result{Backend: "redis"}
-		l := Load{Acquire: Quantiles{Count: 1, P50: c.p50}, CyclesPerSecond: c.qps, RequestsPerCycle: 1}
-		r.Alone.set(l, nil)
-		r.Many.set(l, nil)
-		rows := compare([]*Result{r})
-		got := [2]string{cellOf(t, rows, "acquire latency", "redis").Direction, cellOf(t, rows, "performance", "redis").Direction}
-		if got != c.want {
-			t.Errorf("%v, %v: %q, want %q", c.p50, c.qps, got, c.want)
 		}
 	}
 }

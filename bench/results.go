@@ -100,57 +100,78 @@ type Latencies struct {
 	Far    Outcome[Latency] `json:"plus_5ms"`
 }
 
-// violations lists all cases of two holders at once or of tokens out of order.
-func (r *Result) violations() []string {
-	var all []string
-	for _, vs := range [][]string{
-		r.Alone.Value.Violations, r.Many.Value.Violations, r.Hot.Value.Violations,
-		r.Local.Value.Violations, r.Crash.Value.Violations, r.Killed.Value.Violations, r.Silent.Value.Violations, r.Loss.Value.Violations,
-	} {
-		for _, v := range vs {
-			all = append(all, r.Backend+": "+v)
-		}
+// A check is the part of an outcome that does not depend on its type.
+type check struct {
+	what, failure string
+	violations    []string
+}
+
+// checks lists all outcomes of r.
+func (r *Result) checks() []check {
+	all := []check{{"warm-up", r.Warmup.Failure, r.Warmup.Value.Violations}}
+	for _, l := range closedLoops {
+		o := l.outcome(r)
+		all = append(all, check{l.name, o.Failure, o.Value.Violations})
 	}
-	return all
+	for i, l := range []Latencies{r.Latency, r.Plain.Latency} {
+		what := []string{"latency", "latency, plain recipe"}[i]
+		all = append(all, check{what, l.Direct.Failure, nil}, check{what + ", +1 ms", l.Near.Failure, nil}, check{what + ", +5 ms", l.Far.Failure, nil})
+	}
+	return append(all,
+		check{"re-entry", r.Reentry.Failure, nil},
+		check{"client crash", r.Crash.Failure, r.Crash.Value.Violations},
+		check{"partition", r.Partition.Failure, r.Partition.Value.Violations},
+		check{"failover", r.Failover.Failure, r.Failover.Value.Violations},
+		check{"server killed", r.Killed.Failure, r.Killed.Value.Violations},
+		check{"server paused", r.Silent.Failure, r.Silent.Value.Violations},
+		check{"loss of the majority", r.Loss.Failure, r.Loss.Value.Violations})
 }
 
-// grants returns the number of grants that were checked in the closed loops. It does not
-// include the warm-up, which was checked too.
-func (r *Result) grants() int64 {
-	return r.Alone.Value.Cycles + r.Many.Value.Cycles + r.Hot.Value.Cycles + r.Local.Value.Cycles
-}
-
-// remarks lists lost locks and repeated calls of Unlock.
-func (r *Result) remarks() []string {
-	var all []string
-	for _, l := range []struct {
-		what string
-		load Load
-	}{{"uncontended lock", r.Alone.Value}, {"many locks", r.Many.Value}, {"contended lock", r.Hot.Value}, {"contended lock, one client", r.Local.Value}} {
-		if l.load.Repeated > 0 {
-			all = append(all, fmt.Sprintf("%s, %s: %d calls of Unlock were repeated, because the client could not tell whether the lock was released; first error: %s",
-				r.Backend, l.what, l.load.Repeated, l.load.Open))
-		}
-		if l.load.Lost > 0 {
-			all = append(all, fmt.Sprintf("%s, %s: %d locks were lost while held; their holders were notified", r.Backend, l.what, l.load.Lost))
+// violations lists all cases of two holders at once or of tokens out of order.
+func (r *Result) violations() (all []string) {
+	for _, c := range r.checks() {
+		for _, v := range c.violations {
+			all = append(all, r.Backend+": "+c.what+": "+v)
 		}
 	}
 	return all
 }
 
 // failures lists the workloads that failed. If the servers failed, it lists only that.
-func (r *Result) failures() []string {
-	var all []string
+func (r *Result) failures() (all []string) {
 	if r.Failure != "" {
 		return []string{r.Backend + ": " + r.Failure}
 	}
-	for _, f := range []struct{ what, why string }{
-		{"uncontended lock", r.Alone.Failure}, {"many locks", r.Many.Failure}, {"contended lock", r.Hot.Failure},
-		{"contended lock, one client", r.Local.Failure}, {"client crash", r.Crash.Failure},
-		{"re-entry", r.Reentry.Failure}, {"server killed", r.Killed.Failure}, {"server paused", r.Silent.Failure}, {"loss of the majority", r.Loss.Failure},
-	} {
-		if f.why != "" {
-			all = append(all, r.Backend+": "+f.what+": "+f.why)
+	for _, c := range r.checks() {
+		if c.failure != "" {
+			all = append(all, r.Backend+": "+c.what+": "+c.failure)
+		}
+	}
+	return all
+}
+
+// grants returns the number of distlock's grants that were checked in the closed loops. It does
+// not include the warm-up, which was checked too.
+func (r *Result) grants() (n int64) {
+	for _, o := range []Outcome[Load]{r.Alone, r.Few, r.Many, r.Most, r.Hot, r.Polling, r.Local} {
+		n += o.Value.Cycles
+	}
+	return n
+}
+
+// remarks lists a warm-up that was too short, lost locks and repeated calls of Unlock.
+func (r *Result) remarks() (all []string) {
+	if w := r.Warmup.Value; r.Warmup.Ran && !w.Steady {
+		all = append(all, fmt.Sprintf("%s was not steady after %.0f s of warm-up, so its figures may be too low. Raise -warmup.", title(r.Backend), w.Seconds))
+	}
+	for _, l := range closedLoops {
+		load := l.outcome(r).Value
+		if load.Repeated > 0 {
+			all = append(all, fmt.Sprintf("%s, %s: %d calls of Unlock were repeated, because the client could not tell whether the lock was released; first error: %s",
+				r.Backend, l.name, load.Repeated, load.Open))
+		}
+		if load.Lost > 0 {
+			all = append(all, fmt.Sprintf("%s, %s: %d locks were lost while held; their holders were notified", r.Backend, l.name, load.Lost))
 		}
 	}
 	return all
@@ -199,5 +220,5 @@ func (r *Report) finish(now time.Time) {
 		r.Failures = append(r.Failures, res.failures()...)
 	}
 	r.Setup.Took = now.Sub(r.Setup.Date).Round(time.Second)
-	r.Table = compare(r.Results)
+	r.Table = compare(r.Results, r.Setup.Cores)
 }

@@ -37,7 +37,8 @@ func TestJudge(t *testing.T) {
 // withMany returns a Result that contains only a throughput.
 func withMany(backend string, cyclesPerSecond float64) *Result {
 	r := &Result{Backend: backend}
-	r.Many.set(Load{CyclesPerSecond: cyclesPerSecond, RequestsPerCycle: 2}, nil)
+	r.Plain.Many.set(Load{CyclesPerSecond: cyclesPerSecond, RequestsPerCycle: 2}, nil)
+	r.Many.set(Load{CyclesPerSecond: 1e6 - cyclesPerSecond}, nil) // must not decide
 	return r
 }
 
@@ -71,16 +72,16 @@ func TestSpeedRanking(t *testing.T) {
 		{9000, 1000, 900, "etcd", "second", Borderline}, // within 20 %
 		{0, 1000, 900, "etcd", "", NotMeasured},
 	} {
-		rows := compare([]*Result{withMany("redis", c.redis), withMany("etcd", c.etcd), withMany("zookeeper", c.zookeeper)})
+		rows := compare([]*Result{withMany("redis", c.redis), withMany("etcd", c.etcd), withMany("zookeeper", c.zookeeper)}, 2)
 		if got := cellOf(t, rows, "speed ranking", c.backend); got.Verdict != c.want || got.Figure != c.figure {
 			t.Errorf("%+v: %s, %q", c, got.Verdict, got.Figure)
 		}
 	}
-	rows := compare([]*Result{withMany("redis", 9000), withMany("etcd", 1000), withMany("zookeeper", 300)})
+	rows := compare([]*Result{withMany("redis", 9000), withMany("etcd", 1000), withMany("zookeeper", 300)}, 2)
 	if got := cellOf(t, rows, "performance", "etcd"); got.Verdict != Reproduced {
 		t.Errorf("etcd between Redis and ZooKeeper: %s, %s", got.Verdict, got.Reason)
 	}
-	rows = compare([]*Result{withMany("redis", 9000), withMany("etcd", 100), withMany("zookeeper", 300)})
+	rows = compare([]*Result{withMany("redis", 9000), withMany("etcd", 100), withMany("zookeeper", 300)}, 2)
 	if got := cellOf(t, rows, "performance", "etcd"); got.Verdict != Differs {
 		t.Errorf("etcd slowest: %s, %s", got.Verdict, got.Reason)
 	}
@@ -102,7 +103,7 @@ func TestCrashVerdicts(t *testing.T) {
 	} {
 		r := &Result{Backend: c.backend}
 		r.Crash.set(Crash{TTL: ttl, Samples: []time.Duration{c.took}}, nil)
-		if got := cellOf(t, compare([]*Result{r}), "client crash", c.backend); got.Verdict != c.want {
+		if got := cellOf(t, compare([]*Result{r}, 2), "client crash", c.backend); got.Verdict != c.want {
 			t.Errorf("%s after %v: %s (%s), want %s", c.backend, c.took, got.Verdict, got.Reason, c.want)
 		}
 	}
@@ -111,17 +112,18 @@ func TestCrashVerdicts(t *testing.T) {
 func TestFairnessVerdicts(t *testing.T) {
 	for _, c := range []struct {
 		backend   string
-		overtaken float64
+		outOfTurn float64
 		want      Verdict
 	}{
-		{"redis", 0, Reproduced}, {"redis", 0.3, Differs},
+		{"redis", 0, Differs}, {"redis", 0.9, Reproduced},
 		{"zookeeper", 0, Reproduced}, {"zookeeper", 0.3, Differs},
-		{"etcd", 0.004, Reproduced}, {"etcd", 0.02, Differs},
+		{"etcd", 0.004, Reproduced}, {"etcd", 0.2, Differs},
 	} {
 		r := &Result{Backend: c.backend}
-		r.Hot.set(Load{Overtaken: c.overtaken}, nil)
-		if got := cellOf(t, compare([]*Result{r}), "fairness", c.backend); got.Verdict != c.want {
-			t.Errorf("%s, overtaken %v: %s, want %s", c.backend, c.overtaken, got.Verdict, c.want)
+		r.Plain.Hot.set(Load{OutOfTurn: c.outOfTurn}, nil)
+		r.Hot.set(Load{}, nil)
+		if got := cellOf(t, compare([]*Result{r}, 2), "fairness", c.backend); got.Verdict != c.want {
+			t.Errorf("%s, out of turn %v: %s, want %s", c.backend, c.outOfTurn, got.Verdict, c.want)
 		}
 	}
 }

@@ -11,6 +11,8 @@ type Warmup struct {
 	Seconds float64   `json:"seconds"`
 	Rates   []float64 `json:"rates"`  // cycles per second of each trial
 	Steady  bool      `json:"steady"` // false if the rate was still rising at the time limit
+
+	Violations []string `json:"violations,omitempty"`
 }
 
 func (r *runner) warmUp(ctx context.Context, t *target, limit time.Duration) (w Warmup, err error) {
@@ -23,9 +25,12 @@ func (r *runner) warmUp(ctx context.Context, t *target, limit time.Duration) (w 
 		sum := newTally()
 		for _, with := range recipes {
 			l := closedLoop{recipe: with, contenders: manyContenders, lockers: 1, names: manyContenders}
-			if err := r.closedRound(ctx, t, l, min(r.perRound(false), time.Second/2), trial, sum); err != nil {
-				return w, err
+			if err = r.closedRound(ctx, t, l, min(r.perRound(false), time.Second/2), trial, sum); err != nil {
+				break
 			}
+		}
+		if w.Violations = append(w.Violations, sum.result().Violations...); err != nil {
+			return w, err
 		}
 		w.Rates = append(w.Rates, sum.result().CyclesPerSecond)
 		w.Seconds, w.Steady = time.Since(start).Seconds(), steady(w.Rates)

@@ -25,7 +25,8 @@ func runBench(ctx context.Context, env env, args []string) error {
 	flags := flag.NewFlagSet("distlock bench", flag.ContinueOnError)
 	flags.Usage = func() {
 		fmt.Fprint(flags.Output(), "distlock bench starts servers for each backend, measures locks on them, and prints a\n"+
-			"comparison. It takes about three minutes. Run `make servers` first to install the servers.\n\n")
+			"comparison. It takes about five minutes. The servers run in containers if Docker works, and\n"+
+			"otherwise as local processes, which needs redis-server, ZooKeeper and Go.\n\n")
 		flags.PrintDefaults()
 	}
 	var cfg bench.Config
@@ -35,17 +36,19 @@ func runBench(ctx context.Context, env env, args []string) error {
 		fmt.Fprintf(&workloads, "\n%-9s %s", w.Name, w.Does)
 	}
 	flags.Func("workloads", "`list` of workloads (default all), from"+workloads.String(), list(&cfg.Workloads))
-	flags.DurationVar(&cfg.Duration, "duration", 3*time.Second, "`time` of each load test, without its warm-up")
-	flags.DurationVar(&cfg.TTL, "ttl", 10*time.Second, "TTL of the locks, except in the crash workload")
-	flags.DurationVar(&cfg.CrashTTL, "crash-ttl", 3*time.Second, "TTL of the locks in the crash workload")
-	flags.IntVar(&cfg.Crashes, "crashes", 5, "`number` of processes to kill per backend")
+	flags.DurationVar(&cfg.Duration, "duration", 3*time.Second, "measured `time` of each main load, over three rounds; the other loads take half of it")
+	flags.DurationVar(&cfg.Warmup, "warmup", 0, "longest `time` to wait for a steady rate, for each backend (default 30 times -duration)")
+	flags.DurationVar(&cfg.TTL, "ttl", 10*time.Second, "TTL of the locks, except where -crash-ttl applies")
+	flags.DurationVar(&cfg.CrashTTL, "crash-ttl", 3*time.Second, "TTL of the locks in the workloads crash, partition and failover")
+	flags.IntVar(&cfg.Crashes, "crashes", 5, "`number` of holders to kill and to cut off, for each backend")
 	flags.StringVar(&cfg.Provider, "provider", "", "how to run the servers: auto, containers, processes or external\n(default $DISTLOCK_TESTBED, or auto). Set the addresses of external servers in\n"+
 		"DISTLOCK_TESTBED_REDIS, DISTLOCK_TESTBED_ZOOKEEPER and DISTLOCK_TESTBED_ETCD")
 	var (
-		short  = flags.Bool("short", false, "run a quick benchmark: -duration 1s -crash-ttl 2s -crashes 1, unless you set these flags")
+		short  = flags.Bool("short", false, "run a quick benchmark: -duration 1s -warmup 2s -crash-ttl 2s -crashes 1,\nunless you set these flags")
 		quiet  = flags.Bool("quiet", false, "do not show the progress")
+		full   = flags.Bool("full", false, "print all rows with their methods and reasons, instead of one screen")
 		asJSON = flags.Bool("json", false, "print JSON instead of the table")
-		out    = flags.String("out", "bench-results", "`folder` for report.md and report.json; if empty, no files are written")
+		out    = flags.String("out", "bench-results", "`folder` for report.html, report.md and report.json; if empty, no files are written")
 	)
 	if err := parse(env, flags, args); err != nil {
 		return err
@@ -53,7 +56,7 @@ func runBench(ctx context.Context, env env, args []string) error {
 	if *short {
 		given := map[string]bool{}
 		flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
-		for name, value := range map[string]string{"duration": "1s", "crash-ttl": "2s", "crashes": "1"} {
+		for name, value := range map[string]string{"duration": "1s", "warmup": "2s", "crash-ttl": "2s", "crashes": "1"} {
 			if !given[name] {
 				if err := flags.Set(name, value); err != nil {
 					return err
@@ -65,6 +68,12 @@ func runBench(ctx context.Context, env env, args []string) error {
 		cfg.Progress = env.stderr
 	}
 
+	if *out != "" { // fail now, and not after minutes
+		if err := os.MkdirAll(*out, 0o777); err != nil {
+			return err
+		}
+	}
+
 	// The benchmark kills servers on purpose, so errors in the Redis client's log are
 	// expected.
 	redis.SetLogger(silent{})
@@ -72,9 +81,12 @@ func runBench(ctx context.Context, env env, args []string) error {
 	if err != nil {
 		return &statusError{exitUsage, err}
 	}
-	write := report.WriteTerminal
-	if *asJSON {
+	write := report.WriteSummary
+	switch {
+	case *asJSON:
 		write = report.WriteJSON
+	case *full:
+		write = report.WriteTerminal
 	}
 	if err := write(env.stdout); err != nil {
 		return err
@@ -83,7 +95,7 @@ func runBench(ctx context.Context, env env, args []string) error {
 		if err := writeFiles(*out, report); err != nil {
 			return err
 		}
-		fmt.Fprintf(env.stderr, "wrote %s and %s\n", filepath.Join(*out, "report.md"), filepath.Join(*out, "report.json"))
+		fmt.Fprintf(env.stderr, "wrote all rows and charts to %s, also as .md and .json\n", filepath.Join(*out, "report.html"))
 	}
 	err = report.Err()
 	if errors.Is(err, bench.ErrInterrupted) {
@@ -109,9 +121,6 @@ func list(to *[]string) func(string) error {
 }
 
 func writeFiles(dir string, report *bench.Report) error {
-	if err := os.MkdirAll(dir, 0o777); err != nil {
-		return err
-	}
 	for name, write := range map[string]func(io.Writer) error{
 		"report.md": report.WriteMarkdown, "report.json": report.WriteJSON,
 	} {

@@ -19,8 +19,8 @@ func program(ctx context.Context, args ...string) (code int, stdout, stderr stri
 
 func TestBench(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "results")
-	code, out, errs := program(t.Context(), "bench", "-backends", "memory", "-duration", "300ms", "-out", dir)
-	if code != exitOK || !strings.Contains(out, "acquire latency") || !strings.Contains(errs, "[ 2/10] memory: one caller") {
+	code, out, errs := program(t.Context(), "bench", "-backends", "memory", "-duration", "100ms", "-warmup", "1ms", "-out", dir)
+	if code != exitOK || !strings.Contains(out, "acquire latency") || !strings.Contains(errs, "] memory: warm up") {
 		t.Errorf("exit %d\n%s\n%s", code, out, errs)
 	}
 	md, err := os.ReadFile(filepath.Join(dir, "report.md"))
@@ -34,9 +34,18 @@ func TestBench(t *testing.T) {
 }
 
 func TestBenchJSON(t *testing.T) {
-	code, out, errs := program(t.Context(), "bench", "-backends", "memory", "-workloads", "alone", "-duration", "300ms", "-json", "-quiet", "-out", "")
+	code, out, errs := program(t.Context(), "bench", "-backends", "memory", "-workloads", "alone", "-duration", "100ms", "-warmup", "1ms", "-json", "-quiet", "-out", "")
 	if code != exitOK || !json.Valid([]byte(out)) || errs != "" {
 		t.Errorf("exit %d\n%s\n%s", code, out, errs)
+	}
+}
+
+func TestBenchFull(t *testing.T) {
+	for flag, want := range map[string]bool{"-full": true, "-full=false": false} {
+		code, out, errs := program(t.Context(), "bench", "-backends", " Memory, memory", "-workloads", "reentry", "-out", "", flag)
+		if code != exitOK || strings.Contains(out, "fencing token") != want {
+			t.Errorf("%s: exit %d\n%s\n%s", flag, code, out, errs)
+		}
 	}
 }
 

@@ -1,0 +1,278 @@
+package bench
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// chapter names the source of the claims. It is the first line of each report.
+const chapter = `Claims of "Chapter 11: Distributed locks, with the Redlock debate", measured`
+
+// textbookRows are the eight rows of the textbook's table. Its claims are about servers, so the
+// results of the plain recipes decide, and not those of distlock.
+var textbookRows = []dimension{
+	{
+		name:   "CAP tendency",
+		how:    "Redis: the primary dies while its replica lags, and the replica is promoted; the others: a minority of the servers is killed, then one more. Can clients still acquire locks?",
+		claims: map[string]string{"redis": "AP", "zookeeper": "CP", "etcd": "CP (Raft)"},
+		cell: func(r *Result, _ *comparison) Cell {
+			if r.Backend == "redis" {
+				return ofFailover(r, func(f Failover) Cell {
+					if median(f.Following) == 0 {
+						return Cell{Figure: "failover: one holder", Verdict: Differs, Reason: "the new primary granted no lock that was still held"}
+					}
+					return Cell{Figure: "failover: locks granted, two holders for " + dur(median(f.Following)),
+						Verdict: Reproduced, Reason: "the promoted replica granted locks that it did not know to be held: availability over consistency"}
+				})
+			}
+			return ofLoss(r, func(l Loss) Cell {
+				c := Cell{Figure: fmt.Sprintf("%d of %d killed: locks granted; %d killed: ", l.Minority, l.Servers, l.Majority)}
+				if l.Granted {
+					c.Figure += "locks granted"
+					c.Verdict, c.Reason = Differs, "a lock was granted without a majority of the servers"
+					return c
+				}
+				c.Figure += "no locks"
+				c.Verdict, c.Reason = Reproduced, "locks were granted only while a majority of the servers was running: consistency over availability"
+				return c
+			})
+		},
+	},
+	{
+		name:   "performance",
+		how:    fmt.Sprintf("%d goroutines share one client and use one lock each; a cycle is one Lock and one Unlock; ± is half the range of the rounds", manyContenders),
+		claims: map[string]string{"redis": "100k+ QPS", "zookeeper": "low: each write needs a majority (Q6: 10k QPS)", "etcd": "medium"},
+		cell: func(r *Result, all *comparison) Cell {
+			figure := func(l Load) string {
+				s := rate(l) + " cycles/s"
+				if l.RequestsPerCycle > 0 {
+					s += fmt.Sprintf(", %s requests/s", count(l.qps()))
+				}
+				if bound := l.Cores.bound(r.Backend, all.cores); bound != "" {
+					s += ", bound by " + bound
+				}
+				return s
+			}
+			return ofBoth(r, r.Plain.Many, r.Many, figure, func(l Load) Cell { return all.judgeThroughput(r, l) })
+		},
+	},
+	{
+		name:   "acquire latency",
+		how:    "median time to acquire a free lock in an open loop, on loopback and with 1 and 5 ms added to each round trip, also between the servers",
+		claims: map[string]string{"redis": "1–3 ms (Q6: 1 ms)", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
+		cell: func(r *Result, _ *comparison) Cell {
+			return outcome(r, r.Latency.Direct, nil, func(Latency) Cell {
+				c := judgeLatency(r)
+				c.Figure = both(r.Plain.Latency.medians(), r.Latency.medians())
+				return c
+			})
+		},
+	},
+	{
+		name: "client crash",
+		how:  "time from kill -9 of the process that holds the lock until a waiter gets the lock: median, range, and the median as a multiple of the TTL",
+		claims: map[string]string{"redis": "by TTL expiry (coarse)", "zookeeper": "heartbeat lost, released at once (Q6: seconds)",
+			"etcd": "lease heartbeat"},
+		cell: func(r *Result, _ *comparison) Cell {
+			if r.Backend == "memory" {
+				return Cell{Verdict: NotComparable, Reason: "the locks vanish with the process"}
+			}
+			return outcome(r, r.Crash, func(c Crash) []string { return c.Violations }, func(c Crash) Cell {
+				cell := Cell{Figure: fmt.Sprintf("%s, %d kills, %.2f × TTL", medianAndRange(c.Samples), len(c.Samples), c.ofTTL())}
+				atOnce := c.ofTTL() < 0.1
+				expiry := c.ofTTL() >= 0.5 && c.ofTTL() <= 1.5
+				switch {
+				case r.Backend == "zookeeper" && atOnce:
+					cell.Verdict, cell.Reason = Reproduced, "released within a tenth of the session timeout"
+				case r.Backend == "zookeeper":
+					cell.Verdict, cell.Reason = Differs, "a session ends at its timeout, not when its connection breaks; the claim of Q6 (seconds) holds"
+				case expiry:
+					cell.Verdict, cell.Reason = Reproduced, "the lock is free when its TTL ends, counted from the last renewal; the holder renews every TTL/3"
+				default:
+					cell.Verdict, cell.Reason = Differs, "the time does not match a TTL that starts at the last renewal"
+				}
+				return cell
+			})
+		},
+	},
+	{
+		name:   "re-entry",
+		how:    "the holder calls Lock again for its own lock, with and without the option Reentrant; the requests are those of the second Lock and its Unlock",
+		claims: map[string]string{"redis": "do it yourself", "zookeeper": "do it yourself (count in the znode)", "etcd": "do it yourself"},
+		cell: func(r *Result, _ *comparison) Cell {
+			return outcome(r, r.Reentry, nil, func(re Reentry) Cell {
+				c := Cell{Figure: "not supported"}
+				if re.Counted {
+					c.Figure = fmt.Sprintf("counted by the library, %d requests", re.Requests)
+				}
+				if re.Refused {
+					c.Figure += "; refused without the option"
+				}
+				switch {
+				case !re.Counted:
+					c.Verdict, c.Reason = Reproduced, "the second Lock returned another token, or its Unlock released the lock too early"
+				case re.Requests > 0:
+					c.Verdict, c.Reason = Differs, "re-entry sent requests, so the servers take part in it"
+				case r.Backend == "zookeeper":
+					c.Verdict, c.Reason = Differs, "the client must count, as claimed, but it needs no counter in the znode: this library counts within the process"
+				default:
+					c.Verdict, c.Reason = Reproduced, "the servers do not support re-entry, so the client must count; this library does that within the process"
+				}
+				return c
+			})
+		},
+	},
+	{
+		name: "fairness",
+		how: fmt.Sprintf("%d clients compete for one lock; out of turn = share of grants to a client that has had the lock once already while another one waits (up to %s counts as first come, first served); Jain = Jain's fairness index, 1 if all clients got the lock equally often",
+			hotContenders, percent(fifoTolerance)),
+		claims: map[string]string{"redis": "none by default; FIFO in Redisson", "zookeeper": "FIFO by design", "etcd": "possible with watch"},
+		cell: func(r *Result, _ *comparison) Cell {
+			figure := func(l Load) string {
+				return fmt.Sprintf("%s out of turn, Jain %.3f, longest wait %s", percent(l.OutOfTurn), l.Jain, dur(l.Acquire.Max))
+			}
+			return ofBoth(r, r.Plain.Hot, r.Hot, figure, func(l Load) Cell {
+				fifo := l.OutOfTurn <= fifoTolerance
+				c := Cell{Verdict: Differs, Reason: "with the plain recipe, the first request after a release wins"}
+				if fifo {
+					c.Reason = "with the plain recipe, clients get the lock in order of arrival"
+				}
+				if fifo == (r.Backend != "redis") {
+					c.Verdict = Reproduced
+				}
+				if r.Backend == "redis" && r.Hot.Value.OutOfTurn <= fifoTolerance {
+					c.Reason += "; distlock keeps a queue, as Redisson does"
+				}
+				return c
+			})
+		},
+	},
+	{
+		name:   "complexity",
+		how:    "requests per cycle for a free lock and for one that must be waited for; lines of code of distlock's backend, without tests, comments and code that all backends share",
+		claims: map[string]string{"redis": "simple (one command)", "zookeeper": "medium (needs Curator)", "etcd": "medium"},
+		cell: func(r *Result, _ *comparison) Cell {
+			return ofLoad(r, r.Alone, func(Load) Cell {
+				library := requestsPerCycle(r.Alone, r.Hot)
+				if r.Code.Own > 0 {
+					library += ", " + thousands(r.lines()) + " lines"
+				}
+				c := ofLoad(r, r.Plain.Hot, func(l Load) Cell { return judgeComplexity(r.Backend, l.RequestsPerCycle) })
+				c.Figure = both(requestsPerCycle(r.Plain.Alone, r.Plain.Hot), library)
+				return c
+			})
+		},
+	},
+	{
+		name: "typical use",
+		how:  "recommended use, based on the other rows",
+		claims: map[string]string{"redis": "high concurrency, tolerates rare edge cases", "zookeeper": "strong consistency (finance, configuration)",
+			"etcd": "Kubernetes controller election"},
+		cell: func(r *Result, _ *comparison) Cell {
+			return Cell{Figure: uses[r.Backend], Verdict: NotComparable, Reason: "a recommendation cannot be measured"}
+		},
+	},
+}
+
+// The claims of the textbook that are numbers.
+var (
+	qpsClaims     = map[string]span{"redis": {100_000, infinity}, "zookeeper": {10_000, 10_000}}
+	latencyClaims = map[string]span{"redis": {1, 3}, "zookeeper": {10, 50}, "etcd": {5, 20}} // ms
+)
+
+// fifoTolerance is the largest share of grants out of turn with which a lock still counts as
+// first come, first served. A few look so on every backend: a wait starts when Lock is called, and
+// another client may get the lock twice before the request reaches the server.
+const fifoTolerance = 0.1
+
+var uses = map[string]string{
+	"memory":    "tests of code that uses locks",
+	"redis":     "jobs that may rarely run twice, or that check fencing tokens",
+	"redlock":   "like Redis, but a server may fail",
+	"zookeeper": "locks that must survive the loss of a server",
+	"etcd":      "locks that must survive the loss of a server",
+}
+
+// qps returns the requests per second.
+func (l Load) qps() float64 { return l.CyclesPerSecond * l.RequestsPerCycle }
+
+func (c *comparison) judgeThroughput(r *Result, l Load) Cell {
+	claim, ok := qpsClaims[r.Backend]
+	switch {
+	case r.Backend == "etcd":
+		return c.middle(r)
+	case !ok:
+		return Cell{}
+	case l.qps() == 0:
+		return Cell{Verdict: NotMeasured, Reason: "requests were not counted"}
+	}
+	cell, how := claim.throughput(l.qps())
+	cell.Reason = fmt.Sprintf("the requests/s of the plain recipe are %s; servers and clients share %d cores", how, c.cores)
+	return cell
+}
+
+// medians formats the median at each distance.
+func (l Latencies) medians() string {
+	if !l.Direct.Ran {
+		return ""
+	}
+	var parts []string
+	for _, o := range []Outcome[Latency]{l.Direct, l.Near, l.Far} {
+		part := "–"
+		if o.Ran {
+			part = millis(o.Value.Acquire.P50)
+		}
+		parts = append(parts, part)
+	}
+	return strings.Join(parts, " / ") + " ms"
+}
+
+// judgeLatency asks whether the claim holds on a network with a round trip between 1 and 5 ms,
+// since the textbook does not name its network.
+func judgeLatency(r *Result) Cell {
+	claim, ok := latencyClaims[r.Backend]
+	if !ok {
+		return Cell{}
+	}
+	l := r.Plain.Latency
+	return outcome(r, l.Near, nil, func(near Latency) Cell {
+		return outcome(r, l.Far, nil, func(far Latency) Cell {
+			ms := func(l Latency) float64 { return float64(l.Acquire.P50) / float64(time.Millisecond) }
+			c, how := claim.latency(claim.closest(span{ms(near), ms(far)}))
+			c.Reason = fmt.Sprintf("the textbook names no network; with a round trip between 1 and 5 ms, the plain recipe is %s", how)
+			if !near.Members && !onRedis(r.Backend) {
+				c.Reason += "; no time was added between the external servers"
+			}
+			return c
+		})
+	})
+}
+
+// requestsPerCycle formats the requests for a free lock and for a contended one.
+func requestsPerCycle(free, contended Outcome[Load]) string {
+	if !valid(free) || free.Value.RequestsPerCycle == 0 {
+		return ""
+	}
+	if !valid(contended) {
+		return fmt.Sprintf("%.1f requests", free.Value.RequestsPerCycle)
+	}
+	return fmt.Sprintf("%.1f / %.1f requests", free.Value.RequestsPerCycle, contended.Value.RequestsPerCycle)
+}
+
+// judgeComplexity calls a recipe simple if even a contended cycle is little more than one request to
+// lock and one to unlock.
+func judgeComplexity(backend string, requestsPerCycle float64) Cell {
+	if requestsPerCycle == 0 {
+		return Cell{Verdict: NotMeasured, Reason: "requests were not counted"}
+	}
+	simple := requestsPerCycle < 3
+	c := Cell{Verdict: Differs, Reason: "a waiter of the plain recipe needs several steps: it joins a queue, watches its predecessor and reads again"}
+	if simple {
+		c.Reason = "the plain recipe needs one request to lock and one to unlock; distlock's code adds token, renewal, loss signal and queue"
+	}
+	if simple == (backend == "redis") {
+		c.Verdict = Reproduced
+	}
+	return c
+}

@@ -1,0 +1,198 @@
+package bench
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// A brief is one of the textbook's rows, with cells that fit into 21 columns.
+type brief struct {
+	how    string
+	claims map[string]string
+	lines  []briefLine
+}
+
+// A briefLine is a line of figures. figure returns "" if there is no valid result.
+type briefLine struct {
+	label  string
+	figure func(r *Result, cores int) string
+}
+
+// briefs has an entry for each of textbookRows.
+var briefs = []brief{
+	{
+		"Redis fails over to a replica that lags; the others lose their majority",
+		map[string]string{"redis": "AP", "zookeeper": "CP", "etcd": "CP (Raft)"},
+		[]briefLine{{"measured", func(r *Result, _ int) string {
+			switch {
+			case r.Failover.Ran && len(r.Failover.Value.Violations) == 0:
+				return "2 holders for " + dur(median(r.Failover.Value.Following))
+			case r.Backend == "redis" || !r.Loss.Ran || len(r.Loss.Value.Violations) > 0:
+				return ""
+			case r.Loss.Value.Granted:
+				return "grants locks"
+			}
+			return "grants no lock"
+		}}},
+	},
+	{
+		fmt.Sprintf("cycles of Lock and Unlock per second, %d callers with a name each", manyContenders),
+		map[string]string{"redis": "100k+ QPS", "zookeeper": "low (10k QPS)", "etcd": "medium"},
+		[]briefLine{
+			{"recipe", func(r *Result, _ int) string {
+				return ifValid(r.Plain.Many, func(l Load) string { return rate(l) })
+			}},
+			{"", func(r *Result, cores int) string {
+				return ifValid(r.Plain.Many, func(l Load) string {
+					return strings.TrimSuffix(fmt.Sprintf("%.2gk QPS, %s", l.qps()/1000, l.Cores.bound(r.Backend, cores)), ", ")
+				})
+			}},
+			{"distlock", func(r *Result, _ int) string { return ifValid(r.Many, rate) }},
+		},
+	},
+	{
+		"median at a fixed rate, with 0 / 1 / 5 ms added to each round trip",
+		map[string]string{"redis": "1–3 ms", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
+		[]briefLine{
+			{"recipe", func(r *Result, _ int) string { return r.Plain.Latency.medians() }},
+			{"distlock", func(r *Result, _ int) string { return r.Latency.medians() }},
+		},
+	},
+	{
+		"time from kill -9 of the holder until a waiter has the lock",
+		map[string]string{"redis": "by TTL expiry", "zookeeper": "released at once", "etcd": "lease heartbeat"},
+		[]briefLine{{"measured", func(r *Result, _ int) string {
+			if c := r.Crash.Value; r.Crash.Ran && len(c.Violations) == 0 {
+				return fmt.Sprintf("%s, %.2f × TTL", dur(c.median()), c.ofTTL())
+			}
+			return ""
+		}}},
+	},
+	{
+		"the holder locks again",
+		map[string]string{"redis": "do it yourself", "zookeeper": "count in the znode", "etcd": "do it yourself"},
+		[]briefLine{{"distlock", func(r *Result, _ int) string {
+			switch re := r.Reentry.Value; {
+			case !r.Reentry.Ran:
+				return ""
+			case !re.Counted:
+				return "not supported"
+			default:
+				return fmt.Sprintf("counts, %d requests", re.Requests)
+			}
+		}}},
+	},
+	{
+		fmt.Sprintf("grants out of turn, %d clients on one name", hotContenders),
+		map[string]string{"redis": "none by default", "zookeeper": "FIFO by design", "etcd": "possible with watch"},
+		[]briefLine{
+			{"recipe", func(r *Result, _ int) string { return ifValid(r.Plain.Hot, outOfTurn) }},
+			{"distlock", func(r *Result, _ int) string { return ifValid(r.Hot, outOfTurn) }},
+		},
+	},
+	{
+		"requests per cycle, for a free / a contended lock",
+		map[string]string{"redis": "simple: one command", "zookeeper": "medium: needs Curator", "etcd": "medium"},
+		[]briefLine{{"recipe", func(r *Result, _ int) string { return requestsPerCycle(r.Plain.Alone, r.Plain.Hot) }}},
+	},
+	{
+		"advice, which cannot be measured",
+		map[string]string{"redis": "high concurrency", "zookeeper": "strong consistency", "etcd": "leader election"},
+		[]briefLine{{"ours", func(r *Result, _ int) string { return briefUses[r.Backend] }}},
+	},
+}
+
+var briefUses = map[string]string{
+	"memory": "tests", "redis": "saving double work", "redlock": "that, if a node fails",
+	"zookeeper": "two holders do harm", "etcd": "two holders do harm",
+}
+
+func ifValid(o Outcome[Load], figure func(Load) string) string {
+	if !valid(o) {
+		return ""
+	}
+	return figure(o.Value)
+}
+
+func outOfTurn(l Load) string { return percent(l.OutOfTurn) }
+
+var verdictMarks = map[Verdict]string{Reproduced: "✓ ", Borderline: "≈ ", Differs: "✗ "}
+
+// summaryHeight leaves two lines of a screen of 45 for the messages of the command.
+const summaryHeight = 43
+
+// WriteSummary writes the eight rows of the textbook's table with claims, results and verdicts. For up
+// to four backends, it needs at most 43 lines of 100 columns. [Report.WriteTerminal] writes all rows.
+func (r *Report) WriteSummary(w io.Writer) error {
+	const labelWidth = 12
+	column := r.columnWidth(labelWidth)
+	var b strings.Builder
+	line := func(label string, cell func(i int, res *Result) string) {
+		cells := [][]string{{"  " + label}}
+		for i, res := range r.Results {
+			cells = append(cells, wrap(cmp.Or(cell(i, res), "–"), column-1, true))
+		}
+		writeCells(&b, labelWidth, column, cells)
+	}
+	s := r.Setup
+	b.WriteString(chapter + "\n")
+	b.WriteString(clip(fmt.Sprintf("%s, took %v, servers: %s, %d shared cores of %s", s.Date.Format(time.DateOnly), s.Took, s.Provider, s.Cores, s.CPU), terminalWidth) + "\n")
+	line("", func(_ int, res *Result) string { return clip(res.heading(), column-1) })
+
+	for i, row := range compare(r.Results, s.Cores)[:len(briefs)] {
+		b.WriteString(rule(row.Dimension + ": " + briefs[i].how))
+		line("claim", func(_ int, res *Result) string { return briefs[i].claims[res.Backend] })
+		for _, l := range briefs[i].lines {
+			line(l.label, func(_ int, res *Result) string { return l.figure(res, s.Cores) })
+		}
+		line("verdict", func(j int, _ *Result) string { return row.Cells[j].briefVerdict() })
+	}
+
+	// What went wrong comes first. The other reports have it in full.
+	footer := append(r.closing(), "recipe: the lock of the server's manual, without distlock. ±: half the range of three rounds.")
+	if room := max(2, summaryHeight-strings.Count(b.String(), "\n")); len(footer) > room {
+		footer = append(footer[:room-1], fmt.Sprintf("… and %d more lines in the full report.", len(footer)-room))
+	}
+	for _, text := range footer {
+		b.WriteString(clip(text, terminalWidth) + "\n")
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// heading names the backend, and its servers if they have started.
+func (r *Result) heading() string {
+	switch {
+	case r.Version == "":
+		return title(r.Backend)
+	case r.Backend == "redlock":
+		return fmt.Sprintf("Redlock, %d nodes", r.Servers)
+	case r.Servers == 1:
+		return r.Version
+	}
+	return fmt.Sprintf("%d × %s", r.Servers, r.Version)
+}
+
+func (c Cell) briefVerdict() string {
+	switch {
+	case c.Claim == "" && !slices.Contains([]Verdict{NotMeasured, Violated}, c.Verdict):
+		return "no claim"
+	case c.Direction != "":
+		return verdictMarks[c.Verdict] + string(c.Verdict) + ": " + c.Direction
+	}
+	return verdictMarks[c.Verdict] + string(c.Verdict)
+}
+
+// clip makes s one line of at most width characters.
+func clip(s string, width int) string {
+	s = strings.Join(wrap(s, len(s)+1, false), " ")
+	if utf8.RuneCountInString(s) <= width {
+		return s
+	}
+	return string([]rune(s)[:width-1]) + "…"
+}
