@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 )
 
 // BenchmarkLock measures Lock and Unlock on every backend. It starts its own servers, with
-// the same settings as Run.
+// the same settings and the same warm-up as Run.
 //
 //	go test -run '^$' -bench . ./bench
 //	go test -run '^$' -bench '/backend=(redis|etcd)$' -count 10 ./bench | benchstat -col /backend -
@@ -24,7 +25,18 @@ func BenchmarkLock(b *testing.B) {
 			if backend != "memory" {
 				s = serve(b, backend)
 			}
-			conformance.Bench(b, func(testing.TB) conformance.Harness { return harness{s} })
+			warmUp := sync.OnceValues(func() (Warmup, error) {
+				cfg, _ := Config{}.withDefaults()
+				return (&runner{cfg: cfg}).warmUp(b.Context(), s, cfg.Warmup)
+			})
+			conformance.Bench(b, func(b testing.TB) conformance.Harness {
+				if w, err := warmUp(); err != nil {
+					b.Fatal(err)
+				} else if !w.Steady {
+					b.Logf("the rate was not steady after %.0f s", w.Seconds)
+				}
+				return harness{s}
+			})
 		})
 	}
 }

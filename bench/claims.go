@@ -42,10 +42,10 @@ var textbookRows = []dimension{
 	{
 		name:   "performance",
 		how:    fmt.Sprintf("%d goroutines share one client and use one lock each; a cycle is one Lock and one Unlock; ± is half the range of the rounds", manyContenders),
-		claims: map[string]string{"redis": "100k+ QPS", "zookeeper": "low: each write needs a majority (Q6: 10k QPS)", "etcd": "medium"},
+		claims: map[string]string{"redis": "100k+ QPS, ten times ZooKeeper", "zookeeper": "low: each write needs a majority (Q6: 10k QPS)", "etcd": "medium"},
 		cell: func(r *Result, all *comparison) Cell {
 			figure := func(l Load) string {
-				s := rate(l) + " cycles/s"
+				s := count(l.CyclesPerSecond) + " cycles/s" + spread(l.Rates)
 				if l.RequestsPerCycle > 0 {
 					s += fmt.Sprintf(", %s requests/s", count(l.qps()))
 				}
@@ -197,19 +197,32 @@ var uses = map[string]string{
 // qps returns the requests per second.
 func (l Load) qps() float64 { return l.CyclesPerSecond * l.RequestsPerCycle }
 
+// redisOverZooKeeper returns the ratio of the plain recipes' requests per second, or 0.
+func (c *comparison) redisOverZooKeeper() float64 {
+	if c.speed("redis") == 0 || c.speed("zookeeper") == 0 || c.results["zookeeper"].Plain.Many.Value.qps() == 0 {
+		return 0
+	}
+	return c.results["redis"].Plain.Many.Value.qps() / c.results["zookeeper"].Plain.Many.Value.qps()
+}
+
+// judgeThroughput judges the ratio of the claimed rates. The rates themselves say more about the
+// machine than about the servers, and the textbook does not name its machines.
 func (c *comparison) judgeThroughput(r *Result, l Load) Cell {
 	claim, ok := qpsClaims[r.Backend]
+	ratio := c.redisOverZooKeeper()
 	switch {
 	case r.Backend == "etcd":
 		return c.middle(r)
 	case !ok:
 		return Cell{}
-	case l.qps() == 0:
-		return Cell{Verdict: NotMeasured, Reason: "requests were not counted"}
+	case ratio == 0:
+		return Cell{Verdict: NotComparable, Reason: "needs the requests of Redis and ZooKeeper in the same run"}
 	}
-	cell, how := claim.throughput(l.qps())
-	cell.Reason = fmt.Sprintf("the requests/s of the plain recipe are %s; servers and clients share %d cores", how, c.cores)
-	return cell
+	claimed := qpsClaims["redis"].Lo / qpsClaims["zookeeper"].Lo
+	verdict, _ := span{claimed, infinity}.judge(ratio)
+	_, how := claim.judge(l.qps())
+	return Cell{Verdict: verdict, Reason: fmt.Sprintf("the verdict is on the ratio, claimed as %.0f or more: Redis answers %s times as many requests as ZooKeeper; the rate itself is %s, on %d cores that clients and servers share",
+		claimed, factor(ratio), how, c.cores)}
 }
 
 // medians formats the median at each distance.

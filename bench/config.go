@@ -45,7 +45,7 @@ type Config struct {
 	Backends  []string      // names of backends; default: Default
 	Workloads []string      // names of workloads; default: all
 	Duration  time.Duration // measured time of each main load, over all rounds; the others take half of it; default 3 s
-	Warmup    time.Duration // longest time to wait for a steady rate, for each backend; default 30 × Duration
+	Warmup    time.Duration // longest time to wait for a steady rate, for each backend; default 20 × Duration
 	TTL       time.Duration // TTL of the locks, except where CrashTTL applies; default 10 s
 	CrashTTL  time.Duration // TTL of the locks in the workloads crash, partition and failover; default 3 s
 	Crashes   int           // holders to kill and to cut off, for each backend; default 5
@@ -110,7 +110,7 @@ func (cfg Config) withDefaults() (Config, error) {
 	if cfg.Warmup < 0 {
 		return cfg, fmt.Errorf("warm-up %v is negative", cfg.Warmup)
 	}
-	cfg.Warmup = cmp.Or(cfg.Warmup, 30*cfg.Duration)
+	cfg.Warmup = cmp.Or(cfg.Warmup, 20*cfg.Duration)
 	if cfg.Crashes <= 0 {
 		cfg.Crashes = 5
 	}

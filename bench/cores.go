@@ -59,7 +59,7 @@ func meanCores(all []Cores) (m Cores) {
 // bound names what limits a load on a machine with the given number of cores. It returns "" if
 // the measurements do not tell.
 func (c Cores) bound(backend string, cores int) string {
-	const full = 0.85 // a resource that is this busy has a queue
+	const full = 0.75 // a resource that is this busy has a queue
 	used := c.Client + c.Servers
 	saturated := used >= full*float64(cores) || c.Idle <= (1-full)*float64(cores)
 	switch {

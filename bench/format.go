@@ -66,8 +66,8 @@ func spread[T ~int64 | float64](values []T) string {
 // rate formats the throughput of a load with the spread of its rounds.
 func rate(l Load) string { return count(l.CyclesPerSecond) + spread(l.Rates) }
 
-// median returns the middle one of durations in ascending order.
-func median(sorted []time.Duration) time.Duration { return sorted[len(sorted)/2] }
+// median returns the middle one of values in ascending order.
+func median[T ~int64 | float64](sorted []T) T { return sorted[len(sorted)/2] }
 
 // medianAndRange formats durations in ascending order.
 func medianAndRange(sorted []time.Duration) string {

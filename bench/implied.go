@@ -89,7 +89,7 @@ var impliedRows = []dimension{
 	},
 	{
 		name:   "price of fairness",
-		how:    fmt.Sprintf("%d clients compete for one lock: cycles/s of distlock with its queue, against distlock with waiters that call TryLock every %v", hotContenders, pollInterval),
+		how:    fmt.Sprintf("%d clients compete for one lock: cycles/s of distlock with its queue, against distlock with waiters that call TryLock every %v; median of the rounds", hotContenders, pollInterval),
 		claims: map[string]string{"redis": "30–50 % less throughput"},
 		cell: func(r *Result, _ *comparison) Cell {
 			if r.Backend == "redlock" || r.Backend == "memory" {
@@ -170,7 +170,12 @@ var impliedRows = []dimension{
 	{
 		name: "server paused",
 		how:  "as above, but the server is paused: its connections stay open, but it does not reply, as if its machine had lost power or its network",
-		cell: func(r *Result, _ *comparison) Cell { return ofRecovery(r, r.Silent, recoveryTimes) },
+		cell: func(r *Result, _ *comparison) Cell {
+			if r.Servers == 1 {
+				return Cell{Figure: "no other server", Verdict: NotComparable, Reason: errOnlyServer.Error()}
+			}
+			return ofRecovery(r, r.Silent, recoveryTimes)
+		},
 	},
 	{
 		name: "loss of the majority",
@@ -266,16 +271,22 @@ func percentiles(o Outcome[Latency]) string {
 }
 
 func contended(l Load) string {
-	return fmt.Sprintf("%s cycles/s, wait p50 %s, p99 %s", rate(l), dur(l.Acquire.P50), dur(l.Acquire.P99))
+	return fmt.Sprintf("%s cycles/s%s, wait p50 %s, p99 %s", count(l.CyclesPerSecond), spread(l.Rates), dur(l.Acquire.P50), dur(l.Acquire.P99))
 }
 
 func priceOfFairness(queue, polls Load) Cell {
-	less := 100 * (1 - queue.CyclesPerSecond/polls.CyclesPerSecond)
+	// The two loads run one after the other in each round, so these ratios vary less than the rates.
+	var ratios []float64
+	for i := range min(len(queue.Rates), len(polls.Rates)) {
+		ratios = append(ratios, queue.Rates[i]/polls.Rates[i])
+	}
+	slices.Sort(ratios)
+	less := 100 * (1 - median(ratios))
 	c := Cell{Figure: fmt.Sprintf("%.0f %% less", less)}
 	if less < 0 {
 		c.Figure = fmt.Sprintf("%.0f %% more", -less)
 	}
-	c.Figure += fmt.Sprintf(": %s against %s cycles/s; wait p99 %s against %s", rate(queue), rate(polls), dur(queue.Acquire.P99), dur(polls.Acquire.P99))
+	c.Figure += fmt.Sprintf("; wait p99 %s instead of %s", dur(queue.Acquire.P99), dur(polls.Acquire.P99))
 	c.Verdict, c.Reason = Differs, "the queue costs less than claimed: a release passes the lock on, so a turn needs no further request"
 	switch {
 	case less > 50:
@@ -294,7 +305,7 @@ func doubleHold(f Failover) Cell {
 		Figure: fmt.Sprintf("%s with a TTL of %v; %s if the holder cannot reach the new primary",
 			medianAndRange(f.Following), f.TTL, dur(median(f.Stranded))),
 		Verdict: verdictOn(typical < limit, near(float64(typical), float64(limit))),
-		Reason:  "it lasts until the holder's next renewal, up to a third of the TTL, or else until its deadline; the time that a real failover takes is to be subtracted",
+		Reason:  "it lasts until the holder's next renewal, up to a third of the TTL, or else until its deadline; a failover that takes longer leaves less of that time",
 	}
 }
 

@@ -19,8 +19,8 @@ type job struct {
 var expected = map[string]struct{ start, warmup, recovery time.Duration }{
 	"redis":     {time.Second, 4 * time.Second, time.Second},
 	"redlock":   {time.Second, 4 * time.Second, time.Second},
-	"zookeeper": {6 * time.Second, 60 * time.Second, 8 * time.Second},
-	"etcd":      {4 * time.Second, 4 * time.Second, 5 * time.Second},
+	"zookeeper": {6 * time.Second, 40 * time.Second, 8 * time.Second},
+	"etcd":      {4 * time.Second, 7 * time.Second, 5 * time.Second},
 }
 
 // plan adds a Result for each backend to the report, and returns the jobs that fill them.
@@ -74,16 +74,17 @@ func (r *runner) plan() (jobs []job) {
 			measure(ctx, r, s, &s.res.Crash, func() (Crash, error) { return crashes(ctx, s.target, cfg.Hold, cfg.CrashTTL, cfg.Crashes) })
 		})
 	}
-	if cfg.runs("partition") {
-		together("cut holders off", 2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
-			measure(ctx, r, s, &s.res.Partition, func() (Partition, error) { return partitions(ctx, s.target, cfg.CrashTTL, cfg.Crashes) })
+	if cfg.runs("partition") || cfg.runs("failover") {
+		together("cut holders off, and let Redis fail over", 2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			if cfg.runs("failover") && s.res.Backend == "redis" && s.res.Failure == "" {
+				wg.Go(func() { r.failover(ctx, s) })
+			}
+			if cfg.runs("partition") {
+				measure(ctx, r, s, &s.res.Partition, func() (Partition, error) { return partitions(ctx, s.target, cfg.CrashTTL, cfg.Crashes) })
+			}
 		})
-	}
-	if i := slices.Index(cfg.Backends, "redis"); i >= 0 && cfg.runs("failover") {
-		s := subjects[i]
-		jobs = append(jobs, job{step{"redis: failover to a replica", cfg.CrashTTL + 2*time.Second}, func(ctx context.Context) {
-			measure(ctx, r, s, &s.res.Failover, func() (Failover, error) { return r.failover(ctx, s) })
-		}})
 	}
 	if cfg.runs("recovery") { // after the loads, because a restarted server is cold
 		inTurn("kill a server, then pause one", func(s *subject) time.Duration { return 2 * expected[s.res.Backend].recovery },
@@ -98,15 +99,21 @@ func (r *runner) plan() (jobs []job) {
 	return jobs
 }
 
-func (r *runner) failover(ctx context.Context, s *subject) (Failover, error) {
+// failover has servers of its own, so it does not depend on those of s.
+func (r *runner) failover(ctx context.Context, s *subject) {
+	out := &s.res.Failover
 	if s.fault == nil {
-		return Failover{}, errExternal
+		out.Skipped = errExternal.Error()
+		return
 	}
+	var res Failover
 	primary, replica, err := r.servers.bed.RedisPair(ctx)
-	if err != nil {
-		return Failover{}, err
+	if err == nil {
+		res, err = failover(ctx, primary, replica, r.cfg.CrashTTL, r.cfg.Crashes)
 	}
-	return failover(ctx, primary, replica, r.cfg.CrashTTL, r.cfg.Crashes)
+	if ctx.Err() == nil {
+		out.set(res, err)
+	}
 }
 
 // loss cannot use measure: in the end, the servers do not respond.

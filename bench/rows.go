@@ -43,12 +43,17 @@ type comparison struct {
 	cores   int
 }
 
-// compare makes the rows of the comparison.
-func compare(results []*Result, cores int) []Row {
+func newComparison(results []*Result, cores int) *comparison {
 	all := &comparison{results: map[string]*Result{}, cores: cores}
 	for _, r := range results {
 		all.results[r.Backend] = r
 	}
+	return all
+}
+
+// compare makes the rows of the comparison.
+func compare(results []*Result, cores int) []Row {
+	all := newComparison(results, cores)
 	var rows []Row
 	for _, d := range slices.Concat(textbookRows, impliedRows) {
 		row := Row{Dimension: d.name, How: d.how}
@@ -163,7 +168,7 @@ func (c *comparison) speed(backend string) float64 {
 func (c *comparison) middle(r *Result) (cell Cell) {
 	redis, zk := c.speed("redis"), c.speed("zookeeper")
 	if redis == 0 || zk == 0 {
-		cell.Verdict, cell.Reason = NotMeasured, "needs Redis and ZooKeeper in the same run"
+		cell.Verdict, cell.Reason = NotComparable, "needs Redis and ZooKeeper in the same run"
 		return cell
 	}
 	cell.Verdict, cell.Reason = Differs, "not between the other two: "

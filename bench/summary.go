@@ -20,7 +20,7 @@ type brief struct {
 // A briefLine is a line of figures. figure returns "" if there is no valid result.
 type briefLine struct {
 	label  string
-	figure func(r *Result, cores int) string
+	figure func(*Result, *comparison) string
 }
 
 // briefs has an entry for each of textbookRows.
@@ -28,7 +28,7 @@ var briefs = []brief{
 	{
 		"Redis fails over to a replica that lags; the others lose their majority",
 		map[string]string{"redis": "AP", "zookeeper": "CP", "etcd": "CP (Raft)"},
-		[]briefLine{{"measured", func(r *Result, _ int) string {
+		[]briefLine{{"measured", func(r *Result, _ *comparison) string {
 			switch {
 			case r.Failover.Ran && len(r.Failover.Value.Violations) == 0:
 				return "2 holders for " + dur(median(r.Failover.Value.Following))
@@ -42,31 +42,35 @@ var briefs = []brief{
 	},
 	{
 		fmt.Sprintf("cycles of Lock and Unlock per second, %d callers with a name each", manyContenders),
-		map[string]string{"redis": "100k+ QPS", "zookeeper": "low (10k QPS)", "etcd": "medium"},
+		map[string]string{"redis": "100k+ QPS, 10 × ZK", "zookeeper": "low: 10k QPS", "etcd": "medium"},
 		[]briefLine{
-			{"recipe", func(r *Result, _ int) string {
-				return ifValid(r.Plain.Many, func(l Load) string { return rate(l) })
-			}},
-			{"", func(r *Result, cores int) string {
+			{"recipe", func(r *Result, _ *comparison) string { return ifValid(r.Plain.Many, rate) }},
+			{"  in QPS", func(r *Result, all *comparison) string {
 				return ifValid(r.Plain.Many, func(l Load) string {
-					return strings.TrimSuffix(fmt.Sprintf("%.2gk QPS, %s", l.qps()/1000, l.Cores.bound(r.Backend, cores)), ", ")
+					if ratio := all.redisOverZooKeeper(); r.Backend == "redis" && ratio > 0 {
+						return fmt.Sprintf("%s, %s × ZK", count(l.qps()), factor(ratio))
+					}
+					return count(l.qps())
 				})
 			}},
-			{"distlock", func(r *Result, _ int) string { return ifValid(r.Many, rate) }},
+			{"  limit", func(r *Result, all *comparison) string {
+				return ifValid(r.Plain.Many, func(l Load) string { return l.Cores.bound(r.Backend, all.cores) })
+			}},
+			{"distlock", func(r *Result, _ *comparison) string { return ifValid(r.Many, rate) }},
 		},
 	},
 	{
 		"median at a fixed rate, with 0 / 1 / 5 ms added to each round trip",
 		map[string]string{"redis": "1–3 ms", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
 		[]briefLine{
-			{"recipe", func(r *Result, _ int) string { return r.Plain.Latency.medians() }},
-			{"distlock", func(r *Result, _ int) string { return r.Latency.medians() }},
+			{"recipe", func(r *Result, _ *comparison) string { return r.Plain.Latency.medians() }},
+			{"distlock", func(r *Result, _ *comparison) string { return r.Latency.medians() }},
 		},
 	},
 	{
 		"time from kill -9 of the holder until a waiter has the lock",
 		map[string]string{"redis": "by TTL expiry", "zookeeper": "released at once", "etcd": "lease heartbeat"},
-		[]briefLine{{"measured", func(r *Result, _ int) string {
+		[]briefLine{{"measured", func(r *Result, _ *comparison) string {
 			if c := r.Crash.Value; r.Crash.Ran && len(c.Violations) == 0 {
 				return fmt.Sprintf("%s, %.2f × TTL", dur(c.median()), c.ofTTL())
 			}
@@ -76,7 +80,7 @@ var briefs = []brief{
 	{
 		"the holder locks again",
 		map[string]string{"redis": "do it yourself", "zookeeper": "count in the znode", "etcd": "do it yourself"},
-		[]briefLine{{"distlock", func(r *Result, _ int) string {
+		[]briefLine{{"distlock", func(r *Result, _ *comparison) string {
 			switch re := r.Reentry.Value; {
 			case !r.Reentry.Ran:
 				return ""
@@ -91,25 +95,25 @@ var briefs = []brief{
 		fmt.Sprintf("grants out of turn, %d clients on one name", hotContenders),
 		map[string]string{"redis": "none by default", "zookeeper": "FIFO by design", "etcd": "possible with watch"},
 		[]briefLine{
-			{"recipe", func(r *Result, _ int) string { return ifValid(r.Plain.Hot, outOfTurn) }},
-			{"distlock", func(r *Result, _ int) string { return ifValid(r.Hot, outOfTurn) }},
+			{"recipe", func(r *Result, _ *comparison) string { return ifValid(r.Plain.Hot, outOfTurn) }},
+			{"distlock", func(r *Result, _ *comparison) string { return ifValid(r.Hot, outOfTurn) }},
 		},
 	},
 	{
 		"requests per cycle, for a free / a contended lock",
 		map[string]string{"redis": "simple: one command", "zookeeper": "medium: needs Curator", "etcd": "medium"},
-		[]briefLine{{"recipe", func(r *Result, _ int) string { return requestsPerCycle(r.Plain.Alone, r.Plain.Hot) }}},
+		[]briefLine{{"recipe", func(r *Result, _ *comparison) string { return requestsPerCycle(r.Plain.Alone, r.Plain.Hot) }}},
 	},
 	{
 		"advice, which cannot be measured",
 		map[string]string{"redis": "high concurrency", "zookeeper": "strong consistency", "etcd": "leader election"},
-		[]briefLine{{"ours", func(r *Result, _ int) string { return briefUses[r.Backend] }}},
+		[]briefLine{{"ours", func(r *Result, _ *comparison) string { return briefUses[r.Backend] }}},
 	},
 }
 
 var briefUses = map[string]string{
-	"memory": "tests", "redis": "saving double work", "redlock": "that, if a node fails",
-	"zookeeper": "two holders do harm", "etcd": "two holders do harm",
+	"memory": "tests", "redis": "avoid double work", "redlock": "same, with redundancy",
+	"zookeeper": "if 2 holders do harm", "etcd": "if 2 holders do harm",
 }
 
 func ifValid(o Outcome[Load], figure func(Load) string) string {
@@ -144,13 +148,14 @@ func (r *Report) WriteSummary(w io.Writer) error {
 	b.WriteString(clip(fmt.Sprintf("%s, took %v, servers: %s, %d shared cores of %s", s.Date.Format(time.DateOnly), s.Took, s.Provider, s.Cores, s.CPU), terminalWidth) + "\n")
 	line("", func(_ int, res *Result) string { return clip(res.heading(), column-1) })
 
+	all := newComparison(r.Results, s.Cores)
 	for i, row := range compare(r.Results, s.Cores)[:len(briefs)] {
 		b.WriteString(rule(row.Dimension + ": " + briefs[i].how))
 		line("claim", func(_ int, res *Result) string { return briefs[i].claims[res.Backend] })
 		for _, l := range briefs[i].lines {
-			line(l.label, func(_ int, res *Result) string { return l.figure(res, s.Cores) })
+			line(l.label, func(_ int, res *Result) string { return l.figure(res, all) })
 		}
-		line("verdict", func(j int, _ *Result) string { return row.Cells[j].briefVerdict() })
+		line("verdict", func(j int, _ *Result) string { return row.Cells[j].briefVerdict(row) })
 	}
 
 	// What went wrong comes first. The other reports have it in full.
@@ -178,10 +183,12 @@ func (r *Result) heading() string {
 	return fmt.Sprintf("%d × %s", r.Servers, r.Version)
 }
 
-func (c Cell) briefVerdict() string {
+func (c Cell) briefVerdict(row Row) string {
 	switch {
 	case c.Claim == "" && !slices.Contains([]Verdict{NotMeasured, Violated}, c.Verdict):
 		return "no claim"
+	case row.Dimension == "performance" && c.Backend != "etcd" && verdictMarks[c.Verdict] != "":
+		return verdictMarks[c.Verdict] + "ratio " + string(c.Verdict)
 	case c.Direction != "":
 		return verdictMarks[c.Verdict] + string(c.Verdict) + ": " + c.Direction
 	}

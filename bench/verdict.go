@@ -59,18 +59,13 @@ const (
 	slower = "slower"
 )
 
-// throughput judges a rate: a higher v is faster.
-func (s span) throughput(v float64) (Cell, string) { return s.cell(v, slower, faster) }
-
 // latency judges a duration: a lower v is faster.
-func (s span) latency(v float64) (Cell, string) { return s.cell(v, faster, slower) }
-
-func (s span) cell(v float64, below, above string) (c Cell, how string) {
+func (s span) latency(v float64) (c Cell, how string) {
 	c.Verdict, how = s.judge(v)
 	if c.Verdict == Differs {
-		c.Direction = below
+		c.Direction = faster
 		if v > s.Hi {
-			c.Direction = above
+			c.Direction = slower
 		}
 	}
 	return c, how

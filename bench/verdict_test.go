@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -144,6 +145,118 @@ func TestFormats(t *testing.T) {
 	for v, want := range map[float64]string{0.5: "0.5", 57.83: "57.8", 304.4: "304", 1234: "1,230", 99960: "100,000", 1234567: "1,230,000"} {
 		if got := count(v); got != want {
 			t.Errorf("%v: %q, want %q", v, got, want)
+		}
+	}
+}
+
+func TestThroughputIsJudgedByRatio(t *testing.T) {
+	for _, c := range []struct {
+		redis, zookeeper float64
+		want             Verdict
+	}{{5000, 200, Reproduced}, {90_000, 18_000, Borderline}, {90_000, 40_000, Differs}} {
+		rows := compare([]*Result{withMany("redis", c.redis), withMany("zookeeper", c.zookeeper)}, 2)
+		for _, b := range []string{"redis", "zookeeper"} {
+			if got := cellOf(t, rows, "performance", b); got.Verdict != c.want {
+				t.Errorf("%+v, %s: %+v", c, b, got)
+			}
+		}
+	}
+}
+
+func TestLatencyVerdicts(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		near, far time.Duration // the claim is 10 to 50 ms
+		want      Verdict
+		direction string
+	}{
+		{6 * ms, 25 * ms, Reproduced, ""},
+		{3 * ms, 90 * ms, Reproduced, ""},
+		{2 * ms, 3 * ms, Differs, faster},
+		{200 * ms, 300 * ms, Differs, slower},
+	} {
+		r := &Result{Backend: "zookeeper"}
+		r.Latency.Direct.set(Latency{}, nil)
+		r.Plain.Latency.Near.set(Latency{Acquire: Quantiles{P50: c.near}}, nil)
+		r.Plain.Latency.Far.set(Latency{Acquire: Quantiles{P50: c.far}}, nil)
+		if got := cellOf(t, compare([]*Result{r}, 2), "acquire latency", "zookeeper"); got.Verdict != c.want || got.Direction != c.direction {
+			t.Errorf("%+v: %+v", c, got)
+		}
+	}
+}
+
+func TestPriceOfFairness(t *testing.T) {
+	polls := Load{Rates: []float64{100, 200, 100}}
+	for _, c := range []struct {
+		queue  []float64
+		figure string
+		want   Verdict
+	}{
+		{[]float64{85, 160, 10}, "20 % less", Differs}, // one bad round does not decide
+		{[]float64{60, 120, 60}, "40 % less", Reproduced},
+		{[]float64{20, 40, 20}, "80 % less", Differs},
+		{[]float64{150, 300, 150}, "50 % more", Differs},
+	} {
+		if got := priceOfFairness(Load{Rates: c.queue}, polls); got.Verdict != c.want || !strings.HasPrefix(got.Figure, c.figure) {
+			t.Errorf("%+v: %+v", c, got)
+		}
+	}
+}
+
+func TestWriteLimit(t *testing.T) {
+	r := &Result{Backend: "zookeeper"}
+	r.Plain.Alone.set(Load{Contenders: 1, CyclesPerSecond: 300}, nil)
+	r.Plain.Few.set(Load{Contenders: 8, CyclesPerSecond: 700}, nil)
+	r.Plain.Many.set(Load{Contenders: 64, CyclesPerSecond: 900}, nil)
+	r.Plain.Most.set(Load{Contenders: 256, CyclesPerSecond: 1000}, nil)
+	for reads, want := range map[float64]Verdict{8000: Reproduced, 2500: Differs} {
+		if got := writeLimit(r, Load{CyclesPerSecond: reads}); got.Verdict != want || !strings.HasPrefix(got.Figure, "2,000 writes/s, from 64 callers") {
+			t.Errorf("%v reads/s: %+v", reads, got)
+		}
+	}
+}
+
+func TestBound(t *testing.T) {
+	for _, c := range []struct {
+		backend string
+		used    Cores
+		cores   int
+		want    string
+	}{
+		{"redis", Cores{Client: 1.1, Servers: 0.7, Busiest: 0.7, Idle: 0.2}, 2, "client CPU"},
+		{"redis", Cores{Client: 3, Servers: 0.98, Busiest: 0.98, Idle: 12}, 16, "server CPU"},
+		{"etcd", Cores{Client: 0.4, Servers: 1.3, Busiest: 0.5, Idle: 0.2}, 2, "server CPU"},
+		{"etcd", Cores{Client: 0.1, Servers: 0.3, Busiest: 0.1, Idle: 1.6, Disk: 0.9}, 2, "disk"},
+		{"etcd", Cores{Client: 0.1, Servers: 0.3, Busiest: 0.1, Idle: 1.6}, 2, "round trips"},
+		{"etcd", Cores{Client: 0.1, Servers: 0.3, Busiest: 0.1}, 2, "other processes"},
+		{"etcd", Cores{Client: 0.1, Idle: 1.9}, 2, ""}, // external servers
+		{"etcd", Cores{}, 2, ""},
+	} {
+		if got := c.used.bound(c.backend, c.cores); got != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}
+
+func TestSteady(t *testing.T) {
+	// A ZooKeeper ensemble that has just started. Its rate ended up at about 2,050.
+	jvm := []float64{
+		671, 708, 1214, 1531, 1620, 1456, 1653, 1753, 1795, 1776, 1888, 2025, 1819, 1618, 2199, 1789, 1685, 1871,
+		1810, 1868, 2108, 1883, 2288, 2068, 2217, 1994, 2091, 1851, 1952, 2200, 2048, 1968, 1976, 2027, 1992, 2161,
+	}
+	for n := range 21 {
+		if steady(jvm[:n]) {
+			t.Errorf("steady after %d trials", n)
+		}
+	}
+	if !steady(jvm) || !steady([]float64{245, 252, 212, 226, 247, 246}) {
+		t.Error("a level rate is not steady")
+	}
+	r := full()
+	r.Results[2].Warmup.Value.Steady = false
+	for name, write := range writers(r) {
+		if out := render(t, write); name != "JSON" && !strings.Contains(out, "ZooKeeper was not steady") {
+			t.Errorf("%s does not say so:\n%s", name, out)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 )
 
@@ -15,17 +16,23 @@ type Warmup struct {
 	Violations []string `json:"violations,omitempty"`
 }
 
+// warmUp repeats short trials of the library and the plain recipe until their rate is steady, or the
+// limit is over. A JVM needs most of a minute to compile ZooKeeper, and triples its rate meanwhile.
 func (r *runner) warmUp(ctx context.Context, t *target, limit time.Duration) (w Warmup, err error) {
 	recipes := []recipe{library, plain}
 	if t.backend == "memory" {
 		recipes = recipes[:1]
+	}
+	each := min(r.perRound(false), time.Second/2)
+	if onRedis(t.backend) { // a trial has thousands of cycles anyway
+		each /= 2
 	}
 	start := time.Now()
 	for trial := 0; ; trial++ {
 		sum := newTally()
 		for _, with := range recipes {
 			l := closedLoop{recipe: with, contenders: manyContenders, lockers: 1, names: manyContenders}
-			if err = r.closedRound(ctx, t, l, min(r.perRound(false), time.Second/2), trial, sum); err != nil {
+			if err = r.closedRound(ctx, t, l, each, trial, sum); err != nil {
 				break
 			}
 		}
@@ -40,7 +47,19 @@ func (r *runner) warmUp(ctx context.Context, t *target, limit time.Duration) (w 
 	}
 }
 
-func steady(rates []float64) bool { return false }
+// steady reports whether the rate has stopped rising: a trial in the first third was nearly as fast as
+// the mean of the last third. So the slower the rise, the longer the rate must have been level.
+func steady(rates []float64) bool {
+	third := len(rates) / 3
+	if third < 2 {
+		return false
+	}
+	var sum float64
+	for _, rate := range rates[len(rates)-third:] {
+		sum += rate
+	}
+	return slices.Max(rates[:third]) >= 0.95*sum/float64(third)
+}
 
 // openRate returns the rate for an open loop: wanted, but at most a quarter of the last trial's.
 func (w Warmup) openRate(wanted float64) float64 {

@@ -80,7 +80,7 @@ func TestOpenLoopCountsStall(t *testing.T) {
 		t.Fatalf("%d calls, %v", len(times), err)
 	}
 	for i, d := range times {
-		if due := time.Duration(i) * time.Millisecond; i > 2*openNames && d < stall-due {
+		if due := time.Duration(i) * time.Millisecond; d < stall-due {
 			t.Errorf("the call that was due %v into a stall of %v took %v", due, stall, d)
 		}
 	}

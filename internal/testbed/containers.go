@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/client"
 	"github.com/testcontainers/testcontainers-go"
 	"github.com/testcontainers/testcontainers-go/log"
@@ -192,7 +193,7 @@ func (c *containers) launch(ctx context.Context, s *spec) (instance, error) {
 	return ctr, ctr.start(ctx)
 }
 
-// ctr is a server that runs in a container. Its data is inside the container: it survives a
+// ctr is a server that runs in a container. Its data is in an unnamed volume: it survives a
 // restart, but not the removal of the container.
 type ctr struct {
 	c    *containers
@@ -237,6 +238,8 @@ func (c *ctr) run(ctx context.Context) error {
 		Env:    map[string]string{"JVMFLAGS": c.spec.jvm},
 		HostConfigModifier: func(h *container.HostConfig) {
 			h.NetworkMode = c.c.network
+			// Writes to the container's own file system can be several times slower.
+			h.Mounts = []mount.Mount{{Type: mount.TypeVolume, Target: "/data"}}
 			if c.spec.ownClock {
 				h.Binds = []string{c.c.slot.clockDir() + ":/clock:ro"}
 			}
