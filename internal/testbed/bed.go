@@ -102,7 +102,7 @@ func (b *Bed) choose(ctx context.Context) (describe string, err error) {
 	why := ""
 	switch b.cfg.Provider {
 	case "processes":
-		b.provider = &processes{slot: s}
+		b.provider = &processes{slot: s, log: b.cfg.Log}
 	case "containers":
 		if b.provider, err = newContainers(ctx, s, b.cfg); err != nil {
 			return "", err
@@ -110,7 +110,7 @@ func (b *Bed) choose(ctx context.Context) (describe string, err error) {
 	case "auto":
 		p, err := newContainers(ctx, s, b.cfg)
 		if err != nil {
-			b.name, b.provider = "processes", &processes{slot: s}
+			b.name, b.provider = "processes", &processes{slot: s, log: b.cfg.Log}
 			why = " (no containers: " + strings.TrimPrefix(err.Error(), "testbed: no containers: ") + ")"
 		} else {
 			b.name, b.provider = "containers", p

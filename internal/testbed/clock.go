@@ -41,7 +41,7 @@ func (b *Bed) buildClockShim() error {
 	cmd := exec.CommandContext(b.ended, "cc", "-shared", "-fPIC", "-O2", "-o", shim, "-x", "c", "-")
 	cmd.Stdin = bytes.NewReader(clockShimSource)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return missing(what, fmt.Sprintf("the C compiler failed: %v %s", err, bytes.TrimSpace(out)), "apt-get install gcc libc6-dev")
+		return &MissingError{What: what, Why: fmt.Sprintf("the C compiler failed: %v %s", err, bytes.TrimSpace(out)), Help: aptGet("gcc libc6-dev")}
 	}
 	return errors.Join(share(b.slot.clockDir()), share(shim))
 }

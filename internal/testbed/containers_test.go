@@ -78,9 +78,9 @@ func TestContainersVersions(t *testing.T) {
 }
 
 func TestEtcdVersion(t *testing.T) {
-	mod, err := os.ReadFile("etcdserver/go.mod")
+	mod, err := etcdModule.ReadFile("etcdserver/go.mod.txt")
 	check(t, err)
 	if want := "go.etcd.io/etcd/server/v3 v" + kindEtcd.version(); !strings.Contains(string(mod), want+"\n") {
-		t.Errorf("etcdserver/go.mod does not require %s, the version in images/versions", want)
+		t.Errorf("etcdserver/go.mod.txt does not require %s, the version in images/versions", want)
 	}
 }

@@ -1,51 +1,57 @@
 package testbed
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
+	"embed"
 	"encoding/hex"
-	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
 )
 
+// etcdModule contains the module of the etcd server. See etcdserver/update.sh.
+//
+//go:embed etcdserver/*.txt
+var etcdModule embed.FS
+
 // EtcdBinary returns the path of an etcd server. If DISTLOCK_ETCD_BINARY is set, it
-// returns that path. Otherwise it builds etcd from the nested module etcdserver, once per
-// version, and keeps it in the user's cache directory. The build takes about half a
-// minute. If several processes need etcd at the same time, one builds it and the others
-// wait.
-func EtcdBinary(ctx context.Context) (string, error) {
+// returns that path. Otherwise it builds etcd with the go command, once per version, and
+// keeps it in the user's cache directory. The build takes about a minute, so EtcdBinary
+// announces it on log. If several processes need etcd at the same time, one builds it and
+// the others wait.
+func EtcdBinary(ctx context.Context, log io.Writer) (string, error) {
 	if path := os.Getenv("DISTLOCK_ETCD_BINARY"); path != "" {
 		return path, nil
 	}
-	src, err := etcdSource()
-	if err != nil {
-		return "", missing("etcd", err.Error(), "builds etcd from its module")
-	}
+	return buildEtcd(ctx, log)
+}
+
+func buildEtcd(ctx context.Context, log io.Writer) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "", err
 	}
 	sum := sha256.New()
 	fmt.Fprintln(sum, runtime.GOOS, runtime.GOARCH)
+	source := make(map[string][]byte)
 	for _, name := range []string{"go.mod", "go.sum", "main.go"} {
-		text, err := os.ReadFile(filepath.Join(src, name))
-		if err != nil {
+		if source[name], err = etcdModule.ReadFile("etcdserver/" + name + ".txt"); err != nil {
 			return "", err
 		}
-		sum.Write(text)
+		sum.Write(source[name])
 	}
 	dir := filepath.Join(cache, "distlock", "etcd-"+hex.EncodeToString(sum.Sum(nil))[:12])
 	path := filepath.Join(dir, "etcd")
 	if exists(path) {
 		return path, nil
 	}
+	const otherwise = ", or set DISTLOCK_ETCD_BINARY to the path of an etcd server"
 	if _, err := exec.LookPath("go"); err != nil {
-		return "", missing("etcd", "it must be built, but go is not in PATH", "builds etcd from its module")
+		return "", &MissingError{What: "etcd", Why: "building etcd needs go in PATH", Help: "install Go" + otherwise}
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
@@ -61,40 +67,25 @@ func EtcdBinary(ctx context.Context) (string, error) {
 	if exists(path) { // another process built it during the wait
 		return path, nil
 	}
+	for name, text := range source {
+		if err := os.WriteFile(filepath.Join(dir, name), text, 0o644); err != nil {
+			return "", err
+		}
+	}
+	fmt.Fprintf(log, "testbed: building etcd %s from source (once, about a minute)\n", kindEtcd.version())
 	// Build without cgo, so that the binary also runs in an empty container image.
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", path+".new", ".")
-	cmd.Dir = src
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=")
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=", "GOOS="+runtime.GOOS, "GOARCH="+runtime.GOARCH)
 	if out, err := cmd.CombinedOutput(); err != nil {
+		if ctx.Err() != nil {
+			return "", ctx.Err()
+		}
 		return "", &MissingError{
 			What: "etcd",
-			Why:  fmt.Sprintf("building it failed: %v: %s", err, bytes.TrimSpace(out)),
-			Help: "run `make deps` to see the details",
+			Why:  fmt.Sprintf("building etcd failed: %v: %s", err, tail(string(out))),
+			Help: "check that go can download modules" + otherwise,
 		}
 	}
 	return path, os.Rename(path+".new", path)
-}
-
-// etcdSource returns the folder of the nested module. It looks beside this source file.
-// If the binary was built with -trimpath, it searches from the working directory upwards.
-func etcdSource() (string, error) {
-	if _, file, _, ok := runtime.Caller(0); ok {
-		if dir := filepath.Join(filepath.Dir(file), "etcdserver"); exists(filepath.Join(dir, "go.mod")) {
-			return dir, nil
-		}
-	}
-	dir, err := os.Getwd()
-	if err != nil {
-		return "", err
-	}
-	for {
-		if src := filepath.Join(dir, "internal", "testbed", "etcdserver"); exists(filepath.Join(src, "go.mod")) {
-			return src, nil
-		}
-		up := filepath.Dir(dir)
-		if up == dir {
-			return "", errors.New("the source code of this module was not found")
-		}
-		dir = up
-	}
 }

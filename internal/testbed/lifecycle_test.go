@@ -140,7 +140,7 @@ func TestMissingProgram(t *testing.T) {
 	} {
 		err := start(t.Context())
 		var missing *testbed.MissingError
-		if !errors.As(err, &missing) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), "make deps") {
+		if !errors.As(err, &missing) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), "install redis") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

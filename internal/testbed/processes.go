@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 )
@@ -14,6 +16,7 @@ import (
 // processes runs servers as local processes.
 type processes struct {
 	slot *slot
+	log  io.Writer
 }
 
 func (p *processes) describe() string { return "local processes" }
@@ -32,7 +35,7 @@ func (p *processes) launch(ctx context.Context, s *spec) (instance, error) {
 		}
 	}
 	var err error
-	if pr.program, err = program(ctx, s); err != nil {
+	if pr.program, err = p.program(ctx, s); err != nil {
 		return nil, err
 	}
 	if err := pr.writeFiles(); err != nil {
@@ -42,29 +45,29 @@ func (p *processes) launch(ctx context.Context, s *spec) (instance, error) {
 }
 
 // program returns the command line that runs a server, without the arguments of spec.args.
-func program(ctx context.Context, s *spec) ([]string, error) {
+func (p *processes) program(ctx context.Context, s *spec) ([]string, error) {
 	switch s.kind {
 	case kindRedis:
 		path, err := exec.LookPath("redis-server")
 		if err != nil {
-			return nil, missing("Redis", "redis-server is not in PATH", "apt-get install redis-server")
+			return nil, missingServer("Redis", "redis-server is not in PATH")
 		}
 		return []string{path}, nil
 	case kindZooKeeper:
 		java, err := findJava()
 		if err != nil {
-			return nil, missing("ZooKeeper", "java is not in PATH", "apt-get install default-jre-headless")
+			return nil, missingServer("ZooKeeper", "java is not in PATH")
 		}
 		cp := zookeeperClassPath()
 		if cp == "" {
-			return nil, missing("ZooKeeper", "its jars were not found", "apt-get install libzookeeper-java")
+			return nil, missingServer("ZooKeeper", "its jars were not found")
 		}
 		argv := append([]string{java}, strings.Fields(s.jvm)...)
 		return append(argv,
 			"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
 			"-cp", cp, "org.apache.zookeeper.server.quorum.QuorumPeerMain"), nil
 	case kindEtcd:
-		path, err := EtcdBinary(ctx)
+		path, err := EtcdBinary(ctx, p.log)
 		if err != nil {
 			return nil, err
 		}
@@ -73,8 +76,18 @@ func program(ctx context.Context, s *spec) ([]string, error) {
 	return nil, fmt.Errorf("testbed: unknown kind of server %q", s.kind)
 }
 
-func missing(what, why, command string) error {
-	return &MissingError{What: what, Why: why, Help: "run `make deps` (" + command + ")"}
+// missingServer names the packages of all servers, so that one command is enough.
+func missingServer(what, why string) error {
+	help := aptGet("redis-server libzookeeper-java default-jre-headless")
+	if runtime.GOOS == "darwin" {
+		help = "run `brew install redis zookeeper`"
+	}
+	return &MissingError{What: what, Why: why, Help: help}
+}
+
+// aptGet returns advice that also works for an installed command, which has no Makefile.
+func aptGet(packages string) string {
+	return "on Debian and Ubuntu, run `sudo apt-get install " + packages + "`"
 }
 
 func findJava() (string, error) {

@@ -27,7 +27,7 @@ func main() {
 	switch os.Args[1] {
 	case "etcd":
 		var path string
-		if path, err = testbed.EtcdBinary(ctx); err == nil {
+		if path, err = testbed.EtcdBinary(ctx, os.Stderr); err == nil {
 			fmt.Println(path)
 		}
 	case "provider":
