@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,10 +25,34 @@ type Config struct {
 	// without [Own] keeps nothing on disk. Default: false.
 	Durable bool
 
-	// Log receives one line that names the chosen provider. Default: os.Stderr.
+	// BuildImages makes the providers auto and containers build the images that they can
+	// neither find nor pull. That takes about two minutes, once. It needs Linux, the go
+	// command, and a Debian image: the one that DISTLOCK_IMAGE_BASE names, or one made with
+	// debootstrap, as root or through sudo. The build never asks for a password, and
+	// installs no packages on this machine. If it fails, auto uses processes. Default: false.
+	BuildImages bool
+
+	// PrepareBase is called before a build looks for debootstrap and sudo. It may install
+	// the one and ask for the password of the other. An error ends the build. Default: none.
+	PrepareBase func(context.Context) error
+
+	// Log receives a line that names the chosen provider, and one for each pull and build.
+	// Default: os.Stderr.
 	Log io.Writer
 
-	network string // replaces the host's network in tests of unreachable containers
+	// Only tests set these.
+	network     string // replaces the host's network
+	imagePrefix string // starts the names of built images
+	registry    string // starts the names of pulled images
+}
+
+func (cfg Config) withDefaults() Config {
+	cfg.Provider = cmp.Or(cfg.Provider, os.Getenv("DISTLOCK_TESTBED"), "auto")
+	cfg.imagePrefix = cmp.Or(cfg.imagePrefix, "distlock-")
+	if cfg.Log == nil {
+		cfg.Log = os.Stderr
+	}
+	return cfg
 }
 
 // Bed starts servers, and stops all of them in Close. Its methods are safe for concurrent
@@ -56,15 +81,7 @@ const startTimeout = 60 * time.Second
 // Open chooses the provider and prepares a directory. It does not start servers. The caller
 // must call Close.
 func Open(ctx context.Context, cfg Config) (*Bed, error) {
-	if cfg.Provider == "" {
-		cfg.Provider = os.Getenv("DISTLOCK_TESTBED")
-	}
-	if cfg.Provider == "" {
-		cfg.Provider = "auto"
-	}
-	if cfg.Log == nil {
-		cfg.Log = os.Stderr
-	}
+	cfg = cfg.withDefaults()
 	b := &Bed{cfg: cfg, name: cfg.Provider, closers: make(map[int]func() error)}
 	b.ended, b.end = context.WithCancel(context.Background())
 	b.needClockShim = sync.OnceValue(b.buildClockShim)
@@ -79,6 +96,7 @@ func Open(ctx context.Context, cfg Config) (*Bed, error) {
 	return b, nil
 }
 
+// choose sets the provider and describes it. If auto cannot use containers, it gives the reason.
 func (b *Bed) choose(ctx context.Context) (describe string, err error) {
 	if !supported {
 		return "", &MissingError{
@@ -99,27 +117,34 @@ func (b *Bed) choose(ctx context.Context) (describe string, err error) {
 	if err := s.watch(); err != nil {
 		return "", err
 	}
-	why := ""
 	switch b.cfg.Provider {
 	case "processes":
 		b.provider = &processes{slot: s, log: b.cfg.Log}
-	case "containers":
-		if b.provider, err = newContainers(ctx, s, b.cfg); err != nil {
-			return "", err
-		}
-	case "auto":
+	case "containers", "auto":
 		p, err := newContainers(ctx, s, b.cfg)
-		if err != nil {
-			b.name, b.provider = "processes", &processes{slot: s, log: b.cfg.Log}
-			why = " (no containers: " + strings.TrimPrefix(err.Error(), "testbed: no containers: ") + ")"
-		} else {
+		missing, isMissing := errors.AsType[*MissingError](err)
+		switch {
+		case err == nil:
 			b.name, b.provider = "containers", p
+		case ctx.Err() != nil:
+			return "", ctx.Err()
+		case b.cfg.Provider == "containers":
+			if isMissing {
+				missing.Help += ", or set DISTLOCK_TESTBED=processes"
+			}
+			return "", err
+		default:
+			b.name, b.provider = "processes", &processes{slot: s, log: b.cfg.Log}
+			describe = strings.TrimPrefix(err.Error(), "testbed: ")
+			if isMissing {
+				describe = missing.Why
+			}
 		}
 	default:
 		return "", fmt.Errorf("testbed: DISTLOCK_TESTBED=%s: want auto, containers, processes or external", b.cfg.Provider)
 	}
 	b.slot = s
-	return b.provider.describe() + why, nil
+	return cmp.Or(describe, b.provider.describe()), nil
 }
 
 // Provider returns the provider in use: containers, processes or external.

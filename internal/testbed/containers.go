@@ -41,21 +41,26 @@ var prepareLibrary = sync.OnceValue(func() error {
 	return os.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true")
 })
 
-// newContainers returns a *MissingError if there is no container engine, an image is
-// missing and cannot be pulled, or containers cannot be reached.
-func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err error) {
+// connect returns a client of the container engine, or a *MissingError.
+func connect(ctx context.Context) (*testcontainers.DockerClient, error) {
 	if err := prepareLibrary(); err != nil {
 		return nil, err
 	}
-	once, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	docker, err := testcontainers.NewDockerClientWithOpts(once)
+	docker, err := testcontainers.NewDockerClientWithOpts(ctx)
 	if err != nil {
-		return nil, &MissingError{
-			What: "containers",
-			Why:  "cannot connect to a container engine: " + err.Error(),
-			Help: "start one or set DISTLOCK_TESTBED=processes",
-		}
+		return nil, &MissingError{What: "containers", Why: "cannot connect to a container engine", Err: err, Help: "start one"}
+	}
+	return docker, nil
+}
+
+// newContainers returns a *MissingError if there is no container engine, an image is
+// missing and can be neither pulled nor built, or containers cannot be reached.
+func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err error) {
+	docker, err := connect(ctx)
+	if err != nil {
+		return nil, err
 	}
 	defer func() {
 		if err != nil {
@@ -65,8 +70,8 @@ func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err
 	if host := docker.DaemonHost(); !strings.HasPrefix(host, "unix:") {
 		return nil, &MissingError{
 			What: "containers",
-			Why:  "the engine at " + host + " may run on another machine, but the containers must be reachable at 127.0.0.1",
-			Help: "use a local engine or set DISTLOCK_TESTBED=processes",
+			Why:  "the engine at " + host + " may run on another machine",
+			Help: "use a local engine, whose containers can be reached at 127.0.0.1",
 		}
 	}
 	// Use one client for everything, so that closing it closes all connections.
@@ -88,11 +93,12 @@ func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err
 	if err := s.watchContainers(); err != nil {
 		return nil, err
 	}
-	for _, k := range []kind{kindRedis, kindZooKeeper, kindEtcd} {
-		if c.images[k], err = c.image(ctx, k, cfg.Provider == "containers"); err != nil {
+	store := &imageStore{docker: docker.Client, cfg: cfg}
+	for _, k := range kinds {
+		if c.images[k], err = store.get(ctx, k); err != nil {
 			return nil, err
 		}
-		if k == kindRedis { // before the other images are pulled in vain
+		if k == kindRedis { // before the other images are pulled or built in vain
 			if err := c.probe(ctx); err != nil {
 				return nil, err
 			}
@@ -133,15 +139,15 @@ func (c *containers) probe(ctx context.Context) (err error) {
 	s.ready = redisReady
 	soon, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
-	why := "they start, but cannot be reached at 127.0.0.1, as is usual with Docker Desktop and rootless engines"
+	why := "containers cannot be reached at 127.0.0.1 (Docker Desktop? rootless?)"
 	if err = s.waitReady(soon); err == nil {
-		why = "they cannot reach this machine at 127.0.0.1, as is usual with Colima"
+		why = "containers cannot reach this machine at 127.0.0.1 (Colima?)"
 		err = callBack(ctx, s.addr)
 	}
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	return &MissingError{What: "containers", Why: why, Help: "use an engine with host networking or set DISTLOCK_TESTBED=processes"}
+	return &MissingError{What: "containers", Why: why, Help: "use an engine with host networking"}
 }
 
 // callBack checks that the Redis server at addr can connect to this process, as servers do to fault

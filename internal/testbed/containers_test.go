@@ -18,6 +18,15 @@ func needContainers(t *testing.T) {
 	}
 }
 
+func checkWidth(t *testing.T, log string) {
+	t.Helper()
+	for line := range strings.SplitSeq(log, "\n") {
+		if len(line) > 100 {
+			t.Errorf("a line has %d columns: %s", len(line), line)
+		}
+	}
+}
+
 // A server that refuses REPLICAOF stands in for one whose ports are forwarded only inwards.
 func TestCallBack(t *testing.T) {
 	t.Parallel()
@@ -43,6 +52,7 @@ func TestContainersUnreachable(t *testing.T) {
 		if b.Provider() != "processes" || !strings.Contains(log.String(), says) {
 			t.Errorf("got %q, want processes and the reason", &log)
 		}
+		checkWidth(t, log.String())
 	})
 	t.Run("containers", func(t *testing.T) {
 		t.Parallel()

@@ -12,14 +12,15 @@
 //     They use free loopback ports and keep their data in a temporary directory. `make deps`
 //     installs missing programs.
 //   - containers: a container engine runs the servers on the host's network. The images come
-//     from `make images` or from a registry, in the versions that images/versions names.
-//     DISTLOCK_IMAGE_REDIS, DISTLOCK_IMAGE_ZOOKEEPER and DISTLOCK_IMAGE_ETCD choose others.
+//     from a registry, from `make images` or from [Config.BuildImages], in the versions that
+//     images/versions names. DISTLOCK_IMAGE_REDIS, DISTLOCK_IMAGE_ZOOKEEPER and
+//     DISTLOCK_IMAGE_ETCD choose others.
 //   - external: the servers are already running, at the addresses in DISTLOCK_TESTBED_REDIS
 //     (one or more, separated by commas), DISTLOCK_TESTBED_REDIS_PAIR (primary,replica),
 //     DISTLOCK_TESTBED_ZOOKEEPER and DISTLOCK_TESTBED_ETCD. Tests can put a fault proxy in
 //     front of these servers, but cannot pause, kill or restart them.
-//   - auto, the default: containers if there is a container engine with the images or access
-//     to them, and a trial container shares 127.0.0.1 with the caller. Otherwise processes.
+//   - auto, the default: containers if there is a container engine that has or can get the
+//     images, and a trial container shares 127.0.0.1 with the caller. Otherwise processes.
 //
 // # Tests
 //

@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"errors"
@@ -17,18 +18,21 @@ import (
 var versions string
 
 // version returns the version of the server in the default images.
-func (k kind) version() string {
-	_, rest, _ := strings.Cut(versions, "\n"+string(k)+"=")
+func (k kind) version() string { return version(string(k)) }
+
+// version returns a value from images/versions.
+func version(name string) string {
+	_, rest, _ := strings.Cut(versions, "\n"+name+"=")
 	return strings.Fields(rest)[0]
 }
 
 // images lists the sources of each image in order of preference: the image that the
-// environment variable names, the local image that `make images` builds, and the image in
-// the registry. The version completes the last two.
-var images = map[kind]struct{ variable, local, registry string }{
-	kindRedis:     {"DISTLOCK_IMAGE_REDIS", "distlock-redis:", "redis:"},
-	kindZooKeeper: {"DISTLOCK_IMAGE_ZOOKEEPER", "distlock-zookeeper:", "zookeeper:"},
-	kindEtcd:      {"DISTLOCK_IMAGE_ETCD", "distlock-etcd:", "quay.io/coreos/etcd:v"},
+// environment variable names, the local image that this package builds, and the image in
+// the registry. The version completes its name.
+var images = map[kind]struct{ variable, registry string }{
+	kindRedis:     {"DISTLOCK_IMAGE_REDIS", "redis:"},
+	kindZooKeeper: {"DISTLOCK_IMAGE_ZOOKEEPER", "zookeeper:"},
+	kindEtcd:      {"DISTLOCK_IMAGE_ETCD", "quay.io/coreos/etcd:v"},
 }
 
 const (
@@ -41,37 +45,60 @@ const (
 	pullRetryAfter = 30 * time.Minute
 )
 
-// image returns the name of the image for k, and pulls it if necessary. If patient is set,
-// it tries to pull even after a recent failure.
-func (c *containers) image(ctx context.Context, k kind, patient bool) (string, error) {
+// imageStore finds, pulls and builds images.
+type imageStore struct {
+	docker  *client.Client
+	cfg     Config
+	rebuild bool // build the base image again
+}
+
+// local returns the name of the image that build makes.
+func (s *imageStore) local(k kind) string { return s.cfg.imagePrefix + string(k) + ":" + k.version() }
+
+func (s *imageStore) say(format string, args ...any) {
+	fmt.Fprintf(s.cfg.Log, "testbed: "+format+"\n", args...)
+}
+
+// get returns the name of the image for k. It pulls or builds the image if necessary.
+func (s *imageStore) get(ctx context.Context, k kind) (string, error) {
 	choice := images[k]
-	name := os.Getenv(choice.variable)
-	if name == "" {
-		if local := choice.local + k.version(); c.hasImage(ctx, local) {
-			return local, nil
-		}
-		name = choice.registry + k.version()
+	chosen := os.Getenv(choice.variable)
+	if chosen == "" && s.has(ctx, s.local(k)) {
+		return s.local(k), nil
 	}
-	if c.hasImage(ctx, name) {
+	name := cmp.Or(chosen, s.cfg.registry+choice.registry+k.version())
+	if s.has(ctx, name) {
 		return name, nil
 	}
-	err := errors.New("a recent attempt failed")
+	err := s.tryPull(ctx, name)
+	help := "set " + choice.variable + " to another image"
+	switch {
+	case err == nil:
+		return name, nil
+	case ctx.Err() != nil:
+		return "", ctx.Err()
+	case chosen == "" && s.cfg.BuildImages:
+		s.say("cannot pull the image %s", name)
+		return s.local(k), s.build(ctx, k)
+	case chosen == "":
+		help = "build the images with `make images` or `distlock bench`, or " + help
+	}
+	return "", &MissingError{What: "containers", Why: "cannot find or pull the image " + name, Err: err, Help: help}
+}
+
+// tryPull pulls an image. For the provider "auto", it fails at once after a recent failure.
+func (s *imageStore) tryPull(ctx context.Context, name string) error {
 	stamp := pullStamp()
-	info, statErr := os.Stat(stamp)
-	if patient || statErr != nil || time.Since(info.ModTime()) > pullRetryAfter {
-		if err = c.pull(ctx, name); err == nil {
-			return name, nil
-		}
-		// Ignore errors: without the stamp, the next test binary only wastes time.
-		if os.MkdirAll(filepath.Dir(stamp), 0o755) == nil {
-			_ = os.WriteFile(stamp, nil, 0o644)
-		}
+	if info, err := os.Stat(stamp); s.cfg.Provider == "auto" && err == nil && time.Since(info.ModTime()) < pullRetryAfter {
+		return errors.New("a recent attempt failed")
 	}
-	return "", &MissingError{
-		What: fmt.Sprintf("image %s", name),
-		Why:  "it does not exist locally and cannot be pulled: " + err.Error(),
-		Help: fmt.Sprintf("run `make images`, set %s to another image, or set DISTLOCK_TESTBED=processes", choice.variable),
+	s.say("pulling the image %s", name)
+	err := s.pull(ctx, name)
+	// Ignore errors: without the stamp, the next test binary only wastes time.
+	if err != nil && ctx.Err() == nil && os.MkdirAll(filepath.Dir(stamp), 0o755) == nil {
+		_ = os.WriteFile(stamp, nil, 0o644)
 	}
+	return err
 }
 
 func pullStamp() string {
@@ -82,16 +109,16 @@ func pullStamp() string {
 	return filepath.Join(dir, "distlock", "registry-does-not-answer")
 }
 
-func (c *containers) hasImage(ctx context.Context, name string) bool {
-	_, err := c.docker.ImageInspect(ctx, name)
+func (s *imageStore) has(ctx context.Context, name string) bool {
+	_, err := s.docker.ImageInspect(ctx, name)
 	return err == nil
 }
 
-func (c *containers) pull(ctx context.Context, name string) error {
+func (s *imageStore) pull(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, pullTimeout)
 	defer cancel()
 	noResponse := time.AfterFunc(registryTimeout, cancel)
-	pull, err := c.docker.ImagePull(ctx, name, client.ImagePullOptions{})
+	pull, err := s.docker.ImagePull(ctx, name, client.ImagePullOptions{})
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,8 @@ need() { packages+=("$1"); }
 case ${1:-} in
 debootstrap)
 	PATH=$PATH:/usr/sbin command -v debootstrap >/dev/null || need debootstrap
+	# The build runs debootstrap with sudo -n, so ask for the password here.
+	if [ "$(id -u)" != 0 ] && command -v sudo >/dev/null; then sudo -n true 2>/dev/null || sudo -v; fi
 	;;
 browser)
 	# Only Linux runs the tests of the demo's page.
@@ -58,7 +60,7 @@ if ! command -v apt-get >/dev/null; then
 	  postgresql            PostgreSQL 9.5 or newer, with initdb in PATH (macOS: brew install postgresql)
 	  gcc, libc6-dev        a C compiler for the race detector (macOS: xcode-select --install)
 	  chromium              only needed for the tests of the demo's page
-	  debootstrap           only needed for make images
+	  debootstrap           only needed to build the container images
 	TEXT
 	exit 1
 fi

@@ -15,6 +15,8 @@ const (
 	kindEtcd      kind = "etcd"
 )
 
+var kinds = []kind{kindRedis, kindZooKeeper, kindEtcd}
+
 // spec describes how to start one server, for all providers.
 type spec struct {
 	kind kind
@@ -67,11 +69,16 @@ type instance interface {
 type MissingError struct {
 	What string // what the caller asked for
 	Why  string // what is missing
+	Err  error  // the details, or nil
 	Help string // how to fix it
 }
 
 func (e *MissingError) Error() string {
-	return fmt.Sprintf("testbed: no %s: %s; %s", e.What, e.Why, e.Help)
+	why := e.Why
+	if e.Err != nil {
+		why += ": " + e.Err.Error()
+	}
+	return fmt.Sprintf("testbed: no %s: %s; %s", e.What, why, e.Help)
 }
 
 // ErrExited means that a server exited during startup.

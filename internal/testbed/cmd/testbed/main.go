@@ -1,8 +1,11 @@
 // Command testbed prepares and checks the servers that the tests need:
 //
 //	testbed etcd      build etcd if necessary, and print its path
-//	testbed provider  print the provider that would run the servers
+//	testbed images    build the missing container images, or all if REBUILD=1 is set
+//	testbed provider  print the provider that would run the servers, after building its images
 //	testbed check     start one server of each kind, and report missing programs
+//
+// The Makefile runs it in the root of the repository. A build installs debootstrap if it needs it.
 package main
 
 import (
@@ -10,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"os/signal"
 	"syscall"
 	"time"
@@ -23,6 +27,7 @@ func main() {
 	if len(os.Args) != 2 {
 		usage()
 	}
+	cfg := testbed.Config{BuildImages: true, PrepareBase: installDebootstrap}
 	var err error
 	switch os.Args[1] {
 	case "etcd":
@@ -30,9 +35,11 @@ func main() {
 		if path, err = testbed.EtcdBinary(ctx, os.Stderr); err == nil {
 			fmt.Println(path)
 		}
+	case "images":
+		err = testbed.BuildImages(ctx, cfg, os.Getenv("REBUILD") == "1")
 	case "provider":
 		var b *testbed.Bed
-		if b, err = testbed.Open(ctx, testbed.Config{}); err == nil {
+		if b, err = testbed.Open(ctx, cfg); err == nil {
 			fmt.Println(b.Provider())
 			err = b.Close()
 		}
@@ -48,8 +55,17 @@ func main() {
 }
 
 func usage() {
-	fmt.Fprintln(os.Stderr, "usage: testbed etcd|provider|check")
+	fmt.Fprintln(os.Stderr, "usage: testbed etcd|images|provider|check")
 	os.Exit(2)
+}
+
+func installDebootstrap(ctx context.Context) error {
+	cmd := exec.CommandContext(ctx, "internal/testbed/install-deps.sh", "debootstrap")
+	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("testbed: cannot install debootstrap or become root: %w", err)
+	}
+	return nil
 }
 
 func check(ctx context.Context) (err error) {
