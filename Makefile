@@ -47,8 +47,8 @@ browser: ## Install Chromium, for the tests of the demo's page
 postgres cc browser:
 	@internal/testbed/install-deps.sh $@
 
-# provider installs the servers only if they will run as processes. The demo and its tests
-# always use processes.
+# provider pulls or builds the images if the servers can run in containers. Otherwise it
+# installs the servers. The demo and its tests always use processes.
 .PHONY: provider
 provider:
 	@provider=$$($(GO) run $(TESTBED)/cmd/testbed provider) && \
@@ -64,7 +64,7 @@ test-backends: deps browser $(GOTESTSUM) ## Run the tests that use servers (RUN=
 	@$(RACE_TEST) "$(SERVER_PACKAGES)" $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(RUN)')
 
 ifeq ($(DISTLOCK_TESTBED),containers)
-test-backends provider: images
+test-backends: images
 endif
 
 # The oldest supported version, one that lets only root ask for its status, and the newest.
@@ -78,6 +78,15 @@ test-etcd-versions: cc $(GOTESTSUM) $(ETCD_VERSIONS:%=$(BIN)/etcd-%) ## Run the 
 			$(RACE_TEST) "./etcdbackend ./fence/etcdfence" $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(RUN)') || failed+=" $$version"; \
 	done; \
 	if [[ -n $$failed ]]; then echo "red: etcd$$failed"; exit 1; fi
+
+.PHONY: test-install
+test-install: servers ## Check that the installed command runs without the repository
+	@$(GO) test -tags install -count=1 -timeout 30m -run '^TestInstalled' ./internal/testbed
+
+.PHONY: test-images
+test-images: ## Check that images are built if they cannot be pulled (needs a container engine)
+	@internal/testbed/install-deps.sh debootstrap
+	@$(GO) test -tags install -count=1 -timeout 30m -run '^TestImagesFromNothing' ./internal/testbed
 
 .PHONY: compat
 compat: provider cc $(APIDIFF) ## Check that programs and stored data of the last release keep working
@@ -125,8 +134,8 @@ vuln: $(GOVULNCHECK) ## Check for known vulnerabilities (needs access to the Go 
 	$(GOVULNCHECK) ./...
 
 .PHONY: images
-images: ## Build the container images without a registry
-	@internal/testbed/images/build.sh
+images: ## Build the missing container images without a registry (REBUILD=1 builds all again)
+	@$(GO) run $(TESTBED)/cmd/testbed images
 
 .PHONY: fmt
 fmt: ## Format the Go files
