@@ -1,0 +1,80 @@
+package chart
+
+import (
+	"fmt"
+	"image"
+	"io"
+	"strings"
+	"unicode/utf8"
+)
+
+// A Sheet is an SVG file with two line charts side by side, and a legend below them.
+type Sheet struct {
+	Description string // for screen readers
+	Panels      [2]Panel
+	Legend      []Key
+	Footnote    string
+}
+
+// A Panel is a chart with a title.
+type Panel struct {
+	Title string
+	Chart Lines
+}
+
+// A Key is an entry of a legend.
+type Key struct {
+	Style Style
+	Label string
+}
+
+// Write writes the file. It has its own background, because an image cannot know the colors
+// of the page around it.
+func (s Sheet) Write(w io.Writer) error {
+	const (
+		margin, gutter = 24, 32
+		linesHeight    = 470
+		top            = 54
+		fullWidth      = 2*margin + 2*width + gutter
+		legend         = top + linesHeight + 22
+		fullHeight     = legend + 70
+	)
+	var b strings.Builder
+	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" class="chart sheet" width="%d" height="%d" viewBox="0 0 %d %d" role="img">`+"\n",
+		fullWidth/2, fullHeight/2, fullWidth, fullHeight)
+	fmt.Fprintf(&b, "<title>%s</title>\n<style>\n%s</style>\n", escape(s.Description), Stylesheet)
+	fmt.Fprintf(&b, `<rect class="paper" x="1" y="1" width="%d" height="%d" rx="12"/>`+"\n", fullWidth-2, fullHeight-2)
+
+	left := func(panel int) int { return margin + panel*(width+gutter) }
+	for i, panel := range s.Panels {
+		if panel.Chart.Empty() {
+			continue
+		}
+		elements, err := panel.Chart.drawWithHeight(linesHeight)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(&b, `<g transform="translate(%d %d)">%s</g>`+"\n", left(i), top, elements)
+	}
+	labels, err := sketch(func(p pen) {
+		for i, panel := range s.Panels {
+			p.text("heading", panel.Title, image.Pt(left(i), top-18))
+			if panel.Chart.Empty() {
+				p.text("name middle", "not measured", image.Pt(left(i)+width/2, top+linesHeight/2))
+			}
+		}
+		at := image.Pt(margin, legend)
+		for _, key := range s.Legend {
+			p.swatch(key.Style, at)
+			at.X += swatchWidth + 10
+			p.text("row", key.Label, at)
+			at.X += 13*utf8.RuneCountInString(key.Label) + 32 // enough for a wide font
+		}
+		p.text("name", s.Footnote, image.Pt(margin, legend+38))
+	})
+	if err != nil {
+		return err
+	}
+	_, err = io.WriteString(w, b.String()+labels+"\n</svg>\n")
+	return err
+}
