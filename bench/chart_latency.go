@@ -1,0 +1,91 @@
+package bench
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/distlock/bench/internal/chart"
+)
+
+// percentileFigure shows the percentiles of the time to lock. There are too few samples for p99.9.
+func (r *Report) percentileFigure() (chartFigure, chart.Lines) {
+	names := []string{"p50", "p90", "p99", "max"}
+	f := chartFigure{
+		Title:   "Percentiles of the time to lock",
+		Caption: "Lower is better; a line that climbs steeply means that a few calls take much longer than most.",
+		Columns: names,
+	}
+	c := chart.Lines{
+		X: chart.Axis{Name: "percentile", Ticks: []float64{0, 1, 2, 3}, Format: func(i float64) string { return names[int(i)] }},
+		Y: chartTimeAxis("time to lock (log scale)", true),
+	}
+	var samples []int64
+	var rate float64
+	for _, l := range r.chartLocks() {
+		q := l.latency.Direct.Value.Acquire
+		var readings []chartReading
+		for i, d := range []time.Duration{q.P50, q.P90, q.P99, q.Max} {
+			readings = append(readings, l.latencyReading(l.latency.Direct, float64(i), d))
+		}
+		if readings[0].whyNot == "" {
+			samples, rate = append(samples, q.Count), l.latency.Direct.Value.Rate
+		}
+		f.addLine(&c, l, readings)
+	}
+	if len(samples) > 0 {
+		calls := thousands(int(slices.Min(samples)))
+		if most := thousands(int(slices.Max(samples))); most != calls {
+			calls += " to " + most
+		}
+		f.Notes = append(f.Notes, fmt.Sprintf("Each line summarizes %s calls, at %s per second. With so few, p99 and max vary from run to run.", calls, count(rate)))
+	}
+	f.Chart = c
+	return f, c
+}
+
+// roundTripFigure shows the median time to lock against the time that was added to each round trip.
+func (r *Report) roundTripFigure() (chartFigure, chart.Lines) {
+	f := chartFigure{
+		Title:   "Time to lock against round trip",
+		Caption: "Lower is better; the steeper a line, the more round trips a lock needs, and the more a slow network costs.",
+		Columns: []string{"+0 ms", "+1 ms", "+5 ms"},
+	}
+	c := chart.Lines{X: chartTimeAxis("time added to each round trip", false), Y: chartTimeAxis("median time to lock", false)}
+	c.X.Ticks = chartTimes(time.Nanosecond, 0, time.Millisecond, 5*time.Millisecond)
+	var members []string
+	delayed := false
+	for _, l := range r.chartLocks() {
+		var readings []chartReading
+		for i, o := range []Outcome[Latency]{l.latency.Direct, l.latency.Near, l.latency.Far} {
+			reading := l.latencyReading(o, c.X.Ticks[i], o.Value.Acquire.P50)
+			if i > 0 && reading.whyNot == "" {
+				delayed = true
+				if name := title(l.result.Backend); o.Value.Members && !slices.Contains(members, name) {
+					members = append(members, name)
+				}
+			}
+			readings = append(readings, reading)
+		}
+		f.addLine(&c, l, readings)
+	}
+	if len(members) > 0 {
+		f.Notes = append(f.Notes, "Proxies add the time between clients and servers. For "+strings.Join(members, " and ")+", they also add it between the servers.")
+	} else if delayed {
+		f.Notes = append(f.Notes, "Proxies add the time only between clients and servers.")
+	}
+	f.Chart = c
+	return f, c
+}
+
+// latencyReading returns the point for d, which is a percentile of o.
+func (l chartLock) latencyReading(o Outcome[Latency], x float64, d time.Duration) chartReading {
+	if why := whyNotDrawn(l.result, o, nil); why != "" {
+		return chartReading{whyNot: why}
+	}
+	if o.Value.Acquire.Count == 0 {
+		return chartReading{whyNot: chartNoSamples}
+	}
+	return chartReading{point: chart.Point{X: x, Y: float64(d)}, text: dur(d)}
+}
