@@ -70,10 +70,12 @@ func (r *Report) roundTripFigure() (chartFigure, chart.Lines) {
 		}
 		f.addLine(&c, l, readings)
 	}
-	if len(members) > 0 {
-		f.Notes = append(f.Notes, "Proxies add the time between clients and servers. For "+strings.Join(members, " and ")+", they also add it between the servers.")
-	} else if delayed {
-		f.Notes = append(f.Notes, "Proxies add the time only between clients and servers.")
+	if delayed {
+		note := "Proxies add the time between clients and servers"
+		if len(members) > 0 {
+			note += ", and also between the servers of " + strings.Join(members, " and ")
+		}
+		f.Notes = append(f.Notes, note+". The points at 0 were measured without proxies.")
 	}
 	f.Chart = c
 	return f, c

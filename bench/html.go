@@ -19,9 +19,6 @@ var (
 	htmlStylesheet string
 )
 
-// htmlTextbookRows is the number of rows at the start of Report.Table that the textbook's table has.
-const htmlTextbookRows = 8
-
 // WriteHTML writes the comparison with charts as one web page. The page needs no scripts and
 // no other files.
 func (r *Report) WriteHTML(w io.Writer) error {
@@ -57,7 +54,7 @@ type htmlPage struct {
 }
 
 func (r *Report) htmlPage() htmlPage {
-	split := min(htmlTextbookRows, len(r.Table))
+	split := min(len(textbookRows), len(r.Table))
 	throughput, rates := r.throughputFigure()
 	percentiles, tails := r.percentileFigure()
 	roundTrips, medians := r.roundTripFigure()
@@ -77,7 +74,7 @@ func (r *Report) htmlPage() htmlPage {
 		Recovery:       append(r.recoveryFigures(), r.crashFigure(), r.partitionFigure()),
 		Fairness:       []chartFigure{r.shareFigure(), r.waitFigure()},
 
-		Method:  slices.DeleteFunc(r.intro(), func(line string) bool { return line == chapter }),
+		Method:  r.intro(),
 		Closing: r.closing(),
 	}
 }
