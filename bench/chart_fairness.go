@@ -13,7 +13,7 @@ import (
 func (r *Report) shareFigure() chartFigure {
 	f := chartFigure{
 		Title:   "Each client's share of the lock",
-		Caption: "Each piece of a bar is one client, so equal pieces are fair; a grant is out of turn if it is a client's second one during another client's wait.",
+		Caption: "Each piece of a bar is one client; even with equal pieces, many grants out of turn mean that clients are not served in order.",
 		Columns: []string{"smallest share", "largest share", "out of turn", "grants per second"},
 	}
 	c := chart.Rows{Column: "out of turn", X: chart.Axis{

@@ -21,8 +21,7 @@ func (r *Report) percentileFigure() (chartFigure, chart.Lines) {
 		X: chart.Axis{Name: "percentile", Ticks: []float64{0, 1, 2, 3}, Format: func(i float64) string { return names[int(i)] }},
 		Y: chartTimeAxis("time to lock (log scale)", true),
 	}
-	var samples []int64
-	var rate float64
+	var samples, rates []float64
 	for _, l := range r.chartLocks() {
 		q := l.latency.Direct.Value.Acquire
 		var readings []chartReading
@@ -30,19 +29,21 @@ func (r *Report) percentileFigure() (chartFigure, chart.Lines) {
 			readings = append(readings, l.latencyReading(l.latency.Direct, float64(i), d))
 		}
 		if readings[0].whyNot == "" {
-			samples, rate = append(samples, q.Count), l.latency.Direct.Value.Rate
+			samples, rates = append(samples, float64(q.Count)), append(rates, l.latency.Direct.Value.Rate)
 		}
 		f.addLine(&c, l, readings)
 	}
 	if len(samples) > 0 {
-		calls := thousands(int(slices.Min(samples)))
-		if most := thousands(int(slices.Max(samples))); most != calls {
-			calls += " to " + most
-		}
-		f.Notes = append(f.Notes, fmt.Sprintf("Each line summarizes %s calls, at %s per second. With so few, p99 and max vary from run to run.", calls, count(rate)))
+		f.Notes = append(f.Notes, fmt.Sprintf("Each line summarizes %s calls, at %s per second. With so few, p99 and max vary from run to run.",
+			chartRange(samples), chartRange(rates)))
 	}
 	f.Chart = c
 	return f, c
+}
+
+// chartRange formats the least and the greatest of some counts.
+func chartRange(counts []float64) string {
+	return strings.Join(slices.Compact([]string{count(slices.Min(counts)), count(slices.Max(counts))}), " to ")
 }
 
 // roundTripFigure shows the median time to lock against the time that was added to each round trip.

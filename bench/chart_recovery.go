@@ -16,7 +16,7 @@ func (r *Report) recoveryFigures() []chartFigure {
 	}
 	paused := chartFigure{
 		Title:   "A server is paused",
-		Caption: "The same, but the server's connections stay open, as if its machine had lost power.",
+		Caption: "Left is better; the server is silent but its connections stay open, as if its machine had lost power.",
 	}
 	a := r.recoveryRows(&killed, func(res *Result) Outcome[Recovery] {
 		if res.Servers == 1 && whyNotDrawn(res, res.Killed, res.Killed.Value.Violations) == "" {
@@ -49,7 +49,12 @@ func (r *Report) recoveryRows(f *chartFigure, of func(*Result) Outcome[Recovery]
 			f.omit(name, why)
 			continue
 		}
-		v, values := o.Value, chartValues{Label: name}
+		v := o.Value
+		if v.Lost > 0 {
+			f.Notes = append(f.Notes, fmt.Sprintf("* %s lost %d of %d held locks. For those, renewal is the time until the holder was told.", name, v.Lost, len(v.Renewal)))
+			name += "*"
+		}
+		values := chartValues{Label: name}
 		for i, times := range [][]time.Duration{v.Renewal, v.Release, v.Handoff, v.Lock} {
 			if len(times) == 0 {
 				f.omit(fmt.Sprintf("%s (%s)", name, f.Columns[i]), chartNoSamples)
@@ -62,10 +67,6 @@ func (r *Report) recoveryRows(f *chartFigure, of func(*Result) Outcome[Recovery]
 			}
 			row := chart.Row{Style: chartStyle(res.Backend), Label: name, Value: dur(slowest),
 				Markers: []float64{float64(slowest)}, Thin: chartTimes(time.Nanosecond, times...)}
-			if i == 0 && v.Lost > 0 {
-				row.Label += "*"
-				f.Notes = append(f.Notes, fmt.Sprintf("* %s lost %d of %d held locks. For those, the time is until the holder was told.", name, v.Lost, len(times)))
-			}
 			c.Groups[i].Rows = append(c.Groups[i].Rows, row)
 			values.Cells = append(values.Cells, row.Value)
 		}
@@ -121,7 +122,7 @@ func (r *Report) partitionFigure() chartFigure {
 			f.omit(name, why)
 			continue
 		}
-		margin := v.leads()[0]
+		margin := -slices.Max(v.overlaps())
 		heading, cell := name+": margin "+dur(margin), dur(margin)
 		if margin < 0 {
 			heading, cell = name+": two holders for "+dur(-margin), "−"+dur(-margin)

@@ -126,7 +126,7 @@ func TestHTMLCell(t *testing.T) {
 	r := chartedReport("redis")
 	r.Table[0].Cells[0] = Cell{Backend: "redis", Claim: "slow", Figure: "plain recipe: 1 ms\ndistlock: 2 ms", Verdict: Differs, Direction: "faster", Reason: "because"}
 	page, _ := writePages(t, r)
-	wantInOrder(t, page, ">plain recipe:<", ">1\u00a0ms<", "</p>", ">distlock:<", ">2\u00a0ms<", "claim: slow", "differs: faster", "because")
+	wantInOrder(t, page, ">plain recipe<", ">1\u00a0ms<", "</p>", ">distlock<", ">2\u00a0ms<", "claim: slow", "differs: faster", "because")
 }
 
 func TestHTMLKeepsTextAsText(t *testing.T) {

@@ -40,7 +40,7 @@ func (l Lines) draw() (string, int, error) {
 }
 
 func (l Lines) drawWithHeight(height int) (string, error) {
-	const top, left, right = 48, 116, 12
+	const top, left, right = 54, 116, 12
 	var xs, ys []float64
 	for _, s := range l.Series {
 		for _, p := range s.Points {

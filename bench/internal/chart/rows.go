@@ -144,6 +144,9 @@ func (r Row) draw(p pen, x *scale, origin image.Point) {
 	}
 	p.text("row", r.Label, image.Pt(0, origin.Y))
 	p.text("value end", r.Value, image.Pt(width, origin.Y))
+	if len(r.Markers) > 0 {
+		p.line("guide", origin, origin.Add(image.Pt(x.Domain, 0)))
+	}
 	span("whisker", r.Thin)
 	span("band", r.Thick)
 	left, half := at(0), image.Pt(0, rowHeight*3/8)
