@@ -93,12 +93,17 @@ compat: provider cc $(APIDIFF) ## Check that programs and stored data of the las
 	@APIDIFF=$(APIDIFF) DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $(RACE_FLAGS) -tags compat -count=1 ./internal/compat
 
 .PHONY: bench
-bench: provider ## Measure all backends and print the comparison
-	@$(GO) run ./cmd/distlock bench
+bench: provider ## Measure all backends and print the comparison (ARGS=-help lists the flags)
+	@$(GO) run ./cmd/distlock bench $(ARGS)
+
+.PHONY: readme
+readme: provider ## Run the comparison, and write its figures into the README and the docs
+	@$(GO) run ./cmd/distlock bench -out bench-results
+	@$(GO) test ./bench -count=1 -run '^TestPublished$$' -publish "$(CURDIR)/bench-results/report.json"
 
 .PHONY: bench-smoke
 bench-smoke: provider cc ## Run a short benchmark with the race detector, to check that it works
-	@$(GO) run -race ./cmd/distlock bench -short
+	@$(GO) run -race ./cmd/distlock bench -short -duration 150ms -warmup 1s
 
 .PHONY: demo
 demo: servers cc ## Show on real servers how locks work and fail (STORY=name chooses one story)

@@ -18,7 +18,7 @@ import (
 )
 
 func writers(r *Report) map[string]func(io.Writer) error {
-	return map[string]func(io.Writer) error{"summary": r.WriteSummary, "terminal": r.WriteTerminal, "Markdown": r.WriteMarkdown, "JSON": r.WriteJSON}
+	return map[string]func(io.Writer) error{"summary": r.WriteSummary, "HTML": r.WriteHTML, "terminal": r.WriteTerminal, "Markdown": r.WriteMarkdown, "JSON": r.WriteJSON}
 }
 
 func render(t *testing.T, write func(io.Writer) error) string {

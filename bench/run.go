@@ -20,7 +20,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		return nil, err
 	}
 	r := &runner{cfg: cfg, report: &Report{Setup: describe(time.Now())}}
-	r.servers = &servers{provider: cfg.Provider, log: r}
+	r.servers = &servers{provider: cfg.Provider, log: r, buildImages: true}
 	r.report.Setup.Duration, r.report.Setup.TTL, r.report.Setup.CrashTTL = cfg.Duration, cfg.TTL, cfg.CrashTTL
 
 	jobs := r.plan()

@@ -47,7 +47,7 @@ func (s *servers) start(ctx context.Context, backend string, opts ...testbed.Opt
 		return t, nil
 	}
 	if s.bed == nil {
-		s.bed, err = testbed.Open(ctx, testbed.Config{Provider: s.provider, Log: s.log})
+		s.bed, err = testbed.Open(ctx, testbed.Config{Provider: s.provider, Log: s.log, BuildImages: s.buildImages})
 		if err != nil {
 			return nil, err
 		}

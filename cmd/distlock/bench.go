@@ -122,7 +122,7 @@ func list(to *[]string) func(string) error {
 
 func writeFiles(dir string, report *bench.Report) error {
 	for name, write := range map[string]func(io.Writer) error{
-		"report.md": report.WriteMarkdown, "report.json": report.WriteJSON,
+		"report.html": report.WriteHTML, "report.md": report.WriteMarkdown, "report.json": report.WriteJSON,
 	} {
 		f, err := os.Create(filepath.Join(dir, name))
 		if err != nil {
