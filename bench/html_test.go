@@ -19,18 +19,19 @@ func chartedReport(backends ...string) *Report {
 	r := &Report{Setup: Setup{Date: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), CPU: "some CPU", Cores: 2}}
 	for i, backend := range backends {
 		res := &Result{Backend: backend, Servers: 3, Loopback: true}
-		slow := time.Duration(1 + 2*i)
+		slow := 1 + 2*i
+		step := time.Duration(slow) * time.Millisecond
 		quantiles := func(p50 time.Duration) Quantiles {
 			return Quantiles{Count: 600, P50: p50, P90: 2 * p50, P99: 4 * p50, Max: 9 * p50}
 		}
 		load := func(callers int, rate float64) Outcome[Load] {
 			rate *= math.Sqrt(float64(callers)) / float64(slow)
 			return Outcome[Load]{Ran: true, Value: Load{Contenders: callers, CyclesPerSecond: rate, Rates: []float64{rate * 0.8, rate, rate * 1.1},
-				Acquire: quantiles(slow * time.Millisecond), Shares: []int64{5, 5, 5, 5, 5, 5, 5, 5}}}
+				Acquire: quantiles(step), Shares: []int64{5, 5, 5, 5, 5, 5, 5, 5}}}
 		}
-		latencies := func(trips time.Duration) Latencies {
+		latencies := func(trips int) Latencies {
 			at := func(added time.Duration) Outcome[Latency] {
-				return Outcome[Latency]{Ran: true, Value: Latency{Rate: 300, Acquire: quantiles(trips * (slow*200*time.Microsecond + added))}}
+				return Outcome[Latency]{Ran: true, Value: Latency{Rate: 300, Acquire: quantiles(time.Duration(trips) * (step/5 + added))}}
 			}
 			return Latencies{at(0), at(time.Millisecond), at(5 * time.Millisecond)}
 		}
@@ -39,7 +40,7 @@ func chartedReport(backends ...string) *Report {
 		if backend != "memory" {
 			res.Plain = Plain{Alone: load(1, 5000), Few: load(8, 5000), Many: load(64, 5000), Most: load(256, 5000), Hot: load(8, 900), Latency: latencies(2)}
 			res.Plain.Hot.Value.Shares, res.Plain.Hot.Value.OutOfTurn = []int64{0, 0, 1, 2, 2, 5, 10, 20}, 0.9
-			times := []time.Duration{slow * 10 * time.Millisecond, slow * 100 * time.Millisecond}
+			times := []time.Duration{10 * step, 100 * step}
 			res.Killed.set(Recovery{Renewal: times, Release: times, Handoff: times, Lock: times}, nil)
 			res.Silent = res.Killed
 			res.Crash.set(Crash{TTL: 3e9, Samples: []time.Duration{21e8, 25e8, 29e8}}, nil)
@@ -47,7 +48,7 @@ func chartedReport(backends ...string) *Report {
 		}
 		r.Results = append(r.Results, res)
 	}
-	for _, dimension := range strings.Fields("one two three four five six seven eight nine") {
+	for dimension := range strings.FieldsSeq("one two three four five six seven eight nine") {
 		row := Row{Dimension: "row " + dimension, How: "how"}
 		for _, backend := range backends {
 			row.Cells = append(row.Cells, Cell{Backend: backend, Figure: "figure", Verdict: NotComparable, Reason: noClaim})
