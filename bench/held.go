@@ -19,6 +19,10 @@ import (
 
 // Held measures what held locks cost, on one backend after another, and writes a table to w.
 // A client with the default options acquires n locks, holds them for the time d, and is closed.
+// Then, on new servers, n clients hold one lock each for d, but at most 500 clients for a minute.
+//
+// The servers' memory is known only if they run as local processes. ZooKeeper also needs jcmd, and
+// etcd needs ETCD_ENABLE_PPROF=true in the environment.
 //
 // A backend fails if a lock is lost, if Close returns an error, or if a second client finds a
 // name free before Close or taken after it. The table leaves such a backend out.
@@ -26,14 +30,8 @@ func Held(ctx context.Context, w io.Writer, backends []string, n int, d time.Dur
 	var costs []heldCost
 	var failures error
 	for _, backend := range backends {
-		// This is ZooKeeper's usual tick. That of the testbed would limit the TTL to 10 s.
-		s := servers{log: io.Discard, zookeeper: []testbed.Option{testbed.Tick(2 * time.Second)}}
-		var cost heldCost
-		t, err := s.start(ctx, backend)
-		if err == nil {
-			cost, err = holdMany(ctx, t, numbered("held-"+rand.Text()[:8], n), func() error { return sleep(ctx, d) })
-		}
-		if err = errors.Join(err, s.close()); err != nil {
+		cost, err := heldBackend(ctx, backend, n, d)
+		if err != nil {
 			failures = errors.Join(failures, fmt.Errorf("%s: %w", title(backend), err))
 			continue
 		}
@@ -45,6 +43,46 @@ func Held(ctx context.Context, w io.Writer, backends []string, n int, d time.Dur
 	return errors.Join(failures, writeHeld(w, costs))
 }
 
+// heldBackend makes both runs of Held. They do not share servers, since the cleanup after the first
+// would hide memory that the second needs.
+func heldBackend(ctx context.Context, backend string, n int, d time.Duration) (cost heldCost, err error) {
+	wait := func(d time.Duration) func() error { return func() error { return sleep(ctx, d) } }
+	names := numbered("held-"+rand.Text()[:8], n)
+	err = heldServers(ctx, backend, func(t *target) (err error) {
+		cost, err = holdMany(ctx, t, t.heldSize, names, wait(d))
+		return err
+	})
+	if err != nil {
+		return cost, err
+	}
+	err = heldServers(ctx, backend, func(t *target) (err error) {
+		cost.clients, err = heldClients(ctx, t, t.heldSize, names[:min(n, heldMaxClients)], wait(min(d, heldIdleTime)), wait(min(d, heldClientsTime)))
+		return err
+	})
+	return cost, err
+}
+
+// heldServers starts the servers of a backend, calls f, and stops them.
+func heldServers(ctx context.Context, backend string, f func(*target) error) (err error) {
+	// This is ZooKeeper's usual tick. That of the testbed would limit the TTL to 10 s.
+	s := servers{log: io.Discard, zookeeper: []testbed.Option{testbed.Tick(2 * time.Second)}}
+	defer func() { err = errors.Join(err, s.close()) }()
+	t, err := s.start(ctx, backend)
+	if err != nil {
+		return err
+	}
+	// The first lock makes the servers load scripts and classes, which is no cost of each lock.
+	c, err := t.dial()
+	if err != nil {
+		return err
+	}
+	err = distlock.Do(ctx, c, "held-"+rand.Text()[:8], func(context.Context, *distlock.Lock) error { return nil }, distlock.WithWait(time.Minute))
+	if err := errors.Join(err, c.Close()); err != nil {
+		return err
+	}
+	return f(t)
+}
+
 // A heldCost is the result of Held for one backend.
 type heldCost struct {
 	backend    string
@@ -52,11 +90,18 @@ type heldCost struct {
 	goroutines int // of the client and the connections
 
 	locking, holding, closing, checking usage
+
+	held, released heldSize // per name, before and after Close
+	clients        heldClientsCost
 }
 
 // holdMany locks all names, calls hold, and closes the client.
-func holdMany(ctx context.Context, t *target, names []string, hold func() error) (heldCost, error) {
+func holdMany(ctx context.Context, t *target, size heldGauge, names []string, hold func() error) (heldCost, error) {
 	cost := heldCost{backend: t.backend}
+	empty, err := size(ctx)
+	if err != nil {
+		return cost, err
+	}
 	locks := make([]*distlock.Lock, len(names))
 	heap, goroutines := liveHeap(), runtime.NumGoroutine()
 	c, err := t.dial()
@@ -77,6 +122,10 @@ func holdMany(ctx context.Context, t *target, names []string, hold func() error)
 		return cost, err
 	}
 	cost.heap, cost.goroutines = (liveHeap()-heap)/len(names), runtime.NumGoroutine()-goroutines
+	full, err := size(ctx)
+	if err != nil {
+		return cost, err
+	}
 
 	notTaken := t.expect(ctx, names, true)
 	for _, l := range locks {
@@ -90,6 +139,12 @@ func holdMany(ctx context.Context, t *target, names []string, hold func() error)
 	if cost.closing, err = t.measure(ctx, c.Client.Close); err != nil {
 		return cost, err
 	}
+	_ = c.Close() // the buffers of its connections are no cost of the names
+	left, err := size(ctx)
+	if err != nil {
+		return cost, err
+	}
+	cost.held, cost.released = full.growth(empty, len(names)), left.growth(empty, len(names))
 	cost.checking, err = t.measure(ctx, func() error { return t.expect(ctx, names, false) })
 	return cost, err
 }
@@ -221,5 +276,15 @@ func writeHeld(w io.Writer, costs []heldCost) error {
 	row("Close: requests", func(c heldCost) string { return thousands(int(c.closing.requests)) })
 	row("Close: round trips", func(c heldCost) string { return thousands(int(c.closing.roundTrips)) })
 	row("time to check that all are free", func(c heldCost) string { return dur(c.checking.took) })
+	row("server memory per held lock, bytes", func(c heldCost) string { return heldGrowth(c.held.memory) })
+	row("server memory per released name, bytes", func(c heldCost) string { return heldGrowth(c.released.memory) })
+	row("database per held lock, bytes", func(c heldCost) string { return heldGrowth(c.held.database) })
+	row("database per released name, bytes", func(c heldCost) string { return heldGrowth(c.released.database) })
+	row("clients with one lock each", func(c heldCost) string { return thousands(c.clients.n) })
+	row("clients: connections of each", func(c heldCost) string { return heldGrowth(c.clients.each.sockets) })
+	row("clients: server memory for each, bytes", func(c heldCost) string { return heldGrowth(c.clients.each.memory) })
+	row("clients: requests/s", func(c heldCost) string { return c.clients.holding.perSecond(c.clients.holding.requests) })
+	row("clients: server CPU", func(c heldCost) string { return c.clients.holding.ofCore(c.clients.holding.serverCPU) })
+	row("no clients: server CPU", func(c heldCost) string { return c.clients.idle.ofCore(c.clients.idle.serverCPU) })
 	return table.Flush()
 }
