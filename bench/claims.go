@@ -41,20 +41,18 @@ var textbookRows = []dimension{
 	},
 	{
 		name:   "performance",
-		how:    fmt.Sprintf("%d goroutines share one client and use one lock each; a cycle is one Lock and one Unlock; ± is half the range of the rounds", manyContenders),
+		how:    fmt.Sprintf("the highest rate of 1, %d, %d and %d goroutines that share one client and use one lock each; a cycle is one Lock and one Unlock, and counts as two queries; ± is half the range of the rounds", fewContenders, manyContenders, mostContenders),
 		claims: map[string]string{"redis": "100k+ QPS, ten times ZooKeeper", "zookeeper": "low: each write needs a majority (Q6: 10k QPS)", "etcd": "medium"},
 		cell: func(r *Result, all *comparison) Cell {
 			figure := func(l Load) string {
 				s := count(l.CyclesPerSecond) + " cycles/s" + spread(l.Rates)
-				if l.RequestsPerCycle > 0 {
-					s += fmt.Sprintf(", %s requests/s", count(l.qps()))
-				}
+				s += fmt.Sprintf(", %d callers", l.Contenders)
 				if bound := l.Cores.bound(r.Backend, all.cores); bound != "" {
 					s += ", bound by " + bound
 				}
 				return s
 			}
-			return ofBoth(r, r.Plain.Many, r.Many, figure, func(l Load) Cell { return all.judgeThroughput(r, l) })
+			return ofBoth(r, peak(r.Plain.byCallers()), peak(r.byCallers()), figure, func(l Load) Cell { return all.judgeThroughput(r, l) })
 		},
 	},
 	{
@@ -194,15 +192,36 @@ var uses = map[string]string{
 	"etcd":      "locks that must survive the loss of a server",
 }
 
-// qps returns the requests per second.
-func (l Load) qps() float64 { return l.CyclesPerSecond * l.RequestsPerCycle }
+// qps returns the calls of Lock and Unlock per second.
+func (l Load) qps() float64 { return 2 * l.CyclesPerSecond }
 
-// redisOverZooKeeper returns the ratio of the plain recipes' requests per second, or 0.
+// byCallers returns the loads in which each caller has a name of its own.
+func (r *Result) byCallers() []Outcome[Load] { return []Outcome[Load]{r.Alone, r.Few, r.Many, r.Most} }
+func (p Plain) byCallers() []Outcome[Load]   { return []Outcome[Load]{p.Alone, p.Few, p.Many, p.Most} }
+
+// peak returns the fastest of the loads of byCallers. If one of them has failed, it returns that one,
+// since it might have been the fastest. One caller alone does not tell what a server can do.
+func peak(loads []Outcome[Load]) (best Outcome[Load]) {
+	for _, l := range loads[1:] {
+		if l.Failure != "" || len(l.Value.Violations) > 0 {
+			return l
+		}
+		if l.Ran && l.Value.CyclesPerSecond > best.Value.CyclesPerSecond {
+			best = l
+		}
+	}
+	if best.Ran && valid(loads[0]) && loads[0].Value.CyclesPerSecond > best.Value.CyclesPerSecond {
+		return loads[0]
+	}
+	return best
+}
+
+// redisOverZooKeeper returns the ratio of the plain recipes' rates, or 0.
 func (c *comparison) redisOverZooKeeper() float64 {
-	if c.speed("redis") == 0 || c.speed("zookeeper") == 0 || c.results["zookeeper"].Plain.Many.Value.qps() == 0 {
+	if c.speed("zookeeper") == 0 {
 		return 0
 	}
-	return c.results["redis"].Plain.Many.Value.qps() / c.results["zookeeper"].Plain.Many.Value.qps()
+	return c.speed("redis") / c.speed("zookeeper")
 }
 
 // judgeThroughput judges the ratio of the claimed rates. The rates themselves say more about the
@@ -216,13 +235,13 @@ func (c *comparison) judgeThroughput(r *Result, l Load) Cell {
 	case !ok:
 		return Cell{}
 	case ratio == 0:
-		return Cell{Verdict: NotComparable, Reason: "needs the requests of Redis and ZooKeeper in the same run"}
+		return Cell{Verdict: NotComparable, Reason: "needs Redis and ZooKeeper in the same run"}
 	}
 	claimed := qpsClaims["redis"].Lo / qpsClaims["zookeeper"].Lo
 	verdict, _ := span{claimed, infinity}.judge(ratio)
 	_, how := claim.judge(l.qps())
-	return Cell{Verdict: verdict, Reason: fmt.Sprintf("the verdict is on the ratio, claimed as %.0f or more: Redis answers %s times as many requests as ZooKeeper; the rate itself is %s, on %d cores that clients and servers share",
-		claimed, factor(ratio), how, c.cores)}
+	return Cell{Verdict: verdict, Reason: fmt.Sprintf("the verdict is on the ratio, claimed as %.0f or more: Redis is %s times as fast as ZooKeeper; %s QPS is %s, on %d cores that clients and servers share",
+		claimed, factor(ratio), count(l.qps()), how, c.cores)}
 }
 
 // medians formats the median at each distance.

@@ -20,14 +20,14 @@ var impliedRows = []dimension{
 			if !slices.Contains(claimed, r.Backend) {
 				return Cell{Verdict: NotComparable, Reason: "the textbook ranks only Redis, etcd and ZooKeeper"}
 			}
-			return ofLoad(r, r.Plain.Many, func(l Load) Cell { return all.rank(r) })
+			return ofLoad(r, peak(r.Plain.byCallers()), func(l Load) Cell { return all.rank(r) })
 		},
 	},
 	{
-		name: "CPU",
-		how:  "cores in use in the row performance, and how many were idle while a process waited for the disk; CPU time of all servers for each cycle",
+		name: "cost",
+		how:  "cores in use in the row performance, and how many were idle while a process waited for the disk; CPU time of all servers and requests for each cycle; distlock lets concurrent calls share a request on etcd",
 		cell: func(r *Result, _ *comparison) Cell {
-			return ofBoth(r, r.Plain.Many, r.Many, func(l Load) string {
+			return ofBoth(r, peak(r.Plain.byCallers()), peak(r.byCallers()), func(l Load) string {
 				c := l.Cores
 				switch {
 				case c.Client == 0:
@@ -35,7 +35,8 @@ var impliedRows = []dimension{
 				case c.Servers == 0:
 					return fmt.Sprintf("client %.2f, idle %.2f", c.Client, c.Idle)
 				}
-				return fmt.Sprintf("client %.2f, servers %.2f, idle %.2f (disk %.2f); %s per cycle", c.Client, c.Servers, c.Idle, c.Disk, dur(l.serverCPU()))
+				return fmt.Sprintf("client %.2f, servers %.2f, idle %.2f (disk %.2f); %s and %.2g requests per cycle",
+					c.Client, c.Servers, c.Idle, c.Disk, dur(l.serverCPU()), l.RequestsPerCycle)
 			}, nil)
 		},
 	},
@@ -44,7 +45,7 @@ var impliedRows = []dimension{
 		how:  fmt.Sprintf("cycles/s of 1, %d, %d and %d goroutines with one lock each", fewContenders, manyContenders, mostContenders),
 		cell: func(r *Result, _ *comparison) Cell {
 			return ofLoad(r, r.Most, func(Load) Cell {
-				return Cell{Figure: both(sweep(r.Plain.Alone, r.Plain.Few, r.Plain.Many, r.Plain.Most), sweep(r.Alone, r.Few, r.Many, r.Most))}
+				return Cell{Figure: both(sweep(r.Plain.byCallers()), sweep(r.byCallers()))}
 			})
 		},
 	},
@@ -227,7 +228,7 @@ func (l Load) serverCPU() time.Duration {
 	return time.Duration(l.Cores.Servers / l.CyclesPerSecond * float64(time.Second))
 }
 
-func sweep(loads ...Outcome[Load]) string {
+func sweep(loads []Outcome[Load]) string {
 	if !slices.ContainsFunc(loads, valid) {
 		return ""
 	}
@@ -242,24 +243,18 @@ func sweep(loads ...Outcome[Load]) string {
 	return strings.Join(rates, " / ")
 }
 
-// writeLimit calls writes the bottleneck if reads are at least twice as fast.
+// writeLimit calls writes the bottleneck if reads are faster.
 func writeLimit(r *Result, reads Load) Cell {
-	loads := slices.DeleteFunc([]Outcome[Load]{r.Plain.Alone, r.Plain.Few, r.Plain.Many, r.Plain.Most}, func(o Outcome[Load]) bool { return !valid(o) })
-	if len(loads) == 0 {
-		return ofLoad(r, r.Plain.Most, nil)
-	}
-	var peak float64
-	for _, l := range loads {
-		peak = max(peak, l.Value.CyclesPerSecond)
-	}
-	knee := loads[slices.IndexFunc(loads, func(l Outcome[Load]) bool { return l.Value.CyclesPerSecond >= 0.8*peak })].Value.Contenders
-	ratio := reads.CyclesPerSecond / (2 * peak)
-	c := Cell{
-		Figure: fmt.Sprintf("%s writes/s, from %d callers on; %s reads/s", count(2*peak), knee, count(reads.CyclesPerSecond)),
-		Reason: fmt.Sprintf("the servers answer %.1f times as many reads as writes; from 2 on, writes count as the bottleneck", ratio),
-	}
-	c.Verdict = verdictOn(ratio >= 2, near(ratio, 2))
-	return c
+	loads := r.Plain.byCallers()
+	return ofLoad(r, peak(loads), func(best Load) Cell {
+		knee := slices.IndexFunc(loads, func(l Outcome[Load]) bool { return valid(l) && l.Value.qps() >= 0.8*best.qps() })
+		ratio := reads.CyclesPerSecond / best.qps()
+		return Cell{
+			Figure:  fmt.Sprintf("%s writes/s, from %d callers on; %s reads/s", count(best.qps()), loads[knee].Value.Contenders, count(reads.CyclesPerSecond)),
+			Verdict: verdictOn(ratio > 1, near(ratio, 1)),
+			Reason:  fmt.Sprintf("the servers answer %.1f times as many reads as writes", ratio),
+		}
+	})
 }
 
 func percentiles(o Outcome[Latency]) string {

@@ -52,7 +52,7 @@ func (r *Report) intro() []string {
 		clients = append(clients, path+" "+s.Clients[path])
 	}
 	if s.Fsync > 0 {
-		lines = append(lines, fmt.Sprintf("writing 4 KiB to the servers' disk with fsync takes %s (median)", dur(s.Fsync)))
+		lines = append(lines, fmt.Sprintf("writing 4 KiB to the temporary directory with fsync takes %s (median)", dur(s.Fsync)))
 	}
 	if len(clients) > 0 {
 		lines = append(lines, "client libraries: "+strings.Join(clients, ", "))

@@ -156,10 +156,10 @@ func ofFailover(r *Result, cell func(Failover) Cell) Cell {
 // lines returns the number of lines of r's backend.
 func (r *Result) lines() int { return r.Code.Own + r.Code.Lua + r.Code.Shared }
 
-// speed returns the cycles/s of a backend's plain recipe, or 0.
+// speed returns the highest cycles/s of a backend's plain recipe, or 0.
 func (c *comparison) speed(backend string) float64 {
-	if r := c.results[backend]; r != nil && valid(r.Plain.Many) {
-		return r.Plain.Many.Value.CyclesPerSecond
+	if r := c.results[backend]; r != nil && valid(peak(r.Plain.byCallers())) {
+		return peak(r.Plain.byCallers()).Value.CyclesPerSecond
 	}
 	return 0
 }

@@ -43,7 +43,8 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		}
 	}
 	r.report.Setup.Provider = r.servers.name()
-	if r.report.Setup.Provider == "processes" { // these servers keep their data in os.TempDir
+	// Processes keep their data in os.TempDir. The volumes of containers are usually on the same disk.
+	if p := r.report.Setup.Provider; p == "processes" || p == "containers" {
 		// Measure this after the workloads, when the servers no longer write to the disk.
 		if r.report.Setup.Fsync, err = fsyncTime(os.TempDir()); err != nil {
 			r.progress.say("fsync: %v", err)

@@ -25,7 +25,7 @@ type Setup struct {
 	Load     string        `json:"load"` // load average of the last minute before the run
 	Go       string        `json:"go"`
 	Revision string        `json:"revision,omitempty"` // revision of this module, if known
-	Fsync    time.Duration `json:"fsync_ns,omitempty"` // median time to sync a small write to the servers' disk; 0 if unknown
+	Fsync    time.Duration `json:"fsync_ns,omitempty"` // median time to sync a small write in os.TempDir; 0 if unknown or if the servers are external
 
 	Provider string            `json:"provider"` // provider of the servers: containers, processes, external or none
 	Clients  map[string]string `json:"clients"`  // client libraries and versions

@@ -41,12 +41,12 @@ var briefs = []brief{
 		}}},
 	},
 	{
-		fmt.Sprintf("cycles of Lock and Unlock per second, %d callers with a name each", manyContenders),
+		fmt.Sprintf("most cycles of Lock and Unlock per second, up to %d callers with a name each", mostContenders),
 		map[string]string{"redis": "100k+ QPS, 10 × ZK", "zookeeper": "low: 10k QPS", "etcd": "medium"},
 		[]briefLine{
-			{"recipe", func(r *Result, _ *comparison) string { return ifValid(r.Plain.Many, rate) }},
+			{"recipe", func(r *Result, _ *comparison) string { return ifValid(peak(r.Plain.byCallers()), rate) }},
 			{"  in QPS", func(r *Result, all *comparison) string {
-				return ifValid(r.Plain.Many, func(l Load) string {
+				return ifValid(peak(r.Plain.byCallers()), func(l Load) string {
 					if ratio := all.redisOverZooKeeper(); r.Backend == "redis" && ratio > 0 {
 						return fmt.Sprintf("%s, %s × ZK", count(l.qps()), factor(ratio))
 					}
@@ -54,9 +54,9 @@ var briefs = []brief{
 				})
 			}},
 			{"  limit", func(r *Result, all *comparison) string {
-				return ifValid(r.Plain.Many, func(l Load) string { return l.Cores.bound(r.Backend, all.cores) })
+				return ifValid(peak(r.Plain.byCallers()), func(l Load) string { return l.Cores.bound(r.Backend, all.cores) })
 			}},
-			{"distlock", func(r *Result, _ *comparison) string { return ifValid(r.Many, rate) }},
+			{"distlock", func(r *Result, _ *comparison) string { return ifValid(peak(r.byCallers()), rate) }},
 		},
 	},
 	{

@@ -209,7 +209,7 @@ func TestWriteLimit(t *testing.T) {
 	r.Plain.Few.set(Load{Contenders: 8, CyclesPerSecond: 700}, nil)
 	r.Plain.Many.set(Load{Contenders: 64, CyclesPerSecond: 900}, nil)
 	r.Plain.Most.set(Load{Contenders: 256, CyclesPerSecond: 1000}, nil)
-	for reads, want := range map[float64]Verdict{8000: Reproduced, 2500: Differs} {
+	for reads, want := range map[float64]Verdict{8000: Reproduced, 1500: Differs} {
 		if got := writeLimit(r, Load{CyclesPerSecond: reads}); got.Verdict != want || !strings.HasPrefix(got.Figure, "2,000 writes/s, from 64 callers") {
 			t.Errorf("%v reads/s: %+v", reads, got)
 		}

@@ -238,10 +238,11 @@ func (c *ctr) run(ctx context.Context) error {
 		return err
 	}
 	req := testcontainers.ContainerRequest{
-		Image:  c.c.images[c.spec.kind],
-		Name:   fmt.Sprintf("distlock-%d-%s", c.spec.port, c.spec.name),
-		Labels: map[string]string{labelKey: c.c.slot.dir},
-		Env:    map[string]string{"JVMFLAGS": c.spec.jvm},
+		Image:          c.c.images[c.spec.kind],
+		Name:           fmt.Sprintf("distlock-%d-%s", c.spec.port, c.spec.name),
+		Labels:         map[string]string{labelKey: c.c.slot.dir},
+		Env:            map[string]string{"JVMFLAGS": c.spec.jvm},
+		ConfigModifier: func(c *container.Config) { c.WorkingDir = "/data" },
 		HostConfigModifier: func(h *container.HostConfig) {
 			h.NetworkMode = c.c.network
 			// Writes to the container's own file system can be several times slower.

@@ -144,7 +144,13 @@ func (e *zkEnsemble) cut(member int) (heal func()) {
 // conf returns the configuration file of one member.
 func (e *zkEnsemble) conf(i int, dir string) string {
 	var c strings.Builder
-	fmt.Fprintf(&c, "dataDir=%s/data\n", dir)
+	data := dir + "/data"
+	if dir == "" {
+		// In a container, this is the working directory. ZooKeeper looks up the path of its log for
+		// each write. If that path crosses a root file system in user space, the rate halves.
+		data = "./"
+	}
+	fmt.Fprintf(&c, "dataDir=%s\n", data)
 	fmt.Fprintf(&c, "clientPort=%d\nclientPortAddress=127.0.0.1\n", e.client[i])
 	fmt.Fprintf(&c, "tickTime=%d\ninitLimit=8\nsyncLimit=4\n", e.o.tick/time.Millisecond)
 	c.WriteString("maxClientCnxns=0\nadmin.enableServer=false\n4lw.commands.whitelist=*\n")

@@ -1,0 +1,151 @@
+package bench
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+var publish = flag.String("publish", "", "report.json `file` whose figures TestPublished writes into the README and the docs")
+
+// TestPublished checks that the figures in the README and the docs are those of the published
+// report. With -publish, it replaces both.
+func TestPublished(t *testing.T) {
+	source := "../docs/comparison.json"
+	if *publish != "" {
+		source = *publish
+	}
+	r := readReport(t, source)
+	files := map[string]string{
+		"../docs/comparison.json": render(t, r.WriteJSON),
+		"../docs/comparison.md":   render(t, r.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). [benchmark.md](benchmark.md) has the method.\n",
+		"../docs/comparison.svg":  render(t, r.writeReadmeChart),
+	}
+	for _, name := range []string{"../README.md", "../docs/choosing.md"} {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files[name] = measuredBlock.ReplaceAllStringFunc(string(text), func(block string) string {
+			name := measuredBlock.FindStringSubmatch(block)[1]
+			if publishedTables[name] == nil {
+				t.Fatalf("there is no table %q", name)
+			}
+			return fmt.Sprintf("<!-- begin measured: %s -->\n%s<!-- end measured -->", name, publishedTable(r, name))
+		})
+	}
+	for name, want := range files {
+		if *publish != "" {
+			if err := os.WriteFile(name, []byte(want), 0o644); err != nil {
+				t.Error(err)
+			}
+		} else if got, err := os.ReadFile(name); string(got) != want {
+			t.Errorf("%s is out of date (%v); run go test ./bench -run TestPublished -publish %s", name, err, source)
+		}
+	}
+}
+
+// readReport reads a complete report, and judges its results by today's rules.
+func readReport(t *testing.T, name string) *Report {
+	data, err := os.ReadFile(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var r Report
+	if err := json.Unmarshal(data, &r); err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
+	r.Table = compare(r.Results, r.Setup.Cores)
+	if r.Err() != nil || len(r.Results) != len(Default) {
+		t.Fatalf("%s must be a complete run of %v: %v", name, Default, r.Err())
+	}
+	for _, row := range r.Table {
+		if i := slices.IndexFunc(row.Cells, func(c Cell) bool { return c.Verdict == NotMeasured }); i >= 0 {
+			t.Fatalf("%s lacks %s of %s: %s", name, row.Dimension, row.Cells[i].Backend, row.Cells[i].Reason)
+		}
+	}
+	return &r
+}
+
+var measuredBlock = regexp.MustCompile(`(?s)<!-- begin measured: (\w+) -->.*?<!-- end measured -->`)
+
+type publishedRow struct {
+	label  string
+	figure func(*Result) string
+}
+
+var (
+	manyNames  = publishedRow{"cycles/s, many names", func(r *Result) string { return rate(peak(r.byCallers()).Value) }}
+	oneName    = publishedRow{"cycles/s, 8 clients on one name", func(r *Result) string { return rate(r.Hot.Value) }}
+	timeToLock = publishedRow{"time to lock, with 0 / 1 / 5 ms added to a round trip", func(r *Result) string { return r.Latency.medians() }}
+	twoHolders = publishedRow{"two holders when a server dies", func(r *Result) string {
+		if f := r.Failover.Value; r.Failover.Ran {
+			return fmt.Sprintf("for %s after a failover", dur(median(f.Following)))
+		}
+		return "no"
+	}}
+	afterCrash = publishedRow{"lock free after its holder's crash", func(r *Result) string { return dur(r.Crash.Value.median()) }}
+)
+
+// region is the round trip between two regions that docs/choosing.md calculates with.
+const region = 70 * time.Millisecond
+
+// roundTrips returns how many round trips Lock takes one after another.
+func roundTrips(r *Result) float64 {
+	return float64(r.Latency.Far.Value.Acquire.P50-r.Latency.Near.Value.Acquire.P50) / float64(distances[1].added-distances[0].added)
+}
+
+func acrossRegions(r *Result) time.Duration {
+	return r.Latency.Far.Value.Acquire.P50 + time.Duration(roundTrips(r)*float64(region-distances[1].added))
+}
+
+var publishedTables = map[string][]publishedRow{
+	"summary": {manyNames, oneName, timeToLock, afterCrash, twoHolders},
+	"safety": {
+		twoHolders,
+		{"holder that is cut off is told before a rival gets in, by at least", func(r *Result) string { return dur(-slices.Max(r.Partition.Value.overlaps())) }},
+		{"longest call after a server is killed", func(r *Result) string {
+			k := r.Killed.Value
+			if longest := dur(slices.Max(slices.Concat(k.Renewal, k.Release, k.Handoff, k.Lock))); r.Servers > 1 {
+				return longest
+			}
+			return "until it is back"
+		}},
+		afterCrash,
+	},
+	"speed": {manyNames, oneName, timeToLock, {"CPU time of all servers for a cycle", func(r *Result) string { return dur(peak(r.byCallers()).Value.serverCPU()) }}},
+	"regions": {
+		{"round trips of Lock, measured", func(r *Result) string { return fmt.Sprintf("%.1f", roundTrips(r)) }},
+		{"time to lock at 70 ms, calculated", func(r *Result) string { return dur(acrossRegions(r)) }},
+		{"cycles/s of one caller, if Unlock takes as long", func(r *Result) string { return fmt.Sprintf("%.1f", 0.5/acrossRegions(r).Seconds()) }},
+	},
+}
+
+func publishedTable(r *Report, name string) string {
+	var b strings.Builder
+	line := func(row publishedRow) {
+		b.WriteString("| " + row.label + " |")
+		for _, res := range r.Results {
+			b.WriteString(" " + row.figure(res) + " |")
+		}
+		b.WriteByte('\n')
+	}
+	line(publishedRow{"distlock on", func(r *Result) string { return title(r.Backend) }})
+	line(publishedRow{"---", func(*Result) string { return "---" }})
+	for _, row := range publishedTables[name] {
+		line(row)
+	}
+	switch s := r.Setup; name {
+	case "summary":
+		fmt.Fprintf(&b, "\nA cycle is one Lock and one Unlock. Clients and servers ran on one machine, the servers as %s.\nThey shared %d cores (%s). The TTL in the last two rows is %v.\n", s.Provider, s.Cores, s.CPU, s.CrashTTL)
+	case "safety":
+		fmt.Fprintf(&b, "\nThe TTL is %v, and %v in the third row.\n", s.CrashTTL, s.TTL)
+	}
+	return b.String()
+}
