@@ -140,7 +140,7 @@ vuln: $(GOVULNCHECK) ## Check for known vulnerabilities (needs access to the Go 
 
 .PHONY: images
 images: ## Build the missing container images without a registry (REBUILD=1 builds all again)
-	@$(GO) run $(TESTBED)/cmd/testbed images
+	@DISTLOCK_IMAGE_BASE=$(or $(DISTLOCK_IMAGE_BASE),$(BASE)) $(GO) run $(TESTBED)/cmd/testbed images
 
 .PHONY: fmt
 fmt: ## Format the Go files

@@ -156,7 +156,11 @@ var textbookRows = []dimension{
 				if r.Code.Own > 0 {
 					library += ", " + thousands(r.lines()) + " lines"
 				}
-				c := ofLoad(r, r.Plain.Hot, func(l Load) Cell { return judgeComplexity(r.Backend, l.RequestsPerCycle) })
+				judged := r.Plain.Hot
+				if r.Backend == "redis" { // its waiters only repeat the one command, the more often the slower the holder
+					judged = r.Plain.Alone
+				}
+				c := ofLoad(r, judged, func(l Load) Cell { return judgeComplexity(r.Backend, l.RequestsPerCycle) })
 				c.Figure = both(requestsPerCycle(r.Plain.Alone, r.Plain.Hot), library)
 				return c
 			})
@@ -199,11 +203,11 @@ func (l Load) qps() float64 { return 2 * l.CyclesPerSecond }
 func (r *Result) byCallers() []Outcome[Load] { return []Outcome[Load]{r.Alone, r.Few, r.Many, r.Most} }
 func (p Plain) byCallers() []Outcome[Load]   { return []Outcome[Load]{p.Alone, p.Few, p.Many, p.Most} }
 
-// peak returns the fastest of the loads of byCallers. If one of them has failed, it returns that one,
+// peak returns the fastest of the loads of byCallers. If one of them has no figure, it returns that one,
 // since it might have been the fastest. One caller alone does not tell what a server can do.
 func peak(loads []Outcome[Load]) (best Outcome[Load]) {
 	for _, l := range loads[1:] {
-		if l.Failure != "" || len(l.Value.Violations) > 0 {
+		if l.Failure != "" || l.Skipped != "" || len(l.Value.Violations) > 0 {
 			return l
 		}
 		if l.Ran && l.Value.CyclesPerSecond > best.Value.CyclesPerSecond {
@@ -260,8 +264,8 @@ func (l Latencies) medians() string {
 	return strings.Join(parts, " / ") + " ms"
 }
 
-// judgeLatency asks whether the claim holds on a network with a round trip between 1 and 5 ms,
-// since the textbook does not name its network.
+// judgeLatency judges the claim at a round trip of 2 ms. The textbook does not name its network, but
+// its 1 to 3 ms for Redis are one round trip.
 func judgeLatency(r *Result) Cell {
 	claim, ok := latencyClaims[r.Backend]
 	if !ok {
@@ -271,8 +275,9 @@ func judgeLatency(r *Result) Cell {
 	return outcome(r, l.Near, nil, func(near Latency) Cell {
 		return outcome(r, l.Far, nil, func(far Latency) Cell {
 			ms := func(l Latency) float64 { return float64(l.Acquire.P50) / float64(time.Millisecond) }
-			c, how := claim.latency(claim.closest(span{ms(near), ms(far)}))
-			c.Reason = fmt.Sprintf("the textbook names no network; with a round trip between 1 and 5 ms, the plain recipe is %s", how)
+			at2ms := ms(near) + (ms(far)-ms(near))/4
+			c, how := claim.latency(at2ms)
+			c.Reason = fmt.Sprintf("at the round trip of 2 ms that the claim for Redis implies, the plain recipe would take %.1f ms, which is %s", at2ms, how)
 			if !near.Members && !onRedis(r.Backend) {
 				c.Reason += "; no time was added between the external servers"
 			}
@@ -292,7 +297,7 @@ func requestsPerCycle(free, contended Outcome[Load]) string {
 	return fmt.Sprintf("%.1f / %.1f requests", free.Value.RequestsPerCycle, contended.Value.RequestsPerCycle)
 }
 
-// judgeComplexity calls a recipe simple if even a contended cycle is little more than one request to
+// judgeComplexity calls a recipe simple if a cycle is little more than one request to
 // lock and one to unlock.
 func judgeComplexity(backend string, requestsPerCycle float64) Cell {
 	if requestsPerCycle == 0 {

@@ -61,7 +61,7 @@ func meanCores(all []Cores) (m Cores) {
 func (c Cores) bound(backend string, cores int) string {
 	const full = 0.75 // a resource that is this busy has a queue
 	used := c.Client + c.Servers
-	saturated := used >= full*float64(cores) || c.Idle <= (1-full)*float64(cores)
+	saturated := c.Idle <= (1-full)*float64(cores)
 	switch {
 	case c.Client == 0:
 		return ""

@@ -63,13 +63,13 @@ var impliedRows = []dimension{
 		cell: func(r *Result, _ *comparison) Cell {
 			return outcome(r, r.Latency.Direct, nil, func(l Latency) Cell {
 				return Cell{Figure: both(percentiles(r.Plain.Latency.Direct), percentiles(r.Latency.Direct)) +
-					fmt.Sprintf("\n%s calls at %s/s", thousands(int(l.Acquire.Count)), count(l.Rate))}
+					fmt.Sprintf("\n%s calls at %s/s, which began %s late", thousands(int(l.Acquire.Count)), count(l.Rate), dur(l.Late))}
 			})
 		},
 	},
 	{
 		name: "contended lock",
-		how:  fmt.Sprintf("%d clients compete for one lock", hotContenders),
+		how:  fmt.Sprintf("%d clients compete for one lock; a waiter of etcd's plain recipe watches from a past revision, which the server serves only every 100 ms", hotContenders),
 		cell: func(r *Result, _ *comparison) Cell { return ofBoth(r, r.Plain.Hot, r.Hot, contended, nil) },
 	},
 	{
@@ -139,7 +139,10 @@ var impliedRows = []dimension{
 				return ofFailover(r, doubleHold)
 			}
 			return ofRecovery(r, r.Killed, func(rec Recovery) Cell {
-				return Cell{Figure: fmt.Sprintf("none: a rival was refused for %d of %d locks", recoveryClients-rec.Lost, recoveryClients)}
+				if rec.Lost > 0 {
+					return Cell{Figure: fmt.Sprintf("unknown: %d of %d locks were lost", rec.Lost, recoveryClients)}
+				}
+				return Cell{Figure: fmt.Sprintf("none: all %d locks were kept", recoveryClients)}
 			})
 		},
 	},

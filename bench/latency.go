@@ -14,6 +14,7 @@ type Latency struct {
 	Rate    float64         `json:"calls_per_second"`
 	Acquire Quantiles       `json:"acquire"`    // from the intended start of a call until it returned
 	Medians []time.Duration `json:"medians_ns"` // median of each round
+	Late    time.Duration   `json:"late_ns"`    // median of the part of Acquire before the call began
 
 	// Members is set if the added time also applied between the servers.
 	Members bool `json:"between_members,omitempty"`
@@ -23,8 +24,8 @@ type Latency struct {
 // should have started. So a stall of the server counts for every call that it holds up, and not
 // only for the first one.
 type openLoop struct {
-	lock      lockFunc
-	rate      float64 // calls per second
+	lockers   []lockFunc // take turns
+	rate      float64    // calls per second
 	duration  time.Duration
 	opTimeout time.Duration // limit of a call, from its intended start
 }
@@ -33,45 +34,52 @@ type openLoop struct {
 // and that wait counts.
 const openNames = 32
 
-// round returns the latency of each call.
-func (o openLoop) round(ctx context.Context) ([]time.Duration, error) {
+// openLockers is the number of clients. ZooKeeper answers the requests of one client in order, so
+// with a single client, a call would also wait for the writes of other calls.
+const openLockers = 6
+
+// A timing says when a call of Lock began and returned, counted from its intended start.
+type timing struct{ began, returned time.Duration }
+
+func (o openLoop) round(ctx context.Context) ([]timing, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	free := make(chan string, openNames)
 	for _, name := range numbered("bench", openNames) {
 		free <- name
 	}
-	call := func(intended time.Time) (took time.Duration) {
+	call := func(i int, intended time.Time) (t timing) {
 		ctx, cancel := context.WithDeadline(ctx, intended.Add(o.opTimeout))
 		defer cancel()
 		name := <-free
 		defer func() { free <- name }()
-		lk, err := o.lock(ctx, name)
-		took = time.Since(intended)
+		t.began = time.Since(intended)
+		lk, err := o.lockers[i%len(o.lockers)](ctx, name)
+		t.returned = time.Since(intended)
 		if err == nil {
 			err = lk.Unlock()
 		}
 		if err != nil {
 			stop(err)
 		}
-		return took
+		return t
 	}
 
 	// The first call for a name is slow: it opens connections and creates nodes.
 	var wg sync.WaitGroup
-	for range openNames {
-		wg.Go(func() { call(time.Now()) })
+	for i := range openNames {
+		wg.Go(func() { call(i, time.Now()) })
 	}
 	if !waitFor(&wg, 2*o.opTimeout) {
 		return nil, errHung
 	}
 
-	times := make([]time.Duration, max(1, int(o.rate*o.duration.Seconds())))
+	times := make([]timing, max(1, int(o.rate*o.duration.Seconds())))
 	start := time.Now()
 	for i := 0; i < len(times) && ctx.Err() == nil; i++ {
 		intended := start.Add(time.Duration(float64(i+1) / o.rate * float64(time.Second)))
 		pace.Until(intended)
-		wg.Go(func() { times[i] = call(intended) })
+		wg.Go(func() { times[i] = call(i, intended) })
 	}
 	if !waitFor(&wg, 2*o.opTimeout) {
 		return nil, errHung
@@ -91,12 +99,17 @@ func waitFor(wg *sync.WaitGroup, limit time.Duration) bool {
 	}
 }
 
-// addRound adds the latencies of one round. all contains those of the earlier rounds.
-func (l *Latency) addRound(all *recorder, times []time.Duration) {
-	round := newRecorder()
-	for _, d := range times {
-		round.add(d)
+// addRound adds the calls of one round. all contains those of all rounds so far.
+func (l *Latency) addRound(round, all []timing) {
+	quantiles := func(calls []timing) (began, returned Quantiles) {
+		b, r := newRecorder(), newRecorder()
+		for _, c := range calls {
+			b.add(c.began)
+			r.add(c.returned)
+		}
+		return b.quantiles(), r.quantiles()
 	}
-	all.merge(round)
-	l.Acquire, l.Medians = all.quantiles(), append(l.Medians, round.quantiles().P50)
+	_, ofRound := quantiles(round)
+	began, returned := quantiles(all)
+	l.Acquire, l.Late, l.Medians = returned, began.P50, append(l.Medians, ofRound.P50)
 }

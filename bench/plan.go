@@ -25,14 +25,13 @@ var expected = map[string]struct{ start, warmup, recovery time.Duration }{
 
 // plan adds a Result for each backend to the report, and returns the jobs that fill them.
 func (r *runner) plan() (jobs []job) {
-	var subjects []*subject
 	for _, name := range r.cfg.Backends {
 		s := newSubject(name)
-		subjects, r.report.Results = append(subjects, s), append(r.report.Results, s.res)
+		r.subjects, r.report.Results = append(r.subjects, s), append(r.report.Results, s.res)
 	}
 	// inTurn adds a job for each backend: they share the CPU cores.
 	inTurn := func(what string, takes func(*subject) time.Duration, run func(context.Context, *subject)) {
-		for _, s := range subjects {
+		for _, s := range r.subjects {
 			jobs = append(jobs, job{step{s.res.Backend + ": " + what, takes(s)}, func(ctx context.Context) { run(ctx, s) }})
 		}
 	}
@@ -40,7 +39,7 @@ func (r *runner) plan() (jobs []job) {
 	together := func(what string, takes time.Duration, run func(context.Context, *subject)) {
 		jobs = append(jobs, job{step{"all: " + what, takes}, func(ctx context.Context) {
 			var wg sync.WaitGroup
-			for _, s := range subjects {
+			for _, s := range r.subjects {
 				if s.res.Backend != "memory" { // it has no servers, and its locks vanish with the process
 					wg.Go(func() { run(ctx, s) })
 				}

@@ -88,6 +88,9 @@ var (
 		if f := r.Failover.Value; r.Failover.Ran {
 			return fmt.Sprintf("for %s after a failover", dur(median(f.Following)))
 		}
+		if r.Killed.Value.Lost > 0 {
+			return "unknown"
+		}
 		return "no"
 	}}
 	afterCrash = publishedRow{"lock free after its holder's crash", func(r *Result) string { return dur(r.Crash.Value.median()) }}

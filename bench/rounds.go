@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -28,9 +29,9 @@ var closedLoops = []closedLoop{
 	{"callers", "8 locks", library, fewContenders, 1, fewContenders, false, func(r *Result) *Outcome[Load] { return &r.Few }},
 	{"callers", "8 locks, plain recipe", plain, fewContenders, 1, fewContenders, false, func(r *Result) *Outcome[Load] { return &r.Plain.Few }},
 	{"many", "many locks", library, manyContenders, 1, manyContenders, true, func(r *Result) *Outcome[Load] { return &r.Many }},
-	{"many", "many locks, plain recipe", plain, manyContenders, 1, manyContenders, true, func(r *Result) *Outcome[Load] { return &r.Plain.Many }},
-	{"callers", "256 locks", library, mostContenders, 1, mostContenders, false, func(r *Result) *Outcome[Load] { return &r.Most }},
-	{"callers", "256 locks, plain recipe", plain, mostContenders, 1, mostContenders, false, func(r *Result) *Outcome[Load] { return &r.Plain.Most }},
+	{"many", "many locks, plain recipe", plain, manyContenders, 1, manyContenders, false, func(r *Result) *Outcome[Load] { return &r.Plain.Many }},
+	{"callers", "256 locks", library, mostContenders, 1, mostContenders, true, func(r *Result) *Outcome[Load] { return &r.Most }},
+	{"callers", "256 locks, plain recipe", plain, mostContenders, 1, mostContenders, true, func(r *Result) *Outcome[Load] { return &r.Plain.Most }},
 	{"callers", "reads", reading, manyContenders, 1, manyContenders, false, func(r *Result) *Outcome[Load] { return &r.Reads }},
 	{"hot", "contended lock", library, hotContenders, hotContenders, 1, true, func(r *Result) *Outcome[Load] { return &r.Hot }},
 	{"hot", "contended lock, polling", polling, hotContenders, hotContenders, 1, false, func(r *Result) *Outcome[Load] { return &r.Polling }},
@@ -91,23 +92,20 @@ func (r *runner) round(ctx context.Context, s *subject, round int) {
 		o := openLoop{rate: s.res.Warmup.Value.openRate(directRate), duration: r.perRound(true)}
 		r.openRounds(ctx, s, s.target, o, round, func(l *Latencies) *Outcome[Latency] { return &l.Direct })
 	}
-	if s.res.Failure != "" {
-		s.dropUnfinished()
-	}
-	if round == rounds-1 && s.res.Failure == "" && s.backend == "zookeeper" && s.fault == nil {
-		if err := s.removePlainNodes(r.cfg.TTL); err != nil {
-			r.progress.say("zookeeper: remove %s: %v", plainPrefix, err)
-		}
-	}
 }
 
-// dropUnfinished withdraws the figures that lack a round.
+// dropUnfinished withdraws the figures that lack a round, after a failure or an interrupt.
 func (s *subject) dropUnfinished() {
+	why := cmp.Or(s.res.Failure, "the run was interrupted before the last round")
 	for out := range s.tallies {
-		out.Ran = out.Ran && len(out.Value.Rates) == rounds
+		if len(out.Value.Rates) < rounds {
+			out.Ran, out.Skipped = false, why
+		}
 	}
 	for out := range s.latencies {
-		out.Ran = out.Ran && len(out.Value.Medians) == rounds
+		if len(out.Value.Medians) < rounds {
+			out.Ran, out.Skipped = false, why
+		}
 	}
 }
 
@@ -120,7 +118,7 @@ func (r *runner) closedRound(ctx context.Context, t *target, l closedLoop, d tim
 	defer closeAll()
 	return load{
 		contenders: l.contenders, lockers: lockers, names: numbered("bench", l.names),
-		warmup: min(d/10, time.Second), duration: d, opTimeout: r.cfg.callLimit,
+		warmup: min(d/20, time.Second), duration: d, opTimeout: r.cfg.callLimit,
 		requests: t.requests, servers: t.servers,
 	}.round(ctx, sum)
 }
@@ -146,21 +144,19 @@ func (r *runner) openRounds(ctx context.Context, s *subject, t *target, o openLo
 		}
 		measure(ctx, r, s, out, func() (Latency, error) {
 			l := out.Value
-			lockers, closeAll, err := r.open(ctx, t, with, 1, round)
+			lockers, closeAll, err := r.open(ctx, t, with, openLockers, round)
 			if err != nil {
 				return l, err
 			}
 			defer closeAll()
-			o.lock, o.opTimeout = lockers[0], r.cfg.callLimit
-			times, err := o.round(ctx)
+			o.lockers, o.opTimeout = lockers, r.cfg.callLimit
+			calls, err := o.round(ctx)
 			if err = errors.Join(err, t.reachable(ctx)); err != nil {
 				return l, err
 			}
-			if s.latencies[out] == nil {
-				s.latencies[out] = newRecorder()
-			}
+			s.latencies[out] = append(s.latencies[out], calls...)
 			l.Rate, l.Members = o.rate, t.delaysMembers
-			l.addRound(s.latencies[out], times)
+			l.addRound(calls, s.latencies[out])
 			return l, nil
 		})
 	}
@@ -182,7 +178,7 @@ var distances = []struct {
 func (r *runner) distanceTime(s *subject) time.Duration {
 	d := 2 * time.Duration(len(distances)*rounds) * (r.perRound(false) + settle)
 	if !onRedis(s.res.Backend) {
-		d += expected[s.res.Backend].start + min(r.cfg.Warmup, 5*time.Second)
+		d += expected[s.res.Backend].start + min(r.cfg.Warmup, 3*time.Second)
 	}
 	return d
 }
@@ -193,7 +189,6 @@ func (r *runner) distance(ctx context.Context, s *subject) {
 		return
 	}
 	err := r.atDistances(ctx, s)
-	s.dropUnfinished()
 	if err != nil && ctx.Err() == nil {
 		r.progress.say("%s: %v", s.res.Backend, err)
 		for _, d := range distances {
@@ -220,8 +215,13 @@ func (r *runner) atDistances(ctx context.Context, s *subject) error {
 		}()
 	}
 	if second || !s.res.Warmup.Ran {
+		limit := r.perRound(true)
+		if s.backend == "zookeeper" {
+			limit = 2 * r.cfg.Duration
+		}
 		var err error
-		if warm, err = r.warmUp(ctx, t, min(r.cfg.Warmup, 2*r.cfg.Duration)); err != nil {
+		warm, err = r.warmUp(ctx, t, min(r.cfg.Warmup, limit))
+		if s.res.Warmup.Value.Violations = append(s.res.Warmup.Value.Violations, warm.Violations...); err != nil {
 			return err
 		}
 	}

@@ -36,6 +36,14 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		r.progress.next()
 		j.run(ctx)
 	}
+	for _, s := range r.subjects {
+		s.dropUnfinished()
+		if s.res.Backend == "zookeeper" && s.res.Failure == "" && s.target != nil && s.fault == nil {
+			if err := s.removePlainNodes(cfg.TTL); err != nil {
+				r.progress.say("zookeeper: remove %s: %v", plainPrefix, err)
+			}
+		}
+	}
 	if ctx.Err() != nil {
 		r.report.Interrupted = true
 		for _, res := range r.report.Results {
@@ -63,6 +71,7 @@ type runner struct {
 	servers  *servers
 	progress *progress
 	report   *Report
+	subjects []*subject
 }
 
 // Write shows the log of package testbed in the progress.
@@ -76,12 +85,12 @@ type subject struct {
 	*target
 	res *Result
 
-	tallies   map[*Outcome[Load]]*tally       // of the closed loops
-	latencies map[*Outcome[Latency]]*recorder // of the open loops
+	tallies   map[*Outcome[Load]]*tally      // of the closed loops
+	latencies map[*Outcome[Latency]][]timing // of the open loops
 }
 
 func newSubject(backend string) *subject {
-	s := &subject{res: &Result{Backend: backend}, tallies: map[*Outcome[Load]]*tally{}, latencies: map[*Outcome[Latency]]*recorder{}}
+	s := &subject{res: &Result{Backend: backend}, tallies: map[*Outcome[Load]]*tally{}, latencies: map[*Outcome[Latency]][]timing{}}
 	s.res.Code, _ = countCode(backend)
 	return s
 }

@@ -30,9 +30,9 @@ type Setup struct {
 	Provider string            `json:"provider"` // provider of the servers: containers, processes, external or none
 	Clients  map[string]string `json:"clients"`  // client libraries and versions
 
-	Duration time.Duration `json:"duration_ns"`  // duration of each closed loop, without its warm-up
-	TTL      time.Duration `json:"ttl_ns"`       // requested TTL, except in the crash workload
-	CrashTTL time.Duration `json:"crash_ttl_ns"` // requested TTL in the crash workload
+	Duration time.Duration `json:"duration_ns"`  // measured time of each main load, such as Result.Many
+	TTL      time.Duration `json:"ttl_ns"`       // requested TTL, except where CrashTTL applies
+	CrashTTL time.Duration `json:"crash_ttl_ns"` // requested TTL for crashes, partitions and the failover
 }
 
 func describe(date time.Time) Setup {

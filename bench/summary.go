@@ -161,7 +161,7 @@ func (r *Report) WriteSummary(w io.Writer) error {
 	// What went wrong comes first. The other reports have it in full.
 	footer := append(r.closing(), "recipe: the lock of the server's manual, without distlock. ±: half the range of three rounds.")
 	if room := max(2, summaryHeight-strings.Count(b.String(), "\n")); len(footer) > room {
-		footer = append(footer[:room-1], fmt.Sprintf("… and %d more lines in the full report.", len(footer)-room))
+		footer = append(footer[:room-1], fmt.Sprintf("… %d more in the full report.", len(footer)-room))
 	}
 	for _, text := range footer {
 		b.WriteString(clip(text, terminalWidth) + "\n")

@@ -179,6 +179,8 @@ func (t *target) requests(ctx context.Context) (int64, error) {
 // reachable returns an error if a server does not respond. A cluster may work without that
 // server, but its results would not be those of the described set-up.
 func (t *target) reachable(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
 	for i, s := range t.servers {
 		if err := s.Ping(ctx); err != nil {
 			return fmt.Errorf("server %d of %d: %w", i+1, len(t.servers), err)

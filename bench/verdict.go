@@ -83,9 +83,6 @@ func factor(r float64) string {
 	return fmt.Sprintf("%.0f", r)
 }
 
-// closest returns the value within measured that is closest to s.
-func (s span) closest(measured span) float64 { return max(measured.Lo, min(s.Lo, measured.Hi)) }
-
 // verdictOn returns the verdict on a claim that is no range.
 func verdictOn(holds, borderline bool) Verdict {
 	switch {

@@ -172,6 +172,7 @@ func TestLatencyVerdicts(t *testing.T) {
 	}{
 		{6 * ms, 25 * ms, Reproduced, ""},
 		{3 * ms, 90 * ms, Reproduced, ""},
+		{1 * ms, 9 * ms, Differs, faster},
 		{2 * ms, 3 * ms, Differs, faster},
 		{200 * ms, 300 * ms, Differs, slower},
 	} {

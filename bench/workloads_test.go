@@ -67,21 +67,21 @@ func TestOpenLoopCountsStall(t *testing.T) {
 	const stall = 300 * time.Millisecond
 	var calls atomic.Int64
 	var server sync.Mutex
-	o := openLoop{rate: 1000, duration: stall, opTimeout: 20 * time.Second, lock: func(context.Context, string) (hold, error) {
+	o := openLoop{rate: 1000, duration: stall, opTimeout: 20 * time.Second, lockers: []lockFunc{func(context.Context, string) (hold, error) {
 		server.Lock()
 		defer server.Unlock()
 		if calls.Add(1) == openNames+1 { // the first one that is timed
 			time.Sleep(stall)
 		}
 		return &plainHold{func() error { return nil }}, nil
-	}}
+	}}}
 	times, err := o.round(t.Context())
 	if err != nil || len(times) != 300 {
 		t.Fatalf("%d calls, %v", len(times), err)
 	}
-	for i, d := range times {
-		if due := time.Duration(i) * time.Millisecond; d < stall-due {
-			t.Errorf("the call that was due %v into a stall of %v took %v", due, stall, d)
+	for i, call := range times {
+		if due := time.Duration(i) * time.Millisecond; call.returned < stall-due {
+			t.Errorf("the call that was due %v into a stall of %v took %v", due, stall, call.returned)
 		}
 	}
 }
@@ -150,6 +150,7 @@ func TestServerFailsDuringRun(t *testing.T) {
 			c.fail(s.servers[len(s.servers)-1], t)
 			r.round(t.Context(), s, 1)
 			r.round(t.Context(), s, 2)
+			s.dropUnfinished()
 
 			report := &Report{Results: []*Result{s.res}}
 			report.finish(time.Now())
@@ -162,5 +163,19 @@ func TestServerFailsDuringRun(t *testing.T) {
 				t.Errorf("%v\n%s", report.Err(), out)
 			}
 		})
+	}
+}
+
+// The loads that had their last round before a failure must not pass for the backend's highest rate.
+func TestNoPeakWithoutAllLoads(t *testing.T) {
+	s := newSubject("etcd")
+	s.res.Failure = "the servers do not respond"
+	for out, finished := range map[*Outcome[Load]]int{&s.res.Plain.Few: rounds, &s.res.Plain.Many: rounds - 1} {
+		out.set(Load{CyclesPerSecond: 600, Rates: make([]float64, finished)}, nil)
+		s.tallies[out] = newTally()
+	}
+	s.dropUnfinished()
+	if got := peak(s.res.Plain.byCallers()); got.Ran || !s.res.Plain.Few.Ran {
+		t.Errorf("peak: %+v; finished load: %+v", got, s.res.Plain.Few)
 	}
 }

@@ -25,7 +25,7 @@ func runBench(ctx context.Context, env env, args []string) error {
 	flags := flag.NewFlagSet("distlock bench", flag.ContinueOnError)
 	flags.Usage = func() {
 		fmt.Fprint(flags.Output(), "distlock bench starts servers for each backend, measures locks on them, and prints a\n"+
-			"comparison. It takes about five minutes. The servers run in containers if Docker works, and\n"+
+			"comparison. It takes five to six minutes. The servers run in containers if Docker works, and\n"+
 			"otherwise as local processes, which needs redis-server, ZooKeeper and Go.\n\n")
 		flags.PrintDefaults()
 	}

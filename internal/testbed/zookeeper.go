@@ -148,7 +148,7 @@ func (e *zkEnsemble) conf(i int, dir string) string {
 	if dir == "" {
 		// In a container, this is the working directory. ZooKeeper looks up the path of its log for
 		// each write. If that path crosses a root file system in user space, the rate halves.
-		data = "./"
+		data = "./." // ZooKeeper 3.8 fails on a path of one character
 	}
 	fmt.Fprintf(&c, "dataDir=%s\n", data)
 	fmt.Fprintf(&c, "clientPort=%d\nclientPortAddress=127.0.0.1\n", e.client[i])
