@@ -147,7 +147,7 @@ func (e *zkEnsemble) conf(i int, dir string) string {
 	data := dir + "/data"
 	if dir == "" {
 		// In a container, this is the working directory. ZooKeeper looks up the path of its log for
-		// each write. If that path crosses a root file system in user space, the rate halves.
+		// each write, which is slow if the path crosses a root file system in user space.
 		data = "./." // ZooKeeper 3.8 fails on a path of one character
 	}
 	fmt.Fprintf(&c, "dataDir=%s\n", data)
