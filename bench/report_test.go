@@ -167,12 +167,9 @@ func TestJSONRoundTrip(t *testing.T) {
 
 func TestFirstLineNamesChapter(t *testing.T) {
 	for name, write := range writers(full()) {
-		lines := 1
-		if name == "JSON" {
-			lines = 2 // after the brace
-		}
-		if head := strings.Join(strings.Split(render(t, write), "\n")[:lines], ""); !strings.Contains(head, "Chapter 11: Distributed locks") {
-			t.Errorf("%s begins with %q", name, head)
+		_, text, _ := strings.Cut(render(t, write), map[string]string{"JSON": "{\n", "HTML": "<h1>"}[name])
+		if first, _, _ := strings.Cut(text, "\n"); !strings.Contains(first, "Chapter 11: Distributed locks") {
+			t.Errorf("%s begins with %q", name, first)
 		}
 	}
 }
