@@ -142,6 +142,9 @@ func (t *target) removePlainNodes(ttl time.Duration) error {
 		return err
 	}
 	defer c.Close()
+	if _, err := c.Sync(plainPrefix); err != nil { // this member may be behind
+		return err
+	}
 	names, _, err := c.Children(plainPrefix)
 	if errors.Is(err, zk.ErrNoNode) {
 		return nil

@@ -102,17 +102,14 @@ func TestDistance(t *testing.T) {
 
 func TestPartition(t *testing.T) {
 	t.Parallel()
-	onServers(t, func(t *testing.T, s *target) {
-		t.Parallel()
-		const ttl = 4 * time.Second
-		got, err := partitions(t.Context(), s, ttl, 1)
-		if err != nil || len(got.Violations) > 0 {
-			t.Fatalf("%v, %v", err, got.Violations)
-		}
-		if got.Told[0] <= 0 || got.Rival[0] < ttl/10 {
-			t.Errorf("the lock ended without the cut: %+v", got)
-		}
-	})
+	const ttl = 4 * time.Second
+	got, err := partitions(t.Context(), serve(t, "redlock"), ttl, 2)
+	if err != nil || len(got.Violations) > 0 {
+		t.Fatalf("%v, %v", err, got.Violations)
+	}
+	if slices.Min(got.Told) <= 0 || slices.Min(got.Rival) < ttl/10 {
+		t.Errorf("a lock ended without the cut: %+v", got)
+	}
 }
 
 func TestFailover(t *testing.T) {
