@@ -119,8 +119,8 @@ func TestFailover(t *testing.T) {
 	if err != nil || len(got.Violations) > 0 || len(got.Following) != 2 || len(got.Stranded) != 2 {
 		t.Fatalf("%+v, %v", got, err)
 	}
-	if slices.Max(got.Stranded) == 0 || slices.Min(got.Following) >= slices.Max(got.Stranded) {
-		t.Errorf("want a double hold, and a shorter one for a holder that follows: %+v", got)
+	if slices.Max(got.Stranded) <= got.TTL/3 || slices.Min(got.Following) >= slices.Max(got.Stranded) {
+		t.Errorf("want a double hold beyond the next renewal, and a shorter one for a holder that follows: %+v", got)
 	}
 }
 
