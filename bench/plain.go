@@ -187,7 +187,7 @@ func plainEtcd(ctx context.Context, t *target, ttl time.Duration) (locker, error
 	return locker{lock, func() error { return errors.Join(session.Close(), c.Close()) }}, nil
 }
 
-// reading takes no lock. It only asks whether the key of the plain recipe exists, with the
+// reading takes no lock. It only looks at the key of the plain recipe, with the
 // server's default kind of read. That shows what a request costs if it writes nothing.
 func reading(_ context.Context, t *target, ttl time.Duration) (l locker, err error) {
 	var read func(ctx context.Context, key string) error
@@ -198,7 +198,13 @@ func reading(_ context.Context, t *target, ttl time.Duration) (l locker, err err
 			return l, err
 		}
 		l.close = func() error { c.Close(); return nil }
-		read = func(_ context.Context, key string) error { _, _, err := c.Exists(key); return err }
+		read = func(_ context.Context, key string) error {
+			// This is the recipe's own read, so the warm-up has had the JVM compile it.
+			if _, _, err := c.Children(key); !errors.Is(err, zk.ErrNoNode) {
+				return err
+			}
+			return nil
+		}
 	case "etcd":
 		c, err := t.etcd()
 		if err != nil {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -83,8 +82,8 @@ func (r *Report) problems() (lines []string) {
 }
 
 func (r *Report) remarks() (lines []string) {
-	if load, err := strconv.ParseFloat(r.Setup.Load, 64); err == nil && load > float64(r.Setup.Cores) {
-		lines = append(lines, fmt.Sprintf("The machine was busy before the run (load average %s on %d cores). On an idle machine, the results may be better.", r.Setup.Load, r.Setup.Cores))
+	if s := r.Setup; s.Busy > float64(s.Cores)/4 {
+		lines = append(lines, fmt.Sprintf("Other programs used %.1f cores before the run. On an idle machine, the results may be better.", s.Busy))
 	}
 	var grants int64
 	for _, res := range r.Results {

@@ -20,6 +20,7 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		return nil, err
 	}
 	r := &runner{cfg: cfg, report: &Report{Setup: describe(time.Now())}}
+	r.report.Setup.Busy = busyCores()
 	r.servers = &servers{provider: cfg.Provider, log: r, buildImages: true}
 	r.report.Setup.Duration, r.report.Setup.TTL, r.report.Setup.CrashTTL = cfg.Duration, cfg.TTL, cfg.CrashTTL
 

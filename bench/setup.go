@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/shirou/gopsutil/v4/cpu"
 )
 
 // Setup describes the machine, the software and the settings of a run.
@@ -22,7 +24,8 @@ type Setup struct {
 	CPU      string        `json:"cpu"`
 	Cores    int           `json:"cores"` // CPU cores that this program may use; the servers share them
 	OS       string        `json:"os"`
-	Load     string        `json:"load"` // load average of the last minute before the run
+	Load     string        `json:"load"`       // load average of the last minute before the run
+	Busy     float64       `json:"busy_cores"` // cores that other programs used just before the run
 	Go       string        `json:"go"`
 	Revision string        `json:"revision,omitempty"` // revision of this module, if known
 	Fsync    time.Duration `json:"fsync_ns,omitempty"` // median time to sync a small write in os.TempDir; 0 if unknown or if the servers are external
@@ -109,8 +112,17 @@ func cpuModel() string {
 	return runtime.GOARCH
 }
 
-// loadAverage returns the load average of the last minute, which shows whether the machine
-// was busy with other work.
+// busyCores returns how many cores are in use now, or 0 if that is unknown. The load average would
+// also count the compiler that has just built this program.
+func busyCores() float64 {
+	percent, err := cpu.Percent(100*time.Millisecond, false)
+	if err != nil || len(percent) != 1 {
+		return 0
+	}
+	return percent[0] / 100 * float64(runtime.NumCPU())
+}
+
+// loadAverage returns the load average of the last minute.
 func loadAverage() string {
 	load, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
