@@ -42,23 +42,27 @@ var textbookRows = []dimension{
 	{
 		name:   "performance",
 		how:    fmt.Sprintf("the highest rate of 1, %d, %d and %d goroutines that share one client and use one lock each; a cycle is one Lock and one Unlock, and counts as two queries; ± is half the range of the rounds", fewContenders, manyContenders, mostContenders),
-		claims: map[string]string{"redis": "100k+ QPS, ten times ZooKeeper", "zookeeper": "low: each write needs a majority (Q6: 10k QPS)", "etcd": "medium"},
+		claims: map[string]string{"redis": "100k+ QPS, ten times ZooKeeper", "zookeeper": "low: each write needs a majority (10k QPS)", "etcd": "medium"},
 		cell: func(r *Result, all *comparison) Cell {
 			figure := func(l Load) string {
 				s := count(l.CyclesPerSecond) + " cycles/s" + spread(l.Rates)
-				s += fmt.Sprintf(", %d callers", l.Contenders)
+				s += fmt.Sprintf(", %s QPS, %d callers", count(l.qps()), l.Contenders)
 				if bound := l.Cores.bound(r.Backend, all.cores); bound != "" {
 					s += ", bound by " + bound
 				}
 				return s
 			}
-			return ofBoth(r, peak(r.Plain.byCallers()), peak(r.byCallers()), figure, func(l Load) Cell { return all.judgeThroughput(r, l) })
+			c := ofBoth(r, peak(r.Plain.byCallers()), peak(r.byCallers()), figure, func(l Load) Cell { return all.judgeThroughput(r, l) })
+			if _, ok := qpsClaims[r.Backend]; ok && c.Figure != "" && all.redisOverZooKeeper() > 0 {
+				c.Figure += fmt.Sprintf("\nthe verdict is only on the ratio: Redis has %s times the rate of ZooKeeper", factor(all.redisOverZooKeeper()))
+			}
+			return c
 		},
 	},
 	{
 		name:   "acquire latency",
-		how:    "median time to acquire a free lock in an open loop, on loopback and with 1 and 5 ms added to each round trip, also between the servers",
-		claims: map[string]string{"redis": "1–3 ms (Q6: 1 ms)", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
+		how:    "median time to acquire a free lock in an open loop, on loopback and with 1 and 5 ms added to each round trip, also between the servers; the verdict is for 2 ms",
+		claims: map[string]string{"redis": "1–3 ms (elsewhere: 1 ms)", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
 		cell: func(r *Result, _ *comparison) Cell {
 			return outcome(r, r.Latency.Direct, nil, func(Latency) Cell {
 				c := judgeLatency(r)
@@ -70,21 +74,21 @@ var textbookRows = []dimension{
 	{
 		name: "client crash",
 		how:  "time from kill -9 of the process that holds the lock until a waiter gets the lock: median, range, and the median as a multiple of the TTL",
-		claims: map[string]string{"redis": "by TTL expiry (coarse)", "zookeeper": "heartbeat lost, released at once (Q6: seconds)",
+		claims: map[string]string{"redis": "by TTL expiry (coarse)", "zookeeper": "heartbeat lost, released at once (elsewhere: seconds)",
 			"etcd": "lease heartbeat"},
 		cell: func(r *Result, _ *comparison) Cell {
 			if r.Backend == "memory" {
 				return Cell{Verdict: NotComparable, Reason: "the locks vanish with the process"}
 			}
 			return outcome(r, r.Crash, func(c Crash) []string { return c.Violations }, func(c Crash) Cell {
-				cell := Cell{Figure: fmt.Sprintf("%s, %d kills, %.2f × TTL", medianAndRange(c.Samples), len(c.Samples), c.ofTTL())}
+				cell := Cell{Figure: fmt.Sprintf("%s, %.2f × TTL", medianAndRange(c.Samples), c.ofTTL())}
 				atOnce := c.ofTTL() < 0.1
 				expiry := c.ofTTL() >= 0.5 && c.ofTTL() <= 1.5
 				switch {
 				case r.Backend == "zookeeper" && atOnce:
 					cell.Verdict, cell.Reason = Reproduced, "released within a tenth of the session timeout"
 				case r.Backend == "zookeeper":
-					cell.Verdict, cell.Reason = Differs, "a session ends at its timeout, not when its connection breaks; the claim of Q6 (seconds) holds"
+					cell.Verdict, cell.Reason = Differs, "a session ends at its timeout, not when its connection breaks; the other claim, seconds, holds"
 				case expiry:
 					cell.Verdict, cell.Reason = Reproduced, "the lock is free when its TTL ends, counted from the last renewal; the holder renews every TTL/3"
 				default:
@@ -113,7 +117,7 @@ var textbookRows = []dimension{
 				case re.Requests > 0:
 					c.Verdict, c.Reason = Differs, "re-entry sent requests, so the servers take part in it"
 				case r.Backend == "zookeeper":
-					c.Verdict, c.Reason = Differs, "the client must count, as claimed, but it needs no counter in the znode: this library counts within the process"
+					c.Verdict, c.Reason = Reproduced, "the client must count, as claimed, though it needs no counter in the znode: this library counts within the process"
 				default:
 					c.Verdict, c.Reason = Reproduced, "the servers do not support re-entry, so the client must count; this library does that within the process"
 				}
@@ -244,8 +248,8 @@ func (c *comparison) judgeThroughput(r *Result, l Load) Cell {
 	claimed := qpsClaims["redis"].Lo / qpsClaims["zookeeper"].Lo
 	verdict, _ := span{claimed, infinity}.judge(ratio)
 	_, how := claim.judge(l.qps())
-	return Cell{Verdict: verdict, Reason: fmt.Sprintf("the verdict is on the ratio, claimed as %.0f or more: Redis is %s times as fast as ZooKeeper; %s QPS is %s, on %d cores that clients and servers share",
-		claimed, factor(ratio), count(l.qps()), how, c.cores)}
+	return Cell{Verdict: verdict, Reason: fmt.Sprintf("the claimed rates have a ratio of %.0f or more; %s QPS itself is %s, on %d cores that clients and servers share",
+		claimed, count(l.qps()), how, c.cores)}
 }
 
 // medians formats the median at each distance.

@@ -71,6 +71,9 @@ func median[T ~int64 | float64](sorted []T) T { return sorted[len(sorted)/2] }
 
 // medianAndRange formats durations in ascending order.
 func medianAndRange(sorted []time.Duration) string {
+	if len(sorted) == 1 {
+		return dur(sorted[0])
+	}
 	return fmt.Sprintf("%s (%s to %s)", dur(median(sorted)), dur(sorted[0]), dur(sorted[len(sorted)-1]))
 }
 

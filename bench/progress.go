@@ -117,7 +117,7 @@ func (p *progress) draw() {
 	done := int(barWidth * (total - left) / total)
 	line := fmt.Sprintf("%s%s %5s left  %s", strings.Repeat("█", done), strings.Repeat("░", barWidth-done), left.Round(time.Second), p.steps[p.at].what)
 	p.width = p.columns() - 1
-	fmt.Fprintf(p.w, "\r%-*.*s", p.width, p.width, line)
+	fmt.Fprintf(p.w, "\r%-*.*s\r", p.width, p.width, line) // at the end, an echoed ^C would begin a new line
 }
 
 func (p *progress) wipe() {

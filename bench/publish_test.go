@@ -112,7 +112,7 @@ var publishedTables = map[string][]publishedRow{
 	"summary": {manyNames, oneName, timeToLock, afterCrash, twoHolders},
 	"safety": {
 		twoHolders,
-		{"holder that is cut off is told before a rival gets in, by at least", func(r *Result) string { return dur(-slices.Max(r.Partition.Value.overlaps())) }},
+		{"holder that is cut off is told before a rival gets in, at the closest cut, by", func(r *Result) string { return dur(-slices.Max(r.Partition.Value.overlaps())) }},
 		{"longest call after a server is killed", func(r *Result) string {
 			k := r.Killed.Value
 			if longest := dur(slices.Max(slices.Concat(k.Renewal, k.Release, k.Handoff, k.Lock))); r.Servers > 1 {

@@ -60,7 +60,7 @@ func (r *Report) intro() []string {
 		fmt.Sprintf("each main load is measured for %v and each other one for %v, in %d rounds; the TTL of locks is %v, and %v for crashes, partitions and the failover", s.Duration, s.Duration/2, rounds, s.TTL, s.CrashTTL),
 		"plain recipe: the lock of the server's documentation without distlock (SET NX on one or five Redis, zk.Lock, etcd's concurrency.Mutex); the claims of the textbook's table are judged by it",
 		"latency at a distance is measured through proxies, on a second cluster whose ZooKeeper uses only the JVM's quick compiler and has a short warm-up",
-		"claims: the chapter compares locks on Redis, ZooKeeper and etcd, and Q6 is one of its questions; its table has no column for Redlock",
+		"claims: the chapter compares locks on Redis, ZooKeeper and etcd; its table has no column for Redlock",
 		"verdicts: reproduced = the claim holds, ratios of rates and latencies within a factor of two; borderline = within 20 % of that limit; differs = the claim does not hold; not comparable = no claim, or one that this set-up cannot test")
 }
 

@@ -161,7 +161,7 @@ func (r *Result) grants() (n int64) {
 
 // remarks lists a warm-up that was too short, lost locks and repeated calls of Unlock.
 func (r *Result) remarks() (all []string) {
-	if w := r.Warmup.Value; r.Warmup.Ran && !w.Steady {
+	if w := r.Warmup.Value; r.Warmup.Ran && !w.Steady && r.Failure == "" && r.missing == "" {
 		all = append(all, fmt.Sprintf("%s was not steady after %.0f s of warm-up, so its figures may be too low. Raise -warmup.", title(r.Backend), w.Seconds))
 	}
 	for _, l := range closedLoops {

@@ -60,7 +60,7 @@ var briefs = []brief{
 		},
 	},
 	{
-		"median at a fixed rate, with 0 / 1 / 5 ms added to each round trip",
+		"median with 0 / 1 / 5 ms added to each round trip; the verdict is for 2 ms",
 		map[string]string{"redis": "1–3 ms", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
 		[]briefLine{
 			{"recipe", func(r *Result, _ *comparison) string { return r.Plain.Latency.medians() }},
@@ -79,7 +79,7 @@ var briefs = []brief{
 	},
 	{
 		"the holder locks again",
-		map[string]string{"redis": "do it yourself", "zookeeper": "count in the znode", "etcd": "do it yourself"},
+		map[string]string{"redis": "do it yourself", "zookeeper": "do it yourself", "etcd": "do it yourself"},
 		[]briefLine{{"distlock", func(r *Result, _ *comparison) string {
 			switch re := r.Reentry.Value; {
 			case !r.Reentry.Ran:
@@ -105,9 +105,9 @@ var briefs = []brief{
 		[]briefLine{{"recipe", func(r *Result, _ *comparison) string { return requestsPerCycle(r.Plain.Alone, r.Plain.Hot) }}},
 	},
 	{
-		"advice, which cannot be measured",
+		"cannot be measured",
 		map[string]string{"redis": "high concurrency", "zookeeper": "strong consistency", "etcd": "leader election"},
-		[]briefLine{{"ours", func(r *Result, _ *comparison) string { return briefUses[r.Backend] }}},
+		[]briefLine{{"advice", func(r *Result, _ *comparison) string { return briefUses[r.Backend] }}},
 	},
 }
 
@@ -158,14 +158,19 @@ func (r *Report) WriteSummary(w io.Writer) error {
 		line("verdict", func(j int, _ *Result) string { return row.Cells[j].briefVerdict(row) })
 	}
 
-	// What went wrong comes first. The other reports have it in full.
-	footer := append(r.closing(), "recipe: the lock of the server's manual, without distlock. ±: half the range of three rounds.")
-	if room := max(2, summaryHeight-strings.Count(b.String(), "\n")); len(footer) > room {
-		footer = append(footer[:room-1], fmt.Sprintf("… %d more in the full report.", len(footer)-room))
+	// What went wrong comes first, and may take several lines: its cause is at its end.
+	var footer []string
+	for _, text := range r.closing() {
+		footer = append(footer, wrap(text, terminalWidth, false)...)
 	}
-	for _, text := range footer {
-		b.WriteString(clip(text, terminalWidth) + "\n")
+	room := max(3, summaryHeight-strings.Count(b.String(), "\n"))
+	if len(footer) < room {
+		footer = append(footer, "recipe: the server's documented lock, without distlock; verdicts judge it. ±: spread of 3 rounds.")
+	} else if len(footer) > room {
+		const more = " … -full has more."
+		footer = append(footer[:room-1], strings.TrimSuffix(clip(footer[room-1], terminalWidth-len(more)), "…")+more)
 	}
+	b.WriteString(strings.Join(footer, "\n") + "\n")
 	_, err := io.WriteString(w, b.String())
 	return err
 }

@@ -246,11 +246,11 @@ func TestSteady(t *testing.T) {
 		1810, 1868, 2108, 1883, 2288, 2068, 2217, 1994, 2091, 1851, 1952, 2200, 2048, 1968, 1976, 2027, 1992, 2161,
 	}
 	for n := range 21 {
-		if steady(jvm[:n]) {
+		if steady(jvm[:n], 0.95) {
 			t.Errorf("steady after %d trials", n)
 		}
 	}
-	if !steady(jvm) || !steady([]float64{245, 252, 212, 226, 247, 246}) {
+	if !steady(jvm, 0.95) || !steady([]float64{245, 252, 212, 226, 247, 246}, 0.95) {
 		t.Error("a level rate is not steady")
 	}
 	r := full()

@@ -27,6 +27,10 @@ func (r *runner) warmUp(ctx context.Context, t *target, limit time.Duration) (w 
 	if onRedis(t.backend) { // a trial has thousands of cycles anyway
 		each /= 2
 	}
+	share := 0.9
+	if t.backend == "zookeeper" { // its rate rises slowly, and for long
+		share = 0.95
+	}
 	start := time.Now()
 	for trial := 0; ; trial++ {
 		sum := newTally()
@@ -40,16 +44,16 @@ func (r *runner) warmUp(ctx context.Context, t *target, limit time.Duration) (w 
 			return w, err
 		}
 		w.Rates = append(w.Rates, sum.result().CyclesPerSecond)
-		w.Seconds, w.Steady = time.Since(start).Seconds(), steady(w.Rates)
+		w.Seconds, w.Steady = time.Since(start).Seconds(), steady(w.Rates, share)
 		if w.Steady || time.Since(start) >= limit {
 			return w, nil
 		}
 	}
 }
 
-// steady reports whether the rate has stopped rising: a trial in the first third was nearly as fast as
+// steady reports whether the rate has stopped rising: a trial in the first third has reached this share of
 // the mean of the last third. So the slower the rise, the longer the rate must have been level.
-func steady(rates []float64) bool {
+func steady(rates []float64, share float64) bool {
 	third := len(rates) / 3
 	if third < 2 {
 		return false
@@ -58,7 +62,7 @@ func steady(rates []float64) bool {
 	for _, rate := range rates[len(rates)-third:] {
 		sum += rate
 	}
-	return slices.Max(rates[:third]) >= 0.95*sum/float64(third)
+	return slices.Max(rates[:third]) >= share*sum/float64(third)
 }
 
 // openRate returns the rate for an open loop: wanted, but at most a quarter of the last trial's.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -92,6 +93,11 @@ func runBench(ctx context.Context, env env, args []string) error {
 		return err
 	}
 	if *out != "" {
+		if report.Interrupted {
+			if err := keepEarlier(*out, env.stderr); err != nil {
+				return err
+			}
+		}
 		if err := writeFiles(*out, report); err != nil {
 			return err
 		}
@@ -118,6 +124,24 @@ func list(to *[]string) func(string) error {
 		}
 		return nil
 	}
+}
+
+// keepEarlier renames the reports of a run that was not interrupted, so that Ctrl-C does not
+// cost them.
+func keepEarlier(dir string, log io.Writer) error {
+	var earlier bench.Report
+	data, _ := os.ReadFile(filepath.Join(dir, "report.json"))
+	if ok := json.Unmarshal(data, &earlier) == nil; !ok || earlier.Interrupted {
+		return nil
+	}
+	for _, ext := range []string{".html", ".md", ".json"} {
+		err := os.Rename(filepath.Join(dir, "report"+ext), filepath.Join(dir, "earlier"+ext))
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	fmt.Fprintf(log, "kept the earlier run as %s\n", filepath.Join(dir, "earlier.*"))
+	return nil
 }
 
 func writeFiles(dir string, report *bench.Report) error {

@@ -53,9 +53,16 @@ func TestBenchInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	dir := t.TempDir()
-	code, out, _ := program(ctx, "bench", "-backends", "memory", "-out", dir)
-	if code != exitInterrupted || !strings.Contains(out, "Interrupted") {
-		t.Errorf("exit %d\n%s", code, out)
+	program(t.Context(), "bench", "-backends", "memory", "-workloads", "reentry", "-out", dir)
+	complete, _ := os.ReadFile(filepath.Join(dir, "report.json"))
+	for range 2 {
+		code, out, _ := program(ctx, "bench", "-backends", "memory", "-out", dir)
+		if code != exitInterrupted || !strings.Contains(out, "Interrupted") {
+			t.Errorf("exit %d\n%s", code, out)
+		}
+	}
+	if kept, err := os.ReadFile(filepath.Join(dir, "earlier.json")); err != nil || !bytes.Equal(kept, complete) {
+		t.Errorf("the complete report is gone: %v", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "report.json")); err != nil {
 		t.Error(err)
