@@ -252,32 +252,33 @@ func TestLoadFailsWhenServersDie(t *testing.T) {
 // An Unlock that fails after the measurement also invalidates the results.
 func TestLateUnlockFailureIsReported(t *testing.T) {
 	store := memserver.NewStore()
-	l := load{
-		contenders: 1, lockers: waiting(memory(t, store, 1)...), names: numbered("n", 1),
-		duration: 300 * time.Millisecond, opTimeout: time.Second,
+	c, err := memserver.New(store, nil, distlock.WithReleaseTimeout(50*time.Millisecond))
+	if err != nil {
+		t.Fatal(err)
 	}
-	// run counts the requests at the beginning and at the end of the measurement.
-	begun, over := make(chan struct{}), make(chan struct{})
-	counted, cycles := 0, 0
+	defer c.Close()
+	l := load{contenders: 1, lockers: waiting(c), names: numbered("n", 1), duration: 100 * time.Millisecond, opTimeout: time.Second}
+	// run counts the requests before and after the measurement. The second count waits until the
+	// holder has made the server fail.
+	over, failing := make(chan struct{}), make(chan struct{})
+	counted := 0
 	l.requests = func(context.Context) (int64, error) {
-		close([]chan struct{}{begun, over}[counted])
-		counted++
+		if counted++; counted == 2 {
+			close(over)
+			<-failing
+		}
 		return 0, nil
 	}
 	l.whileHeld = func() {
 		select {
-		case <-begun:
-			cycles++
+		case <-over:
+			t.Cleanup(store.Inject(memserver.Fault{Kind: memserver.FailBefore, Times: -1}).Remove)
+			close(failing)
 		default:
 		}
-		if cycles == 3 {
-			<-over
-			injected := store.Inject(memserver.Fault{Kind: memserver.FailBefore, Times: -1})
-			t.Cleanup(injected.Remove)
-		}
 	}
-	if got, err := l.run(t.Context()); err == nil {
-		t.Errorf("no error: %+v", got)
+	if got, err := l.run(t.Context()); err == nil || !strings.Contains(err.Error(), "contender 0") {
+		t.Errorf("got %v, want the error of Unlock: %+v", err, got)
 	}
 }
 
