@@ -155,7 +155,7 @@ func (c *Client) opened(server driver.Session, expiry driver.Expiry, ttl time.Du
 	case c.closing:
 		err = ErrClosed
 	case !c.cfg.marginFits(expiry.TTL):
-		err = c.errShortTTL(expiry.TTL)
+		err = &driver.PermanentError{Err: shortTTLError{expiry.TTL, c.cfg.marginFor(expiry.TTL)}}
 	case c.remaining(s.valid) <= 0:
 		err = errTooLate
 	case c.sessions[ttl] == nil:
@@ -167,10 +167,15 @@ func (c *Client) opened(server driver.Session, expiry driver.Expiry, ttl time.Du
 	return err
 }
 
-func (c *Client) errShortTTL(ttl time.Duration) error {
-	return &driver.PermanentError{Err: fmt.Errorf("distlock: the server granted a TTL of %v, which is less than three times the safety margin of %v",
-		ttl, c.cfg.marginFor(ttl))}
+// A shortTTLError says that the server has granted too short a TTL for the safety margin.
+type shortTTLError struct{ granted, margin time.Duration }
+
+func (e shortTTLError) Error() string {
+	return fmt.Sprintf("distlock: the server granted a TTL of %v, which is less than three times the safety margin of %v", e.granted, e.margin)
 }
+
+// GrantedTTL lets distlock run try again with a TTL that the server allows.
+func (e shortTTLError) GrantedTTL() time.Duration { return e.granted }
 
 func (s *session) add(l *serverLock) {
 	l.place = len(s.locks)
