@@ -1,0 +1,3 @@
+package supervise
+
+const clockMonotonic = 3 // missing from package unix
