@@ -79,6 +79,11 @@ test-etcd-versions: cc $(GOTESTSUM) $(ETCD_VERSIONS:%=$(BIN)/etcd-%) ## Run the 
 	done; \
 	if [[ -n $$failed ]]; then echo "red: etcd$$failed"; exit 1; fi
 
+.PHONY: test-run
+test-run: servers cc ## Test each way to end a job of distlock run on all backends, and build for other systems
+	DISTLOCK_REQUIRE_SERVERS=1 $(GO) test -race -count=1 -timeout 30m ./cmd/distlock -run '^TestRunWorkEndsFirst$$' -all-cells $(ARGS)
+	for system in darwin windows; do GOOS=$$system $(GO) build -o /dev/null ./cmd/distlock || exit; done
+
 .PHONY: test-install
 test-install: servers ## Check that the installed command runs without the repository
 	@$(GO) test -tags install -count=1 -timeout 30m -run '^TestInstalled' ./internal/testbed
@@ -131,6 +136,7 @@ lint: cc $(GOLANGCI_LINT) ## Check formatting, golangci-lint (with go vet) and g
 	@files=$$(gofmt -l $$(git ls-files '*.go')); if [[ -n "$$files" ]]; then echo "gofmt would change: $$files"; exit 1; fi
 	GOFLAGS=-race $(GOLANGCI_LINT) run # -race reuses the packages that the tests have compiled
 	cd bench/peers && GOFLAGS=-race $(GOLANGCI_LINT) run
+	for system in darwin windows; do GOOS=$$system $(GO) vet ./internal/supervise || exit; done
 	$(GO) mod tidy -diff
 	$(GO) -C bench/peers mod tidy -diff
 

@@ -17,9 +17,13 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+	"strconv"
+	"strings"
 	"syscall"
+	"unicode"
 
 	"example.com/distlock/internal/demo"
+	"example.com/distlock/internal/supervise"
 )
 
 // A command is one subcommand.
@@ -33,6 +37,19 @@ type command struct {
 type env struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
+}
+
+// warn prints err on stderr. It escapes what a terminal would obey, since err may quote a server.
+func (e env) warn(command string, err error) {
+	var text strings.Builder
+	for _, r := range err.Error() {
+		if unicode.IsGraphic(r) || r == '\n' || r == '\t' {
+			text.WriteRune(r)
+		} else {
+			text.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
+		}
+	}
+	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, &text)
 }
 
 var commands = []command{
@@ -97,6 +114,16 @@ func (e *statusError) Error() string {
 	return e.err.Error()
 }
 
+// A sigintError makes the program end by SIGINT, which shells report as exit code 130.
+type sigintError struct{ *statusError }
+
+func (e *sigintError) Unwrap() error { return e.statusError }
+
+func usageError(format string, args ...any) error {
+	return &statusError{exitUsage, fmt.Errorf(format, args...)}
+}
+
+// code reports err, and returns the exit code for it.
 func code(env env, c command, err error) int {
 	var status *statusError
 	switch {
@@ -104,11 +131,14 @@ func code(env env, c command, err error) int {
 		return exitOK
 	case errors.As(err, &status):
 		if status.err != nil {
-			fmt.Fprintf(env.stderr, "distlock %s: %v\n", c.name, status.err)
+			env.warn(c.name, status.err)
+		}
+		if errors.As(err, new(*sigintError)) {
+			supervise.Interrupt()
 		}
 		return status.code
 	}
-	fmt.Fprintf(env.stderr, "distlock %s: %v\n", c.name, err)
+	env.warn(c.name, err)
 	return exitError
 }
 
@@ -118,24 +148,23 @@ func parse(env env, flags *flag.FlagSet, args []string) error {
 		return err
 	}
 	if flags.NArg() > 0 {
-		return &statusError{exitUsage, fmt.Errorf("unexpected argument %q; see -h", shorten(flags.Arg(0)))}
+		return usageError("unexpected argument %q; see -h", shorten(flags.Arg(0)))
 	}
 	return nil
 }
 
-// parseFlags parses the flags. After an error or -h, it prints the usage.
+// parseFlags parses the flags. After -h, it prints the usage.
 func parseFlags(env env, flags *flag.FlagSet, args []string) error {
 	flags.SetOutput(io.Discard) // the flag package would repeat an argument of any length
 	err := flags.Parse(args)
 	flags.SetOutput(env.stderr)
-	if err == nil {
-		return nil
+	switch {
+	case errors.Is(err, flag.ErrHelp):
+		flags.Usage()
+	case err != nil:
+		return usageError("%s; see -h", shorten(err.Error()))
 	}
-	flags.Usage()
-	if errors.Is(err, flag.ErrHelp) {
-		return err
-	}
-	return &statusError{exitUsage, errors.New(shorten(err.Error()))}
+	return err
 }
 
 // shorten leaves out the middle of a long text.

@@ -3,24 +3,26 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
-	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
-	"runtime"
+	"runtime/debug"
+	"strings"
 	"syscall"
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/driver"
+	_ "example.com/distlock/cmd/distlock/internal/headstart"
+	"example.com/distlock/internal/supervise"
 )
 
 // Exit codes of distlock run. All others are those of the command. As env and timeout do,
 // run uses numbers for its own failures that few commands use.
 const (
+	exitMaxTime   = 122
 	exitLost      = 123
 	exitHeld      = 124
 	exitServer    = 125
@@ -29,132 +31,172 @@ const (
 	exitSignal    = 128 // plus the number of the signal that ended the command
 )
 
-const runHelp = `usage: distlock run [flags] name -- command [argument ...]
-
-distlock run runs a command while it holds the lock called name, so that only one machine
-runs it at a time. If somebody else has the lock, it skips the command. In a crontab:
-
-  DISTLOCK_SERVER=redis://10.0.0.5:6379
-  */5 * * * *  /usr/local/bin/distlock run backup -- /usr/local/bin/backup --full
-  0 3 * * *    /usr/local/bin/distlock run -once 48h invoices/$(date +\%F) -- /usr/local/bin/invoices
-
-`
-
-const runExitCodes = `
-The exit code is that of the command, 128+n if signal n ended it, or
-    0  the command was skipped, since another machine runs it or, with -once, has run it
-    2  the arguments are invalid
-  123  the lock was lost before the command had ended or, with -once, was marked as done
-  124  somebody else still had the lock after the time of -wait
-  125  the lock server cannot be reached, or refuses
-  126  the command cannot be run
-  127  the command was not found
-  130  a signal ended the wait for the lock or, with -once, interrupted the command
-`
+// A job is one use of distlock run.
+type job struct {
+	*runArgs
+	env    env
+	runner *supervise.Runner
+	ran    bool
+	result supervise.Result
+}
 
 func runRun(ctx context.Context, env env, args []string) error {
-	flags := flag.NewFlagSet("distlock run", flag.ContinueOnError)
-	flags.Usage = func() {
-		_, _ = io.WriteString(flags.Output(), runHelp)
-		flags.PrintDefaults()
-		fmt.Fprint(flags.Output(), runExitCodes)
-	}
-	var (
-		server  = flags.String("server", "", serverUsage)
-		wait    = flags.Duration("wait", 0, "wait up to this `time` for the lock, and fail if it is still taken")
-		once    = flags.Duration("once", 0, "run the command once for each name, on the first machine that succeeds. The others\nwait for it, and then remember for this `time` that the work is done")
-		ttl     = flags.Duration("ttl", 30*time.Second, "`time` for which a crashed machine keeps the lock. If the lock is lost, the\ncommand has a sixth of it to end after SIGTERM")
-		verbose = flags.Bool("v", false, "say when the command is skipped, and warn of trouble with the lock server")
-	)
-	if err := parseFlags(env, flags, args); err != nil {
+	debug.SetGCPercent(200) // spares a short run its only collection, which takes several milliseconds
+	a, err := parseRunArgs(env, args)
+	if err != nil {
 		return err
 	}
-	switch {
-	case flags.NArg() < 3 || flags.Arg(1) != "--":
-		return &statusError{exitUsage, errors.New("want the name of a lock, --, and a command; see -h")}
-	case *wait < 0:
-		return &statusError{exitUsage, fmt.Errorf("-wait must not be negative, got %v", *wait)}
-	case *once != 0 && *once < time.Second:
-		return &statusError{exitUsage, fmt.Errorf("-once must be at least 1s, got %v", *once)}
-	case *ttl < time.Second:
-		return &statusError{exitUsage, fmt.Errorf("-ttl must be at least 1s, got %v", *ttl)}
+	j := &job{runArgs: a, env: env}
+	if j.runner, err = supervise.Open(j.warn); err != nil {
+		return &statusError{exitCannotRun, err}
 	}
-	logger := slog.New(slog.DiscardHandler)
-	if *verbose {
-		logger = slog.New(slog.NewTextHandler(env.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	}
+	defer j.runner.Close()
 
-	// After a loss, nobody else gets the lock during the safety margin. The command may use
-	// half of it, the rest is a reserve for a busy machine.
-	margin := *ttl / 3
-	client, err := connect(*server, distlock.WithTTL(*ttl), distlock.WithSafetyMargin(margin), distlock.WithLogger(logger))
-	if err != nil {
-		return result(err, exitServer)
-	}
-	defer client.Close()
-	j := &job{env: env, args: flags.Args()[2:], once: *once > 0, grace: margin / 2, signals: make(chan os.Signal, 8)}
-
-	// A signal ends the wait for the lock. Once the command runs, it gets the signals. The
-	// channel also has those that arrive in between.
-	signals := notIgnored(os.Interrupt, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGHUP)
-	signal.Notify(j.signals, signals...)
-	defer signal.Stop(j.signals)
-	ctx, stop := signal.NotifyContext(ctx, signals...)
+	// A signal ends the wait for the lock. Once the command runs, the runner passes it on.
+	ctx, stop := signal.NotifyContext(ctx, supervise.Terminating()...)
 	defer stop()
-
-	name := flags.Arg(0)
-	var opts []distlock.LockOption
-	if *wait > 0 {
-		opts = append(opts, distlock.WithWait(*wait))
+	ctrlC := make(chan os.Signal, 1)
+	if !signal.Ignored(os.Interrupt) {
+		signal.Notify(ctrlC, os.Interrupt)
 	}
-	if *once > 0 && *wait == 0 {
-		err = awaitServer(ctx, client.Client, name, 2**ttl)
+
+	err = j.lockAndRun(ctx)
+	if short, ok := errors.AsType[shortTTLError](err); ok && !j.ran { // ZooKeeper's servers have a limit
+		if j.verbose {
+			j.warn(fmt.Errorf("using -ttl %v, since the server grants no more", short.GrantedTTL()))
+		}
+		j.ttl = short.GrantedTTL()
+		err = j.lockAndRun(ctx)
+	}
+
+	signal.Stop(ctrlC) // waits for a delivery that has begun
+	if status, ok := errors.AsType[*statusError](err); ok && status.code == exitInterrupted {
+		if j.result.Signal == syscall.SIGINT || j.result.Code == 0 && len(ctrlC) > 0 {
+			return &sigintError{status}
+		}
+	}
+	return err
+}
+
+// A shortTTLError says that the server has granted too short a TTL for the safety margin.
+type shortTTLError interface {
+	error
+	GrantedTTL() time.Duration
+}
+
+func (j *job) warn(err error) { j.env.warn("run", err) }
+
+// lockAndRun runs the command under the lock, or skips it.
+func (j *job) lockAndRun(ctx context.Context) error {
+	logger := slog.New(slog.DiscardHandler)
+	if j.verbose {
+		logger = slog.New(slog.NewTextHandler(j.env.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	}
+	conn, err := connect(j.server, distlock.WithTTL(j.ttl), distlock.WithSafetyMargin(j.margin()), distlock.WithLogger(logger))
+	if err != nil {
+		return withCode(err, exitServer)
+	}
+	defer conn.Close()
+	client := conn.Client
+
+	if heldByCaller(ctx, client, j.name) {
+		nested := fmt.Errorf("lock %q is held by the distlock run around this one; give one of them another name", j.name)
+		switch {
+		case j.wait > 0: // in the background, this one can outlive the other
+			j.warn(fmt.Errorf("waiting: %w", nested))
+		case j.once > 0:
+			return &statusError{exitHeld, nested}
+		default:
+			return &statusError{j.skipCode, fmt.Errorf("skipped: %w", nested)}
+		}
 	}
 	switch {
-	case err != nil:
-	case *once > 0:
-		_, err = distlock.Once(ctx, client, name, *once, j.run, opts...)
-	case *wait > 0:
-		err = distlock.Do(ctx, client, name, j.run, opts...)
+	case j.wait > 0:
+		err = j.waitAndRun(ctx, client)
+	case j.once > 0:
+		err = j.runOnce(ctx, client)
 	default:
-		_, err = distlock.TryDo(ctx, client, name, j.run)
+		_, err = distlock.TryDo(ctx, client, j.name, j.run)
 	}
 	switch {
 	case err != nil && j.ran:
-		return result(err, exitOK)
+		return withCode(err, exitOK)
 	case err != nil:
-		return result(err, exitServer)
-	case j.ran || !*verbose:
-	case *once > 0:
-		fmt.Fprintf(env.stderr, "distlock run: skipped: %q is done\n", name)
-	default:
-		holder := "somebody else"
-		if info, err := client.Inspect(ctx, name); err == nil && info.Held {
-			holder = info.Metadata
-		}
-		fmt.Fprintf(env.stderr, "distlock run: skipped: lock %q is held by %s\n", name, holder)
+		return withCode(err, exitServer)
+	case j.ran:
+		return nil
+	case j.verbose:
+		return &statusError{j.skipCode, j.whySkipped(ctx, client)}
+	}
+	return &statusError{code: j.skipCode}
+}
+
+func (j *job) whySkipped(ctx context.Context, client *distlock.Client) error {
+	if j.once > 0 {
+		return fmt.Errorf("skipped: %q is done", j.name)
+	}
+	info, _ := client.Inspect(ctx, j.name) // only for the text
+	return fmt.Errorf("skipped: lock %q is held by %s", j.name, holderOf(info))
+}
+
+func holderOf(info distlock.Info) string {
+	if info.Metadata == "" {
+		return "somebody else"
+	}
+	return fmt.Sprintf("%.1024q", info.Metadata)
+}
+
+// run runs the command until it has ended. Unless the command succeeds, run returns a statusError.
+func (j *job) run(_ context.Context, lock *distlock.Lock) error {
+	j.ran = true
+	grace := j.overrun()
+	if j.hasGrace {
+		grace = j.grace
+	}
+	r, err := j.runner.Run(supervise.Job{
+		Args: j.command, Env: commandEnv(lock),
+		MaxTime: j.maxTime, Grace: grace, Overrun: j.overrun(), Strict: j.once > 0,
+	}, lock)
+	j.result = r
+	switch {
+	case errors.Is(err, supervise.ErrAbandoned):
+		return &statusError{exitSignal + int(r.Signal), err}
+	case errors.Is(err, exec.ErrNotFound), errors.Is(err, fs.ErrNotExist):
+		return &statusError{exitNotFound, withNotFoundHint(err, j.command[0])}
+	case err != nil:
+		return &statusError{exitCannotRun, err}
+	case r.Expired && lock.Err() != nil:
+		return &statusError{exitLost, fmt.Errorf("stopped the command: %w", lock.Err())}
+	case r.Expired:
+		return &statusError{exitLost, fmt.Errorf("stopped the command: lock %q was not renewed in time", j.name)}
+	case r.TimedOut:
+		return &statusError{exitMaxTime, fmt.Errorf("stopped the command after -max-time %v", j.maxTime)}
+	case r.Signal != 0:
+		return &statusError{code: exitSignal + int(r.Signal)}
+	case r.Code != 0:
+		return &statusError{code: r.Code}
+	case r.Interrupted && j.once > 0:
+		return &statusError{exitInterrupted, errors.New("not marked as done, since a signal has interrupted the command")}
 	}
 	return nil
 }
 
-// awaitServer waits until the lock server answers, so that a short outage at night does not cost
-// the job. Without the limit, cron would start more and more waiters during a long one.
-func awaitServer(ctx context.Context, client *distlock.Client, name string, limit time.Duration) error {
-	for end := time.Now().Add(limit); ; {
-		_, err := client.Inspect(ctx, name)
-		final := errors.Is(err, distlock.ErrInvalid) || errors.As(err, new(*driver.PermanentError))
-		if err == nil || final || ctx.Err() != nil || time.Now().After(end) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Second):
-		}
+// withNotFoundHint adds the likely cause to the error for a missing command.
+func withNotFoundHint(err error, command string) error {
+	if _, missing := exec.LookPath(command); missing == nil {
+		return fmt.Errorf("%w; the file exists, so check its #! line, also for a Windows line end", err)
 	}
+	if strings.ContainsAny(command, " =|;&") {
+		return fmt.Errorf("%w; for a line of shell code, write: -- sh -c 'line'", err)
+	}
+	return err
 }
 
-// result adds an exit code to err, unless the command has set one.
-func result(err error, code int) error {
+// flagNames rewords the library's complaints about its arguments.
+var flagNames = strings.NewReplacer("argument: WithTTL ", "argument: -ttl ", "argument: keep ", "argument: -once ")
+
+// withCode adds an exit code to err, unless the command has set one.
+func withCode(err error, code int) error {
 	switch {
 	case errors.As(err, new(*statusError)):
 		return err
@@ -163,98 +205,9 @@ func result(err error, code int) error {
 	case errors.Is(err, context.Canceled):
 		code = exitInterrupted
 	case errors.Is(err, distlock.ErrInvalid):
-		code = exitUsage
+		code, err = exitUsage, errors.New(flagNames.Replace(err.Error()))
 	case errors.Is(err, distlock.ErrHeld):
 		code = exitHeld
 	}
 	return &statusError{code, err}
-}
-
-// A job is a command that runs under a lock.
-type job struct {
-	env     env
-	args    []string
-	once    bool
-	grace   time.Duration  // between SIGTERM and SIGKILL
-	signals chan os.Signal // to pass on to the command
-
-	ran bool
-}
-
-// run runs the command until it has ended. If the lock is lost, it stops the command. Unless the
-// command succeeds, run returns a statusError.
-func (j *job) run(_ context.Context, lock *distlock.Lock) error {
-	j.ran = true
-	cmd := exec.Command(j.args[0], j.args[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = j.env.stdin, j.env.stdout, j.env.stderr
-	cmd.Env = append(os.Environ(), "DISTLOCK_NAME="+lock.Name(), "DISTLOCK_TOKEN="+lock.Token().String())
-
-	// Linux kills the command when the thread that has started it ends. No other goroutine
-	// may use this thread, since it could end it.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-
-	// With the terminal, the command would also take Ctrl-C, and -once has to know of it.
-	defer ownGroup(cmd, !j.once)()
-	err := cmd.Start()
-	switch {
-	case errors.Is(err, exec.ErrNotFound), errors.Is(err, os.ErrNotExist):
-		return &statusError{exitNotFound, err}
-	case err != nil:
-		return &statusError{exitCannotRun, err}
-	}
-	ended := make(chan struct{})
-	go func() {
-		_ = cmd.Wait() // cmd.ProcessState has the result
-		close(ended)
-	}()
-
-	lost := lock.Lost()
-	var (
-		lostErr     error
-		interrupted bool
-		kill        <-chan time.Time
-	)
-	for {
-		select {
-		case s := <-j.signals: // also those that arrived before the start
-			interrupted = true
-			signalGroup(cmd.Process, s)
-		case <-lost:
-			lost, lostErr, interrupted = nil, lock.Err(), true
-			kill = time.After(j.grace)
-			signalGroup(cmd.Process, syscall.SIGTERM)
-		case <-kill:
-			kill = nil
-			signalGroup(cmd.Process, syscall.SIGKILL)
-		case <-ended:
-			code := cmd.ProcessState.ExitCode()
-			if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-				code, interrupted = exitSignal+int(status.Signal()), true
-			}
-			if j.once && !interrupted { // systemd signals all processes, and the command may be faster
-				select {
-				case s := <-j.signals:
-					interrupted = true
-					signalGroup(cmd.Process, s)
-				case <-time.After(100 * time.Millisecond):
-				}
-			}
-			if interrupted { // a shell often ends before the program that it runs
-				if kill == nil {
-					kill = time.After(j.grace)
-				}
-				waitGroup(cmd.Process, kill)
-			}
-			switch {
-			case lostErr != nil:
-				return &statusError{exitLost, fmt.Errorf("stopped the command: %w", lostErr)}
-			case code != 0:
-				return &statusError{code: code}
-			case interrupted && j.once:
-				return &statusError{exitInterrupted, errors.New("not marked as done, since a signal has interrupted the command")}
-			}
-			return nil
-		}
-	}
 }

@@ -3,16 +3,12 @@
 package main
 
 import (
-	"bufio"
-	"context"
-	"errors"
-	"io"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strconv"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,89 +17,6 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/testbed"
 )
-
-// asProgram makes the test binary behave as the program.
-const asProgram = "DISTLOCK_TEST_PROGRAM"
-
-// noDelay keeps the race detector from sleeping for a second at the end of each process.
-const noDelay = "GORACE=atexit_sleep_ms=0"
-
-// plainShell keeps the command script from running the user's shell, which may be nologin.
-const plainShell = "SHELL=/bin/sh"
-
-func TestMain(m *testing.M) {
-	if os.Getenv(asProgram) != "" {
-		main()
-	}
-	testbed.Main(m)
-}
-
-// running is a running distlock run. Its output ends when all its processes have ended.
-type running struct {
-	*exec.Cmd
-	t      *testing.T
-	stdin  io.Closer
-	stdout *bufio.Reader
-	stderr *strings.Builder
-}
-
-// startRun starts distlock run with args, without a terminal.
-func startRun(t *testing.T, server string, args ...string) *running {
-	t.Helper()
-	r := &running{Cmd: exec.Command(os.Args[0], append([]string{"run"}, args...)...), t: t, stderr: &strings.Builder{}}
-	r.Env = append(os.Environ(), asProgram+"=1", noDelay, serverVariable+"="+server)
-	r.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	r.Stderr = r.stderr
-	r.stdin, _ = r.StdinPipe()
-	out, _ := r.StdoutPipe()
-	r.stdout = bufio.NewReader(out)
-	if err := r.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		r.Process.Kill()
-		r.Wait()
-	})
-	return r
-}
-
-// ready waits for the first line of the command's output.
-func (r *running) ready() string {
-	r.t.Helper()
-	line, err := r.stdout.ReadString('\n')
-	if err != nil {
-		r.Wait()
-		r.t.Fatalf("no output: %v\n%s", err, r.stderr)
-	}
-	return strings.TrimSpace(line)
-}
-
-// exits waits for the end and checks the exit code and stderr. It returns the rest of the
-// output.
-func (r *running) exits(code int, says string) string {
-	r.t.Helper()
-	out, _ := io.ReadAll(r.stdout)
-	r.Wait()
-	if got := r.ProcessState.ExitCode(); got != code {
-		r.t.Errorf("exit code %d, want %d\n%s", got, code, r.stderr)
-	}
-	if s := r.stderr.String(); says == "" && s != "" || !strings.Contains(s, says) {
-		r.t.Errorf("stderr %q, want %q", s, says)
-	}
-	return string(out)
-}
-
-func redisURL(t *testing.T) string { return "redis://" + testbed.Redis(t).Addr() }
-
-func dial(t *testing.T, server string) *connection {
-	t.Helper()
-	c, err := connect(server)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return c
-}
 
 // holding is a command that runs until its stdin is closed.
 var holding = []string{"--", "sh", "-c", "echo $$; read line; exit 0"}
@@ -122,7 +35,16 @@ func TestRunCommand(t *testing.T) {
 	}
 	startRun(t, server, name, "--", "sh", "-c", "kill -9 $$").exits(128+9, "")
 	startRun(t, server, name, "--", "/no/such/file").exits(exitNotFound, "no such file")
-	startRun(t, server, name, "--", "/").exits(exitCannotRun, "is a directory")
+	startRun(t, server, name, "--", "/").exits(exitCannotRun, "permission denied")
+	plain := writeFile(t, t.TempDir(), "plain", "")
+	os.Chmod(plain, 0o644)
+	r = newRun(t, server, name, "--", "plain")
+	r.Env = append(r.Env, "PATH="+filepath.Dir(plain))
+	r.start().exits(exitNotFound, "no such file")
+	startRun(t, server, name, "--", "echo hi").exits(exitNotFound, "sh -c")
+	startRun(t, server, name, "--", writeFile(t, t.TempDir(), "crlf", "#!/bin/sh\r\n")).exits(exitNotFound, "Windows line end")
+	startRun(t, server, name, "--", "no-such-command").exits(exitNotFound, `"no-such-command": no such file`)
+	startRun(t, server, name, "--", writeFile(t, t.TempDir(), "foreign", "\x7fELF\x00")).exits(exitCannotRun, "exec format error")
 }
 
 func TestRunDoesNotOverlap(t *testing.T) {
@@ -137,8 +59,9 @@ func TestRunDoesNotOverlap(t *testing.T) {
 			if out := startRun(t, server, name, "--", "echo", "overlap").exits(0, ""); out != "" {
 				t.Errorf("two holders at once: %s", out)
 			}
-			startRun(t, server, "-v", name, "--", "echo").exits(0, "skipped: lock \""+name+"\" is held by host=")
-			startRun(t, server, "-wait", "1s", name, "--", "echo").exits(exitHeld, "held")
+			startRun(t, server, "-v", name, "--", "echo").exits(0, "skipped: lock \""+name+"\" is held by \"host=")
+			startRun(t, server, "-skip-code", "75", name, "--", "echo").exits(75, "")
+			startRun(t, server, "-wait", "1s", "-skip-code", "75", name, "--", "echo").exits(exitHeld, "held")
 
 			next := startRun(t, server, "-wait", "20s", name, "--", "echo", "next")
 			first.stdin.Close()
@@ -162,7 +85,12 @@ func TestRunOnce(t *testing.T) {
 	if out := once("echo", "sent").exits(0, "is done"); out != "" {
 		t.Errorf("the command ran again: %s", out)
 	}
-	startRun(t, server, "-once", "1ms", name, "--", "echo").exits(exitUsage, "-once must be at least 1s")
+	startRun(t, server, "-once", "1m", "-skip-code", "9", name, "--", "echo").exits(9, "")
+	startRun(t, server, "-once", "200w", "-wait", "1s", name, "--", "false").exits(0, "")
+	startRun(t, server, "-once", "9000w", name, "--", "echo").exits(exitUsage, "-once must be between")
+	if out := startRun(t, server, "-once", "0", name, "--", "echo", "sent").exits(0, "-once 0 has no effect"); out != "sent\n" {
+		t.Errorf("output %q", out)
+	}
 }
 
 // A command that ends with 0 after a signal has probably not finished its work.
@@ -184,38 +112,13 @@ func TestRunOnceInterruptedFirst(t *testing.T) {
 	r := startRun(t, server, "-once", "1m", name, "--", "sh", "-c", `trap "exit 0" TERM
 		(trap "echo child; exit" TERM; echo $$; while :; do sleep 0.01; done) &
 		while :; do sleep 0.01; done`)
-	pid, err := strconv.Atoi(r.ready())
-	if err != nil {
-		t.Fatal(err)
-	}
+	pid := r.readyPid()
 	for syscall.Kill(pid, syscall.SIGTERM) == nil {
 		time.Sleep(time.Millisecond)
 	}
 	r.Process.Signal(syscall.SIGTERM)
 	if out := r.exits(exitInterrupted, "not marked as done"); out != "child\n" {
 		t.Errorf("output %q, want that of the child when it gets SIGTERM", out)
-	}
-}
-
-// In a script, the shell starts background commands with SIGINT ignored, so that Ctrl-C does not
-// end them. distlock run must not change that.
-func TestRunKeepsSignalsIgnored(t *testing.T) {
-	name := testbed.Name(t)
-	startRun(t, redisURL(t), name, "--", "sh", "-c", `trap "" INT; exec "$0" run "$1" -- sh -c 'kill -INT $$; exit 0'`,
-		os.Args[0], name+"/inner").exits(0, "")
-}
-
-// The command gets a signal that arrives after distlock got the lock and before the start.
-func TestRunSignalBeforeStart(t *testing.T) {
-	lock, err := dial(t, redisURL(t)).TryLock(t.Context(), testbed.Name(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	j := &job{args: []string{"sleep", "20"}, once: true, grace: time.Second, signals: make(chan os.Signal, 1)}
-	j.signals <- syscall.SIGTERM
-	var status *statusError
-	if err := j.run(t.Context(), lock); !errors.As(err, &status) || status.code != 128+15 {
-		t.Errorf("got %v, want exit code 143", err)
 	}
 }
 
@@ -234,26 +137,101 @@ func TestRunStopsAfterLoss(t *testing.T) {
 	r.exits(exitLost, "stopped the command: ")
 }
 
-// A command that ignores SIGTERM must be dead before somebody else can get the lock.
-func TestRunKillsBeforeNextHolder(t *testing.T) {
-	server := testbed.Redis(t)
-	proxy, name := server.Proxy(t), testbed.Name(t)
-	r := startRun(t, "redis://"+proxy.Addr(), "-ttl", "3s", name, "--", "sh", "-c", "trap 'echo ignored' TERM; echo $$; while :; do sleep 0.01; done")
-	pid, err := strconv.Atoi(r.ready())
-	if err != nil {
-		t.Fatal(err)
-	}
+// After a loss, the command gets SIGTERM and time to clean up.
+func TestRunWarnsBeforeKill(t *testing.T) {
+	t.Parallel()
+	proxy := testbed.Redis(t).Proxy(t)
+	r := startRun(t, "redis://"+proxy.Addr(), "-ttl", "4s", testbed.Name(t), "--", "sh", "-c", "trap 'echo warned' TERM; echo ready; while :; do sleep 0.05 & wait; done")
+	r.ready()
 	proxy.Cut()
-	if _, err := dial(t, "redis://"+server.Addr()).Lock(t.Context(), name); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Kill(pid, 0); err != syscall.ESRCH {
-		t.Errorf("two holders at once: the command still runs (%v)", err)
+	if line := r.ready(); line != "warned" {
+		t.Errorf("output %q", line)
 	}
 	proxy.Heal() // distlock can now close its connections
-	if out := r.exits(exitLost, "lost: expired"); out != "ignored\n" {
-		t.Errorf("output %q: no SIGTERM before SIGKILL", out)
+	r.exits(exitLost, "stopped the command: ")
+}
+
+// The grace period may be much longer than the TTL, since the lock is renewed meanwhile. A command
+// that was stopped is not done, whatever its exit code.
+func TestRunMaxTime(t *testing.T) {
+	t.Parallel()
+	server, name := redisURL(t), testbed.Name(t)
+	r := startRun(t, server, "-ttl", "3s", "-once", "1m", "-max-time", "1s", "-grace", "1m", name, "--",
+		"sh", "-c", "trap 'sleep 3; echo cleaned; exit 0' TERM; sleep 100 & wait")
+	if out := r.exits(exitMaxTime, "after -max-time 1s"); out != "cleaned\n" {
+		t.Errorf("output %q", out)
 	}
+	if out := startRun(t, server, "-once", "1m", "-max-time", "1h", name, "--", "echo", "again").exits(0, ""); out != "again\n" {
+		t.Errorf("output %q", out)
+	}
+	// By default, the grace period would be ten minutes here.
+	startRun(t, server, "-ttl", "1h", "-max-time", "0.2", "-grace", "0.1", name, "--", "sh", "-c", "trap '' TERM; sleep 100").exits(exitMaxTime, "-max-time")
+}
+
+// When the command has ended after a signal, those that are cleaning up get no second signal. Those
+// outside its group get their first.
+func TestRunSignalsLeftoversOnce(t *testing.T) {
+	if _, err := exec.LookPath("setsid"); err != nil || runtime.GOOS != "linux" {
+		t.Skip("needs Linux, and the command setsid")
+	}
+	step := writeFile(t, t.TempDir(), "step", `trap 'echo $1; n=$2' TERM; echo ready; n=-1; while [ $((n-=1)) != 0 ]; do sleep 0.05 & wait; done`)
+	r := startRun(t, redisURL(t), "-grace", "1m", testbed.Name(t), "--", "sh", "-c", `sh $0 inside 10 & setsid sh $0 outside 1 & wait`, step)
+	r.ready()
+	r.ready()
+	r.Process.Signal(syscall.SIGTERM)
+	if out := r.exits(128+15, ""); !slices.Equal(slices.Sorted(strings.FieldsSeq(out)), []string{"inside", "outside"}) {
+		t.Errorf("output %q", out)
+	}
+}
+
+// distlock may be slow to notice a signal to its group, which the command has obeyed long before.
+func TestRunOnceInterruptedWhileStopped(t *testing.T) {
+	r := startRun(t, redisURL(t), "-once", "1m", testbed.Name(t), "--", "sh", "-c", "trap 'exit 0' TERM; echo $$; while :; do sleep 0.05 & wait; done")
+	pid := r.readyPid()
+	r.Process.Signal(syscall.SIGSTOP)
+	syscall.Kill(pid, syscall.SIGTERM)
+	r.Process.Signal(syscall.SIGTERM)
+	time.Sleep(500 * time.Millisecond) // the fault under test
+	r.Process.Signal(syscall.SIGCONT)
+	r.exits(exitInterrupted, "not marked as done")
+}
+
+func TestRunNested(t *testing.T) {
+	server, name := redisURL(t), testbed.Name(t)
+	nested := func(args ...string) *running {
+		return startRun(t, server, slices.Concat([]string{name, "--", os.Args[0], "run"}, args, []string{"--", "printenv", nameVariable})...)
+	}
+	const says = "is held by the distlock run around this one"
+	nested(name).exits(0, says)
+	nested("-skip-code", "3", name).exits(3, says)
+	nested("-once", "1m", name).exits(exitHeld, says)
+	nested("-wait", "0.1", name).exits(exitHeld, says)
+	nested(name+"/between", "--", os.Args[0], "run", name).exits(0, says)
+	if out := nested(name+"/inner").exits(0, ""); out != name+"/inner\n" {
+		t.Errorf("another name: output %q", out)
+	}
+	if out := nested("-server", server+"/2", name).exits(0, ""); out != name+"\n" {
+		t.Errorf("another database: output %q", out)
+	}
+}
+
+func TestRunQuotesMetadata(t *testing.T) {
+	server, name := redisURL(t), testbed.Name(t)
+	if _, err := dial(t, server).Lock(t.Context(), name, distlock.WithMetadata("\x1b[2J\nall is well")); err != nil {
+		t.Fatal(err)
+	}
+	const quoted = `"\x1b[2J\nall is well"`
+	startRun(t, server, "-v", name, "--", "true").exits(0, quoted)
+	startRun(t, server, "-wait", "1s", name, "--", "true").exits(exitHeld, quoted)
+}
+
+func TestRunTTLLimits(t *testing.T) {
+	t.Parallel()
+	zookeeper := "zookeeper://" + testbed.ZooKeeper(t, 1).Addrs()[0]
+	if out := startRun(t, zookeeper, "-v", "-ttl", "60", testbed.Name(t), "--", "echo", "ran").exits(0, "using -ttl 10s"); out != "ran\n" {
+		t.Errorf("output %q", out)
+	}
+	startRun(t, "etcd://"+testbed.Etcd(t, 1).Addrs()[0], "-ttl", "15000w", testbed.Name(t), "--", "true").exits(exitUsage, "-ttl must be at most")
 }
 
 // The shell ends at once. The program that it has started needs a moment.
@@ -274,134 +252,63 @@ func TestRunPassesOnSignals(t *testing.T) {
 	r.exits(128+15, "")
 }
 
-// In a container, distlock is often the first process. Then it has to reap what the command leaves
-// behind. Otherwise it would wait for dead processes, here for 20 s.
-func TestRunAsFirstProcess(t *testing.T) {
-	first := []string{"-r", "-p", "-f", "--kill-child"}
-	if err := exec.Command("unshare", append(first, "true")...).Run(); err != nil {
-		t.Skip("needs the command unshare of util-linux, and the right to use it")
-	}
-	cmd := exec.Command("unshare", append(first, os.Args[0], "run", "-ttl", "2m", testbed.Name(t), "--", "sh", "-c",
-		`sh -c "trap 'sleep 0.2; exit' TERM; echo ready; while :; do sleep 0.01; done" | { read line; kill -TERM 0; }`)...)
-	cmd.Env = append(os.Environ(), asProgram+"=1", noDelay, serverVariable+"="+redisURL(t))
-	start := time.Now()
-	_ = cmd.Run()
-	if code, took := cmd.ProcessState.ExitCode(), time.Since(start); code != 128+15 || took > 15*time.Second {
-		t.Errorf("exit code %d after %v", code, took)
-	}
-}
-
 func TestRunInterruptedWait(t *testing.T) {
 	server, name := "etcd://"+testbed.Etcd(t, 1).Addrs()[0], testbed.Name(t)
 	c := dial(t, server)
 	if _, err := c.Lock(t.Context(), name); err != nil {
 		t.Fatal(err)
 	}
-	r := startRun(t, server, "-v", "-wait", "1m", name, "--", "echo", "ran")
-	for info := (distlock.Info{}); info.Waiters == 0; time.Sleep(10 * time.Millisecond) {
-		var err error
-		if info, err = c.Inspect(t.Context(), name); err != nil {
-			t.Fatal(err)
+	waiters := func(n int) func() bool {
+		return func() bool {
+			info, err := c.Inspect(t.Context(), name)
+			return err == nil && info.Waiters == n
 		}
 	}
-	r.Process.Signal(syscall.SIGHUP)
-	if out := r.exits(exitInterrupted, "canceled"); out != "" {
-		t.Errorf("output %q", out)
+	for sig, want := range map[syscall.Signal]string{syscall.SIGHUP: "exit status 130", syscall.SIGINT: "signal: interrupt"} {
+		r := startRun(t, server, "-v", "-wait", "1m", name, "--", "echo", "ran")
+		eventually(t, "distlock waits", waiters(1))
+		r.Process.Signal(sig)
+		if out := r.exits(anyCode, "canceled"); out != "" || r.ProcessState.String() != want {
+			t.Errorf("%v: %v, want %s; output %q", sig, r.ProcessState, want, out)
+		}
+		eventually(t, "nobody waits", waiters(0))
 	}
 }
 
-func TestRunKilled(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("only Linux ends the command")
+// A waiter stays as long as somebody holds the lock, but not if the server has gone away.
+func TestRunLosesServerDuringWait(t *testing.T) {
+	t.Parallel()
+	servers := map[string]*testbed.Server{
+		"redis": testbed.Redis(t), "etcd": testbed.Etcd(t, 1).Servers()[0], "zookeeper": testbed.ZooKeeper(t, 1).Servers()[0],
 	}
-	r := startRun(t, redisURL(t), append([]string{testbed.Name(t)}, holding...)...)
-	r.ready()
-	r.Process.Kill()
-	late := time.AfterFunc(10*time.Second, func() {
-		t.Error("the command still runs")
-		r.stdin.Close()
+	var cases [][2]string
+	for scheme := range servers {
+		cases = append(cases, [2]string{scheme, "-once=1m"}, [2]string{scheme, "-wait=6s"})
+	}
+	together(t, cases, func(c [2]string) string { return c[0] + "/" + c[1] }, func(t *testing.T, c [2]string) {
+		scheme, server, name := c[0]+"://", servers[c[0]], testbed.Name(t)
+		holder, proxy := dial(t, scheme+server.Addr()), server.Proxy(t)
+		if _, err := holder.Lock(t.Context(), name); err != nil {
+			t.Fatal(err)
+		}
+		r := startRun(t, scheme+proxy.Addr(), "-ttl", "3s", c[1], name, "--", "echo", "ran")
+		eventually(t, "distlock waits", func() bool {
+			info, err := holder.Inspect(t.Context(), name)
+			return err == nil && info.Waiters > 0
+		})
+		proxy.Refuse()
+		proxy.Reset()
+		r.exits(exitServer, "the lock server")
 	})
-	r.exits(-1, "") // returns when the command has ended
-	late.Stop()
 }
 
-// In a terminal, the command can read, Ctrl-Z does not stop it, Ctrl-C reaches it once, and
-// distlock waits for it.
-func TestRunInTerminal(t *testing.T) {
-	testInTerminal(t, "", `read line; trap "echo int" INT; echo "got $line"; sleep 0.5 & wait; wait; wait; exit 4`, 4)
-}
-
-func TestRunOnceInTerminal(t *testing.T) {
-	testInTerminal(t, "-once 1m", `trap "echo int; exit 0" INT; echo "got yes"; while :; do sleep 0.01; done`, exitInterrupted)
-}
-
-func testInTerminal(t *testing.T, flags, command string, code int) {
-	if _, err := exec.LookPath("script"); err != nil || runtime.GOOS != "linux" {
-		t.Skip("needs the command script of util-linux")
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "script", "-qec", "exec "+os.Args[0]+" run "+flags+" "+testbed.Name(t)+" -- sh -c '"+command+"'", "/dev/null")
-	cmd.Env = append(os.Environ(), plainShell, asProgram+"=1", noDelay, serverVariable+"="+redisURL(t))
-	keys, _ := cmd.StdinPipe()
-	stdout, _ := cmd.StdoutPipe()
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	io.WriteString(keys, "yes\n")
-	out := bufio.NewReader(stdout)
-	for line := ""; !strings.Contains(line, "got yes"); {
-		var err error
-		if line, err = out.ReadString('\n'); err != nil {
-			t.Fatal(err)
-		}
-	}
-	io.WriteString(keys, "\x1a\x03") // Ctrl-Z, Ctrl-C
-	rest, _ := io.ReadAll(out)
-	cmd.Wait()
-	if got := cmd.ProcessState.ExitCode(); got != code || strings.Count(string(rest), "int\r") != 1 {
-		t.Errorf("exit code %d, want %d, output %q", got, code, rest)
-	}
-}
-
-// Somebody runs a script by hand and loses the lock. The program that the script has started must
-// be dead, too, before somebody else can get the lock.
-func TestRunInTerminalKillsBeforeNextHolder(t *testing.T) {
-	if _, err := exec.LookPath("script"); err != nil || runtime.GOOS != "linux" {
-		t.Skip("needs the command script of util-linux")
-	}
-	job := filepath.Join(t.TempDir(), "job")
-	if err := os.WriteFile(job, []byte("sh -c 'echo $$; while :; do sleep 0.01; done'; exit\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	server := testbed.Redis(t)
-	proxy, name := server.Proxy(t), testbed.Name(t)
-	cmd := exec.Command("script", "-qec", os.Args[0]+" run -ttl 3s "+name+" -- sh "+job+"; read line", "/dev/null")
-	cmd.Env = append(os.Environ(), plainShell, asProgram+"=1", noDelay, serverVariable+"=redis://"+proxy.Addr())
-	keys, _ := cmd.StdinPipe()
-	stdout, _ := cmd.StdoutPipe()
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	line, _ := bufio.NewReader(stdout).ReadString('\n')
-	pid, err := strconv.Atoi(strings.TrimSpace(line))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		syscall.Kill(pid, syscall.SIGKILL)
-		proxy.Heal()
-		io.WriteString(keys, "\n")
-		cmd.Wait()
-	}()
-	proxy.Cut()
-	if _, err := dial(t, "redis://"+server.Addr()).Lock(t.Context(), name); err != nil {
-		t.Fatal(err)
-	}
-	// A dead process has no command line, even if its new parent has not noticed its end yet.
-	if line, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline"); len(line) > 0 {
-		t.Errorf("two holders at once: %q still runs", line)
-	}
+func TestRunOnceOutwaitsLongHolder(t *testing.T) {
+	t.Parallel()
+	server, name := redisURL(t), testbed.Name(t)
+	first := startRun(t, server, "-once", "1m", name, "--", "sh", "-c", "echo ready; sleep 5")
+	first.ready()
+	startRun(t, server, "-v", "-once", "1m", "-ttl", "1s", name, "--", "false").exits(0, "is done")
+	first.exits(0, "")
 }
 
 func TestRunWithoutServer(t *testing.T) {
@@ -411,9 +318,9 @@ func TestRunWithoutServer(t *testing.T) {
 	}
 	silent := l.Addr().String() // accepts connections, but does not answer
 	defer l.Close()
-	for _, scheme := range []string{"redis", "zookeeper", "etcd"} {
+	together(t, []string{"redis", "zookeeper", "etcd"}, strings.Clone, func(t *testing.T, scheme string) {
 		startRun(t, scheme+"://"+silent, "-ttl", "4s", "job", "--", "echo").exits(exitServer, scheme)
-	}
+	})
 }
 
 // Otherwise cron would start more and more processes that wait for the server.
@@ -454,51 +361,5 @@ func TestRunOnceAfterOutage(t *testing.T) {
 	server.Restart(t, false)
 	if out := r.exits(0, ""); out != "sent\n" {
 		t.Errorf("output %q", out)
-	}
-}
-
-func TestConnect(t *testing.T) {
-	var nodes []string
-	for _, n := range testbed.RedisNodes(t, 3) {
-		nodes = append(nodes, n.Addr())
-	}
-	for _, server := range []string{
-		"redis://" + testbed.Redis(t).Addr() + "/1",
-		"redis://:s%2Fcret@" + testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--requirepass", "s/cret")).Addr(),
-		"redlock://" + strings.Join(nodes, ","),
-		"zookeeper://user:password@" + strings.Join(testbed.ZooKeeper(t, 1).Addrs(), ","),
-		"etcd://" + strings.Join(testbed.Etcd(t, 1).Addrs(), ","),
-	} {
-		c, err := connect(server)
-		if err != nil {
-			t.Fatal(err)
-		}
-		lock, err := c.TryLock(t.Context(), testbed.Name(t))
-		if err := errors.Join(err, lock.Unlock(), c.Close()); err != nil {
-			t.Errorf("%s: %v", server, err)
-		}
-	}
-}
-
-func TestConnectInvalid(t *testing.T) {
-	for server, says := range map[string]string{
-		"":                              "set -server or DISTLOCK_SERVER",
-		"10.0.0.5:6379":                 "must start with a scheme",
-		"mysql://host":                  `unknown scheme "mysql"`,
-		"redis://a,b":                   "use redlock",
-		"redis://a/first":               "invalid database number",
-		"redis://:secret/word@a":        "special characters",
-		"redis://user:/secret@a":        "special characters",
-		"redis://user:12?secret@a":      "special characters",
-		"etcd://":                       "a host is missing",
-		"etcd://a:2379,,b:2379":         "a host is missing",
-		"zookeeper://a:2181,b:2181/app": "nothing may follow the hosts",
-		"redlock://a,b,c?wings=2":       "unexpected option: wings",
-	} {
-		t.Setenv(serverVariable, "")
-		_, err := connect(server)
-		if !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%q: %v, want %q", server, err, says)
-		}
 	}
 }

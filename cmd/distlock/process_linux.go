@@ -1,7 +1,0 @@
-package main
-
-import "syscall"
-
-func init() {
-	endWithParent = func(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }
-}

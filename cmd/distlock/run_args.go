@@ -1,0 +1,153 @@
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const runHelp = `usage: distlock run [flags] name -- command [argument ...]
+
+distlock run runs a command while it holds the lock called name, so that only one machine
+runs it at a time. If somebody else has the lock, it skips the command. In a crontab:
+
+  DISTLOCK_SERVER=redis://10.0.0.5:6379
+  */5 * * * *  /usr/local/bin/distlock run backup -- /usr/local/bin/backup --full
+  0 3 * * *    /usr/local/bin/distlock run -once 48h invoices/$(date +\%F) -- /usr/local/bin/invoices
+
+The command finds the fencing token in DISTLOCK_TOKEN, and the name in DISTLOCK_NAME.
+A time looks like 30s, 5m, 1h30m or 2d. A number alone means seconds.
+
+`
+
+const runExitCodes = `
+The exit code is that of the command, 128+n if signal n ended it, or
+    0  the command was skipped, since another machine runs it or, with -once, has run it
+    2  the arguments are invalid
+  122  the command was stopped after the time of -max-time
+  123  the lock was lost before the command had ended or, with -once, was marked as done
+  124  somebody else still had the lock after the time of -wait
+  125  the lock server cannot be reached, or refuses
+  126  the command cannot be run
+  127  the command was not found
+  130  a signal ended the wait for the lock or, with -once, interrupted a command that exited with 0
+`
+
+// runArgs are the arguments of distlock run.
+type runArgs struct {
+	name    string
+	command []string
+
+	server                          string
+	wait, once, ttl, maxTime, grace time.Duration
+	hasGrace                        bool
+	skipCode                        int
+	verbose                         bool
+}
+
+func parseRunArgs(env env, args []string) (*runArgs, error) {
+	a := &runArgs{}
+	flags := flag.NewFlagSet("distlock run", flag.ContinueOnError)
+	flags.Usage = func() {
+		_, _ = io.WriteString(flags.Output(), runHelp)
+		flags.PrintDefaults()
+		fmt.Fprint(flags.Output(), runExitCodes)
+	}
+	flags.StringVar(&a.server, "server", "", serverUsage)
+	durationVar(flags, &a.wait, "wait", 0, "wait up to this `time` for the lock, and fail if it is still taken")
+	durationVar(flags, &a.once, "once", 0, "run the command once for each name, on the first machine that succeeds. The others\nwait for it, and then remember for this `time` that the work is done")
+	durationVar(flags, &a.ttl, "ttl", 30*time.Second, "`time` for which a crashed machine keeps the lock")
+	durationVar(flags, &a.maxTime, "max-time", 0, "stop the command after this `time`")
+	durationVar(flags, &a.grace, "grace", 0, "`time` between SIGTERM and SIGKILL when the command is stopped. If the lock is\nlost, at most a sixth of -ttl (default: a sixth of -ttl)")
+	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0)", func(text string) error {
+		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
+		if err != nil {
+			return errors.New("want a number between 0 and 255")
+		}
+		a.skipCode = int(code)
+		return nil
+	})
+	flags.BoolVar(&a.verbose, "v", false, "say when the command is skipped, and warn of trouble with the lock server")
+	if err := a.split(env, flags, args); err != nil {
+		return nil, err
+	}
+
+	given := map[string]bool{}
+	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+	a.hasGrace = given["grace"]
+	switch {
+	case a.once != 0 && a.once < time.Second:
+		return nil, usageError("-once must be at least 1s, got %v", a.once)
+	case a.ttl < time.Second:
+		return nil, usageError("-ttl must be at least 1s, got %v", a.ttl)
+	case a.once == 0 && given["once"]:
+		env.warn("run", errors.New("-once 0 has no effect, so the command can run again; give the time for which it counts as done, as in -once 1d"))
+	}
+	return a, nil
+}
+
+// split parses the flags, before and after the name, and finds the name and the command. Its errors
+// do not repeat a misplaced argument, which may be a URL with a password.
+func (a *runArgs) split(env env, flags *flag.FlagSet, args []string) error {
+	const form = "distlock run [flags] name -- command"
+	parse := func(args []string) error { return withFlockHint(parseFlags(env, flags, args)) }
+	if err := parse(args); err != nil {
+		return err
+	}
+	rest := flags.Args()
+	if len(rest) == 0 {
+		return usageError("the name of the lock and the command are missing: %s", form)
+	}
+	dashes := 1 + slices.Index(rest[1:], "--")
+	switch {
+	case dashes == 0 && slices.Contains(args, "--"):
+		return usageError("the name of the lock is missing: %s", form)
+	case dashes == 0:
+		if err := parse(rest[1:]); err != nil { // such as flock's -c
+			return err
+		}
+		return usageError("put -- between the name of the lock and the command: %s", form)
+	case dashes == len(rest)-1:
+		return usageError("the command is missing: %s", form)
+	}
+	a.name, a.command = rest[0], rest[dashes+1:]
+	if err := parse(rest[1:dashes]); err != nil {
+		return err
+	}
+	if flags.NArg() > 0 {
+		return usageError("more than one name before --; quote a name with spaces, and give the server with -server")
+	}
+	return nil
+}
+
+// withFlockHint adds our way to an error about a flag of flock(1).
+func withFlockHint(err error) error {
+	if err == nil {
+		return nil
+	}
+	for names, hint := range map[string]string{
+		"n nb nonblock":        "distlock does not wait unless -wait is given",
+		"w timeout":            "-wait limits the wait for the lock, and -max-time the command",
+		"E conflict-exit-code": "use -skip-code",
+		"c command":            "write: name -- sh -c 'command'",
+	} {
+		for name := range strings.FieldsSeq(names) {
+			if strings.Contains(err.Error(), "not defined: -"+name+";") {
+				return usageError("there is no flag -%s; %s", name, hint)
+			}
+		}
+	}
+	return err
+}
+
+// overrun returns how long the command may go on after a loss. It is half of the safety margin, in
+// which nobody else gets the lock. The other half is a reserve for a busy machine.
+func (a *runArgs) overrun() time.Duration { return a.margin() / 2 }
+
+// margin returns the largest safety margin that a Client allows.
+func (a *runArgs) margin() time.Duration { return a.ttl / 3 }

@@ -1,0 +1,79 @@
+package main
+
+import (
+	"io"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestDuration(t *testing.T) {
+	const day = 24 * time.Hour
+	for text, want := range map[string]time.Duration{
+		"0": 0, "30": 30 * time.Second, "1.5": 1500 * time.Millisecond, " 30s\r\n": 30 * time.Second, "+5s": 5 * time.Second,
+		"250ms": 250 * time.Millisecond, "7µs": 7 * time.Microsecond, "1h30m": 90 * time.Minute, "1h 30min": 90 * time.Minute,
+		"1d": day, "1.5D": 36 * time.Hour, "2 days": 2 * day, "1w1d": 8 * day, "48H": 2 * day,
+	} {
+		var d duration
+		if err := d.Set(text); err != nil || time.Duration(d) != want {
+			t.Errorf("%q: %v, %v, want %v", text, &d, err, want)
+		}
+	}
+	for _, text := range []string{"", "d", "-1s", "-5", "-1d", "1M", "1 month", "1 30", "1h30", "1,5s", "1..5d", "1e3", "200000d", "100000d 100000d"} {
+		var d duration
+		if d.Set(text) == nil {
+			t.Errorf("%q counts as %v", text, &d)
+		}
+	}
+}
+
+func TestRunArgs(t *testing.T) {
+	want := runArgs{name: "job", command: []string{"x", "-v", "--", "y"}, wait: 5 * time.Second, ttl: time.Minute}
+	for _, args := range []string{
+		"-wait 5s -ttl 1m job -- x -v -- y",
+		"--wait=5 job -ttl 60 -- x -v -- y",
+		"job -wait 5s -ttl 1m -- x -v -- y",
+		"-wait 5s -ttl 1m -- job -- x -v -- y",
+	} {
+		got, err := parseRunArgs(env{stderr: io.Discard}, strings.Fields(args))
+		if err != nil || !reflect.DeepEqual(*got, want) {
+			t.Errorf("%s: %+v, %v", args, got, err)
+		}
+	}
+}
+
+// A mistake gets one line that names the fix.
+func TestRunMistakes(t *testing.T) {
+	for args, says := range map[string]string{
+		"":                                 "name of the lock and the command are missing",
+		"job":                              "put -- between",
+		"job echo secret":                  "put -- between",
+		"-- echo x":                        "name of the lock is missing",
+		"job --":                           "command is missing",
+		"my job -- x":                      "quote a name with spaces",
+		"job redis://:secret@host -- x":    "give the server with -server",
+		"-ttl soon job -- x":               "such as 30s, 5m",
+		"-ttl 0.5 job -- x":                "-ttl must be at least 1s",
+		"-once 1ms job -- x":               "-once must be at least 1s",
+		"-wait -1s job -- x":               "must not be negative",
+		"job -wait -- x":                   "needs an argument: -wait",
+		"-skip-code 256 job -- x":          "between 0 and 255",
+		"-n job -- x":                      "does not wait unless -wait",
+		"--timeout 5 job -- x":             "-max-time",
+		"job -c secret":                    "name -- sh -c",
+		"job -E 3 -- x":                    "use -skip-code",
+		"-\x1b[2J job -- x":                `-\x1b[2J`,
+		"-wings job -- x":                  "not defined: -wings; see -h",
+		"-max-time 99999999999d job -- x":  "less than 292 years",
+		"-skip-code three job -- x":        "between 0 and 255",
+		"-v=maybe job -- x":                "see -h",
+		"-grace 5 seconds job -- x":        "more than one name",
+		"-server redis://:secret@host job": "put -- between",
+	} {
+		code, out, errs := program(t.Context(), append([]string{"run"}, strings.Fields(args)...)...)
+		if code != exitUsage || out != "" || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, says) || strings.Contains(errs, "secret") {
+			t.Errorf("%q: exit %d, want %d and one line with %q\n%s%s", args, code, exitUsage, says, out, errs)
+		}
+	}
+}

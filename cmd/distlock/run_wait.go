@@ -1,0 +1,75 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+)
+
+// waitAndRun waits up to the time of -wait for the lock.
+func (j *job) waitAndRun(ctx context.Context, client *distlock.Client) (err error) {
+	if j.once > 0 {
+		_, err = distlock.Once(ctx, client, j.name, j.once, j.run, distlock.WithWait(j.wait))
+	} else {
+		err = distlock.Do(ctx, client, j.name, j.run, distlock.WithWait(j.wait))
+	}
+	if !errors.Is(err, distlock.ErrHeld) || ctx.Err() != nil {
+		return err
+	}
+	info, down := client.Inspect(ctx, j.name)
+	if down != nil && !isRefusal(down) { // since it reported a holder
+		return fmt.Errorf("the lock server stopped answering during the wait: %w", down)
+	}
+	return &statusError{exitHeld, fmt.Errorf("lock %q is still held by %s after -wait %v", j.name, holderOf(info), j.wait)}
+}
+
+// runOnce waits for the lock as long as the server keeps reporting a holder. It gives up after two
+// TTLs without such a report. So a short outage at night does not cost the job, and during a long
+// one cron does not start more and more waiters.
+func (j *job) runOnce(ctx context.Context, client *distlock.Client) error {
+	wait, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	watch, stopWatching := context.WithCancel(ctx)
+	var down error
+	watched := make(chan struct{})
+	go func() {
+		defer close(watched)
+		if down = j.awaitSilence(watch, client); watch.Err() == nil {
+			giveUp()
+		}
+	}()
+	_, err := distlock.Once(wait, client, j.name, j.once, func(ctx context.Context, lock *distlock.Lock) error {
+		stopWatching()
+		return j.run(ctx, lock)
+	})
+	stopWatching()
+	<-watched
+	if err != nil && !j.ran && wait.Err() != nil && ctx.Err() == nil {
+		return &statusError{exitServer, fmt.Errorf("gave up on the lock server after %v: %w", 2*j.ttl, cmp.Or(down, err))}
+	}
+	return err
+}
+
+// awaitSilence returns when ctx ends, or the server has reported no holder for two TTLs. The error is
+// that of the last request.
+func (j *job) awaitSilence(ctx context.Context, client *distlock.Client) (err error) {
+	for heard := time.Now(); time.Since(heard)/2 < j.ttl && ctx.Err() == nil; {
+		select {
+		case <-ctx.Done():
+		case <-time.After(j.ttl / 6):
+		}
+		var info distlock.Info
+		if info, err = client.Inspect(ctx, j.name); info.Held || isRefusal(err) {
+			heard = time.Now()
+		}
+	}
+	return err
+}
+
+// isRefusal reports whether err is an answer of the server, which may allow locking but not Inspect.
+func isRefusal(err error) bool { return errors.As(err, new(*driver.PermanentError)) }
