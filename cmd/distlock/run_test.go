@@ -48,6 +48,7 @@ func TestRunCommand(t *testing.T) {
 }
 
 func TestRunDoesNotOverlap(t *testing.T) {
+	t.Parallel()
 	for backend, server := range map[string]func() string{
 		"redis": func() string { return redisURL(t) },
 		"etcd":  func() string { return "etcd://" + testbed.Etcd(t, 1).Addrs()[0] },
@@ -74,6 +75,7 @@ func TestRunDoesNotOverlap(t *testing.T) {
 }
 
 func TestRunOnce(t *testing.T) {
+	t.Parallel()
 	server, name := redisURL(t), testbed.Name(t)
 	once := func(command ...string) *running {
 		return startRun(t, server, append([]string{"-v", "-once", "1m", name, "--"}, command...)...)
@@ -197,6 +199,7 @@ func TestRunOnceInterruptedWhileStopped(t *testing.T) {
 }
 
 func TestRunNested(t *testing.T) {
+	t.Parallel()
 	server, name := redisURL(t), testbed.Name(t)
 	nested := func(args ...string) *running {
 		return startRun(t, server, slices.Concat([]string{name, "--", os.Args[0], "run"}, args, []string{"--", "printenv", nameVariable})...)
@@ -216,6 +219,7 @@ func TestRunNested(t *testing.T) {
 }
 
 func TestRunQuotesMetadata(t *testing.T) {
+	t.Parallel()
 	server, name := redisURL(t), testbed.Name(t)
 	if _, err := dial(t, server).Lock(t.Context(), name, distlock.WithMetadata("\x1b[2J\nall is well")); err != nil {
 		t.Fatal(err)
@@ -298,7 +302,7 @@ func TestRunLosesServerDuringWait(t *testing.T) {
 		})
 		proxy.Refuse()
 		proxy.Reset()
-		r.exits(exitServer, "the lock server")
+		r.exits(exitServer, c[0]+" ") // the rest depends on whether the last reply has got through
 	})
 }
 
@@ -312,6 +316,7 @@ func TestRunOnceOutwaitsLongHolder(t *testing.T) {
 }
 
 func TestRunWithoutServer(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -325,6 +330,7 @@ func TestRunWithoutServer(t *testing.T) {
 
 // Otherwise cron would start more and more processes that wait for the server.
 func TestRunOnceGivesUp(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		server, ttl, name string
 		code              int
