@@ -32,6 +32,7 @@
 //     ZooKeeper do
 //   - [Marker], if the server can store that a job is done
 //   - [Inspector], to show operators who holds a lock
+//   - [Lister], to show them all locks and marks
 //   - [Warner], to report dangerous settings of the server
 //
 // Test the driver with package conformance.
@@ -112,6 +113,7 @@ type Capabilities struct {
 	Push           bool          // the server wakes waiters; true for a Queuer or Notifier
 	Inspect        bool          // true for an Inspector
 	Marks          bool          // true if each Lock is a Marker
+	List           bool          // true for a Lister
 	MinTTL         time.Duration // shortest TTL; choose it well above the duration of a slow request
 	MaxTTL         time.Duration // longest TTL; 0 means no limit
 	TTLQuantum     time.Duration // distlock rounds TTLs up to a multiple of it

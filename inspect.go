@@ -1,0 +1,102 @@
+package distlock
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"example.com/distlock/driver"
+)
+
+// Info describes a lock at the server.
+type Info struct {
+	Held      bool
+	Token     Token     // of the holder; after hand-offs, of the first one (see WithHandOff)
+	Metadata  string    // of the holder; see WithMetadata
+	Requested time.Time // when the holder asked for the lock; it may have waited since then
+	Waiters   int       // Clients in the queue; 0 on Redlock, which has none
+}
+
+func infoOf(i driver.Info) Info {
+	if i.Number == 0 {
+		return Info{Waiters: i.Waiters}
+	}
+	return Info{Held: true, Token: Token(i.Number << reservedBits), Metadata: i.Metadata, Requested: i.Requested, Waiters: i.Waiters}
+}
+
+// Inspect returns who holds the lock called name, without acquiring it. It does not
+// retry after an error, and takes at most 5 s.
+func (c *Client) Inspect(ctx context.Context, name string) (Info, error) {
+	i, err := inspect(ctx, c, "inspect", name, checkName("Name", name), func(ctx context.Context, d driver.Inspector) (driver.Info, error) {
+		return d.Inspect(ctx, name)
+	})
+	if err != nil {
+		return Info{}, err
+	}
+	return infoOf(i), nil
+}
+
+// ForceUnlock takes the lock called name away from the holder with this token, in whichever
+// process it runs. The next waiter then gets the lock. [Client.Inspect] returns the token.
+// If that holder no longer has the lock, the error matches ErrNotHeld.
+//
+// The holder may not notice the loss until its next renewal, up to a third of the TTL later,
+// when somebody else may already have the lock. So first make sure that the holder has
+// stopped, or that the database refuses its late writes (see [Lock.Token]).
+func (c *Client) ForceUnlock(ctx context.Context, name string, token Token) error {
+	_, err := inspect(ctx, c, "force unlock", name, checkName("Name", name), func(ctx context.Context, d driver.Inspector) (struct{}, error) {
+		if token.number() == 0 { // as Inspect returns it for a free lock
+			return struct{}{}, ErrNotHeld
+		}
+		return struct{}{}, d.Remove(ctx, name, token.number())
+	})
+	if err == nil || errors.Is(err, ErrNotHeld) {
+		c.mu.Lock()
+		defer c.unlock()
+		for h := range c.holders { // this process need not wait for the next renewal
+			if h.l.name == name && h.token.number() == token.number() {
+				h.lose(ReasonRevoked, nil)
+			}
+		}
+	}
+	return err
+}
+
+// inspect checks the server if that has not been done yet, and then calls f once with the
+// driver, which must be a D. badName is what is wrong with name, if anything.
+func inspect[D driver.Driver, T any](ctx context.Context, c *Client, op, name string, badName error, f func(context.Context, D) (T, error)) (T, error) {
+	v, err := func() (none T, err error) {
+		if err := c.begin(); err != nil {
+			return none, err
+		}
+		defer c.end()
+		d, ok := c.d.(D)
+		switch {
+		case badName != nil:
+			return none, badName
+		case !ok:
+			return none, ErrUnsupported
+		case ctx.Err() != nil:
+			return none, contextError(ctx)
+		}
+		request, stop := c.requestContext(ctx, maxAttempt)
+		defer stop()
+		if !c.checked.Load() {
+			if err := c.check(request); err != nil {
+				return none, err
+			}
+		}
+		v, err := call(request, c, func(ctx context.Context) (T, error) { return f(ctx, d) }, nil)
+		if err != nil && ctx.Err() != nil {
+			return none, contextError(ctx)
+		}
+		return v, err
+	}()
+	if err != nil {
+		if c.running.Err() != nil {
+			err = ErrClosed
+		}
+		err = &Error{Op: op, Backend: c.caps.Backend, Name: name, Err: err}
+	}
+	return v, err
+}
