@@ -64,6 +64,10 @@ linters:
         root:
           list-mode: strict
           files: ["${config-path}/*.go", "!$test"]
+          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/serverurl$]
+        serverurl: # every program links it
+          list-mode: strict
+          files: ["${config-path}/internal/serverurl/*.go", "!$test"]
           allow: [$gostd, example.com/distlock/driver$]
         conformance:
           list-mode: strict

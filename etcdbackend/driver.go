@@ -22,6 +22,7 @@ import (
 type backend struct {
 	layout
 	cli        *clientv3.Client
+	ownsClient bool  // Close closes cli
 	conn       *conn // for everything but watches
 	kv         clientv3.KV
 	leases     etcdserverpb.LeaseClient
@@ -179,5 +180,9 @@ func tooOld(v string) bool {
 func (b *backend) Close(context.Context) error {
 	b.stop()
 	b.shared.Close()
-	return b.watcher.Close()
+	err := b.watcher.Close()
+	if b.ownsClient {
+		b.cli.Close() // it returns context.Canceled if all is well
+	}
+	return err
 }

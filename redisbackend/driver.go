@@ -32,6 +32,8 @@ var capabilities = driver.Capabilities{
 // driver.Inspector.
 type redisDriver struct {
 	c          redis.UniversalClient
+	ownsClient bool   // Close closes c
+	name       string // of the server, if c does not tell it
 	opt        Options
 	quarantine redisnode.Quarantine
 	witness    redisnode.Witness
@@ -199,7 +201,7 @@ func (d *redisDriver) run(ctx context.Context, ack ReplicaAck, calls ...redisnod
 	return replies
 }
 
-// Close implements driver.Driver. It does not close the Redis client.
+// Close implements driver.Driver. It leaves the user's Redis client open.
 func (d *redisDriver) Close(context.Context) error {
 	d.monitor.close()
 	d.notifier.close()
@@ -208,5 +210,8 @@ func (d *redisDriver) Close(context.Context) error {
 	}
 	d.acquires.Close()
 	d.releases.Close()
+	if d.ownsClient {
+		return d.c.Close()
+	}
 	return nil
 }

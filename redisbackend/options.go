@@ -51,6 +51,8 @@ type ReplicaAck struct {
 	Timeout time.Duration
 }
 
+const defaultPrefix = "distlock"
+
 // New returns a [distlock.Client] that keeps its locks on the server of c. New sends no
 // request: the Client checks the server before the first lock. The package documentation
 // recommends settings for c.
@@ -73,7 +75,7 @@ func newDriver(c redis.UniversalClient, o *Options) (*redisDriver, error) {
 		opt = *o
 	}
 	if opt.Prefix == "" {
-		opt.Prefix = "distlock"
+		opt.Prefix = defaultPrefix
 	}
 	if opt.ReplicaAck.Timeout == 0 {
 		opt.ReplicaAck.Timeout = 500 * time.Millisecond

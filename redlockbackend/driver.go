@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/redisnode"
 )
@@ -33,6 +35,7 @@ var capabilities = driver.Capabilities{
 // redlockDriver implements driver.Driver and the optional interfaces that are listed below.
 type redlockDriver struct {
 	nodes         []*node
+	owned         []redis.UniversalClient // Close closes them
 	quorum        int
 	layout        redisnode.Layout
 	opt           Options
@@ -89,7 +92,8 @@ func (d *redlockDriver) Check(ctx context.Context) error {
 // Close waits for requests that are still running, since the program may close its Redis
 // clients next. For example, a release continues on slow nodes after a majority has
 // confirmed it. Close waits for a second, or for NodeTimeout if that is longer.
-func (d *redlockDriver) Close(ctx context.Context) error {
+func (d *redlockDriver) Close(ctx context.Context) (err error) {
+	defer func() { err = errors.Join(err, closeClients(d.owned)) }()
 	d.subscriptions.clear()
 	for _, n := range d.nodes {
 		d.start(func() { d.unsubscribe(n) })

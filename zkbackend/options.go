@@ -48,6 +48,8 @@ type Auth struct {
 	Credentials []byte // such as "user:password"
 }
 
+const defaultRoot = "/distlock"
+
 // New returns a Client for a ZooKeeper ensemble. New does not connect to the servers: the
 // first lock does. If an argument is invalid, the error matches distlock.ErrInvalid.
 //
@@ -78,7 +80,7 @@ func newBackend(list []string, opts *Options) (*backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.Root = cmp.Or(o.Root, "/distlock")
+	o.Root = cmp.Or(o.Root, defaultRoot)
 	if chroot != "" && o.Root[0] == '/' { // checkRoot refuses any other Root
 		o.Root = chroot + strings.TrimSuffix(o.Root, "/")
 	}

@@ -12,8 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"example.com/distlock/bench"
 )
 
@@ -75,9 +73,6 @@ func runBench(ctx context.Context, env env, args []string) error {
 		}
 	}
 
-	// The benchmark kills servers on purpose, so errors in the Redis client's log are
-	// expected.
-	redis.SetLogger(silent{})
 	report, err := bench.Run(ctx, cfg)
 	if err != nil {
 		return &statusError{exitUsage, err}

@@ -12,6 +12,14 @@ import (
 	"example.com/distlock/zkbackend"
 )
 
+func open(t *testing.T, server string) (*distlock.Client, error) {
+	u, err := parseServer(server)
+	if err != nil {
+		return nil, err
+	}
+	return connect(t.Context(), u)
+}
+
 func TestConnect(t *testing.T) {
 	t.Parallel()
 	var nodes []string
@@ -25,7 +33,7 @@ func TestConnect(t *testing.T) {
 		"zookeeper://user:password@" + strings.Join(testbed.ZooKeeper(t, 1, testbed.Own()).Addrs(), ","),
 		"etcd://" + strings.Join(testbed.Etcd(t, 1).Addrs(), ","),
 	} {
-		c, err := connect(server)
+		c, err := open(t, server)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,7 +47,7 @@ func TestConnect(t *testing.T) {
 func TestConnectWithChroot(t *testing.T) {
 	t.Parallel()
 	addr, name := testbed.ZooKeeper(t, 1).Addrs()[0], testbed.Name(t)
-	c, err := connect("zookeeper://" + addr + "/apps/billing/")
+	c, err := open(t, "zookeeper://"+addr+"/apps/billing/")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,23 +69,23 @@ func TestConnectWithChroot(t *testing.T) {
 
 func TestConnectInvalid(t *testing.T) {
 	for server, says := range map[string]string{
-		"":                          "set -server or DISTLOCK_SERVER",
-		"10.0.0.5:6379":             "must start with a scheme",
-		"mysql://host":              `unknown scheme "mysql"`,
-		"redis://a,b":               "use redlock",
-		"redis://a/first":           "invalid database number",
-		"redis://:secret/word@a":    "special characters",
-		"redis://user:/secret@a":    "special characters",
-		"redis://user:12?secret@a":  "special characters",
-		"etcd://":                   "a host is missing",
-		"etcd://a:2379,,b:2379":     "a host is missing",
-		"etcd://a:2379,b:2379/app":  "nothing may follow the hosts",
-		"zookeeper://a,b/app?ttl=5": "takes no parameters",
-		"zookeeper://a,b/app/../b":  "chroot",
-		"redlock://a,b,c?wings=2":   "unexpected option: wings",
+		"":                         "set -server or DISTLOCK_SERVER",
+		"10.0.0.5:6379":            "must start with a scheme",
+		"mysql://host":             `unknown scheme "mysql"`,
+		"redis://a,b":              "use redlock",
+		"redis://a/first":          "invalid database number",
+		"redis://:secret/word@a":   "special characters",
+		"redis://user:/secret@a":   "special characters",
+		"redis://user:12?secret@a": "special characters",
+		"etcd://":                  "host 1 is missing",
+		"etcd://a:2379,,b:2379":    "host 2 is missing",
+		"etcd://a:2379,b:2379/app": "nothing may follow the hosts",
+		"memory://":                "one process",
+		"zookeeper://a,b/app/../b": "chroot",
+		"redlock://a,b,c?wings=2":  "unknown parameter \"wings\"",
 	} {
 		t.Setenv(serverVariable, "")
-		_, err := connect(server)
+		_, err := open(t, server)
 		if !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v, want %q", server, err, says)
 		}

@@ -9,8 +9,6 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/redis/go-redis/v9"
-
 	"example.com/distlock/internal/demo"
 )
 
@@ -63,7 +61,6 @@ func runDemo(ctx context.Context, env env, args []string) error {
 	signal.Notify(pipe, syscall.SIGPIPE)
 	defer signal.Stop(pipe)
 
-	redis.SetLogger(silent{}) // stories kill servers on purpose
 	var err error
 	if *web {
 		err = demo.Serve(ctx, cfg, *port, env.stdout)

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock"
 	"example.com/distlock/internal/testbed"
 )
 
@@ -119,9 +120,9 @@ func (r *running) exits(code int, says string) string {
 
 func redisURL(t *testing.T) string { return "redis://" + testbed.Redis(t).Addr() }
 
-func dial(t *testing.T, server string) *connection {
+func dial(t *testing.T, server string) *distlock.Client {
 	t.Helper()
-	c, err := connect(server)
+	c, err := distlock.Open(t.Context(), server)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"example.com/distlock"
 	_ "example.com/distlock/cmd/distlock/internal/headstart"
+	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/internal/supervise"
 )
 
@@ -35,6 +36,7 @@ const (
 type job struct {
 	*runArgs
 	env    env
+	url    *serverurl.URL
 	runner *supervise.Runner
 	ran    bool
 	result supervise.Result
@@ -47,6 +49,14 @@ func runRun(ctx context.Context, env env, args []string) error {
 		return err
 	}
 	j := &job{runArgs: a, env: env}
+	if j.url, err = parseServer(a.server); err != nil {
+		return &statusError{exitUsage, err}
+	}
+	if j.url.TTL > 0 && !j.hasTTL {
+		if j.ttl = j.url.TTL; j.ttl < time.Second {
+			return usageError("the URL's ttl must be at least 1s, got %v", j.ttl)
+		}
+	}
 	if j.runner, err = supervise.Open(j.warn); err != nil {
 		return &statusError{exitCannotRun, err}
 	}
@@ -92,12 +102,11 @@ func (j *job) lockAndRun(ctx context.Context) error {
 	if j.verbose {
 		logger = slog.New(slog.NewTextHandler(j.env.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	}
-	conn, err := connect(j.server, distlock.WithTTL(j.ttl), distlock.WithSafetyMargin(j.margin()), distlock.WithLogger(logger))
+	client, err := connect(ctx, j.url, distlock.WithTTL(j.ttl), distlock.WithSafetyMargin(j.margin()), distlock.WithLogger(logger))
 	if err != nil {
 		return withCode(err, exitServer)
 	}
-	defer conn.Close()
-	client := conn.Client
+	defer client.Close()
 
 	if heldByCaller(ctx, client, j.name) {
 		nested := fmt.Errorf("lock %q is held by the distlock run around this one; give one of them another name", j.name)

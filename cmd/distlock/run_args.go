@@ -45,7 +45,7 @@ type runArgs struct {
 
 	server                          string
 	wait, once, ttl, maxTime, grace time.Duration
-	hasGrace                        bool
+	hasTTL, hasGrace                bool
 	skipCode                        int
 	verbose                         bool
 }
@@ -61,7 +61,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	flags.StringVar(&a.server, "server", "", serverUsage)
 	durationVar(flags, &a.wait, "wait", 0, "wait up to this `time` for the lock, and fail if it is still taken")
 	durationVar(flags, &a.once, "once", 0, "run the command once for each name, on the first machine that succeeds. The others\nwait for it, and then remember for this `time` that the work is done")
-	durationVar(flags, &a.ttl, "ttl", 30*time.Second, "`time` for which a crashed machine keeps the lock")
+	durationVar(flags, &a.ttl, "ttl", 30*time.Second, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
 	durationVar(flags, &a.maxTime, "max-time", 0, "stop the command after this `time`")
 	durationVar(flags, &a.grace, "grace", 0, "`time` between SIGTERM and SIGKILL when the command is stopped. If the lock is\nlost, at most a sixth of -ttl (default: a sixth of -ttl)")
 	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0)", func(text string) error {
@@ -79,7 +79,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 
 	given := map[string]bool{}
 	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
-	a.hasGrace = given["grace"]
+	a.hasTTL, a.hasGrace = given["ttl"], given["grace"]
 	switch {
 	case a.once != 0 && a.once < time.Second:
 		return nil, usageError("-once must be at least 1s, got %v", a.once)

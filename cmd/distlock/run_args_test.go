@@ -29,7 +29,7 @@ func TestDuration(t *testing.T) {
 }
 
 func TestRunArgs(t *testing.T) {
-	want := runArgs{name: "job", command: []string{"x", "-v", "--", "y"}, wait: 5 * time.Second, ttl: time.Minute}
+	want := runArgs{name: "job", command: []string{"x", "-v", "--", "y"}, wait: 5 * time.Second, ttl: time.Minute, hasTTL: true}
 	for _, args := range []string{
 		"-wait 5s -ttl 1m job -- x -v -- y",
 		"--wait=5 job -ttl 60 -- x -v -- y",

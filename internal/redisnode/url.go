@@ -1,0 +1,159 @@
+package redisnode
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/serverurl"
+)
+
+var (
+	// clientParams are the parameters that go-redis knows for all kinds of clients.
+	clientParams = []string{
+		"client_name", "protocol", "dial_timeout", "read_timeout", "write_timeout", "max_retries", "min_retry_backoff", "max_retry_backoff",
+		"pool_size", "pool_timeout", "pool_fifo", "min_idle_conns", "max_idle_conns", "max_active_conns", "max_concurrent_dials",
+		"conn_max_idle_time", "conn_max_lifetime", "conn_max_lifetime_jitter",
+		"pipeline_pool_size", "pipeline_read_buffer_size", "pipeline_write_buffer_size",
+	}
+
+	// ServerParams are the parameters of a URL that NewClient reads.
+	ServerParams = slices.Concat([]string{"db", "skip_verify"}, clientParams, []string{"idle_timeout", "max_conn_age"})
+
+	// SentinelParams are those that NewSentinelClient reads.
+	SentinelParams = slices.Concat([]string{"sentinel_user", "sentinel_password", "sentinel_password_file", "db", "skip_verify"}, clientParams)
+
+	// ClusterParams are those that NewClusterClient reads.
+	ClusterParams = slices.Concat([]string{"skip_verify"}, clientParams)
+)
+
+// dialTimeout is well below the usual TTLs.
+const dialTimeout = 2 * time.Second
+
+// NewClient returns a client for one host of u, with the settings that docs/servers.md recommends.
+func NewClient(u *serverurl.URL, host string) (*redis.Client, error) {
+	o, err := serverOptions(u, u.Path)
+	if err != nil {
+		return nil, err
+	}
+	o.Addr = host
+	return redis.NewClient(o), nil
+}
+
+// NewSentinelClient returns a client for the primary that the Sentinels of u know by the name in
+// its path.
+func NewSentinelClient(u *serverurl.URL) (*redis.Client, error) {
+	primary, db, _ := strings.Cut(u.Path, "/")
+	if primary == "" {
+		return nil, errors.New("the name of the primary must follow the Sentinels, as in redis+sentinel://host/mymaster")
+	}
+	s, err := serverOptions(u, db)
+	if err != nil {
+		return nil, err
+	}
+	o, err := redis.ParseFailoverURL(forGoRedis(u, "", clientParams))
+	if err != nil {
+		return nil, err
+	}
+	o.SentinelAddrs, o.MasterName = slices.Clone(u.Hosts), primary // go-redis reorders them
+	o.SentinelUsername, o.SentinelPassword = u.Param("sentinel_user"), u.Param("sentinel_password")
+	o.Username, o.Password, o.DB, o.TLSConfig = s.Username, s.Password, s.DB, s.TLSConfig
+	o.Dialer, o.DialTimeout, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, true
+	return redis.NewFailoverClient(o), nil
+}
+
+// NewClusterClient returns a client for the Cluster to which the hosts of u belong.
+func NewClusterClient(u *serverurl.URL) (*redis.ClusterClient, error) {
+	if u.Path != "" && u.Path != "0" {
+		return nil, errors.New("nothing may follow the hosts of a Cluster, which has only one database")
+	}
+	s, err := serverOptions(u, "")
+	if err != nil {
+		return nil, err
+	}
+	o, err := redis.ParseClusterURL(forGoRedis(u, "", clientParams))
+	if err != nil {
+		return nil, err
+	}
+	o.Addrs = slices.Clone(u.Hosts)
+	o.Username, o.Password, o.TLSConfig = s.Username, s.Password, s.TLSConfig
+	o.Dialer, o.DialTimeout, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, true
+	return redis.NewClusterClient(o), nil
+}
+
+// serverOptions returns the options for any one server of u.
+func serverOptions(u *serverurl.URL, db string) (*redis.Options, error) {
+	if db = strings.Trim(db, "/"); strings.Trim(db, "+0123456789") != "" {
+		return nil, errors.New("invalid database number: the path must end with a number, such as /0, or with nothing")
+	}
+	o, err := redis.ParseURL(forGoRedis(u, db, ServerParams))
+	if err != nil {
+		return nil, err
+	}
+	// go-redis would panic, or allocate whatever it is told to.
+	const most = 1 << 24
+	if sizes := []int{o.PoolSize, o.MinIdleConns, o.MaxIdleConns, o.MaxActiveConns, o.MaxConcurrentDials}; slices.Min(sizes) < 0 ||
+		max(slices.Max(sizes), o.PipelinePoolSize, o.PipelineReadBufferSize, o.PipelineWriteBufferSize) > most {
+		return nil, errors.New("the sizes of pools and buffers must be from 0 to 16777216")
+	}
+	if u.TLS != nil {
+		skipVerify := o.TLSConfig.InsecureSkipVerify
+		o.TLSConfig = u.TLS.Clone()
+		o.TLSConfig.InsecureSkipVerify = skipVerify
+	}
+	o.Username, o.Password = u.User, u.Password
+	o.DialTimeout, o.ContextTimeoutEnabled = cmp.Or(o.DialTimeout, dialTimeout), true
+	if u.Dial != nil {
+		o.Dialer = withTLS(u.Dial, o.TLSConfig)
+	}
+	return o, nil
+}
+
+// forGoRedis returns a URL with the database and these parameters of u, and without credentials.
+func forGoRedis(u *serverurl.URL, db string, params []string) string {
+	query := url.Values{}
+	for _, name := range params {
+		if value := u.Param(name); name == "client_name" && value != "" {
+			query.Set(name, value)
+		} else if value != "" {
+			query.Set(name, strings.ToLower(value))
+		}
+	}
+	scheme := "redis"
+	if u.TLS != nil {
+		scheme = "rediss"
+	}
+	return scheme + "://localhost/" + db + "?" + query.Encode()
+}
+
+type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// withTLS adds TLS to dial, unless config is nil. go-redis does that only for its own dialer.
+func withTLS(dial dialer, config *tls.Config) dialer {
+	if config == nil {
+		return dial
+	}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		tcp, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		host, _, _ := net.SplitHostPort(address)
+		own := config.Clone()
+		own.ServerName = cmp.Or(own.ServerName, host)
+		conn := tls.Client(tcp, own)
+		if err := conn.HandshakeContext(ctx); err != nil {
+			tcp.Close()
+			return nil, err
+		}
+		return conn, nil
+	}
+}

@@ -1,0 +1,92 @@
+package serverurl
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+var (
+	commonParams = []string{"prefix", "ttl"}
+	serverParams = []string{"password_file"}
+	tlsParams    = []string{"ca_file", "cert_file", "key_file", "server_name"}
+)
+
+// known returns the parameters that the scheme takes.
+func (s *Scheme) known() []string {
+	if s.Port == "" {
+		return slices.Concat(commonParams, s.Params)
+	}
+	return slices.Concat(commonParams, serverParams, tlsParams, s.Params)
+}
+
+// setParams parses a query. If a parameter is repeated, the last value counts.
+func (u *URL) setParams(query string) (err error) {
+	u.params = map[string]string{}
+	known, afterPassword := u.Scheme.known(), false
+	for pair := range strings.SplitSeq(query, "&") {
+		if trim(pair) == "" {
+			continue
+		}
+		name, value, _ := strings.Cut(pair, "=")
+		name = strings.ReplaceAll(strings.ToLower(trim(name)), "-", "_")
+		if !slices.Contains(known, name) {
+			shown := fmt.Sprintf(" %.40q", name)
+			if afterPassword || strings.Trim(name, letters+"_") != "" { // a password may have an & in it
+				shown = ""
+			}
+			return fmt.Errorf("unknown parameter%s; %s takes %s", shown, u.Scheme.Name, strings.Join(known, ", "))
+		}
+		afterPassword = afterPassword || strings.HasSuffix(name, "password")
+		if value, err = url.QueryUnescape(trim(value)); err != nil {
+			return errSpecial
+		}
+		if u.params[name] = value; value == "" {
+			delete(u.params, name)
+		}
+	}
+	for _, name := range tlsParams {
+		if u.TLS == nil && u.Param(name) != "" {
+			return fmt.Errorf("%s needs TLS: begin the URL with %s://", name, u.Scheme.secureName())
+		}
+	}
+	if u.TTL, err = u.Duration("ttl"); err == nil && u.TTL == 0 && u.Param("ttl") != "" {
+		return errors.New("ttl must be more than 0")
+	}
+	return err
+}
+
+// Param returns the value of a parameter, or "".
+func (u *URL) Param(name string) string { return u.params[name] }
+
+// Duration returns the value of a parameter, or 0. A number alone means seconds.
+func (u *URL) Duration(name string) (time.Duration, error) {
+	text := strings.ToLower(strings.ReplaceAll(u.Param(name), " ", ""))
+	if text == "" {
+		return 0, nil
+	}
+	if strings.Trim(text, digits+".") == "" {
+		text += "s"
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil || d < 0 {
+		return 0, fmt.Errorf("%s must be a time such as 500ms, 30s or 5m", name)
+	}
+	return d, nil
+}
+
+// Count returns the value of a parameter, or 0.
+func (u *URL) Count(name string) (int, error) {
+	if u.Param(name) == "" {
+		return 0, nil
+	}
+	n, err := strconv.ParseUint(u.Param(name), 10, 15)
+	if err != nil {
+		return 0, fmt.Errorf("%s must be a number from 0 to 32767", name)
+	}
+	return int(n), nil
+}

@@ -1,0 +1,94 @@
+package serverurl
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/distlock/driver"
+)
+
+// A Scheme is a way to reach a backend.
+type Scheme struct {
+	Name   string   // without the s for TLS, such as "redis+cluster"
+	Port   string   // the default port; empty if there is no server, and the host is only a name
+	Params []string // besides those that all schemes take
+
+	// Open returns a driver whose Close also closes its connections.
+	Open func(context.Context, *URL) (driver.Driver, error)
+}
+
+// secureName returns the name with the s for TLS, such as "rediss+cluster".
+func (s *Scheme) secureName() string {
+	backend, _, _ := strings.Cut(s.Name, "+")
+	return backend + "s" + s.Name[len(backend):]
+}
+
+// packages has the package that registers each scheme.
+var packages = map[string]string{
+	"redis": "redisbackend", "redis+sentinel": "redisbackend", "redis+cluster": "redisbackend",
+	"redlock": "redlockbackend", "zookeeper": "zkbackend", "etcd": "etcdbackend", "memory": "membackend",
+}
+
+var registered = map[string]*Scheme{}
+
+// Register makes a scheme known. Only init functions may call it.
+func Register(s Scheme) { registered[s.Name] = &s }
+
+func lookUp(name string) (s *Scheme, secure bool, err error) {
+	for plain, pkg := range packages {
+		secure = plain != "memory" && name == (&Scheme{Name: plain}).secureName()
+		switch s = registered[plain]; {
+		case name != plain && !secure:
+		case s == nil:
+			return nil, false, fmt.Errorf(`for the scheme %s, the program must import _ "example.com/distlock/%s"`, name, pkg)
+		default:
+			return s, secure, nil
+		}
+	}
+	return nil, false, fmt.Errorf("unknown scheme %.40q; use %s; for TLS, add an s, as in rediss or rediss+cluster",
+		name, strings.Join(slices.Sorted(maps.Keys(packages)), ", "))
+}
+
+// Open opens a driver, and passes it to use, which becomes its owner. If use fails, Open closes the
+// driver.
+func (u *URL) Open(ctx context.Context, use func(driver.Driver) error) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	d, err := u.Scheme.Open(ctx, u)
+	if err != nil {
+		return urlError{err}
+	}
+	if err = use(d); err == nil {
+		return nil
+	}
+	if e, ok := d.(explainer); ok {
+		err = e.Explain(err)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	_ = d.Close(ctx) // err says more
+	return urlError{err}
+}
+
+// An explainer is a driver whose options limit those of distlock.New.
+type explainer interface {
+	// Explain adds the option that has caused err, if one has.
+	Explain(err error) error
+}
+
+// A urlError names parameters where the error that it wraps names a backend's options.
+type urlError struct{ err error }
+
+func (e urlError) Error() string { return paramNames.Replace(e.err.Error()) }
+func (e urlError) Unwrap() error { return e.err }
+
+var paramNames = strings.NewReplacer(
+	"Options.Prefix", "the URL's prefix", "Options.Root", "the URL's prefix", "Options.Quarantine", "the URL's quarantine",
+	"Options.NodeTimeout", "the URL's node_timeout", "Options.ReplicaAck.Timeout", "the URL's replica_ack_timeout",
+	"client's ReadTimeout", "read_timeout",
+)

@@ -1,0 +1,213 @@
+// Package serverurl reads the URLs of lock servers, and opens their drivers. docs/urls.md describes
+// the syntax.
+//
+// It knows no backend: each registers its schemes. None of its errors repeats a part of the URL
+// that could be a password, since they end up in logs and in cron's mail.
+package serverurl
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+)
+
+// A URL is a parsed URL, with the contents of the files that it names. To change a field for one
+// driver, copy the URL.
+type URL struct {
+	Scheme         *Scheme
+	Hosts          []string // each a "host:port"
+	Path           string   // without slashes at its ends
+	User, Password string
+	TLS            *tls.Config   // nil if the scheme has no s
+	TTL            time.Duration // 0 if the URL has none
+
+	// Scope is a name of lower-case letters, digits and "-". If it is set, the driver keeps its data
+	// under a prefix of that name, which lies inside the URL's prefix and so needs no more
+	// permissions. Tools set it to stay apart from the user's locks.
+	Scope string
+
+	// Dial opens each connection, below TLS. Tools set it to count, delay or stop the traffic.
+	// Default: the client library's way.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+
+	params map[string]string // none is empty
+}
+
+const maxLength = 16 << 10
+
+// Parse parses a URL, and reads the files that it names.
+func Parse(text string) (*URL, error) {
+	u, err := parse(text)
+	if err == nil {
+		err = u.readFiles()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("server URL: %w", err)
+	}
+	return u, nil
+}
+
+// parse cannot leave the work to url.Parse, which accepts only one host, and quotes the URL in errors.
+func parse(text string) (*URL, error) {
+	if len(text) > maxLength {
+		return nil, fmt.Errorf("must have at most %d bytes, got %d", maxLength, len(text))
+	}
+	text = unquote(trim(text))
+	if text == "" {
+		return nil, errors.New("is empty")
+	}
+	name, rest, ok := strings.Cut(text, "://")
+	if name = strings.ToLower(trim(name)); !ok || name == "" || strings.Trim(name, letters+digits+"+-.") != "" {
+		return nil, errors.New("must start with a scheme, such as redis://")
+	}
+	scheme, secure, err := lookUp(name)
+	if err != nil {
+		return nil, err
+	}
+	u := &URL{Scheme: scheme}
+	if secure {
+		u.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
+	}
+
+	hosts, tail := rest, ""
+	if i := strings.IndexAny(rest, "/?#"); i >= 0 {
+		hosts, tail = rest[:i], rest[i:]
+	}
+	switch {
+	case strings.Contains(tail, "@"): // so tail may have a part of the password
+		return nil, errSpecial
+	case strings.HasSuffix(hosts, ":") && strings.HasPrefix(tail, "//"):
+		return nil, fmt.Errorf("must have only one scheme, as in %s://host1,host2", name)
+	}
+	if i := strings.LastIndex(hosts, "@"); i >= 0 {
+		if err := u.setUser(hosts[:i]); err != nil {
+			return nil, err
+		}
+		hosts = hosts[i+1:]
+	}
+	if err := u.setHosts(hosts); err != nil {
+		return nil, err
+	}
+
+	tail, _, _ = strings.Cut(tail, "#")
+	path, query, _ := strings.Cut(tail, "?")
+	if u.Path, err = url.PathUnescape(strings.Trim(trim(path), "/")); err != nil {
+		return nil, errors.New("the path has a stray %; write it as %25")
+	}
+	if err := u.setParams(query); err != nil {
+		return nil, err
+	}
+	return u, nil
+}
+
+const (
+	letters = "abcdefghijklmnopqrstuvwxyz"
+	digits  = "0123456789"
+)
+
+var errSpecial = errors.New("invalid; in a user, password or parameter, write special characters as in %2F for /, %3F for ?, %23 for #, %40 for @ and %25 for %")
+
+// trim removes white space, and the byte order mark that some editors put at the start of a file.
+func trim(s string) string {
+	return strings.TrimFunc(s, func(r rune) bool { return unicode.IsSpace(r) || r == '\uFEFF' })
+}
+
+// unquote removes the quotes that a shell would have removed, but docker --env-file does not.
+func unquote(s string) string {
+	if n := len(s); n >= 2 && s[0] == s[n-1] && (s[0] == '"' || s[0] == '\'') {
+		return trim(s[1 : n-1])
+	}
+	return s
+}
+
+func (u *URL) setUser(text string) error {
+	user, password, _ := strings.Cut(text, ":")
+	var err1, err2 error
+	u.User, err1 = url.PathUnescape(trim(user))
+	u.Password, err2 = url.PathUnescape(password)
+	if err1 != nil || err2 != nil {
+		return errSpecial
+	}
+	return nil
+}
+
+func (u *URL) setHosts(list string) error {
+	if u.Scheme.Port == "" {
+		u.Hosts = []string{strings.ToLower(trim(list))}
+		return nil
+	}
+	for i, text := range strings.Split(strings.TrimSuffix(trim(list), ","), ",") {
+		host, err := withPort(trim(text), u.Scheme.Port)
+		if err != nil {
+			return fmt.Errorf("host %d %w", i+1, err)
+		}
+		u.Hosts = append(u.Hosts, host)
+	}
+	return nil
+}
+
+// withPort returns text as "host:port".
+func withPort(text, defaultPort string) (string, error) {
+	if !strings.Contains(text, ":") || strings.HasSuffix(text, "]") {
+		text += ":"
+	}
+	host, port, err := net.SplitHostPort(text)
+	host = trim(host)
+	ip, notIP := netip.ParseAddr(strings.Replace(host, "%25", "%", 1))
+	switch {
+	case err == nil && host == "":
+		return "", errors.New("is missing")
+	case err != nil, len(host) > 255, notIP != nil && !isName(host), notIP == nil && !isName(ip.Zone()):
+		return "", errors.New("must be host or host:port, with commas between hosts and brackets around an IPv6 address")
+	case notIP == nil:
+		host = ip.String()
+	default:
+		host = strings.ToLower(host)
+	}
+	n, err := strconv.ParseUint(cmp.Or(trim(port), defaultPort), 10, 16)
+	if err != nil || n == 0 {
+		return "", errors.New("must have a port from 1 to 65535")
+	}
+	return net.JoinHostPort(host, strconv.FormatUint(n, 10)), nil
+}
+
+func isName(s string) bool {
+	return !slices.ContainsFunc([]rune(s), func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-._", r)
+	})
+}
+
+// String returns the scheme, the hosts and the path. It leaves out all that may be secret.
+func (u URL) String() string {
+	name := u.Scheme.Name
+	if u.TLS != nil {
+		name = u.Scheme.secureName()
+	}
+	s := name + "://" + strings.Join(u.Hosts, ",")
+	if u.Path != "" {
+		s += (&url.URL{Path: "/" + u.Path}).EscapedPath()
+	}
+	return s
+}
+
+// Prefix returns the prefix for the driver: the URL's or else standard, and then the Scope after sep.
+func (u *URL) Prefix(standard, sep string) string {
+	prefix := cmp.Or(u.Param("prefix"), standard)
+	switch {
+	case u.Scope == "":
+		return prefix
+	case sep == "/":
+		prefix = strings.TrimSuffix(prefix, sep)
+	}
+	return prefix + sep + u.Scope
+}

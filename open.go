@@ -1,0 +1,55 @@
+package distlock
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/serverurl"
+)
+
+// Open returns a Client for the servers that a URL names. Import the backends that the program
+// should support; it links no others:
+//
+//	import _ "example.com/distlock/redisbackend"
+//
+//	client, err := distlock.Open(ctx, os.Getenv("DISTLOCK_SERVER"))
+//
+// The URLs are
+//
+//	redis://host:6379/0
+//	redis+sentinel://host1:26379,host2:26379/mymaster/0
+//	redis+cluster://host1:6379,host2:6379
+//	redlock://host1:6379,host2:6379,host3:6379
+//	zookeeper://host1:2181,host2:2181/chroot
+//	etcd://host1:2379,host2:2379
+//	memory://name
+//
+// Ports, databases and the chroot are optional. Credentials go before the hosts, as in
+// redis://user:password@host. For TLS, add an s to the backend's name: rediss, rediss+cluster,
+// etcds. All backends take the parameters prefix and ttl, and all servers password_file, ca_file,
+// cert_file, key_file and server_name. docs/urls.md describes these and each backend's own.
+// [WithTTL] overrides the URL's ttl.
+//
+// Open does not wait for the servers, so a program can start while they are down, and the first
+// call reports a wrong password. The exception is etcd with a password, where Open logs in. ctx
+// limits only that.
+//
+// [Client.Close] closes the connections. If the URL is invalid, the error matches ErrInvalid. No
+// error contains the password.
+func Open(ctx context.Context, url string, opts ...Option) (*Client, error) {
+	u, err := serverurl.Parse(url)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	if u.TTL > 0 {
+		opts = slices.Concat([]Option{WithTTL(u.TTL)}, opts)
+	}
+	var c *Client
+	err = u.Open(ctx, func(d driver.Driver) (err error) {
+		c, err = New(d, opts...)
+		return err
+	})
+	return c, err
+}

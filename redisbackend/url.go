@@ -1,0 +1,73 @@
+package redisbackend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/serverurl"
+)
+
+func init() {
+	params := []string{"quarantine", "replica_ack", "replica_ack_timeout"}
+	serverurl.Register(serverurl.Scheme{Name: "redis", Port: "6379", Params: slices.Concat(params, redisnode.ServerParams), Open: openURL})
+	serverurl.Register(serverurl.Scheme{Name: "redis+sentinel", Port: "26379", Params: slices.Concat(params, redisnode.SentinelParams), Open: openURL})
+	serverurl.Register(serverurl.Scheme{Name: "redis+cluster", Port: "6379", Params: slices.Concat(params[:1], redisnode.ClusterParams), Open: openURL})
+}
+
+func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
+	d, err := driverFor(u)
+	if err != nil {
+		return nil, fmt.Errorf("%w: server URL: %w", distlock.ErrInvalid, err)
+	}
+	return d, nil
+}
+
+func driverFor(u *serverurl.URL) (_ *redisDriver, err error) {
+	o := Options{Prefix: u.Prefix(defaultPrefix, ":")}
+	if o.Quarantine, err = u.Duration("quarantine"); err != nil {
+		return nil, err
+	}
+	if o.ReplicaAck.N, err = u.Count("replica_ack"); err != nil {
+		return nil, err
+	}
+	if o.ReplicaAck.Timeout, err = u.Duration("replica_ack_timeout"); err != nil {
+		return nil, err
+	}
+	c, err := clientFor(u)
+	if err != nil {
+		return nil, err
+	}
+	d, err := newDriver(c, &o)
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	d.ownsClient = true
+	if u.Scheme.Name == "redis+sentinel" {
+		d.name = fmt.Sprintf("%.200q behind the Sentinels %s", u.Path, strings.Join(u.Hosts, ", "))
+	}
+	return d, nil
+}
+
+func clientFor(u *serverurl.URL) (redis.UniversalClient, error) {
+	switch {
+	case u.Scheme.Name == "redis+sentinel":
+		return redisnode.NewSentinelClient(u)
+	case u.Scheme.Name == "redis+cluster":
+		return redisnode.NewClusterClient(u)
+	case len(u.Hosts) > 1:
+		return nil, errors.New("redis takes one host; for several independent servers, use redlock, and otherwise redis+sentinel or redis+cluster")
+	}
+	return redisnode.NewClient(u, u.Hosts[0])
+}
+
+// Explain names the quarantine in an error of distlock.New that it has caused.
+func (d *redisDriver) Explain(err error) error { return d.quarantine.Explain(err) }

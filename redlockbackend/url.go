@@ -1,0 +1,68 @@
+package redlockbackend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/serverurl"
+)
+
+func init() {
+	params := slices.Concat([]string{"quarantine", "node_timeout"}, redisnode.ServerParams)
+	serverurl.Register(serverurl.Scheme{Name: "redlock", Port: "6379", Params: params, Open: openURL})
+}
+
+func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
+	d, err := driverFor(u)
+	if err != nil {
+		return nil, fmt.Errorf("%w: server URL: %w", distlock.ErrInvalid, err)
+	}
+	return d, nil
+}
+
+func driverFor(u *serverurl.URL) (d *redlockDriver, err error) {
+	o := Options{Prefix: u.Prefix(defaultPrefix, ":")}
+	if o.Quarantine, err = u.Duration("quarantine"); err != nil {
+		return nil, err
+	}
+	if o.NodeTimeout, err = u.Duration("node_timeout"); err != nil {
+		return nil, err
+	}
+	var clients []redis.UniversalClient
+	defer func() {
+		if err != nil {
+			_ = closeClients(clients)
+		}
+	}()
+	for i, host := range u.Hosts {
+		if slices.Contains(u.Hosts[:i], host) {
+			return nil, fmt.Errorf("has %s twice: each node must be a separate server", host)
+		}
+		c, err := redisnode.NewClient(u, host)
+		if err != nil {
+			return nil, err
+		}
+		clients = append(clients, c)
+	}
+	if d, err = newDriver(clients, &o); err == nil {
+		d.owned = clients
+	}
+	return d, err
+}
+
+func closeClients(clients []redis.UniversalClient) (err error) {
+	for _, c := range clients {
+		err = errors.Join(err, c.Close())
+	}
+	return err
+}
+
+// Explain names the quarantine in an error of distlock.New that it has caused.
+func (d *redlockDriver) Explain(err error) error { return d.quarantine.Explain(err) }

@@ -1,0 +1,69 @@
+package zkbackend
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/go-zookeeper/zk"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/serverurl"
+)
+
+func init() {
+	serverurl.Register(serverurl.Scheme{Name: "zookeeper", Port: "2181", Params: []string{"acl"}, Open: openURL})
+}
+
+func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
+	o := Options{Root: "/" + strings.Trim(u.Prefix(defaultRoot, "/"), "/"), TLS: u.TLS}
+	if u.User != "" || u.Password != "" {
+		o.Auth = []Auth{{Scheme: "digest", Credentials: []byte(u.User + ":" + u.Password)}}
+	}
+	var ok bool
+	if o.ACL, ok = parseACL(u.Param("acl")); !ok {
+		return nil, fmt.Errorf("%w: server URL: acl must be a list of scheme:id:permissions, such as world:anyone:cdrwa", distlock.ErrInvalid)
+	}
+	if chroot := "/" + u.Path; u.Path != "" {
+		if rule := checkRoot(chroot); rule != "" {
+			return nil, fmt.Errorf("%w: server URL: the chroot %s", distlock.ErrInvalid, rule)
+		}
+		o.Root = strings.TrimSuffix(chroot+o.Root, "/")
+	}
+	b, err := newBackend([]string{strings.Join(u.Hosts, ",")}, &o)
+	if err != nil {
+		return nil, err
+	}
+	if u.Dial != nil { // unlike Options.Dial, it leaves the lookup of names to b
+		b.opts.Dial = u.Dial
+	}
+	return b, nil
+}
+
+// parseACL reads an ACL as zkCli.sh takes it, such as "auth::cdrwa,world:anyone:r".
+func parseACL(text string) (acl []zk.ACL, ok bool) {
+	if text == "" {
+		return nil, true
+	}
+	perms := map[rune]int32{'c': zk.PermCreate, 'd': zk.PermDelete, 'r': zk.PermRead, 'w': zk.PermWrite, 'a': zk.PermAdmin}
+	for entry := range strings.SplitSeq(text, ",") {
+		scheme, rest, _ := strings.Cut(strings.TrimSpace(entry), ":")
+		i := strings.LastIndex(rest, ":")
+		if scheme == "" || i < 0 || i == len(rest)-1 {
+			return nil, false
+		}
+		a := zk.ACL{Scheme: strings.ToLower(scheme), ID: rest[:i]}
+		if a.Scheme == "digest" { // the hash is in base64, and a URL's query turns + into a space
+			a.ID = strings.ReplaceAll(a.ID, " ", "+")
+		}
+		for _, letter := range strings.ToLower(rest[i+1:]) {
+			if perms[letter] == 0 {
+				return nil, false
+			}
+			a.Perms |= perms[letter]
+		}
+		acl = append(acl, a)
+	}
+	return acl, true
+}
