@@ -93,6 +93,12 @@ func (r *running) readyPid() int {
 	return pid
 }
 
+// stop sends SIGSTOP, and waits until all threads of distlock have stopped, or it has ended.
+func (r *running) stop() {
+	r.Process.Signal(syscall.SIGSTOP)
+	syscall.Wait4(r.Process.Pid, nil, syscall.WUNTRACED, nil)
+}
+
 // With these arguments, exits accepts any result.
 const (
 	anyCode  = -2

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -190,12 +191,33 @@ func TestRunSignalsLeftoversOnce(t *testing.T) {
 func TestRunOnceInterruptedWhileStopped(t *testing.T) {
 	r := startRun(t, redisURL(t), "-once", "1m", testbed.Name(t), "--", "sh", "-c", "trap 'exit 0' TERM; echo $$; while :; do sleep 0.05 & wait; done")
 	pid := r.readyPid()
-	r.Process.Signal(syscall.SIGSTOP)
+	r.stop()
 	syscall.Kill(pid, syscall.SIGTERM)
 	r.Process.Signal(syscall.SIGTERM)
 	time.Sleep(500 * time.Millisecond) // the fault under test
 	r.Process.Signal(syscall.SIGCONT)
 	r.exits(exitInterrupted, "not marked as done")
+}
+
+// distlock waits a moment for a signal that the command may have obeyed. Time in which it is stopped
+// must not count.
+func TestRunOnceStoppedAfterTheCommand(t *testing.T) {
+	t.Parallel()
+	together(t, []int{1, 2, 3, 4, 5, 6}, strconv.Itoa, func(t *testing.T, _ int) {
+		r := startRun(t, redisURL(t), slices.Concat([]string{"-once", "1m", testbed.Name(t)}, holding)...)
+		r.readyPid()
+		ended := time.Now()
+		r.stdin.Close()
+		time.Sleep(30 * time.Millisecond) // into that moment, which lasts 100 ms
+		r.stop()
+		inTime := time.Since(ended) < 60*time.Millisecond
+		r.Process.Signal(syscall.SIGTERM)
+		time.Sleep(300 * time.Millisecond) // the fault under test
+		r.Process.Signal(syscall.SIGCONT)
+		if inTime {
+			r.exits(exitInterrupted, "not marked as done")
+		}
+	})
 }
 
 func TestRunNested(t *testing.T) {

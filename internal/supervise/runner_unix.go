@@ -82,7 +82,7 @@ func (r *Runner) Run(job Job, lease Lease) (Result, error) {
 	}
 
 	reports, lost, command := receive(r.link, readReport), lease.Lost(), 0
-	for settled := (<-chan time.Time)(nil); ; {
+	for settled := (<-chan struct{})(nil); ; {
 		// A Lease does not announce its renewals, so look several times before the deadline.
 		look := min(deadline.sub(now())/4, time.Second)
 		select {
@@ -102,7 +102,7 @@ func (r *Runner) Run(job Job, lease Lease) (Result, error) {
 			case started:
 				command = rep.Pid
 			case exited:
-				settled = time.After(spread)
+				settled = afterRunning(spread)
 			case stuck:
 				r.stuck(rep.Pid)
 			case failed:
@@ -118,6 +118,20 @@ func (r *Runner) Run(job Job, lease Lease) (Result, error) {
 			}
 		}
 	}
+}
+
+// afterRunning is like time.After, but hardly counts time in which the program is stopped. A timer
+// would fire at the end of a stop, ahead of the signals that have come meanwhile.
+func afterRunning(d time.Duration) <-chan struct{} {
+	const steps = 10
+	over := make(chan struct{}, 1)
+	go func() {
+		for range steps {
+			time.Sleep(d / steps)
+		}
+		over <- struct{}{}
+	}()
+	return over
 }
 
 // earlySignals returns the terminating signals that have arrived so far. The others were not meant
