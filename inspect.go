@@ -81,16 +81,20 @@ func inspect[D driver.Driver, T any](ctx context.Context, c *Client, op, name st
 		}
 		request, stop := c.requestContext(ctx, maxAttempt)
 		defer stop()
+		var v T
 		if !c.checked.Load() {
-			if err := c.check(request); err != nil {
-				return none, err
-			}
+			err = c.check(request)
 		}
-		v, err := call(request, c, func(ctx context.Context) (T, error) { return f(ctx, d) }, nil)
-		if err != nil && ctx.Err() != nil {
+		if err == nil {
+			v, err = call(request, c, func(ctx context.Context) (T, error) { return f(ctx, d) }, nil)
+		}
+		switch {
+		case err == nil || ctx.Err() == nil:
+			return v, err
+		case isContextError(err): // request was canceled, even if ctx has reached its deadline
 			return none, contextError(ctx)
 		}
-		return v, err
+		return none, &waitError{contextError(ctx), []error{err}}
 	}()
 	if err != nil {
 		if c.running.Err() != nil {

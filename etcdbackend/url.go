@@ -58,12 +58,14 @@ func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) 
 	keep := context.AfterFunc(ctx, cancel)
 
 	// After a timeout the library drops gRPC's error, which says why it has no connection.
-	var loginErr atomic.Pointer[error]
+	var loginErr atomic.Pointer[string]
 	options := []grpc.DialOption{grpc.WithChainUnaryInterceptor(
 		func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			err := invoke(ctx, method, req, reply, cc, opts...)
 			if err != nil && method == etcdserverpb.Auth_Authenticate_FullMethodName {
-				loginErr.Store(new(err))
+				if _, why, ok := strings.Cut(status.Convert(err).Message(), "connection error: "); ok {
+					loginErr.Store(new(strings.Trim(strings.TrimPrefix(why, "desc = "), `"`)))
+				}
 			}
 			return err
 		})}
@@ -90,11 +92,13 @@ func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) 
 		}
 		err = ctx.Err()
 	}
-	if cause := loginErr.Load(); cause != nil && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)) {
-		return nil, fmt.Errorf("no answer to the login: %w: %s", err, status.Convert(*cause).Message())
-	}
-	if err != nil {
+	switch cause := loginErr.Load(); {
+	case err == nil:
+		return cli, nil
+	case !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled):
 		return nil, err
+	case cause != nil:
+		return nil, fmt.Errorf("no answer to the login: %w: %s", err, *cause)
 	}
-	return cli, nil
+	return nil, fmt.Errorf("no answer to the login: %w", err)
 }

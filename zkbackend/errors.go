@@ -36,7 +36,7 @@ func classify(err error, path string) error {
 	case errors.Is(err, zk.ErrNoAuth):
 		return permanent("no permission on %s; check the credentials and the ACL: %w", shorten(path), err)
 	case errors.Is(err, zk.ErrInvalidACL):
-		return permanent("server rejected the ACL for %s (an ACL with scheme auth needs Options.Auth): %w", shorten(path), err)
+		return permanent("server rejected the ACL for %s (an ACL with scheme auth needs credentials): %w", shorten(path), err)
 	case errors.Is(err, zk.ErrAuthFailed):
 		return permanent("server rejected %s: %w", shorten(path), err)
 	}
@@ -44,7 +44,7 @@ func classify(err error, path string) error {
 	case codeUnimplemented:
 		return permanent("server does not support container nodes; use ZooKeeper 3.5 or later: %w", err)
 	case codeAuthRequired:
-		return permanent("server demands authentication; set Options.Auth or a client certificate to match its enforce.auth.schemes "+
+		return permanent("server demands authentication; give credentials (in the URL or Options.Auth) or a client certificate to match its enforce.auth.schemes "+
 			"(distlock does not support SASL, which sessionRequireClientSASLAuth demands): %w", err)
 	case codeQuotaExceeded:
 		err = fmt.Errorf("a hard quota is reached; raise it with setquota, or hold fewer locks: %w", err)

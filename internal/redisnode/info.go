@@ -59,7 +59,7 @@ func (field info) check(c redis.UniversalClient) (r Report, err error) {
 	case known == 2 && (major < 6 || major == 6 && minor < 2):
 		return r, permanent("the server is Redis %s: 6.2 or newer is needed", field["redis_version"])
 	case !r.Standalone && cluster == nil:
-		return r, permanent("the server is a node of a Redis Cluster: pass a *redis.ClusterClient, not a %T", c)
+		return r, permanent("the server is a node of a Redis Cluster: use a redis+cluster:// URL, or pass a *redis.ClusterClient, not a %T", c)
 	}
 	if p := field["maxmemory_policy"]; p != "" && p != "noeviction" && field["maxmemory"] != "0" {
 		r.Warnings = append(r.Warnings, fmt.Sprintf("maxmemory-policy is %s: when memory runs out, the server may evict held locks "+

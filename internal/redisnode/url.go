@@ -67,6 +67,9 @@ func NewSentinelClient(u *serverurl.URL) (*redis.Client, error) {
 	o.SentinelUsername, o.SentinelPassword = u.Param("sentinel_user"), u.Param("sentinel_password")
 	o.Username, o.Password, o.DB, o.TLSConfig = s.Username, s.Password, s.DB, s.TLSConfig
 	o.Dialer, o.DialTimeout, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, true
+	// To dial the primary, go-redis dials the Sentinels, so its retries multiply, and a call would time
+	// out before it learns that they refuse. Two are needed: a silent Sentinel uses up the first.
+	o.DialerRetries, o.DialerRetryTimeout = 2, time.Millisecond
 	return redis.NewFailoverClient(o), nil
 }
 
