@@ -24,6 +24,7 @@ func cluster(setup redisSetup) func(*testing.T, ...testbed.Option) deployment {
 			o.Addrs = set.Addrs()
 			return redis.NewClusterClient(o.Cluster())
 		})
+		d.address.scheme, d.address.hosts = "redis+cluster", set.Addrs()
 		return clusterDeployment{d, set}
 	}
 }

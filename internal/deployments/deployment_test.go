@@ -24,6 +24,9 @@ type deployment interface {
 	// version names the server programs and their versions.
 	version(t testing.TB) string
 
+	// url returns the URL for distlock.Open.
+	url(t testing.TB) string
+
 	// open returns a Client with its own connections and the recommended settings. It closes at
 	// the end of the test.
 	open(t testing.TB, opts ...distlock.Option) *distlock.Client

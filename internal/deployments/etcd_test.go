@@ -87,7 +87,15 @@ func openEtcd(t testing.TB, config clientv3.Config, opts ...distlock.Option) *di
 
 func (d etcdDeployment) open(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
-	return openEtcd(t, d.config(appUser), opts...)
+	return openURL(t, d.url(t), opts...)
+}
+
+func (d etcdDeployment) url(t testing.TB) string {
+	var login user
+	if d.login == byPassword {
+		login = appUser
+	}
+	return address{scheme: "etcd", hosts: d.cluster.Addrs()}.url(t, login, d.cluster.Servers()[0])
 }
 
 func (d etcdDeployment) version(t testing.TB) string {

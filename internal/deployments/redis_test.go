@@ -5,6 +5,7 @@ package deployments
 import (
 	"cmp"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -50,7 +51,11 @@ func (s redisSetup) serverOptions(t testing.TB, more []testbed.Option) []testbed
 // deploy returns the deployment of redisbackend on servers. connect adds their addresses to the
 // options, and returns a client.
 func (s redisSetup) deploy(servers []*testbed.Server, connect func(*redis.UniversalOptions) redis.UniversalClient) redisDeployment {
-	d := redisDeployment{backend: "redis", prefix: "distlock", servers: servers}
+	d := redisDeployment{backend: "redis", prefix: "distlock", servers: servers, routed: s.routed}
+	d.address.params = url.Values{}
+	if s.replicaAck > 0 {
+		d.address.params.Set("replica_ack", fmt.Sprint(s.replicaAck))
+	}
 	if s.acl != "" {
 		d.user = appUser
 	}
@@ -70,6 +75,8 @@ type redisDeployment struct {
 	servers   []*testbed.Server // those with data
 	sentinels []*testbed.Server
 	user      user
+	routed    bool
+	address   address // without the user
 
 	// newClient closes its connections at the end of the test. The options contain no addresses.
 	newClient func(t testing.TB, o redis.UniversalOptions, prefix string, opts []distlock.Option) (*distlock.Client, error)
@@ -86,8 +93,13 @@ func (d redisDeployment) clientOptions() redis.UniversalOptions {
 	}
 }
 
+func (d redisDeployment) url(t testing.TB) string { return d.address.url(t, d.user, d.servers[0]) }
+
 func (d redisDeployment) open(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
+	if !d.routed { // which no URL asks for
+		return openURL(t, d.url(t), opts...)
+	}
 	c, err := d.newClient(t, d.clientOptions(), "", opts)
 	must(t, err)
 	t.Cleanup(func() { _ = c.Close() })

@@ -20,9 +20,10 @@ type redlockDeployment struct{ redisDeployment }
 // redlock starts a node for each of the programs.
 func redlock(programs ...program) func(*testing.T, ...testbed.Option) deployment {
 	return func(t *testing.T, opts ...testbed.Option) deployment {
-		d := redisDeployment{backend: "redlock", prefix: "distlock-redlock"}
+		d := redisDeployment{backend: "redlock", prefix: "distlock-redlock", address: address{scheme: "redlock"}}
 		for _, p := range programs {
 			d.servers = append(d.servers, testbed.Redis(t, append([]testbed.Option{testbed.Own(), testbed.RedisProgram(p.path(t))}, opts...)...))
+			d.address.hosts = append(d.address.hosts, d.servers[len(d.servers)-1].Addr())
 		}
 		d.newClient = func(t testing.TB, o redis.UniversalOptions, prefix string, opts []distlock.Option) (*distlock.Client, error) {
 			var nodes []redis.UniversalClient

@@ -34,6 +34,9 @@ func sentinel(setup redisSetup) func(*testing.T, ...testbed.Option) deployment {
 			return redis.NewUniversalClient(o) // calls NewFailoverClient, unless it must route
 		})
 		d.sentinels = set.Sentinels()
+		d.address.scheme, d.address.hosts, d.address.path = "redis+sentinel", set.Addrs(), "/"+set.MasterName()
+		d.address.params.Set("sentinel_user", login.name)
+		d.address.params.Set("sentinel_password", login.password)
 		return sentinelDeployment{d, set}
 	}
 }

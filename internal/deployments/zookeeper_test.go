@@ -64,14 +64,15 @@ func (d zooKeeperDeployment) dial(ctx context.Context, network, addr string) (ne
 
 func (d zooKeeperDeployment) open(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
-	var o *zkbackend.Options
+	return openURL(t, d.url(t), opts...)
+}
+
+func (d zooKeeperDeployment) url(t testing.TB) string {
+	var login user
 	if d.setup.secure {
-		o = &zkbackend.Options{Auth: d.auth, TLS: d.cluster.Servers()[0].TLSConfig()}
+		login = appUser
 	}
-	c, err := zkbackend.New(d.servers, o, opts...)
-	must(t, err)
-	t.Cleanup(func() { _ = c.Close() })
-	return c
+	return address{scheme: "zookeeper", hosts: d.servers}.url(t, login, d.cluster.Servers()[0])
 }
 
 func (d zooKeeperDeployment) version(t testing.TB) string {

@@ -9,7 +9,11 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"net"
+	"net/url"
+	"os"
+	"path/filepath"
 	"sync"
+	"testing"
 	"time"
 )
 
@@ -42,17 +46,44 @@ func (s *Server) UserTLSConfig(user string) *tls.Config {
 	return config
 }
 
+// TLSParams writes the certificates of [Server.UserTLSConfig] to files, and returns the parameters of a
+// server URL that name them. For a server without TLS, there are none.
+func (s *Server) TLSParams(t testing.TB, user string) url.Values {
+	t.Helper()
+	files := map[string]string{}
+	if s.tls != noTLS {
+		files["ca_file"] = encodePEM("CERTIFICATE", certificates().authority.Leaf.Raw)
+	}
+	if s.tls == mutualTLS {
+		client := issueClient(user, certificates().authority)
+		files["cert_file"], files["key_file"] = encodePEM("CERTIFICATE", client.Leaf.Raw), encodeKey(client)
+	}
+	params, dir := url.Values{}, t.TempDir()
+	for name, text := range files {
+		params.Set(name, filepath.Join(dir, name))
+		if err := os.WriteFile(params.Get(name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return params
+}
+
+func encodePEM(what string, der []byte) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: what, Bytes: der}))
+}
+
+func encodeKey(c tls.Certificate) string {
+	return encodePEM("PRIVATE KEY", infallible(x509.MarshalPKCS8PrivateKey(c.PrivateKey)))
+}
+
 // files returns the files that a server needs.
 func (m tlsMode) files() map[string]string {
 	files := make(map[string]string)
 	if m != noTLS {
-		encode := func(what string, der []byte) string {
-			return string(pem.EncodeToMemory(&pem.Block{Type: what, Bytes: der}))
-		}
 		c := certificates()
-		files[authorityFile] = encode("CERTIFICATE", c.authority.Leaf.Raw)
-		files[certificateFile] = encode("CERTIFICATE", c.server.Leaf.Raw)
-		files[keyFile] = encode("PRIVATE KEY", infallible(x509.MarshalPKCS8PrivateKey(c.server.PrivateKey)))
+		files[authorityFile] = encodePEM("CERTIFICATE", c.authority.Leaf.Raw)
+		files[certificateFile] = encodePEM("CERTIFICATE", c.server.Leaf.Raw)
+		files[keyFile] = encodeKey(c.server)
 		files[keyStoreFile] = files[keyFile] + files[certificateFile]
 	}
 	return files
