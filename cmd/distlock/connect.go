@@ -63,6 +63,17 @@ func connect(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (cl
 // answerTimeout is how long an operator waits for the first answer of a server.
 const answerTimeout = 4 * time.Second
 
+// noAnswer rewords err, the result of a call that had ctx, if ctx has reached its limit.
+func noAnswer(ctx context.Context, u *serverurl.URL, limit time.Duration, err error) error {
+	if !errors.Is(ctx.Err(), context.DeadlineExceeded) || !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	if text := err.Error(); strings.HasSuffix(text, ctx.Err().Error()) || strings.HasSuffix(text, context.Canceled.Error()) {
+		return fmt.Errorf("no answer from %v within %v; check the address, the network, and whether the server uses TLS", u, limit)
+	}
+	return fmt.Errorf("no answer from %v within %v: %w", u, limit, err)
+}
+
 // connectOperator is connect for the commands that hold no lock for long. Any TTL will do for them,
 // so it chooses one that a quarantine allows.
 func connectOperator(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (client *distlock.Client, d driver.Driver, err error) {

@@ -1,11 +1,7 @@
-// Command distlock runs commands under a lock. On real servers, it also compares lock backends and
-// shows how locks fail.
+// Command distlock runs commands under a lock, and shows and removes locks for operators. On real
+// servers, it also compares lock backends and shows how locks fail.
 //
-//	distlock run [flags] name -- command [argument ...]
-//	distlock bench [flags]
-//	distlock demo [flags] story ...
-//
-// "distlock help" lists the commands. "distlock <command> -h" lists the flags of a command.
+// "distlock help" lists the commands. "distlock help <command>" explains one.
 package main
 
 import (
@@ -17,10 +13,8 @@ import (
 	"os"
 	"os/signal"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
-	"unicode"
 
 	"example.com/distlock/internal/demo"
 	"example.com/distlock/internal/supervise"
@@ -41,21 +35,18 @@ type env struct {
 
 // warn prints err on stderr. It escapes what a terminal would obey, since err may quote a server.
 func (e env) warn(command string, err error) {
-	var text strings.Builder
-	for _, r := range err.Error() {
-		if unicode.IsGraphic(r) || r == '\n' || r == '\t' {
-			text.WriteRune(r)
-		} else {
-			text.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
-		}
-	}
-	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, &text)
+	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, printable(err.Error()))
 }
 
 var commands = []command{
 	{"run", "run a command while holding a lock, so that it does not overlap", runRun},
+	{"list", "list the locks that are held, or the jobs that are done", runList},
+	{"inspect", "show who holds a lock", runInspect},
+	{"unlock", "take a stuck lock away from its holder", runUnlock},
+	{"forget", "let a job that is done run again", runForget},
 	{"bench", "start servers, measure all backends and print a comparison", runBench},
 	{"demo", "show on real servers how locks work and fail", runDemo},
+	{"version", "show the version of this program", runVersion},
 	{holdCommand, "", runHold},
 	{demo.ActorCommand, "", runActor},
 }
@@ -80,24 +71,38 @@ const (
 
 // run runs the command that args name and returns the exit code.
 func run(ctx context.Context, env env, args []string) int {
-	name := "help"
-	if len(args) > 0 {
-		name = args[0]
-	}
-	for _, c := range commands {
-		if c.name == name {
-			return code(env, c, c.run(ctx, env, args[1:]))
-		}
-	}
-	switch name {
-	case "help", "-h", "-help", "--help":
+	switch {
+	case len(args) == 0, len(args) == 1 && isHelp(args[0]), isHelp(args[0]) && isHelp(args[1]):
 		usage(env.stdout)
 		return exitOK
+	case isHelp(args[0]) && slices.Contains([]string{"urls", "url", "server"}, strings.ToLower(args[1])):
+		_, _ = io.WriteString(env.stdout, urlsHelp)
+		return exitOK
 	}
-	fmt.Fprintf(env.stderr, "distlock: unknown command %q\n\n", shorten(name))
+	name, rest, help := args[0], args[1:], isHelp(args[0])
+	if help {
+		name, rest = args[1], []string{"-h"}
+	} else if name == "-version" || name == "--version" {
+		name = "version"
+	}
+	for _, c := range commands {
+		if c.name == name && (c.summary != "" || !help) {
+			if help {
+				env.stderr = env.stdout // -h prints there
+			}
+			return code(env, c, c.run(ctx, env, rest))
+		}
+	}
+	if strings.HasPrefix(name, "-") {
+		fmt.Fprint(env.stderr, "distlock: flags go after the command\n\n")
+	} else {
+		fmt.Fprintf(env.stderr, "distlock: unknown command %q\n\n", shorten(name))
+	}
 	usage(env.stderr)
 	return exitUsage
 }
+
+func isHelp(arg string) bool { return slices.Contains([]string{"help", "-h", "-help", "--help"}, arg) }
 
 // A statusError is an error with an exit code. If err is nil, nothing is printed.
 type statusError struct {
@@ -165,23 +170,4 @@ func parseFlags(env env, flags *flag.FlagSet, args []string) error {
 		return usageError("%s; see -h", shorten(err.Error()))
 	}
 	return err
-}
-
-// shorten leaves out the middle of a long text.
-func shorten(text string) string {
-	const keep = 80
-	if r := []rune(text); len(r) > 2*keep {
-		return string(r[:keep]) + "..." + string(r[len(r)-keep:])
-	}
-	return text
-}
-
-func usage(w io.Writer) {
-	fmt.Fprint(w, "usage: distlock <command> [flags]\n\n")
-	for _, c := range commands {
-		if c.summary != "" {
-			fmt.Fprintf(w, "  %-8s %s\n", c.name, c.summary)
-		}
-	}
-	fmt.Fprint(w, "\ndistlock <command> -h lists the flags of a command.\n")
 }

@@ -32,6 +32,9 @@ const (
 	exitSignal    = 128 // plus the number of the signal that ended the command
 )
 
+// tryTimeout is a little shorter than the limit of TryLock, so that a dead server is reported within 5 s.
+const tryTimeout = 4500 * time.Millisecond
+
 // A job is one use of distlock run.
 type job struct {
 	*runArgs
@@ -125,7 +128,12 @@ func (j *job) lockAndRun(ctx context.Context) error {
 	case j.once > 0:
 		err = j.runOnce(ctx, client)
 	default:
-		_, err = distlock.TryDo(ctx, client, j.name, j.run)
+		try, cancel := context.WithTimeout(ctx, tryTimeout) // j.run ignores it
+		defer cancel()
+		if _, err = distlock.TryDo(try, client, j.name, j.run); !j.ran && errors.Is(err, context.DeadlineExceeded) {
+			j.warn(noAnswer(try, j.url, tryTimeout, err)) // now, since Close may wait for the server too
+			return &statusError{code: exitServer}
+		}
 	}
 	switch {
 	case err != nil && j.ran:

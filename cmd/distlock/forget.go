@@ -1,0 +1,42 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"example.com/distlock"
+)
+
+const forgetHelp = `usage: distlock forget [flags] name
+
+distlock forget removes the mark that says that a job is done. The next distlock run -once with
+this name, or the next call of Once, runs the job again. distlock list -marks shows the names.
+`
+
+func runForget(ctx context.Context, env env, args []string) error {
+	a := newOperatorArgs("forget", forgetHelp, "  3  nothing was removed: the name has no mark\n")
+	if err := a.parseWithName(env, args); err != nil {
+		return err
+	}
+	var found bool
+	client, err := a.connect(ctx, func(ctx context.Context, client *distlock.Client) (err error) {
+		found, err = client.Forget(ctx, a.name)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	if a.json {
+		err = writeJSON(env.stdout, struct {
+			Name    string `json:"name"`
+			Removed bool   `json:"removed"`
+		}{a.name, found})
+	} else if found {
+		_, err = fmt.Fprintf(env.stdout, "removed the mark of %q, so the job can run again\n", a.name)
+	}
+	if err == nil && !found {
+		return &statusError{exitNothing, fmt.Errorf("nothing removed: %q is not marked as done; see distlock list -marks", a.name)}
+	}
+	return err
+}

@@ -1,0 +1,54 @@
+package main
+
+import (
+	"fmt"
+	"io"
+)
+
+func usage(w io.Writer) {
+	fmt.Fprint(w, "usage: distlock <command> [flags]\n\n")
+	for _, c := range commands {
+		if c.summary != "" {
+			fmt.Fprintf(w, "  %-8s %s\n", c.name, c.summary)
+		}
+	}
+	fmt.Fprint(w, `
+Name the lock server with -server or `+serverVariable+`, as in redis://10.0.0.5:6379.
+distlock help <command> explains a command, and distlock help urls the URLs of all servers.
+`)
+}
+
+const urlsHelp = `A URL names the lock servers. Ports, databases and the chroot are optional.
+
+  redis://host:6379/0
+  redis+sentinel://host1:26379,host2:26379,host3:26379/mymaster/0
+  redis+cluster://host1:6379,host2:6379
+  redlock://host1:6379,host2:6379,host3:6379
+  zookeeper://host1:2181,host2:2181,host3:2181/chroot
+  etcd://host1:2379,host2:2379,host3:2379
+
+For TLS, add an s: rediss, rediss+sentinel, rediss+cluster, redlocks, zookeepers, etcds.
+
+Credentials go before the hosts: redis://user:password@host, or redis://:password@host. Write / ? # %
+in them as %2F %3F %23 %25. Everybody can see the arguments of a process, so put such a URL into
+` + serverVariable + `, or use password_file.
+
+Parameters follow the hosts, as in 'redis://host?prefix=billing&ttl=10s'. Quote the URL in a shell.
+
+  prefix                 where the locks are kept; give the Options.Prefix or Root of your services
+  ttl                    time for which a crashed machine keeps a lock
+  password_file          file with the password
+  ca_file                file with the authorities that sign the servers' certificates
+  cert_file, key_file    files with the client's certificate and its key
+  server_name            name in the servers' certificates, if it is not the host's
+
+  quarantine             Redis, Redlock: grant no lock for this time after a restart or failover
+  replica_ack            Redis, Sentinel: number of replicas that must confirm each lock
+  replica_ack_timeout    time for that
+  sentinel_user, sentinel_password, sentinel_password_file
+                         credentials for the Sentinels themselves
+  node_timeout           Redlock: how long an attempt waits for a node
+  acl                    ZooKeeper: ACL of new nodes, such as world:anyone:cdrwa
+
+Redis and Redlock also take go-redis's parameters, such as client_name and dial_timeout.
+`

@@ -1,0 +1,161 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+	"unique"
+
+	"example.com/distlock"
+)
+
+const listHelp = `usage: distlock list [flags] [prefix]
+
+distlock list shows the locks that are held, or those whose names begin with prefix. With -marks,
+it shows the jobs that are done: distlock run -once skips them until their marks expire.
+
+  distlock list invoices/           then distlock unlock frees a stuck lock
+  distlock list -marks invoices/    then distlock forget lets a job run again
+
+The prefix has no wildcards. Names with unusual characters are shown in quotes, with escapes.
+`
+
+func runList(ctx context.Context, env env, args []string) error {
+	a := newOperatorArgs("list", listHelp, "")
+	marks := a.flags.Bool("marks", false, "list the jobs that are done, instead of the locks")
+	if err := a.parse(env, args); err != nil {
+		return err
+	}
+	client, err := a.connect(ctx, ping) // the list itself may take longer
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	now, under := time.Now(), ""
+	if a.name != "" {
+		under = fmt.Sprintf(" with the prefix %q", a.name)
+	}
+	if *marks {
+		return listing[distlock.Mark, markJSON]{
+			name:   func(m distlock.Mark) string { return m.Name },
+			shrink: func(m *distlock.Mark) { m.Metadata = unique.Make(m.Metadata).Value() },
+			json:   func(m distlock.Mark) markJSON { return markJSON{m.Name, m.Metadata, m.Expires.UTC()} },
+			titles: []string{"NAME", "EXPIRES", "DONE BY"},
+			row: func(m distlock.Mark) []string {
+				return []string{cell(m.Name), relative(m.Expires, now), cell(m.Metadata)}
+			},
+			none: "no job" + under + " is marked as done",
+		}.print(env, a.json, client.Marks(ctx, a.name))
+	}
+	return listing[distlock.Entry, lockJSON]{
+		name:   func(e distlock.Entry) string { return e.Name },
+		shrink: func(e *distlock.Entry) { e.Metadata = unique.Make(e.Metadata).Value() },
+		json:   func(e distlock.Entry) lockJSON { return lockToJSON(e.Name, e.Info) },
+		titles: []string{"NAME", "SINCE", "WAITERS", "TOKEN", "HOLDER"},
+		row: func(e distlock.Entry) []string {
+			return []string{cell(e.Name), relative(e.Requested, now), strconv.Itoa(e.Waiters), e.Token.String(), cell(e.Metadata)}
+		},
+		none: "no lock" + under + " is held; -marks lists the jobs that are done",
+	}.print(env, a.json, client.Locks(ctx, a.name))
+}
+
+// ping asks the server about a lock that nobody needs to have.
+func ping(ctx context.Context, client *distlock.Client) error {
+	_, err := client.Inspect(ctx, "distlock list")
+	if e, ok := errors.AsType[*distlock.Error](err); ok {
+		e.Op, e.Name = "list", ""
+	}
+	return err
+}
+
+type markJSON struct {
+	Name    string    `json:"name"`
+	DoneBy  string    `json:"done_by"`
+	Expires time.Time `json:"expires,omitzero"`
+}
+
+// A listing says how to print locks or marks.
+type listing[T distlock.Entry | distlock.Mark, J lockJSON | markJSON] struct {
+	name   func(T) string
+	shrink func(*T) // makes the items share what they have in common
+	json   func(T) J
+	titles []string
+	row    func(T) []string
+	none   string // for stderr, if the list is empty
+}
+
+// print prints all items by name, or none if there is an error.
+func (l listing[T, J]) print(env env, asJSON bool, all iter.Seq2[T, error]) error {
+	var items []T
+	for item, err := range all {
+		if err != nil {
+			return operatorError(err)
+		}
+		l.shrink(&item)
+		items = append(items, item)
+	}
+	slices.SortFunc(items, func(a, b T) int { return strings.Compare(l.name(a), l.name(b)) })
+
+	w := bufio.NewWriter(env.stdout)
+	switch {
+	case asJSON:
+		if err := l.writeJSON(w, items); err != nil {
+			return err
+		}
+	case len(items) == 0:
+		fmt.Fprintln(env.stderr, l.none)
+	default:
+		l.writeTable(w, items)
+	}
+	return w.Flush()
+}
+
+// writeJSON writes an array with one item on each line.
+func (l listing[T, J]) writeJSON(w io.Writer, items []T) error {
+	fmt.Fprint(w, "[")
+	for i, item := range items {
+		line, err := encodeJSON(l.json(item))
+		if err != nil {
+			return err
+		}
+		if i > 0 {
+			fmt.Fprint(w, ",")
+		}
+		fmt.Fprintf(w, "\n%s", line)
+	}
+	fmt.Fprint(w, "\n]\n")
+	return nil
+}
+
+// writeTable does not use package tabwriter, which would keep all text in memory, and make every
+// line as wide as the longest name.
+func (l listing[T, J]) writeTable(w io.Writer, items []T) {
+	const widest = 48
+	rows := func(yield func([]string) bool) {
+		more := yield(l.titles)
+		for i := 0; more && i < len(items); i++ {
+			more = yield(l.row(items[i]))
+		}
+	}
+	widths := make([]int, len(l.titles)-1)
+	for row := range rows {
+		for i := range widths {
+			widths[i] = max(widths[i], min(utf8.RuneCountInString(row[i]), widest))
+		}
+	}
+	for row := range rows {
+		for i, width := range widths {
+			fmt.Fprintf(w, "%-*s  ", width, row[i])
+		}
+		fmt.Fprintln(w, row[len(widths)])
+	}
+}

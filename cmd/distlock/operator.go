@@ -1,0 +1,102 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"time"
+
+	"example.com/distlock"
+)
+
+// exitNothing is the exit code of unlock and forget if they have removed nothing.
+const exitNothing = 3
+
+// closeTimeout limits the wait for a silent server at the end of these commands, which hold no lock.
+const closeTimeout = 500 * time.Millisecond
+
+// operatorArgs are the arguments that list, inspect, unlock and forget have in common.
+type operatorArgs struct {
+	flags  *flag.FlagSet
+	server string
+	json   bool
+	name   string // or prefix
+}
+
+// newOperatorArgs defines the common flags. help and exitCodes surround the flags in the usage.
+func newOperatorArgs(command, help, exitCodes string) *operatorArgs {
+	a := &operatorArgs{flags: flag.NewFlagSet("distlock "+command, flag.ContinueOnError)}
+	a.flags.Usage = func() {
+		_, _ = io.WriteString(a.flags.Output(), help+"\n")
+		a.flags.PrintDefaults()
+		fmt.Fprintf(a.flags.Output(), "\nThe exit code is\n  0  success\n  1  the lock server cannot be reached, or refuses\n  2  the arguments are invalid\n%s", exitCodes)
+	}
+	a.flags.StringVar(&a.server, "server", "", serverUsage)
+	a.flags.BoolVar(&a.json, "json", false, "print JSON")
+	return a
+}
+
+// parse parses the flags, before and after the name, which may be missing.
+func (a *operatorArgs) parse(env env, args []string) error {
+	if err := parseFlags(env, a.flags, args); err != nil || a.flags.NArg() == 0 {
+		return err
+	}
+	rest := a.flags.Args()
+	a.name = rest[0]
+	if err := parseFlags(env, a.flags, rest[1:]); err != nil {
+		return err
+	}
+	if a.flags.NArg() > 0 {
+		return usageError("more than one name; quote a name with spaces, and give the server with -server")
+	}
+	if withoutPassword(a.name) != a.name && !slices.Contains(args[:len(args)-len(rest)], "--") {
+		return usageError("the name looks like a URL with a password; give the server with -server, or put -- before the name")
+	}
+	return nil
+}
+
+// parseWithName is parse for a command that needs a name.
+func (a *operatorArgs) parseWithName(env env, args []string) error {
+	err := a.parse(env, args)
+	if err == nil && a.name == "" {
+		return usageError("the name is missing: %s [flags] name", a.flags.Name())
+	}
+	return err
+}
+
+// connect opens a Client, and makes the first call with it. Both together take answerTimeout at most.
+// Unless connect fails, the caller must close the Client.
+func (a *operatorArgs) connect(ctx context.Context, first func(context.Context, *distlock.Client) error) (*distlock.Client, error) {
+	u, err := parseServer(a.server)
+	if err != nil {
+		return nil, operatorError(err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	client, _, err := connectOperator(ctx, u, distlock.WithLogger(slog.New(slog.DiscardHandler)), distlock.WithReleaseTimeout(closeTimeout))
+	if err != nil {
+		return nil, operatorError(err)
+	}
+	if err := first(ctx, client); err != nil {
+		client.Close()
+		return nil, operatorError(noAnswer(ctx, u, answerTimeout, err))
+	}
+	return client, nil
+}
+
+// operatorError adds the exit code to an error of the library.
+func operatorError(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, distlock.ErrInvalid):
+		return &statusError{exitUsage, err}
+	case errors.Is(err, context.Canceled):
+		return &statusError{exitInterrupted, errors.New("interrupted")}
+	}
+	return err
+}

@@ -1,0 +1,111 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"golang.org/x/term"
+
+	"example.com/distlock"
+)
+
+const unlockHelp = `usage: distlock unlock [flags] name
+
+distlock unlock shows the holder of a lock, asks, and takes the lock away from that holder. If
+somebody else has got the lock meanwhile, it stays. In a script, give -token or -yes.
+
+A holder that is still running may work on for a third of its TTL, when the next one has already
+begun. So stop it first, if you can. The lock of a crashed holder is free after its TTL anyway.
+`
+
+const unlockExitCodes = "  3  nothing was removed: the lock is free, has another holder, or the answer was no\n"
+
+func runUnlock(ctx context.Context, env env, args []string) error {
+	a := newOperatorArgs("unlock", unlockHelp, unlockExitCodes)
+	var token distlock.Token
+	a.flags.Func("token", "do not ask, but remove only the holder with this `token`, as list and inspect show it", func(text string) error {
+		if token.UnmarshalText([]byte(strings.Trim(text, "\" \t\r\n"))) != nil || token == 0 {
+			return errors.New("want the number that distlock inspect shows")
+		}
+		return nil
+	})
+	yes := a.flags.Bool("yes", false, "do not ask")
+	if err := a.parseWithName(env, args); err != nil {
+		return err
+	}
+	client, info, err := a.inspect(ctx)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+
+	asks := info.Held && token == 0 && !*yes
+	if !a.json {
+		err = describe(env.stdout, a.name, info)
+	} else if asks && isTerminal(env) {
+		err = describe(env.stderr, a.name, info)
+	}
+	if err == nil && asks {
+		err = confirm(ctx, env, info)
+	}
+	if err == nil {
+		err = unlock(ctx, client, a.name, info, token)
+	}
+	switch {
+	case a.json && (err == nil || errors.As(err, new(*statusError))): // after other errors, the outcome is unknown
+		return errors.Join(err, writeJSON(env.stdout, struct {
+			lockJSON
+			Removed bool `json:"removed"`
+		}{lockToJSON(a.name, info), err == nil}))
+	case err == nil:
+		_, err = fmt.Fprintln(env.stdout, "removed this holder")
+	}
+	return err
+}
+
+// unlock removes the holder that info describes. If token is not 0, it must be that holder's.
+func unlock(ctx context.Context, client *distlock.Client, name string, info distlock.Info, token distlock.Token) error {
+	switch {
+	case !info.Held:
+		return &statusError{exitNothing, errors.New("nothing removed: the lock is free")}
+	case token != 0 && token != info.Token:
+		return &statusError{exitNothing, fmt.Errorf("nothing removed: the holder has the token %v, not %v", info.Token, token)}
+	}
+	err := client.ForceUnlock(ctx, name, info.Token)
+	if errors.Is(err, distlock.ErrNotHeld) {
+		return &statusError{exitNothing, errors.New("nothing removed: this holder no longer has the lock")}
+	}
+	return err
+}
+
+func isTerminal(env env) bool {
+	f, ok := env.stdin.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// confirm returns an error unless the user answers yes.
+func confirm(ctx context.Context, env env, info distlock.Info) error {
+	if !isTerminal(env) {
+		return usageError("nothing removed: without a terminal to ask on, add -token %v to remove this holder", info.Token)
+	}
+	fmt.Fprint(env.stderr, "If this holder is still running, it can overlap with the next one. Remove it? [y/N] ")
+	answer := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(env.stdin).ReadString('\n')
+		answer <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case <-ctx.Done():
+		fmt.Fprintln(env.stderr)
+		return operatorError(ctx.Err())
+	case line := <-answer:
+		if line != "y" && line != "yes" {
+			return &statusError{exitNothing, errors.New("nothing removed")}
+		}
+		return nil
+	}
+}
