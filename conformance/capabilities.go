@@ -13,11 +13,14 @@ func capabilities() []Case {
 	return []Case{
 		{
 			Name: "capabilities/consistent",
-			Rule: "The capabilities are consistent: Backend is set, and MinTTL is not above MaxTTL.",
+			Rule: "The capabilities are consistent: Backend is set, MinTTL is not above MaxTTL, and List comes with Inspect and Marks.",
 			run: func(e *env) {
 				c := e.caps
 				if c.Backend == "" {
 					e.Error("Backend is empty")
+				}
+				if c.List && (!c.Inspect || !c.Marks) {
+					e.Errorf("List is claimed, but Inspect is %v and Marks is %v", c.Inspect, c.Marks)
 				}
 				if c.MinTTL < 0 || c.MaxTTL < 0 || c.TTLQuantum < 0 || c.MaxTTL > 0 && c.MaxTTL < c.MinTTL {
 					e.Errorf("invalid limits: MinTTL %v, MaxTTL %v, TTLQuantum %v", c.MinTTL, c.MaxTTL, c.TTLQuantum)

@@ -151,7 +151,7 @@ type Case struct {
 func Cases() []Case {
 	return slices.Concat(
 		exclusion(), waiting(), fairness(), withManyLocks(loss()), fencing(), names(),
-		ttl(), reentry(), errorsArea(), inspection(), once(), lead(), closing(), driverArea(), capabilities(),
+		ttl(), reentry(), errorsArea(), inspection(), once(), listing(), lead(), closing(), driverArea(), capabilities(),
 	)
 }
 
@@ -339,6 +339,7 @@ var (
 	pushes        = need{what: "Push", claimed: func(c driver.Capabilities) bool { return c.Push }}
 	inspects      = need{what: "Inspect", claimed: func(c driver.Capabilities) bool { return c.Inspect }}
 	marks         = need{what: "Marks", claimed: func(c driver.Capabilities) bool { return c.Marks }}
+	lists         = need{what: "List", claimed: func(c driver.Capabilities) bool { return c.List }}
 	minTTL        = need{what: "a MinTTL", claimed: func(c driver.Capabilities) bool { return c.MinTTL > 1 }}
 	maxTTL        = need{what: "a MaxTTL", claimed: func(c driver.Capabilities) bool { return c.MaxTTL > 0 }}
 

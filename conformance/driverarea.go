@@ -31,7 +31,7 @@ func driverArea() []Case {
 		},
 		{
 			Name:  "driver/interfaces",
-			Rule:  "Capabilities match the interfaces of the driver: SharedSession needs a SessionDriver, Inspect an Inspector, Marks a Marker, Push a Queuer or Notifier, and FIFO a Queuer or Poller.",
+			Rule:  "Capabilities match the interfaces of the driver: SharedSession needs a SessionDriver, Inspect an Inspector, Marks a Marker, List a Lister, Push a Queuer or Notifier, and FIFO a Queuer or Poller.",
 			needs: all(opens),
 			run: func(e *env) {
 				c := e.client(e.long)
@@ -50,6 +50,9 @@ func driverArea() []Case {
 				}
 				if _, ok := lk.(driver.Marker); ok != e.caps.Marks {
 					e.Errorf("Marks is %v, but the locks implement Marker: %v", e.caps.Marks, ok)
+				}
+				if _, ok := c.d.(driver.Lister); ok != e.caps.List {
+					e.Errorf("List is %v, but the driver implements Lister: %v", e.caps.List, ok)
 				}
 				if e.caps.Push != (queues || notifies) {
 					e.Errorf("Push is %v, but the driver implements Queuer or Notifier: %v", e.caps.Push, queues || notifies)

@@ -69,7 +69,7 @@ type plainDriver struct{ driver.Driver }
 
 func (d plainDriver) Capabilities() driver.Capabilities {
 	c := d.Driver.Capabilities()
-	c.Push, c.Inspect = false, false
+	c.Push, c.Inspect, c.List = false, false, false
 	return c
 }
 
@@ -95,7 +95,7 @@ type claiming struct {
 
 func (d claiming) Capabilities() driver.Capabilities {
 	c := d.Driver.Capabilities()
-	c.Inspect = false // the wrapper hides the methods of Inspector
+	c.Inspect, c.List = false, false // the wrapper hides the methods of Inspector and Lister
 	d.change(&c)
 	return c
 }

@@ -129,6 +129,17 @@ var planted = []struct {
 		return findsNothing{d.(driver.Inspector)}
 	})},
 
+	{"lists do not count waiters", "list/locks", brokenList(func(f *faultyLister) { f.entry = func(e *driver.Entry) { e.Waiters = 0 } })},
+	{"a star in the prefix matches anything", "list/prefix", brokenList(func(f *faultyLister) {
+		f.prefix = func(prefix string) string { return strings.TrimSuffix(prefix, "*") }
+	})},
+	{"the metadata of a mark ends with its first line", "list/marks", brokenList(func(f *faultyLister) {
+		f.mark = func(m *driver.Mark) { m.Metadata, _, _ = strings.Cut(m.Metadata, "\n") }
+	})},
+	{"Forget removes all marks with the prefix", "list/forget", brokenList(func(f *faultyLister) { f.forgetsMore = true })},
+	{"List without Lister", "driver/interfaces", claim(polling, func(c *driver.Capabilities) { c.List = true })},
+	{"List without Inspect", "capabilities/consistent", claim(polling, func(c *driver.Capabilities) { c.List = true })},
+
 	{"Capabilities are known only after the first request", "driver/static-capabilities", brokenDriver(polling, func(d driver.Driver) driver.Driver {
 		return &lateCapabilities{Driver: d}
 	})},
@@ -593,6 +604,57 @@ type findsNothing struct{ driver.Inspector }
 
 func (findsNothing) Inspect(context.Context, string) (driver.Info, error) {
 	return driver.Info{}, nil
+}
+
+// brokenList returns a queueing backend whose lists have the faults that plant sets.
+func brokenList(plant func(*faultyLister)) func() conformance.Harness {
+	return brokenDriver(queueing, func(d driver.Driver) driver.Driver {
+		f := &faultyLister{
+			Inspector: d.(driver.Inspector), lister: d.(driver.Lister),
+			prefix: strings.Clone, entry: func(*driver.Entry) {}, mark: func(*driver.Mark) {},
+		}
+		plant(f)
+		return f
+	})
+}
+
+// faultyLister changes the prefix of a list, and its items.
+type faultyLister struct {
+	driver.Inspector
+	lister      driver.Lister
+	prefix      func(string) string
+	entry       func(*driver.Entry)
+	mark        func(*driver.Mark)
+	forgetsMore bool
+}
+
+func (f *faultyLister) Locks(prefix string) driver.Pager[driver.Entry] {
+	return changeItems(f.lister.Locks(f.prefix(prefix)), f.entry)
+}
+
+func (f *faultyLister) Marks(prefix string) driver.Pager[driver.Mark] {
+	return changeItems(f.lister.Marks(f.prefix(prefix)), f.mark)
+}
+
+func (f *faultyLister) Forget(ctx context.Context, name string) (bool, error) {
+	found, err := f.lister.Forget(ctx, name)
+	if f.forgetsMore {
+		others, _, _ := f.lister.Marks(name)(ctx)
+		for _, m := range others {
+			_, _ = f.lister.Forget(ctx, m.Name)
+		}
+	}
+	return found, err
+}
+
+func changeItems[T driver.Entry | driver.Mark](next driver.Pager[T], change func(*T)) driver.Pager[T] {
+	return func(ctx context.Context) ([]T, bool, error) {
+		page, more, err := next(ctx)
+		for i := range page {
+			change(&page[i])
+		}
+		return page, more, err
+	}
 }
 
 // markAnyway lets former owners mark a name.

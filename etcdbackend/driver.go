@@ -81,6 +81,7 @@ var capabilities = driver.Capabilities{
 	Push:          true,
 	Inspect:       true,
 	Marks:         true,
+	List:          true,
 	MinTTL:        2 * time.Second, // by default, servers grant no less
 	MaxTTL:        9_000_000_000 * time.Second,
 	TTLQuantum:    time.Second,

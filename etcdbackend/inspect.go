@@ -19,13 +19,18 @@ func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error)
 	if err != nil || len(queue) == 0 {
 		return driver.Info{}, err
 	}
+	return describe(queue), nil
+}
+
+// describe describes a lock from the keys of its contenders, oldest first. There must be at least one.
+func describe(queue []*mvccpb.KeyValue) driver.Info {
 	requested, metadata := parseValue(queue[0].Value)
 	return driver.Info{
 		Number:    uint64(queue[0].CreateRevision),
 		Metadata:  metadata,
 		Requested: requested,
 		Waiters:   len(queue) - 1,
-	}, nil
+	}
 }
 
 // Remove reads the queue, and deletes the first key if its create revision is number. A

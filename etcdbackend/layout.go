@@ -20,11 +20,13 @@ const layoutVersion = "1"
 type layout struct{ prefix string }
 
 func (l layout) version() string { return l.prefix + "version" }
+func (l layout) locks() string   { return l.prefix + "lock/" }
+func (l layout) marks() string   { return l.prefix + "done/" }
 
 // dir is the prefix of all keys in the queue of a lock. It ends with a slash, so that the
 // queue of "job" does not contain the keys of "job1".
 func (l layout) dir(name string) string {
-	return l.prefix + "lock/" + pathname.Escape(name) + "/"
+	return l.locks() + pathname.Escape(name) + "/"
 }
 
 // entry is the beginning of the keys of all attempts with a lease to acquire a lock. A
@@ -36,7 +38,7 @@ func (l layout) entry(name string, lease clientv3.LeaseID) string {
 
 // isEntry reports whether key is the key of an attempt with lease, for any lock.
 func (l layout) isEntry(key string, lease clientv3.LeaseID) bool {
-	rest, ok := strings.CutPrefix(key, l.prefix+"lock/")
+	rest, ok := strings.CutPrefix(key, l.locks())
 	return ok && strings.Contains(rest, fmt.Sprintf("/%016x-", lease))
 }
 
@@ -67,7 +69,7 @@ func (l layout) abort(lease clientv3.LeaseID, bucket int) string {
 }
 
 // done is the key that exists while the name is marked as done.
-func (l layout) done(name string) string { return l.prefix + "done/" + pathname.Escape(name) }
+func (l layout) done(name string) string { return l.marks() + pathname.Escape(name) }
 
 // markValue is the value of a mark: that of an attempt, and a line with the time when the mark
 // expires and the Raft term in which its lease began.

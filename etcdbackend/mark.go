@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -38,22 +39,32 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 	return l.b.classify(ctx, err)
 }
 
-// Marked asks through the leader whether the key exists. It uses a transaction, because a
-// read reports a missing key only by leaving it out.
-//
-// If there is no mark, a job is about to start. Marked then fails if the server would refuse the
-// job's mark, since every waiter would run the job in turn.
+// Marked reads the mark. If there is none, a job is about to start. Marked then fails if the server
+// would refuse the job's mark, since every waiter would run the job in turn.
 func (l *lock) Marked(ctx context.Context) (bool, error) {
-	key := l.b.done(l.req.Name)
-	missing := clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
-	r, _, err := l.b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{missing}, nil, []clientv3.Op{clientv3.OpGet(key)}))
+	mark, term, err := l.b.readMark(ctx, l.req.Name)
 	if err != nil {
-		return false, l.b.classify(ctx, err)
+		return false, err
 	}
-	if txn := r.Txn(); !txn.Succeeded && !overdue(firstKey(txn.Responses[0]).GetValue(), txn.Header.RaftTerm) {
+	if mark != nil && !overdue(mark.Value, term) {
 		return true, nil
 	}
 	return false, l.checkCanMark(ctx)
+}
+
+// readMark returns the key of a mark, or nil, and the Raft term. It asks through the leader. It uses a
+// transaction, because a read reports a missing key only by leaving it out.
+func (b *backend) readMark(ctx context.Context, name string) (mark *mvccpb.KeyValue, term uint64, err error) {
+	key := b.done(name)
+	missing := clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
+	r, _, err := b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{missing}, nil, []clientv3.Op{clientv3.OpGet(key)}))
+	if err != nil || r.Txn().Succeeded {
+		return nil, 0, b.classify(ctx, err)
+	}
+	if mark = firstKey(r.Txn().Responses[0]); mark == nil {
+		return nil, 0, b.classify(ctx, errReply)
+	}
+	return mark, r.Txn().Header.RaftTerm, nil
 }
 
 // overdue reports whether a mark exists only because a new leader has started its lease again. If

@@ -62,17 +62,16 @@ func answersOp(op *pb.RequestOp, r *pb.ResponseOp) bool {
 	return false
 }
 
-// answersRange handles requests for one key or for a prefix.
+// answersRange handles requests for one key or for a range with an end.
 func answersRange(req *pb.RangeRequest, r *pb.RangeResponse) bool {
 	if !hasRevision(r.GetHeader()) {
 		return false
 	}
-	matches := bytes.Equal
-	if len(req.RangeEnd) > 0 {
-		matches = bytes.HasPrefix
+	matches := func(key []byte) bool {
+		return bytes.Equal(key, req.Key) || bytes.Compare(req.Key, key) < 0 && bytes.Compare(key, req.RangeEnd) < 0
 	}
 	for _, kv := range r.Kvs {
-		if kv.GetCreateRevision() <= 0 || !matches(kv.Key, req.Key) {
+		if kv.GetCreateRevision() <= 0 || !matches(kv.Key) {
 			return false
 		}
 	}

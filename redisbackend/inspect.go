@@ -15,8 +15,13 @@ func (d *redisDriver) Inspect(ctx context.Context, name string) (driver.Info, er
 		return driver.Info{}, err
 	}
 	info := v.Info()
-	info.Waiters, err = d.runUnconfirmed(ctx, redisnode.Call{Script: inspectScript, Keys: []string{d.layout.Places(name)}})[0].Count()
+	info.Waiters, err = d.runUnconfirmed(ctx, d.countWaiters(name))[0].Count()
 	return info, err
+}
+
+// countWaiters returns a call whose reply is the number of waiters.
+func (d *redisDriver) countWaiters(name string) redisnode.Call {
+	return redisnode.Call{Script: inspectScript, Keys: []string{d.layout.Places(name)}}
 }
 
 // Remove implements driver.Inspector. It releases the lock as its holder would.

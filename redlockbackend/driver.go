@@ -26,6 +26,7 @@ var capabilities = driver.Capabilities{
 	Push:       true,
 	Inspect:    true,
 	Marks:      true,
+	List:       true,
 	MinTTL:     minTTL,
 	MaxTTL:     maxTTL,
 	TTLQuantum: time.Millisecond,

@@ -23,6 +23,8 @@ type round[T any] struct {
 	// those that are known to be slow, for the time patience. Both are optional.
 	undecided func() bool
 	patience  time.Duration
+
+	all bool // wait for every node, even after a majority has answered
 }
 
 // A startFunc starts a request to n, and does not wait for it. It calls done once with the result.
@@ -77,7 +79,7 @@ func (r *round[T]) ask(ctx context.Context, nodes []*node, enough func(*node, T)
 	defer timer.Stop()
 	var majority time.Duration // since start, when a majority had answered, or could no longer do so
 	for answers := 0; len(r.open) > 0; {
-		if answers >= r.d.quorum || len(failed) > len(r.d.nodes)-r.d.quorum {
+		if !r.all && (answers >= r.d.quorum || len(failed) > len(r.d.nodes)-r.d.quorum) {
 			majority = cmp.Or(majority, time.Since(start))
 			linger := r.linger(majority)
 			if linger == 0 {
@@ -137,6 +139,17 @@ func decide[T any](ctx context.Context, d *redlockDriver, timeout time.Duration,
 	r := newRound(d, timeout, inGoroutines(ctx, d, send))
 	r.undecided, r.patience = undecided, timeout
 	return r.ask(ctx, d.nodes, func(n *node, value T) bool {
+		count(n, value)
+		return false
+	})
+}
+
+// askAll is like ask, but waits for each of the nodes until longTimeout is over.
+func askAll[T any](ctx context.Context, d *redlockDriver, nodes []*node,
+	send func(context.Context, *node) (T, error), count func(*node, T)) (failed []NodeError) {
+	r := newRound(d, d.longTimeout(), inGoroutines(ctx, d, send))
+	r.all = true
+	return r.ask(ctx, nodes, func(n *node, value T) bool {
 		count(n, value)
 		return false
 	})

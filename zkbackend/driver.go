@@ -56,7 +56,7 @@ func makeBackend(servers []string, o Options) *backend {
 }
 
 var capabilities = driver.Capabilities{
-	Backend: "zookeeper", Fencing: true, FIFO: true, SharedSession: true, Push: true, Inspect: true, Marks: true,
+	Backend: "zookeeper", Fencing: true, FIFO: true, SharedSession: true, Push: true, Inspect: true, Marks: true, List: true,
 	MinTTL: time.Second, MaxTTL: math.MaxInt32 * time.Millisecond, TTLQuantum: time.Millisecond,
 	RenewalsPerTTL: 6,
 }

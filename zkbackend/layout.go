@@ -19,12 +19,13 @@ type layout struct{ root string }
 func (l layout) version() string         { return l.root + "/version" }
 func (l layout) locks() string           { return l.root + "/locks" }
 func (l layout) sessions() string        { return l.root + "/sessions" }
+func (l layout) done() string            { return l.root + "/done" }
 func (l layout) lock(name string) string { return l.locks() + "/" + pathname.Escape(name) }
 
 // marks returns the directory that has the mark of a name, one of 1024: ZooKeeper limits the
 // size of a directory that a client can list.
 func (l layout) marks(name string) string {
-	return fmt.Sprintf("%s/done/%d", l.root, crc32.ChecksumIEEE([]byte(name))%1024)
+	return fmt.Sprintf("%s/%d", l.done(), crc32.ChecksumIEEE([]byte(name))%1024)
 }
 
 func (l layout) heartbeat(session int64) string {

@@ -143,6 +143,7 @@ func (t *table) capabilities() {
 		{"each lock can have its own TTL", func(c driver.Capabilities) string { return mark(c.LockTTL) }},
 		{"the locks of a Client share a session and are lost together", func(c driver.Capabilities) string { return mark(c.SharedSession) }},
 		{"Inspect and ForceUnlock", func(c driver.Capabilities) string { return mark(c.Inspect) }},
+		{"Locks, Marks and Forget", func(c driver.Capabilities) string { return mark(c.List) }},
 		{"shortest TTL", func(c driver.Capabilities) string { return span(c.MinTTL) }},
 		{"longest TTL", func(c driver.Capabilities) string { return span(c.MaxTTL) }},
 		{"TTLs are rounded up to", func(c driver.Capabilities) string { return span(c.TTLQuantum) }},

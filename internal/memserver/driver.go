@@ -36,6 +36,7 @@ func (d *memDriver) Capabilities() driver.Capabilities {
 		Push:          true,
 		Inspect:       true,
 		Marks:         true,
+		List:          true,
 		MinTTL:        10 * time.Millisecond,
 		TTLQuantum:    time.Millisecond,
 	}

@@ -29,6 +29,8 @@ const (
 	Remove      Op = "remove" // ForceUnlock
 	Marked      Op = "marked" // Once: is the name done?
 	Mark        Op = "mark"   // Once: the name is done
+	List        Op = "list"   // Locks and Marks
+	Forget      Op = "forget"
 )
 
 // Kind is the way in which a request fails.

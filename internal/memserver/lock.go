@@ -109,7 +109,7 @@ func (l *lock) Marked(ctx context.Context) (bool, error) {
 	s := l.d.s
 	var until time.Time // a late request may still write to it, so read it only after a success
 	err := l.d.send(ctx, call{op: Marked, lock: l.r.Name}, func(context.Context) error {
-		s.locked(func() { until = s.marks[l.r.Name] })
+		s.locked(func() { until = s.marks[l.r.Name].Expires })
 		return nil
 	})
 	return err == nil && time.Now().Before(until), err
@@ -121,7 +121,7 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 	return l.d.send(ctx, call{op: Mark, lock: l.r.Name}, func(context.Context) (err error) {
 		s.locked(func() {
 			if err = driver.ErrNotHeld; s.alive(l) && l.state == held {
-				s.marks[l.r.Name], err = time.Now().Add(keep), nil
+				s.marks[l.r.Name], err = driver.Mark{Name: l.r.Name, Metadata: l.r.Metadata, Expires: time.Now().Add(keep)}, nil
 			}
 		})
 		return err

@@ -26,8 +26,8 @@ type Store struct {
 	partitions  map[string]*partition
 	faults      []*Injected
 	requests    map[Op]int
-	owners      map[string]bool      // all that were ever used; only with Strict
-	marks       map[string]time.Time // when the mark of a name expires
+	owners      map[string]bool        // all that were ever used; only with Strict
+	marks       map[string]driver.Mark // by name, even if they have expired
 }
 
 // StoreOption configures a Store.
@@ -52,7 +52,7 @@ func NewStore(opts ...StoreOption) *Store {
 		partitions:  map[string]*partition{},
 		requests:    map[Op]int{},
 		owners:      map[string]bool{},
-		marks:       map[string]time.Time{},
+		marks:       map[string]driver.Mark{},
 	}
 	for _, o := range opts {
 		o(s)

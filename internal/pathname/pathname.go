@@ -4,6 +4,7 @@ package pathname
 import (
 	"fmt"
 	"strings"
+	"unicode/utf8"
 )
 
 const digits = "0123456789ABCDEF"
@@ -58,6 +59,13 @@ func Unescape(element string) (string, error) {
 		}
 	}
 	return string(b), nil
+}
+
+// Name is like Unescape, but ok is also false if no lock can have the name.
+func Name(element string) (name string, ok bool) {
+	const maxName = 512
+	name, err := Unescape(element)
+	return name, err == nil && name != "" && len(name) <= maxName && utf8.ValidString(name)
 }
 
 func plain(c byte) bool {

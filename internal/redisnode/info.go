@@ -30,6 +30,11 @@ func readInfo(ctx context.Context, c redis.Cmdable, l Layout, sections ...string
 	if err != nil {
 		return nil, err
 	}
+	return parsePrimaryInfo(ctx, c, l, text)
+}
+
+// parsePrimaryInfo is readInfo for a reply that c has already given.
+func parsePrimaryInfo(ctx context.Context, c redis.Cmdable, l Layout, text string) (info, error) {
 	field, err := parseInfo(text)
 	if field["role"] == "slave" {
 		c.Del(ctx, l.probe()) // go-redis gives up a connection to a replica only after a refused write

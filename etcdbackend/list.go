@@ -1,0 +1,91 @@
+package etcdbackend
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/pathname"
+)
+
+var _ driver.Lister = (*backend)(nil)
+
+// Locks implements driver.Lister. Each queue comes from one revision: if a page ends in a queue, Locks
+// reads that queue again.
+func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
+	s := b.newScan(b.locks(), prefix)
+	return func(ctx context.Context) (page []driver.Entry, more bool, err error) {
+		r, err := s.next(ctx)
+		if err != nil {
+			return nil, false, err
+		}
+		for kvs := r.Kvs; len(kvs) > 0; {
+			element, _, isDir := strings.Cut(string(kvs[0].Key[len(s.root):]), "/")
+			dir, n := []byte(s.root+element+"/"), 1
+			for isDir && n < len(kvs) && bytes.HasPrefix(kvs[n].Key, dir) {
+				n++
+			}
+			queue := contenders(kvs[:n])
+			kvs = kvs[n:]
+			name, ok := pathname.Name(element)
+			if !ok || !isDir {
+				continue
+			}
+			if len(kvs) == 0 && truncated(r) {
+				if queue, err = b.readQueue(ctx, name); err != nil {
+					return nil, false, err
+				}
+			}
+			if len(queue) > 0 {
+				slices.SortFunc(queue, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
+				page = append(page, driver.Entry{Name: name, Info: describe(queue)})
+			}
+		}
+		return page, s.more(), nil
+	}
+}
+
+// Marks implements driver.Lister.
+func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
+	s := b.newScan(b.marks(), prefix)
+	return func(ctx context.Context) (page []driver.Mark, more bool, err error) {
+		r, err := s.next(ctx)
+		if err != nil {
+			return nil, false, err
+		}
+		for _, kv := range r.Kvs {
+			name, ok := pathname.Name(string(kv.Key[len(s.root):]))
+			if !ok || overdue(kv.Value, r.Header.RaftTerm) {
+				continue
+			}
+			m, value := driver.Mark{Name: name}, kv.Value
+			if expires, _, ok := parseMark(value); ok {
+				m.Expires, value = expires, value[:bytes.LastIndexByte(value, '\n')]
+			}
+			_, m.Metadata = parseValue(value)
+			page = append(page, m)
+		}
+		return page, s.more(), nil
+	}
+}
+
+// Forget deletes the mark that it has read, so a request that arrives late leaves a newer mark alone.
+// It puts nothing, so a full server accepts it. The mark's lease is left to expire.
+func (b *backend) Forget(ctx context.Context, name string) (bool, error) {
+	key := b.done(name)
+	mark, term, err := b.readMark(ctx, name)
+	if mark == nil {
+		return false, err
+	}
+	same := clientv3.Compare(clientv3.ModRevision(key), "=", mark.ModRevision)
+	if _, _, err := b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{same}, []clientv3.Op{clientv3.OpDelete(key)}, refusal(key))); err != nil {
+		return false, b.classify(ctx, err)
+	}
+	return !overdue(mark.Value, term), nil
+}

@@ -1,0 +1,97 @@
+package etcdbackend
+
+import (
+	"context"
+	"math/bits"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"example.com/distlock/internal/pathname"
+)
+
+// pageSize is the most keys that one request of a scan returns.
+const pageSize = 1000
+
+// A scan reads the keys under root a page at a time. Each page has the latest revision, so a
+// compaction does no harm. No page begins within a directory: if a page is truncated, the scan skips
+// the rest of its last directory.
+//
+// Whatever the limit, the server counts all keys in the range of a request, and writes wait meanwhile.
+// If each range went to the end, a scan would take quadratic time. So a scan treats keys as binary
+// fractions, and asks for a range that is a few times as wide as the last full page. After a page
+// that is not full, it widens the range, faster each time. A bad guess costs only time.
+type scan struct {
+	b         *backend
+	root      string
+	from, end string // the keys that are left
+	bit       int    // the next range ends where this bit of from is one higher; negative means at end
+	widen     int    // by how many bits the range has grown last
+}
+
+// newScan returns a scan for the names that begin with prefix.
+func (b *backend) newScan(root, prefix string) *scan {
+	from := root + pathname.Escape(prefix)
+	return &scan{b: b, root: root, from: from, end: clientv3.GetPrefixRangeEnd(from), bit: -1}
+}
+
+func (s *scan) more() bool { return s.from < s.end }
+
+func (s *scan) next(ctx context.Context) (*clientv3.GetResponse, error) {
+	to := s.end
+	if guess, ok := addBit(s.from, s.bit); ok && guess < s.end {
+		to = min(s.after(guess), s.end)
+	}
+	reply, _, err := s.b.do(ctx, clientv3.OpGet(s.from, clientv3.WithRange(to), clientv3.WithLimit(pageSize)))
+	if err != nil {
+		return nil, s.b.classify(ctx, err)
+	}
+	r := reply.Get()
+	if truncated(r) {
+		first, last := r.Kvs[0].Key, r.Kvs[len(r.Kvs)-1].Key
+		s.from = s.after(string(last))
+		s.bit, s.widen = min(commonBits(first, last), 8*len(s.from))-2, 0
+	} else {
+		s.widen += 2
+		s.from, s.bit = to, s.bit-s.widen
+	}
+	return r, nil
+}
+
+// after returns the first key after key, and after the directory that key is in.
+func (s *scan) after(key string) string {
+	if element, _, ok := strings.Cut(key[len(s.root):], "/"); ok {
+		return clientv3.GetPrefixRangeEnd(s.root + element + "/")
+	}
+	return key + "\x00"
+}
+
+// truncated reports whether the range has more keys than r.
+func truncated(r *clientv3.GetResponse) bool { return r.Count > int64(len(r.Kvs)) }
+
+// commonBits returns the length of the common prefix of a and b, in bits.
+func commonBits(a, b []byte) int {
+	n := min(len(a), len(b))
+	for i := range n {
+		if a[i] != b[i] {
+			return 8*i + bits.LeadingZeros8(a[i]^b[i])
+		}
+	}
+	return 8 * n
+}
+
+// addBit adds one at a bit of key, counted from the left, and drops the bytes after it. The sum is
+// larger than key. ok is false if there is no such bit, or the sum overflows.
+func addBit(key string, bit int) (sum string, ok bool) {
+	if bit < 0 {
+		return "", false
+	}
+	b := make([]byte, bit/8+1)
+	copy(b, key)
+	carry := 0x80 >> (bit % 8)
+	for i := len(b) - 1; i >= 0; i-- {
+		carry += int(b[i])
+		b[i], carry = byte(carry), carry>>8
+	}
+	return string(b), carry == 0
+}

@@ -1,0 +1,65 @@
+package memserver
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"example.com/distlock/driver"
+)
+
+var _ driver.Lister = (*memDriver)(nil)
+
+// Locks implements driver.Lister.
+func (d *memDriver) Locks(prefix string) driver.Pager[driver.Entry] {
+	return onePage(d, func() (page []driver.Entry) {
+		d.s.expireAll()
+		for name, q := range d.s.queues {
+			if l := q.holder; l != nil && strings.HasPrefix(name, prefix) {
+				info := driver.Info{Number: l.number, Metadata: l.r.Metadata, Requested: l.requested, Waiters: len(q.waiters)}
+				page = append(page, driver.Entry{Name: name, Info: info})
+			}
+		}
+		return page
+	})
+}
+
+// Marks implements driver.Lister.
+func (d *memDriver) Marks(prefix string) driver.Pager[driver.Mark] {
+	return onePage(d, func() (page []driver.Mark) {
+		for name, m := range d.s.marks {
+			if time.Now().Before(m.Expires) && strings.HasPrefix(name, prefix) {
+				page = append(page, m)
+			}
+		}
+		return page
+	})
+}
+
+// onePage returns a Pager whose only page is the result of read, which runs with the Store's mutex held.
+func onePage[T driver.Entry | driver.Mark](d *memDriver, read func() []T) driver.Pager[T] {
+	return func(ctx context.Context) ([]T, bool, error) {
+		var page []T
+		err := d.send(ctx, call{op: List}, func(context.Context) error {
+			d.s.locked(func() { page = read() })
+			return nil
+		})
+		if err != nil { // then a late request may still write to page
+			return nil, false, err
+		}
+		return page, false, nil
+	}
+}
+
+// Forget implements driver.Lister.
+func (d *memDriver) Forget(ctx context.Context, name string) (bool, error) {
+	var found bool // a late request may still write to it, so read it only after a success
+	err := d.send(ctx, call{op: Forget, lock: name}, func(context.Context) error {
+		d.s.locked(func() {
+			found = time.Now().Before(d.s.marks[name].Expires)
+			delete(d.s.marks, name)
+		})
+		return nil
+	})
+	return err == nil && found, err
+}

@@ -1,0 +1,167 @@
+package redisnode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// scanCount is about how many keys the server looks at for one SCAN.
+const scanCount = 1000
+
+// A Scan finds the keys of a Selection on one server, or on one primary of a Cluster after the other.
+//
+// SCAN finds every key that stays on the server, but only if one process answers all calls. Neither
+// a new process nor a slot that has left makes it fail. So a Scan checks both itself.
+type Scan struct {
+	c       redis.UniversalClient
+	layout  Layout
+	pattern string
+	shards  []*shard // those that are not finished; nil before the first page
+}
+
+// A shard is a primary and the state of its SCAN.
+type shard struct {
+	c       redis.UniversalClient
+	buckets []int  // in a Cluster, those that the primary must have
+	cursor  string // of the next call
+	runID   string // of the process that has returned the cursor
+}
+
+const firstCursor = "0" // also the cursor that ends a SCAN
+
+var errNewServer = errors.New("the server was restarted or replaced during the list; list again")
+
+// Scan returns a Scan on the server of c. It sends no request.
+func (s *Selection) Scan(c redis.UniversalClient) *Scan {
+	return &Scan{c: c, layout: s.layout, pattern: s.pattern()}
+}
+
+// Next returns some keys for Selection.Names, and whether more may follow.
+func (s *Scan) Next(ctx context.Context) (keys []string, more bool, err error) {
+	if s.shards == nil {
+		if s.shards, err = s.findShards(ctx); err != nil {
+			return nil, false, err
+		}
+	}
+	sh := s.shards[0]
+	if sh.cursor == firstCursor {
+		err = s.checkBuckets(ctx, sh)
+	}
+	if err == nil {
+		keys, err = s.scan(ctx, sh)
+	}
+	if err == nil && sh.cursor == firstCursor {
+		s.shards, err = s.shards[1:], s.checkBuckets(ctx, sh)
+	}
+	return keys, len(s.shards) > 0, err
+}
+
+func (s *Scan) findShards(ctx context.Context) ([]*shard, error) {
+	cluster, ok := s.c.(*redis.ClusterClient)
+	if !ok {
+		return []*shard{{c: s.c, cursor: firstCursor}}, nil
+	}
+	// Unlike ReloadState, ForEachMaster waits until the slots are reloaded.
+	if err := cluster.ForEachMaster(ctx, func(context.Context, *redis.Client) error { return nil }); err != nil {
+		return nil, err
+	}
+	var shards []*shard
+	of := make(map[*redis.Client]*shard)
+	for b := range Buckets {
+		primary, err := cluster.MasterForKey(ctx, s.layout.Server(b))
+		if err != nil {
+			return nil, err
+		}
+		if of[primary] == nil {
+			of[primary] = &shard{c: primary, cursor: firstCursor}
+			shards = append(shards, of[primary])
+		}
+		of[primary].buckets = append(of[primary].buckets, b)
+	}
+	return shards, nil
+}
+
+// checkBuckets asks the primary for a key that never exists, in each of its buckets. It answers MOVED
+// if the slot has left, and ASK while the slot is leaving, which CLUSTER SLOTS would not show.
+func (s *Scan) checkBuckets(ctx context.Context, sh *shard) error {
+	p := sh.c.Pipeline()
+	cmds := make([]*redis.Cmd, len(sh.buckets))
+	for i, b := range sh.buckets {
+		cmds[i] = p.Do(ctx, "PTTL", s.layout.keyIn(b, "probe", ""))
+	}
+	exec(ctx, p)
+	for _, cmd := range cmds {
+		r := ReplyTo(cmd)
+		switch _, ok := r.Value.(int64); {
+		case redis.HasErrorPrefix(r.Err, "MOVED"), redis.HasErrorPrefix(r.Err, "ASK"):
+			return fmt.Errorf("a slot has moved or is moving (%w); list again", r.Err)
+		case r.Err != nil:
+			return r.Err
+		case !ok:
+			return Unexpected(r.Value)
+		}
+	}
+	return nil
+}
+
+// scan calls SCAN once. INFO shares its pipeline, and so its connection.
+func (s *Scan) scan(ctx context.Context, sh *shard) ([]string, error) {
+	p := sh.c.Pipeline()
+	scan, info := p.Do(ctx, "SCAN", sh.cursor, "MATCH", s.pattern, "COUNT", scanCount), p.Do(ctx, "INFO")
+	exec(ctx, p)
+	keys, cursor, err := ReplyTo(scan).scanned()
+	switch {
+	case says(err, forbiddenTexts):
+		return nil, permanent("%w; lists need a user with the ACL rule +scan", err)
+	case says(err, disabledTexts):
+		return nil, permanent("%w; lists need SCAN, but the server or its provider has disabled it", err)
+	case err != nil:
+		return nil, err
+	}
+	runID, err := s.identify(ctx, sh, ReplyTo(info))
+	if err != nil {
+		return nil, err
+	}
+	if sh.cursor != firstCursor && runID != sh.runID {
+		return nil, errNewServer
+	}
+	sh.cursor, sh.runID = cursor, runID
+	return keys, nil
+}
+
+// identify returns the run_id in a primary's reply to INFO. It is empty if the server does not say.
+func (s *Scan) identify(ctx context.Context, sh *shard, r Reply) (string, error) {
+	if refusesInfo(r.Err) {
+		return "", nil
+	}
+	if r.Err != nil {
+		return "", r.Err
+	}
+	text, _ := r.Value.(string)
+	field, err := parsePrimaryInfo(ctx, sh.c, s.layout, text)
+	return field["run_id"], err
+}
+
+// scanned reads the reply to SCAN.
+func (r Reply) scanned() (keys []string, cursor string, err error) {
+	if r.Err != nil {
+		return nil, "", r.Err
+	}
+	fields, _ := r.Value.([]any)
+	if len(fields) != 2 {
+		return nil, "", Unexpected(r.Value)
+	}
+	cursor, _ = fields[0].(string)
+	found, ok := fields[1].([]any)
+	for _, f := range found {
+		key, isText := f.(string)
+		keys, ok = append(keys, key), ok && isText
+	}
+	if cursor == "" || !ok {
+		return nil, "", Unexpected(r.Value)
+	}
+	return keys, cursor, nil
+}

@@ -1,0 +1,81 @@
+package redisbackend
+
+import (
+	"context"
+	"slices"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/redisnode"
+)
+
+var _ driver.Lister = (*redisDriver)(nil)
+
+// Locks implements driver.Lister.
+func (d *redisDriver) Locks(prefix string) driver.Pager[driver.Entry] {
+	keys := d.layout.Locks(prefix)
+	return pages(d, keys, func(ctx context.Context, names []string) (page []driver.Entry, err error) {
+		calls := slices.Grow(keys.Reads(names), len(names))
+		for _, name := range names {
+			calls = append(calls, d.countWaiters(name))
+		}
+		replies := d.runUnconfirmed(ctx, calls...)
+		holders, err := redisnode.Items(replies[:len(names)])
+		if err != nil {
+			return nil, err
+		}
+		for i, waiters := range replies[len(names):] {
+			e := driver.Entry{Name: names[i], Info: holders[i].Info()}
+			if e.Waiters, err = waiters.Count(); err != nil && !redisnode.WrongType(err) {
+				return nil, err
+			}
+			if e.Number != 0 {
+				page = append(page, e)
+			}
+		}
+		return page, nil
+	})
+}
+
+// Marks implements driver.Lister.
+func (d *redisDriver) Marks(prefix string) driver.Pager[driver.Mark] {
+	keys := d.layout.Marks(prefix)
+	return pages(d, keys, func(ctx context.Context, names []string) (page []driver.Mark, err error) {
+		marks, err := redisnode.Items(d.runUnconfirmed(ctx, keys.Reads(names)...))
+		for i, m := range marks {
+			if m.Owner != "" {
+				page = append(page, driver.Mark{Name: names[i], Metadata: m.Metadata, Expires: m.Expires})
+			}
+		}
+		return page, err
+	})
+}
+
+// pages returns a Pager that scans for some names, and passes them to read.
+func pages[T driver.Entry | driver.Mark](d *redisDriver, keys *redisnode.Selection, read func(context.Context, []string) ([]T, error)) driver.Pager[T] {
+	scan := keys.Scan(d.c)
+	return func(ctx context.Context) (page []T, more bool, err error) {
+		found, more, err := scan.Next(ctx)
+		if err != nil {
+			return nil, false, d.failure(err)
+		}
+		if names := keys.Names(found); len(names) > 0 {
+			page, err = read(ctx, names)
+		}
+		return page, more, err
+	}
+}
+
+// Forget implements driver.Lister. It runs its script even if it has read no mark, since only the
+// script notices that the server is a replica.
+func (d *redisDriver) Forget(ctx context.Context, name string) (bool, error) {
+	key := d.layout.Done(name)
+	mark, err := d.read(ctx, key)
+	if err != nil {
+		return false, err
+	}
+	r := d.run(ctx, d.opt.ReplicaAck, redisnode.Call{Script: redisnode.Forget, Keys: []string{key}, Args: []any{mark.Owner}})[0]
+	if _, err := r.Count(); err != nil {
+		return false, err
+	}
+	return mark.Owner != "", nil
+}

@@ -1,0 +1,145 @@
+package zkbackend
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/pathname"
+)
+
+var _ driver.Lister = (*backend)(nil)
+
+// pageSize is how many locks or marks a page reads. A lock takes two requests, so with forNodes a
+// page takes 16 round trips.
+const pageSize = 512
+
+// Locks implements driver.Lister. ZooKeeper cannot list a part of a directory, so the first page gets
+// the names of all locks. The others read their queues.
+func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
+	var names []string
+	listed := false
+	return func(ctx context.Context) (page []driver.Entry, more bool, err error) {
+		if !listed {
+			listed = true
+			dirs, err := b.readDir(ctx, b.layout.locks())
+			for _, dir := range dirs {
+				if name, ok := pathname.Name(dir); ok && strings.HasPrefix(name, prefix) {
+					names = append(names, name)
+				}
+			}
+			return nil, len(names) > 0, err
+		}
+		page, err = readEach(ctx, b, take(&names, pageSize), func(c *connection, name string) ([]driver.Entry, error) {
+			path, info, err := c.holder(b.layout.lock(name))
+			if path == "" {
+				return nil, err
+			}
+			return []driver.Entry{{Name: name, Info: info}}, nil
+		})
+		return page, len(names) > 0, err
+	}
+}
+
+// Marks implements driver.Lister. The first page finds the directories. Each other page lists some
+// of them, or reads the metadata of the marks in them.
+func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
+	var dirs []string
+	var marks []markNode
+	listed := false
+	return func(ctx context.Context) (page []driver.Mark, more bool, err error) {
+		switch {
+		case !listed:
+			listed = true
+			dirs, err = b.readDir(ctx, b.layout.done())
+			dirs = slices.DeleteFunc(dirs, func(dir string) bool { return strings.Trim(dir, "0123456789") != "" })
+		case len(marks) == 0:
+			marks, err = readEach(ctx, b, take(&dirs, pageSize/8), func(c *connection, dir string) ([]markNode, error) {
+				return c.liveMarks(b.layout.done()+"/"+dir, prefix)
+			})
+		default:
+			page, err = readEach(ctx, b, take(&marks, pageSize), func(c *connection, m markNode) ([]driver.Mark, error) {
+				metadata, _, err := c.get(m.path)
+				if err != nil {
+					return nil, err
+				}
+				return []driver.Mark{{Name: m.name, Metadata: string(metadata), Expires: m.expires}}, nil
+			})
+		}
+		return page, len(dirs) > 0 || len(marks) > 0, err
+	}
+}
+
+// Forget deletes all nodes of the name. A later mark has another path, so a late request does no harm.
+func (b *backend) Forget(ctx context.Context, name string) (found bool, err error) {
+	err = b.inspect(ctx, func(c *connection) error {
+		marks, err := c.markNodes(b.layout.marks(name))
+		if err != nil {
+			return err
+		}
+		marks = slices.DeleteFunc(marks, func(m markNode) bool { return m.name != name })
+		found = found || slices.ContainsFunc(marks, markNode.live) // an unanswered request may have deleted it
+		return forNodes(len(marks), func(i int) error { return c.delete(marks[i].path) })
+	})
+	return found && err == nil, err
+}
+
+// A markNode is one of the nodes that mark a name.
+type markNode struct {
+	name, path string
+	expires    time.Time
+}
+
+func (m markNode) live() bool { return time.Now().Before(m.expires) }
+
+// markNodes returns the marks that belong in a directory, even if they have expired.
+func (c *connection) markNodes(dir string) (marks []markNode, err error) {
+	nodes, err := c.children(dir)
+	for _, node := range nodes {
+		escaped, expires, isMark := parseMark(node)
+		if name, ok := pathname.Name(escaped); ok && isMark && c.session.backend.layout.marks(name) == dir {
+			marks = append(marks, markNode{name, dir + "/" + node, expires})
+		}
+	}
+	return marks, err
+}
+
+// liveMarks returns the mark that expires last, for each marked name that begins with prefix.
+func (c *connection) liveMarks(dir, prefix string) ([]markNode, error) {
+	marks, err := c.markNodes(dir)
+	marks = slices.DeleteFunc(marks, func(m markNode) bool { return !m.live() || !strings.HasPrefix(m.name, prefix) })
+	slices.SortFunc(marks, func(a, b markNode) int { return cmp.Or(cmp.Compare(a.name, b.name), b.expires.Compare(a.expires)) })
+	return slices.CompactFunc(marks, func(a, b markNode) bool { return a.name == b.name }), err
+}
+
+// readDir returns the names of the nodes in a directory.
+func (b *backend) readDir(ctx context.Context, dir string) (children []string, err error) {
+	err = b.inspect(ctx, func(c *connection) error {
+		children, err = c.children(dir)
+		return err
+	})
+	return children, err
+}
+
+// readEach calls read for several items at the same time, and joins the results. It is no error if a
+// node no longer exists.
+func readEach[In, Out any](ctx context.Context, b *backend, items []In, read func(*connection, In) ([]Out, error)) ([]Out, error) {
+	results := make([][]Out, len(items))
+	err := b.inspect(ctx, func(c *connection) error {
+		return forNodes(len(items), func(i int) (err error) {
+			results[i], err = read(c, items[i])
+			return err
+		})
+	})
+	return slices.Concat(results...), err
+}
+
+// take removes up to n items from the front of queue, and returns them.
+func take[T any](queue *[]T, n int) []T {
+	items := (*queue)[:min(n, len(*queue))]
+	*queue = (*queue)[len(items):]
+	return items
+}
