@@ -199,6 +199,49 @@ func ExampleOnce() {
 	// replica 2 ran the job: false <nil>
 }
 
+func ExampleClient_Locks() {
+	ctx := context.Background()
+	client, _ := membackend.New(membackend.NewStore(), distlock.WithMetadata("web-7"))
+	defer client.Close()
+	for _, name := range []string{"orders/42", "report"} {
+		lock, _ := client.Lock(ctx, name)
+		defer lock.Unlock()
+	}
+
+	for entry, err := range client.Locks(ctx, "orders/") {
+		if err != nil {
+			panic(err)
+		}
+		fmt.Println(entry.Name, "is held by", entry.Metadata)
+	}
+	// Output: orders/42 is held by web-7
+}
+
+// The invoices of December were wrong, and must be sent again.
+func ExampleClient_Forget() {
+	ctx := context.Background()
+	client, _ := membackend.New(membackend.NewStore())
+	defer client.Close()
+	send := func(context.Context, *distlock.Lock) error {
+		fmt.Println("sending invoices")
+		return nil
+	}
+	_, _ = distlock.Once(ctx, client, "invoices/2026-12-17", 48*time.Hour, send)
+
+	for mark, err := range client.Marks(ctx, "invoices/2026-12-") {
+		if err != nil {
+			panic(err)
+		}
+		found, err := client.Forget(ctx, mark.Name)
+		fmt.Println("forgot", mark.Name, found, err)
+	}
+	_, _ = distlock.Once(ctx, client, "invoices/2026-12-17", 48*time.Hour, send)
+	// Output:
+	// sending invoices
+	// forgot invoices/2026-12-17 true <nil>
+	// sending invoices
+}
+
 // One replica leads, and another one stands by. It takes over when the leader shuts down.
 func ExampleLead() {
 	store := membackend.NewStore()

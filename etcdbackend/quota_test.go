@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/listtest"
 	"example.com/distlock/internal/testbed"
 )
 
@@ -47,6 +48,13 @@ func TestServerAtItsQuota(t *testing.T) {
 		if marked, err := done.Marked(bounded(t)); !marked || err != nil {
 			t.Errorf("Marked: %v, %v", marked, err)
 		}
+	})
+	t.Run("marks are listed and forgotten", func(t *testing.T) {
+		listtest.Want(t, r.Marks(""), "done")
+		if found, err := r.Forget(bounded(t), "done"); !found || err != nil {
+			t.Errorf("Forget: %v, %v", found, err)
+		}
+		listtest.Want(t, r.Marks(""))
 	})
 	t.Run("a new client removes a holder", func(t *testing.T) {
 		operator := newDriver(t, c.Addrs(), "x/")

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/listtest"
 	"example.com/distlock/internal/redisnode"
 )
 
@@ -18,6 +19,7 @@ import (
 type Driver interface {
 	driver.BatchRenewer
 	driver.Inspector
+	driver.Lister
 }
 
 const ttl = time.Hour
@@ -136,4 +138,10 @@ func read(r *trial) {
 			r.judge("Marked", err, marked != l.taken, false)
 		}
 	})
+	entries, err := listtest.Read(r.ctx, r.d.Locks(""))
+	r.judge("Locks", err, len(entries) == len(locks), false)
+	_, err = r.d.Forget(r.ctx, locks[0].name)
+	if err == nil && r.count(r.layout.Done(locks[0].name), "") > 0 {
+		r.Error("Forget has succeeded, but a server still has the mark")
+	}
 }
