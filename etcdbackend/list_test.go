@@ -44,8 +44,6 @@ func (r *rig) hold(n int, name func(int) string) (names []string) {
 	return names
 }
 
-func numbered(i int) string { return fmt.Sprint("orders/", i) }
-
 func TestListSkipsForeignKeys(t *testing.T) {
 	t.Parallel()
 	r := newRigOn(t, testbed.Etcd(t, 1).Addrs(), rand.Text()+"[a]\\?* \x00ü/")
@@ -89,27 +87,33 @@ func TestListQueuesAcrossPages(t *testing.T) {
 	}
 }
 
+// The user may use only the keys of the prefix.
 func TestListSurvivesCompaction(t *testing.T) {
 	t.Parallel()
-	r := newDriver(t, testbed.Etcd(t, 1, testbed.Own()).Addrs(), "x/")
+	c, root := withAuth(t)
+	r := newDriver(t, c.Addrs(), "x/", as("u"))
 	var names, keys []string
 	for i := range pageSize + 2 {
 		names = append(names, fmt.Sprintf("%04d", i))
 		keys = append(keys, r.done(names[i]))
 	}
-	r.putAll(keys...)
+	newDriver(t, c.Addrs(), "x/", as("root")).putAll(keys...)
 	next := r.Marks("")
 	if page, more, err := next(bounded(t)); len(page) != pageSize || !more || err != nil {
 		t.Fatalf("first page: %d marks, %v, %v", len(page), more, err)
 	}
-	put, err := r.cli.Put(bounded(t), "other", "")
+	put, err := root.Put(bounded(t), "other", "")
 	if err == nil {
-		_, err = r.cli.Compact(bounded(t), put.Header.Revision)
+		_, err = root.Compact(bounded(t), put.Header.Revision)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	listtest.Want(t, next, names[pageSize:]...)
+	listtest.Want(t, r.Locks(""))
+	if found, err := r.Forget(bounded(t), names[0]); !found || err != nil {
+		t.Errorf("Forget: %v, %v", found, err)
+	}
 }
 
 func TestListRejectsShortPage(t *testing.T) {
@@ -146,7 +150,7 @@ func BenchmarkList(b *testing.B) {
 		kind string
 		name func(int) string
 	}{
-		{"numbered", numbered},
+		{"numbered", func(i int) string { return fmt.Sprint("orders/", i) }},
 		{"random", func(int) string { return rand.Text() }},
 		{"grouped", func(i int) string { return fmt.Sprintf("tenant-%d/invoices/monthly/%d", i/2500, i) }},
 	} {

@@ -20,26 +20,28 @@ const pageSize = 1000
 // Whatever the limit, the server counts all keys in the range of a request, and writes wait meanwhile.
 // If each range went to the end, a scan would take quadratic time. So a scan treats keys as binary
 // fractions, and asks for a range that is a few times as wide as the last full page. After a page
-// that is not full, it widens the range, faster each time. A bad guess costs only time.
+// that is not full, it widens the range. It does so by at most a byte, since a longer step could take in
+// all the rest. A bad guess costs only time.
 type scan struct {
 	b         *backend
 	root      string
 	from, end string // the keys that are left
-	bit       int    // the next range ends where this bit of from is one higher; negative means at end
+	left      int64  // about how many they are; 0 before the first page
+	bit       int    // the next range ends where this bit of from is one higher
 	widen     int    // by how many bits the range has grown last
 }
 
 // newScan returns a scan for the names that begin with prefix.
 func (b *backend) newScan(root, prefix string) *scan {
 	from := root + pathname.Escape(prefix)
-	return &scan{b: b, root: root, from: from, end: clientv3.GetPrefixRangeEnd(from), bit: -1}
+	return &scan{b: b, root: root, from: from, end: clientv3.GetPrefixRangeEnd(from)}
 }
 
 func (s *scan) more() bool { return s.from < s.end }
 
 func (s *scan) next(ctx context.Context) (*clientv3.GetResponse, error) {
 	to := s.end
-	if guess, ok := addBit(s.from, s.bit); ok && guess < s.end {
+	if guess, ok := addBit(s.from, s.bit); ok && guess < s.end && s.left > 4*pageSize {
 		to = min(s.after(guess), s.end)
 	}
 	reply, _, err := s.b.do(ctx, clientv3.OpGet(s.from, clientv3.WithRange(to), clientv3.WithLimit(pageSize)))
@@ -47,12 +49,16 @@ func (s *scan) next(ctx context.Context) (*clientv3.GetResponse, error) {
 		return nil, s.b.classify(ctx, err)
 	}
 	r := reply.Get()
+	if to == s.end {
+		s.left = r.Count
+	}
+	s.left -= int64(len(r.Kvs))
 	if truncated(r) {
 		first, last := r.Kvs[0].Key, r.Kvs[len(r.Kvs)-1].Key
 		s.from = s.after(string(last))
 		s.bit, s.widen = min(commonBits(first, last), 8*len(s.from))-2, 0
 	} else {
-		s.widen += 2
+		s.widen = min(s.widen+2, 8)
 		s.from, s.bit = to, s.bit-s.widen
 	}
 	return r, nil

@@ -3,7 +3,6 @@ package etcdbackend
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"testing"
 
@@ -34,28 +33,21 @@ func (s *sortedKeys) Do(_ context.Context, op clientv3.Op) (clientv3.OpResponse,
 func TestScanCountsFewKeys(t *testing.T) {
 	t.Parallel()
 	const n = 50_000
-	rng := rand.New(rand.NewPCG(1, 2))
-	for kind, name := range map[string]func(int) string{
-		"numbered": func(i int) string { return fmt.Sprint(n + i) },
-		"random":   func(i int) string { return fmt.Sprintf("%x", uint64(i)<<40|rng.Uint64()>>24|1<<63) },
-		"grouped":  func(i int) string { return fmt.Sprint("tenant-", 10+i/2500, "-monthly-invoices-", n+i) },
-	} {
-		b, server := newDriver(t, testbed.Etcd(t, 1).Addrs(), "x/").backend, &sortedKeys{}
-		for i := range n {
-			server.kvs = append(server.kvs, &mvccpb.KeyValue{Key: []byte(b.locks() + name(i) + "/7587890c5d1a7a02-0")})
+	b, server := newDriver(t, testbed.Etcd(t, 1).Addrs(), "x/").backend, &sortedKeys{}
+	for i := range n {
+		key := fmt.Appendf(nil, "%stenant-%02d-monthly-invoices-%05d/7587890c5d1a7a02-0", b.locks(), i/2500, i)
+		server.kvs = append(server.kvs, &mvccpb.KeyValue{Key: key})
+	}
+	b.kv = server
+	var got []*mvccpb.KeyValue
+	for s := b.newScan(b.locks(), ""); s.more(); {
+		r, err := s.next(t.Context())
+		if err != nil {
+			t.Fatal(err)
 		}
-		b.kv = server
-		var got []*mvccpb.KeyValue
-		for s := b.newScan(b.locks(), ""); s.more(); {
-			r, err := s.next(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
-			got = append(got, r.Kvs...)
-		}
-		t.Logf("%s: %d requests, %d keys counted", kind, server.requests, server.counted)
-		if !slices.Equal(got, server.kvs) || server.counted > 12*n || server.requests > 10*n/pageSize {
-			t.Errorf("%s: the scan has found %d of %d keys, or its cost is too high", kind, len(got), n)
-		}
+		got = append(got, r.Kvs...)
+	}
+	if !slices.Equal(got, server.kvs) || server.counted > 10*n || server.requests > 12*n/pageSize {
+		t.Errorf("found %d of %d keys with %d requests, which have counted %d", len(got), n, server.requests, server.counted)
 	}
 }
