@@ -38,7 +38,8 @@ func (c *Client) Marks(ctx context.Context, prefix string) iter.Seq2[Mark, error
 // Forget removes the mark of a name, so that [Once] runs its job again. It reports whether there
 // was a mark. A job that is running still sets its mark when it is done.
 //
-// Forget does not retry after an error, and takes at most 5 s.
+// Forget does not retry after an error, and takes at most 5 s. After an error, the mark may or may
+// not be gone. On Redlock, Forget fails unless all nodes answer.
 func (c *Client) Forget(ctx context.Context, name string) (found bool, err error) {
 	return inspect(ctx, c, "forget", name, checkName("Name", name), func(ctx context.Context, d driver.Lister) (bool, error) {
 		return d.Forget(ctx, name)
