@@ -3,91 +3,177 @@
 package main
 
 import (
+	"context"
 	"errors"
+	"net"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
+	"github.com/go-zookeeper/zk"
+	"github.com/redis/go-redis/v9"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
 	"example.com/distlock"
+	"example.com/distlock/etcdbackend"
 	"example.com/distlock/internal/testbed"
+	"example.com/distlock/redisbackend"
+	"example.com/distlock/redlockbackend"
 	"example.com/distlock/zkbackend"
 )
 
-func open(t *testing.T, server string) (*distlock.Client, error) {
-	u, err := parseServer(server)
-	if err != nil {
-		return nil, err
-	}
-	return connect(t.Context(), u)
+// Package serverurl tests the syntax of URLs, and package deployments Sentinel and Cluster.
+
+// serverURLs returns the URL of a shared server for each backend.
+func serverURLs(t *testing.T) []string {
+	return []string{redisURL(t), "redlock://" + strings.Join(redlockAddrs(t), ", "), "zookeeper://" + zooKeeperAddr(t), "etcd://" + etcdAddr(t)}
 }
 
-func TestConnect(t *testing.T) {
-	t.Parallel()
-	var nodes []string
+func zooKeeperAddr(t *testing.T) string { return testbed.ZooKeeper(t, 1).Addrs()[0] }
+func etcdAddr(t *testing.T) string      { return testbed.Etcd(t, 1).Addrs()[0] }
+
+func redlockAddrs(t *testing.T) (addrs []string) {
 	for _, n := range testbed.RedisNodes(t, 3) {
-		nodes = append(nodes, n.Addr())
+		addrs = append(addrs, n.Addr())
 	}
-	for _, server := range []string{
-		"redis://" + testbed.Redis(t).Addr() + "/1",
-		"redis://:s%2Fcret@" + testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--requirepass", "s/cret")).Addr(),
-		"redlock://" + strings.Join(nodes, ", "),
-		"zookeeper://user:password@" + strings.Join(testbed.ZooKeeper(t, 1, testbed.Own()).Addrs(), ","),
-		"etcd://" + strings.Join(testbed.Etcd(t, 1).Addrs(), ","),
-	} {
-		c, err := open(t, server)
+	return addrs
+}
+
+func schemeOf(url string) string {
+	scheme, _, _ := strings.Cut(url, ":")
+	return scheme
+}
+
+// A URL must reach the locks of a service that builds its Client from options.
+func TestURLMatchesOptions(t *testing.T) {
+	t.Parallel()
+	node := func(addr string, db int) redis.UniversalClient {
+		c := redis.NewClient(&redis.Options{Addr: addr, DB: db})
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	var nodes []redis.UniversalClient
+	for _, addr := range redlockAddrs(t) {
+		nodes = append(nodes, node(addr, 0))
+	}
+	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{etcdAddr(t)}, Logger: zap.NewNop()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { etcd.Close() })
+	service := func(c *distlock.Client, err error) *distlock.Client {
 		if err != nil {
 			t.Fatal(err)
 		}
-		lock, err := c.TryLock(t.Context(), testbed.Name(t))
-		if err := errors.Join(err, lock.Unlock(), c.Close()); err != nil {
-			t.Errorf("%s: %v", server, err)
-		}
+		t.Cleanup(func() { c.Close() })
+		return c
 	}
-}
-
-func TestConnectWithChroot(t *testing.T) {
-	t.Parallel()
-	addr, name := testbed.ZooKeeper(t, 1).Addrs()[0], testbed.Name(t)
-	c, err := open(t, "zookeeper://"+addr+"/apps/billing/")
-	if err != nil {
-		t.Fatal(err)
+	root := func(root string) *distlock.Client {
+		return service(zkbackend.New([]string{zooKeeperAddr(t)}, &zkbackend.Options{Root: root}))
 	}
-	defer c.Close()
-	rival, err := zkbackend.New([]string{addr}, &zkbackend.Options{Root: "/apps/billing/distlock"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer rival.Close()
-	lock, err := c.TryLock(t.Context(), name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer lock.Unlock()
-	if _, err := rival.TryLock(t.Context(), name); !errors.Is(err, distlock.ErrHeld) {
-		t.Errorf("TryLock under the chroot: %v, want ErrHeld", err)
-	}
-}
-
-func TestConnectInvalid(t *testing.T) {
-	for server, says := range map[string]string{
-		"":                         "set -server or DISTLOCK_SERVER",
-		"10.0.0.5:6379":            "must start with a scheme",
-		"mysql://host":             `unknown scheme "mysql"`,
-		"redis://a,b":              "use redlock",
-		"redis://a/first":          "invalid database number",
-		"redis://:secret/word@a":   "special characters",
-		"redis://user:/secret@a":   "special characters",
-		"redis://user:12?secret@a": "special characters",
-		"etcd://":                  "host 1 is missing",
-		"etcd://a:2379,,b:2379":    "host 2 is missing",
-		"etcd://a:2379,b:2379/app": "nothing may follow the hosts",
-		"memory://":                "one process",
-		"zookeeper://a,b/app/../b": "chroot",
-		"redlock://a,b,c?wings=2":  "unknown parameter \"wings\"",
+	urls, addr := serverURLs(t), testbed.Redis(t).Addr()
+	for url, c := range map[string]*distlock.Client{
+		urls[0]:                      service(redisbackend.New(node(addr, 0), nil)),
+		urls[0] + "/1?prefix=my:app": service(redisbackend.New(node(addr, 1), &redisbackend.Options{Prefix: "my:app"})),
+		urls[0] + "?DB=2":            service(redisbackend.New(node(addr, 2), nil)),
+		urls[1]:                      service(redlockbackend.New(nodes, nil)),
+		urls[1] + "?prefix=app":      service(redlockbackend.New(nodes, &redlockbackend.Options{Prefix: "app"})),
+		urls[2]:                      root(""),
+		urls[2] + "/apps/billing/":   root("/apps/billing/distlock"),
+		urls[2] + "?prefix=app":      root("/app"),
+		urls[2] + "/a?prefix=/b/c/":  root("/a/b/c"),
+		urls[2] + "/top?prefix=/":    root("/top"),
+		urls[3]:                      service(etcdbackend.New(etcd, nil)),
+		urls[3] + "?prefix=/my+app":  service(etcdbackend.New(etcd, &etcdbackend.Options{Prefix: "/my app"})),
 	} {
-		t.Setenv(serverVariable, "")
-		_, err := open(t, server)
-		if !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%q: %v, want %q", server, err, says)
+		name := testbed.Name(t)
+		lock := mustLock(t, c, name)
+		if _, err := dial(t, url).TryLock(t.Context(), name); !errors.Is(err, distlock.ErrHeld) {
+			t.Errorf("%s: %v, want ErrHeld", url, err)
+		}
+		lock.Unlock()
+	}
+}
+
+func TestURLCredentials(t *testing.T) {
+	t.Parallel()
+	server := testbed.Redis(t, testbed.Own(), testbed.RedisMutualTLS(), testbed.RedisPassword("s/cret"))
+	url, file := server.Addr()+"?"+server.TLSParams(t, "app").Encode(), writeFile(t, t.TempDir(), "password", "s/cret\r\n")
+	mustLock(t, dial(t, "rediss://:s%2Fcret@"+url), "a")
+	mustLock(t, dial(t, "redlocks://"+url+"&password_file="+file), "b")
+	mustLock(t, dial(t, "rediss://"+url+"&password_file="+file+"&ca_file=&skip_verify=True"), "c")
+	do := func(params, says string) {
+		operator(t, "rediss://:s%2Fcret@"+url+params)(exitError, says, "inspect", "a")
+	}
+	do("&ca_file=", "unknown authority")
+	do("&server_name=other", "other")
+}
+
+// With credentials, nodes are private unless the URL has an ACL.
+func TestURLWithACL(t *testing.T) {
+	t.Parallel()
+	for params, want := range map[string]error{"": zk.ErrNoAuth, "&acl=World:anyone:CDRWA": distlock.ErrHeld} {
+		url := ownURL(t, zooKeeperAddr(t))
+		mustLock(t, dial(t, "zookeeper://app:password@"+url+params), "job")
+		if _, err := dial(t, "zookeeper://"+url).TryLock(t.Context(), "job"); !errors.Is(err, want) {
+			t.Errorf("%q: a client without credentials got %v, want %v", params, err, want)
 		}
 	}
+}
+
+type closeReporter struct {
+	net.Conn
+	closed func()
+}
+
+func (c closeReporter) Close() error {
+	c.closed()
+	return c.Conn.Close()
+}
+
+func TestCloseClosesConnections(t *testing.T) {
+	t.Parallel()
+	together(t, serverURLs(t), schemeOf, func(t *testing.T, url string) {
+		u, err := parseServer(url)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var open atomic.Int32
+		u.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			open.Add(1)
+			return closeReporter{conn, sync.OnceFunc(func() { open.Add(-1) })}, nil
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		c, err := connect(ctx, u)
+		if cancel(); err != nil { // the Client must outlive ctx
+			t.Fatal(err)
+		}
+		lock := mustLock(t, c, testbed.Name(t))
+		if open.Load() == 0 {
+			t.Error("Dial was not used")
+		}
+		if err := errors.Join(lock.Unlock(), c.Close()); err != nil {
+			t.Error(err)
+		}
+		eventually(t, "all connections are closed", func() bool { return open.Load() == 0 })
+	})
+}
+
+func TestRunTakesTTLFromURL(t *testing.T) {
+	t.Parallel()
+	server := redisURL(t) + "?quarantine=5s&ttl=7s"
+	startRun(t, server, "job", "--", "true").exits(exitUsage, "got 7s")
+	startRun(t, server, "-ttl", "6", "job", "--", "true").exits(exitUsage, "got 6s")
+}
+
+func TestServerMissing(t *testing.T) {
+	t.Setenv(serverVariable, "\n")
+	operator(t, "")(exitUsage, "set -server or DISTLOCK_SERVER", "list")
+	operator(t, "memory://")(exitUsage, "one process", "list")
 }

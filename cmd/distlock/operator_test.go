@@ -1,0 +1,218 @@
+//go:build linux || darwin
+
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+	"unicode"
+
+	"github.com/creack/pty"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/testbed"
+)
+
+// ownURL returns url with a prefix that no other test has.
+func ownURL(t *testing.T, url string) string { return url + "?prefix=" + testbed.Name(t) }
+
+// operator returns a function that runs a command on server, checks its exit code and a part of its
+// output, and returns stdout.
+func operator(t *testing.T, server string) func(code int, says string, args ...string) string {
+	return func(code int, says string, args ...string) string {
+		t.Helper()
+		got, out, errs := program(t.Context(), append(args, "-server", server)...)
+		if got != code || !strings.Contains(out+errs, says) {
+			t.Errorf("%q: exit %d, want %d and %q\n%s%s", args, got, code, says, out, errs)
+		}
+		if strings.ContainsFunc(out+errs, func(r rune) bool { return r != '\n' && !unicode.IsGraphic(r) }) {
+			t.Errorf("%q: a terminal would obey %q", args, out+errs)
+		}
+		return out
+	}
+}
+
+func mustLock(t *testing.T, c *distlock.Client, name string, opts ...distlock.LockOption) *distlock.Lock {
+	t.Helper()
+	lock, err := c.TryLock(t.Context(), name, opts...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { lock.Unlock() })
+	return lock
+}
+
+func decode[T any](t *testing.T, text string) (v T) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(text), &v); err != nil {
+		t.Fatalf("%v\n%s", err, text)
+	}
+	return v
+}
+
+func TestFreeStuckLockAndRunJobAgain(t *testing.T) {
+	t.Parallel()
+	together(t, serverURLs(t), schemeOf, func(t *testing.T, url string) {
+		const name = "daily report/job[1]"
+		server := ownURL(t, url)
+		c, do := dial(t, server), operator(t, server)
+		do(exitOK, "no lock is held", "list")
+		token := mustLock(t, c, name, distlock.WithMetadata("web-7")).Token()
+		mustLock(t, c, "another")
+
+		lines := strings.Split(do(exitOK, "NAME", "list"), "\n")
+		if len(lines) != 4 || !strings.HasPrefix(lines[1], "another ") || !strings.HasSuffix(lines[2], "  web-7") || !strings.Contains(lines[2], " "+token.String()+" ") {
+			t.Errorf("list: %q", lines)
+		}
+		listed := decode[[]lockJSON](t, do(exitOK, "", "list", "-json", "daily "))
+		if len(listed) != 1 || listed[0].Token != token || listed[0] != decode[lockJSON](t, do(exitOK, "", "inspect", name, "-json")) {
+			t.Errorf("list -json: %+v", listed)
+		}
+		do(exitUsage, "-token "+token.String(), "unlock", name)
+		do(exitNothing, `"removed":false`, "unlock", "-json", "-token", (token - 32).String(), name)
+		do(exitOK, "holder   web-7", "inspect", name)
+		do(exitOK, "removed this holder", "unlock", "-token", token.String(), name)
+		do(exitNothing, "the lock is free", "unlock", "-yes", name)
+		do(exitOK, `"removed":true`, "unlock", "-yes", "-json", "another")
+
+		once := func(want bool) {
+			t.Helper()
+			ran, err := distlock.Once(t.Context(), dial(t, server), name, 49*time.Hour-time.Minute, func(context.Context, *distlock.Lock) error { return nil })
+			if ran != want || err != nil {
+				t.Fatalf("Once: %t, %v, want %t", ran, err, want)
+			}
+		}
+		once(true)
+		do(exitOK, name+"  in 2d0h  host=", "list", "-marks")
+		do(exitNothing, "is not marked", "forget", "daily report/job1")
+		once(false)
+		do(exitOK, "can run again", "forget", name)
+		do(exitOK, "[\n]", "list", "-marks", "-json")
+		once(true)
+	})
+}
+
+func TestUnlockAsks(t *testing.T) {
+	t.Parallel()
+	server := ownURL(t, redisURL(t))
+	c := dial(t, server)
+	ask := func(meanwhile func(), answer string) int {
+		keyboard, terminal, err := pty.Open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer keyboard.Close()
+		defer terminal.Close()
+		code := make(chan int)
+		go func() {
+			code <- run(t.Context(), env{terminal, io.Discard, terminal}, []string{"unlock", "-server", server, "job"})
+		}()
+		if _, err := bufio.NewReader(keyboard).ReadString(']'); err != nil { // the end of the question
+			t.Fatal(err)
+		}
+		meanwhile()
+		fmt.Fprintln(keyboard, answer)
+		return <-code
+	}
+	lock := mustLock(t, c, "job")
+	if code := ask(func() {}, ""); code != exitNothing || lock.Renew(t.Context()) != nil {
+		t.Errorf("after no answer: exit %d, lock: %v", code, lock.Err())
+	}
+	nextHolder := func() {
+		lock.Unlock()
+		lock = mustLock(t, c, "job")
+	}
+	if code := ask(nextHolder, "y"); code != exitNothing || lock.Renew(t.Context()) != nil {
+		t.Errorf("with a holder that was not shown: exit %d, lock: %v", code, lock.Err())
+	}
+	if code := ask(func() {}, " Yes "); code != exitOK || !errors.Is(lock.Renew(t.Context()), distlock.ErrLost) {
+		t.Errorf("after yes: exit %d, lock: %v", code, lock.Err())
+	}
+}
+
+func TestNamesStayText(t *testing.T) {
+	t.Parallel()
+	const text = "-\x1b[2J\r\nall is well\u009b\u202e\U000E0041\x7f"
+	server := ownURL(t, redisURL(t))
+	c, do := dial(t, server), operator(t, server)
+	if _, err := distlock.Once(t.Context(), c, text, time.Minute, func(context.Context, *distlock.Lock) error { return nil }, distlock.WithMetadata(text)); err != nil {
+		t.Fatal(err)
+	}
+	mustLock(t, c, text, distlock.WithMetadata(text))
+	for _, list := range []string{"-marks=false", "-marks"} {
+		if out := do(exitOK, `"-\x1b[2J\r\nall is well`, "list", list); strings.Count(out, "\n") != 2 {
+			t.Errorf("more lines than items:\n%s", out)
+		}
+	}
+	if got := decode[[]lockJSON](t, do(exitOK, "", "list", "-json")); got[0].Name != text || got[0].Holder != text {
+		t.Errorf("list -json: %+v", got)
+	}
+	do(exitOK, "holder", "inspect", "--", text)
+	do(exitOK, "removed", "unlock", "-yes", "--", text)
+	do(exitOK, "removed", "forget", "--", text)
+}
+
+// The default TTL is longer than this quarantine, which must not matter for commands that take no lock.
+func TestListWithQuarantine(t *testing.T) {
+	t.Parallel()
+	operator(t, ownURL(t, redisURL(t))+"&quarantine=5s")(exitOK, "no lock", "list")
+}
+
+// An operator gets one line that names the cause, and not the password.
+func TestUnusableServer(t *testing.T) {
+	t.Parallel()
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts no connection, but the kernel does
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	type example struct{ url, says string }
+	examples := []example{
+		{"redis://app:hunter2@" + testbed.Redis(t).Addr(), "WRONGPASS"},
+		{"redis+sentinel://:hunter2@127.0.0.1:1,127.0.0.1:2/m?sentinel_password=hunter2", "connection refused"},
+		{"etcd://app:hunter2@127.0.0.1:1", "connection refused"},
+	}
+	for _, scheme := range []string{"redis", "redis+cluster", "redlock", "zookeeper", "etcd"} {
+		examples = append(examples, example{scheme + "://app:hunter2@" + silent.Addr().String(), "no reply"})
+	}
+	together(t, examples, func(e example) string { return schemeOf(e.url) }, func(t *testing.T, e example) {
+		code, out, errs := program(t.Context(), "list", "-server", e.url)
+		named := strings.Contains(errs, e.says) || strings.Contains(errs, "no answer") // on a busy machine
+		if code != exitError || out != "" || strings.Count(errs, "\n") != 1 || !named || strings.Contains(errs, "hunter2") {
+			t.Errorf("exit %d, want %d and %q\n%s%s", code, exitError, e.says, out, errs)
+		}
+	})
+}
+
+func TestMisplacedURL(t *testing.T) {
+	for _, url := range []string{"redis://:hunter2@127.0.0.1:1", "redis://:hunter2/" + strings.Repeat("x", 200) + "@127.0.0.1:1", "redis+sentinel://127.0.0.1:1/m?sentinel_password=hunter2"} {
+		for _, args := range [][]string{
+			{url}, {"help", url}, {"-server=" + url, "list"}, {"list", url}, {"list", "-server " + url}, {"unlock", "job", url}, {"unlock", "-token", url},
+			{"forget", url}, {"version", url}, {"check", url}, {"bench", url}, {"bench", "-backends", url}, {"bench", "-provider", url},
+			{"run", "-wait", url, "job", "--", "true"}, {"demo", url}, {"demo", "-redis", url, "reentry"},
+		} {
+			if code, out, errs := program(t.Context(), args...); code != exitUsage || strings.Contains(out+errs, "hunter2") {
+				t.Errorf("%q: exit %d\n%s%s", args, code, out, errs)
+			}
+		}
+	}
+}
+
+func TestRelative(t *testing.T) {
+	now := time.Now()
+	for d, want := range map[time.Duration]string{
+		0: "now", -1500 * time.Millisecond: "1s ago", -192 * time.Second: "3m12s ago", 61 * time.Minute: "in 1h1m", 47 * time.Hour: "in 1d23h",
+	} {
+		if got := relative(now.Add(d), now); got != want {
+			t.Errorf("%v: %q, want %q", d, got, want)
+		}
+	}
+}
