@@ -12,6 +12,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/batch"
 	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/serverurl"
 )
 
 var capabilities = driver.Capabilities{
@@ -33,8 +34,9 @@ var capabilities = driver.Capabilities{
 // driver.Inspector.
 type redisDriver struct {
 	c          redis.UniversalClient
-	ownsClient bool   // Close closes c
-	name       string // of the server, if c does not tell it
+	ownsClient bool           // Close closes c
+	name       string         // of the server, if c does not tell it
+	sentinels  *serverurl.URL // for Audit; nil unless a URL with Sentinels has opened the driver
 	opt        Options
 	quarantine redisnode.Quarantine
 	witness    redisnode.Witness

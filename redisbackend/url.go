@@ -53,6 +53,7 @@ func driverFor(u *serverurl.URL) (_ *redisDriver, err error) {
 	d.ownsClient = true
 	if u.Scheme.Name == "redis+sentinel" {
 		d.name = fmt.Sprintf("%.200q behind the Sentinels %s", u.Path, strings.Join(u.Hosts, ", "))
+		d.sentinels = u
 	}
 	return d, nil
 }

@@ -19,6 +19,7 @@ import (
 type node struct {
 	index     int
 	name      string // "node 2 (127.0.0.1:6379)"
+	addr      string // the same as name if c does not tell it
 	c         redis.UniversalClient
 	calls     *batch.Batcher[redisnode.Call, redisnode.Reply]
 	silent    atomic.Bool            // the node did not answer the previous request in time
@@ -32,11 +33,12 @@ type node struct {
 }
 
 func (d *redlockDriver) newNode(i int, c redis.UniversalClient) *node {
-	addr := ""
+	name := fmt.Sprintf("node %d", i+1)
+	n := &node{index: i, name: name, addr: name, c: c, checking: make(chan struct{}, 1)}
 	if o, ok := c.(interface{ Options() *redis.Options }); ok {
-		addr = " (" + o.Options().Addr + ")"
+		n.addr = o.Options().Addr
+		n.name += " (" + n.addr + ")"
 	}
-	n := &node{index: i, name: fmt.Sprintf("node %d%s", i+1, addr), c: c, checking: make(chan struct{}, 1)}
 	// With one request in flight, a node that lags behind the majority catches up in one round trip.
 	n.calls = batch.New(1, 256, func(ctx context.Context, calls []redisnode.Call) []redisnode.Reply {
 		return d.roundTrip(ctx, n, calls)

@@ -44,6 +44,7 @@ var commands = []command{
 	{"inspect", "show who holds a lock", runInspect},
 	{"unlock", "take a stuck lock away from its holder", runUnlock},
 	{"forget", "let a job that is done run again", runForget},
+	{"check", "tell whether a server is fit for locks, and how to fix it", runCheck},
 	{"bench", "start servers, measure all backends and print a comparison", runBench},
 	{"demo", "show on real servers how locks work and fail", runDemo},
 	{"version", "show the version of this program", runVersion},

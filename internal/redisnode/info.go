@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/admin"
 )
 
 // info contains the fields of a reply to INFO.
@@ -58,17 +60,23 @@ func History(ctx context.Context, c redis.Cmdable, l Layout) (string, error) {
 // check returns an error if c cannot keep locks on the server.
 func (field info) check(c redis.UniversalClient) (r Report, err error) {
 	r.RunID, r.History, r.Standalone = field["run_id"], field["master_replid"], field["cluster_enabled"] != "1"
-	var major, minor int
-	known, _ := fmt.Sscanf(field["redis_version"], "%d.%d", &major, &minor)
-	switch cluster, _ := c.(*redis.ClusterClient); {
-	case known == 2 && (major < 6 || major == 6 && minor < 2):
-		return r, permanent("the server is Redis %s: 6.2 or newer is needed", field["redis_version"])
-	case !r.Standalone && cluster == nil:
-		return r, permanent("the server is a node of a Redis Cluster: use a redis+cluster:// URL, or pass a *redis.ClusterClient, not a %T", c)
+	if err := field.checkVersion(); err != nil {
+		return r, err
 	}
-	if p := field["maxmemory_policy"]; p != "" && p != "noeviction" && field["maxmemory"] != "0" {
-		r.Warnings = append(r.Warnings, fmt.Sprintf("maxmemory-policy is %s: when memory runs out, the server may evict held locks "+
-			"and the marks of Once, so that a lock gets two holders or a job runs again; set noeviction", p))
+	if cluster, _ := c.(*redis.ClusterClient); !r.Standalone && cluster == nil {
+		return r, permanent("the server is a node of a Redis Cluster: pass a *redis.ClusterClient, not a %T, or begin the URL with redis+cluster", c)
+	}
+	if f := field.eviction(); f.Level == admin.Warning {
+		r.Warnings = append(r.Warnings, f.Text+"; set noeviction")
 	}
 	return r, nil
+}
+
+func (field info) checkVersion() error {
+	var major, minor int
+	known, _ := fmt.Sscanf(field["redis_version"], "%d.%d", &major, &minor)
+	if known == 2 && (major < 6 || major == 6 && minor < 2) {
+		return permanent("the server is Redis %s: 6.2 or newer is needed", field["redis_version"])
+	}
+	return nil
 }

@@ -59,9 +59,35 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 		return r, Classify(err)
 	}
 
+	version, err := l.try(ctx, c, []string{l.Version(), l.probe()}, wire, isCluster && !r.Standalone, more)
+	if err == nil && version != wire {
+		err = permanent("prefix %q is in use by version %.100q, but this client has version %q; use another Prefix, or stop all clients and delete the key %q", l.Prefix, version, wire, l.Version())
+	}
+	return r, err
+}
+
+// ProbeShard tries the commands of Probe on one primary of a Cluster, since each has its own users.
+// It leaves nothing behind.
+func ProbeShard(ctx context.Context, c *redis.ClusterClient, primary string, l Layout, more ...string) error {
+	for bucket := range Buckets {
+		key := l.keyIn(bucket, "probe", "")
+		node, err := c.MasterForKey(ctx, key)
+		if err != nil {
+			return err
+		}
+		if node.Options().Addr == primary {
+			_, err := l.try(ctx, c, []string{key, key}, "", true, more)
+			return err
+		}
+	}
+	return nil // it has no locks
+}
+
+// try runs probe.lua, and returns the content of the version key.
+func (l Layout) try(ctx context.Context, c redis.UniversalClient, keys []string, wire string, sharded bool, more []string) (string, error) {
 	// Locks need both commands: EVALSHA, and EVAL because the server may forget scripts.
 	p := c.Pipeline()
-	keys, args := []string{l.Version(), l.probe()}, []any{wire, PublishCommand(isCluster && !r.Standalone)}
+	args := []any{wire, PublishCommand(sharded)}
 	for _, command := range more {
 		args = append(args, command)
 	}
@@ -73,17 +99,15 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 	if failed, _ := reply.Value.([]any); len(failed) > 0 {
 		err = fmt.Errorf("the server refuses %v", failed)
 	}
-	switch {
+	switch _, isCluster := c.(*redis.ClusterClient); {
 	case WrongType(err):
-		return r, Conflict(l.Version())
+		return "", Conflict(keys[0])
 	case err != nil:
-		return r, l.advise(err, isCluster, more)
+		return "", l.advise(err, isCluster, more)
 	case !ok:
-		return r, Unexpected(reply.Value)
-	case version != wire:
-		return r, permanent("prefix %q is in use by version %.100q, but this client has version %q; use another Prefix, or stop all clients and delete the key %q", l.Prefix, version, wire, l.Version())
+		return "", Unexpected(reply.Value)
 	}
-	return r, nil
+	return version, nil
 }
 
 // advise classifies an error of Probe, and says what to do if the server refuses a command.

@@ -2,7 +2,7 @@
 --
 -- KEYS[1]  version key
 -- KEYS[2]  a key that exists only during this script, and a channel without subscribers
--- ARGV[1]  the client's wire version
+-- ARGV[1]  the client's wire version; if empty, the script only tries the commands, and replies ''
 -- ARGV[2]  PUBLISH, or SPUBLISH in a Cluster
 -- ARGV[3…] more commands, without their key
 -- reply    the content of the version key; or, if commands failed, a list of
@@ -37,6 +37,8 @@ if #failed == 0 then
 end
 if #failed > 0 then
   return failed
+elseif ARGV[1] == '' then
+  return ''
 end
 redis.call('SET', KEYS[1], ARGV[1], 'NX')
 return redis.call('GET', KEYS[1])

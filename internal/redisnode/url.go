@@ -73,6 +73,19 @@ func NewSentinelClient(u *serverurl.URL) (*redis.Client, error) {
 	return redis.NewFailoverClient(o), nil
 }
 
+// OptionsBehindSentinels returns the options for one server of a URL with Sentinels: for a Sentinel
+// itself, or else for a server with data.
+func OptionsBehindSentinels(u *serverurl.URL, addr string, sentinel bool) (*redis.Options, error) {
+	o, err := serverOptions(u, "")
+	if err != nil {
+		return nil, err
+	}
+	if o.Addr = addr; sentinel {
+		o.DB, o.Username, o.Password = 0, u.Param("sentinel_user"), u.Param("sentinel_password")
+	}
+	return o, nil
+}
+
 // NewClusterClient returns a client for the Cluster to which the hosts of u belong.
 func NewClusterClient(u *serverurl.URL) (*redis.ClusterClient, error) {
 	if u.Path != "" && u.Path != "0" {

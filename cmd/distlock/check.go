@@ -1,0 +1,158 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/serverurl"
+)
+
+// exitDangerous means that locks work, but check has warnings.
+const exitDangerous = 3
+
+const checkUsage = `usage: distlock check [flags]
+
+distlock check tells whether a server is fit for locks. It tries a lock under a random name, and reads
+the server's settings. It changes none of them. Each finding has a level:
+
+  ok       nothing to do
+  note     a limit that you may have chosen, such as a single server
+  unknown  the server does not say; the finding tells how to check by hand
+  warning  locks work, but a likely event would break or stop them
+  failure  locks do not work
+
+Exit codes:
+  0  fit: no warning and no failure
+  1  cannot be used: a failure, no answer, or a refused login
+  2  wrong flags or URL
+  3  works, but has warnings
+
+`
+
+func runCheck(ctx context.Context, env env, args []string) error {
+	flags := flag.NewFlagSet("distlock check", flag.ContinueOnError)
+	flags.Usage = func() {
+		fmt.Fprint(flags.Output(), checkUsage)
+		flags.PrintDefaults()
+	}
+	server := flags.String("server", "", serverUsage)
+	asJSON := flags.Bool("json", false, "print the report as JSON")
+	var ttl duration
+	flags.Func("ttl", "judge the settings for locks with this `TTL` (default: the URL's ttl, or 30s)", func(text string) error {
+		if err := ttl.Set(text); err != nil || ttl > 0 {
+			return err
+		}
+		return errors.New("must be more than 0")
+	})
+	if err := parse(env, flags, args); err != nil {
+		return err
+	}
+	u, err := parseServer(*server)
+	if err != nil {
+		return &statusError{exitUsage, err}
+	}
+	u.TTL = cmp.Or(time.Duration(ttl), u.TTL)
+
+	report := &checkReport{server: u.String(), ttl: cmp.Or(u.TTL, 30*time.Second)}
+	err = checkServer(ctx, u, report)
+	switch {
+	case ctx.Err() != nil:
+		return &statusError{exitInterrupted, errors.New("interrupted")}
+	case errors.Is(err, distlock.ErrInvalid):
+		return &statusError{exitUsage, err}
+	case err != nil:
+		err = errors.New(oneLine(err.Error()))
+		report.add(admin.Failure.Finding("connection", "%v", err))
+		if *asJSON {
+			_ = report.writeJSON(env.stdout) // err says more
+		}
+		return err
+	case *asJSON:
+		err = report.writeJSON(env.stdout)
+	default:
+		err = report.writeText(env.stdout)
+	}
+	if code := report.verdict().code; err == nil && code != exitOK {
+		return &statusError{code: code}
+	}
+	return err
+}
+
+// checkServer adds its findings to report. It returns an error if it cannot even begin.
+func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) error {
+	first, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	client, d, err := connectOperator(first, u, distlock.WithMetadata("distlock check"))
+	if err != nil {
+		return explainSilence(err)
+	}
+	defer closeSoon(client)
+	if err := limitTTL(u, d, report); err != nil {
+		return err
+	}
+	t := trial{client: client, driver: d, name: trialName()}
+	if _, err := client.Inspect(first, t.name); err != nil { // the first call runs the driver's Check
+		return explainSilence(withoutOp(err))
+	}
+	report.add(t.run(ctx, report.ttl)...)
+	if auditor, ok := d.(admin.Auditor); ok {
+		report.add(auditor.Audit(ctx, report.ttl)...)
+	}
+	return nil
+}
+
+// limitTTL shortens the default TTL to what a quarantine allows, as connectOperator does. If the
+// user has asked for a longer one, it returns an error, as distlock.Open would.
+func limitTTL(u *serverurl.URL, d driver.Driver, report *checkReport) error {
+	switch limit := d.Capabilities().MaxTTL; {
+	case limit == 0 || report.ttl <= limit:
+	case u.Param("quarantine") == "":
+		return fmt.Errorf("%w: the TTL must be at most %v", distlock.ErrInvalid, limit)
+	case u.TTL > 0:
+		return fmt.Errorf("%w: the TTL must not be longer than the URL's quarantine, %v", distlock.ErrInvalid, limit)
+	default:
+		report.add(admin.Note.Finding("ttl", "the quarantine allows at most %v, so it refuses clients with the default of %v", limit, report.ttl).
+			WithFix("put `ttl=%v` in the URL", limit))
+		report.ttl = limit
+	}
+	return nil
+}
+
+// withoutOp removes the call and the name of the trial lock from an error of a Client.
+func withoutOp(err error) error {
+	if e, ok := errors.AsType[*distlock.Error](err); ok {
+		return e.Err
+	}
+	return err
+}
+
+// explainSilence says what a timeout of the first call means.
+func explainSilence(err error) error {
+	if e, ok := errors.AsType[interface {
+		error
+		Timeout() bool
+	}](err); ok && e.Timeout() || errors.Is(err, context.Canceled) {
+		return fmt.Errorf("no answer within %v: %w", answerTimeout, err)
+	}
+	return err
+}
+
+// closeSoon closes client, but does not wait long for silent servers.
+func closeSoon(client *distlock.Client) {
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		_ = client.Close() // the trial has reported a release that failed
+	}()
+	select {
+	case <-closed:
+	case <-time.After(500 * time.Millisecond):
+	}
+}

@@ -1,0 +1,135 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"example.com/distlock/internal/admin"
+)
+
+// A checkReport is the result of distlock check. Its verdict follows from its findings.
+type checkReport struct {
+	server   string // without secrets
+	ttl      time.Duration
+	findings []admin.Finding
+}
+
+// add adds findings, and makes what they quote of a server harmless.
+func (r *checkReport) add(findings ...admin.Finding) {
+	for _, f := range findings {
+		f.Text, f.Fix = oneLine(f.Text), oneLine(f.Fix)
+		for i, server := range f.Servers {
+			f.Servers[i] = oneLine(server)
+		}
+		r.findings = append(r.findings, f)
+	}
+}
+
+// oneLine returns text as a printable line of limited length.
+func oneLine(text string) string {
+	const limit = 1000 // enough for an error with all ACL rules
+	text = printable(strings.Join(strings.Fields(text), " "))
+	if r := []rune(text); len(r) > limit {
+		return string(r[:limit]) + "..."
+	}
+	return text
+}
+
+func (r *checkReport) count(level admin.Level) (n int) {
+	for _, f := range r.findings {
+		if f.Level == level {
+			n++
+		}
+	}
+	return n
+}
+
+type checkVerdict struct {
+	name string // in JSON
+	code int
+	text string
+}
+
+func (r *checkReport) verdict() checkVerdict {
+	switch {
+	case r.count(admin.Failure) > 0:
+		return checkVerdict{"unusable", exitError, "Cannot be used for locks."}
+	case r.count(admin.Warning) > 0:
+		return checkVerdict{"dangerous", exitDangerous, "Locks work, but are in danger: see the warnings."}
+	case r.count(admin.Unknown) > 0:
+		return checkVerdict{"fit", exitOK, "Fit for locks, as far as the server tells. Check the unknown items by hand."}
+	}
+	return checkVerdict{"fit", exitOK, "Fit for locks."}
+}
+
+func (r *checkReport) writeJSON(w io.Writer) error {
+	out := json.NewEncoder(w)
+	out.SetIndent("", "  ")
+	out.SetEscapeHTML(false)
+	return out.Encode(struct {
+		Server     string          `json:"server"`
+		TTLSeconds float64         `json:"ttl_seconds"`
+		Verdict    string          `json:"verdict"`
+		Findings   []admin.Finding `json:"findings"`
+	}{r.server, r.ttl.Seconds(), r.verdict().name, r.findings})
+}
+
+func (r *checkReport) writeText(w io.Writer) error {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s, with a TTL of %v\n\n", r.server, r.ttl)
+	for _, f := range r.findings {
+		level, label, text := string(f.Level), "fix: ", f.Text
+		switch f.Level {
+		case admin.Warning, admin.Failure:
+			level = strings.ToUpper(level)
+		case admin.Unknown:
+			label = "by hand: "
+		}
+		if len(f.Servers) > 0 {
+			text = strings.Join(f.Servers, ", ") + ": " + text
+		}
+		head := fmt.Sprintf("%-8s %-12s ", level, f.Topic)
+		writeWrapped(&b, head, text)
+		if f.Fix != "" {
+			writeWrapped(&b, strings.Repeat(" ", len(head)), label+f.Fix)
+		}
+	}
+	fmt.Fprintf(&b, "\n%s\n", r.verdict().text)
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// writeWrapped writes head and then text, in lines of at most 100 columns that begin below its start.
+func writeWrapped(b *strings.Builder, head, text string) {
+	const columns = 100
+	line := head
+	for _, word := range wordsAndCommands(text) {
+		switch {
+		case len(line) == len(head):
+			line += word
+		case utf8.RuneCountInString(line+" "+word) <= columns:
+			line += " " + word
+		default:
+			b.WriteString(line + "\n")
+			line = strings.Repeat(" ", len(head)) + word
+		}
+	}
+	b.WriteString(line + "\n")
+}
+
+// wordsAndCommands splits text at spaces, but not between backquotes, so that commands can be copied.
+func wordsAndCommands(text string) (words []string) {
+	const longest = 70
+	for word := range strings.FieldsSeq(text) {
+		if last := len(words) - 1; last >= 0 && strings.Count(words[last], "`")%2 == 1 && len(words[last]+word) < longest {
+			words[last] += " " + word
+		} else {
+			words = append(words, word)
+		}
+	}
+	return words
+}

@@ -1,0 +1,127 @@
+package redisbackend
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/redisnode"
+)
+
+var _ admin.Auditor = (*redisDriver)(nil)
+
+// A deployment is what an audit has learned about the servers, and how they replace a primary.
+type deployment struct {
+	servers  []*redisnode.Server // primaries and replicas, since a replica may be promoted
+	replicas int                 // of the primary that has the most
+	findings []admin.Finding     // those that only this kind of deployment has
+
+	// overlap is how long an old primary may answer after a promotion; see docs/servers.md. If the
+	// servers do not say, it is the least that is certain, and checkOverlap says how to find out.
+	overlap      time.Duration
+	checkOverlap string
+}
+
+func (dep *deployment) add(f ...admin.Finding) { dep.findings = append(dep.findings, f...) }
+
+// enough returns the quarantine that fixes propose.
+func (dep *deployment) enough(ttl time.Duration) time.Duration {
+	if dep.replicas == 0 {
+		return ttl
+	}
+	if dep.checkOverlap != "" {
+		return ttl + max(dep.overlap, usualOverlap)
+	}
+	return ttl + dep.overlap
+}
+
+// usualOverlap is enough for Sentinel and for a Cluster with their default settings.
+const usualOverlap = 15 * time.Second
+
+// Audit implements admin.Auditor.
+func (d *redisDriver) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
+	var dep deployment
+	switch {
+	case d.sentinels != nil:
+		dep = d.examineSentinels(ctx, ttl)
+	case d.shards.sharded():
+		dep = d.examineCluster(ctx, ttl)
+	default:
+		dep = d.examineServer(ctx)
+	}
+	if d.confirmedByAll(dep) {
+		dep.overlap, dep.checkOverlap = 0, ""
+	}
+	if dep.replicas > 0 {
+		dep.add(d.auditLostWrites(dep, ttl))
+	}
+	return slices.Concat(redisnode.Audit(dep.servers, d.quarantine, dep.enough(ttl)), dep.findings)
+}
+
+// examineServer examines the one server that the client talks to.
+func (d *redisDriver) examineServer(ctx context.Context) (dep deployment) {
+	ctx, cancel := context.WithTimeout(ctx, admin.AnswerTimeout)
+	defer cancel()
+	s, err := redisnode.Examine(ctx, d.String(), d.c, d.layout)
+	if err != nil {
+		dep.add(admin.Failure.Unusable("servers", d.String(), err))
+		return dep
+	}
+	dep.servers = []*redisnode.Server{s}
+	dep.replicas, _ = s.Replicas()
+	dep.checkOverlap = "ask whoever promotes the replicas how long an old primary may go on answering"
+	return dep
+}
+
+// confirmedByAll reports whether no lock is granted before all replicas have it.
+func (d *redisDriver) confirmedByAll(dep deployment) bool {
+	return dep.replicas > 0 && d.opt.ReplicaAck.N >= dep.replicas
+}
+
+// auditLostWrites judges what happens if a promoted replica lacks the latest locks.
+func (d *redisDriver) auditLostWrites(dep deployment, ttl time.Duration) admin.Finding {
+	const topic = "replicas"
+	switch q, enough := time.Duration(d.quarantine), ttl+dep.overlap; {
+	case d.confirmedByAll(dep):
+		return admin.Note.Finding(topic, "all replicas confirm each lock, so a failover loses none; but while one is down, no lock is granted or renewed")
+	case q == 0:
+		return admin.Warning.Finding(topic, "a promoted replica may lack the latest locks, which then get a second holder").
+			WithFix("add `quarantine=%v` to the URL of all clients", dep.enough(ttl))
+	case q < enough:
+		return admin.Warning.Finding(topic, "a quarantine of %v is too short: an old primary may grant locks for %v after a failover", q, dep.overlap).
+			WithFix("put `ttl=%v&quarantine=%v` in the URL of all clients", ttl, enough)
+	case dep.checkOverlap != "":
+		return admin.Unknown.Finding(topic, "the quarantine suffices if an old primary answers for at most %v after a failover", q-ttl).
+			WithFix("%s", dep.checkOverlap)
+	default:
+		return admin.OK.Finding(topic, "the quarantine of %v outlasts the locks that a failover loses", q)
+	}
+}
+
+// promotionTime is about how long a failover takes once the failure has been detected.
+const promotionTime = 3 * time.Second
+
+// longestDetection returns how soon a dead primary must be detected for held locks to survive. A
+// holder renews after a third of the TTL, so it may have only the rest.
+func longestDetection(ttl time.Duration) time.Duration { return ttl*2/3 - promotionTime }
+
+// auditDetection judges the setting that says when a silent primary is replaced. command changes it,
+// on each of the servers.
+func auditDetection(setting, command, servers string, detection, ttl time.Duration) admin.Finding {
+	const topic = "failover"
+	longest := longestDetection(ttl)
+	if detection <= longest {
+		return admin.OK.Finding(topic, "%s is %v, so held locks outlast a failover", setting, detection)
+	}
+	f := admin.Warning.Finding(topic, "%s is %v, so held locks can expire before a dead primary is replaced", setting, detection)
+	longer := admin.Seconds((detection + promotionTime) * 3 / 2)
+	if longest < time.Second { // a busy server would be taken for dead
+		return f.WithFix("put `ttl=%v` in the URL", longer)
+	}
+	return f.WithFix("run `%s %s %d` on all %s, or put `ttl=%v` in the URL", command, setting, min(longest, 5*time.Second).Milliseconds(), servers, longer)
+}
+
+func noReplica() admin.Finding {
+	return admin.Note.Finding("failover", "the primary has no replica, so nothing replaces it when it fails").WithFix("add a replica")
+}

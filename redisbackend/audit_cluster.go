@@ -1,0 +1,92 @@
+package redisbackend
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/redisnode"
+)
+
+// examineCluster examines all primaries and replicas of a Cluster.
+func (d *redisDriver) examineCluster(ctx context.Context, ttl time.Duration) (dep deployment) {
+	c := d.shards.c
+	primaries, err1 := clusterNodes(ctx, c.ForEachMaster)
+	replicas, err2 := clusterNodes(ctx, c.ForEachSlave)
+	if err := cmp.Or(err1, err2); err != nil {
+		dep.add(admin.Failure.Unusable("servers", d.String(), err))
+		return dep
+	}
+	nodes := slices.Concat(primaries, replicas)
+	answers, errs := admin.AskAll(ctx, nodes, func(ctx context.Context, node *redis.Client) (*redisnode.Server, error) {
+		addr := node.Options().Addr
+		s, err := redisnode.Examine(ctx, addr, node, d.layout)
+		if err == nil && slices.Contains(primaries, node) {
+			err = redisnode.ProbeShard(ctx, c, addr, d.layout, queueCommands...)
+		}
+		return s, err
+	})
+	if cmp.Or(errs...) == nil {
+		dep.add(admin.OK.Finding("servers", "a Cluster of %d primaries and %d replicas", len(primaries), len(replicas)))
+	}
+	var alone []string // primaries without a replica
+	for i, s := range answers {
+		switch addr, primary := nodes[i].Options().Addr, i < len(primaries); {
+		case errs[i] != nil && primary:
+			dep.add(admin.Failure.Unusable("servers", addr, errs[i]))
+		case errs[i] != nil:
+			dep.add(admin.Warning.Unusable("servers", addr, errs[i]))
+		default:
+			dep.servers = append(dep.servers, s)
+			n, known := s.Replicas()
+			if dep.replicas = max(dep.replicas, n); primary && known && n == 0 {
+				alone = append(alone, addr)
+			}
+		}
+	}
+	if len(alone) > 0 {
+		f := noReplica()
+		f.Servers = alone
+		dep.add(f)
+	}
+	if len(replicas) > 0 {
+		dep.replicas = max(dep.replicas, 1) // even if the primaries refuse INFO
+		dep.auditNodeTimeout(ttl)
+	}
+	return dep
+}
+
+// auditNodeTimeout judges cluster-node-timeout, which is also the overlap.
+func (dep *deployment) auditNodeTimeout(ttl time.Duration) {
+	const setting = "cluster-node-timeout"
+	const check = "as an administrator, compare with `CONFIG GET " + setting + "`"
+	dep.add(admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
+		timeout, known := s.Duration(setting, time.Millisecond)
+		if !known {
+			dep.checkOverlap = check
+			return []admin.Finding{admin.Unknown.Finding("failover", "held locks outlast a failover only if %s is at most %v", setting, max(longestDetection(ttl), 0).Truncate(time.Millisecond)).WithFix(check)}
+		}
+		dep.overlap = max(dep.overlap, timeout)
+		return []admin.Finding{auditDetection(setting, "CONFIG SET", "nodes", timeout, ttl)}
+	})...)
+}
+
+// clusterNodes returns the nodes that forEach visits, ordered by address.
+func clusterNodes(ctx context.Context, forEach func(context.Context, func(context.Context, *redis.Client) error) error) (nodes []*redis.Client, err error) {
+	ctx, cancel := context.WithTimeout(ctx, admin.AnswerTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	err = forEach(ctx, func(_ context.Context, node *redis.Client) error {
+		mu.Lock()
+		defer mu.Unlock()
+		nodes = append(nodes, node)
+		return nil
+	})
+	slices.SortFunc(nodes, func(a, b *redis.Client) int { return cmp.Compare(a.Options().Addr, b.Options().Addr) })
+	return nodes, err
+}

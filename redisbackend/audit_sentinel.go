@@ -1,0 +1,153 @@
+package redisbackend
+
+import (
+	"context"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/redisnode"
+)
+
+// demotionTime is how long an old primary may answer after SENTINEL FAILOVER.
+const demotionTime = 15 * time.Second
+
+// A sentinelView is what one Sentinel knows.
+type sentinelView struct {
+	addr      string
+	primary   string
+	replicas  []string
+	sentinels int           // including this one
+	downAfter time.Duration // 0 if it knows no replica
+}
+
+func (v sentinelView) String() string { return v.addr }
+
+// examineSentinels examines the Sentinels of the URL, and the servers that they watch.
+func (d *redisDriver) examineSentinels(ctx context.Context, ttl time.Duration) (dep deployment) {
+	hosts := d.sentinels.Hosts
+	name, _, _ := strings.Cut(d.sentinels.Path, "/")
+	answers, errs := admin.AskAll(ctx, hosts, func(ctx context.Context, addr string) (sentinelView, error) {
+		return d.askSentinel(ctx, addr, name)
+	})
+	var views []sentinelView
+	for i, v := range answers {
+		if errs[i] != nil {
+			dep.add(admin.Warning.Unusable("sentinels", hosts[i], errs[i]))
+		} else {
+			views = append(views, v)
+		}
+	}
+	if len(views) == 0 {
+		own := d.examineServer(ctx)
+		own.add(dep.findings...)
+		return own
+	}
+
+	view := slices.MaxFunc(views, func(a, b sentinelView) int { return len(a.replicas) - len(b.replicas) })
+	dep.findings = slices.Insert(dep.findings, 0, admin.Majority("sentinels", "Sentinels", view.sentinels))
+	if len(hosts) < view.sentinels {
+		dep.add(admin.Note.Finding("sentinels", "the URL has only %d of them", len(hosts)).WithFix("list all, unless one name stands for several"))
+	}
+	d.examineWatched(ctx, &dep, view)
+	if dep.replicas == 0 {
+		dep.add(noReplica())
+		return dep
+	}
+	dep.add(admin.Merge(views, func(v sentinelView) []admin.Finding {
+		if v.downAfter == 0 {
+			return []admin.Finding{admin.Warning.Finding("failover", "the Sentinel knows no replica to promote").WithFix("check that it can log in to the primary")}
+		}
+		return []admin.Finding{auditDetection("down-after-milliseconds", "SENTINEL SET "+name, "Sentinels", v.downAfter, ttl)}
+	})...)
+	if !d.confirmedByAll(dep) {
+		dep.auditPartition()
+	}
+	return dep
+}
+
+// askSentinel uses only the commands that go-redis needs too, so the documented ACL rules suffice.
+// SENTINEL MASTER is not among them, but replicas inherit down-after-milliseconds from their primary.
+func (d *redisDriver) askSentinel(ctx context.Context, addr, name string) (v sentinelView, err error) {
+	o, err := redisnode.OptionsBehindSentinels(d.sentinels, addr, true)
+	if err != nil {
+		return v, err
+	}
+	c := redis.NewSentinelClient(o)
+	defer c.Close()
+	others, err := c.Sentinels(ctx, name).Result()
+	if err != nil {
+		return v, err
+	}
+	primary, err := c.GetMasterAddrByName(ctx, name).Result()
+	if err != nil {
+		return v, err
+	}
+	if len(primary) != 2 {
+		return v, redisnode.Unexpected(primary)
+	}
+	v = sentinelView{addr: addr, primary: net.JoinHostPort(primary[0], primary[1]), sentinels: len(others) + 1}
+	replicas, err := c.Replicas(ctx, name).Result()
+	for _, r := range replicas {
+		v.replicas = append(v.replicas, net.JoinHostPort(r["ip"], r["port"]))
+		ms, err := strconv.ParseUint(r["down-after-milliseconds"], 10, 40)
+		if err != nil {
+			return v, redisnode.Unexpected(r)
+		}
+		v.downAfter = time.Duration(ms) * time.Millisecond
+	}
+	slices.Sort(v.replicas)
+	return v, err
+}
+
+// examineWatched adds the servers that a Sentinel knows to dep.
+func (d *redisDriver) examineWatched(ctx context.Context, dep *deployment, v sentinelView) {
+	addrs := append([]string{v.primary}, v.replicas...)
+	servers, errs := admin.AskAll(ctx, addrs, func(ctx context.Context, addr string) (*redisnode.Server, error) {
+		o, err := redisnode.OptionsBehindSentinels(d.sentinels, addr, false)
+		if err != nil {
+			return nil, err
+		}
+		c := redis.NewClient(o)
+		defer c.Close()
+		return redisnode.Examine(ctx, addr, c, d.layout)
+	})
+	dep.replicas, dep.overlap = len(v.replicas), demotionTime
+	for i, s := range servers {
+		switch {
+		case errs[i] == nil:
+			n, _ := s.Replicas()
+			dep.servers, dep.replicas = append(dep.servers, s), max(dep.replicas, n)
+		case i == 0:
+			dep.add(admin.Failure.Unusable("servers", addrs[i], errs[i]))
+		default:
+			dep.add(admin.Warning.Unusable("servers", addrs[i], errs[i]).WithFix("repair the replica; if it is gone for good, run SENTINEL RESET"))
+		}
+	}
+}
+
+// auditPartition judges whether a primary stops when it is cut off from the Sentinels, and adds the
+// time that this takes to the overlap.
+func (dep *deployment) auditPartition() {
+	const topic = "partition"
+	dep.add(admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
+		switch needs, known := s.NeedsReplica(); {
+		case !known:
+			return []admin.Finding{admin.Unknown.Finding(topic, "the server does not say whether it stops when it is cut off").
+				WithFix("as an administrator, check that `CONFIG GET min-replicas-to-write` says at least 1")}
+		case !needs:
+			return []admin.Finding{admin.Warning.Finding(topic, "a primary that is cut off goes on granting locks after it has been replaced, which no quarantine covers").
+				WithFix("set `min-replicas-to-write 1` and `min-replicas-max-lag 10` on all servers")}
+		}
+		lag, known := s.Duration("min-replicas-max-lag", time.Second)
+		if dep.overlap = max(dep.overlap, lag+2*time.Second); !known {
+			dep.checkOverlap = "as an administrator, compare with `CONFIG GET min-replicas-max-lag`, plus 2s"
+		}
+		return []admin.Finding{admin.OK.Finding(topic, "a primary that is cut off from its replicas stops granting locks")}
+	})...)
+}
