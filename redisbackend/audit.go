@@ -69,28 +69,32 @@ func (d *redisDriver) examineServer(ctx context.Context) (dep deployment) {
 		return dep
 	}
 	dep.servers = []*redisnode.Server{s}
-	dep.replicas, _ = s.Replicas()
+	n, known := s.Replicas()
+	if dep.replicas = n; known && n < d.opt.ReplicaAck.N {
+		dep.add(admin.Failure.Finding("replicas", "%d must confirm each lock, but the server has %d", d.opt.ReplicaAck.N, n).
+			WithFix("connect more replicas, or lower replica_ack in the URL"))
+	}
 	dep.checkOverlap = "ask whoever promotes the replicas how long an old primary may go on answering"
 	return dep
 }
 
 // confirmedByAll reports whether no lock is granted before all replicas have it.
 func (d *redisDriver) confirmedByAll(dep deployment) bool {
-	return dep.replicas > 0 && d.opt.ReplicaAck.N >= dep.replicas
+	return dep.replicas > 0 && d.opt.ReplicaAck.N == dep.replicas
 }
 
 // auditLostWrites judges what happens if a promoted replica lacks the latest locks.
 func (d *redisDriver) auditLostWrites(dep deployment, ttl time.Duration) admin.Finding {
 	const topic = "replicas"
-	switch q, enough := time.Duration(d.quarantine), ttl+dep.overlap; {
+	switch q := time.Duration(d.quarantine); {
 	case d.confirmedByAll(dep):
 		return admin.Note.Finding(topic, "all replicas confirm each lock, so a failover loses none; but while one is down, no lock is granted or renewed")
 	case q == 0:
 		return admin.Warning.Finding(topic, "a promoted replica may lack the latest locks, which then get a second holder").
 			WithFix("add `quarantine=%v` to the URL of all clients", dep.enough(ttl))
-	case q < enough:
-		return admin.Warning.Finding(topic, "a quarantine of %v is too short: an old primary may grant locks for %v after a failover", q, dep.overlap).
-			WithFix("put `ttl=%v&quarantine=%v` in the URL of all clients", ttl, enough)
+	case q < ttl+dep.overlap:
+		return admin.Warning.Finding(topic, "a quarantine of %v is too short, since an old primary may still grant locks after a failover", q).
+			WithFix("put `ttl=%v&quarantine=%v` in the URL of all clients", ttl, dep.enough(ttl))
 	case dep.checkOverlap != "":
 		return admin.Unknown.Finding(topic, "the quarantine suffices if an old primary answers for at most %v after a failover", q-ttl).
 			WithFix("%s", dep.checkOverlap)

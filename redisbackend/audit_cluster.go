@@ -32,7 +32,7 @@ func (d *redisDriver) examineCluster(ctx context.Context, ttl time.Duration) (de
 		return s, err
 	})
 	if cmp.Or(errs...) == nil {
-		dep.add(admin.OK.Finding("servers", "a Cluster of %d primaries and %d replicas", len(primaries), len(replicas)))
+		dep.add(admin.OK.Finding("servers", "a Cluster of %d nodes, of which %d are primaries", len(nodes), len(primaries)))
 	}
 	var alone []string // primaries without a replica
 	for i, s := range answers {
@@ -54,8 +54,8 @@ func (d *redisDriver) examineCluster(ctx context.Context, ttl time.Duration) (de
 		f.Servers = alone
 		dep.add(f)
 	}
-	if len(replicas) > 0 {
-		dep.replicas = max(dep.replicas, 1) // even if the primaries refuse INFO
+	// The primaries may refuse INFO, and the Cluster does not list a replica that is new.
+	if dep.replicas = max(dep.replicas, min(len(replicas), 1)); dep.replicas > 0 {
 		dep.auditNodeTimeout(ttl)
 	}
 	return dep
@@ -68,7 +68,7 @@ func (dep *deployment) auditNodeTimeout(ttl time.Duration) {
 	dep.add(admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
 		timeout, known := s.Duration(setting, time.Millisecond)
 		if !known {
-			dep.checkOverlap = check
+			dep.overlap, dep.checkOverlap = max(dep.overlap, time.Millisecond), check
 			return []admin.Finding{admin.Unknown.Finding("failover", "held locks outlast a failover only if %s is at most %v", setting, max(longestDetection(ttl), 0).Truncate(time.Millisecond)).WithFix(check)}
 		}
 		dep.overlap = max(dep.overlap, timeout)

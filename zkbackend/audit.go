@@ -22,7 +22,6 @@ type member struct {
 	address
 	granted    time.Duration     // the session timeout
 	foreign    bool              // it does not know the session that the audit has opened first
-	voters     int               // of its ensemble; 0 if it does not say
 	srvr, conf map[string]string // the replies to these commands; empty if they are off
 }
 
@@ -76,16 +75,14 @@ func (b *backend) examine(ctx context.Context, addr address, ttl time.Duration, 
 	}
 	_, port, _ := net.SplitHostPort(addr.hostPort)
 	only := makeBackend([]string{net.JoinHostPort(addr.host, port)}, o)
-	defer only.Close(ctx) //nolint:errcheck // it has no error
+	defer only.Close(ctx)                  //nolint:errcheck // it has no error
+	only.slowDown(admin.AnswerTimeout / 2) // there is no other server to turn to
 	s, _, err := only.openSession(ctx, ttl)
 	if err != nil {
 		return nil, err
 	}
 	m := &member{address: addr, granted: s.ttl}
 	err = s.do(ctx, func(c *connection) error {
-		if config, _, err := c.get("/zookeeper/config"); err == nil {
-			m.voters = max(strings.Count(string(config), ":participant"), 1) // a single server has none
-		}
 		_, _, err := c.get(b.layout.heartbeat(known))
 		return err
 	})
@@ -123,7 +120,11 @@ func (m *member) version() admin.Finding {
 	if version == "" {
 		return admin.Unknown.Finding("version", "the server does not answer srvr").WithFix("add srvr to 4lw.commands.whitelist, or run `zkServer.sh version`")
 	}
-	return admin.OK.Finding("version", "ZooKeeper %.40s", version)
+	mode := "in an ensemble"
+	if m.srvr["Mode"] == "standalone" {
+		mode = "standalone"
+	}
+	return admin.OK.Finding("version", "ZooKeeper %.40s, %s", version, mode)
 }
 
 // auditEnsemble compares the ensemble with the servers that have answered. down counts the others.
@@ -135,21 +136,39 @@ func auditEnsemble(up []*member, down int) []admin.Finding {
 	case slices.ContainsFunc(up, func(m *member) bool { return m.foreign }):
 		return []admin.Finding{admin.Failure.Finding(topic, "they do not form one ensemble, so a lock can have a holder on each").
 			WithFix("list the servers of one ensemble")}
-	case up[0].voters == 0:
-		return []admin.Finding{admin.Unknown.Finding(topic, "/zookeeper/config cannot be read").
-			WithFix("check that zoo.cfg has 3 or 5 servers, and the URL has all of them")}
 	}
-	findings := []admin.Finding{admin.Majority(topic, "servers", up[0].voters)}
-	if i := slices.IndexFunc(up, func(m *member) bool { return m.srvr["Mode"] == "leader" }); i >= 0 {
-		findings[0].Text += "; the leader is " + up[i].String()
-	} else if up[0].srvr["Mode"] == "standalone" {
-		findings[0].Text = "standalone: " + findings[0].Text
+	var voters int
+	var leader string
+	for _, m := range up {
+		if voters = max(voters, m.voters()); m.srvr["Mode"] == "leader" {
+			leader = "; the leader is " + m.String()
+		}
 	}
-	if listed := len(up) + down; listed < up[0].voters {
+	listed := len(up) + down
+	if voters == 0 {
+		return []admin.Finding{admin.Unknown.Finding(topic, "%d of %d in the URL serve, but do not tell the size of their ensemble%s", len(up), listed, leader).
+			WithFix("check that zoo.cfg has 3 or 5 servers, and the URL has all of them; " + allowConf)}
+	}
+	findings := []admin.Finding{admin.Majority(topic, "servers", voters)}
+	findings[0].Text += leader
+	if listed < voters {
 		findings = append(findings, admin.Note.Finding(topic, "the URL has only %d of them, so clients cannot avoid one that fails or freezes", listed).
 			WithFix("list all servers, and no load balancer"))
 	}
 	return findings
+}
+
+// voters returns the size of the server's ensemble without observers, or 0 if it does not say.
+func (m *member) voters() (n int) {
+	if m.srvr["Mode"] == "standalone" {
+		return 1
+	}
+	for name, value := range m.conf {
+		if strings.HasPrefix(name, "server.") && strings.Contains(value, ":participant") {
+			n++
+		}
+	}
+	return n
 }
 
 // number returns a setting from the reply to conf.
@@ -164,7 +183,7 @@ func (m *member) settings(ttl time.Duration) []admin.Finding {
 	ms, _ := m.number("tickTime")
 	tick := time.Duration(ms) * time.Millisecond // 0 if unknown
 	findings := []admin.Finding{m.sessionTimeout(ttl, tick)}
-	if m.voters != 1 && m.srvr["Mode"] != "standalone" {
+	if m.voters() != 1 {
 		findings = append(findings, m.frozenLeader(tick))
 	}
 	if m.srvr["Mode"] == "observer" {
@@ -199,11 +218,11 @@ func (m *member) frozenLeader(tick time.Duration) admin.Finding {
 	limit, known := m.number("syncLimit")
 	wait := time.Duration(limit) * tick
 	switch {
-	case longest <= 0 && !known:
+	case longest <= 0 && !known && m.srvr["Mode"] != "":
 		return admin.Warning.Finding(topic, "a session of %v can end before a new leader is elected", m.granted).
 			WithFix("put `ttl=30s` in the URL, with a maxSessionTimeout that allows it")
 	case !known || tick == 0:
-		return admin.Unknown.Finding(topic, "held locks outlast a frozen leader only if syncLimit × tickTime is at most %v", longest).
+		return admin.Unknown.Finding(topic, "held locks outlast a frozen leader only if syncLimit × tickTime is at most %v", max(longest, 0)).
 			WithFix("look in zoo.cfg, " + allowConf)
 	case wait > longest:
 		needed := 2 * (wait + electionTime)

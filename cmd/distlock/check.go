@@ -91,7 +91,7 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 	defer cancel()
 	client, d, err := connectOperator(first, u, distlock.WithMetadata("distlock check"))
 	if err != nil {
-		return explainSilence(err)
+		return err
 	}
 	defer closeSoon(client)
 	if err := limitTTL(u, d, report); err != nil {
@@ -99,7 +99,7 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 	}
 	t := trial{client: client, driver: d, name: trialName()}
 	if _, err := client.Inspect(first, t.name); err != nil { // the first call runs the driver's Check
-		return explainSilence(withoutOp(err))
+		return withoutOp(err)
 	}
 	report.add(t.run(ctx, report.ttl)...)
 	if auditor, ok := d.(admin.Auditor); ok {
@@ -129,17 +129,6 @@ func limitTTL(u *serverurl.URL, d driver.Driver, report *checkReport) error {
 func withoutOp(err error) error {
 	if e, ok := errors.AsType[*distlock.Error](err); ok {
 		return e.Err
-	}
-	return err
-}
-
-// explainSilence says what a timeout of the first call means.
-func explainSilence(err error) error {
-	if e, ok := errors.AsType[interface {
-		error
-		Timeout() bool
-	}](err); ok && e.Timeout() || errors.Is(err, context.Canceled) {
-		return fmt.Errorf("no answer within %v: %w", answerTimeout, err)
 	}
 	return err
 }

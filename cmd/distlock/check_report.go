@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -29,10 +30,13 @@ func (r *checkReport) add(findings ...admin.Finding) {
 	}
 }
 
+// timeouts rewords the errors of contexts. After an interrupt, check prints no report.
+var timeouts = strings.NewReplacer(context.DeadlineExceeded.Error(), "timed out", context.Canceled.Error(), "timed out")
+
 // oneLine returns text as a printable line of limited length.
 func oneLine(text string) string {
 	const limit = 1000 // enough for an error with all ACL rules
-	text = printable(strings.Join(strings.Fields(text), " "))
+	text = printable(strings.Join(strings.Fields(timeouts.Replace(text)), " "))
 	if r := []rune(text); len(r) > limit {
 		return string(r[:limit]) + "..."
 	}

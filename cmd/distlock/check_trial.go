@@ -47,7 +47,7 @@ func (t trial) run(ctx context.Context, ttl time.Duration) []admin.Finding {
 		findings = append(findings, admin.OK.Finding("permissions", "locking, unlocking and inspecting work"))
 	}
 	if err != nil {
-		return append(findings, admin.Failure.Finding("locking", "%v", explainSilence(withoutOp(err))))
+		return append(findings, admin.Failure.Finding("locking", "%v", withoutOp(err)))
 	}
 	return slices.Concat(findings, t.list(ctx), []admin.Finding{auditRoundTrip(what, took, ttl)})
 }

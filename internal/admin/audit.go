@@ -2,10 +2,13 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
+
+	"example.com/distlock/driver"
 )
 
 // An Auditor is a driver that can judge the settings and the health of its servers.
@@ -50,8 +53,11 @@ func (f Finding) WithFix(format string, args ...any) Finding {
 
 // Unusable returns the Finding for a server that does not answer, or refuses the client.
 func (l Level) Unusable(topic, server string, err error) Finding {
-	f := l.Finding(topic, "cannot be used: %v", err).WithFix("repair the server, or the way to it")
-	f.Servers = []string{server}
+	f := l.Finding(topic, "cannot be used: %v", err)
+	f.Servers, f.Fix = []string{server}, "check its address, the network, and that it runs and is ready"
+	if _, refused := errors.AsType[*driver.PermanentError](err); refused {
+		f.Fix = "give it the same users and settings as the servers that work"
+	}
 	return f
 }
 
@@ -112,7 +118,7 @@ func Majority(topic, noun string, n int) Finding {
 	case n == 1:
 		return Note.Finding(topic, "there is only one, so nothing replaces it when it fails").WithFix("use 3 %s", noun)
 	case n%2 == 0:
-		return Note.Finding(topic, "%d %s, of which %d may fail: no more than of %d", n, noun, spare, n-1).WithFix("use %d %s", n+1, noun)
+		return Note.Finding(topic, "%d %s, of which %d may fail; an even number adds no safety", n, noun, spare).WithFix("use %d %s", n+1, noun)
 	}
 	return OK.Finding(topic, "%d %s, of which %d may fail", n, noun, spare)
 }

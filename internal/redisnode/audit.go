@@ -85,8 +85,12 @@ func (s *Server) Duration(setting string, unit time.Duration) (d time.Duration, 
 func Audit(servers []*Server, q Quarantine, enough time.Duration) []admin.Finding {
 	findings := admin.Merge(servers, func(s *Server) []admin.Finding {
 		findings := []admin.Finding{s.info.version(), s.info.eviction(), s.persistence(q, enough)}
+		if _, known := s.Replicas(); !known {
+			findings = append(findings, admin.Unknown.Finding("replicas", "the server does not say whether it has any; a promoted one may lack locks").
+				WithFix("as an administrator, run `INFO replication`"))
+		}
 		if s.info.almostFull() {
-			findings = append(findings, admin.Warning.Finding("memory", "over 90 %% of maxmemory are in use; at the limit, the server refuses new locks").
+			findings = append(findings, admin.Warning.Finding("memory", "over 90 %% of maxmemory is in use; at the limit, the server refuses new locks").
 				WithFix("raise maxmemory, or remove data"))
 		}
 		if s.noSubscribe {

@@ -1,0 +1,208 @@
+//go:build deployments && (linux || darwin)
+
+package main
+
+import (
+	"crypto/tls"
+	"encoding/pem"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"example.com/distlock/internal/redisnode/redistest"
+	"example.com/distlock/internal/testbed"
+)
+
+// These tests are too slow for make test.
+
+// caParam returns the parameter of a URL that makes a client trust s.
+func caParam(t *testing.T, s *testbed.Server) string {
+	conn, err := tls.Dial("tcp", s.Addr(), s.TLSConfig())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	path := filepath.Join(t.TempDir(), "ca.pem")
+	authority := conn.ConnectionState().VerifiedChains[0][1]
+	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Raw}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return "ca_file=" + path
+}
+
+func TestCheckDeployedSentinel(t *testing.T) {
+	t.Parallel()
+	set := testbed.RedisSentinel(t, testbed.RedisTLS(), testbed.RedisPassword("secret"),
+		testbed.RedisUser("app", "secret", redistest.DocumentedRules(t, "redis")...))
+	for _, s := range set.Sentinels() {
+		redisDo(t, s, "ACL SETUSER watch on >secret2 "+strings.Join(redistest.DocumentedRules(t, "sentinel"), " "))
+		redisDo(t, s, "SENTINEL SET "+set.MasterName()+" down-after-milliseconds 30000")
+	}
+	rest := "@" + hostsOf(set.Sentinels()...) + "/" + set.MasterName() + "/1?sentinel_user=watch&sentinel_password=secret2&" + caParam(t, set.Servers()[0])
+	server := "rediss+sentinel://:secret" + rest
+	settings, _ := wantCheck(t, server, exitDangerous, "ok sentinels", "warning failover", "warning partition", "warning replicas").fixes()
+	for _, setting := range settings {
+		if strings.HasPrefix(setting, "SENTINEL") {
+			for _, s := range set.Sentinels() {
+				redisDo(t, s, setting)
+			}
+			continue
+		}
+		for _, s := range set.Servers() {
+			redisDo(t, s, "CONFIG SET "+setting)
+		}
+	}
+	_, params := wantCheck(t, server+"&quarantine=30s", exitDangerous, "ok failover", "ok partition", "warning replicas").fixes()
+	wantCheck(t, server+params, exitOK, "ok replicas", "ok clocks")
+	wantCheck(t, "rediss+sentinel://app:secret"+rest+params, exitOK, "ok failover", "ok partition", "unknown persistence", "unknown replicas")
+	wantOneLine(t, server+"&sentinel_password=secret3", "WRONGPASS")
+
+	set.Sentinels()[0].Pause(t)
+	set.Servers()[2].Kill(t)
+	wantCheck(t, server+params, exitDangerous, "warning sentinels", "warning servers")
+}
+
+func TestCheckDeployedCluster(t *testing.T) {
+	t.Parallel()
+	set := testbed.RedisCluster(t, 1, testbed.Own(), testbed.RedisUser("app", "secret", redistest.DocumentedRules(t, "cluster")...))
+	for _, s := range set.Servers() {
+		redisDo(t, s, "CONFIG SET cluster-node-timeout 60000")
+	}
+	other := set.Primary(t, "{a}") // has neither the version nor the trial lock
+	for i := 0; other == set.Primary(t, "{0}") || other == set.Primary(t, "distlock:version"); i++ {
+		other = set.Primary(t, strings.Repeat("a", i))
+	}
+	redisDo(t, other, "CONFIG SET maxmemory 100mb maxmemory-policy allkeys-lru")
+	host := set.Addrs()[0]
+	settings, _ := wantCheck(t, "redis+cluster://"+host, exitDangerous, "warning eviction", "warning failover", "warning replicas").fixes()
+	for _, setting := range settings {
+		for _, s := range set.Servers() {
+			redisDo(t, s, "CONFIG SET "+strings.TrimPrefix(setting, "CONFIG SET "))
+		}
+	}
+	_, params := wantCheck(t, "redis+cluster://"+host, exitDangerous, "ok failover").fixes()
+	wantCheck(t, "redis+cluster://"+host+"?"+params, exitOK, "ok servers", "ok replicas")
+	wantCheck(t, "redis+cluster://app:secret@"+host+"?"+params, exitOK, "unknown failover", "unknown replicas")
+	wantOneLine(t, "redis://"+set.Primary(t, "{0}").Addr(), "redis+cluster")
+
+	redisDo(t, other, "ACL SETUSER app -hset")
+	wantCheck(t, "redis+cluster://app:secret@"+host, exitError, "ok permissions", "failure servers")
+	host = set.Primary(t, "{0}").Addr()
+	other.Pause(t)
+	wantCheck(t, "redis+cluster://"+host, exitError, "failure servers")
+}
+
+func TestCheckDeployedRedlock(t *testing.T) {
+	t.Parallel()
+	nodes := testbed.RedisNodes(t, 3, testbed.Own(), testbed.Durable(), testbed.OwnClock())
+	server := "redlock://" + hostsOf(nodes...)
+	wantCheck(t, server, exitOK)
+	if err := nodes[1].Fault().ShiftClock(t.Context(), 5*time.Second); err != nil {
+		t.Fatal(err)
+	}
+	wantCheck(t, server+"?quarantine=5s", exitDangerous, "warning clocks", "warning quarantine")
+	nodes[1].Pause(t)
+	wantCheck(t, server, exitDangerous, "warning nodes")
+	nodes[2].Kill(t)
+	wantOneLine(t, server, "no quorum")
+}
+
+func TestCheckDeployedEtcd(t *testing.T) {
+	t.Parallel()
+	cluster := testbed.Etcd(t, 3, testbed.Own(), testbed.EtcdProgram(os.Getenv("DISTLOCK_ETCD_3_6")), // it tells its status only to root
+		testbed.EtcdArgs("--bcrypt-cost=4", "--quota-backend-bytes=4194304"))
+	root, err := clientv3.New(clientv3.Config{Endpoints: cluster.Addrs(), Logger: zap.NewNop()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer root.Close()
+	ctx, hosts := t.Context(), hostsOf(cluster.Servers()...)
+	ok := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantCheck(t, "etcd://"+hosts, exitOK, "ok members", "unknown compaction")
+	wantCheck(t, "etcd://"+cluster.Addrs()[0], exitOK, "note members")
+	wantCheck(t, "etcd://"+cluster.Addrs()[0]+","+testbed.Etcd(t, 1).Addrs()[0], exitError, "failure members")
+
+	for err == nil {
+		_, err = root.Put(ctx, "filler", strings.Repeat("x", 100<<10))
+	}
+	wantCheck(t, "etcd://"+hosts, exitError, "failure locking", "failure alarms", "warning quota")
+	r, err := root.Get(ctx, "filler")
+	ok(r, err)
+	ok(root.Compact(ctx, r.Header.Revision, clientv3.WithCompactPhysical()))
+	for _, addr := range cluster.Addrs() {
+		ok(root.Defragment(ctx, addr))
+	}
+	ok(root.AlarmDisarm(ctx, &clientv3.AlarmMember{}))
+	wantCheck(t, "etcd://"+hosts, exitOK, "ok alarms", "ok quota", "ok compaction")
+
+	for _, name := range []string{"root", "app"} {
+		ok(root.RoleAdd(ctx, name))
+		ok(root.UserAdd(ctx, name, "secret"))
+		ok(root.UserGrantRole(ctx, name, name))
+	}
+	ok(root.RoleGrantPermission(ctx, "app", "distlock/", "distlock0", clientv3.PermissionType(clientv3.PermReadWrite)))
+	ok(root.AuthEnable(ctx))
+	wantCheck(t, "etcd://app:secret@"+hosts, exitOK, "ok permissions", "ok compaction")
+	wantOneLine(t, "etcd://app:secret2@"+hosts, "authentication failed")
+	wantOneLine(t, "etcd://app:secret@"+hosts+"?prefix=other", "permission")
+
+	old := cluster.Leader(t)
+	old.Kill(t)
+	cluster.NextLeader(t, old)
+	wantCheck(t, "etcd://app:secret@"+hosts, exitDangerous, "warning members")
+}
+
+func TestCheckDeployedZooKeeper(t *testing.T) {
+	t.Parallel()
+	ensemble := testbed.ZooKeeper(t, 3, testbed.Own(), testbed.Direct(), testbed.ZooKeeperSample(), testbed.ZooKeeperTLS(),
+		testbed.ZooKeeperConfig("4lw.commands.whitelist=srvr,conf"))
+	ca := "?" + caParam(t, ensemble.Servers()[0])
+	server := "zookeepers://app:secret@" + hostsOf(ensemble.Servers()...) + ca
+	wantCheck(t, server, exitOK, "ok version", "ok servers", "ok session", "ok failover", "note connections")
+	_, params := wantCheck(t, server+"&ttl=10s", exitDangerous, "warning failover").fixes()
+	wantCheck(t, server+params, exitOK)
+	wantCheck(t, "zookeepers://app:secret@"+ensemble.Addrs()[0]+ca, exitOK, "note servers")
+	wantOneLine(t, strings.Replace(server, "secret", "secret2", 1), "/distlock")
+
+	follower := ensemble.Servers()[0]
+	if follower == ensemble.Leader(t) {
+		follower = ensemble.Servers()[1]
+	}
+	follower.Pause(t)
+	wantCheck(t, server, exitDangerous, "warning servers")
+}
+
+func TestCheckDeployedStandaloneZooKeeper(t *testing.T) {
+	t.Parallel()
+	addr := testbed.ZooKeeper(t, 1, testbed.Own(), testbed.ZooKeeperSample()).Addrs()[0]
+	wantCheck(t, "zookeeper://"+strings.Replace(addr, "127.0.0.1", "localhost", 1), exitOK, "ok version", "note servers", "unknown connections")
+	wantCheck(t, "zookeeper://"+addr+","+testbed.ZooKeeper(t, 1).Addrs()[0], exitError, "failure servers")
+}
+
+func TestCheckDeployedNothing(t *testing.T) {
+	t.Parallel()
+	dead := testbed.Redis(t, testbed.Own())
+	dead.Kill(t)
+	for _, scheme := range []string{"redis://", "rediss://", "redis+sentinel://", "redis+cluster://", "redlock://", "zookeeper://", "etcd://", "etcd://app:secret@"} {
+		for state, addr := range map[string]string{"silent": silentServer(t), "refusing": dead.Addr()} {
+			t.Run(scheme+state, func(t *testing.T) {
+				t.Parallel()
+				if scheme == "redis+sentinel://" {
+					wantOneLine(t, scheme+addr+"/primary", addr)
+				} else {
+					wantOneLine(t, scheme+addr, addr)
+				}
+			})
+		}
+	}
+}

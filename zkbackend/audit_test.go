@@ -1,0 +1,43 @@
+package zkbackend
+
+import (
+	"testing"
+	"time"
+
+	"example.com/distlock/internal/admin"
+)
+
+func TestAuditLevels(t *testing.T) {
+	t.Parallel()
+	const second, tick = time.Second, 2 * time.Second
+	grants := func(d time.Duration) *member {
+		return &member{granted: d, conf: map[string]string{"syncLimit": "5"}}
+	}
+	mute := &member{granted: 30 * second}
+	for level, findings := range map[admin.Level][]admin.Finding{
+		admin.OK:      {grants(28 * second).frozenLeader(tick), mute.sessionTimeout(30*second, 0)},
+		admin.Note:    {grants(4*second).sessionTimeout(second, tick)},
+		admin.Unknown: {mute.version(), mute.frozenLeader(0), mute.connections(), auditEnsemble([]*member{mute}, 0)[0]},
+		admin.Warning: {
+			grants(27 * second).frozenLeader(tick), grants(3*second).sessionTimeout(3*second, tick),
+			auditSameTimeouts([]*member{mute, grants(20 * second)})[0],
+		},
+		admin.Failure: {auditEnsemble([]*member{mute, {foreign: true}}, 0)[0]},
+	} {
+		for _, f := range findings {
+			if f.Level != level {
+				t.Errorf("%+v, want the level %s", f, level)
+			}
+		}
+	}
+}
+
+func TestAuditIgnoresOtherFamily(t *testing.T) {
+	t.Parallel()
+	members := []*member{nil, {address: address{"zk", "10.0.0.2:2181"}}}
+	for addr, want := range map[address]bool{{"zk", "[::2]:2181"}: true, {"zk", "10.0.0.1:2181"}: false, {"other", "[::2]:2181"}: false} {
+		if got := otherFamily(addr, members); got != want {
+			t.Errorf("%v: %t, want %t", addr, got, want)
+		}
+	}
+}
