@@ -38,7 +38,7 @@ func (d *redisDriver) examineSentinels(ctx context.Context, ttl time.Duration) (
 	var views []sentinelView
 	for i, v := range answers {
 		if errs[i] != nil {
-			dep.add(admin.Warning.Unusable("sentinels", hosts[i], errs[i]))
+			dep.add(admin.Warning.Unusable("sentinels", hosts[i], redisnode.Classify(errs[i])))
 		} else {
 			views = append(views, v)
 		}

@@ -12,10 +12,10 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"example.com/distlock/internal/admin"
+	tools "example.com/distlock/internal/admin" // the tests have a function called admin
 )
 
-var _ admin.Auditor = (*backend)(nil)
+var _ tools.Auditor = (*backend)(nil)
 
 // A member is what one server tells an audit.
 type member struct {
@@ -26,34 +26,34 @@ type member struct {
 }
 
 // Audit implements admin.Auditor.
-func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
-	opening, cancel := context.WithTimeout(ctx, admin.AnswerTimeout)
+func (b *backend) Audit(ctx context.Context, ttl time.Duration) []tools.Finding {
+	opening, cancel := context.WithTimeout(ctx, tools.AnswerTimeout)
 	defer cancel()
 	addrs := b.lookUp(opening, b.headStart(ttl))
 	first, _, err := b.openSession(opening, ttl)
 	if err != nil {
-		return []admin.Finding{admin.Failure.Unusable("servers", strings.Join(b.servers, ", "), err)}
+		return []tools.Finding{tools.Failure.Unusable("servers", strings.Join(b.servers, ", "), err)}
 	}
 	defer first.end(errEnded)
-	members, errs := admin.AskAll(ctx, addrs, func(ctx context.Context, addr address) (*member, error) {
+	members, errs := tools.AskAll(ctx, addrs, func(ctx context.Context, addr address) (*member, error) {
 		return b.examine(ctx, addr, ttl, first.id)
 	})
 
 	var up []*member
-	var down []admin.Finding
+	var down []tools.Finding
 	for i, addr := range addrs {
 		switch {
 		case otherFamily(addr, members):
 		case errs[i] != nil:
-			down = append(down, admin.Warning.Unusable("servers", addr.String(), errs[i]))
+			down = append(down, tools.Warning.Unusable("servers", addr.String(), errs[i]))
 		default:
 			up = append(up, members[i])
 		}
 	}
 	return slices.Concat(
-		admin.Merge(up, func(m *member) []admin.Finding { return []admin.Finding{m.version()} }),
+		tools.Merge(up, func(m *member) []tools.Finding { return []tools.Finding{m.version()} }),
 		auditEnsemble(up, len(down)), down,
-		admin.Merge(up, func(m *member) []admin.Finding { return m.settings(ttl) }),
+		tools.Merge(up, func(m *member) []tools.Finding { return m.settings(ttl) }),
 		auditSameTimeouts(up),
 	)
 }
@@ -76,7 +76,7 @@ func (b *backend) examine(ctx context.Context, addr address, ttl time.Duration, 
 	_, port, _ := net.SplitHostPort(addr.hostPort)
 	only := makeBackend([]string{net.JoinHostPort(addr.host, port)}, o)
 	defer only.Close(ctx)                  //nolint:errcheck // it has no error
-	only.slowDown(admin.AnswerTimeout / 2) // there is no other server to turn to
+	only.slowDown(tools.AnswerTimeout / 2) // there is no other server to turn to
 	s, _, err := only.openSession(ctx, ttl)
 	if err != nil {
 		return nil, err
@@ -115,26 +115,26 @@ func (b *backend) command(ctx context.Context, addr address, word, separator str
 	return fields
 }
 
-func (m *member) version() admin.Finding {
+func (m *member) version() tools.Finding {
 	version, _, _ := strings.Cut(m.srvr["Zookeeper version"], "-")
 	if version == "" {
-		return admin.Unknown.Finding("version", "the server does not answer srvr").WithFix("add srvr to 4lw.commands.whitelist, or run `zkServer.sh version`")
+		return tools.Unknown.Finding("version", "the server does not answer srvr").WithFix("add srvr to 4lw.commands.whitelist, or run `zkServer.sh version`")
 	}
 	mode := "in an ensemble"
 	if m.srvr["Mode"] == "standalone" {
 		mode = "standalone"
 	}
-	return admin.OK.Finding("version", "ZooKeeper %.40s, %s", version, mode)
+	return tools.OK.Finding("version", "ZooKeeper %.40s, %s", version, mode)
 }
 
 // auditEnsemble compares the ensemble with the servers that have answered. down counts the others.
-func auditEnsemble(up []*member, down int) []admin.Finding {
+func auditEnsemble(up []*member, down int) []tools.Finding {
 	const topic = "servers"
 	switch {
 	case len(up) == 0:
-		return []admin.Finding{admin.Failure.Finding(topic, "none answers").WithFix("repair the ensemble")}
+		return []tools.Finding{tools.Failure.Finding(topic, "none answers").WithFix("repair the ensemble")}
 	case slices.ContainsFunc(up, func(m *member) bool { return m.foreign }):
-		return []admin.Finding{admin.Failure.Finding(topic, "they do not form one ensemble, so a lock can have a holder on each").
+		return []tools.Finding{tools.Failure.Finding(topic, "they do not form one ensemble, so a lock can have a holder on each").
 			WithFix("list the servers of one ensemble")}
 	}
 	var voters int
@@ -146,13 +146,13 @@ func auditEnsemble(up []*member, down int) []admin.Finding {
 	}
 	listed := len(up) + down
 	if voters == 0 {
-		return []admin.Finding{admin.Unknown.Finding(topic, "%d of %d in the URL serve, but do not tell the size of their ensemble%s", len(up), listed, leader).
+		return []tools.Finding{tools.Unknown.Finding(topic, "%d of %d in the URL serve, but do not tell the size of their ensemble%s", len(up), listed, leader).
 			WithFix("check that zoo.cfg has 3 or 5 servers, and the URL has all of them; " + allowConf)}
 	}
-	findings := []admin.Finding{admin.Majority(topic, "servers", voters)}
+	findings := []tools.Finding{tools.Majority(topic, "servers", voters)}
 	findings[0].Text += leader
 	if listed < voters {
-		findings = append(findings, admin.Note.Finding(topic, "the URL has only %d of them, so clients cannot avoid one that fails or freezes", listed).
+		findings = append(findings, tools.Note.Finding(topic, "the URL has only %d of them, so clients cannot avoid one that fails or freezes", listed).
 			WithFix("list all servers, and no load balancer"))
 	}
 	return findings
@@ -179,76 +179,76 @@ func (m *member) number(setting string) (n int, known bool) {
 
 const allowConf = "or add conf to 4lw.commands.whitelist"
 
-func (m *member) settings(ttl time.Duration) []admin.Finding {
+func (m *member) settings(ttl time.Duration) []tools.Finding {
 	ms, _ := m.number("tickTime")
 	tick := time.Duration(ms) * time.Millisecond // 0 if unknown
-	findings := []admin.Finding{m.sessionTimeout(ttl, tick)}
+	findings := []tools.Finding{m.sessionTimeout(ttl, tick)}
 	if m.voters() != 1 {
 		findings = append(findings, m.frozenLeader(tick))
 	}
 	if m.srvr["Mode"] == "observer" {
-		findings = append(findings, admin.Unknown.Finding("observer", "an observer is safe only if it follows the leader itself").
+		findings = append(findings, tools.Unknown.Finding("observer", "an observer is safe only if it follows the leader itself").
 			WithFix("check that zoo.cfg has no observerMasterPort"))
 	}
 	return append(findings, m.connections())
 }
 
-func (m *member) sessionTimeout(ttl, tick time.Duration) admin.Finding {
+func (m *member) sessionTimeout(ttl, tick time.Duration) tools.Finding {
 	const topic = "session"
 	switch {
 	case m.granted < 2*tick:
-		return admin.Warning.Finding(topic, "a timeout of %v is less than two ticks, so a session can expire before its holder's deadline", m.granted).
+		return tools.Warning.Finding(topic, "a timeout of %v is less than two ticks, so a session can expire before its holder's deadline", m.granted).
 			WithFix("put `ttl=%v` in the URL, with a maxSessionTimeout that allows it", 2*tick)
 	case m.granted < ttl.Truncate(time.Millisecond):
-		return admin.Warning.Finding(topic, "the server grants a timeout of only %v, so locks are lost in shorter outages than the TTL suggests", m.granted).
+		return tools.Warning.Finding(topic, "the server grants a timeout of only %v, so locks are lost in shorter outages than the TTL suggests", m.granted).
 			WithFix("set `maxSessionTimeout=%d` on all servers, or put `ttl=%v` in the URL", ttl.Milliseconds(), m.granted)
 	case m.granted > ttl+time.Millisecond:
-		return admin.Note.Finding(topic, "the server raises the timeout to %v, so the lock of a crashed holder lasts that long", m.granted)
+		return tools.Note.Finding(topic, "the server raises the timeout to %v, so the lock of a crashed holder lasts that long", m.granted)
 	}
-	return admin.OK.Finding(topic, "the server grants a timeout of %v", m.granted)
+	return tools.OK.Finding(topic, "the server grants a timeout of %v", m.granted)
 }
 
 // electionTime is what docs/servers.md allows for an election and for reconnecting.
 const electionTime = 4 * time.Second
 
 // frozenLeader judges whether locks outlast the syncLimit ticks for which followers wait for a leader.
-func (m *member) frozenLeader(tick time.Duration) admin.Finding {
+func (m *member) frozenLeader(tick time.Duration) tools.Finding {
 	const topic = "failover"
 	longest := m.granted/2 - electionTime
 	limit, known := m.number("syncLimit")
 	wait := time.Duration(limit) * tick
 	switch {
 	case longest <= 0 && !known && m.srvr["Mode"] != "":
-		return admin.Warning.Finding(topic, "a session of %v can end before a new leader is elected", m.granted).
+		return tools.Warning.Finding(topic, "a session of %v can end before a new leader is elected", m.granted).
 			WithFix("put `ttl=30s` in the URL, with a maxSessionTimeout that allows it")
 	case !known || tick == 0:
-		return admin.Unknown.Finding(topic, "held locks outlast a frozen leader only if syncLimit × tickTime is at most %v", max(longest, 0)).
+		return tools.Unknown.Finding(topic, "held locks outlast a frozen leader only if syncLimit × tickTime is at most %v", max(longest, 0)).
 			WithFix("look in zoo.cfg, " + allowConf)
 	case wait > longest:
 		needed := 2 * (wait + electionTime)
-		return admin.Warning.Finding(topic, "syncLimit × tickTime is %v, so held locks can expire before a frozen leader is replaced", wait).
+		return tools.Warning.Finding(topic, "syncLimit × tickTime is %v, so held locks can expire before a frozen leader is replaced", wait).
 			WithFix("put `ttl=%v` in the URL, with a maxSessionTimeout of at least %d; or lower syncLimit", needed, needed.Milliseconds())
 	}
-	return admin.OK.Finding(topic, "syncLimit × tickTime is %v, so held locks outlast a frozen leader", wait)
+	return tools.OK.Finding(topic, "syncLimit × tickTime is %v, so held locks outlast a frozen leader", wait)
 }
 
-func (m *member) connections() admin.Finding {
+func (m *member) connections() tools.Finding {
 	const topic = "connections"
 	switch limit, known := m.number("maxClientCnxns"); {
 	case !known:
-		return admin.Unknown.Finding(topic, "a Client needs up to 2, and by default each IP address may have 60").
+		return tools.Unknown.Finding(topic, "a Client needs up to 2, and by default each IP address may have 60").
 			WithFix("look for maxClientCnxns in zoo.cfg, " + allowConf)
 	case limit > 0:
-		return admin.Note.Finding(topic, "a Client needs up to 2, and each IP address may have %d", limit).
+		return tools.Note.Finding(topic, "a Client needs up to 2, and each IP address may have %d", limit).
 			WithFix("raise maxClientCnxns if many Clients share an address, as behind NAT")
 	}
-	return admin.OK.Finding(topic, "no limit for each IP address")
+	return tools.OK.Finding(topic, "no limit for each IP address")
 }
 
-func auditSameTimeouts(up []*member) []admin.Finding {
+func auditSameTimeouts(up []*member) []tools.Finding {
 	if !slices.ContainsFunc(up, func(m *member) bool { return m.granted != up[0].granted }) {
 		return nil
 	}
-	return []admin.Finding{admin.Warning.Finding("session", "the servers grant different timeouts, so a Client that changes its server can lose its locks").
+	return []tools.Finding{tools.Warning.Finding("session", "the servers grant different timeouts, so a Client that changes its server can lose its locks").
 		WithFix("give all servers the same minSessionTimeout and maxSessionTimeout")}
 }

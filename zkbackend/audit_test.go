@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/admin"
+	tools "example.com/distlock/internal/admin" // the tests have a function called admin
 )
 
 func TestAuditLevels(t *testing.T) {
@@ -14,15 +14,15 @@ func TestAuditLevels(t *testing.T) {
 		return &member{granted: d, conf: map[string]string{"syncLimit": "5"}}
 	}
 	mute := &member{granted: 30 * second}
-	for level, findings := range map[admin.Level][]admin.Finding{
-		admin.OK:      {grants(28 * second).frozenLeader(tick), mute.sessionTimeout(30*second, 0)},
-		admin.Note:    {grants(4*second).sessionTimeout(second, tick)},
-		admin.Unknown: {mute.version(), mute.frozenLeader(0), mute.connections(), auditEnsemble([]*member{mute}, 0)[0]},
-		admin.Warning: {
+	for level, findings := range map[tools.Level][]tools.Finding{
+		tools.OK:      {grants(28 * second).frozenLeader(tick), mute.sessionTimeout(30*second, 0)},
+		tools.Note:    {grants(4*second).sessionTimeout(second, tick)},
+		tools.Unknown: {mute.version(), mute.frozenLeader(0), mute.connections(), auditEnsemble([]*member{mute}, 0)[0]},
+		tools.Warning: {
 			grants(27 * second).frozenLeader(tick), grants(3*second).sessionTimeout(3*second, tick),
 			auditSameTimeouts([]*member{mute, grants(20 * second)})[0],
 		},
-		admin.Failure: {auditEnsemble([]*member{mute, {foreign: true}}, 0)[0]},
+		tools.Failure: {auditEnsemble([]*member{mute, {foreign: true}}, 0)[0]},
 	} {
 		for _, f := range findings {
 			if f.Level != level {

@@ -122,6 +122,9 @@ func TestCheckRedisUser(t *testing.T) {
 	wantCheck(t, "redis://weak:secret@"+s.Addr(), exitError, "failure connection")
 	wantOneLine(t, "redis://weak:secret@"+s.Addr(), "+del")
 	wantOneLine(t, "redis://app:secret2@"+s.Addr(), "WRONGPASS")
+
+	s = testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--rename-command", "AUTH", "a", "--rename-command", "HELLO", "h"))
+	wantOneLine(t, "redis://app:secret@"+s.Addr(), "unknown command") // the server repeats the arguments
 }
 
 // wantOneLine checks a server that cannot be used at all.

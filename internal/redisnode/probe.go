@@ -116,7 +116,7 @@ func (l Layout) advise(err error, cluster bool, more []string) error {
 	case says(err, forbiddenTexts):
 		return permanent("%w; locks need a user with the ACL rules %s", err, l.Rules(cluster, more...))
 	case says(err, disabledTexts):
-		return permanent("%w; locks need this command, but the server or its provider has disabled it: enable it, or use another server", err)
+		return permanent("%w; locks need this command, but the server or its provider has disabled it: enable it, or use another server", withoutArgs(err))
 	}
 	return Classify(err)
 }
