@@ -75,7 +75,7 @@ func (b *backend) examine(ctx context.Context, addr address, ttl time.Duration, 
 	}
 	_, port, _ := net.SplitHostPort(addr.hostPort)
 	only := makeBackend([]string{net.JoinHostPort(addr.host, port)}, o)
-	defer only.Close(ctx)                  //nolint:errcheck // it has no error
+	defer only.Close(ctx)
 	only.slowDown(tools.AnswerTimeout / 2) // there is no other server to turn to
 	s, _, err := only.openSession(ctx, ttl)
 	if err != nil {
