@@ -12,8 +12,8 @@ import (
 	"example.com/distlock/driver"
 )
 
-// Client acquires locks on one server or cluster. Each backend has a New function that
-// returns a Client. A Client is safe for concurrent use: create one, and share it.
+// Client acquires locks on one server or cluster. [Open] returns one, and so does the New
+// function of each backend. A Client is safe for concurrent use: create one, and share it.
 type Client struct {
 	d      driver.Driver
 	caps   driver.Capabilities

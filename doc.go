@@ -1,14 +1,14 @@
 // Package distlock provides locks between processes, with one interface over Redis,
 // Redlock, ZooKeeper and etcd.
 //
-//	client, err := redisbackend.New(redisClient, nil)
+//	client, err := distlock.Open(ctx, "redis://localhost")
 //	...
 //	err = distlock.Do(ctx, client, "account/7", func(ctx context.Context, lock *distlock.Lock) error {
 //		return withdraw(ctx, lock.Token()) // ctx ends if the lock is lost
 //	})
 //
-// Each backend has a package whose New returns a [*Client]. Package membackend needs no
-// server, and is for tests.
+// Each backend has a package, such as redisbackend. Import it for [Open], or pass a connection of
+// your own to its New. Package membackend needs no server, and is for tests.
 //
 // # Leases
 //

@@ -33,6 +33,19 @@ func Example() {
 	// Output: report is held: true <nil>
 }
 
+// The URL usually comes from the configuration. Importing membackend has registered this scheme.
+func ExampleOpen() {
+	ctx := context.Background()
+	client, err := distlock.Open(ctx, "memory://example?ttl=10s")
+	if err != nil {
+		panic(err)
+	}
+	defer client.Close()
+	ran, err := distlock.TryDo(ctx, client, "rebuild-index", func(context.Context, *distlock.Lock) error { return nil })
+	fmt.Println(ran, err)
+	// Output: true <nil>
+}
+
 // A function that takes a Locker works with every backend.
 func ExampleLocker() {
 	withdraw := func(ctx context.Context, locker distlock.Locker) error {

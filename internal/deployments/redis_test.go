@@ -42,8 +42,9 @@ func (s redisSetup) serverOptions(t testing.TB, more []testbed.Option) []testbed
 		opts = append(opts, testbed.RedisMutualTLS())
 	}
 	if s.acl != "" {
+		rules := slices.Concat(redistest.DocumentedRules(t, s.acl), redistest.DocumentedRules(t, "list"))
 		// The password keeps a client from falling back to the default user.
-		opts = append(opts, testbed.RedisPassword("admin-password"), testbed.RedisUser(appUser.name, appUser.password, redistest.DocumentedRules(t, s.acl)...))
+		opts = append(opts, testbed.RedisPassword("admin-password"), testbed.RedisUser(appUser.name, appUser.password, rules...))
 	}
 	return append(opts, more...)
 }
