@@ -23,6 +23,7 @@ type backend struct {
 	layout
 	cli        *clientv3.Client
 	ownsClient bool  // Close closes cli
+	scoped     bool  // Wipe is allowed
 	conn       *conn // for everything but watches
 	kv         clientv3.KV
 	leases     etcdserverpb.LeaseClient

@@ -44,7 +44,7 @@ func openURL(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 		cli.Close()
 		return nil, err
 	}
-	b.ownsClient = true
+	b.ownsClient, b.scoped = true, u.Scoped()
 	return b, nil
 }
 

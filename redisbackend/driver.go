@@ -37,6 +37,7 @@ type redisDriver struct {
 	ownsClient bool           // Close closes c
 	name       string         // of the server, if c does not tell it
 	sentinels  *serverurl.URL // for Audit; nil unless a URL with Sentinels has opened the driver
+	scoped     bool           // Wipe is allowed
 	opt        Options
 	quarantine redisnode.Quarantine
 	witness    redisnode.Witness

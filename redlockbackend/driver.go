@@ -37,6 +37,7 @@ var capabilities = driver.Capabilities{
 type redlockDriver struct {
 	nodes         []*node
 	owned         []redis.UniversalClient // Close closes them
+	scoped        bool                    // Wipe is allowed
 	quorum        int
 	layout        redisnode.Layout
 	opt           Options

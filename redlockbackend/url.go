@@ -52,7 +52,7 @@ func driverFor(u *serverurl.URL) (d *redlockDriver, err error) {
 		clients = append(clients, c)
 	}
 	if d, err = newDriver(clients, &o); err == nil {
-		d.owned = clients
+		d.owned, d.scoped = clients, u.Scoped()
 	}
 	return d, err
 }

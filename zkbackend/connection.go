@@ -37,11 +37,13 @@ func (c *connection) create(path string, data []byte, flags int32) (err error) {
 		if !errors.Is(err, zk.ErrNoNode) || dir == "" {
 			return err
 		}
-		kind := int32(zk.FlagPersistent)
+		kind, note := int32(zk.FlagPersistent), []byte(nil)
 		if strings.HasPrefix(dir, b.layout.root+"/") {
 			kind = zk.FlagContainer // the server removes it some time after its last child
+		} else if b.scoped {
+			note = []byte(madeForScope)
 		}
-		if err := c.create(dir, nil, kind); err != nil && !errors.Is(err, zk.ErrNodeExists) {
+		if err := c.create(dir, note, kind); err != nil && !errors.Is(err, zk.ErrNodeExists) {
 			return err
 		}
 	}

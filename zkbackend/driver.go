@@ -28,6 +28,7 @@ type backend struct {
 	server   atomic.Uint32  // the server to connect to next: an index into the addresses, modulo their number
 
 	inspector    inspector
+	scoped       bool        // Wipe is allowed
 	shareParents bool        // see aclFor
 	hasConnected atomic.Bool // a session has been opened, so the TLS settings were right once
 

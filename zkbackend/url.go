@@ -35,6 +35,7 @@ func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
 	if err != nil {
 		return nil, err
 	}
+	b.scoped = u.Scoped()
 	if u.Dial != nil { // unlike Options.Dial, it leaves the lookup of names to b
 		b.opts.Dial = u.Dial
 	}

@@ -33,7 +33,7 @@ type URL struct {
 
 	// Scope is a name of lower-case letters, digits and "-". If it is set, the driver keeps its data
 	// under a prefix of that name, which lies inside the URL's prefix and so needs no more
-	// permissions. Tools set it to stay apart from the user's locks.
+	// permissions. Tools set it to stay apart from the user's locks. The scope "a/b" lies inside "a".
 	Scope string
 
 	// Dial opens each connection, below TLS. Tools set it to count, delay or stop the traffic.
@@ -209,5 +209,13 @@ func (u *URL) Prefix(standard, sep string) string {
 	case sep == "/":
 		prefix = strings.TrimSuffix(prefix, sep)
 	}
-	return prefix + sep + u.Scope
+	return prefix + sep + strings.ReplaceAll(u.Scope, "/", sep)
+}
+
+// Scoped reports whether u has a Scope that keeps its driver apart from the data of the URL's prefix.
+func (u *URL) Scoped() bool {
+	taken := []string{"", "abort", "done", "lock", "locks", "sessions", "version"} // see docs/wire.md
+	return !slices.ContainsFunc(strings.Split(u.Scope, "/"), func(name string) bool {
+		return slices.Contains(taken, name) || strings.Trim(name, letters+digits+"-") != ""
+	})
 }

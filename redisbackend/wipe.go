@@ -1,0 +1,23 @@
+package redisbackend
+
+import (
+	"context"
+	"errors"
+
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/redisnode"
+)
+
+var _ admin.Wiper = (*redisDriver)(nil)
+
+// Wipe implements admin.Wiper.
+func (d *redisDriver) Wipe(ctx context.Context) error {
+	if !d.scoped {
+		return admin.ErrNoScope
+	}
+	err := redisnode.Wipe(ctx, d.c, d.layout)
+	if err == nil || errors.Is(err, admin.ErrRestExpires) {
+		return err
+	}
+	return d.failure(err)
+}

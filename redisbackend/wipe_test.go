@@ -1,0 +1,42 @@
+package redisbackend
+
+import (
+	"errors"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/admin/admintest"
+	"example.com/distlock/internal/redisnode/redistest"
+	"example.com/distlock/internal/testbed"
+)
+
+func TestWipe(t *testing.T) {
+	t.Parallel()
+	addr, prefix := testbed.Redis(t).Addr(), testbed.Name(t)
+	server := "redis://" + addr + "?prefix=" + prefix
+	admintest.Fill(t, server+"ab", "run-1", time.Hour) // the next prefix would match it as a pattern
+	admintest.Wipes(t, server+url.QueryEscape(`*[a]?\`), redistest.Keys(t, prefix+"*", addr))
+}
+
+func TestWipeCluster(t *testing.T) {
+	t.Parallel()
+	addrs := newCluster(t).addrs
+	admintest.Wipes(t, "redis+cluster://"+addrs[0], redistest.Keys(t, "*", addrs...))
+}
+
+func TestWipeWithoutScan(t *testing.T) {
+	t.Parallel()
+	rules := append(redistest.DocumentedRules(t, "redis"), "-scan")
+	addr := testbed.Redis(t, testbed.Own(), testbed.RedisUser("app", "secret", rules...)).Addr()
+	server := "redis://app:secret@" + addr
+	admintest.Fill(t, server, "run-1", time.Hour)
+	if err := admintest.Wipe(t, server, "run-1"); !errors.Is(err, admin.ErrRestExpires) {
+		t.Errorf("Wipe: %v, want ErrRestExpires", err)
+	}
+	if keys := redistest.Keys(t, "*", addr)(); len(keys) != 1 || !strings.HasSuffix(keys[0], ":done:job") {
+		t.Errorf("keys %q, want only the mark", keys)
+	}
+}
