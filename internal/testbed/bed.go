@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -296,6 +298,9 @@ func (b *Bed) external(ctx context.Context, what kind, variable string, atLeast 
 			addrs = append(addrs, a)
 		}
 	}
+	if slices.ContainsFunc(addrs, notHostPort) { // it may be a URL with a password, so do not repeat it
+		return nil, fmt.Errorf("testbed: %s takes only host:port addresses, separated by commas; for a URL, use distlock bench -server", variable)
+	}
 	if len(addrs) < atLeast {
 		return nil, &MissingError{
 			What: fmt.Sprintf("%d external %s server(s)", atLeast, what),
@@ -312,4 +317,9 @@ func (b *Bed) external(ctx context.Context, what kind, variable string, atLeast 
 		g.servers = append(g.servers, s)
 	}
 	return g, nil
+}
+
+func notHostPort(addr string) bool {
+	_, _, err := net.SplitHostPort(addr)
+	return err != nil || strings.ContainsAny(addr, "@/?")
 }
