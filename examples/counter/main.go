@@ -25,14 +25,17 @@ import (
 	"time"
 
 	"example.com/distlock"
+	_ "example.com/distlock/etcdbackend"
+	_ "example.com/distlock/membackend"
+	_ "example.com/distlock/redisbackend"
+	_ "example.com/distlock/redlockbackend"
+	_ "example.com/distlock/zkbackend"
 )
 
 // A worker has what a separate process would have: a Client and access to the number.
 type worker struct {
 	*distlock.Client
-	get   func(ctx context.Context) (int, error)
-	set   func(ctx context.Context, n int) error
-	close func() error // closes the connection; the Client has its own Close
+	*store
 }
 
 func main() {
@@ -60,12 +63,10 @@ func run(ctx context.Context, stdout, stderr io.Writer, args []string) error {
 		return err
 	}
 
-	var connect func(addrs []string) (*worker, error)
+	var connect func(addrs []string) (*store, error)
 	switch *backend {
-	case "redis":
+	case "redis", "redlock":
 		connect = onRedis
-	case "redlock":
-		connect = onRedlock
 	case "zookeeper":
 		connect = onZooKeeper
 	case "etcd":
@@ -92,7 +93,11 @@ func run(ctx context.Context, stdout, stderr io.Writer, args []string) error {
 
 	ctx, cancel := context.WithTimeout(ctx, *limit)
 	defer cancel()
-	total, err := count(ctx, connect, addrs, *workers, *increments, *nolock, stderr)
+	if *backend == "redis" {
+		addrs = addrs[:1]
+	}
+	url := *backend + "://" + strings.Join(addrs, ",") // such as etcd://host1:2379,host2:2379
+	total, err := count(ctx, url, connect, addrs, *workers, *increments, *nolock, stderr)
 	if err != nil {
 		return err
 	}
@@ -104,15 +109,20 @@ func run(ctx context.Context, stdout, stderr io.Writer, args []string) error {
 }
 
 // count runs n workers and returns the final number.
-func count(ctx context.Context, connect func([]string) (*worker, error), addrs []string, n, increments int, nolock bool, progress io.Writer) (int, error) {
+func count(ctx context.Context, url string, connect func([]string) (*store, error), addrs []string, n, increments int, nolock bool, progress io.Writer) (int, error) {
 	workers := make([]*worker, n)
 	for i := range workers {
-		w, err := connect(addrs)
+		client, err := distlock.Open(ctx, url)
 		if err != nil {
 			return 0, err
 		}
-		defer func() { _, _ = w.Close(), w.close() }() // an error has no effect on the result
-		workers[i] = w
+		defer client.Close()
+		number, err := connect(addrs)
+		if err != nil {
+			return 0, err
+		}
+		defer number.close()
+		workers[i] = &worker{client, number}
 	}
 	if err := workers[0].set(ctx, 0); err != nil {
 		return 0, err

@@ -34,20 +34,20 @@ func TestInMemory(t *testing.T) {
 	if n, err := counter(t, "-backend", "memory", "-increments", "50"); n != 1500 || err != nil {
 		t.Errorf("with the lock: %d, %v", n, err)
 	}
-	checkLostUpdates(t, inMemory(), nil)
+	checkLostUpdates(t, "memory://", inMemory(), nil)
 }
 
 // checkLostUpdates checks that increments without the lock are lost. Each worker's first
 // write waits until all workers have read the number. So all but one of the first
 // increments are lost in every run, whatever happens later.
-func checkLostUpdates(t *testing.T, connect func([]string) (*worker, error), addrs []string) {
+func checkLostUpdates(t *testing.T, url string, connect func([]string) (*store, error), addrs []string) {
 	t.Helper()
 	const workers, increments = 5, 10
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var read atomic.Int32
 	all := make(chan struct{})
-	together := func(addrs []string) (*worker, error) {
+	together := func(addrs []string) (*store, error) {
 		w, err := connect(addrs)
 		if err != nil {
 			return nil, err
@@ -67,7 +67,7 @@ func checkLostUpdates(t *testing.T, connect func([]string) (*worker, error), add
 		}
 		return w, nil
 	}
-	n, err := count(ctx, together, addrs, workers, increments, true, io.Discard)
+	n, err := count(ctx, url, together, addrs, workers, increments, true, io.Discard)
 	if err != nil || n < increments || n > workers*increments-(workers-1) {
 		t.Errorf("without the lock: %d, %v", n, err)
 	}
@@ -76,11 +76,11 @@ func checkLostUpdates(t *testing.T, connect func([]string) (*worker, error), add
 func TestOnServers(t *testing.T) {
 	for _, on := range []struct {
 		backend string
-		connect func([]string) (*worker, error)
+		connect func([]string) (*store, error)
 		addrs   func(t *testing.T) []string
 	}{
 		{"redis", onRedis, func(t *testing.T) []string { return []string{testbed.Redis(t).Addr()} }},
-		{"redlock", onRedlock, func(t *testing.T) []string {
+		{"redlock", onRedis, func(t *testing.T) []string {
 			var addrs []string
 			for _, n := range testbed.RedisNodes(t, 5) {
 				addrs = append(addrs, n.Addr())
@@ -95,7 +95,7 @@ func TestOnServers(t *testing.T) {
 			if n, err := counter(t, "-backend", on.backend, "-addr", strings.Join(addrs, ","), "-workers", "5", "-increments", "10"); n != 50 || err != nil {
 				t.Errorf("with the lock: %d, %v", n, err)
 			}
-			checkLostUpdates(t, on.connect, addrs)
+			checkLostUpdates(t, on.backend+"://"+strings.Join(addrs, ","), on.connect, addrs)
 		})
 	}
 }

@@ -11,12 +11,6 @@ import (
 	"github.com/redis/go-redis/v9"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-
-	"example.com/distlock/etcdbackend"
-	"example.com/distlock/membackend"
-	"example.com/distlock/redisbackend"
-	"example.com/distlock/redlockbackend"
-	"example.com/distlock/zkbackend"
 )
 
 // The number is stored in a string in Redis, a node in ZooKeeper, and a key in etcd.
@@ -25,57 +19,32 @@ const (
 	node = "/" + key
 )
 
-// onRedis keeps the number in a string on the same server as the lock.
-func onRedis(addrs []string) (*worker, error) {
+// A store is a connection to the number.
+type store struct {
+	get   func(ctx context.Context) (int, error)
+	set   func(ctx context.Context, n int) error
+	close func() error
+}
+
+// onRedis keeps the number in a string. With Redlock, that is on the first node.
+func onRedis(addrs []string) (*store, error) {
 	client := redis.NewClient(&redis.Options{Addr: addrs[0]})
-	locker, err := redisbackend.New(client, nil)
-	if err != nil {
-		return nil, err
-	}
-	return &worker{Client: locker, get: getString(client), set: setString(client), close: client.Close}, nil
-}
-
-// onRedlock keeps the number on the first node; the lock is on all of them.
-func onRedlock(addrs []string) (*worker, error) {
-	var nodes []redis.UniversalClient
-	for _, addr := range addrs {
-		nodes = append(nodes, redis.NewClient(&redis.Options{Addr: addr}))
-	}
-	locker, err := redlockbackend.New(nodes, nil)
-	if err != nil {
-		return nil, err
-	}
-	closeAll := func() (err error) {
-		for _, n := range nodes {
-			err = errors.Join(err, n.Close())
-		}
-		return err
-	}
-	return &worker{Client: locker, get: getString(nodes[0]), set: setString(nodes[0]), close: closeAll}, nil
-}
-
-func getString(c redis.UniversalClient) func(context.Context) (int, error) {
-	return func(ctx context.Context) (int, error) { return c.Get(ctx, key).Int() }
-}
-
-func setString(c redis.UniversalClient) func(context.Context, int) error {
-	return func(ctx context.Context, n int) error { return c.Set(ctx, key, n, 0).Err() }
+	return &store{
+		get:   func(ctx context.Context) (int, error) { return client.Get(ctx, key).Int() },
+		set:   func(ctx context.Context, n int) error { return client.Set(ctx, key, n, 0).Err() },
+		close: client.Close,
+	}, nil
 }
 
 // onZooKeeper keeps the number in a node. It calls Sync before each read, since a ZooKeeper
 // server may lag behind the others: without Sync, a worker that holds the lock could still
 // read an old number.
-func onZooKeeper(addrs []string) (*worker, error) {
+func onZooKeeper(addrs []string) (*store, error) {
 	conn, _, err := zk.Connect(addrs, 10*time.Second, zk.WithLogInfo(false))
 	if err != nil {
 		return nil, err
 	}
-	locker, err := zkbackend.New(addrs, nil)
-	if err != nil {
-		return nil, err
-	}
-	return &worker{
-		Client: locker,
+	return &store{
 		get: func(context.Context) (int, error) {
 			if _, err := conn.Sync(node); err != nil {
 				return 0, err
@@ -99,17 +68,12 @@ func onZooKeeper(addrs []string) (*worker, error) {
 }
 
 // onEtcd keeps the number in a key. It needs no Sync, since etcd's reads are linearizable.
-func onEtcd(addrs []string) (*worker, error) {
+func onEtcd(addrs []string) (*store, error) {
 	client, err := clientv3.New(clientv3.Config{Endpoints: addrs, Logger: zap.NewNop()})
 	if err != nil {
 		return nil, err
 	}
-	locker, err := etcdbackend.New(client, nil)
-	if err != nil {
-		return nil, err
-	}
-	return &worker{
-		Client: locker,
+	return &store{
 		get: func(ctx context.Context) (int, error) {
 			got, err := client.Get(ctx, key)
 			if err != nil {
@@ -130,19 +94,13 @@ func onEtcd(addrs []string) (*worker, error) {
 
 // inMemory keeps the number in a variable. As on the servers, each read and each write is
 // atomic, but an increment is not.
-func inMemory() func([]string) (*worker, error) {
-	store := membackend.NewStore()
+func inMemory() func([]string) (*store, error) {
 	var number atomic.Int64
-	return func([]string) (*worker, error) {
-		locker, err := membackend.New(store)
-		if err != nil {
-			return nil, err
-		}
-		return &worker{
-			Client: locker,
-			get:    func(context.Context) (int, error) { return int(number.Load()), nil },
-			set:    func(_ context.Context, n int) error { number.Store(int64(n)); return nil },
-			close:  func() error { return nil },
+	return func([]string) (*store, error) {
+		return &store{
+			get:   func(context.Context) (int, error) { return int(number.Load()), nil },
+			set:   func(_ context.Context, n int) error { number.Store(int64(n)); return nil },
+			close: func() error { return nil },
 		}, nil
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,11 +17,11 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"example.com/distlock"
-	"example.com/distlock/etcdbackend"
+	_ "example.com/distlock/etcdbackend"
 	"example.com/distlock/fence"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
-	"example.com/distlock/zkbackend"
+	_ "example.com/distlock/zkbackend"
 )
 
 // ActorCommand is a hidden subcommand. A program that calls Run must call ActorMain when it is
@@ -282,14 +283,9 @@ func (p *process) connect(ctx context.Context) (*distlock.Client, error) {
 		return redisbackend.New(server, &redisbackend.Options{Prefix: p.Prefix, ReplicaAck: p.ReplicaAck, Quarantine: p.Quarantine}, opts...)
 	case onRedlock:
 		return redlockbackend.New(p.redlockNodes(ctx), &redlockbackend.Options{Prefix: p.Prefix, NodeTimeout: p.NodeTimeout, Quarantine: p.Quarantine}, opts...)
-	case onZooKeeper:
-		return zkbackend.New(p.Addrs, &zkbackend.Options{Root: "/" + consensusRoot}, opts...)
 	}
-	server, err := dialEtcd(p.Addrs)
-	if err != nil {
-		return nil, err
-	}
-	return etcdbackend.New(server, &etcdbackend.Options{Prefix: consensusRoot}, opts...)
+	// The scenes reach into the Redis clients, but not into those of ZooKeeper and etcd.
+	return distlock.Open(ctx, fmt.Sprintf("%s://%s?prefix=%s", p.Backend, strings.Join(p.Addrs, ","), consensusRoot), opts...)
 }
 
 // observe reports the events that scenes show or wait for.
