@@ -74,6 +74,9 @@ func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) 
 			return u.Dial(ctx, "tcp", address)
 		}))
 	}
+	if u.Sent != nil {
+		options = append(options, reportSent(u.Sent)...)
+	}
 	cli, err := clientv3.New(clientv3.Config{
 		Context:              lifetime,
 		Endpoints:            u.Hosts,

@@ -128,7 +128,7 @@ func serverOptions(u *serverurl.URL, db string) (*redis.Options, error) {
 	o.Username, o.Password = u.User, u.Password
 	o.DialTimeout, o.ContextTimeoutEnabled = cmp.Or(o.DialTimeout, dialTimeout), true
 	if u.Dial != nil {
-		o.Dialer = withTLS(u.Dial, o.TLSConfig)
+		o.Dialer = withTap(withTLS(u.Dial, o.TLSConfig), u.Tap)
 	}
 	return o, nil
 }
@@ -151,6 +151,20 @@ func forGoRedis(u *serverurl.URL, db string, params []string) string {
 }
 
 type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// withTap passes the connections of dial through tap, unless that is nil.
+func withTap(dial dialer, tap func(net.Conn) net.Conn) dialer {
+	if tap == nil {
+		return dial
+	}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return tap(conn), nil
+	}
+}
 
 // withTLS adds TLS to dial, unless config is nil. go-redis does that only for its own dialer.
 func withTLS(dial dialer, config *tls.Config) dialer {

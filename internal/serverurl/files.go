@@ -94,7 +94,10 @@ const maxFile = 1 << 20 // a system's list of authorities has a quarter of that
 // read returns the contents of the file that a parameter names. Its error leaves out the path: a
 // user may have put the secret itself there.
 func (u *URL) read(param string) ([]byte, error) {
-	var data []byte
+	data, ok := u.source.Files[param]
+	if ok {
+		return data, nil
+	}
 	f, err := os.Open(u.Param(param))
 	if err == nil {
 		defer f.Close()
@@ -109,5 +112,6 @@ func (u *URL) read(param string) ([]byte, error) {
 	case len(data) > maxFile:
 		return nil, fmt.Errorf("%s: the file has more than %d bytes", param, maxFile)
 	}
+	u.source.Files[param] = data
 	return data, nil
 }

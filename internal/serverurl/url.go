@@ -40,15 +40,24 @@ type URL struct {
 	// Default: the client library's way.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
+	// Tap and Sent let tools count requests, which TLS hides from Dial. On Redis, Tap wraps each
+	// connection of Dial, above TLS. On etcd, Sent is called for each message. Default: none.
+	Tap  func(net.Conn) net.Conn
+	Sent func()
+
 	params map[string]string // none is empty
+	source source
 }
 
 const maxLength = 16 << 10
 
 // Parse parses a URL, and reads the files that it names.
-func Parse(text string) (*URL, error) {
-	u, err := parse(text)
+func Parse(text string) (*URL, error) { return source{[]byte(text), map[string][]byte{}}.parse() }
+
+func (s source) parse() (*URL, error) {
+	u, err := parse(string(s.Text))
 	if err == nil {
+		u.source = s
 		err = u.readFiles()
 	}
 	if err != nil {

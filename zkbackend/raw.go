@@ -1,0 +1,9 @@
+package zkbackend
+
+import "example.com/distlock/internal/admin"
+
+var _ admin.Raw[Options] = (*backend)(nil)
+
+// Raw implements admin.Raw. Only sessions have connections, so it returns the options, with their
+// defaults.
+func (b *backend) Raw() (Options, string) { return b.opts, b.layout.root + "/" }
