@@ -8,7 +8,6 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
 )
 
 // BenchmarkLock measures Lock and Unlock on every backend. It starts its own servers, with
@@ -21,7 +20,7 @@ import (
 func BenchmarkLock(b *testing.B) {
 	for _, backend := range Backends {
 		b.Run("backend="+backend, func(b *testing.B) {
-			s := &target{backend: backend, store: memserver.NewStore()}
+			s := inMemory()
 			if backend != "memory" {
 				s = serve(b, backend)
 			}
@@ -46,12 +45,12 @@ type harness struct{ s *target }
 
 func (h harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
-	c, err := h.s.dial(append([]distlock.Option{distlock.WithTTL(10 * time.Second)}, opts...)...)
+	c, err := h.s.dial(t.Context(), append([]distlock.Option{distlock.WithTTL(10 * time.Second)}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() }) // no lock is held at this point
-	return c.Client
+	return c
 }
 
 func (h harness) Capabilities() driver.Capabilities {

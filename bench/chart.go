@@ -73,23 +73,43 @@ var chartColors = map[string]chart.Color{
 	"redis": chart.Vermillion, "redlock": chart.Purple, "zookeeper": chart.Green, "etcd": chart.Blue,
 }
 
-func chartStyle(backend string) chart.Style { return chart.Style{Color: chartColors[backend]} }
+// chartStyle returns the style of a column. The first column of a backend has that backend's color, and
+// the others take spare ones.
+func (r *Report) chartStyle(column *Result) chart.Style {
+	spare := []chart.Color{chart.Black, chart.Orange, chart.Gray, chart.Purple, chart.Green, chart.Blue, chart.Vermillion}
+	spare = slices.DeleteFunc(spare, func(c chart.Color) bool {
+		return slices.ContainsFunc(r.Results, func(res *Result) bool { return chartColors[res.Backend] == c })
+	})
+	seen := map[string]bool{}
+	for _, res := range r.Results {
+		color := chartColors[res.Backend]
+		if seen[res.Backend] && len(spare) > 0 {
+			color, spare = spare[0], spare[1:]
+		}
+		if seen[res.Backend] = true; res == column {
+			return chart.Style{Color: color}
+		}
+	}
+	return chart.Style{}
+}
 
 // A chartLock is a backend with one of the two locks that are measured on it: this library's,
 // or the plain recipe.
 type chartLock struct {
 	result  *Result
+	color   chart.Color
 	plain   bool
 	loads   [4]Outcome[Load] // by the number of callers
 	hot     Outcome[Load]
 	latency Latencies
 }
 
-// chartLocks returns the locks of the backend.
-func (r *Result) chartLocks() []chartLock {
-	locks := []chartLock{{r, false, [...]Outcome[Load]{r.Alone, r.Few, r.Many, r.Most}, r.Hot, r.Latency}}
-	if p := r.Plain; r.Backend != "memory" {
-		locks = append(locks, chartLock{r, true, [...]Outcome[Load]{p.Alone, p.Few, p.Many, p.Most}, p.Hot, p.Latency})
+// chartLocksOf returns the locks of a backend.
+func (r *Report) chartLocksOf(res *Result) []chartLock {
+	color := r.chartStyle(res).Color
+	locks := []chartLock{{res, color, false, [...]Outcome[Load]{res.Alone, res.Few, res.Many, res.Most}, res.Hot, res.Latency}}
+	if p := res.Plain; res.Backend != "memory" {
+		locks = append(locks, chartLock{res, color, true, [...]Outcome[Load]{p.Alone, p.Few, p.Many, p.Most}, p.Hot, p.Latency})
 	}
 	return locks
 }
@@ -98,21 +118,21 @@ func (r *Result) chartLocks() []chartLock {
 func (r *Report) chartLocks() []chartLock {
 	var all []chartLock
 	for _, res := range r.Results {
-		all = append(all, res.chartLocks()...)
+		all = append(all, r.chartLocksOf(res)...)
 	}
 	return all
 }
 
 func (l chartLock) style() chart.Style {
-	return chart.Style{Color: chartColors[l.result.Backend], Hollow: l.plain}
+	return chart.Style{Color: l.color, Hollow: l.plain}
 }
 
 // name names the backend and the lock.
 func (l chartLock) name() string {
 	if l.plain {
-		return title(l.result.Backend) + ", plain"
+		return l.result.title() + ", plain"
 	}
-	return title(l.result.Backend)
+	return l.result.title()
 }
 
 // kind names the lock without its backend.
@@ -166,10 +186,10 @@ func (r *Report) chartKeys(charts ...chart.Lines) []chart.Key {
 	var keys []chart.Key
 	plain := false
 	for _, res := range r.Results {
-		solid := chartStyle(res.Backend)
+		solid := r.chartStyle(res)
 		dashed := drawn(chart.Style{Color: solid.Color, Hollow: true})
 		if plain = plain || dashed; dashed || drawn(solid) {
-			keys = append(keys, chart.Key{Style: solid, Label: title(res.Backend)})
+			keys = append(keys, chart.Key{Style: solid, Label: res.title()})
 		}
 	}
 	if plain {

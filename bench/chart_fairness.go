@@ -66,8 +66,8 @@ func (r *Report) waitFigure() chartFigure {
 func (r *Report) contendedRows(f *chartFigure, read func(Load) (row chart.Row, cells []string)) []chart.Group {
 	var groups []chart.Group
 	for _, res := range r.Results {
-		group := chart.Group{Heading: title(res.Backend)}
-		for _, l := range res.chartLocks() {
+		group := chart.Group{Heading: res.title()}
+		for _, l := range r.chartLocksOf(res) {
 			if why := whyNotDrawn(res, l.hot, l.hot.Value.Violations); why != "" {
 				f.omit(l.name(), why)
 				continue

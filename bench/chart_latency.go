@@ -63,7 +63,7 @@ func (r *Report) roundTripFigure() (chartFigure, chart.Lines) {
 			reading := l.latencyReading(o, c.X.Ticks[i], o.Value.Acquire.P50)
 			if i > 0 && reading.whyNot == "" {
 				delayed = true
-				if name := title(l.result.Backend); o.Value.Members && !slices.Contains(members, name) {
+				if name := l.result.title(); o.Value.Members && !slices.Contains(members, name) {
 					members = append(members, name)
 				}
 			}

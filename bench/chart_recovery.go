@@ -20,7 +20,7 @@ func (r *Report) recoveryFigures() []chartFigure {
 	}
 	a := r.recoveryRows(&killed, func(res *Result) Outcome[Recovery] {
 		if res.Servers == 1 && whyNotDrawn(res, res.Killed, res.Killed.Value.Violations) == "" {
-			killed.Notes = append(killed.Notes, title(res.Backend)+" has only one server, which was restarted at once.")
+			killed.Notes = append(killed.Notes, res.title()+" has only one server, which was restarted at once.")
 		}
 		return res.Killed
 	})
@@ -44,7 +44,7 @@ func (r *Report) recoveryRows(f *chartFigure, of func(*Result) Outcome[Recovery]
 		c.Groups = append(c.Groups, chart.Group{Heading: call})
 	}
 	for _, res := range r.Results {
-		o, name := of(res), title(res.Backend)
+		o, name := of(res), res.title()
 		if why := whyNoFault(res, o, o.Value.Violations); why != "" {
 			f.omit(name, why)
 			continue
@@ -65,7 +65,7 @@ func (r *Report) recoveryRows(f *chartFigure, of func(*Result) Outcome[Recovery]
 			if slowest <= 0 {
 				f.omit(fmt.Sprintf("%s (%s)", name, f.Columns[i]), chartZero)
 			}
-			row := chart.Row{Style: chartStyle(res.Backend), Label: name, Value: dur(slowest),
+			row := chart.Row{Style: r.chartStyle(res), Label: name, Value: dur(slowest),
 				Markers: []float64{float64(slowest)}, Thin: chartTimes(time.Nanosecond, times...)}
 			c.Groups[i].Rows = append(c.Groups[i].Rows, row)
 			values.Cells = append(values.Cells, row.Value)
@@ -85,7 +85,7 @@ func (r *Report) crashFigure() chartFigure {
 	var rows []chart.Row
 	var ttls []time.Duration
 	for _, res := range r.Results {
-		v, name := res.Crash.Value, title(res.Backend)
+		v, name := res.Crash.Value, res.title()
 		why := whyNoFault(res, res.Crash, v.Violations)
 		if why == "" && (len(v.Samples) == 0 || v.TTL <= 0) {
 			why = chartNoSamples
@@ -95,7 +95,7 @@ func (r *Report) crashFigure() chartFigure {
 			continue
 		}
 		ttls = append(ttls, v.TTL)
-		rows = append(rows, chartSampleRow(chartStyle(res.Backend), name, v.Samples, v.TTL))
+		rows = append(rows, chartSampleRow(r.chartStyle(res), name, v.Samples, v.TTL))
 		f.Values = append(f.Values, chartValues{name, []string{
 			dur(slices.Min(v.Samples)), dur(chartMedian(v.Samples)), dur(slices.Max(v.Samples)), dur(v.TTL)}})
 	}
@@ -113,7 +113,7 @@ func (r *Report) partitionFigure() chartFigure {
 	var groups []chart.Group
 	var ttls []time.Duration
 	for _, res := range r.Results {
-		v, name := res.Partition.Value, title(res.Backend)
+		v, name := res.Partition.Value, res.title()
 		why := whyNoFault(res, res.Partition, v.Violations)
 		if why == "" && (len(v.Told) == 0 || len(v.Told) != len(v.Rival) || v.TTL <= 0) {
 			why = chartNoSamples
@@ -127,7 +127,7 @@ func (r *Report) partitionFigure() chartFigure {
 		if margin < 0 {
 			heading, cell = name+": two holders for "+dur(-margin), "−"+dur(-margin)
 		}
-		filled := chartStyle(res.Backend)
+		filled := r.chartStyle(res)
 		told := chartSampleRow(chart.Style{Color: filled.Color, Hollow: true}, "holder told", v.Told, v.TTL)
 		rival := chartSampleRow(filled, "rival in", v.Rival, v.TTL)
 		ttls = append(ttls, v.TTL)

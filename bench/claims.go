@@ -60,9 +60,10 @@ var textbookRows = []dimension{
 		},
 	},
 	{
-		name:   "acquire latency",
-		how:    "median time to acquire a free lock in an open loop, on loopback and with 1 and 5 ms added to each round trip, also between the servers; the verdict is for 2 ms",
-		claims: map[string]string{"redis": "1–3 ms (elsewhere: 1 ms)", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
+		name:     "acquire latency",
+		how:      "median time to acquire a free lock in an open loop, on loopback and with 1 and 5 ms added to each round trip, also between the servers; the verdict is for 2 ms",
+		howGiven: "median time to acquire a free lock in an open loop, as the network is, and with 1 and 5 ms added to each round trip between client and servers",
+		claims:   map[string]string{"redis": "1–3 ms (elsewhere: 1 ms)", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
 		cell: func(r *Result, _ *comparison) Cell {
 			return outcome(r, r.Latency.Direct, nil, func(Latency) Cell {
 				c := judgeLatency(r)
@@ -238,6 +239,8 @@ func (c *comparison) judgeThroughput(r *Result, l Load) Cell {
 	claim, ok := qpsClaims[r.Backend]
 	ratio := c.redisOverZooKeeper()
 	switch {
+	case r.given():
+		return unknownMachines
 	case r.Backend == "etcd":
 		return c.middle(r)
 	case !ok:
@@ -274,6 +277,9 @@ func judgeLatency(r *Result) Cell {
 	claim, ok := latencyClaims[r.Backend]
 	if !ok {
 		return Cell{}
+	}
+	if r.given() {
+		return unknownMachines
 	}
 	l := r.Plain.Latency
 	return outcome(r, l.Near, nil, func(near Latency) Cell {

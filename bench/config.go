@@ -2,6 +2,7 @@ package bench
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -40,6 +41,11 @@ const (
 	hotContenders  = 8
 )
 
+const (
+	defaultTTL = 10 * time.Second
+	maxColumns = 7 // the charts have no more colors
+)
+
 // Config configures Run.
 type Config struct {
 	Backends  []string      // names of backends; default: Default
@@ -50,6 +56,11 @@ type Config struct {
 	CrashTTL  time.Duration // TTL of the locks in the workloads crash, partition and failover; default 3 s
 	Crashes   int           // holders to kill and to cut off, for each backend; default 5
 	Provider  string        // auto, containers, processes or external servers; default $DISTLOCK_TESTBED, or auto
+
+	// Servers has up to seven URLs, as distlock.Open takes them. Run then starts no servers, and
+	// makes a column for each URL. It excludes Backends, Provider, and the workloads that kill
+	// servers. Default: none.
+	Servers []string
 
 	Progress io.Writer // receives the progress; default: none
 
@@ -80,6 +91,9 @@ func (cfg Config) withDefaults() (Config, error) {
 		*list = names
 		return nil
 	}
+	if err := cfg.conflict(); err != nil {
+		return cfg, err
+	}
 	if err := fill(&cfg.Backends, Default, Backends, "backend"); err != nil {
 		return cfg, err
 	}
@@ -87,8 +101,15 @@ func (cfg Config) withDefaults() (Config, error) {
 	for _, w := range Workloads {
 		workloads = append(workloads, w.Name)
 	}
-	if err := fill(&cfg.Workloads, workloads, workloads, "workload"); err != nil {
+	standard := workloads
+	if len(cfg.Servers) > 0 {
+		standard = slices.DeleteFunc(slices.Clone(workloads), killsServers)
+	}
+	if err := fill(&cfg.Workloads, standard, workloads, "workload"); err != nil {
 		return cfg, err
+	}
+	if i := slices.IndexFunc(cfg.Workloads, killsServers); i >= 0 && len(cfg.Servers) > 0 {
+		return cfg, fmt.Errorf("the workload %s kills servers, so it cannot run with -server; choose from %s", cfg.Workloads[i], strings.Join(standard, ", "))
 	}
 	for _, d := range []struct {
 		value    *time.Duration
@@ -96,7 +117,7 @@ func (cfg Config) withDefaults() (Config, error) {
 		name     string
 	}{
 		{&cfg.Duration, 3 * time.Second, "duration"},
-		{&cfg.TTL, 10 * time.Second, "TTL"},
+		{&cfg.TTL, defaultTTL, "TTL"},
 		{&cfg.CrashTTL, 3 * time.Second, "TTL of the crash workload"},
 		{&cfg.callLimit, 10 * time.Second, "limit of a call"},
 	} {
@@ -119,6 +140,23 @@ func (cfg Config) withDefaults() (Config, error) {
 		cfg.Hold, err = holderCommand()
 	}
 	return cfg, err
+}
+
+func (cfg Config) conflict() error {
+	switch {
+	case len(cfg.Servers) == 0:
+	case len(cfg.Backends) > 0:
+		return errors.New("-server and -backends exclude each other: each URL names its backend")
+	case cfg.Provider != "":
+		return errors.New("-server and -provider exclude each other: with -server, no servers are started")
+	case len(cfg.Servers) > maxColumns:
+		return fmt.Errorf("%d servers do not fit into one report; the limit is %d", len(cfg.Servers), maxColumns)
+	}
+	return nil
+}
+
+func killsServers(workload string) bool {
+	return workload == "recovery" || workload == "failover" || workload == "loss"
 }
 
 func (cfg Config) runs(workload string) bool { return slices.Contains(cfg.Workloads, workload) }

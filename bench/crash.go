@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/serverurl"
 )
 
 // Crash reports how long a waiter had to wait for a lock after the process that held it
@@ -35,33 +36,49 @@ func (c Crash) ofTTL() float64 { return float64(c.median()) / float64(c.TTL) }
 
 // crashes kills n processes that each hold a different lock. The result depends on the
 // time between the last renewal and the kill, so the kills are spread evenly over the
-// renewal interval. All n run at the same time: the measured times are so long that this
+// renewal interval. Several run at the same time: the measured times are so long that this
 // does not distort them.
 func crashes(ctx context.Context, t *target, holder []string, ttl time.Duration, n int) (Crash, error) {
+	ttl, err := t.granted(ctx, ttl)
 	res := Crash{TTL: ttl}
-	var (
-		mu   sync.Mutex
-		wg   sync.WaitGroup
-		errs []error
-	)
-	for i, name := range numbered("crash", n) {
+	if err != nil {
+		return res, err
+	}
+	var mu sync.Mutex
+	err = eachHolder("crash", n, func(i int, name string) error {
+		d, violation, err := crash(ctx, t, holder, name, ttl, phase(ttl, i, n))
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case violation != "":
+			res.Violations = append(res.Violations, violation)
+		case err == nil:
+			res.Samples = append(res.Samples, d)
+		}
+		return err
+	})
+	slices.Sort(res.Samples)
+	return res, err
+}
+
+// holdersAtOnce limits the holders that are killed or cut off at the same time. Each has a rival, and a
+// default ZooKeeper allows 60 connections from one address.
+const holdersAtOnce = 10
+
+// eachHolder calls f concurrently for n names, and joins the errors.
+func eachHolder(prefix string, n int, f func(i int, name string) error) error {
+	errs := make([]error, n)
+	running := make(chan struct{}, holdersAtOnce)
+	var wg sync.WaitGroup
+	for i, name := range numbered(prefix, n) {
+		running <- struct{}{}
 		wg.Go(func() {
-			d, violation, err := crash(ctx, t, holder, name, ttl, phase(ttl, i, n))
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case violation != "":
-				res.Violations = append(res.Violations, violation)
-			case err != nil:
-				errs = append(errs, err)
-			default:
-				res.Samples = append(res.Samples, d)
-			}
+			errs[i] = f(i, name)
+			<-running
 		})
 	}
 	wg.Wait()
-	slices.Sort(res.Samples)
-	return res, errors.Join(errs...)
+	return errors.Join(errs...)
 }
 
 func crash(ctx context.Context, t *target, holder []string, name string, ttl, phase time.Duration) (took time.Duration, violation string, err error) {
@@ -74,7 +91,7 @@ func crash(ctx context.Context, t *target, holder []string, name string, ttl, ph
 	}
 	defer child.kill()
 
-	waiter, err := t.dial(distlock.WithTTL(ttl))
+	waiter, err := t.dial(ctx, distlock.WithTTL(ttl))
 	if err != nil {
 		return 0, "", err
 	}
@@ -124,8 +141,7 @@ type holderProcess struct {
 // startHolder starts a child process that runs HoldMain, and returns when the child holds
 // the lock called name.
 func startHolder(ctx context.Context, t *target, command []string, name string, ttl time.Duration) (*holderProcess, error) {
-	args := append(slices.Clone(command[1:]),
-		"-backend", t.backend, "-addrs", strings.Join(t.addrs, ","), "-name", name, "-ttl", ttl.String())
+	args := append(slices.Clone(command[1:]), "-name", name, "-ttl", ttl.String())
 	cmd := exec.CommandContext(ctx, command[0], args...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
@@ -145,6 +161,7 @@ func startHolder(ctx context.Context, t *target, command []string, name string, 
 		_ = cmd.Wait() // returns the expected error "signal: killed"
 		_ = stdin.Close()
 	})}
+	_ = t.url.Send(stdin) // other users could see arguments; if this fails, so does the read
 	line, readErr := bufio.NewReader(stdout).ReadString('\n')
 	tok, err := strconv.ParseUint(strings.TrimSpace(strings.TrimPrefix(line, "held ")), 10, 64)
 	if err = cmp.Or(readErr, err); err != nil {
@@ -157,7 +174,8 @@ func startHolder(ctx context.Context, t *target, command []string, name string, 
 
 // HoldMain is the main function of the process that the crash workload kills. It acquires
 // a lock, prints "held" and the token, and renews the lock until it is killed or in is
-// closed. That happens when its parent dies. It never releases the lock.
+// closed. That happens when its parent dies. It never releases the lock. Unless args name the
+// servers, it reads their URL from in.
 func HoldMain(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
 	flags := flag.NewFlagSet("hold", flag.ContinueOnError)
 	var (
@@ -169,8 +187,14 @@ func HoldMain(ctx context.Context, args []string, in io.Reader, out io.Writer) e
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	t := &target{backend: *backend, addrs: strings.Split(*addrs, ",")}
-	c, err := t.dial(distlock.WithTTL(*ttl))
+	u, err := serverurl.Parse(*backend + "://" + *addrs)
+	if *addrs == "" {
+		u, err = serverurl.Receive(in)
+	}
+	if err != nil {
+		return err
+	}
+	c, err := newTarget(u).dial(ctx, distlock.WithTTL(*ttl))
 	if err != nil {
 		return err
 	}

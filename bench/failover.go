@@ -4,18 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"example.com/distlock"
+	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/internal/testbed"
-	"example.com/distlock/redisbackend"
 )
 
 // Failover reports what happened to locks that a Redis primary granted and had not copied to
@@ -40,23 +37,20 @@ func failover(ctx context.Context, primary, replica *testbed.Server, ttl time.Du
 	defer wg.Wait()
 	defer cancel()
 
+	t, err := targetOf("redis", []*testbed.Server{primary})
+	if err != nil {
+		return res, err
+	}
 	var promoted atomic.Bool
-	connect := func(follows bool) (*conn, error) {
-		r := redis.NewClient(&redis.Options{
-			Addr: primary.Addr(), ContextTimeoutEnabled: true,
-			Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+	connect := func(follows bool) (*distlock.Client, error) {
+		return t.variant(func(u *serverurl.URL) {
+			u.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				if follows && promoted.Load() { // as Sentinel or a DNS name would tell it
 					addr = replica.Addr()
 				}
-				return new(net.Dialer).DialContext(ctx, network, addr)
-			},
-		})
-		c, err := redisbackend.New(r, nil, distlock.WithTTL(ttl), distlock.WithReleaseTimeout(100*time.Millisecond),
-			distlock.WithLogger(slog.New(slog.DiscardHandler)))
-		if err != nil {
-			return nil, errors.Join(err, r.Close())
-		}
-		return &conn{c, []func() error{r.Close}}, nil
+				return t.url.Dial(ctx, network, addr)
+			}
+		}).dial(ctx, distlock.WithTTL(ttl), distlock.WithReleaseTimeout(100*time.Millisecond))
 	}
 
 	type holder struct {

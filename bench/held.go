@@ -72,7 +72,7 @@ func heldServers(ctx context.Context, backend string, f func(*target) error) (er
 		return err
 	}
 	// The first lock makes the servers load scripts and classes, which is no cost of each lock.
-	c, err := t.dial()
+	c, err := t.dial(ctx)
 	if err != nil {
 		return err
 	}
@@ -104,12 +104,12 @@ func holdMany(ctx context.Context, t *target, size heldGauge, names []string, ho
 	}
 	locks := make([]*distlock.Lock, len(names))
 	heap, goroutines := liveHeap(), runtime.NumGoroutine()
-	c, err := t.dial()
+	c, err := t.dial(ctx)
 	if err != nil {
 		return cost, err
 	}
 	defer c.Close()
-	cost.locking, err = t.measure(ctx, func() error {
+	cost.locking, err = t.measure(func() error {
 		return forEach(ctx, len(names), func(ctx context.Context, i int) (err error) {
 			locks[i], err = c.Lock(ctx, names[i], distlock.WithWait(time.Minute))
 			return err
@@ -118,7 +118,7 @@ func holdMany(ctx context.Context, t *target, size heldGauge, names []string, ho
 	if err != nil {
 		return cost, err
 	}
-	if cost.holding, err = t.measure(ctx, hold); err != nil {
+	if cost.holding, err = t.measure(hold); err != nil {
 		return cost, err
 	}
 	cost.heap, cost.goroutines = (liveHeap()-heap)/len(names), runtime.NumGoroutine()-goroutines
@@ -136,22 +136,21 @@ func holdMany(ctx context.Context, t *target, size heldGauge, names []string, ho
 	if notTaken != nil {
 		return cost, notTaken
 	}
-	if cost.closing, err = t.measure(ctx, c.Client.Close); err != nil {
+	if cost.closing, err = t.measure(c.Close); err != nil {
 		return cost, err
 	}
-	_ = c.Close() // the buffers of its connections are no cost of the names
 	left, err := size(ctx)
 	if err != nil {
 		return cost, err
 	}
 	cost.held, cost.released = full.growth(empty, len(names)), left.growth(empty, len(names))
-	cost.checking, err = t.measure(ctx, func() error { return t.expect(ctx, names, false) })
+	cost.checking, err = t.measure(func() error { return t.expect(ctx, names, false) })
 	return cost, err
 }
 
 // expect checks with a new client that all names are taken, or that all are free.
 func (t *target) expect(ctx context.Context, names []string, taken bool) error {
-	c, err := t.dial()
+	c, err := t.dial(ctx)
 	if err != nil {
 		return err
 	}
@@ -179,7 +178,7 @@ func (t *target) expect(ctx context.Context, names []string, taken bool) error {
 // isFree reports whether a name is free. It prefers Inspect, since on Redlock TryLock also fails
 // after a split vote. But on ZooKeeper, each Inspect would open a session. There c takes the lock,
 // and keeps it until it is closed.
-func (t *target) isFree(ctx context.Context, c *conn, name string) (bool, error) {
+func (t *target) isFree(ctx context.Context, c *distlock.Client, name string) (bool, error) {
 	if t.backend != "zookeeper" {
 		info, err := c.Inspect(ctx, name)
 		return !info.Held, err
@@ -225,22 +224,17 @@ type usage struct {
 }
 
 // measure calls f and returns what this process and the servers have used meanwhile.
-func (t *target) measure(ctx context.Context, f func() error) (u usage, err error) {
-	before, err := t.requests(ctx)
-	if err != nil {
-		return u, err
-	}
-	pipelined := t.pipelined.Load()
+func (t *target) measure(f func() error) (u usage, err error) {
+	before, pipelined := t.requests(), t.pipelined.Load()
 	client, server, start := testbed.ProcessCPU(os.Getpid()), testbed.ServerCPU(t.servers), time.Now()
 	if err := f(); err != nil {
 		return u, err
 	}
 	u.took = time.Since(start)
 	u.clientCPU, u.serverCPU = testbed.ProcessCPU(os.Getpid())-client, testbed.ServerCPU(t.servers)-server
-	after, err := t.requests(ctx)
-	u.requests = after - before
+	u.requests = t.requests() - before
 	u.roundTrips = u.requests - (t.pipelined.Load() - pipelined)
-	return u, err
+	return u, nil
 }
 
 func (u usage) perSecond(n int64) string { return count(float64(n) / u.took.Seconds()) }

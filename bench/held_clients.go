@@ -30,10 +30,10 @@ func heldClients(ctx context.Context, t *target, size heldGauge, names []string,
 	if err != nil {
 		return cost, err
 	}
-	if cost.idle, err = t.measure(ctx, idle); err != nil {
+	if cost.idle, err = t.measure(idle); err != nil {
 		return cost, err
 	}
-	conns, _, err := t.dialAll(len(names))
+	conns, _, err := t.dialAll(ctx, len(names))
 	if err != nil {
 		return cost, err
 	}
@@ -51,7 +51,7 @@ func heldClients(ctx context.Context, t *target, size heldGauge, names []string,
 			return cost, err
 		}
 	}
-	if cost.holding, err = t.measure(ctx, hold); err != nil {
+	if cost.holding, err = t.measure(hold); err != nil {
 		return cost, err
 	}
 	after, err := size(ctx)

@@ -16,6 +16,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"example.com/distlock/internal/testbed"
 )
 
@@ -69,7 +71,7 @@ func (t *target) heldServerSize(ctx context.Context, server *testbed.Server) (s 
 	s = heldSize{math.NaN(), math.NaN(), heldSockets(server.PID())}
 	switch t.backend {
 	case "redis", "redlock":
-		s.memory, err = t.heldRedisMemory(ctx, server.Addr())
+		s.memory, err = heldRedisMemory(ctx, server.Addr())
 	case "zookeeper":
 		s.memory, err = heldJavaMemory(ctx, server.PID())
 	case "etcd":
@@ -96,8 +98,8 @@ func heldSockets(pid int) (n float64) {
 }
 
 // heldRedisMemory returns the bytes that Redis has allocated, including the buffers of connections.
-func (t *target) heldRedisMemory(ctx context.Context, addr string) (float64, error) {
-	c := t.redis(addr)
+func heldRedisMemory(ctx context.Context, addr string) (float64, error) {
+	c := redis.NewClient(&redis.Options{Addr: addr})
 	defer c.Close()
 	info, err := c.Info(ctx, "memory").Result()
 	if err != nil {

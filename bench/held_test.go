@@ -55,7 +55,7 @@ func TestHoldManyFails(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := &target{backend: "memory", store: memserver.NewStore()}
+				s := inMemory()
 				_, err := holdMany(t.Context(), s, s.heldSize, numbered("n", 3), func() error { test.fault(s.store); return nil })
 				if err == nil || !strings.Contains(err.Error(), test.want) {
 					t.Errorf("got %v, want an error with %q", err, test.want)
@@ -97,7 +97,7 @@ func heldReadings(memory ...float64) heldGauge {
 
 func TestHeldGrowth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, nothing := &target{backend: "memory", store: memserver.NewStore()}, func() error { return nil }
+		s, nothing := inMemory(), func() error { return nil }
 		cost, err := holdMany(t.Context(), s, heldReadings(1000, 1400, 1040), numbered("n", 4), nothing)
 		if err != nil || cost.held.memory != 100 || cost.released.memory != 10 {
 			t.Errorf("%v bytes per held lock and %v per released name, want 100 and 10; error: %v", cost.held.memory, cost.released.memory, err)
@@ -111,7 +111,7 @@ func TestHeldGrowth(t *testing.T) {
 
 func TestHeldClientsNoticeALoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &target{backend: "memory", store: memserver.NewStore()}
+		s := inMemory()
 		_, err := heldClients(t.Context(), s, s.heldSize, numbered("n", 3), func() error { return nil }, func() error {
 			s.store.Expire("n-1")
 			return sleep(t.Context(), 11*time.Second) // until after the next renewal
@@ -161,8 +161,12 @@ func TestHeldEtcdMemory(t *testing.T) {
 
 func TestPipelineIsOneRoundTrip(t *testing.T) {
 	s, ctx := serve(t, "redis"), t.Context()
-	c := s.redis(s.addrs[0])
-	defer c.Close()
+	nodes, err := openRaw[redisNodes](ctx, s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nodes.close()
+	c := nodes.client[0]
 	send := func() error {
 		_, err := c.Pipelined(ctx, func(p redis.Pipeliner) error {
 			for range 100 {
@@ -175,7 +179,7 @@ func TestPipelineIsOneRoundTrip(t *testing.T) {
 	if err := send(); err != nil { // opens the connections
 		t.Fatal(err)
 	}
-	u, err := s.measure(ctx, send)
+	u, err := s.measure(send)
 	if err != nil || u.requests != 101 || u.roundTrips != 2 {
 		t.Errorf("%d requests in %d round trips, want 101 in 2; error: %v", u.requests, u.roundTrips, err)
 	}

@@ -64,8 +64,8 @@ func (r *Report) htmlPage() htmlPage {
 		Setup:   r.htmlSetup(),
 		Problem: r.Err(),
 
-		Textbook: newHTMLTable(r.Table[:split]),
-		More:     newHTMLTable(r.Table[split:]),
+		Textbook: r.newHTMLTable(r.Table[:split]),
+		More:     r.newHTMLTable(r.Table[split:]),
 
 		Throughput:     throughput,
 		ThroughputKeys: r.chartKeys(rates),
@@ -84,6 +84,8 @@ func (r *Report) htmlSetup() string {
 	s := r.Setup
 	parts := []string{strings.TrimSpace("distlock " + s.Revision), s.Date.Format("2 January 2006"), fmt.Sprintf("%d cores, %s", s.Cores, s.CPU)}
 	switch {
+	case r.given():
+		parts = append(parts, "external servers")
 	case slices.ContainsFunc(r.Results, func(res *Result) bool { return res.Servers > 0 && !res.Loopback }):
 		parts = append(parts, "servers over the network")
 	case slices.ContainsFunc(r.Results, func(res *Result) bool { return res.Servers > 0 }):

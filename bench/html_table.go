@@ -34,23 +34,24 @@ type htmlPart struct {
 	Phrases []string
 }
 
-func newHTMLTable(rows []Row) htmlTable {
+func (r *Report) newHTMLTable(rows []Row) htmlTable {
 	var t htmlTable
 	for i, row := range rows {
 		out := htmlRow{Dimension: row.Dimension, How: htmlUnbroken(row.How)}
-		for _, c := range row.Cells {
+		for j, c := range row.Cells {
+			res := r.Results[j]
 			if i == 0 {
-				t.Backends = append(t.Backends, chart.Key{Style: chartStyle(c.Backend), Label: title(c.Backend)})
+				t.Backends = append(t.Backends, chart.Key{Style: r.chartStyle(res), Label: res.title()})
 			}
-			out.Cells = append(out.Cells, newHTMLCell(c))
+			out.Cells = append(out.Cells, newHTMLCell(c, res.title()))
 		}
 		t.Rows = append(t.Rows, out)
 	}
 	return t
 }
 
-func newHTMLCell(c Cell) htmlCell {
-	out := htmlCell{Backend: title(c.Backend), Claim: htmlUnbroken(c.Claim)}
+func newHTMLCell(c Cell, column string) htmlCell {
+	out := htmlCell{Backend: column, Claim: htmlUnbroken(c.Claim)}
 	for line := range strings.Lines(htmlUnbroken(c.Figure)) {
 		var part htmlPart
 		if lock, rest, ok := strings.Cut(line, ": "); ok && (lock == "distlock" || lock == "plain recipe") {

@@ -58,8 +58,9 @@ var impliedRows = []dimension{
 		},
 	},
 	{
-		name: "latency percentiles",
-		how:  "time to acquire a free lock in an open loop on loopback, counted from the intended start of the call",
+		name:     "latency percentiles",
+		how:      "time to acquire a free lock in an open loop on loopback, counted from the intended start of the call",
+		howGiven: "time to acquire a free lock in an open loop, counted from the intended start of the call",
 		cell: func(r *Result, _ *comparison) Cell {
 			return outcome(r, r.Latency.Direct, nil, func(l Latency) Cell {
 				return Cell{Figure: both(percentiles(r.Plain.Latency.Direct), percentiles(r.Latency.Direct)) +
@@ -112,6 +113,12 @@ var impliedRows = []dimension{
 				}
 				c := Cell{Figure: fmt.Sprintf("%.1f requests/cycle", l.RequestsPerCycle)}
 				redis, zk := all.results["redis"], all.results["zookeeper"]
+				switch r.Backend { // it may not be the first of its backend
+				case "redis":
+					redis = r
+				case "zookeeper":
+					zk = r
+				}
 				if redis == nil || zk == nil || redis.Hot.Value.RequestsPerCycle == 0 || zk.Hot.Value.RequestsPerCycle == 0 {
 					c.Verdict, c.Reason = NotMeasured, "needs Redis and ZooKeeper in the same run"
 					return c
@@ -175,7 +182,7 @@ var impliedRows = []dimension{
 		name: "server paused",
 		how:  "as above, but the server is paused: its connections stay open, but it does not reply, as if its machine had lost power or its network",
 		cell: func(r *Result, _ *comparison) Cell {
-			if r.Servers == 1 {
+			if r.Servers == 1 && !r.given() {
 				return Cell{Figure: "no other server", Verdict: NotComparable, Reason: errOnlyServer.Error()}
 			}
 			return ofRecovery(r, r.Silent, recoveryTimes)
@@ -215,8 +222,11 @@ var impliedRows = []dimension{
 			if r.Servers == 0 {
 				return Cell{Figure: "none", Verdict: NotComparable, Reason: "it needs no server"}
 			}
-			return Cell{Figure: fmt.Sprintf("%d × %s", r.Servers, cmp.Or(r.Version, "unknown version")),
-				Verdict: NotComparable, Reason: "which servers are already deployed differs between organizations"}
+			figure := orUnknown(r.Version)
+			if !r.given() { // a URL need not name all servers
+				figure = fmt.Sprintf("%d × %s", r.Servers, figure)
+			}
+			return Cell{Figure: figure, Verdict: NotComparable, Reason: "which servers are already deployed differs between organizations"}
 		},
 	},
 }

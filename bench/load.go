@@ -18,12 +18,12 @@ import (
 // rate.
 type load struct {
 	contenders int
-	lockers    []lockFunc    // contender i uses lockers[i%len]
-	names      []string      // contender i uses names[i%len]
-	warmup     time.Duration // time before the measurement
-	duration   time.Duration // time of the measurement
-	opTimeout  time.Duration // limit of each Lock and each Unlock
-	requests   func(context.Context) (int64, error)
+	lockers    []lockFunc        // contender i uses lockers[i%len]
+	names      []string          // contender i uses names[i%len]
+	warmup     time.Duration     // time before the measurement
+	duration   time.Duration     // time of the measurement
+	opTimeout  time.Duration     // limit of each Lock and each Unlock
+	requests   func() int64      // default: they are not counted
 	servers    []*testbed.Server // whose CPU time is measured
 	whileHeld  func()            // called by each holder between Lock and Unlock; default runtime.Gosched
 }
@@ -136,7 +136,7 @@ func (l load) measure(ctx context.Context, clock *window, contenders []*contende
 	if err := l.warmUp(ctx, contenders); err != nil {
 		return m, err
 	}
-	before, countErr := l.count(ctx)
+	before := l.count()
 	cpu := readCPU(l.servers)
 	start := clock.open()
 	if err := sleep(ctx, l.duration); err != nil {
@@ -152,9 +152,7 @@ func (l load) measure(ctx context.Context, clock *window, contenders []*contende
 	}
 	m.elapsed = clock.close().Sub(start)
 	m.cores = readCPU(l.servers).cores(cpu, m.elapsed)
-	if after, err := l.count(ctx); countErr == nil && err == nil {
-		m.requests = after - before
-	}
+	m.requests = l.count() - before
 	return m, nil
 }
 
@@ -172,13 +170,11 @@ func (l load) warmUp(ctx context.Context, contenders []*contender) error {
 	return sleep(ctx, l.warmup)
 }
 
-var errNoCount = errors.New("requests of this backend are not counted")
-
-func (l load) count(ctx context.Context) (int64, error) {
+func (l load) count() int64 {
 	if l.requests == nil {
-		return 0, errNoCount
+		return 0
 	}
-	return l.requests(ctx)
+	return l.requests()
 }
 
 // sleep waits for d. If ctx ends earlier, it returns the cause.

@@ -262,12 +262,12 @@ func TestLateUnlockFailureIsReported(t *testing.T) {
 	// holder has made the server fail.
 	over, failing := make(chan struct{}), make(chan struct{})
 	counted := 0
-	l.requests = func(context.Context) (int64, error) {
+	l.requests = func() int64 {
 		if counted++; counted == 2 {
 			close(over)
 			<-failing
 		}
-		return 0, nil
+		return 0
 	}
 	l.whileHeld = func() {
 		select {

@@ -30,8 +30,8 @@ type recipe func(ctx context.Context, t *target, ttl time.Duration) (locker, err
 const pollInterval = 10 * time.Millisecond
 
 // library takes locks as users of distlock do.
-func library(_ context.Context, t *target, ttl time.Duration) (locker, error) {
-	c, err := t.dial(distlock.WithTTL(ttl))
+func library(ctx context.Context, t *target, ttl time.Duration) (locker, error) {
+	c, err := t.dial(ctx, distlock.WithTTL(ttl))
 	if err != nil {
 		return locker{}, err
 	}
@@ -43,8 +43,8 @@ func waitWith(l distlock.Locker) lockFunc {
 }
 
 // polling uses distlock without its queue. The difference to library is the price of fairness.
-func polling(_ context.Context, t *target, ttl time.Duration) (locker, error) {
-	c, err := t.dial(distlock.WithTTL(ttl))
+func polling(ctx context.Context, t *target, ttl time.Duration) (locker, error) {
+	c, err := t.dial(ctx, distlock.WithTTL(ttl))
 	if err != nil {
 		return locker{}, err
 	}
@@ -80,7 +80,7 @@ func (r recipe) open(ctx context.Context, t *target, ttl time.Duration, n, round
 	for i := range n {
 		via := t
 		if t.backend == "zookeeper" {
-			via = &target{backend: t.backend, addrs: []string{t.addrs[(round+i)%len(t.addrs)]}}
+			via = t.member(round + i)
 		}
 		l, err := r(ctx, via, ttl)
 		if err != nil {

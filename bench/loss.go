@@ -34,11 +34,11 @@ func loss(ctx context.Context, t *target, ttl time.Duration) (res Loss, err erro
 	if t.fault == nil {
 		return res, errExternal
 	}
-	res.Servers = len(t.addrs)
+	res.Servers = len(t.url.Hosts)
 	res.Minority = (res.Servers - 1) / 2
 	res.Majority = res.Minority + 1
 
-	c, err := t.dial(distlock.WithTTL(ttl))
+	c, err := t.dial(ctx, distlock.WithTTL(ttl))
 	if err != nil {
 		return res, err
 	}
@@ -71,7 +71,9 @@ func loss(ctx context.Context, t *target, ttl time.Duration) (res Loss, err erro
 		if err := lk.Unlock(); err != nil {
 			return res, fmt.Errorf("unlock after the loss of a minority: %w", err)
 		}
-		res.Violations = append(res.Violations, t.rival(ctx, held)...)
+		if res.Violations, err = t.rival(ctx, held); err != nil {
+			return res, err
+		}
 	}
 
 	if err := t.fault(order[res.Minority]).Kill(ctx); err != nil {
@@ -90,16 +92,25 @@ func loss(ctx context.Context, t *target, ttl time.Duration) (res Loss, err erro
 }
 
 // rival tries to acquire a held lock with another client, and reports a violation if it
-// succeeds.
-func (t *target) rival(ctx context.Context, held *distlock.Lock) []string {
-	c, err := t.dial()
+// succeeds. Only ErrHeld shows that the servers still know the lock, so it repeats the attempt after
+// other errors.
+func (t *target) rival(ctx context.Context, held *distlock.Lock) (violations []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, electionLimit)
+	defer cancel()
+	c, err := t.dial(ctx)
 	if err != nil {
-		return nil
+		return nil, err
 	}
 	defer c.Close()
-	lk, err := c.TryLock(ctx, held.Name())
-	if err != nil || held.Err() != nil {
-		return nil
+	for {
+		lk, err := c.TryLock(ctx, held.Name())
+		switch {
+		case errors.Is(err, distlock.ErrHeld), held.Err() != nil:
+			return nil, nil
+		case err == nil:
+			return []string{fmt.Sprintf("%s: two holders at once: token %d granted while token %d was held, after the loss of a server", held.Name(), lk.Token(), held.Token())}, nil
+		case sleep(ctx, pollInterval) != nil:
+			return nil, fmt.Errorf("ask for a held lock after the loss of a server: %w", err)
+		}
 	}
-	return []string{fmt.Sprintf("%s: two holders at once: token %d granted while token %d was held, after the loss of a server", held.Name(), lk.Token(), held.Token())}
 }

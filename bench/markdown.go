@@ -15,7 +15,7 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 	}
 	b.WriteString("\n| dimension |")
 	for _, res := range r.Results {
-		fmt.Fprintf(&b, " %s |", title(res.Backend))
+		fmt.Fprintf(&b, " %s |", res.title())
 	}
 	b.WriteString("\n|---|" + strings.Repeat("---|", len(r.Results)) + "\n")
 	var n notes
@@ -59,5 +59,5 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 // escape escapes Markdown syntax. It also replaces line ends, which errors of servers may
 // contain.
 func escape(s string) string {
-	return strings.NewReplacer("|", `\|`, "<", "&lt;", "*", `\*`, "_", `\_`, "`", "\\`", "\n", " ").Replace(s)
+	return strings.NewReplacer("|", `\|`, "<", "&lt;", "*", `\*`, "_", `\_`, "`", "\\`").Replace(printable(s))
 }

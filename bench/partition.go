@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/faultproxy"
 )
 
 // Partition reports what happened to holders that were cut off from the servers, while a rival
@@ -35,17 +36,18 @@ func (p Partition) overlaps() []time.Duration {
 // partitions cuts off n holders of different locks, each behind its own proxies. Like the kills
 // of crashes, the cuts are spread evenly over the renewal interval.
 func partitions(ctx context.Context, t *target, ttl time.Duration, n int) (Partition, error) {
+	ttl, err := t.granted(ctx, ttl)
 	res := Partition{TTL: ttl, Told: make([]time.Duration, n), Rival: make([]time.Duration, n)}
-	violations, errs := make([][]string, n), make([]error, n)
-	var wg sync.WaitGroup
-	for i, name := range numbered("partition", n) {
-		wg.Go(func() {
-			res.Told[i], res.Rival[i], violations[i], errs[i] = partition(ctx, t, name, ttl, phase(ttl, i, n))
-		})
+	if err != nil {
+		return res, err
 	}
-	wg.Wait()
+	violations := make([][]string, n)
+	err = eachHolder("partition", n, func(i int, name string) (err error) {
+		res.Told[i], res.Rival[i], violations[i], err = partition(ctx, t, name, ttl, phase(ttl, i, n))
+		return err
+	})
 	res.Violations = slices.Concat(violations...)
-	return res, errors.Join(errs...)
+	return res, err
 }
 
 // phase returns the i-th of n moments that are spread evenly over the renewal interval.
@@ -56,17 +58,14 @@ func phase(ttl time.Duration, i, n int) time.Duration {
 func partition(ctx context.Context, t *target, name string, ttl, phase time.Duration) (told, rivalIn time.Duration, violations []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*ttl+electionLimit)
 	defer cancel()
-	via, links, err := t.behindProxies()
-	if err != nil {
-		return 0, 0, nil, err
-	}
+	via, links := t.behindProxies()
 	defer links.close()
-	holder, err := via.dial(distlock.WithTTL(ttl), distlock.WithReleaseTimeout(100*time.Millisecond))
+	holder, err := via.dial(ctx, distlock.WithTTL(ttl), distlock.WithReleaseTimeout(100*time.Millisecond))
 	if err != nil {
 		return 0, 0, nil, err
 	}
 	defer holder.Close()
-	rival, err := t.dial(distlock.WithTTL(ttl))
+	rival, err := t.dial(ctx, distlock.WithTTL(ttl))
 	if err != nil {
 		return 0, 0, nil, err
 	}
@@ -93,9 +92,7 @@ func partition(ctx context.Context, t *target, name string, ttl, phase time.Dura
 	})
 	_ = sleep(ctx, ttl/2+phase) // long enough for a first renewal; if ctx ends, so does the rival's Lock
 	early := held.Err()
-	for _, p := range links {
-		p.Cut()
-	}
+	links.set((*faultproxy.Proxy).Cut)
 	cut := time.Now()
 	wg.Wait()
 

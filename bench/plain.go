@@ -1,25 +1,27 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"log"
 	"math"
+	"net"
 	"sync"
 	"time"
 
 	"github.com/go-zookeeper/zk"
 	"github.com/redis/go-redis/v9"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"example.com/distlock"
+	"example.com/distlock/zkbackend"
 )
-
-// plainPrefix is the beginning of all keys and paths of the plain recipes.
-const plainPrefix = "/distlock-bench"
 
 // A plainHold is a lock of a plain recipe. It has no token and no loss signal.
 type plainHold struct{ unlock func() error }
@@ -32,33 +34,19 @@ func (h *plainHold) Unlock() error { return h.unlock() }
 func plain(ctx context.Context, t *target, ttl time.Duration) (locker, error) {
 	switch t.backend {
 	case "zookeeper":
-		return plainZooKeeper(t, ttl)
+		return plainZooKeeper(ctx, t, ttl)
 	case "etcd":
 		return plainEtcd(ctx, t, ttl)
 	}
-	return plainRedis(t, ttl), nil
+	return plainRedis(ctx, t, ttl)
 }
 
-// redisNodes are clients for the one server of Redis, or for the five of Redlock.
-type redisNodes []*redis.Client
-
-func (t *target) redisNodes() (nodes redisNodes) {
-	for _, addr := range t.addrs {
-		nodes = append(nodes, t.redis(addr))
-	}
-	return nodes
-}
-
-func (nodes redisNodes) close() (err error) {
-	for _, n := range nodes {
-		err = errors.Join(err, n.Close())
-	}
-	return err
-}
+// redisNodes are clients for Redis, or for each node of Redlock.
+type redisNodes = []redis.UniversalClient
 
 // vote sends a request to all nodes at once, waits for all replies, and reports whether a
 // majority has said yes.
-func (nodes redisNodes) vote(request func(*redis.Client) (bool, error)) (bool, error) {
+func vote(nodes redisNodes, request func(redis.UniversalClient) (bool, error)) (bool, error) {
 	if len(nodes) == 1 {
 		return request(nodes[0])
 	}
@@ -81,18 +69,21 @@ var deleteIfOwner = redis.NewScript(`return redis.call("GET", KEYS[1]) == ARGV[1
 
 // plainRedis locks with SET NX PX, and unlocks with a script that compares and deletes. On
 // several nodes, it needs a majority.
-func plainRedis(t *target, ttl time.Duration) locker {
-	nodes := t.redisNodes()
+func plainRedis(ctx context.Context, t *target, ttl time.Duration) (locker, error) {
+	nodes, err := openRaw[redisNodes](ctx, t)
+	if err != nil {
+		return locker{}, err
+	}
 	try := func(ctx context.Context, key string) (hold, error) {
 		ctx = context.WithoutCancel(ctx) // an abandoned SET would block the key for its TTL
 		owner := rand.Text()
 		release := func() (bool, error) {
-			return nodes.vote(func(n *redis.Client) (bool, error) {
+			return vote(nodes.client, func(n redis.UniversalClient) (bool, error) {
 				return deleteIfOwner.Run(ctx, n, []string{key}, owner).Bool()
 			})
 		}
-		won, err := nodes.vote(func(n *redis.Client) (bool, error) { return n.SetNX(ctx, key, owner, ttl).Result() })
-		if err == nil && !won && len(nodes) > 1 {
+		won, err := vote(nodes.client, func(n redis.UniversalClient) (bool, error) { return n.SetNX(ctx, key, owner, ttl).Result() })
+		if err == nil && !won && len(nodes.client) > 1 {
 			_, err = release() // the votes of a minority
 		}
 		switch {
@@ -110,117 +101,128 @@ func plainRedis(t *target, ttl time.Duration) locker {
 		}}, nil
 	}
 	lock := func(ctx context.Context, name string) (hold, error) {
-		return poll(ctx, func() (hold, error) { return try(ctx, plainPrefix+"/"+name) })
+		return poll(ctx, func() (hold, error) { return try(ctx, nodes.prefix+name) })
 	}
-	return locker{lock, nodes.close}
+	return locker{lock, nodes.close}, nil
 }
 
-func (t *target) zooKeeper(ttl time.Duration) (*zk.Conn, error) {
-	c, _, err := zk.Connect(t.addrs, ttl, zk.WithLogger(log.New(io.Discard, "", 0)))
-	return c, err
+// dialZooKeeper connects to an address of t's first server.
+func (t *target) dialZooKeeper(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := t.url.Dial(ctx, "tcp", addr)
+	if err != nil || t.url.TLS == nil {
+		return c, err
+	}
+	config := t.url.TLS.Clone()
+	host, _, _ := net.SplitHostPort(t.url.Hosts[0])
+	config.ServerName = cmp.Or(config.ServerName, host)
+	return tls.Client(c, config), nil
+}
+
+// A zooKeeper is a session of the client library, and the ACL for its nodes.
+type zooKeeper struct {
+	*zk.Conn
+	acl []zk.ACL
+}
+
+// openZooKeeper connects to t's first server; see recipe.open.
+func openZooKeeper(ctx context.Context, t *target, ttl time.Duration) (r raw[zooKeeper], err error) {
+	options, err := openRaw[zkbackend.Options](ctx, t)
+	if err != nil {
+		return r, err
+	}
+	defer options.close()
+	c, _, err := zk.Connect(t.url.Hosts[:1], ttl, zk.WithLogger(log.New(io.Discard, "", 0)),
+		zk.WithDialer(func(_, addr string, limit time.Duration) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(context.Background(), limit)
+			defer cancel()
+			return t.dialZooKeeper(ctx, addr)
+		}))
+	if err != nil {
+		return r, err
+	}
+	defer context.AfterFunc(ctx, c.Close)() // AddAuth takes no context
+	for _, a := range options.client.Auth {
+		if err := c.AddAuth(a.Scheme, a.Credentials); err != nil {
+			c.Close()
+			return r, err
+		}
+	}
+	return raw[zooKeeper]{zooKeeper{c, options.client.ACL}, options.prefix, func() error { c.Close(); return nil }}, nil
 }
 
 // plainZooKeeper uses the lock of the client library: an ephemeral sequential node, and a watch
 // on its predecessor. That lock takes no context, but returns when its connection is closed.
-func plainZooKeeper(t *target, ttl time.Duration) (locker, error) {
-	c, err := t.zooKeeper(ttl)
+func plainZooKeeper(ctx context.Context, t *target, ttl time.Duration) (locker, error) {
+	session, err := openZooKeeper(ctx, t, ttl)
 	if err != nil {
 		return locker{}, err
 	}
 	lock := func(_ context.Context, name string) (hold, error) {
-		l := zk.NewLock(c, plainPrefix+"/"+name, zk.WorldACL(zk.PermAll))
+		l := zk.NewLock(session.client.Conn, session.prefix+name, session.client.acl)
 		return &plainHold{l.Unlock}, l.Lock()
 	}
-	return locker{lock, func() error { c.Close(); return nil }}, nil
-}
-
-// removePlainNodes deletes the directories of plainZooKeeper, which would otherwise stay on an
-// external ensemble for ever.
-func (t *target) removePlainNodes(ttl time.Duration) error {
-	c, err := t.zooKeeper(ttl)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	if _, err := c.Sync(plainPrefix); err != nil { // this member may be behind
-		return err
-	}
-	names, _, err := c.Children(plainPrefix)
-	if errors.Is(err, zk.ErrNoNode) {
-		return nil
-	}
-	for _, name := range names {
-		if err == nil {
-			err = c.Delete(plainPrefix+"/"+name, -1)
-		}
-	}
-	if err != nil {
-		return err
-	}
-	return c.Delete(plainPrefix, -1)
+	return locker{lock, session.close}, nil
 }
 
 // plainEtcd uses the mutex of the client library, with one lease for all locks.
 func plainEtcd(ctx context.Context, t *target, ttl time.Duration) (locker, error) {
-	c, err := t.etcd()
+	etcd, err := openRaw[*clientv3.Client](ctx, t)
 	if err != nil {
 		return locker{}, err
 	}
+	c := etcd.client
 	seconds := int(math.Ceil(ttl.Seconds()))
 	lease, err := c.Grant(ctx, int64(seconds)) // NewSession would wait for ever
 	if err != nil {
-		return locker{}, errors.Join(err, c.Close())
+		return locker{}, errors.Join(err, etcd.close())
 	}
 	// With a given lease, the TTL of the session only limits the wait in its Close.
 	session, err := concurrency.NewSession(c, concurrency.WithLease(lease.ID), concurrency.WithTTL(2))
 	if err != nil {
-		return locker{}, errors.Join(err, c.Close())
+		return locker{}, errors.Join(err, etcd.close())
 	}
 	lock := func(ctx context.Context, name string) (hold, error) {
-		m := concurrency.NewMutex(session, plainPrefix+"/"+name)
+		m := concurrency.NewMutex(session, etcd.prefix+name)
 		return &plainHold{func() error {
 			ctx, cancel := context.WithTimeout(c.Ctx(), ttl)
 			defer cancel()
 			return m.Unlock(ctx)
 		}}, m.Lock(ctx)
 	}
-	return locker{lock, func() error { return errors.Join(session.Close(), c.Close()) }}, nil
+	return locker{lock, func() error { return errors.Join(session.Close(), etcd.close()) }}, nil
 }
 
 // reading takes no lock. It only looks at the key of the plain recipe, with the
 // server's default kind of read. That shows what a request costs if it writes nothing.
-func reading(_ context.Context, t *target, ttl time.Duration) (l locker, err error) {
-	var read func(ctx context.Context, key string) error
+func reading(ctx context.Context, t *target, ttl time.Duration) (locker, error) {
+	nothing := &plainHold{func() error { return nil }}
 	switch t.backend {
 	case "zookeeper":
-		c, err := t.zooKeeper(ttl)
-		if err != nil {
-			return l, err
-		}
-		l.close = func() error { c.Close(); return nil }
-		read = func(_ context.Context, key string) error {
+		session, err := openZooKeeper(ctx, t, ttl)
+		return locker{func(_ context.Context, name string) (hold, error) {
 			// This is the recipe's own read, so the warm-up has had the JVM compile it.
-			if _, _, err := c.Children(key); !errors.Is(err, zk.ErrNoNode) {
-				return err
-			}
-			return nil
-		}
+			_, _, err := session.client.Children(session.prefix + name)
+			return nothing, except(zk.ErrNoNode, err)
+		}, session.close}, err
 	case "etcd":
-		c, err := t.etcd()
-		if err != nil {
-			return l, err
-		}
-		l.close = c.Close
-		read = func(ctx context.Context, key string) error { _, err := c.Get(ctx, key); return err }
-	default:
-		nodes := t.redisNodes()
-		l.close = nodes.close
-		read = func(ctx context.Context, key string) error {
-			_, err := nodes.vote(func(n *redis.Client) (bool, error) { return true, n.Exists(ctx, key).Err() })
-			return err
-		}
+		etcd, err := openRaw[*clientv3.Client](ctx, t)
+		return locker{func(ctx context.Context, name string) (hold, error) {
+			_, err := etcd.client.Get(ctx, etcd.prefix+name)
+			return nothing, err
+		}, etcd.close}, err
 	}
-	nothing := &plainHold{func() error { return nil }}
-	l.lock = func(ctx context.Context, name string) (hold, error) { return nothing, read(ctx, plainPrefix+"/"+name) }
-	return l, nil
+	nodes, err := openRaw[redisNodes](ctx, t)
+	return locker{func(ctx context.Context, name string) (hold, error) {
+		// Unlike EXISTS, PTTL is among the ACL rules for locks.
+		_, err := vote(nodes.client, func(n redis.UniversalClient) (bool, error) { return true, n.PTTL(ctx, nodes.prefix+name).Err() })
+		return nothing, err
+	}, nodes.close}, err
+}
+
+// except returns err, unless it is the expected one.
+func except(expected, err error) error {
+	if errors.Is(err, expected) {
+		return nil
+	}
+	return err
 }

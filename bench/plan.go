@@ -25,14 +25,13 @@ var expected = map[string]struct{ start, warmup, recovery time.Duration }{
 
 // plan adds a Result for each backend to the report, and returns the jobs that fill them.
 func (r *runner) plan() (jobs []job) {
-	for _, name := range r.cfg.Backends {
-		s := newSubject(name)
-		r.subjects, r.report.Results = append(r.subjects, s), append(r.report.Results, s.res)
+	for _, s := range r.subjects {
+		r.report.Results = append(r.report.Results, s.res)
 	}
 	// inTurn adds a job for each backend: they share the CPU cores.
 	inTurn := func(what string, takes func(*subject) time.Duration, run func(context.Context, *subject)) {
 		for _, s := range r.subjects {
-			jobs = append(jobs, job{step{s.res.Backend + ": " + what, takes(s)}, func(ctx context.Context) { run(ctx, s) }})
+			jobs = append(jobs, job{step{s.res.label() + ": " + what, takes(s)}, func(ctx context.Context) { run(ctx, s) }})
 		}
 	}
 	// together adds one job for all backends, for workloads that mostly wait.
@@ -48,8 +47,13 @@ func (r *runner) plan() (jobs []job) {
 		}})
 	}
 	cfg := r.cfg
+	waves := time.Duration((cfg.Crashes + holdersAtOnce - 1) / holdersAtOnce)
 
-	inTurn("start servers", func(s *subject) time.Duration { return expected[s.res.Backend].start }, r.start)
+	if len(cfg.Servers) > 0 {
+		inTurn("prepare", func(s *subject) time.Duration { return s.quarantine }, r.prepare)
+	} else {
+		inTurn("start servers", func(s *subject) time.Duration { return expected[s.res.Backend].start }, r.prepare)
+	}
 	if slices.ContainsFunc(closedLoops, func(l closedLoop) bool { return cfg.runs(l.workload) }) {
 		inTurn("warm up until the rate is steady", func(s *subject) time.Duration { return min(cfg.Warmup, expected[s.res.Backend].warmup) },
 			func(ctx context.Context, s *subject) {
@@ -69,12 +73,16 @@ func (r *runner) plan() (jobs []job) {
 		})
 	}
 	if cfg.runs("crash") {
-		together("kill processes that hold a lock", 2*cfg.CrashTTL+time.Second, func(ctx context.Context, s *subject) {
+		together("kill processes that hold a lock", waves*(2*cfg.CrashTTL+time.Second), func(ctx context.Context, s *subject) {
 			measure(ctx, r, s, &s.res.Crash, func() (Crash, error) { return crashes(ctx, s.target, cfg.Hold, cfg.CrashTTL, cfg.Crashes) })
 		})
 	}
 	if cfg.runs("partition") || cfg.runs("failover") {
-		together("cut holders off, and let Redis fail over", 2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
+		what := "cut holders off"
+		if cfg.runs("failover") {
+			what += ", and let Redis fail over"
+		}
+		together(what, waves*2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
 			var wg sync.WaitGroup
 			defer wg.Wait()
 			if cfg.runs("failover") && s.res.Backend == "redis" && s.res.Failure == "" {

@@ -61,7 +61,9 @@ func (p *progress) say(format string, args ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.wipe()
-	fmt.Fprintf(p.w, format+"\n", args...)
+	for line := range strings.Lines(fmt.Sprintf(format, args...)) {
+		fmt.Fprintln(p.w, printable(strings.TrimSuffix(line, "\n")))
+	}
 	if p.columns != nil && p.at >= 0 {
 		p.draw()
 	}

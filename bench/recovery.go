@@ -37,13 +37,13 @@ func recovery(ctx context.Context, t *target, ttl time.Duration, pause bool) (re
 	switch {
 	case t.fault == nil:
 		return res, errExternal
-	case pause && len(t.addrs) == 1:
+	case pause && len(t.url.Hosts) == 1:
 		return res, errOnlyServer
 	}
 
 	// Each call has its own client. With a shared connection, one call would notice the
 	// failure for the others.
-	lockers, closeAll, err := t.dialAll(4*recoveryClients, distlock.WithTTL(ttl))
+	lockers, closeAll, err := t.dialAll(ctx, 4*recoveryClients, distlock.WithTTL(ttl))
 	if err != nil {
 		return res, err
 	}
@@ -153,7 +153,8 @@ func recovery(ctx context.Context, t *target, ttl time.Duration, pause bool) (re
 			res.Lost++
 			continue
 		}
-		res.Violations = append(res.Violations, t.rival(ctx, lk)...)
+		violations, rivalErr := t.rival(ctx, lk)
+		res.Violations, err = append(res.Violations, violations...), errors.Join(err, rivalErr)
 	}
 	for name, w := range checkers {
 		res.Violations = append(res.Violations, w.violations(name)...)

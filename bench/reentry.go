@@ -20,7 +20,7 @@ type Reentry struct {
 func reentry(ctx context.Context, t *target) (Reentry, error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	c, err := t.dial()
+	c, err := t.dial(ctx)
 	if err != nil {
 		return Reentry{}, err
 	}
@@ -46,10 +46,7 @@ func reentry(ctx context.Context, t *target) (Reentry, error) {
 
 	same := true
 	for try := range 3 { // take the lowest count, since a heartbeat may add a request
-		before, err := t.requests(ctx)
-		if err != nil {
-			return res, err
-		}
+		before := t.requests()
 		inner, err := again(distlock.Reentrant())
 		if err != nil {
 			return res, fmt.Errorf("re-entrant lock: %w", err)
@@ -58,11 +55,7 @@ func reentry(ctx context.Context, t *target) (Reentry, error) {
 		if err := inner.Unlock(); err != nil {
 			return res, err
 		}
-		after, err := t.requests(ctx)
-		if err != nil {
-			return res, err
-		}
-		if n := after - before; try == 0 || n < res.Requests {
+		if n := t.requests() - before; try == 0 || n < res.Requests {
 			res.Requests = n
 		}
 	}

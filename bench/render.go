@@ -24,27 +24,25 @@ func (r *Report) WriteJSON(w io.Writer) error {
 // intro describes the set-up and the method.
 func (r *Report) intro() []string {
 	s := r.Setup
+	var (
+		cores    = "shared by servers and clients"
+		redis    = "one or five Redis"
+		faults   = "crashes, partitions and the failover"
+		distance = "on a second cluster whose ZooKeeper uses only the JVM's quick compiler and has a short warm-up"
+	)
+	if r.given() {
+		cores, faults = "for the clients", "crashes and partitions, unless a quarantine or a server limits it"
+		redis, distance = "each Redis, without quarantine and replica_ack", "which add no time between the servers"
+	}
 	lines := []string{
 		fmt.Sprintf("distlock %s, measured %s, took %v", cmp.Or(s.Revision, "of unknown revision"), s.Date.Format("2006-01-02 15:04 MST"), s.Took),
-		fmt.Sprintf("%s, %d cores shared by servers and clients, %s, %s", s.CPU, s.Cores, s.OS, s.Go),
+		fmt.Sprintf("%s, %d cores %s, %s, %s", s.CPU, s.Cores, cores, s.OS, s.Go),
 		fmt.Sprintf("load average before the run: %s; servers run as: %s", s.Load, s.Provider),
 	}
 	for _, res := range r.Results {
-		if res.Servers == 0 {
-			continue
+		if res.Servers > 0 || res.given() {
+			lines = append(lines, res.intro())
 		}
-		where := "over the network"
-		if res.Loopback {
-			where = "on loopback"
-		}
-		line := fmt.Sprintf("%s: %d × %s, %s, %s", title(res.Backend), res.Servers, orUnknown(res.Version), where, res.Durability)
-		if w := res.Warmup.Value; w.Steady {
-			line += fmt.Sprintf(", steady after %.0f s of warm-up", w.Seconds)
-		}
-		if len(res.Settings) > 0 {
-			line += "; settings that are not defaults: " + strings.Join(res.Settings, ", ")
-		}
-		lines = append(lines, line)
 	}
 	var clients []string
 	for _, path := range slices.Sorted(maps.Keys(s.Clients)) {
@@ -57,11 +55,30 @@ func (r *Report) intro() []string {
 		lines = append(lines, "client libraries: "+strings.Join(clients, ", "))
 	}
 	return append(lines,
-		fmt.Sprintf("each main load is measured for %v and each other one for %v, in %d rounds; the TTL of locks is %v, and %v for crashes, partitions and the failover", s.Duration, s.Duration/2, rounds, s.TTL, s.CrashTTL),
-		"plain recipe: the lock of the server's documentation without distlock (SET NX on one or five Redis, zk.Lock, etcd's concurrency.Mutex); the claims of the textbook's table are judged by it",
-		"latency at a distance is measured through proxies, on a second cluster whose ZooKeeper uses only the JVM's quick compiler and has a short warm-up",
+		fmt.Sprintf("each main load is measured for %v and each other one for %v, in %d rounds; the TTL of locks is %v, and %v for %s", s.Duration, s.Duration/2, rounds, s.TTL, s.CrashTTL, faults),
+		"plain recipe: the lock of the server's documentation without distlock (SET NX on "+redis+", zk.Lock, etcd's concurrency.Mutex); the claims of the textbook's table are judged by it",
+		"latency at a distance is measured through proxies, "+distance,
 		"claims: the chapter compares locks on Redis, ZooKeeper and etcd; its table has no column for Redlock",
 		"verdicts: reproduced = the claim holds, ratios of rates and latencies within a factor of two; borderline = within 20 % of that limit; differs = the claim does not hold; not comparable = no claim, or one that this set-up cannot test")
+}
+
+// intro describes r's servers.
+func (r *Result) intro() string {
+	where := "over the network"
+	if r.Loopback {
+		where = "on loopback"
+	}
+	line := fmt.Sprintf("%s: %d × %s, %s, %s", r.title(), r.Servers, orUnknown(r.Version), where, r.Durability)
+	if r.given() {
+		line = fmt.Sprintf("%s: %s, %s (machines, persistence and other load unknown)", r.title(), r.URL, orUnknown(r.Version))
+	}
+	if w := r.Warmup.Value; w.Steady {
+		line += fmt.Sprintf(", steady after %.0f s of warm-up", w.Seconds)
+	}
+	if len(r.Settings) > 0 {
+		line += "; settings that are not defaults: " + strings.Join(r.Settings, ", ")
+	}
+	return line
 }
 
 // closing lists violations, failures and remarks.
@@ -87,6 +104,12 @@ func (r *Report) remarks() (lines []string) {
 	}
 	var grants int64
 	for _, res := range r.Results {
+		if res.Leftovers != "" {
+			lines = append(lines, res.title()+": "+res.Leftovers)
+		}
+		if ttl := cmp.Or(res.Crash.Value.TTL, res.Partition.Value.TTL); ttl > 0 && r.Setup.CrashTTL > 0 && ttl != r.Setup.CrashTTL {
+			lines = append(lines, fmt.Sprintf("%s allowed a TTL of %v instead of %v for crashes and partitions.", res.title(), ttl, r.Setup.CrashTTL))
+		}
 		lines = append(lines, res.remarks()...)
 		grants += res.grants()
 	}

@@ -263,16 +263,20 @@ func onServers(t *testing.T, fn func(t *testing.T, s *target)) {
 // serve starts the servers of a backend, with the same durability as Run.
 func serve(t testing.TB, backend string, opts ...testbed.Option) *target {
 	t.Helper()
-	s := &target{backend: backend}
+	var list []*testbed.Server
 	switch backend {
 	case "redis":
-		s.use([]*testbed.Server{testbed.Redis(t, opts...)})
+		list = testbed.RedisNodes(t, 1, opts...)
 	case "redlock":
-		s.use(testbed.RedisNodes(t, 5, opts...))
+		list = testbed.RedisNodes(t, 5, opts...)
 	case "zookeeper":
-		s.use(testbed.ZooKeeper(t, 3, append(slices.Clone(opts), testbed.Durable())...).Servers())
+		list = testbed.ZooKeeper(t, 3, append(slices.Clone(opts), testbed.Durable())...).Servers()
 	case "etcd":
-		s.use(testbed.Etcd(t, 3, append(slices.Clone(opts), testbed.Durable())...).Servers())
+		list = testbed.Etcd(t, 3, append(slices.Clone(opts), testbed.Durable())...).Servers()
+	}
+	s, err := targetOf(backend, list)
+	if err != nil {
+		t.Fatal(err)
 	}
 	return s
 }
@@ -300,7 +304,7 @@ func TestCrash(t *testing.T) {
 func TestRequestsAreCounted(t *testing.T) {
 	onServers(t, func(t *testing.T, s *target) {
 		t.Parallel()
-		c, err := s.dial()
+		c, err := s.dial(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

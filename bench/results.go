@@ -1,9 +1,11 @@
 package bench
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -52,6 +54,12 @@ type Result struct {
 	Loopback   bool   `json:"loopback"`
 	Code       Code   `json:"code"`
 
+	// These are set for the servers of Config.Servers. Servers then counts the hosts in the URL.
+	Title string `json:"title,omitempty"` // of the column; no other column has the same
+	URL   string `json:"url,omitempty"`   // without credentials
+
+	Leftovers string `json:"leftovers,omitempty"` // why data of the run is still on external servers
+
 	Settings []string `json:"settings,omitempty"` // server settings that are not defaults
 
 	// Failure is set if the servers did not start or no longer respond. No workload runs
@@ -81,6 +89,15 @@ type Result struct {
 
 	Plain Plain `json:"plain"`
 }
+
+// given reports whether the servers are from Config.Servers, so that little is known about them.
+func (r *Result) given() bool { return r.URL != "" }
+
+// title names r's column.
+func (r *Result) title() string { return cmp.Or(r.Title, title(r.Backend)) }
+
+// label names r in the progress and in failures.
+func (r *Result) label() string { return cmp.Or(r.Title, r.Backend) }
 
 // Plain contains the results of the plain recipe: the lock that the server's documentation
 // describes, without this library. The fields mean the same as in Result.
@@ -131,7 +148,7 @@ func (r *Result) checks() []check {
 func (r *Result) violations() (all []string) {
 	for _, c := range r.checks() {
 		for _, v := range c.violations {
-			all = append(all, r.Backend+": "+c.what+": "+v)
+			all = append(all, r.label()+": "+c.what+": "+v)
 		}
 	}
 	return all
@@ -140,11 +157,11 @@ func (r *Result) violations() (all []string) {
 // failures lists the workloads that failed. If the servers failed, it lists only that.
 func (r *Result) failures() (all []string) {
 	if r.Failure != "" {
-		return []string{r.Backend + ": " + r.Failure}
+		return []string{r.label() + ": " + r.Failure}
 	}
 	for _, c := range r.checks() {
 		if c.failure != "" {
-			all = append(all, r.Backend+": "+c.what+": "+c.failure)
+			all = append(all, r.label()+": "+c.what+": "+c.failure)
 		}
 	}
 	return all
@@ -162,16 +179,16 @@ func (r *Result) grants() (n int64) {
 // remarks lists a warm-up that was too short, lost locks and repeated calls of Unlock.
 func (r *Result) remarks() (all []string) {
 	if w := r.Warmup.Value; r.Warmup.Ran && !w.Steady && r.Failure == "" && r.missing == "" {
-		all = append(all, fmt.Sprintf("%s was not steady after %.0f s of warm-up, so its figures may be too low. Raise -warmup.", title(r.Backend), w.Seconds))
+		all = append(all, fmt.Sprintf("%s was not steady after %.0f s of warm-up, so its figures may be too low. Raise -warmup.", r.title(), w.Seconds))
 	}
 	for _, l := range closedLoops {
 		load := l.outcome(r).Value
 		if load.Repeated > 0 {
 			all = append(all, fmt.Sprintf("%s, %s: %d calls of Unlock were repeated, because the client could not tell whether the lock was released; first error: %s",
-				r.Backend, l.name, load.Repeated, load.Open))
+				r.label(), l.name, load.Repeated, load.Open))
 		}
 		if load.Lost > 0 {
-			all = append(all, fmt.Sprintf("%s, %s: %d locks were lost while held; their holders were notified", r.Backend, l.name, load.Lost))
+			all = append(all, fmt.Sprintf("%s, %s: %d locks were lost while held; their holders were notified", r.label(), l.name, load.Lost))
 		}
 	}
 	return all
@@ -198,6 +215,9 @@ var (
 	// ErrInterrupted means that the run was interrupted.
 	ErrInterrupted = errors.New("interrupted")
 )
+
+// given reports whether the servers are from Config.Servers.
+func (r *Report) given() bool { return slices.ContainsFunc(r.Results, (*Result).given) }
 
 // Err returns nil, ErrViolation, ErrInterrupted or ErrIncomplete. If several apply, it
 // returns the first in this order.

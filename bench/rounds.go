@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"example.com/distlock/internal/faultproxy"
 	"example.com/distlock/internal/testbed"
 )
 
@@ -126,7 +127,7 @@ func (r *runner) closedRound(ctx context.Context, t *target, l closedLoop, d tim
 func (r *runner) open(ctx context.Context, t *target, with recipe, n, round int) ([]lockFunc, func(), error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.callLimit)
 	defer cancel()
-	return with.open(ctx, t, r.cfg.TTL, n, round)
+	return with.open(ctx, t, t.limit(r.cfg.TTL), n, round)
 }
 
 // The rates of the open loops, in calls per second. That at a distance is lower, because the
@@ -177,7 +178,7 @@ var distances = []struct {
 
 func (r *runner) distanceTime(s *subject) time.Duration {
 	d := 2 * time.Duration(len(distances)*rounds) * (r.perRound(false) + settle)
-	if !onRedis(s.res.Backend) {
+	if !onRedis(s.res.Backend) && !s.res.given() {
 		d += expected[s.res.Backend].start + min(r.cfg.Warmup, 3*time.Second)
 	}
 	return d
@@ -190,7 +191,7 @@ func (r *runner) distance(ctx context.Context, s *subject) {
 	}
 	err := r.atDistances(ctx, s)
 	if err != nil && ctx.Err() == nil {
-		r.progress.say("%s: %v", s.res.Backend, err)
+		r.progress.say("%s: %v", s.res.label(), err)
 		for _, d := range distances {
 			d.outcome(&s.res.Latency).set(Latency{}, err)
 			d.outcome(&s.res.Plain.Latency).set(Latency{}, err)
@@ -200,7 +201,7 @@ func (r *runner) distance(ctx context.Context, s *subject) {
 
 func (r *runner) atDistances(ctx context.Context, s *subject) error {
 	t, warm := s.target, s.res.Warmup.Value
-	second := t.cluster != nil && t.fault != nil
+	second := t.cluster != nil
 	if second {
 		// Proxies between the members would slow down all other loads, so this one gets a
 		// cluster of its own.
@@ -225,18 +226,13 @@ func (r *runner) atDistances(ctx context.Context, s *subject) error {
 			return err
 		}
 	}
-	via, links, err := t.behindProxies()
-	if err != nil {
-		return err
-	}
+	via, links := t.behindProxies()
 	defer links.close()
 	via.delaysMembers = second
 	o := openLoop{rate: warm.openRate(distantRate), duration: r.perRound(false)}
 	for round := range rounds {
 		for _, d := range distances {
-			for _, p := range links {
-				p.Delay(d.added / 2)
-			}
+			links.set(func(p *faultproxy.Proxy) { p.Delay(d.added / 2) })
 			if second {
 				if err := t.cluster.Delay(d.added / 2); err != nil {
 					return err

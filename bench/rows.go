@@ -33,20 +33,21 @@ const noClaim = "the textbook makes no claim here"
 // A dimension defines a row of the comparison.
 type dimension struct {
 	name, how string
+	howGiven  string // replaces how for the servers of Config.Servers
 	claims    map[string]string
 	cell      func(*Result, *comparison) Cell // compare sets Claim and Backend
 }
 
 // A comparison contains the results of all backends, for cells that compare them.
 type comparison struct {
-	results map[string]*Result
+	results map[string]*Result // the first of each backend
 	cores   int
 }
 
 func newComparison(results []*Result, cores int) *comparison {
 	all := &comparison{results: map[string]*Result{}, cores: cores}
 	for _, r := range results {
-		all.results[r.Backend] = r
+		all.results[r.Backend] = cmp.Or(all.results[r.Backend], r)
 	}
 	return all
 }
@@ -58,6 +59,9 @@ func compare(results []*Result, cores int) []Row {
 	for _, d := range slices.Concat(textbookRows, impliedRows) {
 		row := Row{Dimension: d.name, How: d.how}
 		for _, r := range results {
+			if r.given() {
+				row.How = cmp.Or(d.howGiven, d.how)
+			}
 			c := d.cell(r, all)
 			c.Backend, c.Claim = r.Backend, d.claims[r.Backend]
 			if c.Claim == "" && (c.Verdict == "" || c.Verdict == Reproduced || c.Verdict == Differs || c.Verdict == Borderline) {
@@ -102,6 +106,9 @@ func ofLoad(r *Result, o Outcome[Load], cell func(Load) Cell) Cell {
 func valid(o Outcome[Load]) bool { return o.Ran && len(o.Value.Violations) == 0 }
 
 var noServer = Cell{Verdict: NotComparable, Reason: "it needs no server"}
+
+// unknownMachines replaces the verdicts on speed for the servers of Config.Servers.
+var unknownMachines = Cell{Verdict: NotComparable, Reason: "the figures depend on the machines, the network and the other load of these servers, which are unknown"}
 
 // ofPlain is ofLoad for a load that needs a server.
 func ofPlain(r *Result, o Outcome[Load], cell func(Load) Cell) Cell {
@@ -156,9 +163,10 @@ func ofFailover(r *Result, cell func(Failover) Cell) Cell {
 // lines returns the number of lines of r's backend.
 func (r *Result) lines() int { return r.Code.Own + r.Code.Lua + r.Code.Shared }
 
-// speed returns the highest cycles/s of a backend's plain recipe, or 0.
+// speed returns the highest cycles/s of a backend's plain recipe. It returns 0 if there is
+// none that can be compared.
 func (c *comparison) speed(backend string) float64 {
-	if r := c.results[backend]; r != nil && valid(peak(r.Plain.byCallers())) {
+	if r := c.results[backend]; r != nil && !r.given() && valid(peak(r.Plain.byCallers())) {
 		return peak(r.Plain.byCallers()).Value.CyclesPerSecond
 	}
 	return 0
@@ -184,6 +192,9 @@ func (c *comparison) middle(r *Result) (cell Cell) {
 
 // rank compares r's rank among Redis, etcd and ZooKeeper with the claimed rank.
 func (c *comparison) rank(r *Result) Cell {
+	if r.given() {
+		return unknownMachines
+	}
 	want := []string{"redis", "etcd", "zookeeper"}
 	order := slices.Clone(want)
 	speed := c.speed

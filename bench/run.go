@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,12 +15,20 @@ import (
 // Run starts servers, runs the workloads and stops the servers. It returns an error if cfg
 // is invalid. If a workload fails or ctx ends early, the Report contains the other results,
 // and [Report.Err] returns an error.
+//
+// With [Config.Servers], Run first checks all of them. If one cannot be used, it returns an error that
+// matches ErrIncomplete, or ErrInterrupted if ctx has ended. Otherwise it works under a new prefix
+// inside that of each URL, and removes it in the end, even if ctx has ended.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	r := &runner{cfg: cfg, report: &Report{Setup: describe(time.Now())}}
+	r := &runner{cfg: cfg}
+	if err := r.chooseSubjects(ctx); err != nil {
+		return nil, err
+	}
+	r.report = &Report{Setup: describe(time.Now())}
 	r.report.Setup.Busy = busyCores()
 	r.servers = &servers{provider: cfg.Provider, log: r, buildImages: true}
 	r.report.Setup.Duration, r.report.Setup.TTL, r.report.Setup.CrashTTL = cfg.Duration, cfg.TTL, cfg.CrashTTL
@@ -39,11 +48,6 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 	}
 	for _, s := range r.subjects {
 		s.dropUnfinished()
-		if s.res.Backend == "zookeeper" && s.res.Failure == "" && s.target != nil && s.fault == nil {
-			if err := s.removePlainNodes(cfg.TTL); err != nil {
-				r.progress.say("zookeeper: remove %s: %v", plainPrefix, err)
-			}
-		}
 	}
 	if ctx.Err() != nil {
 		r.report.Interrupted = true
@@ -51,7 +55,11 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 			res.missing = "the run was interrupted before this test"
 		}
 	}
+	r.cleanUp(ctx)
 	r.report.Setup.Provider = r.servers.name()
+	if len(cfg.Servers) > 0 {
+		r.report.Setup.Provider = "external"
+	}
 	// Processes keep their data in os.TempDir. The volumes of containers are usually on the same disk.
 	if p := r.report.Setup.Provider; p == "processes" || p == "containers" {
 		// Measure this after the workloads, when the servers no longer write to the disk.
@@ -75,6 +83,19 @@ type runner struct {
 	subjects []*subject
 }
 
+func (r *runner) chooseSubjects(ctx context.Context) (err error) {
+	if len(r.cfg.Servers) == 0 {
+		for _, name := range r.cfg.Backends {
+			r.subjects = append(r.subjects, newSubject(name))
+		}
+		return nil
+	}
+	if r.subjects, err = subjectsFor(r.cfg.Servers); err != nil {
+		return err
+	}
+	return r.checkServers(ctx)
+}
+
 // Write shows the log of package testbed in the progress.
 func (r *runner) Write(p []byte) (int, error) {
 	r.progress.say("%s", strings.TrimRight(string(p), "\n"))
@@ -96,19 +117,34 @@ func newSubject(backend string) *subject {
 	return s
 }
 
-func (r *runner) start(ctx context.Context, s *subject) {
-	t, err := r.servers.start(ctx, s.res.Backend)
+// prepare starts the servers of s unless they are running, and describes them.
+func (r *runner) prepare(ctx context.Context, s *subject) {
+	var err error
+	if !s.res.given() {
+		s.target, err = r.servers.start(ctx, s.res.Backend)
+	} else if s.quarantine > 0 {
+		err = r.awaitQuarantine(ctx, s)
+	}
 	if err != nil {
-		s.res.Failure = err.Error()
+		if ctx.Err() == nil {
+			s.res.Failure = err.Error()
+			r.progress.say("%s: %v", s.res.label(), err)
+		}
 		return
 	}
-	s.target = t
-	s.res.Servers, s.res.Durability, s.res.Loopback = len(t.addrs), t.durability, onLoopback(t.addrs)
-	if len(t.servers) > 0 {
-		s.res.Settings = t.servers[0].Settings()
+	s.res.Durability = s.durability
+	if s.url == nil {
+		return
 	}
-	if s.res.Version, err = t.version(ctx); err != nil {
-		r.progress.say("%s: version: %v", s.res.Backend, err)
+	s.res.Servers, s.res.Loopback = len(s.url.Hosts), onLoopback(s.url.Hosts)
+	if s.fault == nil {
+		s.url.Scope = cmp.Or(s.url.Scope, newScope())
+		r.progress.say("%s: writing under %s, inside the prefix", s.res.label(), s.url.Scope)
+	} else {
+		s.res.Settings = s.servers[0].Settings()
+	}
+	if s.res.Version, err = s.version(ctx); err != nil {
+		r.progress.say("%s: version: %v", s.res.label(), err)
 	}
 }
 
@@ -122,7 +158,7 @@ func (r *runner) responding(ctx context.Context, s *subject) bool {
 	err := func() error {
 		ctx, cancel := context.WithTimeout(ctx, r.cfg.callLimit)
 		defer cancel()
-		c, err := s.dial(distlock.WithTTL(r.cfg.TTL))
+		c, err := s.dial(ctx, distlock.WithTTL(s.limit(r.cfg.TTL)))
 		if err != nil {
 			return err
 		}
@@ -130,17 +166,21 @@ func (r *runner) responding(ctx context.Context, s *subject) bool {
 		if err := s.reachable(ctx); err != nil {
 			return err
 		}
-		lk, err := c.Lock(ctx, "responding")
-		if err != nil {
-			return err
-		}
-		return lk.Unlock()
+		return lockOnce(ctx, c)
 	}()
 	if err != nil && ctx.Err() == nil {
 		s.res.Failure = fmt.Sprintf("the servers do not respond: %v", err)
-		r.progress.say("%s: %s", s.res.Backend, s.res.Failure)
+		r.progress.say("%s: %s", s.res.label(), s.res.Failure)
 	}
 	return err == nil
+}
+
+func lockOnce(ctx context.Context, c *distlock.Client) error {
+	lk, err := c.Lock(ctx, "responding")
+	if err != nil {
+		return err
+	}
+	return lk.Unlock()
 }
 
 // measure runs a workload and stores its outcome, unless the servers have failed before. If a
@@ -163,6 +203,6 @@ func measure[T any](ctx context.Context, r *runner, s *subject, out *Outcome[T],
 		return
 	}
 	if out.set(value, err); err != nil {
-		r.progress.say("%s: %v", s.res.Backend, err) // the report lists it again
+		r.progress.say("%s: %v", s.res.label(), err) // the report lists it again
 	}
 }

@@ -140,11 +140,7 @@ func system() string {
 // onLoopback reports whether all servers are reached over the loopback interface.
 func onLoopback(addrs []string) bool {
 	for _, a := range addrs {
-		_, hostPort, ok := strings.Cut(a, "://") // an etcd address may be a URL
-		if !ok {
-			hostPort = a
-		}
-		host, _, err := net.SplitHostPort(hostPort)
+		host, _, err := net.SplitHostPort(a)
 		if err != nil {
 			return false
 		}
@@ -157,6 +153,7 @@ func onLoopback(addrs []string) bool {
 
 var titles = map[string]string{
 	"memory": "in memory", "redis": "Redis", "redlock": "Redlock", "zookeeper": "ZooKeeper", "etcd": "etcd",
+	"redis+sentinel": "Redis Sentinel", "redis+cluster": "Redis Cluster",
 }
 
 func title(backend string) string { return cmp.Or(titles[backend], backend) }

@@ -111,6 +111,12 @@ var briefs = []brief{
 	},
 }
 
+// briefsGiven replaces some descriptions for the servers of Config.Servers.
+var briefsGiven = map[string]string{
+	"CAP tendency":    "needs servers that may be killed",
+	"acquire latency": "median with 0 / 1 / 5 ms added to each round trip of the client",
+}
+
 var briefUses = map[string]string{
 	"memory": "tests", "redis": "avoid double work", "redlock": "same, with redundancy",
 	"zookeeper": "if 2 holders do harm", "etcd": "if 2 holders do harm",
@@ -131,7 +137,8 @@ var verdictMarks = map[Verdict]string{Reproduced: "✓ ", Borderline: "≈ ", Di
 const summaryHeight = 43
 
 // WriteSummary writes the eight rows of the textbook's table with claims, results and verdicts. For up
-// to four backends, it needs at most 43 lines of 100 columns. [Report.WriteTerminal] writes all rows.
+// to four backends without [Config.Servers], it needs at most 43 lines of 100 columns.
+// [Report.WriteTerminal] writes all rows.
 func (r *Report) WriteSummary(w io.Writer) error {
 	const labelWidth = 12
 	column := r.columnWidth(labelWidth)
@@ -145,12 +152,24 @@ func (r *Report) WriteSummary(w io.Writer) error {
 	}
 	s := r.Setup
 	b.WriteString(chapter + "\n")
-	b.WriteString(clip(fmt.Sprintf("%s, took %v, servers: %s, %d shared cores of %s", s.Date.Format(time.DateOnly), s.Took, s.Provider, s.Cores, s.CPU), terminalWidth) + "\n")
-	line("", func(_ int, res *Result) string { return clip(res.heading(), column-1) })
+	if date := s.Date.Format(time.DateOnly); r.given() {
+		b.WriteString(clip(fmt.Sprintf("%s, took %v, clients on %d cores of %s", date, s.Took, s.Cores, s.CPU), terminalWidth) + "\n")
+		for _, res := range r.Results {
+			b.WriteString(clip(res.title()+": "+res.URL, terminalWidth) + "\n")
+		}
+		line("", func(_ int, res *Result) string { return res.title() })
+	} else {
+		b.WriteString(clip(fmt.Sprintf("%s, took %v, servers: %s, %d shared cores of %s", date, s.Took, s.Provider, s.Cores, s.CPU), terminalWidth) + "\n")
+		line("", func(_ int, res *Result) string { return clip(res.heading(), column-1) })
+	}
 
 	all := newComparison(r.Results, s.Cores)
 	for i, row := range compare(r.Results, s.Cores)[:len(briefs)] {
-		b.WriteString(rule(row.Dimension + ": " + briefs[i].how))
+		how := briefs[i].how
+		if r.given() {
+			how = cmp.Or(briefsGiven[row.Dimension], how)
+		}
+		b.WriteString(rule(row.Dimension + ": " + how))
 		line("claim", func(_ int, res *Result) string { return briefs[i].claims[res.Backend] })
 		for _, l := range briefs[i].lines {
 			line(l.label, func(_ int, res *Result) string { return l.figure(res, all) })
@@ -164,6 +183,9 @@ func (r *Report) WriteSummary(w io.Writer) error {
 		footer = append(footer, wrap(text, terminalWidth, false)...)
 	}
 	room := max(3, summaryHeight-strings.Count(b.String(), "\n"))
+	if r.given() { // the list of URLs may have taken the room
+		room = max(room, len(footer)+1)
+	}
 	if len(footer) < room {
 		footer = append(footer, "recipe: the server's documented lock, without distlock; verdicts judge it. ±: spread of 3 rounds.")
 	} else if len(footer) > room {
@@ -179,7 +201,7 @@ func (r *Report) WriteSummary(w io.Writer) error {
 func (r *Result) heading() string {
 	switch {
 	case r.Version == "":
-		return title(r.Backend)
+		return r.title()
 	case r.Backend == "redlock":
 		return fmt.Sprintf("Redlock, %d nodes", r.Servers)
 	case r.Servers == 1:

@@ -23,7 +23,7 @@ func (r *Report) WriteTerminal(w io.Writer) error {
 	var n notes
 	var head [][]string
 	for _, res := range r.Results {
-		head = append(head, []string{title(res.Backend)})
+		head = append(head, []string{res.title()})
 	}
 	for _, row := range r.Table {
 		label := row.Dimension
@@ -162,6 +162,16 @@ func wrap(s string, width int, parts bool) []string {
 		lines[i] = strings.ReplaceAll(lines[i], glue, " ")
 	}
 	return lines
+}
+
+// printable replaces control characters with spaces. The errors of servers may have any.
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, s)
 }
 
 // ends reports whether word ends a part: it ends with a comma or semicolon.

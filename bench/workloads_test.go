@@ -42,22 +42,6 @@ func TestPlainRecipes(t *testing.T) {
 		if err != nil || len(got.Violations) > 0 || got.Cycles == 0 {
 			t.Errorf("%d cycles, %v, %v", got.Cycles, got.Violations, err)
 		}
-		if on.backend != "zookeeper" {
-			return
-		}
-		c, err := on.zooKeeper(10 * time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
-		closeAll()
-		if err := on.removePlainNodes(10 * time.Second); err != nil {
-			t.Error(err)
-		}
-		c.Sync(plainPrefix)
-		if exists, _, err := c.Exists(plainPrefix); exists || err != nil {
-			t.Errorf("%s exists: %t, %v", plainPrefix, exists, err)
-		}
 	})
 }
 

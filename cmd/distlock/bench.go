@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"example.com/distlock"
 	"example.com/distlock/bench"
 )
 
@@ -25,11 +26,20 @@ func runBench(ctx context.Context, env env, args []string) error {
 	flags.Usage = func() {
 		fmt.Fprint(flags.Output(), "distlock bench starts servers for each backend, measures locks on them, and prints a\n"+
 			"comparison. It takes five to six minutes. The servers run in containers if Docker works, and\n"+
-			"otherwise as local processes, which needs redis-server, ZooKeeper and Go.\n\n")
+			"otherwise as local processes, which needs redis-server, ZooKeeper and Go.\n\n"+
+			"With -server, it measures your own servers instead, and leaves out the workloads that kill\n"+
+			"servers: recovery, failover and loss. It loads them as heavily as it can. It writes under a new\n"+
+			"prefix inside the URL's, and removes that in the end.\n\n")
 		flags.PrintDefaults()
 	}
 	var cfg bench.Config
 	flags.Func("backends", "`list` of backends, from "+strings.Join(bench.Backends, ",")+" (default "+strings.Join(bench.Default, ",")+")", list(&cfg.Backends))
+	flags.Func("server", "`URL` of running servers, such as redis://host; see distlock help urls. Repeat it for more\n"+
+		"columns. Other users can see arguments, so put a password into a file: redis://host?password_file=path\n"+
+		"(default: start servers; $"+serverVariable+" is ignored)", func(url string) error {
+		cfg.Servers = append(cfg.Servers, url) // Run checks it: an error from here would repeat the password
+		return nil
+	})
 	var workloads strings.Builder
 	for _, w := range bench.Workloads {
 		fmt.Fprintf(&workloads, "\n%-9s %s", w.Name, w.Does)
@@ -40,8 +50,8 @@ func runBench(ctx context.Context, env env, args []string) error {
 	flags.DurationVar(&cfg.TTL, "ttl", 10*time.Second, "TTL of the locks, except where -crash-ttl applies")
 	flags.DurationVar(&cfg.CrashTTL, "crash-ttl", 3*time.Second, "TTL of the locks in the workloads crash, partition and failover")
 	flags.IntVar(&cfg.Crashes, "crashes", 5, "`number` of holders to kill and to cut off, for each backend")
-	flags.StringVar(&cfg.Provider, "provider", "", "how to run the servers: auto, containers, processes or external\n(default $DISTLOCK_TESTBED, or auto). Set the addresses of external servers in\n"+
-		"DISTLOCK_TESTBED_REDIS, DISTLOCK_TESTBED_ZOOKEEPER and DISTLOCK_TESTBED_ETCD")
+	flags.StringVar(&cfg.Provider, "provider", "", "how to run the servers: auto, containers, processes or external\n(default $DISTLOCK_TESTBED, or auto). Set the host:port of external servers in\n"+
+		"DISTLOCK_TESTBED_REDIS, DISTLOCK_TESTBED_ZOOKEEPER and DISTLOCK_TESTBED_ETCD, or use -server")
 	var (
 		short  = flags.Bool("short", false, "run a quick benchmark: -duration 1s -warmup 2s -crash-ttl 2s -crashes 1,\nunless you set these flags")
 		quiet  = flags.Bool("quiet", false, "do not show the progress")
@@ -49,6 +59,9 @@ func runBench(ctx context.Context, env env, args []string) error {
 		asJSON = flags.Bool("json", false, "print JSON instead of the table")
 		out    = flags.String("out", "bench-results", "`folder` for report.html, report.md and report.json; if empty, no files are written")
 	)
+	if strayURL(args) { // other errors would repeat it
+		return usageError("a URL must follow -server, and each needs its own; see -h")
+	}
 	if err := parse(env, flags, args); err != nil {
 		return err
 	}
@@ -74,7 +87,12 @@ func runBench(ctx context.Context, env env, args []string) error {
 	}
 
 	report, err := bench.Run(ctx, cfg)
-	if err != nil {
+	switch {
+	case errors.Is(err, bench.ErrInterrupted):
+		return &statusError{exitInterrupted, err}
+	case errors.Is(err, bench.ErrIncomplete) && !errors.Is(err, distlock.ErrInvalid):
+		return err
+	case err != nil:
 		return &statusError{exitUsage, err}
 	}
 	write := report.WriteSummary
@@ -103,6 +121,18 @@ func runBench(ctx context.Context, env env, args []string) error {
 		return &statusError{exitInterrupted, err}
 	}
 	return err
+}
+
+// strayURL reports whether args has a URL that is not the value of -server.
+func strayURL(args []string) bool {
+	isServer := func(arg string) bool { return arg == "-server" || arg == "--server" }
+	for i, arg := range args {
+		name, _, _ := strings.Cut(arg, "=")
+		if strings.Contains(arg, "://") && !isServer(name) && (i == 0 || !isServer(args[i-1])) {
+			return true
+		}
+	}
+	return false
 }
 
 // list returns a function that parses a comma-separated list and stores it in to.

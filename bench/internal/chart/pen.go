@@ -18,6 +18,8 @@ const (
 	Purple                  // diamond
 	Green                   // triangle
 	Blue                    // square
+	Black                   // triangle, pointing right
+	Orange                  // triangle, pointing left
 )
 
 var colors = [...]struct {
@@ -29,6 +31,8 @@ var colors = [...]struct {
 	Purple:     {"purple", []image.Point{{0, -9}, {9, 0}, {0, 9}, {-9, 0}}},
 	Green:      {"green", []image.Point{{-8, 6}, {8, 6}, {0, -8}}},
 	Blue:       {"blue", []image.Point{{-6, -6}, {6, -6}, {6, 6}, {-6, 6}}},
+	Black:      {"black", []image.Point{{-6, -8}, {-6, 8}, {8, 0}}},
+	Orange:     {"orange", []image.Point{{6, -8}, {6, 8}, {-8, 0}}},
 }
 
 // A Style is the look of a series.

@@ -1,0 +1,217 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/serverurl"
+)
+
+// This file is about servers that the run has not started.
+
+const (
+	checkLimit = 4 * time.Second
+	wipeLimit  = 2 * time.Minute // on Redis, it searches the whole database
+)
+
+// newScope returns a serverurl.URL.Scope that no other run has.
+func newScope() string { return "bench-" + strings.ToLower(rand.Text()[:8]) }
+
+// subjectsFor returns a subject for each URL. It does not connect.
+func subjectsFor(urls []string) (subjects []*subject, err error) {
+	columns := map[string]int{}
+	for i, text := range urls {
+		u, err := serverurl.Parse(text)
+		if err != nil && len(urls) > 1 {
+			err = fmt.Errorf("server %d of %d: %w", i+1, len(urls), err)
+		}
+		if err != nil {
+			return nil, err
+		}
+		u.Scope = newScope()
+		t := newTarget(u)
+		s := newSubject(t.backend)
+		s.target, s.res.Title, s.res.URL = t, title(u.Scheme.Name), shown(u)
+		why := errExternal.Error()
+		s.res.Killed.Skipped, s.res.Silent.Skipped, s.res.Failover.Skipped, s.res.Loss.Skipped = why, why, why, why
+		columns[s.res.Title]++
+		subjects = append(subjects, s)
+	}
+	for i, s := range subjects {
+		if columns[s.res.Title] > 1 {
+			s.res.Title += fmt.Sprintf(" #%d", i+1)
+		}
+	}
+	return subjects, nil
+}
+
+// shown returns u without secrets, but with the parameters that change the figures most.
+func shown(u *serverurl.URL) string {
+	text, separator := u.String(), "?"
+	for _, name := range []string{"quarantine", "replica_ack", "node_timeout", "pool_size"} {
+		if value := u.Param(name); value != "" {
+			text, separator = text+separator+name+"="+value, "&"
+		}
+	}
+	return text
+}
+
+// A checkError is the error of Run for servers that cannot be used.
+type checkError struct {
+	url string
+	err error
+}
+
+func (e checkError) Unwrap() []error { return []error{e.err, ErrIncomplete} }
+
+func (e checkError) Error() string {
+	// A Redis without the command AUTH repeats its arguments.
+	text, _, _ := strings.Cut(e.err.Error(), ", with args beginning with")
+	return printable(e.url + ": " + text)
+}
+
+// checkServers returns an error unless all subjects can be measured. Before that, it removes what
+// the checks have written.
+func (r *runner) checkServers(ctx context.Context) error {
+	failed := make([]bool, len(r.subjects))
+	err := allAtOnce(len(r.subjects), func(i int) error {
+		err := r.subjects[i].check(ctx, r.cfg)
+		if failed[i] = err != nil; failed[i] {
+			return checkError{r.subjects[i].res.URL, err}
+		}
+		return nil
+	})
+	if err == nil {
+		return nil
+	}
+	_ = allAtOnce(len(r.subjects), func(i int) error { // err says more
+		limit := wipeLimit
+		if failed[i] && ctx.Err() == nil {
+			limit = 300 * time.Millisecond // it has probably written nothing, and may never answer
+		}
+		return r.subjects[i].wipe(ctx, limit)
+	})
+	if ctx.Err() != nil {
+		return ErrInterrupted
+	}
+	return err
+}
+
+// check returns an error unless all servers of t respond, and grant locks as cfg needs them.
+func (t *target) check(ctx context.Context, cfg Config) error {
+	if t.url == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkLimit)
+	defer cancel()
+	// The client libraries would try again until the time is over, and some lose the cause.
+	err := allAtOnce(len(t.url.Hosts), func(i int) error {
+		c, err := new(net.Dialer).DialContext(ctx, "tcp", t.url.Hosts[i])
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	})
+	if err != nil {
+		return err
+	}
+	ttl := cfg.TTL
+	if cfg.runs("crash") || cfg.runs("partition") {
+		ttl = min(ttl, cfg.CrashTTL)
+	}
+	c, err := t.dial(ctx, distlock.WithTTL(t.limit(ttl)), distlock.WithReleaseTimeout(checkLimit/8))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if err := t.askEachServer(ctx); err != nil || t.quarantine > 0 {
+		return err
+	}
+	return lockOnce(ctx, c)
+}
+
+// askEachServer returns an error unless each server accepts the credentials, and responds.
+func (t *target) askEachServer(ctx context.Context) error {
+	check := func(t *target) error { return t.withDriver(ctx, func(d driver.Driver) error { return d.Check(ctx) }) }
+	switch t.backend {
+	case "redis": // Sentinel and Cluster have no fixed list of servers
+		return check(t)
+	case "redlock":
+		nodes, err := openRaw[redisNodes](ctx, t)
+		if err != nil {
+			return err
+		}
+		defer nodes.close()
+		err = allAtOnce(len(nodes.client), func(i int) error {
+			if err := nodes.client[i].Ping(ctx).Err(); err != nil {
+				return fmt.Errorf("%s: %w", t.url.Hosts[i], err)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		return check(t)
+	}
+	return allAtOnce(len(t.url.Hosts), func(i int) error { return check(t.member(i)) })
+}
+
+// awaitQuarantine returns when the quarantine is over with which each new prefix begins.
+func (r *runner) awaitQuarantine(ctx context.Context, s *subject) error {
+	r.progress.say("%s: the run's new prefix begins with the URL's quarantine of %v; a shorter one costs each lock the same", s.res.label(), s.quarantine)
+	c, err := s.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, s.quarantine+r.cfg.callLimit)
+	defer cancel()
+	return lockOnce(ctx, c)
+}
+
+// cleanUp removes what the run has written on external servers, even if ctx has ended.
+func (r *runner) cleanUp(ctx context.Context) {
+	var wg sync.WaitGroup
+	for _, s := range r.subjects {
+		wg.Go(func() {
+			switch err := s.wipe(ctx, wipeLimit); {
+			case errors.Is(err, admin.ErrRestExpires):
+				r.progress.say("%s: cleanup: %v", s.res.label(), err)
+			case err != nil:
+				s.res.Leftovers = fmt.Sprintf("what the run has written under %s, inside the prefix, was not removed: %v", s.url.Scope, err)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// wipe removes the scope of t, if it has one. t is nil if its servers did not start.
+func (t *target) wipe(ctx context.Context, limit time.Duration) error {
+	if t == nil || t.url == nil || t.url.Scope == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+	defer cancel()
+	return t.withDriver(ctx, func(d driver.Driver) error { return d.(admin.Wiper).Wipe(ctx) })
+}
+
+// allAtOnce calls f for the numbers below n, and returns the error of the lowest one that fails.
+func allAtOnce(n int, f func(i int) error) error {
+	errs := make([]error, n)
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() { errs[i] = f(i) })
+	}
+	wg.Wait()
+	return cmp.Or(errs...)
+}

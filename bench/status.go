@@ -1,0 +1,107 @@
+package bench
+
+import (
+	"context"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+const statusLimit = 5 * time.Second
+
+// version asks a server of t for its version. It returns "" if the server does not tell.
+func (t *target) version(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusLimit)
+	defer cancel()
+	switch t.backend {
+	case "redis", "redlock":
+		nodes, err := openRaw[redisNodes](ctx, t)
+		if err != nil {
+			return "", err
+		}
+		defer nodes.close()
+		info, err := nodes.client[0].Info(ctx, "server").Result()
+		if v := findVersion("Valkey", info, "valkey_version:"); v != "" {
+			return v, err
+		}
+		return findVersion("Redis", info, "redis_version:"), err
+	case "zookeeper":
+		status, err := t.zooKeeperStatus(ctx)
+		return findVersion("ZooKeeper", status, "Zookeeper version: "), err
+	case "etcd":
+		status, err := t.etcdStatus(ctx)
+		if err != nil {
+			return "", err
+		}
+		return findVersion("etcd", status.Version, "^"), nil
+	}
+	return "", nil
+}
+
+// findVersion returns the product and the number that follows a label in text, or "".
+func findVersion(product, text, label string) string {
+	if m := regexp.MustCompile(label + `([0-9][0-9.]{0,15})`).FindStringSubmatch(text); m != nil {
+		return product + " " + m[1]
+	}
+	return ""
+}
+
+// leaderFirst returns the addresses of t's servers. If there is a leader, its address comes
+// first.
+func (t *target) leaderFirst(ctx context.Context) ([]string, error) {
+	order := slices.Clone(t.url.Hosts)
+	for i := range order {
+		yes, err := t.member(i).leads(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if yes {
+			order[0], order[i] = order[i], order[0]
+		}
+	}
+	return order, nil
+}
+
+// leads reports whether t's first server is a leader.
+func (t *target) leads(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusLimit)
+	defer cancel()
+	switch t.backend {
+	case "zookeeper":
+		status, err := t.zooKeeperStatus(ctx)
+		return strings.Contains(status, "Mode: leader"), err
+	case "etcd":
+		status, err := t.etcdStatus(ctx)
+		return err == nil && status.Leader == status.Header.MemberId, err
+	}
+	return false, nil
+}
+
+// zooKeeperStatus returns the reply of t's first server to "srvr", which servers allow by default.
+func (t *target) zooKeeperStatus(ctx context.Context) (string, error) {
+	c, err := t.dialZooKeeper(ctx, t.url.Hosts[0])
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { c.Close() })()
+	if _, err := io.WriteString(c, "srvr"); err != nil {
+		return "", err
+	}
+	status, err := io.ReadAll(io.LimitReader(c, 1<<16))
+	return string(status), err
+}
+
+// etcdStatus returns the status of t's first server.
+func (t *target) etcdStatus(ctx context.Context) (*clientv3.StatusResponse, error) {
+	etcd, err := openRaw[*clientv3.Client](ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	defer etcd.close()
+	return etcd.client.Status(ctx, t.url.Hosts[0])
+}

@@ -1,0 +1,30 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestBenchRefusesServer(t *testing.T) {
+	t.Parallel()
+	const url = "redis://user:open-sesame@127.0.0.1:1"
+	for _, c := range []struct {
+		args string
+		code int
+		says string
+	}{
+		{"-server URL", exitError, "redis://127.0.0.1:1: "},
+		{"--server=URL?wings=2", exitUsage, "unknown parameter"},
+		{"-server URL -workloads failover", exitUsage, "kills servers"},
+		{"-server URL URL", exitUsage, "must follow -server"},
+		{"-backends URL", exitUsage, "must follow -server"},
+	} {
+		dir := t.TempDir()
+		code, out, errs := program(t.Context(), append([]string{"bench", "-out", dir}, strings.Fields(strings.ReplaceAll(c.args, "URL", url))...)...)
+		files, _ := os.ReadDir(dir)
+		if code != c.code || out != "" || len(files) > 0 || !strings.Contains(errs, c.says) || strings.Count(errs, "\n") != 1 || strings.Contains(errs, "sesame") {
+			t.Errorf("%s: exit %d, want %d and one line with %q; %d files\n%s%s", c.args, code, c.code, c.says, len(files), out, errs)
+		}
+	}
+}
