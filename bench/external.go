@@ -20,8 +20,8 @@ import (
 // This file is about servers that the run has not started.
 
 const (
-	checkLimit = 4 * time.Second
-	wipeLimit  = 2 * time.Minute // on Redis, it searches the whole database
+	checkLimit = 3500 * time.Millisecond // with the cleanup, an error takes less than 5 s
+	wipeLimit  = 2 * time.Minute         // on Redis, it searches the whole database
 )
 
 // newScope returns a serverurl.URL.Scope that no other run has.
@@ -68,8 +68,8 @@ func shown(u *serverurl.URL) string {
 
 // A checkError is the error of Run for servers that cannot be used.
 type checkError struct {
-	url string
-	err error
+	url, scope string
+	err        error
 }
 
 func (e checkError) Unwrap() []error { return []error{e.err, ErrIncomplete} }
@@ -77,6 +77,8 @@ func (e checkError) Unwrap() []error { return []error{e.err, ErrIncomplete} }
 func (e checkError) Error() string {
 	// A Redis without the command AUTH repeats its arguments.
 	text, _, _ := strings.Cut(e.err.Error(), ", with args beginning with")
+	// The user needs permissions for the URL's prefix, and not for the scope of one run.
+	text = strings.NewReplacer(":"+e.scope, "", "/"+e.scope, "").Replace(text)
 	return printable(e.url + ": " + text)
 }
 
@@ -85,9 +87,10 @@ func (e checkError) Error() string {
 func (r *runner) checkServers(ctx context.Context) error {
 	failed := make([]bool, len(r.subjects))
 	err := allAtOnce(len(r.subjects), func(i int) error {
-		err := r.subjects[i].check(ctx, r.cfg)
+		s := r.subjects[i]
+		err := s.check(ctx, r.cfg)
 		if failed[i] = err != nil; failed[i] {
-			return checkError{r.subjects[i].res.URL, err}
+			return checkError{s.res.URL, s.url.Scope, err}
 		}
 		return nil
 	})

@@ -116,6 +116,7 @@ func TestGivenServersAreChecked(t *testing.T) {
 		says string
 	}{
 		{Config{Servers: []string{good, "redis://app:not-" + secret + "@" + addr}}, "redis://" + addr + ": "},
+		{Config{Servers: []string{"redis://app:" + secret + "@" + addr + "?prefix=other"}}, " ~other:* "},
 		{Config{Servers: []string{good, "etcd://u:" + secret + "@127.0.0.1:1"}}, "connection refused"},
 		{Config{Servers: []string{good, "redis://:" + secret + "@"}}, "server 2 of 2"},
 		{Config{Servers: []string{good}, Backends: []string{"redis"}}, "-backends"},
