@@ -1,8 +1,8 @@
 package zkbackend
 
-import "example.com/distlock/internal/admin"
+import tools "example.com/distlock/internal/admin" // the tests have a function called admin
 
-var _ admin.Raw[Options] = (*backend)(nil)
+var _ tools.Raw[Options] = (*backend)(nil)
 
 // Raw implements admin.Raw. Only sessions have connections, so it returns the options, with their
 // defaults.
