@@ -154,7 +154,7 @@ func (t *target) askEachServer(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		defer nodes.close()
+		defer func() { _ = nodes.close() }() // the result does not depend on it
 		err = allAtOnce(len(nodes.client), func(i int) error {
 			if err := nodes.client[i].Ping(ctx).Err(); err != nil {
 				return fmt.Errorf("%s: %w", t.url.Hosts[i], err)

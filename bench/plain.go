@@ -130,7 +130,7 @@ func openZooKeeper(ctx context.Context, t *target, ttl time.Duration) (r raw[zoo
 	if err != nil {
 		return r, err
 	}
-	defer options.close()
+	defer func() { _ = options.close() }() // the result does not depend on it
 	c, _, err := zk.Connect(t.url.Hosts[:1], ttl, zk.WithLogger(log.New(io.Discard, "", 0)),
 		zk.WithDialer(func(_, addr string, limit time.Duration) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(context.Background(), limit)

@@ -47,7 +47,7 @@ func (r *runner) plan() (jobs []job) {
 		}})
 	}
 	cfg := r.cfg
-	waves := time.Duration((cfg.Crashes + holdersAtOnce - 1) / holdersAtOnce)
+	waves := (cfg.Crashes + holdersAtOnce - 1) / holdersAtOnce
 
 	if len(cfg.Servers) > 0 {
 		inTurn("prepare", func(s *subject) time.Duration { return s.quarantine }, r.prepare)
@@ -73,7 +73,7 @@ func (r *runner) plan() (jobs []job) {
 		})
 	}
 	if cfg.runs("crash") {
-		together("kill processes that hold a lock", waves*(2*cfg.CrashTTL+time.Second), func(ctx context.Context, s *subject) {
+		together("kill processes that hold a lock", time.Duration(waves)*(2*cfg.CrashTTL+time.Second), func(ctx context.Context, s *subject) {
 			measure(ctx, r, s, &s.res.Crash, func() (Crash, error) { return crashes(ctx, s.target, cfg.Hold, cfg.CrashTTL, cfg.Crashes) })
 		})
 	}
@@ -82,7 +82,7 @@ func (r *runner) plan() (jobs []job) {
 		if cfg.runs("failover") {
 			what += ", and let Redis fail over"
 		}
-		together(what, waves*2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
+		together(what, time.Duration(waves)*2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
 			var wg sync.WaitGroup
 			defer wg.Wait()
 			if cfg.runs("failover") && s.res.Backend == "redis" && s.res.Failure == "" {

@@ -23,7 +23,7 @@ func (t *target) version(ctx context.Context) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		defer nodes.close()
+		defer func() { _ = nodes.close() }() // the result does not depend on it
 		info, err := nodes.client[0].Info(ctx, "server").Result()
 		if v := findVersion("Valkey", info, "valkey_version:"); v != "" {
 			return v, err
@@ -102,6 +102,6 @@ func (t *target) etcdStatus(ctx context.Context) (*clientv3.StatusResponse, erro
 	if err != nil {
 		return nil, err
 	}
-	defer etcd.close()
+	defer func() { _ = etcd.close() }() // the result does not depend on it
 	return etcd.client.Status(ctx, t.url.Hosts[0])
 }

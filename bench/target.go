@@ -12,14 +12,14 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	_ "example.com/distlock/etcdbackend"
+	_ "example.com/distlock/etcdbackend" // registers its URLs
 	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/memserver"
 	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/internal/testbed"
-	_ "example.com/distlock/membackend"
-	_ "example.com/distlock/redisbackend"
-	_ "example.com/distlock/redlockbackend"
+	_ "example.com/distlock/membackend"     // registers its URLs
+	_ "example.com/distlock/redisbackend"   // registers its URLs
+	_ "example.com/distlock/redlockbackend" // registers its URLs
 )
 
 // A target is a backend and its running servers.

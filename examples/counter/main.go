@@ -121,7 +121,7 @@ func count(ctx context.Context, url string, connect func([]string) (*store, erro
 		if err != nil {
 			return 0, err
 		}
-		defer number.close()
+		defer func() { _ = number.close() }() // the result does not depend on it
 		workers[i] = &worker{client, number}
 	}
 	if err := workers[0].set(ctx, 0); err != nil {

@@ -17,11 +17,11 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"example.com/distlock"
-	_ "example.com/distlock/etcdbackend"
+	_ "example.com/distlock/etcdbackend" // registers its URLs
 	"example.com/distlock/fence"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
-	_ "example.com/distlock/zkbackend"
+	_ "example.com/distlock/zkbackend" // registers its URLs
 )
 
 // ActorCommand is a hidden subcommand. A program that calls Run must call ActorMain when it is
