@@ -76,6 +76,9 @@ linters:
             - $gostd
             - example.com/distlock$
             - example.com/distlock/driver$
+            - example.com/distlock/internal/admin$
+            - example.com/distlock/internal/faultproxy$
+            - example.com/distlock/internal/serverurl$
         otellock: # programs bring their own SDK
           list-mode: strict
           files: ["${config-path}/otellock/*.go", "!$test"]
@@ -116,11 +119,12 @@ linters:
             - "!${config-path}/examples/**"
             - "!${config-path}/bench/**"
             - "!${config-path}/cmd/**"
+            - "!${config-path}/conformance/**" # its own rule allows faultproxy, but not testbed
           deny:
             - pkg: example.com/distlock/internal/testbed
               desc: only tests, examples, bench, demo and cmd may start servers
             - pkg: example.com/distlock/internal/faultproxy
-              desc: only tests, examples, bench, demo and cmd may cause faults
+              desc: only tests, examples, bench, demo, cmd and conformance may cause faults
     errcheck:
       # Errors of these calls do not matter: they print to a terminal, or close
       # something that was only read.

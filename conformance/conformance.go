@@ -1,5 +1,14 @@
 // Package conformance tests that a lock backend keeps the contract of package distlock.
-// It is for authors of backends. Write a [Harness], and call [Run] from a test:
+//
+// To test your own servers with one of distlock's backends, import the backend and call [RunURL]:
+//
+//	func TestOurRedis(t *testing.T) {
+//		conformance.RunURL(t, os.Getenv("DISTLOCK_SERVER"))
+//	}
+//
+// "distlock check -conformance" does the same without a Go toolchain.
+//
+// To test a backend that you have written, write a [Harness], and call [Run]:
 //
 //	func TestConformance(t *testing.T) {
 //		conformance.Run(t, func(t *testing.T) conformance.Harness {
@@ -52,8 +61,9 @@
 //
 // # Duration
 //
-// A run takes 5 to 60 seconds, depending on the shortest TTL. The cases wait for events and
-// compare the order of events instead of durations. So they also pass on slow machines.
+// A run takes 5 to 60 seconds, depending on the shortest TTL. RunURL uses longer TTLs and may take
+// a few minutes. The cases wait for events and compare the order of events instead of durations.
+// So they also pass on slow machines.
 package conformance
 
 import (
@@ -186,6 +196,11 @@ func (c Case) Missing(h Harness) (interfaces []string) {
 	return interfaces
 }
 
+// has reports whether c has the need with this name.
+func (c Case) has(what string) bool {
+	return slices.ContainsFunc(c.needs, func(n need) bool { return n.what == what })
+}
+
 // casesFor returns the cases that can run with h.
 func casesFor(h Harness) []Case {
 	return slices.DeleteFunc(Cases(), func(c Case) bool {
@@ -205,31 +220,36 @@ func Run(t *testing.T, newHarness func(t *testing.T) Harness, areas ...string) {
 	} else {
 		defer t.Log(notRun(h))
 	}
+	schedule(cases, usualWorkers, func(c Case) {
+		t.Run(c.Name, func(t *testing.T) { c.Run(t, newHarness(t)) })
+	})
+}
 
-	// Start subtests from several goroutines. With t.Parallel, the -parallel flag would
-	// limit them to the number of CPUs, but most cases only wait.
-	const maxWaiting = 16
-	start := func(waits bool, workers int, wg *sync.WaitGroup) {
-		next := make(chan Case)
-		wg.Go(func() {
-			defer close(next)
-			for _, c := range cases {
-				if c.waits == waits {
-					next <- c
-				}
+// workers says how many cases run at the same time.
+type workers struct{ waiting, busy int }
+
+var usualWorkers = workers{waiting: 16, busy: 2}
+
+// schedule calls run for each case, from several goroutines. With t.Parallel, the -parallel flag
+// would limit them to the number of CPUs, but most cases only wait.
+func schedule(cases []Case, w workers, run func(Case)) {
+	var wg sync.WaitGroup
+	for waits, n := range map[bool]int{true: w.waiting, false: w.busy} {
+		next := make(chan Case, len(cases))
+		for _, c := range cases {
+			if c.waits == waits {
+				next <- c
 			}
-		})
-		for range workers {
+		}
+		close(next)
+		for range n {
 			wg.Go(func() {
 				for c := range next {
-					t.Run(c.Name, func(t *testing.T) { c.Run(t, newHarness(t)) })
+					run(c)
 				}
 			})
 		}
 	}
-	var wg sync.WaitGroup
-	start(true, maxWaiting, &wg)
-	start(false, 2, &wg)
 	wg.Wait()
 }
 
@@ -239,8 +259,7 @@ func Run(t *testing.T, newHarness func(t *testing.T) Harness, areas ...string) {
 func RunRestarts(t *testing.T, claims driver.Capabilities, newHarness func(t *testing.T) Harness) {
 	t.Helper()
 	for _, c := range Cases() {
-		restarts := slices.ContainsFunc(c.needs, func(n need) bool { return n.what == restarts.what })
-		if restarts && c.Applies(claims) {
+		if c.has(restarts.what) && c.Applies(claims) {
 			t.Run(c.Name, func(t *testing.T) {
 				t.Parallel()
 				c.Run(t, newHarness(t))
@@ -288,12 +307,22 @@ var (
 // Run runs the case on h.
 func (c Case) Run(t *testing.T, h Harness) {
 	t.Helper()
-	defer func() {
-		if t.Failed() {
-			t.Logf("broken rule of %s: %s", c.Name, c.Rule)
-		}
-	}()
-	ctx, cancel := context.WithCancel(t.Context())
+	defer c.logRule(t)
+	c.runUntil(t.Context(), t, h)
+}
+
+// logRule logs the rule if the case has failed.
+func (c Case) logRule(t *testing.T) {
+	t.Helper()
+	if t.Failed() {
+		t.Logf("broken rule of %s: %s", c.Name, c.Rule)
+	}
+}
+
+// runUntil runs the case on h. If ctx ends, the case fails soon.
+func (c Case) runUntil(ctx context.Context, t testing.TB, h Harness) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	e := newEnv(ctx, t, h, c.Name)
 	done := make(chan struct{})
@@ -301,16 +330,18 @@ func (c Case) Run(t *testing.T, h Harness) {
 		defer close(done)
 		c.run(e)
 	}()
-	timer := time.NewTimer(caseTimeout)
+	timer := time.NewTimer(e.stretch(caseTimeout))
 	defer timer.Stop()
 	select {
 	case <-done:
 		return
+	case <-ctx.Done():
+		t.Errorf("the case was stopped: %v", context.Cause(ctx))
 	case <-timer.C:
+		var stacks bytes.Buffer
+		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // writing to a buffer cannot fail
+		t.Errorf("the case did not end within %v; all goroutines:\n%s", e.stretch(caseTimeout), stacks.Bytes())
 	}
-	var stacks bytes.Buffer
-	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // writing to a buffer cannot fail
-	t.Errorf("the case did not end within %v; all goroutines:\n%s", caseTimeout, stacks.Bytes())
 	cancel()
 	grace := time.NewTimer(5 * time.Second)
 	defer grace.Stop()

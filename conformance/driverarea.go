@@ -17,7 +17,7 @@ func driverArea() []Case {
 			Rule:  "Capabilities returns the same value before and after the first request.",
 			needs: all(opens),
 			run: func(e *env) {
-				d := e.h.(DriverOpener).OpenDriver(e.T)
+				d := e.h.(DriverOpener).OpenDriver(e.TB)
 				before := d.Capabilities()
 				e.retry("Check", func() error { return d.Check(e.ctx) })
 				if after := d.Capabilities(); after != before {

@@ -21,7 +21,7 @@ type client struct {
 // client returns a client with its own connection.
 func (e *env) client(ttl time.Duration) *client {
 	e.Helper()
-	c := &client{e: e, d: e.h.(DriverOpener).OpenDriver(e.T), ttl: ttl}
+	c := &client{e: e, d: e.h.(DriverOpener).OpenDriver(e.TB), ttl: ttl}
 	e.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(e.ctx), waitTimeout)
 		defer cancel()

@@ -18,7 +18,7 @@ import (
 // env is the environment of one case: the test, the harness, and helpers. A helper that
 // fails ends the test.
 type env struct {
-	*testing.T
+	testing.TB
 	h    Harness
 	ctx  context.Context // ends when the case times out
 	caps driver.Capabilities
@@ -34,9 +34,9 @@ type env struct {
 	events map[distlock.Locker]*eventCounter
 }
 
-func newEnv(ctx context.Context, t *testing.T, h Harness, name string) *env {
+func newEnv(ctx context.Context, t testing.TB, h Harness, name string) *env {
 	caps := h.Capabilities()
-	e := &env{T: t, h: h, ctx: ctx, caps: caps, events: map[distlock.Locker]*eventCounter{}}
+	e := &env{TB: t, h: h, ctx: ctx, caps: caps, events: map[distlock.Locker]*eventCounter{}}
 	e.ttl = max(time.Second, caps.MinTTL)
 	if own, ok := h.(TTLer); ok {
 		e.ttl = own.TTL()
@@ -125,7 +125,7 @@ func (e *env) openWith(newClient func(testing.TB, ...distlock.Option) *distlock.
 	if os.Getenv("DISTLOCK_HANDOFF") == "1" {
 		opts = append(opts, withHandOff)
 	}
-	l := newClient(e.T, opts...)
+	l := newClient(e.TB, opts...)
 	e.mu.Lock()
 	e.events[l] = events
 	e.mu.Unlock()
@@ -156,9 +156,15 @@ func (e *env) lockers(n int) []*distlock.Client {
 	return ls
 }
 
+// stretch returns a timeout that is longer if the backend needs a long TTL.
+func (e *env) stretch(timeout time.Duration) time.Duration {
+	const usualTTL = 5 * time.Second // at most
+	return time.Duration(float64(timeout) * max(1, e.ttl.Seconds()/usualTTL.Seconds()))
+}
+
 // withTimeout returns a context that ends after waitTimeout.
 func (e *env) withTimeout() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(e.ctx, waitTimeout)
+	return context.WithTimeout(e.ctx, e.stretch(waitTimeout))
 }
 
 // lock calls Lock, and fails if it does not acquire the lock in time.
@@ -328,7 +334,7 @@ func (e *env) await(ch <-chan struct{}, format string, args ...any) {
 	select {
 	case <-ch:
 	case <-ctx.Done():
-		e.Fatalf("timed out after %v while waiting for "+format, append([]any{waitTimeout}, args...)...)
+		e.Fatalf("timed out after %v while waiting for "+format, append([]any{e.stretch(waitTimeout)}, args...)...)
 	}
 }
 
@@ -343,7 +349,7 @@ func (e *env) eventually(what string, cond func() bool) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			e.Fatalf("timed out after %v while waiting until %s", waitTimeout, what)
+			e.Fatalf("timed out after %v while waiting until %s", e.stretch(waitTimeout), what)
 		}
 	}
 }
@@ -439,14 +445,14 @@ func isClosed(ch <-chan struct{}) bool {
 // expire makes the backend take the lock away from its holder.
 func (e *env) expire(name string) {
 	e.Helper()
-	e.h.(Expirer).Expire(e.T, name)
+	e.h.(Expirer).Expire(e.TB, name)
 	e.expired = append(e.expired, e.neighbors[name]...)
 }
 
 // partition separates l from the backend until heal is called or the case ends.
 func (e *env) partition(l *distlock.Client) (heal func()) {
 	e.Helper()
-	heal = sync.OnceFunc(e.h.(Partitioner).Partition(e.T, l))
+	heal = sync.OnceFunc(e.h.(Partitioner).Partition(e.TB, l))
 	e.Cleanup(heal)
 	return heal
 }

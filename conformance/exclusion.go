@@ -239,7 +239,7 @@ func exclusion() []Case {
 			run: func(e *env) {
 				a, b, name := e.locker(), e.locker(), e.name("x")
 				lk := e.take(a, name)
-				e.h.(Restarter).Restart(e.T)
+				e.h.(Restarter).Restart(e.TB)
 				e.held(lk)
 				e.eventually("TryLock of another Client returns ErrHeld", func() bool {
 					got, err := e.try(e.ctx, b, name)

@@ -131,7 +131,7 @@ func loss() []Case {
 				a, b, name := e.shortLocker(), e.locker(), e.name("x")
 				lk := e.lock(a, name)
 				_ = lk.Renew(e.ctx) // the first renewal may take longer
-				stop := e.h.(Delayer).Delay(e.T, a, e.ttl/24)
+				stop := e.h.(Delayer).Delay(e.TB, a, e.ttl/24)
 				e.eventually("a renewal over the slow connection succeeds", func() bool {
 					return lk.Renew(e.ctx) == nil || lk.Err() != nil
 				})

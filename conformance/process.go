@@ -35,7 +35,7 @@ type call struct {
 // spawn starts a worker process whose Client has the given TTL.
 func (e *env) spawn(ttl time.Duration) *process {
 	e.Helper()
-	p := &process{e: e, cmd: e.h.(Spawner).Worker(e.T), answers: map[int]chan workerAnswer{}, gone: make(chan struct{})}
+	p := &process{e: e, cmd: e.h.(Spawner).Worker(e.TB), answers: map[int]chan workerAnswer{}, gone: make(chan struct{})}
 	p.cmd.Stderr = &p.err
 	in, err := p.cmd.StdinPipe()
 	if err != nil {

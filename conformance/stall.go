@@ -1,6 +1,9 @@
 package conformance
 
-import "time"
+import (
+	"sync"
+	"time"
+)
 
 // retryIfStalled runs a check that can fail if the process gets too little CPU time, such
 // as a check that a lock with a short TTL is renewed. If fn returns an error, and the
@@ -11,8 +14,10 @@ func (e *env) retryIfStalled(tolerance, span time.Duration, fn func(attempt stri
 	const attempts = 5
 	for n := range attempts {
 		meter := startStallMeter(span)
+		stop := sync.OnceValue(meter.stop)
+		defer stop() // fn may end the case
 		err := fn("attempt" + string(rune('1'+n)))
-		stalled := meter.stop()
+		stalled := stop()
 		switch {
 		case err == nil:
 			return

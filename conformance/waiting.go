@@ -355,7 +355,7 @@ func waiting() []Case {
 				a, b, name := e.locker(), e.locker(), e.name("x")
 				lk := e.take(a, name)
 				p := e.wait(e.ctx, b, name)
-				e.h.(Restarter).Restart(e.T)
+				e.h.(Restarter).Restart(e.TB)
 				p.mustWait("another Client holds the lock")
 				e.eventually("Unlock succeeds", func() bool { return lk.Unlock() == nil })
 				p.got()

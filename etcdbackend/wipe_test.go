@@ -7,6 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"example.com/distlock/conformance"
 	"example.com/distlock/internal/admin/admintest"
 	"example.com/distlock/internal/testbed"
 )
@@ -65,4 +66,10 @@ func TestWipeRevokesLeases(t *testing.T) {
 	if r, err := cli.Get(ctx, prefix, clientv3.WithPrefix()); err != nil || r.Count != 1 {
 		t.Errorf("keys: %v, %v, want only the one outside", r, err)
 	}
+}
+
+func TestRunURLLeavesNothing(t *testing.T) {
+	t.Parallel()
+	url, keys := urlAndKeys(t)
+	admintest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })
 }

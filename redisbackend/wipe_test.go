@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock/conformance"
 	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/admin/admintest"
 	"example.com/distlock/internal/redisnode/redistest"
@@ -39,4 +40,13 @@ func TestWipeWithoutScan(t *testing.T) {
 	if keys := redistest.Keys(t, "*", addr)(); len(keys) != 1 || !strings.HasSuffix(keys[0], ":done:job") {
 		t.Errorf("keys %q, want only the mark", keys)
 	}
+}
+
+func TestRunURLLeavesNothing(t *testing.T) {
+	t.Parallel()
+	addr, prefix := testbed.Redis(t).Addr(), testbed.Name(t)
+	server := "redis://" + addr + "?prefix=" + prefix
+	admintest.Harmless(t, server, redistest.Keys(t, prefix+"*", addr), func() {
+		conformance.RunURL(t, server+"&quarantine=1h", "lead")
+	})
 }

@@ -3,14 +3,16 @@ package redlockbackend
 import (
 	"strings"
 	"testing"
+	"time"
 
+	"example.com/distlock/conformance"
 	"example.com/distlock/internal/admin/admintest"
 	"example.com/distlock/internal/redisnode/redistest"
 	"example.com/distlock/internal/testbed"
 )
 
 // urlAndKeys returns a URL with a new prefix, and a function that lists its keys on all nodes. It
-// leaves out the neighbor's keys, which a node outside the majority may get late.
+// has only the keys of scopes, since those of a held lock may reach a node late.
 func urlAndKeys(t *testing.T) (url string, keys func() []string) {
 	var addrs []string
 	for _, s := range testbed.RedisNodes(t, 3) {
@@ -18,6 +20,7 @@ func urlAndKeys(t *testing.T) (url string, keys func() []string) {
 	}
 	prefix := testbed.Name(t)
 	url = "redlock://" + strings.Join(addrs, ",") + "?prefix=" + prefix
+	admintest.Fill(t, url, "other", time.Hour)
 	return url, redistest.Keys(t, prefix+":[^{v]*", addrs...)
 }
 
@@ -25,4 +28,10 @@ func TestWipe(t *testing.T) {
 	t.Parallel()
 	url, keys := urlAndKeys(t)
 	admintest.Wipes(t, url, keys)
+}
+
+func TestRunURLLeavesNothing(t *testing.T) {
+	t.Parallel()
+	url, keys := urlAndKeys(t)
+	admintest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })
 }

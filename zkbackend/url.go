@@ -39,6 +39,9 @@ func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
 	if u.Dial != nil { // unlike Options.Dial, it leaves the lookup of names to b
 		b.opts.Dial = u.Dial
 	}
+	if b.scoped {
+		return &expirer{backend: b}, nil
+	}
 	return b, nil
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"example.com/distlock/conformance"
 	"example.com/distlock/internal/admin/admintest"
 )
 
@@ -52,4 +53,10 @@ func TestWipeRemovesOnlyItsOwnParents(t *testing.T) {
 	if after := nodes(); !slices.Equal(before, after) {
 		t.Errorf("nodes %q, want %q", after, before)
 	}
+}
+
+func TestRunURLLeavesNothing(t *testing.T) {
+	t.Parallel()
+	url, keys := urlAndNodes(t)
+	admintest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })
 }

@@ -16,9 +16,17 @@ type Wiper interface {
 	Wipe(ctx context.Context) error
 }
 
+// An Expirer is a driver that can end a session at the server, as if its TTL had expired. The
+// session's owner must find that out by itself. Only drivers with a scope do this.
+type Expirer interface {
+	// Expire ends the session that holds the lock called name. Some servers let only the owner end a
+	// session. Other drivers then do nothing, and return false.
+	Expire(ctx context.Context, name string) (ended bool, err error)
+}
+
 var (
-	// ErrNoScope is the refusal of Wipe.
-	ErrNoScope = errors.New("wipe refused: the driver has no scope, so its prefix may have a user's locks")
+	// ErrNoScope is the refusal of a driver that was opened without a scope.
+	ErrNoScope = errors.New("refused: the driver has no scope, so its prefix may have a user's locks")
 
 	// ErrRestExpires reports that Wipe could not search for keys. It has removed those that never
 	// expire, but none of the scopes inside.

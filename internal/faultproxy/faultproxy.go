@@ -56,7 +56,7 @@ func WithInspect(f func(first bool, data []byte) (out []byte, tag string)) Optio
 // They affect both open and new connections, unless their comments say otherwise.
 type Proxy struct {
 	target  string
-	ln      net.Listener
+	ln      net.Listener // nil after NewDialer
 	inspect func(bool, []byte) ([]byte, string)
 
 	mu      sync.Mutex
@@ -81,13 +81,8 @@ func New(target string, opts ...Option) (*Proxy, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Proxy{
-		target:  target,
-		ln:      ln,
-		changed: make(chan struct{}),
-		cutTags: make(map[string]bool),
-		conns:   make(map[*conn]struct{}),
-	}
+	p := NewDialer()
+	p.target, p.ln = target, ln
 	for _, o := range opts {
 		o(p)
 	}
@@ -184,9 +179,11 @@ func (p *Proxy) Stats() Stats {
 // have ended. A second Close does nothing.
 func (p *Proxy) Close() error {
 	p.update(func() { p.closed = true })
-	err := p.ln.Close()
-	if errors.Is(err, net.ErrClosed) {
-		err = nil
+	var err error
+	if p.ln != nil {
+		if err = p.ln.Close(); errors.Is(err, net.ErrClosed) {
+			err = nil
+		}
 	}
 	p.Reset()
 	p.wg.Wait()
@@ -207,18 +204,23 @@ func (p *Proxy) accept() {
 		if err != nil {
 			return
 		}
-		c := &conn{p: p, client: client, done: make(chan struct{})}
-		p.mu.Lock()
-		p.stats.Conns++
-		ok := !p.closed && !p.refuse
-		if ok {
-			p.conns[c] = struct{}{}
-			p.wg.Go(c.run)
-		}
-		p.mu.Unlock()
-		if !ok {
-			abort(client)
-		}
+		p.serve(client, nil)
+	}
+}
+
+// serve starts to forward a client's connection. If server is nil, the proxy connects to its target.
+func (p *Proxy) serve(client, server net.Conn) {
+	c := &conn{p: p, client: client, server: server, done: make(chan struct{})}
+	p.mu.Lock()
+	p.stats.Conns++
+	ok := !p.closed && !p.refuse
+	if ok {
+		p.conns[c] = struct{}{}
+		p.wg.Go(func() { c.run(server) })
+	}
+	p.mu.Unlock()
+	if !ok {
+		c.reset()
 	}
 }
 
@@ -235,16 +237,18 @@ type conn struct {
 	muted  bool     // drop all further replies; guarded by p.mu
 }
 
-func (c *conn) run() {
+func (c *conn) run(server net.Conn) {
 	defer func() {
 		c.reset()
 		c.p.mu.Lock()
 		delete(c.p.conns, c)
 		c.p.mu.Unlock()
 	}()
-	server, err := net.DialTimeout("tcp", c.p.target, 5*time.Second)
-	if err != nil {
-		return // the deferred reset ends the client's connection
+	if server == nil {
+		var err error
+		if server, err = net.DialTimeout("tcp", c.p.target, 5*time.Second); err != nil {
+			return // the deferred reset ends the client's connection
+		}
 	}
 	c.mu.Lock()
 	c.server = server

@@ -3,6 +3,7 @@ package serverurl
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -62,6 +63,15 @@ func (u *URL) setParams(query string) (err error) {
 
 // Param returns the value of a parameter, or "".
 func (u *URL) Param(name string) string { return u.params[name] }
+
+// Without returns a copy of u that lacks these parameters.
+func (u URL) Without(names ...string) *URL {
+	u.params = maps.Clone(u.params)
+	for _, name := range names {
+		delete(u.params, name)
+	}
+	return &u
+}
 
 // Duration returns the value of a parameter, or 0. A number alone means seconds.
 func (u *URL) Duration(name string) (time.Duration, error) {

@@ -1,0 +1,63 @@
+package conformance
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"example.com/distlock/internal/serverurl"
+)
+
+// RunURL runs the cases as subtests on the servers that a URL names. [distlock.Open] describes the
+// URLs; the test must import the backend. If areas are given, RunURL runs only their cases. If the
+// servers cannot be used, it fails once, within seconds.
+//
+// The servers may be in production. The cases work under a random prefix inside the URL's, so they
+// need no more permissions than your locks, and cannot touch them. Partitions and delays happen
+// inside this process. RunURL leaves out the cases that restart a server, change credentials or start
+// a process. On ZooKeeper and etcd it runs fewer cases at once, and needs about 20 connections.
+//
+// At the end RunURL removes all that it has written, also after a failure, and before go test's
+// -timeout would end the process. If Redis does not allow SCAN, a few keys stay for up to three
+// minutes. If the process is killed, even by Ctrl-C, keys stay. Their prefix has the name in the log.
+//
+// RunURL chooses TTLs that suit the servers and their distance, and ignores the URL's ttl. It also
+// ignores a quarantine, with which the prefix of each case would begin.
+func RunURL(t *testing.T, url string, areas ...string) {
+	t.Helper()
+	u, err := serverurl.Parse(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx := t.Context()
+	if end, ok := t.Deadline(); ok {
+		var cancel context.CancelFunc
+		early := end.Add(-min(time.Until(end)/2, 30*time.Second))
+		ctx, cancel = context.WithDeadlineCause(ctx, early, errors.New("go test's -timeout is near"))
+		defer cancel()
+	}
+	r, err := newURLRun(ctx, u, areas)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, note := range r.notes {
+		t.Log(note)
+	}
+	note, err := r.run(ctx, func(ctx context.Context, c Case, h Harness) (passed bool) {
+		return t.Run(c.Name, func(t *testing.T) {
+			defer func() {
+				if ctx.Err() == nil { // otherwise a failure says nothing about the server
+					c.logRule(t)
+				}
+			}()
+			c.runUntil(ctx, t, h)
+		})
+	})
+	if note != "" {
+		t.Log(note)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}

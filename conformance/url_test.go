@@ -1,0 +1,115 @@
+package conformance
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/serverurl"
+	_ "example.com/distlock/membackend"
+)
+
+func TestRunURL(t *testing.T) {
+	t.Parallel()
+	RunURL(t, "memory://"+t.Name(), "driver", "lead")
+}
+
+// A wiper records the scopes that are wiped.
+type wiper struct {
+	driver.Driver
+	wiped func()
+}
+
+func (w wiper) Wipe(ctx context.Context) error {
+	if ctx.Err() == nil {
+		w.wiped()
+	}
+	return nil
+}
+
+// A plantedRun runs cases of its own in memory.
+type plantedRun struct {
+	*urlRun
+	down  error // of the server
+	wiped bool
+}
+
+func newPlantedRun(t *testing.T) *plantedRun {
+	u, err := serverurl.Parse("memory://" + t.Name())
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &plantedRun{}
+	if r.urlRun, err = newURLRun(t.Context(), u, nil); err != nil {
+		t.Fatal(err)
+	}
+	r.url.Scheme = &serverurl.Scheme{Name: "memory", Open: func(ctx context.Context, scoped *serverurl.URL) (driver.Driver, error) {
+		d, err := u.Scheme.Open(ctx, scoped)
+		if scoped.Scope == r.url.Scope {
+			return wiper{d, func() { r.wiped = true }}, err
+		}
+		return d, errors.Join(err, r.down)
+	}}
+	return r
+}
+
+func (r *plantedRun) runCases(ctx context.Context, cases ...Case) (admin.ConformanceReport, error) {
+	r.cases = cases
+	return r.report(ctx, func(admin.ConformanceReport) {})
+}
+
+func TestReportHasFailures(t *testing.T) {
+	t.Parallel()
+	r, cleaned := newPlantedRun(t), false
+	report, err := r.runCases(t.Context(),
+		Case{Name: "planted/good", run: func(e *env) { e.unlock(e.take(e.locker(), "x")) }},
+		Case{Name: "planted/bad", Rule: "A free lock is held.", run: func(e *env) {
+			e.Cleanup(func() { cleaned = true })
+			e.Cleanup(func() { e.Fatal("late") })
+			e.refused(e.locker(), "x")
+			e.Error("not reached")
+		}},
+	)
+	if err != nil || report.Passed != 1 || report.Failed != 1 || report.NotRun != len(Cases())-2 || !cleaned || !r.wiped {
+		t.Fatalf("%+v, %v; cleaned: %v, wiped: %v", report, err, cleaned, r.wiped)
+	}
+	f := report.Failures[0]
+	if f.Name != "planted/bad" || f.Rule != "A free lock is held." || !strings.HasPrefix(f.Message, "two holders") || !strings.HasSuffix(f.Message, "holds\nlate") {
+		t.Errorf("%+v", f)
+	}
+}
+
+func TestInterruptedRunWipes(t *testing.T) {
+	t.Parallel()
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	r := newPlantedRun(t)
+	report, err := r.runCases(ctx, Case{Name: "planted/endless", run: func(e *env) {
+		interrupt()
+		e.await(nil, "nothing")
+	}})
+	if !errors.Is(err, context.Canceled) || report.NotRun != len(Cases()) || report.Failed != 0 || !r.wiped {
+		t.Errorf("%+v, %v; wiped: %v", report, err, r.wiped)
+	}
+}
+
+func TestRunStopsWithItsServer(t *testing.T) {
+	t.Parallel()
+	r := newPlantedRun(t)
+	r.down = net.ErrClosed
+	report, err := r.runCases(t.Context(), r.cases...)
+	if !errors.Is(err, net.ErrClosed) || report.Failed > usualWorkers.waiting+usualWorkers.busy {
+		t.Errorf("%d cases failed; %v", report.Failed, err)
+	}
+}
+
+func TestUnknownArea(t *testing.T) {
+	t.Parallel()
+	if _, err := newURLRun(t.Context(), nil, []string{"fences"}); err == nil || !strings.Contains(err.Error(), `"fences"`) {
+		t.Errorf("got %v, want an error that names the area", err)
+	}
+}

@@ -1,0 +1,175 @@
+package conformance
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"testing"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/faultproxy"
+	"example.com/distlock/internal/serverurl"
+)
+
+// A urlHarness is the Harness of a URL with a scope.
+type urlHarness struct {
+	url  *serverurl.URL
+	caps driver.Capabilities
+	ttl  time.Duration
+
+	mu      sync.Mutex
+	clients map[*distlock.Client]urlClient
+}
+
+type urlClient struct {
+	driver driver.Driver
+	proxy  *faultproxy.Proxy // has all connections of the driver
+}
+
+// A networkHarness is the Harness of a URL with servers.
+type networkHarness struct{ *urlHarness }
+
+var (
+	_ DriverOpener = (*urlHarness)(nil)
+	_ Expirer      = (*urlHarness)(nil)
+	_ TTLer        = (*urlHarness)(nil)
+	_ Partitioner  = networkHarness{}
+	_ Delayer      = networkHarness{}
+)
+
+func (r *urlRun) harness(u *serverurl.URL) Harness {
+	h := &urlHarness{url: u, caps: r.caps, ttl: r.ttl, clients: map[*distlock.Client]urlClient{}}
+	if u.Scheme.Port == "" {
+		return h
+	}
+	return networkHarness{h}
+}
+
+func (h *urlHarness) Capabilities() driver.Capabilities { return h.caps }
+func (h *urlHarness) TTL() time.Duration                { return h.ttl }
+
+func (h *urlHarness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {
+	t.Helper()
+	u, proxy := *h.url, faultproxy.NewDialer()
+	u.Dial = proxy.Dial
+	t.Cleanup(func() { _ = proxy.Close() })
+	var l *distlock.Client
+	var d driver.Driver
+	if err := persist(t.Context(), func() (err error) {
+		l, d, err = openClient(t.Context(), &u, opts...)
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.clients[l] = urlClient{d, proxy}
+	return l
+}
+
+func (h *urlHarness) OpenDriver(t testing.TB) driver.Driver {
+	t.Helper()
+	var d driver.Driver
+	if err := persist(t.Context(), func() (err error) {
+		d, err = openDriver(t.Context(), h.url)
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+// Expire removes the lock as an operator would, or ends its session. The holder is not involved.
+func (h *urlHarness) Expire(t testing.TB, name string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	defer cancel()
+	expire := h.remove
+	if h.caps.SharedSession {
+		expire = h.endSession
+	}
+	if err := expire(ctx, name); err != nil {
+		t.Fatalf("taking %q away from its holder: %v", name, err)
+	}
+}
+
+func (h *urlHarness) remove(ctx context.Context, name string) error {
+	operator, _, err := openClient(ctx, h.url, quiet)
+	if err != nil {
+		return err
+	}
+	defer operator.Close()
+	holder, err := operator.Inspect(ctx, name)
+	if err == nil {
+		err = operator.ForceUnlock(ctx, name, holder.Token)
+	}
+	if errors.Is(err, distlock.ErrNotHeld) { // it has expired, which can happen on a busy machine
+		return nil
+	}
+	return err
+}
+
+func (h *urlHarness) endSession(ctx context.Context, name string) (err error) {
+	h.mu.Lock()
+	clients := maps.Clone(h.clients)
+	h.mu.Unlock()
+	for _, c := range clients {
+		ended, failure := c.driver.(admin.Expirer).Expire(ctx, name)
+		if ended {
+			return nil
+		}
+		err = errors.Join(err, failure) // the case may have closed this Client
+	}
+	return err
+}
+
+func (h networkHarness) proxy(l *distlock.Client) *faultproxy.Proxy {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.clients[l].proxy
+}
+
+func (h networkHarness) Partition(_ testing.TB, l *distlock.Client) (heal func()) {
+	p := h.proxy(l)
+	p.Cut()
+	return p.Uncut
+}
+
+func (h networkHarness) Delay(_ testing.TB, l *distlock.Client, d time.Duration) (stop func()) {
+	p := h.proxy(l)
+	p.Delay(d)
+	return func() { p.Delay(0) }
+}
+
+// persist calls f up to three times. A busy server may be too slow for one login or request, and
+// that breaks no rule.
+func persist(ctx context.Context, f func() error) error {
+	for n := 1; ; n++ {
+		err := f()
+		_, permanent := errors.AsType[*driver.PermanentError](err)
+		if err == nil || n == 3 || permanent || inContract(err) || errors.Is(err, admin.ErrRestExpires) || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+func openClient(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (l *distlock.Client, d driver.Driver, err error) {
+	err = u.Open(ctx, func(opened driver.Driver) (err error) {
+		d = opened
+		l, err = distlock.New(d, opts...)
+		return err
+	})
+	return l, d, err
+}
+
+func openDriver(ctx context.Context, u *serverurl.URL) (d driver.Driver, err error) {
+	err = u.Open(ctx, func(opened driver.Driver) error {
+		d = opened
+		return nil
+	})
+	return d, err
+}

@@ -1,0 +1,231 @@
+package conformance
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/serverurl"
+)
+
+// A urlRun is one run of the suite on the servers of a URL.
+type urlRun struct {
+	url     *serverurl.URL // its Scope contains those of the cases
+	caps    driver.Capabilities
+	ttl     time.Duration
+	listErr error // why the cases cannot list locks
+	cases   []Case
+	notes   []string
+
+	mu     sync.Mutex
+	scopes []*serverurl.URL // those that are in use
+}
+
+const (
+	answerTimeout = 4 * time.Second // for the first lock
+	wipeTimeout   = 5 * time.Minute // Redis visits all keys of its database
+)
+
+// newURLRun tries the servers, and chooses the cases. Unless it fails, the caller must call run.
+func newURLRun(ctx context.Context, u *serverurl.URL, areas []string) (*urlRun, error) {
+	for _, area := range areas {
+		if !slices.ContainsFunc(Cases(), func(c Case) bool { return c.area() == area }) {
+			return nil, fmt.Errorf("no case has the area %.40q", area)
+		}
+	}
+	r := &urlRun{url: u.Without("quarantine", "min_idle_conns")}
+	r.url.Scope = "test-" + strings.ToLower(rand.Text()[:8])
+	if err := r.measure(ctx); err != nil {
+		_, _ = r.wipe(ctx, answerTimeout/2) // probably nothing was written
+		return nil, fmt.Errorf("cannot use %s: %w", u, err)
+	}
+	r.choose(areas)
+	if u.Param("quarantine") != "" {
+		r.notef("the quarantine is off, since the prefix of each case would begin with one")
+	}
+	return r, nil
+}
+
+func (r *urlRun) notef(format string, args ...any) {
+	r.notes = append(r.notes, fmt.Sprintf(format, args...))
+}
+
+// newScope returns the URL with a scope that nobody has used. All have the same length, so a prefix
+// that is too long fails before the first case.
+func (r *urlRun) newScope() *serverurl.URL {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	u := *r.url
+	u.Scope += fmt.Sprintf("/%03d", len(r.scopes))
+	r.scopes = append(r.scopes, &u)
+	return &u
+}
+
+// probe acquires and releases a lock. Then it calls f, unless that is nil.
+func (r *urlRun) probe(ctx context.Context, f func(*distlock.Client, driver.Driver) error) error {
+	first, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	l, d, err := openClient(first, r.newScope(), quiet, distlock.WithReleaseTimeout(time.Second/2))
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	if err := lockAndUnlock(first, l); err != nil || f == nil {
+		return err
+	}
+	return f(l, d)
+}
+
+func lockAndUnlock(ctx context.Context, l *distlock.Client) error {
+	lk, err := l.TryLock(ctx, "probe")
+	if err != nil {
+		return err
+	}
+	return lk.Unlock()
+}
+
+// measure finds the capabilities and the TTL.
+func (r *urlRun) measure(ctx context.Context) error {
+	return r.probe(ctx, func(l *distlock.Client, d driver.Driver) error {
+		ctx, cancel := context.WithTimeout(ctx, 2*answerTimeout)
+		defer cancel()
+		cycle := time.Hour // two round trips
+		for range 3 {
+			began := time.Now()
+			if err := lockAndUnlock(ctx, l); err != nil {
+				return err
+			}
+			cycle = min(cycle, time.Since(began))
+		}
+		// A Client's first call takes a dozen round trips, and TryLock allows a third of the TTL.
+		r.caps = d.Capabilities()
+		r.ttl = max(2*time.Second, r.caps.MinTTL, roundUp(30*cycle, time.Second))
+		if sessions, ok := d.(driver.SessionDriver); ok {
+			// These servers write to disk, and may grant more than the client asks for.
+			s, granted, err := sessions.OpenSession(ctx, max(r.ttl, 4*time.Second))
+			if err != nil {
+				return err
+			}
+			r.ttl = granted.TTL
+			_ = s.End(ctx) // after an error the session expires
+		}
+		if r.caps.List { // Redis may not allow it, or have millions of keys to visit
+			ctx, cancel := context.WithTimeout(ctx, 2*time.Second+10*cycle)
+			defer cancel()
+			for _, err := range l.Locks(ctx, "") {
+				r.listErr = err
+			}
+		}
+		return nil
+	})
+}
+
+// choose selects the cases that can run.
+func (r *urlRun) choose(areas []string) {
+	h := r.harness(r.url)
+	var foreign, unsupported, unlisted int
+	for _, c := range Cases() {
+		switch {
+		case len(areas) > 0 && !slices.Contains(areas, c.area()):
+		case !c.Applies(r.caps):
+			foreign++
+		case len(c.Missing(h)) > 0:
+			unsupported++
+		case r.listErr != nil && c.has("List"):
+			unlisted++
+		default:
+			r.cases = append(r.cases, c)
+		}
+	}
+	r.notef("%d cases with a TTL of %v, under %s inside the URL's prefix", len(r.cases), r.ttl, r.url.Scope)
+	if foreign > 0 {
+		r.notef("not run: %d for other kinds of backends", foreign)
+	}
+	if unsupported > 0 {
+		r.notef("not run: %d that need more than a URL, such as a restart, other credentials or a second process", unsupported)
+	}
+	if unlisted > 0 {
+		r.notef("not run: %d that list locks, which is not allowed or slow here: %v", unlisted, r.listErr)
+	}
+}
+
+// run calls runCase for each case, and then removes their data. It stops early if ctx ends or the
+// server no longer answers. note says what stays on the server, if anything.
+func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Harness) (passed bool)) (note string, err error) {
+	w := usualWorkers
+	if r.caps.SharedSession {
+		// By default, ZooKeeper allows 60 connections for all programs on a machine. And each Client
+		// costs etcd the check of a password.
+		w = workers{waiting: 6, busy: 1}
+	}
+	running, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	schedule(r.cases, w, func(c Case) {
+		if running.Err() != nil || runCase(running, c, r.harness(r.newScope())) || running.Err() != nil {
+			return
+		}
+		if err := persist(running, func() error { return r.probe(running, nil) }); err != nil {
+			stop(fmt.Errorf("%s no longer works: %w", r.url, err))
+		}
+	})
+	stopped, timeout := context.Cause(running), wipeTimeout
+	if stopped != nil && ctx.Err() == nil {
+		timeout = 4 * answerTimeout // the server may come back
+	}
+	note, err = r.wipe(ctx, timeout)
+	return note, errors.Join(stopped, err)
+}
+
+// wipe removes the data of the run, even if ctx has ended.
+func (r *urlRun) wipe(ctx context.Context, timeout time.Duration) (note string, err error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	defer cancel()
+	if err = wipeScope(ctx, r.url); errors.Is(err, admin.ErrRestExpires) {
+		note, err = err.Error()+", within three minutes", wipeEach(ctx, r.scopes)
+	}
+	if err != nil {
+		return "", fmt.Errorf("data may be left under %s inside the URL's prefix: %w", r.url.Scope, err)
+	}
+	return note, nil
+}
+
+// wipeEach wipes scopes on a server that cannot search for them.
+func wipeEach(ctx context.Context, scopes []*serverurl.URL) error {
+	const parallel = 8
+	for some := range slices.Chunk(scopes, parallel) {
+		errs := make([]error, len(some))
+		var wg sync.WaitGroup
+		for i, u := range some {
+			wg.Go(func() { errs[i] = wipeScope(ctx, u) })
+		}
+		wg.Wait()
+		for _, err := range errs {
+			if err != nil && !errors.Is(err, admin.ErrRestExpires) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func wipeScope(ctx context.Context, u *serverurl.URL) error {
+	return persist(ctx, func() error {
+		d, err := openDriver(ctx, u)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = d.Close(ctx) }()
+		if w, ok := d.(admin.Wiper); ok {
+			return w.Wipe(ctx)
+		}
+		return nil
+	})
+}
