@@ -29,7 +29,7 @@ func (r *urlRun) report(ctx context.Context, progress func(admin.ConformanceRepo
 	var mu sync.Mutex
 	report := admin.ConformanceReport{NotRun: len(Cases()), Planned: len(r.cases), Notes: r.notes}
 	progress(report)
-	note, err := r.run(ctx, func(ctx context.Context, c Case, h Harness) (passed bool) {
+	notes, err := r.run(ctx, func(ctx context.Context, c Case, h Harness) (passed bool) {
 		failed, log := record(ctx, c, h)
 		mu.Lock()
 		defer mu.Unlock()
@@ -46,9 +46,7 @@ func (r *urlRun) report(ctx context.Context, progress func(admin.ConformanceRepo
 		progress(report)
 		return !failed
 	})
-	if note != "" {
-		report.Notes = append(report.Notes, note)
-	}
+	report.Notes = append(report.Notes, notes...)
 	return report, err
 }
 

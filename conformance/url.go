@@ -44,7 +44,7 @@ func RunURL(t *testing.T, url string, areas ...string) {
 	for _, note := range r.notes {
 		t.Log(note)
 	}
-	note, err := r.run(ctx, func(ctx context.Context, c Case, h Harness) (passed bool) {
+	notes, err := r.run(ctx, func(ctx context.Context, c Case, h Harness) (passed bool) {
 		return t.Run(c.Name, func(t *testing.T) {
 			defer func() {
 				if ctx.Err() == nil { // otherwise a failure says nothing about the server
@@ -54,7 +54,7 @@ func RunURL(t *testing.T, url string, areas ...string) {
 			c.runUntil(ctx, t, h)
 		})
 	})
-	if note != "" {
+	for _, note := range notes {
 		t.Log(note)
 	}
 	if err != nil {

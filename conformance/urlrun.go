@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/distlock"
@@ -158,8 +159,8 @@ func (r *urlRun) choose(areas []string) {
 }
 
 // run calls runCase for each case, and then removes their data. It stops early if ctx ends or the
-// server no longer answers. note says what stays on the server, if anything.
-func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Harness) (passed bool)) (note string, err error) {
+// server no longer answers. The notes are new ones.
+func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Harness) (passed bool)) (notes []string, err error) {
 	w := usualWorkers
 	if r.caps.SharedSession {
 		// By default, ZooKeeper allows 60 connections for all programs on a machine. And each Client
@@ -168,23 +169,33 @@ func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Ha
 	}
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+	var failed atomic.Bool
+	meter := startStallMeter(r.ttl)
 	schedule(r.cases, w, func(c Case) {
 		if running.Err() != nil || runCase(running, c, r.harness(r.newScope())) || running.Err() != nil {
 			return
 		}
+		failed.Store(true)
 		if err := persist(running, func() error { return r.probe(running, nil) }); err != nil {
 			stop(fmt.Errorf("%s no longer works: %w", r.url, err))
 		}
 	})
+	if stalled := meter.stop(); failed.Load() && stalled > r.ttl/2 {
+		notes = append(notes, fmt.Sprintf("this process was stalled for %v within one TTL, so cases may have failed because its machine is overloaded",
+			stalled.Round(time.Millisecond)))
+	}
 	stopped, timeout := context.Cause(running), wipeTimeout
 	if stopped != nil && ctx.Err() == nil {
 		timeout = 4 * answerTimeout // the server may come back
 	}
-	note, err = r.wipe(ctx, timeout)
-	return note, errors.Join(stopped, err)
+	note, err := r.wipe(ctx, timeout)
+	if note != "" {
+		notes = append(notes, note)
+	}
+	return notes, errors.Join(stopped, err)
 }
 
-// wipe removes the data of the run, even if ctx has ended.
+// wipe removes the data of the run, even if ctx has ended. note says what stays, if anything.
 func (r *urlRun) wipe(ctx context.Context, timeout time.Duration) (note string, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
