@@ -19,8 +19,9 @@ import (
 // a process. On ZooKeeper and etcd it runs fewer cases at once, and needs about 20 connections.
 //
 // At the end RunURL removes all that it has written, also after a failure, and before go test's
-// -timeout would end the process. If Redis does not allow SCAN, a few keys stay for up to three
-// minutes. If the process is killed, even by Ctrl-C, keys stay. Their prefix has the name in the log.
+// -timeout would end the process. Leases without keys, and some keys on a Redis that does not allow
+// SCAN, expire within three minutes. If the process is killed, even by Ctrl-C, keys stay. The log
+// names their prefix.
 //
 // RunURL chooses TTLs that suit the servers and their distance, and ignores the URL's ttl. It also
 // ignores a quarantine, with which the prefix of each case would begin.

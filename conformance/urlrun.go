@@ -87,10 +87,13 @@ func (r *urlRun) probe(ctx context.Context, f func(*distlock.Client, driver.Driv
 
 func lockAndUnlock(ctx context.Context, l *distlock.Client) error {
 	lk, err := l.TryLock(ctx, "probe")
-	if err != nil {
-		return err
+	if err == nil {
+		err = lk.Unlock()
 	}
-	return lk.Unlock()
+	if e, ok := errors.AsType[*distlock.Error](err); ok {
+		return e.Err // the lock's name means nothing to the user
+	}
+	return err
 }
 
 // measure finds the capabilities and the TTL.
@@ -140,7 +143,7 @@ func (r *urlRun) choose(areas []string) {
 			foreign++
 		case len(c.Missing(h)) > 0:
 			unsupported++
-		case r.listErr != nil && c.has("List"):
+		case r.listErr != nil && c.has(lists.what):
 			unlisted++
 		default:
 			r.cases = append(r.cases, c)

@@ -32,7 +32,7 @@ func Wipe(ctx context.Context, c redis.UniversalClient, l Layout) error {
 
 // wipeFound searches each primary for the keys that begin with prefix, and deletes them.
 func wipeFound(ctx context.Context, c redis.UniversalClient, prefix string) error {
-	pattern := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(prefix) + "*"
+	pattern := escapeGlob(prefix) + "*"
 	search := func(ctx context.Context, primary redis.Cmdable) error {
 		for cursor := uint64(0); ; {
 			keys, next, err := primary.Scan(ctx, cursor, pattern, wipeBatch).Result()
