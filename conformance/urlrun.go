@@ -79,7 +79,10 @@ func (r *urlRun) probe(ctx context.Context, f func(*distlock.Client, driver.Driv
 		return err
 	}
 	defer l.Close()
-	if err := lockAndUnlock(first, l); err != nil || f == nil {
+	switch err := lockAndUnlock(first, l); {
+	case errors.Is(err, context.DeadlineExceeded) && first.Err() != nil:
+		return fmt.Errorf("no answer within %v", answerTimeout)
+	case err != nil, f == nil:
 		return err
 	}
 	return f(l, d)
