@@ -95,6 +95,10 @@ test-deployments: servers cc $(REDIS_8) $(VALKEY) $(ETCD_3_5) $(ETCD_3_6) $(ETCD
 	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_REDIS_8=$(REDIS_8) DISTLOCK_VALKEY=$(VALKEY) \
 		DISTLOCK_ETCD_3_5=$(ETCD_3_5) DISTLOCK_ETCD_3_6=$(ETCD_3_6) DISTLOCK_ETCD_NEWEST=$(ETCD_NEWEST) DISTLOCK_ETCDUTL=$(ETCDUTL) \
 		$(GO) test -C internal/deployments -tags deployments -race -count=1 -timeout 45m $(if $(RUN),-run='$(RUN)') $(ARGS)
+ifndef RUN
+	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_ETCD_3_6=$(ETCD_3_6) \
+		$(GO) test -tags deployments -race -count=1 -run '^TestCheckDeployed' ./cmd/distlock
+endif
 
 .PHONY: test-run
 test-run: servers cc ## Test each way to end a job of distlock run on all backends, and build for other systems

@@ -75,10 +75,8 @@ type checkError struct {
 func (e checkError) Unwrap() []error { return []error{e.err, ErrIncomplete} }
 
 func (e checkError) Error() string {
-	// A Redis without the command AUTH repeats its arguments.
-	text, _, _ := strings.Cut(e.err.Error(), ", with args beginning with")
 	// The user needs permissions for the URL's prefix, and not for the scope of one run.
-	text = strings.NewReplacer(":"+e.scope, "", "/"+e.scope, "").Replace(text)
+	text := strings.NewReplacer(":"+e.scope, "", "/"+e.scope, "").Replace(e.err.Error())
 	return printable(e.url + ": " + text)
 }
 

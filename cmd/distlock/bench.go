@@ -123,18 +123,6 @@ func runBench(ctx context.Context, env env, args []string) error {
 	return err
 }
 
-// strayURL reports whether args has a URL that is not the value of -server.
-func strayURL(args []string) bool {
-	isServer := func(arg string) bool { return arg == "-server" || arg == "--server" }
-	for i, arg := range args {
-		name, _, _ := strings.Cut(arg, "=")
-		if strings.Contains(arg, "://") && !isServer(name) && (i == 0 || !isServer(args[i-1])) {
-			return true
-		}
-	}
-	return false
-}
-
 // list returns a function that parses a comma-separated list and stores it in to.
 func list(to *[]string) func(string) error {
 	return func(s string) error {

@@ -44,6 +44,7 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	}
 	server := flags.String("server", "", serverUsage)
 	asJSON := flags.Bool("json", false, "print the report as JSON")
+	conformance := flags.Bool("conformance", false, "also run the cases of the conformance suite that harm nobody, under a prefix of their own,\nand remove their data. That takes up to a few minutes")
 	var ttl duration
 	flags.Func("ttl", "judge the settings for locks with this `TTL` (default: the URL's ttl, or 30s)", func(text string) error {
 		if err := ttl.Set(text); err != nil || ttl > 0 {
@@ -60,8 +61,11 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	}
 	u.TTL = cmp.Or(time.Duration(ttl), u.TTL)
 
-	report := &checkReport{server: u.String(), ttl: cmp.Or(u.TTL, 30*time.Second)}
+	report := &checkReport{server: u.String(), ttl: cmp.Or(u.TTL, defaultTTL)}
 	err = checkServer(ctx, u, report)
+	if err == nil && *conformance && report.count(admin.Failure) == 0 {
+		report.add(checkConformance(ctx, u, env.stderr)...)
+	}
 	switch {
 	case ctx.Err() != nil:
 		return &statusError{exitInterrupted, errors.New("interrupted")}
@@ -99,7 +103,7 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 	}
 	t := trial{client: client, driver: d, name: trialName()}
 	if _, err := client.Inspect(first, t.name); err != nil { // the first call runs the driver's Check
-		return withoutOp(err)
+		return noAnswer(first, u, answerTimeout, withoutOp(err))
 	}
 	report.add(t.run(ctx, report.ttl)...)
 	if auditor, ok := d.(admin.Auditor); ok {
@@ -123,25 +127,4 @@ func limitTTL(u *serverurl.URL, d driver.Driver, report *checkReport) error {
 		report.ttl = limit
 	}
 	return nil
-}
-
-// withoutOp removes the call and the name of the trial lock from an error of a Client.
-func withoutOp(err error) error {
-	if e, ok := errors.AsType[*distlock.Error](err); ok {
-		return e.Err
-	}
-	return err
-}
-
-// closeSoon closes client, but does not wait long for silent servers.
-func closeSoon(client *distlock.Client) {
-	closed := make(chan struct{})
-	go func() {
-		defer close(closed)
-		_ = client.Close() // the trial has reported a release that failed
-	}()
-	select {
-	case <-closed:
-	case <-time.After(500 * time.Millisecond):
-	}
 }

@@ -3,10 +3,7 @@
 package main
 
 import (
-	"crypto/tls"
-	"encoding/pem"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -20,21 +17,6 @@ import (
 
 // These tests are too slow for make test.
 
-// caParam returns the parameter of a URL that makes a client trust s.
-func caParam(t *testing.T, s *testbed.Server) string {
-	conn, err := tls.Dial("tcp", s.Addr(), s.TLSConfig())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	path := filepath.Join(t.TempDir(), "ca.pem")
-	authority := conn.ConnectionState().VerifiedChains[0][1]
-	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Raw}), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return "ca_file=" + path
-}
-
 func TestCheckDeployedSentinel(t *testing.T) {
 	t.Parallel()
 	set := testbed.RedisSentinel(t, testbed.RedisTLS(), testbed.RedisPassword("secret"),
@@ -43,7 +25,7 @@ func TestCheckDeployedSentinel(t *testing.T) {
 		redisDo(t, s, "ACL SETUSER watch on >secret2 "+strings.Join(redistest.DocumentedRules(t, "sentinel"), " "))
 		redisDo(t, s, "SENTINEL SET "+set.MasterName()+" down-after-milliseconds 30000")
 	}
-	rest := "@" + hostsOf(set.Sentinels()...) + "/" + set.MasterName() + "/1?sentinel_user=watch&sentinel_password=secret2&" + caParam(t, set.Servers()[0])
+	rest := "@" + hostsOf(set.Sentinels()...) + "/" + set.MasterName() + "/1?sentinel_user=watch&sentinel_password=secret2&" + set.Servers()[0].TLSParams(t, "").Encode()
 	server := "rediss+sentinel://:secret" + rest
 	settings, _ := wantCheck(t, server, exitDangerous, "ok sentinels", "warning failover", "warning partition", "warning replicas").fixes()
 	for _, setting := range settings {
@@ -166,7 +148,7 @@ func TestCheckDeployedZooKeeper(t *testing.T) {
 	t.Parallel()
 	ensemble := testbed.ZooKeeper(t, 3, testbed.Own(), testbed.Direct(), testbed.ZooKeeperSample(), testbed.ZooKeeperTLS(),
 		testbed.ZooKeeperConfig("4lw.commands.whitelist=srvr,conf"))
-	ca := "?" + caParam(t, ensemble.Servers()[0])
+	ca := "?" + ensemble.Servers()[0].TLSParams(t, "").Encode()
 	server := "zookeepers://app:secret@" + hostsOf(ensemble.Servers()...) + ca
 	wantCheck(t, server, exitOK, "ok version", "ok servers", "ok session", "ok failover", "note connections")
 	_, params := wantCheck(t, server+"&ttl=10s", exitDangerous, "warning failover").fixes()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"strings"
 	"time"
@@ -22,6 +23,7 @@ import (
 )
 
 const (
+	defaultTTL     = 30 * time.Second
 	serverVariable = "DISTLOCK_SERVER"
 	serverUsage    = "`URL` of the lock server, such as redis://host; see distlock help urls\n(default $" + serverVariable + ")"
 )
@@ -79,10 +81,32 @@ func noAnswer(ctx context.Context, u *serverurl.URL, limit time.Duration, err er
 func connectOperator(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (client *distlock.Client, d driver.Driver, err error) {
 	err = u.Open(ctx, func(opened driver.Driver) (err error) {
 		d = opened
-		ttl := cmp.Or(u.TTL, 30*time.Second)
+		ttl := cmp.Or(u.TTL, defaultTTL)
 		ttl = min(ttl, cmp.Or(d.Capabilities().MaxTTL, ttl))
-		client, err = distlock.New(d, append(opts, distlock.WithTTL(ttl))...)
+		client, err = distlock.New(d, append(opts, distlock.WithTTL(ttl), distlock.WithLogger(slog.New(slog.DiscardHandler)))...)
 		return err
 	})
 	return client, d, err
+}
+
+// closeSoon closes the Client of an operator. It does not wait long for silent servers.
+func closeSoon(client *distlock.Client) {
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		_ = client.Close() // a release that has failed was reported before
+	}()
+	select {
+	case <-closed:
+	case <-time.After(500 * time.Millisecond):
+	}
+}
+
+// withoutOp removes the call and the lock's name from an error of a Client, for a call that the user
+// has not asked for.
+func withoutOp(err error) error {
+	if e, ok := errors.AsType[*distlock.Error](err); ok {
+		return e.Err
+	}
+	return err
 }

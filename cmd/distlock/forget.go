@@ -26,7 +26,7 @@ func runForget(ctx context.Context, env env, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer closeSoon(client)
 	if a.json {
 		err = writeJSON(env.stdout, struct {
 			Name    string `json:"name"`

@@ -23,7 +23,7 @@ func runInspect(ctx context.Context, env env, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer closeSoon(client)
 	if a.json {
 		return writeJSON(env.stdout, lockToJSON(a.name, info))
 	}

@@ -3,7 +3,6 @@ package main
 import (
 	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -38,7 +37,7 @@ func runList(ctx context.Context, env env, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer closeSoon(client)
 
 	now, under := time.Now(), ""
 	if a.name != "" {
@@ -71,10 +70,7 @@ func runList(ctx context.Context, env env, args []string) error {
 // ping asks the server about a lock that nobody needs to have.
 func ping(ctx context.Context, client *distlock.Client) error {
 	_, err := client.Inspect(ctx, "distlock list")
-	if e, ok := errors.AsType[*distlock.Error](err); ok {
-		e.Op, e.Name = "list", ""
-	}
-	return err
+	return withoutOp(err)
 }
 
 type markJSON struct {

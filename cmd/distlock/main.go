@@ -159,6 +159,18 @@ func parse(env env, flags *flag.FlagSet, args []string) error {
 	return nil
 }
 
+// strayURL reports whether args has a URL that is not the value of -server.
+func strayURL(args []string) bool {
+	isServer := func(arg string) bool { return arg == "-server" || arg == "--server" }
+	for i, arg := range args {
+		name, _, _ := strings.Cut(arg, "=")
+		if strings.Contains(arg, "://") && !isServer(name) && (i == 0 || !isServer(args[i-1])) {
+			return true
+		}
+	}
+	return false
+}
+
 // parseFlags parses the flags. After -h, it prints the usage.
 func parseFlags(env env, flags *flag.FlagSet, args []string) error {
 	flags.SetOutput(io.Discard) // the flag package would repeat an argument of any length

@@ -6,18 +6,13 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"log/slog"
 	"slices"
-	"time"
 
 	"example.com/distlock"
 )
 
 // exitNothing is the exit code of unlock and forget if they have removed nothing.
 const exitNothing = 3
-
-// closeTimeout limits the wait for a silent server at the end of these commands, which hold no lock.
-const closeTimeout = 500 * time.Millisecond
 
 // operatorArgs are the arguments that list, inspect, unlock and forget have in common.
 type operatorArgs struct {
@@ -77,12 +72,12 @@ func (a *operatorArgs) connect(ctx context.Context, first func(context.Context, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	client, _, err := connectOperator(ctx, u, distlock.WithLogger(slog.New(slog.DiscardHandler)), distlock.WithReleaseTimeout(closeTimeout))
+	client, _, err := connectOperator(ctx, u)
 	if err != nil {
 		return nil, operatorError(err)
 	}
 	if err := first(ctx, client); err != nil {
-		client.Close()
+		closeSoon(client)
 		return nil, operatorError(noAnswer(ctx, u, answerTimeout, err))
 	}
 	return client, nil

@@ -61,7 +61,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	flags.StringVar(&a.server, "server", "", serverUsage)
 	durationVar(flags, &a.wait, "wait", 0, "wait up to this `time` for the lock, and fail if it is still taken")
 	durationVar(flags, &a.once, "once", 0, "run the command once for each name, on the first machine that succeeds. The others\nwait for it, and then remember for this `time` that the work is done")
-	durationVar(flags, &a.ttl, "ttl", 30*time.Second, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
+	durationVar(flags, &a.ttl, "ttl", defaultTTL, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
 	durationVar(flags, &a.maxTime, "max-time", 0, "stop the command after this `time`")
 	durationVar(flags, &a.grace, "grace", 0, "`time` between SIGTERM and SIGKILL when the command is stopped. If the lock is\nlost, at most a sixth of -ttl (default: a sixth of -ttl)")
 	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0)", func(text string) error {

@@ -41,7 +41,7 @@ func runUnlock(ctx context.Context, env env, args []string) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer closeSoon(client)
 
 	asks := info.Held && token == 0 && !*yes
 	if !a.json {

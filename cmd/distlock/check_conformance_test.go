@@ -1,0 +1,55 @@
+//go:build linux || darwin
+
+package main
+
+import (
+	"context"
+	"io"
+	"strings"
+	"testing"
+
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/admin/admintest"
+	"example.com/distlock/internal/redisnode/redistest"
+	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/testbed"
+)
+
+// An interrupter cancels a context when the first cases are done.
+type interrupter struct {
+	strings.Builder
+	cancel context.CancelFunc
+}
+
+func (i *interrupter) Write(line []byte) (int, error) {
+	if strings.HasSuffix(string(line), "cases done\n") {
+		i.cancel()
+	}
+	return i.Builder.Write(line)
+}
+
+func TestConformanceInterrupted(t *testing.T) {
+	t.Parallel()
+	addr, prefix := testbed.Redis(t).Addr(), testbed.Name(t)
+	server := "redis://" + addr + "?prefix=" + prefix
+	admintest.Harmless(t, server, redistest.Keys(t, prefix+"*", addr), func() {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		progress := interrupter{cancel: cancel}
+		code := run(ctx, env{stdout: io.Discard, stderr: &progress}, []string{"check", "-conformance", "-server", server})
+		if said := progress.String(); code != exitInterrupted || strings.Count(said, "cases done") > 9 || strings.Contains(said, "failed") {
+			t.Errorf("exit %d\n%s", code, said)
+		}
+	})
+}
+
+// A failed case is a finding that makes the server unusable.
+func TestConformanceFailure(t *testing.T) {
+	defer func(f func(context.Context, *serverurl.URL, func(admin.ConformanceReport)) (admin.ConformanceReport, error)) {
+		admin.RunConformance = f
+	}(admin.RunConformance)
+	admin.RunConformance = func(context.Context, *serverurl.URL, func(admin.ConformanceReport)) (admin.ConformanceReport, error) {
+		return admin.ConformanceReport{Passed: 1, Failed: 1, Failures: []admin.FailedCase{{Name: "a/b", Rule: "One holder.", Message: "two\n\x1b[2J"}}}, nil
+	}
+	operator(t, ownURL(t, redisURL(t)))(exitError, `FAILURE  conformance  a/b: One holder. Seen: two \x1b[2J`, "check", "-conformance")
+}
