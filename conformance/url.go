@@ -16,7 +16,7 @@ import (
 // The servers may be in production. The cases work under a random prefix inside the URL's, so they
 // need no more permissions than your locks, and cannot touch them. Partitions and delays happen
 // inside this process. RunURL leaves out the cases that restart a server, change credentials or start
-// a process. On ZooKeeper and etcd it runs fewer cases at once, and needs about 20 connections.
+// a process. On ZooKeeper and etcd it runs fewer cases at once, and needs about 30 connections.
 //
 // At the end RunURL removes all that it has written, also after a failure, and before go test's
 // -timeout would end the process. Leases without keys, and some keys on a Redis that does not allow

@@ -171,7 +171,7 @@ func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Ha
 	if r.caps.SharedSession {
 		// By default, ZooKeeper allows 60 connections for all programs on a machine. And each Client
 		// costs etcd the check of a password.
-		w = workers{waiting: 6, busy: 1}
+		w = workers{waiting: 6, busy: 2}
 	}
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
