@@ -3,11 +3,9 @@ package bench
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 	"sync"
 	"time"
 
@@ -24,9 +22,6 @@ const (
 	wipeLimit  = 2 * time.Minute         // on Redis, it searches the whole database
 )
 
-// newScope returns a serverurl.URL.Scope that no other run has.
-func newScope() string { return "bench-" + strings.ToLower(rand.Text()[:8]) }
-
 // subjectsFor returns a subject for each URL. It does not connect.
 func subjectsFor(urls []string) (subjects []*subject, err error) {
 	columns := map[string]int{}
@@ -38,7 +33,7 @@ func subjectsFor(urls []string) (subjects []*subject, err error) {
 		if err != nil {
 			return nil, err
 		}
-		u.Scope = newScope()
+		u.Scope = admin.NewScope("bench")
 		t := newTarget(u)
 		s := newSubject(t.backend)
 		s.target, s.res.Title, s.res.URL = t, title(u.Scheme.Name), shown(u)
@@ -75,9 +70,7 @@ type checkError struct {
 func (e checkError) Unwrap() []error { return []error{e.err, ErrIncomplete} }
 
 func (e checkError) Error() string {
-	// The user needs permissions for the URL's prefix, and not for the scope of one run.
-	text := strings.NewReplacer(":"+e.scope, "", "/"+e.scope, "").Replace(e.err.Error())
-	return printable(e.url + ": " + text)
+	return printable(e.url + ": " + admin.WithoutScope(e.err.Error(), e.scope))
 }
 
 // checkServers returns an error unless all subjects can be measured. Before that, it removes what
@@ -203,7 +196,7 @@ func (t *target) wipe(ctx context.Context, limit time.Duration) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	defer cancel()
-	return t.withDriver(ctx, func(d driver.Driver) error { return d.(admin.Wiper).Wipe(ctx) })
+	return admin.Wipe(ctx, t.url)
 }
 
 // allAtOnce calls f for the numbers below n, and returns the error of the lowest one that fails.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/admin"
 )
 
 // Run starts servers, runs the workloads and stops the servers. It returns an error if cfg
@@ -138,7 +139,7 @@ func (r *runner) prepare(ctx context.Context, s *subject) {
 	}
 	s.res.Servers, s.res.Loopback = len(s.url.Hosts), onLoopback(s.url.Hosts)
 	if s.fault == nil {
-		s.url.Scope = cmp.Or(s.url.Scope, newScope())
+		s.url.Scope = cmp.Or(s.url.Scope, admin.NewScope("bench"))
 		r.progress.say("%s: writing under %s, inside the prefix", s.res.label(), s.url.Scope)
 	} else {
 		s.res.Settings = s.servers[0].Settings()

@@ -2,11 +2,9 @@ package conformance
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -43,7 +41,7 @@ func newURLRun(ctx context.Context, u *serverurl.URL, areas []string) (*urlRun, 
 		}
 	}
 	r := &urlRun{url: u.Without("quarantine", "min_idle_conns")}
-	r.url.Scope = "test-" + strings.ToLower(rand.Text()[:8])
+	r.url.Scope = admin.NewScope("test")
 	if err := r.measure(ctx); err != nil {
 		_, _ = r.wipe(ctx, answerTimeout/2) // probably nothing was written
 		return nil, fmt.Errorf("cannot use %s: %w", u, err)
@@ -234,15 +232,5 @@ func wipeEach(ctx context.Context, scopes []*serverurl.URL) error {
 }
 
 func wipeScope(ctx context.Context, u *serverurl.URL) error {
-	return persist(ctx, func() error {
-		d, err := openDriver(ctx, u)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = d.Close(ctx) }()
-		if w, ok := d.(admin.Wiper); ok {
-			return w.Wipe(ctx)
-		}
-		return nil
-	})
+	return persist(ctx, func() error { return admin.Wipe(ctx, u) })
 }

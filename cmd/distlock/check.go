@@ -62,9 +62,10 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	u.TTL = cmp.Or(time.Duration(ttl), u.TTL)
 
 	report := &checkReport{server: u.String(), ttl: cmp.Or(u.TTL, defaultTTL)}
-	err = checkServer(ctx, u, report)
-	if err == nil && *conformance && report.count(admin.Failure) == 0 {
-		report.add(checkConformance(ctx, u, env.stderr)...)
+	if *conformance {
+		err = checkThoroughly(ctx, u, report, env.stderr)
+	} else {
+		err = checkServer(ctx, u, report)
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -72,7 +73,7 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	case errors.Is(err, distlock.ErrInvalid):
 		return &statusError{exitUsage, err}
 	case err != nil:
-		err = errors.New(oneLine(err.Error()))
+		err = errors.New(oneLine(admin.WithoutScope(err.Error(), report.scope)))
 		report.add(admin.Failure.Finding("connection", "%v", err))
 		if *asJSON {
 			_ = report.writeJSON(env.stdout) // err says more

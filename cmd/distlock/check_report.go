@@ -16,13 +16,14 @@ import (
 type checkReport struct {
 	server   string // without secrets
 	ttl      time.Duration
+	scope    string // in which the check runs, if any
 	findings []admin.Finding
 }
 
 // add adds findings, and makes what they quote of a server harmless.
 func (r *checkReport) add(findings ...admin.Finding) {
 	for _, f := range findings {
-		f.Text, f.Fix = oneLine(f.Text), oneLine(f.Fix)
+		f.Text, f.Fix = oneLine(admin.WithoutScope(f.Text, r.scope)), oneLine(f.Fix)
 		for i, server := range f.Servers {
 			f.Servers[i] = oneLine(server)
 		}

@@ -14,8 +14,8 @@ import (
 	"example.com/distlock/internal/redisnode"
 )
 
-// A trial makes real calls, to find out what the user may do and how long it takes. It uses the
-// URL's own prefix, since another one may have other permissions.
+// A trial makes real calls, to find out what the user may do and how long it takes. Without
+// -conformance it uses the URL's own prefix, and so also sees its wire version and quarantine.
 type trial struct {
 	client *distlock.Client
 	driver driver.Driver
@@ -40,7 +40,7 @@ func (t trial) run(ctx context.Context, ttl time.Duration) []admin.Finding {
 	if q, ok := errors.AsType[*redisnode.QuarantineError](err); ok {
 		findings = append(findings,
 			admin.OK.Finding("permissions", "the server accepts the commands that locks need"),
-			admin.Note.Finding("quarantine", "no locks for another %v, since the server or the prefix is new, or was restarted, flushed or promoted", admin.Seconds(q.Left)))
+			admin.Note.Finding("quarantine", "no locks for another %v, under the prefix of this check, since that or the server is new, or the server was restarted, flushed or promoted", admin.Seconds(q.Left)))
 		what = "an inspection"
 		took, err = median(ctx, t.inspect)
 	} else if err == nil {
