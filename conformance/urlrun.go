@@ -166,10 +166,11 @@ func (r *urlRun) choose(areas []string) {
 // server no longer answers. The notes are new ones.
 func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Harness) (passed bool)) (notes []string, err error) {
 	w := usualWorkers
-	if r.caps.SharedSession {
-		// By default, ZooKeeper allows 60 connections for all programs on a machine. And each Client
-		// costs etcd the check of a password.
+	switch r.url.Scheme.Name {
+	case "zookeeper": // by default, it allows 60 connections for all programs on a machine
 		w = workers{waiting: 6, busy: 2}
+	case "etcd": // each Client may cost it the slow check of a password
+		w = workers{waiting: 6, busy: 1}
 	}
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
