@@ -69,6 +69,9 @@ func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) 
 			}
 			return err
 		})}
+	if u.TLS != nil && u.TLS.ServerName != "" { // gRPC replaces it with the authority
+		options = append(options, grpc.WithAuthority(u.TLS.ServerName))
+	}
 	if u.Dial != nil {
 		options = append(options, grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			return u.Dial(ctx, "tcp", address)

@@ -23,7 +23,7 @@ var named = struct {
 }{stores: map[storeName]*memserver.Store{}}
 
 func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
-	if u.Path != "" || u.User != "" || u.Password != "" {
+	if u.Path != "" || u.Login {
 		return nil, fmt.Errorf("%w: server URL: memory takes only a name, as in memory://test", distlock.ErrInvalid)
 	}
 	name := storeName{u.Hosts[0], u.Prefix("distlock", "/")}

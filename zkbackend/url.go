@@ -18,7 +18,7 @@ func init() {
 
 func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
 	o := Options{Root: "/" + strings.Trim(u.Prefix(defaultRoot, "/"), "/"), TLS: u.TLS}
-	if u.User != "" || u.Password != "" {
+	if u.Login {
 		o.Auth = []Auth{{Scheme: "digest", Credentials: []byte(u.User + ":" + u.Password)}}
 	}
 	var ok bool

@@ -75,18 +75,18 @@ func TestURLMatchesOptions(t *testing.T) {
 	}
 	urls, addr := serverURLs(t), testbed.Redis(t).Addr()
 	for url, c := range map[string]*distlock.Client{
-		urls[0]:                      service(redisbackend.New(node(addr, 0), nil)),
-		urls[0] + "/1?prefix=my:app": service(redisbackend.New(node(addr, 1), &redisbackend.Options{Prefix: "my:app"})),
-		urls[0] + "?DB=2":            service(redisbackend.New(node(addr, 2), nil)),
-		urls[1]:                      service(redlockbackend.New(nodes, nil)),
-		urls[1] + "?prefix=app":      service(redlockbackend.New(nodes, &redlockbackend.Options{Prefix: "app"})),
-		urls[2]:                      root(""),
-		urls[2] + "/apps/billing/":   root("/apps/billing/distlock"),
-		urls[2] + "?prefix=app":      root("/app"),
-		urls[2] + "/a?prefix=/b/c/":  root("/a/b/c"),
-		urls[2] + "/top?prefix=/":    root("/top"),
-		urls[3]:                      service(etcdbackend.New(etcd, nil)),
-		urls[3] + "?prefix=/my+app":  service(etcdbackend.New(etcd, &etcdbackend.Options{Prefix: "/my app"})),
+		urls[0]:                          service(redisbackend.New(node(addr, 0), nil)),
+		urls[0] + "/1?prefix=my:app":     service(redisbackend.New(node(addr, 1), &redisbackend.Options{Prefix: "my:app"})),
+		urls[0] + "?DB=2&dial_timeout=0": service(redisbackend.New(node(addr, 2), nil)),
+		urls[1]:                          service(redlockbackend.New(nodes, nil)),
+		urls[1] + "?prefix=app":          service(redlockbackend.New(nodes, &redlockbackend.Options{Prefix: "app"})),
+		urls[2]:                          root(""),
+		urls[2] + "/apps/billing/":       root("/apps/billing/distlock"),
+		urls[2] + "?prefix=app":          root("/app"),
+		urls[2] + "/a?prefix=/b/c/":      root("/a/b/c"),
+		urls[2] + "/top?prefix=/":        root("/top"),
+		urls[3]:                          service(etcdbackend.New(etcd, nil)),
+		urls[3] + "?prefix=/my+app":      service(etcdbackend.New(etcd, &etcdbackend.Options{Prefix: "/my app"})),
 	} {
 		name := testbed.Name(t)
 		lock := mustLock(t, c, name)

@@ -105,6 +105,17 @@ func lockListAndForget(ctx context.Context, url string) (err error) {
 	return err
 }
 
+// gRPC ignores the ServerName of a tls.Config. The server's certificate is for 127.0.0.1.
+func TestURLWithServerName(t *testing.T) {
+	server := testbed.Etcd(t, 1, testbed.EtcdMutualTLS()).Servers()[0]
+	url := address{scheme: "etcd", hosts: []string{server.Addr()}}.url(t, user{}, server) + "&server_name="
+	_, err := openURL(t, url+"127.0.0.1").TryLock(t.Context(), "a")
+	must(t, err)
+	if _, err := openURL(t, url+"other").TryLock(t.Context(), "b"); err == nil || !strings.Contains(err.Error(), "certificate") {
+		t.Errorf("TryLock with another name: %v", err)
+	}
+}
+
 // go-redis waits for all Sentinels when it first asks for the primary.
 func TestURLWithSilentSentinel(t *testing.T) {
 	d := sentinel(redisSetup{})(t).(sentinelDeployment)

@@ -60,7 +60,10 @@ func (s *Scan) Next(ctx context.Context) (keys []string, more bool, err error) {
 }
 
 func (s *Scan) findShards(ctx context.Context) ([]*shard, error) {
-	cluster, ok := s.c.(*redis.ClusterClient)
+	cluster, ok := s.c.(interface { // a ClusterClient, or a type that embeds one
+		ForEachMaster(context.Context, func(context.Context, *redis.Client) error) error
+		MasterForKey(context.Context, string) (*redis.Client, error)
+	})
 	if !ok {
 		return []*shard{{c: s.c, cursor: firstCursor}}, nil
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"net/url"
 	"slices"
@@ -107,18 +108,19 @@ func NewClusterClient(u *serverurl.URL) (*redis.ClusterClient, error) {
 
 // serverOptions returns the options for any one server of u.
 func serverOptions(u *serverurl.URL, db string) (*redis.Options, error) {
-	if db = strings.Trim(db, "/"); strings.Trim(db, "+0123456789") != "" {
+	if db = strings.Trim(db, "/"); strings.Trim(db, "+-0123456789") != "" {
 		return nil, errors.New("invalid database number: the path must end with a number, such as /0, or with nothing")
 	}
 	o, err := redis.ParseURL(forGoRedis(u, db, ServerParams))
 	if err != nil {
-		return nil, err
+		return nil, invalidParam(u, err)
 	}
 	// go-redis would panic, or allocate whatever it is told to.
-	const most = 1 << 24
-	if sizes := []int{o.PoolSize, o.MinIdleConns, o.MaxIdleConns, o.MaxActiveConns, o.MaxConcurrentDials}; slices.Min(sizes) < 0 ||
-		max(slices.Max(sizes), o.PipelinePoolSize, o.PipelineReadBufferSize, o.PipelineWriteBufferSize) > most {
-		return nil, errors.New("the sizes of pools and buffers must be from 0 to 16777216")
+	switch {
+	case o.PoolSize < 0, max(o.PoolSize, o.MinIdleConns, o.MaxConcurrentDials, o.PipelinePoolSize) > 1<<16:
+		return nil, errors.New("pool_size must be from 0 to 65536, and no other number of connections may be larger")
+	case max(o.PipelineReadBufferSize, o.PipelineWriteBufferSize) > 1<<24:
+		return nil, errors.New("the size of a buffer must be at most 16777216")
 	}
 	if u.TLS != nil {
 		skipVerify := o.TLSConfig.InsecureSkipVerify
@@ -126,11 +128,22 @@ func serverOptions(u *serverurl.URL, db string) (*redis.Options, error) {
 		o.TLSConfig.InsecureSkipVerify = skipVerify
 	}
 	o.Username, o.Password = u.User, u.Password
-	o.DialTimeout, o.ContextTimeoutEnabled = cmp.Or(o.DialTimeout, dialTimeout), true
+	o.DialTimeout, o.ContextTimeoutEnabled = cmp.Or(max(o.DialTimeout, 0), dialTimeout), true
 	if u.Dial != nil {
 		o.Dialer = withTap(withTLS(u.Dial, o.TLSConfig), u.Tap)
 	}
 	return o, nil
+}
+
+// invalidParam replaces an error of go-redis's parser, which quotes a value. After a slip, that may
+// contain a password.
+func invalidParam(u *serverurl.URL, err error) error {
+	for _, name := range ServerParams {
+		if _, err := redis.ParseURL(forGoRedis(u, "", []string{name})); err != nil {
+			return fmt.Errorf("invalid %s: go-redis takes numbers, times such as 500ms, and true or false, and skip_verify only with TLS", name)
+		}
+	}
+	return err
 }
 
 // forGoRedis returns a URL with the database and these parameters of u, and without credentials.

@@ -23,6 +23,7 @@ func (u *URL) readFiles() error {
 		}
 	}
 	u.Password = u.params["password"]
+	u.Login = u.Login || u.Password != ""
 	if u.TLS == nil {
 		return nil
 	}

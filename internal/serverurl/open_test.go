@@ -29,9 +29,10 @@ func TestOpenInvalid(t *testing.T) {
 		"redis://H,H":                        "use redlock",
 		"redis://H/first":                    "invalid database number",
 		"redis://H?prefix=a{b}":              "the URL's prefix",
+		"redis://H?db=1,password:hunter2":    "invalid db",
 		"redis://H?pool_size=many":           "pool_size",
-		"redis://H?pool_size=99999999999":    "sizes of pools",
-		"redis://H?min_idle_conns=-1":        "sizes of pools",
+		"redis://H?pool_size=16777216":       "pool_size must be",
+		"redis://H?pool_size=-1":             "pool_size must be",
 		"redis://H?replica_ack=-1":           "replica_ack must be a number",
 		"redis://H?quarantine=10s":           "longer than the URL's quarantine",
 		"redis://H?ttl=1ms":                  "at least 10ms",
@@ -54,7 +55,7 @@ func TestOpenInvalid(t *testing.T) {
 		"redis://H?replica_ack=1&replica_ack_timeout=1m": "the URL's replica_ack_timeout",
 	} {
 		c, err := distlock.Open(t.Context(), strings.ReplaceAll(url, "H", "127.0.0.1"))
-		if c != nil || !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "Options.") {
+		if c != nil || !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "Options.") || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: %v, want ErrInvalid and %q", url, err, says)
 		}
 	}
@@ -68,6 +69,11 @@ func open(t *testing.T, url string, opts ...distlock.Option) *distlock.Client {
 	}
 	t.Cleanup(func() { c.Close() })
 	return c
+}
+
+// go-redis accepts these, and so has distlock run.
+func TestOpenWithNegativeParameters(t *testing.T) {
+	open(t, "redis://127.0.0.1:1/-1?min_idle_conns=-1&max_idle_conns=-1&max_active_conns=-1&max_retries=-1&pipeline_pool_size=-1")
 }
 
 func TestOpenMemory(t *testing.T) {

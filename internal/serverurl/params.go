@@ -25,6 +25,25 @@ func (s *Scheme) known() []string {
 	return slices.Concat(commonParams, serverParams, tlsParams, s.Params)
 }
 
+var errSeparator = errors.New("a parameter is in the wrong place; write them with ? before the first, and & between them")
+
+// hidesParam reports whether text, a path or a value, has a parameter after the wrong separator. It
+// would become a part of the prefix, and so silently choose other locks.
+func (s *Scheme) hidesParam(text string) bool {
+	for {
+		i := strings.IndexAny(text, "?&;")
+		if i < 0 {
+			return false
+		}
+		text = text[i+1:]
+		if name, _, ok := strings.Cut(text, "="); ok && slices.Contains(s.known(), paramName(name)) {
+			return true
+		}
+	}
+}
+
+func paramName(text string) string { return strings.ReplaceAll(strings.ToLower(trim(text)), "-", "_") }
+
 // setParams parses a query. If a parameter is repeated, the last value counts.
 func (u *URL) setParams(query string) (err error) {
 	u.params = map[string]string{}
@@ -34,7 +53,7 @@ func (u *URL) setParams(query string) (err error) {
 			continue
 		}
 		name, value, _ := strings.Cut(pair, "=")
-		name = strings.ReplaceAll(strings.ToLower(trim(name)), "-", "_")
+		name = paramName(name)
 		if !slices.Contains(known, name) {
 			shown := fmt.Sprintf(" %.40q", name)
 			if afterPassword || strings.Trim(name, letters+"_") != "" { // a password may have an & in it
@@ -43,6 +62,9 @@ func (u *URL) setParams(query string) (err error) {
 			return fmt.Errorf("unknown parameter%s; %s takes %s", shown, u.Scheme.Name, strings.Join(known, ", "))
 		}
 		afterPassword = afterPassword || strings.HasSuffix(name, "password")
+		if u.Scheme.hidesParam(value) {
+			return errSeparator
+		}
 		if value, err = url.QueryUnescape(trim(value)); err != nil {
 			return errSpecial
 		}

@@ -27,6 +27,7 @@ type URL struct {
 	Scheme         *Scheme
 	Hosts          []string // each a "host:port"
 	Path           string   // without slashes at its ends
+	Login          bool     // the URL has credentials, even if they are empty
 	User, Password string
 	TLS            *tls.Config   // nil if the scheme has no s
 	TTL            time.Duration // 0 if the URL has none
@@ -110,6 +111,9 @@ func parse(text string) (*URL, error) {
 
 	tail, _, _ = strings.Cut(tail, "#")
 	path, query, _ := strings.Cut(tail, "?")
+	if u.Scheme.hidesParam(path) {
+		return nil, errSeparator
+	}
 	if u.Path, err = url.PathUnescape(strings.Trim(trim(path), "/")); err != nil {
 		return nil, errors.New("the path has a stray %; write it as %25")
 	}
@@ -141,6 +145,7 @@ func unquote(s string) string {
 
 func (u *URL) setUser(text string) error {
 	user, password, _ := strings.Cut(text, ":")
+	u.Login = true
 	var err1, err2 error
 	u.User, err1 = url.PathUnescape(trim(user))
 	u.Password, err2 = url.PathUnescape(password)
