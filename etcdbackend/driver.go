@@ -24,6 +24,7 @@ type backend struct {
 	cli        *clientv3.Client
 	ownsClient bool  // Close closes cli
 	scoped     bool  // Wipe is allowed
+	visitor    bool  // Check does not write the version
 	conn       *conn // for everything but watches
 	kv         clientv3.KV
 	leases     etcdserverpb.LeaseClient
@@ -119,6 +120,13 @@ func (b *backend) Check(ctx context.Context) error {
 // server refuses that request even if the key exists, but operators need Inspect and Remove there.
 func (b *backend) layoutVersion(ctx context.Context) (string, error) {
 	read := clientv3.OpGet(b.version())
+	if b.visitor {
+		r, _, err := b.do(ctx, read)
+		if err != nil || len(r.Get().Kvs) == 0 {
+			return layoutVersion, err
+		}
+		return string(r.Get().Kvs[0].Value), nil
+	}
 	r, _, err := b.do(ctx, clientv3.OpTxn(
 		[]clientv3.Cmp{clientv3.Compare(clientv3.CreateRevision(b.version()), "=", 0)},
 		[]clientv3.Op{clientv3.OpPut(b.version(), layoutVersion)},

@@ -44,7 +44,7 @@ func openURL(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 		cli.Close()
 		return nil, err
 	}
-	b.ownsClient, b.scoped = true, u.Scoped()
+	b.ownsClient, b.scoped, b.visitor = true, u.Scoped(), u.Visitor
 	return b, nil
 }
 

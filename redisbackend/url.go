@@ -50,7 +50,7 @@ func driverFor(u *serverurl.URL) (_ *redisDriver, err error) {
 		c.Close()
 		return nil, err
 	}
-	d.ownsClient, d.scoped = true, u.Scoped()
+	d.ownsClient, d.scoped, d.layout.Visitor = true, u.Scoped(), u.Visitor
 	if u.Scheme.Name == "redis+sentinel" {
 		d.name = fmt.Sprintf("%.200q behind the Sentinels %s", u.Path, strings.Join(u.Hosts, ", "))
 		d.sentinels = u

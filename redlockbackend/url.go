@@ -52,7 +52,7 @@ func driverFor(u *serverurl.URL) (d *redlockDriver, err error) {
 		clients = append(clients, c)
 	}
 	if d, err = newDriver(clients, &o); err == nil {
-		d.owned, d.scoped = clients, u.Scoped()
+		d.owned, d.scoped, d.layout.Visitor = clients, u.Scoped(), u.Visitor
 	}
 	return d, err
 }

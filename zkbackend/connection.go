@@ -231,6 +231,9 @@ func (c *connection) authenticate() error {
 	return nil
 }
 
+// errUnused means that no client has set up the root. A visitor must not, since the root would get its ACL.
+var errUnused = permanent("no client has used this root")
+
 // checkVersion returns an error if the root has a different layout version. If the root has
 // no version yet, checkVersion sets it.
 func (c *connection) checkVersion() error {
@@ -238,6 +241,9 @@ func (c *connection) checkVersion() error {
 	for {
 		data, _, err := c.get(path)
 		if errors.Is(err, zk.ErrNoNode) {
+			if c.session.backend.visitor {
+				return errUnused
+			}
 			if err = c.create(path, []byte(layoutVersion), zk.FlagPersistent); err == nil || errors.Is(err, zk.ErrNodeExists) {
 				continue
 			}

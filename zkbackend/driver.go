@@ -2,6 +2,7 @@ package zkbackend
 
 import (
 	"context"
+	"errors"
 	"math"
 	"math/rand/v2"
 	"net"
@@ -30,6 +31,7 @@ type backend struct {
 	inspector    inspector
 	scoped       bool        // Wipe is allowed
 	shareParents bool        // see aclFor
+	visitor      bool        // see errUnused
 	hasConnected atomic.Bool // a session has been opened, so the TLS settings were right once
 
 	// The timeouts follow from these.
@@ -71,6 +73,9 @@ func (b *backend) Check(ctx context.Context) error {
 	s, _, err := b.openSession(ctx, locklessTTL)
 	if err == nil {
 		_ = s.End(ctx) // if this fails, the session times out
+	}
+	if errors.Is(err, errUnused) {
+		return nil
 	}
 	return err
 }

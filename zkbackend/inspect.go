@@ -1,6 +1,7 @@
 package zkbackend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -24,8 +25,10 @@ func (b *backend) Inspect(ctx context.Context, name string) (info driver.Info, e
 // Remove deletes the holder's node. A path is never used twice, so a late delete request
 // does no harm.
 func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
-	maybeDeleted := false // an unanswered request may have deleted the node
-	return b.inspect(ctx, func(c *connection) error {
+	maybeDeleted := false       // an unanswered request may have deleted the node
+	result := driver.ErrNotHeld // unless the root is in use
+	err := b.inspect(ctx, func(c *connection) error {
+		result = nil
 		path, info, err := c.holder(b.layout.lock(name))
 		if err != nil {
 			return err
@@ -42,6 +45,7 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 		}
 		return driver.ErrNotHeld
 	})
+	return cmp.Or(err, result)
 }
 
 // holder returns the path of the node that holds the lock, or "" if the lock is free.

@@ -31,11 +31,15 @@ type inspector struct {
 
 // inspect runs f with session.do, on a connection whose server knows all changes that were
 // confirmed before the call. If the shared session ends, inspect runs f again on a new one.
+// If a visitor finds the root unused, inspect does not run f.
 func (b *backend) inspect(ctx context.Context, f func(*connection) error) error {
 	b.inspector.calls.Add(1)
 	defer b.inspector.calls.Add(-1)
 	for {
 		s, opened, err := b.inspectorSession(ctx)
+		if errors.Is(err, errUnused) {
+			return nil
+		}
 		if err != nil {
 			return err
 		}

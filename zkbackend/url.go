@@ -35,7 +35,7 @@ func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.scoped = u.Scoped()
+	b.scoped, b.visitor = u.Scoped(), u.Visitor
 	if u.Dial != nil { // unlike Options.Dial, it leaves the lookup of names to b
 		b.opts.Dial = u.Dial
 	}

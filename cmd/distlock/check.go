@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"time"
 
 	"example.com/distlock"
@@ -62,10 +63,14 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	u.TTL = cmp.Or(time.Duration(ttl), u.TTL)
 
 	report := &checkReport{server: u.String(), ttl: cmp.Or(u.TTL, defaultTTL)}
-	if *conformance {
-		err = checkThoroughly(ctx, u, report, env.stderr)
+	// On ZooKeeper, a new root would be private to these credentials, even if they are mistyped.
+	if *conformance || u.Scheme.Name == "zookeeper" {
+		err = checkInScope(ctx, *u, report, env.stderr)
 	} else {
 		err = checkServer(ctx, u, report)
+	}
+	if *conformance && err == nil && ctx.Err() == nil && report.count(admin.Failure) == 0 {
+		report.add(checkConformance(ctx, u, env.stderr)...)
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -90,6 +95,22 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	return err
 }
 
+// checkInScope is like checkServer, but leaves nothing. On Redis, that takes a walk through all keys.
+func checkInScope(ctx context.Context, u serverurl.URL, report *checkReport, log io.Writer) error {
+	u.Scope = admin.NewScope("check")
+	report.scope = u.Scope
+	err := checkServer(ctx, &u, report)
+	if err != nil && ctx.Err() == nil {
+		return err // it has probably written nothing, and the server may never answer
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Minute)
+	defer cancel()
+	if err := admin.Wipe(ctx, &u); err != nil && !errors.Is(err, admin.ErrRestExpires) {
+		fmt.Fprintf(log, "data may be left under %s inside the URL's prefix: %s\n", u.Scope, oneLine(err.Error()))
+	}
+	return err
+}
+
 // checkServer adds its findings to report. It returns an error if it cannot even begin.
 func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) error {
 	first, cancel := context.WithTimeout(ctx, answerTimeout)
@@ -104,7 +125,7 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 	}
 	t := trial{client: client, driver: d, name: trialName()}
 	if _, err := client.Inspect(first, t.name); err != nil { // the first call runs the driver's Check
-		return noAnswer(first, u, answerTimeout, withoutOp(err))
+		return explain(first, u, answerTimeout, withoutOp(err))
 	}
 	report.add(t.run(ctx, report.ttl)...)
 	if auditor, ok := d.(admin.Auditor); ok {

@@ -2,37 +2,13 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	_ "example.com/distlock/conformance" // sets admin.RunConformance
 	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/serverurl"
 )
-
-// checkThoroughly runs checkServer, and then the conformance suite. Unlike checkServer alone it leaves
-// nothing, but on Redis that takes a walk through all keys.
-func checkThoroughly(ctx context.Context, u *serverurl.URL, report *checkReport, progress io.Writer) error {
-	scoped := *u
-	scoped.Scope = admin.NewScope("check")
-	report.scope = scoped.Scope
-	err := checkServer(ctx, &scoped, report)
-	if err != nil && ctx.Err() == nil {
-		return err // it has probably written nothing, and the server may never answer
-	}
-
-	wiping, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Minute)
-	defer cancel()
-	if err := admin.Wipe(wiping, &scoped); err != nil && !errors.Is(err, admin.ErrRestExpires) {
-		fmt.Fprintf(progress, "data may be left under %s inside the URL's prefix: %s\n", scoped.Scope, oneLine(err.Error()))
-	}
-	if err == nil && ctx.Err() == nil && report.count(admin.Failure) == 0 {
-		report.add(checkConformance(ctx, u, progress)...)
-	}
-	return err
-}
 
 // checkConformance runs the conformance suite on the servers of u, as conformance.RunURL does. When
 // ctx ends, it still removes its data.

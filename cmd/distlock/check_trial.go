@@ -14,8 +14,7 @@ import (
 	"example.com/distlock/internal/redisnode"
 )
 
-// A trial makes real calls, to find out what the user may do and how long it takes. Without
-// -conformance it uses the URL's own prefix, and so also sees its wire version and quarantine.
+// A trial makes real calls, to find out what the user may do and how long it takes.
 type trial struct {
 	client *distlock.Client
 	driver driver.Driver

@@ -65,13 +65,18 @@ func connect(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (cl
 // answerTimeout is how long an operator waits for the first answer of a server.
 const answerTimeout = 4 * time.Second
 
-// noAnswer rewords err, the result of a call that had ctx, if ctx has reached its limit.
-func noAnswer(ctx context.Context, u *serverurl.URL, limit time.Duration, err error) error {
+// explain rewords err, the result of the first call, if it only says that the server has hung up, or
+// that ctx has reached its limit.
+func explain(ctx context.Context, u *serverurl.URL, limit time.Duration, err error) error {
+	const advice = "check the port, and whether the server uses TLS"
+	if text := err.Error(); strings.Contains(text, ": EOF") || strings.Contains(text, "connection reset by peer") { // gRPC keeps only the text
+		return fmt.Errorf("%w; the server has hung up, so %s", err, advice)
+	}
 	if !errors.Is(ctx.Err(), context.DeadlineExceeded) || !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
 	if text := err.Error(); strings.HasSuffix(text, ctx.Err().Error()) || strings.HasSuffix(text, context.Canceled.Error()) {
-		return fmt.Errorf("no answer from %v within %v; check the address, the network, and whether the server uses TLS", u, limit)
+		return fmt.Errorf("no answer from %v within %v; %s", u, limit, advice)
 	}
 	return fmt.Errorf("no answer from %v within %v: %w", u, limit, err)
 }

@@ -41,6 +41,15 @@ func redlockAddrs(t *testing.T) (addrs []string) {
 	return addrs
 }
 
+func etcdClient(t *testing.T) *clientv3.Client {
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{etcdAddr(t)}, Logger: zap.NewNop()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
 func schemeOf(url string) string {
 	scheme, _, _ := strings.Cut(url, ":")
 	return scheme
@@ -58,11 +67,7 @@ func TestURLMatchesOptions(t *testing.T) {
 	for _, addr := range redlockAddrs(t) {
 		nodes = append(nodes, node(addr, 0))
 	}
-	etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{etcdAddr(t)}, Logger: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { etcd.Close() })
+	etcd := etcdClient(t)
 	service := func(c *distlock.Client, err error) *distlock.Client {
 		if err != nil {
 			t.Fatal(err)

@@ -16,15 +16,16 @@ import (
 	"example.com/distlock"
 )
 
-const listHelp = `usage: distlock list [flags] [prefix]
+const listHelp = `usage: distlock list [flags] [start of name]
 
-distlock list shows the locks that are held, or those whose names begin with prefix. With -marks,
+distlock list shows the locks that are held, or those whose names begin as given. With -marks,
 it shows the jobs that are done: distlock run -once skips them until their marks expire.
 
   distlock list invoices/           then distlock unlock frees a stuck lock
   distlock list -marks invoices/    then distlock forget lets a job run again
 
-The prefix has no wildcards. Names with unusual characters are shown in quotes, with escapes.
+There are no wildcards. Names with unusual characters are shown in quotes, with escapes, and the
+other commands accept them in that form.
 `
 
 func runList(ctx context.Context, env env, args []string) error {
@@ -39,9 +40,12 @@ func runList(ctx context.Context, env env, args []string) error {
 	}
 	defer closeSoon(client)
 
-	now, under := time.Now(), ""
+	now, under, where := time.Now(), "", fmt.Sprintf(" on %v, under the prefix %q", a.url, a.url.Param("prefix"))
 	if a.name != "" {
-		under = fmt.Sprintf(" with the prefix %q", a.name)
+		under = fmt.Sprintf(" whose name begins with %q", a.name)
+	}
+	if a.url.Param("prefix") == "" {
+		where = fmt.Sprintf(" on %v\nIf your services set a prefix for their keys, add it to the URL, as in ?prefix=billing.", a.url)
 	}
 	if *marks {
 		return listing[distlock.Mark, markJSON]{
@@ -52,7 +56,7 @@ func runList(ctx context.Context, env env, args []string) error {
 			row: func(m distlock.Mark) []string {
 				return []string{cell(m.Name), relative(m.Expires, now), cell(m.Metadata)}
 			},
-			none: "no job" + under + " is marked as done",
+			none: "no job" + under + " is marked as done" + where,
 		}.print(env, a.json, client.Marks(ctx, a.name))
 	}
 	return listing[distlock.Entry, lockJSON]{
@@ -63,7 +67,7 @@ func runList(ctx context.Context, env env, args []string) error {
 		row: func(e distlock.Entry) []string {
 			return []string{cell(e.Name), relative(e.Requested, now), strconv.Itoa(e.Waiters), e.Token.String(), cell(e.Metadata)}
 		},
-		none: "no lock" + under + " is held; -marks lists the jobs that are done",
+		none: "no lock" + under + " is held" + where + "\n-marks lists the jobs that are done.",
 	}.print(env, a.json, client.Locks(ctx, a.name))
 }
 

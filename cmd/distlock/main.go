@@ -33,9 +33,10 @@ type env struct {
 	stdout, stderr io.Writer
 }
 
-// warn prints err on stderr. It escapes what a terminal would obey, since err may quote a server.
+// warn prints err on stderr. It escapes what a terminal would obey, since err may quote a server,
+// and hides the password in a name that is a URL.
 func (e env) warn(command string, err error) {
-	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, printable(err.Error()))
+	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, printable(withoutPassword(err.Error())))
 }
 
 var commands = []command{

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/serverurl"
 )
 
 // exitNothing is the exit code of unlock and forget if they have removed nothing.
@@ -19,7 +21,8 @@ type operatorArgs struct {
 	flags  *flag.FlagSet
 	server string
 	json   bool
-	name   string // or prefix
+	name   string         // or prefix
+	url    *serverurl.URL // set by connect
 }
 
 // newOperatorArgs defines the common flags. help and exitCodes surround the flags in the usage.
@@ -48,11 +51,19 @@ func (a *operatorArgs) parse(env env, args []string) error {
 	if a.flags.NArg() > 0 {
 		return usageError("more than one name; quote a name with spaces, and give the server with -server")
 	}
-	if withoutPassword(a.name) != a.name && !slices.Contains(args[:len(args)-len(rest)], "--") {
-		return usageError("the name looks like a URL with a password; give the server with -server, or put -- before the name")
+	if slices.Contains(args[:len(args)-len(rest)], "--") {
+		return nil
+	}
+	if withoutPassword(a.name) != a.name {
+		return usageError("%w, or put -- before the name", errPasswordInName)
+	}
+	if name, err := strconv.Unquote(a.name); err == nil && name != "" && cell(name) == a.name { // copied from a list
+		a.name = name
 	}
 	return nil
 }
+
+var errPasswordInName = errors.New("the name looks like a URL with a password; give the server with -server")
 
 // parseWithName is parse for a command that needs a name.
 func (a *operatorArgs) parseWithName(env env, args []string) error {
@@ -70,6 +81,7 @@ func (a *operatorArgs) connect(ctx context.Context, first func(context.Context, 
 	if err != nil {
 		return nil, operatorError(err)
 	}
+	a.url, u.Visitor = u, true
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	client, _, err := connectOperator(ctx, u)
@@ -78,7 +90,7 @@ func (a *operatorArgs) connect(ctx context.Context, first func(context.Context, 
 	}
 	if err := first(ctx, client); err != nil {
 		closeSoon(client)
-		return nil, operatorError(noAnswer(ctx, u, answerTimeout, err))
+		return nil, operatorError(explain(ctx, u, answerTimeout, err))
 	}
 	return client, nil
 }

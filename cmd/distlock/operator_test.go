@@ -16,8 +16,10 @@ import (
 	"unicode"
 
 	"github.com/creack/pty"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/redisnode/redistest"
 	"example.com/distlock/internal/testbed"
 )
 
@@ -155,9 +157,41 @@ func TestNamesStayText(t *testing.T) {
 	if got := decode[[]lockJSON](t, do(exitOK, "", "list", "-json")); got[0].Name != text || got[0].Holder != text {
 		t.Errorf("list -json: %+v", got)
 	}
-	do(exitOK, "holder", "inspect", "--", text)
+	do(exitOK, "token", "inspect", cell(text)) // as list shows it
+	do(exitOK, "free", "inspect", "--", cell(text))
+	do(exitOK, "token", "inspect", "--", text)
 	do(exitOK, "removed", "unlock", "-yes", "--", text)
 	do(exitOK, "removed", "forget", "--", text)
+}
+
+// A mistyped prefix must leave nothing. On ZooKeeper, its root would be private to the operator.
+func TestOperatorSetsNothingUp(t *testing.T) {
+	t.Parallel()
+	visit := func(server string) {
+		do := operator(t, server)
+		do(exitOK, "no lock", "list")
+		do(exitOK, "no job", "list", "-marks")
+		do(exitOK, "free", "inspect", "job")
+		do(exitNothing, "free", "unlock", "job")
+		do(exitNothing, "not marked", "forget", "job")
+	}
+	prefix, addr := testbed.Name(t), testbed.Redis(t).Addr()
+	visit("redis://" + addr + "?quarantine=1m&prefix=" + prefix)
+	visit("redlock://" + addr + "?quarantine=1m&prefix=" + prefix)
+	if keys := redistest.Keys(t, prefix+"*", addr)(); len(keys) > 0 {
+		t.Errorf("Redis has %d keys, such as %q", len(keys), keys[0])
+	}
+
+	visit("etcd://" + etcdAddr(t) + "?prefix=" + prefix)
+	if r, err := etcdClient(t).Get(t.Context(), prefix, clientv3.WithPrefix()); err != nil || r.Count > 0 {
+		t.Errorf("etcd has %v, %v", r, err)
+	}
+
+	url := zooKeeperAddr(t) + "/" + prefix
+	visit("zookeeper://operator:a@" + url)
+	operator(t, "zookeeper://operator:a@"+url)(exitOK, "Fit", "check", "-ttl", "5")
+	mustLock(t, dial(t, "zookeeper://service:b@"+url), "job")
+	operator(t, "zookeeper://operator:a@"+url)(exitError, "no permission", "check")
 }
 
 // The default TTL is longer than this quarantine, which must not matter for commands that take no lock.
@@ -179,6 +213,9 @@ func TestUnusableServer(t *testing.T) {
 		{"redis://app:hunter2@" + testbed.Redis(t).Addr(), "WRONGPASS"},
 		{"redis+sentinel://:hunter2@127.0.0.1:1,127.0.0.1:2/m?sentinel_password=hunter2", "connection refused"},
 		{"etcd://app:hunter2@127.0.0.1:1", "connection refused"},
+		{"redis+sentinel://" + testbed.Redis(t).Addr() + "/m", "no Sentinel; for a Redis server, use redis://"},
+		{"redis+cluster://" + testbed.Redis(t).Addr(), "use a redis:// URL"},
+		{"redis://" + zooKeeperAddr(t), "check the port"},
 	}
 	for _, scheme := range []string{"redis", "redis+cluster", "redlock", "zookeeper", "etcd"} {
 		examples = append(examples, example{scheme + "://app:hunter2@" + silent.Addr().String(), "no reply"})
@@ -203,6 +240,16 @@ func TestMisplacedURL(t *testing.T) {
 				t.Errorf("%q: exit %d\n%s%s", args, code, out, errs)
 			}
 		}
+	}
+}
+
+func TestRunWarnsOfPasswordInName(t *testing.T) {
+	t.Parallel()
+	server, name := ownURL(t, redisURL(t)), "redis://:hunter2@host"
+	mustLock(t, dial(t, server), name)
+	r := startRun(t, server, "-v", name, "--", "true")
+	if r.exits(exitOK, "give the server with -server"); strings.Contains(r.stderr.String(), "hunter2") {
+		t.Error(r.stderr)
 	}
 }
 

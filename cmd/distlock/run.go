@@ -130,8 +130,11 @@ func (j *job) lockAndRun(ctx context.Context) error {
 	default:
 		try, cancel := context.WithTimeout(ctx, tryTimeout) // j.run ignores it
 		defer cancel()
-		if _, err = distlock.TryDo(try, client, j.name, j.run); !j.ran && errors.Is(err, context.DeadlineExceeded) {
-			j.warn(noAnswer(try, j.url, tryTimeout, err)) // now, since Close may wait for the server too
+		if _, err = distlock.TryDo(try, client, j.name, j.run); !j.ran && err != nil {
+			err = explain(try, j.url, tryTimeout, err)
+		}
+		if !j.ran && err != nil && errors.Is(try.Err(), context.DeadlineExceeded) {
+			j.warn(err) // now, since Close may wait for the server too
 			return &statusError{code: exitServer}
 		}
 	}

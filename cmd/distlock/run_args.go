@@ -20,6 +20,7 @@ runs it at a time. If somebody else has the lock, it skips the command. In a cro
   */5 * * * *  /usr/local/bin/distlock run backup -- /usr/local/bin/backup --full
   0 3 * * *    /usr/local/bin/distlock run -once 48h invoices/$(date +\%F) -- /usr/local/bin/invoices
 
+With -once or -wait, it also waits for a lock server that is down; -v says so at once.
 The command finds the fencing token in DISTLOCK_TOKEN, and the name in DISTLOCK_NAME.
 A time looks like 30s, 5m, 1h30m or 2d. A number alone means seconds.
 
@@ -75,6 +76,10 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	flags.BoolVar(&a.verbose, "v", false, "say when the command is skipped, and warn of trouble with the lock server")
 	if err := a.split(env, flags, args); err != nil {
 		return nil, err
+	}
+
+	if withoutPassword(a.name) != a.name { // no error, since a job may be named after a URL
+		env.warn("run", errPasswordInName)
 	}
 
 	given := map[string]bool{}

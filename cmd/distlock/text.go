@@ -67,14 +67,14 @@ func writeJSON[T any](w io.Writer, v T) error {
 
 // withoutPassword leaves out what may be the password of a URL in text.
 func withoutPassword(text string) string {
-	text = regexp.MustCompile(`(?s)://.*@`).ReplaceAllString(text, "://...@")
+	text = regexp.MustCompile(`://[^\s"/@:]*:\S*@`).ReplaceAllString(text, "://...@")
 	return regexp.MustCompile(`(?i)(password=)[^\s"]*`).ReplaceAllString(text, "$1...")
 }
 
 // shorten prepares a misplaced argument for an error. It leaves out passwords, and the middle of a
 // long text.
 func shorten(text string) string {
-	text = withoutPassword(text)
+	text = regexp.MustCompile(`(?s)://.*@`).ReplaceAllString(withoutPassword(text), "://...@") // also with spaces
 	const keep = 80
 	if r := []rune(text); len(r) > 2*keep {
 		return string(r[:keep]) + "..." + string(r[len(r)-keep:])

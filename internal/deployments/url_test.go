@@ -124,8 +124,13 @@ func TestURLWithSilentSentinel(t *testing.T) {
 	_, err := d.open(t).TryLock(t.Context(), "job")
 	must(t, err)
 
-	d.address.path = "/unknown"
 	d.sentinels[0].Resume(t)
+	_, err = openURL(t, "redis://"+d.sentinels[0].Addr()).TryLock(t.Context(), "job")
+	if err == nil || !strings.Contains(err.Error(), "redis+sentinel://") {
+		t.Errorf("TryLock on a Sentinel: %v", err)
+	}
+
+	d.address.path = "/unknown"
 	_, err = d.open(t).TryLock(t.Context(), "job")
 	if err == nil || !strings.HasSuffix(err.Error(), "no Sentinel has named the primary: no primary has this name") {
 		t.Errorf("TryLock with an unknown primary: %v", err)

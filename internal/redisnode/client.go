@@ -51,5 +51,7 @@ func checkSlots(ctx context.Context, c *redis.ClusterClient) error {
 			return Classify(err)
 		}
 	}
-	return permanent("the server is not in a Redis Cluster: use a redis:// URL, or pass a redis.Client")
+	return errNoCluster
 }
+
+var errNoCluster = permanent("the server is not in a Redis Cluster: use a redis:// URL, or pass a redis.Client")

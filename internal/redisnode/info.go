@@ -60,11 +60,14 @@ func History(ctx context.Context, c redis.Cmdable, l Layout) (string, error) {
 // check returns an error if c cannot keep locks on the server.
 func (field info) check(c redis.UniversalClient) (r Report, err error) {
 	r.RunID, r.History, r.Standalone = field["run_id"], field["master_replid"], field["cluster_enabled"] != "1"
+	if field["redis_mode"] == "sentinel" || field["server_mode"] == "sentinel" { // the second is Valkey's
+		return r, permanent("the server is a Sentinel: use a URL such as redis+sentinel://host/mymaster, or redis.NewFailoverClient")
+	}
 	if err := field.checkVersion(); err != nil {
 		return r, err
 	}
 	if cluster, _ := c.(*redis.ClusterClient); !r.Standalone && cluster == nil {
-		return r, permanent("the server is a node of a Redis Cluster: pass a *redis.ClusterClient, not a %T, or begin the URL with redis+cluster", c)
+		return r, permanent("the server is a node of a Redis Cluster: use a redis+cluster:// URL, or pass a *redis.ClusterClient, not a %T", c)
 	}
 	if f := field.eviction(); f.Level == admin.Warning {
 		r.Warnings = append(r.Warnings, f.Text+"; set noeviction")

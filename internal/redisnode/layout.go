@@ -23,7 +23,10 @@ const MaxPrefix = 64
 // same hash tag, the bucket of the lock's name, so they share a slot in a Redis Cluster. The
 // hash tag is the text in the first pair of braces. A prefix contains no braces, so these are
 // always the braces around the bucket, even if the name contains braces.
-type Layout struct{ Prefix string }
+type Layout struct {
+	Prefix  string
+	Visitor bool // Probe and Observe do not set the prefix up
+}
 
 // Check returns an error if the prefix is invalid.
 func (l Layout) Check() error {

@@ -59,8 +59,12 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 		return r, Classify(err)
 	}
 
-	version, err := l.try(ctx, c, []string{l.Version(), l.probe()}, wire, isCluster && !r.Standalone, more)
-	if err == nil && version != wire {
+	write := wire
+	if l.Visitor {
+		write = ""
+	}
+	version, err := l.try(ctx, c, []string{l.Version(), l.probe()}, write, isCluster && !r.Standalone, more)
+	if err == nil && version != wire && version != write {
 		err = permanent("prefix %q is in use by version %.100q, but this client has version %q; use another Prefix, or stop all clients and delete the key %q", l.Prefix, version, wire, l.Version())
 	}
 	return r, err
@@ -115,6 +119,10 @@ func (l Layout) advise(err error, cluster bool, more []string) error {
 	switch {
 	case says(err, forbiddenTexts):
 		return permanent("%w; locks need a user with the ACL rules %s", err, l.Rules(cluster, more...))
+	case says(err, []string{"unknown command 'sentinel'", "unknown command `sentinel`"}):
+		return permanent("the server is no Sentinel; for a Redis server, use redis://")
+	case says(err, []string{"cluster support disabled"}):
+		return errNoCluster
 	case says(err, disabledTexts):
 		return permanent("%w; locks need this command, but the server or its provider has disabled it: enable it, or use another server", withoutArgs(err))
 	}

@@ -2,10 +2,10 @@
 --
 -- KEYS[1]  version key
 -- KEYS[2]  a key that exists only during this script, and a channel without subscribers
--- ARGV[1]  the client's wire version; if empty, the script only tries the commands, and replies ''
+-- ARGV[1]  the client's wire version; if empty, the script does not write it
 -- ARGV[2]  PUBLISH, or SPUBLISH in a Cluster
 -- ARGV[3…] more commands, without their key
--- reply    the content of the version key; or, if commands failed, a list of
+-- reply    the content of the version key, or ''; or, if commands failed, a list of
 --          "command: error"
 --
 -- The script does not leave KEYS[2] behind. SET does nothing because of its option XX, and
@@ -37,8 +37,7 @@ if #failed == 0 then
 end
 if #failed > 0 then
   return failed
-elseif ARGV[1] == '' then
-  return ''
+elseif ARGV[1] ~= '' then
+  redis.call('SET', KEYS[1], ARGV[1], 'NX')
 end
-redis.call('SET', KEYS[1], ARGV[1], 'NX')
-return redis.call('GET', KEYS[1])
+return redis.call('GET', KEYS[1]) or ''

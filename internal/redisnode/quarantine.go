@@ -85,8 +85,11 @@ func ParseQuarantine(reply []any) *QuarantineError {
 type Runner func(context.Context, ...Call) []Reply
 
 // Observe shows a server the record of one of its buckets. If a quarantine begins there, Observe
-// calls beginQuarantine.
+// calls beginQuarantine. For a visitor, it does nothing.
 func Observe(ctx context.Context, run Runner, l Layout, bucket int) error {
+	if l.Visitor {
+		return nil
+	}
 	began, err := run(ctx, Call{Script: observeScript, Keys: []string{l.Server(bucket)}})[0].Count()
 	switch {
 	case WrongType(err):

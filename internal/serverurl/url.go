@@ -37,6 +37,10 @@ type URL struct {
 	// permissions. Tools set it to stay apart from the user's locks. The scope "a/b" lies inside "a".
 	Scope string
 
+	// Visitor keeps the driver from setting up a prefix that no client has used. Tools set it if they
+	// take no locks.
+	Visitor bool
+
 	// Dial opens each connection, below TLS. Tools set it to count, delay or stop the traffic.
 	// Default: the client library's way.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
