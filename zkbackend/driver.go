@@ -30,7 +30,7 @@ type backend struct {
 
 	inspector    inspector
 	scoped       bool        // Wipe is allowed
-	shareParents bool        // see aclFor
+	shareAbove   string      // the Root whose parents are shared, or ""; see aclFor
 	visitor      bool        // see errUnused
 	hasConnected atomic.Bool // a session has been opened, so the TLS settings were right once
 
@@ -47,7 +47,7 @@ func makeBackend(servers []string, o Options) *backend {
 	switch {
 	case len(o.ACL) > 0:
 	case len(o.Auth) > 0:
-		b.opts.ACL, b.shareParents = zk.AuthACL(zk.PermAll), true
+		b.opts.ACL, b.shareAbove = zk.AuthACL(zk.PermAll), o.Root
 	default:
 		b.opts.ACL = zk.WorldACL(zk.PermAll)
 	}

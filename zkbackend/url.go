@@ -40,6 +40,7 @@ func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
 		b.opts.Dial = u.Dial
 	}
 	if b.scoped {
+		b.shareAbove = strings.TrimSuffix(b.shareAbove, "/"+u.Scope)
 		return &expirer{backend: b}, nil
 	}
 	return b, nil
