@@ -34,7 +34,7 @@ func runDemo(ctx context.Context, env env, args []string) error {
 	web := flags.Bool("web", false, "serve a page on 127.0.0.1 that animates evolution, watchdog, redlock and the five attacks,\nand has a playground where you cause the faults")
 	port := flags.Int("port", 0, "`number` of the port for -web (default: any free port)")
 	if strayURL(args) { // other errors would repeat it
-		return usageError("the demo takes host:port, and no URL; see -h")
+		return usageError("the address of a server must be host:port, and no URL; see -h")
 	}
 	for ; ; args = flags.Args()[1:] { // flags may follow stories
 		if err := parseFlags(env, flags, args); err != nil {
