@@ -4,6 +4,8 @@
 // which they joined its queue. Acquiring a free lock takes one request, and releasing it
 // another. If many goroutines use different locks at the same time, they share requests.
 //
+// Importing the package lets distlock.Open use the scheme etcd.
+//
 // # Guarantees
 //
 // A lock has one holder at a time, even if a minority of the members fails. As with every

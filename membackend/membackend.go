@@ -2,7 +2,8 @@
 // It needs no server, and a test can take a lock away from its holder.
 //
 // The Clients of one [Store] contend for locks like processes that share a server. Waiters
-// get a lock in order of arrival.
+// get a lock in order of arrival. Importing the package lets distlock.Open use memory://name, with
+// one store for each name.
 //
 // In a testing/synctest bubble the package uses virtual time, so a test does not really
 // wait when a TTL has to expire. Create the Store inside the bubble.

@@ -4,6 +4,8 @@
 // [New] returns a distlock.Client. Acquiring, renewing and releasing a lock take one round
 // trip each. Waiters get the lock in order of arrival.
 //
+// Importing the package lets distlock.Open use the schemes redis, redis+sentinel and redis+cluster.
+//
 // # Guarantees
 //
 // A lock has one holder at a time as long as the server keeps its data and its clock does

@@ -4,6 +4,8 @@
 // A client holds a lock while it owns the lock's key on a majority of the nodes. So locks
 // keep working while a minority of the nodes is down: two of five.
 //
+// Importing the package lets distlock.Open use the scheme redlock.
+//
 // # Guarantees
 //
 // Mutual exclusion is likely, but not certain. A second client can get a lock that is still

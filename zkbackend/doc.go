@@ -1,5 +1,7 @@
 // Package zkbackend keeps locks in ZooKeeper.
 //
+// Importing the package lets distlock.Open use the scheme zookeeper.
+//
 // # Guarantees
 //
 // A lock has one holder at a time, even if servers fail. Waiters get the lock in order of

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -95,6 +96,7 @@ type listing[T distlock.Entry | distlock.Mark, J lockJSON | markJSON] struct {
 
 // print prints all items by name, or none if there is an error.
 func (l listing[T, J]) print(env env, asJSON bool, all iter.Seq2[T, error]) error {
+	defer debug.SetGCPercent(debug.SetGCPercent(30)) // otherwise garbage would double the memory of a long list
 	var items []T
 	for item, err := range all {
 		if err != nil {
