@@ -1,6 +1,7 @@
 package etcdbackend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -182,6 +183,9 @@ func auditSize(up []*endpoint) admin.Finding {
 			WithFix("as root, compare `etcdctl endpoint status` with --quota-backend-bytes, 2 GiB by default")
 	}
 	size, quota := mebibytes(fullest.DbSize), fullest.DbSizeQuota
+	if tellsQuota(fullest.Version) {
+		quota = cmp.Or(quota, defaultQuota)
+	}
 	switch {
 	case quota < 0:
 		return admin.OK.Finding(topic, "the database has %s, and no quota", size)
@@ -193,6 +197,13 @@ func auditSize(up []*endpoint) admin.Finding {
 			WithFix(shrink + "; or raise --quota-backend-bytes")
 	}
 	return admin.OK.Finding(topic, "the database has %s of %s", size, mebibytes(quota))
+}
+
+// tellsQuota reports whether a version has the quota in its status. 3.6.5 has 0 there for the default.
+func tellsQuota(version string) bool {
+	var major, minor int
+	_, err := fmt.Sscanf(version, "%d.%d", &major, &minor)
+	return err == nil && (major > 3 || major == 3 && minor >= 6)
 }
 
 func usedShare(st *pb.StatusResponse) float64 {
