@@ -13,9 +13,10 @@ var _ admin.Auditor = (*redisDriver)(nil)
 
 // A deployment is what an audit has learned about the servers, and how they replace a primary.
 type deployment struct {
-	servers  []*redisnode.Server // primaries and replicas, since a replica may be promoted
-	replicas int                 // of the primary that has the most
-	findings []admin.Finding     // those that only this kind of deployment has
+	servers   []*redisnode.Server // primaries and replicas, since a replica may be promoted
+	primaries []*redisnode.Server
+	replicas  int             // of the primary that has the most
+	findings  []admin.Finding // those that only this kind of deployment has
 
 	// overlap is how long an old primary may answer after a promotion; see docs/servers.md. If the
 	// servers do not say, it is the least that is certain, and checkOverlap says how to find out.
@@ -53,6 +54,7 @@ func (d *redisDriver) Audit(ctx context.Context, ttl time.Duration) []admin.Find
 	if d.confirmedByAll(dep) {
 		dep.overlap, dep.checkOverlap = 0, ""
 	}
+	dep.add(d.auditReplicaAck(dep)...)
 	if dep.replicas > 0 {
 		dep.add(d.auditLostWrites(dep, ttl))
 	}
@@ -68,14 +70,22 @@ func (d *redisDriver) examineServer(ctx context.Context) (dep deployment) {
 		dep.add(admin.Failure.Unusable("servers", d.String(), err))
 		return dep
 	}
-	dep.servers = []*redisnode.Server{s}
-	n, known := s.Replicas()
-	if dep.replicas = n; known && n < d.opt.ReplicaAck.N {
-		dep.add(admin.Failure.Finding("replicas", "%d must confirm each lock, but the server has %d", d.opt.ReplicaAck.N, n).
-			WithFix("connect more replicas, or lower replica_ack in the URL"))
-	}
+	dep.servers, dep.primaries = []*redisnode.Server{s}, []*redisnode.Server{s}
+	dep.replicas, _ = s.Replicas()
 	dep.checkOverlap = "ask whoever promotes the replicas how long an old primary may go on answering"
 	return dep
+}
+
+// auditReplicaAck finds the primaries that have too few replicas to grant a lock. During a quarantine,
+// no trial shows that.
+func (d *redisDriver) auditReplicaAck(dep deployment) []admin.Finding {
+	return admin.Merge(dep.primaries, func(s *redisnode.Server) []admin.Finding {
+		if n, known := s.Replicas(); known && n < d.opt.ReplicaAck.N {
+			return []admin.Finding{admin.Failure.Finding("replicas", "%d must confirm each lock, but the primary has %d", d.opt.ReplicaAck.N, n).
+				WithFix("connect more replicas, or lower replica_ack in the URL")}
+		}
+		return nil
+	})
 }
 
 // confirmedByAll reports whether no lock is granted before all replicas have it.
@@ -101,31 +111,4 @@ func (d *redisDriver) auditLostWrites(dep deployment, ttl time.Duration) admin.F
 	default:
 		return admin.OK.Finding(topic, "the quarantine of %v outlasts the locks that a failover loses", q)
 	}
-}
-
-// promotionTime is about how long a failover takes once the failure has been detected.
-const promotionTime = 3 * time.Second
-
-// longestDetection returns how soon a dead primary must be detected for held locks to survive. A
-// holder renews after a third of the TTL, so it may have only the rest.
-func longestDetection(ttl time.Duration) time.Duration { return ttl*2/3 - promotionTime }
-
-// auditDetection judges the setting that says when a silent primary is replaced. command changes it,
-// on each of the servers.
-func auditDetection(setting, command, servers string, detection, ttl time.Duration) admin.Finding {
-	const topic = "failover"
-	longest := longestDetection(ttl)
-	if detection <= longest {
-		return admin.OK.Finding(topic, "%s is %v, so held locks outlast a failover", setting, detection)
-	}
-	f := admin.Warning.Finding(topic, "%s is %v, so held locks can expire before a dead primary is replaced", setting, detection)
-	longer := admin.Seconds((detection + promotionTime) * 3 / 2)
-	if longest < time.Second { // a busy server would be taken for dead
-		return f.WithFix("put `ttl=%v` in the URL", longer)
-	}
-	return f.WithFix("run `%s %s %d` on all %s, or put `ttl=%v` in the URL", command, setting, min(longest, 5*time.Second).Milliseconds(), servers, longer)
-}
-
-func noReplica() admin.Finding {
-	return admin.Note.Finding("failover", "the primary has no replica, so nothing replaces it when it fails").WithFix("add a replica")
 }

@@ -43,6 +43,9 @@ func (d *redisDriver) examineCluster(ctx context.Context, ttl time.Duration) (de
 			dep.add(admin.Warning.Unusable("servers", addr, errs[i]))
 		default:
 			dep.servers = append(dep.servers, s)
+			if primary {
+				dep.primaries = append(dep.primaries, s)
+			}
 			n, known := s.Replicas()
 			if dep.replicas = max(dep.replicas, n); primary && known && n == 0 {
 				alone = append(alone, addr)
@@ -56,24 +59,31 @@ func (d *redisDriver) examineCluster(ctx context.Context, ttl time.Duration) (de
 	}
 	// The primaries may refuse INFO, and the Cluster does not list a replica that is new.
 	if dep.replicas = max(dep.replicas, min(len(replicas), 1)); dep.replicas > 0 {
-		dep.auditNodeTimeout(ttl)
+		var obstacles []admin.Finding
+		if len(primaries) < 3 {
+			obstacles = append(obstacles, admin.Warning.Finding("failover", "the Cluster cannot replace a dead primary, since that takes the votes of a majority of the primaries").
+				WithFix("spread the slots over at least 3 primaries, or use Sentinel"))
+		}
+		d.auditFailover(&dep, dep.auditNodeTimeout(ttl), obstacles)
 	}
 	return dep
 }
 
+// nodeTimeout counts from the first ping without an answer. Nodes may wait half of it before they send one.
+var nodeTimeout = detector{setting: "cluster-node-timeout", command: "CONFIG SET", servers: "nodes", factor: 1.5}
+
 // auditNodeTimeout judges cluster-node-timeout, which is also the overlap.
-func (dep *deployment) auditNodeTimeout(ttl time.Duration) {
-	const setting = "cluster-node-timeout"
-	const check = "as an administrator, compare with `CONFIG GET " + setting + "`"
-	dep.add(admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
-		timeout, known := s.Duration(setting, time.Millisecond)
+func (dep *deployment) auditNodeTimeout(ttl time.Duration) []admin.Finding {
+	check := "as an administrator, compare with `CONFIG GET " + nodeTimeout.setting + "`"
+	return admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
+		timeout, known := s.Duration(nodeTimeout.setting, time.Millisecond)
 		if !known {
 			dep.overlap, dep.checkOverlap = max(dep.overlap, time.Millisecond), check
-			return []admin.Finding{admin.Unknown.Finding("failover", "held locks outlast a failover only if %s is at most %v", setting, max(longestDetection(ttl), 0).Truncate(time.Millisecond)).WithFix(check)}
+			return []admin.Finding{admin.Unknown.Finding("failover", "held locks outlast a failover only if %s is at most %v", nodeTimeout.setting, nodeTimeout.longest(ttl)).WithFix("%s", check)}
 		}
 		dep.overlap = max(dep.overlap, timeout)
-		return []admin.Finding{auditDetection(setting, "CONFIG SET", "nodes", timeout, ttl)}
-	})...)
+		return []admin.Finding{nodeTimeout.audit(timeout, ttl)}
+	})
 }
 
 // clusterNodes returns the nodes that forEach visits, ordered by address.

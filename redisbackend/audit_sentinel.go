@@ -19,11 +19,14 @@ const demotionTime = 15 * time.Second
 
 // A sentinelView is what one Sentinel knows.
 type sentinelView struct {
-	addr      string
-	primary   string
-	replicas  []string
-	sentinels int           // including this one
-	downAfter time.Duration // 0 if it knows no replica
+	addr       string
+	primary    string
+	replicas   []string
+	promotable bool          // one of the replicas is up, and its priority is not 0
+	sentinels  int           // including this one
+	down       []string      // the Sentinels that do not answer this one
+	quorum     string        // the first word of the reply to SENTINEL CKQUORUM
+	downAfter  time.Duration // 0 if it knows no replica
 }
 
 func (v sentinelView) String() string { return v.addr }
@@ -50,28 +53,60 @@ func (d *redisDriver) examineSentinels(ctx context.Context, ttl time.Duration) (
 	}
 
 	view := slices.MaxFunc(views, func(a, b sentinelView) int { return len(a.replicas) - len(b.replicas) })
-	dep.findings = slices.Insert(dep.findings, 0, admin.Majority("sentinels", "Sentinels", view.sentinels))
+	dep.findings = slices.Insert(dep.findings, 0, view.auditSentinels(name))
 	if len(hosts) < view.sentinels {
 		dep.add(admin.Note.Finding("sentinels", "the URL has only %d of them", len(hosts)).WithFix("list all, unless one name stands for several"))
 	}
-	d.examineWatched(ctx, &dep, view)
+	if slices.ContainsFunc(views, func(v sentinelView) bool { return v.quorum != "OK" && v.quorum != "NOQUORUM" }) {
+		dep.add(admin.Unknown.Finding("sentinels", "not all say whether they reach their quorum").
+			WithFix("as an administrator, run `SENTINEL CKQUORUM %s` on each", name))
+	}
+	d.examineWatched(ctx, &dep, view, name)
 	if dep.replicas == 0 {
 		dep.add(noReplica())
 		return dep
 	}
-	dep.add(admin.Merge(views, func(v sentinelView) []admin.Finding {
+	downAfter := detector{setting: "down-after-milliseconds", command: "SENTINEL SET " + name, servers: "Sentinels", factor: 1}
+	timing := admin.Merge(views, func(v sentinelView) []admin.Finding {
 		if v.downAfter == 0 {
-			return []admin.Finding{admin.Warning.Finding("failover", "the Sentinel knows no replica to promote").WithFix("check that it can log in to the primary")}
+			return nil
 		}
-		return []admin.Finding{auditDetection("down-after-milliseconds", "SENTINEL SET "+name, "Sentinels", v.downAfter, ttl)}
-	})...)
+		return []admin.Finding{downAfter.audit(v.downAfter, ttl)}
+	})
+	d.auditFailover(&dep, timing, admin.Merge(views, sentinelView.obstacles))
 	if !d.confirmedByAll(dep) {
 		dep.auditPartition()
 	}
 	return dep
 }
 
-// askSentinel uses only the commands that go-redis needs too, so the documented ACL rules suffice.
+// auditSentinels judges the number of Sentinels, also of those that the URL lacks.
+func (v sentinelView) auditSentinels(name string) admin.Finding {
+	if len(v.down) == 0 {
+		return admin.Majority("sentinels", "Sentinels", v.sentinels)
+	}
+	return admin.Warning.Finding("sentinels", "%d of %d are down: %s", len(v.down), v.sentinels, strings.Join(v.down, ", ")).
+		WithFix("repair them; if they are gone for good, run `SENTINEL RESET %s` on the others, 30s apart", name)
+}
+
+// obstacles returns what keeps this Sentinel from replacing the primary.
+func (v sentinelView) obstacles() (findings []admin.Finding) {
+	const topic = "failover"
+	if v.quorum == "NOQUORUM" || 2*len(v.down) >= v.sentinels {
+		findings = append(findings, admin.Warning.Finding(topic, "too few Sentinels are up to replace a dead primary: that takes both a majority and the quorum").
+			WithFix("start more Sentinels, or lower a quorum that is above their majority"))
+	}
+	switch {
+	case len(v.replicas) == 0:
+		findings = append(findings, admin.Warning.Finding(topic, "the Sentinel knows no replica to promote").WithFix("check that it can log in to the primary"))
+	case !v.promotable:
+		findings = append(findings, admin.Warning.Finding(topic, "no replica can be promoted: each is down, or has replica-priority 0").
+			WithFix("set `replica-priority 100` on a replica that is up"))
+	}
+	return findings
+}
+
+// askSentinel needs only the commands that go-redis needs too, so the documented ACL rules suffice.
 // SENTINEL MASTER is not among them, but replicas inherit down-after-milliseconds from their primary.
 func (d *redisDriver) askSentinel(ctx context.Context, addr, name string) (v sentinelView, err error) {
 	o, err := redisnode.OptionsBehindSentinels(d.sentinels, addr, true)
@@ -92,9 +127,21 @@ func (d *redisDriver) askSentinel(ctx context.Context, addr, name string) (v sen
 		return v, redisnode.Unexpected(primary)
 	}
 	v = sentinelView{addr: addr, primary: net.JoinHostPort(primary[0], primary[1]), sentinels: len(others) + 1}
+	for _, other := range others {
+		if isDown(other) {
+			v.down = append(v.down, net.JoinHostPort(other["ip"], other["port"]))
+		}
+	}
+	slices.Sort(v.down)
+	reply, err := c.CkQuorum(ctx, name).Result()
+	if err != nil {
+		reply = err.Error()
+	}
+	v.quorum, _, _ = strings.Cut(reply, " ")
 	replicas, err := c.Replicas(ctx, name).Result()
 	for _, r := range replicas {
 		v.replicas = append(v.replicas, net.JoinHostPort(r["ip"], r["port"]))
+		v.promotable = v.promotable || !isDown(r) && r["slave-priority"] != "0"
 		ms, err := strconv.ParseUint(r["down-after-milliseconds"], 10, 40)
 		if err != nil {
 			return v, redisnode.Unexpected(r)
@@ -105,8 +152,13 @@ func (d *redisDriver) askSentinel(ctx context.Context, addr, name string) (v sen
 	return v, err
 }
 
+// isDown reports whether a Sentinel describes a replica or another Sentinel as down.
+func isDown(peer map[string]string) bool {
+	return slices.Contains(strings.Split(peer["flags"], ","), "s_down")
+}
+
 // examineWatched adds the servers that a Sentinel knows to dep.
-func (d *redisDriver) examineWatched(ctx context.Context, dep *deployment, v sentinelView) {
+func (d *redisDriver) examineWatched(ctx context.Context, dep *deployment, v sentinelView, name string) {
 	addrs := append([]string{v.primary}, v.replicas...)
 	servers, errs := admin.AskAll(ctx, addrs, func(ctx context.Context, addr string) (*redisnode.Server, error) {
 		o, err := redisnode.OptionsBehindSentinels(d.sentinels, addr, false)
@@ -123,10 +175,14 @@ func (d *redisDriver) examineWatched(ctx context.Context, dep *deployment, v sen
 		case errs[i] == nil:
 			n, _ := s.Replicas()
 			dep.servers, dep.replicas = append(dep.servers, s), max(dep.replicas, n)
+			if i == 0 {
+				dep.primaries = append(dep.primaries, s)
+			}
 		case i == 0:
 			dep.add(admin.Failure.Unusable("servers", addrs[i], errs[i]))
 		default:
-			dep.add(admin.Warning.Unusable("servers", addrs[i], errs[i]).WithFix("repair the replica; if it is gone for good, run SENTINEL RESET"))
+			dep.add(admin.Warning.Unusable("servers", addrs[i], errs[i]).
+				WithFix("repair the replica; if it is gone for good, run `SENTINEL RESET %s` on all Sentinels, 30s apart", name))
 		}
 	}
 }
@@ -135,14 +191,18 @@ func (d *redisDriver) examineWatched(ctx context.Context, dep *deployment, v sen
 // time that this takes to the overlap.
 func (dep *deployment) auditPartition() {
 	const topic = "partition"
+	fix := "set `min-replicas-to-write 1` and `min-replicas-max-lag 10` on all servers; a primary without a replica then refuses all writes, not only locks"
+	if dep.fewestReplicas() < 2 {
+		fix = "first add a second replica, so that a failover leaves one; then " + fix
+	}
 	dep.add(admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
-		switch needs, known := s.NeedsReplica(); {
+		switch needed, known := s.NeededReplicas(); {
 		case !known:
 			return []admin.Finding{admin.Unknown.Finding(topic, "the server does not say whether it stops when it is cut off").
 				WithFix("as an administrator, check that `CONFIG GET min-replicas-to-write` says at least 1")}
-		case !needs:
+		case needed == 0:
 			return []admin.Finding{admin.Warning.Finding(topic, "a primary that is cut off goes on granting locks after it has been replaced, which no quarantine covers").
-				WithFix("set `min-replicas-to-write 1` and `min-replicas-max-lag 10` on all servers")}
+				WithFix("%s", fix)}
 		}
 		lag, known := s.Duration("min-replicas-max-lag", time.Second)
 		if dep.overlap = max(dep.overlap, lag+2*time.Second); !known {

@@ -3,7 +3,9 @@
 package main
 
 import (
+	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/redisnode/redistest"
 	"example.com/distlock/internal/testbed"
 )
@@ -40,13 +43,97 @@ func TestCheckDeployedSentinel(t *testing.T) {
 		}
 	}
 	_, params := wantCheck(t, server+"&quarantine=30s", exitDangerous, "ok failover", "ok partition", "warning replicas").fixes()
-	wantCheck(t, server+params, exitOK, "ok replicas", "ok clocks")
+	wantCheck(t, server+params, exitOK, "ok replicas", "ok clocks", "unknown sentinels")
+	wantCheck(t, server+params+"&replica_ack=3", exitError, "failure replicas")
 	wantCheck(t, "rediss+sentinel://app:secret"+rest+params, exitOK, "ok failover", "ok partition", "unknown persistence", "unknown replicas")
 	wantOneLine(t, server+"&sentinel_password=secret3", "WRONGPASS")
 
 	set.Sentinels()[0].Pause(t)
 	set.Servers()[2].Kill(t)
-	wantCheck(t, server+params, exitDangerous, "warning sentinels", "warning servers")
+	wantCheck(t, server+params, exitDangerous, "warning sentinels", "warning servers").wantText(t, "`SENTINEL RESET "+set.MasterName()+"`")
+}
+
+func (c checked) wantText(t *testing.T, text string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(c.Findings), text) {
+		t.Errorf("no finding says %q", text)
+	}
+}
+
+// awaitNoFailover waits for a warning with this text, since servers learn of changes late. No other
+// finding may then promise a failover.
+func awaitNoFailover(t *testing.T, server, text string) {
+	t.Helper()
+	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
+		if _, out, _ := program(t.Context(), "check", "-json", "-server", server); strings.Contains(out, text) {
+			break
+		}
+	}
+	c := wantCheck(t, server, exitDangerous, "warning failover")
+	c.wantText(t, text)
+	if slices.ContainsFunc(c.Findings, func(f admin.Finding) bool { return f.Topic == "failover" && f.Level == admin.OK }) {
+		t.Errorf("ok failover, although %q", text)
+	}
+}
+
+func TestCheckDeployedSentinelWithoutFailover(t *testing.T) {
+	t.Parallel()
+	start := func(t *testing.T) (*testbed.SentinelSet, string) {
+		t.Parallel()
+		set := testbed.RedisSentinel(t)
+		return set, "redis+sentinel://" + set.Addrs()[0] + "/" + set.MasterName() + "?quarantine=45s"
+	}
+	t.Run("one replica", func(t *testing.T) {
+		set, server := start(t)
+		redisDo(t, set.Servers()[1], "CONFIG SET min-replicas-to-write 2")
+		awaitNoFailover(t, server, "min-replicas-to-write is 2")
+		redisDo(t, set.Servers()[1], "CONFIG SET min-replicas-to-write 0")
+		set.Servers()[2].Kill(t)
+		wantCheck(t, server, exitDangerous, "warning partition").wantText(t, "first add a second replica")
+		redisDo(t, set.Servers()[1], "CONFIG SET min-replicas-to-write 1")
+		awaitNoFailover(t, server, "refuses all writes")
+	})
+	t.Run("priority", func(t *testing.T) {
+		set, server := start(t)
+		for _, s := range set.Servers()[1:] {
+			redisDo(t, s, "CONFIG SET replica-priority 0")
+		}
+		awaitNoFailover(t, server, "replica-priority 0")
+	})
+	t.Run("quorum", func(t *testing.T) {
+		set, server := start(t)
+		wantCheck(t, server, exitDangerous, "ok failover", "ok sentinels")
+		redisDo(t, set.Sentinels()[0], "SENTINEL SET "+set.MasterName()+" quorum 4")
+		awaitNoFailover(t, server, "too few Sentinels")
+	})
+	t.Run("Sentinels down", func(t *testing.T) {
+		set, server := start(t)
+		redisDo(t, set.Sentinels()[0], "ACL SETUSER watch on >secret "+strings.Join(redistest.DocumentedRules(t, "sentinel"), " "))
+		server += "&sentinel_user=watch&sentinel_password=secret"
+		set.Sentinels()[1].Kill(t)
+		set.Sentinels()[2].Kill(t)
+		awaitNoFailover(t, server, "too few Sentinels")
+		wantCheck(t, server, exitDangerous, "warning sentinels").wantText(t, set.Addrs()[2])
+	})
+}
+
+func TestCheckDeployedClusterWithoutFailover(t *testing.T) {
+	t.Parallel()
+	set := testbed.RedisCluster(t, 1, testbed.Own())
+	server := "redis+cluster://" + set.Addrs()[0] + "?quarantine=45s"
+	for _, s := range set.Servers() {
+		redisDo(t, s, "CONFIG SET cluster-node-timeout 15000") // the default
+	}
+	awaitNoFailover(t, server, "can expire")
+
+	// The second primary takes the slots of the third.
+	for _, command := range []string{"BUMPEPOCH", "DELSLOTSRANGE 10922 16383", "ADDSLOTSRANGE 10922 16383"} {
+		redisDo(t, set.Servers()[1], "CLUSTER "+command)
+	}
+	for _, s := range set.Servers() {
+		redisDo(t, s, "CONFIG SET cluster-node-timeout 5000")
+	}
+	awaitNoFailover(t, server, "3 primaries")
 }
 
 func TestCheckDeployedCluster(t *testing.T) {

@@ -25,7 +25,7 @@ type Server struct {
 type clockReading struct{ low, high time.Duration }
 
 // auditedSettings are asked for by name, since the other settings include passwords.
-var auditedSettings = []string{"appendfsync", "no-appendfsync-on-rewrite", "cluster-node-timeout", "min-replicas-max-lag"}
+var auditedSettings = []string{"appendfsync", "no-appendfsync-on-rewrite", "cluster-node-timeout", "min-replicas-to-write", "min-replicas-max-lag"}
 
 // Examine reads the state of a primary or a replica. A refused command is no error.
 func Examine(ctx context.Context, addr string, c redis.UniversalClient, l Layout) (*Server, error) {
@@ -68,10 +68,15 @@ func (s *Server) Replicas() (n int, known bool) {
 	return n, err == nil
 }
 
-// NeedsReplica reports whether the server refuses writes while it has too few replicas. INFO has the
-// field only if both min-replicas-to-write and min-replicas-max-lag are set.
-func (s *Server) NeedsReplica() (needs, known bool) {
-	return s.info["min_slaves_good_slaves"] != "", s.info["role"] != ""
+// NeededReplicas returns the number of replicas without which the server refuses writes. INFO has its
+// field only if both min-replicas-to-write and min-replicas-max-lag are set. It does not tell the
+// number, which is then 1 unless CONFIG GET tells more.
+func (s *Server) NeededReplicas() (n int, known bool) {
+	if s.info["min_slaves_good_slaves"] == "" {
+		return 0, s.info["role"] != ""
+	}
+	n, _ = strconv.Atoi(s.config["min-replicas-to-write"])
+	return max(n, 1), true
 }
 
 // Duration returns one of the auditedSettings, which counts in this unit.

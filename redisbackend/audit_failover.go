@@ -1,0 +1,81 @@
+package redisbackend
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"example.com/distlock/internal/admin"
+)
+
+// promotionTime is about how long a failover takes once the failure has been detected.
+const promotionTime = 3 * time.Second
+
+// A detector is the setting that says when a silent primary is replaced.
+type detector struct {
+	setting          string
+	command, servers string  // the command changes the setting, on each of the servers
+	factor           float64 // detection takes up to this many times the setting
+}
+
+// longest returns the longest setting with which held locks survive. A holder renews after a third of
+// the TTL, so it may have only the rest.
+func (d detector) longest(ttl time.Duration) time.Duration {
+	return time.Duration(float64(max(ttl*2/3-promotionTime, 0)) / d.factor).Truncate(time.Millisecond)
+}
+
+// audit judges a value of the setting.
+func (d detector) audit(value, ttl time.Duration) admin.Finding {
+	const topic = "failover"
+	longest := d.longest(ttl)
+	if value <= longest {
+		return admin.OK.Finding(topic, "%s is %v, so held locks outlast a failover", d.setting, value)
+	}
+	outage := time.Duration(float64(value)*d.factor) + promotionTime
+	f := admin.Warning.Finding(topic, "%s is %v, so a failover can take %v, and held locks can expire meanwhile", d.setting, value, admin.Seconds(outage))
+	enough := admin.Seconds(outage * 3 / 2)
+	longer := fmt.Sprintf("put `ttl=%v` in the URL, and make any quarantine %v longer too", enough, enough-ttl)
+	if longest < time.Second { // a busy server would be taken for dead
+		return f.WithFix("%s", longer)
+	}
+	return f.WithFix("run `%s %s %d` on all %s; or %s", d.command, d.setting, min(longest, 5*time.Second).Milliseconds(), d.servers, longer)
+}
+
+// auditFailover adds the findings on the time of a failover, and the obstacles to it. A short time
+// helps only if there is no obstacle, and the new primary can renew locks.
+func (d *redisDriver) auditFailover(dep *deployment, timing, obstacles []admin.Finding) {
+	const topic = "failover"
+	needed := 0
+	for _, s := range dep.servers {
+		n, _ := s.NeededReplicas()
+		needed = max(needed, n)
+	}
+	switch left := dep.fewestReplicas() - 1; {
+	case left < needed:
+		obstacles = append(obstacles, admin.Warning.Finding(topic, "min-replicas-to-write is %d, but a failover leaves %d: "+
+			"the new primary refuses all writes until the old one is back", needed, left).
+			WithFix("give each primary %d replicas", needed+1))
+	case left < d.opt.ReplicaAck.N:
+		obstacles = append(obstacles, admin.Note.Finding(topic, "replica_ack is %d, but a failover leaves %d: "+
+			"no lock is granted or renewed until the old primary is back", d.opt.ReplicaAck.N, left))
+	}
+	if len(obstacles) > 0 {
+		timing = slices.DeleteFunc(timing, func(f admin.Finding) bool { return f.Level == admin.OK })
+	}
+	dep.add(slices.Concat(obstacles, timing)...)
+}
+
+// fewestReplicas returns the lowest number of connected replicas among the primaries that have any.
+func (dep *deployment) fewestReplicas() int {
+	fewest := dep.replicas
+	for _, s := range dep.primaries {
+		if n, _ := s.Replicas(); n > 0 {
+			fewest = min(fewest, n)
+		}
+	}
+	return fewest
+}
+
+func noReplica() admin.Finding {
+	return admin.Note.Finding("failover", "the primary has no replica, so nothing replaces it when it fails").WithFix("add a replica")
+}
