@@ -31,7 +31,7 @@ func (r *runner) plan() (jobs []job) {
 	// inTurn adds a job for each backend: they share the CPU cores.
 	inTurn := func(what string, takes func(*subject) time.Duration, run func(context.Context, *subject)) {
 		for _, s := range r.subjects {
-			jobs = append(jobs, job{step{s.res.label() + ": " + what, takes(s)}, func(ctx context.Context) { run(ctx, s) }})
+			jobs = append(jobs, job{step{s.res.label() + ": " + what, takes(s)}, func(ctx context.Context) { r.withinQuota(ctx, s, run) }})
 		}
 	}
 	// together adds one job for all backends, for workloads that mostly wait.
@@ -40,7 +40,7 @@ func (r *runner) plan() (jobs []job) {
 			var wg sync.WaitGroup
 			for _, s := range r.subjects {
 				if s.res.Backend != "memory" { // it has no servers, and its locks vanish with the process
-					wg.Go(func() { run(ctx, s) })
+					wg.Go(func() { r.withinQuota(ctx, s, run) })
 				}
 			}
 			wg.Wait()

@@ -62,8 +62,8 @@ type Result struct {
 
 	Settings []string `json:"settings,omitempty"` // server settings that are not defaults
 
-	// Failure is set if the servers did not start or no longer respond. No workload runs
-	// after that.
+	// Failure is set if the servers did not start, no longer respond, or are almost full. No
+	// workload runs after that.
 	Failure string `json:"failure,omitempty"`
 
 	missing string // why workloads have no result if they did not start

@@ -110,6 +110,8 @@ type subject struct {
 
 	tallies   map[*Outcome[Load]]*tally      // of the closed loops
 	latencies map[*Outcome[Latency]][]timing // of the open loops
+
+	unwatched bool // the progress has said that etcd does not tell its size
 }
 
 func newSubject(backend string) *subject {
