@@ -130,8 +130,16 @@ func TestCheckDeployedClusterWithoutFailover(t *testing.T) {
 	for _, command := range []string{"BUMPEPOCH", "DELSLOTSRANGE 10922 16383", "ADDSLOTSRANGE 10922 16383"} {
 		redisDo(t, set.Servers()[1], "CLUSTER "+command)
 	}
+	end := time.Now().Add(30 * time.Second)
 	for _, s := range set.Servers() {
 		redisDo(t, s, "CONFIG SET cluster-node-timeout 5000")
+		c := redisAdmin(t, s)
+		for !strings.Contains(c.ClusterInfo(t.Context()).Val(), "cluster_size:2") { // check may ask any node
+			if time.Now().After(end) {
+				t.Fatalf("%s has not learned of the new owner", s.Addr())
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
 	}
 	awaitNoFailover(t, server, "3 primaries")
 }
