@@ -49,7 +49,7 @@ func openURL(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 }
 
 // loginTimeout limits the login for which clientv3.New waits.
-const loginTimeout = 4500 * time.Millisecond
+const loginTimeout = 4 * time.Second
 
 // clientFor returns a client with the settings that docs/servers.md recommends.
 func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) {

@@ -62,7 +62,7 @@ func connect(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (cl
 	return client, err
 }
 
-// answerTimeout is how long an operator waits for the first answer of a server.
+// answerTimeout limits the first call, so that a command reports a dead server and ends within 5 s.
 const answerTimeout = 4 * time.Second
 
 // explain rewords err, the result of the first call, if it only says that the server has hung up, or

@@ -32,9 +32,6 @@ const (
 	exitSignal    = 128 // plus the number of the signal that ended the command
 )
 
-// tryTimeout is a little shorter than the limit of TryLock, so that a dead server is reported within 5 s.
-const tryTimeout = 4500 * time.Millisecond
-
 // A job is one use of distlock run.
 type job struct {
 	*runArgs
@@ -128,10 +125,10 @@ func (j *job) lockAndRun(ctx context.Context) error {
 	case j.once > 0:
 		err = j.runOnce(ctx, client)
 	default:
-		try, cancel := context.WithTimeout(ctx, tryTimeout) // j.run ignores it
+		try, cancel := context.WithTimeout(ctx, answerTimeout) // j.run ignores it
 		defer cancel()
 		if _, err = distlock.TryDo(try, client, j.name, j.run); !j.ran && err != nil {
-			err = explain(try, j.url, tryTimeout, err)
+			err = explain(try, j.url, answerTimeout, err)
 		}
 		if !j.ran && err != nil && errors.Is(try.Err(), context.DeadlineExceeded) {
 			j.warn(err) // now, since Close may wait for the server too
