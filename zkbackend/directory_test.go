@@ -214,24 +214,20 @@ func TestCanceledLockLeavesNoDirectory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	canceled := 0
 	for i := range 400 {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(rand.IntN(2500))*time.Microsecond)
 		l, err := client.Lock(ctx, fmt.Sprint("order-", i))
 		cancel()
-		if err != nil {
-			canceled++
-		} else if err := l.Unlock(); err != nil {
-			t.Fatal(err)
+		if err == nil {
+			if err := l.Unlock(); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
+	// Close would end the session under the attempts that are still running.
+	c := admin(t, b.servers...)
+	eventually(t, "the canceled calls remove their empty directories", func() bool { return len(leakedDirs(t, c, b.layout)) == 0 })
 	if err := keep.Unlock(); err != nil {
 		t.Fatal(err)
-	}
-	if err := client.Close(); err != nil { // waits until all attempts are cleaned up
-		t.Fatal(err)
-	}
-	if left := leakedDirs(t, admin(t, b.servers...), b.layout); len(left) > 0 {
-		t.Errorf("%d of %d canceled calls have left a directory that the server never removes", len(left), canceled)
 	}
 }

@@ -99,6 +99,6 @@
 // only from writes that a quorum has confirmed.
 //
 // Directories are container nodes, which ZooKeeper removes some time after their last
-// child. If a process crashes after it has created a directory and before it has created
-// a node in it, the empty directory remains until the name is locked again.
+// child. If a process crashes, or closes its Client, after it has created a directory and before
+// it has created a node in it, the empty directory remains until the name is locked again.
 package zkbackend
