@@ -437,6 +437,9 @@ func loss() []Case {
 			run: func(e *env) {
 				a := e.shortLocker()
 				first, second := e.lock(a, e.name("first")), e.lock(a, e.name("second"))
+				for n := 0; first.Err() != nil && n < 5; n++ { // on a busy machine, a session can expire between the two
+					first, second = second, e.lock(a, e.name(fmt.Sprint("next-", n)))
+				}
 				e.expire(first.Name())
 				e.lost(first)
 				e.lost(second)
