@@ -250,8 +250,27 @@ func TestSilentServer(t *testing.T) {
 func testSilentServer(t *testing.T, enabled bool) {
 	proxy := testbed.Redis(t).Proxy(t)
 	n := open(t, proxy.Addr(), nil, shortTimeout, func(o *redis.Options) { o.MaxRetries, o.ContextTimeoutEnabled = -1, enabled })
-	g := n.acquire(request("held"))
-	n.renew(g)
+	// On a busy machine, even a server that is not silent can exceed the short timeout.
+	succeeds := func(what string, call func(context.Context) error) {
+		t.Helper()
+		eventually(t, what+" has a reply", func() bool {
+			err := call(t.Context())
+			if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() {
+				return false
+			}
+			if err != nil {
+				t.Fatalf("%s: %v", what, err)
+			}
+			return true
+		})
+	}
+	acquire := func(l *lock) {
+		t.Helper()
+		succeeds("Acquire", func(ctx context.Context) error { _, err := l.Acquire(ctx); return err })
+	}
+	g := n.lock(request("held"))
+	acquire(g)
+	succeeds("Renew", g.Renew)
 	proxy.Cut()
 	within := func(what string, call func(ctx context.Context) error) {
 		t.Helper()
@@ -272,13 +291,9 @@ func testSilentServer(t *testing.T, enabled bool) {
 	within("Subscribe", func(ctx context.Context) error { _, _, err := n.Subscribe(ctx, "n"); return err })
 	proxy.Heal() // delivers the buffered requests
 
-	if err := l.Release(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	n.acquire(request("n"))
-	if err := g.Release(t.Context()); err != nil {
-		t.Errorf("second release, after the first one got no reply: %v", err)
-	}
+	succeeds("Release", l.Release)
+	acquire(n.lock(request("n")))
+	succeeds("the second Release, after the first one got no reply", g.Release)
 }
 
 func TestNoServer(t *testing.T) {
