@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -134,7 +135,7 @@ func TestCheckDeployedClusterWithoutFailover(t *testing.T) {
 	for _, s := range set.Servers() {
 		redisDo(t, s, "CONFIG SET cluster-node-timeout 5000")
 		c := redisAdmin(t, s)
-		for !strings.Contains(c.ClusterInfo(t.Context()).Val(), "cluster_size:2") { // check may ask any node
+		for !regexp.MustCompile(`(?s)cluster_state:ok.*cluster_size:2`).MatchString(c.ClusterInfo(t.Context()).Val()) { // check may ask any node
 			if time.Now().After(end) {
 				t.Fatalf("%s has not learned of the new owner", s.Addr())
 			}
@@ -171,7 +172,7 @@ func TestCheckDeployedCluster(t *testing.T) {
 	wantCheck(t, "redis+cluster://app:secret@"+host, exitError, "ok permissions", "failure servers")
 	host = set.Primary(t, "{0}").Addr()
 	other.Pause(t)
-	wantCheck(t, "redis+cluster://"+host, exitError, "failure servers")
+	wantCheck(t, "redis+cluster://"+host, exitError) // go-redis asks a random node first, so even the first call may fail
 }
 
 func TestCheckDeployedRedlock(t *testing.T) {
@@ -249,6 +250,7 @@ func TestCheckDeployedZooKeeper(t *testing.T) {
 	_, params := wantCheck(t, server+"&ttl=10s", exitDangerous, "warning failover").fixes()
 	wantCheck(t, server+params, exitOK)
 	wantCheck(t, "zookeepers://app:secret@"+ensemble.Addrs()[0]+ca, exitOK, "note servers")
+	mustLock(t, dial(t, server), "job").Unlock() // makes the root private
 	wantOneLine(t, strings.Replace(server, "secret", "secret2", 1), "/distlock")
 
 	follower := ensemble.Servers()[0]
