@@ -92,7 +92,7 @@ func inspect[D driver.Driver, T any](ctx context.Context, c *Client, op, name st
 		case err == nil || ctx.Err() == nil:
 			return v, err
 		case isContextError(err): // request was canceled, even if ctx has reached its deadline
-			return none, contextError(ctx)
+			err = errors.New(err.Error()) // so keep only the text, which may name the servers
 		}
 		return none, &waitError{contextError(ctx), []error{err}}
 	}()

@@ -28,7 +28,7 @@ func (i *interrupter) Write(line []byte) (int, error) {
 	return i.Builder.Write(line)
 }
 
-func TestCheckConformanceInterrupted(t *testing.T) {
+func TestConformanceInterrupted(t *testing.T) {
 	t.Parallel()
 	addr, prefix := testbed.Redis(t).Addr(), testbed.Name(t)
 	server := "redis://" + addr + "?prefix=" + prefix
@@ -44,7 +44,7 @@ func TestCheckConformanceInterrupted(t *testing.T) {
 }
 
 // A failed case is a finding that makes the server unusable.
-func TestCheckConformanceFailure(t *testing.T) {
+func TestConformanceFailure(t *testing.T) {
 	defer func(f func(context.Context, *serverurl.URL, func(admin.ConformanceReport)) (admin.ConformanceReport, error)) {
 		admin.RunConformance = f
 	}(admin.RunConformance)

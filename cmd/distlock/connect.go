@@ -75,7 +75,9 @@ func explain(ctx context.Context, u *serverurl.URL, limit time.Duration, err err
 	if !errors.Is(ctx.Err(), context.DeadlineExceeded) || !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	if text := err.Error(); strings.HasSuffix(text, ctx.Err().Error()) || strings.HasSuffix(text, context.Canceled.Error()) {
+	text := err.Error()
+	onlyTimeout := strings.HasSuffix(text, ctx.Err().Error()) || strings.HasSuffix(text, context.Canceled.Error())
+	if onlyTimeout && u.Scheme.Name != "redlock" { // whose error says which nodes are missing
 		return fmt.Errorf("no answer from %v within %v; %s", u, limit, advice)
 	}
 	return fmt.Errorf("no answer from %v within %v: %w", u, limit, err)
