@@ -89,16 +89,29 @@ ETCD_3_6 := $(BIN)/etcd-$(word 2,$(ETCD_VERSIONS))
 ETCD_NEWEST := $(BIN)/etcd-$(lastword $(ETCD_VERSIONS))
 ETCDUTL := $(BIN)/etcdutl-$(lastword $(ETCD_VERSIONS))
 
+DEPLOYED := $(REDIS_8) $(VALKEY) $(ETCD_3_5) $(ETCD_3_6) $(ETCD_NEWEST) $(ETCDUTL)
+DEPLOYMENTS_TEST = DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_REDIS_8=$(REDIS_8) DISTLOCK_VALKEY=$(VALKEY) \
+	DISTLOCK_ETCD_3_5=$(ETCD_3_5) DISTLOCK_ETCD_3_6=$(ETCD_3_6) DISTLOCK_ETCD_NEWEST=$(ETCD_NEWEST) DISTLOCK_ETCDUTL=$(ETCDUTL) \
+	$(GO) test -C internal/deployments -tags deployments -race -count=1
+
 # RUN='Etcd|(Conformance|Failover)/etcd' selects etcd, and RUN='(Conformance|Failover)/zookeeper' ZooKeeper.
 .PHONY: test-deployments
-test-deployments: servers cc $(REDIS_8) $(VALKEY) $(ETCD_3_5) $(ETCD_3_6) $(ETCD_NEWEST) $(ETCDUTL) ## Test Redis, etcd and ZooKeeper as people deploy them, with failovers (RUN=regexp selects tests; needs Debian)
-	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_REDIS_8=$(REDIS_8) DISTLOCK_VALKEY=$(VALKEY) \
-		DISTLOCK_ETCD_3_5=$(ETCD_3_5) DISTLOCK_ETCD_3_6=$(ETCD_3_6) DISTLOCK_ETCD_NEWEST=$(ETCD_NEWEST) DISTLOCK_ETCDUTL=$(ETCDUTL) \
-		$(GO) test -C internal/deployments -tags deployments -race -count=1 -timeout 45m $(if $(RUN),-run='$(RUN)') $(ARGS)
+test-deployments: servers cc $(DEPLOYED) ## Test Redis, etcd and ZooKeeper as people deploy them, with failovers (RUN=regexp selects tests; needs Debian)
+	@$(DEPLOYMENTS_TEST) -timeout 45m $(if $(RUN),-run='$(RUN)') $(ARGS)
 ifndef RUN
 	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_ETCD_3_6=$(ETCD_3_6) \
 		$(GO) test -tags deployments -race -count=1 -run '^TestCheckDeployed' ./cmd/distlock
 endif
+
+TORTURE = $(DEPLOYMENTS_TEST) -timeout 0 -run '^TestTorture$$' -results '$(CURDIR)/torture-results'
+
+.PHONY: torture
+torture: servers cc $(DEPLOYED) ## Check the promises under random faults (DURATION=10m for each backend, SEED=n, RUN=regexp selects deployments; needs Debian)
+	@$(TORTURE) $(ARGS) -torture '$(or $(DURATION),10m)' -seed '$(or $(SEED),0)' -rows '$(RUN)'
+
+.PHONY: torture-smoke
+torture-smoke: servers cc ## Run one short round of the torture test on each backend
+	@$(TORTURE) -parallel 4 -torture 12s -seed 1 -rows 'redis-durable|redlock-quarantine|partitions'
 
 .PHONY: test-run
 test-run: servers cc ## Test each way to end a job of distlock run on all backends, and build for other systems

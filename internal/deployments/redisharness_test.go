@@ -17,6 +17,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/faultproxy"
 	"example.com/distlock/internal/testbed"
 )
 
@@ -100,39 +101,20 @@ func (h *redisHarness) Expire(t testing.TB, name string) {
 	}
 }
 
-// redisDialer returns a Dialer for go-redis, which then leaves TLS to it. Sentinels and Clusters
-// tell clients the real addresses, so only a dialer can put the proxies in.
+// redisDialer returns a Dialer for go-redis, which then leaves TLS to it.
 func (r routes) redisDialer(config *tls.Config) func(ctx context.Context, network, addr string) (net.Conn, error) {
+	proxies := faultproxy.Routes{}
+	for addr, p := range r {
+		proxies[addr] = p.Addr()
+	}
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if strings.HasPrefix(addr, ":") {
 			addr = "127.0.0.1" + addr // with RouteByLatency, go-redis drops the host of a loopback address
 		}
-		proxy, ok := r[addr]
-		if !ok {
-			return nil, &net.AddrError{Err: "not a server of the deployment", Addr: addr}
+		conn, err := proxies.Dial(ctx, network, addr)
+		if err != nil || config == nil {
+			return conn, err
 		}
-		server, err := net.ResolveTCPAddr(network, addr)
-		if err != nil {
-			return nil, err
-		}
-		var d net.Dialer
-		tcp, err := d.DialContext(ctx, network, proxy.Addr())
-		if err != nil {
-			return nil, err
-		}
-		conn := routedConn{tcp.(*net.TCPConn), server}
-		if config != nil {
-			return tls.Client(conn, config), nil
-		}
-		return conn, nil
+		return tls.Client(conn, config), nil
 	}
 }
-
-// routedConn hides the proxy. With Sentinel, go-redis closes connections whose remote address is
-// not that of the primary.
-type routedConn struct {
-	*net.TCPConn
-	server net.Addr
-}
-
-func (c routedConn) RemoteAddr() net.Addr { return c.server }

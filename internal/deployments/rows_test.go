@@ -2,6 +2,8 @@
 
 package deployments
 
+const zooKeeperChroot = "/apps/billing"
+
 var rows = []row{
 	{"sentinel", sentinel(redisSetup{})},
 	{"sentinel-replica-ack", sentinel(redisSetup{replicaAck: 1})},
@@ -20,7 +22,7 @@ var rows = []row{
 	{"zookeeper-one-name", zooKeeper(zooKeeperSetup{oneName: true})},
 	{"zookeeper-plain", zooKeeper(zooKeeperSetup{})},
 	{"zookeeper-digest-tls", zooKeeper(zooKeeperSetup{secure: true})},
-	{"zookeeper-chroot", zooKeeper(zooKeeperSetup{chroot: "/apps/billing"})},
+	{"zookeeper-chroot", zooKeeper(zooKeeperSetup{chroot: zooKeeperChroot})},
 
 	{"etcd-3.5", etcd(etcdSetup{program: etcd35})},
 	{"etcd-3.6", etcd(etcdSetup{program: etcd36})},

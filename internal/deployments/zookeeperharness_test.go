@@ -86,7 +86,7 @@ func (h *zooKeeperHarness) NewClient(t testing.TB, opts ...distlock.Option) *dis
 // Expire ends the holder's session.
 func (h *zooKeeperHarness) Expire(t testing.TB, name string) {
 	t.Helper()
-	admin := h.admin(t)
+	admin := h.d.admin(t)
 	defer admin.Close()
 	// This fails if the backend has ignored the chroot.
 	dir := h.d.setup.chroot + h.root + "/locks/" + pathname.Escape(name)
@@ -118,14 +118,14 @@ func (h *zooKeeperHarness) Expire(t testing.TB, name string) {
 }
 
 // admin returns a connection with the identity of the Clients.
-func (h *zooKeeperHarness) admin(t testing.TB) *zk.Conn {
+func (d zooKeeperDeployment) admin(t testing.TB) *zk.Conn {
 	t.Helper()
-	conn, _, err := zk.Connect([]string{h.d.cluster.Leader(t).Addr()}, defaultTTL, zk.WithLogger(log.New(io.Discard, "", 0)),
+	conn, _, err := zk.Connect([]string{d.cluster.Leader(t).Addr()}, defaultTTL, zk.WithLogger(log.New(io.Discard, "", 0)),
 		zk.WithDialer(func(network, addr string, _ time.Duration) (net.Conn, error) {
-			return h.d.dial(t.Context(), network, addr)
+			return d.dial(t.Context(), network, addr)
 		}))
 	must(t, err)
-	for _, a := range h.d.auth {
+	for _, a := range d.auth {
 		if err := conn.AddAuth(a.Scheme, a.Credentials); err != nil {
 			conn.Close()
 			t.Fatal(err)

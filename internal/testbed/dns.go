@@ -39,10 +39,13 @@ func DNS(t testing.TB, ips ...string) *NameServer {
 // Set changes the addresses.
 func (s *NameServer) Set(ips ...string) { s.ips.Store(&ips) }
 
+// Addr returns the UDP address of s.
+func (s *NameServer) Addr() string { return s.conn.LocalAddr().String() }
+
 // Resolver returns a resolver that asks only s.
 func (s *NameServer) Resolver() *net.Resolver {
 	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "udp", s.conn.LocalAddr().String())
+		return new(net.Dialer).DialContext(ctx, "udp", s.Addr())
 	}}
 }
 

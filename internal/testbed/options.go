@@ -28,9 +28,10 @@ type options struct {
 	etcdProgram string
 	etcdTLS     tlsMode
 
-	zkSample  bool
-	zkOnePort bool
-	zkTLS     tlsMode
+	zkSample   bool
+	zkOnePort  bool
+	zkTLS      tlsMode
+	zkSnapshot string
 }
 
 // Own asks for servers that no other test uses. The test may pause, kill, restart and

@@ -28,7 +28,7 @@ func (b *Bed) zooKeeper(ctx context.Context, n int, o options) (*group, error) {
 			return nil, err
 		}
 	}
-	if b.provider == nil && (o.zkSample || o.zkOnePort) {
+	if b.provider == nil && (o.zkSample || o.zkOnePort || o.zkSnapshot != "") {
 		return nil, b.needProcesses("ZooKeeper with chosen settings")
 	}
 	if b.provider == nil {
@@ -220,6 +220,9 @@ func (b *Bed) zooKeeperServer(e *zkEnsemble, i int) *Server {
 			files := e.o.zkTLS.files()
 			files["conf/zoo.cfg"] = e.conf(i, dir) + strings.Join(e.o.zkConfig, "\n")
 			files["data/myid"] = fmt.Sprintln(i + 1)
+			if e.o.zkSnapshot != "" {
+				files["data/version-2/snapshot.0"] = e.o.zkSnapshot
+			}
 			return files
 		},
 	}

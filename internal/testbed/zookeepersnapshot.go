@@ -1,0 +1,57 @@
+package testbed
+
+import (
+	"encoding/binary"
+	"hash/adler32"
+	"maps"
+	"path"
+	"slices"
+)
+
+// ZooKeeperCounters starts the servers with persistent nodes at these paths. The number says
+// how many children a node has had, and so is the sequence number of the next one. No request can set it.
+// The nodes and their parents are open to everybody.
+func ZooKeeperCounters(counters map[string]int32) Option {
+	return func(o *options) { o.zkSnapshot = zooKeeperSnapshot(counters) }
+}
+
+// zooKeeperSnapshot returns a snapshot from before the first transaction, in the format of FileSnap.java.
+func zooKeeperSnapshot(counters map[string]int32) string {
+	nodes := map[string]int32{"/zookeeper": 0, "/zookeeper/quota": 0}
+	for p := range counters {
+		for ; p != "/"; p = path.Dir(p) {
+			nodes[p] = counters[p]
+		}
+	}
+	nodes[""] = 0 // the root
+
+	var b []byte
+	ints := func(values ...int32) {
+		for _, v := range values {
+			b = binary.BigEndian.AppendUint32(b, uint32(v))
+		}
+	}
+	long := func(v int64) { b = binary.BigEndian.AppendUint64(b, uint64(v)) }
+	text := func(s string) {
+		ints(int32(len(s)))
+		b = append(b, s...)
+	}
+	b = append(b, "ZKSN"...)
+	ints(2)    // the version
+	long(-1)   // the database
+	ints(0, 0) // no sessions, and no ACLs
+
+	for _, p := range slices.Sorted(maps.Keys(nodes)) { // parents first
+		text(p)
+		text("")                            // the data
+		long(-1)                            // the open ACL
+		b = append(b, make([]byte, 4*8)...) // czxid, mzxid, ctime, mtime
+		ints(0, nodes[p], 0)                // the versions of data, children and ACL
+		long(0)                             // no session owns it
+		long(0)                             // pzxid
+	}
+	text("/")
+	long(int64(adler32.Checksum(b)))
+	text("/")
+	return string(b)
+}

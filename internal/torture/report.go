@@ -1,0 +1,124 @@
+package torture
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A Report adds up the figures of runs that follow each other. The zero value is empty.
+type Report struct {
+	runs, rounds int
+	elapsed      time.Duration
+	recovery     time.Duration // the longest
+
+	handOffs, refusedWrites, marks, skips         int
+	calls, losses, faults, explained, unexplained tally
+}
+
+func (r *Report) addRound(recovery time.Duration) {
+	r.rounds++
+	r.recovery = max(r.recovery, recovery)
+}
+
+func (r *Report) add(h *history, findings []finding, elapsed time.Duration) {
+	r.runs++
+	r.elapsed += elapsed
+	r.skips += len(h.skips)
+	for _, h := range h.holds {
+		r.calls.add(h.Call)
+		if h.Loss != "" {
+			r.losses.add(h.Loss)
+		}
+		if h.handedOff() {
+			r.handOffs++
+		}
+		if h.Update == nil || h.Update.Refused {
+			r.refusedWrites++
+		}
+		if h.Marked {
+			r.marks++
+		}
+	}
+	for _, f := range h.faults {
+		r.faults.add(f.Kind)
+	}
+	for _, f := range findings {
+		if f.cause == nil {
+			r.unexplained.add(f.kind)
+		} else {
+			r.explained.add(f.kind + " after " + f.cause.Kind)
+		}
+	}
+}
+
+func (r *Report) String() string {
+	return fmt.Sprintf(`  deployments  %d, in %d rounds and %v
+  grants       %v
+  hand-offs    %d
+  jobs         %d marked, %d found done
+  losses       %v
+  fence        %d updates refused
+  faults       %v
+  recovery     at most %.1f s
+  explained    %v
+  unexplained  %v
+`, r.runs, r.rounds, r.elapsed.Round(time.Second), r.calls, r.handOffs, r.marks, r.skips, r.losses, r.refusedWrites,
+		r.faults, r.recovery.Seconds(), r.explained, r.unexplained)
+}
+
+// A tally counts things by kind. The zero value is empty.
+type tally map[string]int
+
+func (t *tally) add(kind string) {
+	if *t == nil {
+		*t = tally{}
+	}
+	(*t)[kind]++
+}
+
+func (t tally) String() string {
+	if len(t) == 0 {
+		return "0"
+	}
+	var sum int
+	var parts []string
+	for _, kind := range slices.Sorted(maps.Keys(t)) {
+		sum, parts = sum+t[kind], append(parts, fmt.Sprintf("%s %d", kind, t[kind]))
+	}
+	return fmt.Sprintf("%d: %s", sum, strings.Join(parts, ", "))
+}
+
+// timeline lists the faults, losses and findings of a history in their order.
+func timeline(title string, h *history, findings []finding) []byte {
+	type line struct {
+		at   instant
+		text string
+	}
+	var lines []line
+	for _, f := range h.faults {
+		lines = append(lines, line{f.From, "begin  " + f.String()}, line{f.Until, "end    " + f.String()})
+	}
+	for _, h := range h.holds {
+		if h.Loss != "" {
+			lines = append(lines, line{max(h.From, h.Until), "loss   " + h.String()})
+		}
+	}
+	for _, f := range findings {
+		if f.cause == nil {
+			lines = append(lines, line{f.at, "FOUND  " + f.String()})
+		} else {
+			lines = append(lines, line{f.at, fmt.Sprintf("due to %s: %v", f.cause.Kind, f)})
+		}
+	}
+	slices.SortStableFunc(lines, func(a, b line) int { return cmp.Compare(a.at, b.at) })
+	text := bytes.NewBufferString(title + "\n\n")
+	for _, l := range lines {
+		fmt.Fprintf(text, "%12v  %s\n", l.at, l.text)
+	}
+	return text.Bytes()
+}

@@ -1,0 +1,246 @@
+//go:build linux
+
+package torture
+
+import (
+	"fmt"
+	"hash/fnv"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"example.com/distlock"
+)
+
+// A Target is a deployment whose servers are running.
+type Target struct {
+	URL        string
+	Servers    []string // each address to which a client may connect
+	NameServer string   // the UDP address for the URL's host names, if it has any
+	TTL        time.Duration
+	Faults     []Fault // of the servers
+
+	// Recovery is how long the deployment may need after its last fault, besides two TTLs.
+	Recovery time.Duration
+
+	// Age makes the server's counter for a name old, and says how. Run calls it before each round. It
+	// may be nil.
+	Age func(t *testing.T, name string) string
+
+	// Leftovers returns what the servers have besides marks and their permanent records.
+	Leftovers func(*testing.T) []string
+}
+
+// Options configure a run.
+type Options struct {
+	Name     string // of the deployment; it varies the schedule
+	Seed     uint64
+	Duration time.Duration // no round begins after it
+	Dir      string        // gets the history and the logs; Run removes it if the test passes
+}
+
+const (
+	workers = 4
+
+	// patience is what a wait allows for reconnecting, and for a busy machine.
+	patience = 15 * time.Second
+)
+
+type run struct {
+	Target
+	Options
+	clock    clock
+	journal  *journal
+	machines []*machine
+	observer *distlock.Client // has no faults of its own
+	report   *Report
+	findings []finding // of the registers
+}
+
+// Run tortures a target. It adds its figures to report when the test ends, even if that fails.
+func Run(t *testing.T, target Target, o Options, report *Report) {
+	r := &run{Target: target, Options: o, clock: newClock(), report: report}
+	must(t, os.RemoveAll(o.Dir))
+	must(t, os.MkdirAll(o.Dir, 0o755))
+	var err error
+	r.journal, err = newJournal(filepath.Join(o.Dir, "history.jsonl"))
+	must(t, err)
+	t.Cleanup(func() { r.conclude(t) }) // after the workers have ended
+
+	r.observer, err = distlock.Open(t.Context(), r.URL)
+	must(t, err)
+	defer r.observer.Close()
+
+	name := fnv.New64()
+	name.Write([]byte(o.Name))
+	d := dice{rand.New(rand.NewPCG(o.Seed, name.Sum64()))}
+	store := serveStore(t)
+	for i := range workers {
+		s := settings{Name: fmt.Sprint("w", i+1), Seed: d.Uint64(), Clock: r.clock, URL: r.URL, NameServer: r.NameServer, Store: store, TTL: r.TTL, HandOff: i%2 == 0}
+		r.machines = append(r.machines, newMachine(t, s, r.Servers, o.Dir, r.journal))
+		r.Faults = slices.Concat(r.Faults, networkFaults(r.machines[i]))
+	}
+	r.Faults = slices.Concat(r.Faults, processFaults(r.machines))
+
+	for round := 1; round == 1 || r.left() > r.TTL; round++ {
+		if r.round(t, round, plan(d, r.Faults, r.TTL)); t.Failed() {
+			return
+		}
+	}
+	for _, m := range r.machines {
+		m.end(t, command{Leave: true})
+	}
+	must(t, r.observer.Close())
+	r.wait(t, "left on the servers after Close", func() []string { return r.Leftovers(t) })
+}
+
+func (r *run) left() time.Duration { return r.Duration - time.Duration(r.clock.now()) }
+
+// round lets the workers work through a storm of faults. Then they must get locks again, and leave
+// none behind when they rest. Their Clients stay open, so a lock that one has forgotten stays too.
+func (r *run) round(t *testing.T, round int, lanes [][]planned) {
+	if r.Age != nil {
+		hot, now := HotNames(round), r.clock.now()
+		r.journal.add(entry{Fault: &fault{Kind: "counter aged", Detail: r.Age(t, hot[len(hot)-1]), From: now, Until: now}})
+	}
+	r.sendAll(t, command{Work: round})
+	r.awaitGrants(t, round)
+
+	end := time.Now().Add(min(stormLength*r.TTL, max(r.left(), 2*r.TTL)))
+	var storm sync.WaitGroup
+	for _, lane := range lanes {
+		storm.Go(func() {
+			t.Run(fmt.Sprint("round ", round, ", ", lane[0].Lane), func(t *testing.T) { r.follow(t, round, lane, end) })
+		})
+	}
+	if storm.Wait(); t.Failed() {
+		return
+	}
+	healed := time.Now()
+	r.awaitGrants(t, round)
+	r.report.addRound(time.Since(healed))
+
+	r.journal.await(r.names(), func(e entry) []string { return []string{e.Rested} })
+	r.sendAll(t, command{Rest: true})
+	r.wait(t, "workers whose calls do not return", r.journal.missing)
+	r.wait(t, "locks that nobody holds", func() (left []string) {
+		for lock, err := range r.observer.Locks(t.Context(), "") {
+			if err != nil {
+				return []string{err.Error()}
+			}
+			left = append(left, fmt.Sprintf("%+v", lock))
+		}
+		return left
+	})
+
+	h := r.journal.endRound()
+	found, err := h.checkRegisters(r.Dir)
+	must(t, err)
+	r.findings = append(r.findings, found...)
+	h.skips = nil // their jobs may have run in earlier rounds
+	if len(found) > 0 || slices.ContainsFunc(h.check(r.TTL), func(f finding) bool { return f.cause == nil }) {
+		t.Fail() // conclude says why
+	}
+}
+
+// follow causes the faults of a lane until the end of the storm.
+func (r *run) follow(t *testing.T, round int, lane []planned, end time.Time) {
+	for _, p := range lane {
+		if time.Sleep(min(p.pause, time.Until(end))); time.Now().After(end) {
+			return
+		}
+		func() {
+			f := &fault{Kind: p.Kind, From: r.clock.now()}
+			defer func() { // even if Cause fails the test
+				f.Until = r.clock.now()
+				r.journal.add(entry{Fault: f})
+			}()
+			p.Cause(&Step{t, rand.New(rand.NewPCG(p.seed, 0)), round, min(p.length, time.Until(end)), f})
+		}()
+	}
+}
+
+// awaitGrants waits until each worker has had a hot lock, each hot lock a holder, and a job was marked.
+func (r *run) awaitGrants(t *testing.T, round int) {
+	since, hot := r.clock.now(), HotNames(round)
+	r.journal.await(slices.Concat(r.names(), hot, []string{leaderName, "a job"}), func(e entry) []string {
+		switch h := e.Hold; {
+		case h == nil || !h.valid():
+		case h.Name == leaderName && h.Until > since: // a new leader, or a renewal
+			return []string{leaderName}
+		case h.From < since:
+		case h.Marked:
+			return []string{"a job"}
+		case slices.Contains(hot, h.Name):
+			return []string{h.Worker, h.Name}
+		}
+		return nil
+	})
+	r.wait(t, "no grant for", r.journal.missing)
+}
+
+// wait ends the test unless pending returns nothing within the time for a recovery.
+func (r *run) wait(t *testing.T, what string, pending func() []string) {
+	t.Helper()
+	limit := 2*r.TTL + r.Recovery + patience
+	for began, deadline := r.clock.now(), time.Now().Add(limit); ; time.Sleep(50 * time.Millisecond) {
+		left := pending()
+		if len(left) == 0 {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Errorf("from %v to %v, %s: %q", began, r.clock.now(), what, left)
+			for _, m := range r.machines {
+				m.dump()
+			}
+			t.FailNow()
+		}
+	}
+}
+
+func (r *run) names() (names []string) {
+	for _, m := range r.machines {
+		names = append(names, m.settings.Name)
+	}
+	return names
+}
+
+func (r *run) sendAll(t *testing.T, c command) {
+	for _, m := range r.machines {
+		m.send(t, c)
+	}
+}
+
+// conclude checks the whole history, and keeps it if the test has failed.
+func (r *run) conclude(t *testing.T) {
+	h, err := r.journal.close()
+	must(t, err)
+	findings := append(h.check(r.TTL), r.findings...)
+	r.report.add(h, findings, time.Duration(r.clock.now()))
+	shown := map[string]int{}
+	for _, f := range findings {
+		if f.cause == nil {
+			if shown[f.kind]++; shown[f.kind] <= 3 {
+				t.Errorf("at %v, %v", f.at, f)
+			}
+		}
+	}
+	if !t.Failed() {
+		must(t, os.RemoveAll(r.Dir))
+		return
+	}
+	title := fmt.Sprintf("%s, seed %d, TTL %v", r.Name, r.Seed, r.TTL)
+	must(t, os.WriteFile(filepath.Join(r.Dir, "timeline.txt"), timeline(title, h, findings), 0o644))
+	t.Logf("%s: the history, the timeline and the logs are in %s", title, r.Dir)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

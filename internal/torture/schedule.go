@@ -1,0 +1,93 @@
+package torture
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+// A Fault is a way to disturb a run.
+type Fault struct {
+	Kind string
+
+	// Lane names what the fault needs for itself. The faults of one lane follow each other, and those of
+	// different lanes overlap.
+	Lane string
+
+	// Cause causes the fault, calls Step.Wait if the fault lasts, and undoes it. It returns when the next
+	// fault of the lane can begin.
+	Cause func(*Step)
+}
+
+// A Step is one occurrence of a Fault.
+type Step struct {
+	T     *testing.T
+	Rand  *rand.Rand
+	Round int
+
+	length time.Duration
+	record *fault
+}
+
+// Wait lets the fault last for its planned time.
+func (s *Step) Wait() { time.Sleep(s.length) }
+
+// Describe tells the timeline what the fault has hit.
+func (s *Step) Describe(format string, args ...any) { s.record.Detail = fmt.Sprintf(format, args...) }
+
+// Voids says that these promises are suspended from the start of the step until a TTL after its end.
+func (s *Step) Voids(p Promises) { s.record.Voids |= p }
+
+// Pick returns one of the items.
+func Pick[T any](r *rand.Rand, items []T) T { return items[r.IntN(len(items))] }
+
+// Some returns at least one of the items, and often all.
+func Some[T any](r *rand.Rand, items []T) []T {
+	items = slices.Clone(items)
+	r.Shuffle(len(items), func(i, j int) { items[i], items[j] = items[j], items[i] })
+	if r.IntN(2) == 0 {
+		return items
+	}
+	return items[:1+r.IntN(len(items))]
+}
+
+// A planned fault begins a pause after the one before it in its lane.
+type planned struct {
+	Fault
+	pause, length time.Duration
+	seed          uint64
+}
+
+// stormLength is the number of TTLs for which the faults of a round go on.
+const stormLength = 6
+
+// plan returns the faults of one round, by lane. A third of the lanes stay quiet, since one fault can
+// hide the effect of another. Half of the faults end before a lease does, and half outlast it.
+func plan(d dice, faults []Fault, ttl time.Duration) (lanes [][]planned) {
+	var names []string
+	byLane := map[string][]Fault{}
+	for _, f := range faults {
+		if byLane[f.Lane] == nil {
+			names = append(names, f.Lane)
+		}
+		byLane[f.Lane] = append(byLane[f.Lane], f)
+	}
+	for _, name := range names {
+		if d.oneIn(3) {
+			continue
+		}
+		var lane []planned
+		// Only the pauses are certain to take time: some faults have no duration.
+		for paused := time.Duration(0); paused < stormLength*ttl; {
+			p := planned{Pick(d.Rand, byLane[name]), d.upTo(ttl * 3 / 2), d.duration(20*time.Millisecond, ttl), d.Uint64()}
+			if d.oneIn(2) {
+				p.length = ttl + d.upTo(2*ttl)
+			}
+			lane, paused = append(lane, p), paused+p.pause
+		}
+		lanes = append(lanes, lane)
+	}
+	return lanes
+}
