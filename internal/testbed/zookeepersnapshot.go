@@ -43,12 +43,14 @@ func zooKeeperSnapshot(counters map[string]int32) string {
 
 	for _, p := range slices.Sorted(maps.Keys(nodes)) { // parents first
 		text(p)
-		text("")                            // the data
-		long(-1)                            // the open ACL
-		b = append(b, make([]byte, 4*8)...) // czxid, mzxid, ctime, mtime
-		ints(0, nodes[p], 0)                // the versions of data, children and ACL
-		long(0)                             // no session owns it
-		long(0)                             // pzxid
+		text("") // the data
+		long(-1) // the open ACL
+		for range 4 {
+			long(1) // czxid, mzxid, ctime and mtime
+		}
+		ints(0, nodes[p], 0) // the versions of data, children and ACL
+		long(0)              // no session owns it
+		long(0)              // pzxid
 	}
 	text("/")
 	long(int64(adler32.Checksum(b)))

@@ -12,7 +12,7 @@ import (
 // processFaults hit one worker at a time.
 func processFaults(machines []*machine) []Fault {
 	on := func(kind string, cause func(*Step, *machine)) Fault {
-		return Fault{kind, "process", func(s *Step) {
+		return Fault{Kind: kind, Lane: "process", Cause: func(s *Step) {
 			m := Pick(s.Rand, machines)
 			s.Describe("%s", m.settings.Name)
 			cause(s, m)
@@ -42,7 +42,7 @@ func processFaults(machines []*machine) []Fault {
 // networkFaults hit the links of m to some of the servers, or to all.
 func networkFaults(m *machine) []Fault {
 	on := func(kind string, disturb func(*Step, *faultproxy.Proxy)) Fault {
-		return Fault{kind, "network of " + m.settings.Name, func(s *Step) {
+		return Fault{Kind: kind, Lane: "network of " + m.settings.Name, quiet: 0.3, Cause: func(s *Step) {
 			links := Some(s.Rand, m.links)
 			var servers []string
 			for _, p := range links {

@@ -71,7 +71,7 @@ func Run(t *testing.T, target Target, o Options, report *Report) {
 	must(t, err)
 	t.Cleanup(func() { r.conclude(t) }) // after the workers have ended
 
-	r.observer, err = distlock.Open(t.Context(), r.URL)
+	r.observer, err = distlock.Open(t.Context(), r.URL, distlock.WithTTL(r.TTL))
 	must(t, err)
 	defer r.observer.Close()
 

@@ -19,6 +19,8 @@ type Fault struct {
 	// Cause causes the fault, calls Step.Wait if the fault lasts, and undoes it. It returns when the next
 	// fault of the lane can begin.
 	Cause func(*Step)
+
+	quiet float64 // is added to the chance that the lane has no faults in a round
 }
 
 // A Step is one occurrence of a Fault.
@@ -63,7 +65,7 @@ type planned struct {
 // stormLength is the number of TTLs for which the faults of a round go on.
 const stormLength = 6
 
-// plan returns the faults of one round, by lane. A third of the lanes stay quiet, since one fault can
+// plan returns the faults of one round, by lane. Some lanes stay quiet, since one fault can
 // hide the effect of another. Half of the faults end before a lease does, and half outlast it.
 func plan(d dice, faults []Fault, ttl time.Duration) (lanes [][]planned) {
 	var names []string
@@ -75,7 +77,7 @@ func plan(d dice, faults []Fault, ttl time.Duration) (lanes [][]planned) {
 		byLane[f.Lane] = append(byLane[f.Lane], f)
 	}
 	for _, name := range names {
-		if d.oneIn(3) {
+		if d.Float64() < 0.2+byLane[name][0].quiet {
 			continue
 		}
 		var lane []planned

@@ -13,7 +13,9 @@ import (
 )
 
 // tasks has the step that each goroutine of a worker repeats.
-var tasks = []func(task, context.Context){task.contend, task.contend, task.contend, task.hoard, task.lead, task.runJob}
+var tasks = []func(task, context.Context){
+	task.takeHot, task.takeHot, task.takeHot, task.takeCold, task.takeCold, task.hoard, task.lead, task.runJob,
+}
 
 type task struct {
 	*worker
@@ -27,29 +29,26 @@ func HotNames(round int) []string { return []string{"hot/a", "hot/b", fmt.Sprint
 
 const (
 	leaderName = "leader"
-	coldNames  = 32
+	coldNames  = 64
 	jobPeriod  = 200 * time.Millisecond
 )
 
 func coldName(i int) string { return fmt.Sprint("cold/", i) }
 
-// contend takes one lock for a moment, in one of the ways in which callers do.
-func (t task) contend(ctx context.Context) {
-	name := Pick(t.Rand, HotNames(t.round))
-	if t.oneIn(5) {
-		name = coldName(t.IntN(coldNames))
-	}
-	wait, cancel := ctx, func() {}
-	switch t.IntN(4) {
-	case 0: // cancels at any point of the call
-		wait, cancel = context.WithCancel(ctx)
-		defer time.AfterFunc(t.duration(20*time.Microsecond, 100*time.Millisecond), cancel).Stop()
-	case 1:
-		wait, cancel = context.WithTimeout(ctx, t.duration(time.Millisecond, t.TTL))
-	default:
-		wait, cancel = context.WithTimeout(ctx, t.upTo(2*t.TTL))
-	}
+func (t task) takeHot(ctx context.Context) { t.take(ctx, Pick(t.Rand, HotNames(t.round)), 2*t.TTL) }
+
+// takeCold keeps requests under way while the hot names wait for a holder that is cut off.
+func (t task) takeCold(ctx context.Context) {
+	t.take(ctx, coldName(t.IntN(coldNames)), 100*time.Millisecond)
+}
+
+// take holds one lock for a moment. It waits for less than patience, in one of the ways in which callers do.
+func (t task) take(ctx context.Context, name string, patience time.Duration) {
+	wait, cancel := context.WithTimeout(ctx, t.upTo(patience))
 	defer cancel()
+	if t.oneIn(3) { // at any point of the call
+		defer time.AfterFunc(t.duration(20*time.Microsecond, 100*time.Millisecond), cancel).Stop()
+	}
 
 	h := t.call("Lock", name)
 	var lock *distlock.Lock
@@ -146,7 +145,7 @@ func (w *worker) checkWaited(ctx context.Context, h *hold, err error) {
 }
 
 // use reads the lock's register, works until d is over, ctx ends or the lock is lost, and then writes.
-// It writes even after a loss, as a holder does that was paused after its last check.
+// It writes even after a loss, and sometimes much later, as a holder does that was paused after its last check.
 func (t task) use(ctx context.Context, h *hold, lock *distlock.Lock, d time.Duration) {
 	h.ID = fmt.Sprint(t.Name, ".", t.Life, ".", t.holds.Add(1))
 	h.Token, h.From = lock.Token(), t.Clock.now()
@@ -170,6 +169,9 @@ func (t task) use(ctx context.Context, h *hold, lock *distlock.Lock, d time.Dura
 		}
 	}
 
+	if lock.Err() != nil && t.oneIn(3) {
+		time.Sleep(t.upTo(t.TTL))
+	}
 	if h.Update != nil {
 		register.Value = h.ID
 		h.Update.Refused, h.Update.Returned = t.access(register).Refused, t.Clock.now()
