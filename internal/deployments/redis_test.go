@@ -34,6 +34,9 @@ var redisLimits = limits{firstCall: 2 * time.Second, hotPause: 5 * time.Second, 
 // appUser is the user of clients in a deployment with ACLs or other permissions.
 var appUser = user{"app", "app-password"}
 
+// ownPasswords are further passwords of appUser on Redis, so that a test can lock out single clients.
+var ownPasswords = []string{"first", "second", "third", "fourth"}
+
 type user struct{ name, password string }
 
 func (s redisSetup) serverOptions(t testing.TB, more []testbed.Option) []testbed.Option {
@@ -43,6 +46,9 @@ func (s redisSetup) serverOptions(t testing.TB, more []testbed.Option) []testbed
 	}
 	if s.acl != "" {
 		rules := slices.Concat(redistest.DocumentedRules(t, s.acl), redistest.DocumentedRules(t, "list"))
+		for _, password := range ownPasswords {
+			rules = append(rules, ">"+password)
+		}
 		// The password keeps a client from falling back to the default user.
 		opts = append(opts, testbed.RedisPassword("admin-password"), testbed.RedisUser(appUser.name, appUser.password, rules...))
 	}

@@ -45,29 +45,41 @@ func (d redisDeployment) newTarget(t *testing.T, faults ...torture.Fault) tortur
 			s.Wait()
 			d.onAll(s, func(ctx context.Context, c *redis.Client) error { return c.ConfigSet(ctx, "maxmemory", "0").Err() })
 		}})
-	if d.user != (user{}) {
-		faults = append(faults, torture.Fault{Kind: "password changed", Lane: "credentials", Cause: d.changePassword})
-	}
-	return torture.Target{
+	target := torture.Target{
 		URL: d.url(t), Servers: addrs(slices.Concat(d.servers, d.sentinels)), TTL: tortureTTL,
 		Faults: faults, Recovery: d.quarantine(), Leftovers: d.leftovers,
 	}
+	if d.user != (user{}) {
+		target.Faults = append(target.Faults, torture.Fault{Kind: "password changed", Lane: "credentials", Cause: d.changePassword})
+		for _, password := range ownPasswords[:torture.Workers] {
+			target.OwnURLs = append(target.OwnURLs, d.address.url(t, user{d.user.name, password}, d.servers[0]))
+		}
+	}
+	return target
 }
 
-// changePassword also ends the user's connections, which would stay logged in otherwise.
+// changePassword locks out some workers. It also ends the connections, which would stay logged in.
 func (d redisDeployment) changePassword(s *torture.Step) {
 	s.Voids(torture.Retries)
-	set := func(password string) {
+	allowAllBut := func(refused []string) {
+		rules := []string{"resetpass", ">" + d.user.password}
+		for _, password := range ownPasswords {
+			if !slices.Contains(refused, password) {
+				rules = append(rules, ">"+password)
+			}
+		}
 		d.onAll(s, func(ctx context.Context, c *redis.Client) error {
-			return c.ACLSetUser(ctx, d.user.name, "resetpass", ">"+password).Err()
+			return c.ACLSetUser(ctx, d.user.name, rules...).Err()
 		})
 	}
-	set("another")
+	refused := torture.Some(s.Rand, ownPasswords)
+	s.Describe("of the workers %v", refused)
+	allowAllBut(refused)
 	d.onAll(s, func(ctx context.Context, c *redis.Client) error {
 		return c.ClientKillByFilter(ctx, "USER", d.user.name).Err()
 	})
 	s.Wait()
-	set(d.user.password)
+	allowAllBut(nil)
 }
 
 // onAll runs a command on each server with data, as soon as that is up. It waits for a frozen server,

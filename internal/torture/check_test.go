@@ -1,7 +1,6 @@
 package torture
 
 import (
-	"math/rand/v2"
 	"os"
 	"reflect"
 	"slices"
@@ -138,7 +137,7 @@ func TestTimeline(t *testing.T) {
 func TestPlanFollowsSeed(t *testing.T) {
 	faults := []Fault{{Kind: "a", Lane: "1"}, {Kind: "b", Lane: "1"}, {Kind: "c", Lane: "2"}, {Kind: "d", Lane: "3"}}
 	rounds := func(seed uint64) (lanes [][]planned) {
-		d := dice{rand.New(rand.NewPCG(seed, 0))}
+		d := newDice(seed, 0)
 		for range 10 {
 			lanes = append(lanes, plan(d, faults, time.Second)...)
 		}

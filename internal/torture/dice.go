@@ -9,6 +9,8 @@ import (
 // dice makes the random choices of one goroutine.
 type dice struct{ *rand.Rand }
 
+func newDice(seed, stream uint64) dice { return dice{rand.New(rand.NewPCG(seed, stream))} }
+
 func (d dice) oneIn(n int) bool { return d.IntN(n) == 0 }
 
 // duration returns a time between short and long. Each order of magnitude is as likely as the others.

@@ -104,7 +104,9 @@ func (m *machine) checkRunning(t *testing.T) {
 	t.Helper()
 	select {
 	case <-m.exited:
-		t.Fatalf("worker process crashed: %s", m.exit())
+		if m.err != nil {
+			t.Fatalf("worker process crashed: %s", m.exit())
+		}
 	default:
 	}
 }
@@ -136,4 +138,8 @@ func (m *machine) dump() {
 	<-m.exited
 }
 
-func (m *machine) exit() string { return fmt.Sprintf("%v; see %s", m.err, m.log.Name()) }
+// exit describes how the worker has ended.
+func (m *machine) exit() string {
+	log, _ := os.ReadFile(m.log.Name()) // the path says enough if this fails
+	return fmt.Sprintf("%v; %s ends with:\n%s", m.err, m.log.Name(), log[max(0, len(log)-4000):])
+}

@@ -5,7 +5,6 @@ package torture
 import (
 	"fmt"
 	"hash/fnv"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +17,7 @@ import (
 
 // A Target is a deployment whose servers are running.
 type Target struct {
+	OwnURLs    []string // one for each of the Workers, if they have their own credentials
 	URL        string
 	Servers    []string // each address to which a client may connect
 	NameServer string   // the UDP address for the URL's host names, if it has any
@@ -44,7 +44,8 @@ type Options struct {
 }
 
 const (
-	workers = 4
+	// Workers is the number of worker processes.
+	Workers = 4
 
 	// patience is what a wait allows for reconnecting, and for a busy machine.
 	patience = 15 * time.Second
@@ -77,10 +78,13 @@ func Run(t *testing.T, target Target, o Options, report *Report) {
 
 	name := fnv.New64()
 	name.Write([]byte(o.Name))
-	d := dice{rand.New(rand.NewPCG(o.Seed, name.Sum64()))}
+	d := newDice(o.Seed, name.Sum64())
 	store := serveStore(t)
-	for i := range workers {
+	for i := range Workers {
 		s := settings{Name: fmt.Sprint("w", i+1), Seed: d.Uint64(), Clock: r.clock, URL: r.URL, NameServer: r.NameServer, Store: store, TTL: r.TTL, HandOff: i%2 == 0}
+		if r.OwnURLs != nil {
+			s.URL = r.OwnURLs[i]
+		}
 		r.machines = append(r.machines, newMachine(t, s, r.Servers, o.Dir, r.journal))
 		r.Faults = slices.Concat(r.Faults, networkFaults(r.machines[i]))
 	}
@@ -159,7 +163,7 @@ func (r *run) follow(t *testing.T, round int, lane []planned, end time.Time) {
 				f.Until = r.clock.now()
 				r.journal.add(entry{Fault: f})
 			}()
-			p.Cause(&Step{t, rand.New(rand.NewPCG(p.seed, 0)), round, min(p.length, time.Until(end)), f})
+			p.Cause(&Step{t, newDice(p.seed, 0).Rand, round, min(p.length, time.Until(end)), f})
 		}()
 	}
 }
@@ -193,6 +197,9 @@ func (r *run) wait(t *testing.T, what string, pending func() []string) {
 			return
 		}
 		if time.Now().After(deadline) {
+			for _, m := range r.machines {
+				m.checkRunning(t)
+			}
 			t.Errorf("from %v to %v, %s: %q", began, r.clock.now(), what, left)
 			for _, m := range r.machines {
 				m.dump()

@@ -20,7 +20,7 @@ type Fault struct {
 	// fault of the lane can begin.
 	Cause func(*Step)
 
-	quiet float64 // is added to the chance that the lane has no faults in a round
+	minor bool // its lane is active half as often
 }
 
 // A Step is one occurrence of a Fault.
@@ -65,7 +65,7 @@ type planned struct {
 // stormLength is the number of TTLs for which the faults of a round go on.
 const stormLength = 6
 
-// plan returns the faults of one round, by lane. Some lanes stay quiet, since one fault can
+// plan returns the faults of one round, by lane. Some rounds use few lanes, since one fault can
 // hide the effect of another. Half of the faults end before a lease does, and half outlast it.
 func plan(d dice, faults []Fault, ttl time.Duration) (lanes [][]planned) {
 	var names []string
@@ -76,8 +76,9 @@ func plan(d dice, faults []Fault, ttl time.Duration) (lanes [][]planned) {
 		}
 		byLane[f.Lane] = append(byLane[f.Lane], f)
 	}
+	density, certain := d.Float64(), Pick(d.Rand, names)
 	for _, name := range names {
-		if d.Float64() < 0.2+byLane[name][0].quiet {
+		if name != certain && (d.Float64() > density || byLane[name][0].minor && d.oneIn(2)) {
 			continue
 		}
 		var lane []planned

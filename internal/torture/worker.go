@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand/v2"
 	"net"
 	"net/rpc"
 	"os"
@@ -151,7 +150,7 @@ func (w *worker) begin(round int) (rest func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for i, step := range tasks {
-		t := task{w, round, dice{rand.New(rand.NewPCG(w.Seed, uint64(w.Life<<32|round<<8|i)))}}
+		t := task{w, round, newDice(w.Seed, uint64(w.Life)<<32|uint64(round<<8|i))}
 		running.Go(func() {
 			for sleep(ctx, t.duration(100*time.Microsecond, 200*time.Millisecond)) {
 				step(t, ctx)

@@ -14,7 +14,7 @@ import (
 
 // tasks has the step that each goroutine of a worker repeats.
 var tasks = []func(task, context.Context){
-	task.takeHot, task.takeHot, task.takeHot, task.takeCold, task.takeCold, task.hoard, task.lead, task.runJob,
+	task.takeHot, task.takeHot, task.takeHot, task.takeCold, task.takeCold, task.hoard, task.hoard, task.lead, task.runJob,
 }
 
 type task struct {
@@ -29,7 +29,7 @@ func HotNames(round int) []string { return []string{"hot/a", "hot/b", fmt.Sprint
 
 const (
 	leaderName = "leader"
-	coldNames  = 64
+	coldNames  = 96
 	jobPeriod  = 200 * time.Millisecond
 )
 
@@ -70,8 +70,9 @@ func (t task) take(ctx context.Context, name string, patience time.Duration) {
 // hoard takes several locks at the same time and keeps them, so that they are renewed together.
 func (t task) hoard(ctx context.Context) {
 	var holding sync.WaitGroup
-	defer holding.Wait()
-	work := t.upTo(4 * t.TTL)
+	work := t.upTo(2 * stormLength * t.TTL)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	for _, i := range t.Perm(coldNames)[:1+t.IntN(8)] {
 		var opts []distlock.LockOption
 		switch limit := t.TTL/2 + t.upTo(t.TTL/2); t.IntN(8) {
@@ -80,14 +81,19 @@ func (t task) hoard(ctx context.Context) {
 		case 1:
 			opts = append(opts, distlock.WithMaxHold(limit))
 		}
+		t := task{t.worker, t.round, newDice(t.Uint64(), 0)}
 		holding.Go(func() {
 			h := t.call("TryLock", coldName(i))
 			if lock, err := t.client.TryLock(ctx, h.Name, opts...); err == nil {
 				t.use(ctx, h, lock, work)
 				_ = lock.Unlock()
+				if t.oneIn(4) {
+					cancel() // so that a last lock does not keep the task from taking new ones
+				}
 			}
 		})
 	}
+	holding.Wait()
 }
 
 // lead stands for election for some time.
