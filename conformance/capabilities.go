@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"errors"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -99,21 +98,19 @@ func capabilities() []Case {
 			needs: all(not(sharedSession), expires),
 			waits: true,
 			run: func(e *env) {
-				e.retryIfStalled(e.renewTTL()/4, e.renewTTL(), func(attempt string) error {
-					a := e.open(e.renewTTL(), nil)
-					var others []*distlock.Lock
-					first := e.lock(a, e.name(attempt+"first"))
-					for i := range 3 {
-						others = append(others, e.lock(a, e.name(attempt+strconv.Itoa(i))))
-					}
-					e.expire(first.Name())
-					e.lost(first)
-					e.sleep(e.renewTTL()/2, "the other locks are renewed at least once")
-					if slices.ContainsFunc(others, func(lk *distlock.Lock) bool { return lk.Err() == nil }) {
-						return nil
-					}
-					return errors.New("SharedSession is not claimed, but all locks of the Client were lost together")
-				})
+				e.tolerate(e.renewTTL()/4, e.renewTTL())
+				a := e.open(e.renewTTL(), nil)
+				var others []*distlock.Lock
+				first := e.lock(a, e.name("first"))
+				for i := range 3 {
+					others = append(others, e.lock(a, e.name(strconv.Itoa(i))))
+				}
+				e.expire(first.Name())
+				e.lost(first)
+				e.sleep(e.renewTTL()/2, "the other locks are renewed at least once")
+				if !slices.ContainsFunc(others, func(lk *distlock.Lock) bool { return lk.Err() == nil }) {
+					e.Error("SharedSession is not claimed, but all locks of the Client were lost together")
+				}
 			},
 		},
 	}

@@ -93,7 +93,7 @@ func (t *recorder) FailNow()                          { t.Fail(); runtime.Goexit
 func (t *recorder) Log(args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.log = append(t.log, strings.TrimSuffix(fmt.Sprintln(args...), "\n"))
+	t.log = append(t.log, sprint(args))
 }
 
 func (t *recorder) Fail() {

@@ -63,7 +63,9 @@
 //
 // A run takes 5 to 60 seconds, depending on the shortest TTL. RunURL uses longer TTLs and may take
 // a few minutes. The cases wait for events and compare the order of events instead of durations.
-// So they also pass on slow machines.
+// So they also pass on slow machines. If a case fails after this process was stalled for a good
+// part of the TTL, it runs again with the same Harness, up to five times in all. A case that has
+// found two holders, tokens out of order or a lost update never runs again.
 package conformance
 
 import (
@@ -322,9 +324,20 @@ func (c Case) logRule(t *testing.T) {
 // runUntil runs the case on h. If ctx ends, the case fails soon.
 func (c Case) runUntil(ctx context.Context, t testing.TB, h Harness) {
 	t.Helper()
+	for n, again := 1, true; again; n++ {
+		trial := startTrial(t, n == maxTrials)
+		c.runTrial(ctx, trial, h)
+		again = trial.end()
+	}
+}
+
+// runTrial runs the case once, with new lock names.
+func (c Case) runTrial(ctx context.Context, trial *trial, h Harness) {
+	t := trial.TB // no stall excuses the failures below
+	t.Helper()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	e := newEnv(ctx, t, h, c.Name)
+	e := newEnv(ctx, trial, h, c.Name)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

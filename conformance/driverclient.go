@@ -21,7 +21,7 @@ type client struct {
 // client returns a client with its own connection.
 func (e *env) client(ttl time.Duration) *client {
 	e.Helper()
-	c := &client{e: e, d: e.h.(DriverOpener).OpenDriver(e.TB), ttl: ttl}
+	c := &client{e: e, d: e.h.(DriverOpener).OpenDriver(e.trial), ttl: ttl}
 	e.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(e.ctx), waitTimeout)
 		defer cancel()
@@ -65,7 +65,7 @@ func (c *client) take(name string) *attempt {
 func (c *client) refused(name string) {
 	c.e.Helper()
 	if lk := c.newLock(name); lk.try() {
-		c.e.Fatalf("two holders at once: Acquire(%q) granted a lock that another owner holds (number %d)", name, lk.number)
+		c.e.Fatal(c.e.overlap(name, "Acquire(%q) granted a lock that another owner holds (number %d)", name, lk.number))
 	}
 }
 
@@ -161,14 +161,14 @@ func (lk *attempt) enqueue() {
 	e.Helper()
 	if p, ok := lk.Lock.(driver.Poller); ok {
 		if _, granted := p.Granted(); granted || lk.ask("Poll", p.Poll) {
-			e.Fatalf("two holders at once: a poll for %q granted a lock that another owner holds", lk.name)
+			e.Fatal(e.overlap(lk.name, "a poll for %q granted a lock that another owner holds", lk.name))
 		}
 		return
 	}
 	e.retry("Enqueue", func() error {
 		_, granted, err := lk.Lock.(driver.Queuer).Enqueue(e.ctx)
 		if granted {
-			e.Fatalf("two holders at once: Enqueue(%q) granted a lock that another owner holds", lk.name)
+			e.Fatal(e.overlap(lk.name, "Enqueue(%q) granted a lock that another owner holds", lk.name))
 		}
 		return err
 	})
@@ -205,7 +205,7 @@ func (lk *attempt) waitBriefly() {
 	ctx, cancel := context.WithTimeout(e.ctx, 50*time.Millisecond)
 	defer cancel()
 	if _, err := lk.Lock.(driver.Queuer).Wait(ctx); err == nil {
-		e.Fatalf("two holders at once: Wait for %q granted a lock that another owner holds", lk.name)
+		e.Fatal(e.overlap(lk.name, "Wait for %q granted a lock that another owner holds", lk.name))
 	} else if errors.Is(err, driver.ErrNotHeld) {
 		e.Fatalf("Wait for %q: %v, want an error of the ctx, since the place in the queue still exists", lk.name, err)
 	}

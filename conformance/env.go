@@ -18,25 +18,30 @@ import (
 // env is the environment of one case: the test, the harness, and helpers. A helper that
 // fails ends the test.
 type env struct {
-	testing.TB
-	h    Harness
-	ctx  context.Context // ends when the case times out
-	caps driver.Capabilities
-	ttl  time.Duration // short: for locks that must expire during the case
-	long time.Duration // for locks that must not expire during the case
-	base string        // prefix of the lock names in this case
+	*trial
+	h     Harness
+	ctx   context.Context // ends when the case times out
+	caps  driver.Capabilities
+	ttl   time.Duration // short: for locks that must expire during the case
+	long  time.Duration // for locks that must not expire during the case
+	base  string        // prefix of the lock names in this case
+	began time.Time
 
 	// For cases with many locks, which use them from one goroutine.
-	neighbors map[string][]*distlock.Lock // by the name that the case has locked; nil in other cases
-	expired   []*distlock.Lock            // neighbors of the names that the backend has taken away
+	neighbors map[string]*neighborhood // by the name that the case has locked; nil in other cases
+	expired   []*distlock.Lock         // neighbors whose session the backend has ended
 
-	mu     sync.Mutex
-	events map[distlock.Locker]*eventCounter
+	mu      sync.Mutex
+	events  map[distlock.Locker]*eventCounter
+	holders map[string]holder // the latest of each name
 }
 
-func newEnv(ctx context.Context, t testing.TB, h Harness, name string) *env {
+func newEnv(ctx context.Context, t *trial, h Harness, name string) *env {
 	caps := h.Capabilities()
-	e := &env{TB: t, h: h, ctx: ctx, caps: caps, events: map[distlock.Locker]*eventCounter{}}
+	e := &env{
+		trial: t, h: h, ctx: ctx, caps: caps, began: time.Now(),
+		events: map[distlock.Locker]*eventCounter{}, holders: map[string]holder{},
+	}
 	e.ttl = max(time.Second, caps.MinTTL)
 	if own, ok := h.(TTLer); ok {
 		e.ttl = own.TTL()
@@ -45,6 +50,7 @@ func newEnv(ctx context.Context, t testing.TB, h Harness, name string) *env {
 	if caps.MaxTTL > 0 {
 		e.ttl, e.long = min(e.ttl, caps.MaxTTL), min(e.long, caps.MaxTTL)
 	}
+	e.tolerate(e.ttl/4, e.ttl)
 	e.base = name + "/" + rand.Text()[:8]
 	return e
 }
@@ -125,7 +131,7 @@ func (e *env) openWith(newClient func(testing.TB, ...distlock.Option) *distlock.
 	if os.Getenv("DISTLOCK_HANDOFF") == "1" {
 		opts = append(opts, withHandOff)
 	}
-	l := newClient(e.TB, opts...)
+	l := newClient(e.trial, opts...)
 	e.mu.Lock()
 	e.events[l] = events
 	e.mu.Unlock()
@@ -177,15 +183,19 @@ func (e *env) lock(l distlock.Locker, name string, opts ...distlock.LockOption) 
 	if err != nil {
 		e.Fatalf("Lock(%q) failed: %v", name, err)
 	}
+	e.acquired(lk)
 	wait()
 	return lk
 }
 
-// try calls TryLock, and retries a few times after network errors.
+// try calls TryLock, and retries a few times after network errors. With a short TTL, a busy
+// server may be too slow for many calls in a row, so try repeats timeouts for waitTimeout.
 func (e *env) try(ctx context.Context, l distlock.Locker, name string, opts ...distlock.LockOption) (*distlock.Lock, error) {
+	end := time.Now().Add(e.stretch(waitTimeout))
 	for n := 1; ; n++ {
 		lk, err := l.TryLock(ctx, name, opts...)
-		if err == nil || n == 5 || inContract(err) || ctx.Err() != nil {
+		slow := errors.Is(err, context.DeadlineExceeded) && time.Now().Before(end)
+		if err == nil || n >= 5 && !slow || inContract(err) || ctx.Err() != nil {
 			return lk, err
 		}
 	}
@@ -222,6 +232,7 @@ func (e *env) take(l distlock.Locker, name string, opts ...distlock.LockOption) 
 		}
 		return err == nil
 	})
+	e.acquired(lk)
 	return lk
 }
 
@@ -230,7 +241,7 @@ func (e *env) refused(l distlock.Locker, name string) {
 	e.Helper()
 	lk, err := e.try(e.ctx, l, name)
 	if err == nil {
-		e.Fatalf("two holders at once: TryLock(%q) got the lock (token %d) that another Client holds", name, lk.Token())
+		e.Fatal(e.overlap(name, "TryLock(%q) got the lock (token %d) that another Client holds", name, lk.Token()))
 	}
 	if !errors.Is(err, distlock.ErrHeld) {
 		e.Fatalf("TryLock(%q) of a held lock: %v, want an error that matches ErrHeld", name, err)
@@ -317,7 +328,7 @@ func (e *env) lossNow(lk *distlock.Lock) *distlock.LostError {
 func (e *env) wantErr(what string, err error, targets ...error) {
 	e.Helper()
 	if err == nil && slices.Contains(targets, distlock.ErrHeld) {
-		e.Fatalf("two holders at once: %s: no error, want ErrHeld", what)
+		e.Fatal(e.overlap("", "%s: no error, want ErrHeld", what))
 	}
 	for _, target := range targets {
 		if !errors.Is(err, target) {
@@ -400,7 +411,7 @@ func (e *env) wait(ctx context.Context, l distlock.Locker, name string) *pending
 		return n.count(name, distlock.EventWaiting) > before || isClosed(p.done)
 	})
 	if isClosed(p.done) && p.err == nil {
-		e.Fatalf("two holders at once: Lock(%q) got the lock that another Client holds", name)
+		e.Fatal(e.overlap(name, "Lock(%q) got the lock that another Client holds", name))
 	}
 	return p
 }
@@ -412,6 +423,7 @@ func (p *pending) got() *distlock.Lock {
 	if p.err != nil {
 		p.e.Fatalf("Lock(%q) failed: %v", p.name, p.err)
 	}
+	p.e.acquired(p.lk)
 	return p.lk
 }
 
@@ -445,14 +457,14 @@ func isClosed(ch <-chan struct{}) bool {
 // expire makes the backend take the lock away from its holder.
 func (e *env) expire(name string) {
 	e.Helper()
-	e.h.(Expirer).Expire(e.TB, name)
-	e.expired = append(e.expired, e.neighbors[name]...)
+	e.h.(Expirer).Expire(e.trial, name)
+	e.expireNeighbors(name)
 }
 
 // partition separates l from the backend until heal is called or the case ends.
 func (e *env) partition(l *distlock.Client) (heal func()) {
 	e.Helper()
-	heal = sync.OnceFunc(e.h.(Partitioner).Partition(e.TB, l))
+	heal = sync.OnceFunc(e.h.(Partitioner).Partition(e.trial, l))
 	e.Cleanup(heal)
 	return heal
 }

@@ -87,7 +87,7 @@ func exclusion() []Case {
 				close(begin)
 				wg.Wait()
 				if n := winners.Load(); n > 1 {
-					e.Fatalf("two holders at once: %d of %d TryLocks got the lock", n, contenders)
+					e.Fatal(e.overlap(name, "%d of %d TryLocks got the lock", n, contenders))
 				}
 				if lk := winner.Load(); lk != nil {
 					e.refused(e.locker(), name)
@@ -239,12 +239,12 @@ func exclusion() []Case {
 			run: func(e *env) {
 				a, b, name := e.locker(), e.locker(), e.name("x")
 				lk := e.take(a, name)
-				e.h.(Restarter).Restart(e.TB)
+				e.h.(Restarter).Restart(e.trial)
 				e.held(lk)
 				e.eventually("TryLock of another Client returns ErrHeld", func() bool {
 					got, err := e.try(e.ctx, b, name)
 					if err == nil {
-						e.Fatalf("two holders at once: a rival got the held lock (token %d) after a restart", got.Token())
+						e.Fatal(e.overlap(name, "a rival got the held lock (token %d) after a restart", got.Token()))
 					}
 					return errors.Is(err, distlock.ErrHeld)
 				})
@@ -274,6 +274,9 @@ func (e *env) count(ls []*distlock.Client, name string, rounds int) {
 	}
 	wg.Wait()
 	if n := c.overlaps.Load(); n > 0 {
+		if err := e.mayHaveExpired(name); err != nil {
+			e.Fatalf("holders overlapped %d times, but their leases may have expired: %v", n, err)
+		}
 		e.Errorf("two holders at once, %d times", n)
 	}
 	if got, want := c.value.Load(), c.updates.Load(); got != want {

@@ -135,7 +135,7 @@ func fencing() []Case {
 					f.next(e, lk.Token())
 					e.unlock(lk)
 				}
-				e.h.(Restarter).Restart(e.TB)
+				e.h.(Restarter).Restart(e.trial)
 				lk := e.lock(b, name)
 				f.next(e, lk.Token())
 				e.unlock(lk)

@@ -146,7 +146,7 @@ func lead() []Case {
 						defer stop()
 						err := distlock.Lead(ctx, l, name, func(ctx context.Context, lock *distlock.Lock) error {
 							if leaders.Add(1) > 1 {
-								e.Error("two holders at once: two Clients lead")
+								e.Error(e.overlap(name, "two Clients lead"))
 							}
 							if e.caps.Fencing {
 								f.next(e, lock.Token())
@@ -166,7 +166,7 @@ func lead() []Case {
 					stop := <-elected
 					// The other candidates may not have asked yet.
 					if lock, err := e.try(e.ctx, rival, name); err == nil {
-						e.Error("two holders at once: a rival got the leader's lock")
+						e.Error(e.overlap(name, "a rival got the leader's lock"))
 						_ = lock.Unlock()
 					}
 					stop()

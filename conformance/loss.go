@@ -28,12 +28,12 @@ func loss() []Case {
 			waits: true,
 			run: func(e *env) {
 				ttl := 2 * e.renewTTL()
-				e.retryIfStalled(ttl/16, ttl, func(attempt string) error {
-					a := e.open(ttl, []distlock.Option{distlock.WithSafetyMargin(ttl / 3)})
-					lk := e.lock(a, e.name(attempt))
-					e.sleep(ttl*5/4, "the lock must be renewed")
-					return errors.Join(lk.Err(), a.Close())
-				})
+				e.tolerate(ttl/16, ttl)
+				a := e.open(ttl, []distlock.Option{distlock.WithSafetyMargin(ttl / 3)})
+				lk := e.lock(a, e.name("x"))
+				e.sleep(ttl*5/4, "the lock must be renewed")
+				e.held(lk)
+				e.close(a)
 			},
 		},
 		{
@@ -42,20 +42,19 @@ func loss() []Case {
 			waits: true,
 			run: func(e *env) {
 				const n = 40
-				e.retryIfStalled(e.renewTTL()/4, e.renewTTL(), func(attempt string) error {
-					a, b := e.open(e.renewTTL(), nil), e.locker()
-					var lks []*distlock.Lock
-					for i := range n {
-						lks = append(lks, e.lock(a, e.name(attempt+strconv.Itoa(i))))
+				e.tolerate(e.renewTTL()/4, e.renewTTL())
+				a, b := e.open(e.renewTTL(), nil), e.locker()
+				var lks []*distlock.Lock
+				for i := range n {
+					lks = append(lks, e.lock(a, e.name(strconv.Itoa(i))))
+				}
+				e.sleep(2*e.renewTTL(), "all locks must be renewed")
+				for _, lk := range lks {
+					if err := e.stillHeld(lk, b); err != nil {
+						e.Fatalf("lock %q of %d: %v", lk.Name(), n, err)
 					}
-					e.sleep(2*e.renewTTL(), "all locks must be renewed")
-					for _, lk := range lks {
-						if err := e.stillHeld(lk, b); err != nil {
-							return fmt.Errorf("lock %q of %d: %w", lk.Name(), n, err)
-						}
-					}
-					return a.Close()
-				})
+				}
+				e.close(a)
 			},
 		},
 		{
@@ -88,21 +87,18 @@ func loss() []Case {
 			run: func(e *env) {
 				// The timer that closes the channel may be late by the safety margin.
 				margin := max(e.ttl/10, 50*time.Millisecond)
-				e.retryIfStalled(margin/2, 0, func(attempt string) error {
-					a, b, name := e.shortLocker(distlock.WithSafetyMargin(margin)), e.shortLocker(), e.name(attempt)
-					lk := e.lock(a, name)
-					p := e.start(e.ctx, b, name)
-					heal := e.partition(a)
-					defer heal()
-					next := p.got()
-					closed := isClosed(lk.Lost())
-					e.lost(lk)
-					e.unlock(next)
-					if !closed {
-						return errors.New("a rival got the lock before Lost() was closed")
-					}
-					return nil
-				})
+				e.tolerate(margin/2, 0)
+				a, b, name := e.shortLocker(distlock.WithSafetyMargin(margin)), e.shortLocker(), e.name("x")
+				lk := e.lock(a, name)
+				p := e.start(e.ctx, b, name)
+				e.partition(a)
+				next := p.got()
+				closed := isClosed(lk.Lost())
+				e.lost(lk)
+				e.unlock(next)
+				if !closed {
+					e.Fatal("a rival got the lock before Lost() was closed")
+				}
 			},
 		},
 		{
@@ -131,7 +127,7 @@ func loss() []Case {
 				a, b, name := e.shortLocker(), e.locker(), e.name("x")
 				lk := e.lock(a, name)
 				_ = lk.Renew(e.ctx) // the first renewal may take longer
-				stop := e.h.(Delayer).Delay(e.TB, a, e.ttl/24)
+				stop := e.h.(Delayer).Delay(e.trial, a, e.ttl/24)
 				e.eventually("a renewal over the slow connection succeeds", func() bool {
 					return lk.Renew(e.ctx) == nil || lk.Err() != nil
 				})
@@ -281,24 +277,23 @@ func loss() []Case {
 			waits: true,
 			run: func(e *env) {
 				ttl := 2 * e.renewTTL()
-				e.retryIfStalled(ttl/8, ttl, func(attempt string) error {
-					a, b, name := e.open(ttl, nil), e.locker(), e.name(attempt)
-					lk := e.lock(a, name)
-					heal := e.partition(a)
-					// Wait until a renewal has failed, but stop in time for the next
-					// renewal to save the lock.
-					cut, failed := time.Now(), e.eventsOf(a)
-					e.eventually("a renewal has failed", func() bool {
-						return failed.count(name, distlock.EventRenewed) > 0 ||
-							time.Since(cut) >= ttl/2 && time.Until(lk.ValidUntil()) < ttl*3/10
-					})
-					heal()
-					e.sleep(ttl, "the renewal before the outage no longer keeps the lock")
-					if err := e.stillHeld(lk, b); err != nil {
-						return fmt.Errorf("lost after a short outage: %w", err)
-					}
-					return a.Close()
+				e.tolerate(ttl/8, ttl)
+				a, b, name := e.open(ttl, nil), e.locker(), e.name("x")
+				lk := e.lock(a, name)
+				heal := e.partition(a)
+				// Wait until a renewal has failed, but stop in time for the next
+				// renewal to save the lock.
+				cut, failed := time.Now(), e.eventsOf(a)
+				e.eventually("a renewal has failed", func() bool {
+					return failed.count(name, distlock.EventRenewed) > 0 ||
+						time.Since(cut) >= ttl/2 && time.Until(lk.ValidUntil()) < ttl*3/10
 				})
+				heal()
+				e.sleep(ttl, "the renewal before the outage no longer keeps the lock")
+				if err := e.stillHeld(lk, b); err != nil {
+					e.Fatalf("lost after a short outage: %v", err)
+				}
+				e.close(a)
 			},
 		},
 		{
@@ -420,13 +415,12 @@ func loss() []Case {
 			needs: all(expires, not(sharedSession)),
 			waits: true,
 			run: func(e *env) {
-				e.retryIfStalled(e.renewTTL()/4, e.renewTTL(), func(attempt string) error {
-					a := e.open(e.renewTTL(), nil)
-					first, second := e.lock(a, e.name(attempt+"first")), e.lock(a, e.name(attempt+"second"))
-					e.expire(first.Name())
-					e.lost(first)
-					return second.Err()
-				})
+				e.tolerate(e.renewTTL()/4, e.renewTTL())
+				a := e.open(e.renewTTL(), nil)
+				first, second := e.lock(a, e.name("first")), e.lock(a, e.name("second"))
+				e.expire(first.Name())
+				e.lost(first)
+				e.held(second)
 			},
 		},
 		{
@@ -487,20 +481,22 @@ func loss() []Case {
 			waits: true,
 			run: func(e *env) {
 				ttl := 2 * e.renewTTL()
-				e.retryIfStalled(ttl/8, ttl, func(attempt string) error {
-					name := e.name(attempt)
-					b, p := e.locker(), e.spawn(ttl)
-					p.lock(name)
-					p.pause()
-					e.sleep(ttl/4, "the process is paused")
-					p.resume()
-					e.sleep(ttl, "the renewal before the pause no longer keeps the lock")
-					if a := p.send("state", name, 0).answer(); a.Err != "" {
-						return fmt.Errorf("after a pause of TTL/4: %s", a.Err)
-					}
-					e.refused(b, name)
-					return nil
-				})
+				e.tolerate(ttl/8, ttl)
+				name := e.name("x")
+				b, p := e.locker(), e.spawn(ttl)
+				p.lock(name)
+				p.pause()
+				e.sleep(ttl/4, "the process is paused")
+				p.resume()
+				e.sleep(ttl, "the renewal before the pause no longer keeps the lock")
+				rival, err := e.try(e.ctx, b, name)
+				if a := p.send("state", name, 0).answer(); a.Err != "" {
+					e.Fatalf("after a pause of TTL/4: %s", a.Err)
+				}
+				if err == nil {
+					e.Fatalf("two holders at once: a rival got %q (token %d)", name, rival.Token())
+				}
+				e.wantErr("TryLock of a held lock", err, distlock.ErrHeld)
 			},
 		},
 		{
@@ -560,27 +556,26 @@ func (e *env) renewTTL() time.Duration { return max(e.ttl, 1500*time.Millisecond
 func (e *env) staysHeld(fn func(l distlock.Locker, name string) (*distlock.Lock, error)) {
 	e.Helper()
 	ttl := e.renewTTL()
-	e.retryIfStalled(ttl/4, ttl, func(attempt string) error {
-		a, b, name := e.open(ttl, nil), e.locker(), e.name(attempt)
-		lk, err := fn(a, name)
-		if err != nil {
-			return fmt.Errorf("lock: %w", err)
+	e.tolerate(ttl/4, ttl)
+	a, b, name := e.open(ttl, nil), e.locker(), e.name("x")
+	lk, err := fn(a, name)
+	if err != nil {
+		e.Fatalf("lock: %v", err)
+	}
+	first := lk.ValidUntil()
+	for end := time.Now().Add(ttl * 5 / 2); time.Now().Before(end); {
+		if err := e.stillHeld(lk, b); err != nil {
+			e.Fatal(err)
 		}
-		first := lk.ValidUntil()
-		for end := time.Now().Add(ttl * 5 / 2); time.Now().Before(end); {
-			if err := e.stillHeld(lk, b); err != nil {
-				return err
-			}
-			e.sleep(ttl/10, "the lock must be renewed")
-		}
-		if err := lk.Err(); err != nil {
-			return fmt.Errorf("after 2.5 TTLs: %w", err)
-		}
-		if !lk.ValidUntil().After(first) {
-			return fmt.Errorf("ValidUntil is still %v: the lock was not renewed", first)
-		}
-		return a.Close()
-	})
+		e.sleep(ttl/10, "the lock must be renewed")
+	}
+	if err := lk.Err(); err != nil {
+		e.Fatalf("after 2.5 TTLs: %v", err)
+	}
+	if !lk.ValidUntil().After(first) {
+		e.Fatalf("ValidUntil is still %v: the lock was not renewed", first)
+	}
+	e.close(a)
 }
 
 // stillHeld returns nil if lk is held, and a *LostError if it was lost. The case fails if

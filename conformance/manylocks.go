@@ -12,6 +12,12 @@ import (
 
 const neighborsPerLock = 3
 
+// A neighborhood has the neighbors of one lock. It is empty if another process holds them.
+type neighborhood struct {
+	client distlock.Locker
+	locks  []*distlock.Lock
+}
+
 // withManyLocks adds a second version after each case that causes a fault.
 func withManyLocks(cases []Case) (both []Case) {
 	for _, c := range cases {
@@ -23,7 +29,7 @@ func withManyLocks(cases []Case) (both []Case) {
 		c.Name += "-with-many-locks"
 		c.Rule += " This also holds if the Client has many locks."
 		c.run = func(e *env) {
-			e.neighbors = map[string][]*distlock.Lock{}
+			e.neighbors = map[string]*neighborhood{}
 			run(e)
 			e.checkNeighbors()
 		}
@@ -38,7 +44,7 @@ func (e *env) neighborNames(name string) (names []string) {
 	if _, seen := e.neighbors[name]; seen || e.neighbors == nil {
 		return nil
 	}
-	e.neighbors[name] = nil
+	e.neighbors[name] = &neighborhood{}
 	for i := range neighborsPerLock {
 		names = append(names, name+"/neighbor"+strconv.Itoa(i))
 	}
@@ -53,21 +59,34 @@ func (e *env) lockNeighbors(l distlock.Locker, name string) (wait func()) {
 	}
 	return func() {
 		for _, p := range calls {
-			e.neighbors[name] = append(e.neighbors[name], p.got())
+			n := e.neighbors[name]
+			n.client, n.locks = l, append(n.locks, p.got())
+		}
+	}
+}
+
+// expireNeighbors records that the backend has taken name away. With SharedSession, that has ended
+// the neighbors of all locks of the same Client.
+func (e *env) expireNeighbors(name string) {
+	own := e.neighbors[name]
+	if own == nil || !e.caps.SharedSession {
+		return
+	}
+	for _, n := range e.neighbors {
+		if n.client == own.client {
+			e.expired = append(e.expired, n.locks...)
 		}
 	}
 }
 
 // checkNeighbors checks that a rival gets no neighbor whose holder believes that it is held.
 func (e *env) checkNeighbors() {
-	if e.caps.SharedSession {
-		for _, lk := range e.expired { // their session has ended early, so they learn of it late
-			e.lost(lk)
-		}
+	for _, lk := range e.expired { // their session has ended early, so they learn of it late
+		e.lost(lk)
 	}
 	rival := e.locker()
-	for _, locks := range e.neighbors {
-		for _, lk := range locks {
+	for _, n := range e.neighbors {
+		for _, lk := range n.locks {
 			_ = e.stillHeld(lk, rival) // the case may have made it lose the lock
 		}
 	}

@@ -35,7 +35,7 @@ type call struct {
 // spawn starts a worker process whose Client has the given TTL.
 func (e *env) spawn(ttl time.Duration) *process {
 	e.Helper()
-	p := &process{e: e, cmd: e.h.(Spawner).Worker(e.TB), answers: map[int]chan workerAnswer{}, gone: make(chan struct{})}
+	p := &process{e: e, cmd: e.h.(Spawner).Worker(e.trial), answers: map[int]chan workerAnswer{}, gone: make(chan struct{})}
 	p.cmd.Stderr = &p.err
 	in, err := p.cmd.StdinPipe()
 	if err != nil {
@@ -163,7 +163,7 @@ func (p *process) refused(name string) {
 	p.e.Helper()
 	switch a := p.send("trylock", name, 0).answer(); {
 	case a.Err == "":
-		p.e.Fatalf("two holders at once: TryLock(%q) in a worker process got the lock (token %d) that somebody else holds", name, a.Token)
+		p.e.Fatal(p.e.overlap(name, "TryLock(%q) in a worker process got the lock (token %d) that somebody else holds", name, a.Token))
 	case !a.Held:
 		p.e.Fatalf("TryLock(%q) of a held lock in a worker process: %s, want an error that matches ErrHeld", name, a.Err)
 	}

@@ -5,80 +5,90 @@ import (
 	"time"
 )
 
-// retryIfStalled runs a check that can fail if the process gets too little CPU time, such
-// as a check that a lock with a short TTL is renewed. If fn returns an error, and the
-// process was stalled for more than tolerance in total within any period of length span,
-// fn runs again. Each attempt must use a different lock name.
-func (e *env) retryIfStalled(tolerance, span time.Duration, fn func(attempt string) error) {
-	e.Helper()
-	const attempts = 5
-	for n := range attempts {
-		meter := startStallMeter(span)
-		stop := sync.OnceValue(meter.stop)
-		defer stop() // fn may end the case
-		err := fn("attempt" + string(rune('1'+n)))
-		stalled := stop()
-		switch {
-		case err == nil:
-			return
-		case stalled <= tolerance || n == attempts-1:
-			e.Fatalf("%v (this process was stalled for %v)", err, stalled)
-		}
-		e.Logf("retrying, since this process was stalled for %v, more than %v: %v", stalled, tolerance, err)
+// A stallMeter measures how long this process was stalled since the meter was started.
+type stallMeter struct{ began time.Time }
+
+// stalls has the delays of a timer that runs while there are meters. They share it, since
+// it takes CPU time.
+var stalls stallLog
+
+type stallLog struct {
+	mu     sync.Mutex
+	meters int
+	quit   chan struct{}
+	last   time.Time // when this process was last seen running
+	list   []stall
+}
+
+type stall struct {
+	end    time.Time
+	length time.Duration
+}
+
+const stallStep, stallNoise = 2 * time.Millisecond, time.Millisecond
+
+// startStallMeter returns a meter, which the caller must stop.
+func startStallMeter() stallMeter {
+	stalls.mu.Lock()
+	defer stalls.mu.Unlock()
+	if stalls.meters++; stalls.meters == 1 {
+		stalls.quit, stalls.last, stalls.list = make(chan struct{}), time.Now(), nil
+		go stalls.watch(stalls.quit)
+	}
+	return stallMeter{time.Now()}
+}
+
+func (stallMeter) stop() {
+	stalls.mu.Lock()
+	defer stalls.mu.Unlock()
+	if stalls.meters--; stalls.meters == 0 {
+		close(stalls.quit)
 	}
 }
 
-// stallMeter measures how long this process was stalled. It adds up the delays of a
-// timer, and returns the largest sum within any period of length span. With a span of 0,
-// it returns the longest single delay.
-type stallMeter struct {
-	quit chan struct{}
-	done chan time.Duration
+// worst returns the largest sum of stalls within any period of length span. With a span of
+// 0, it returns the longest single stall.
+func (m stallMeter) worst(span time.Duration) (worst time.Duration) {
+	stalls.mu.Lock()
+	defer stalls.mu.Unlock()
+	stalls.note() // after a stall, the caller may run before watch does
+	var recent []stall
+	var sum time.Duration
+	for _, s := range stalls.list {
+		if s.length = min(s.length, s.end.Sub(m.began)); s.length <= 0 {
+			continue
+		}
+		recent = append(recent, s)
+		sum += s.length
+		for s.end.Sub(recent[0].end) > span {
+			sum -= recent[0].length
+			recent = recent[1:]
+		}
+		worst = max(worst, sum)
+	}
+	return worst
 }
 
-func startStallMeter(span time.Duration) *stallMeter {
-	m := &stallMeter{quit: make(chan struct{}), done: make(chan time.Duration, 1)}
-	go func() {
-		const step, noise = 2 * time.Millisecond, time.Millisecond
-		type stall struct {
-			end  time.Time
-			late time.Duration
+func (l *stallLog) watch(quit <-chan struct{}) {
+	tick := time.NewTicker(stallStep)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			l.mu.Lock()
+			l.note()
+			l.mu.Unlock()
+		case <-quit:
+			return
 		}
-		var recent []stall
-		var sum, worst time.Duration
-		last := time.Now()
-		note := func() {
-			now := time.Now()
-			late := now.Sub(last) - step
-			last = now
-			if late < noise {
-				return
-			}
-			recent = append(recent, stall{now, late})
-			sum += late
-			for now.Sub(recent[0].end) > span {
-				sum -= recent[0].late
-				recent = recent[1:]
-			}
-			worst = max(worst, sum)
-		}
-		tick := time.NewTicker(step)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				note()
-			case <-m.quit:
-				note()
-				m.done <- worst
-				return
-			}
-		}
-	}()
-	return m
+	}
 }
 
-func (m *stallMeter) stop() time.Duration {
-	close(m.quit)
-	return <-m.done
+// note records that this process is running. The mutex is held.
+func (l *stallLog) note() {
+	now := time.Now()
+	if late := now.Sub(l.last) - stallStep; late >= stallNoise {
+		l.list = append(l.list, stall{now, late})
+	}
+	l.last = now
 }

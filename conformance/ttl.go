@@ -2,7 +2,6 @@ package conformance
 
 import (
 	"errors"
-	"fmt"
 	"math"
 	"time"
 
@@ -169,27 +168,25 @@ func ttl() []Case {
 			Rule:  "Renew extends a fixed lease by its full length.",
 			waits: true,
 			run: func(e *env) {
-				e.retryIfStalled(e.renewTTL()/8, e.renewTTL(), func(attempt string) error {
-					d := e.renewTTL()
-					a, b, name := e.open(d, nil), e.locker(), e.name(attempt)
-					before := time.Now()
-					lk := e.lock(a, name, distlock.WithFixedLease(d))
-					e.sleep(d/2, "half of the lease passes before the renewal")
-					if err := lk.Renew(e.ctx); err != nil {
-						return fmt.Errorf("renew: %w", err)
-					}
-					until := lk.ValidUntil()
-					e.lock(b, name)
-					now := time.Now()
-					if now.Before(until) {
-						e.Errorf("two holders at once: a rival got the lock %v before the holder's ValidUntil()", until.Sub(now))
-					}
-					if held := now.Sub(before); held < d+d/4 {
-						return fmt.Errorf("another Client got the lock after %v, although the lease of %v was renewed halfway", held, d)
-					}
-					e.lost(lk)
-					return nil
-				})
+				e.tolerate(e.renewTTL()/8, e.renewTTL())
+				d := e.renewTTL()
+				a, b, name := e.open(d, nil), e.locker(), e.name("x")
+				before := time.Now()
+				lk := e.lock(a, name, distlock.WithFixedLease(d))
+				e.sleep(d/2, "half of the lease passes before the renewal")
+				if err := lk.Renew(e.ctx); err != nil {
+					e.Fatalf("renew: %v", err)
+				}
+				until := lk.ValidUntil()
+				e.lock(b, name)
+				now := time.Now()
+				if now.Before(until) {
+					e.Errorf("two holders at once: a rival got the lock %v before the holder's ValidUntil()", until.Sub(now))
+				}
+				if held := now.Sub(before); held < d+d/4 {
+					e.Fatalf("another Client got the lock after %v, although the lease of %v was renewed halfway", held, d)
+				}
+				e.lost(lk)
 			},
 		},
 		{

@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"net"
 	"strings"
@@ -39,7 +40,7 @@ type plantedRun struct {
 }
 
 func newPlantedRun(t *testing.T) *plantedRun {
-	u, err := serverurl.Parse("memory://" + t.Name())
+	u, err := serverurl.Parse("memory://" + rand.Text())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -175,7 +175,8 @@ func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Ha
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var failed atomic.Bool
-	meter := startStallMeter(r.ttl)
+	meter := startStallMeter()
+	defer meter.stop()
 	schedule(r.cases, w, func(c Case) {
 		if running.Err() != nil || runCase(running, c, r.harness(r.newScope())) || running.Err() != nil {
 			return
@@ -185,7 +186,7 @@ func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Ha
 			stop(fmt.Errorf("%s no longer works: %w", r.url, err))
 		}
 	})
-	if stalled := meter.stop(); failed.Load() && stalled > r.ttl/2 {
+	if stalled := meter.worst(r.ttl); failed.Load() && stalled > r.ttl/2 {
 		notes = append(notes, fmt.Sprintf("this process was stalled for %v within one TTL, so cases may have failed because its machine is overloaded",
 			stalled.Round(time.Millisecond)))
 	}

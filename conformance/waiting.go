@@ -104,7 +104,7 @@ func waiting() []Case {
 				err := e.untilHeld(300*time.Millisecond, func(ctx context.Context) error {
 					got, err := b.Lock(ctx, name)
 					if err == nil {
-						e.Fatal("two holders at once: Lock acquired a held lock")
+						e.Fatal(e.overlap(name, "Lock acquired a held lock"))
 					}
 					if got != nil {
 						e.Errorf("Lock returned a non-nil *Lock with the error %v", err)
@@ -325,26 +325,13 @@ func waiting() []Case {
 			Rule:  "A Client still works after it was idle for several TTLs.",
 			waits: true,
 			run: func(e *env) {
-				b := e.locker()
-				e.retryIfStalled(e.ttl/4, e.ttl, func(attempt string) error {
-					a, name := e.shortLocker(), e.name(attempt)
-					e.unlock(e.lock(a, name))
-					e.sleep(e.ttl*5/2, "the idle Client ends its sessions and subscriptions")
-					lk := e.lock(a, name)
-					rival, err := e.try(e.ctx, b, name)
-					if lost := lk.Err(); lost != nil {
-						return lost
-					}
-					if err == nil {
-						e.Fatalf("two holders at once: TryLock(%q) got the lock (token %d) that another Client holds", name, rival.Token())
-					}
-					e.wantErr("TryLock of a held lock", err, distlock.ErrHeld)
-					if err := lk.Unlock(); err != nil {
-						return err
-					}
-					e.unlock(e.take(b, name))
-					return nil
-				})
+				a, b, name := e.shortLocker(), e.locker(), e.name("x")
+				e.unlock(e.lock(a, name))
+				e.sleep(e.ttl*5/2, "the idle Client ends its sessions and subscriptions")
+				lk := e.lock(a, name)
+				e.refused(b, name)
+				e.unlock(lk)
+				e.unlock(e.take(b, name))
 			},
 		},
 		{
@@ -355,7 +342,7 @@ func waiting() []Case {
 				a, b, name := e.locker(), e.locker(), e.name("x")
 				lk := e.take(a, name)
 				p := e.wait(e.ctx, b, name)
-				e.h.(Restarter).Restart(e.TB)
+				e.h.(Restarter).Restart(e.trial)
 				p.mustWait("another Client holds the lock")
 				e.eventually("Unlock succeeds", func() bool { return lk.Unlock() == nil })
 				p.got()

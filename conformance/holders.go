@@ -1,0 +1,54 @@
+package conformance
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"example.com/distlock"
+)
+
+// A rival that gets a lock proves two holders only if the first one still has it. After a
+// stall, its lease may have expired. This file decides which it is.
+
+// A holder is a lock that the case has acquired.
+type holder struct {
+	lk    *distlock.Lock
+	until time.Time // its first ValidUntil
+}
+
+// acquired makes lk the holder of its name.
+func (e *env) acquired(lk *distlock.Lock) {
+	h := holder{lk, lk.ValidUntil()}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.holders[lk.Name()] = h
+}
+
+// mayHaveExpired returns nil if the holder of name certainly still has the lock. Holders that
+// the case has not recorded, such as those in other processes, must have the long TTL.
+func (e *env) mayHaveExpired(name string) error {
+	e.mu.Lock()
+	h, recorded := e.holders[name]
+	e.mu.Unlock()
+	if err := h.lk.Err(); recorded && !errors.Is(err, distlock.ErrReleased) {
+		if time.Now().Before(h.until) { // even if the backend has told it of a loss
+			return nil
+		}
+		return err
+	}
+	if age := time.Since(e.began); age > e.long*2/3 { // the rest may be its safety margin
+		return fmt.Errorf("the case has run for %v, with a TTL of %v", age.Round(time.Second), e.long)
+	}
+	return nil
+}
+
+// overlap returns the message for a rival that has just got the lock called name, which
+// should have a holder. name is empty if the caller does not know it.
+func (e *env) overlap(name, format string, args ...any) string {
+	what := fmt.Sprintf(format, args...)
+	if err := e.mayHaveExpired(name); err != nil {
+		return fmt.Sprintf("%s, but the holder's lease may have expired: %v", what, err)
+	}
+	return "two holders at once: " + what
+}

@@ -1,0 +1,25 @@
+package conformance_test
+
+import (
+	"strings"
+	"testing"
+
+	"example.com/distlock/driver"
+)
+
+// When a session ends, its holders learn of it one by one. Those that are late break no rule.
+func TestNeighborsMayLearnOfALossLate(t *testing.T) {
+	t.Parallel()
+	h := brokenDriver(sessions, func(d driver.Driver) driver.Driver { return uninformedNeighbors{d.(driver.SessionDriver)} })
+	runCase(t, "loss/shared-session-with-many-locks", h())
+}
+
+// uninformedNeighbors lets the neighbors of "second" find their loss at the next renewal.
+type uninformedNeighbors struct{ driver.SessionDriver }
+
+func (d uninformedNeighbors) NewLock(r driver.Request) driver.Lock {
+	if strings.Contains(r.Name, "/second/neighbor") {
+		r.Lost = nil
+	}
+	return d.SessionDriver.NewLock(r)
+}

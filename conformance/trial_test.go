@@ -1,0 +1,117 @@
+package conformance
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"example.com/distlock"
+)
+
+// fakeStall blocks the timer of the meters for longer than the case tolerates.
+func fakeStall(e *env) {
+	e.tolerate(5*time.Millisecond, 0)
+	stalls.mu.Lock()
+	defer stalls.mu.Unlock()
+	time.Sleep(10 * time.Millisecond)
+}
+
+func recordInMemory(t *testing.T, run func(*env)) (failed bool, log string) {
+	r := newPlantedRun(t)
+	return record(t.Context(), Case{Name: "planted/case", run: run}, r.harness(r.newScope()))
+}
+
+func TestTrials(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		run    func(e *env, trial int)
+		trials int
+		fails  bool
+	}{
+		{"failure without a stall", func(e *env, _ int) { e.tolerate(time.Hour, 0); e.Error("wrong") }, 1, true},
+		{"stall without a failure", func(e *env, _ int) { fakeStall(e) }, 1, false},
+		{"failure after a stall", func(e *env, trial int) {
+			if trial == 1 {
+				e.Cleanup(func() { e.Fatal("wrong at the end") })
+				fakeStall(e)
+				e.Fatal("wrong")
+				e.Error("two holders at once: Fatal has returned")
+			}
+		}, 2, false},
+		{"failure before a stall", func(e *env, _ int) {
+			e.tolerate(time.Hour, 0)
+			e.Error("wrong")
+			fakeStall(e)
+			e.Error("wrong again")
+		}, 1, true},
+		{"failure after each stall", func(e *env, _ int) { fakeStall(e); e.Error("wrong") }, maxTrials, true},
+		{"two holders in a spoiled trial", func(e *env, _ int) {
+			fakeStall(e)
+			e.Error("wrong")
+			e.refused(e.locker(), e.name("x"))
+		}, 1, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			trials := 0
+			failed, log := recordInMemory(t, func(e *env) { trials++; c.run(e, trials) })
+			if trials != c.trials || failed != c.fails {
+				t.Errorf("%d trials, failed: %v; want %d, %v\n%s", trials, failed, c.trials, c.fails, log)
+			}
+		})
+	}
+}
+
+func TestOverlapNeedsAHolder(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		hold    func(e *env, name string)
+		certain bool
+	}{
+		{"held", func(e *env, name string) {
+			e.began = e.began.Add(-time.Hour)
+			e.take(e.locker(), name)
+		}, true},
+		{"taken away before its time", func(e *env, name string) {
+			lk := e.take(e.locker(), name)
+			e.expire(name)
+			e.lost(lk)
+		}, true},
+		{"expired", func(e *env, name string) {
+			e.lost(e.lock(e.locker(), name, distlock.WithMaxHold(time.Millisecond)))
+		}, false},
+		{"unknown, within the TTL", func(*env, string) {}, true},
+		{"unknown, after the TTL", func(e *env, _ string) { e.began = e.began.Add(-e.long) }, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var message string
+			if failed, log := recordInMemory(t, func(e *env) {
+				c.hold(e, e.name("x"))
+				message = e.overlap(e.name("x"), "a rival got the lock")
+			}); failed {
+				t.Fatal(log)
+			}
+			if certain.MatchString(message) != c.certain {
+				t.Errorf("got %q, want a certain failure: %v", message, c.certain)
+			}
+		})
+	}
+}
+
+// A slowLocker has calls of TryLock that time out, and then one that finds a holder.
+type slowLocker struct {
+	distlock.Locker
+	timeouts int
+}
+
+func (l *slowLocker) TryLock(context.Context, string, ...distlock.LockOption) (*distlock.Lock, error) {
+	if l.timeouts--; l.timeouts >= 0 {
+		return nil, context.DeadlineExceeded
+	}
+	return nil, distlock.ErrHeld
+}
+
+func TestSlowServerBreaksNoRule(t *testing.T) {
+	if failed, log := recordInMemory(t, func(e *env) { e.refused(&slowLocker{timeouts: 20}, "x") }); failed {
+		t.Error(log)
+	}
+}
