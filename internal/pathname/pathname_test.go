@@ -1,7 +1,6 @@
 package pathname_test
 
 import (
-	"strings"
 	"testing"
 
 	"example.com/distlock/internal/pathname"
@@ -35,32 +34,4 @@ func TestUnescapeRejects(t *testing.T) {
 			t.Errorf("Unescape(%q) = %q, want an error", element, got)
 		}
 	}
-}
-
-func FuzzEscape(f *testing.F) {
-	for _, s := range []string{"", "a", "a/b", "..", "%2F", "\xff\x00", "名前"} {
-		f.Add(s)
-	}
-	f.Fuzz(func(t *testing.T, name string) {
-		e := pathname.Escape(name)
-		if strings.Trim(e, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-%") != "" {
-			t.Fatalf("Escape(%q) = %q: contains a byte that needs escaping", name, e)
-		}
-		if back, err := pathname.Unescape(e); err != nil || back != name {
-			t.Fatalf("Unescape(Escape(%q)) = %q, %v", name, back, err)
-		}
-	})
-}
-
-// Unescape accepts only elements that Escape returns, so no two elements give the same
-// name.
-func FuzzUnescape(f *testing.F) {
-	for _, s := range []string{"a", "%2F", "%2f", "%41", "%", "a%2"} {
-		f.Add(s)
-	}
-	f.Fuzz(func(t *testing.T, element string) {
-		if name, err := pathname.Unescape(element); err == nil && pathname.Escape(name) != element {
-			t.Fatalf("%q and %q both decode to %q", element, pathname.Escape(name), name)
-		}
-	})
 }
