@@ -99,8 +99,7 @@ func (m markNode) live() bool { return time.Now().Before(m.expires) }
 func (c *connection) markNodes(dir string) (marks []markNode, err error) {
 	nodes, err := c.children(dir)
 	for _, node := range nodes {
-		escaped, expires, isMark := parseMark(node)
-		if name, ok := pathname.Name(escaped); ok && isMark && c.session.backend.layout.marks(name) == dir {
+		if name, expires, ok := parseMark(node); ok && c.session.backend.layout.marks(name) == dir {
 			marks = append(marks, markNode{name, dir + "/" + node, expires})
 		}
 	}

@@ -50,7 +50,7 @@ func (l *lock) Marked(ctx context.Context) (done bool, err error) {
 		marks, err := c.children(l.session.backend.layout.marks(l.request.Name))
 		for _, m := range marks {
 			name, expires, ok := parseMark(m)
-			done = done || ok && name == pathname.Escape(l.request.Name) && time.Now().Before(expires)
+			done = done || ok && name == l.request.Name && time.Now().Before(expires)
 		}
 		return err
 	})
@@ -62,11 +62,13 @@ func markName(name string, expires time.Time) string {
 	return pathname.Escape(name) + "." + strconv.FormatInt(expires.UnixMilli(), 10)
 }
 
-// parseMark parses the name of a node. ok is false if it is not a mark.
-func parseMark(node string) (escaped string, expires time.Time, ok bool) {
+// parseMark parses the name of a node. ok is false if it is not a mark. Such nodes belong to other
+// programs and are ignored.
+func parseMark(node string) (name string, expires time.Time, ok bool) {
 	escaped, ms, _ := strings.Cut(node, ".")
-	n, err := strconv.ParseInt(ms, 10, 64)
-	return escaped, time.UnixMilli(n), err == nil
+	name, ok = pathname.Name(escaped)
+	n, err := strconv.ParseUint(ms, 10, 63)
+	return name, time.UnixMilli(int64(n)), ok && err == nil
 }
 
 // mark creates the node path if the node lock exists. Otherwise it returns ErrNotHeld.

@@ -42,6 +42,28 @@ func TestMarkDeletesExpiredMarks(t *testing.T) {
 	}
 }
 
+// Nodes of other programs may end with a number, too. They are neither obeyed nor deleted.
+func TestForeignNodesAreNoMarks(t *testing.T) {
+	t.Parallel()
+	addr := single(t)
+	s, c := newSession(t, testRoot(t), addr), admin(t, addr)
+	dir := s.backend.layout.marks("a")
+	foreign := []string{dir + "/my notes.1", dir + "/.1", dir + "/a.-1", dir + "/a.+9999999999999"}
+	createAll(t, c, append([]string{s.backend.layout.done(), dir}, foreign...)...)
+	l := mustAcquire(t, s, "a")
+	if done, err := l.Marked(soon(t)); done || err != nil {
+		t.Errorf("Marked: %v, %v", done, err)
+	}
+	if err := l.Mark(soon(t), time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range foreign {
+		if exists, _, err := c.Exists(path); !exists || err != nil {
+			t.Errorf("Mark has deleted %s (%v)", path, err)
+		}
+	}
+}
+
 // Many expired marks must not delay a new one: its caller would take it for a network error.
 func TestMarkDeletesFewMarks(t *testing.T) {
 	addr, tp := single(t), new(tap)
