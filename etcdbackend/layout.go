@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"hash/fnv"
+	"strconv"
 	"strings"
 	"time"
 
@@ -81,11 +82,13 @@ func markValue(at time.Time, metadata string, keep time.Duration, term uint64) s
 // parseMark parses the last line of a mark's value. ok is false if the mark has no such line.
 func parseMark(value []byte) (expires time.Time, term uint64, ok bool) {
 	line := value[max(bytes.LastIndexByte(value, '\n'), 0):]
-	var at string
-	if _, err := fmt.Sscanf(string(line), "\nexpires=%s term=%d", &at, &term); err != nil {
+	rest, ok := strings.CutPrefix(string(line), "\nexpires=")
+	at, digits, _ := strings.Cut(rest, " term=")
+	term, err := strconv.ParseUint(digits, 10, 64)
+	if !ok || err != nil {
 		return time.Time{}, 0, false
 	}
-	expires, err := time.Parse(time.RFC3339, at)
+	expires, err = time.Parse(time.RFC3339, at)
 	return expires, term, err == nil
 }
 
