@@ -1,0 +1,33 @@
+package redlockbackend
+
+import (
+	"testing"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/faultproxy"
+	"example.com/distlock/internal/outagetest"
+	"example.com/distlock/internal/testbed"
+)
+
+func TestServersRefuseConnections(t *testing.T) {
+	t.Parallel()
+	outagetest.Run(t, func(t *testing.T, opts ...distlock.Option) (*distlock.Client, []*faultproxy.Proxy, *distlock.Client) {
+		servers, prefix := testbed.RedisNodes(t, 3), testbed.Name(t)
+		connect := func(addrs []string, opts ...distlock.Option) *distlock.Client {
+			clients := newClients(addrs)
+			t.Cleanup(func() { closeAll(clients) })
+			c, err := New(clients, &Options{Prefix: prefix, NodeTimeout: patientTimeout}, opts...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c
+		}
+		var proxies []*faultproxy.Proxy
+		var through []string
+		for _, s := range servers {
+			p := s.Proxy(t)
+			proxies, through = append(proxies, p), append(through, p.Addr())
+		}
+		return connect(through, opts...), proxies, connect(addrs(servers))
+	})
+}
