@@ -420,7 +420,7 @@ func testServerClosesEveryConnection(t *testing.T) {
 // The clients' server is cut off from the leader. It still answers pings and reads, and
 // only the heartbeats remain without a reply. A client that knows no other server must
 // lose its lock before a rival gets it. A client that knows other servers must keep its
-// lock.
+// lock, and get the one that it waits for.
 func TestFollowerCutOffFromLeader(t *testing.T) {
 	t.Parallel()
 	// With this tick, the follower closes its clients' connections after 4 s. That is too
@@ -444,10 +444,19 @@ func TestFollowerCutOffFromLeader(t *testing.T) {
 	mobile := newTestBackend(t, &Options{Root: root}, append([]string{follower.Addr()}, rest...)...)
 	mobile.server.Store(0)
 	kept := lockOn(mobile, "b")
+	steady := newSession(t, root, rest...)
+	keepRenewing(t, steady)
+	awaited := mustAcquire(t, steady, "c")
+	roaming := newTestBackend(t, &Options{Root: root}, append([]string{follower.Addr()}, rest...)...)
+	roaming.server.Store(0)
+	waiter := mustEnqueue(t, mustOpen(t, roaming, longTTL), "c")
+	keepRenewing(t, waiter.session)
+	w := waiting(t, within(t, time.Minute), waiter)
 
 	heal := cluster.Cut(t, follower)
 	defer heal()
 	cut := time.Now()
+	mustRelease(t, awaited)
 	eventually(t, "the client that knows other servers turns to one of them", func() bool { return mobile.server.Load() > 0 })
 	// Without requestTimeout, the client would notice the fault only after 2/3 of the
 	// session timeout. The client library then misses the replies to its pings, which the
@@ -470,6 +479,7 @@ func TestFollowerCutOffFromLeader(t *testing.T) {
 	if next.Token() == 0 {
 		t.Error("no token")
 	}
+	mustFollow(t, receive(t, w), awaited.czxid)
 	time.Sleep(ttl) // until a session that is not renewed has ended
 	if err := kept.Err(); err != nil {
 		t.Errorf("the client that knows other servers has lost its lock: %v", err)
