@@ -361,3 +361,45 @@ func TestPredecessorFromLaggingMember(t *testing.T) {
 		t.Errorf("found %v and %v, want %s", l.predecessor, err, holder.key)
 	}
 }
+
+// The server compacts the revision at which a watch began, and the watch has to resume. The waiter
+// keeps its place, and learns of the release from a new watch.
+func TestCompactionWhileWaiting(t *testing.T) {
+	pollEvery(t, time.Hour)
+	r, p, px := proxied(t)
+	l := p.take("a")
+	w := r.queue("a")
+	waiting(t, w)
+	release(t, p.take("other"))
+	if _, err := p.cli.Compact(bounded(t), p.take("other").revision); err != nil {
+		t.Fatal(err)
+	}
+	r.tap.reset()
+	px.Reset()
+	eventually(t, soon, "the waiter reads the queue again", func() bool { return r.tap.counts()["Txn"] > 0 })
+	waiting(t, w)
+	release(t, l)
+	granted(t, w, soon)
+	release(t, w.lock)
+	p.take("a")
+}
+
+func TestReleaseWakesNoWaiterOfSimilarName(t *testing.T) {
+	pollEvery(t, time.Hour)
+	r := newRig(t)
+	p := r.peer()
+	l := r.take("job")
+	w := p.queue("job")
+	eventually(t, soon, "the waiter watches the holder", func() bool { return p.tap.counts()["send WatchRequest"] > 0 })
+	waiting(t, w)
+	p.tap.reset()
+	for _, name := range []string{"job1", "job/1", "jo"} {
+		release(t, r.take(name))
+	}
+	waiting(t, w)
+	if n := p.tap.counts()["Txn"]; n > 0 {
+		t.Errorf("the waiter has read its queue %d times", n)
+	}
+	release(t, l)
+	granted(t, w, soon)
+}
