@@ -98,7 +98,6 @@ func capabilities() []Case {
 			needs: all(not(sharedSession), expires),
 			waits: true,
 			run: func(e *env) {
-				e.tolerate(e.renewTTL()/4, e.renewTTL())
 				a := e.open(e.renewTTL(), nil)
 				var others []*distlock.Lock
 				first := e.lock(a, e.name("first"))

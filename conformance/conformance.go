@@ -64,7 +64,7 @@
 // A run takes 5 to 60 seconds, depending on the shortest TTL. RunURL uses longer TTLs and may take
 // a few minutes. The cases wait for events and compare the order of events instead of durations.
 // So they also pass on slow machines. If a case fails after this process was stalled for a good
-// part of the TTL, it runs again with the same Harness, up to five times in all. A case that has
+// part of its TTL, it runs again with the same Harness, up to five times in all. A case that has
 // found two holders, tokens out of order or a lost update never runs again.
 package conformance
 
@@ -338,6 +338,9 @@ func (c Case) runTrial(ctx context.Context, trial *trial, h Harness) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	e := newEnv(ctx, trial, h, c.Name)
+	if c.waits {
+		e.dependOn(e.ttl)
+	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -50,7 +50,7 @@ func newEnv(ctx context.Context, t *trial, h Harness, name string) *env {
 	if caps.MaxTTL > 0 {
 		e.ttl, e.long = min(e.ttl, caps.MaxTTL), min(e.long, caps.MaxTTL)
 	}
-	e.tolerate(e.ttl/4, e.ttl)
+	e.dependOn(e.long)
 	e.base = name + "/" + rand.Text()[:8]
 	return e
 }
@@ -126,6 +126,7 @@ func (e *env) revocable(ttl time.Duration) (l *distlock.Client, revoke func()) {
 
 func (e *env) openWith(newClient func(testing.TB, ...distlock.Option) *distlock.Client, ttl time.Duration, opts []distlock.Option) *distlock.Client {
 	e.Helper()
+	e.dependOn(ttl)
 	events := &eventCounter{counts: map[eventKey]int{}}
 	opts = append([]distlock.Option{distlock.WithTTL(ttl), distlock.WithObserver(events.observe), quiet}, opts...)
 	if os.Getenv("DISTLOCK_HANDOFF") == "1" {

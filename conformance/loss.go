@@ -42,7 +42,6 @@ func loss() []Case {
 			waits: true,
 			run: func(e *env) {
 				const n = 40
-				e.tolerate(e.renewTTL()/4, e.renewTTL())
 				a, b := e.open(e.renewTTL(), nil), e.locker()
 				var lks []*distlock.Lock
 				for i := range n {
@@ -415,7 +414,6 @@ func loss() []Case {
 			needs: all(expires, not(sharedSession)),
 			waits: true,
 			run: func(e *env) {
-				e.tolerate(e.renewTTL()/4, e.renewTTL())
 				a := e.open(e.renewTTL(), nil)
 				first, second := e.lock(a, e.name("first")), e.lock(a, e.name("second"))
 				e.expire(first.Name())
@@ -556,7 +554,6 @@ func (e *env) renewTTL() time.Duration { return max(e.ttl, 1500*time.Millisecond
 func (e *env) staysHeld(fn func(l distlock.Locker, name string) (*distlock.Lock, error)) {
 	e.Helper()
 	ttl := e.renewTTL()
-	e.tolerate(ttl/4, ttl)
 	a, b, name := e.open(ttl, nil), e.locker(), e.name("x")
 	lk, err := fn(a, name)
 	if err != nil {

@@ -19,34 +19,50 @@ var certain = regexp.MustCompile(`two holders at once|tokens out of order|lost u
 // A trial is one run of a case. If this process gets too little CPU time, locks with a
 // short TTL expire, and the case fails although the backend is right. So a failure after a
 // stall only spoils the trial, and the case runs again. Other failures reach the test.
+// Each repetition lets a rare fault escape, so only stalls that matter to the case count.
 type trial struct {
 	testing.TB
 	meter stallMeter
 	last  bool
 
-	mu              sync.Mutex
-	tolerance, span time.Duration
-	ended, spoiled  bool
+	mu      sync.Mutex
+	limits  []stallLimit
+	spoiled bool
 }
+
+type stallLimit struct{ tolerance, span time.Duration }
 
 // startTrial returns a trial, which the caller must end.
 func startTrial(t testing.TB, last bool) *trial {
 	return &trial{TB: t, meter: startStallMeter(), last: last}
 }
 
-// tolerate says that the case passes if the stalls within any period of length span are
-// not longer than tolerance in total.
+// tolerate says that the case may fail if the stalls within a period of length span are
+// longer than tolerance in total. The limits of earlier calls remain.
 func (t *trial) tolerate(tolerance, span time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.tolerance, t.span = tolerance, span
+	t.limits = append(t.limits, stallLimit{tolerance, span})
+}
+
+// dependOn says that the case needs locks with this TTL to last.
+func (t *trial) dependOn(ttl time.Duration) { t.tolerate(ttl/4, ttl) }
+
+// stalled returns the length of the stalls that exceed a limit, or 0. The mutex is held.
+func (t *trial) stalled() time.Duration {
+	for _, limit := range t.limits {
+		if d := t.meter.worst(limit.span); d > limit.tolerance {
+			return d
+		}
+	}
+	return 0
 }
 
 // end reports whether the case must run again.
 func (t *trial) end() (again bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.ended = true
+	t.limits = nil // it is too late for a new failure to spoil the trial
 	t.meter.stop()
 	return t.spoiled && !t.Failed()
 }
@@ -56,14 +72,11 @@ func (t *trial) report(message string) (counts bool) {
 	t.Helper()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var stalled time.Duration
-	if !t.ended {
-		stalled = t.meter.worst(t.span)
-	}
-	if stalled > t.tolerance {
+	stalled := t.stalled()
+	if stalled > 0 {
 		message += fmt.Sprintf(" (this process was stalled for %v)", stalled.Round(time.Millisecond))
 	}
-	if t.last || certain.MatchString(message) || stalled <= t.tolerance && !t.spoiled {
+	if t.last || certain.MatchString(message) || stalled == 0 && !t.spoiled {
 		t.TB.Error(message)
 		return true
 	}

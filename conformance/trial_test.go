@@ -8,9 +8,14 @@ import (
 	"example.com/distlock"
 )
 
-// fakeStall blocks the timer of the meters for longer than the case tolerates.
+// fakeStall stalls for longer than the case tolerates.
 func fakeStall(e *env) {
 	e.tolerate(5*time.Millisecond, 0)
+	blockMeters()
+}
+
+// blockMeters makes the meters see a stall.
+func blockMeters() {
 	stalls.mu.Lock()
 	defer stalls.mu.Unlock()
 	time.Sleep(10 * time.Millisecond)
@@ -28,7 +33,8 @@ func TestTrials(t *testing.T) {
 		trials int
 		fails  bool
 	}{
-		{"failure without a stall", func(e *env, _ int) { e.tolerate(time.Hour, 0); e.Error("wrong") }, 1, true},
+		{"failure without a stall", func(e *env, _ int) { e.Error("wrong") }, 1, true},
+		{"stall that is short for the TTL", func(e *env, _ int) { e.locker(); blockMeters(); e.Error("wrong") }, 1, true},
 		{"stall without a failure", func(e *env, _ int) { fakeStall(e) }, 1, false},
 		{"failure after a stall", func(e *env, trial int) {
 			if trial == 1 {
@@ -39,7 +45,6 @@ func TestTrials(t *testing.T) {
 			}
 		}, 2, false},
 		{"failure before a stall", func(e *env, _ int) {
-			e.tolerate(time.Hour, 0)
 			e.Error("wrong")
 			fakeStall(e)
 			e.Error("wrong again")

@@ -109,6 +109,7 @@ func ttl() []Case {
 			needs: all(lockTTL),
 			run: func(e *env) {
 				l, name := e.locker(), e.name("x")
+				e.dependOn(e.ttl)
 				e.unlock(e.take(l, name, distlock.WithTTL(e.ttl)))
 				lk := e.take(l, name)
 				if d := time.Until(lk.ValidUntil()); d <= e.ttl || d > e.long {
