@@ -275,6 +275,7 @@ func FuzzReply(f *testing.F) {
 				return failed(err) || got.id != 0 && int64(got.id) == grant.ID && got.TTL >= 30*time.Second && int64(got.TTL/time.Second) == grant.TTL
 			},
 		} {
+			b.latency.Store(int64(time.Hour)) // no request is sent twice, even on a busy machine
 			replies <- reply
 			if !isJustified(b.NewLock(driver.Request{Name: "job", Session: &session{b: b, lease: lease}}).(*lock)) {
 				t.Errorf("the reply does not show that %s", claim)
