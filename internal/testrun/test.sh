@@ -8,6 +8,9 @@ set -euo pipefail
 # lock is never flaky. The checks of locks print these texts. A test that passes must not.
 never='two holders at once|tokens out of order|lost update|DATA RACE|worker process crashed'
 
+# By default, a program with the race detector sleeps for a second at its end.
+export GORACE="atexit_sleep_ms=0 ${GORACE:-}"
+
 export PACKAGES=${1:?no packages} FLAGS=${*:2}
 dir=$(mktemp -d)
 trap 'rm -rf -- "$dir"' EXIT

@@ -19,39 +19,37 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// planted contains tests that fail in their first run and pass when they are repeated.
-var planted = map[string]struct {
-	fail func(t *testing.T)
-	want []string // beginnings of lines after the summary
-}{
-	"ordinary":    {func(t *testing.T) { t.Error("too slow") }, []string{"flaky: example.com/distlock/internal/testrun.TestPlanted"}},
-	"two holders": {broken("exclusion/counter"), []string{"red: two holders at once", "red: lost update"}},
-	"tokens":      {broken("fencing/tokens-grow"), []string{"red: tokens out of order"}},
-	"data race":   {race, []string{"red: DATA RACE"}},
-	"leak":        {func(*testing.T) { go func() { select {} }() }, []string{"red: a package failed outside of its tests"}},
-	"panic":       {func(*testing.T) { panic("planted") }, []string{"red: a package failed outside of its tests"}},
-	"exit":        {func(*testing.T) { os.Exit(1) }, []string{"red: a package failed outside of its tests"}},
-	"vanished": {
-		func(t *testing.T) { t.Run("x", func(t *testing.T) { t.Error("not run again") }) },
-		[]string{"red: example.com/distlock/internal/testrun.TestPlanted/x has not passed since it failed"},
-	},
+const (
+	plantedDir  = "./testdata/planted"
+	plantedTest = "example.com/distlock/internal/testrun/testdata/planted.TestPlanted"
+)
+
+// planted has the failures of the test in plantedDir, and the beginnings of the lines that must
+// follow the summary.
+var planted = map[string][]string{
+	"ordinary":            {"flaky: " + plantedTest},
+	"exclusion/counter":   {"red: two holders at once", "red: lost update"},
+	"fencing/tokens-grow": {"red: tokens out of order"},
+	"data race":           {"red: DATA RACE"},
+	"leak":                {"red: a package failed outside of its tests"},
+	"panic":               {"red: a package failed outside of its tests"},
+	"exit":                {"red: a package failed outside of its tests"},
+	"vanished":            {"red: " + plantedTest + "/x has not passed since it failed"},
 }
 
-// plantedEnv is an environment variable with the name of a planted failure and the path
-// of a marker. The first run creates the marker, so that later runs pass.
-const plantedEnv = "DISTLOCK_PLANTED_FAILURE"
-
-// TestPlanted does nothing by itself. The other tests run it through test.sh.
-func TestPlanted(t *testing.T) {
-	name, marker, ok := strings.Cut(os.Getenv(plantedEnv), ":")
-	if ok && os.Mkdir(marker, 0o700) == nil {
-		planted[name].fail(t)
+// TestBrokenLock does nothing by itself. The planted test starts it, to run a case of the
+// conformance suite on a backend without mutual exclusion.
+func TestBrokenLock(t *testing.T) {
+	for _, c := range conformance.Cases() {
+		if c.Name == os.Getenv("PLANTED_FAILURE") {
+			c.Run(t, separateStores{})
+		}
 	}
 }
 
 func TestRerun(t *testing.T) {
 	needGotestsum(t)
-	for name, p := range planted {
+	for name, lines := range planted {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			out, err := run(t, name, filepath.Join(t.TempDir(), "marker"))
@@ -59,7 +57,7 @@ func TestRerun(t *testing.T) {
 				t.Errorf("the run passed: %v, want %v", green, !green)
 			}
 			_, end, _ := strings.Cut(out, "\nDONE ")
-			for _, want := range p.want {
+			for _, want := range lines {
 				if !strings.Contains(end, "\n"+want) {
 					t.Errorf("no line after the summary starts with %q", want)
 				}
@@ -96,25 +94,19 @@ func needGotestsum(t *testing.T) {
 func run(t *testing.T, failure, marker string) (string, error) {
 	t.Helper()
 	const script = "./test.sh"
-	if _, err := os.Stat(script); err != nil { // makes go test's cache depend on the script
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(t.Context(), script, ".", "-race", "-run=^TestPlanted$")
-	// By default, a program with the race detector sleeps for a second at its end.
-	cmd.Env = append(os.Environ(), plantedEnv+"="+failure+":"+marker, "GORACE=atexit_sleep_ms=0")
-	out, err := cmd.CombinedOutput()
-	return string(out), err
-}
-
-// broken runs a case of the conformance suite on a backend without mutual exclusion.
-func broken(name string) func(*testing.T) {
-	return func(t *testing.T) {
-		for _, c := range conformance.Cases() {
-			if c.Name == name {
-				c.Run(t, separateStores{})
-			}
+	for _, file := range []string{script, plantedDir + "/planted_test.go"} {
+		if _, err := os.Stat(file); err != nil { // makes go test's cache depend on the file
+			t.Fatal(err)
 		}
 	}
+	suite, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), script, plantedDir, "-race", "-vet=off", "-run=^TestPlanted$")
+	cmd.Env = append(os.Environ(), "PLANTED_FAILURE="+failure, "PLANTED_MARKER="+marker, "PLANTED_SUITE="+suite)
+	out, err := cmd.CombinedOutput()
+	return string(out), err
 }
 
 // separateStores gives each client its own store, so that clients do not exclude each
@@ -136,11 +128,4 @@ func (separateStores) Capabilities() driver.Capabilities {
 		panic(err)
 	}
 	return d.Capabilities()
-}
-
-func race(*testing.T) {
-	n, done := 0, make(chan struct{})
-	go func() { n++; close(done) }()
-	n++
-	<-done
 }
