@@ -18,13 +18,19 @@ import (
 // distlock and the suite keep the rules of package driver.
 func TestMembackend(t *testing.T) {
 	t.Parallel()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	slots := make(chan struct{}, 4) // more than t.Parallel allows on a small machine, since the cases mostly wait
 	for name, b := range kinds {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			conformance.Run(t, func(t *testing.T) conformance.Harness {
-				return newMemory(b, memserver.Strict(func(violation string) {
-					t.Errorf("driver contract: %s", violation)
-				}))
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			t.Run(name, func(t *testing.T) {
+				conformance.Run(t, func(t *testing.T) conformance.Harness {
+					return newMemory(b, memserver.Strict(func(violation string) {
+						t.Errorf("driver contract: %s", violation)
+					}))
+				})
 			})
 		})
 	}

@@ -221,6 +221,7 @@ const faultEnv = "DISTLOCK_CONFORMANCE_FAULT"
 // TestPlantedFaults checks that the suite finds each planted fault. It runs each case in
 // a separate process, since the case must fail.
 func TestPlantedFaults(t *testing.T) {
+	t.Parallel()
 	areas := map[string]bool{}
 	for _, c := range conformance.Cases() {
 		areas[c.Area()] = true
