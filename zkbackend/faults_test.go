@@ -440,10 +440,6 @@ func TestFollowerCutOffFromLeader(t *testing.T) {
 		}
 		return l
 	}
-	held := lockOn(newTestBackend(t, &Options{Root: root}, follower.Addr()), "a")
-	mobile := newTestBackend(t, &Options{Root: root}, append([]string{follower.Addr()}, rest...)...)
-	mobile.server.Store(0)
-	kept := lockOn(mobile, "b")
 	steady := newSession(t, root, rest...)
 	keepRenewing(t, steady)
 	awaited := mustAcquire(t, steady, "c")
@@ -452,6 +448,12 @@ func TestFollowerCutOffFromLeader(t *testing.T) {
 	waiter := mustEnqueue(t, mustOpen(t, roaming, longTTL), "c")
 	keepRenewing(t, waiter.session)
 	w := waiting(t, within(t, time.Minute), waiter)
+	predecessorOf(t, waiter)
+
+	held := lockOn(newTestBackend(t, &Options{Root: root}, follower.Addr()), "a")
+	mobile := newTestBackend(t, &Options{Root: root}, append([]string{follower.Addr()}, rest...)...)
+	mobile.server.Store(0)
+	kept := lockOn(mobile, "b")
 
 	heal := cluster.Cut(t, follower)
 	defer heal()

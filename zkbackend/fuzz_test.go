@@ -76,7 +76,7 @@ func FuzzMarkName(f *testing.F) {
 // All clients find the contenders in order of arrival, in whichever order their servers list them.
 // counter has four bytes for the number of each contender, the oldest first.
 func FuzzQueueOrder(f *testing.F) {
-	for _, numbers := range append(endsOfCounter(), nil, []int32{0, 1, 7}, []int32{2, 2}) {
+	for _, numbers := range append(endsOfCounter(), nil, []int32{0, 1, 7}, []int32{2, 2}, []int32{math.MaxInt32 - 1, math.MinInt32}, []int32{math.MinInt32 + 1, math.MinInt32}) {
 		f.Add(int32s(numbers...), "lock-0000000000", uint64(1))
 	}
 	f.Fuzz(func(t *testing.T, counter []byte, foreign string, seed uint64) {
