@@ -17,7 +17,8 @@ export GOTESTSUM := $(BIN)/gotestsum-v1.13.0
 # run should take.
 TEST_TIMEOUT ?= 8m
 RACE_TEST = DISTLOCK_REQUIRE_SERVERS=1 GO=$(GO) $(CURDIR)/internal/testrun/test.sh
-RACE_FLAGS = -race -timeout $(TEST_TIMEOUT)
+# `make lint` runs go vet.
+RACE_FLAGS = -race -vet=off -timeout $(TEST_TIMEOUT)
 
 # How many packages `make test` tests at once. The tests mostly wait, so one for each core,
 # the default of go test, leaves a small machine half idle.
@@ -60,8 +61,8 @@ test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race 
 	@cd bench/peers && $(RACE_TEST) ./... $(RACE_FLAGS)
 
 .PHONY: test-backends
-test-backends: deps browser $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp selects tests; DISTLOCK_TESTBED=containers builds the images first)
-	@$(RACE_TEST) "$(SERVER_PACKAGES)" $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(RUN)')
+test-backends: deps browser $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp and PACKAGES select tests; DISTLOCK_TESTBED=containers builds the images first)
+	@$(RACE_TEST) "$(or $(PACKAGES),$(SERVER_PACKAGES))" $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(RUN)')
 
 ifeq ($(DISTLOCK_TESTBED),containers)
 test-backends: images
@@ -141,8 +142,8 @@ readme: provider ## Run the comparison, and write its figures into the README an
 	@$(GO) test ./bench -count=1 -run '^TestPublished$$' -publish "$(CURDIR)/bench-results/report.json"
 
 .PHONY: bench-smoke
-bench-smoke: provider cc ## Run a short benchmark with the race detector, to check that it works
-	@$(GO) run -race ./cmd/distlock bench -short -duration 150ms -warmup 1s
+bench-smoke: provider cc ## Run a short benchmark with the race detector, to check that it works (ARGS adds flags)
+	@$(GO) run -race ./cmd/distlock bench -short -duration 150ms -warmup 1s $(ARGS)
 
 .PHONY: demo
 demo: servers cc ## Show on real servers how locks work and fail (STORY=name chooses one story)
