@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -352,9 +353,10 @@ func TestRenewAllWithSilentShard(t *testing.T) {
 // silent, the locks on the other shards stay held.
 func TestSilentShardDoesNotLoseOtherLocks(t *testing.T) {
 	t.Parallel()
+	var wg sync.WaitGroup // the subtests only wait, so they share one place of -parallel
+	defer wg.Wait()
 	for _, enabled := range []bool{true, false} {
-		t.Run(fmt.Sprintf("ContextTimeoutEnabled=%t", enabled), func(t *testing.T) {
-			t.Parallel()
+		test := func(t *testing.T) {
 			k := newCluster(t)
 			c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: k.addrs, ContextTimeoutEnabled: enabled})
 			t.Cleanup(func() { _ = c.Close() })
@@ -387,6 +389,7 @@ func TestSilentShardDoesNotLoseOtherLocks(t *testing.T) {
 				t.Errorf("%d of %d locks on healthy shards are lost", lost, len(healthy))
 			}
 			k.do(1, "CLIENT", "UNPAUSE")
-		})
+		}
+		wg.Go(func() { t.Run(fmt.Sprintf("ContextTimeoutEnabled=%t", enabled), test) })
 	}
 }

@@ -21,12 +21,14 @@ import (
 )
 
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.Redis(t)) })
 }
 
 // TestConformanceAcrossRestarts runs the cases that restart the server. Each case has its
 // own server.
 func TestConformanceAcrossRestarts(t *testing.T) {
+	t.Parallel()
 	conformance.RunRestarts(t, capabilities, func(t *testing.T) conformance.Harness {
 		srv := testbed.Redis(t, testbed.Own())
 		return &restartHarness{newHarness(t, srv), srv}
@@ -142,6 +144,7 @@ type restartHarness struct {
 func (h *restartHarness) Restart(t testing.TB) { h.srv.Restart(t, true) }
 
 func TestConformanceOnCluster(t *testing.T) {
+	t.Parallel()
 	k := newCluster(t)
 	conformance.Run(t, func(t *testing.T) conformance.Harness {
 		return &clusterHarness{k, "c-" + rand.Text()}

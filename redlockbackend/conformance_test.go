@@ -48,12 +48,14 @@ func work(where string) {
 }
 
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.RedisNodes(t, 5)) })
 }
 
 // TestConformanceAcrossRestarts runs the cases that restart the servers. Each case has
 // separate servers.
 func TestConformanceAcrossRestarts(t *testing.T) {
+	t.Parallel()
 	conformance.RunRestarts(t, capabilities, func(t *testing.T) conformance.Harness {
 		return &restartHarness{newHarness(t, testbed.RedisNodes(t, 5, testbed.Own()))}
 	})
@@ -62,6 +64,7 @@ func TestConformanceAcrossRestarts(t *testing.T) {
 // TestConformanceWithDeadNodes runs some cases with two of five nodes dead: one refuses
 // connections, and the other does not answer.
 func TestConformanceWithDeadNodes(t *testing.T) {
+	t.Parallel()
 	for _, c := range conformance.Cases() {
 		switch c.Name {
 		case "once/one-run", "exclusion/counter", "exclusion/stale-unlock-is-harmless", "fencing/grows-over-end-of-lease", "fencing/tokens-grow-under-contention":

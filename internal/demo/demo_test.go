@@ -146,6 +146,8 @@ func TestSabotage(t *testing.T) {
 		shortLease   = func(su *setup) { su.TTL /= 2 }
 	)
 	p, takes := testPool(t, Config{}), allTakes()
+	tests := newSideBySide()
+	defer tests.Wait()
 	for _, c := range []struct {
 		id       string
 		sabotage func(*setup)
@@ -164,8 +166,7 @@ func TestSabotage(t *testing.T) {
 		{"failover: WAIT 1; the replica lags (Redis)", noWait, "no replica has"},
 		{"amnesia: The same, but the node is in quarantine (Redlock)", noQuarantine, "after B got the lock"},
 	} {
-		t.Run(c.id, func(t *testing.T) {
-			t.Parallel()
+		tests.run(t, c.id, func(t *testing.T) {
 			tk := takes[slices.IndexFunc(takes, func(tk take) bool { return tk.id() == c.id })]
 			if timeline, err := playTake(t, p, tk, c.sabotage); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got error %v, want one with %q\n%s", err, c.want, timeline)
