@@ -89,7 +89,7 @@ func (t *trial) report(message string) (counts bool) {
 func (t *trial) abort(message string) {
 	t.Helper()
 	if t.report(message) {
-		t.TB.FailNow()
+		t.FailNow()
 	}
 	runtime.Goexit()
 }
