@@ -721,3 +721,23 @@ func TestOpenSessionTimeoutIsNotReportedAsCanceled(t *testing.T) {
 		e.isNot(err, context.Canceled)
 	})
 }
+
+func TestFreeLockNeedsTimeForOneRoundTrip(t *testing.T) {
+	each(t, func(e *env) {
+		const roundTrip = 10 * time.Millisecond
+		l := e.locker("a")
+		for _, op := range []memserver.Op{memserver.Acquire, memserver.Enqueue} {
+			e.inject(memserver.Fault{Op: op, Times: -1, Kind: memserver.SlowReply, Delay: roundTrip})
+		}
+		for range 10 {
+			for _, lock := range []func(context.Context, string, ...distlock.LockOption) (*distlock.Lock, error){l.Lock, l.TryLock} {
+				ctx, cancel := context.WithTimeout(bg, roundTrip+1)
+				lk, err := lock(ctx, "n")
+				cancel()
+				e.is(err, nil)
+				e.unlock(lk)
+			}
+			e.unlock(e.lock(l, "n", distlock.WithWait(roundTrip+1)))
+		}
+	})
+}

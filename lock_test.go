@@ -303,6 +303,7 @@ func TestZeroLockIsNotHeld(t *testing.T) {
 		e := &env{T: t}
 		e.is(lk.Err(), distlock.ErrNotHeld)
 		e.is(lk.Unlock(), distlock.ErrNotHeld)
+		e.isNot(lk.Unlock(), distlock.ErrHeld)
 		e.is(lk.Renew(bg), distlock.ErrNotHeld)
 		e.is(context.Cause(lk.Context(bg)), distlock.ErrNotHeld)
 		if lk.Name() != "" || lk.Token() != 0 || !lk.ValidUntil().IsZero() {
