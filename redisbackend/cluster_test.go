@@ -125,6 +125,16 @@ func TestCluster(t *testing.T) {
 		}
 		wantNotification(t, released[i], "from the shard of "+l.Name)
 	}
+
+	// Braces in a name must not move any key or channel of its lock to another slot.
+	for _, name := range []string{"{tag}", "a{}b", "a{b", "}{"} {
+		holder, next := d.acquire(request(name)), waiter.join(request(name), fresh)
+		_, stop := waiter.mustSubscribe(name)
+		defer stop()
+		d.release(holder)
+		eventually(t, "the release has granted "+name, func() bool { _, ok := next.Granted(); return ok })
+		waiter.release(next)
+	}
 }
 
 // TestClusterPermissions is like TestAdvisedPermissionsSuffice, but for a Cluster.

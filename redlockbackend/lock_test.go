@@ -3,6 +3,7 @@ package redlockbackend
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -354,9 +355,14 @@ func TestForeignData(t *testing.T) {
 	if len(q.Failed) != 3 || q.Failed[0].Index != 0 {
 		t.Errorf("failed nodes: %v", q.Failed)
 	}
-	for i := range 3 {
-		if n := r.raw[i].Exists(t.Context(), r.layout.Lock(name)).Val(); n != 1 {
-			t.Errorf("the data on node %d is gone", i)
+	if !strings.Contains(err.Error(), r.layout.Lock(name)) {
+		t.Errorf("error %q does not name the key", err)
+	}
+	for i, node := range r.raw[:3] {
+		key := r.layout.Lock(name)
+		data := node.Get(t.Context(), key).Val() + node.LIndex(t.Context(), key, 0).Val()
+		if data != "data" || node.PTTL(t.Context(), key).Val() != -1 {
+			t.Errorf("the data on node %d was changed", i)
 		}
 	}
 }

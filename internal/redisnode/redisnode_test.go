@@ -285,3 +285,29 @@ func TestTombstoneLifetime(t *testing.T) {
 		}
 	}
 }
+
+// A hook of go-redis may wrap the server's errors.
+func TestWrappedNoScript(t *testing.T) {
+	c := client(t)
+	c.AddHook(wrapErrors{})
+	if r := echo(t).Run(t.Context(), c, []string{"k"}, "a", "b"); r.Err != nil || fmt.Sprint(r.Value) != "[k a b]" {
+		t.Errorf("Run: %+v", r)
+	}
+}
+
+type wrapErrors struct{}
+
+func (wrapErrors) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (wrapErrors) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+func (wrapErrors) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		if err := next(ctx, cmd); err != nil {
+			return fmt.Errorf("traced: %w", err)
+		}
+		return nil
+	}
+}

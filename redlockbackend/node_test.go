@@ -1,0 +1,170 @@
+package redlockbackend
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/testbed"
+)
+
+// Renew and Release of a former holder send one script to each node, so nothing can come between the
+// comparison of the owner and the change.
+func TestFormerHolderChangesNothing(t *testing.T) {
+	t.Parallel()
+	r, ctx := openNodes(t, 2), t.Context()
+	former := r.mustAcquireOnAll("n")
+	r.deleteKey(0, "n")
+	r.deleteKey(1, "n")
+	req := request("n")
+	req.TTL = ttl * 2 / 3
+	began := time.Now()
+	r.peer().mustAcquire(req)
+
+	sent := make(commandLog, 100)
+	r.nodes[0].c.AddHook(sent)
+	for what, call := range map[string]func(context.Context) error{"Renew": former.Renew, "Release": former.Release} {
+		if err := call(ctx); !errors.Is(err, driver.ErrNotHeld) {
+			t.Errorf("%s: %v, want ErrNotHeld", what, err)
+		}
+		r.requests.Wait()
+		if got := sent.take(); got != "evalsha" && got != "evalsha eval" {
+			t.Errorf("%s has sent %q, want one script", what, got)
+		}
+		for i, node := range r.raw {
+			left := node.PTTL(ctx, r.layout.Lock("n")).Val()
+			if left > req.TTL || left < req.TTL-time.Since(began)-2*time.Millisecond {
+				t.Errorf("after %s, the next holder's key on node %d expires in %v, want %v", what, i+1, left, req.TTL)
+			}
+		}
+		if n := r.countNodes("n", req.Owner); n != 2 {
+			t.Errorf("after %s, the next holder has %d nodes", what, n)
+		}
+	}
+}
+
+// A commandLog is a hook that receives the names of all commands.
+type commandLog chan string
+
+func (l commandLog) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (l commandLog) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		l <- cmd.Name()
+		return next(ctx, cmd)
+	}
+}
+
+func (l commandLog) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		for _, cmd := range cmds {
+			l <- cmd.Name()
+		}
+		return next(ctx, cmds)
+	}
+}
+
+func (l commandLog) take() string {
+	var names []string
+	for len(l) > 0 {
+		names = append(names, <-l)
+	}
+	return strings.Join(names, " ")
+}
+
+// The test is not parallel, since it flushes the scripts of shared servers.
+func TestScriptFlush(t *testing.T) {
+	r := openNodes(t, 2)
+	r.warmUp()
+	flush := func() {
+		t.Helper()
+		for _, node := range r.raw {
+			if err := node.ScriptFlush(t.Context()).Err(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	for range 2 {
+		flush()
+		l := r.lock(request("n"))
+		if _, err := l.Acquire(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		flush()
+		if err := l.Renew(t.Context()); err != nil {
+			t.Error(err)
+		}
+		flush()
+		r.mustRelease(l)
+	}
+}
+
+func TestRenewalAfterBrokenConnections(t *testing.T) {
+	t.Parallel()
+	r, ps := openProxied(t, 2, nil, readTimeout(ttl))
+	g := r.mustAcquireOnAll("n")
+	for _, p := range ps {
+		p.FailReplies(1)
+	}
+	wantQuorum(t, g.Renew(t.Context()), false)
+	if err := g.Renew(t.Context()); err != nil {
+		t.Errorf("the next renewal: %v", err)
+	}
+}
+
+// A node that has become a replica neither grants nor refuses.
+func TestReplicaHasNoVote(t *testing.T) {
+	t.Parallel()
+	s := testbed.RedisNodes(t, 3, testbed.Own())
+	r, ctx := open(t, s, addrs(s), nil, noRetries), t.Context()
+	g := r.mustAcquireOnAll("n")
+	primary := s[2].Proxy(t)
+	primary.Refuse()
+	demote := func(i int) {
+		t.Helper()
+		host, port, _ := net.SplitHostPort(primary.Addr())
+		if err := r.raw[i].Do(ctx, "REPLICAOF", host, port).Err(); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	demote(0)
+	if err := g.Renew(ctx); err != nil {
+		t.Errorf("renewal with one replica: %v", err)
+	}
+	r.mustRelease(r.mustAcquire(request("other")))
+
+	demote(1)
+	_, err := r.lock(request("free")).Acquire(ctx)
+	for what, err := range map[string]error{"Acquire": err, "Renew": g.Renew(ctx)} {
+		if q := wantQuorum(t, err, false); q.Agreed > 1 || q.Held != 0 || !strings.Contains(err.Error(), "READONLY") {
+			t.Errorf("%s with two replicas: %v", what, err)
+		}
+	}
+}
+
+// No call waits until go-redis has given up on a node that refuses connections.
+func TestRetriesOfDeadNodeDelayNothing(t *testing.T) {
+	t.Parallel()
+	s := testbed.RedisNodes(t, 3)
+	dead := s[0].Proxy(t)
+	dead.Refuse()
+	r := open(t, s, []string{dead.Addr(), s[1].Addr(), s[2].Addr()}, nil, func(o *redis.Options) {
+		o.MinRetryBackoff, o.MaxRetryBackoff = time.Hour, time.Hour
+	})
+	// If each round waited for the node once, the rounds would take 50 s.
+	ctx, cancel := context.WithTimeout(t.Context(), 20*patientTimeout)
+	defer cancel()
+	for range 50 {
+		g := r.mustAcquire(request("n"))
+		if err := errors.Join(g.Renew(ctx), g.Release(ctx)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
