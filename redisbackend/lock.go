@@ -163,7 +163,7 @@ func parseAcquire(r redisnode.Reply) (number uint64, ahead int64, err error) {
 			ahead, ok3 = list[3].(int64)
 		}
 		if ok1 && ok2 && ok3 {
-			return 0, ahead, &driver.HeldError{Remaining: time.Duration(left) * time.Millisecond, Metadata: metadata}
+			return 0, ahead, &driver.HeldError{Remaining: redisnode.TimeLeft(left), Metadata: metadata}
 		}
 	}
 	return 0, -1, cmp.Or(r.Err, redisnode.Unexpected(r.Value))

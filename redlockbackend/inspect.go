@@ -26,7 +26,7 @@ func (d *redlockDriver) Remove(ctx context.Context, name string, number uint64) 
 	}
 	owner, text, _ := strings.Cut(v.Owner, ".")
 	try, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
+	if err != nil || owner == "" {
 		return redisnode.Conflict(d.layout.Lock(name))
 	}
 	l := d.NewLock(driver.Request{Name: name, Owner: owner, TTL: v.TTL}).(*lock)

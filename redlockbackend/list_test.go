@@ -61,7 +61,7 @@ func TestListOutlivesANode(t *testing.T) {
 	for i := range 600 { // more than one page
 		names = append(names, fmt.Sprint(i))
 	}
-	value := redisnode.Value{Owner: "owner.1", Number: 7}.String()
+	value := redisnode.Value{Owner: "owner.1", Number: 7, Since: time.Now()}.String()
 	for _, c := range r.raw {
 		p := c.Pipeline()
 		for _, name := range names {

@@ -3,7 +3,6 @@ package redlockbackend
 import (
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"time"
 
 	"example.com/distlock/driver"
@@ -33,7 +32,7 @@ func parseVote(reply any) (vote, error) {
 	v.verdict, _ = f[0].(string)
 	text, _ := f[1].(string)
 	var err error
-	v.counter, err = strconv.ParseUint(text, 10, 64)
+	v.counter, err = redisnode.ParseNumber(text)
 	switch v.verdict {
 	case "conflict":
 		if text != "" {
@@ -49,7 +48,7 @@ func parseVote(reply any) (vote, error) {
 			holder, ok2 := f[3].(string)
 			metadata, ok3 := f[4].(string)
 			if ok1 && ok2 && ok3 {
-				v.holder, v.metadata, v.left = holder, metadata, time.Duration(left+1)*time.Millisecond
+				v.holder, v.metadata, v.left = holder, metadata, redisnode.TimeLeft(left)+time.Millisecond
 				if left < 0 { // the key has no expiry
 					v.left = maxTTL
 				}

@@ -64,8 +64,10 @@ func (s *Server) String() string { return s.addr }
 
 // Replicas returns the number of connected replicas.
 func (s *Server) Replicas() (n int, known bool) {
-	n, err := strconv.Atoi(s.info["connected_slaves"])
-	return n, err == nil
+	if n, err := strconv.Atoi(s.info["connected_slaves"]); err == nil && n >= 0 {
+		return n, true
+	}
+	return 0, false
 }
 
 // NeededReplicas returns the number of replicas without which the server refuses writes. INFO has its

@@ -121,17 +121,22 @@ func (v Value) String() string {
 }
 
 // ParseValue decodes the content of a lock key. It returns an error if the key contains
-// foreign data.
+// foreign data. It accepts nothing that the scripts refuse.
 func ParseValue(s string) (Value, error) {
 	f := strings.SplitN(s, " ", 6)
-	if len(f) != 6 || f[0] != valueTag || f[1] == "" {
-		return Value{}, errors.New("not a lock value")
+	if len(f) != 6 || f[0] != valueTag || f[1] == "" || strings.ContainsAny(f[1], "\t\n\v\f\r") {
+		return Value{}, errNoValue
 	}
-	n, err1 := strconv.ParseUint(f[2], 10, 64)
-	since, err2 := strconv.ParseInt(f[3], 10, 64)
-	ttl, err3 := strconv.ParseInt(f[4], 10, 64)
-	if err := errors.Join(err1, err2, err3); err != nil {
-		return Value{}, fmt.Errorf("not a lock value: %w", err)
+	n, err1 := ParseNumber(f[2])
+	since, err2 := strconv.ParseUint(f[3], 10, 63)
+	ttl, err3 := strconv.ParseUint(f[4], 10, 43) // more would overflow a Duration
+	if err1 != nil || err2 != nil || err3 != nil {
+		return Value{}, errNoValue
 	}
-	return Value{f[1], n, time.UnixMilli(since), time.Duration(ttl) * time.Millisecond, f[5]}, nil
+	return Value{f[1], n, time.UnixMilli(int64(since)), time.Duration(ttl) * time.Millisecond, f[5]}, nil
 }
+
+var errNoValue = errors.New("not a lock value")
+
+// ParseNumber decodes the number of a lock, which must fit into a fencing token.
+func ParseNumber(s string) (uint64, error) { return strconv.ParseUint(s, 10, 58) }

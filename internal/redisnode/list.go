@@ -110,7 +110,7 @@ func (r Reply) item() (Item, error) {
 	var item Item
 	if v, err := ParseValue(text); err == nil {
 		if item.Value = v; ms >= 0 {
-			item.Expires = time.Now().Add(time.Duration(ms) * time.Millisecond)
+			item.Expires = time.Now().Add(TimeLeft(ms))
 		}
 	}
 	return item, nil

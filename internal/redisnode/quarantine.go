@@ -78,7 +78,7 @@ func ParseQuarantine(reply []any) *QuarantineError {
 	if !ok1 || !ok2 {
 		return nil
 	}
-	return &QuarantineError{Left: time.Duration(left) * time.Millisecond, Began: began == 1}
+	return &QuarantineError{Left: TimeLeft(left), Began: began == 1}
 }
 
 // A Runner makes calls, and returns their replies in the same order.

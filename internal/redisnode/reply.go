@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -48,6 +49,13 @@ func (r Reply) Count() (int, error) {
 		return int(n), nil
 	}
 	return 0, Unexpected(r.Value)
+}
+
+// TimeLeft returns the duration for the milliseconds in a reply. It is between 0 and a century, so
+// that sums cannot overflow: Redis accepts much longer expiries than a Duration can hold.
+func TimeLeft(ms int64) time.Duration {
+	const century = 100 * 365 * 24 * time.Hour
+	return time.Duration(min(max(ms, 0), century.Milliseconds())) * time.Millisecond
 }
 
 // ReplyTo returns the reply to cmd. If go-redis has repeated a pipeline and then failed, cmd has
