@@ -37,7 +37,7 @@ func (t *Token) UnmarshalBinary(text []byte) error { return t.UnmarshalText(text
 func (t *Token) UnmarshalText(text []byte) error {
 	n, err := strconv.ParseUint(string(text), 10, 64)
 	if err != nil {
-		return invalid("Token", "must be a decimal number below 2^64, got %q", text)
+		return invalid("Token", "must be a decimal number below 2^64, got %.40q", text)
 	}
 	*t = Token(n)
 	return nil

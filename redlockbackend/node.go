@@ -122,7 +122,7 @@ func (d *redlockDriver) check(ctx context.Context, n *node) error {
 	defer d.mu.Unlock()
 	for _, o := range d.nodes {
 		if other := o.runID.Load(); o != n && other != nil && *other == id && id != "" {
-			return &driver.PermanentError{Err: fmt.Errorf("%w, but %s has the same run_id, %s", errSameServer, o.name, id)}
+			return &driver.PermanentError{Err: fmt.Errorf("%w, but %s has the same run_id, %.40s", errSameServer, o.name, id)}
 		}
 	}
 	n.runID.Store(&id)

@@ -40,7 +40,7 @@ func parsePrimaryInfo(ctx context.Context, c redis.Cmdable, l Layout, text strin
 	field, err := parseInfo(text)
 	if field["role"] == "slave" {
 		c.Del(ctx, l.probe()) // go-redis gives up a connection to a replica only after a refused write
-		return nil, fmt.Errorf("the server is a replica of %s:%s: locks need the primary", field["master_host"], field["master_port"])
+		return nil, fmt.Errorf("the server is a replica of %.255s:%.10s: locks need the primary", field["master_host"], field["master_port"])
 	}
 	return field, err
 }
@@ -79,7 +79,7 @@ func (field info) checkVersion() error {
 	var major, minor int
 	known, _ := fmt.Sscanf(field["redis_version"], "%d.%d", &major, &minor)
 	if known == 2 && (major < 6 || major == 6 && minor < 2) {
-		return permanent("the server is Redis %s: 6.2 or newer is needed", field["redis_version"])
+		return permanent("the server is Redis %.40s: 6.2 or newer is needed", field["redis_version"])
 	}
 	return nil
 }

@@ -116,7 +116,7 @@ func (l Layout) try(ctx context.Context, c redis.UniversalClient, keys []string,
 
 // advise classifies an error of Probe, and says what to do if the server refuses a command.
 func (l Layout) advise(err error, cluster bool, more []string) error {
-	switch {
+	switch err = withoutArgs(err); {
 	case says(err, forbiddenTexts):
 		return permanent("%w; locks need a user with the ACL rules %s", err, l.Rules(cluster, more...))
 	case says(err, []string{"unknown command 'sentinel'", "unknown command `sentinel`"}):
@@ -124,7 +124,7 @@ func (l Layout) advise(err error, cluster bool, more []string) error {
 	case says(err, []string{"cluster support disabled"}):
 		return errNoCluster
 	case says(err, disabledTexts):
-		return permanent("%w; locks need this command, but the server or its provider has disabled it: enable it, or use another server", withoutArgs(err))
+		return permanent("%w; locks need this command, but the server or its provider has disabled it: enable it, or use another server", err)
 	}
 	return Classify(err)
 }
