@@ -22,13 +22,14 @@ local function milliseconds()
 end
 
 -- remaining returns the milliseconds until a place expires, and those since its last poll.
+-- A place with which no lock could be granted has expired.
 local function remaining(place)
-  local seen, life = string.match(place or '', '^(%d+) (%d+) ')
-  if not seen then
+  local seen, life, ttl = string.match(place or '', '^(%d+) (%d+) %d+ %S+ ([1-9]%d*) ')
+  if not seen or #ttl > 12 then
     return 0
   end
   local age = (now() - seen) / 1000
-  return math.ceil(life - age), age
+  return math.ceil(math.min(life, 3000) - age), age
 end
 
 -- leave removes a waiter.
@@ -56,8 +57,8 @@ end
 -- foreign data. The number is the server's time in units of 10 µs, or the last number + 1 if
 -- that is larger. A counter alone would start again after a loss of data.
 local function grant(owner, ttl, metadata)
-  local last = tonumber(redis.call('GET', clock) or 0)
-  if not last or last < 0 or last >= 2 ^ 53 then
+  local last = tonumber(string.match(redis.call('GET', clock) or '0', '^%d+$'))
+  if not last or last >= 2 ^ 53 then
     return nil
   end
   local number, since = string.sub(now(), 1, -2), string.sub(now(), 1, -4)

@@ -24,8 +24,8 @@
 --
 -- The expiry of the lock does not change.
 local number = tonumber(ARGV[3])
-local counter = tonumber(redis.call('GET', KEYS[2]) or 0)
-if not counter or counter < 0 or counter >= 2 ^ 53 then
+local counter = tonumber(string.match(redis.call('GET', KEYS[2]) or '0', '^%d+$'))
+if not counter or counter >= 2 ^ 53 then
   return {'conflict', KEYS[2]}
 end
 local me, accepted, rest = string.match(redis.call('GET', KEYS[1]) or '', '^dl1 (%S+) (%d+) (.*)$')

@@ -39,8 +39,8 @@
 local owner, try, ttl = ARGV[1], tonumber(ARGV[2]), tonumber(ARGV[4])
 local number = tonumber(ARGV[3])
 
-local counter = tonumber(redis.call('GET', KEYS[2]) or 0)
-if not counter or counter < 0 or counter >= 2 ^ 53 then
+local counter = tonumber(string.match(redis.call('GET', KEYS[2]) or '0', '^%d+$'))
+if not counter or counter >= 2 ^ 53 then
   return {'conflict', KEYS[2]}
 end
 local time = redis.call('TIME')

@@ -27,7 +27,8 @@ local time = redis.call('TIME')
 local since = string.format('%.0f', tonumber(time[1]) * 1000 + math.floor(tonumber(time[2]) / 1000))
 local record = {'dl1', me, ARGV[3], since, ARGV[5], ARGV[6]}
 redis.call('SET', KEYS[1], table.concat(record, ' '), 'PX', ARGV[4])
-if tonumber(redis.call('GET', KEYS[2]) or 0) < tonumber(ARGV[3]) then
+local counter = tonumber(string.match(redis.call('GET', KEYS[2]) or '0', '^%d+$'))
+if counter and counter < tonumber(ARGV[3]) then
   redis.call('SET', KEYS[2], ARGV[3])
 end
 return 1

@@ -25,7 +25,7 @@ local function quarantine(record, length, now, begin, id)
     end
     id = string.sub(info, at + 1, at + 40)
   end
-  local since = id == recorded and tonumber(string.sub(seen, 42))
+  local since = id == recorded and tonumber(string.match(seen, '^ (%d+)$', 41))
   if since and since <= now then
     return math.max(since + length - now, 0)
   end
