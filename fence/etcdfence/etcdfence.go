@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -65,23 +66,31 @@ func (f Fence) Claim(ctx context.Context, kv clientv3.KV, name string, token dis
 
 // raise stores ours unless key has a later claim. It returns the claim that stands.
 func raise(ctx context.Context, kv clientv3.KV, key string, ours claim.Claim) (claim.Claim, error) {
-	// A comparison with the value of a missing key is false.
+	// A comparison with the value of a missing key is false. A value below all claims is foreign data.
+	put := clientv3.OpTxn(
+		[]clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "<", claim.Claim{}.String())},
+		[]clientv3.Op{clientv3.OpGet(key)},
+		[]clientv3.Op{clientv3.OpPut(key, ours.String())})
 	resp, err := kv.Txn(ctx).
 		If(clientv3.Compare(clientv3.Value(key), ">", ours.String())).
 		Then(clientv3.OpGet(key)).
-		Else(clientv3.OpPut(key, ours.String())).
+		Else(put).
 		Commit()
 	if err != nil {
 		return claim.Claim{}, err
 	}
-	if resp == nil || len(resp.Responses) != 1 {
+	txn := (*pb.TxnResponse)(resp)
+	if len(txn.GetResponses()) == 1 && !txn.Succeeded {
+		txn = txn.Responses[0].GetResponseTxn()
+	}
+	if len(txn.GetResponses()) != 1 {
 		return claim.Claim{}, claim.ErrNotStored
 	}
-	op := resp.Responses[0]
-	if !resp.Succeeded && op.GetResponsePut() != nil {
+	op := txn.Responses[0]
+	if !resp.Succeeded && !txn.Succeeded && op.GetResponsePut() != nil {
 		return ours, nil
 	}
-	if found := op.GetResponseRange().GetKvs(); resp.Succeeded && len(found) == 1 {
+	if found := op.GetResponseRange().GetKvs(); txn.Succeeded && len(found) == 1 {
 		latest, err := claim.Parse(string(found[0].GetValue()))
 		if err != nil || latest.After(ours) {
 			return latest, err

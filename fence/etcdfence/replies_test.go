@@ -41,6 +41,7 @@ func TestSpoiledReplies(t *testing.T) {
 	s := newStore(t, connect(t))
 	f := etcdfence.Fence{Prefix: s.prefix, Generation: fencetest.Ours.Generation}
 	var fault string
+	var nested bool // spoil the inner transaction, if it has run
 	c := connect(t, grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, send grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		switch fault {
 		case "not sent":
@@ -54,12 +55,16 @@ func TestSpoiledReplies(t *testing.T) {
 		if fault == "reply lost" {
 			return fencetest.ErrInjected
 		}
-		spoilers[fault](reply.(*pb.TxnResponse))
+		txn := reply.(*pb.TxnResponse)
+		if inner := txn.Responses[0].GetResponseTxn(); nested && inner != nil {
+			txn = inner
+		}
+		spoilers[fault](txn)
 		return nil
 	}))
 	faults := append(slices.Sorted(maps.Keys(spoilers)), "not sent", "refused", "reply lost", "none")
 	fencetest.SpoiledReplies(t, s, func(t *rapid.T, name string) (bool, error) {
-		fault = rapid.SampledFrom(faults).Draw(t, "fault")
+		fault, nested = rapid.SampledFrom(faults).Draw(t, "fault"), rapid.Bool().Draw(t, "nested")
 		_, err := f.Claim(t.Context(), c, name, fencetest.Ours.Token)
 		return fault != "none", err
 	})

@@ -1,7 +1,9 @@
 -- Raises the claim KEYS[1] to ARGV[1], unless it is higher. Claims have a fixed width, so
 -- that they can be compared as text. As Lua numbers, large tokens would lose digits.
+-- Foreign data stays, and the client reports it.
+local claim = '^' .. string.rep('%d', 10) .. '%-' .. string.rep('%d', 19) .. '$'
 local latest = redis.call('GET', KEYS[1])
-if not latest or latest < ARGV[1] then
+if not latest or string.find(latest, claim) and latest < ARGV[1] then
 	redis.call('SET', KEYS[1], ARGV[1])
 end
 return 1

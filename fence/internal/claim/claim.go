@@ -47,7 +47,8 @@ func (c Claim) String() string { return fmt.Sprintf(format, c.Generation, uint64
 // Parse reads what String wrote.
 func Parse(text string) (Claim, error) {
 	var c Claim
-	if _, err := fmt.Sscanf(text, "%d-%d", &c.Generation, (*uint64)(&c.Token)); err != nil || c.String() != text {
+	_, err := fmt.Sscanf(text, "%10d-%19d", &c.Generation, (*uint64)(&c.Token))
+	if err != nil || c.String() != text {
 		return Claim{}, fmt.Errorf("stored value %.40q is no claim", text)
 	}
 	return c, nil
