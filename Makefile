@@ -128,6 +128,20 @@ test-images: ## Check that images are built if they cannot be pulled (needs a co
 	@internal/testbed/install-deps.sh debootstrap
 	@$(GO) test -tags install -count=1 -timeout 30m -run '^TestImagesFromNothing' ./internal/testbed
 
+# How long each fuzz target runs. `make test` runs only their seeds.
+FUZZTIME ?= 10s
+
+.PHONY: fuzz
+fuzz: provider ## Run each fuzz target for FUZZTIME (RUN=regexp selects targets)
+	@failed=; for file in $$($(GO) list -f '{{$$d := .Dir}}{{range .TestGoFiles}}{{$$d}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$$d}}/{{.}} {{end}}' ./... | sed 's|$(CURDIR)/|./|g'); do \
+		for target in $$(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\)(.*/\1/p' $$file | grep -E '$(or $(RUN),.)'); do \
+			echo "== $${file%/*} $$target"; ran=1; \
+			DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $${file%/*} -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) $(ARGS) || failed+=" $${file%/*}:$$target"; \
+		done; \
+	done; \
+	if [[ -z $$ran ]]; then echo "no fuzz target found"; exit 1; fi; \
+	if [[ -n $$failed ]]; then echo "red:$$failed"; exit 1; fi
+
 .PHONY: compat
 compat: provider cc $(APIDIFF) ## Check that programs and stored data of the last release keep working
 	@APIDIFF=$(APIDIFF) DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $(RACE_FLAGS) -tags compat -count=1 ./internal/compat

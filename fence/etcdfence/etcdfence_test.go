@@ -30,7 +30,7 @@ func TestFence(t *testing.T) {
 	fencetest.Run(t, locks, func(t *testing.T) fencetest.Store { return newStore(t, server) })
 }
 
-func connect(t *testing.T, opts ...grpc.DialOption) *clientv3.Client {
+func connect(t testing.TB, opts ...grpc.DialOption) *clientv3.Client {
 	c, err := clientv3.New(clientv3.Config{Endpoints: testbed.Etcd(t, 1).Addrs(), Logger: zap.NewNop(), DialOptions: opts})
 	must(t, err)
 	t.Cleanup(func() { c.Close() })
@@ -134,7 +134,7 @@ func TestForeignValue(t *testing.T) {
 	}
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

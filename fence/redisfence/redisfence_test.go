@@ -43,7 +43,7 @@ func TestDocumentedRules(t *testing.T) {
 	}
 }
 
-func connect(t *testing.T) *redis.Client {
+func connect(t testing.TB) *redis.Client {
 	c := redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()})
 	t.Cleanup(func() { c.Close() })
 	return c
@@ -187,7 +187,7 @@ func TestForeignValue(t *testing.T) {
 	}
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
