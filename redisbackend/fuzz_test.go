@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -212,7 +213,7 @@ func FuzzSentinelReplica(f *testing.F) {
 	f.Add("s_down,slave", "100", "5000")
 	f.Add("slave", "0", "9223372036855")
 	f.Add(replytest.Long, "", "-1")
-	replies := make(chan string, 1)
+	var replicas atomic.Pointer[string]
 	sentinel := newFakeServer(f, func(args []string) string {
 		switch strings.ToLower(args[min(1, len(args)-1)]) {
 		case "sentinels":
@@ -220,7 +221,7 @@ func FuzzSentinelReplica(f *testing.F) {
 		case "get-master-addr-by-name":
 			return "*2\r\n" + bulk("127.0.0.1") + bulk("1")
 		case "replicas":
-			return <-replies
+			return *replicas.Load()
 		}
 		return "+OK\r\n"
 	})
@@ -229,7 +230,7 @@ func FuzzSentinelReplica(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, flags, priority, downAfter string) {
-		replies <- "*1\r\n*6\r\n" + bulk("flags") + bulk(flags) + bulk("slave-priority") + bulk(priority) + bulk("down-after-milliseconds") + bulk(downAfter)
+		replicas.Store(new("*1\r\n*6\r\n" + bulk("flags") + bulk(flags) + bulk("slave-priority") + bulk(priority) + bulk("down-after-milliseconds") + bulk(downAfter)))
 		v, err := (&redisDriver{sentinels: u}).askSentinel(t.Context(), sentinel.addr(), "primary")
 		if replytest.WantShort(t, err); err != nil {
 			if !errors.Is(err, redisnode.ErrUnexpected) {

@@ -45,7 +45,7 @@ func FuzzReplies(f *testing.F) {
 	f.Add(int64(0), table+" ENGINE=InnoDB", "n", uint32(2), uint64(32))
 	f.Add(int64(0), table+" ENGINE=InnoDB", "N", uint32(1), uint64(64))
 	f.Add(int64(0), table, "n", uint32(0), uint64(96))
-	f.Add(int64(1), table+" ENGINE=MyISAM COMMENT='ENGINE=InnoDB'", "n", uint32(1), uint64(64))
+	f.Add(int64(1), "COMMENT='ENGINE=InnoDB'", "n", uint32(1), uint64(64))
 	f.Add(int64(2), long, long, uint32(0), uint64(0))
 	f.Fuzz(func(t *testing.T, changed int64, definition, name string, generation uint32, token uint64) {
 		ours, errStale := claim.Claim{Generation: 1, Token: 64}, errors.New("stale")
