@@ -203,7 +203,7 @@ fmt: ## Format the Go files
 
 .PHONY: clean
 clean: ## Remove the tools, results and caches in this directory
-	rm -rf .cache bin bench-results
+	rm -rf .cache bin bench-results torture-results
 
 $(GOLANGCI_LINT):
 	$(call install,github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0,$@)

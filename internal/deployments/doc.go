@@ -5,4 +5,6 @@
 // A deployment is a row of the table in rows_test.go. Each row must pass the conformance suite,
 // and keep its locks through each of its failovers. The rows of etcd and ZooKeeper have three members
 // with the servers' default timing.
+//
+// `make torture` runs package torture on the rows. The files torture*_test.go have the faults of their servers.
 package deployments
