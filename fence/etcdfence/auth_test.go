@@ -34,11 +34,12 @@ func TestPermission(t *testing.T) {
 	}
 	check(anybody.AuthEnable(ctx))
 	root := login("root", "pw")
-	grant := func(prefix string) {
-		check(root.RoleGrantPermission(ctx, "app", prefix, clientv3.GetPrefixRangeEnd(prefix), clientv3.PermissionType(clientv3.PermReadWrite)))
+	grant := func(prefix string, access clientv3.PermissionType) {
+		check(root.RoleGrantPermission(ctx, "app", prefix, clientv3.GetPrefixRangeEnd(prefix), access))
 	}
+	const read, readWrite = clientv3.PermissionType(clientv3.PermRead), clientv3.PermissionType(clientv3.PermReadWrite)
 
-	grant("distlock/")
+	grant("distlock/", readWrite)
 	var f etcdfence.Fence
 	_, err := f.Claim(ctx, login("app", "pw"), "n", 2)
 	const advice = `readwrite permission for the prefix "distlock-fence/"`
@@ -46,7 +47,13 @@ func TestPermission(t *testing.T) {
 		t.Errorf("got %v, want ErrPermissionDenied with %q", err, advice)
 	}
 
-	grant("distlock-fence/")
+	// etcd 3.5.13 and 3.6.5 check no permissions in nested transactions.
+	grant("distlock-fence/", read)
+	if _, err := f.Claim(ctx, login("app", "pw"), "n", 2); !errors.Is(err, rpctypes.ErrPermissionDenied) {
+		t.Errorf("the claim of a user who may only read returned %v, want ErrPermissionDenied", err)
+	}
+
+	grant("distlock-fence/", readWrite)
 	app := login("app", "pw")
 	stands, err := f.Claim(ctx, app, "n", 2)
 	must(t, err)

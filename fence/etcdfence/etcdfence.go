@@ -66,31 +66,33 @@ func (f Fence) Claim(ctx context.Context, kv clientv3.KV, name string, token dis
 
 // raise stores ours unless key has a later claim. It returns the claim that stands.
 func raise(ctx context.Context, kv clientv3.KV, key string, ours claim.Claim) (claim.Claim, error) {
-	// A comparison with the value of a missing key is false. A value below all claims is foreign data.
-	put := clientv3.OpTxn(
-		[]clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "<", claim.Claim{}.String())},
-		[]clientv3.Op{clientv3.OpGet(key)},
-		[]clientv3.Op{clientv3.OpPut(key, ours.String())})
-	resp, err := kv.Txn(ctx).
-		If(clientv3.Compare(clientv3.Value(key), ">", ours.String())).
-		Then(clientv3.OpGet(key)).
-		Else(put).
-		Commit()
+	// A value outside the range from the lowest claim to ours is a later claim or foreign data.
+	lowest, put := claim.Claim{}.String(), clientv3.OpPut(key, ours.String())
+	replace := clientv3.OpTxn(
+		[]clientv3.Cmp{
+			clientv3.Compare(clientv3.Value(key), ">", lowest),
+			clientv3.Compare(clientv3.Value(key), "<", ours.String()+"\x00"), // at most ours
+		},
+		[]clientv3.Op{put},
+		[]clientv3.Op{clientv3.OpGet(key)})
+	// A comparison with the value of a missing key is false. One put must not be nested: etcd 3.5.13
+	// and 3.6.5 overlook nested puts when they check permissions and their quota.
+	resp, err := kv.Txn(ctx).If(clientv3.Compare(clientv3.Value(key), "!=", lowest)).Then(replace).Else(put).Commit()
 	if err != nil {
 		return claim.Claim{}, err
 	}
 	txn := (*pb.TxnResponse)(resp)
-	if len(txn.GetResponses()) == 1 && !txn.Succeeded {
+	if len(txn.GetResponses()) == 1 && txn.Succeeded {
 		txn = txn.Responses[0].GetResponseTxn()
 	}
 	if len(txn.GetResponses()) != 1 {
 		return claim.Claim{}, claim.ErrNotStored
 	}
-	op := txn.Responses[0]
-	if !resp.Succeeded && !txn.Succeeded && op.GetResponsePut() != nil {
+	op, stored := txn.Responses[0], !resp.Succeeded || txn.Succeeded
+	if stored && op.GetResponsePut() != nil {
 		return ours, nil
 	}
-	if found := op.GetResponseRange().GetKvs(); txn.Succeeded && len(found) == 1 {
+	if found := op.GetResponseRange().GetKvs(); !stored && len(found) == 1 {
 		latest, err := claim.Parse(string(found[0].GetValue()))
 		if err != nil || latest.After(ours) {
 			return latest, err

@@ -17,7 +17,7 @@ import (
 func FuzzStored(f *testing.F, matches bool, try func(t *testing.T, stored string) (now string, err error)) {
 	ours := Ours.String()
 	for _, seed := range []string{
-		Earlier.String(), ours, Later.String(), claim.Claim{Generation: math.MaxUint32, Token: math.MaxInt64}.String(),
+		claim.Claim{}.String(), Earlier.String(), ours, Later.String(), claim.Claim{Generation: math.MaxUint32, Token: math.MaxInt64}.String(),
 		"", "0", "-1", "x", `"json"`, ours[:20], ours + "0", "0000000001-10000000000000000000", strings.Repeat("9", 5000),
 	} {
 		f.Add(seed)
