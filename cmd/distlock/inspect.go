@@ -62,5 +62,5 @@ type lockJSON struct {
 }
 
 func lockToJSON(name string, info distlock.Info) lockJSON {
-	return lockJSON{name, info.Held, info.Metadata, info.Requested.UTC(), info.Token, info.Waiters}
+	return lockJSON{name, info.Held, info.Metadata, jsonTime(info.Requested), info.Token, info.Waiters}
 }

@@ -52,7 +52,7 @@ func runList(ctx context.Context, env env, args []string) error {
 		return listing[distlock.Mark, markJSON]{
 			name:   func(m distlock.Mark) string { return m.Name },
 			shrink: func(m *distlock.Mark) { m.Metadata = unique.Make(m.Metadata).Value() },
-			json:   func(m distlock.Mark) markJSON { return markJSON{m.Name, m.Metadata, m.Expires.UTC()} },
+			json:   markToJSON,
 			titles: []string{"NAME", "EXPIRES", "DONE BY"},
 			row: func(m distlock.Mark) []string {
 				return []string{cell(m.Name), relative(m.Expires, now), cell(m.Metadata)}
@@ -83,6 +83,8 @@ type markJSON struct {
 	DoneBy  string    `json:"done_by"`
 	Expires time.Time `json:"expires,omitzero"`
 }
+
+func markToJSON(m distlock.Mark) markJSON { return markJSON{m.Name, m.Metadata, jsonTime(m.Expires)} }
 
 // A listing says how to print locks or marks.
 type listing[T distlock.Entry | distlock.Mark, J lockJSON | markJSON] struct {

@@ -57,6 +57,15 @@ func encodeJSON[T any](v T) ([]byte, error) {
 	return line, err
 }
 
+// jsonTime returns t in UTC, or the zero time if RFC 3339 cannot express it. Other programs can store
+// such times on a server.
+func jsonTime(t time.Time) time.Time {
+	if t = t.UTC(); t.Year() < 0 || t.Year() > 9999 {
+		return time.Time{}
+	}
+	return t
+}
+
 func writeJSON[T any](w io.Writer, v T) error {
 	line, err := encodeJSON(v)
 	if err == nil {
