@@ -428,22 +428,26 @@ func (p *pending) got() *distlock.Lock {
 	return p.lk
 }
 
-// failed waits until the call has failed, and returns the error.
+// failed waits until the call for a held lock has failed, and returns the error.
 func (p *pending) failed() error {
 	p.e.Helper()
 	p.e.await(p.done, "Lock(%q) to return", p.name)
 	if p.err == nil {
-		p.e.Fatalf("Lock(%q) acquired the lock (token %d), want an error", p.name, p.lk.Token())
+		p.e.Fatal(p.e.overlap(p.name, "Lock(%q) acquired the lock (token %d), want an error", p.name, p.lk.Token()))
 	}
 	return p.err
 }
 
-// mustWait checks that the call is still waiting.
+// mustWait checks that the call for a held lock is still waiting.
 func (p *pending) mustWait(why string) {
 	p.e.Helper()
-	if isClosed(p.done) {
-		p.e.Fatalf("Lock(%q) returned (%v), but it must wait: %s", p.name, p.err, why)
+	if !isClosed(p.done) {
+		return
 	}
+	if p.err == nil {
+		p.e.Fatal(p.e.overlap(p.name, "Lock(%q) acquired the lock, but it must wait: %s", p.name, why))
+	}
+	p.e.Fatalf("Lock(%q) returned (%v), but it must wait: %s", p.name, p.err, why)
 }
 
 func isClosed(ch <-chan struct{}) bool {

@@ -463,7 +463,9 @@ func loss() []Case {
 				e.lock(b, name)
 				state := p.send("state", name, 0) // the process reads this request when it resumes
 				p.resume()
-				if a := state.answer(); !a.Lost {
+				if a := state.answer(); a.Err == "" {
+					e.Error("two holders at once: a rival got the lock during the pause, but the process still holds it")
+				} else if !a.Lost {
 					e.Errorf("after the pause the process reports %+v, want a lost lock", a)
 				}
 				if a := p.send("unlock", name, 0).answer(); !a.Lost {

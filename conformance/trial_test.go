@@ -21,6 +21,17 @@ func blockMeters() {
 	time.Sleep(10 * time.Millisecond)
 }
 
+// secondHolder stalls, and returns a call that has got a lock before the deadline of its holder.
+func secondHolder(e *env) *pending {
+	name := e.name("x")
+	e.take(e.locker(), name)
+	p := e.wait(e.ctx, e.locker(), name)
+	e.expire(name)
+	e.await(p.done, "the waiter to get the lock")
+	fakeStall(e)
+	return p
+}
+
 func recordInMemory(t *testing.T, run func(*env)) (failed bool, log string) {
 	r := newPlantedRun(t)
 	return record(t.Context(), Case{Name: "planted/case", run: run}, r.harness(r.newScope()))
@@ -50,6 +61,8 @@ func TestTrials(t *testing.T) {
 			e.Error("wrong again")
 		}, 1, true},
 		{"failure after each stall", func(e *env, _ int) { fakeStall(e); e.Error("wrong") }, maxTrials, true},
+		{"a waiter gets a held lock after a stall", func(e *env, _ int) { secondHolder(e).mustWait("it is held") }, 1, true},
+		{"a waiter that should fail gets a held lock after a stall", func(e *env, _ int) { _ = secondHolder(e).failed() }, 1, true},
 		{"two holders in a spoiled trial", func(e *env, _ int) {
 			fakeStall(e)
 			e.Error("wrong")

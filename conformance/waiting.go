@@ -293,7 +293,9 @@ func waiting() []Case {
 				heal := e.partition(b)
 				e.sleep(e.ttl, "the outage lasts longer than the waiter's TTL")
 				e.unlock(lk)
-				p.mustWait("its Client is cut off")
+				if isClosed(p.done) {
+					e.Fatalf("Lock(%q) returned (%v) while its Client was cut off", name, p.err)
+				}
 				heal()
 				p.got()
 			},
