@@ -41,8 +41,9 @@ func (d etcdDeployment) repair(t testing.TB) {
 	ctx := t.Context()
 	deleted, err := d.root.Delete(ctx, "filler")
 	must(t, err)
-	_, err = d.root.Compact(ctx, deleted.Header.Revision, clientv3.WithCompactPhysical())
-	must(t, err)
+	if _, err = d.root.Compact(ctx, deleted.Header.Revision, clientv3.WithCompactPhysical()); !errors.Is(err, rpctypes.ErrCompacted) {
+		must(t, err) // the torture test may have compacted meanwhile
+	}
 	for _, addr := range d.cluster.Addrs() {
 		// Compact waits only for the member that it has asked.
 		eventually(t, addr+" has space again", func() bool {

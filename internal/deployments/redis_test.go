@@ -34,8 +34,17 @@ var redisLimits = limits{firstCall: 2 * time.Second, hotPause: 5 * time.Second, 
 // appUser is the user of clients in a deployment with ACLs or other permissions.
 var appUser = user{"app", "app-password"}
 
-// ownPasswords are further passwords of appUser on Redis, so that a test can lock out single clients.
+// ownPasswords are further passwords of a user on Redis, so that a test can lock out single clients.
 var ownPasswords = []string{"first", "second", "third", "fourth"}
+
+func ownPasswordRules(except []string) (rules []string) {
+	for _, password := range ownPasswords {
+		if !slices.Contains(except, password) {
+			rules = append(rules, ">"+password)
+		}
+	}
+	return rules
+}
 
 type user struct{ name, password string }
 
@@ -46,9 +55,7 @@ func (s redisSetup) serverOptions(t testing.TB, more []testbed.Option) []testbed
 	}
 	if s.acl != "" {
 		rules := slices.Concat(redistest.DocumentedRules(t, s.acl), redistest.DocumentedRules(t, "list"))
-		for _, password := range ownPasswords {
-			rules = append(rules, ">"+password)
-		}
+		rules = append(rules, ownPasswordRules(nil)...)
 		// The password keeps a client from falling back to the default user.
 		opts = append(opts, testbed.RedisPassword("admin-password"), testbed.RedisUser(appUser.name, appUser.password, rules...))
 	}

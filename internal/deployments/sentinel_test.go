@@ -27,6 +27,7 @@ func sentinel(setup redisSetup) func(*testing.T, ...testbed.Option) deployment {
 			for _, s := range set.Sentinels() {
 				rules := append([]string{"on", ">" + login.password}, redistest.DocumentedRules(t, "sentinel")...)
 				must(t, admin(t, s).ACLSetUser(t.Context(), login.name, rules...).Err())
+				must(t, admin(t, s).Do(t.Context(), "SENTINEL", "FLUSHCONFIG").Err()) // for a restart
 			}
 		}
 		d := setup.deploy(set.Servers(), func(o *redis.UniversalOptions) redis.UniversalClient {

@@ -82,8 +82,8 @@ func TestTorture(t *testing.T) {
 				o := torture.Options{Name: r.name, Seed: seed, Duration: *tortureTime / time.Duration(len(rows))}
 				o.Dir = filepath.Join(*tortureResults, fmt.Sprint(r.name, "-seed-", seed))
 				passed := t.Run(r.name, func(t *testing.T) {
-					// Other servers than ZooKeeper ignore the option.
-					torture.Run(t, r.start(t, agedDirectories(seed)).(tortured).target(t), o, &report)
+					// Servers ignore the options for other backends.
+					torture.Run(t, r.start(t, agedDirectories(seed), unrestrictedUser()).(tortured).target(t), o, &report)
 				})
 				fmt.Printf("torture: %s has %s\n", r.name, map[bool]string{true: "passed", false: "FAILED"}[passed])
 			}

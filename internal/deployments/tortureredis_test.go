@@ -3,6 +3,7 @@
 package deployments
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -37,54 +38,69 @@ func (d redisDeployment) lostWrites() torture.Promises {
 
 func (d redisDeployment) newTarget(t *testing.T, faults ...torture.Fault) torture.Target {
 	faults = append(faults,
+		torture.Fault{Kind: "password changed", Lane: "credentials", Cause: d.changePassword},
 		torture.Fault{Kind: "scripts flushed", Lane: "settings", Cause: func(s *torture.Step) {
 			d.onAll(s, func(ctx context.Context, c *redis.Client) error { return c.ScriptFlush(ctx).Err() })
 		}},
 		torture.Fault{Kind: "memory full", Lane: "settings", Cause: func(s *torture.Step) {
 			d.onAll(s, func(ctx context.Context, c *redis.Client) error { return c.ConfigSet(ctx, "maxmemory", "1").Err() })
 			s.Wait()
-			d.onAll(s, func(ctx context.Context, c *redis.Client) error { return c.ConfigSet(ctx, "maxmemory", "0").Err() })
+			d.restore(s, func(ctx context.Context, c *redis.Client) error { return c.ConfigSet(ctx, "maxmemory", "0").Err() })
 		}})
 	target := torture.Target{
 		URL: d.url(t), Servers: addrs(slices.Concat(d.servers, d.sentinels)), TTL: tortureTTL,
 		Faults: faults, Recovery: d.quarantine(), Leftovers: d.leftovers,
 	}
-	if d.user != (user{}) {
-		target.Faults = append(target.Faults, torture.Fault{Kind: "password changed", Lane: "credentials", Cause: d.changePassword})
-		for _, password := range ownPasswords[:torture.Workers] {
-			target.OwnURLs = append(target.OwnURLs, d.address.url(t, user{d.user.name, password}, d.servers[0]))
-		}
+	for _, password := range ownPasswords[:torture.Workers] {
+		target.OwnURLs = append(target.OwnURLs, d.address.url(t, user{d.workerUser(), password}, d.servers[0]))
 	}
 	return target
 }
 
+// unrestrictedUser adds the user of the workers for deployments without ACL rules.
+func unrestrictedUser() testbed.Option {
+	return testbed.RedisUser("worker", appUser.password, append(ownPasswordRules(nil), "allkeys", "allchannels", "allcommands")...)
+}
+
+func (d redisDeployment) workerUser() string { return cmp.Or(d.user.name, "worker") }
+
 // changePassword locks out some workers. It also ends the connections, which would stay logged in.
 func (d redisDeployment) changePassword(s *torture.Step) {
-	s.Voids(torture.Retries)
-	allowAllBut := func(refused []string) {
-		rules := []string{"resetpass", ">" + d.user.password}
-		for _, password := range ownPasswords {
-			if !slices.Contains(refused, password) {
-				rules = append(rules, ">"+password)
-			}
+	allowAllBut := func(refused []string) redisCommand {
+		rules := append([]string{"resetpass", ">" + appUser.password}, ownPasswordRules(refused)...)
+		return func(ctx context.Context, c *redis.Client) error {
+			return c.ACLSetUser(ctx, d.workerUser(), rules...).Err()
 		}
-		d.onAll(s, func(ctx context.Context, c *redis.Client) error {
-			return c.ACLSetUser(ctx, d.user.name, rules...).Err()
-		})
 	}
 	refused := torture.Some(s.Rand, ownPasswords)
 	s.Describe("of the workers %v", refused)
-	allowAllBut(refused)
+	s.Voids(torture.Retries)
+	for _, password := range refused {
+		s.Only(slices.Index(ownPasswords, password))
+	}
+	d.onAll(s, allowAllBut(refused))
 	d.onAll(s, func(ctx context.Context, c *redis.Client) error {
-		return c.ClientKillByFilter(ctx, "USER", d.user.name).Err()
+		return c.ClientKillByFilter(ctx, "USER", d.workerUser()).Err()
 	})
 	s.Wait()
-	allowAllBut(nil)
+	d.restore(s, allowAllBut(nil))
+}
+
+type redisCommand func(context.Context, *redis.Client) error
+
+// restore is onAll for a command that undoes a setting. Sentinel may have saved that to the servers' files.
+func (d redisDeployment) restore(s *torture.Step, command redisCommand) {
+	d.onAll(s, func(ctx context.Context, c *redis.Client) error {
+		if err := command(ctx, c); err != nil || d.sentinels == nil {
+			return err
+		}
+		return c.ConfigRewrite(ctx).Err()
+	})
 }
 
 // onAll runs a command on each server with data, as soon as that is up. It waits for a frozen server,
 // since a command that it had given up could take effect after the next one.
-func (d redisDeployment) onAll(s *torture.Step, command func(context.Context, *redis.Client) error) {
+func (d redisDeployment) onAll(s *torture.Step, command redisCommand) {
 	errs := make([]error, len(d.servers))
 	var wg sync.WaitGroup
 	for i, server := range d.servers {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -36,9 +37,18 @@ func (d redisDeployment) replicaFaults(set replicated, primary func(t testing.TB
 		{Kind: "primary frozen", Lane: "servers", Cause: func(s *torture.Step) {
 			key := hotKey(s)
 			old := primary(s.T, key)
-			freezeServers("", "", func(*torture.Step) []*testbed.Server { return []*testbed.Server{old} }).Cause(s)
-			if set.Heal(s.T); primary(s.T, key) != old {
-				s.Voids(d.staleWrites())
+			s.Describe("%s", old.Addr())
+			began := time.Now()
+			old.Pause(s.T)
+			s.Wait()
+			old.Resume(s.T)
+			frozen := time.Since(began)
+			switch set.Heal(s.T); {
+			case primary(s.T, key) == old:
+			case frozen+tortureTTL <= detectionTime+d.quarantine(): // its last leases end within the quarantine
+				s.Voids(d.lostWrites())
+			default:
+				s.Voids(staleWrites)
 			}
 		}},
 		{Kind: "replica killed", Lane: "servers", Cause: func(s *torture.Step) {
@@ -49,13 +59,11 @@ func (d redisDeployment) replicaFaults(set replicated, primary func(t testing.TB
 	}
 }
 
-// staleWrites returns the promises that end if a former primary still answers.
-func (d redisDeployment) staleWrites() torture.Promises {
-	if d.quarantine() > 0 {
-		return d.lostWrites()
-	}
-	return d.lostWrites() | torture.Tokens
-}
+// staleWrites are the promises that end if a former primary still answers.
+const staleWrites = torture.Data | torture.Exclusion | torture.Tokens
+
+// detectionTime is the testbed's default. No promotion comes sooner.
+const detectionTime = 2 * time.Second
 
 func (d redisDeployment) withRole(t testing.TB, role string) []*testbed.Server {
 	return slices.DeleteFunc(slices.Clone(d.servers), func(s *testbed.Server) bool {
@@ -68,7 +76,7 @@ func (d redisDeployment) withRole(t testing.TB, role string) []*testbed.Server {
 func (d sentinelDeployment) target(t *testing.T) torture.Target {
 	return d.newTarget(t, append(d.replicaFaults(d.set, func(t testing.TB, _ string) *testbed.Server { return d.set.Primary(t) }),
 		torture.Fault{Kind: "SENTINEL FAILOVER", Lane: "servers", Cause: func(s *torture.Step) {
-			s.Voids(d.staleWrites())
+			s.Voids(staleWrites)
 			old := d.set.Primary(s.T)
 			s.Describe("from %s", old.Addr())
 			d.set.Failover(s.T)
@@ -100,7 +108,8 @@ func (d clusterDeployment) moveSlot(s *torture.Step) {
 	target := torture.Pick(s.Rand, slices.DeleteFunc(d.withRole(t, "master"), func(p *testbed.Server) bool { return p == source }))
 	s.Describe("of %s, from %s to %s", name, source.Addr(), target.Addr())
 	from, to := admin(t, source), admin(t, target)
-	slot := from.ClusterKeySlot(ctx, d.key("", name)).Val()
+	slot, err := from.ClusterKeySlot(ctx, d.key("", name)).Result()
+	must(t, err)
 	must(t, to.Do(ctx, "CLUSTER", "SETSLOT", slot, "IMPORTING", from.ClusterMyID(ctx).Val()).Err())
 	must(t, from.Do(ctx, "CLUSTER", "SETSLOT", slot, "MIGRATING", to.ClusterMyID(ctx).Val()).Err())
 

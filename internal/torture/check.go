@@ -58,7 +58,7 @@ func (h *history) check(ttl time.Duration) []finding {
 		}
 	}
 	for _, r := range h.refusals {
-		c.report(r.At, gaveUp, c.voided(Retries, r.Called, r.At), "%s by %s: %s", r.Name, r.Worker, r.Err)
+		c.refusal(r)
 	}
 	slices.SortFunc(c.findings, func(a, b finding) int { return cmp.Compare(a.at, b.at) })
 	return c.findings
@@ -69,14 +69,28 @@ func (c *checker) report(at instant, kind string, cause *fault, format string, a
 }
 
 // voided returns a fault that has suspended a promise at some time between from and until, or nil.
-// A fault has effects for one more TTL, since a holder may not learn of it before its deadline.
 func (c *checker) voided(p Promises, from, until instant) *fault {
 	for _, f := range c.faults {
-		if f.Voids&p != 0 && f.From <= until && from <= f.Until.add(c.ttl) {
+		if c.voids(f, p, from, until) {
 			return f
 		}
 	}
 	return nil
+}
+
+// voids gives a fault one more TTL, since a holder may not learn of it before its deadline.
+func (c *checker) voids(f *fault, p Promises, from, until instant) bool {
+	return f.Voids&p != 0 && f.From <= until && from <= f.Until.add(c.ttl)
+}
+
+func (c *checker) refusal(r *refusal) {
+	var cause *fault
+	for _, f := range c.faults {
+		if c.voids(f, Retries, r.Called, r.At) && (f.Workers == nil || slices.Contains(f.Workers, r.Worker)) {
+			cause = f
+		}
+	}
+	c.report(r.At, gaveUp, cause, "%s by %s: %s", r.Name, r.Worker, r.Err)
 }
 
 // The following checks get the valid holds of one name, in the order of their grants.

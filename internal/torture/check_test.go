@@ -77,6 +77,7 @@ func TestCheck(t *testing.T) {
 		{"revoked", []entry{held("a", 1, 1, 2, revoked)}, []string{takenAway}},
 		{"revoked after a loss of data", []entry{held("a", 1, 1, 90, revoked), voids(Data, 5, 6)}, nil},
 		{"refusal", []entry{refused, voids(Data, 0, 99)}, []string{gaveUp}},
+		{"refusal of another worker", []entry{refused, {Fault: &fault{Until: 99, Voids: Retries, Workers: []string{"w2"}}}}, []string{gaveUp}},
 		{"refusal of a wrong password", []entry{refused, voids(Retries, 45, 46)}, nil},
 	} {
 		var kinds []string

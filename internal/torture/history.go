@@ -83,6 +83,7 @@ type fault struct {
 	Kind, Detail string
 	From, Until  instant
 	Voids        Promises
+	Workers      []string `json:",omitempty"` // for which Retries are void; all if it is empty
 }
 
 func (f *fault) String() string {

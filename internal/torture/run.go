@@ -81,7 +81,7 @@ func Run(t *testing.T, target Target, o Options, report *Report) {
 	d := newDice(o.Seed, name.Sum64())
 	store := serveStore(t)
 	for i := range Workers {
-		s := settings{Name: fmt.Sprint("w", i+1), Seed: d.Uint64(), Clock: r.clock, URL: r.URL, NameServer: r.NameServer, Store: store, TTL: r.TTL, HandOff: i%2 == 0}
+		s := settings{Name: workerName(i), Seed: d.Uint64(), Clock: r.clock, URL: r.URL, NameServer: r.NameServer, Store: store, TTL: r.TTL, HandOff: i%2 == 0}
 		if r.OwnURLs != nil {
 			s.URL = r.OwnURLs[i]
 		}
@@ -154,7 +154,7 @@ func (r *run) round(t *testing.T, round int, lanes [][]planned) {
 // follow causes the faults of a lane until the end of the storm.
 func (r *run) follow(t *testing.T, round int, lane []planned, end time.Time) {
 	for _, p := range lane {
-		if time.Sleep(min(p.pause, time.Until(end))); time.Now().After(end) {
+		if time.Sleep(min(p.pause, time.Until(end))); time.Until(end) < r.TTL/10 {
 			return
 		}
 		func() {
@@ -168,23 +168,33 @@ func (r *run) follow(t *testing.T, round int, lane []planned, end time.Time) {
 	}
 }
 
-// awaitGrants waits until each worker has had a hot lock, each hot lock a holder, and a job was marked.
+// awaitGrants waits until each worker has had a hot lock and has renewed a lock, each hot lock has had
+// a holder, and a job was marked.
 func (r *run) awaitGrants(t *testing.T, round int) {
 	since, hot := r.clock.now(), HotNames(round)
-	r.journal.await(slices.Concat(r.names(), hot, []string{leaderName, "a job"}), func(e entry) []string {
-		switch h := e.Hold; {
-		case h == nil || !h.valid():
-		case h.Name == leaderName && h.Until > since: // a new leader, or a renewal
-			return []string{leaderName}
-		case h.From < since:
-		case h.Marked:
-			return []string{"a job"}
-		case slices.Contains(hot, h.Name):
-			return []string{h.Worker, h.Name}
+	wanted := slices.Concat(r.names(), hot, []string{leaderName, "a job"})
+	for _, name := range r.names() {
+		wanted = append(wanted, "a renewal of "+name)
+	}
+	r.journal.await(wanted, func(e entry) (keys []string) {
+		h := e.Hold
+		if h == nil || !h.valid() || h.Until < since {
+			return nil
 		}
-		return nil
+		if h.Until > h.From.add(r.TTL) && h.Until > r.clock.now() {
+			keys = append(keys, "a renewal of "+h.Worker)
+		}
+		switch {
+		case h.Name == leaderName: // a new leader, or a renewal
+			return append(keys, leaderName)
+		case h.From > since && h.Marked:
+			return append(keys, "a job")
+		case h.From > since && slices.Contains(hot, h.Name):
+			return append(keys, h.Worker, h.Name)
+		}
+		return keys
 	})
-	r.wait(t, "no grant for", r.journal.missing)
+	r.wait(t, "no progress for", r.journal.missing)
 }
 
 // wait ends the test unless pending returns nothing within the time for a recovery.

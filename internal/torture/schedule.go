@@ -42,6 +42,11 @@ func (s *Step) Describe(format string, args ...any) { s.record.Detail = fmt.Spri
 // Voids says that these promises are suspended from the start of the step until a TTL after its end.
 func (s *Step) Voids(p Promises) { s.record.Voids |= p }
 
+// Only limits a suspension of Retries to the workers that it names. They count from 0.
+func (s *Step) Only(worker int) { s.record.Workers = append(s.record.Workers, workerName(worker)) }
+
+func workerName(i int) string { return fmt.Sprint("w", i+1) }
+
 // Pick returns one of the items.
 func Pick[T any](r *rand.Rand, items []T) T { return items[r.IntN(len(items))] }
 
@@ -76,7 +81,8 @@ func plan(d dice, faults []Fault, ttl time.Duration) (lanes [][]planned) {
 		}
 		byLane[f.Lane] = append(byLane[f.Lane], f)
 	}
-	density, certain := d.Float64(), Pick(d.Rand, names)
+	major := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return byLane[name][0].minor })
+	density, certain := d.Float64(), Pick(d.Rand, major)
 	for _, name := range names {
 		if name != certain && (d.Float64() > density || byLane[name][0].minor && d.oneIn(2)) {
 			continue

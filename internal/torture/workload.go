@@ -130,6 +130,9 @@ func (t task) runJob(ctx context.Context) {
 	})
 	switch {
 	case err != nil:
+		if e, ok := errors.AsType[*distlock.Error](err); ok && e.Op == "lock" {
+			t.checkWaited(ctx, h, err)
+		}
 	case ran:
 		h.Marked = true
 		t.record(entry{Hold: h})
