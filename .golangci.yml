@@ -2,7 +2,7 @@ version: "2"
 
 run:
   timeout: 15m
-  build-tags: [compat, deployments, install] # internal/compat, internal/deployments, and the slow tests of internal/testbed
+  build-tags: [compat, deployments, install, mutants] # internal/compat, internal/deployments, internal/mutants, and the slow tests of internal/testbed
 
 linters:
   # The standard set is errcheck, govet, ineffassign, staticcheck and unused.

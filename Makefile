@@ -146,6 +146,10 @@ fuzz: provider ## Run each fuzz target for FUZZTIME (RUN=regexp selects targets)
 compat: provider cc $(APIDIFF) ## Check that programs and stored data of the last release keep working
 	@APIDIFF=$(APIDIFF) DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $(RACE_FLAGS) -tags compat -count=1 ./internal/compat
 
+.PHONY: mutants
+mutants: provider postgres ## Put known bugs into the code, and check that tests catch them (RUN=regexp selects bugs; ARGS=-v shows the failures)
+	@$(GO) test -C internal/mutants -tags mutants -count=1 -timeout 60m $(ARGS) $(if $(RUN),-run='^TestMutants$$' -mutants='$(value RUN)')
+
 .PHONY: bench
 bench: provider ## Measure all backends and print the comparison (ARGS=-help lists the flags)
 	@$(GO) run ./cmd/distlock bench $(ARGS)

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-var all = slices.Concat(redis, zookeeper)
+var all = slices.Concat(core, redis, redlock, zookeeper, etcd, fence)
 
 // A mutant is a bug, and the test that must catch it.
 type mutant struct {

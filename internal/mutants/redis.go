@@ -20,4 +20,84 @@ var redis = []mutant{
 				errs[i] = nil`,
 		}},
 	},
+	{
+		name: "redis/release-ignores-owner",
+		bug:  "The release script does not compare the owner.",
+		pkg:  "./redisbackend", test: "TestRelease",
+		edits: []edit{{
+			file: "redisbackend/release.lua",
+			old:  `'^dl1 (%S+) ') == me`,
+			new:  `'^dl1 (%S+) ') ~= nil`,
+		}},
+	},
+	{
+		name: "redis/renewal-ignores-owner",
+		bug:  "The renewal script does not compare the owner.",
+		pkg:  "./redisbackend", test: "TestRenew",
+		edits: []edit{{
+			file: "internal/redisnode/extend.lua",
+			old:  `if owner ~= ARGV[1] then`,
+			new:  `if not owner then`,
+		}},
+	},
+	{
+		name: "redis/no-tombstone",
+		bug:  "Acquire does not check for a tombstone.",
+		pkg:  "./redisbackend", test: "TestLateAcquireIsRefusedAfterRelease",
+		edits: []edit{{
+			file: "redisbackend/acquire.lua",
+			old:  ` or redis.call('GET', tombstone)`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "redis/withdrawn-acquires",
+		bug:  "A call that was withdrawn can still acquire the lock.",
+		pkg:  "./redisbackend", test: "TestWithdrawnCallsDoNothing",
+		edits: []edit{{
+			file: "redisbackend/acquire.lua",
+			old:  `late == 'withdrawn' or `,
+			new:  ``,
+		}},
+	},
+	{
+		name: "redis/earlier-grant",
+		bug:  "A grant for an earlier poll counts.",
+		pkg:  "./redisbackend", test: "TestGrantForEarlierPollIsIgnored",
+		edits: []edit{{
+			file: "redisbackend/lock.go",
+			old:  `if s.last.poll == poll {`,
+			new:  `if s.last.poll != "" && s.last.poll <= poll {`,
+		}},
+	},
+	{
+		name: "redis/unconfirmed-grant",
+		bug:  "A grant counts although no replica has confirmed it.",
+		pkg:  "./redisbackend", test: "TestGrantNeedsReplicaAck",
+		edits: []edit{{
+			file: "redisbackend/lock.go",
+			old:  ` || l.d.opt.ReplicaAck.N > 0 {`,
+			new:  ` {`,
+		}},
+	},
+	{
+		name: "redis/unsent-release",
+		bug:  "A release that was never sent counts as one without an answer, and so hides a loss.",
+		pkg:  "./redisbackend", test: "TestLossIsReportedAfterUnsentRelease",
+		edits: []edit{{
+			file: "redisbackend/lock.go",
+			old:  `err != nil && sends.Count() > 0 && !refused`,
+			new:  `err != nil && !refused`,
+		}},
+	},
+	{
+		name: "redis/number-is-clock",
+		bug:  "The number is the server's time even if an earlier number was larger.",
+		pkg:  "./redisbackend", test: "TestNumbersIncrease",
+		edits: []edit{{
+			file: "redisbackend/queue.lua",
+			old:  `if last >= tonumber(number) then`,
+			new:  `if false then`,
+		}},
+	},
 }

@@ -27,4 +27,95 @@ var zookeeper = []mutant{
 			new:  `cmp.Or(int(a.seq-b.seq), cmp.Compare(a.czxid, b.czxid))`,
 		}},
 	},
+	{
+		name: "zookeeper/foreign-node",
+		bug:  "The driver takes over a node of another session.",
+		pkg:  "./zkbackend", test: "TestNodeOfAnotherSessionIsNotAdopted",
+		edits: []edit{{
+			file: "zkbackend/lock.go",
+			old:  `case stat.EphemeralOwner == l.session.id:`,
+			new:  `default:`,
+		}},
+	},
+	{
+		name: "zookeeper/two-heartbeats",
+		bug:  "Two heartbeats count as a proof that the leader has extended the session.",
+		pkg:  "./zkbackend", test: "TestProofIsNeverLaterThanTheLeadersExtension",
+		edits: []edit{{
+			file: "zkbackend/proof.go",
+			old:  `h.first = e.sent`,
+			new:  `p.advance(e.sent)`,
+		}},
+	},
+	{
+		name: "zookeeper/end-unconfirmed",
+		bug:  "A session counts as ended although no server has confirmed it.",
+		pkg:  "./zkbackend", test: "TestEndWithoutReplies",
+		edits: []edit{{
+			file: "zkbackend/end.go",
+			old:  `return c.wire.ended.Load()`,
+			new:  `return true`,
+		}},
+	},
+	{
+		name: "zookeeper/two-nodes",
+		bug:  "A client takes the lock although there are two nodes in the directory.",
+		pkg:  "./zkbackend", test: "TestQueue",
+		edits: []edit{{
+			file: "zkbackend/lock.go",
+			old:  `dir.NumChildren == 1`,
+			new:  `dir.NumChildren <= 2`,
+		}},
+	},
+	{
+		name: "zookeeper/number-of-directory",
+		bug:  "The number is the czxid of the directory.",
+		pkg:  "./zkbackend", test: "TestAcquireAndRelease",
+		edits: []edit{{
+			file: "zkbackend/lock.go",
+			old:  `path, dir.Mzxid,`,
+			new:  `path, dir.Czxid,`,
+		}},
+	},
+	{
+		name: "zookeeper/holder-not-watched",
+		bug:  "The nodes of held locks are never watched.",
+		pkg:  "./zkbackend", test: "TestOperatorDeletesNode",
+		edits: []edit{{
+			file: "zkbackend/lock.go",
+			old:  `s.watchLater(l.path)`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "zookeeper/waiter-not-watched",
+		bug:  "A waiter's node is not watched.",
+		pkg:  "./zkbackend", test: "TestOperatorDeletesNode",
+		edits: []edit{{
+			file: "zkbackend/lock.go",
+			old:  `c.watchAll(l.path, predecessor)`,
+			new:  `c.watchAll(predecessor)`,
+		}},
+	},
+	{
+		name: "zookeeper/deleted-before-list",
+		bug:  "A client takes the lock although its node was deleted before it listed the queue.",
+		pkg:  "./zkbackend", test: "TestNodeIsDeletedBeforeQueueIsRead",
+		edits: []edit{{
+			file: "zkbackend/lock.go",
+			old: `l.session.nodeDeleted(l.path)
+		return errNodeDeleted`,
+			new: `nodes, place = append(nodes, own), len(nodes)`,
+		}},
+	},
+	{
+		name: "zookeeper/not-watched-after-reconnect",
+		bug:  "After a reconnect, only as many nodes are watched as requests are sent at the same time.",
+		pkg:  "./zkbackend", test: "TestOperatorDeletesManyNodes",
+		edits: []edit{{
+			file: "zkbackend/session.go",
+			old:  `c.watchOwn(paths)`,
+			new:  `c.watchOwn(paths[:min(len(paths), 64)])`,
+		}},
+	},
 }

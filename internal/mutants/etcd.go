@@ -1,0 +1,118 @@
+package main
+
+var etcd = []mutant{
+	{
+		name: "etcd/shared-key",
+		bug:  "All attempts on a session share a key.",
+		pkg:  "./etcdbackend", test: "TestAttemptsOnOneLeaseExcludeEachOther",
+		edits: []edit{{
+			file: "etcdbackend/keys.go",
+			old:  `if k.reserved[key] {`,
+			new:  `if false {`,
+		}},
+	},
+	{
+		name: "etcd/shared-request",
+		bug:  "Two attempts at one lock share a request.",
+		pkg:  "./etcdbackend", test: "TestAttemptsAtOneLockShareNoRequest",
+		edits: []edit{{
+			file: "etcdbackend/share.go",
+			old:  `if names[t.name] {`,
+			new:  `if false {`,
+		}},
+	},
+	{
+		name: "etcd/no-abort-key",
+		bug:  "There is no abort key, so a late request can acquire a lock after its release.",
+		pkg:  "./etcdbackend", test: "TestLateTransactionHasNoEffect",
+		edits: []edit{{
+			file: "etcdbackend/lock.go",
+			old:  `append(slices.Clip(conds), unchanged)`,
+			new:  `conds`,
+		}, {
+			file: "etcdbackend/lock.go",
+			old:  `unchanged := `,
+			new:  `_ = `,
+		}},
+	},
+	{
+		name: "etcd/permanent-after-lost-reply",
+		bug:  "An error is permanent although an earlier copy of the request may have been applied.",
+		pkg:  "./etcdbackend", test: "TestPermanentErrorAfterLostReply",
+		edits: []edit{{
+			file: "etcdbackend/lock.go",
+			old:  `if l.maybePut || l.revision != 0 {`,
+			new:  `if l.revision != 0 {`,
+		}},
+	},
+	{
+		name: "etcd/key-reused",
+		bug:  "A key is used again after a request without an answer.",
+		pkg:  "./etcdbackend", test: "TestKeysAreUsedAgain",
+		edits: []edit{{
+			file: "etcdbackend/lock.go",
+			old:  `!l.maybePut && !l.maybeDeleted)`,
+			new:  `true)`,
+		}},
+	},
+	{
+		name: "etcd/orphan-adopted",
+		bug:  "An attempt adopts a key that a restore has brought back, with its old token.",
+		pkg:  "./etcdbackend", test: "TestOrphanIsNotAdopted",
+		edits: []edit{{
+			file: "etcdbackend/lock.go",
+			old:  `case l.owns(own), l.maybePut && own.CreateRevision > l.began:`,
+			new:  `case true:`,
+		}},
+	},
+	{
+		name: "etcd/keys-not-checked",
+		bug:  "The keys of held locks are not checked.",
+		pkg:  "./etcdbackend", test: "TestHolderKeyDeleted",
+		edits: []edit{{
+			file: "etcdbackend/session.go",
+			old:  `go s.checkLocks()`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "etcd/renewal-after-end",
+		bug:  "A renewal goes on after the end of its session.",
+		pkg:  "./etcdbackend", test: "TestEndStopsRenewals",
+		edits: []edit{{
+			file: "etcdbackend/session.go",
+			old:  `defer context.AfterFunc(s.ctx, cancel)()`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "etcd/first-after-predecessor",
+		bug:  "A waiter believes that it is first because its predecessor has left.",
+		pkg:  "./etcdbackend", test: "TestWaiterLeavesMiddleOfQueue",
+		edits: []edit{{
+			file: "etcdbackend/lock.go",
+			old:  `case l.owns(firstKey(r.Responses[1])):`,
+			new:  `case len(gone) > 0, l.owns(firstKey(r.Responses[1])):`,
+		}},
+	},
+	{
+		name: "etcd/lagging-member",
+		bug:  "A waiter trusts a member that does not know of the deletion yet.",
+		pkg:  "./etcdbackend", test: "TestMemberLagsBehind",
+		edits: []edit{{
+			file: "etcdbackend/lock.go",
+			old:  `if local && r.Header.Revision < revision {`,
+			new:  `if false {`,
+		}},
+	},
+	{
+		name: "etcd/seen-mark-deleted",
+		bug:  "A mark is deleted although the next owner may have seen it.",
+		pkg:  "./etcdbackend", test: "TestMarkStaysIfItsReplyIsLost",
+		edits: []edit{{
+			file: "etcdbackend/mark.go",
+			old:  `if !unanswered {`,
+			new:  `if !unanswered || true {`,
+		}},
+	},
+}
