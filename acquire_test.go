@@ -490,7 +490,7 @@ func TestWaiterRejoinsQueueAfterLosingItsPlace(t *testing.T) {
 	bubble(t, kind{}, func(e *env) {
 		l, waiter := e.locker("a"), e.locker("b")
 		lk := e.lock(l, "n")
-		waits := e.lockInBackground(bg, waiter, "n")
+		waits := e.lockInBackground(bg, waiter, "n", distlock.WithWait(10*ttl))
 		before := e.s.Inspect("n").Waiters
 		heal := e.s.Partition("b") // until the place has expired
 		time.Sleep(2 * ttl)

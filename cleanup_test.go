@@ -535,7 +535,8 @@ func TestSessionIsEndedAfterOutage(t *testing.T) {
 }
 
 // extendingEnd is a driver that extends a session when it fails to end it, as a new connection
-// to ZooKeeper may.
+// to ZooKeeper may. Like ZooKeeper's, its server keeps a session for almost half a TTL longer than
+// it says.
 type extendingEnd struct {
 	driver.SessionDriver
 	renewals *memserver.Injected // the fault that makes all renewals before End fail
@@ -547,7 +548,8 @@ type extendingSession struct {
 }
 
 func (d extendingEnd) OpenSession(ctx context.Context, ttl time.Duration) (driver.Session, driver.Expiry, error) {
-	s, e, err := d.SessionDriver.OpenSession(ctx, ttl)
+	s, e, err := d.SessionDriver.OpenSession(ctx, ttl*14/10)
+	e.TTL = ttl
 	return extendingSession{s, d}, e, err
 }
 

@@ -80,21 +80,23 @@ func TestLeadStandsAgainAfterALoss(t *testing.T) {
 }
 
 // fn may notice first that another leader has begun, for instance if the database refuses its token.
+// That is still a loss, so the pauses do not grow as they do after failures.
 func TestLeadStandsAgainAfterAnUnnoticedLoss(t *testing.T) {
 	each(t, func(e *env) {
 		ctx, cancel := context.WithCancel(bg)
-		terms := 0
+		terms, start := 0, time.Now()
 		err := distlock.Lead(ctx, e.locker("a"), "leader", func(context.Context, *distlock.Lock) error {
-			if terms++; terms == 2 {
+			if terms++; terms == 5 {
 				cancel()
 				return nil
 			}
 			e.s.Expire("leader")
 			return errors.New("stale token")
 		})
-		if e.is(err, nil); terms != 2 {
-			e.Errorf("Lead returned after %d terms, want 2", terms)
+		if e.is(err, nil); terms != 5 {
+			e.Errorf("Lead returned after %d terms, want 5", terms)
 		}
+		e.took(start, 2*time.Second, 6*time.Second+soon) // four pauses of 0.5 to 1.5 s
 	})
 }
 
