@@ -74,7 +74,7 @@ var core = []mutant{
 	{
 		name: "core/attempt-reused-after-held",
 		bug:  "An attempt is used again after a HeldError.",
-		pkg:  ".", test: "TestLockWaitsForARelease",
+		pkg:  ".", test: "TestLockErrorMatchesErrHeldAndContextError",
 		edits: []edit{{
 			file: "acquire.go",
 			old:  `errors.Is(err, ErrHeld) && polls && !a.try:`,
@@ -168,7 +168,7 @@ var core = []mutant{
 	},
 	{
 		name: "core/release-confirmed-ttl-after-session",
-		bug:  "A release counts as confirmed one TTL after its session is lost.",
+		bug:  "A release counts as confirmed one TTL after the last try to end its session.",
 		pkg:  ".", test: "TestUnlockIsNotConfirmedWhileEndExtendsSession",
 		edits: []edit{{
 			file: "renew.go",
@@ -192,8 +192,8 @@ var core = []mutant{
 		pkg:  ".", test: "TestUnlockSucceedsIfLeaseExpiresDuringOutage",
 		edits: []edit{{
 			file: "cleanup.go",
-			old:  `case err == nil, gone && c.remaining(u.valid) <= 0:`,
-			new:  `case err == nil, gone && c == nil:`,
+			old:  `gone && c.remaining(u.valid) <= 0:`,
+			new:  `false && c.remaining(u.valid) <= 0:`,
 		}},
 	},
 	{
@@ -229,11 +229,11 @@ var core = []mutant{
 	{
 		name: "core/loss-is-failure",
 		bug:  "Lead takes a loss that fn has noticed first for a failure.",
-		pkg:  ".", test: "TestLeadStandsAgainAfterALoss",
+		pkg:  ".", test: "TestLeadStandsAgainAfterAnUnnoticedLoss",
 		edits: []edit{{
 			file: "lead.go",
-			old:  `(isContextError(err) || errors.Is(err, context.Cause(ctx)))`,
-			new:  `isContextError(err)`,
+			old:  `lost := errors.Is(err, ErrLost)`,
+			new:  `lost := failed == nil && errors.Is(err, ErrLost)`,
 		}},
 	},
 }

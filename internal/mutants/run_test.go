@@ -30,9 +30,9 @@ func TestMutants(t *testing.T) {
 		count[v]++
 		fmt.Printf("%-8s %-42s %5.1fs  %s\n", v, m.name, time.Since(began).Seconds(), m.test)
 		if v != caught {
-			t.Errorf("%s: %s\n%s", m.name, m.bug, output)
+			t.Errorf("%s: %s\n%s", m.name, m.bug, shorten(output))
 		} else if testing.Verbose() {
-			t.Log(output)
+			t.Log(shorten(output))
 		}
 	}
 	if tried == 0 {
@@ -40,6 +40,15 @@ func TestMutants(t *testing.T) {
 	}
 	fmt.Printf("%d mutants in %v: %d caught, %d survived, %d broken\n",
 		tried, time.Since(start).Round(time.Second), count[caught], count[survived], count[broken])
+}
+
+// shorten keeps both ends of a test's output. A mutant can make a test print in an endless loop.
+func shorten(output string) string {
+	const part = 4 << 10
+	if len(output) <= 2*part {
+		return output
+	}
+	return output[:part] + "\n[...]\n" + output[len(output)-part:]
 }
 
 // Only a test that passes without the mutant, and fails with it, has caught it.

@@ -50,7 +50,7 @@ var zookeeper = []mutant{
 	{
 		name: "zookeeper/end-unconfirmed",
 		bug:  "A session counts as ended although no server has confirmed it.",
-		pkg:  "./zkbackend", test: "TestEndWithoutReplies",
+		pkg:  "./zkbackend", test: "TestEnd",
 		edits: []edit{{
 			file: "zkbackend/end.go",
 			old:  `return c.wire.ended.Load()`,
