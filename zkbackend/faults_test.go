@@ -286,7 +286,8 @@ func TestReleaseReplyLost(t *testing.T) {
 }
 
 // wire.Write must hide its error from the client library, which could hang otherwise. It
-// must close the connection, so that the library's reader notices the failure.
+// must close the connection, so that the library's reader notices the failure. The hang is too rare
+// for a test with a server: on a busy machine, it followed 5 of 32,000 broken connections.
 func TestWireHidesFailedWrite(t *testing.T) {
 	client, server := net.Pipe()
 	server.Close()
