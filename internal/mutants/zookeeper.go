@@ -80,7 +80,7 @@ var zookeeper = []mutant{
 	{
 		name: "zookeeper/holder-not-watched",
 		bug:  "The nodes of held locks are never watched.",
-		pkg:  "./zkbackend", test: "TestOperatorDeletesNode",
+		pkg:  "./zkbackend", test: "TestOperatorDeletesNode/later",
 		edits: []edit{{
 			file: "zkbackend/lock.go",
 			old:  `s.watchLater(l.path)`,
@@ -90,7 +90,7 @@ var zookeeper = []mutant{
 	{
 		name: "zookeeper/waiter-not-watched",
 		bug:  "A waiter's node is not watched.",
-		pkg:  "./zkbackend", test: "TestOperatorDeletesNode",
+		pkg:  "./zkbackend", test: "TestOperatorDeletesNode/before_Wait,_with_its_predecessor",
 		edits: []edit{{
 			file: "zkbackend/lock.go",
 			old:  `c.watchAll(l.path, predecessor)`,
