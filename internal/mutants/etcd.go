@@ -24,7 +24,7 @@ var etcd = []mutant{
 	{
 		name: "etcd/no-abort-key",
 		bug:  "There is no abort key, so a late request can acquire a lock after its release.",
-		pkg:  "./etcdbackend", test: "TestLateTransactionHasNoEffect",
+		pkg:  "./etcdbackend", test: "TestLateTransactionHasNoEffect/Acquire/abandoned",
 		edits: []edit{{
 			file: "etcdbackend/lock.go",
 			old:  `append(slices.Clip(conds), unchanged)`,
@@ -48,7 +48,7 @@ var etcd = []mutant{
 	{
 		name: "etcd/key-reused",
 		bug:  "A key is used again after a request without an answer.",
-		pkg:  "./etcdbackend", test: "TestKeysAreUsedAgain",
+		pkg:  "./etcdbackend", test: "TestKeysAreReused",
 		edits: []edit{{
 			file: "etcdbackend/lock.go",
 			old:  `!l.maybePut && !l.maybeDeleted)`,

@@ -66,7 +66,7 @@ var fence = []mutant{
 	{
 		name: "fence/redis-not-watched",
 		bug:  "The claim in Redis is not watched.",
-		pkg:  "./fence/redisfence", test: "TestFence/late_commit",
+		pkg:  "./fence/redisfence", test: "TestClaimForEachWrite",
 		edits: []edit{{
 			file: "fence/redisfence/redisfence.go",
 			old:  `tx.Watch(ctx, key)`,
