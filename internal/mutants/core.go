@@ -44,7 +44,7 @@ var core = []mutant{
 	{
 		name: "core/no-margin",
 		bug:  "The deadline leaves no safety margin.",
-		pkg:  ".", test: "TestLossIsReportedBeforeNextHolderGetsLock",
+		pkg:  ".", test: "TestDeadlineIsCountedFromTheSendNotTheReply",
 		edits: []edit{{
 			file: "renew.go",
 			old:  `e.TTL - s.c.cfg.marginFor(e.TTL)}`,
