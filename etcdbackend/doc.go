@@ -19,11 +19,14 @@
 // A restore also brings back locks that were released after the backup. The Client that held
 // such a lock deletes it at its next renewal. If that Client is gone, the lock expires.
 //
-// Up to 256 locks of a Client with the same TTL share a lease. One request renews them all,
-// and they are lost together. Acquiring a lock does not renew the lease, so a new lock can
+// Up to 256 locks of a Client with the same TTL share a lease. They are renewed together,
+// and lost together. Acquiring a lock does not renew the lease, so a new lock can
 // have less than its full TTL left.
 //
-// If somebody revokes that lease, deletes the key of a lock or calls ForceUnlock, the
+// After each change of the leader, the locks move to a new lease, since a former leader that
+// wakes up may revoke the old one. A cluster at its quota does not allow that.
+//
+// If somebody revokes the lease, deletes the key of a lock or calls ForceUnlock, the
 // holder notices it at the next renewal. A waiter may get the lock before that.
 //
 // # Servers

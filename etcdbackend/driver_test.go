@@ -64,8 +64,8 @@ func TestNumberIsCreateRevision(t *testing.T) {
 		t.Fatal(resp, err)
 	}
 	kv := resp.Kvs[0]
-	if uint64(kv.CreateRevision) != number || !strings.HasSuffix(string(kv.Value), "Z test") || clientv3.LeaseID(kv.Lease) != r.lease {
-		t.Errorf("number %d, lease %x, stored %v", number, r.lease, kv)
+	if uint64(kv.CreateRevision) != number || !strings.HasSuffix(string(kv.Value), "Z test") || clientv3.LeaseID(kv.Lease) != r.leaseID() {
+		t.Errorf("number %d, lease %x, stored %v", number, r.leaseID(), kv)
 	}
 }
 

@@ -216,7 +216,7 @@ func TestAbortKeyDelaysOtherAttempts(t *testing.T) {
 	r.abandonAttempt("a")
 	for _, known := range []bool{true, false} {
 		if !known {
-			r.aborts[bucketOf("a")].Store(0)
+			r.lease.Load().aborts[bucketOf("a")].Store(0)
 		}
 		r.tap.reset()
 		l := r.take("a")
@@ -226,7 +226,7 @@ func TestAbortKeyDelaysOtherAttempts(t *testing.T) {
 		release(t, l)
 	}
 	// An attempt also succeeds after somebody has deleted the abort key.
-	r.remove(r.abort(r.lease, bucketOf("a")))
+	r.remove(r.abort(r.leaseID(), bucketOf("a")))
 	release(t, r.take("a"))
 
 	// While the transaction is under way, an attempt at another name is abandoned. The
@@ -395,7 +395,7 @@ func TestReleaseNotSent(t *testing.T) {
 // after its end.
 func TestLeaseReplyLost(t *testing.T) {
 	r := newRig(t)
-	old := r.lease
+	old := r.leaseID()
 	first := true
 	r.tap.set(func(_ string, req any) fault {
 		if grant, ok := req.(*etcdserverpb.LeaseGrantRequest); !ok || !first {
@@ -408,8 +408,8 @@ func TestLeaseReplyLost(t *testing.T) {
 	})
 	before := time.Now()
 	r.open(long)
-	if first || r.lease == old || r.TTL != long || r.From.Before(before) {
-		t.Errorf("lost reply: %t, same lease: %t, TTL %v, From %v before the call", !first, r.lease == old, r.TTL, before.Sub(r.From))
+	if first || r.leaseID() == old || r.TTL != long || r.From.Before(before) {
+		t.Errorf("lost reply: %t, same lease: %t, TTL %v, From %v before the call", !first, r.leaseID() == old, r.TTL, before.Sub(r.From))
 	}
 }
 

@@ -189,7 +189,7 @@ func (r ranges) Range(_ context.Context, req *pb.RangeRequest, _ ...grpc.CallOpt
 
 // A call succeeds only if the reply to its first request says so. Later requests fail.
 func FuzzReply(f *testing.F) {
-	const lease, key = 7, "distlock/lock/job/0000000000000007-0"
+	const leaseID, key = 7, "distlock/lock/job/0000000000000007-0"
 	header := &pb.ResponseHeader{Revision: 9}
 	keys := func(kvs ...*mvccpb.KeyValue) *pb.RangeResponse {
 		return &pb.RangeResponse{Header: header, Kvs: kvs, Count: int64(len(kvs))}
@@ -199,14 +199,14 @@ func FuzzReply(f *testing.F) {
 	}
 	put := &pb.ResponseOp{Response: &pb.ResponseOp_ResponsePut{ResponsePut: &pb.PutResponse{Header: header}}}
 	deleted := &pb.ResponseOp{Response: &pb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: &pb.DeleteRangeResponse{Header: header, Deleted: 1}}}
-	own := &mvccpb.KeyValue{Key: []byte(key), CreateRevision: 9, Lease: lease}
+	own := &mvccpb.KeyValue{Key: []byte(key), CreateRevision: 9, Lease: leaseID}
 	rival := &mvccpb.KeyValue{Key: []byte("distlock/lock/job/rival"), CreateRevision: 5, Lease: 8, Value: []byte("host 7")}
 	codec := encoding.GetCodecV2("proto")
 	var seeds []mem.BufferSlice
 	add := func(data mem.BufferSlice, _ error) { seeds = append(seeds, data) }
 	add(nil, nil)
 	add(codec.Marshal(keys(rival, own)))
-	add(codec.Marshal(&pb.LeaseGrantResponse{Header: header, ID: lease, TTL: 30}))
+	add(codec.Marshal(&pb.LeaseGrantResponse{Header: header, ID: leaseID, TTL: 30}))
 	for _, results := range [][]*pb.ResponseOp{
 		nil, {put}, {deleted}, {put, read()}, {put, read(own)}, {put, read(own, rival)}, {put, read(rival)}, {read(own), read(own)},
 		{read(own), read(rival)}, {read(), read(), read(rival)}, {read(own), read(), read(own)},
@@ -277,7 +277,9 @@ func FuzzReply(f *testing.F) {
 		} {
 			b.latency.Store(int64(time.Hour)) // no request is sent twice, even on a busy machine
 			replies <- reply
-			if !isJustified(b.NewLock(driver.Request{Name: "job", Session: &session{b: b, lease: lease}}).(*lock)) {
+			s := &session{b: b}
+			s.lease.Store(&lease{id: leaseID})
+			if !isJustified(b.NewLock(driver.Request{Name: "job", Session: s}).(*lock)) {
 				t.Errorf("the reply does not show that %s", claim)
 			}
 		}

@@ -58,10 +58,10 @@ func TestFailedRenewalRetiresAllStreams(t *testing.T) {
 	}
 	broken, busy := take(), take()
 	broken.close()
-	if _, err := k.send(bounded(t), broken, r.lease); err == nil {
+	if _, err := k.send(bounded(t), broken, r.leaseID()); err == nil {
 		t.Fatal("renewed on a closed stream")
 	}
-	if ttl, err := k.send(bounded(t), busy, r.lease); ttl <= 0 || err != nil {
+	if ttl, err := k.send(bounded(t), busy, r.leaseID()); ttl <= 0 || err != nil {
 		t.Fatalf("renewal on the other stream: %d, %v", ttl, err)
 	}
 	if busy.Context().Err() == nil {

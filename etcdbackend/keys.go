@@ -1,11 +1,13 @@
 package etcdbackend
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 	"sync"
 )
 
-// keys chooses the keys of the attempts on one lease. After an attempt has ended, another
+// keys chooses the keys of the attempts of one session. After an attempt has ended, another
 // one gets its key. Until the next compaction, a server visits all deleted keys of a queue
 // whenever it reads the queue. So with a new key for each attempt, a busy lock would
 // become slower and slower.
@@ -36,6 +38,13 @@ func (k *keys) reserve(prefix string) string {
 		k.last = max(k.last, n)
 		return key
 	}
+}
+
+// all returns the reserved keys.
+func (k *keys) all() []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Collect(maps.Keys(k.reserved))
 }
 
 func (k *keys) isReserved(key string) bool {

@@ -1,164 +1,188 @@
 package etcdbackend
 
 import (
-	"context"
 	"errors"
-	"sync/atomic"
+	"slices"
 	"testing"
-	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
-	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/testbed"
 )
 
-// client returns a Client with r's driver.
-func (r *rig) client(opts ...distlock.Option) *distlock.Client {
-	r.t.Helper()
-	c, err := distlock.New(r.backend, opts...)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	r.t.Cleanup(func() { c.Close() })
-	return c
-}
-
-// leaseOf returns what the server knows about the lease of a lock's holder.
-func (r *rig) leaseOf(name string) *clientv3.LeaseTimeToLiveResponse {
-	r.t.Helper()
-	queue, err := r.readQueue(bounded(r.t), name)
-	if err != nil || len(queue) == 0 {
-		r.t.Fatalf("the queue of %q: %v, %v", name, queue, err)
-	}
-	lease, err := r.cli.TimeToLive(bounded(r.t), clientv3.LeaseID(queue[0].Lease))
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	return lease
-}
-
-func TestServerKeepsTTL(t *testing.T) {
+// A leader that was frozen revokes the leases that it knows. Here the test does that for it, since a
+// real one does it only if it wins a race. TestEtcdThawedLeader in internal/deployments has a real one.
+func TestLocksSurviveFormerLeader(t *testing.T) {
 	t.Parallel()
-	r := newDriver(t, testbed.Etcd(t, 1).Addrs(), testbed.Name(t))
-	l, err := r.client().Lock(bounded(t), "a", distlock.WithTTL(24*time.Hour))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, after := range []string{"Lock", "Renew"} {
-		if lease := r.leaseOf("a"); lease.GrantedTTL != 86400 || lease.TTL < 86400-60 {
-			t.Errorf("after %s, the lease has %d s of %d", after, lease.TTL, lease.GrantedTTL)
-		}
-		if err := l.Renew(bounded(t)); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
+	c := testbed.Etcd(t, 3, testbed.Own())
+	r := newRigOn(t, c.Addrs(), "x/")
+	rival := r.peer()
+	ahead := rival.take("awaited")
+	held, waiter, old := r.take("held"), r.queue("awaited"), r.leaseID()
 
-// Calls that fail use the lease that their Client has, and remove their keys while it lives on.
-// Close revokes it.
-func TestFailedCallsShareOneLease(t *testing.T) {
-	t.Parallel()
-	holder := newRig(t)
-	holder.take("a")
-	r := newDriver(t, holder.cli.Endpoints(), holder.prefix)
-	c := r.client(distlock.WithTTL(long))
-	if _, err := c.Lock(bounded(t), "other"); err != nil {
-		t.Fatal(err)
-	}
-	lease := holder.leaseOf("other").ID
-	r.tap.reset()
-	for range 20 {
-		_, err := c.Lock(t.Context(), "a", distlock.WithWait(10*time.Millisecond))
-		if err == nil {
-			t.Fatal("two holders at once")
-		}
-		_, err = c.TryLock(bounded(t), "a")
-		wantErr(t, "TryLock", err, distlock.ErrHeld)
-	}
-	eventually(t, soon, "only the holder has a key", func() bool { return len(holder.entries("a")) == 1 })
-	if n := r.tap.counts()["LeaseGrant"]; n > 0 {
-		t.Errorf("the calls have asked for %d leases", n)
-	}
-	if err := c.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if left, err := holder.cli.TimeToLive(bounded(t), lease); err != nil || left.TTL != -1 {
-		t.Errorf("the lease after Close: %+v, %v", left, err)
-	}
-}
-
-// The server ends the stream of keepalives with an error. That is neither a renewal nor a loss, and
-// the next renewal has a new stream.
-func TestKeepaliveStreamFails(t *testing.T) {
-	t.Parallel()
-	var next atomic.Pointer[error]
-	r := newRigOn(t, testbed.Etcd(t, 1).Addrs(), testbed.Name(t), func(cfg *clientv3.Config) {
-		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainStreamInterceptor(
-			func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-				s, err := open(ctx, desc, cc, method, opts...)
-				var failure *error // it lasts as long as the stream
-				return interceptedStream{s, func(_ any, get func() error) error {
-					if failure == nil {
-						if failure = next.Swap(nil); failure == nil {
-							return get()
-						}
-					}
-					return *failure
-				}}, err
-			}))
-	})
-	for _, failure := range []error{rpctypes.ErrGRPCNoLeader, rpctypes.ErrGRPCTimeout, status.Error(codes.Unavailable, "stopping"), errLost} {
-		next.Store(&failure)
+	eventually(t, soon, "a renewal after a change of the leader", func() bool {
+		moveLeader(t, c)
 		_, err := r.Renew(bounded(t))
-		if _, isPermanent := errors.AsType[*driver.PermanentError](err); isPermanent || errors.Is(err, driver.ErrNotHeld) || err == nil && failure == errLost {
-			t.Errorf("Renew with %v: %v", failure, err)
-		}
-		if e, err := r.Renew(bounded(t)); err != nil || e.TTL != long || next.Load() != nil {
-			t.Errorf("Renew after %v: %+v, %v", failure, e, err)
-		}
+		return err == nil
+	})
+	r.revokeLease(old)
+	r.checkHolds(held)
+	release(t, ahead)
+	granted(t, waiter, soon)
+}
+
+// The following tests use a single server, and pretend that its term has changed.
+
+func (r *rig) pretendElection() (old clientv3.LeaseID) {
+	r.lease.Load().term++
+	return r.leaseID()
+}
+
+func (r *rig) changeLease() (old clientv3.LeaseID) {
+	r.t.Helper()
+	old = r.pretendElection()
+	if _, err := r.Renew(bounded(r.t)); err != nil || r.leaseID() == old {
+		r.t.Fatalf("Renew has kept the lease, or has failed: %v", err)
+	}
+	return old
+}
+
+func (r *rig) revokeLease(id clientv3.LeaseID) {
+	r.t.Helper()
+	if _, err := r.cli.Revoke(bounded(r.t), id); err != nil {
+		r.t.Fatal(err)
 	}
 }
 
-// A new leader starts every lease again, even that of a holder that is gone. This delays the waiter,
-// but moves no holder's deadline.
-func TestNewLeaderRestartsLeaseOfLostHolder(t *testing.T) {
-	t.Parallel()
-	server := testbed.Etcd(t, 1, testbed.Own()).Servers()[0]
-	px := server.Proxy(t)
-	holder, waiter := newDriver(t, []string{px.Addr()}, "x/"), newDriver(t, []string{server.Addr()}, "x/")
-	c := waiter.client(distlock.WithTTL(long))
-	live, err := c.Lock(bounded(t), "live")
-	if err != nil {
-		t.Fatal(err)
+// checkHolds checks that the server has l as the holder, with its number and its metadata.
+func (r *rig) checkHolds(l *lock) {
+	r.t.Helper()
+	if info, err := r.Inspect(bounded(r.t), l.req.Name); err != nil || info.Number != uint64(l.revision) || info.Metadata != "test" {
+		r.t.Fatalf("Inspect returns %+v, %v; want the holder with the number %d", info, err, l.revision)
 	}
-	deadline := live.ValidUntil()
-	held, err := holder.client(distlock.WithTTL(short), distlock.WithReleaseTimeout(time.Millisecond)).Lock(bounded(t), "a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	px.Refuse()
-	px.Reset()
-	got := make(chan error, 1)
-	go func() {
-		_, err := c.Lock(t.Context(), "a", distlock.WithWait(4*soon))
-		if err == nil && held.Err() == nil {
-			err = errors.New("two holders at once")
+}
+
+// onMove applies f to the next transaction that moves keys.
+func (r *rig) onMove(f fault) {
+	r.tap.set(func(_ string, req any) fault {
+		txn, ok := req.(*etcdserverpb.TxnRequest)
+		if !ok || len(txn.Success) == 0 || len(txn.Success[0].GetRequestTxn().GetSuccess()) == 0 ||
+			txn.Success[0].GetRequestTxn().Success[0].GetRequestPut() == nil {
+			return fault{}
 		}
-		got <- err
-	}()
-	eventually(t, soon, "the waiter is in the queue", func() bool { return len(got) > 0 || len(waiter.entries("a")) == 2 })
-	server.Kill(t)
-	server.Restart(t, true)
-	if err := <-got; err != nil {
-		t.Error(err)
+		r.tap.hook = nil
+		return f
+	})
+}
+
+// A former leader may have confirmed the renewal.
+func TestRenewalNeedsTheTerm(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.tap.once("Range", fault{kind: loseRequest})
+	if _, err := r.Renew(bounded(t)); err == nil || errors.Is(err, driver.ErrNotHeld) {
+		t.Errorf("Renew: %v, want an error after which distlock tries again", err)
 	}
-	if until := live.ValidUntil(); !until.Equal(deadline) && waiter.tap.counts()["send LeaseKeepAliveRequest"] == 0 {
-		t.Errorf("a deadline has moved by %v without a renewal", until.Sub(deadline))
+}
+
+func TestKeyThatArrivesAfterTheMove(t *testing.T) {
+	t.Parallel()
+	for name, kind := range map[string]faultKind{"answered": pass, "unanswered": loseReply} {
+		r := newRig(t)
+		l := r.lock(name)
+		l.begin()
+		old := r.changeLease()
+		if kind != pass {
+			r.tap.set(func(_ string, req any) fault {
+				if txn, ok := req.(*etcdserverpb.TxnRequest); ok && len(txn.Compare) > 0 {
+					r.tap.hook = nil
+					return fault{kind: kind}
+				}
+				return fault{}
+			})
+			if _, err := l.Acquire(bounded(t)); err == nil {
+				t.Fatal("Acquire has succeeded without a reply")
+			}
+		}
+		acquire(t, l)
+		r.revokeLease(old)
+		r.checkHolds(l)
 	}
+}
+
+// ErrNotHeld would make distlock give up all locks of the session.
+func TestAttemptOutlivesItsLease(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	unsent, unanswered, abandoned := r.lock("unsent"), r.lock("unanswered"), r.lock("abandoned")
+	unsent.begin()
+	for _, l := range []*lock{unanswered, abandoned} {
+		r.tap.once("Txn", fault{kind: loseReply})
+		if _, err := l.Acquire(bounded(t)); err == nil {
+			t.Fatal("Acquire has succeeded without a reply")
+		}
+	}
+	r.revokeLease(r.changeLease())
+
+	if _, err := unsent.Acquire(bounded(t)); !errors.Is(err, errLeaseReplaced) {
+		t.Errorf("Acquire: %v, want %v", err, errLeaseReplaced)
+	}
+	for _, l := range []*lock{unsent, unanswered} {
+		acquire(t, l)
+		r.checkHolds(l)
+	}
+	if release(t, abandoned); len(r.entries("abandoned")) > 0 {
+		t.Error("Release has left the key")
+	}
+}
+
+func TestInterruptedMove(t *testing.T) {
+	t.Parallel()
+	interrupt := func(f fault) (*rig, *lock, clientv3.LeaseID) {
+		r := newRig(t)
+		l, old := r.take("a"), r.pretendElection()
+		r.onMove(f)
+		if _, err := r.Renew(bounded(t)); err == nil {
+			t.Fatal("Renew has succeeded, although the key is on the former leader's lease")
+		}
+		return r, l, old
+	}
+
+	r, l, old := interrupt(fault{kind: loseRequest})
+	if _, err := r.Renew(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
+	r.revokeLease(old)
+	r.checkHolds(l)
+
+	r, _, _ = interrupt(fault{kind: loseRequest})
+	if err := r.End(bounded(t)); err != nil || len(r.entries("a")) > 0 {
+		t.Errorf("End has left the key, or has failed: %v", err)
+	}
+
+	arrive, arrived := make(chan struct{}), make(chan struct{})
+	r, l, _ = interrupt(fault{kind: lateRequest, wait: arrive, done: arrived})
+	second := r.changeLease()
+	close(arrive)
+	<-arrived
+	r.revokeLease(second)
+	r.checkHolds(l)
+}
+
+// A restore can bring back a key that has moved.
+func TestOrphanOfEarlierLease(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	l := r.take("a")
+	r.changeLease()
+	release(t, l)
+	if _, err := r.cli.Put(bounded(t), l.key, "", clientv3.WithLease(r.leaseID())); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, soon, "the orphan is gone", func() bool {
+		_, err := r.Renew(bounded(t))
+		return err == nil && !slices.Contains(r.entries("a"), l.key)
+	})
 }

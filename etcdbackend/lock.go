@@ -22,6 +22,8 @@ type lock struct {
 	dir string // prefix of all keys in the queue
 	key string // reserved while hasKey is true
 
+	first *lease // the session's lease when the attempt began; it puts the key, and names key and abort key
+
 	began       int64            // a revision before the attempt; it has put no key that is this old
 	revision    int64            // create revision of key
 	predecessor *mvccpb.KeyValue // the key before key in the queue; nil if there is none or it is unknown
@@ -86,9 +88,9 @@ func (l *lock) Enqueue(ctx context.Context) (uint64, bool, error) {
 // A transaction without otherwise is cheaper, but needs another request to tell these
 // cases apart.
 func (l *lock) put(ctx context.Context, conds []clientv3.Cmp, then, otherwise []clientv3.Op) (*etcdserverpb.TxnResponse, error) {
-	then = slices.Insert(then, 0, clientv3.OpPut(l.key, entryValue(time.Now(), l.req.Metadata), clientv3.WithLease(l.lease)))
+	then = slices.Insert(then, 0, clientv3.OpPut(l.key, entryValue(time.Now(), l.req.Metadata), clientv3.WithLease(l.first.id)))
 	conds = append(conds, clientv3.Compare(clientv3.CreateRevision(l.key), "=", 0))
-	known := &l.aborts[bucketOf(l.req.Name)]
+	known := &l.first.aborts[bucketOf(l.req.Name)]
 	for {
 		seen := known.Load()
 		unchanged := clientv3.Compare(clientv3.ModRevision(l.abortKey()), "=", seen)
@@ -100,7 +102,7 @@ func (l *lock) put(ctx context.Context, conds []clientv3.Cmp, then, otherwise []
 		l.keys.observe(r.Header.Revision)
 		if r.Succeeded {
 			l.revision = r.Header.Revision
-			return r.TxnResponse, nil
+			return r.TxnResponse, l.putFailed(ctx, l.catchUp(ctx))
 		}
 		if otherwise == nil {
 			if r, _, err = l.b.share(ctx, txn{l.req.Name, clientv3.OpTxn(nil, l.state(), nil)}); err != nil {
@@ -110,13 +112,13 @@ func (l *lock) put(ctx context.Context, conds []clientv3.Cmp, then, otherwise []
 		own, abort, first := firstKey(r.Responses[0]), firstKey(r.Responses[1]), firstKey(r.Responses[2])
 		switch {
 		case own == nil:
-		case own.Lease != int64(l.lease):
+		case !l.lease.Load().includes(own.Lease):
 			l.maybeDeleted = true // the next attempt takes another key
 			l.end()
 			return nil, fmt.Errorf("etcd: somebody else has written to the key %q", l.key)
 		case l.owns(own), l.maybePut && own.CreateRevision > l.began:
 			l.revision = own.CreateRevision
-			return nil, nil
+			return nil, l.putFailed(ctx, l.catchUp(ctx))
 		default:
 			if err := l.b.deleteOrphans(ctx, []*mvccpb.KeyValue{own}); err != nil {
 				return nil, l.putFailed(ctx, err)
@@ -143,10 +145,17 @@ func (l *lock) put(ctx context.Context, conds []clientv3.Cmp, then, otherwise []
 	}
 }
 
-// putFailed returns the error of put after a request has failed. The error is permanent only
-// if the attempt has left nothing at the server.
+// putFailed returns the error of put after a request has failed, or nil if err is nil. The error is
+// permanent only if the attempt has left nothing at the server.
 func (l *lock) putFailed(ctx context.Context, err error) error {
-	err = l.b.classify(ctx, err)
+	if err = l.b.classify(ctx, err); err == nil {
+		return nil
+	}
+	if l.leaseReplaced(err) { // the session lives on, and the key does not exist
+		l.maybeDeleted = true // the next attempt takes another key
+		l.end()
+		return errLeaseReplaced
+	}
 	if l.maybePut || l.revision != 0 {
 		return notPermanent(err)
 	}
@@ -154,6 +163,11 @@ func (l *lock) putFailed(ctx context.Context, err error) error {
 		l.end()
 	}
 	return err
+}
+
+// leaseReplaced reports whether err says that the attempt's lease has ended, and the session has another.
+func (l *lock) leaseReplaced(err error) bool {
+	return errors.Is(err, driver.ErrNotHeld) && l.first != l.lease.Load()
 }
 
 // owns reports whether kv is the key that this attempt is known to have put. kv may be nil.
@@ -170,12 +184,13 @@ func (l *lock) state() []clientv3.Op {
 	}
 }
 
-func (l *lock) abortKey() string { return l.b.abort(l.lease, bucketOf(l.req.Name)) }
+func (l *lock) abortKey() string { return l.b.abort(l.first.id, bucketOf(l.req.Name)) }
 
 // begin reserves a key, unless an earlier call has done so.
 func (l *lock) begin() {
 	if !l.hasKey {
-		l.key, l.hasKey = l.keys.reserve(l.b.entry(l.req.Name, l.lease)), true
+		l.first = l.lease.Load()
+		l.key, l.hasKey = l.keys.reserve(l.b.entry(l.req.Name, l.first.id)), true
 		l.began = l.keys.latest()
 	}
 }
@@ -316,7 +331,8 @@ func (l *lock) Renew(context.Context) error { return errors.ErrUnsupported }
 // revision of the abort key.
 //
 // A full server takes no abort key, but refuses that transaction too. If the transaction arrives
-// after the server was repaired, it leaves an orphan until the next renewal.
+// after the server was repaired, it leaves an orphan until the next renewal. A lease that has ended
+// needs no abort key either.
 func (l *lock) Release(ctx context.Context) error {
 	l.held.Delete(l)
 	if !l.hasKey {
@@ -324,12 +340,12 @@ func (l *lock) Release(ctx context.Context) error {
 	}
 	ops := []clientv3.Op{clientv3.OpDelete(l.key)}
 	if l.maybePut {
-		ops = append(ops, clientv3.OpPut(l.abortKey(), "", clientv3.WithLease(l.lease)))
+		ops = append(ops, clientv3.OpPut(l.abortKey(), "", clientv3.WithLease(l.first.id)))
 	}
 	r, unanswered, err := l.b.share(ctx, txn{l.req.Name, clientv3.OpTxn(nil, ops, nil)})
 	l.maybeDeleted = l.maybeDeleted || unanswered
 	aborted := l.maybePut
-	if outOfSpace(err) {
+	if outOfSpace(err) || l.leaseReplaced(l.b.classify(ctx, err)) {
 		aborted = false
 		r, _, err = l.b.share(ctx, txn{l.req.Name, clientv3.OpTxn(nil, ops[:1], nil)})
 	}
@@ -340,7 +356,7 @@ func (l *lock) Release(ctx context.Context) error {
 		return err
 	}
 	if aborted {
-		l.aborts[bucketOf(l.req.Name)].Store(r.Header.Revision)
+		l.first.aborts[bucketOf(l.req.Name)].Store(r.Header.Revision)
 	}
 	l.end()
 	if r.Responses[0].GetResponseDeleteRange().Deleted == 0 && !l.maybeDeleted {

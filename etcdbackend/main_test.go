@@ -461,7 +461,7 @@ func (r *rig) remove(key string) {
 
 func (r *rig) revoke() {
 	r.t.Helper()
-	if _, err := r.cli.Revoke(bounded(r.t), r.lease); err != nil {
+	if _, err := r.cli.Revoke(bounded(r.t), r.leaseID()); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -504,3 +504,5 @@ func goroutines() int {
 	runtime.Gosched()
 	return runtime.NumGoroutine()
 }
+
+func (r *rig) leaseID() clientv3.LeaseID { return r.lease.Load().id }

@@ -27,7 +27,7 @@ func (s *session) sweep() {
 		return
 	}
 	for batch := range slices.Chunk(keys, checkBatch) {
-		kvs, err := s.read(batch)
+		kvs, err := s.read(s.ctx, batch, clientv3.WithKeysOnly())
 		if err != nil {
 			return
 		}
@@ -43,7 +43,8 @@ func (s *session) sweep() {
 // unreservedKeys returns the lease's keys that are in a queue, but that no attempt has
 // reserved. Usually they have just been released.
 func (s *session) unreservedKeys() (keys []string, err error) {
-	req := &etcdserverpb.LeaseTimeToLiveRequest{ID: int64(s.lease), Keys: true}
+	current := s.lease.Load()
+	req := &etcdserverpb.LeaseTimeToLiveRequest{ID: int64(current.id), Keys: true}
 	var r *etcdserverpb.LeaseTimeToLiveResponse
 	_, err = s.b.retry(s.ctx, func(ctx context.Context) (err error) {
 		r, err = s.b.leases.LeaseTimeToLive(ctx, req, grpc.MaxCallRecvMsgSize(math.MaxInt32)) // the default is 4 MB
@@ -53,8 +54,12 @@ func (s *session) unreservedKeys() (keys []string, err error) {
 		return nil, err
 	}
 	for _, k := range r.Keys {
-		if key := string(k); !s.keys.isReserved(key) && s.b.isEntry(key, s.lease) {
-			keys = append(keys, key)
+		// A key that has moved is still named for its first lease.
+		for key, l := string(k), current; l != nil && !s.keys.isReserved(key); l = l.previous {
+			if s.b.isEntry(key, l.id) {
+				keys = append(keys, key)
+				break
+			}
 		}
 	}
 	return keys, nil

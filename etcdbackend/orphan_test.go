@@ -72,10 +72,10 @@ func TestRenewalDeletesOrphans(t *testing.T) {
 	p.take("awaited")
 	r.abandonAttempt("a")
 	foreign := r.dir("foreign") + "key"
-	if _, err := r.cli.Put(t.Context(), foreign, "", clientv3.WithLease(r.lease)); err != nil {
+	if _, err := r.cli.Put(t.Context(), foreign, "", clientv3.WithLease(r.leaseID())); err != nil {
 		t.Fatal(err)
 	}
-	want := []string{r.abort(r.lease, bucketOf("a")), r.queue("awaited").key, foreign, r.take("held").key}
+	want := []string{r.abort(r.leaseID(), bucketOf("a")), r.queue("awaited").key, foreign, r.take("held").key}
 	for i := range checkBatch + 1 {
 		orphan(r.take(fmt.Sprint(i)))
 	}
@@ -85,7 +85,7 @@ func TestRenewalDeletesOrphans(t *testing.T) {
 	}
 	granted(t, w, soon)
 	eventually(t, soon, "the sweep has ended", func() bool { return !r.sweeping.Load() })
-	lease, err := r.cli.TimeToLive(bounded(t), r.lease, clientv3.WithAttachedKeys())
+	lease, err := r.cli.TimeToLive(bounded(t), r.leaseID(), clientv3.WithAttachedKeys())
 	if err != nil {
 		t.Fatal(err)
 	}

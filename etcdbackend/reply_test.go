@@ -105,7 +105,7 @@ func (o oracle) stored(prefix string) []*mvccpb.KeyValue {
 // ttl returns the TTL that the session's lease has at the server, or 0 if it does not exist.
 func (o oracle) ttl() time.Duration {
 	o.Helper()
-	r, err := o.honest.cli.TimeToLive(bounded(o), o.r.lease)
+	r, err := o.honest.cli.TimeToLive(bounded(o), o.r.leaseID())
 	if err != nil {
 		o.Fatal(err)
 	}
@@ -135,7 +135,7 @@ func (o oracle) renew() {
 }
 
 func (o oracle) end() {
-	o.settle(nil, func(ctx context.Context) error { return o.r.backend.revoke(ctx, o.r.lease) })
+	o.settle(nil, func(ctx context.Context) error { return o.r.backend.revoke(ctx, o.r.leaseID()) })
 	if o.ttl() != 0 {
 		o.Fatal("the lease counts as revoked, but it exists")
 	}

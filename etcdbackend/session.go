@@ -1,6 +1,7 @@
 package etcdbackend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -19,31 +20,32 @@ import (
 // servers allow 128.
 const checkBatch = 100
 
-// A session is one lease. The keys of its locks are attached to it.
+// A session is one lease at a time. The keys of its locks are attached to it.
 type session struct {
 	b     *backend
-	lease clientv3.LeaseID
-	ttl   time.Duration // as granted
+	lease atomic.Pointer[lease] // changes with the leader
+	ttl   time.Duration         // as granted
 
 	ctx    context.Context // canceled by End
 	cancel context.CancelFunc
 
 	keys     keys
-	aborts   [buckets]atomic.Int64 // last known revisions of the abort keys; 0 if a key does not exist
-	held     sync.Map              // the set of held locks; its keys are of type *lock
-	checking atomic.Bool           // whether checkLocks is running
-	sweeping atomic.Bool           // whether sweep is running
+	held     sync.Map    // the set of held locks; its keys are of type *lock
+	checking atomic.Bool // whether checkLocks is running
+	sweeping atomic.Bool // whether sweep is running
 }
 
 // OpenSession implements driver.SessionDriver.
 func (b *backend) OpenSession(ctx context.Context, ttl time.Duration) (driver.Session, driver.Expiry, error) {
-	lease, err := b.grant(ctx, ttl)
+	granted, err := b.grant(ctx, ttl)
 	if err != nil {
 		return nil, driver.Expiry{}, err
 	}
-	s := &session{b: b, lease: lease.id, ttl: lease.TTL}
+	s, first := &session{b: b, ttl: granted.TTL}, &lease{id: granted.id, term: granted.term}
+	first.complete.Store(true)
+	s.lease.Store(first)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	return s, lease.Expiry, nil
+	return s, granted.Expiry, nil
 }
 
 // A grantedLease is a new lease.
@@ -79,12 +81,13 @@ func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 	var from time.Time
 	var ttl int64
 	var st stream
+	renewed := s.lease.Load()
 	_, err := s.b.retryPrepared(ctx, func() (err error) {
 		st, err = s.b.keepalives.take(ctx)
 		return err
 	}, func(ctx context.Context) (err error) {
 		from = time.Now()
-		ttl, err = s.b.keepalives.send(ctx, st, s.lease)
+		ttl, err = s.b.keepalives.send(ctx, st, renewed.id)
 		return err
 	})
 	if err != nil {
@@ -92,6 +95,9 @@ func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 	}
 	if ttl <= 0 {
 		return driver.Expiry{}, driver.ErrNotHeld
+	}
+	if err := s.followLeader(ctx, renewed); err != nil {
+		return driver.Expiry{}, s.b.classify(ctx, err)
 	}
 	go s.checkLocks()
 	go s.sweep()
@@ -102,11 +108,14 @@ func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 // End revokes the lease, which deletes all keys attached to it.
 func (s *session) End(ctx context.Context) error {
 	s.cancel()
-	err := s.b.revoke(ctx, s.lease)
-	if err != nil {
-		s.b.revoker.add(s.lease)
+	var errs []error
+	for _, id := range s.lease.Load().inUse() {
+		if err := s.b.revoke(ctx, id); err != nil {
+			s.b.revoker.add(id)
+			errs = append(errs, err)
+		}
 	}
-	return err
+	return cmp.Or(errs...)
 }
 
 func (b *backend) revoke(ctx context.Context, lease clientv3.LeaseID) error {
@@ -137,7 +146,7 @@ func (s *session) checkLocks() {
 		for _, l := range batch {
 			keys = append(keys, l.key)
 		}
-		kvs, err := s.read(keys)
+		kvs, err := s.read(s.ctx, keys, clientv3.WithKeysOnly())
 		if err != nil {
 			return // the next renewal checks again
 		}
@@ -152,13 +161,13 @@ func (s *session) checkLocks() {
 	}
 }
 
-// read returns the revisions of keys, in the same order. A key that does not exist is nil.
-func (s *session) read(keys []string) ([]*mvccpb.KeyValue, error) {
+// read returns keys, in the same order. A key that does not exist is nil.
+func (s *session) read(ctx context.Context, keys []string, opts ...clientv3.OpOption) ([]*mvccpb.KeyValue, error) {
 	var ops []clientv3.Op
 	for _, key := range keys {
-		ops = append(ops, clientv3.OpGet(key, clientv3.WithKeysOnly()))
+		ops = append(ops, clientv3.OpGet(key, opts...))
 	}
-	r, _, err := s.b.do(s.ctx, clientv3.OpTxn(nil, ops, nil))
+	r, _, err := s.b.do(ctx, clientv3.OpTxn(nil, ops, nil))
 	if err != nil {
 		return nil, err
 	}

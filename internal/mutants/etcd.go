@@ -115,4 +115,54 @@ var etcd = []mutant{
 			new:  `if !unanswered || true {`,
 		}},
 	},
+	{
+		name: "etcd/lease-outlives-leader",
+		bug:  "Locks stay on a lease that a former leader may revoke.",
+		pkg:  "./etcdbackend", test: "TestLocksSurviveFormerLeader",
+		edits: []edit{{
+			file: "etcdbackend/lease.go",
+			old:  `r.Get().Header.RaftTerm != old.term`,
+			new:  `r.Get().Header.RaftTerm < old.term`,
+		}},
+	},
+	{
+		name: "etcd/renewal-without-term",
+		bug:  "A renewal counts although the term is unknown, or the keys have not moved.",
+		pkg:  "./etcdbackend", test: "TestRenewalNeedsTheTerm",
+		edits: []edit{{
+			file: "etcdbackend/session.go",
+			old:  `s.followLeader(ctx, renewed); err != nil`,
+			new:  `s.followLeader(ctx, renewed); false`,
+		}},
+	},
+	{
+		name: "etcd/late-key-stays",
+		bug:  "A key that is put after the others have moved stays on the old lease.",
+		pkg:  "./etcdbackend", test: "TestKeyThatArrivesAfterTheMove",
+		edits: []edit{{
+			file: "etcdbackend/lease.go",
+			old:  `l.first == l.lease.Load()`,
+			new:  `l.first != nil`,
+		}},
+	},
+	{
+		name: "etcd/late-move-goes-back",
+		bug:  "A late copy of a move puts a key back on an old lease.",
+		pkg:  "./etcdbackend", test: "TestInterruptedMove",
+		edits: []edit{{
+			file: "etcdbackend/lease.go",
+			old:  `clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)`,
+			new:  `clientv3.Compare(clientv3.CreateRevision(key), "=", kv.CreateRevision)`,
+		}},
+	},
+	{
+		name: "etcd/old-lease-ends-session",
+		bug:  "An attempt takes the end of an old lease for the end of its session.",
+		pkg:  "./etcdbackend", test: "TestAttemptOutlivesItsLease",
+		edits: []edit{{
+			file: "etcdbackend/lock.go",
+			old:  `&& l.first != l.lease.Load()`,
+			new:  `&& false`,
+		}},
+	},
 }

@@ -1,0 +1,132 @@
+package etcdbackend
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// This file moves a session to a new lease after each change of the leader.
+//
+// A leader that was frozen goes on as the leader for a moment when it wakes up. It revokes the
+// leases that have expired by its own clock, although its successor has renewed them, and
+// the successor applies that. It also confirms renewals that the successor never sees.
+// So a renewal counts only if the leader that has granted the lease is still in office.
+
+// A lease is one of the leases that a session has had.
+type lease struct {
+	id       clientv3.LeaseID
+	term     uint64 // of the leader that has granted it
+	previous *lease // nil for the first
+
+	aborts   [buckets]atomic.Int64 // last known revisions of the abort keys; 0 if a key does not exist
+	complete atomic.Bool           // the keys of previous leases have moved here
+}
+
+var errLeaseReplaced = errors.New("etcd: the lease of this attempt has ended after a change of the leader")
+
+// followLeader is called after the lease old has been renewed. If the leader has changed, it moves the
+// session's keys to a new lease, which lasts longer than that renewal. After an error, the next call
+// goes on with the move.
+func (s *session) followLeader(ctx context.Context, old *lease) error {
+	// A renewal does not pass through the log, so its reply can have an outdated term. A read cannot.
+	r, _, err := s.b.do(ctx, clientv3.OpGet(s.b.version(), clientv3.WithKeysOnly()))
+	if err != nil {
+		return err
+	}
+	current := old
+	if r.Get().Header.RaftTerm != old.term {
+		granted, err := s.b.grant(ctx, s.ttl)
+		if outOfSpace(err) && old.complete.Load() {
+			return nil // the alternative is to lose all locks for certain
+		}
+		if err != nil {
+			return err
+		}
+		current = &lease{id: granted.id, term: granted.term, previous: old}
+		if !s.lease.CompareAndSwap(old, current) {
+			return errors.New("an earlier renewal is still running")
+		}
+	}
+	if current.complete.Load() {
+		return nil
+	}
+	for batch := range slices.Chunk(s.keys.all(), checkBatch) {
+		if _, err := s.move(ctx, batch); err != nil {
+			return err
+		}
+	}
+	current.complete.Store(true)
+	return nil
+}
+
+// move attaches the keys that exist to the current lease, and returns what read has returned for them.
+// That keeps their create revisions, and so their tokens and their places in the queues.
+func (s *session) move(ctx context.Context, keys []string) ([]*mvccpb.KeyValue, error) {
+	for {
+		kvs, err := s.read(ctx, keys)
+		if err != nil {
+			return nil, err
+		}
+		to := s.lease.Load() // after the read, so that no key moves back
+		if err := s.ctx.Err(); err != nil {
+			return nil, err // End may not have seen this lease
+		}
+		var ops []clientv3.Op
+		for _, kv := range kvs {
+			if kv != nil && to.previous.includes(kv.Lease) {
+				key := string(kv.Key)
+				unchanged := clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision) // a late copy does nothing
+				ops = append(ops, clientv3.OpTxn([]clientv3.Cmp{unchanged},
+					[]clientv3.Op{clientv3.OpPut(key, string(kv.Value), clientv3.WithLease(to.id))}, refusal(key)))
+			}
+		}
+		if len(ops) == 0 {
+			return kvs, nil
+		}
+		r, _, err := s.b.do(ctx, clientv3.OpTxn(nil, ops, nil))
+		if err != nil {
+			return nil, err
+		}
+		if !slices.ContainsFunc(r.Txn().Responses, func(op *etcdserverpb.ResponseOp) bool { return !op.GetResponseTxn().Succeeded }) {
+			return kvs, nil
+		}
+	}
+}
+
+// includes reports whether id is that of l or of a lease before it. l may be nil.
+func (l *lease) includes(id int64) bool {
+	for ; l != nil; l = l.previous {
+		if int64(l.id) == id {
+			return true
+		}
+	}
+	return false
+}
+
+// inUse returns l and the leases before it whose keys may not have moved yet.
+func (l *lease) inUse() []clientv3.LeaseID {
+	ids := []clientv3.LeaseID{l.id}
+	for ; !l.complete.Load(); l = l.previous {
+		ids = append(ids, l.previous.id)
+	}
+	return ids
+}
+
+// catchUp moves the key of an attempt if the session has changed its lease since the attempt began. The
+// key may have been put after followLeader had looked for it.
+func (l *lock) catchUp(ctx context.Context) error {
+	if l.first == l.lease.Load() {
+		return nil
+	}
+	kvs, err := l.move(ctx, []string{l.key})
+	if err == nil && !l.owns(kvs[0]) {
+		err = errLeaseReplaced
+	}
+	return err
+}
