@@ -116,6 +116,7 @@ linters:
             - "!$test"
             - "!${config-path}/internal/testbed/**"
             - "!${config-path}/internal/demo/**"
+            - "!${config-path}/internal/torture/**"
             - "!${config-path}/examples/**"
             - "!${config-path}/bench/**"
             - "!${config-path}/cmd/**"
@@ -124,7 +125,7 @@ linters:
             - pkg: example.com/distlock/internal/testbed
               desc: only tests, examples, bench, demo and cmd may start servers
             - pkg: example.com/distlock/internal/faultproxy
-              desc: only tests, examples, bench, demo, cmd and conformance may cause faults
+              desc: only tests, examples, bench, demo, torture, cmd and conformance may cause faults
     errcheck:
       # Errors of these calls do not matter: they print to a terminal, or close
       # something that was only read.

@@ -16,6 +16,8 @@ import (
 )
 
 func (d etcdDeployment) target(t *testing.T) torture.Target {
+	_, err := d.root.Delete(t.Context(), etcdPrefix+"lock/", clientv3.WithPrefix()) // a restore has brought one back
+	must(t, err)
 	faults := append(d.memberFaults(), torture.Fault{Kind: "history compacted", Lane: "history", Cause: d.compact})
 	if d.login != anonymous { // in this lane, no change is repeated after a timeout, to take effect later
 		faults = append(faults, torture.Fault{Kind: "permission revoked", Lane: "servers", Cause: d.revokeRole})

@@ -123,7 +123,8 @@ func (d redisDeployment) leftovers(t *testing.T) (left []string) {
 		must(t, err)
 		for _, key := range keys {
 			permanent := slices.ContainsFunc([]string{":version", "}:clock", "}:server"}, func(end string) bool { return strings.HasSuffix(key, end) })
-			if !permanent && !strings.Contains(key, "}:done:") {
+			tombstone := strings.Contains(key, "}:dead:") && c.PTTL(t.Context(), key).Val() != -1 // some last a minute
+			if !permanent && !tombstone && !strings.Contains(key, "}:done:") {
 				left = append(left, s.Addr()+" has "+key)
 			}
 		}
