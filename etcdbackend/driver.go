@@ -30,7 +30,8 @@ type backend struct {
 	leases     etcdserverpb.LeaseClient
 	keepalives *keepalives
 	revoker    *revoker
-	latency    atomic.Int64 // duration of the last answered request, a time.Duration; see retry
+	latency    atomic.Int64  // duration of the last answered request, a time.Duration; see retry
+	term       atomic.Uint64 // Raft term in the last reply to do; see grant
 	shared     *batch.Batcher[txn, txnReply]
 
 	watchConn *conn

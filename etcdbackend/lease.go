@@ -21,7 +21,7 @@ import (
 // A lease is one of the leases that a session has had.
 type lease struct {
 	id       clientv3.LeaseID
-	term     uint64 // of the leader that has granted it
+	term     uint64 // of the leader that has granted it, or an earlier one
 	previous *lease // nil for the first
 
 	aborts   [buckets]atomic.Int64 // last known revisions of the abort keys; 0 if a key does not exist
@@ -48,7 +48,7 @@ func (s *session) followLeader(ctx context.Context, old *lease) error {
 		if err != nil {
 			return err
 		}
-		current = &lease{id: granted.id, term: granted.term, previous: old}
+		current = &lease{id: granted.id, term: granted.earliest, previous: old}
 		if !s.lease.CompareAndSwap(old, current) {
 			return errors.New("an earlier renewal is still running")
 		}

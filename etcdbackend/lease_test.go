@@ -1,8 +1,10 @@
 package etcdbackend
 
 import (
+	"crypto/rand"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -185,4 +187,24 @@ func TestOrphanOfEarlierLease(t *testing.T) {
 		_, err := r.Renew(bounded(t))
 		return err == nil && !slices.Contains(r.entries("a"), l.key)
 	})
+}
+
+// A server fills in the term when it sends the reply, which can be after an election. No real server can be
+// made to do that at will, so the test changes the terms in the replies.
+func TestElectionDuringGrant(t *testing.T) {
+	t.Parallel()
+	var elections atomic.Uint64
+	r := newDriver(t, testbed.Etcd(t, 1).Addrs(), "test-"+rand.Text()+"/",
+		editReplies(func(r *etcdserverpb.LeaseGrantResponse) { r.Header.RaftTerm += elections.Add(1) }),
+		editReplies(func(r *etcdserverpb.RangeResponse) { r.Header.RaftTerm += elections.Load() }))
+	if err := r.Check(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
+	r.open(long)
+	for _, which := range []string{"first", "second"} {
+		old := r.leaseID()
+		if _, err := r.Renew(bounded(t)); err != nil || r.leaseID() == old {
+			t.Fatalf("Renew has kept the %s lease, which the former leader knows, or has failed: %v", which, err)
+		}
+	}
 }

@@ -21,7 +21,7 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 	if err != nil {
 		return err
 	}
-	value := markValue(time.Now(), l.req.Metadata, keep, lease.term)
+	value := markValue(time.Now(), l.req.Metadata, keep, lease.latest)
 	r, unanswered, err := l.b.do(ctx, clientv3.OpTxn(
 		[]clientv3.Cmp{clientv3.Compare(clientv3.CreateRevision(l.key), "=", l.revision)},
 		[]clientv3.Op{clientv3.OpPut(l.b.done(l.req.Name), value, clientv3.WithLease(lease.id))},

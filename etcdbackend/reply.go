@@ -91,6 +91,14 @@ func refusal(key string) []clientv3.Op {
 	return []clientv3.Op{clientv3.OpGet(key, clientv3.WithKeysOnly())}
 }
 
+// termOf returns the Raft term in the reply to a read or a transaction.
+func termOf(r clientv3.OpResponse) uint64 {
+	if get := r.Get(); get != nil {
+		return get.Header.GetRaftTerm()
+	}
+	return (*pb.TxnResponse)(r.Txn()).GetHeader().GetRaftTerm()
+}
+
 // firstKey returns the first key in the result of a read, or nil if there is none.
 func firstKey(r *pb.ResponseOp) *mvccpb.KeyValue {
 	if kvs := r.GetResponseRange().Kvs; len(kvs) > 0 {

@@ -142,5 +142,8 @@ func (b *backend) do(ctx context.Context, op clientv3.Op) (r clientv3.OpResponse
 		r, err = b.kv.Do(ctx, op)
 		return err
 	})
+	if err == nil {
+		b.term.Store(termOf(r))
+	}
 	return r, unanswered, err
 }

@@ -41,7 +41,7 @@ func (b *backend) OpenSession(ctx context.Context, ttl time.Duration) (driver.Se
 	if err != nil {
 		return nil, driver.Expiry{}, err
 	}
-	s, first := &session{b: b, ttl: granted.TTL}, &lease{id: granted.id, term: granted.term}
+	s, first := &session{b: b, ttl: granted.TTL}, &lease{id: granted.id, term: granted.earliest}
 	first.complete.Store(true)
 	s.lease.Store(first)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -52,7 +52,10 @@ func (b *backend) OpenSession(ctx context.Context, ttl time.Duration) (driver.Se
 type grantedLease struct {
 	id clientv3.LeaseID
 	driver.Expiry
-	term uint64 // of the leader that counts its TTL
+
+	// The lease was granted in one of the Raft terms from earliest to latest. The reply alone does not tell
+	// in which: a server fills in the term when it sends the reply, which can be after an election.
+	earliest, latest uint64
 }
 
 // grant requests a lease. The server chooses the lease's ID. So if the request is sent twice
@@ -61,6 +64,7 @@ type grantedLease struct {
 func (b *backend) grant(ctx context.Context, ttl time.Duration) (grantedLease, error) {
 	var from time.Time
 	var r *etcdserverpb.LeaseGrantResponse
+	before := b.term.Load() // set since Check
 	_, err := b.retry(ctx, func(ctx context.Context) (err error) {
 		from = time.Now()
 		r, err = b.leases.LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
@@ -70,7 +74,8 @@ func (b *backend) grant(ctx context.Context, ttl time.Duration) (grantedLease, e
 		return grantedLease{}, b.classify(ctx, err)
 	}
 	expiry := driver.Expiry{From: from, TTL: time.Duration(r.TTL) * time.Second}
-	return grantedLease{clientv3.LeaseID(r.ID), expiry, r.Header.GetRaftTerm()}, nil
+	after := r.Header.GetRaftTerm() // lower than before after a restore
+	return grantedLease{clientv3.LeaseID(r.ID), expiry, min(cmp.Or(before, after), after), after}, nil
 }
 
 // Renew sends a keepalive, which renews the lease and all keys attached to it.
