@@ -3,9 +3,9 @@ package etcdbackend
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
@@ -43,7 +43,7 @@ func describe(queue []*mvccpb.KeyValue) driver.Info {
 // write it for them. Writing it could even fail: etcd refuses to attach a key to a lease
 // if the lease has other keys that the user may not write.
 //
-// A full server takes no abort key; see Release.
+// A full server takes no abort key, and a lease that has ended needs none; see Release.
 func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
 	queue, err := b.readQueue(ctx, name)
 	if err != nil {
@@ -52,15 +52,17 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 	if len(queue) == 0 || uint64(queue[0].CreateRevision) != number {
 		return driver.ErrNotHeld
 	}
-	key, lease := string(queue[0].Key), clientv3.LeaseID(queue[0].Lease)
+	key := string(queue[0].Key)
 	ops := []clientv3.Op{clientv3.OpDelete(key)}
-	if strings.HasPrefix(key, b.entry(name, lease)) {
+	if lease, ok := b.firstLease(name, key); ok {
 		ops = append(ops, clientv3.OpPut(b.abort(lease, bucketOf(name)), "", clientv3.WithLease(lease)))
 	}
 	same := clientv3.Compare(clientv3.CreateRevision(key), "=", queue[0].CreateRevision)
 	r, unanswered, err := b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{same}, ops, refusal(key)))
-	if outOfSpace(err) {
-		r, _, err = b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{same}, ops[:1], refusal(key)))
+	if outOfSpace(err) || errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		earlier := unanswered
+		r, unanswered, err = b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{same}, ops[:1], refusal(key)))
+		unanswered = unanswered || earlier
 	}
 	if err = b.classify(ctx, err); err == nil && !r.Txn().Succeeded {
 		err = driver.ErrNotHeld

@@ -43,6 +43,15 @@ func (l layout) isEntry(key string, lease clientv3.LeaseID) bool {
 	return ok && strings.Contains(rest, fmt.Sprintf("/%016x-", lease))
 }
 
+// firstLease returns the lease with which an attempt for name has put key. The key may have moved to another
+// lease since. ok is false if key is not that of an attempt.
+func (l layout) firstLease(name, key string) (lease clientv3.LeaseID, ok bool) {
+	digits, _, _ := strings.Cut(strings.TrimPrefix(key, l.dir(name)), "-")
+	id, err := strconv.ParseInt(digits, 16, 64)
+	lease = clientv3.LeaseID(id)
+	return lease, err == nil && lease != clientv3.NoLease && strings.HasPrefix(key, l.entry(name, lease))
+}
+
 // entryValue is the value of an attempt's key: the time of the attempt and the metadata.
 // It is for people. Clients do not use it to decide who holds the lock.
 func entryValue(at time.Time, metadata string) string {

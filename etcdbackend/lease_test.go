@@ -3,12 +3,15 @@ package etcdbackend
 import (
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/testbed"
@@ -205,6 +208,27 @@ func TestElectionDuringGrant(t *testing.T) {
 		old := r.leaseID()
 		if _, err := r.Renew(bounded(t)); err != nil || r.leaseID() == old {
 			t.Fatalf("Renew has kept the %s lease, which the former leader knows, or has failed: %v", which, err)
+		}
+	}
+}
+
+// A late copy of the acquire request uses the lease and the abort key that it began with.
+func TestRemoveKeyThatHasMoved(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	for _, ended := range []bool{false, true} {
+		arrive, arrived := make(chan struct{}), make(chan struct{})
+		r.tap.onAcquire(fault{kind: lateRequest, wait: arrive, done: arrived, err: status.Error(codes.Unavailable, "lost by the test")})
+		name := fmt.Sprint(ended)
+		number := acquire(t, r.lockLost(name, func(error) {}))
+		if old := r.changeLease(); ended {
+			r.revokeLease(old)
+		}
+		err := r.Remove(bounded(t), name, number)
+		close(arrive)
+		<-arrived
+		if keys := r.entries(name); err != nil || len(keys) > 0 {
+			t.Errorf("first lease has ended: %t: Remove returns %v, and leaves the keys %q", ended, err, keys)
 		}
 	}
 }
