@@ -8,6 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -109,11 +110,15 @@ func (l *lease) includes(id int64) bool {
 	return false
 }
 
-// inUse returns l and the leases before it whose keys may not have moved yet.
-func (l *lease) inUse() []clientv3.LeaseID {
-	ids := []clientv3.LeaseID{l.id}
-	for ; !l.complete.Load(); l = l.previous {
-		ids = append(ids, l.previous.id)
+// leasesInUse returns the current lease, and the earlier ones that may have keys. Those keys have not moved
+// yet, or belong to attempts that began with that lease, whose requests may arrive after the move.
+func (s *session) leasesInUse() (ids []clientv3.LeaseID) {
+	keys, unmoved := s.keys.all(), true
+	for l := s.lease.Load(); l != nil; l = l.previous {
+		if unmoved || slices.ContainsFunc(keys, func(key string) bool { return s.b.isEntry(key, l.id) }) {
+			ids = append(ids, l.id)
+		}
+		unmoved = unmoved && !l.complete.Load()
 	}
 	return ids
 }
@@ -125,7 +130,8 @@ func (l *lock) catchUp(ctx context.Context) error {
 		return nil
 	}
 	kvs, err := l.move(ctx, []string{l.key})
-	if err == nil && !l.owns(kvs[0]) {
+	// A missing lease is the new one. The key still exists then, so putFailed must not end the attempt.
+	if errors.Is(err, rpctypes.ErrLeaseNotFound) || err == nil && !l.owns(kvs[0]) {
 		err = errLeaseReplaced
 	}
 	return err

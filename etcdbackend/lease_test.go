@@ -212,6 +212,23 @@ func TestElectionDuringGrant(t *testing.T) {
 	}
 }
 
+func TestEndDeletesKeyThatArrivesAfterTheMove(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	arrive, arrived := make(chan struct{}), make(chan struct{})
+	r.tap.onAcquire(fault{kind: lateRequest, wait: arrive, done: arrived})
+	if _, err := r.lock("a").Acquire(bounded(t)); err == nil {
+		t.Error("Acquire has succeeded without a reply")
+	}
+	r.changeLease()
+	r.changeLease()
+	close(arrive)
+	<-arrived
+	if err := r.End(bounded(t)); err != nil || len(r.entries("a")) > 0 {
+		t.Errorf("End has left the key, or has failed: %v", err)
+	}
+}
+
 // A late copy of the acquire request uses the lease and the abort key that it began with.
 func TestRemoveKeyThatHasMoved(t *testing.T) {
 	t.Parallel()
@@ -230,5 +247,21 @@ func TestRemoveKeyThatHasMoved(t *testing.T) {
 		if keys := r.entries(name); err != nil || len(keys) > 0 {
 			t.Errorf("first lease has ended: %t: Remove returns %v, and leaves the keys %q", ended, err, keys)
 		}
+	}
+}
+
+// The key cannot move, since somebody has revoked the new lease. It still exists, so the attempt has not ended.
+func TestReleaseKeyThatCannotMove(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	l := r.lock("a")
+	l.begin()
+	r.changeLease()
+	r.revoke()
+	if _, err := l.Acquire(bounded(t)); err == nil {
+		t.Error("Acquire has succeeded, although the key is on the former leader's lease")
+	}
+	if err := l.Release(bounded(t)); err != nil || len(r.entries("a")) > 0 {
+		t.Errorf("Release has left the key, or has failed: %v", err)
 	}
 }

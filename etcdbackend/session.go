@@ -110,11 +110,11 @@ func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 	return driver.Expiry{From: from, TTL: time.Duration(seconds) * time.Second}, nil
 }
 
-// End revokes the lease, which deletes all keys attached to it.
+// End revokes the leases, which deletes all keys attached to them.
 func (s *session) End(ctx context.Context) error {
 	s.cancel()
 	var errs []error
-	for _, id := range s.lease.Load().inUse() {
+	for _, id := range s.leasesInUse() {
 		if err := s.b.revoke(ctx, id); err != nil {
 			s.b.revoker.add(id)
 			errs = append(errs, err)
