@@ -165,4 +165,14 @@ var etcd = []mutant{
 			new:  `&& false`,
 		}},
 	},
+	{
+		name: "etcd/term-of-reply",
+		bug:  "A lease counts as the new leader's if an election has come before the reply to its grant.",
+		pkg:  "./etcdbackend", test: "TestElectionDuringGrant",
+		edits: []edit{{
+			file: "etcdbackend/session.go",
+			old:  `min(cmp.Or(before, after), after)`,
+			new:  `max(before, after)`,
+		}},
+	},
 }
