@@ -93,12 +93,12 @@ ETCDUTL := $(BIN)/etcdutl-$(lastword $(ETCD_VERSIONS))
 DEPLOYED := $(REDIS_8) $(VALKEY) $(ETCD_3_5) $(ETCD_3_6) $(ETCD_NEWEST) $(ETCDUTL)
 DEPLOYMENTS_TEST = DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_REDIS_8=$(REDIS_8) DISTLOCK_VALKEY=$(VALKEY) \
 	DISTLOCK_ETCD_3_5=$(ETCD_3_5) DISTLOCK_ETCD_3_6=$(ETCD_3_6) DISTLOCK_ETCD_NEWEST=$(ETCD_NEWEST) DISTLOCK_ETCDUTL=$(ETCDUTL) \
-	$(GO) test -C internal/deployments -tags deployments -race -count=1
+	$(GO) test -C internal/deployments -tags deployments -count=1
 
 # RUN='Etcd|(Conformance|Failover)/etcd' selects etcd, and RUN='(Conformance|Failover)/zookeeper' ZooKeeper.
 .PHONY: test-deployments
 test-deployments: servers cc $(DEPLOYED) ## Test Redis, etcd and ZooKeeper as people deploy them, with failovers (RUN=regexp selects tests; needs Debian)
-	@$(DEPLOYMENTS_TEST) -timeout 45m $(if $(RUN),-run='$(RUN)') $(ARGS)
+	@$(DEPLOYMENTS_TEST) -race -timeout 45m $(if $(RUN),-run='$(RUN)') $(ARGS)
 ifndef RUN
 	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_ETCD_3_6=$(ETCD_3_6) \
 		$(GO) test -tags deployments -race -count=1 -run '^TestCheckDeployed' ./cmd/distlock

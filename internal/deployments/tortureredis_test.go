@@ -172,6 +172,9 @@ func (d redisDeployment) independentTarget(t *testing.T) torture.Target {
 			}})
 		}
 	}
+	for i := range faults {
+		faults[i].Minor = len(d.servers) > 1 // or there would seldom be a majority
+	}
 	target := d.newTarget(t, faults...)
 	if d.quarantine() == 0 { // tokens do not survive a loss of data together with a clock that is set back
 		target.Age = d.ageClock

@@ -20,7 +20,8 @@ type Fault struct {
 	// fault of the lane can begin.
 	Cause func(*Step)
 
-	minor bool // its lane is active half as often
+	// Minor makes the lane active half as often. It is for one of several lanes of a kind.
+	Minor bool
 }
 
 // A Step is one occurrence of a Fault.
@@ -81,10 +82,10 @@ func plan(d dice, faults []Fault, ttl time.Duration) (lanes [][]planned) {
 		}
 		byLane[f.Lane] = append(byLane[f.Lane], f)
 	}
-	major := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return byLane[name][0].minor })
+	major := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return byLane[name][0].Minor })
 	density, certain := d.Float64(), Pick(d.Rand, major)
 	for _, name := range names {
-		if name != certain && (d.Float64() > density || byLane[name][0].minor && d.oneIn(2)) {
+		if name != certain && (d.Float64() > density || byLane[name][0].Minor && d.oneIn(2)) {
 			continue
 		}
 		var lane []planned
