@@ -50,7 +50,9 @@ type tortured interface {
 
 // TestTorture divides the time of a backend among its deployments.
 func TestTorture(t *testing.T) {
-	if *tortureTime <= 0 {
+	asked := false
+	flag.Visit(func(f *flag.Flag) { asked = asked || f.Name == "torture" })
+	if !asked {
 		t.Skip("use make torture")
 	}
 	selected, err := regexp.Compile(*tortureRowsRE)
@@ -81,11 +83,13 @@ func TestTorture(t *testing.T) {
 			for _, r := range rows {
 				o := torture.Options{Name: r.name, Seed: seed, Duration: *tortureTime / time.Duration(len(rows))}
 				o.Dir = filepath.Join(*tortureResults, fmt.Sprint(r.name, "-seed-", seed))
-				passed := t.Run(r.name, func(t *testing.T) {
+				t.Run(r.name, func(t *testing.T) {
+					t.Cleanup(func() { // not the result of Run, which is true for a row that -failfast leaves out
+						fmt.Printf("torture: %s has %s\n", r.name, map[bool]string{false: "passed", true: "FAILED"}[t.Failed()])
+					})
 					// Servers ignore the options for other backends.
 					torture.Run(t, r.start(t, agedDirectories(seed), unrestrictedUser()).(tortured).target(t), o, &report)
 				})
-				fmt.Printf("torture: %s has %s\n", r.name, map[bool]string{true: "passed", false: "FAILED"}[passed])
 			}
 			fmt.Printf("\n%s\n%v\n", backend, &report)
 		})
