@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock"
@@ -51,6 +52,10 @@ func openURL(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 // loginTimeout limits the login for which clientv3.New waits.
 const loginTimeout = 4 * time.Second
 
+// connectTimeout limits an attempt to connect. gRPC's default of 20 s is most of a default TTL. This is
+// still enough to ask a second name server, if the first does not answer within the usual 5 s.
+const connectTimeout = 10 * time.Second
+
 // clientFor returns a client with the settings that docs/servers.md recommends.
 func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) {
 	// The client keeps its context, so ctx may end it only during the login.
@@ -69,6 +74,7 @@ func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) 
 			}
 			return err
 		})}
+	options = append(options, grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: connectTimeout}))
 	if u.TLS != nil && u.TLS.ServerName != "" { // gRPC replaces it with the authority
 		options = append(options, grpc.WithAuthority(u.TLS.ServerName))
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/faultproxy"
 	"example.com/distlock/internal/testbed"
 )
 
@@ -113,6 +114,19 @@ func TestURLWithServerName(t *testing.T) {
 	must(t, err)
 	if _, err := openURL(t, url+"other").TryLock(t.Context(), "b"); err == nil || !strings.Contains(err.Error(), "certificate") {
 		t.Errorf("TryLock with another name: %v", err)
+	}
+}
+
+// A load balancer may accept a connection, and never answer. By default gRPC waits 20 s for the handshake.
+func TestURLWithSilentHandshake(t *testing.T) {
+	proxy, err := faultproxy.New(testbed.Etcd(t, 1).Addrs()[0])
+	must(t, err)
+	t.Cleanup(func() { must(t, proxy.Close()) })
+	proxy.SwallowReplies(1)
+	_, err = openURL(t, "etcd://"+proxy.Addr()).Lock(t.Context(), "a", distlock.WithWait(19*time.Second))
+	must(t, err)
+	if lost := proxy.Stats().Lost; lost != 1 {
+		t.Errorf("the proxy has swallowed %d replies, want 1", lost)
 	}
 }
 
