@@ -123,14 +123,17 @@ func TestCheckRegisters(t *testing.T) {
 }
 
 func TestTimeline(t *testing.T) {
-	h := historyOf([]entry{held("a", 1, 1e9, 9e9, revoked), held("b", 2, 5e9, 6e9), voids(Data, 3e9, 4e9)})
-	var words []string
-	for line := range strings.Lines(string(timeline("", h, h.check(testTTL)))) {
-		if fields := strings.Fields(line); len(fields) > 0 {
-			words = append(words, fields[0][:1]+" "+fields[1])
-		}
+	h := historyOf([]entry{held("a", 1, 1e9, 9e9, revoked), held("b", 2, 5e9, 6e9), voids(Data, 3e9, 4e9), {Phase: &phase{1, "faults", 2e9}}})
+	head, events, _ := strings.Cut(string(timeline("title", h, h.check(testTTL))), "\n\n")
+	if head != "title\nunexplained: 1: "+twoHolders+" 1" {
+		t.Errorf("the timeline begins with %q", head)
 	}
-	if want := []string{"3 begin", "4 end", "5 FOUND", "9 loss", "9 due"}; !slices.Equal(words, want) {
+	var words []string
+	for line := range strings.Lines(events) {
+		fields := strings.Fields(line)
+		words = append(words, fields[0][:1]+" "+fields[1])
+	}
+	if want := []string{"2 ==", "3 begin", "4 end", "5 FOUND", "9 loss", "9 due"}; !slices.Equal(words, want) {
 		t.Errorf("the lines begin with %q, want %q", words, want)
 	}
 }

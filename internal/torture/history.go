@@ -21,7 +21,15 @@ type entry struct {
 	Skip    *skip    `json:",omitempty"`
 	Refusal *refusal `json:",omitempty"`
 	Fault   *fault   `json:",omitempty"`
+	Phase   *phase   `json:",omitempty"`
 	Rested  string   `json:",omitempty"` // all calls of this worker have returned
+}
+
+// A phase is the beginning of a part of a round.
+type phase struct {
+	Round int
+	Name  string
+	At    instant
 }
 
 // A hold is one grant of a lock. A worker may be killed at any time, so it writes the hold again
@@ -121,6 +129,7 @@ type history struct {
 	skips    []*skip
 	refusals []*refusal
 	faults   []*fault
+	phases   []*phase
 }
 
 func (h *history) add(e entry) {
@@ -136,5 +145,7 @@ func (h *history) add(e entry) {
 		h.refusals = append(h.refusals, e.Refusal)
 	case e.Fault != nil:
 		h.faults = append(h.faults, e.Fault)
+	case e.Phase != nil:
+		h.phases = append(h.phases, e.Phase)
 	}
 }

@@ -15,14 +15,16 @@ type Report struct {
 	runs, rounds int
 	elapsed      time.Duration
 	recovery     time.Duration // the longest
+	slowest      string        // its deployment and round
 
 	handOffs, refusedWrites, marks, skips         int
 	calls, losses, faults, explained, unexplained tally
 }
 
-func (r *Report) addRound(recovery time.Duration) {
-	r.rounds++
-	r.recovery = max(r.recovery, recovery)
+func (r *Report) addRound(deployment string, round int, recovery time.Duration) {
+	if r.rounds++; recovery > r.recovery {
+		r.recovery, r.slowest = recovery, fmt.Sprint(deployment, ", round ", round)
+	}
 }
 
 func (r *Report) add(h *history, findings []finding, elapsed time.Duration) {
@@ -64,11 +66,11 @@ func (r *Report) String() string {
   losses       %v
   fence        %d updates refused
   faults       %v
-  recovery     at most %.1f s
+  recovery     at most %.1f s (%s)
   explained    %v
   unexplained  %v
 `, r.runs, r.rounds, r.elapsed.Round(time.Second), r.calls, r.handOffs, r.marks, r.skips, r.losses, r.refusedWrites,
-		r.faults, r.recovery.Seconds(), r.explained, r.unexplained)
+		r.faults, r.recovery.Seconds(), cmp.Or(r.slowest, "no round"), r.explained, r.unexplained)
 }
 
 // A tally counts things by kind. The zero value is empty.
@@ -93,13 +95,18 @@ func (t tally) String() string {
 	return fmt.Sprintf("%d: %s", sum, strings.Join(parts, ", "))
 }
 
-// timeline lists the faults, losses and findings of a history in their order.
+// timeline counts the unexplained findings of a history. Then it lists its phases, faults, losses and
+// findings in their order.
 func timeline(title string, h *history, findings []finding) []byte {
 	type line struct {
 		at   instant
 		text string
 	}
 	var lines []line
+	var found tally
+	for _, p := range h.phases {
+		lines = append(lines, line{p.At, fmt.Sprintf("== round %d: %s", p.Round, p.Name)})
+	}
 	for _, f := range h.faults {
 		lines = append(lines, line{f.From, "begin  " + f.String()}, line{f.Until, "end    " + f.String()})
 	}
@@ -110,13 +117,14 @@ func timeline(title string, h *history, findings []finding) []byte {
 	}
 	for _, f := range findings {
 		if f.cause == nil {
+			found.add(f.kind)
 			lines = append(lines, line{f.at, "FOUND  " + f.String()})
 		} else {
 			lines = append(lines, line{f.at, fmt.Sprintf("due to %s: %v", f.cause.Kind, f)})
 		}
 	}
 	slices.SortStableFunc(lines, func(a, b line) int { return cmp.Compare(a.at, b.at) })
-	text := bytes.NewBufferString(title + "\n\n")
+	text := bytes.NewBufferString(fmt.Sprintf("%s\nunexplained: %v\n\n", title, found))
 	for _, l := range lines {
 		fmt.Fprintf(text, "%12v  %s\n", l.at, l.text)
 	}

@@ -59,7 +59,7 @@ type run struct {
 	machines []*machine
 	observer *distlock.Client // has no faults of its own
 	report   *Report
-	findings []finding // of the registers
+	findings []finding // of the registers and of wait; history.check has the others
 }
 
 // Run tortures a target. It adds its figures to report when the test ends, even if that fails.
@@ -99,7 +99,7 @@ func Run(t *testing.T, target Target, o Options, report *Report) {
 		m.end(t, command{Leave: true})
 	}
 	must(t, r.observer.Close())
-	r.wait(t, "left on the servers after Close", func() []string { return r.Leftovers(t) })
+	r.wait(t, "data left after Close", func() []string { return r.Leftovers(t) })
 }
 
 func (r *run) left() time.Duration { return r.Duration - time.Duration(r.clock.now()) }
@@ -111,9 +111,12 @@ func (r *run) round(t *testing.T, round int, lanes [][]planned) {
 		hot, now := HotNames(round), r.clock.now()
 		r.journal.add(entry{Fault: &fault{Kind: "counter aged", Detail: r.Age(t, hot[len(hot)-1]), From: now, Until: now}})
 	}
+	enter := func(name string) { r.journal.add(entry{Phase: &phase{round, name, r.clock.now()}}) }
+	enter("start")
 	r.sendAll(t, command{Work: round})
 	r.awaitGrants(t, round)
 
+	enter("faults")
 	end := time.Now().Add(min(stormLength*r.TTL, max(r.left(), 2*r.TTL)))
 	var storm sync.WaitGroup
 	for _, lane := range lanes {
@@ -124,10 +127,12 @@ func (r *run) round(t *testing.T, round int, lanes [][]planned) {
 	if storm.Wait(); t.Failed() {
 		return
 	}
+	enter("recovery")
 	healed := time.Now()
 	r.awaitGrants(t, round)
-	r.report.addRound(time.Since(healed))
+	r.report.addRound(r.Name, round, time.Since(healed))
 
+	enter("rest")
 	r.journal.await(r.names(), func(e entry) []string { return []string{e.Rested} })
 	r.sendAll(t, command{Rest: true})
 	r.wait(t, "workers whose calls do not return", r.journal.missing)
@@ -194,7 +199,7 @@ func (r *run) awaitGrants(t *testing.T, round int) {
 		}
 		return keys
 	})
-	r.wait(t, "no progress for", r.journal.missing)
+	r.wait(t, "no progress", r.journal.missing)
 }
 
 // wait ends the test unless pending returns nothing within the time for a recovery.
@@ -210,11 +215,11 @@ func (r *run) wait(t *testing.T, what string, pending func() []string) {
 			for _, m := range r.machines {
 				m.checkRunning(t)
 			}
-			t.Errorf("from %v to %v, %s: %q", began, r.clock.now(), what, left)
+			r.findings = append(r.findings, finding{at: r.clock.now(), kind: what, detail: fmt.Sprintf("%q, for %v since %v", left, limit, began)})
 			for _, m := range r.machines {
 				m.dump()
 			}
-			t.FailNow()
+			t.FailNow() // conclude says why
 		}
 	}
 }
@@ -250,9 +255,9 @@ func (r *run) conclude(t *testing.T) {
 		must(t, os.RemoveAll(r.Dir))
 		return
 	}
-	title := fmt.Sprintf("%s, seed %d, TTL %v", r.Name, r.Seed, r.TTL)
+	title := fmt.Sprintf("%s, with a TTL of %v\nto repeat: make torture DURATION=%v SEED=%d RUN='^%[1]s$'", r.Name, r.TTL, r.Duration, r.Seed)
 	must(t, os.WriteFile(filepath.Join(r.Dir, "timeline.txt"), timeline(title, h, findings), 0o644))
-	t.Logf("%s: the history, the timeline and the logs are in %s", title, r.Dir)
+	t.Logf("%s\nthe history, the timeline and the logs are in %s", title, r.Dir)
 }
 
 func must(t *testing.T, err error) {
