@@ -104,11 +104,21 @@ ifndef RUN
 		$(GO) test -tags deployments -race -count=1 -run '^TestCheckDeployed' ./cmd/distlock
 endif
 
+# $(call want,VARIABLE,regexp,what) checks a variable that may be empty. go test would answer a bad
+# value with the list of all its flags.
+want = [[ '$(strip $($1))' =~ ^($2)?$$ ]] || { echo '$1=$(strip $($1)): want $3' >&2; exit 2; }
+DURATION_RE := [0-9]+|([0-9]*[.]?[0-9]+(ms|s|m|h))+
+# $(call duration,VARIABLE,default) reads a number without a unit as seconds.
+duration = $$(sed -E 's/^[0-9]+$$/&s/' <<<'$(or $(strip $($1)),$2)')
+SEED_RE := [0-9]{1,18}
+
 TORTURE = $(DEPLOYMENTS_TEST) -timeout 0 -run '^TestTorture$$' -results '$(CURDIR)/torture-results'
 
 .PHONY: torture
 torture: servers cc $(DEPLOYED) ## Check the promises under random faults (DURATION=10m for each backend, SEED=n, RUN=regexp selects deployments; needs Debian)
-	@$(TORTURE) $(ARGS) -torture '$(or $(DURATION),10m)' -seed '$(or $(SEED),0)' -rows '$(RUN)'
+	@$(call want,DURATION,$(DURATION_RE),a time such as 90s or 10m)
+	@$(call want,SEED,$(SEED_RE),a whole number of at most 18 digits)
+	@$(TORTURE) $(ARGS) -torture $(call duration,DURATION,10m) -seed $$((10#0$(strip $(SEED)))) -rows '$(value RUN)'
 
 .PHONY: torture-smoke
 torture-smoke: servers cc ## Run one short round of the torture test on each backend
@@ -128,18 +138,16 @@ test-images: ## Check that images are built if they cannot be pulled (needs a co
 	@internal/testbed/install-deps.sh debootstrap
 	@$(GO) test -tags install -count=1 -timeout 30m -run '^TestImagesFromNothing' ./internal/testbed
 
-# How long each fuzz target runs. `make test` runs only their seeds.
-FUZZTIME ?= 10s
-
 .PHONY: fuzz
-fuzz: provider ## Run each fuzz target for FUZZTIME (RUN=regexp selects targets)
-	@failed=; for file in $$($(GO) list -f '{{$$d := .Dir}}{{range .TestGoFiles}}{{$$d}}/{{.}} {{end}}{{range .XTestGoFiles}}{{$$d}}/{{.}} {{end}}' ./... | sed 's|$(CURDIR)/|./|g'); do \
-		for target in $$(sed -n 's/^func \(Fuzz[A-Za-z0-9_]*\)(.*/\1/p' $$file | grep -E '$(or $(RUN),.)'); do \
-			echo "== $${file%/*} $$target"; ran=1; \
-			DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $${file%/*} -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) $(ARGS) || failed+=" $${file%/*}:$$target"; \
-		done; \
-	done; \
-	if [[ -z $$ran ]]; then echo "no fuzz target found"; exit 1; fi; \
+fuzz: provider ## Run each fuzz target for FUZZTIME (RUN=regexp selects packages or targets)
+	@$(call want,FUZZTIME,$(DURATION_RE)|[0-9]+x,a time such as 10s or a count such as 1000x)
+	@all=$$(grep -rE --include='*_test.go' --exclude-dir='.?*' '^func Fuzz' . | sed -E 's|/[^/]*:func (Fuzz[[:alnum:]_]*).*| \1|' | sort); \
+	chosen=$$(awk -v re='$(value RUN)' '$$1 ~ re || $$2 ~ re' <<<"$$all"); \
+	if [[ -z $$chosen ]]; then printf 'no fuzz target matches %s; there are\n%s\n' '$(value RUN)' "$$all"; exit 1; fi; \
+	failed=; while read -r package target; do \
+		echo "== $$package $$target"; \
+		DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $$package -run '^$$' -fuzz "^$$target\$$" -fuzztime $(call duration,FUZZTIME,10s) $(ARGS) || failed+=" $$package:$$target"; \
+	done <<<"$$chosen"; \
 	if [[ -n $$failed ]]; then echo "red:$$failed"; exit 1; fi
 
 .PHONY: compat
