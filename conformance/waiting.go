@@ -30,8 +30,11 @@ func waiting() []Case {
 			Rule:  "With Push, the server wakes a waiter when the lock is released.",
 			needs: all(pushes),
 			run: func(e *env) {
-				for round := range 8 { // on a slow machine some rounds may take too long
-					if e.woken("round" + strconv.Itoa(round)) {
+				a, b, name := e.locker(), e.locker(), e.name("n")
+				// This round proves nothing: a waiter also polls when its subscription begins.
+				e.woken(a, b, name)
+				for range 8 { // on a slow machine some rounds may take too long
+					if e.woken(a, b, name) {
 						return
 					}
 				}
@@ -381,27 +384,16 @@ func waiting() []Case {
 	}
 }
 
-// woken reports whether a release woke a waiter. Waiters also poll once a second, since
-// notifications can get lost. So woken returns true only if the waiter was faster than
-// that.
-func (e *env) woken(name string) bool {
+// woken reports whether a release by a woke b. Waiters also poll once a second, since
+// notifications can get lost. So woken returns true only if b was faster than that.
+func (e *env) woken(a, b distlock.Locker, name string) bool {
 	e.Helper()
-	a, b := e.locker(), e.locker()
-	name = e.name(name)
-	e.unlock(e.take(b, e.name("warm-up")))
 	lk := e.take(a, name)
 	before := time.Now()
 	p := e.wait(e.ctx, b, name)
 	e.unlock(lk)
-	timer := time.NewTimer(800 * time.Millisecond)
-	defer timer.Stop()
-	select {
-	case <-p.done:
-		p.got()
-		return p.at.Sub(before) < 800*time.Millisecond
-	case <-timer.C:
-		return false
-	}
+	e.unlock(p.got())
+	return p.at.Sub(before) < 800*time.Millisecond
 }
 
 // untilHeld calls f with a ctx that ends after d. f tries to acquire a held lock. On a
