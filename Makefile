@@ -24,9 +24,6 @@ RACE_FLAGS = -race -vet=off -timeout $(TEST_TIMEOUT)
 # the default of go test, leaves a small machine half idle.
 TEST_JOBS ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
 
-# The slowest packages begin first, so that none of them runs alone at the end.
-SLOW_PACKAGES := ./internal/demo ./etcdbackend ./redisbackend ./zkbackend ./redlockbackend ./bench ./cmd/distlock
-
 # The packages whose tests import the testbed, which starts real servers.
 TESTBED := example.com/distlock/internal/testbed
 SERVER_PACKAGES = $$($(GO) list -f '{{$$p := .ImportPath}}{{range .TestImports}}{{if eq . "$(TESTBED)"}}{{$$p}}{{"\n"}}{{end}}{{end}}{{range .XTestImports}}{{if eq . "$(TESTBED)"}}{{$$p}}{{"\n"}}{{end}}{{end}}' ./... | sort -u)
@@ -60,7 +57,7 @@ provider:
 
 .PHONY: test
 test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race detector
-	@$(RACE_TEST) "$(SLOW_PACKAGES) ./..." $(RACE_FLAGS) -p $(TEST_JOBS)
+	@$(RACE_TEST) ./... $(RACE_FLAGS) -p $(TEST_JOBS)
 	@cd bench/peers && $(RACE_TEST) ./... $(RACE_FLAGS)
 
 .PHONY: test-backends
