@@ -24,6 +24,9 @@ RACE_FLAGS = -race -vet=off -timeout $(TEST_TIMEOUT)
 # the default of go test, leaves a small machine half idle.
 TEST_JOBS ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
 
+# All packages, the root last. Its tests only compute, so they use the cores while the last backend waits.
+ALL_PACKAGES = $$($(GO) list ./... | tail -n +2) .
+
 # The packages whose tests import the testbed, which starts real servers.
 TESTBED := example.com/distlock/internal/testbed
 SERVER_PACKAGES = $$($(GO) list -f '{{$$p := .ImportPath}}{{range .TestImports}}{{if eq . "$(TESTBED)"}}{{$$p}}{{"\n"}}{{end}}{{end}}{{range .XTestImports}}{{if eq . "$(TESTBED)"}}{{$$p}}{{"\n"}}{{end}}{{end}}' ./... | sort -u)
@@ -57,7 +60,7 @@ provider:
 
 .PHONY: test
 test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race detector
-	@$(RACE_TEST) ./... $(RACE_FLAGS) -p $(TEST_JOBS)
+	@$(RACE_TEST) "$(ALL_PACKAGES)" $(RACE_FLAGS) -p $(TEST_JOBS)
 	@cd bench/peers && $(RACE_TEST) ./... $(RACE_FLAGS)
 
 .PHONY: test-backends
@@ -126,7 +129,7 @@ torture-smoke: servers cc ## Run one short round of the torture test on each bac
 
 .PHONY: test-run
 test-run: servers cc ## Test each way to end a job of distlock run on all backends, and build for other systems
-	DISTLOCK_REQUIRE_SERVERS=1 $(GO) test -race -count=1 -timeout 30m ./cmd/distlock -run '^TestRunWorkEndsFirst$$' -all-cells $(ARGS)
+	DISTLOCK_REQUIRE_SERVERS=1 $(GO) test -race -count=1 -timeout 30m ./cmd/distlock -run '^TestRun(WorkEndsFirst|LikeFlock)$$' -all-cells $(ARGS)
 	for system in darwin windows; do GOOS=$$system $(GO) build -o /dev/null ./cmd/distlock || exit; done
 
 .PHONY: test-install

@@ -91,7 +91,10 @@ func TestRunLikeFlock(t *testing.T) {
 	}
 	server := redisURL(t)
 	for _, d := range dialogues {
-		wrappers := []string{"flock -F", "distlock", "distlock -once"}
+		wrappers := []string{"flock -F", "distlock"}
+		if *allCells {
+			wrappers = append(wrappers, "distlock -once")
+		}
 		if !d.onlyWithF {
 			wrappers = append(wrappers, "flock")
 		}

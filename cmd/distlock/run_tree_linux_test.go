@@ -21,7 +21,7 @@ import (
 	"example.com/distlock/internal/testbed"
 )
 
-var allCells = flag.Bool("all-cells", false, "give each kind of child a job of its own, and use all backends")
+var allCells = flag.Bool("all-cells", false, "give each kind of child a job of its own, use all backends, and repeat the dialogues with -once")
 
 // children are the kinds of child, as lines of a script. $1 is the file to write to.
 var children = map[string]string{

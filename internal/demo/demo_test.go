@@ -50,7 +50,7 @@ func quick(t take) bool {
 	return !strings.Contains(t.title, "slew") && !strings.Contains(t.title, "step back") && !strings.HasPrefix(t.title, "The only server forgets")
 }
 
-var allScenes = flag.Bool("all", false, "let TestQuickScenes play the other scenes, too")
+var allScenes = flag.Bool("all", false, "let TestQuickScenes and TestPage play the other scenes, too")
 
 func testPool(t *testing.T, cfg Config) *pool {
 	p := newPool(cfg)

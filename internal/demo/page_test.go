@@ -34,7 +34,7 @@ type moment struct {
 // shows maps selectors to regular expressions for the text of the visible elements.
 type shows map[string]string
 
-// moments has scenes of each animation, the longest first.
+// moments has scenes of each animation, the longest first. Without a flag, TestPage plays only the first of each.
 var moments = []struct {
 	scene   string
 	moments [3]moment
@@ -106,8 +106,13 @@ func TestPage(t *testing.T) {
 	run := func(name string, f func(*tab)) {
 		tests.run(t, name, func(t *testing.T) { f(newTab(t, browser)) })
 	}
+	played := map[string]bool{}
 	for _, c := range moments {
-		run(c.scene, func(p *tab) { testAnimation(p, c.scene, c.moments) })
+		animation, _, _ := strings.Cut(c.scene, "/")
+		if !played[animation] || *allScenes || *screenshots != "" {
+			run(c.scene, func(p *tab) { testAnimation(p, c.scene, c.moments) })
+		}
+		played[animation] = true
 	}
 	run("pace", testPace)
 	run("playground", testPlayground)
