@@ -14,7 +14,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock"
@@ -52,10 +51,6 @@ func openURL(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 // loginTimeout limits the login for which clientv3.New waits.
 const loginTimeout = 4 * time.Second
 
-// connectTimeout limits an attempt to connect. gRPC's default of 20 s is most of a default TTL. This is
-// still enough to ask a second name server, if the first does not answer within the usual 5 s.
-const connectTimeout = 10 * time.Second
-
 // clientFor returns a client with the settings that docs/servers.md recommends.
 func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) {
 	// The client keeps its context, so ctx may end it only during the login.
@@ -64,7 +59,7 @@ func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) 
 
 	// After a timeout the library drops gRPC's error, which says why it has no connection.
 	var loginErr atomic.Pointer[string]
-	options := []grpc.DialOption{grpc.WithChainUnaryInterceptor(
+	options := []grpc.DialOption{limitHandshake(u.TLS), grpc.WithChainUnaryInterceptor(
 		func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			err := invoke(ctx, method, req, reply, cc, opts...)
 			if err != nil && method == etcdserverpb.Auth_Authenticate_FullMethodName {
@@ -74,7 +69,6 @@ func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) 
 			}
 			return err
 		})}
-	options = append(options, grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: connectTimeout}))
 	if u.TLS != nil && u.TLS.ServerName != "" { // gRPC replaces it with the authority
 		options = append(options, grpc.WithAuthority(u.TLS.ServerName))
 	}
@@ -94,7 +88,7 @@ func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) 
 		TLS:                  u.TLS,
 		DialTimeout:          loginTimeout,
 		DialKeepAliveTime:    5 * time.Second,
-		DialKeepAliveTimeout: 5 * time.Second,
+		DialKeepAliveTimeout: silenceLimit,
 		DialOptions:          options,
 		Logger:               zap.NewNop(),
 	})

@@ -119,14 +119,28 @@ func TestURLWithServerName(t *testing.T) {
 
 // A load balancer may accept a connection, and never answer. By default gRPC waits 20 s for the handshake.
 func TestURLWithSilentHandshake(t *testing.T) {
-	proxy, err := faultproxy.New(testbed.Etcd(t, 1).Addrs()[0])
-	must(t, err)
-	t.Cleanup(func() { must(t, proxy.Close()) })
-	proxy.SwallowReplies(1)
-	_, err = openURL(t, "etcd://"+proxy.Addr()).Lock(t.Context(), "a", distlock.WithWait(19*time.Second))
-	must(t, err)
-	if lost := proxy.Stats().Lost; lost != 1 {
-		t.Errorf("the proxy has swallowed %d replies, want 1", lost)
+	for name, opts := range map[string][]testbed.Option{"plain": nil, "TLS": {testbed.EtcdMutualTLS()}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := testbed.Etcd(t, 1, opts...).Servers()[0]
+			lock := func(swallowed int) *faultproxy.Proxy {
+				proxy, err := faultproxy.New(server.Addr())
+				must(t, err)
+				t.Cleanup(func() { must(t, proxy.Close()) })
+				proxy.SwallowReplies(swallowed)
+				c := openURL(t, address{scheme: "etcd", hosts: []string{proxy.Addr()}}.url(t, user{}, server))
+				_, err = c.Lock(t.Context(), proxy.Addr(), distlock.WithWait(19*time.Second))
+				must(t, err)
+				return proxy
+			}
+			healthy, silent := lock(0), lock(1)
+			if s := silent.Stats(); s.Lost != 1 {
+				t.Errorf("the proxy has swallowed %d replies, want 1", s.Lost)
+			}
+			if s := healthy.Stats(); s.Conns != s.Open {
+				t.Errorf("%d of %d healthy connections have outlasted the limit of a handshake", s.Open, s.Conns)
+			}
+		})
 	}
 }
 
