@@ -24,9 +24,6 @@ RACE_FLAGS = -race -vet=off -timeout $(TEST_TIMEOUT)
 # the default of go test, leaves a small machine half idle.
 TEST_JOBS ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
 
-# All packages, the root last. Its tests only compute, so they use the cores while the last backend waits.
-ALL_PACKAGES = $$($(GO) list ./... | tail -n +2) .
-
 # The packages whose tests import the testbed, which starts real servers.
 TESTBED := example.com/distlock/internal/testbed
 SERVER_PACKAGES = $$($(GO) list -f '{{$$p := .ImportPath}}{{range .TestImports}}{{if eq . "$(TESTBED)"}}{{$$p}}{{"\n"}}{{end}}{{end}}{{range .XTestImports}}{{if eq . "$(TESTBED)"}}{{$$p}}{{"\n"}}{{end}}{{end}}' ./... | sort -u)
@@ -58,9 +55,10 @@ provider:
 	@provider=$$($(GO) run $(TESTBED)/cmd/testbed provider) && \
 		if [[ $$provider == processes ]]; then $(MAKE) --no-print-directory servers; fi
 
+# The root package comes last. Its tests only compute, so they use the cores while the last backend waits.
 .PHONY: test
 test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race detector
-	@$(RACE_TEST) "$(ALL_PACKAGES)" $(RACE_FLAGS) -p $(TEST_JOBS)
+	@packages=$$($(GO) list ./...) && $(RACE_TEST) "$$(tail -n +2 <<<"$$packages") ." $(RACE_FLAGS) -p $(TEST_JOBS)
 	@cd bench/peers && $(RACE_TEST) ./... $(RACE_FLAGS)
 
 .PHONY: test-backends
