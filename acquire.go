@@ -7,6 +7,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/core/attempt"
+	"example.com/distlock/internal/core/clock"
 	"example.com/distlock/internal/core/queue"
 	"example.com/distlock/internal/core/task"
 )
@@ -176,11 +177,9 @@ func (a *acquisition) enterQueue() (err error) {
 		}
 		return err
 	}
-	deadline, _ := a.wait.Deadline()
-	if caller, ok := a.ctx.Deadline(); ok && (deadline.IsZero() || caller.Before(deadline)) {
-		deadline = caller
-	}
-	q, w := a.c.queues.Enter(a.name, a.terms(), deadline)
+	ours, _ := a.wait.Deadline()
+	callers, _ := a.ctx.Deadline()
+	q, w := a.c.queues.Enter(a.name, a.terms(), clock.Earlier(ours, callers))
 	if w == nil {
 		a.queue = q
 		return nil

@@ -68,12 +68,11 @@ func (h *holder) begin(cfg *lockConfig) (*Lock, error) {
 
 // earlier returns the end of the first limit, or t if that is earlier and not zero. l may be nil.
 func (l *limits) earlier(t time.Time) time.Time {
-	if l != nil {
-		for _, s := range [...]clock.Span{l.max, l.fixed} {
-			if s.Length > 0 && (t.IsZero() || s.End().Before(t)) {
-				t = s.End()
-			}
-		}
+	if l != nil && l.max.Length > 0 {
+		t = clock.Earlier(t, l.max.End())
+	}
+	if l != nil && l.fixed.Length > 0 {
+		t = clock.Earlier(t, l.fixed.End())
 	}
 	return t
 }

@@ -66,6 +66,14 @@ func (c *Clock) since(t time.Time) (mono, wall time.Duration) {
 // Passed reports whether the time t has come. The zero Time never does.
 func Passed(t time.Time) bool { return !t.IsZero() && time.Until(t) <= 0 }
 
+// Earlier returns the earlier of two times, of which zero means never.
+func Earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
 // A Sleeper has a Timer. Wake does whatever is due by the Sleeper's own state, which may be nothing:
 // it is also called early, and may be called just after Stop. Sleepers run one at a time, so Wake
 // must not wait for a server or call an observer.
@@ -79,12 +87,9 @@ type Timer struct {
 	shard   uint8 // from 1; 0 before the first Set
 }
 
-// Set makes t wake s at the time at. If that is zero, only WakeAll wakes s.
+// Set makes t wake s at the time at.
 func (c *Clock) Set(t *Timer, s Sleeper, at time.Time) {
-	when := time.Duration(never)
-	if !at.IsZero() {
-		when = at.Sub(c.origin)
-	}
+	when := at.Sub(c.origin)
 	if t.shard == 0 {
 		t.sleeper, t.shard = s, uint8(1+rand.N(len(c.shards)))
 	}

@@ -96,11 +96,7 @@ func (l *Lease) plan(renewAt time.Time) {
 	if l.manual {
 		l.renewAt = time.Time{}
 	}
-	next := time.Now().Add(l.k.clock.Remaining(l.valid))
-	if !l.renewAt.IsZero() && l.renewAt.Before(next) {
-		next = l.renewAt
-	}
-	l.k.clock.Set(&l.timer, l, next)
+	l.k.clock.Set(&l.timer, l, clock.Earlier(l.renewAt, time.Now().Add(l.k.clock.Remaining(l.valid))))
 }
 
 // Check returns the loss of l, or nil. It reads the clock, since timers are late after a pause.

@@ -2,7 +2,6 @@ package task
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,33 +14,40 @@ import (
 // It has the parent's values, but not the parent's cause. That may be another lock's ErrHeld or
 // ErrLost, and if a driver returned it, it would look like the server's reply.
 type Request struct {
-	g          *Group
-	parent     context.Context // may be a user's, so its methods run without a mutex, and not in Wake
-	values     context.Context
-	deadline   time.Time // zero if there is none
-	background bool
-
-	mu    sync.Mutex // guards changes of err and watch
-	err   atomic.Pointer[error]
-	watch atomic.Pointer[watch]
+	group    context.Context // ends when the Group closes
+	parent   context.Context
+	values   context.Context
+	deadline time.Time // zero if there is none
+	watch    atomic.Pointer[watch]
 }
+
+// A watch is the ordinary context that a Request gets when somebody waits for its end.
+type watch struct {
+	context.Context
+	cancel     context.CancelFunc
+	stopParent func() bool
+}
+
+// canceled is the watch of all Requests that have ended without one.
+var canceled = func() *watch {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return &watch{ctx, cancel, func() bool { return false }}
+}()
 
 // Request returns a context for work on behalf of a caller. BeginClose ends it.
 func (g *Group) Request(caller context.Context, deadline time.Time) *Request {
-	return &Request{g: g, parent: caller, values: context.WithoutCancel(caller), deadline: deadline}
+	return &Request{group: g.open, parent: caller, values: context.WithoutCancel(caller), deadline: deadline}
 }
 
 // Background returns a context without values for work that goes on until EndClose, but at most for limit.
 func (g *Group) Background(parent context.Context, limit time.Duration) *Request {
-	return &Request{g: g, parent: parent, values: context.Background(), deadline: time.Now().Add(limit), background: true}
+	return &Request{group: g.alive, parent: parent, values: context.Background(), deadline: time.Now().Add(limit)}
 }
 
 // Until returns a Request like r that ends at the time t at the latest. r.Cancel does not end it.
 func (r *Request) Until(t time.Time) *Request {
-	if !r.deadline.IsZero() && r.deadline.Before(t) {
-		t = r.deadline
-	}
-	return &Request{g: r.g, parent: r.parent, values: r.values, deadline: t, background: r.background}
+	return &Request{group: r.group, parent: r.parent, values: r.values, deadline: clock.Earlier(r.deadline, t)}
 }
 
 // Values returns a context that has the caller's values, and never ends.
@@ -49,10 +55,11 @@ func (r *Request) Values() context.Context { return r.values }
 
 // Value implements context.Context.
 func (r *Request) Value(key any) any {
-	if w := r.watch.Load(); w != nil {
-		return w.ctx.Value(key) // so contexts that are derived from r need no goroutine
+	v := r.values.Value(key)
+	if w := r.watch.Load(); v == nil && w != nil {
+		return w.Value(key) // so contexts that are derived from r need no goroutine
 	}
-	return r.values.Value(key)
+	return v
 }
 
 // Deadline implements context.Context. It leaves out the parent's deadline.
@@ -60,105 +67,49 @@ func (r *Request) Deadline() (time.Time, bool) { return r.deadline, !r.deadline.
 
 // Err implements context.Context.
 func (r *Request) Err() error {
-	if r.err.Load() == nil && r.parent.Err() != nil {
-		r.end(&context.Canceled)
-	}
-	r.Wake()
-	r.mu.Lock() // end may have closed the channel already
-	defer r.mu.Unlock()
-	if err := r.err.Load(); err != nil {
-		return *err
-	}
-	return nil
-}
-
-// Wake implements clock.Sleeper.
-func (r *Request) Wake() {
 	switch {
-	case r.err.Load() != nil:
-	case r.g.Closed(), r.g.Closing() && !r.background:
-		r.end(&context.Canceled)
+	case r.parent.Err() != nil, r.group.Err() != nil:
+		r.Cancel()
 	case clock.Passed(r.deadline):
-		r.end(&context.DeadlineExceeded)
+		<-r.watched().Done() // its timer is about to fire
+	case r.watch.Load() == nil:
+		return nil
 	}
-}
-
-// Cancel ends r. Call it when the work is done, even if r has ended.
-func (r *Request) Cancel() {
-	r.end(&context.Canceled)
-	if w := r.watch.Load(); w != nil {
-		w.stopParent()
-	}
-}
-
-func (r *Request) end(err *error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.err.Load() != nil {
-		return
-	}
-	if w := r.watch.Load(); w != nil {
-		w.end(err)
-		r.g.clock.Stop(&w.timer)
-	}
-	r.err.Store(err)
+	return r.watch.Load().Err()
 }
 
 // Done implements context.Context.
 func (r *Request) Done() <-chan struct{} {
+	if r.watch.Load() == nil && r.parent.Err() != nil {
+		r.Cancel() // a watch would end a moment later
+	}
+	return r.watched().Done()
+}
+
+// Cancel ends r. Call it when the work is done, even if r has ended.
+func (r *Request) Cancel() {
+	if !r.watch.CompareAndSwap(nil, canceled) {
+		r.watch.Load().end()
+	}
+}
+
+func (r *Request) watched() *watch {
 	if r.watch.Load() == nil {
-		w := &watch{Context: r.values, stopParent: func() bool { return false }}
-		w.ctx, w.cancel = context.WithCancel(w)
-		if r.Err() == nil && r.parent.Done() != nil {
-			w.stopParent = context.AfterFunc(r.parent, r.Cancel)
+		w := new(watch)
+		if r.deadline.IsZero() {
+			w.Context, w.cancel = context.WithCancel(r.group)
+		} else {
+			w.Context, w.cancel = context.WithDeadline(r.group, r.deadline)
 		}
-		if !r.start(w) {
-			w.stopParent()
+		w.stopParent = context.AfterFunc(r.parent, w.cancel)
+		if !r.watch.CompareAndSwap(nil, w) {
+			w.end()
 		}
-		r.Wake() // Close finds the timer, unless r finds Close
 	}
-	return r.watch.Load().ctx.Done()
+	return r.watch.Load()
 }
 
-// start reports whether w has begun to wait for the end of r.
-func (r *Request) start(w *watch) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	err := r.err.Load()
-	if err != nil {
-		w.end(err)
-	}
-	if !r.watch.CompareAndSwap(nil, w) || err != nil {
-		return false
-	}
-	r.g.clock.Set(&w.timer, r, r.deadline)
-	return true
-}
-
-// A watch gives a Request its channel, that of ctx. Without a timer of the runtime, a context can get
-// DeadlineExceeded only from its parent. So the watch poses as the parent of ctx.
-type watch struct {
-	context.Context // the values
-
-	ctx        context.Context
-	cancel     context.CancelFunc
-	expire     func() // ends ctx with the error of the watch
-	stopParent func() bool
-	timer      clock.Timer
-}
-
-var neverClosed = make(chan struct{})
-
-func (*watch) Done() <-chan struct{} { return neverClosed }
-func (*watch) Err() error            { return context.DeadlineExceeded }
-func (w *watch) AfterFunc(f func()) (stop func() bool) {
-	w.expire = f
-	return func() bool { return true }
-}
-
-func (w *watch) end(err *error) {
-	if err == &context.DeadlineExceeded {
-		w.expire()
-	}
+func (w *watch) end() {
 	w.cancel()
+	w.stopParent()
 }

@@ -25,17 +25,21 @@ const (
 type Group struct {
 	Backoff func(n int) time.Duration // the pause before retry n, from 0; replaced only by tests
 
-	clock           *clock.Clock
-	server          fmt.Stringer // nil if the driver does not tell its address
-	closing, closed atomic.Bool
-	active          atomic.Int64
-	idle            chan struct{} // signals that active has been 0
+	clock                *clock.Clock
+	server               fmt.Stringer    // nil if the driver does not tell its address
+	open, alive          context.Context // until BeginClose, and until EndClose
+	beginClose, endClose context.CancelFunc
+	active               atomic.Int64
+	idle                 chan struct{} // signals that active has been 0
 }
 
 // NewGroup returns a Group whose errors name the server of d.
 func NewGroup(c *clock.Clock, d driver.Driver) *Group {
-	server, _ := d.(fmt.Stringer)
-	return &Group{Backoff: backoff, clock: c, server: server, idle: make(chan struct{}, 1)}
+	g := &Group{Backoff: backoff, clock: c, idle: make(chan struct{}, 1)}
+	g.server, _ = d.(fmt.Stringer)
+	g.alive, g.endClose = context.WithCancel(context.Background())
+	g.open, g.beginClose = context.WithCancel(g.alive)
+	return g
 }
 
 // Add registers work. Wait waits until Done is called for it.
@@ -62,7 +66,7 @@ func (g *Group) Go(f func()) {
 
 // BeginClose ends the Requests of callers, and wakes all Sleepers, which find that g is Closing.
 func (g *Group) BeginClose() {
-	g.closing.Store(true)
+	g.beginClose()
 	g.clock.WakeAll()
 }
 
@@ -81,16 +85,15 @@ func (g *Group) Wait(until time.Time) {
 
 // EndClose also ends the Requests of the background, and stops the clock.
 func (g *Group) EndClose() {
-	g.closed.Store(true)
-	g.clock.WakeAll()
+	g.endClose()
 	g.clock.Close()
 }
 
 // Closing reports whether BeginClose was called.
-func (g *Group) Closing() bool { return g.closing.Load() }
+func (g *Group) Closing() bool { return g.open.Err() != nil }
 
 // Closed reports whether EndClose was called.
-func (g *Group) Closed() bool { return g.closed.Load() }
+func (g *Group) Closed() bool { return g.alive.Err() != nil }
 
 // Call runs f, which calls the driver, and returns its error. Some client libraries do not return when
 // ctx ends. Then Call returns an error soon after, f goes on, and late will receive its result.
