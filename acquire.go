@@ -239,18 +239,17 @@ func (a *acquisition) ask() (lk *Lock, err error) {
 // accept makes a holder for the lock that the server has granted, or that a holder has handed off.
 func (a *acquisition) accept() (*Lock, error) {
 	c := a.c
-	number, lease := a.attempt.Granted()
-	token, err := tokenOf(number, c.caps.Fencing)
+	token, err := tokenOf(a.attempt.Number(), c.caps.Fencing)
 	if err != nil {
 		return nil, err
 	}
-	if err := lease.Refresh(a.wait); err != nil {
+	if err := a.attempt.Lease().Refresh(a.wait); err != nil {
 		a.lastErr = err
 	}
 	if a.wait.Err() != nil {
 		return nil, errGaveUp
 	}
-	h := &holder{c: c, ctx: a.wait.Values(), attempt: a.attempt, lease: lease, queue: a.queue, token: token, since: time.Now()}
+	h := &holder{c: c, ctx: a.wait.Values(), attempt: a.attempt, queue: a.queue, token: token, since: time.Now()}
 	if a.from != nil {
 		h.follow(a.from)
 	} else if a.terms() != (queue.Terms{}) {

@@ -120,7 +120,12 @@ func (c *Client) shutDown() error {
 // unconfirmed returns an error that names the locks whose release the server has not
 // confirmed, or nil if there are none.
 func (c *Client) unconfirmed() error {
-	_, firstTries := c.queues.Names() // first, since a try that fails becomes a cleanup
+	var firstTries []string // first, since a try that fails becomes a cleanup
+	c.queues.Each(func(name string, releasing bool) {
+		if releasing {
+			firstTries = append(firstTries, name)
+		}
+	})
 	names, _, err := c.cleanups.Pending()
 	names = append(names, firstTries...)
 	if len(names) == 0 {

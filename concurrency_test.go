@@ -47,7 +47,7 @@ func TestManyGoroutinesAndNamesLeaveNoRecords(t *testing.T) {
 		wg.Wait()
 		time.Sleep(2 * ttl) // idle subscriptions end
 		e.free()
-		if n := l.Records(); n != 0 {
+		if n := l.Records() + e.s.Subscribed(); n != 0 {
 			e.Errorf("%d records are left", n)
 		}
 	})

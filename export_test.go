@@ -10,9 +10,9 @@ func (c *Client) SetWallSkew(d time.Duration) { c.clock.Skew.Store(int64(d)) }
 // first lock.
 func (c *Client) SetBackoff(f func(n int) time.Duration) { c.tasks.Backoff = f }
 
-// Records returns how many queues, cleanups and subscriptions c keeps for its locks.
-func (c *Client) Records() int {
-	queues, _ := c.queues.Names()
+// Records returns how many queues and cleanups c keeps for its locks.
+func (c *Client) Records() (n int) {
+	c.queues.Each(func(string, bool) { n++ })
 	cleanups, _, _ := c.cleanups.Pending()
-	return len(queues) + len(cleanups) + c.subscriptions.Len()
+	return n + len(cleanups)
 }

@@ -20,7 +20,6 @@ type holder struct {
 	c       *Client
 	ctx     context.Context // for the observers and the logger
 	attempt *attempt.Attempt
-	lease   *lease.Lease
 	queue   *queue.Queue[*holder]
 	token   Token
 	since   time.Time
@@ -28,15 +27,14 @@ type holder struct {
 	handOffTime time.Duration // after since, in which the lock may be handed off
 	handOffs    uint8         // since the server has granted the lock
 
-	ended   bool // this field and those below are guarded by mu
-	trying  bool // Unlock is making its first try
-	mu      sync.Mutex
-	limits  *limits    // nil if there are none
-	news    *LostError // nil unless it has happened since the mutex was locked
-	first   Lock
-	others  map[*Lock]bool   // handles of re-entry, until their Unlock
-	release *cleanup.Cleanup // nil unless the lock was lost, or the first try has failed
-	tried   chan struct{}    // closed after that try; nil unless another Unlock waits for it
+	ended    bool // this field and those below are guarded by mu
+	mu       sync.Mutex
+	limits   *limits    // nil if there are none
+	news     *LostError // nil unless it has happened since the mutex was locked
+	first    Lock
+	others   map[*Lock]bool   // handles of re-entry, until their Unlock
+	release  *cleanup.Cleanup // nil unless the lock was lost, or the first try has failed
+	firstTry sync.WaitGroup   // of Unlock; release does not change after it
 }
 
 // limits end a lock although its lease lives. A Span without length is no limit.
@@ -84,7 +82,7 @@ func (h *holder) lock() {
 		return
 	}
 	over := func(s clock.Span) bool { return s.Length > 0 && h.c.clock.Remaining(s) <= 0 }
-	switch loss := h.lease.Check(); {
+	switch loss := h.attempt.Lease().Check(); {
 	case loss != nil:
 		h.lose(Reason(loss.Cause), loss.Err)
 	case h.limits == nil:
@@ -174,32 +172,16 @@ func (h *holder) forget(l *Lock) (others bool) {
 // tryRelease makes the first try to release the lock of h, which has ended. It returns nil if the server
 // has confirmed the release. It is called with the mutex held, and unlocks it.
 func (h *holder) tryRelease() *cleanup.Cleanup {
-	h.trying = true
+	h.firstTry.Add(1)
+	defer h.firstTry.Done()
 	h.queue.Releasing()
 	h.mu.Unlock()
 	u := h.attempt.Release()
 	h.queue.Pass() // the next local caller does not wait for retries
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.release, h.trying = u, false
-	if h.tried != nil {
-		close(h.tried)
-	}
+	h.release = u
 	return u
-}
-
-// awaitFirstTry returns the result of tryRelease. It is called with the mutex held, and unlocks it.
-func (h *holder) awaitFirstTry() *cleanup.Cleanup {
-	defer h.mu.Unlock()
-	if h.trying {
-		if h.tried == nil {
-			h.tried = make(chan struct{})
-		}
-		h.mu.Unlock()
-		<-h.tried
-		h.mu.Lock()
-	}
-	return h.release
 }
 
 // maxHandOffs is how often a lock can pass from caller to caller without a new number from the server.
@@ -210,7 +192,7 @@ const maxHandOffs = 1<<reservedBits - 1
 // it notices if the lease ends, or the Client is closed, before its goroutine runs.
 func (h *holder) handOff() bool {
 	return h.handOffTime > 0 && h.c.clock.Remaining(clock.Span{From: h.since, Length: h.handOffTime}) > 0 &&
-		h.handOffs < maxHandOffs && h.lease.Sound() && h.queue.HandOff(h.attempt.TTL())
+		h.handOffs < maxHandOffs && h.attempt.Lease().Sound() && h.queue.HandOff(h.attempt.TTL())
 }
 
 // follow makes h the next holder in a series of hand-offs.

@@ -67,7 +67,7 @@ func (l *Lock) ValidUntil() time.Time {
 	if l.err != nil {
 		return time.Time{}
 	}
-	return h.limits.earlier(h.lease.Valid().End())
+	return h.limits.earlier(h.attempt.Lease().Valid().End())
 }
 
 // Context returns a context for the work. It is derived from ctx, and also ends when the lock
@@ -149,7 +149,7 @@ func (l *Lock) Renew(ctx context.Context) error {
 	if err == nil {
 		call, cancel := context.WithCancel(ctx)
 		defer cancel()
-		if err = h.lease.Renew(l.Context(call)); err != nil && ctx.Err() != nil {
+		if err = h.attempt.Lease().Renew(l.Context(call)); err != nil && ctx.Err() != nil {
 			err = contextError(ctx)
 		}
 	}
@@ -181,6 +181,7 @@ func (l *Lock) Unlock() error {
 	h.lock()
 	switch others := h.forget(l); {
 	case l.releases:
+		h.mu.Unlock()
 		return h.wrap("unlock", l.unlockAgain())
 	case l.err == nil && others:
 		l.end(ErrReleased)
@@ -221,12 +222,12 @@ func (l *Lock) unlockLast() (err error) {
 	return err
 }
 
-// unlockAgain waits for the release that an earlier Unlock has begun. It is called with the mutex
-// held, and unlocks it.
+// unlockAgain waits for the release that an earlier Unlock has begun.
 func (l *Lock) unlockAgain() error {
 	until := time.Now().Add(l.h.c.cfg.releaseTimeout)
 	outcome := cleanup.Outcome{Done: true}
-	if u := l.h.awaitFirstTry(); u != nil {
+	l.h.firstTry.Wait()
+	if u := l.h.release; u != nil {
 		outcome = u.Wait(until, true)
 	}
 	return l.result(outcome)

@@ -66,8 +66,8 @@ func TestCanceledLocksLeaveNoRenewal(t *testing.T) {
 		time.Sleep(soon)
 		e.free()
 		time.Sleep(2 * ttl) // idle sessions and subscriptions end
-		if n := e.renewalsIn(2 * ttl); n != 0 || l.Records() != 0 {
-			e.Errorf("%d renewals and %d records without a lock", n, l.Records())
+		if n, records := e.renewalsIn(2*ttl), l.Records()+e.s.Subscribed(); n != 0 || records != 0 {
+			e.Errorf("%d renewals and %d records without a lock", n, records)
 		}
 	})
 }

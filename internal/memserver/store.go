@@ -408,6 +408,13 @@ func (s *Store) Leftovers() (left []string) {
 	return left
 }
 
+// Subscribed returns for how many names somebody listens for releases.
+func (s *Store) Subscribed() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.subscribers)
+}
+
 // Requests returns how many requests of the given kinds were sent, including those that
 // failed. Without arguments, it counts all requests.
 func (s *Store) Requests(ops ...Op) (n int) {

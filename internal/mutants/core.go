@@ -130,7 +130,7 @@ var core = []mutant{
 		pkg:  ".", test: "TestNoHandOffOfEndangeredLock",
 		edits: []edit{{
 			file: "holder.go",
-			old:  ` && h.lease.Sound()`,
+			old:  ` && h.attempt.Lease().Sound()`,
 			new:  ``,
 		}},
 	},
@@ -240,9 +240,9 @@ var core = []mutant{
 		pkg:  ".", test: "TestCloseMissesNoLock",
 		edits: []edit{{
 			file: "internal/core/task/task.go",
-			old: `g.closing.Store(true)
+			old: `g.beginClose()
 	g.clock.WakeAll()`,
-			new: `g.closing.Store(true)`,
+			new: `g.beginClose()`,
 		}},
 	},
 	{

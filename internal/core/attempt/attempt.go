@@ -100,8 +100,11 @@ func (a *Attempt) Marker() (driver.Marker, bool) {
 	return m, ok
 }
 
-// Granted returns the number and the lease of the lock, after Ask has returned nil.
-func (a *Attempt) Granted() (uint64, *lease.Lease) { return a.number, a.lease }
+// Number returns the server's number for the lock, after Ask has returned nil.
+func (a *Attempt) Number() uint64 { return a.number }
+
+// Lease returns the lease of the lock, after Ask has returned nil.
+func (a *Attempt) Lease() *lease.Lease { return a.lease }
 
 // Over reports whether the caller needs a new attempt. a may be nil.
 func (a *Attempt) Over() bool { return a == nil || a.next == nil }

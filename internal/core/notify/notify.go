@@ -60,14 +60,6 @@ type subscription struct {
 	end   time.Time // zero while it has a user
 }
 
-// Len returns the number of subscriptions.
-func (s *Set) Len() (n int) {
-	for range s.byName.Range {
-		n++
-	}
-	return n
-}
-
 func (s *Set) find(name string) *subscription {
 	v, _ := s.byName.Load(name)
 	sub, _ := v.(*subscription)

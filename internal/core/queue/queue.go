@@ -168,20 +168,16 @@ func (t *Table[H]) Holder(name string) (holder H) {
 	return holder
 }
 
-// Names returns the names that are in use, and those of them whose release is running.
-func (t *Table[H]) Names() (all, unconfirmed []string) {
+// Each calls f with each name that is in use, and whether its release is running. f must not use t.
+func (t *Table[H]) Each(f func(name string, releasing bool)) {
 	for i := range t.shards {
 		s := &t.shards[i]
 		s.Lock()
 		for name, q := range s.queues {
-			all = append(all, name)
-			if q.state == releasing {
-				unconfirmed = append(unconfirmed, name)
-			}
+			f(name, q.state == releasing)
 		}
 		s.Unlock()
 	}
-	return all, unconfirmed
 }
 
 // Held records that the lock is held, by holder or, if that is zero, by somebody else.
