@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/faultproxy"
 	"example.com/distlock/internal/testbed"
@@ -72,6 +75,9 @@ func TestCheckWithoutMajority(t *testing.T) {
 	took := time.Since(began)
 	if q := wantQuorum(t, err, false); len(q.Failed) != 3 || took >= 5*time.Second {
 		t.Errorf("Check: %v after %v", err, took)
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("%v is a timeout, although an answer of the silent node would not have helped", err)
 	}
 }
 
@@ -307,6 +313,58 @@ func TestRenewalThatTimesOutIsNotCanceled(t *testing.T) {
 	if err := g.Renew(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		t.Errorf("Renew: %v, want a timeout", err)
 	}
+}
+
+// The error is a timeout, whether the driver or go-redis gives up first.
+func TestSilenceIsTimeout(t *testing.T) {
+	t.Parallel()
+	var wg sync.WaitGroup // the calls only wait
+	defer wg.Wait()
+	for _, limit := range []time.Duration{300 * time.Millisecond, ttl} {
+		r, ps := openProxied(t, 3, nil, readTimeout(limit))
+		c, ctx := r.client(distlock.WithReleaseTimeout(time.Second)), t.Context()
+		lock := func(name string, opts ...distlock.LockOption) *distlock.Lock {
+			l, err := c.Lock(ctx, name, opts...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return l
+		}
+		renewed, unlocked, lost := lock("renewed", distlock.WithTTL(8*time.Second)), lock("unlocked"), lock("lost", distlock.WithTTL(time.Second))
+		for _, p := range ps {
+			p.Cut()
+		}
+		t.Cleanup(func() { // before the Client closes
+			for _, p := range ps {
+				p.Heal()
+			}
+		})
+		for op, call := range map[string]func() error{
+			"TryLock":     func() error { _, err := c.TryLock(ctx, "free"); return err },
+			"Inspect":     func() error { _, err := c.Inspect(ctx, "free"); return err },
+			"ForceUnlock": func() error { return c.ForceUnlock(ctx, "free", lost.Token()) },
+			"Forget":      func() error { _, err := c.Forget(ctx, "free"); return err },
+			"Locks":       func() error { return lastError(c.Locks(ctx, "")) },
+			"Marks":       func() error { return lastError(c.Marks(ctx, "")) },
+			"Renew":       func() error { return renewed.Renew(ctx) },
+			"Unlock":      unlocked.Unlock,
+			"loss":        func() error { <-lost.Lost(); return lost.Err() },
+		} {
+			wg.Go(func() {
+				err := call()
+				if errors.Is(err, context.Canceled) || !errors.Is(err, context.DeadlineExceeded) && op != "loss" {
+					t.Errorf("%s with a ReadTimeout of %v: %v, want a timeout", op, limit, err)
+				}
+			})
+		}
+	}
+}
+
+func lastError[T any](list iter.Seq2[T, error]) (last error) {
+	for _, err := range list {
+		last = err
+	}
+	return last
 }
 
 // If the replies to an acquire are lost, the lock is removed from these nodes.
