@@ -11,13 +11,13 @@ import (
 
 // Inspect returns the holder on which a majority of the nodes agrees.
 func (d *redlockDriver) Inspect(ctx context.Context, name string) (driver.Info, error) {
-	v, err := d.holder(ctx, name)
+	v, err := d.holder(ctx, "inspect", name)
 	return v.Info(), err
 }
 
 // Remove does the same as the holder's Release.
 func (d *redlockDriver) Remove(ctx context.Context, name string, number uint64) error {
-	v, err := d.holder(ctx, name)
+	v, err := d.holder(ctx, "force unlock", name)
 	if err != nil {
 		return err
 	}
@@ -38,8 +38,8 @@ func (d *redlockDriver) Remove(ctx context.Context, name string, number uint64) 
 }
 
 // holder returns the value of the lock key on a majority of the nodes, or the zero Value if
-// the lock is free.
-func (d *redlockDriver) holder(ctx context.Context, name string) (redisnode.Value, error) {
+// the lock is free. op names the operation in the error.
+func (d *redlockDriver) holder(ctx context.Context, op, name string) (redisnode.Value, error) {
 	has := make(map[string][]redisnode.Value) // by owner
 	var most []redisnode.Value                // those of the owner with the most nodes
 	answers, free := 0, 0
@@ -59,7 +59,7 @@ func (d *redlockDriver) holder(ctx context.Context, name string) (redisnode.Valu
 		return redisnode.Value{}, nil
 	}
 	agreed := max(len(most), free)
-	return redisnode.Value{}, d.noQuorum("inspect", agreed, len(d.nodes)-len(failed)-agreed, failed)
+	return redisnode.Value{}, d.noQuorum(op, agreed, len(d.nodes)-len(failed)-agreed, failed)
 }
 
 // merge combines the values that a majority of n nodes has for one try. It returns the zero

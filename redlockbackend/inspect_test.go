@@ -63,7 +63,10 @@ func TestInspectWithDeadNodes(t *testing.T) {
 			}
 			info, err := r.Inspect(t.Context(), "n")
 			if c.want == unknown {
-				wantQuorum(t, err, false)
+				inspect, remove := wantQuorum(t, err, false), wantQuorum(t, r.Remove(t.Context(), "n", 7), false)
+				if inspect.Op != "inspect" || remove.Op != "force unlock" {
+					t.Errorf("the errors name the operations %q and %q", inspect.Op, remove.Op)
+				}
 				return
 			}
 			var want driver.Info

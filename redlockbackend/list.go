@@ -35,7 +35,7 @@ func (d *redlockDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 			})
 			return page, l.more() || len(doubtful) > 0, err
 		}
-		v, err := d.holder(ctx, doubtful[0])
+		v, err := d.holder(ctx, "inspect", doubtful[0])
 		if err != nil {
 			return nil, false, fmt.Errorf("cannot tell whether %q is held: %w", doubtful[0], err)
 		}
