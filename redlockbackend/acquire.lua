@@ -92,7 +92,7 @@ if value then
 end
 if refusal and ARGV[7] ~= '' or not value and ARGV[9] == '1' then
   local queue = readQueue(KEYS[4], owner)
-  if refusal or queue ~= '' then
+  if queue and (refusal or queue ~= '') then
     local longer, at = insert(queue, owner, ARGV[8] == '0' and seen or ARGV[8], ARGV[7], ms)
     refusal = refusal or at > 1 and {'held', seen, 50, string.match(queue, '^%S+'), ''}
     if refusal and at <= maxQueue then

@@ -32,11 +32,20 @@ local function firstPlace(queue)
   end
 end
 
+-- isQueue reports whether value, the reply to GET key, begins and expires as a queue does.
+local function isQueue(key, value)
+  local left = type(value) == 'string' and string.find(value, '^%S+ %d+ %S+ %d+\n') and redis.call('PTTL', key)
+  return left and left >= 0 and left <= placeLife
+end
+
 -- readQueue returns the queue without the place of owner, and the position of that place or nil.
+-- It returns nil if the key has foreign data, which the caller must leave alone.
 local function readQueue(key, owner)
   local queue = redis.pcall('GET', key)
-  if type(queue) ~= 'string' then
+  if not queue then
     return ''
+  elseif not isQueue(key, queue) then
+    return nil
   end
   queue = firstPlace(queue)
   local at = string.find(queue, owner .. ' ', 1, true)

@@ -212,7 +212,7 @@ func TestDeadWaitersArePassedOver(t *testing.T) {
 	eventually(t, "the inbox has no subscriber", func() bool { return r.raw[0].PubSubNumSub(t.Context(), inbox).Val()[inbox] == 0 })
 	queue := r.raw[0].Get(t.Context(), holder.keys.queue).Val()
 	expired := fmt.Sprintf("expired 1 %s %d\n", next.r.id, time.Now().Add(-time.Minute).UnixMilli())
-	r.raw[0].Set(t.Context(), holder.keys.queue, expired+queue, ttl)
+	r.raw[0].Set(t.Context(), holder.keys.queue, expired+queue, redis.KeepTTL)
 	holder.leave()
 	next.wantWoken(wokenAlone)
 }
@@ -270,11 +270,50 @@ func TestAllAreWokenIfSubscribersCannotBeCounted(t *testing.T) {
 func TestDamagedQueueBlocksNothing(t *testing.T) {
 	holder, waiters := lineUp(t, 1)
 	r, w, key := holder.r, waiters[0], holder.keys.queue
-	r.raw[0].Set(t.Context(), key, "o 1 c 99999999999999\nno\n\nqueue "+w.req.Owner+" ", ttl)
+	r.raw[0].Set(t.Context(), key, "o 1 c 99999999999999\nno\n\nqueue "+w.req.Owner+" ", redis.KeepTTL)
 	r.raw[1].HSet(t.Context(), key, "no", "queue")
 	w.r.wantRefused(w.lock)
 	r.raw[1].Del(t.Context(), key)
 	r.raw[1].HSet(t.Context(), key, "no", "queue")
 	holder.leave()
 	w.r.mustRelease(w.r.mustPoll(w.lock))
+}
+
+// Waiters do without the queue, and a release wakes them all.
+func TestForeignDataInQueueKey(t *testing.T) {
+	for what, write := range map[string][]any{
+		"list":                  {"RPUSH", "data"},
+		"string":                {"SET", "data"},
+		"empty string":          {"SET", ""},
+		"string that expires":   {"SET", "data", "PX", 3000},
+		"table":                 {"SET", "row 1 of 2\n"},
+		"table that lasts long": {"SET", "row 1 of 2\n", "EX", 3600},
+	} {
+		t.Run(what, func(t *testing.T) {
+			holder, waiters := lineUp(t, 1)
+			ctx, w, key := t.Context(), waiters[0], holder.keys.queue
+			for _, c := range holder.r.raw {
+				c.Del(ctx, key)
+				if err := c.Do(ctx, slices.Insert(slices.Clone(write), 1, any(key))...).Err(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			data, start := holder.r.raw[0].Dump(ctx, key).Val(), time.Now()
+			check := func(after string) {
+				t.Helper()
+				for i, c := range holder.r.raw {
+					if got := c.Dump(ctx, key).Val(); got != data && (got != "" || time.Since(start) < 2*time.Second) {
+						t.Fatalf("after %s, node %d has %q, want %q", after, i+1, got, data)
+					}
+				}
+			}
+			w.r.wantRefused(w.lock)
+			check("a refusal")
+			holder.leave()
+			w.wantWoken(wokenWithAll)
+			w.r.mustPoll(w.lock)
+			w.leave()
+			check("the releases")
+		})
+	}
 }

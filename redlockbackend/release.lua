@@ -29,9 +29,14 @@ if removed then
   redis.call('DEL', KEYS[1])
 end
 
+local queue, at
+if KEYS[3] then
+  queue, at = readQueue(KEYS[3], ARGV[1])
+end
+
 -- A subscriber without an inbox knows nothing of the queue, and would starve behind it.
 local wakeAll = removed
-if removed and ARGV[8] == '1' then
+if removed and queue and ARGV[8] == '1' then
   local n = redis.pcall('PUBSUB', 'NUMSUB', ARGV[4], ARGV[7])
   wakeAll = not n[2] or n[2] > n[4]
 end
@@ -39,8 +44,7 @@ if wakeAll then
   redis.pcall('PUBLISH', ARGV[4], ARGV[1] .. '.' .. ARGV[2] .. ARGV[6] .. ' ' .. ARGV[5])
 end
 
-if KEYS[3] then
-  local queue, at = readQueue(KEYS[3], ARGV[1])
+if queue then
   -- A first waiter that gives up passes its turn on.
   local wakeOne = queue ~= '' and (removed and not wakeAll or at == 1 and not value)
   if wakeOne then
