@@ -49,6 +49,7 @@ type redlockDriver struct {
 
 	mu       sync.Mutex
 	closed   bool
+	forced   bool // Remove has released a lock of another client
 	requests sync.WaitGroup
 }
 
@@ -96,6 +97,9 @@ func (d *redlockDriver) Check(ctx context.Context) error {
 // Close waits for requests that are still running, since the program may close its Redis
 // clients next. For example, a release continues on slow nodes after a majority has
 // confirmed it. Close waits for a second, or for NodeTimeout if that is longer.
+//
+// It does not wait for a node that has never passed the check, since that has got no lock from this
+// driver. Any other node may be slow rather than dead, and may still need a release.
 func (d *redlockDriver) Close(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, closeClients(d.owned)) }()
 	d.subscriptions.clear()
@@ -105,6 +109,11 @@ func (d *redlockDriver) Close(ctx context.Context) (err error) {
 	}
 	d.mu.Lock()
 	d.closed = true
+	for _, n := range d.nodes {
+		if n.runID.Load() == nil && !d.forced {
+			n.abandon()
+		}
+	}
 	d.mu.Unlock()
 	done := make(chan struct{})
 	go func() {
@@ -129,6 +138,19 @@ func (d *redlockDriver) begin() (end func()) {
 	}
 	d.requests.Add(1)
 	return d.requests.Done
+}
+
+// beginOn is begin for a request to n. Close stops waiting for it if it abandons n.
+func (d *redlockDriver) beginOn(n *node) (end func()) {
+	if n.runID.Load() != nil {
+		return d.begin()
+	}
+	once := sync.OnceFunc(d.begin())
+	stop := context.AfterFunc(n.abandoned, once)
+	return func() {
+		stop()
+		once()
+	}
 }
 
 // start runs fn in a goroutine that Close waits for.

@@ -676,3 +676,46 @@ func TestCloseWithSilentNode(t *testing.T) {
 		t.Errorf("Close took %v", took)
 	}
 }
+
+// A node that has never passed the check has no lock of this client. It gets none after Close either.
+func TestCloseSkipsNodeThatNeverAnswered(t *testing.T) {
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: ttl}, readTimeout(ttl))
+	ps[0].Cut()
+	name := testbed.Name(t)
+	g := r.mustAcquire(request(name))
+	r.mustRelease(g)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	defer cancel()
+	if err := r.Close(ctx); err != nil {
+		t.Fatalf("Close: %v", err)
+	}
+	ps[0].Heal()
+	eventually(t, "the acquire has a result", func() bool {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return g.nodes[0].awaited == 0
+	})
+	if n := r.countNodes(name, ""); n > 0 {
+		t.Errorf("%d nodes have the lock", n)
+	}
+}
+
+// Such a node may have the lock of another client, though.
+func TestCloseWaitsForRemove(t *testing.T) {
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: ttl}, readTimeout(ttl))
+	name := testbed.Name(t)
+	g := r.peer().mustAcquireOnAll(name)
+	ps[0].Cut()
+	r.nodes[0].silent.Store(true)
+	if err := r.Remove(t.Context(), name, g.Number); err != nil {
+		t.Fatal(err)
+	}
+	ps[0].Delay(5 * time.Millisecond)
+	ps[0].Uncut()
+	if err := r.Close(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if n := r.countNodes(name, ""); n > 0 {
+		t.Errorf("%d nodes have the lock", n)
+	}
+}

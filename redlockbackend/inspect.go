@@ -34,6 +34,9 @@ func (d *redlockDriver) Remove(ctx context.Context, name string, number uint64) 
 	for i := range l.nodes {
 		l.nodes[i].unresolved = 1 // a request of the holder may still arrive
 	}
+	d.mu.Lock()
+	d.forced = true
+	d.mu.Unlock()
 	return l.Release(ctx)
 }
 

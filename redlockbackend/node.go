@@ -30,11 +30,15 @@ type node struct {
 	beginner  redisnode.Beginner
 	listener  listener
 	leftovers leftovers
+
+	abandoned context.Context // ends if Close does not wait for the node; then check never succeeds
+	abandon   context.CancelFunc
 }
 
 func (d *redlockDriver) newNode(i int, c redis.UniversalClient) *node {
 	name := fmt.Sprintf("node %d", i+1)
 	n := &node{index: i, name: name, addr: name, c: c, checking: make(chan struct{}, 1)}
+	n.abandoned, n.abandon = context.WithCancel(context.Background())
 	if o, ok := c.(interface{ Options() *redis.Options }); ok {
 		n.addr = o.Options().Addr
 		n.name += " (" + n.addr + ")"
@@ -95,6 +99,9 @@ func (d *redlockDriver) check(ctx context.Context, n *node) error {
 	if n.runID.Load() != nil {
 		return nil
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(n.abandoned, cancel)()
 	select { // a check for each request would keep all connections to a distant node busy
 	case n.checking <- struct{}{}:
 		defer func() { <-n.checking }()
@@ -120,6 +127,9 @@ func (d *redlockDriver) check(ctx context.Context, n *node) error {
 	id := report.RunID
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if n.abandoned.Err() != nil {
+		return batch.ErrClosed
+	}
 	for _, o := range d.nodes {
 		if other := o.runID.Load(); o != n && other != nil && *other == id && id != "" {
 			return &driver.PermanentError{Err: fmt.Errorf("%w, but %s has the same run_id, %.40s", errSameServer, o.name, id)}

@@ -50,7 +50,7 @@ func (r *round[T]) send(n *node) {
 	if !n.silent.Load() {
 		r.expected = append(r.expected, n)
 	}
-	end := r.d.begin()
+	end := r.d.beginOn(n)
 	r.start(n, time.Now().Add(r.timeout), func(value T, err error) {
 		defer end()
 		n.silent.Store(err != nil && !isAnswer(err))
