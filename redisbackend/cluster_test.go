@@ -2,6 +2,7 @@ package redisbackend
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -15,6 +16,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/batch"
+	"example.com/distlock/internal/faultproxy"
 	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/testbed"
 )
@@ -434,4 +437,64 @@ func TestSilentShardDoesNotLoseOtherLocks(t *testing.T) {
 		}
 		wg.Go(func() { t.Run(fmt.Sprintf("ContextTimeoutEnabled=%t", enabled), test) })
 	}
+}
+
+// A watchedContext calls look whenever somebody asks for its error.
+type watchedContext struct {
+	context.Context
+	look func()
+}
+
+func (c watchedContext) Err() error {
+	c.look()
+	return c.Context.Err()
+}
+
+// Two addresses of one server stand for the old and the new primary of a shard.
+func TestSharedCallsFollowNewPrimary(t *testing.T) {
+	srv := testbed.Redis(t)
+	start := func(t *testing.T) (d *node, old *faultproxy.Proxy, promote func()) {
+		old = srv.Proxy(t)
+		var primary atomic.Value
+		primary.Store(old.Addr())
+		c := redis.NewClusterClient(&redis.ClusterOptions{ReadTimeout: maxWait, ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+			return []redis.ClusterSlot{{End: slots - 1, Nodes: []redis.ClusterNode{{Addr: primary.Load().(string)}}}}, nil
+		}})
+		t.Cleanup(func() { _ = c.Close() })
+		d = (&cluster{t: t}).openWith(c, "t-"+rand.Text())
+		d.callers.Add(fewCallers) // so all calls are shared
+		d.acquireAndRelease("warm up")
+		return d, old, func() { primary.Store(srv.Addr()) }
+	}
+	t.Run("before the call is queued", func(t *testing.T) {
+		d, _, promote := start(t)
+		old := d.shards.primary(t.Context(), "key")
+		ctx := watchedContext{t.Context(), sync.OnceFunc(func() { // Batcher.Do begins with Err
+			promote()
+			eventually(t, "go-redis knows the new primary", func() bool {
+				d.shards.reload()
+				return d.shards.primary(t.Context(), "key") != old
+			})
+			d.acquireAndRelease("other") // closes the queue of the old primary
+		})}
+		l := d.lock(request("n"))
+		if _, err := l.Acquire(ctx); err != nil || l.late || len(d.shards.shared) != 1 {
+			t.Errorf("Acquire: %v; late: %t; %d queues", err, l.late, len(d.shards.shared))
+		}
+		d.shards.close()
+		if err := l.Release(t.Context()); !errors.Is(err, batch.ErrClosed) {
+			t.Errorf("Release after Close: %v", err)
+		}
+	})
+	t.Run("while the request is in the network", func(t *testing.T) {
+		d, old, promote := start(t)
+		old.CutRequests()
+		promote()
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		l := d.lock(request("n"))
+		if _, err := l.Acquire(ctx); err != nil || !l.late {
+			t.Errorf("Acquire: %v; expects a late copy: %t", err, l.late)
+		}
+	})
 }

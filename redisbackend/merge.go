@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"example.com/distlock/internal/redisnode"
 )
 
@@ -48,7 +50,8 @@ func (m *merger) send(ctx context.Context, run redisnode.Runner, calls []*call) 
 	var repeated []redisnode.Call
 	for k, r := range run(ctx, runs...) {
 		g := groups[k]
-		refused := len(g) > 1 && r.Value == nil && isAnswer(r.Err)
+		// A busy server would refuse each call alone, too.
+		refused := len(g) > 1 && r.Value == nil && isAnswer(r.Err) && !redis.HasErrorPrefix(r.Err, "BUSY ")
 		if refused {
 			m.pausedUntil.Store(int64(time.Since(origin) + mergePause))
 		}

@@ -1,11 +1,15 @@
 package redisbackend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -256,6 +260,103 @@ func TestSpoiledMergedReply(t *testing.T) {
 		}, calls)
 		if slices.ContainsFunc(replies, func(r redisnode.Reply) bool { return !errors.Is(confirmed(r), redisnode.ErrUnexpected) }) {
 			t.Errorf("%#v was read as %v", junk, replies)
+		}
+	}
+}
+
+// refuseMerged is a hook that stands for a proxy. It answers merged calls with the error of refuse.
+type refuseMerged func(send func() error) error
+
+func (refuseMerged) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (refuse refuseMerged) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		if cmd.Name() != "evalsha" || cmd.Args()[2].(int) <= 6 {
+			return next(ctx, cmd)
+		}
+		return refuse(func() error { return next(ctx, cmd) })
+	}
+}
+
+func (refuseMerged) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+type errorReply string
+
+func (e errorReply) Error() string { return string(e) }
+func (errorReply) RedisError()     {}
+
+// A refused copy counts as sent, unless the text proves that the script has not started.
+func TestRefusalsOfMergedCalls(t *testing.T) {
+	for text, copies := range map[errorReply]int{
+		"CROSSSLOT Keys in request don't hash to the same slot":                           1,
+		"ERR eval/evalsha command keys must be in same slot":                              1,
+		"ERR keys must be in the same hash slot":                                          1,
+		"NOPERM this user has no permissions to access one of the keys used as arguments": 1,
+		"NOPERM No permissions to access a key":                                           1,
+		"NOPERM No permissions to access a channel":                                       2,
+		"ERR Script attempted to access keys that do not hash to the same slot":           2,
+		"BUSYKEY Target key name already exists.":                                         2,
+		"ERR upstream failure":                                                            2,
+	} {
+		n := open(t, testbed.Redis(t).Addr(), nil)
+		locks := n.merging("a", "b")
+		n.acquireAndRelease("warm up")
+		n.c.AddHook(refuseMerged(func(send func() error) error { return cmp.Or[error](send(), text) }))
+		calls := []*call{locks[0].newCall(acquireScript, ""), locks[1].newCall(acquireScript, "")}
+		for i, r := range n.merger.send(t.Context(), n.runUnconfirmed, calls) {
+			if _, _, err := parseAcquire(r); err != nil || calls[i].sends.Count() != copies {
+				t.Errorf("%s: call %d: %v after %d copies, want %d", text, i, err, calls[i].sends.Count(), copies)
+			}
+		}
+	}
+}
+
+// A busy server also refuses the SELECT of a new connection. Then no copy was sent, so none may be
+// subtracted: the next one would not count, and would get no tombstone if its reply were lost.
+func TestMergedCallsOnBusyServer(t *testing.T) {
+	addr, ctx := testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--lua-time-limit", "1")).Addr(), t.Context()
+	n := open(t, addr, nil, func(o *redis.Options) { o.DB = 1 })
+	n.merger.single.Store(true)
+	var script sync.WaitGroup
+	script.Go(func() { n.raw.Eval(ctx, "while true do end", nil) })
+	eventually(t, "the server is busy", func() bool { return redis.HasErrorPrefix(n.raw.Ping(ctx).Err(), "BUSY ") })
+	locks := n.locks("a", "b")
+	calls := []*call{locks[0].newCall(acquireScript, ""), locks[1].newCall(acquireScript, "")}
+	replies := n.merger.send(ctx, n.runUnconfirmed, calls)
+	n.raw.ScriptKill(ctx)
+	script.Wait()
+	for i, r := range replies {
+		wantTransient(t, r.Err)
+		if count := calls[i].sends.Count(); count != 0 || !redis.HasErrorPrefix(r.Err, "BUSY ") {
+			t.Errorf("call %d: %v after %d copies, want BUSY after none", i, r.Err, count)
+		}
+	}
+	if n.merger.pausedUntil.Load() != 0 {
+		t.Error("the calls were repeated alone")
+	}
+}
+
+// A former primary refuses each call inside the script. Repeated alone, they make go-redis connect again.
+func TestMergedCallsFollowNewPrimary(t *testing.T) {
+	old, next := testbed.Redis(t, testbed.Own()).Addr(), testbed.Redis(t).Addr()
+	var primary atomic.Value
+	primary.Store(old)
+	n := open(t, old, nil, func(o *redis.Options) {
+		o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, primary.Load().(string))
+		}
+	})
+	locks := n.merging("a", "b")
+	wantErrors(t, n.acquireTogether(n.locks("new", "buckets")...), "", "") // opens the connection for pipelines
+	n.raw.Do(t.Context(), "REPLICAOF", "127.0.0.1", "1")
+	primary.Store(next)
+	calls := []*call{locks[0].newCall(acquireScript, ""), locks[1].newCall(acquireScript, "")}
+	there := open(t, next, &n.opt)
+	for i, r := range n.merger.send(t.Context(), n.runUnconfirmed, calls) {
+		if number, _, err := parseAcquire(r); err != nil || there.value(locks[i].Name).Number != number {
+			t.Errorf("call %d: number %d, %v", i, number, err)
 		}
 	}
 }
