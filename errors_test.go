@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/distlock"
@@ -79,4 +81,30 @@ func TestOversizedMetadataIsShortened(t *testing.T) {
 	if text := (&driver.HeldError{Metadata: strings.Repeat("m", 1<<20)}).Error(); len(text) > 1100 {
 		t.Errorf("the error has %d bytes", len(text))
 	}
+}
+
+// An uncheckedDriver's Check fails when its context ends, with an error of the driver's own type.
+type uncheckedDriver struct{ idleDriver }
+
+func (*uncheckedDriver) Check(ctx context.Context) error {
+	<-ctx.Done()
+	return &net.OpError{Op: "read", Err: ctx.Err()}
+}
+
+func TestErrorOfDriverIsFoundAfterTheWaitHasEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, err := distlock.New(&uncheckedDriver{}, distlock.WithLogger(slog.New(slog.DiscardHandler)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		for _, call := range []func(context.Context, string, ...distlock.LockOption) (*distlock.Lock, error){c.Lock, c.TryLock} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			_, err := call(ctx, "n")
+			cancel()
+			if _, ok := errors.AsType[*net.OpError](err); !ok || errors.Is(err, context.Canceled) || !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%v: has the driver's type: %t; want that, and only the caller's context error", err, ok)
+			}
+		}
+	})
 }
