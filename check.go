@@ -9,7 +9,7 @@ import (
 	"example.com/distlock/internal/core/task"
 )
 
-// A serverCheck calls the driver's Check until it has succeeded once. It touches nothing else.
+// A serverCheck calls the driver's Check for one caller at a time, until it has succeeded once. It does not retry.
 type serverCheck struct {
 	check   func(context.Context) error
 	tasks   *task.Group

@@ -12,10 +12,10 @@ import (
 	"example.com/distlock/internal/core/queue"
 )
 
-// A holder is a lock that this process holds. It owns the handles, of which re-entry makes more than
-// one, the limits that the caller has set, and the events of renewals and of the loss. At Unlock or the
-// loss, it hands off or gives up its attempt and its turn in the local queue, and keeps the cleanup that
-// Unlock waits for. It reaches the driver only through the attempt and the lease. Lock shares its mutex.
+// A holder is a lock that this process holds. It owns the token, the handles, of which re-entry makes more
+// than one, the caller's limits, and the events of renewals and of the loss. The last Unlock hands the lock
+// off or releases it. A loss passes the turn in the local queue on, and leaves the lock to package cleanup.
+// The holder reaches the driver only through the attempt and its lease. Lock shares its mutex.
 type holder struct {
 	c       *Client
 	ctx     context.Context // for the observers and the logger

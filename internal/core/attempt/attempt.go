@@ -1,6 +1,7 @@
 // Package attempt owns a driver.Lock, from the first request for the lock to its release. It chooses
-// how to ask the server, gets the lock a lease, and leaves its release to package cleanup. It never
-// pauses or retries. It knows the lock's holder only as a lease.Listener.
+// how to ask the server, and lends the driver.Lock to package lease for renewals, to package cleanup for
+// the release, and to Once for marks. Its caller decides when to ask again. It knows the lock's holder
+// only as a lease.Listener.
 package attempt
 
 import (

@@ -1,6 +1,7 @@
 // Package cleanup removes from the server what nobody uses any more: locks, places in its queues,
-// attempts whose outcome is unknown, and sessions. It retries until the server has confirmed that, or
-// the lease must have expired. It calls only the driver's Release and End, and never its users.
+// attempts whose outcome is unknown, and sessions. It sends every release, and delays that of a lost lock
+// so that its holders can stop. It retries until the server confirms, the lease must have expired, or Close
+// gives up. It calls only the driver's Release and End, and never its users.
 package cleanup
 
 import (

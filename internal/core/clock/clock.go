@@ -1,5 +1,5 @@
-// Package clock tells a Client's parts how much of a lease is left, and wakes them when their time
-// has come. It owns the timers, and knows nothing about locks.
+// Package clock tells how much of a period is left, by the monotonic and the wall clock, and wakes a Client's
+// parts when their time has come. It owns the timers of the background, and knows nothing about locks.
 package clock
 
 import (

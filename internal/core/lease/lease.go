@@ -1,6 +1,6 @@
 // Package lease decides how long the server is sure to keep a lock. It owns the deadlines, the renewals
-// and the shared sessions. It calls the driver's OpenSession and its methods that renew, leaves lost
-// sessions to package cleanup, and reaches its users only through a Listener.
+// and the shared sessions. It calls the driver's OpenSession and its methods that renew, leaves the end
+// of sessions to package cleanup, and reaches its users only through a Listener.
 package lease
 
 import (

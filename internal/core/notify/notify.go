@@ -1,5 +1,5 @@
-// Package notify decides when a waiter asks the server again. It owns the pauses between polls, and the
-// subscriptions that end a pause when the lock is released. Of the driver, it uses only the Notifier.
+// Package notify decides when a waiter asks again after a refusal or a failed request. It owns these pauses,
+// and the subscriptions that end one when the lock is released. It calls only the driver's Notifier, and Warn.
 package notify
 
 import (

@@ -1,7 +1,7 @@
 // Package queue orders the callers of one Client who want the same lock. One at a time has the turn:
-// it asks the server, holds the lock, or releases it. The others wait here, in order of arrival. The
-// package owns that order, and knows who holds or releases each lock. It calls neither the driver nor
-// another part.
+// it asks the server, holds the lock, or releases it. The others wait here, in order of arrival, except
+// as SkipHopeless says. The package owns that order, passes a lock on at a hand-off, and knows who holds
+// or releases each lock. It calls neither the driver nor another part.
 package queue
 
 import (

@@ -1,5 +1,5 @@
-// Package task owns the lifetime of a Client's work: what Close waits for, and the contexts, time
-// limits and retry pauses of calls to the driver. It uses the clock, and calls only what it is given.
+// Package task owns what Close waits for, and the contexts of calls to the driver. It has a default time
+// limit and retry pause. At Close it wakes all timers, and then stops the clock. It calls only what it is given.
 package task
 
 import (
