@@ -3,6 +3,7 @@ package distlock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"example.com/distlock/driver"
@@ -59,7 +60,7 @@ func (a *acquisition) run(opts []LockOption) (*Lock, error) {
 	if err := a.prepare(opts); err != nil {
 		return nil, err
 	}
-	if lk, err := c.reenter(a.ctx, a.name, a.cfg.reentrant); lk != nil || err != nil {
+	if lk, err := c.reenter(a.ctx, a.name, &a.cfg); lk != nil || err != nil {
 		return lk, err
 	}
 	var deadline time.Time
@@ -107,6 +108,14 @@ func (a *acquisition) prepare(opts []LockOption) (err error) {
 	if a.try && a.cfg.wait > 0 {
 		return invalid("WithWait", "is not for TryLock, which makes one attempt: use Lock")
 	}
+	if a.cfg.shared() {
+		if a.cfg.standby {
+			return invalid("Shared or WithLimit", "is not for Once and Lead, which need the lock alone")
+		}
+		if _, ok := a.c.d.(driver.Sharer); !ok {
+			return fmt.Errorf("%w: a lock with several holders (Shared, WithLimit)", ErrUnsupported)
+		}
+	}
 	if a.ttl, err = a.c.cfg.ttlFor(a.cfg, a.c.caps); err == nil && a.ctx.Err() != nil {
 		return contextError(a.ctx)
 	}
@@ -121,7 +130,7 @@ func (a *acquisition) contend() (*Lock, error) {
 	if err := a.enterQueue(); err != nil {
 		return nil, err
 	}
-	pace := a.c.subscriptions.Waiter(a.name)
+	pace := a.c.subscriptions.Waiter(a.name, a.cfg.shared())
 	defer pace.Leave()
 	for losses := 0; ; {
 		pace.Asking()
@@ -172,14 +181,14 @@ func (a *acquisition) checkServer() error {
 // enterQueue waits for the turn in the local queue. After a hand-off, the call also has an attempt.
 func (a *acquisition) enterQueue() (err error) {
 	if a.try {
-		if a.queue, err = a.c.queues.TryEnter(a.wait, a.name); a.queue == nil && err == nil {
+		if a.queue, err = a.c.queues.TryEnter(a.wait, a.name, a.cfg.limit); a.queue == nil && err == nil {
 			return errGaveUp
 		}
 		return err
 	}
 	ours, _ := a.wait.Deadline()
 	callers, _ := a.ctx.Deadline()
-	q, w := a.c.queues.Enter(a.name, a.terms(), clock.Earlier(ours, callers))
+	q, w := a.c.queues.Enter(a.name, a.cfg.limit, a.terms(), clock.Earlier(ours, callers))
 	if w == nil {
 		a.queue = q
 		return nil
@@ -203,9 +212,9 @@ func (a *acquisition) enterQueue() (err error) {
 
 // terms returns the terms on which the call takes part in hand-offs. A fixed lease must have its full
 // length. The server must know each holder of Once and Lead, since it checks who writes a mark, and
-// shows who leads.
+// shows who leads. It must also count each holder of a shared lock.
 func (a *acquisition) terms() queue.Terms {
-	if a.cfg.fixed > 0 || a.cfg.standby {
+	if a.cfg.fixed > 0 || a.cfg.standby || a.cfg.shared() {
 		return queue.Terms{}
 	}
 	return queue.Terms{TTL: a.ttl, Metadata: a.cfg.metadata}
@@ -216,7 +225,7 @@ func (a *acquisition) ask() (lk *Lock, err error) {
 	if a.attempt.Over() {
 		a.from = nil
 		request := driver.Request{Name: a.name, TTL: a.ttl, Metadata: a.cfg.metadata, Waits: !a.try}
-		if a.attempt, err = a.c.attempts.New(a.wait, request, a.cfg.fixed > 0); err != nil {
+		if a.attempt, err = a.c.attempts.New(a.wait, request, a.cfg.limit, a.cfg.fixed > 0); err != nil {
 			return nil, err
 		}
 	}

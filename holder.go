@@ -10,6 +10,7 @@ import (
 	"example.com/distlock/internal/core/clock"
 	"example.com/distlock/internal/core/lease"
 	"example.com/distlock/internal/core/queue"
+	"example.com/distlock/internal/share"
 )
 
 // A holder is a lock that this process holds. It owns the token, the handles, of which re-entry makes more
@@ -50,6 +51,9 @@ func (h *holder) begin(cfg *lockConfig) (*Lock, error) {
 	defer h.mu.Unlock()
 	if err := h.attempt.Hold(h); err != nil {
 		return nil, err
+	}
+	if cfg.shared() {
+		h.queue = h.queue.Seat()
 	}
 	h.queue.Held(h, cfg.metadata)
 	fixed := cfg.fixed
@@ -218,13 +222,13 @@ type heldKey struct {
 }
 
 // reenter handles a call of Lock whose ctx already carries the lock. It returns another
-// handle on the lock if allowed is set. Otherwise it returns errDeadlock, since Lock would
-// wait for ever. It returns nil, nil if ctx carries no lock called name that is still held.
+// handle on the lock if cfg allows that, and the lock is exclusive or has cfg's limit. Otherwise it returns
+// an error, since Lock could wait for ever. It returns nil, nil if ctx carries no lock called name that is still held.
 //
 // The handles are counted here and not at the server, so that every request can be repeated
 // after a lost reply.
-func (c *Client) reenter(ctx context.Context, name string, allowed bool) (*Lock, error) {
-	if c.queues.Holder(name) == nil { // saves the search of ctx
+func (c *Client) reenter(ctx context.Context, name string, cfg *lockConfig) (*Lock, error) {
+	if c.queues.Holder(name, func(*holder) bool { return true }) == nil { // saves the search of ctx
 		return nil, nil
 	}
 	h, _ := ctx.Value(heldKey{c, name}).(*holder)
@@ -233,10 +237,13 @@ func (c *Client) reenter(ctx context.Context, name string, allowed bool) (*Lock,
 	}
 	h.lock()
 	defer h.unlock(c.emit)
-	switch {
-	case h.ended:
+	if h.ended {
 		return nil, nil
-	case !allowed:
+	}
+	if err := share.Check(cfg.limit, h.attempt.Limit()); err != nil {
+		return nil, err
+	}
+	if !cfg.reentrant || cfg.limit < h.attempt.Limit() {
 		return nil, errDeadlock{}
 	}
 	l := &Lock{h: h}

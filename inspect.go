@@ -7,22 +7,32 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/share"
 )
 
-// Info describes a lock at the server.
+// Info describes a lock at the server. If the lock is shared, "the holder" is the one with the
+// smallest token, which is usually the oldest.
 type Info struct {
 	Held      bool
 	Token     Token     // of the holder; after hand-offs, of the first one (see WithHandOff)
 	Metadata  string    // of the holder; see WithMetadata
 	Requested time.Time // when the holder asked for the lock; it may have waited since then
-	Waiters   int       // Clients in the queue; 0 on Redlock, where no node knows them all
+	Waiters   int       // in the server's queue, where goroutines of one Client may count as one; 0 on Redlock
+	Sharers   int       // holders with Shared or WithLimit; 0 if the lock is exclusive or free
+	Limit     int       // of these holders; 0 with Shared
 }
 
 func infoOf(i driver.Info) Info {
 	if i.Number == 0 {
 		return Info{Waiters: i.Waiters}
 	}
-	return Info{Held: true, Token: Token(i.Number << reservedBits), Metadata: i.Metadata, Requested: i.Requested, Waiters: i.Waiters}
+	if i.Limit == share.Unlimited {
+		i.Limit = 0
+	}
+	return Info{
+		Held: true, Token: Token(i.Number << reservedBits), Metadata: i.Metadata, Requested: i.Requested,
+		Waiters: i.Waiters, Sharers: i.Sharers, Limit: i.Limit,
+	}
 }
 
 // Inspect returns who holds the lock called name, without acquiring it. It does not
@@ -40,7 +50,7 @@ func (c *Client) Inspect(ctx context.Context, name string) (Info, error) {
 // ForceUnlock takes the lock called name away from the holder with this token, in whichever
 // process it runs. The next waiter then gets the lock. [Client.Inspect] returns the token.
 // If that holder no longer has the lock, the error matches ErrNotHeld. The low five bits of the
-// token do not matter; see [WithHandOff].
+// token do not matter; see [WithHandOff]. The other holders of a shared lock keep it.
 //
 // The holder may not notice the loss until its next renewal, up to a third of the TTL later,
 // when somebody else may already have the lock. So first make sure that the holder has
@@ -52,7 +62,8 @@ func (c *Client) ForceUnlock(ctx context.Context, name string, token Token) erro
 		}
 		return struct{}{}, d.Remove(ctx, name, token.number())
 	})
-	if h := c.queues.Holder(name); (err == nil || errors.Is(err, ErrNotHeld)) && h != nil && h.token.number() == token.number() {
+	h := c.queues.Holder(name, func(h *holder) bool { return h.token.number() == token.number() })
+	if h != nil && (err == nil || errors.Is(err, ErrNotHeld)) {
 		h.revoke(nil) // this process need not wait for the next renewal
 	}
 	return err

@@ -92,6 +92,7 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[Info, error] 
 	return func(yield func(Info, error) bool) {
 		type state struct {
 			token         Token
+			sharers       int
 			failed, final bool
 		}
 		var last *state
@@ -100,7 +101,7 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[Info, error] 
 			if ctx.Err() != nil {
 				return
 			}
-			now := state{info.Token, err != nil, task.IsPermanent(err) || isRoutine(err)}
+			now := state{info.Token, info.Sharers, err != nil, task.IsPermanent(err) || isRoutine(err)}
 			if (last == nil || now != *last) && !yield(info, err) {
 				return
 			}

@@ -30,6 +30,7 @@
 //   - [BatchRenewer], if one request can renew many locks
 //   - [SessionDriver], if the server has sessions that carry many locks, as etcd and
 //     ZooKeeper do
+//   - [Sharer], if the queue can let several owners hold a lock
 //   - [Marker], if the server can store that a job is done
 //   - [Inspector], to show operators who holds a lock
 //   - [Lister], to show them all locks and marks
@@ -114,6 +115,7 @@ type Capabilities struct {
 	Inspect        bool          // true for an Inspector
 	Marks          bool          // true if each Lock is a Marker
 	List           bool          // true for a Lister
+	Sharing        bool          // true for a Sharer
 	MinTTL         time.Duration // shortest TTL; choose it well above the duration of a slow request
 	MaxTTL         time.Duration // longest TTL; 0 means no limit
 	TTLQuantum     time.Duration // distlock rounds TTLs up to a multiple of it
@@ -326,10 +328,12 @@ type Inspector interface {
 
 // Info describes a lock at the server.
 type Info struct {
-	Number    uint64    // of the holder; 0 if the lock is free
+	Number    uint64    // of the holder, or the smallest of several; 0 if the lock is free
 	Metadata  string    // Request.Metadata of the holder
 	Requested time.Time // when the holder asked for the lock; zero if unknown
 	Waiters   int       // length of the queue; 0 if there is none
+	Sharers   int       // number of holders from Sharer.NewSharedLock
+	Limit     int       // that of the sharers; 0 if there are none
 }
 
 // A SessionDriver is a Driver whose locks belong to sessions. One request renews all locks

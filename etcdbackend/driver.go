@@ -83,6 +83,7 @@ var capabilities = driver.Capabilities{
 	SharedSession: true,
 	LockTTL:       true,
 	Push:          true,
+	Sharing:       true,
 	Inspect:       true,
 	Marks:         true,
 	List:          true,

@@ -3,17 +3,19 @@ package etcdbackend
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/share"
 )
 
 var _ driver.Inspector = (*backend)(nil)
 
-// Inspect reads the queue. The first contender holds the lock, and the others are waiters.
+// Inspect reads the queue. The first contenders hold the lock, and the others are waiters.
 func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error) {
 	queue, err := b.readQueue(ctx, name)
 	if err != nil || len(queue) == 0 {
@@ -25,17 +27,13 @@ func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error)
 // describe describes a lock from the keys of its contenders, oldest first. There must be at least one.
 func describe(queue []*mvccpb.KeyValue) driver.Info {
 	requested, metadata := parseValue(queue[0].Value)
-	return driver.Info{
-		Number:    uint64(queue[0].CreateRevision),
-		Metadata:  metadata,
-		Requested: requested,
-		Waiters:   len(queue) - 1,
-	}
+	info := driver.Info{Number: uint64(queue[0].CreateRevision), Metadata: metadata, Requested: requested}
+	share.Describe(&info, limitsOf(queue))
+	return info
 }
 
-// Remove reads the queue, and deletes the first key if its create revision is number. A
-// waiter that joins the queue in between does not matter: the key that was first stays
-// first until it is deleted.
+// Remove reads the queue, and deletes the holder's key whose create revision is number. A
+// waiter that joins the queue in between does not matter: a key holds the lock until it is deleted.
 //
 // The request that put the key may have been sent twice, and the second copy could put
 // the key again. So Remove also writes the abort key, which makes that copy fail.
@@ -49,15 +47,17 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 	if err != nil {
 		return err
 	}
-	if len(queue) == 0 || uint64(queue[0].CreateRevision) != number {
+	holders := queue[:share.Holders(limitsOf(queue))]
+	i := slices.IndexFunc(holders, func(kv *mvccpb.KeyValue) bool { return uint64(kv.CreateRevision) == number })
+	if i < 0 {
 		return driver.ErrNotHeld
 	}
-	key := string(queue[0].Key)
+	key := string(holders[i].Key)
 	ops := []clientv3.Op{clientv3.OpDelete(key)}
 	if lease, ok := b.firstLease(name, key); ok {
 		ops = append(ops, clientv3.OpPut(b.abort(lease, bucketOf(name)), "", clientv3.WithLease(lease)))
 	}
-	same := clientv3.Compare(clientv3.CreateRevision(key), "=", queue[0].CreateRevision)
+	same := clientv3.Compare(clientv3.CreateRevision(key), "=", holders[i].CreateRevision)
 	r, unanswered, err := b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{same}, ops, refusal(key)))
 	if outOfSpace(err) || errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		earlier := unanswered

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+
+	"example.com/distlock/internal/share"
 )
 
 // keys chooses the keys of the attempts of one session. After an attempt has ended, another
@@ -22,12 +24,12 @@ type keys struct {
 	revision int64 // highest revision in a reply to a request that could put a key
 }
 
-// reserve returns a key that begins with prefix and that no other attempt has.
-func (k *keys) reserve(prefix string) string {
+// reserve returns a key that begins with prefix, shows the limit, and that no other attempt has.
+func (k *keys) reserve(prefix string, limit int) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for n := k.first; ; n++ {
-		key := prefix + strconv.Itoa(n)
+		key := share.Tag(prefix+strconv.Itoa(n), limit)
 		if k.reserved[key] {
 			continue
 		}

@@ -11,7 +11,7 @@ func TestKeysAreUsedAgain(t *testing.T) {
 	var k keys
 	want := func(n string) {
 		t.Helper()
-		if key := k.reserve("a-"); key != "a-"+n {
+		if key := k.reserve("a-", 1); key != "a-"+n {
 			t.Errorf("reserved %s, want a-%s", key, n)
 		}
 	}

@@ -8,9 +8,11 @@ import (
 	"strings"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/internal/pathname"
+	"example.com/distlock/internal/share"
 )
 
 // layoutVersion is the value of the version key. Change it if clients with the old layout
@@ -50,6 +52,19 @@ func (l layout) firstLease(name, key string) (lease clientv3.LeaseID, ok bool) {
 	id, err := strconv.ParseInt(digits, 16, 64)
 	lease = clientv3.LeaseID(id)
 	return lease, err == nil && lease != clientv3.NoLease && strings.HasPrefix(key, l.entry(name, lease))
+}
+
+// limitOf returns the limit of holders that a contender has asked for.
+func limitOf(kv *mvccpb.KeyValue) int {
+	return share.LimitOf(string(kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]))
+}
+
+func limitsOf(queue []*mvccpb.KeyValue) []int {
+	limits := make([]int, len(queue))
+	for i, kv := range queue {
+		limits[i] = limitOf(kv)
+	}
+	return limits
 }
 
 // entryValue is the value of an attempt's key: the time of the attempt and the metadata.

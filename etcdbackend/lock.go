@@ -12,15 +12,17 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/share"
 )
 
 // A lock is one key in the queue of a name. The key with the lowest create revision
 // holds the lock.
 type lock struct {
 	*session
-	req driver.Request
-	dir string // prefix of all keys in the queue
-	key string // reserved while hasKey is true
+	req   driver.Request
+	limit int    // see package share
+	dir   string // prefix of all keys in the queue
+	key   string // reserved while hasKey is true
 
 	first *lease // the session's lease when the attempt began; it puts the key, and names key and abort key
 
@@ -36,9 +38,10 @@ type lock struct {
 
 var _ driver.Queuer = (*lock)(nil)
 
-func (b *backend) NewLock(r driver.Request) driver.Lock {
-	s := r.Session.(*session)
-	return &lock{session: s, req: r, dir: b.dir(r.Name)}
+func (b *backend) NewLock(r driver.Request) driver.Lock { return b.newLock(r, share.Exclusive) }
+
+func (b *backend) newLock(r driver.Request, limit int) *lock {
+	return &lock{session: r.Session.(*session), req: r, limit: limit, dir: b.dir(r.Name)}
 }
 
 // Acquire puts the key if the queue is empty. Keys without a lease do not count.
@@ -93,7 +96,7 @@ func (l *lock) put(ctx context.Context, conds []*pb.Compare, then, otherwise []*
 	for {
 		seen := known.Load()
 		unchanged := modifiedAt(l.abortKey(), seen)
-		r, unanswered, err := l.b.share(ctx, txn{l.req.Name, &pb.TxnRequest{Compare: append(slices.Clip(conds), unchanged), Success: then, Failure: otherwise}})
+		r, unanswered, err := l.send(ctx, &pb.TxnRequest{Compare: append(slices.Clip(conds), unchanged), Success: then, Failure: otherwise})
 		l.maybePut = l.maybePut || unanswered
 		if err != nil {
 			return nil, l.putFailed(ctx, err)
@@ -104,7 +107,7 @@ func (l *lock) put(ctx context.Context, conds []*pb.Compare, then, otherwise []*
 			return r.TxnResponse, l.putFailed(ctx, l.catchUp(ctx))
 		}
 		if otherwise == nil {
-			if r, _, err = l.b.share(ctx, txn{l.req.Name, &pb.TxnRequest{Success: l.state()}}); err != nil {
+			if r, _, err = l.send(ctx, &pb.TxnRequest{Success: l.state()}); err != nil {
 				return nil, l.putFailed(ctx, err)
 			}
 		}
@@ -142,6 +145,12 @@ func (l *lock) put(ctx context.Context, conds []*pb.Compare, then, otherwise []*
 		}
 		return nil, held
 	}
+}
+
+// send sends a transaction. Those of sharers go alone: a shared request has room for only one of a name,
+// so they would wait for each other.
+func (l *lock) send(ctx context.Context, req *pb.TxnRequest) (r txnReply, unanswered bool, err error) {
+	return l.b.share(ctx, txn{name: l.req.Name, req: req, alone: l.limit != share.Exclusive})
 }
 
 // putFailed returns the error of put after a request has failed, or nil if err is nil. The error is
@@ -185,7 +194,7 @@ func (l *lock) abortKey() string { return l.b.abort(l.first.id, bucketOf(l.req.N
 func (l *lock) begin() {
 	if !l.hasKey {
 		l.first = l.lease.Load()
-		l.key, l.hasKey = l.keys.reserve(l.b.entry(l.req.Name, l.first.id)), true
+		l.key, l.hasKey = l.keys.reserve(l.b.entry(l.req.Name, l.first.id), l.limit), true
 		l.began = l.keys.latest()
 	}
 }
@@ -225,8 +234,10 @@ func (l *lock) Wait(ctx context.Context) (uint64, error) {
 		if late {
 			w.useNewStream() // a member does not answer, perhaps the one that serves the watch
 		} else if string(l.predecessor.Key) == w.key {
-			var ok bool
-			if revision, ok = w.wait(ctx); ok {
+			if deleted, ok := w.wait(ctx); ok {
+				if revision = 0; len(deleted) > 0 {
+					revision = deleted[len(deleted)-1].Kv.ModRevision
+				}
 				continue
 			}
 		}
@@ -337,12 +348,12 @@ func (l *lock) Release(ctx context.Context) error {
 	if l.maybePut {
 		ops = append(ops, opPut(l.abortKey(), "", l.first.id))
 	}
-	r, unanswered, err := l.b.share(ctx, txn{l.req.Name, &pb.TxnRequest{Success: ops}})
+	r, unanswered, err := l.send(ctx, &pb.TxnRequest{Success: ops})
 	l.maybeDeleted = l.maybeDeleted || unanswered
 	aborted := l.maybePut
 	if outOfSpace(err) || l.leaseReplaced(l.b.classify(ctx, err)) {
 		aborted = false
-		r, _, err = l.b.share(ctx, txn{l.req.Name, &pb.TxnRequest{Success: ops[:1]}})
+		r, _, err = l.send(ctx, &pb.TxnRequest{Success: ops[:1]})
 	}
 	if err != nil {
 		if err = l.b.classify(ctx, err); l.maybeDeleted && errors.Is(err, driver.ErrNotHeld) {

@@ -80,7 +80,7 @@ func TestServerAtItsQuota(t *testing.T) {
 	t.Run("a shared request is refused", func(t *testing.T) {
 		var txns []txn
 		for _, name := range []string{"a", "b"} {
-			txns = append(txns, txn{name, &pb.TxnRequest{Success: []*pb.RequestOp{opPut(r.dir(name)+"key", "", clientv3.NoLease)}}})
+			txns = append(txns, txn{name: name, req: &pb.TxnRequest{Success: []*pb.RequestOp{opPut(r.dir(name)+"key", "", clientv3.NoLease)}}})
 		}
 		for _, reply := range r.sendShared(bounded(t), txns) {
 			wantErr(t, "sendShared", rpctypes.Error(reply.err), rpctypes.ErrNoSpace)

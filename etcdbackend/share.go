@@ -20,8 +20,9 @@ const (
 // different locks are gathered, and then sent as one. The server writes them to its log
 // together, which is much cheaper.
 type txn struct {
-	name string // of the lock
-	req  *pb.TxnRequest
+	name  string // of the lock
+	req   *pb.TxnRequest
+	alone bool // it is not gathered
 }
 
 type txnReply struct {
@@ -36,7 +37,7 @@ type txnReply struct {
 //
 // A caller that finds no other sends its transaction itself, which saves two switches between goroutines.
 func (b *backend) share(ctx context.Context, t txn) (r txnReply, unanswered bool, err error) {
-	alone := b.callers.Add(1) == 1
+	alone := b.callers.Add(1) == 1 || t.alone
 	defer b.callers.Add(-1)
 	applied := false // the server may have applied the shared request
 	unanswered, err = b.retry(ctx, func(ctx context.Context) error {

@@ -18,7 +18,7 @@ var pollInterval = time.Second
 // watchPause is how long a waiter pauses after its watch has failed.
 const watchPause = 250 * time.Millisecond
 
-// A watch waits for the deletion of one key.
+// A watch waits for the deletion of one key, or of those in a queue.
 type watch struct {
 	key          string // empty if the watch was not started
 	revision     int64  // the watch reports later deletions; 0 if it was not started
@@ -27,17 +27,22 @@ type watch struct {
 	stop         context.CancelFunc
 }
 
-// watch starts a watch of the key of p, or none if p is nil. It returns when the server has
+// watch starts a watch of the key of p, or none if p is nil.
+func (b *backend) watch(ctx context.Context, p *mvccpb.KeyValue) *watch {
+	return b.watchKeys(ctx, string(p.GetKey()))
+}
+
+// watchKeys starts a watch of key, or none if key is empty. It returns when the server has
 // confirmed the watch, or after a timeout. The watch begins at the current revision, since
 // the server serves watches from older revisions only every 100 ms.
-func (b *backend) watch(ctx context.Context, p *mvccpb.KeyValue) *watch {
+func (b *backend) watchKeys(ctx context.Context, key string, opts ...clientv3.OpOption) *watch {
 	n := b.stream.Load()
 	w := &watch{useNewStream: func() {
 		if b.watchConn.opening.Load() == 0 { // otherwise the stream waits for a login, as a new one would
 			b.stream.CompareAndSwap(n, n+1)
 		}
 	}}
-	if p == nil {
+	if key == "" {
 		return w
 	}
 	// The client library uses one stream for all watches with the same metadata.
@@ -46,10 +51,10 @@ func (b *backend) watch(ctx context.Context, p *mvccpb.KeyValue) *watch {
 	watchCtx, w.stop = context.WithCancel(watchCtx) // the watch may outlive ctx; see stopLater
 	defer context.AfterFunc(ctx, w.stop)()
 	defer time.AfterFunc(b.timeout(), func() { w.useNewStream(); w.stop() }).Stop()
-	w.events = b.watcher.Watch(watchCtx, string(p.Key), clientv3.WithFilterPut(), clientv3.WithCreatedNotify())
+	w.events = b.watcher.Watch(watchCtx, key, append(opts, clientv3.WithFilterPut(), clientv3.WithCreatedNotify())...)
 	select {
 	case r := <-w.events:
-		w.key = string(p.Key)
+		w.key = key
 		if r.Created {
 			w.revision = r.Header.Revision
 		}
@@ -70,23 +75,23 @@ func (b *backend) stopLater(w *watch) {
 	}
 }
 
-// wait returns the revision at which the key was deleted, or 0 after pollInterval. It
+// wait returns the next deletions, or none after pollInterval. It
 // returns false if ctx is done, or after a pause if the watch has failed.
-func (w *watch) wait(ctx context.Context) (revision int64, ok bool) {
+func (w *watch) wait(ctx context.Context) (deleted []*clientv3.Event, ok bool) {
 	select {
 	case r := <-w.events:
-		if n := len(r.Events); n > 0 {
-			return r.Events[n-1].Kv.ModRevision, true
+		if len(r.Events) > 0 {
+			return r.Events, true
 		}
 		w.useNewStream()
 	case <-time.After(pollInterval):
-		return 0, true
+		return nil, true
 	case <-ctx.Done():
-		return 0, false
+		return nil, false
 	}
 	select {
 	case <-time.After(watchPause):
 	case <-ctx.Done():
 	}
-	return 0, false
+	return nil, false
 }

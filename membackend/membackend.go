@@ -37,7 +37,7 @@ func New(s *Store, opts ...distlock.Option) (*distlock.Client, error) {
 	return memserver.New(s.server, nil, opts...)
 }
 
-// Revoke takes the lock called name away from its holder, and gives it to the next waiter. It
+// Revoke takes the lock called name away from its holders, and gives it to the next waiter. It
 // reports whether there was a holder. The holder may learn of the loss only after Revoke has
 // returned, so wait for the end of its context.
 func (s *Store) Revoke(name string) bool { return s.server.Expire(name) }

@@ -15,11 +15,12 @@
 --           held, …, ahead    for a waiter without notifications: how many wait before it, up to 100
 --           quarantine, ms, began
 --                             the server grants nothing yet; began is 1 if that is new
+--           limit, n          the owner wants to share the lock, but its holders have this other limit
 --           dead              this owner was refused before, or has released the lock
 --           conflict, key     the key contains foreign data
 --
 -- Redis runs one script at a time, so only one owner gets the lock, and its number is
--- larger than those of all earlier owners.
+-- larger than those of all earlier owners. After sharers.lua, the script acquires a shared lock.
 local function call(merged, places, queue, lock, clock, tombstone, record, me, ttl, late, metadata, waiter, length, deaf)
   local last = merged and redis.call('GET', clock)
   if merged and not last then -- the bucket may belong to another server
@@ -44,7 +45,21 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, t
   end
 
   local left, holder, refused
-  if value then
+  local group = sharers and sharers(places, queue, lock)
+  if group then
+    value = group.value
+  end
+  if group and group.limit and group.limit ~= limitOf(me) then
+    leave(me)
+    refused, waiter = {'limit', group.limit}, ''
+  elseif group and (group.limit or not value) then
+    left = not group.number(me) and group.wait(me)
+    refused = refusal()
+    if not left and not refused then
+      return group.enter(clock, me, ttl, metadata) or {'conflict', clock}
+    end
+    holder = string.match(value or '', '^dl1 %S+ %d+ %d+ %d+ (.*)$') or ''
+  elseif value then
     local owner, number, data = string.match(value, '^dl1 (%S+) (%d+) %d+ %d+ (.*)$')
     if not owner then
       return {'conflict', lock}

@@ -21,11 +21,12 @@ type call struct {
 type form struct {
 	script *redisnode.Script
 	deaf   bool // the waiter gets no notifications
+	shared bool // then the call is never merged
 }
 
 func (l *lock) newCall(script *redisnode.Script, waiter string) *call {
 	return &call{
-		form:   form{script, waiter != "" && l.d.notifier.deaf.Load()},
+		form:   form{script, waiter != "" && l.d.notifier.deaf.Load(), l.shared()},
 		lock:   l,
 		waiter: waiter,
 		sends:  redisnode.Sends{TTL: l.TTL, Before: l.late},
@@ -53,12 +54,19 @@ func (c *call) appendTo(run *redisnode.Call) {
 func (c *call) alone() redisnode.Call {
 	run := redisnode.Call{Script: c.script, Keys: make([]string, 0, 6), Args: make([]any, 0, 7)}
 	c.appendTo(&run)
-	return run
+	switch l := c.lock; {
+	case !c.shared:
+		return run
+	case c.script == acquireScript:
+		return l.d.forSharers(sharerAcquireScript, l.Name, run)
+	default:
+		return l.d.forSharers(sharerReleaseScript, l.Name, run)
+	}
 }
 
-// share returns a Batcher that lets callers share round trips: the calls that are made while
+// newBatcher returns a Batcher that lets callers share round trips: the calls that are made while
 // requests are in flight go together in the next one.
-func share[C any](send func(context.Context, []C) []redisnode.Reply) *batch.Batcher[C, redisnode.Reply] {
+func newBatcher[C any](send func(context.Context, []C) []redisnode.Reply) *batch.Batcher[C, redisnode.Reply] {
 	const requests, size = 4, 256 // with more requests in flight, each would carry fewer calls
 	b := batch.New(requests, size, send)
 	b.Even = true
@@ -71,7 +79,7 @@ type sharedCalls = batch.Batcher[*call, redisnode.Reply]
 // shareCalls returns sharedCalls. The replicas must confirm their writes as ack says.
 func (d *redisDriver) shareCalls(ack ReplicaAck) *sharedCalls {
 	run := func(ctx context.Context, runs ...redisnode.Call) []redisnode.Reply { return d.run(ctx, ack, runs...) }
-	return share(func(ctx context.Context, calls []*call) []redisnode.Reply { return d.merger.send(ctx, run, calls) })
+	return newBatcher(func(ctx context.Context, calls []*call) []redisnode.Reply { return d.merger.send(ctx, run, calls) })
 }
 
 // call makes one call. If ctx ends first, call returns soon, and copies of the request that

@@ -99,7 +99,7 @@ func (s *shards) sharedWith(ctx context.Context, primary *redis.Client) *shardCa
 			}
 		}
 	}
-	shared := share(s.sendShared)
+	shared := newBatcher(s.sendShared)
 	if s.shared[primary] = shared; s.closed.Err() != nil {
 		shared.Close()
 	}

@@ -22,6 +22,7 @@ var capabilities = driver.Capabilities{
 	Inspect:    true,
 	Marks:      true,
 	List:       true,
+	Sharing:    true,
 	MinTTL:     10 * time.Millisecond, // a third of it is enough for one renewal in a data center
 	MaxTTL:     10 * 365 * 24 * time.Hour,
 	TTLQuantum: time.Millisecond,

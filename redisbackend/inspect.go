@@ -1,6 +1,7 @@
 package redisbackend
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -14,7 +15,10 @@ func (d *redisDriver) Inspect(ctx context.Context, name string) (driver.Info, er
 	if err != nil {
 		return driver.Info{}, err
 	}
-	info := v.Info()
+	info, err := d.describe(ctx, name, v)
+	if err != nil {
+		return driver.Info{}, err
+	}
 	info.Waiters, err = d.runUnconfirmed(ctx, d.countWaiters(name))[0].Count()
 	return info, err
 }
@@ -30,10 +34,13 @@ func (d *redisDriver) Remove(ctx context.Context, name string, number uint64) er
 	if err != nil {
 		return err
 	}
-	if v.Owner == "" || v.Number != number {
-		return driver.ErrNotHeld
+	holders, err := d.holders(ctx, name, v)
+	for _, h := range holders {
+		if h.Number == number {
+			return d.lockOf(name, h.Owner, h.TTL).remove(ctx)
+		}
 	}
-	return d.lockOf(name, v.Owner, v.TTL).remove(ctx)
+	return cmp.Or(err, driver.ErrNotHeld)
 }
 
 // lockOf returns a handle that can remove the lock or the place of an owner. Its tombstone lasts

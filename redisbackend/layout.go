@@ -11,6 +11,8 @@ package redisbackend
 //	<prefix>:{b}:done:<name>     string   a mark: the work of the lock is done; a copy of the lock
 //	<prefix>:{b}:queue:<name>    zset     the owners that wait, by time of arrival
 //	<prefix>:{b}:places:<name>   hash     the details of each waiter; see queue.lua
+//	<prefix>:{b}:sharers:<name>  hash     the holders of a shared lock; see sharers.lua
+//	<prefix>:{b}:expiries:<name> zset     these holders, by the time at which they expire
 //	<prefix>:{b}:inbox:<client>  channel  tells a waiter that its turn has come; see message
 //
 // b is the bucket of the name, one of 1024. The braces make b the hash tag, so all keys of

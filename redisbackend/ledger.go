@@ -29,6 +29,7 @@ type release struct {
 	name    string
 	owner   [22]byte // see driver.Request
 	bucket  uint16
+	limit   int32
 	expires time.Duration // since origin; by then the lock is gone anyway
 }
 
@@ -87,7 +88,7 @@ func (g *ledger) lose(h lease) bool {
 
 // release records that a server has confirmed the release of l.
 func (g *ledger) release(l *lock) {
-	r := release{name: l.Name, bucket: uint16(redisnode.Bucket(l.Name)), expires: time.Since(origin) + l.TTL}
+	r := release{name: l.Name, bucket: uint16(redisnode.Bucket(l.Name)), limit: int32(l.limit()), expires: time.Since(origin) + l.TTL}
 	copy(r.owner[:], l.Owner)
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -24,7 +24,10 @@ func (d *redisDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 			return nil, err
 		}
 		for i, waiters := range replies[len(names):] {
-			e := driver.Entry{Name: names[i], Info: holders[i].Info()}
+			e := driver.Entry{Name: names[i]}
+			if e.Info, err = d.describe(ctx, e.Name, holders[i].Value); err != nil {
+				return nil, err
+			}
 			if e.Waiters, err = waiters.Count(); err != nil && !redisnode.WrongType(err) {
 				return nil, err
 			}

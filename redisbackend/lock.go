@@ -11,6 +11,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/share"
 )
 
 var (
@@ -81,7 +82,7 @@ func (l *lock) Poll(ctx context.Context) (uint64, error) {
 // Granted implements driver.Poller. A grant names the last poll that the server has received.
 // One for an earlier poll does not count: it may have expired before the latest poll.
 func (l *lock) Granted() (number uint64, ok bool) {
-	if !l.waiting || l.d.opt.ReplicaAck.N > 0 { // only a poll waits for the replicas
+	if !l.waiting || l.d.opt.ReplicaAck.N > 0 || l.shared() { // only a poll waits for the replicas, or wakes other sharers
 		return 0, false
 	}
 	poll := l.Owner + "." + strconv.Itoa(l.polls)
@@ -111,6 +112,9 @@ func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 	if redisnode.WrongType(r.Err) {
 		return 0, &driver.PermanentError{Err: fmt.Errorf("one of the keys %q holds foreign data; use another Prefix or remove the key", c.alone().Keys)}
 	}
+	if other, ok := errors.AsType[limitError](err); ok {
+		return 0, cmp.Or(share.Check(l.limit(), int(other)), redisnode.Unexpected(r.Value))
+	}
 	if q, ok := errors.AsType[*redisnode.QuarantineError](err); ok {
 		if q.Began {
 			l.d.beginner.Start(func(f func()) { go f() }, l.d.runUnconfirmed, l.d.layout)
@@ -122,6 +126,11 @@ func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 	}
 	return number, err
 }
+
+// A limitError is the limit of holders that disagree with the caller.
+type limitError int64
+
+func (limitError) Error() string { return driver.ErrLimit.Error() }
 
 // parseAcquire reads a reply of acquire.lua. ahead is -1 unless the reply has it.
 func parseAcquire(r redisnode.Reply) (number uint64, ahead int64, err error) {
@@ -136,6 +145,10 @@ func parseAcquire(r redisnode.Reply) (number uint64, ahead int64, err error) {
 		return 0, -1, q
 	case len(list) == 1 && list[0] == "dead":
 		return 0, -1, driver.ErrNotHeld
+	case len(list) == 2 && list[0] == "limit":
+		if limit, ok := list[1].(int64); ok {
+			return 0, -1, limitError(limit)
+		}
 	case len(list) == 2 && list[0] == "conflict":
 		if key, ok := list[1].(string); ok {
 			return 0, -1, redisnode.Conflict(key)
@@ -190,7 +203,11 @@ func (d *redisDriver) RenewAll(ctx context.Context, locks []driver.Lock) []error
 }
 
 func (l *lock) extendCall(ttl time.Duration) redisnode.Call {
-	return redisnode.Call{Script: redisnode.Extend, Keys: []string{l.key()}, Args: []any{l.Owner, ttl.Milliseconds()}}
+	call := redisnode.Call{Script: redisnode.Extend, Keys: []string{l.key()}, Args: []any{l.Owner, ttl.Milliseconds()}}
+	if l.shared() {
+		return l.d.forSharers(sharerExtendScript, l.Name, call)
+	}
+	return call
 }
 
 // Release implements driver.Lock.

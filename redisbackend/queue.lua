@@ -1,4 +1,4 @@
--- The first part of acquire.lua, release.lua and inspect.lua. A call has these keys:
+-- The first part of the scripts that use the queue. A call has these keys:
 --
 -- places     hash: owner -> "<seen> <life> <poll> <client> <ttl> <metadata>"
 -- queue      sorted set of the waiters' owners, by time of arrival
@@ -6,6 +6,8 @@
 -- clock      the last number of a lock in the bucket
 -- tombstone  of the caller
 -- record     for quarantine.lua; only with a quarantine
+
+local sharers -- nil, unless sharers.lua follows
 
 -- now returns the server's time in microseconds, as text: Lua would print a number with
 -- too few digits.

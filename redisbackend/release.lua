@@ -45,13 +45,13 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, l
   --
   -- A message cannot be taken back, so it comes last. The reply to PUBLISH does not say whether
   -- the waiter has got it: subscribers on replicas are not counted.
-  local function serve(owner, place)
+  local function serve(owner, place, free)
     local poll, client, ttl, metadata = string.match(place, '^%d+ %d+ (%d+) (%S+) (%d+) (.*)$')
     local bucket, name = string.match(lock, '^([^}]*}:)lock:(.*)$')
     local channel = bucket .. 'inbox:' .. client
     local _, age = remaining(place)
     local listeners = redis.pcall('PUBSUB', publish == 'PUBLISH' and 'NUMSUB' or 'SHARDNUMSUB', channel)[2] or 0
-    local number = age < 100 and listeners > 0 and trusted() and grant(lock, clock, owner, ttl, metadata)
+    local number = free and age < 100 and listeners > 0 and trusted() and grant(lock, clock, owner, ttl, metadata)
     if number then
       leave(owner)
     end
@@ -64,10 +64,11 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, l
   if late ~= '0' then
     redis.call('SET', tombstone, '1', 'PX', late)
   end
-  if mine or not value then
+  local free = mine or not value
+  if free or string.find(value, '^dl1 %S+~') then -- sharers may have waited only for this owner
     local owner, place = first()
     if owner then
-      serve(owner, place)
+      serve(owner, place, free)
     end
   end
   return mine and 1 or 0

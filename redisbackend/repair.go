@@ -8,6 +8,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/share"
 )
 
 var errForgotten = errors.New("the server no longer has the lock after a restart or failover")
@@ -47,9 +48,9 @@ func (d *redisDriver) releaseAgain(ctx context.Context, released []release) (fai
 	seen := make(map[string]bool)
 	var reads []redisnode.Call
 	for _, r := range released {
-		if byOwner[string(r.owner[:])] = r; !seen[r.name] {
+		if byOwner[share.Tag(string(r.owner[:]), int(r.limit))] = r; !seen[r.name] {
 			seen[r.name] = true
-			reads = append(reads, redisnode.Call{Script: ownersScript, Keys: []string{d.layout.Lock(r.name), d.layout.Queue(r.name)}})
+			reads = append(reads, redisnode.Call{Script: ownersScript, Keys: []string{d.layout.Lock(r.name), d.layout.Queue(r.name), d.layout.Expiries(r.name)}})
 		}
 	}
 	for _, reply := range d.runUnconfirmed(ctx, reads...) {

@@ -15,7 +15,10 @@ import (
 	"example.com/distlock/driver"
 )
 
-var _ driver.SessionDriver = (*backend)(nil)
+var (
+	_ driver.SessionDriver = (*backend)(nil)
+	_ driver.Sharer        = (*backend)(nil)
+)
 
 // A backend is the driver for one ensemble.
 type backend struct {
@@ -59,7 +62,7 @@ func makeBackend(servers []string, o Options) *backend {
 }
 
 var capabilities = driver.Capabilities{
-	Backend: "zookeeper", Fencing: true, FIFO: true, SharedSession: true, Push: true, Inspect: true, Marks: true, List: true,
+	Backend: "zookeeper", Fencing: true, FIFO: true, SharedSession: true, Push: true, Inspect: true, Marks: true, List: true, Sharing: true,
 	MinTTL: time.Second, MaxTTL: math.MaxInt32 * time.Millisecond, TTLQuantum: time.Millisecond,
 	RenewalsPerTTL: 6,
 }

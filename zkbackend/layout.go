@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"example.com/distlock/internal/pathname"
+	"example.com/distlock/internal/share"
 )
 
 // layoutVersion is the data of the version node. docs/wire.md describes the layout.
@@ -43,6 +44,17 @@ type node struct {
 	owner string
 	seq   int32
 	czxid int64 // the ID of the transaction that created it; 0 if unknown
+}
+
+// limit returns the limit of holders that the contender has asked for.
+func (n node) limit() int { return share.LimitOf(n.owner) }
+
+func limitsOf(nodes []node) []int {
+	limits := make([]int, len(nodes))
+	for i, n := range nodes {
+		limits[i] = n.limit()
+	}
+	return limits
 }
 
 // parseNode parses the name of a node. ok is false if the node is not a contender's. Such

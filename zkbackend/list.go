@@ -34,7 +34,7 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 			return nil, len(names) > 0, err
 		}
 		page, err = readEach(ctx, b, take(&names, pageSize), func(c *connection, name string) ([]driver.Entry, error) {
-			path, info, err := c.holder(b.layout.lock(name))
+			path, info, err := c.holder(b.layout.lock(name), 0)
 			if path == "" {
 				return nil, err
 			}

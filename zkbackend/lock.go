@@ -1,7 +1,6 @@
 package zkbackend
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -14,6 +13,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/share"
 )
 
 var _ driver.Queuer = (*lock)(nil)
@@ -23,6 +23,7 @@ var _ driver.Queuer = (*lock)(nil)
 type lock struct {
 	session *session
 	request driver.Request
+	limit   int // see package share; it is also part of the name of the node
 	dir     string
 	wake    chan struct{} // tells Wait to check the state again
 
@@ -37,17 +38,22 @@ type lock struct {
 	size     int    // this attempt's part of session.size
 
 	// Guarded by session.mu.
-	first       bool   // the node is the first in the queue, and remains so
-	predecessor string // path of the node that this one waits for; "" if unknown
-	second      bool   // the predecessor is the only node before this one
-	gone        bool   // somebody else has deleted the node
-	granted     bool
-	held        string // path of the node when it was granted
+	first        bool     // the node may hold the lock, and that remains so
+	predecessors []string // paths of the nodes of which at least one must go before that; nil if unknown
+	second       bool     // the lock is exclusive, and its predecessor is the only node before this one
+	watching     []string // paths under which session.waiters may have this lock
+	gone         bool     // somebody else has deleted the node
+	granted      bool
+	held         string // path of the node when it was granted
 }
 
 // NewLock implements driver.Driver.
-func (b *backend) NewLock(r driver.Request) driver.Lock {
-	return &lock{session: r.Session.(*session), request: r, dir: b.layout.lock(r.Name), wake: make(chan struct{}, 1)}
+func (b *backend) NewLock(r driver.Request) driver.Lock { return b.NewSharedLock(r, share.Exclusive) }
+
+// NewSharedLock implements driver.Sharer.
+func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
+	r.Owner = share.Tag(r.Owner, limit)
+	return &lock{session: r.Session.(*session), request: r, limit: limit, dir: b.layout.lock(r.Name), wake: make(chan struct{}, 1)}
 }
 
 // Acquire joins the queue, and leaves it again if somebody else holds the lock. It reads
@@ -92,12 +98,13 @@ func (l *lock) Enqueue(ctx context.Context) (number uint64, granted bool, err er
 	return l.grant()
 }
 
-// Wait watches only the predecessor, so that a release wakes one waiter.
+// Wait watches only the predecessors, so that a release of an exclusive lock wakes one waiter, or the
+// sharers behind it.
 func (l *lock) Wait(ctx context.Context) (uint64, error) {
 	for {
 		number, granted, err := l.grant()
 		if err == nil && !granted {
-			err = l.session.do(ctx, l.watchPredecessor)
+			err = l.session.do(ctx, l.watchPredecessors)
 		}
 		if errors.Is(err, errNodeDeleted) {
 			err = fmt.Errorf("%w: %w", driver.ErrNotHeld, err)
@@ -140,7 +147,7 @@ func (l *lock) Release(ctx context.Context) error {
 	return err
 }
 
-// grant grants the lock if the node is the first in the queue.
+// grant grants the lock if the node may hold it.
 func (l *lock) grant() (number uint64, granted bool, err error) {
 	s := l.session
 	s.mu.Lock()
@@ -199,7 +206,7 @@ func (l *lock) nextOwner() string {
 	if l.owner == "" {
 		return l.request.Owner
 	}
-	return rand.Text()[:22] // as long as Request.Owner
+	return share.Tag(rand.Text()[:22], l.limit) // as long as Request.Owner
 }
 
 // node returns the node at l.path.
@@ -250,45 +257,69 @@ func (l *lock) findPlace(c *connection) error {
 		l.session.nodeDeleted(l.path)
 		return errNodeDeleted
 	}
+	if err := share.Check(l.limit, nodes[0].limit()); err != nil {
+		return err
+	}
 	l.holder, l.negative = l.dir+"/"+nodes[0].name, ""
+	var predecessors []string
+	from, to := share.Blockers(l.limit, limitsOf(nodes[:place]))
+	for _, n := range nodes[from:to] {
+		predecessors = append(predecessors, l.dir+"/"+n.name)
+	}
 	for _, n := range nodes[:place] {
-		if n.seq < 0 && own.seq == math.MaxInt32 {
+		if n.seq < 0 && own.seq == math.MaxInt32 && from < to {
 			l.negative = l.dir + "/" + n.name
+			predecessors = []string{l.negative}
 		}
 	}
 
 	l.session.mu.Lock()
 	defer l.session.mu.Unlock()
-	l.first, l.second, l.predecessor = place == 0, place == 1, ""
-	if place > 0 {
-		l.predecessor = cmp.Or(l.negative, l.dir+"/"+nodes[place-1].name)
+	l.first, l.second, l.predecessors = from == to, place == 1 && l.limit == share.Exclusive, predecessors
+	if l.first {
+		l.stopWaiting()
 	}
 	return nil
 }
 
-// watchPredecessor watches the predecessor. If the predecessor is unknown, watchPredecessor
-// finds it instead and wakes Wait, which then calls watchPredecessor again.
+// watchPredecessors watches the predecessors that have no watch yet. If they are unknown, it
+// finds them instead and wakes Wait, which then calls watchPredecessors again.
 //
 // It also watches l's own node. Otherwise Wait could grant the lock although this node is gone.
-func (l *lock) watchPredecessor(c *connection) error {
+func (l *lock) watchPredecessors(c *connection) error {
 	s := l.session
 	s.mu.Lock()
-	predecessor := l.predecessor
-	if predecessor != "" {
-		s.waiters[predecessor] = l
+	known, paths := l.predecessors != nil, []string{l.path}
+	for _, path := range l.predecessors {
+		if !slices.Contains(s.waiters[path], l) {
+			s.waiters[path] = append(s.waiters[path], l)
+			l.watching, paths = append(l.watching, path), append(paths, path)
+		}
 	}
 	s.mu.Unlock()
-	if predecessor == "" {
+	if !known {
 		l.wakeUp()
 		return l.findPlace(c)
 	}
-	err := c.watchAll(l.path, predecessor)
+	err := c.watchAll(paths...)
 	if err != nil { // l's node may be gone, so the predecessor's deletion must not grant the lock
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		l.first, l.second = false, false
+		l.stopWaiting()
 	}
 	return err
+}
+
+// stopWaiting removes l from the waiters of its session. The caller holds session.mu.
+func (l *lock) stopWaiting() {
+	waiters := l.session.waiters
+	for _, path := range l.watching {
+		if waiters[path] = slices.DeleteFunc(waiters[path], func(w *lock) bool { return w == l }); len(waiters[path]) == 0 {
+			delete(waiters, path)
+		}
+	}
+	l.watching = nil
 }
 
 func (l *lock) wakeUp() {
@@ -344,23 +375,21 @@ func (s *session) untrack(l *lock) {
 	if s.nodes[l.path] == l {
 		delete(s.nodes, l.path)
 	}
-	if s.waiters[l.predecessor] == l {
-		delete(s.waiters, l.predecessor)
-	}
+	l.stopWaiting()
 	l.first, l.granted = false, false
 }
 
-// nodeDeleted is called when a watched node has been deleted. It wakes the waiter behind
+// nodeDeleted is called when a watched node has been deleted. It wakes the waiters behind
 // the node, and tells the node's owner that the node is lost. The client library calls it
 // before it delivers any reply that the server has sent after the notification.
 func (s *session) nodeDeleted(path string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if l := s.waiters[path]; l != nil {
-		delete(s.waiters, path)
-		l.first, l.predecessor = l.second, ""
+	for _, l := range s.waiters[path] {
+		l.first, l.predecessors = l.second, nil
 		l.wakeUp()
 	}
+	delete(s.waiters, path)
 	if l := s.nodes[path]; l != nil {
 		delete(s.nodes, path)
 		l.gone = true

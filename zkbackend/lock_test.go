@@ -204,7 +204,7 @@ func TestWaiterGivesUp(t *testing.T) {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.waiters[held.path] == lc
+		return slices.Contains(c.waiters[held.path], lc)
 	})
 	mustRelease(t, held)
 	mustFollow(t, receive(t, w), held.czxid)

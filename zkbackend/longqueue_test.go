@@ -1,6 +1,9 @@
 package zkbackend
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // The sessions of dead waiters expire at the same time. One after the other, they would take 20 s.
 func TestManyDeadWaiters(t *testing.T) {
@@ -37,7 +40,7 @@ func TestReleaseWakesOneOfManyWaiters(t *testing.T) {
 		return func() bool {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			return s.waiters[predecessor.path] == l
+			return slices.Contains(s.waiters[predecessor.path], l)
 		}
 	}
 	first := waiting(t, soon(t), locks[0])

@@ -24,13 +24,13 @@ type session struct {
 	ttl    time.Duration // the session timeout that the server has granted
 
 	mu       sync.Mutex
-	conn     *connection      // the latest connection
-	replaced chan struct{}    // closed when conn is replaced
-	refusal  error            // why the last attempt to replace conn has failed
-	from     time.Time        // the leader extended the session at this time or later; see type proof
-	nodes    map[string]*lock // this session's locks, by the path of their node
-	waiters  map[string]*lock // this session's waiting locks, by the path of their predecessor
-	size     int              // of the paths of all nodes that may exist; see maxSessionSize
+	conn     *connection        // the latest connection
+	replaced chan struct{}      // closed when conn is replaced
+	refusal  error              // why the last attempt to replace conn has failed
+	from     time.Time          // the leader extended the session at this time or later; see type proof
+	nodes    map[string]*lock   // this session's locks, by the path of their node
+	waiters  map[string][]*lock // this session's waiting locks, by the paths of their predecessors
+	size     int                // of the paths of all nodes that may exist; see maxSessionSize
 	strays   []stray
 
 	// Paths of the nodes of granted locks, for watchNodes.
@@ -49,7 +49,7 @@ func (b *backend) OpenSession(ctx context.Context, ttl time.Duration) (driver.Se
 func (b *backend) openSession(ctx context.Context, ttl time.Duration) (*session, driver.Expiry, error) {
 	s := &session{
 		backend: b, ttl: ttl, done: make(chan struct{}), replaced: make(chan struct{}),
-		nodes: make(map[string]*lock), waiters: make(map[string]*lock),
+		nodes: make(map[string]*lock), waiters: make(map[string][]*lock),
 	}
 	s.ctx, s.end = context.WithCancelCause(b.ctx)
 	c, err := s.connect(ctx, time.Now())
@@ -208,9 +208,11 @@ func (s *session) replaceConnection(c *connection) {
 	s.conn, s.refusal = c, nil
 	close(s.replaced)
 	s.replaced = make(chan struct{})
-	for _, l := range s.waiters {
-		l.predecessor = ""
-		l.wakeUp()
+	for _, waiters := range s.waiters {
+		for _, l := range waiters {
+			l.predecessors, l.watching = nil, nil
+			l.wakeUp()
+		}
 	}
 	clear(s.waiters)
 }

@@ -3,9 +3,11 @@ package memserver
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/share"
 )
 
 // memDriver is the driver of one Client. It sends requests to the Store.
@@ -37,6 +39,7 @@ func (d *memDriver) Capabilities() driver.Capabilities {
 		Inspect:       true,
 		Marks:         true,
 		List:          true,
+		Sharing:       !d.opts.Polling,
 		MinTTL:        10 * time.Millisecond,
 		TTLQuantum:    time.Millisecond,
 	}
@@ -48,8 +51,27 @@ func (d *memDriver) Check(ctx context.Context) error {
 }
 
 // NewLock implements driver.Driver.
-func (d *memDriver) NewLock(r driver.Request) driver.Lock {
-	l := &lock{d: d, r: r}
+func (d *memDriver) NewLock(r driver.Request) driver.Lock { return d.newLock(r, share.Exclusive) }
+
+// A sharer is a driver with a queue at the Store, which shared locks need.
+type sharer struct{ d *memDriver }
+
+// NewSharedLock implements driver.Sharer.
+func (s sharer) NewSharedLock(r driver.Request, limit int) driver.Lock { return s.d.newLock(r, limit) }
+
+type (
+	queuedLeases struct {
+		leases
+		sharer
+	}
+	queuedSessions struct {
+		sessions
+		sharer
+	}
+)
+
+func (d *memDriver) newLock(r driver.Request, limit int) driver.Lock {
+	l := &lock{d: d, r: r, limit: limit}
 	l.session, _ = r.Session.(*session)
 	d.s.locked(func() {
 		if d.s.violation != nil {
@@ -70,30 +92,37 @@ func (d *memDriver) NewLock(r driver.Request) driver.Lock {
 
 // Inspect implements driver.Inspector.
 func (d *memDriver) Inspect(ctx context.Context, name string) (driver.Info, error) {
-	var i LockInfo
+	var info driver.Info
 	err := d.send(ctx, call{op: Inspect, lock: name}, func(context.Context) error {
-		i = d.s.Inspect(name)
+		d.s.locked(func() {
+			d.s.expireAll()
+			if q := d.s.queues[name]; q != nil {
+				info = q.info()
+			}
+		})
 		return nil
 	})
-	if err != nil { // then a late request may still write to i, so do not read it
+	if err != nil { // then a late request may still write to info, so do not read it
 		return driver.Info{}, err
 	}
-	return driver.Info{Number: i.Number, Metadata: i.Metadata, Requested: i.Requested, Waiters: len(i.Waiters)}, nil
+	return info, nil
 }
 
 // Remove implements driver.Inspector.
 func (d *memDriver) Remove(ctx context.Context, name string, number uint64) error {
 	return d.send(ctx, call{op: Remove, lock: name}, func(context.Context) (err error) {
 		d.s.locked(func() {
-			q := d.s.queues[name]
-			if q != nil {
+			var holders []*lock
+			if q := d.s.queues[name]; q != nil {
 				d.s.expireHolder(q)
+				holders = q.holders
 			}
-			if q == nil || q.holder == nil || q.holder.number != number {
+			i := slices.IndexFunc(holders, func(l *lock) bool { return l.number == number })
+			if i < 0 {
 				err = driver.ErrNotHeld
 				return
 			}
-			l := q.holder
+			l := holders[i]
 			l.over = true
 			d.s.remove(l, errRemoved)
 		})

@@ -15,9 +15,8 @@ func (d *memDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 	return onePage(d, func() (page []driver.Entry) {
 		d.s.expireAll()
 		for name, q := range d.s.queues {
-			if l := q.holder; l != nil && strings.HasPrefix(name, prefix) {
-				info := driver.Info{Number: l.number, Metadata: l.r.Metadata, Requested: l.requested, Waiters: len(q.waiters)}
-				page = append(page, driver.Entry{Name: name, Info: info})
+			if len(q.holders) > 0 && strings.HasPrefix(name, prefix) {
+				page = append(page, driver.Entry{Name: name, Info: q.info()})
 			}
 		}
 		return page

@@ -22,6 +22,7 @@ type lock struct {
 	d       *memDriver
 	r       driver.Request
 	session *session // nil if the lock has its own TTL
+	limit   int      // see package share
 
 	// State at the Store:
 	state     state

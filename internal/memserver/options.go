@@ -54,9 +54,9 @@ func NewDriver(s *Store, o *Options) (driver.Driver, error) {
 	case opts.Sessions && opts.Polling:
 		return pollingSessions{sessions{d}, notifier{d}}, nil
 	case opts.Sessions:
-		return sessions{d}, nil
+		return queuedSessions{sessions{d}, sharer{d}}, nil
 	case opts.Polling:
 		return pollingLeases{leases{d}, notifier{d}}, nil
 	}
-	return leases{d}, nil
+	return queuedLeases{leases{d}, sharer{d}}, nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/share"
 )
 
 // Store is the server: it keeps the locks for which Clients contend. Its methods are safe
@@ -60,11 +61,36 @@ func NewStore(opts ...StoreOption) *Store {
 	return s
 }
 
-// queue has the holder and the waiters of one lock.
+// queue has the holders and the waiters of one lock, each in order of arrival.
 type queue struct {
 	name    string
-	holder  *lock
+	holders []*lock
 	waiters []*lock
+}
+
+// admits reports whether l may enter, if it is behind the holders and the first n waiters.
+func (q *queue) admits(l *lock, n int) bool {
+	if len(q.holders) == 0 {
+		return n == 0
+	}
+	from, to := share.Blockers(l.limit, limitsOf(slices.Concat(q.holders, q.waiters[:n])))
+	return from == to
+}
+
+// info describes a lock that is held.
+func (q *queue) info() driver.Info {
+	l := q.holders[0]
+	info := driver.Info{Number: l.number, Metadata: l.r.Metadata, Requested: l.requested}
+	share.Describe(&info, limitsOf(slices.Concat(q.holders, q.waiters)))
+	return info
+}
+
+func limitsOf(locks []*lock) []int {
+	limits := make([]int, len(locks))
+	for i, l := range locks {
+		limits[i] = l.limit
+	}
+	return limits
 }
 
 var (
@@ -97,7 +123,7 @@ func (s *Store) notify(d *memDriver, callback func()) {
 	s.callbacks = append(s.callbacks, callback)
 }
 
-// acquire grants l if the lock is free. Otherwise l joins the queue if join is true, and is
+// acquire grants l if it may enter. Otherwise l joins the queue if join is true, and is
 // refused if not.
 func (s *Store) acquire(l *lock, join bool) error {
 	switch {
@@ -115,15 +141,22 @@ func (s *Store) acquire(l *lock, join bool) error {
 		return driver.ErrNotHeld
 	}
 	q := s.queue(l.r.Name)
-	if q.holder != nil && !join {
-		l.refused = true
-		return &driver.HeldError{Remaining: q.holder.remaining(), Metadata: q.holder.r.Metadata}
+	admitted := q.admits(l, len(q.waiters))
+	if !admitted {
+		holder := q.holders[0]
+		if err := share.Check(l.limit, holder.limit); err != nil {
+			return err
+		}
+		if !join {
+			l.refused = true
+			return &driver.HeldError{Remaining: holder.remaining(), Metadata: holder.r.Metadata}
+		}
 	}
 	if l.session != nil {
 		l.session.locks[l] = struct{}{}
 	}
 	l.requested = time.Now()
-	if q.holder == nil { // then there are no waiters either
+	if admitted {
 		s.grant(q, l)
 		return nil
 	}
@@ -149,7 +182,7 @@ func (s *Store) queue(name string) *queue {
 func (s *Store) grant(q *queue, l *lock) {
 	s.number++
 	l.number = s.number
-	q.holder = l
+	q.holders = append(q.holders, l)
 	if l.state == waiting {
 		close(l.turn)
 	}
@@ -197,20 +230,21 @@ func (s *Store) remove(l *lock, why error) {
 		q.waiters = slices.DeleteFunc(q.waiters, func(w *lock) bool { return w == l })
 		close(l.turn)
 	} else {
-		q.holder = nil
+		q.holders = slices.DeleteFunc(q.holders, func(h *lock) bool { return h == l })
 		if why != nil && l.r.Lost != nil {
 			s.notify(l.d, func() { l.r.Lost(why) })
 		}
-		s.serve(q)
 	}
-	if q.holder == nil && len(q.waiters) == 0 {
+	s.serve(q)
+	if len(q.holders) == 0 && len(q.waiters) == 0 {
 		delete(s.queues, q.name)
 	}
 }
 
-// serve gives a free lock to its first waiter. Without waiters, it notifies the subscribers.
+// serve gives the lock to the first waiters that may enter. If there is room for another holder, and no
+// waiter, it notifies the subscribers.
 func (s *Store) serve(q *queue) {
-	for q.holder == nil && len(q.waiters) > 0 {
+	for len(q.waiters) > 0 && q.admits(q.waiters[0], 0) {
 		l := q.waiters[0]
 		if l.expired() {
 			s.expire(l)
@@ -219,18 +253,22 @@ func (s *Store) serve(q *queue) {
 		q.waiters = q.waiters[1:]
 		s.grant(q, l)
 	}
-	if q.holder == nil {
+	if len(q.waiters) == 0 && (len(q.holders) == 0 || len(q.holders) < q.holders[0].limit) {
 		for sub := range s.subscribers[q.name] {
 			s.notify(sub.d, sub.notify)
 		}
 	}
 }
 
-// expireHolder removes the holder if its lock has expired, even if the timer has not
+// expireHolder removes each holder whose lock has expired, even if the timer has not
 // fired yet. It does the same for the waiters that get the lock next.
 func (s *Store) expireHolder(q *queue) {
-	for q.holder != nil && q.holder.expired() {
-		s.expire(q.holder)
+	for {
+		i := slices.IndexFunc(q.holders, (*lock).expired)
+		if i < 0 {
+			return
+		}
+		s.expire(q.holders[i])
 	}
 }
 
@@ -307,15 +345,16 @@ func (s *Store) endSession(ss *session, why error) {
 	}
 }
 
-// Expire takes the lock away from its holder, as if its TTL had expired, and gives it to
+// Expire takes the lock away from its holders, as if its TTL had expired, and gives it to
 // the next waiter. It reports whether there was a holder. If a session carries the lock,
 // the session continues.
 func (s *Store) Expire(name string) (found bool) {
 	s.locked(func() {
 		if q := s.queues[name]; q != nil {
 			s.expireHolder(q)
-			if found = q.holder != nil; found {
-				s.remove(q.holder, errRemoved)
+			found = len(q.holders) > 0
+			for _, l := range slices.Clone(q.holders) {
+				s.remove(l, errRemoved)
 			}
 		}
 	})
@@ -338,8 +377,10 @@ func (s *Store) ExpireAll(locker string) (held int) {
 		// Remove the waiters first, or they would get the locks that these Clients lose.
 		waiters := len(locks)
 		for _, q := range s.queues {
-			if q.holder.d.opts.Name == locker {
-				locks = append(locks, q.holder)
+			for _, l := range q.holders {
+				if l.d.opts.Name == locker {
+					locks = append(locks, l)
+				}
 			}
 		}
 		held = len(locks) - waiters
@@ -355,7 +396,7 @@ func (s *Store) ExpireAll(locker string) (held int) {
 	return held
 }
 
-// LockInfo describes a lock and its queue.
+// LockInfo describes a lock, by its first holder, and its queue.
 type LockInfo struct {
 	Held      bool
 	Owner     string
@@ -374,7 +415,8 @@ func (s *Store) Inspect(name string) (info LockInfo) {
 		if q == nil {
 			return
 		}
-		if l := q.holder; l != nil {
+		if len(q.holders) > 0 {
+			l := q.holders[0]
 			info = LockInfo{
 				Held: true, Owner: l.r.Owner, Metadata: l.r.Metadata, Number: l.number,
 				Requested: l.requested, Remaining: l.remaining(),
@@ -394,7 +436,7 @@ func (s *Store) Leftovers() (left []string) {
 	s.locked(func() {
 		s.expireAll()
 		for _, q := range s.queues {
-			if l := q.holder; l != nil {
+			for _, l := range q.holders {
 				left = append(left, fmt.Sprintf("lock %q held by %s (owner %s)", q.name, l.d.opts.Name, l.r.Owner))
 			}
 			for _, l := range q.waiters {

@@ -80,6 +80,12 @@ func (l Layout) Queue(name string) string { return l.key(name, "queue:", name) }
 // Places returns the key that has the details of a lock's waiters.
 func (l Layout) Places(name string) string { return l.key(name, "places:", name) }
 
+// Sharers returns the key that has a Value for each holder of a shared lock.
+func (l Layout) Sharers(name string) string { return l.key(name, "sharers:", name) }
+
+// Expiries returns the key that has the times at which these holders expire.
+func (l Layout) Expiries(name string) string { return l.key(name, "expiries:", name) }
+
 // AppendKeys appends the results of Places, Queue, Lock, Clock and Dead to keys. They share one
 // allocation.
 func (l Layout) AppendKeys(keys []string, name, owner string) []string {

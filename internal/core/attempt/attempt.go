@@ -41,6 +41,7 @@ type Attempt struct {
 	src     *Source
 	name    string
 	ttl     time.Duration
+	limit   int
 	lock    driver.Lock
 	session *lease.Session // nil if the lock has a lease of its own
 	lease   *lease.Lease   // that one is nil until the server keeps a lock or a place in its queue
@@ -63,9 +64,10 @@ type Attempt struct {
 type step func(a *Attempt, wait *task.Request) error
 
 // New prepares an attempt, and opens a session for it if necessary. It fills in the Owner, Session and
-// Lost of r. With fixed, a lock with a lease of its own is not renewed once it is held.
-func (src *Source) New(ctx context.Context, r driver.Request, fixed bool) (_ *Attempt, err error) {
-	a := &Attempt{src: src, name: r.Name, ttl: r.TTL, fixed: fixed, next: (*Attempt).acquire}
+// Lost of r. A limit above 1 needs a driver.Sharer. With fixed, a lock with a lease of its own is not renewed
+// once it is held.
+func (src *Source) New(ctx context.Context, r driver.Request, limit int, fixed bool) (_ *Attempt, err error) {
+	a := &Attempt{src: src, name: r.Name, ttl: r.TTL, limit: limit, fixed: fixed, next: (*Attempt).acquire}
 	if src.Sessions != nil {
 		if a.session, err = src.Sessions.Join(ctx, r.TTL, a); err != nil {
 			return nil, err
@@ -77,7 +79,11 @@ func (src *Source) New(ctx context.Context, r driver.Request, fixed bool) (_ *At
 	_, _ = rand.Read(id[:]) // never fails
 	base64.RawURLEncoding.Encode(owner[:], id[:])
 	r.Owner, r.Lost = string(owner[:]), a.revoke
-	a.lock = src.Driver.NewLock(r)
+	if limit > 1 {
+		a.lock = src.Driver.(driver.Sharer).NewSharedLock(r, limit)
+	} else {
+		a.lock = src.Driver.NewLock(r)
+	}
 	if r.Waits {
 		switch a.lock.(type) {
 		case driver.Poller:
@@ -94,6 +100,9 @@ func (a *Attempt) Name() string { return a.name }
 
 // TTL returns the TTL that the attempt has requested.
 func (a *Attempt) TTL() time.Duration { return a.ttl }
+
+// Limit returns how many owners may hold the lock together.
+func (a *Attempt) Limit() int { return a.limit }
 
 // Marker returns the lock's driver.Marker, if it is one.
 func (a *Attempt) Marker() (driver.Marker, bool) {

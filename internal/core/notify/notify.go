@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/distlock/driver"
@@ -45,8 +46,8 @@ type Set struct {
 	warned bool
 }
 
-// A subscription notifies waiters of releases of one lock. It has at most one user, because
-// the local queue lets only one caller at a time contend for the lock at the server.
+// A subscription notifies waiters of releases of one lock. Only sharers wait side by side, because the local
+// queue gives every other caller the turn alone.
 type subscription struct {
 	set  *Set
 	name string
@@ -56,8 +57,24 @@ type subscription struct {
 	released <-chan struct{} // then receives the notifications
 	stop     func()
 
+	relayed atomic.Pointer[chan struct{}] // closed and replaced when a sharer takes a notification; nil until a sharer listens
+
+	users int
 	timer clock.Timer
 	end   time.Time // zero while it has a user
+}
+
+// next returns a channel that is closed at the next call of relay.
+func (sub *subscription) next() <-chan struct{} {
+	sub.relayed.CompareAndSwap(nil, new(make(chan struct{})))
+	return *sub.relayed.Load()
+}
+
+// relay passes a notification on to the other sharers.
+func (sub *subscription) relay() {
+	if last := sub.relayed.Swap(new(make(chan struct{}))); last != nil {
+		close(*last)
+	}
 }
 
 func (s *Set) find(name string) *subscription {
@@ -66,18 +83,22 @@ func (s *Set) find(name string) *subscription {
 	return sub
 }
 
-// use returns the subscription for name, or nil. It reports whether it has asked the driver for it.
-func (s *Set) use(ctx context.Context, name string) (sub *subscription, asked bool) {
+// use returns the subscription for name, or nil. It reports whether it has asked the driver for it. The
+// caller counts as a user, unless it has already got this one.
+func (s *Set) use(ctx context.Context, name string, has *subscription) (sub *subscription, asked bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if sub = s.find(name); sub != nil {
+		if sub != has {
+			sub.users++
+		}
 		sub.end = time.Time{}
 		return sub, false
 	}
 	if s.Notifier == nil || time.Now().Before(s.next) {
 		return nil, false
 	}
-	sub = &subscription{set: s, name: name, answered: make(chan struct{})}
+	sub = &subscription{set: s, name: name, users: 1, answered: make(chan struct{})}
 	s.byName.Store(name, sub)
 	s.Tasks.Go(func() { sub.subscribe(context.WithoutCancel(ctx)) }) // it may take long
 	return sub, true
@@ -151,34 +172,50 @@ func (sub *subscription) ready() bool {
 type Waiter struct {
 	set      *Set
 	name     string
-	sub      *subscription // nil if the caller has none
-	uses     bool          // sub waits for Leave
-	listened bool          // sub was ready before the latest request
-	quiet    bool          // a full pause has passed without a notification, so the next poll is not urgent
+	sub      *subscription   // nil if the caller has none
+	used     *subscription   // waits for Leave; may be nil
+	relayed  <-chan struct{} // from before the latest request; nil unless a sharer has listened
+	shared   bool            // other Waiters may take the notifications
+	listened bool            // sub was ready before the latest request
+	quiet    bool            // a full pause has passed without a notification, so the next poll is not urgent
 
 	refusals, failures int
 }
 
 // Waiter returns a Waiter for name. It listens to a subscription that exists already, so it misses no
 // release after its first request. But only a refusal prolongs the subscription.
-func (s *Set) Waiter(name string) Waiter { return Waiter{set: s, name: name, sub: s.find(name)} }
+func (s *Set) Waiter(name string, shared bool) Waiter {
+	return Waiter{set: s, name: name, shared: shared, sub: s.find(name)}
+}
 
 // Asking is called before each request. It drops a notification: the request will see that release.
 func (w *Waiter) Asking() {
-	w.listened = w.sub.ready()
-	if w.listened {
-		select {
-		case <-w.sub.released:
-		default:
-		}
+	if w.listened = w.sub.ready(); !w.listened {
+		return
+	}
+	select {
+	case <-w.sub.released:
+		w.relay()
+	default:
+	}
+	if w.shared {
+		w.relayed = w.sub.next()
+	}
+}
+
+// relay is called after w has taken a notification.
+func (w *Waiter) relay() {
+	if w.shared {
+		w.sub.relay()
 	}
 }
 
 // AfterRefusal pauses after held, an ErrHeld.
 func (w *Waiter) AfterRefusal(ctx context.Context, held error) {
 	var pause time.Duration
-	sub, asked := w.set.use(ctx, w.name)
-	w.sub, w.uses = sub, sub != nil
+	sub, asked := w.set.use(ctx, w.name, w.used)
+	w.listened = w.listened && sub == w.sub
+	w.sub, w.used = sub, sub
 	switch {
 	case !w.listened && sub.ready(): // no pause: the lock may have been released before the subscription began
 	case asked:
@@ -212,9 +249,9 @@ func (w *Waiter) Pause(ctx context.Context, d time.Duration) {
 	if d == 0 {
 		return
 	}
-	var answered, released <-chan struct{}
+	var answered, released, relayed <-chan struct{}
 	if w.listened && w.sub.ready() {
-		released = w.sub.released
+		released, relayed = w.sub.released, w.relayed
 	} else if w.sub != nil {
 		answered = w.sub.answered
 	}
@@ -222,9 +259,11 @@ func (w *Waiter) Pause(ctx context.Context, d time.Duration) {
 	defer timer.Stop()
 	select {
 	case <-released:
+		w.relay()
+	case <-relayed:
 	case <-answered:
 		if !w.sub.ready() {
-			w.sub, w.uses = nil, false
+			w.sub, w.used = nil, nil
 		}
 	case <-timer.C:
 		w.quiet = d >= notifiedPause // a shorter pause ends when the holder's lease may have expired
@@ -234,9 +273,12 @@ func (w *Waiter) Pause(ctx context.Context, d time.Duration) {
 
 // Leave is called when the caller has the lock, or gives up.
 func (w *Waiter) Leave() {
-	if w.uses {
-		w.set.mu.Lock()
-		defer w.set.mu.Unlock()
-		w.sub.leave()
+	if w.used == nil {
+		return
+	}
+	w.set.mu.Lock()
+	defer w.set.mu.Unlock()
+	if w.used.users--; w.used.users == 0 {
+		w.used.leave()
 	}
 }

@@ -1,7 +1,8 @@
 // Package queue orders the callers of one Client who want the same lock. One at a time has the turn:
 // it asks the server, holds the lock, or releases it. The others wait here, in order of arrival, except
-// as SkipHopeless says. The package owns that order, passes a lock on at a hand-off, and knows who holds
-// or releases each lock. It calls neither the driver nor another part.
+// as SkipHopeless says. Sharers that follow each other have the turn together, and only while they ask.
+// The package owns that order, passes a lock on at a hand-off, and knows who holds or releases each lock.
+// It calls neither the driver nor another part.
 package queue
 
 import (
@@ -13,6 +14,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/share"
 )
 
 // A Table has a Queue for each name in use. H is the type of a lock's holder. The zero Table is empty.
@@ -22,7 +24,8 @@ type Table[H comparable] struct{ shards [32]shard[H] }
 type shard[H comparable] struct {
 	sync.Mutex // also guards the Queues and their Waiters
 	queues     map[string]*Queue[H]
-	_          [48]byte // fills the cache line
+	seats      map[string]map[*Queue[H]]struct{}
+	_          [40]byte // fills the cache line
 }
 
 var seed = maphash.MakeSeed()
@@ -37,7 +40,9 @@ type Queue[H comparable] struct {
 	waiters  *list.List    // of *Waiter; nil until there is one
 	changed  chan struct{} // closed when the state changes; nil unless a TryLock waits for that
 	state    state
-	isHeld   bool // the latest reply has said that somebody has the lock
+	isHeld   bool  // the latest reply has said that somebody has the lock
+	isSeat   bool  // see Seat
+	sharers  int32 // that have the turn together; 0 if it is for an exclusive lock
 }
 
 type state uint8
@@ -59,6 +64,7 @@ type Terms struct {
 type Waiter[H comparable] struct {
 	q        *Queue[H]
 	place    *list.Element
+	limit    int
 	terms    Terms
 	deadline time.Time     // zero if there is none
 	turn     chan struct{} // closed when the turn comes
@@ -73,24 +79,30 @@ func (t *Table[H]) lock(name string) *shard[H] {
 }
 
 // open returns a new Queue, in which the caller has the turn.
-func (s *shard[H]) open(name string) *Queue[H] {
+func (s *shard[H]) open(name string, limit int) *Queue[H] {
 	if s.queues == nil {
 		s.queues = map[string]*Queue[H]{}
 	}
 	q := &Queue[H]{shard: s, name: name, state: asking}
 	s.queues[name] = q
+	q.join(limit)
 	return q
 }
 
-// Enter enters the Queue of name. The caller has the turn if the Waiter is nil.
-func (t *Table[H]) Enter(name string, terms Terms, deadline time.Time) (*Queue[H], *Waiter[H]) {
+// Enter enters the Queue of name, for a lock with this limit of holders. The caller has the turn if
+// the Waiter is nil.
+func (t *Table[H]) Enter(name string, limit int, terms Terms, deadline time.Time) (*Queue[H], *Waiter[H]) {
 	s := t.lock(name)
 	defer s.Unlock()
 	q := s.queues[name]
 	if q == nil {
-		return s.open(name), nil
+		return s.open(name, limit), nil
 	}
-	w := &Waiter[H]{q: q, terms: terms, deadline: deadline, turn: make(chan struct{})}
+	if q.first() == nil && q.hasRoom(limit) {
+		q.join(limit)
+		return q, nil
+	}
+	w := &Waiter[H]{q: q, limit: limit, terms: terms, deadline: deadline, turn: make(chan struct{})}
 	if q.waiters == nil {
 		q.waiters = list.New()
 	}
@@ -119,15 +131,17 @@ func (w *Waiter[H]) Wait(ctx context.Context) Turn[H] {
 		return Turn[H]{Came: true, From: w.from, Held: q.heldErr()}
 	default:
 		q.waiters.Remove(w.place)
+		q.admit()
 		return Turn[H]{Held: q.heldErr()}
 	}
 }
 
 // TryEnter takes the turn for name, or returns ErrHeld if the lock is held or has waiters. While another
-// caller's request is running, it waits for the outcome. It returns nil, nil if ctx ends first.
-func (t *Table[H]) TryEnter(ctx context.Context, name string) (*Queue[H], error) {
+// caller's request is running, it waits for the outcome. It returns nil, nil if ctx ends first. A sharer
+// joins other sharers instead: only the server knows whether there is room.
+func (t *Table[H]) TryEnter(ctx context.Context, name string, limit int) (*Queue[H], error) {
 	for {
-		q, changed, err := t.tryEnter(name)
+		q, changed, err := t.tryEnter(name, limit)
 		if changed == nil {
 			return q, err
 		}
@@ -141,13 +155,16 @@ func (t *Table[H]) TryEnter(ctx context.Context, name string) (*Queue[H], error)
 	}
 }
 
-func (t *Table[H]) tryEnter(name string) (_ *Queue[H], changed <-chan struct{}, _ error) {
+func (t *Table[H]) tryEnter(name string, limit int) (_ *Queue[H], changed <-chan struct{}, _ error) {
 	s := t.lock(name)
 	defer s.Unlock()
 	q := s.queues[name]
 	switch {
 	case q == nil:
-		return s.open(name), nil, nil
+		return s.open(name, limit), nil, nil
+	case limit > share.Exclusive && q.sharers > 0 && q.first() == nil:
+		q.join(limit)
+		return q, nil, nil
 	case q.state == held:
 		return nil, nil, q.heldErr()
 	case q.first() != nil:
@@ -158,14 +175,19 @@ func (t *Table[H]) tryEnter(name string) (_ *Queue[H], changed <-chan struct{}, 
 	return nil, q.changed, nil
 }
 
-// Holder returns who holds the lock called name in this Client, or zero.
-func (t *Table[H]) Holder(name string) (holder H) {
+// Holder returns a holder of the lock called name in this Client that matches, or zero. match must not use t.
+func (t *Table[H]) Holder(name string, match func(H) bool) (none H) {
 	s := t.lock(name)
 	defer s.Unlock()
-	if q := s.queues[name]; q != nil {
-		holder = q.holder
+	if q := s.queues[name]; q != nil && q.holder != none && match(q.holder) {
+		return q.holder
 	}
-	return holder
+	for q := range s.seats[name] {
+		if q.holder != none && match(q.holder) {
+			return q.holder
+		}
+	}
+	return none
 }
 
 // Each calls f with each name that is in use, and whether its release is running. f must not use t.
@@ -175,6 +197,11 @@ func (t *Table[H]) Each(f func(name string, releasing bool)) {
 		s.Lock()
 		for name, q := range s.queues {
 			f(name, q.state == releasing)
+		}
+		for name, seats := range s.seats {
+			for q := range seats {
+				f(name, q.state == releasing)
+			}
 		}
 		s.Unlock()
 	}
@@ -220,11 +247,25 @@ func (q *Queue[H]) HandOff(ttl time.Duration) bool {
 func (q *Queue[H]) Pass() {
 	q.shard.Lock()
 	defer q.shard.Unlock()
+	if q.isSeat {
+		q.leaveSeat()
+	} else {
+		q.pass()
+	}
+}
+
+func (q *Queue[H]) pass() {
+	if q.sharers > 1 {
+		q.sharers--
+		q.admit()
+		return
+	}
 	var none H
-	q.holder = none
+	q.holder, q.sharers = none, 0
 	if w := q.first(); w != nil {
 		q.set(asking)
 		w.wake()
+		q.admit()
 		return
 	}
 	q.set(free)
@@ -268,6 +309,7 @@ func (q *Queue[H]) first() *Waiter[H] {
 
 func (w *Waiter[H]) wake() {
 	w.q.waiters.Remove(w.place)
+	w.q.join(w.limit)
 	close(w.turn)
 }
 

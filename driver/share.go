@@ -1,0 +1,28 @@
+package driver
+
+import "errors"
+
+// ErrLimit reports that the holders of a shared lock have another limit. Return it inside a
+// PermanentError, and say what the two limits are.
+var ErrLimit = errors.New("distlock: the holders of the lock disagree about its limit")
+
+// A Sharer is a Driver whose locks can have several holders, for distlock.Shared and distlock.WithLimit.
+// It needs FIFO.
+type Sharer interface {
+	Driver
+
+	// NewSharedLock is like NewLock, for a lock that up to limit owners hold together. limit is at least 2,
+	// and math.MaxInt32 for distlock.Shared.
+	//
+	// Owners of both kinds wait in one queue. An owner from NewSharedLock gets the lock when all holders,
+	// and all waiters ahead of it, have the same limit, and there are fewer of them than limit. If it asks
+	// while the holders share the lock with another limit, it gets ErrLimit and leaves nothing at the server.
+	//
+	// Each holder is renewed, released and removed by itself, and has a number that no other has. The number is
+	// larger than those of all owners that have left before it asked, and of all exclusive holders before
+	// it. An exclusive holder has a larger number than all holders before it.
+	//
+	// Several owners of one Client may wait for a name at the same time. They share one subscription of a
+	// Notifier, and all ask again after a notification. distlock does not use them as Markers.
+	NewSharedLock(r Request, limit int) Lock
+}

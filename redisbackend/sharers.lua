@@ -1,0 +1,162 @@
+-- The part after queue.lua in the scripts for shared locks. It takes their first keys and argument:
+--
+-- KEYS[1]  records   hash: owner -> its grant, in the format of the lock key
+-- KEYS[2]  expiries  sorted set of these owners, by the time at which their grants expire, in ms
+-- ARGV[1]  PUBLISH, or SPUBLISH in a Cluster
+--
+-- The owner of a shared lock ends with "~<limit>". The lock key has the record that expires last. So it
+-- exists for as long as any sharer holds the lock, and keeps out those who want it alone.
+--
+-- The lock key decides. Unless it has one of the records, they all are void. If it names a sharer without a
+-- record, grant has written it, and that sharer is the only holder.
+local records, expiries, publish = KEYS[1], KEYS[2], ARGV[1]
+local KEYS, ARGV = {unpack(KEYS, 3)}, {unpack(ARGV, 2)}
+
+local function limitOf(owner)
+  return tonumber(string.match(owner, '~([1-9]%d*)$')) or 1
+end
+
+local function ms()
+  return tonumber(string.sub(now(), 1, -4))
+end
+
+-- sharers removes the sharers that have expired, and returns an object for the others. Its field value
+-- is the content of the lock key. limit is that of the holders, or nil unless the lock is shared.
+sharers = function(places, queue, lock)
+  local remaining, leave, first = waiters(places, queue)
+  local self = {}
+
+  -- show brings the lock key up to date.
+  local function show()
+    local last = redis.call('ZRANGE', expiries, '-1', '-1', 'WITHSCORES')
+    self.value = last[1] and redis.call('HGET', records, last[1])
+    if not self.value then
+      self.limit = nil
+      redis.call('DEL', lock, records, expiries)
+      return
+    end
+    self.limit = limitOf(last[1])
+    redis.call('SET', lock, self.value, 'PXAT', string.format('%.0f', last[2]))
+    local life = string.format('%.0f', math.max(last[2] - ms(), 0) + 1000) -- they must outlive the lock key
+    redis.call('PEXPIRE', records, life)
+    redis.call('PEXPIRE', expiries, life)
+  end
+
+  -- extend keeps a sharer for at least ttl.
+  function self.extend(owner, ttl)
+    redis.call('ZADD', expiries, 'GT', string.format('%.0f', ms() + 1 + ttl), owner)
+    show()
+  end
+
+  -- adopt records the sharer that grant has put into the lock key.
+  local function adopt(owner, ttl, alone)
+    if alone then
+      redis.call('DEL', records, expiries)
+    end
+    redis.call('HSET', records, owner, redis.call('GET', lock))
+    self.extend(owner, ttl)
+  end
+
+  local function drop(owner)
+    redis.call('HDEL', records, owner)
+    redis.call('ZREM', expiries, owner)
+  end
+
+  -- number returns the number of an owner, or nil if it is not among the sharers.
+  function self.number(owner)
+    return self.limit and string.match(redis.call('HGET', records, owner) or '', '^dl1 %S+ (%d+) ')
+  end
+
+  function self.remove(owner)
+    drop(owner)
+    show()
+  end
+
+  -- walk calls stop for each waiter with this limit that may enter, until it returns true. It returns nil
+  -- then, or if a newcomer may enter too. Otherwise it returns the milliseconds until an obstacle expires.
+  local function walk(limit, stop)
+    local ahead, soonest = 0, math.huge
+    while true do
+      local room = limit - ahead
+      if room == 0 then
+        return soonest
+      elseif self.limit and redis.call('ZRANGE', expiries, room - 1, room - 1)[1] then
+        return math.min(soonest, redis.call('ZRANGE', expiries, '0', '0', 'WITHSCORES')[2] - ms() + 1)
+      end
+      local owner = redis.call('ZRANGE', queue, ahead, ahead)[1]
+      if not owner then
+        return nil
+      end
+      local place = redis.call('HGET', places, owner)
+      local left = remaining(place)
+      if left <= 0 then
+        leave(owner)
+      elseif limitOf(owner) ~= limit then
+        return left
+      elseif stop(owner, place) then
+        return nil
+      else
+        ahead, soonest = ahead + 1, math.min(soonest, left)
+      end
+    end
+  end
+
+  -- wait returns nil if the owner may enter, and otherwise the time after which it should ask again.
+  function self.wait(me)
+    return walk(limitOf(me), function(owner) return owner == me end)
+  end
+
+  -- wake notifies the first waiter that may enter, or all. They ask for the lock themselves.
+  function self.wake(all)
+    local head, told = first(), {}
+    if not head or self.value and not self.limit then
+      return
+    end
+    walk(self.limit or limitOf(head), function(owner, place)
+      local poll, client = string.match(place, '^%d+ %d+ (%d+) (%S+) ')
+      if not told[client] then
+        told[client] = true
+        local bucket, name = string.match(lock, '^([^}]*}:)lock:(.*)$')
+        redis.pcall(publish, bucket .. 'inbox:' .. client, owner .. '.' .. poll .. ' 0 ' .. name)
+      end
+      return not all
+    end)
+  end
+
+  -- enter gives the lock to an owner that may enter, or has it already. It returns what grant does.
+  function self.enter(clock, me, ttl, metadata)
+    local number = self.number(me)
+    if number then -- a reply was lost, or a release has granted the lock
+      self.extend(me, ttl)
+    else
+      self.opened = self.opened or not self.limit
+      number = grant(lock, clock, me, ttl, metadata)
+      if not number then
+        return nil
+      end
+      adopt(me, ttl, not self.limit)
+      leave(me)
+    end
+    self.wake(self.opened) -- the release of an exclusive lock notifies only one
+    return number
+  end
+
+  self.value = redis.call('GET', lock)
+  local owner = string.match(self.value or '', '^dl1 (%S+) %d+ %d+ %d+ ') or ''
+  local record = redis.call('HGET', records, owner) -- like the next call, it fails if the key has foreign data
+  local expired = redis.call('ZRANGE', expiries, '-inf', '(' .. string.format('%.0f', ms()), 'BYSCORE')
+  if limitOf(owner) > 1 then
+    self.limit = limitOf(owner)
+    if record ~= self.value then
+      self.opened = true
+      adopt(owner, math.max(redis.call('PTTL', lock), 0), true)
+    elseif expired[1] then
+      for _, owner in ipairs(expired) do
+        drop(owner)
+      end
+      show()
+    end
+  end
+  return self
+end
+
