@@ -1,0 +1,143 @@
+package migrating
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/bsm/redislock"
+	"github.com/go-redsync/redsync/v4"
+	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
+	"github.com/go-zookeeper/zk"
+	"go.etcd.io/etcd/client/v3/concurrency"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/testbed"
+)
+
+const shortTTL = 250 * time.Millisecond
+
+// outliveKey returns work that waits for the end of its context, and then for that of a Redis key.
+func outliveKey(t *testing.T, key string) Work {
+	c := openRedis(t)
+	return func(ctx context.Context) error {
+		deadline, _ := ctx.Deadline()
+		left := c.PTTL(t.Context(), key).Val() // negative if the key is gone
+		if late := deadline.Sub(time.Now().Add(max(left, 0))); late > 0 {
+			t.Errorf("the deadline of the work is %v after the end of the key", late)
+		}
+		must(t, ended(ctx))
+		eventually(t, "the key has expired", func() bool { return c.Exists(t.Context(), key).Val() == 0 })
+		return nil
+	}
+}
+
+func TestRedsyncExpires(t *testing.T) {
+	t.Parallel()
+	name := testbed.Name(t)
+	m := redsync.New(goredis.NewPool(openRedis(t))).NewMutex(name, redsync.WithExpiry(shortTTL), redsync.WithTimeoutFactor(1))
+	wantError(t, withRedsync(t.Context(), m, outliveKey(t, name)), redsync.ErrLockAlreadyExpired)
+}
+
+func TestRedislockExpires(t *testing.T) {
+	t.Parallel()
+	name := testbed.Name(t)
+	err := withRedislock(t.Context(), redislock.New(openRedis(t)), name, shortTTL, nil, outliveKey(t, name))
+	wantError(t, err, redislock.ErrLockNotHeld)
+}
+
+func TestMutexLosesItsSession(t *testing.T) {
+	t.Parallel()
+	s := openSession(t)
+	err := withMutex(t.Context(), s, testbed.Name(t), func(ctx context.Context) error {
+		s.Orphan() // as when the renewals fail
+		must(t, ended(ctx))
+		return nil
+	})
+	wantError(t, err, context.Canceled)
+}
+
+func TestMutexMissesADeletedKey(t *testing.T) {
+	t.Parallel()
+	s := openSession(t)
+	m := concurrency.NewMutex(s, testbed.Name(t))
+	must(t, m.Lock(patient(t)))
+	_, err := s.Client().Delete(t.Context(), m.Key())
+	must(t, err)
+	must(t, m.Unlock(s.Ctx()))
+}
+
+func TestMutexCoversLongerPrefixes(t *testing.T) {
+	t.Parallel()
+	name := testbed.Name(t)
+	must(t, concurrency.NewMutex(openSession(t), name+"/7").Lock(patient(t)))
+	wantError(t, concurrency.NewMutex(openSession(t), name).TryLock(t.Context()), concurrency.ErrLocked)
+}
+
+func TestMutexInTheDirectoryOfDistlock(t *testing.T) {
+	t.Parallel()
+	client, s := open(t, etcdURL(t)), openSession(t)
+
+	t.Run("excludes only with the escaped name", func(t *testing.T) {
+		for _, test := range []struct {
+			mutex, lock string
+			want        error
+		}{
+			{"job", "job", distlock.ErrHeld},
+			{"account/7", "account/7", nil},
+			{"db.backup", "db.backup", nil},
+			{"account%2F7", "account/7", distlock.ErrHeld},
+			{"db%2Ebackup", "db.backup", distlock.ErrHeld},
+		} {
+			unique := testbed.Name(t)
+			must(t, concurrency.NewMutex(s, "distlock/lock/"+unique+test.mutex).Lock(patient(t)))
+			if _, err := client.TryLock(t.Context(), unique+test.lock); !errors.Is(err, test.want) {
+				t.Errorf("%+v: got %v", test, err)
+			}
+		}
+	})
+
+	t.Run("makes B wait for itself", func(t *testing.T) {
+		name := testbed.Name(t)
+		must(t, only(client, name)(patient(t), func(ctx context.Context) error {
+			wantError(t, concurrency.NewMutex(s, "distlock/lock/"+name).TryLock(ctx), concurrency.ErrLocked)
+			return nil
+		}))
+	})
+}
+
+func TestZKLockAfterTheContextHasEnded(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cancel(distlock.ErrLost)
+	l := zk.NewLock(openZK(t), "/locks/"+testbed.Name(t), zk.WorldACL(zk.PermAll))
+	wantError(t, withZKLock(ctx, l, nothing), distlock.ErrLost)
+	wantError(t, l.Unlock(), zk.ErrNotLocked)
+}
+
+func TestZKLockLosesItsNode(t *testing.T) {
+	t.Parallel()
+	c, dir := openZK(t), "/locks/"+testbed.Name(t)
+	err := withZKLock(t.Context(), zk.NewLock(c, dir, zk.WorldACL(zk.PermAll)), func(context.Context) error {
+		nodes, _, err := c.Children(dir)
+		must(t, err)
+		must(t, c.Delete(dir+"/"+nodes[0], -1))
+		return nil
+	})
+	wantError(t, err, zk.ErrNoNode)
+}
+
+func TestZKLockInTheDirectoryOfDistlock(t *testing.T) {
+	t.Parallel()
+	c, name := openZK(t), testbed.Name(t)
+	dir := "/distlock/locks/" + name
+	err := only(open(t, zkURL(t)), name)(patient(t), func(ctx context.Context) error {
+		return withZKLock(ctx, zk.NewLock(c, dir, zk.WorldACL(zk.PermAll)), nothing)
+	})
+	wantError(t, err, strconv.ErrSyntax)
+	if nodes, _, err := c.Children(dir); len(nodes) != 1 {
+		t.Errorf("got nodes %q and error %v, want the node of the failed call", nodes, err)
+	}
+}
