@@ -33,7 +33,7 @@ func opDelete(key string) *pb.RequestOp {
 
 func opGet(key string) *pb.RequestOp { return opRange(&pb.RangeRequest{Key: []byte(key)}) }
 
-// opQueue reads the first n keys of a queue, sorted by create revision.
+// opQueue reads the first n keys of a queue, or all if n is 0, sorted by create revision.
 func opQueue(dir string, order pb.RangeRequest_SortOrder, n int64) *pb.RequestOp {
 	return opRange(&pb.RangeRequest{Key: []byte(dir), RangeEnd: endOf(dir), SortTarget: pb.RangeRequest_CREATE, SortOrder: order, Limit: n})
 }

@@ -18,7 +18,7 @@ import (
 // of an exclusive lock. But a sharer needs the whole queue to know whether it may enter.
 type sharer struct {
 	*lock
-	ahead []*mvccpb.KeyValue // the contenders before this one, without their values
+	ahead []*mvccpb.KeyValue // the contenders before this one
 }
 
 var _ driver.Sharer = (*backend)(nil)
@@ -54,14 +54,12 @@ func (s *sharer) Acquire(ctx context.Context) (uint64, error) {
 // Enqueue puts the key, and reads the queue in the same transaction.
 func (s *sharer) Enqueue(ctx context.Context) (uint64, bool, error) {
 	s.begin()
-	all := opQueue(s.dir, pb.RangeRequest_ASCEND, 0)
-	all.GetRequestRange().KeysOnly = true
-	r, err := s.put(ctx, nil, []*pb.RequestOp{all}, nil)
+	r, err := s.put(ctx, nil, []*pb.RequestOp{opQueue(s.dir, pb.RangeRequest_ASCEND, 0)}, nil)
 	switch {
 	case err != nil:
 		return 0, false, err
 	case r != nil:
-		err = s.findPlace(r.Responses[1].GetResponseRange().Kvs)
+		err = s.findPlace(contenders(r.Responses[1].GetResponseRange().Kvs))
 	default: // an earlier request has put the key
 		err = s.readPlace(ctx)
 	}
@@ -134,17 +132,17 @@ func (s *sharer) forget(deleted []*clientv3.Event) bool {
 	return !keys[s.key]
 }
 
+// readPlace reads the values too, since etcd 3.7 leaves out the leases if it is asked for keys only.
 func (s *sharer) readPlace(ctx context.Context) error {
-	r, _, err := s.b.do(ctx, getQueue(s.dir, clientv3.SortAscend, clientv3.WithKeysOnly()))
+	queue, err := s.b.readQueue(ctx, s.req.Name)
 	if err != nil {
-		return s.b.classify(ctx, err)
+		return err
 	}
-	return s.findPlace(r.Get().Kvs)
+	return s.findPlace(queue)
 }
 
-// findPlace sets s.ahead from all keys of the queue, oldest first.
-func (s *sharer) findPlace(keys []*mvccpb.KeyValue) error {
-	queue := contenders(keys)
+// findPlace sets s.ahead from all contenders, oldest first.
+func (s *sharer) findPlace(queue []*mvccpb.KeyValue) error {
 	place := slices.IndexFunc(queue, s.owns)
 	if place < 0 {
 		return driver.ErrNotHeld

@@ -25,6 +25,7 @@ type watch struct {
 	events       clientv3.WatchChan
 	useNewStream func() // makes later watches use a new stream
 	stop         context.CancelFunc
+	end          *time.Timer // set by stopLater
 }
 
 // watch starts a watch of the key of p, or none if p is nil.
@@ -63,14 +64,19 @@ func (b *backend) watchKeys(ctx context.Context, key string, opts ...clientv3.Op
 	return w
 }
 
+// keepWatch limits how long a watch stays open after its wait. Tests change it.
+var keepWatch = 10 * time.Second
+
 // stopLater leaves w open until stopLater is called for another watch. The client library
 // closes a stream with its last watch, and opening a new stream for each lock would be
-// slow.
+// slow. But it also keeps all events that nobody reads, so w ends after keepWatch.
 func (b *backend) stopLater(w *watch) {
 	if w.key == "" {
 		return
 	}
+	w.end = time.AfterFunc(keepWatch, w.stop)
 	if last := b.lastWatch.Swap(w); last != nil {
+		last.end.Stop()
 		last.stop()
 	}
 }

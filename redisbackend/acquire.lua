@@ -30,7 +30,7 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, t
     return {'dead'}
   end
   local value = redis.call('GET', lock)
-  if not value and not record and redis.call('PTTL', queue) == -2 then -- the usual case
+  if not value and not record and not sharers and redis.call('PTTL', queue) == -2 then -- the usual case
     return grant(lock, clock, me, ttl, metadata, last) or {'conflict', clock}
   end
 

@@ -59,12 +59,12 @@ func (d *redisDriver) holders(ctx context.Context, name string, v redisnode.Valu
 	}
 	key := d.layout.Lock(name)
 	r := d.runUnconfirmed(ctx, d.forSharers(sharerReadScript, name, redisnode.Call{Keys: []string{key}}))[0]
-	records, ok := r.Value.([]any)
-	if !ok {
+	list, _ := r.Value.([]any)
+	if len(list) == 0 || list[0] != int64(len(list)-1) {
 		return nil, cmp.Or(r.Err, redisnode.Unexpected(r.Value))
 	}
-	holders := make([]redisnode.Value, len(records))
-	for i, record := range records {
+	holders := make([]redisnode.Value, len(list)-1)
+	for i, record := range list[1:] {
 		var err error
 		if holders[i], err = (redisnode.Reply{Value: record}).Content(key); err != nil {
 			return nil, err

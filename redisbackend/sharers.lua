@@ -8,7 +8,7 @@
 -- exists for as long as any sharer holds the lock, and keeps out those who want it alone.
 --
 -- The lock key decides. Unless it has one of the records, they all are void. If it names a sharer without a
--- record, grant has written it, and that sharer is the only holder.
+-- record, a release has granted it the lock, and that sharer is the only holder.
 local records, expiries, publish = KEYS[1], KEYS[2], ARGV[1]
 local KEYS, ARGV = {unpack(KEYS, 3)}, {unpack(ARGV, 2)}
 

@@ -251,8 +251,8 @@ var core = []mutant{
 		pkg:  ".", test: "TestCloseErrorNamesRunningRelease",
 		edits: []edit{{
 			file: "internal/core/queue/queue.go",
-			old:  `q.state == releasing`,
-			new:  `q.state == free`,
+			old:  "s.queues {\n\t\t\tf(name, q.state == releasing",
+			new:  "s.queues {\n\t\t\tf(name, q.state == free",
 		}},
 	},
 	{

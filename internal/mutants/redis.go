@@ -76,8 +76,8 @@ var redis = []mutant{
 		pkg:  "./redisbackend", test: "TestGrantNeedsReplicaAck",
 		edits: []edit{{
 			file: "redisbackend/lock.go",
-			old:  ` || l.d.opt.ReplicaAck.N > 0 {`,
-			new:  ` {`,
+			old:  ` || l.d.opt.ReplicaAck.N > 0 ||`,
+			new:  ` ||`,
 		}},
 	},
 	{

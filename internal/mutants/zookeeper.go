@@ -113,8 +113,8 @@ var zookeeper = []mutant{
 		pkg:  "./zkbackend", test: "TestOperatorDeletesNode/before_Wait,_with_its_predecessor",
 		edits: []edit{{
 			file: "zkbackend/lock.go",
-			old:  `c.watchAll(l.path, predecessor)`,
-			new:  `c.watchAll(predecessor)`,
+			old:  `c.watchAll(paths...)`,
+			new:  `c.watchAll(paths[1:]...)`,
 		}},
 	},
 	{

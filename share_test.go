@@ -1,0 +1,282 @@
+package distlock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/memserver"
+)
+
+// sharing runs f for the kinds of backends that have shared locks.
+func sharing(t *testing.T, f func(e *env)) {
+	t.Helper()
+	for _, name := range []string{"queue", "shared"} {
+		t.Run(name, func(t *testing.T) { bubble(t, kinds[name], f) })
+	}
+}
+
+// sharer is like locker, but keeps all interfaces of the driver.
+func (e *env) sharer(name string, opts ...distlock.Option) *distlock.Client {
+	e.Helper()
+	o := e.o.Options
+	o.Name = name
+	c, err := memserver.New(e.s, &o, append([]distlock.Option{distlock.WithTTL(ttl)}, opts...)...)
+	if err != nil {
+		e.Fatal(err)
+	}
+	e.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// entered checks that exactly the first n calls have returned, and returns their locks.
+func (e *env) entered(calls []<-chan result, n int) (locks []*distlock.Lock) {
+	e.Helper()
+	synctest.Wait()
+	for i, call := range calls {
+		select {
+		case r := <-call:
+			if i >= n || r.err != nil {
+				e.Fatalf("call %d has returned %v, want the first %d to hold the lock", i, r.err, n)
+			}
+			locks = append(locks, r.lk)
+		default:
+			if i < n {
+				e.Fatalf("call %d still waits, want the first %d to hold the lock", i, n)
+			}
+		}
+	}
+	return locks
+}
+
+func TestSharersOfOneClientKeepTheOrderOfArrival(t *testing.T) {
+	sharing(t, func(e *env) {
+		c := e.sharer("a", distlock.WithHandOff(time.Hour))
+		held := []*distlock.Lock{e.lock(c, "x")}
+		var calls []<-chan result
+		for _, mode := range "wrrwwrrr" {
+			option := map[rune]distlock.LockOption{'w': distlock.WithLimit(1), 'r': distlock.Shared()}[mode]
+			calls = append(calls, e.lockInBackground(bg, c, "x", option))
+		}
+		for _, n := range []int{1, 2, 1, 1, 3, 0} {
+			for _, lk := range held {
+				e.entered(calls, 0)
+				e.unlock(lk)
+			}
+			held, calls = e.entered(calls, n), calls[n:]
+		}
+		e.free()
+		if n := c.Records(); n != 0 {
+			e.Errorf("the Client keeps %d records", n)
+		}
+	})
+}
+
+func TestReadersBehindALocalWriterThatGivesUp(t *testing.T) {
+	sharing(t, func(e *env) {
+		c, holder := e.sharer("a"), e.lock(e.sharer("b"), "x")
+		ctx, giveUp := context.WithCancel(bg)
+		first := e.lockInBackground(bg, c, "x", distlock.Shared())
+		writer := e.lockInBackground(ctx, c, "x")
+		second := e.lockInBackground(bg, c, "x", distlock.Shared())
+		giveUp()
+		e.is((<-writer).err, context.Canceled, distlock.ErrHeld)
+		synctest.Wait()
+		if waiters := e.s.Inspect("x").Waiters; len(waiters) != 2 {
+			e.Errorf("%d waiters at the server, want both readers", len(waiters))
+		}
+		e.unlock(holder)
+		e.entered([]<-chan result{first, second}, 2)
+	})
+}
+
+func TestFewCallersOfASemaphoreWaitAtTheServer(t *testing.T) {
+	sharing(t, func(e *env) {
+		for limit, want := range map[int]int{3: 3, 40: 32} {
+			c, name := e.sharer("a"), fmt.Sprint(limit)
+			for range 100 {
+				e.lockInBackground(bg, c, name, distlock.WithLimit(limit))
+			}
+			info, err := c.Inspect(bg, name)
+			if err != nil || info.Sharers != limit || info.Limit != limit || info.Waiters != want {
+				e.Errorf("%+v, %v; want %d holders and %d waiters", info, err, limit, want)
+			}
+		}
+	})
+}
+
+func TestReadersAskAtTheSameTime(t *testing.T) {
+	sharing(t, func(e *env) {
+		c := e.sharer("a")
+		e.unlock(e.lock(c, "warm"))
+		for _, op := range []memserver.Op{memserver.Acquire, memserver.Enqueue} {
+			e.inject(memserver.Fault{Op: op, Kind: memserver.SlowReply, Delay: soon, Times: -1})
+		}
+		start := time.Now()
+		var wg sync.WaitGroup
+		for range 50 {
+			for _, lock := range []func(context.Context, string, ...distlock.LockOption) (*distlock.Lock, error){c.Lock, c.TryLock} {
+				wg.Go(func() {
+					_, err := lock(bg, "x", distlock.Shared())
+					e.is(err, nil)
+				})
+			}
+		}
+		wg.Wait()
+		e.took(start, soon, soon)
+	})
+}
+
+// Some reader is always asking, so the local queue is never empty.
+func TestTryLockAmongAStreamOfReaders(t *testing.T) {
+	sharing(t, func(e *env) {
+		c := e.sharer("a")
+		e.inject(memserver.Fault{Op: memserver.Enqueue, Kind: memserver.SlowReply, Delay: soon, Times: -1})
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for i := range 100 {
+			wg.Go(func() {
+				time.Sleep(time.Duration(i) * soon / 3)
+				e.unlock(e.lock(c, "x", distlock.Shared()))
+			})
+		}
+		time.Sleep(soon / 2)
+		start := time.Now()
+		_, err := c.TryLock(bg, "x")
+		e.is(err, distlock.ErrHeld)
+		e.took(start, 0, soon)
+	})
+}
+
+func TestReentryOfSharedLocks(t *testing.T) {
+	alone, five, reader := distlock.WithLimit(1), distlock.WithLimit(5), distlock.Shared()
+	sharing(t, func(e *env) {
+		c := e.sharer("a")
+		for _, tt := range []struct {
+			held, asked     distlock.LockOption
+			plain, repeated error // without and with Reentrant
+		}{
+			{reader, reader, distlock.ErrDeadlock, nil},
+			{five, five, distlock.ErrDeadlock, nil},
+			{alone, reader, distlock.ErrDeadlock, nil},
+			{reader, alone, distlock.ErrDeadlock, distlock.ErrDeadlock},
+			{five, reader, distlock.ErrLimit, distlock.ErrLimit},
+			{reader, five, distlock.ErrLimit, distlock.ErrLimit},
+		} {
+			outer := e.lock(c, "x", tt.held)
+			_, err := c.Lock(outer.Context(bg), "x", tt.asked)
+			e.is(err, tt.plain)
+			inner, err := c.Lock(outer.Context(bg), "x", tt.asked, distlock.Reentrant())
+			if e.is(err, tt.repeated); err == nil {
+				if inner.Token() != outer.Token() {
+					e.Errorf("token %v after re-entry, want %v", inner.Token(), outer.Token())
+				}
+				e.unlock(inner)
+			}
+			e.unlock(outer)
+			e.free()
+		}
+	})
+}
+
+func TestSharingIsRefused(t *testing.T) {
+	bubble(t, kinds["queue"], func(e *env) {
+		c, work := e.sharer("a"), func(context.Context, *distlock.Lock) error { return errors.New("has run") }
+		for _, n := range []int{0, -1, 1_000_001} {
+			_, err := c.Lock(bg, "x", distlock.WithLimit(n))
+			e.is(err, distlock.ErrInvalid)
+		}
+		_, err := distlock.Once(bg, c, "x", time.Hour, work, distlock.Shared())
+		e.is(err, distlock.ErrInvalid)
+		e.is(distlock.Lead(bg, c, "x", work, distlock.WithLimit(2)), distlock.ErrInvalid)
+		_, err = e.locker("b").TryLock(bg, "x", distlock.Shared())
+		e.is(err, distlock.ErrUnsupported)
+		if n := e.s.Requests(); n != 0 {
+			e.Errorf("%d requests were sent", n)
+		}
+
+		e.lock(c, "x", distlock.WithLimit(2))
+		ran, err := distlock.TryDo(bg, e.sharer("c"), "x", work, distlock.Shared())
+		if e.is(err, distlock.ErrLimit); ran || !strings.Contains(fmt.Sprint(err), "they have a limit of 2, this call has no limit") {
+			e.Errorf("TryDo with another limit: %v, %v", ran, err)
+		}
+	})
+}
+
+func TestForceUnlockTellsALocalSharerAtOnce(t *testing.T) {
+	sharing(t, func(e *env) {
+		c := e.sharer("a")
+		first, second := e.lock(c, "x", distlock.Shared()), e.lock(c, "x", distlock.Shared())
+		e.is(c.ForceUnlock(bg, "x", second.Token()), nil)
+		e.is(second.Err(), distlock.ErrLost)
+		e.neverLost(first, 2*ttl)
+	})
+}
+
+func TestCloseNamesTheRunningReleaseOfASharer(t *testing.T) {
+	bubble(t, kinds["queue"], func(e *env) {
+		c := e.sharer("a", distlock.WithReleaseTimeout(soon))
+		lk := e.lock(c, "x", distlock.Shared())
+		e.inject(memserver.Fault{Op: memserver.Release, Kind: memserver.HangRequest})
+		go func() { _ = lk.Unlock() }()
+		synctest.Wait()
+		if err := c.Close(); !strings.Contains(fmt.Sprint(err), `release of ["x"] not confirmed`) {
+			e.Errorf("Close: %v", err)
+		}
+	})
+}
+
+// Goroutines of two Clients use a name in all ways, give up at random, and lose requests and replies.
+func TestRandomSharers(t *testing.T) {
+	sharing(t, func(e *env) {
+		clients := []*distlock.Client{e.sharer("a", distlock.WithHandOff(soon)), e.sharer("b")}
+		var mu sync.Mutex
+		inside, most := map[int]int{}, 0 // by limit
+		var wg sync.WaitGroup
+		for g := range uint64(12) {
+			wg.Go(func() {
+				r, c := rand.New(rand.NewPCG(g, 1)), clients[g%2]
+				pause := func(n int) time.Duration { return time.Duration(1+r.IntN(n)) * time.Millisecond }
+				for range 60 {
+					if r.IntN(8) == 0 {
+						e.s.Inject(memserver.Fault{Kind: []memserver.Kind{memserver.FailBefore, memserver.LoseReply}[r.IntN(2)]})
+					}
+					limit, lock := []int{1, 3, 3, 3, 3, 3}[r.IntN(6)], c.Lock
+					if r.IntN(4) == 0 {
+						lock = c.TryLock
+					}
+					ctx, cancel := context.WithTimeout(bg, pause(200))
+					lk, err := lock(ctx, "x", distlock.WithLimit(limit))
+					if cancel(); err != nil {
+						time.Sleep(pause(20))
+						continue
+					}
+					mu.Lock()
+					inside[limit]++
+					if most = max(most, inside[3]); inside[3]+3*inside[1] > 3 {
+						e.Errorf("two holders at once: holders by limit: %v", inside)
+					}
+					mu.Unlock()
+					time.Sleep(pause(20))
+					mu.Lock()
+					inside[limit]--
+					mu.Unlock()
+					e.unlock(lk)
+				}
+			})
+		}
+		wg.Wait()
+		time.Sleep(ttl / 2) // for the cleanups
+		e.free()
+		if records := clients[0].Records() + clients[1].Records(); most != 3 || records != 0 {
+			e.Errorf("at most %d sharers at once, want 3; %d records are left", most, records)
+		}
+	})
+}
