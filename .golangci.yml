@@ -64,11 +64,11 @@ linters:
         root:
           list-mode: strict
           files: ["${config-path}/*.go", "!$test"]
-          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/core/, example.com/distlock/internal/serverurl$]
+          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/core/, example.com/distlock/internal/serverurl$, example.com/distlock/internal/share$]
         core: # the compiler forbids cycles, so imports between its packages go one way
           list-mode: strict
           files: ["${config-path}/internal/core/**", "!$test"]
-          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/core/]
+          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/core/, example.com/distlock/internal/share$]
         serverurl: # every program links it
           list-mode: strict
           files: ["${config-path}/internal/serverurl/*.go", "!$test"]

@@ -128,6 +128,8 @@ torture-smoke: servers cc ## Run one short round of the torture test on each bac
 .PHONY: test-run
 test-run: servers cc ## Test each way to end a job of distlock run on all backends, and build for other systems
 	DISTLOCK_REQUIRE_SERVERS=1 $(GO) test -race -count=1 -timeout 30m ./cmd/distlock -run '^TestRun(WorkEndsFirst|LikeFlock)$$' -all-cells $(ARGS)
+	$(GO) build -o $(BIN)/distlock ./cmd/distlock
+	DISTLOCK_REQUIRE_SERVERS=1 $(GO) test -C bench/peers -race -count=1 ./migrating -run '^TestNestedRun$$' -distlock $(BIN)/distlock
 	for system in darwin windows; do GOOS=$$system $(GO) build -o /dev/null ./cmd/distlock || exit; done
 
 .PHONY: test-install

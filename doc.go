@@ -31,6 +31,11 @@
 // can write after its deadline without knowing it. Only the database can refuse that write.
 // So each holder gets a larger token than all holders before it; see [Lock.Token].
 //
+// # Several locks, several holders
+//
+// [DoAll] holds several names at once. With [Shared], readers hold a lock together, and with
+// [WithLimit], up to a given number of callers.
+//
 // # Re-entry
 //
 // Go has no goroutine IDs, so a context carries the lock: [Lock.Context], and the context

@@ -193,6 +193,54 @@ func ExampleTryDo() {
 	// first: true <nil>
 }
 
+// The locks are in the order of the names, whichever is taken first.
+func ExampleDoAll() {
+	client, _ := membackend.New(membackend.NewStore())
+	defer client.Close()
+	err := distlock.DoAll(context.Background(), client, []string{"account/8", "account/7"}, func(_ context.Context, locks []*distlock.Lock) error {
+		fmt.Println("from", locks[0].Name(), "to", locks[1].Name())
+		return nil
+	})
+	fmt.Println(err)
+	// Output:
+	// from account/8 to account/7
+	// <nil>
+}
+
+// Readers hold the lock together, and keep a writer out.
+func ExampleShared() {
+	ctx := context.Background()
+	client, _ := membackend.New(membackend.NewStore())
+	defer client.Close()
+	for range 3 {
+		lock, err := client.Lock(ctx, "catalog", distlock.Shared())
+		if err != nil {
+			panic(err)
+		}
+		defer lock.Unlock()
+	}
+	info, _ := client.Inspect(ctx, "catalog")
+	_, err := client.TryLock(ctx, "catalog")
+	fmt.Println(info.Sharers, "readers; the writer is refused:", errors.Is(err, distlock.ErrHeld))
+	// Output: 3 readers; the writer is refused: true
+}
+
+// At most two exports run at a time.
+func ExampleWithLimit() {
+	client, _ := membackend.New(membackend.NewStore())
+	defer client.Close()
+	for worker := range 3 {
+		lock, err := client.TryLock(context.Background(), "exports", distlock.WithLimit(2))
+		if fmt.Println("worker", worker, "may begin:", err == nil); err == nil {
+			defer lock.Unlock()
+		}
+	}
+	// Output:
+	// worker 0 may begin: true
+	// worker 1 may begin: true
+	// worker 2 may begin: false
+}
+
 // Three replicas start the nightly job. It runs once.
 func ExampleOnce() {
 	ctx, store := context.Background(), membackend.NewStore()

@@ -47,6 +47,7 @@ func (l *Lock) Name() string {
 //
 // Claim the data with the token at the start of each transaction that reads or writes them.
 // Package fence does that in one call, for PostgreSQL, SQLite, Redis, etcd and data in memory.
+// For a shared lock, see [WithLimit].
 func (l *Lock) Token() Token {
 	if l.isZero() {
 		return 0

@@ -8,7 +8,7 @@
 //
 // # Guarantees
 //
-// A lock has one holder at a time, even if a minority of the members fails. As with every
+// An exclusive lock has one holder at a time, even if a minority of the members fails. As with every
 // lease, this assumes that the clocks of client and server run at about the same rate,
 // and that the holder stops at its deadline. If a process is paused beyond its deadline,
 // or its last request arrives late, only the fencing token can stop it.
@@ -77,9 +77,11 @@
 //
 //	etcdctl get --prefix distlock/lock/
 //
-// This backend and the locks of etcd's concurrency package exclude each other. For
-// example, "etcdctl lock distlock/lock/job" acquires the lock "job". For such a holder,
-// Inspect does not know the time.
+// A Mutex of etcd's concurrency package and a lock exclude each other only if the Mutex uses
+// the lock's directory, in which the name is escaped. For example, "etcdctl lock
+// distlock/lock/job" acquires the lock "job", but "account/7" needs distlock/lock/account%2F7.
+// For such a holder, Inspect does not know the time. To replace a Mutex in a running fleet, see
+// docs/migrating.md.
 //
 // # Algorithm
 //
@@ -87,7 +89,8 @@
 // lock puts a key into the directory of the lock. The key with the lowest create revision
 // holds the lock, and the fencing token is made from that revision. Every other contender
 // watches the key before its own. Keys without a lease are ignored, since nobody would
-// ever delete them.
+// ever delete them. The key of a shared lock ends with its limit, and its owner watches the
+// whole directory.
 //
 // An abandoned attempt leaves nothing in the queue, even if its request arrives late: the
 // Client writes an abort key, which makes the late request fail. A lease has at most 64

@@ -24,7 +24,8 @@
 // Tokens of different backends cannot be compared, and tokens can start again when a lock
 // server is restored from a backup. If you change the backend or restore its server, deploy
 // your program with a larger Generation. Its claims are then later than all claims of smaller
-// generations, whatever their tokens are.
+// generations, whatever their tokens are. To change the backend in a rolling deploy, use a second
+// fence instead; see docs/migrating.md.
 //
 // # Pruning
 //

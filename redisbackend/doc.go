@@ -8,8 +8,8 @@
 //
 // # Guarantees
 //
-// A lock has one holder at a time as long as the server keeps its data and its clock does
-// not jump forward. A server can lose confirmed writes in a failover, or in a restart
+// An exclusive lock has one holder at a time as long as the server keeps its data and its clock
+// does not jump forward. A server can lose confirmed writes in a failover, or in a restart
 // without "appendfsync always". Then a lock can have two holders. [ReplicaAck] makes such a loss
 // less likely, and Options.Quarantine keeps the second holder out, at the price of a pause. If two
 // holders would do harm, use ZooKeeper or etcd.
@@ -49,6 +49,9 @@
 // The queue is a sorted set. The script that releases a lock gives it to the first waiter,
 // or tells that waiter to ask for it. Waiters also poll at least once a second, which keeps their
 // places, and when the lock would expire.
+//
+// The holders of a shared lock are in a hash, and their expiries in a sorted set. The lock key lasts
+// as long as the last of them, so it keeps exclusive callers out.
 //
 // The fencing token is made from the server's clock, in units of 10 µs, or from the last
 // number + 1 if that is larger.

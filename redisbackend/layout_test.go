@@ -67,6 +67,8 @@ func TestWireDocument(t *testing.T) {
 		l.Done("job"):       "distlock:{988}:done:job",
 		l.Queue("job"):      "distlock:{988}:queue:job",
 		l.Places("job"):     "distlock:{988}:places:job",
+		l.Sharers("job"):    "distlock:{988}:sharers:job",
+		l.Expiries("job"):   "distlock:{988}:expiries:job",
 		l.Inbox("job", "c"): "distlock:{988}:inbox:c",
 	} {
 		if got != want {

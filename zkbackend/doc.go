@@ -4,8 +4,8 @@
 //
 // # Guarantees
 //
-// A lock has one holder at a time, even if servers fail. Waiters get the lock in order of
-// arrival, and fencing tokens increase from holder to holder.
+// An exclusive lock has one holder at a time, even if servers fail. Waiters get the lock in order
+// of arrival, and fencing tokens increase from holder to holder.
 //
 // Like every lease, a lock has one holder at a time only if the clocks of the client and
 // the leader run at about the same rate, and if the holder stops at its deadline. If a
@@ -81,7 +81,7 @@
 // the time on the server's clock.
 //
 // A Client ignores the locks of other libraries, so the two do not exclude each other.
-// docs/wire.md describes the nodes.
+// docs/migrating.md says how to move a running fleet, and docs/wire.md describes the nodes.
 //
 // # Algorithm
 //
@@ -91,6 +91,9 @@
 // wakes one waiter. The fencing token is made of the czxid of the holder's node, which is
 // the ID of the transaction that created it. Concurrent calls for different locks share
 // transactions, so different locks can have the same token.
+//
+// The node of a shared lock has the limit in its name. Its owner holds the lock if all older nodes have
+// the same limit, and are fewer than that.
 //
 // If the lock is free, the reply to the first request says that there are no other nodes.
 // So Lock and Unlock take one round trip each.
