@@ -51,7 +51,7 @@ func DoAll(ctx context.Context, l Locker, names []string, fn func(ctx context.Co
 		locks[i] = held[k]
 	}
 	for _, lock := range held {
-		ctx = lock.Context(ctx)
+		ctx = lock.Context(ctx) //nolint:fatcontext // it must carry each lock, for re-entry
 	}
 	return fn(ctx, locks)
 }
@@ -86,7 +86,7 @@ func (s *lockSet) acquire(ctx context.Context, l Locker, names []string, cfg loc
 func (s *lockSet) try(ctx context.Context, l Locker, names []string, opts []LockOption) error {
 	for _, name := range names {
 		if n := len(*s); n > 0 {
-			ctx = (*s)[n-1].Context(ctx)
+			ctx = (*s)[n-1].Context(ctx) //nolint:fatcontext // it must end with each lock
 		}
 		lock, err := l.Lock(ctx, name, opts...)
 		if err != nil {
