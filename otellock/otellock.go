@@ -20,7 +20,8 @@
 //	distlock.errors         error.type        lock_failed, lock_delayed, renewal_failed,
 //	                                          release_delayed, job_failed, warning
 //
-// distlock.wait.active does not count the replicas that stand by in Once and Lead.
+// distlock.wait.active does not count the replicas that stand by in Once and Lead. Each holder of a
+// shared lock counts as one lock.
 //
 // A lock is delayed if Lock waits for the server. A release is delayed if the server has not
 // confirmed it when Unlock returns.

@@ -164,6 +164,44 @@ distlock.wait.duration backend=memory group=account outcome=acquired: 2 in 2s`)
 	})
 }
 
+func TestOneClientSharesALock(t *testing.T) {
+	bubble(t, nil, func(e *env) {
+		ctx, three := e.Context(), distlock.WithLimit(3)
+		a, b, c := e.lock(ctx, e.client, "pool", three), e.lock(ctx, e.client, "pool", three), e.lock(ctx, e.client, "pool", three)
+		_ = e.lock(a.Context(ctx), e.client, "pool", three, distlock.Reentrant()).Unlock() // no new holder
+		entered := make(chan *distlock.Lock)
+		for range 2 {
+			go func() {
+				lock, _ := e.client.Lock(ctx, "pool", three)
+				entered <- lock
+			}()
+		}
+		time.Sleep(time.Second)
+		e.expect(`
+distlock.hold.active backend=memory group=pool: 3
+distlock.wait.active backend=memory group=pool: 2
+distlock.wait.duration backend=memory group=pool outcome=acquired: 3 in 0s`)
+
+		_ = a.Unlock()
+		_ = (<-entered).Unlock()
+		_ = (<-entered).Unlock()
+		_ = e.client.ForceUnlock(ctx, "pool", b.Token())
+		_, _ = e.client.Lock(ctx, "pool", distlock.Shared()) // another limit
+		e.expect(`
+distlock.errors backend=memory error.type=lock_failed: 1
+distlock.hold.active backend=memory group=pool: 1
+distlock.hold.duration backend=memory group=pool: 4 in 2s
+distlock.losses backend=memory group=pool error.type=revoked: 1
+distlock.wait.duration backend=memory group=pool outcome=acquired: 5 in 2s
+distlock.wait.duration backend=memory group=pool outcome=error: 1 in 0s`)
+
+		_, _ = b.Unlock(), c.Unlock()
+		if n := e.series()["distlock.hold.active backend=memory group=pool"]; n != "0" {
+			e.Errorf("%s locks are still held, want 0", n)
+		}
+	})
+}
+
 func TestCallsThatFail(t *testing.T) {
 	bubble(t, nil, func(e *env) {
 		ctx := e.Context()
