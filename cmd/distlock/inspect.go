@@ -12,6 +12,7 @@ import (
 const inspectHelp = `usage: distlock inspect [flags] name
 
 distlock inspect shows who holds a lock, since when, with which token, and how many clients wait.
+For a shared lock, it shows the number of holders, their limit, and the one with the smallest token.
 `
 
 func runInspect(ctx context.Context, env env, args []string) error {
@@ -49,7 +50,18 @@ func describe(w io.Writer, name string, info distlock.Info) (err error) {
 		since = t.Local().Format(time.DateTime+" MST") + ", " + relative(t, time.Now())
 	}
 	_, err = fmt.Fprintf(w, "name     %s\nholder   %s\nsince    %s\ntoken    %v\nwaiters  %d\n", cell(name), cell(info.Metadata), since, info.Token, info.Waiters)
+	if err == nil && info.Sharers > 0 {
+		_, err = fmt.Fprintf(w, "shared   %s; the one above has the smallest token\n", sharersOf(info))
+	}
 	return err
+}
+
+// sharersOf describes the holders of a shared lock.
+func sharersOf(info distlock.Info) string {
+	if info.Limit == 0 {
+		return count(info.Sharers, "holder") + " with no limit"
+	}
+	return fmt.Sprintf("%s with a limit of %d", count(info.Sharers, "holder"), info.Limit)
 }
 
 type lockJSON struct {
@@ -59,8 +71,10 @@ type lockJSON struct {
 	Since   time.Time      `json:"since,omitzero"`
 	Token   distlock.Token `json:"token,omitzero"`
 	Waiters int            `json:"waiters"`
+	Sharers int            `json:"sharers,omitzero"`
+	Limit   int            `json:"limit,omitzero"`
 }
 
 func lockToJSON(name string, info distlock.Info) lockJSON {
-	return lockJSON{name, info.Held, info.Metadata, jsonTime(info.Requested), info.Token, info.Waiters}
+	return lockJSON{name, info.Held, info.Metadata, jsonTime(info.Requested), info.Token, info.Waiters, info.Sharers, info.Limit}
 }

@@ -66,7 +66,11 @@ func runList(ctx context.Context, env env, args []string) error {
 		json:   func(e distlock.Entry) lockJSON { return lockToJSON(e.Name, e.Info) },
 		titles: []string{"NAME", "SINCE", "WAITERS", "TOKEN", "HOLDER"},
 		row: func(e distlock.Entry) []string {
-			return []string{cell(e.Name), relative(e.Requested, now), strconv.Itoa(e.Waiters), e.Token.String(), cell(e.Metadata)}
+			holder := cell(e.Metadata)
+			if e.Sharers > 0 { // a new column would move the fields of exclusive locks
+				holder += "  (shared: " + sharersOf(e.Info) + ")"
+			}
+			return []string{cell(e.Name), relative(e.Requested, now), strconv.Itoa(e.Waiters), e.Token.String(), holder}
 		},
 		none: "no lock" + under + " is held" + where + "\n-marks lists the jobs that are done.",
 	}.print(env, a.json, client.Locks(ctx, a.name))

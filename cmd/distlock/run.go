@@ -52,6 +52,9 @@ func runRun(ctx context.Context, env env, args []string) error {
 	if j.url, err = parseServer(a.server); err != nil {
 		return &statusError{exitUsage, err}
 	}
+	if j.shares() && j.url.Scheme.Name == "redlock" {
+		return usageError("Redlock has only exclusive locks; -shared and -limit need Redis, ZooKeeper or etcd")
+	}
 	if j.url.TTL > 0 && !j.hasTTL {
 		if j.ttl = j.url.TTL; j.ttl < time.Second {
 			return usageError("the URL's ttl must be at least 1s, got %v", j.ttl)
@@ -108,15 +111,10 @@ func (j *job) lockAndRun(ctx context.Context) error {
 	}
 	defer client.Close()
 
-	if heldByCaller(ctx, client, j.name) {
-		nested := fmt.Errorf("lock %q is held by the distlock run around this one; give one of them another name", j.name)
-		switch {
-		case j.wait > 0: // in the background, this one can outlive the other
-			j.warn(fmt.Errorf("waiting: %w", nested))
-		case j.once > 0:
-			return &statusError{exitHeld, nested}
-		default:
-			return &statusError{j.skipCode, fmt.Errorf("skipped: %w", nested)}
+	info, nested := heldByCaller(ctx, client, j.name)
+	if nested {
+		if err := j.checkNested(info); err != nil {
+			return err
 		}
 	}
 	switch {
@@ -127,7 +125,7 @@ func (j *job) lockAndRun(ctx context.Context) error {
 	default:
 		try, cancel := context.WithTimeout(ctx, answerTimeout) // j.run ignores it
 		defer cancel()
-		if _, err = distlock.TryDo(try, client, j.name, j.run); !j.ran && err != nil {
+		if _, err = distlock.TryDo(try, client, j.name, j.run, j.sharing()); !j.ran && err != nil {
 			err = explain(try, j.url, answerTimeout, err)
 		}
 		if !j.ran && err != nil && errors.Is(try.Err(), context.DeadlineExceeded) {
@@ -138,14 +136,43 @@ func (j *job) lockAndRun(ctx context.Context) error {
 	switch {
 	case err != nil && j.ran:
 		return withCode(err, exitOK)
+	case errors.Is(err, distlock.ErrLimit):
+		return usageError("%w; give all runs of this name the same -limit, or -shared", err)
 	case err != nil:
 		return withCode(err, exitServer)
 	case j.ran:
 		return nil
+	case nested:
+		return &statusError{j.skipCode, fmt.Errorf("skipped: %w", j.nestedError(info))}
 	case j.verbose:
 		return &statusError{j.skipCode, j.whySkipped(ctx, client)}
 	}
 	return &statusError{code: j.skipCode}
+}
+
+// checkNested decides what happens if a run around this one holds the lock, which info describes. It
+// returns nil if this run should ask for the lock.
+func (j *job) checkNested(info distlock.Info) error {
+	joins := j.shares() && info.Sharers > 0 // as one more holder
+	switch {
+	case joins && (j.wait == 0 || j.limit != info.Limit): // the server answers at once
+	case joins && info.Waiters == 0 && info.Sharers != info.Limit: // there is room
+	case j.wait > 0: // in the background, this one can outlive the other
+		j.warn(fmt.Errorf("waiting: %w", j.nestedError(info)))
+	case j.once > 0:
+		return &statusError{exitHeld, j.nestedError(info)}
+	default:
+		return &statusError{j.skipCode, fmt.Errorf("skipped: %w", j.nestedError(info))}
+	}
+	return nil
+}
+
+func (j *job) nestedError(info distlock.Info) error {
+	holder := "the distlock run around this one"
+	if info.Sharers > 0 {
+		holder = holderOf(info) + "; one holder seems to be " + holder
+	}
+	return fmt.Errorf("lock %q is held by %s; give one of them another name", j.name, holder)
 }
 
 func (j *job) whySkipped(ctx context.Context, client *distlock.Client) error {
@@ -157,7 +184,12 @@ func (j *job) whySkipped(ctx context.Context, client *distlock.Client) error {
 }
 
 func holderOf(info distlock.Info) string {
-	if info.Metadata == "" {
+	switch {
+	case info.Sharers > 0 && info.Waiters > 0: // they keep a reader out too
+		return sharersOf(info) + ", and has " + count(info.Waiters, "waiter")
+	case info.Sharers > 0:
+		return sharersOf(info)
+	case info.Metadata == "":
 		return "somebody else"
 	}
 	return fmt.Sprintf("%.1024q", info.Metadata)

@@ -9,7 +9,12 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"example.com/distlock"
 )
+
+// maxLimit is the largest argument of distlock.WithLimit.
+const maxLimit = 1_000_000
 
 const runHelp = `usage: distlock run [flags] name -- command [argument ...]
 
@@ -20,6 +25,7 @@ runs it at a time. If somebody else has the lock, it skips the command. In a cro
   */5 * * * *  /usr/local/bin/distlock run backup -- /usr/local/bin/backup --full
   0 3 * * *    /usr/local/bin/distlock run -once 48h invoices/$(date +\%F) -- /usr/local/bin/invoices
 
+With -shared or -limit, several runs hold the lock together, but never with a run that has neither.
 With -once or -wait, it also waits for a lock server that is down; -v says so at once.
 The command finds the fencing token in DISTLOCK_TOKEN, and the name in DISTLOCK_NAME.
 A time looks like 30s, 5m, 1h30m or 2d. A number alone means seconds.
@@ -29,7 +35,7 @@ A time looks like 30s, 5m, 1h30m or 2d. A number alone means seconds.
 const runExitCodes = `
 The exit code is that of the command, 128+n if signal n ended it, or
     0  the command was skipped, since another machine runs it or, with -once, has run it
-    2  the arguments are invalid
+    2  the arguments are invalid, or -shared or -limit disagrees with the holders of the lock
   122  the command was stopped after the time of -max-time
   123  the lock was lost before the command had ended or, with -once, was marked as done
   124  somebody else still had the lock after the time of -wait
@@ -48,7 +54,8 @@ type runArgs struct {
 	wait, once, ttl, maxTime, grace time.Duration
 	hasTTL, hasGrace                bool
 	skipCode                        int
-	verbose                         bool
+	limit                           int // 0 without -limit
+	shared, verbose                 bool
 }
 
 func parseRunArgs(env env, args []string) (*runArgs, error) {
@@ -73,6 +80,13 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		a.skipCode = int(code)
 		return nil
 	})
+	flags.BoolVar(&a.shared, "shared", false, "hold the lock as a reader, together with any number of other runs with -shared")
+	flags.Func("limit", "let up to `n` runs hold the lock together. All must give the same n (default 1)", func(text string) (err error) {
+		if a.limit, err = strconv.Atoi(strings.TrimSpace(text)); err != nil || a.limit < 1 || a.limit > maxLimit {
+			return fmt.Errorf("want a number between 1 and %d; for no limit, use -shared", maxLimit)
+		}
+		return nil
+	})
 	flags.BoolVar(&a.verbose, "v", false, "say when the command is skipped, and warn of trouble with the lock server")
 	if err := a.split(env, flags, args); err != nil {
 		return nil, err
@@ -90,6 +104,10 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		return nil, usageError("-once must be at least 1s, got %v", a.once)
 	case a.ttl < time.Second:
 		return nil, usageError("-ttl must be at least 1s, got %v", a.ttl)
+	case a.shared && a.limit > 0:
+		return nil, usageError("-shared means no limit, so give either -shared or -limit")
+	case a.shares() && a.once > 0:
+		return nil, usageError("-once needs the lock alone, so it does not go with -shared or -limit")
 	case a.once == 0 && given["once"]:
 		env.warn("run", errors.New("-once 0 has no effect, so the command can run again; give the time for which it counts as done, as in -once 1d"))
 	}
@@ -139,6 +157,8 @@ func withFlockHint(err error) error {
 		"n nb nonblock":        "distlock does not wait unless -wait is given",
 		"w timeout":            "-wait limits the wait for the lock, and -max-time the command",
 		"E conflict-exit-code": "use -skip-code",
+		"s":                    "use -shared",
+		"x e exclusive":        "the lock is exclusive unless -shared or -limit is given",
 		"c command":            "write: name -- sh -c 'command'",
 	} {
 		for name := range strings.FieldsSeq(names) {
@@ -148,6 +168,17 @@ func withFlockHint(err error) error {
 		}
 	}
 	return err
+}
+
+// shares reports whether others may hold the lock together with this run.
+func (a *runArgs) shares() bool { return a.shared || a.limit > 1 }
+
+// sharing returns the option for -shared or -limit.
+func (a *runArgs) sharing() distlock.LockOption {
+	if a.shared {
+		return distlock.Shared()
+	}
+	return distlock.WithLimit(max(a.limit, 1))
 }
 
 // overrun returns how long the command may go on after a loss. It is half of the safety margin, in

@@ -40,11 +40,17 @@ func callerLocks() url.Values {
 
 // heldByCaller reports whether a run that has started this one holds the lock called name. The
 // variables alone do not prove that: that run may have ended, or use another server.
-func heldByCaller(ctx context.Context, client *distlock.Client, name string) bool {
+//
+// Inspect shows only the smallest token of a shared lock. If it has several holders, a caller with
+// a larger token counts as one of them.
+func heldByCaller(ctx context.Context, client *distlock.Client, name string) (distlock.Info, bool) {
 	tokens := callerLocks()[name]
 	if len(tokens) == 0 {
-		return false
+		return distlock.Info{}, false
 	}
 	info, err := client.Inspect(ctx, name)
-	return err == nil && info.Held && slices.Contains(tokens, info.Token.String())
+	return info, err == nil && info.Held && slices.ContainsFunc(tokens, func(text string) bool {
+		var token distlock.Token
+		return token.UnmarshalText([]byte(text)) == nil && (token == info.Token || token > info.Token && info.Sharers > 1)
+	})
 }

@@ -16,9 +16,9 @@ func (j *job) waitAndRun(ctx context.Context, client *distlock.Client) (err erro
 	if j.once > 0 {
 		_, err = distlock.Once(ctx, client, j.name, j.once, j.run, distlock.WithWait(j.wait))
 	} else {
-		err = distlock.Do(ctx, client, j.name, j.run, distlock.WithWait(j.wait))
+		err = distlock.Do(ctx, client, j.name, j.run, distlock.WithWait(j.wait), j.sharing())
 	}
-	if !errors.Is(err, distlock.ErrHeld) || ctx.Err() != nil {
+	if !errors.Is(err, distlock.ErrHeld) || errors.Is(err, distlock.ErrLimit) || ctx.Err() != nil {
 		return err
 	}
 	info, down := client.Inspect(ctx, j.name)

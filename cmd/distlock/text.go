@@ -91,6 +91,14 @@ func shorten(text string) string {
 	return text
 }
 
+// count returns a number with its noun, as in "1 holder" or "2 holders".
+func count(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprint(n, " ", noun)
+}
+
 // relative returns the distance of t from now, in two units at most, as in "3m12s ago" or "in 1d23h".
 func relative(t, now time.Time) string {
 	const day = 24 * time.Hour

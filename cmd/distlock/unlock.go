@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,9 @@ const unlockHelp = `usage: distlock unlock [flags] name
 
 distlock unlock shows the holder of a lock, asks, and takes the lock away from that holder. If
 somebody else has got the lock meanwhile, it stays. In a script, give -token or -yes.
+
+It removes only one holder of a shared lock: the one with the smallest token, or the one that -token
+names. The others keep the lock.
 
 A holder that is still running may work on for a third of its TTL, when the next one has already
 begun. So stop it first, if you can. The lock of a crashed holder is free after its TTL anyway.
@@ -55,23 +59,50 @@ func runUnlock(ctx context.Context, env env, args []string) error {
 	if err == nil {
 		err = unlock(ctx, client, a.name, info, token)
 	}
+	var sharer removedSharer
+	if err == nil && info.Sharers > 0 {
+		sharer = removedSharer{cmp.Or(token, info.Token), info.Sharers - 1}
+	}
 	switch {
 	case a.json && (err == nil || errors.As(err, new(*statusError))): // after other errors, the outcome is unknown
 		return errors.Join(err, writeJSON(env.stdout, struct {
 			lockJSON
 			Removed bool `json:"removed"`
-		}{lockToJSON(a.name, info), err == nil}))
+			removedSharer
+		}{lockToJSON(a.name, info), err == nil, sharer}))
+	case sharer.Token != 0:
+		_, err = fmt.Fprintf(env.stdout, "removed the holder with the token %v, which leaves %s\n", sharer.Token, count(sharer.Remaining, "other holder"))
 	case err == nil:
 		_, err = fmt.Fprintln(env.stdout, "removed this holder")
 	}
 	return err
 }
 
-// unlock removes the holder that info describes. If token is not 0, it must be that holder's.
+// removedSharer says what unlock has done to a shared lock.
+type removedSharer struct {
+	Token     distlock.Token `json:"removed_token,omitzero"`
+	Remaining int            `json:"remaining,omitzero"`
+}
+
+// tokenStep divides the tokens of all sharers. ForceUnlock ignores the remainder, so a mistyped token
+// could remove another holder.
+const tokenStep = 32
+
+// unlock removes the holder that info describes. If token is not 0, it must be that holder's, or
+// choose another holder of a shared lock.
 func unlock(ctx context.Context, client *distlock.Client, name string, info distlock.Info, token distlock.Token) error {
 	switch {
 	case !info.Held:
 		return &statusError{exitNothing, errors.New("nothing removed: the lock is free")}
+	case token != 0 && token != info.Token && info.Sharers > 0:
+		err := distlock.ErrNotHeld
+		if token%tokenStep == 0 {
+			err = client.ForceUnlock(ctx, name, token)
+		}
+		if errors.Is(err, distlock.ErrNotHeld) {
+			return &statusError{exitNothing, fmt.Errorf("nothing removed: no holder has the token %v", token)}
+		}
+		return err
 	case token != 0 && token != info.Token:
 		return &statusError{exitNothing, fmt.Errorf("nothing removed: the holder has the token %v, not %v", info.Token, token)}
 	}
@@ -91,6 +122,9 @@ func isTerminal(env env) bool {
 func confirm(ctx context.Context, env env, info distlock.Info) error {
 	if !isTerminal(env) {
 		return usageError("nothing removed: without a terminal to ask on, add -token %v to remove this holder", info.Token)
+	}
+	if info.Sharers > 1 {
+		fmt.Fprintf(env.stderr, "This removes only the holder above, and leaves %s.\n", count(info.Sharers-1, "other holder"))
 	}
 	fmt.Fprint(env.stderr, "If this holder is still running, it can overlap with the next one. Remove it? [y/N] ")
 	answer := make(chan string, 1)
