@@ -26,8 +26,8 @@ func TestCompat(t *testing.T) {
 	t.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0")
 	t.Setenv("GOWORK", "off")
 
-	current := version{name: "current", source: "../..", out: t.TempDir()}
-	released := version{name: "released", source: checkOut(t, current.source), out: t.TempDir()}
+	current := version{name: "current", source: "../..", tags: "compat", out: t.TempDir()}
+	released := version{name: "released", source: checkOut(t, current.source), tags: "compat,released", out: t.TempDir()}
 	t.Run("API", func(t *testing.T) { testAPI(t, released, current) })
 
 	built := t.Run("build", func(t *testing.T) {
@@ -43,8 +43,8 @@ func TestCompat(t *testing.T) {
 	t.Run("fences", func(t *testing.T) { testFences(t, released, current) })
 }
 
-// A version is a source tree of the module, and a directory for what is built from it.
-type version struct{ name, source, out string }
+// A version is a source tree of the module, its build tags, and a directory for what is built from it.
+type version struct{ name, source, tags, out string }
 
 func (v version) file(name string) string { return filepath.Join(v.out, name) }
 
@@ -54,10 +54,14 @@ func (v version) build(t *testing.T) {
 	t.Parallel()
 	dir, err := filepath.Abs("worker")
 	must(t, err)
-	worker, err := filepath.Glob(filepath.Join(dir, "*.go"))
-	must(t, err)
+	// go build ignores the constraints of files that are named as arguments.
+	files, _ := run(t, dir, "go", "list", "-tags="+v.tags, "-f", `{{join .GoFiles " "}}`)
+	var worker []string
+	for file := range strings.FieldsSeq(files) {
+		worker = append(worker, filepath.Join(dir, file))
+	}
 	for program, source := range map[string][]string{"distlock": {"./cmd/distlock"}, "worker": worker} {
-		run(t, v.source, "go", append([]string{"build", "-tags=compat", "-ldflags=-s -w", "-o", v.file(program)}, source...)...)
+		run(t, v.source, "go", append([]string{"build", "-tags=" + v.tags, "-ldflags=-s -w", "-o", v.file(program)}, source...)...)
 	}
 }
 

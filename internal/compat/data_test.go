@@ -51,9 +51,12 @@ func testLocks(t *testing.T, released, current version) {
 			bothWays(t, a, b, checkExclusion)
 			bothWays(t, a, b, checkMark)
 			checkTurns(t, a, b)
+			checkDoAll(t, a, b)
 			if backend != "redlock" { // it shows no waiters
+				c := start(current)
 				checkQueue(t, a, b, start(released))
-				checkQueue(t, b, a, start(current))
+				checkQueue(t, b, a, c)
+				checkSharing(t, a, b, c, start(current))
 			}
 		})
 	}
@@ -80,18 +83,24 @@ func checkQueue(t *testing.T, holder *process, waiters ...*process) {
 	name := testbed.Name(t)
 	holder.ask("lock %q", name)
 	for i, waiter := range waiters {
-		waiter.expect("waiting", "wait %q", name)
-		for end := time.Now().Add(patience); holder.ask("waiters %q", name) != fmt.Sprint(i+1); time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("%v does not see %v in the queue", holder, waiter)
-			}
-		}
+		enqueue(t, waiter, name, holder, i+1)
 	}
 	holder.expect("ok", "unlock %q", name)
 	for _, waiter := range waiters {
 		t.Logf("%v is first in the queue", waiter)
 		waiter.read()
 		waiter.expect("ok", "unlock %q", name)
+	}
+}
+
+// enqueue lets waiter wait for a lock, and returns when observer sees n waiters.
+func enqueue(t *testing.T, waiter *process, name string, observer *process, n int) {
+	t.Helper()
+	waiter.expect("waiting", "wait %q", name)
+	for end := time.Now().Add(patience); observer.ask("waiters %q", name) != fmt.Sprint(n); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("%v does not see %v in the queue", observer, waiter)
+		}
 	}
 }
 

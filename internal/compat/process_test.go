@@ -20,7 +20,7 @@ type process struct {
 	version  string
 	cmd      *exec.Cmd
 	requests io.Writer
-	replies  *bufio.Scanner
+	replies  <-chan string
 }
 
 // start starts a worker, which runs until the test ends.
@@ -33,7 +33,17 @@ func (v version) start(t *testing.T, mode, kind string, addrs []string) *process
 	must(t, err)
 	must(t, cmd.Start())
 	t.Cleanup(func() { cmd.Wait() })
-	p := &process{t, v.name, cmd, stdin, bufio.NewScanner(stdout)}
+	replies := make(chan string)
+	go func() {
+		defer close(replies)
+		for lines := bufio.NewScanner(stdout); lines.Scan(); {
+			select {
+			case replies <- lines.Text():
+			case <-t.Context().Done():
+			}
+		}
+	}()
+	p := &process{t, v.name, cmd, stdin, replies}
 	p.read() // "ready"
 	return p
 }
@@ -49,10 +59,25 @@ func (p *process) send(format string, args ...any) {
 func (p *process) read() string {
 	p.t.Helper()
 	defer time.AfterFunc(patience, func() { p.cmd.Process.Kill() }).Stop()
-	if !p.replies.Scan() {
+	reply, ok := <-p.replies
+	if !ok {
 		p.t.Fatalf("%v has failed, or has not replied within %v", p, patience)
 	}
-	return p.replies.Text()
+	return reply
+}
+
+// expectSilence checks that a process that waits for a lock does not get it. A slow machine can
+// only hide a fault.
+func (p *process) expectSilence() {
+	p.t.Helper()
+	select {
+	case reply, ok := <-p.replies:
+		if !ok {
+			p.t.Fatalf("%v has failed", p)
+		}
+		p.t.Fatalf("two holders at once: %v should wait, but has got the token %s", p, reply)
+	case <-time.After(15 * time.Millisecond):
+	}
 }
 
 func (p *process) ask(format string, args ...any) string {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -25,8 +26,12 @@ import (
 type locker struct {
 	client   *distlock.Client
 	lock     *distlock.Lock
-	announce atomic.Bool // print "waiting" when the next wait for a holder begins
+	opts     []distlock.LockOption // for lock, wait, try and turn
+	announce atomic.Bool           // print "waiting" when the next wait for a holder begins
 }
+
+// newVerbs has the verbs that need more than the released API. They parse the request themselves.
+var newVerbs map[string]func(l *locker, ctx context.Context, request string) (reply string, err error)
 
 func serveLocks(backend string, addrs []string) (err error) {
 	var l locker
@@ -66,17 +71,21 @@ func (l *locker) observe(_ context.Context, e distlock.Event) {
 
 // handle serves a request: a verb, the quoted name of a lock and, for a turn, that of a file.
 func (l *locker) handle(ctx context.Context, request string) (reply string, err error) {
-	var verb, name, file string
-	if n, err := fmt.Sscanf(request, "%s %q %q", &verb, &name, &file); n < 2 {
+	verb, rest, _ := strings.Cut(request, " ")
+	if handle := newVerbs[verb]; handle != nil {
+		return handle(l, ctx, rest)
+	}
+	var name, file string
+	if n, err := fmt.Sscanf(rest, "%q %q", &name, &file); n < 1 {
 		return "", err
 	}
 	switch verb {
 	case "lock", "wait":
 		l.announce.Store(verb == "wait")
-		l.lock, err = l.client.Lock(ctx, name)
+		l.lock, err = l.client.Lock(ctx, name, l.opts...)
 		return l.lock.Token().String(), err
 	case "try":
-		if l.lock, err = l.client.TryLock(ctx, name); errors.Is(err, distlock.ErrHeld) {
+		if l.lock, err = l.client.TryLock(ctx, name, l.opts...); errors.Is(err, distlock.ErrHeld) {
 			return "held", nil
 		}
 		return l.lock.Token().String(), err
@@ -96,9 +105,11 @@ func (l *locker) handle(ctx context.Context, request string) (reply string, err 
 		})
 		return reply, err
 	case "turn":
-		return "ok", distlock.Do(ctx, l.client, name, func(ctx context.Context, lock *distlock.Lock) error {
+		err = distlock.Do(ctx, l.client, name, func(ctx context.Context, lock *distlock.Lock) error {
+			reply = lock.Token().String()
 			return errors.Join(record(file, lock.Token()), lock.Renew(ctx), record(file, lock.Token()))
-		})
+		}, l.opts...)
+		return reply, err
 	}
 	return "", fmt.Errorf("unknown verb %q", verb)
 }

@@ -1,7 +1,8 @@
 //go:build compat
 
 // Command worker uses distlock on behalf of the compatibility test. The test builds it from the
-// release and from the working tree, so it may only use the released API.
+// release and from the working tree, so it may only use the released API. Files with the build
+// constraint !released are the exception.
 //
 //	worker locks backend address ...
 //	worker fence store address ...
@@ -37,9 +38,10 @@ func main() {
 	}
 }
 
+var requests = bufio.NewScanner(os.Stdin)
+
 func serve(handle func(ctx context.Context, request string) (reply string, err error)) error {
 	fmt.Println("ready")
-	requests := bufio.NewScanner(os.Stdin)
 	for requests.Scan() {
 		reply, err := handle(context.Background(), requests.Text())
 		if err != nil {

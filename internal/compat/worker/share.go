@@ -1,0 +1,55 @@
+//go:build compat && !released
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"example.com/distlock"
+)
+
+func init() {
+	newVerbs = map[string]func(*locker, context.Context, string) (string, error){
+		"limit": (*locker).setLimit,
+		"all":   (*locker).doAll,
+	}
+}
+
+// setLimit sets the limit of later requests to a number, or to "none" for Shared.
+func (l *locker) setLimit(_ context.Context, request string) (string, error) {
+	if request == "none" {
+		l.opts = []distlock.LockOption{distlock.Shared()}
+		return "ok", nil
+	}
+	n, err := strconv.Atoi(request)
+	l.opts = []distlock.LockOption{distlock.WithLimit(n)}
+	return "ok", err
+}
+
+// doAll calls DoAll with two quoted names, of which one must be taken. It prints "waiting" and then
+// both tokens, and holds the locks until the next line arrives. If the line comes first, it gives up.
+func (l *locker) doAll(ctx context.Context, request string) (string, error) {
+	names := make([]string, 2)
+	if _, err := fmt.Sscanf(request, "%q %q", &names[0], &names[1]); err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		requests.Scan() // serve does not read until doAll has returned
+		cancel()
+	}()
+	l.announce.Store(true)
+	err := distlock.DoAll(ctx, l.client, names, func(ctx context.Context, locks []*distlock.Lock) error {
+		fmt.Println(locks[0].Token(), locks[1].Token())
+		<-ctx.Done()
+		return nil
+	})
+	if errors.Is(err, context.Canceled) {
+		return "canceled", nil
+	}
+	return "ok", err
+}
