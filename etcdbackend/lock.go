@@ -1,6 +1,7 @@
 package etcdbackend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,7 @@ type lock struct {
 
 	hasKey       bool // the attempt has begun, and has not ended yet
 	maybePut     bool // an unanswered request may have put key, or may still put it
+	leaving      bool // Release was called for key
 	maybeDeleted bool // an unanswered request may have deleted key
 }
 
@@ -46,7 +48,9 @@ func (b *backend) newLock(r driver.Request, limit int) *lock {
 
 // Acquire puts the key if the queue is empty. Keys without a lease do not count.
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
-	l.begin()
+	if err := l.prepare(ctx); err != nil {
+		return 0, err
+	}
 	if _, err := l.put(ctx, []*pb.Compare{noContender(l.dir)}, nil, l.state()); err != nil {
 		return 0, err
 	}
@@ -56,7 +60,9 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 // Enqueue puts the key at the end of the queue, and reads the last two keys. It grants the
 // lock if the reply shows this key and no other.
 func (l *lock) Enqueue(ctx context.Context) (uint64, bool, error) {
-	l.begin()
+	if err := l.prepare(ctx); err != nil {
+		return 0, false, err
+	}
 	r, err := l.put(ctx, nil, []*pb.RequestOp{opQueue(l.dir, pb.RangeRequest_DESCEND, 2)}, nil)
 	if err != nil || r == nil {
 		return 0, false, err
@@ -190,6 +196,18 @@ func (l *lock) state() []*pb.RequestOp {
 
 func (l *lock) abortKey() string { return l.b.abort(l.first.id, bucketOf(l.req.Name)) }
 
+// prepare gives the attempt a key. If an earlier call has failed to leave the queue, its deletion may
+// still arrive. So that key must never hold the lock, and prepare replaces it.
+func (l *lock) prepare(ctx context.Context) error {
+	if l.leaving {
+		if err := l.Release(ctx); l.hasKey {
+			return notPermanent(cmp.Or(err, driver.ErrNotHeld)) // without an error, the lease has ended
+		}
+	}
+	l.begin()
+	return nil
+}
+
 // begin reserves a key, unless an earlier call has done so.
 func (l *lock) begin() {
 	if !l.hasKey {
@@ -202,7 +220,7 @@ func (l *lock) begin() {
 // end is called when the attempt has left nothing at the server.
 func (l *lock) end() {
 	l.keys.free(l.key, !l.maybePut && !l.maybeDeleted)
-	l.hasKey = false
+	l.hasKey, l.leaving = false, false
 }
 
 func (l *lock) grant() uint64 {
@@ -344,6 +362,7 @@ func (l *lock) Release(ctx context.Context) error {
 	if !l.hasKey {
 		return driver.ErrNotHeld
 	}
+	l.leaving = true
 	ops := []*pb.RequestOp{opDelete(l.key)}
 	if l.maybePut {
 		ops = append(ops, opPut(l.abortKey(), "", l.first.id))

@@ -53,7 +53,9 @@ func (s *sharer) Acquire(ctx context.Context) (uint64, error) {
 
 // Enqueue puts the key, and reads the queue in the same transaction.
 func (s *sharer) Enqueue(ctx context.Context) (uint64, bool, error) {
-	s.begin()
+	if err := s.prepare(ctx); err != nil {
+		return 0, false, err
+	}
 	r, err := s.put(ctx, nil, []*pb.RequestOp{opQueue(s.dir, pb.RangeRequest_ASCEND, 0)}, nil)
 	switch {
 	case err != nil:

@@ -108,6 +108,25 @@ func TestRefusedSharerLeavesNoKey(t *testing.T) {
 	}
 }
 
+// The attempt is repeated after it has failed to leave the queue. Its first deletion arrives after that.
+func TestLateDeletionSparesTheRepeatedAttempt(t *testing.T) {
+	r := newRig(t)
+	other, s := r.peer().takeShared(2), r.sharer(3)
+	arrive, arrived := make(chan struct{}), make(chan struct{})
+	r.tap.once("Txn", fault{kind: slowReply, between: func() { r.tap.once("Txn", fault{kind: lateRequest, wait: arrive, done: arrived}) }})
+	if _, _, err := s.Enqueue(bounded(t)); err == nil || errors.Is(err, driver.ErrLimit) {
+		t.Errorf("Enqueue: %v, want the error of the deletion", err)
+	}
+	release(t, other)
+	_, granted, err := s.Enqueue(bounded(t))
+	close(arrive)
+	<-arrived
+	if !granted || err != nil {
+		t.Fatalf("Enqueue: %v, %v", granted, err)
+	}
+	r.refused("a")
+}
+
 // Nobody reads the events of the watch that stays open, so they would fill the memory.
 func TestLastWatchEnds(t *testing.T) {
 	old := keepWatch
