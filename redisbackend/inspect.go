@@ -11,14 +11,11 @@ import (
 
 // Inspect implements driver.Inspector.
 func (d *redisDriver) Inspect(ctx context.Context, name string) (driver.Info, error) {
-	v, err := d.read(ctx, d.layout.Lock(name))
+	holders, err := d.readHolders(ctx, name)
 	if err != nil {
 		return driver.Info{}, err
 	}
-	info, err := d.describe(ctx, name, v)
-	if err != nil {
-		return driver.Info{}, err
-	}
+	info := describe(holders)
 	info.Waiters, err = d.runUnconfirmed(ctx, d.countWaiters(name))[0].Count()
 	return info, err
 }
@@ -30,17 +27,26 @@ func (d *redisDriver) countWaiters(name string) redisnode.Call {
 
 // Remove implements driver.Inspector. It releases the lock as its holder would.
 func (d *redisDriver) Remove(ctx context.Context, name string, number uint64) error {
-	v, err := d.read(ctx, d.layout.Lock(name))
-	if err != nil {
-		return err
-	}
-	holders, err := d.holders(ctx, name, v)
+	holders, err := d.readHolders(ctx, name)
 	for _, h := range holders {
 		if h.Number == number {
 			return d.lockOf(name, h.Owner, h.TTL).remove(ctx)
 		}
 	}
 	return cmp.Or(err, driver.ErrNotHeld)
+}
+
+// readHolders returns the holders of a lock, ordered by their numbers.
+func (d *redisDriver) readHolders(ctx context.Context, name string) ([]redisnode.Value, error) {
+	v, err := d.read(ctx, d.layout.Lock(name))
+	if err != nil {
+		return nil, err
+	}
+	all, err := d.holders(ctx, []string{name}, []redisnode.Value{v})
+	if err != nil {
+		return nil, err
+	}
+	return all[0], nil
 }
 
 // lockOf returns a handle that can remove the lock or the place of an owner. Its tombstone lasts

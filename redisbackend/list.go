@@ -19,15 +19,20 @@ func (d *redisDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 			calls = append(calls, d.countWaiters(name))
 		}
 		replies := d.runUnconfirmed(ctx, calls...)
-		holders, err := redisnode.Items(replies[:len(names)])
+		items, err := redisnode.Items(replies[:len(names)])
+		if err != nil {
+			return nil, err
+		}
+		values := make([]redisnode.Value, len(items))
+		for i, item := range items {
+			values[i] = item.Value
+		}
+		holders, err := d.holders(ctx, names, values)
 		if err != nil {
 			return nil, err
 		}
 		for i, waiters := range replies[len(names):] {
-			e := driver.Entry{Name: names[i]}
-			if e.Info, err = d.describe(ctx, e.Name, holders[i].Value); err != nil {
-				return nil, err
-			}
+			e := driver.Entry{Name: names[i], Info: describe(holders[i])}
 			if e.Waiters, err = waiters.Count(); err != nil && !redisnode.WrongType(err) {
 				return nil, err
 			}

@@ -23,7 +23,8 @@ end
 -- grant gives a free lock to an owner and returns its number, or nil if the clock key has
 -- foreign data. The number is the server's time in units of 10 µs, or the last number + 1 if
 -- that is larger. A counter alone would start again after a loss of data. last is the content
--- of the clock key, if the caller has read it.
+-- of the clock key, if the caller has read it. The second result is the value for the lock key; if
+-- lock is nil, the caller stores that.
 local function grant(lock, clock, owner, ttl, metadata, last)
   last = last or redis.call('GET', clock) or '0'
   last = string.find(last, '^%d+$') and tonumber(last)
@@ -35,8 +36,11 @@ local function grant(lock, clock, owner, ttl, metadata, last)
     number = string.format('%.0f', last + 1)
   end
   redis.call('SET', clock, number)
-  redis.call('SET', lock, 'dl1 ' .. owner .. ' ' .. number .. ' ' .. since .. ' ' .. ttl .. ' ' .. metadata, 'PX', ttl)
-  return number
+  local value = 'dl1 ' .. owner .. ' ' .. number .. ' ' .. since .. ' ' .. ttl .. ' ' .. metadata
+  if lock then
+    redis.call('SET', lock, value, 'PX', ttl)
+  end
+  return number, value
 end
 
 -- waiters returns the functions for a queue. Lua creates functions anew in each run of a script,

@@ -6,8 +6,9 @@ local value = redis.call('GET', KEYS[1])
 if not value or redis.call('HGET', records, string.match(value, '^dl1 (%S+) ') or '') ~= value then
   return value and {1, value} or {0}
 end
-local live = {}
-for _, owner in ipairs(redis.call('ZRANGE', expiries, string.format('%.0f', ms()), '+inf', 'BYSCORE')) do
+local live, last = {}, redis.call('ZRANGE', expiries, '-1', '-1', 'WITHSCORES')[2] or 0
+local time = last - redis.call('PTTL', KEYS[1]) -- on the clock of the scores
+for _, owner in ipairs(redis.call('ZRANGE', expiries, string.format('%.0f', time), '+inf', 'BYSCORE')) do
   live[#live + 1] = redis.call('HGET', records, owner) or nil
 end
 table.insert(live, 1, #live)

@@ -15,5 +15,7 @@ end
 if late ~= '0' then
   redis.call('SET', tombstone, '1', 'PX', late)
 end
-group.wake(true)
+if not (mine and group.limit == unlimited) then -- only the last reader makes room
+  group.wake(true)
+end
 return mine and 1 or 0

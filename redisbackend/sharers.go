@@ -49,40 +49,61 @@ func (d *redisDriver) forSharers(script *redisnode.Script, name string, call red
 	return call
 }
 
-// holders returns the holders of a lock, ordered by their numbers. v is the content of its lock key.
-func (d *redisDriver) holders(ctx context.Context, name string, v redisnode.Value) ([]redisnode.Value, error) {
-	if v.Owner == "" {
-		return nil, nil
+// holders returns the holders of each lock, ordered by their numbers. values has the contents of the lock keys.
+func (d *redisDriver) holders(ctx context.Context, names []string, values []redisnode.Value) ([][]redisnode.Value, error) {
+	all := make([][]redisnode.Value, len(names))
+	var shared []int
+	var calls []redisnode.Call
+	for i, v := range values {
+		if v.Owner != "" {
+			all[i] = values[i : i+1]
+		}
+		if share.LimitOf(v.Owner) != share.Exclusive {
+			call := redisnode.Call{Keys: []string{d.layout.Lock(names[i])}}
+			shared, calls = append(shared, i), append(calls, d.forSharers(sharerReadScript, names[i], call))
+		}
 	}
-	if share.LimitOf(v.Owner) == share.Exclusive {
-		return []redisnode.Value{v}, nil
+	if len(calls) == 0 {
+		return all, nil
 	}
-	key := d.layout.Lock(name)
-	r := d.runUnconfirmed(ctx, d.forSharers(sharerReadScript, name, redisnode.Call{Keys: []string{key}}))[0]
+	for k, r := range d.runUnconfirmed(ctx, calls...) {
+		if redisnode.WrongType(r.Err) { // the lock key is all there is
+			continue
+		}
+		var err error
+		if all[shared[k]], err = parseHolders(r); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// parseHolders reads a reply of sharer_read.lua.
+func parseHolders(r redisnode.Reply) (holders []redisnode.Value, _ error) {
 	list, _ := r.Value.([]any)
 	if len(list) == 0 || list[0] != int64(len(list)-1) {
 		return nil, cmp.Or(r.Err, redisnode.Unexpected(r.Value))
 	}
-	holders := make([]redisnode.Value, len(list)-1)
-	for i, record := range list[1:] {
-		var err error
-		if holders[i], err = (redisnode.Reply{Value: record}).Content(key); err != nil {
-			return nil, err
+	for _, record := range list[1:] {
+		text, _ := record.(string)
+		v, err := redisnode.ParseValue(text)
+		if err != nil {
+			return nil, redisnode.Unexpected(record)
 		}
+		holders = append(holders, v)
 	}
 	slices.SortFunc(holders, func(a, b redisnode.Value) int { return cmp.Compare(a.Number, b.Number) })
 	return holders, nil
 }
 
-// describe describes a lock without its waiters. v is the content of its lock key.
-func (d *redisDriver) describe(ctx context.Context, name string, v redisnode.Value) (driver.Info, error) {
-	holders, err := d.holders(ctx, name, v)
+// describe describes a lock by its holders.
+func describe(holders []redisnode.Value) driver.Info {
 	if len(holders) == 0 {
-		return driver.Info{}, err
+		return driver.Info{}
 	}
 	info := holders[0].Info()
 	if limit := share.LimitOf(holders[0].Owner); limit != share.Exclusive {
 		info.Sharers, info.Limit = len(holders), limit
 	}
-	return info, nil
+	return info
 }

@@ -12,6 +12,8 @@
 local records, expiries, publish = KEYS[1], KEYS[2], ARGV[1]
 local KEYS, ARGV = {unpack(KEYS, 3)}, {unpack(ARGV, 2)}
 
+local unlimited = 2147483647
+
 local function limitOf(owner)
   return tonumber(string.match(owner, '~([1-9]%d*)$')) or 1
 end
@@ -48,12 +50,12 @@ sharers = function(places, queue, lock)
     show()
   end
 
-  -- adopt records the sharer that grant has put into the lock key.
-  local function adopt(owner, ttl, alone)
+  -- add records a new sharer.
+  local function add(owner, record, ttl, alone)
     if alone then
       redis.call('DEL', records, expiries)
     end
-    redis.call('HSET', records, owner, redis.call('GET', lock))
+    redis.call('HSET', records, owner, record)
     self.extend(owner, ttl)
   end
 
@@ -74,26 +76,31 @@ sharers = function(places, queue, lock)
 
   -- walk calls stop for each waiter with this limit that may enter, until it returns true. It returns nil
   -- then, or if a newcomer may enter too. Otherwise it returns the milliseconds until an obstacle expires.
+  -- Readers never stand in each other's way, so walk saves looking whether they are alive.
   local function walk(limit, stop)
-    local ahead, soonest = 0, math.huge
+    local ahead, soonest, page, i = 0, math.huge, {}, 1
     while true do
       local room = limit - ahead
       if room == 0 then
         return soonest
-      elseif self.limit and redis.call('ZRANGE', expiries, room - 1, room - 1)[1] then
+      elseif limit < unlimited and self.limit and redis.call('ZRANGE', expiries, room - 1, room - 1)[1] then
         return math.min(soonest, redis.call('ZRANGE', expiries, '0', '0', 'WITHSCORES')[2] - ms() + 1)
       end
-      local owner = redis.call('ZRANGE', queue, ahead, ahead)[1]
+      if not page[i] then
+        page, i = redis.call('ZRANGE', queue, ahead, ahead + math.min(room, 64) - 1), 1
+      end
+      local owner = page[i]
       if not owner then
         return nil
       end
-      local place = redis.call('HGET', places, owner)
-      local left = remaining(place)
+      i = i + 1
+      local compatible = limitOf(owner) == limit
+      local left = compatible and limit == unlimited and math.huge or remaining(redis.call('HGET', places, owner))
       if left <= 0 then
         leave(owner)
-      elseif limitOf(owner) ~= limit then
+      elseif not compatible then
         return left
-      elseif stop(owner, place) then
+      elseif stop(owner) then
         return nil
       else
         ahead, soonest = ahead + 1, math.min(soonest, left)
@@ -112,9 +119,9 @@ sharers = function(places, queue, lock)
     if not head or self.value and not self.limit then
       return
     end
-    walk(self.limit or limitOf(head), function(owner, place)
-      local poll, client = string.match(place, '^%d+ %d+ (%d+) (%S+) ')
-      if not told[client] then
+    walk(self.limit or limitOf(head), function(owner)
+      local poll, client = string.match(redis.call('HGET', places, owner) or '', '^%d+ %d+ (%d+) (%S+) ')
+      if client and not told[client] then
         told[client] = true
         local bucket, name = string.match(lock, '^([^}]*}:)lock:(.*)$')
         redis.pcall(publish, bucket .. 'inbox:' .. client, owner .. '.' .. poll .. ' 0 ' .. name)
@@ -130,11 +137,12 @@ sharers = function(places, queue, lock)
       self.extend(me, ttl)
     else
       self.opened = self.opened or not self.limit
-      number = grant(lock, clock, me, ttl, metadata)
+      local record
+      number, record = grant(nil, clock, me, ttl, metadata)
       if not number then
         return nil
       end
-      adopt(me, ttl, not self.limit)
+      add(me, record, ttl, not self.limit)
       leave(me)
     end
     self.wake(self.opened) -- the release of an exclusive lock notifies only one
@@ -142,20 +150,35 @@ sharers = function(places, queue, lock)
   end
 
   self.value = redis.call('GET', lock)
+  local left = math.max(redis.call('PTTL', lock), 0) -- before the first ms(), so that their sum is not too small
   local owner = string.match(self.value or '', '^dl1 (%S+) %d+ %d+ %d+ ') or ''
   local record = redis.call('HGET', records, owner) -- like the next call, it fails if the key has foreign data
-  local expired = redis.call('ZRANGE', expiries, '-inf', '(' .. string.format('%.0f', ms()), 'BYSCORE')
-  if limitOf(owner) > 1 then
-    self.limit = limitOf(owner)
-    if record ~= self.value then
-      self.opened = true
-      adopt(owner, math.max(redis.call('PTTL', lock), 0), true)
-    elseif expired[1] then
-      for _, owner in ipairs(expired) do
-        drop(owner)
-      end
-      show()
+  local last = redis.call('ZRANGE', expiries, '-1', '-1', 'WITHSCORES')[2]
+  if limitOf(owner) == 1 then
+    return self
+  end
+  self.limit = limitOf(owner)
+  if record ~= self.value or not last then
+    self.opened = true
+    add(owner, self.value, left, true)
+    return self
+  end
+
+  -- A key that moves to another server keeps the time that it has left, whatever the clock there says.
+  -- The scores must follow it.
+  local skew = ms() + left - last
+  if math.abs(skew) > 1 then
+    local all = redis.call('ZRANGE', expiries, '0', '-1', 'WITHSCORES')
+    for i = 1, #all, 2 do
+      redis.call('ZADD', expiries, string.format('%.0f', all[i + 1] + skew), all[i])
     end
+  end
+  local expired = redis.call('ZRANGE', expiries, '-inf', string.format('(%.0f', ms()), 'BYSCORE')
+  for _, sharer in ipairs(expired) do
+    drop(sharer)
+  end
+  if expired[1] then
+    show()
   end
   return self
 end

@@ -71,6 +71,24 @@ func TestExpiredSharerLeavesItsSeat(t *testing.T) {
 	n.wantSharers(2, 0)
 }
 
+// After a move to another shard, the keys have the time that they had left, but the scores are those of the old clock.
+func TestSharersMoveToAnotherClock(t *testing.T) {
+	for _, skew := range []time.Duration{time.Hour, -time.Hour} {
+		n := open(t, testbed.Redis(t).Addr(), nil)
+		a, b := n.acquire(sharerOf(2)), n.acquire(sharerOf(2))
+		for _, owner := range []string{a.Owner, b.Owner} {
+			n.raw.ZIncrBy(t.Context(), n.layout.Expiries("n"), float64(skew.Milliseconds()), owner)
+		}
+		n.wantSharers(2, 0)
+		n.wantHeld(n.lock(sharerOf(2)))
+		n.wantRenewal(a, nil)
+		n.release(b)
+		if left := n.pttl(n.layout.Lock("n")); left < ttl/2 || left > 2*ttl {
+			t.Errorf("with a skew of %v, the lock has %v left of its TTL of %v", skew, left, ttl)
+		}
+	}
+}
+
 // The records of the earlier sharers are still there, as after ForceUnlock by a client that does not know them.
 func TestSharersGoWithTheLockKey(t *testing.T) {
 	for name, limit := range map[string]int{"exclusive successor": 1, "sharing successor": 2} {
