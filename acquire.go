@@ -130,7 +130,7 @@ func (a *acquisition) contend() (*Lock, error) {
 	if err := a.enterQueue(); err != nil {
 		return nil, err
 	}
-	pace := a.c.subscriptions.Waiter(a.name, a.cfg.shared())
+	pace := a.c.subscriptions.Waiter(a.name)
 	defer pace.Leave()
 	for losses := 0; ; {
 		pace.Asking()

@@ -130,7 +130,21 @@ func TestReadersAskAtTheSameTime(t *testing.T) {
 			}
 		}
 		wg.Wait()
-		e.took(start, soon, soon)
+		e.took(start, 2*soon, 2*soon) // 32 calls of Lock at a time
+	})
+}
+
+func TestAnotherLimitIsRefusedAheadOfLocalWaiters(t *testing.T) {
+	sharing(t, func(e *env) {
+		c, start := e.sharer("a"), time.Now()
+		for range 10 {
+			e.lockInBackground(bg, c, "x", distlock.WithLimit(2))
+		}
+		_, err := c.TryLock(bg, "x", distlock.WithLimit(3))
+		e.is(err, distlock.ErrLimit)
+		_, err = c.Lock(bg, "x", distlock.WithLimit(3), distlock.WithWait(ttl))
+		e.is(err, distlock.ErrLimit)
+		e.took(start, 0, 0)
 	})
 }
 

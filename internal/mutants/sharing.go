@@ -57,8 +57,10 @@ var sharing = []mutant{
 		pkg:  "./redisbackend", test: "TestLockKeyLastsAsLongAsTheLastSharer",
 		edits: []edit{{
 			file: "redisbackend/sharers.lua",
-			old:  `expiries, '-1', '-1'`,
-			new:  `expiries, '0', '0'`,
+			old:  `'-1', '-1', 'WITHSCORES')
+    self`,
+			new:  `'0', '0', 'WITHSCORES')
+    self`,
 		}},
 	},
 	{
@@ -67,8 +69,8 @@ var sharing = []mutant{
 		pkg:  "./redisbackend", test: "TestExpiredSharerLeavesItsSeat",
 		edits: []edit{{
 			file: "redisbackend/sharers.lua",
-			old:  `elseif expired[1] then`,
-			new:  `elseif false then`,
+			old:  `drop(sharer)`,
+			new:  ``,
 		}},
 	},
 	{
@@ -89,6 +91,16 @@ var sharing = []mutant{
 			file: "redisbackend/release.lua",
 			old:  `local number = free and age`,
 			new:  `local number = age`,
+		}},
+	},
+	{
+		name: "sharing/redis-other-clock",
+		bug:  "Sharers expire early after a move to a server whose clock is ahead.",
+		pkg:  "./redisbackend", test: "TestSharersMoveToAnotherClock",
+		edits: []edit{{
+			file: "redisbackend/sharers.lua",
+			old:  `math.abs(skew) > 1`,
+			new:  `false`,
 		}},
 	},
 	{
@@ -149,6 +161,16 @@ var sharing = []mutant{
 			file: "etcdbackend/sharer.go",
 			old:  `return !keys[s.key]`,
 			new:  `return true`,
+		}},
+	},
+	{
+		name: "sharing/etcd-late-deletion",
+		bug:  "An attempt gets the lock with a key whose deletion is on its way.",
+		pkg:  "./etcdbackend", test: "TestLateDeletionSparesTheRepeatedAttempt",
+		edits: []edit{{
+			file: "etcdbackend/lock.go",
+			old:  `if l.leaving {`,
+			new:  `if false {`,
 		}},
 	},
 	{

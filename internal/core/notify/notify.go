@@ -46,7 +46,7 @@ type Set struct {
 	warned bool
 }
 
-// A subscription notifies waiters of releases of one lock. Only sharers wait side by side, because the local
+// A subscription notifies waiters of releases of one lock. Only sharers use it side by side, because the local
 // queue gives every other caller the turn alone.
 type subscription struct {
 	set  *Set
@@ -57,7 +57,7 @@ type subscription struct {
 	released <-chan struct{} // then receives the notifications
 	stop     func()
 
-	relayed atomic.Pointer[chan struct{}] // closed and replaced when a sharer takes a notification; nil until a sharer listens
+	relayed atomic.Pointer[chan struct{}] // closed and replaced when a waiter takes a notification
 
 	users int
 	timer clock.Timer
@@ -70,7 +70,7 @@ func (sub *subscription) next() <-chan struct{} {
 	return *sub.relayed.Load()
 }
 
-// relay passes a notification on to the other sharers.
+// relay passes a notification on to the other waiters.
 func (sub *subscription) relay() {
 	if last := sub.relayed.Swap(new(make(chan struct{}))); last != nil {
 		close(*last)
@@ -174,8 +174,7 @@ type Waiter struct {
 	name     string
 	sub      *subscription   // nil if the caller has none
 	used     *subscription   // waits for Leave; may be nil
-	relayed  <-chan struct{} // from before the latest request; nil unless a sharer has listened
-	shared   bool            // other Waiters may take the notifications
+	relayed  <-chan struct{} // from before the latest request
 	listened bool            // sub was ready before the latest request
 	quiet    bool            // a full pause has passed without a notification, so the next poll is not urgent
 
@@ -184,9 +183,7 @@ type Waiter struct {
 
 // Waiter returns a Waiter for name. It listens to a subscription that exists already, so it misses no
 // release after its first request. But only a refusal prolongs the subscription.
-func (s *Set) Waiter(name string, shared bool) Waiter {
-	return Waiter{set: s, name: name, shared: shared, sub: s.find(name)}
-}
+func (s *Set) Waiter(name string) Waiter { return Waiter{set: s, name: name, sub: s.find(name)} }
 
 // Asking is called before each request. It drops a notification: the request will see that release.
 func (w *Waiter) Asking() {
@@ -195,19 +192,10 @@ func (w *Waiter) Asking() {
 	}
 	select {
 	case <-w.sub.released:
-		w.relay()
+		w.sub.relay()
 	default:
 	}
-	if w.shared {
-		w.relayed = w.sub.next()
-	}
-}
-
-// relay is called after w has taken a notification.
-func (w *Waiter) relay() {
-	if w.shared {
-		w.sub.relay()
-	}
+	w.relayed = w.sub.next()
 }
 
 // AfterRefusal pauses after held, an ErrHeld.
@@ -259,7 +247,7 @@ func (w *Waiter) Pause(ctx context.Context, d time.Duration) {
 	defer timer.Stop()
 	select {
 	case <-released:
-		w.relay()
+		w.sub.relay()
 	case <-relayed:
 	case <-answered:
 		if !w.sub.ready() {

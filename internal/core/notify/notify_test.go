@@ -27,7 +27,7 @@ func TestSharersUseOneSubscription(t *testing.T) {
 		s := &Set{Clock: c, Tasks: task.NewGroup(c, n), Notifier: n}
 		waiters := make([]Waiter, 3)
 		for i := range waiters {
-			waiters[i] = s.Waiter("x", true)
+			waiters[i] = s.Waiter("x")
 			waiters[i].Asking()
 			waiters[i].AfterRefusal(t.Context(), driver.ErrHeld) // returns when the subscription has begun
 			waiters[i].Asking()

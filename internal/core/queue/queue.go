@@ -42,7 +42,8 @@ type Queue[H comparable] struct {
 	state    state
 	isHeld   bool  // the latest reply has said that somebody has the lock
 	isSeat   bool  // see Seat
-	sharers  int32 // that have the turn together; 0 if it is for an exclusive lock
+	sharers  uint8 // that have the turn together; 0 if it is for an exclusive lock
+	limit    int32 // of these sharers
 }
 
 type state uint8
@@ -98,6 +99,9 @@ func (t *Table[H]) Enter(name string, limit int, terms Terms, deadline time.Time
 	if q == nil {
 		return s.open(name, limit), nil
 	}
+	if q.sharers > 0 && limit > share.Exclusive && limit != int(q.limit) {
+		return s.seat(name), nil // the server should tell it at once that the limits differ
+	}
 	if q.first() == nil && q.hasRoom(limit) {
 		q.join(limit)
 		return q, nil
@@ -138,7 +142,7 @@ func (w *Waiter[H]) Wait(ctx context.Context) Turn[H] {
 
 // TryEnter takes the turn for name, or returns ErrHeld if the lock is held or has waiters. While another
 // caller's request is running, it waits for the outcome. It returns nil, nil if ctx ends first. A sharer
-// joins other sharers instead: only the server knows whether there is room.
+// needs no turn among other sharers: only the server knows whether there is room.
 func (t *Table[H]) TryEnter(ctx context.Context, name string, limit int) (*Queue[H], error) {
 	for {
 		q, changed, err := t.tryEnter(name, limit)
@@ -160,11 +164,10 @@ func (t *Table[H]) tryEnter(name string, limit int) (_ *Queue[H], changed <-chan
 	defer s.Unlock()
 	q := s.queues[name]
 	switch {
+	case limit > share.Exclusive && (q == nil || q.onlySharersAhead()):
+		return s.seat(name), nil, nil
 	case q == nil:
 		return s.open(name, limit), nil, nil
-	case limit > share.Exclusive && q.sharers > 0 && q.first() == nil:
-		q.join(limit)
-		return q, nil, nil
 	case q.state == held:
 		return nil, nil, q.heldErr()
 	case q.first() != nil:

@@ -2,19 +2,25 @@ package queue
 
 import "example.com/distlock/internal/share"
 
-// maxAskers is how many callers of a semaphore ask the server at the same time, at most. Each release
-// wakes them all, although only one can enter. Readers have no such limit, since they enter together.
+// maxAskers is how many sharers of a name ask the server at the same time, at most. The server's work
+// for each of them grows with the length of its queue.
 const maxAskers = 32
 
 // hasRoom reports whether a caller with this limit may join those that have the turn.
 func (q *Queue[H]) hasRoom(limit int) bool {
-	return q.sharers > 0 && (limit == share.Unlimited || int(q.sharers) < min(limit, maxAskers))
+	return q.sharers > 0 && limit == int(q.limit) && int(q.sharers) < min(limit, maxAskers)
+}
+
+// onlySharersAhead reports whether sharers have the turn, and no exclusive caller is next.
+func (q *Queue[H]) onlySharersAhead() bool {
+	w := q.first()
+	return q.sharers > 0 && (w == nil || w.limit > share.Exclusive)
 }
 
 // join counts a caller that gets the turn.
 func (q *Queue[H]) join(limit int) {
 	if limit > share.Exclusive {
-		q.sharers++
+		q.sharers, q.limit = q.sharers+1, int32(limit)
 	}
 }
 
@@ -25,25 +31,31 @@ func (q *Queue[H]) admit() {
 	}
 }
 
-// Seat ends the turn of a sharer that has got the lock. It returns a Queue for this holder alone, in which
-// nobody ever waits. So the Table knows the holder and its release until Pass.
+// Seat ends the turn of a sharer that has got the lock, and returns its seat.
 func (q *Queue[H]) Seat() *Queue[H] {
-	s := q.shard
-	s.Lock()
-	defer s.Unlock()
+	if q.isSeat {
+		return q
+	}
+	q.shard.Lock()
+	defer q.shard.Unlock()
 	q.isHeld = true
 	q.set(held) // or a stream of sharers would keep an exclusive TryLock waiting for an outcome
 	q.pass()
+	return q.shard.seat(q.name)
+}
 
-	seat := &Queue[H]{shard: s, name: q.name, isSeat: true}
+// seat returns a Queue for one sharer, in which nobody ever waits. So the Table knows each holder and its
+// release, until Pass.
+func (s *shard[H]) seat(name string) *Queue[H] {
+	q := &Queue[H]{shard: s, name: name, state: asking, isSeat: true}
 	if s.seats == nil {
 		s.seats = map[string]map[*Queue[H]]struct{}{}
 	}
-	if s.seats[q.name] == nil {
-		s.seats[q.name] = map[*Queue[H]]struct{}{}
+	if s.seats[name] == nil {
+		s.seats[name] = map[*Queue[H]]struct{}{}
 	}
-	s.seats[q.name][seat] = struct{}{}
-	return seat
+	s.seats[name][q] = struct{}{}
+	return q
 }
 
 func (q *Queue[H]) leaveSeat() {
