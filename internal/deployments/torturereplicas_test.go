@@ -20,7 +20,7 @@ import (
 
 // replicaFaults returns the faults that both have. primary returns the primary for a key.
 func (d redisDeployment) replicaFaults(set replicated, primary func(t testing.TB, key string) *testbed.Server) []torture.Fault {
-	hotKey := func(s *torture.Step) string { return d.key("", torture.Pick(s.Rand, torture.HotNames(s.Round))) }
+	hotKey := func(s *torture.Step) string { return d.key("", busyName(s)) }
 	return []torture.Fault{
 		{Kind: "primary killed", Lane: "servers", Cause: func(s *torture.Step) {
 			s.Voids(d.lostWrites()) // even without a failover, since it has nothing on disk
@@ -57,6 +57,11 @@ func (d redisDeployment) replicaFaults(set replicated, primary func(t testing.TB
 			set.Heal(s.T)
 		}},
 	}
+}
+
+// busyName returns one of the names for which all workers compete.
+func busyName(s *torture.Step) string {
+	return torture.Pick(s.Rand, slices.Concat(torture.HotNames(s.Round), torture.SharedNames(s.Round)))
 }
 
 // staleWrites are the promises that end if a former primary still answers.
@@ -101,9 +106,9 @@ func (d clusterDeployment) target(t *testing.T) torture.Target {
 		torture.Fault{Kind: "slot moved", Lane: "servers", Cause: d.moveSlot})...)
 }
 
-// moveSlot moves the slot of a hot name to another shard. It pauses when half of the keys have moved.
+// moveSlot moves the slot of a busy name to another shard. It pauses when half of the keys have moved.
 func (d clusterDeployment) moveSlot(s *torture.Step) {
-	t, ctx, name := s.T, s.T.Context(), torture.Pick(s.Rand, torture.HotNames(s.Round))
+	t, ctx, name := s.T, s.T.Context(), busyName(s)
 	source := d.set.Primary(t, d.key("", name))
 	target := torture.Pick(s.Rand, slices.DeleteFunc(d.withRole(t, "master"), func(p *testbed.Server) bool { return p == source }))
 	s.Describe("of %s, from %s to %s", name, source.Addr(), target.Addr())

@@ -26,13 +26,14 @@ func zooKeeperWithPartitions(t *testing.T, opts ...testbed.Option) deployment {
 // agedRounds is enough for an hour.
 const agedRounds = 200
 
-// agedDirectories gives the new name of each round a directory whose counter is about to run out.
+// agedDirectories gives the new names of each round directories whose counters are about to run out.
 func agedDirectories(seed uint64) testbed.Option {
 	r, counters := rand.New(rand.NewPCG(seed, 0)), map[string]int32{}
 	for round := 1; round <= agedRounds; round++ {
-		hot := torture.HotNames(round)
-		for _, chroot := range []string{"", zooKeeperChroot} {
-			counters[lockDirectory(chroot, hot[len(hot)-1])] = math.MaxInt32 - r.Int32N(100)
+		for _, name := range torture.NewNames(round) {
+			for _, chroot := range []string{"", zooKeeperChroot} {
+				counters[lockDirectory(chroot, name)] = math.MaxInt32 - r.Int32N(100)
+			}
 		}
 	}
 	return testbed.ZooKeeperCounters(counters)

@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"maps"
 	"os"
 	"reflect"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/share"
 )
 
 const testTTL = 10
@@ -28,6 +30,8 @@ func revoked(h *hold)   { h.Loss = distlock.ReasonRevoked.String() }
 func handedOff(h *hold) { h.Token++ }
 func slowReply(h *hold) { h.Called = 0 }
 func otherName(h *hold) { h.Name = "other" }
+func reader(h *hold)    { h.Limit = share.Unlimited }
+func oneOfTwo(h *hold)  { h.Limit = 2 }
 
 func voids(p Promises, from, until instant) entry {
 	return entry{Fault: &fault{Kind: "fault", From: from, Until: until, Voids: p}}
@@ -60,12 +64,31 @@ func TestCheck(t *testing.T) {
 		{"overlap in another fault", []entry{held("a", 1, 1, 99), held("b", 2, 15, 16), voids(Data|Tokens|Retries, 10, 20)}, []string{twoHolders}},
 
 		{"smaller token", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4)}, []string{disorder}},
-		{"same token", []entry{held("a", 1, 1, 2), held("b", 1, 3, 4, slowReply), voids(Exclusion, 0, 9)}, []string{disorder}},
+		{"same token", []entry{held("a", 1, 1, 2), held("b", 1, 3, 4, slowReply), voids(Exclusion, 0, 9)}, []string{tokenRepeated}},
 		{"smaller token after a fault", []entry{held("a", 2, 1, 2), held("b", 1, 90, 91), voids(Tokens, 5, 6)}, nil},
 		{"smaller token without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4), voids(Exclusion, 0, 9)}, []string{disorder}},
 		{"late reply without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, slowReply), voids(Exclusion, 0, 9)}, nil},
 		{"late reply", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, slowReply)}, []string{disorder}},
 		{"hand-off without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, handedOff), voids(Exclusion, 0, 9)}, nil},
+
+		{"readers", []entry{held("a", 3, 1, 9, reader), held("b", 1, 2, 9, reader), held("c", 2, 3, 9, reader)}, nil},
+		{"readers between writers", []entry{held("a", 1, 1, 2), held("b", 3, 2, 5, reader), held("c", 2, 3, 4, reader), held("d", 4, 5, 6)}, nil},
+		{"reader beside a writer", []entry{held("a", 1, 1, 3), held("b", 2, 2, 4, reader)}, []string{twoHolders}},
+		{"writer beside the first reader", []entry{held("a", 1, 1, 9, reader), held("b", 2, 2, 3, reader), held("c", 3, 4, 5)}, []string{twoHolders}},
+		{"writer hidden by a longer reader", []entry{held("a", 1, 1, 99, reader), held("b", 2, 15, 40), held("c", 3, 35, 36, reader), voids(Exclusion, 10, 20)}, []string{twoHolders}},
+		{"reader beside a writer in a fault", []entry{held("a", 1, 1, 99), held("b", 2, 15, 16, reader), voids(Exclusion, 10, 20)}, nil},
+		{"two limits", []entry{held("a", 1, 1, 3, reader), held("b", 2, 2, 4, oneOfTwo)}, []string{twoHolders}},
+		{"at the limit", []entry{held("a", 1, 1, 9, oneOfTwo), held("b", 2, 2, 3, oneOfTwo), held("c", 3, 3, 4, oneOfTwo)}, nil},
+		{"over the limit", []entry{held("a", 1, 1, 9, oneOfTwo), held("b", 2, 2, 4, oneOfTwo), held("c", 3, 3, 4, oneOfTwo)}, []string{overLimit}},
+		{"over the limit in a fault", []entry{held("a", 1, 1, 99, oneOfTwo), held("b", 2, 2, 99, oneOfTwo), held("c", 3, 30, 31, oneOfTwo), voids(Exclusion, 10, 20)}, nil},
+		{"over the limit after a fault", []entry{held("a", 1, 1, 99, oneOfTwo), held("b", 2, 2, 99, oneOfTwo), held("c", 3, 31, 32, oneOfTwo), voids(Exclusion, 10, 20)}, []string{overLimit}},
+
+		{"readers with one token", []entry{held("a", 1, 1, 9, reader), held("b", 2, 2, 9, reader), held("c", 1, 3, 9, reader), voids(Exclusion, 0, 9)}, []string{tokenRepeated}},
+		{"readers with one token after a fault", []entry{held("a", 1, 1, 2, reader), held("b", 1, 90, 91, reader), voids(Tokens, 5, 6)}, nil},
+		{"reader below a writer", []entry{held("a", 2, 1, 2), held("b", 3, 3, 9, reader), held("c", 1, 4, 9, reader)}, []string{disorder}},
+		{"writer below the first reader", []entry{held("a", 3, 1, 4, reader), held("b", 1, 2, 4, reader), held("c", 2, 5, 6)}, []string{disorder}},
+		{"reader below a writer after a fault", []entry{held("a", 2, 1, 2), held("b", 1, 90, 91, reader), voids(Tokens, 5, 6)}, nil},
+		{"late reader without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, reader, slowReply), voids(Exclusion, 0, 9)}, nil},
 
 		{"job after one without a mark", []entry{held("a", 1, 1, 2, finished), held("b", 2, 3, 4)}, nil},
 		{"job after a mark", []entry{held("a", 1, 1, 2, marked), held("b", 2, 3, 4)}, []string{jobRepeated}},
@@ -89,6 +112,25 @@ func TestCheck(t *testing.T) {
 		if !slices.Equal(kinds, test.unexplained) {
 			t.Errorf("%s: found %q, want %q", test.name, kinds, test.unexplained)
 		}
+	}
+}
+
+func TestOverlap(t *testing.T) {
+	h := historyOf([]entry{
+		held("a", 1, 1, 9, reader), held("b", 2, 2, 4, reader), held("c", 3, 3, 4, reader), held("d", 4, 5, 6, reader),
+		held("e", 1, 1, 3, oneOfTwo, otherName), held("f", 2, 3, 5, oneOfTwo, otherName),
+		held("frozen", 3, 4, 0, oneOfTwo, otherName), held("exclusive", 4, 2, 9, otherName),
+	})
+	if got, want := h.mostSharers(), map[string]int{"Shared": 3, "WithLimit(2)": 1}; !maps.Equal(got, want) {
+		t.Errorf("the most sharers at once are %v, want %v", got, want)
+	}
+	if got, want := h.checkOverlap(9), []finding{{at: 9, kind: neverShared, detail: "WithLimit(2)"}}; !slices.Equal(got, want) {
+		t.Errorf("found %v, want %v", got, want)
+	}
+	var r Report
+	r.add(h, nil, 0)
+	if want := "7: Shared 4, WithLimit(2) 3; most at once: Shared 3, WithLimit(2) 1\n"; !strings.Contains(r.String(), want) {
+		t.Errorf("the report lacks %q:\n%v", want, &r)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/share"
 )
 
 // An instant is the time since the start of a run, by the monotonic clock that all processes share.
@@ -37,8 +38,9 @@ type phase struct {
 type hold struct {
 	ID     string
 	Worker string
-	Call   string // Lock, TryLock, Once or Lead
+	Call   string // Lock, TryLock, DoAll, Once or Lead
 	Name   string
+	Limit  int `json:",omitempty"` // of a sharer: that of WithLimit, or share.Unlimited for Shared
 	Token  distlock.Token
 
 	// The worker may rely on the lock from From to Until. Until is the lock's last ValidUntil, or the
@@ -55,11 +57,24 @@ type hold struct {
 // valid reports whether the worker has seen the lock held. It may have been frozen until the loss.
 func (h *hold) valid() bool { return h.Until > h.From }
 
+func (h *hold) shared() bool { return h.Limit > 0 }
+
+// mode returns the option with which a sharer has asked for the lock.
+func (h *hold) mode() string {
+	if h.Limit == share.Unlimited {
+		return "Shared"
+	}
+	return fmt.Sprintf("WithLimit(%d)", h.Limit)
+}
+
 // handedOff reads the low bits of the token, which count hand-offs.
 func (h *hold) handedOff() bool { return h.Token%32 != 0 }
 
 func (h *hold) String() string {
 	text := fmt.Sprintf("%s (%s of %s at %v, token %v, held from %v to %v", h.ID, h.Call, h.Name, h.Called, h.Token, h.From, h.Until)
+	if h.shared() {
+		text += ", " + h.mode()
+	}
 	if h.Loss != "" {
 		text += ", lost: " + h.Loss
 	}
@@ -107,7 +122,7 @@ type Promises uint8
 
 // The promises that a fault can suspend.
 const (
-	Exclusion Promises = 1 << iota // a lock has one holder at a time
+	Exclusion Promises = 1 << iota // a lock has one holder at a time, or sharers up to its limit
 	Tokens                         // tokens rise from holder to holder
 	Data                           // the servers keep locks and marks until they expire
 	Retries                        // a call that may wait does not give up

@@ -19,6 +19,8 @@ type Report struct {
 
 	handOffs, refusedWrites, marks, skips         int
 	calls, losses, faults, explained, unexplained tally
+
+	shared, mostSharers tally // by mode
 }
 
 func (r *Report) addRound(deployment string, round int, recovery time.Duration) {
@@ -39,13 +41,20 @@ func (r *Report) add(h *history, findings []finding, elapsed time.Duration) {
 		if h.handedOff() {
 			r.handOffs++
 		}
-		if h.Update == nil || h.Update.Refused {
+		if h.shared() {
+			r.shared.add(h.mode())
+		} else if h.Update == nil || h.Update.Refused {
 			r.refusedWrites++
 		}
 		if h.Marked {
 			r.marks++
 		}
 	}
+	most := h.mostSharers()
+	for mode, n := range r.mostSharers {
+		most[mode] = max(most[mode], n)
+	}
+	r.mostSharers = most
 	for _, f := range h.faults {
 		r.faults.add(f.Kind)
 	}
@@ -61,6 +70,7 @@ func (r *Report) add(h *history, findings []finding, elapsed time.Duration) {
 func (r *Report) String() string {
 	return fmt.Sprintf(`  deployments  %d, in %d rounds and %v
   grants       %v
+  shared       %v; most at once: %s
   hand-offs    %d
   jobs         %d marked, %d found done
   losses       %v
@@ -69,8 +79,8 @@ func (r *Report) String() string {
   recovery     at most %.1f s (%s)
   explained    %v
   unexplained  %v
-`, r.runs, r.rounds, r.elapsed.Round(time.Second), r.calls, r.handOffs, r.marks, r.skips, r.losses, r.refusedWrites,
-		r.faults, r.recovery.Seconds(), cmp.Or(r.slowest, "no round"), r.explained, r.unexplained)
+`, r.runs, r.rounds, r.elapsed.Round(time.Second), r.calls, r.shared, cmp.Or(r.mostSharers.list(), "none"),
+		r.handOffs, r.marks, r.skips, r.losses, r.refusedWrites, r.faults, r.recovery.Seconds(), cmp.Or(r.slowest, "no round"), r.explained, r.unexplained)
 }
 
 // A tally counts things by kind. The zero value is empty.
@@ -88,11 +98,18 @@ func (t tally) String() string {
 		return "0"
 	}
 	var sum int
+	for _, n := range t {
+		sum += n
+	}
+	return fmt.Sprintf("%d: %s", sum, t.list())
+}
+
+func (t tally) list() string {
 	var parts []string
 	for _, kind := range slices.Sorted(maps.Keys(t)) {
-		sum, parts = sum+t[kind], append(parts, fmt.Sprintf("%s %d", kind, t[kind]))
+		parts = append(parts, fmt.Sprintf("%s %d", kind, t[kind]))
 	}
-	return fmt.Sprintf("%d: %s", sum, strings.Join(parts, ", "))
+	return strings.Join(parts, ", ")
 }
 
 // timeline counts the unexplained findings of a history. Then it lists its phases, faults, losses and

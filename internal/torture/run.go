@@ -3,6 +3,8 @@
 package torture
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"os"
@@ -58,8 +60,9 @@ type run struct {
 	journal  *journal
 	machines []*machine
 	observer *distlock.Client // has no faults of its own
+	sharing  bool             // the backend has shared locks
 	report   *Report
-	findings []finding // of the registers and of wait; history.check has the others
+	findings []finding // of the registers, of the overlap and of wait; history.check has the others
 }
 
 // Run tortures a target. It adds its figures to report when the test ends, even if that fails.
@@ -75,13 +78,15 @@ func Run(t *testing.T, target Target, o Options, report *Report) {
 	r.observer, err = distlock.Open(t.Context(), r.URL, distlock.WithTTL(r.TTL))
 	must(t, err)
 	defer r.observer.Close()
+	_, err = distlock.TryDo(t.Context(), r.observer, "probe", func(context.Context, *distlock.Lock) error { return nil }, distlock.Shared())
+	r.sharing = !errors.Is(err, distlock.ErrUnsupported) // a quarantine may cause other errors
 
 	name := fnv.New64()
 	name.Write([]byte(o.Name))
 	d := newDice(o.Seed, name.Sum64())
 	store := serveStore(t)
 	for i := range Workers {
-		s := settings{Name: workerName(i), Seed: d.Uint64(), Clock: r.clock, URL: r.URL, NameServer: r.NameServer, Store: store, TTL: r.TTL, HandOff: i%2 == 0}
+		s := settings{Name: workerName(i), Seed: d.Uint64(), Clock: r.clock, URL: r.URL, NameServer: r.NameServer, Store: store, TTL: r.TTL, HandOff: i%2 == 0, Sharing: r.sharing}
 		if r.OwnURLs != nil {
 			s.URL = r.OwnURLs[i]
 		}
@@ -108,8 +113,10 @@ func (r *run) left() time.Duration { return r.Duration - time.Duration(r.clock.n
 // none behind when they rest. Their Clients stay open, so a lock that one has forgotten stays too.
 func (r *run) round(t *testing.T, round int, lanes [][]planned) {
 	if r.Age != nil {
-		hot, now := HotNames(round), r.clock.now()
-		r.journal.add(entry{Fault: &fault{Kind: "counter aged", Detail: r.Age(t, hot[len(hot)-1]), From: now, Until: now}})
+		for _, name := range NewNames(round) {
+			now := r.clock.now()
+			r.journal.add(entry{Fault: &fault{Kind: "counter aged", Detail: r.Age(t, name), From: now, Until: now}})
+		}
 	}
 	enter := func(name string) { r.journal.add(entry{Phase: &phase{round, name, r.clock.now()}}) }
 	enter("start")
@@ -174,10 +181,15 @@ func (r *run) follow(t *testing.T, round int, lane []planned, end time.Time) {
 }
 
 // awaitGrants waits until each worker has had a hot lock and has renewed a lock, each hot lock has had
-// a holder, and a job was marked.
+// a holder, a job was marked, DoAll has run, and each shared name has had a sharer and an exclusive holder.
 func (r *run) awaitGrants(t *testing.T, round int) {
 	since, hot := r.clock.now(), HotNames(round)
-	wanted := slices.Concat(r.names(), hot, []string{leaderName, "a job"})
+	wanted := slices.Concat(r.names(), hot, []string{leaderName, "a job", "DoAll"})
+	if r.sharing {
+		for _, name := range SharedNames(round) {
+			wanted = append(wanted, "a sharer of "+name, "an exclusive holder of "+name)
+		}
+	}
 	for _, name := range r.names() {
 		wanted = append(wanted, "a renewal of "+name)
 	}
@@ -188,6 +200,13 @@ func (r *run) awaitGrants(t *testing.T, round int) {
 		}
 		if h.Until > h.From.add(r.TTL) && h.Until > r.clock.now() {
 			keys = append(keys, "a renewal of "+h.Worker)
+		}
+		if h.From > since {
+			holder := "an exclusive holder of "
+			if h.shared() {
+				holder = "a sharer of "
+			}
+			keys = append(keys, h.Call, holder+h.Name)
 		}
 		switch {
 		case h.Name == leaderName: // a new leader, or a renewal
@@ -241,6 +260,9 @@ func (r *run) sendAll(t *testing.T, c command) {
 func (r *run) conclude(t *testing.T) {
 	h, err := r.journal.close()
 	must(t, err)
+	if !t.Failed() { // otherwise the run may have ended before the sharers could meet
+		r.findings = append(r.findings, h.checkOverlap(r.clock.now())...)
+	}
 	findings := append(h.check(r.TTL), r.findings...)
 	r.report.add(h, findings, time.Duration(r.clock.now()))
 	shown := map[string]int{}

@@ -38,6 +38,7 @@ type (
 		Store      string
 		TTL        time.Duration
 		HandOff    bool
+		Sharing    bool // the backend has shared locks
 	}
 
 	// A command has one field set.
