@@ -125,6 +125,10 @@ torture: servers cc $(DEPLOYED) ## Check the promises under random faults (DURAT
 torture-smoke: servers cc ## Run one short round of the torture test on each backend
 	@$(TORTURE) -parallel 4 -torture 12s -seed 1 -rows 'redis-durable|redlock-quarantine|partitions'
 
+.PHONY: transfers
+transfers: servers ## Move money between accounts with DoAll, from eight processes on each backend (RUN=regexp selects backends)
+	@$(DEPLOYMENTS_TEST) -timeout 0 -run '^TestTransfers$$' $(ARGS) -transfers 10000 -rows '$(value RUN)'
+
 .PHONY: test-run
 test-run: servers cc ## Test each way to end a job of distlock run on all backends, and build for other systems
 	DISTLOCK_REQUIRE_SERVERS=1 $(GO) test -race -count=1 -timeout 30m ./cmd/distlock -run '^TestRun(WorkEndsFirst|LikeFlock)$$' -all-cells $(ARGS)
