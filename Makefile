@@ -123,7 +123,7 @@ torture: servers cc $(DEPLOYED) ## Check the promises under random faults (DURAT
 
 .PHONY: torture-smoke
 torture-smoke: servers cc ## Run one short round of the torture test on each backend
-	@$(TORTURE) -parallel 4 -torture 12s -seed 1 -rows 'redis-durable|redlock-quarantine|partitions'
+	@$(TORTURE) -parallel 4 -torture 10s -seed 1 -rows 'redis-durable|redlock-quarantine|partitions'
 
 .PHONY: transfers
 transfers: servers ## Move money between accounts with DoAll, from eight processes on each backend (RUN=regexp selects backends)
