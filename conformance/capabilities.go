@@ -12,7 +12,7 @@ func capabilities() []Case {
 	return []Case{
 		{
 			Name: "capabilities/consistent",
-			Rule: "The capabilities are consistent: Backend is set, MinTTL is not above MaxTTL, and List comes with Inspect and Marks.",
+			Rule: "The capabilities are consistent: Backend is set, MinTTL is not above MaxTTL, List comes with Inspect and Marks, and Sharing with FIFO.",
 			run: func(e *env) {
 				c := e.caps
 				if c.Backend == "" {
@@ -20,6 +20,9 @@ func capabilities() []Case {
 				}
 				if c.List && (!c.Inspect || !c.Marks) {
 					e.Errorf("List is claimed, but Inspect is %v and Marks is %v", c.Inspect, c.Marks)
+				}
+				if c.Sharing && !c.FIFO {
+					e.Error("Sharing is claimed, but FIFO is not")
 				}
 				if c.MinTTL < 0 || c.MaxTTL < 0 || c.TTLQuantum < 0 || c.MaxTTL > 0 && c.MaxTTL < c.MinTTL {
 					e.Errorf("invalid limits: MinTTL %v, MaxTTL %v, TTLQuantum %v", c.MinTTL, c.MaxTTL, c.TTLQuantum)

@@ -163,7 +163,8 @@ type Case struct {
 func Cases() []Case {
 	return slices.Concat(
 		exclusion(), waiting(), fairness(), withManyLocks(loss()), fencing(), names(),
-		ttl(), reentry(), errorsArea(), inspection(), once(), listing(), lead(), closing(), driverArea(), capabilities(),
+		ttl(), reentry(), sharing(), doAll(), errorsArea(), inspection(), once(), listing(), lead(), closing(),
+		driverArea(), capabilities(),
 	)
 }
 
@@ -338,6 +339,7 @@ func (c Case) runTrial(ctx context.Context, trial *trial, h Harness) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	e := newEnv(ctx, trial, h, c.Name)
+	e.shared = c.has(shares.what)
 	if c.waits {
 		e.dependOn(e.ttl)
 	}
@@ -387,6 +389,7 @@ var (
 	inspects      = need{what: "Inspect", claimed: func(c driver.Capabilities) bool { return c.Inspect }}
 	marks         = need{what: "Marks", claimed: func(c driver.Capabilities) bool { return c.Marks }}
 	lists         = need{what: "List", claimed: func(c driver.Capabilities) bool { return c.List }}
+	shares        = need{what: "Sharing", claimed: func(c driver.Capabilities) bool { return c.Sharing }}
 	minTTL        = need{what: "a MinTTL", claimed: func(c driver.Capabilities) bool { return c.MinTTL > 1 }}
 	maxTTL        = need{what: "a MaxTTL", claimed: func(c driver.Capabilities) bool { return c.MaxTTL > 0 }}
 

@@ -31,7 +31,7 @@ func driverArea() []Case {
 		},
 		{
 			Name:  "driver/interfaces",
-			Rule:  "Capabilities match the interfaces of the driver: SharedSession needs a SessionDriver, Inspect an Inspector, Marks a Marker, List a Lister, Push a Queuer or Notifier, and FIFO a Queuer or Poller.",
+			Rule:  "Capabilities match the interfaces of the driver: SharedSession needs a SessionDriver, Inspect an Inspector, Marks a Marker, List a Lister, Sharing a Sharer, Push a Queuer or Notifier, and FIFO a Queuer or Poller.",
 			needs: all(opens),
 			run: func(e *env) {
 				c := e.client(e.long)
@@ -53,6 +53,9 @@ func driverArea() []Case {
 				}
 				if _, ok := c.d.(driver.Lister); ok != e.caps.List {
 					e.Errorf("List is %v, but the driver implements Lister: %v", e.caps.List, ok)
+				}
+				if _, ok := c.d.(driver.Sharer); ok != e.caps.Sharing {
+					e.Errorf("Sharing is %v, but the driver implements Sharer: %v", e.caps.Sharing, ok)
 				}
 				if e.caps.Push != (queues || notifies) {
 					e.Errorf("Push is %v, but the driver implements Queuer or Notifier: %v", e.caps.Push, queues || notifies)
@@ -77,6 +80,35 @@ func driverArea() []Case {
 				if e.caps.Fencing && next.number <= lk.number {
 					e.Errorf("tokens out of order: number %d of the next owner is not larger than %d", next.number, lk.number)
 				}
+			},
+		},
+		{
+			Name:  "driver/one-seat-per-sharer",
+			Rule:  "With Sharing, an owner counts once against the limit, even if its Acquire is repeated. Release removes only that owner, even if it is repeated.",
+			needs: all(opens, shares),
+			run: func(e *env) {
+				a, b, name := e.client(e.long), e.client(e.long), e.name("x")
+				full := func() {
+					e.Helper()
+					lk := b.newSeat(name)
+					if lk.try() {
+						e.Fatal(e.overlap(name, "Acquire(%q) granted a third owner a lock with a limit of 2", name))
+					}
+				}
+				first, second, third := a.newSeat(name), a.newSeat(name), b.newSeat(name)
+				for _, lk := range []*attempt{first, first, second, second, first} { // the last two meet a full lock
+					lk.acquire()
+				}
+				full()
+				second.release()
+				third.acquire()
+				second.cleanUp()
+				full()
+				first.renew()
+				first.release()
+				a.refused(name)
+				third.release()
+				a.take(name)
 			},
 		},
 		{

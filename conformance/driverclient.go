@@ -117,10 +117,22 @@ type attempt struct {
 }
 
 func (c *client) newLock(name string) *attempt {
-	return &attempt{client: c, name: name, Lock: c.d.NewLock(driver.Request{
-		Name: name, Owner: rand.Text()[:22], TTL: c.ttl, Session: c.session,
-		Lost: func(error) {},
-	})}
+	return &attempt{client: c, name: name, Lock: c.d.NewLock(c.request(name))}
+}
+
+// newSeat returns an attempt on a lock with a limit of 2.
+func (c *client) newSeat(name string) *attempt {
+	c.e.Helper()
+	d, ok := c.d.(driver.Sharer)
+	if !ok {
+		c.e.Fatal("Sharing is claimed, but the driver is not a Sharer")
+	}
+	return &attempt{client: c, name: name, Lock: d.NewSharedLock(c.request(name), 2)}
+}
+
+// request returns a Request with a new owner.
+func (c *client) request(name string) driver.Request {
+	return driver.Request{Name: name, Owner: rand.Text()[:22], TTL: c.ttl, Session: c.session, Lost: func(error) {}}
 }
 
 // try calls Acquire, and reports whether the lock was granted.

@@ -27,20 +27,22 @@ type env struct {
 	base  string        // prefix of the lock names in this case
 	began time.Time
 
+	shared bool // the locks of the case may have several holders
+
 	// For cases with many locks, which use them from one goroutine.
 	neighbors map[string]*neighborhood // by the name that the case has locked; nil in other cases
 	expired   []*distlock.Lock         // neighbors whose session the backend has ended
 
 	mu      sync.Mutex
 	events  map[distlock.Locker]*eventCounter
-	holders map[string]holder // the latest of each name
+	holders map[string][]holder // the latest of each name, or all if shared is set
 }
 
 func newEnv(ctx context.Context, t *trial, h Harness, name string) *env {
 	caps := h.Capabilities()
 	e := &env{
 		trial: t, h: h, ctx: ctx, caps: caps, began: time.Now(),
-		events: map[distlock.Locker]*eventCounter{}, holders: map[string]holder{},
+		events: map[distlock.Locker]*eventCounter{}, holders: map[string][]holder{},
 	}
 	e.ttl = max(time.Second, caps.MinTTL)
 	if own, ok := h.(TTLer); ok {
@@ -207,7 +209,7 @@ func (e *env) try(ctx context.Context, l distlock.Locker, name string, opts ...d
 func inContract(err error) bool {
 	for _, known := range []error{
 		distlock.ErrHeld, distlock.ErrNotHeld, distlock.ErrLost, distlock.ErrReleased, distlock.ErrClosed,
-		distlock.ErrDeadlock, distlock.ErrInvalid, distlock.ErrUnsupported,
+		distlock.ErrDeadlock, distlock.ErrLimit, distlock.ErrInvalid, distlock.ErrUnsupported,
 	} {
 		if errors.Is(err, known) {
 			return true
@@ -238,9 +240,9 @@ func (e *env) take(l distlock.Locker, name string, opts ...distlock.LockOption) 
 }
 
 // refused checks that l cannot acquire a lock that somebody else holds.
-func (e *env) refused(l distlock.Locker, name string) {
+func (e *env) refused(l distlock.Locker, name string, opts ...distlock.LockOption) {
 	e.Helper()
-	lk, err := e.try(e.ctx, l, name)
+	lk, err := e.try(e.ctx, l, name, opts...)
 	if err == nil {
 		e.Fatal(e.overlap(name, "TryLock(%q) got the lock (token %d) that another Client holds", name, lk.Token()))
 	}
@@ -390,12 +392,12 @@ type pending struct {
 }
 
 // start calls Lock in a new goroutine.
-func (e *env) start(ctx context.Context, l distlock.Locker, name string) *pending {
+func (e *env) start(ctx context.Context, l distlock.Locker, name string, opts ...distlock.LockOption) *pending {
 	ctx, cancel := context.WithCancel(ctx)
 	p := &pending{e: e, name: name, cancel: cancel, done: make(chan struct{})}
 	go func() {
 		defer close(p.done)
-		p.lk, p.err = l.Lock(ctx, name)
+		p.lk, p.err = l.Lock(ctx, name, opts...)
 		p.at = time.Now()
 	}()
 	e.Cleanup(cancel)
@@ -403,17 +405,24 @@ func (e *env) start(ctx context.Context, l distlock.Locker, name string) *pendin
 }
 
 // wait calls Lock for a held lock in a new goroutine, and returns when the call is waiting.
-func (e *env) wait(ctx context.Context, l distlock.Locker, name string) *pending {
+func (e *env) wait(ctx context.Context, l distlock.Locker, name string, opts ...distlock.LockOption) *pending {
 	e.Helper()
-	n := e.eventsOf(l)
-	before := n.count(name, distlock.EventWaiting)
-	p := e.start(ctx, l, name)
-	e.eventually("Lock waits for "+name+" (EventWaiting)", func() bool {
-		return n.count(name, distlock.EventWaiting) > before || isClosed(p.done)
-	})
+	p := e.arrive(ctx, l, name, opts...)
 	if isClosed(p.done) && p.err == nil {
 		e.Fatal(e.overlap(name, "Lock(%q) got the lock that another Client holds", name))
 	}
+	return p
+}
+
+// arrive calls Lock in a new goroutine, and returns when the call is waiting or has returned.
+func (e *env) arrive(ctx context.Context, l distlock.Locker, name string, opts ...distlock.LockOption) *pending {
+	e.Helper()
+	n := e.eventsOf(l)
+	before := n.count(name, distlock.EventWaiting)
+	p := e.start(ctx, l, name, opts...)
+	e.eventually("Lock waits for "+name+" (EventWaiting)", func() bool {
+		return n.count(name, distlock.EventWaiting) > before || isClosed(p.done)
+	})
 	return p
 }
 

@@ -17,27 +17,35 @@ type holder struct {
 	until time.Time // its first ValidUntil
 }
 
-// acquired makes lk the holder of its name.
+// acquired makes lk the holder of its name, or one more of them.
 func (e *env) acquired(lk *distlock.Lock) {
 	h := holder{lk, lk.ValidUntil()}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.holders[lk.Name()] = h
+	if !e.shared {
+		delete(e.holders, lk.Name())
+	}
+	e.holders[lk.Name()] = append(e.holders[lk.Name()], h)
 }
 
-// mayHaveExpired returns nil if the holder of name certainly still has the lock. Holders that
+// mayHaveExpired returns nil if the holders of name certainly still have the lock. Holders that
 // the case has not recorded, such as those in other processes, must have the long TTL.
 func (e *env) mayHaveExpired(name string) error {
 	e.mu.Lock()
-	h, recorded := e.holders[name]
+	holders := e.holders[name]
 	e.mu.Unlock()
-	if err := h.lk.Err(); recorded && !errors.Is(err, distlock.ErrReleased) {
-		if time.Now().Before(h.until) { // even if the backend has told it of a loss
-			return nil
+	recorded := false
+	for _, h := range holders {
+		err := h.lk.Err()
+		if errors.Is(err, distlock.ErrReleased) {
+			continue
 		}
-		return err
+		if err != nil && !time.Now().Before(h.until) { // a loss before that time is no expiry
+			return err
+		}
+		recorded = true
 	}
-	if age := time.Since(e.began); age > e.long*2/3 { // the rest may be its safety margin
+	if age := time.Since(e.began); !recorded && age > e.long*2/3 { // the rest may be its safety margin
 		return fmt.Errorf("the case has run for %v, with a TTL of %v", age.Round(time.Second), e.long)
 	}
 	return nil

@@ -75,7 +75,7 @@ type plainDriver struct{ driver.Driver }
 
 func (d plainDriver) Capabilities() driver.Capabilities {
 	c := d.Driver.Capabilities()
-	c.Push, c.Inspect, c.List = false, false, false
+	c.Push, c.Inspect, c.List, c.Sharing = false, false, false, false
 	return c
 }
 
@@ -87,11 +87,29 @@ func (d plainDriver) NewLock(r driver.Request) driver.Lock {
 // claims returns a function that wraps a driver to change its capabilities.
 func claims(change func(*driver.Capabilities)) func(driver.Driver) driver.Driver {
 	return func(d driver.Driver) driver.Driver {
-		if s, ok := d.(driver.SessionDriver); ok {
+		s, hasSessions := d.(driver.SessionDriver)
+		sharer, shares := d.(sharedLocks)
+		switch {
+		case hasSessions && shares:
+			return struct {
+				claimingSessions
+				sharedLocks
+			}{claimingSessions{s, change}, sharer}
+		case hasSessions:
 			return claimingSessions{s, change}
+		case shares:
+			return struct {
+				claiming
+				sharedLocks
+			}{claiming{d, change}, sharer}
 		}
 		return claiming{d, change}
 	}
+}
+
+// sharedLocks is what driver.Sharer adds to a driver.
+type sharedLocks interface {
+	NewSharedLock(r driver.Request, limit int) driver.Lock
 }
 
 type claiming struct {

@@ -15,13 +15,14 @@ import (
 	"example.com/distlock/internal/memserver"
 )
 
-// planted lists faults that a backend could have. Each has a case that must fail because
-// of it.
-var planted = []struct {
+// A plantedFault is a fault that a backend could have, with a case that must fail because of it.
+type plantedFault struct {
 	fault string
 	fails string // name of the case
 	h     func() conformance.Harness
-}{
+}
+
+var planted = append([]plantedFault{
 	{"grants a held lock", "exclusion/one-holder", broken(func(f *faults) { f.acquire = grantAnyway })},
 	{"all attempts of a client have the same owner", "exclusion/own-late-release-is-harmless", broken(oneOwner)},
 	{"release does not check the owner", "exclusion/late-release-is-harmless", brokenStore(releaseAny)},
@@ -73,6 +74,11 @@ var planted = []struct {
 		f.request = func(r *driver.Request) { r.TTL /= 2 }
 	})},
 	{"a release does nothing", "reentry/counted", broken(releaseNothing)},
+	{"grants a held lock", "all/opposite-orders", broken(func(f *faults) { f.acquire = grantAnyway })},
+	{"a release does nothing", "all/or-none", broken(releaseNothing)},
+	{"numbers do not increase", "all/a-token-each", broken(func(f *faults) { f.number = sameNumber })},
+	{"ErrNotHeld counts as renewed", "all/loss", broken(func(f *faults) { f.renew = renewAnyway })},
+	{"ErrNotHeld counts as renewed", "all/loss-while-waiting", broken(func(f *faults) { f.renew = renewAnyway })},
 	{"a held lock is not reported as HeldError", "errors/held", broken(func(f *faults) {
 		f.acquire = func(ctx context.Context, l *faultyLock) (uint64, error) {
 			g, err := l.Lock.Acquire(ctx)
@@ -214,7 +220,7 @@ var planted = []struct {
 	{"FIFO not claimed", "capabilities/fifo-not-claimed", claim(queueing, func(c *driver.Capabilities) { c.FIFO = false })},
 	{"Push not claimed", "driver/interfaces", claim(queueing, func(c *driver.Capabilities) { c.Push = false })},
 	{"SharedSession not claimed", "capabilities/shared-session-not-claimed", brokenStore(func(h *memory, _ *faults) { h.together = true })},
-}
+}, plantedInSharers...)
 
 const faultEnv = "DISTLOCK_CONFORMANCE_FAULT"
 

@@ -97,6 +97,16 @@ func TestOverlapNeedsAHolder(t *testing.T) {
 		{"expired", func(e *env, name string) {
 			e.lost(e.lock(e.locker(), name, distlock.WithMaxHold(time.Millisecond)))
 		}, false},
+		{"the older of two sharers has expired", func(e *env, name string) {
+			e.shared = true
+			e.lost(e.lock(e.locker(), name, distlock.Shared(), distlock.WithMaxHold(time.Millisecond)))
+			e.lock(e.locker(), name, distlock.Shared())
+		}, false},
+		{"one of two sharers has left", func(e *env, name string) {
+			e.shared, e.began = true, e.began.Add(-time.Hour)
+			e.take(e.locker(), name, distlock.Shared())
+			e.unlock(e.take(e.locker(), name, distlock.Shared()))
+		}, true},
 		{"unknown, within the TTL", func(*env, string) {}, true},
 		{"unknown, after the TTL", func(e *env, _ string) { e.began = e.began.Add(-e.long) }, false},
 	} {

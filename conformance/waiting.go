@@ -393,8 +393,10 @@ func (e *env) woken(a, b distlock.Locker, name string) bool {
 	p := e.wait(e.ctx, b, name)
 	e.unlock(lk)
 	e.unlock(p.got())
-	return p.at.Sub(before) < 800*time.Millisecond
+	return p.at.Sub(before) < beforeFirstPoll
 }
+
+const beforeFirstPoll = 800 * time.Millisecond
 
 // untilHeld calls f with a ctx that ends after d. f tries to acquire a held lock. On a
 // slow machine, d may end before the server has replied that the lock is held. Then

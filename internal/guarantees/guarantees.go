@@ -142,6 +142,7 @@ func (t *table) capabilities() {
 		{"the server notifies waiters", func(c driver.Capabilities) string { return mark(c.Push) }},
 		{"each lock can have its own TTL", func(c driver.Capabilities) string { return mark(c.LockTTL) }},
 		{"the locks of a Client share a session and are lost together", func(c driver.Capabilities) string { return mark(c.SharedSession) }},
+		{"Shared and WithLimit", func(c driver.Capabilities) string { return mark(c.Sharing) }},
 		{"Inspect and ForceUnlock", func(c driver.Capabilities) string { return mark(c.Inspect) }},
 		{"Locks, Marks and Forget", func(c driver.Capabilities) string { return mark(c.List) }},
 		{"shortest TTL", func(c driver.Capabilities) string { return span(c.MinTTL) }},
