@@ -7,4 +7,5 @@
 // with the servers' default timing.
 //
 // `make torture` runs package torture on the rows. The files torture*_test.go have the faults of their servers.
+// `make transfers` runs transfers_test.go.
 package deployments
