@@ -86,6 +86,9 @@ func TestReadersBehindALocalWriterThatGivesUp(t *testing.T) {
 		first := e.lockInBackground(bg, c, "x", distlock.Shared())
 		writer := e.lockInBackground(ctx, c, "x")
 		second := e.lockInBackground(bg, c, "x", distlock.Shared())
+		if waiters := e.s.Inspect("x").Waiters; len(waiters) != 1 {
+			e.Errorf("%d waiters at the server: the second reader has overtaken the writer", len(waiters))
+		}
 		giveUp()
 		e.is((<-writer).err, context.Canceled, distlock.ErrHeld)
 		synctest.Wait()

@@ -57,9 +57,9 @@ var sharing = []mutant{
 		pkg:  "./redisbackend", test: "TestLockKeyLastsAsLongAsTheLastSharer",
 		edits: []edit{{
 			file: "redisbackend/sharers.lua",
-			old:  `'-1', '-1', 'WITHSCORES')
+			old: `'-1', '-1', 'WITHSCORES')
     self`,
-			new:  `'0', '0', 'WITHSCORES')
+			new: `'0', '0', 'WITHSCORES')
     self`,
 		}},
 	},
