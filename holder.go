@@ -2,6 +2,7 @@ package distlock
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -243,7 +244,10 @@ func (c *Client) reenter(ctx context.Context, name string, cfg *lockConfig) (*Lo
 	if err := share.Check(cfg.limit, h.attempt.Limit()); err != nil {
 		return nil, err
 	}
-	if !cfg.reentrant || cfg.limit < h.attempt.Limit() {
+	if cfg.limit < h.attempt.Limit() {
+		return nil, fmt.Errorf("%w, and a shared lock cannot become exclusive", errDeadlock{})
+	}
+	if !cfg.reentrant {
 		return nil, errDeadlock{}
 	}
 	l := &Lock{h: h}

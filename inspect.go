@@ -11,7 +11,7 @@ import (
 )
 
 // Info describes a lock at the server. If the lock is shared, "the holder" is the one with the
-// smallest token, which is usually the oldest.
+// smallest token, which is usually the oldest. [Client.Holders] returns them all.
 type Info struct {
 	Held      bool
 	Token     Token     // of the holder; after hand-offs, of the first one (see WithHandOff)
@@ -45,6 +45,25 @@ func (c *Client) Inspect(ctx context.Context, name string) (Info, error) {
 		return Info{}, err
 	}
 	return infoOf(i), nil
+}
+
+// Holders is like [Client.Inspect], but returns an Info for each holder of a shared lock, with its
+// Token, Metadata and Requested. The smallest token comes first. A free lock has no holders.
+func (c *Client) Holders(ctx context.Context, name string) ([]Info, error) {
+	all, err := inspect(ctx, c, "inspect", name, checkName("Name", name), func(ctx context.Context, d driver.Inspector) ([]driver.Info, error) {
+		if d, ok := d.(driver.Sharer); ok {
+			return d.Holders(ctx, name)
+		}
+		info, err := d.Inspect(ctx, name)
+		return []driver.Info{info}, err
+	})
+	var holders []Info
+	for _, info := range all {
+		if info.Number != 0 {
+			holders = append(holders, infoOf(info))
+		}
+	}
+	return holders, err
 }
 
 // ForceUnlock takes the lock called name away from the holder with this token, in whichever

@@ -221,7 +221,7 @@ func TestSharingIsRefused(t *testing.T) {
 
 		e.lock(c, "x", distlock.WithLimit(2))
 		ran, err := distlock.TryDo(bg, e.sharer("c"), "x", work, distlock.Shared())
-		if e.is(err, distlock.ErrLimit); ran || !strings.Contains(fmt.Sprint(err), "they have a limit of 2, this call has no limit") {
+		if e.is(err, distlock.ErrLimit); ran || !strings.Contains(fmt.Sprint(err), "others have a limit of 2, this call has no limit") {
 			e.Errorf("TryDo with another limit: %v, %v", ran, err)
 		}
 	})

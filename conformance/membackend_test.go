@@ -1,6 +1,7 @@
 package conformance_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -110,6 +111,7 @@ func claims(change func(*driver.Capabilities)) func(driver.Driver) driver.Driver
 // sharedLocks is what driver.Sharer adds to a driver.
 type sharedLocks interface {
 	NewSharedLock(r driver.Request, limit int) driver.Lock
+	Holders(ctx context.Context, name string) ([]driver.Info, error)
 }
 
 type claiming struct {

@@ -81,6 +81,7 @@ var plantedInSharers = []plantedFault{
 	{"Inspect counts one sharer", "sharing/inspect", brokenSharer(func(f *sharerFaults) {
 		f.info = func(i *driver.Info) { i.Sharers = min(i.Sharers, 1) }
 	})},
+	{"Holders leaves out a sharer", "sharing/inspect", brokenSharer(func(f *sharerFaults) { f.showsOne = true })},
 	{"Remove removes all sharers", "sharing/inspect", brokenSharer(func(f *sharerFaults) { f.removesAll = true })},
 	{"lists have an entry for each sharer", "sharing/list", brokenSharer(func(f *sharerFaults) { f.listsEach = true })},
 	{"each Acquire of a sharer counts against the limit", "driver/one-seat-per-sharer", brokenSharer(func(f *sharerFaults) {
@@ -111,7 +112,7 @@ type sharerFaults struct {
 	number  func(*faultySharedLock, uint64) uint64
 	info    func(*driver.Info)
 
-	removesAll, listsEach bool
+	removesAll, listsEach, showsOne bool
 }
 
 // brokenSharer returns a queueing backend whose shared locks have the faults that plant sets.
@@ -155,6 +156,14 @@ func (d faultySharer) Inspect(ctx context.Context, name string) (driver.Info, er
 	info, err := d.sharingDriver.Inspect(ctx, name)
 	d.f.info(&info)
 	return info, err
+}
+
+func (d faultySharer) Holders(ctx context.Context, name string) ([]driver.Info, error) {
+	holders, err := d.sharingDriver.Holders(ctx, name)
+	if d.f.showsOne && len(holders) > 1 {
+		holders = holders[:1]
+	}
+	return holders, err
 }
 
 func (d faultySharer) Remove(ctx context.Context, name string, number uint64) error {

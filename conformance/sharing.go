@@ -149,7 +149,7 @@ func sharing() []Case {
 		},
 		{
 			Name:  "sharing/other-limit",
-			Rule:  "If a lock is held with another limit, Lock and TryLock return ErrLimit and leave nothing at the server. Once the lock is free, any limit works.",
+			Rule:  "If others hold or wait for a lock with another limit, Lock and TryLock return ErrLimit and leave nothing at the server. Once the lock is free, any limit works.",
 			needs: all(shares),
 			run: func(e *env) {
 				a, b, name := e.locker(), e.locker(), e.name("x")
@@ -169,6 +169,9 @@ func sharing() []Case {
 					e.unlock(second)
 				}
 				e.take(b, name)
+				e.wait(e.ctx, a, name, two)
+				_, err := e.try(e.ctx, e.locker(), name, three)
+				e.wantErr("TryLock with another limit than a waiter", err, distlock.ErrLimit)
 			},
 		},
 		{
@@ -244,7 +247,7 @@ func sharing() []Case {
 		},
 		{
 			Name:  "sharing/inspect",
-			Rule:  "Inspect returns the number of sharers, their limit, and the sharer with the smallest token. ForceUnlock removes only the sharer with the given token, which learns of its loss.",
+			Rule:  "Inspect returns the number of sharers, their limit, and the sharer with the smallest token. Holders returns each sharer. ForceUnlock removes only the sharer with the given token, which learns of its loss.",
 			needs: all(shares, inspects),
 			waits: true,
 			run: func(e *env) {
@@ -333,7 +336,7 @@ func (e *env) behindWriter(readers ...*pending) {
 	}
 }
 
-// wantSharers checks that Inspect describes these sharers, which are given with their metadata. want has
+// wantSharers checks that Inspect and Holders describe these sharers, which are given with their metadata. want has
 // the limit and the number of waiters.
 func (e *env) wantSharers(l *distlock.Client, want distlock.Info, sharers map[*distlock.Lock]string) {
 	e.Helper()
@@ -343,6 +346,15 @@ func (e *env) wantSharers(l *distlock.Client, want distlock.Info, sharers map[*d
 	want.Requested = got.Requested
 	if got != want {
 		e.Fatalf("Inspect of a shared lock: %+v, want %+v", got, want)
+	}
+	holders, err := l.Holders(e.ctx, first.Name())
+	if err != nil || len(holders) != len(sharers) || holders[0] != got {
+		e.Fatalf("Holders: %+v, %v; want %d, beginning with %+v", holders, err, len(sharers), got)
+	}
+	for lk, metadata := range sharers {
+		if !slices.ContainsFunc(holders, func(h distlock.Info) bool { return h.Token == lk.Token() && h.Metadata == metadata }) {
+			e.Fatalf("Holders: %+v, without %q and its token %d", holders, metadata, lk.Token())
+		}
 	}
 }
 

@@ -28,6 +28,21 @@ func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
 	return &sharer{lock: b.newLock(r, limit)}
 }
 
+// Holders implements driver.Sharer.
+func (b *backend) Holders(ctx context.Context, name string) (holders []driver.Info, _ error) {
+	queue, err := b.readQueue(ctx, name)
+	if err != nil || len(queue) == 0 {
+		return nil, err
+	}
+	info := describe(queue)
+	for _, kv := range queue[:len(queue)-info.Waiters] {
+		info.Number = uint64(kv.CreateRevision)
+		info.Requested, info.Metadata = parseValue(kv.Value)
+		holders = append(holders, info)
+	}
+	return holders, nil
+}
+
 // Acquire joins the queue, and leaves it again if it may not enter. No condition of a transaction can
 // count keys. It reads the queue first: otherwise the keys of failing calls could fill all free places.
 func (s *sharer) Acquire(ctx context.Context) (uint64, error) {
@@ -158,9 +173,9 @@ func (s *sharer) mayEnter() bool {
 	return from == to
 }
 
-// refusal returns ErrLimit if the holders have another limit, and otherwise held. s may not enter.
+// refusal returns ErrLimit if other sharers have another limit, and otherwise held. s may not enter.
 func (s *sharer) refusal(held error) error {
-	if err := share.Check(s.limit, limitOf(s.ahead[0])); err != nil {
+	if err := share.Check(s.limit, limitsOf(s.ahead)...); err != nil {
 		return err
 	}
 	return held

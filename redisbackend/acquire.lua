@@ -15,7 +15,7 @@
 --           held, …, ahead    for a waiter without notifications: how many wait before it, up to 100
 --           quarantine, ms, began
 --                             the server grants nothing yet; began is 1 if that is new
---           limit, n          the owner wants to share the lock, but its holders have this other limit
+--           limit, n          the owner wants to share the lock, but others have this other limit
 --           dead              this owner was refused before, or has released the lock
 --           conflict, key     the key contains foreign data
 --
@@ -46,12 +46,13 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, t
 
   local left, holder, refused
   local group = sharers and sharers(places, queue, lock)
+  local agreed = group and group.agreed(me)
   if group then
     value = group.value
   end
-  if group and group.limit and group.limit ~= limitOf(me) then
+  if agreed and agreed ~= limitOf(me) then
     leave(me)
-    refused, waiter = {'limit', group.limit}, ''
+    refused, waiter = {'limit', agreed}, ''
   elseif group and (group.limit or not value) then
     left = not group.number(me) and group.wait(me)
     refused = refusal()

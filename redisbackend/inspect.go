@@ -15,7 +15,7 @@ func (d *redisDriver) Inspect(ctx context.Context, name string) (driver.Info, er
 	if err != nil {
 		return driver.Info{}, err
 	}
-	info := describe(holders)
+	info := describe(holders, 0)
 	info.Waiters, err = d.runUnconfirmed(ctx, d.countWaiters(name))[0].Count()
 	return info, err
 }

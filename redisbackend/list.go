@@ -32,7 +32,7 @@ func (d *redisDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 			return nil, err
 		}
 		for i, waiters := range replies[len(names):] {
-			e := driver.Entry{Name: names[i], Info: describe(holders[i])}
+			e := driver.Entry{Name: names[i], Info: describe(holders[i], 0)}
 			if e.Waiters, err = waiters.Count(); err != nil && !redisnode.WrongType(err) {
 				return nil, err
 			}

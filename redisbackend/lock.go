@@ -127,7 +127,7 @@ func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 	return number, err
 }
 
-// A limitError is the limit of holders that disagree with the caller.
+// A limitError is the limit of sharers that disagree with the caller.
 type limitError int64
 
 func (limitError) Error() string { return driver.ErrLimit.Error() }

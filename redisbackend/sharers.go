@@ -49,6 +49,21 @@ func (d *redisDriver) forSharers(script *redisnode.Script, name string, call red
 	return call
 }
 
+// Holders implements driver.Sharer.
+func (d *redisDriver) Holders(ctx context.Context, name string) ([]driver.Info, error) {
+	holders, err := d.readHolders(ctx, name)
+	if len(holders) == 0 {
+		return nil, err
+	}
+	waiters, err := d.runUnconfirmed(ctx, d.countWaiters(name))[0].Count()
+	infos := make([]driver.Info, len(holders))
+	for i := range holders {
+		infos[i] = describe(holders, i)
+		infos[i].Waiters = waiters
+	}
+	return infos, err
+}
+
 // holders returns the holders of each lock, ordered by their numbers. values has the contents of the lock keys.
 func (d *redisDriver) holders(ctx context.Context, names []string, values []redisnode.Value) ([][]redisnode.Value, error) {
 	all := make([][]redisnode.Value, len(names))
@@ -96,12 +111,12 @@ func parseHolders(r redisnode.Reply) (holders []redisnode.Value, _ error) {
 	return holders, nil
 }
 
-// describe describes a lock by its holders.
-func describe(holders []redisnode.Value) driver.Info {
+// describe describes a lock by holder number i, if it has holders.
+func describe(holders []redisnode.Value, i int) driver.Info {
 	if len(holders) == 0 {
 		return driver.Info{}
 	}
-	info := holders[0].Info()
+	info := holders[i].Info()
 	if limit := share.LimitOf(holders[0].Owner); limit != share.Exclusive {
 		info.Sharers, info.Limit = len(holders), limit
 	}

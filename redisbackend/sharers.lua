@@ -108,6 +108,18 @@ sharers = function(places, queue, lock)
     end
   end
 
+  -- agreed returns the limit of the holders or, for a newcomer, of the oldest sharer that waits; or nil.
+  function self.agreed(me)
+    if self.limit or redis.call('HGET', places, me) then
+      return self.limit
+    end
+    for _, owner in ipairs(redis.call('ZRANGE', queue, '0', '-1')) do
+      if limitOf(owner) > 1 and remaining(redis.call('HGET', places, owner)) > 0 then
+        return limitOf(owner)
+      end
+    end
+  end
+
   -- wait returns nil if the owner may enter, and otherwise the time after which it should ask again.
   function self.wait(me)
     return walk(limitOf(me), function(owner) return owner == me end)

@@ -166,10 +166,12 @@ func TestDeadWaiterDoesNotBlockSharers(t *testing.T) {
 	n.wantNoQueue("n")
 }
 
+// The first waiter was silent while the second one joined, so they have not disagreed yet.
 func TestWaiterWithAnotherLimitLosesItsPlace(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	holder := n.acquire(request("n"))
-	first, second := n.join(sharerOf(2), stale), n.join(sharerOf(3), stale)
+	first, second := n.join(sharerOf(2), expired), n.join(sharerOf(3), stale)
+	n.wantQueued(first)
 	n.release(holder)
 	n.wantQueued(second)
 	n.wantTurn(first)

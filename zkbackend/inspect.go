@@ -18,10 +18,25 @@ var _ driver.Inspector = (*backend)(nil)
 // Inspect reads the first node of the queue.
 func (b *backend) Inspect(ctx context.Context, name string) (info driver.Info, err error) {
 	err = b.inspect(ctx, func(c *connection) error {
-		_, info, err = c.holder(b.layout.lock(name), 0)
+		holders, err := c.holders(b.layout.lock(name), 1)
+		if len(holders) > 0 {
+			info = holders[0].Info
+		}
 		return err
 	})
 	return info, err
+}
+
+// Holders implements driver.Sharer.
+func (b *backend) Holders(ctx context.Context, name string) (infos []driver.Info, err error) {
+	err = b.inspect(ctx, func(c *connection) error {
+		holders, err := c.holders(b.layout.lock(name), share.Unlimited)
+		for _, h := range holders {
+			infos = append(infos, h.Info)
+		}
+		return err
+	})
+	return infos, err
 }
 
 // Remove deletes the holder's node. A path is never used twice, so a late delete request
@@ -31,12 +46,12 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 	result := driver.ErrNotHeld // unless the root is in use
 	err := b.inspect(ctx, func(c *connection) error {
 		result = nil
-		path, info, err := c.holder(b.layout.lock(name), number)
+		holders, err := c.holders(b.layout.lock(name), share.Unlimited)
 		if err != nil {
 			return err
 		}
-		if path != "" && info.Number == number {
-			err := c.delete(path)
+		if i := slices.IndexFunc(holders, func(h holder) bool { return h.Number == number }); i >= 0 {
+			err := c.delete(holders[i].path)
 			maybeDeleted = maybeDeleted || errors.Is(err, errDisconnected)
 			if !errors.Is(err, zk.ErrNoNode) {
 				return err
@@ -50,40 +65,42 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 	return cmp.Or(err, result)
 }
 
-// holder returns the path of the oldest node that holds the lock and whose number is at least from, or
-// "" if there is none.
+// A holder is a node that holds a lock.
+type holder struct {
+	path string
+	driver.Info
+}
+
+// holders returns up to n holders of a lock, the oldest first, or none if the lock is free.
 //
-// It lists the nodes, and then reads them in the order of the queue. If the first node
-// has been deleted in between, the next one holds the lock. If all have been deleted,
-// there may be new ones, so holder starts again.
-func (c *connection) holder(dir string, from uint64) (path string, info driver.Info, err error) {
-	for {
-		nodes, err := c.queue(dir)
-		if err != nil || len(nodes) == 0 {
-			return "", driver.Info{}, err
-		}
-		limits, passed := limitsOf(nodes), 0 // limits has the nodes that exist, as far as is known
-		for _, n := range nodes {
-			if passed > 0 && passed == share.Holders(limits) {
-				return "", driver.Info{}, nil
-			}
-			path := dir + "/" + n.name
-			data, stat, err := c.get(path)
-			switch {
-			case errors.Is(err, zk.ErrNoNode):
-				limits = slices.Delete(limits, passed, passed+1)
-			case err != nil:
-				return "", driver.Info{}, err
-			case uint64(stat.Czxid) < from:
-				passed++
-			default:
-				info = driver.Info{Number: uint64(stat.Czxid), Metadata: string(data), Requested: time.UnixMilli(stat.Ctime)}
-				share.Describe(&info, limits)
-				return path, info, nil
+// It lists the nodes, and then reads those of the holders. If they have been deleted in between,
+// the next ones hold the lock. If all have been deleted, there may be new ones, so it lists them again.
+func (c *connection) holders(dir string, n int) (holders []holder, err error) {
+	var nodes []node
+	for len(holders) == 0 {
+		if len(nodes) == 0 {
+			if nodes, err = c.queue(dir); err != nil || len(nodes) == 0 {
+				return nil, err
 			}
 		}
-		if passed > 0 {
-			return "", driver.Info{}, nil
+		limits := limitsOf(nodes)
+		var all driver.Info
+		share.Describe(&all, limits)
+		holders = make([]holder, min(n, share.Holders(limits)))
+		err = forNodes(len(holders), func(i int) error {
+			h := holder{dir + "/" + nodes[i].name, all}
+			data, stat, err := c.get(h.path)
+			if err == nil {
+				h.Number, h.Metadata, h.Requested = uint64(stat.Czxid), string(data), time.UnixMilli(stat.Ctime)
+				holders[i] = h
+			}
+			return err
+		})
+		if err != nil {
+			return nil, err
 		}
+		nodes = nodes[len(holders):]
+		holders = slices.DeleteFunc(holders, func(h holder) bool { return h.path == "" })
 	}
+	return holders, nil
 }

@@ -46,13 +46,11 @@ type node struct {
 	czxid int64 // the ID of the transaction that created it; 0 if unknown
 }
 
-// limit returns the limit of holders that the contender has asked for.
-func (n node) limit() int { return share.LimitOf(n.owner) }
-
+// limitsOf returns the limits of holders that the contenders have asked for.
 func limitsOf(nodes []node) []int {
 	limits := make([]int, len(nodes))
 	for i, n := range nodes {
-		limits[i] = n.limit()
+		limits[i] = share.LimitOf(n.owner)
 	}
 	return limits
 }

@@ -34,11 +34,11 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 			return nil, len(names) > 0, err
 		}
 		page, err = readEach(ctx, b, take(&names, pageSize), func(c *connection, name string) ([]driver.Entry, error) {
-			path, info, err := c.holder(b.layout.lock(name), 0)
-			if path == "" {
+			holders, err := c.holders(b.layout.lock(name), 1)
+			if len(holders) == 0 {
 				return nil, err
 			}
-			return []driver.Entry{{Name: name, Info: info}}, nil
+			return []driver.Entry{{Name: name, Info: holders[0].Info}}, nil
 		})
 		return page, len(names) > 0, err
 	}

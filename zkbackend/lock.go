@@ -257,12 +257,13 @@ func (l *lock) findPlace(c *connection) error {
 		l.session.nodeDeleted(l.path)
 		return errNodeDeleted
 	}
-	if err := share.Check(l.limit, nodes[0].limit()); err != nil {
+	ahead := limitsOf(nodes[:place])
+	if err := share.Check(l.limit, ahead...); err != nil {
 		return err
 	}
 	l.holder, l.negative = l.dir+"/"+nodes[0].name, ""
 	var predecessors []string
-	from, to := share.Blockers(l.limit, limitsOf(nodes[:place]))
+	from, to := share.Blockers(l.limit, ahead)
 	for _, n := range nodes[from:to] {
 		predecessors = append(predecessors, l.dir+"/"+n.name)
 	}

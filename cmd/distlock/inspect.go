@@ -12,7 +12,7 @@ import (
 const inspectHelp = `usage: distlock inspect [flags] name
 
 distlock inspect shows who holds a lock, since when, with which token, and how many clients wait.
-For a shared lock, it shows the number of holders, their limit, and the one with the smallest token.
+For a shared lock, it shows the limit and all holders.
 `
 
 func runInspect(ctx context.Context, env env, args []string) error {
@@ -20,24 +20,43 @@ func runInspect(ctx context.Context, env env, args []string) error {
 	if err := a.parseWithName(env, args); err != nil {
 		return err
 	}
-	client, info, err := a.inspect(ctx)
+	client, holders, err := a.inspect(ctx)
 	if err != nil {
 		return err
 	}
 	defer closeSoon(client)
 	if a.json {
-		return writeJSON(env.stdout, lockToJSON(a.name, info))
+		out := struct {
+			lockJSON
+			Others []holderJSON `json:"others,omitzero"`
+		}{lockJSON: lockToJSON(a.name, holders[0])}
+		for _, h := range holders[1:] {
+			out.Others = append(out.Others, holderJSON{h.Metadata, jsonTime(h.Requested), h.Token})
+		}
+		return writeJSON(env.stdout, out)
 	}
-	return describe(env.stdout, a.name, info)
+	err = describe(env.stdout, a.name, holders[0])
+	for _, h := range holders[1:] {
+		if err == nil {
+			_, err = fmt.Fprintf(env.stdout, "\n%s", describeHolder(h))
+		}
+	}
+	return err
 }
 
-// inspect connects, and inspects the lock.
-func (a *operatorArgs) inspect(ctx context.Context) (client *distlock.Client, info distlock.Info, err error) {
-	client, err = a.connect(ctx, func(ctx context.Context, client *distlock.Client) (err error) {
-		info, err = client.Inspect(ctx, a.name)
+// inspect connects, and inspects the lock. It returns one Info, or one for each holder of a shared lock.
+func (a *operatorArgs) inspect(ctx context.Context) (client *distlock.Client, holders []distlock.Info, err error) {
+	client, err = a.connect(ctx, func(ctx context.Context, client *distlock.Client) error {
+		info, err := client.Inspect(ctx, a.name)
+		if err == nil && info.Sharers > 1 {
+			holders, err = client.Holders(ctx, a.name)
+		}
+		if len(holders) == 0 {
+			holders = []distlock.Info{info}
+		}
 		return err
 	})
-	return client, info, err
+	return client, holders, err
 }
 
 func describe(w io.Writer, name string, info distlock.Info) (err error) {
@@ -45,36 +64,44 @@ func describe(w io.Writer, name string, info distlock.Info) (err error) {
 		_, err = fmt.Fprintf(w, "name     %s\nholder   nobody: the lock is free\nwaiters  %d\n", cell(name), info.Waiters)
 		return err
 	}
+	_, err = fmt.Fprintf(w, "name     %s\n%swaiters  %d\n", cell(name), describeHolder(info), info.Waiters)
+	if err == nil && info.Sharers > 0 {
+		_, err = fmt.Fprintf(w, "shared   %s\n", sharersOf(info))
+	}
+	return err
+}
+
+func describeHolder(info distlock.Info) string {
 	since := "unknown"
 	if t := info.Requested; !t.IsZero() {
 		since = t.Local().Format(time.DateTime+" MST") + ", " + relative(t, time.Now())
 	}
-	_, err = fmt.Fprintf(w, "name     %s\nholder   %s\nsince    %s\ntoken    %v\nwaiters  %d\n", cell(name), cell(info.Metadata), since, info.Token, info.Waiters)
-	if err == nil && info.Sharers > 0 {
-		_, err = fmt.Fprintf(w, "shared   %s; the one above has the smallest token\n", sharersOf(info))
-	}
-	return err
+	return fmt.Sprintf("holder   %s\nsince    %s\ntoken    %v\n", cell(info.Metadata), since, info.Token)
 }
 
 // sharersOf describes the holders of a shared lock.
 func sharersOf(info distlock.Info) string {
 	if info.Limit == 0 {
-		return count(info.Sharers, "holder") + " with no limit"
+		return count(info.Sharers, "reader")
 	}
 	return fmt.Sprintf("%s with a limit of %d", count(info.Sharers, "holder"), info.Limit)
 }
 
+type holderJSON struct {
+	Holder string         `json:"holder,omitzero"`
+	Since  time.Time      `json:"since,omitzero"`
+	Token  distlock.Token `json:"token,omitzero"`
+}
+
 type lockJSON struct {
-	Name    string         `json:"name"`
-	Held    bool           `json:"held"`
-	Holder  string         `json:"holder,omitzero"`
-	Since   time.Time      `json:"since,omitzero"`
-	Token   distlock.Token `json:"token,omitzero"`
-	Waiters int            `json:"waiters"`
-	Sharers int            `json:"sharers,omitzero"`
-	Limit   int            `json:"limit,omitzero"`
+	Name string `json:"name"`
+	Held bool   `json:"held"`
+	holderJSON
+	Waiters int `json:"waiters"`
+	Sharers int `json:"sharers,omitzero"`
+	Limit   int `json:"limit,omitzero"`
 }
 
 func lockToJSON(name string, info distlock.Info) lockJSON {
-	return lockJSON{name, info.Held, info.Metadata, jsonTime(info.Requested), info.Token, info.Waiters, info.Sharers, info.Limit}
+	return lockJSON{name, info.Held, holderJSON{info.Metadata, jsonTime(info.Requested), info.Token}, info.Waiters, info.Sharers, info.Limit}
 }

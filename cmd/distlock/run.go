@@ -137,7 +137,7 @@ func (j *job) lockAndRun(ctx context.Context) error {
 	case err != nil && j.ran:
 		return withCode(err, exitOK)
 	case errors.Is(err, distlock.ErrLimit):
-		return usageError("%w; give all runs of this name the same -limit, or -shared", err)
+		return usageError("%w; give all runs of this name the same -limit, or -shared; a run that was killed counts until its TTL is over", err)
 	case err != nil:
 		return withCode(err, exitServer)
 	case j.ran:
@@ -170,7 +170,7 @@ func (j *job) checkNested(info distlock.Info) error {
 func (j *job) nestedError(info distlock.Info) error {
 	holder := "the distlock run around this one"
 	if info.Sharers > 0 {
-		holder = holderOf(info) + "; one holder seems to be " + holder
+		holder = holderOf(info) + "; one holder is " + holder
 	}
 	return fmt.Errorf("lock %q is held by %s; give one of them another name", j.name, holder)
 }

@@ -35,7 +35,7 @@ A time looks like 30s, 5m, 1h30m or 2d. A number alone means seconds.
 const runExitCodes = `
 The exit code is that of the command, 128+n if signal n ended it, or
     0  the command was skipped, since another machine runs it or, with -once, has run it
-    2  the arguments are invalid, or -shared or -limit disagrees with the holders of the lock
+    2  the arguments are invalid, or -shared or -limit disagrees with other runs
   122  the command was stopped after the time of -max-time
   123  the lock was lost before the command had ended or, with -once, was marked as done
   124  somebody else still had the lock after the time of -wait
@@ -141,6 +141,9 @@ func (a *runArgs) split(env env, flags *flag.FlagSet, args []string) error {
 	a.name, a.command = rest[0], rest[dashes+1:]
 	if err := parse(rest[1:dashes]); err != nil {
 		return err
+	}
+	if flags.NArg() > 0 && a.shared {
+		return usageError("more than one name before --; -shared takes no value, and -limit takes a number")
 	}
 	if flags.NArg() > 0 {
 		return usageError("more than one name before --; quote a name with spaces, and give the server with -server")

@@ -40,17 +40,16 @@ func callerLocks() url.Values {
 
 // heldByCaller reports whether a run that has started this one holds the lock called name. The
 // variables alone do not prove that: that run may have ended, or use another server.
-//
-// Inspect shows only the smallest token of a shared lock. If it has several holders, a caller with
-// a larger token counts as one of them.
 func heldByCaller(ctx context.Context, client *distlock.Client, name string) (distlock.Info, bool) {
 	tokens := callerLocks()[name]
 	if len(tokens) == 0 {
 		return distlock.Info{}, false
 	}
-	info, err := client.Inspect(ctx, name)
-	return info, err == nil && info.Held && slices.ContainsFunc(tokens, func(text string) bool {
-		var token distlock.Token
-		return token.UnmarshalText([]byte(text)) == nil && (token == info.Token || token > info.Token && info.Sharers > 1)
-	})
+	holders, _ := client.Holders(ctx, name) // none after an error, which the call for the lock will report
+	for _, h := range holders {
+		if slices.Contains(tokens, h.Token.String()) {
+			return h, true
+		}
+	}
+	return distlock.Info{}, false
 }

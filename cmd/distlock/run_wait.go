@@ -25,6 +25,7 @@ func (j *job) waitAndRun(ctx context.Context, client *distlock.Client) (err erro
 	if down != nil && !isRefusal(down) { // since it reported a holder
 		return fmt.Errorf("the lock server stopped answering during the wait: %w", down)
 	}
+	info.Waiters = 0 // they may still include this run
 	return &statusError{exitHeld, fmt.Errorf("lock %q is still held by %s after -wait %v", j.name, holderOf(info), j.wait)}
 }
 

@@ -29,8 +29,8 @@ func TestRunWithLimit(t *testing.T) {
 	second := startRun(t, server, append([]string{"-limit", "2", name}, holding...)...)
 	second.ready()
 	echo("-limit 2 -v -skip-code 75").exits(75, "is held by 2 holders with a limit of 2")
-	echo("-limit 3 -skip-code 75").exits(exitUsage, "they have a limit of 2, this call has a limit of 3")
-	echo("-shared -wait 1h").exits(exitUsage, "they have a limit of 2, this call has no limit")
+	echo("-limit 3 -skip-code 75").exits(exitUsage, "others have a limit of 2, this call has a limit of 3")
+	echo("-shared -wait 1h").exits(exitUsage, "others have a limit of 2, this call has no limit")
 
 	third := echo("-limit 2 -wait 1m")
 	awaitWaiter(t, c, name)
@@ -59,7 +59,7 @@ func TestRunShared(t *testing.T) {
 	}
 	writer := startRun(t, server, "-wait", "1m", name, "--", "true")
 	awaitWaiter(t, c, name)
-	startRun(t, server, "-shared", "-v", "-skip-code", "75", name, "--", "true").exits(75, "1 holder with no limit, and has 1 waiter")
+	startRun(t, server, "-shared", "-v", "-skip-code", "75", name, "--", "true").exits(75, "1 reader, and has 1 waiter")
 	reader.Unlock()
 	writer.exits(0, "")
 
@@ -83,7 +83,7 @@ func TestRunNestedSharers(t *testing.T) {
 		{3, "-limit 3", "-limit 3 -wait 1m", 7, ""},
 		{3, "-limit 3", "-once 1m", exitHeld, around},
 		{2, "-limit 2", "-limit 2", 0, around},
-		{2, "-limit 2", "-limit 3", exitUsage, "they have a limit of 2"},
+		{2, "-limit 2", "-limit 3", exitUsage, "others have a limit of 2"},
 	} {
 		t.Run(c.outer+" then "+c.inner, func(t *testing.T) {
 			name := testbed.Name(t)
@@ -111,15 +111,17 @@ func TestOperateSharedLock(t *testing.T) {
 		do(exitOK, "  web-0  (shared: 3 holders with a limit of 5)\n", "list")
 		do(exitOK, "  alone\n", "list")
 		do(exitOK, `"waiters":0,"sharers":3,"limit":5}`, "list", "-json")
-		do(exitOK, "\nshared   1 holder with no limit", "inspect", "read")
+		do(exitOK, "\nshared   1 reader", "inspect", "read")
 		do(exitOK, `"waiters":0,"sharers":1}`, "inspect", "-json", "read")
 		do(exitOK, `"waiters":0,"removed":true}`, "unlock", "-yes", "-json", "write")
 
 		last := pool[2].Token()
 		do(exitNothing, "no holder has the token", "unlock", "-token", (last + 1).String(), "pool")
-		do(exitNothing, "no holder has the token", "unlock", "-token", (last + tokenStep).String(), "pool")
-		do(exitOK, fmt.Sprintf("the token %v, which leaves 2 other holders", last), "unlock", "-token", last.String(), "pool")
-		do(exitOK, fmt.Sprintf(`"removed":true,"removed_token":"%v","remaining":1}`, pool[0].Token()), "unlock", "-yes", "-json", "pool")
+		do(exitNothing, "no holder has the token", "unlock", "-token", (last + 32).String(), "pool")
+		do(exitOK, "\n\nholder   web-2\n", "inspect", "pool")
+		do(exitOK, fmt.Sprintf(`"token":"%v"}]}`, last), "inspect", "-json", "pool")
+		do(exitOK, "name     pool\nholder   web-2\n", "unlock", "-token", last.String(), "pool")
+		do(exitOK, fmt.Sprintf(`"token":"%v","waiters":0,"sharers":2,"limit":5,"removed":true}`, pool[0].Token()), "unlock", "-yes", "-json", "pool")
 		lost := func(lock *distlock.Lock) bool { return errors.Is(lock.Renew(t.Context()), distlock.ErrLost) }
 		eventually(t, "both have lost the lock", func() bool { return lost(pool[0]) && lost(pool[2]) })
 		do(exitOK, "holder   web-1", "inspect", "pool")

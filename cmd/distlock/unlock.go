@@ -2,11 +2,11 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"golang.org/x/term"
@@ -41,12 +41,13 @@ func runUnlock(ctx context.Context, env env, args []string) error {
 	if err := a.parseWithName(env, args); err != nil {
 		return err
 	}
-	client, info, err := a.inspect(ctx)
+	client, holders, err := a.inspect(ctx)
 	if err != nil {
 		return err
 	}
 	defer closeSoon(client)
 
+	info := holders[max(0, slices.IndexFunc(holders, func(h distlock.Info) bool { return h.Token == token }))]
 	asks := info.Held && token == 0 && !*yes
 	if !a.json {
 		err = describe(env.stdout, a.name, info)
@@ -59,50 +60,27 @@ func runUnlock(ctx context.Context, env env, args []string) error {
 	if err == nil {
 		err = unlock(ctx, client, a.name, info, token)
 	}
-	var sharer removedSharer
-	if err == nil && info.Sharers > 0 {
-		sharer = removedSharer{cmp.Or(token, info.Token), info.Sharers - 1}
-	}
 	switch {
 	case a.json && (err == nil || errors.As(err, new(*statusError))): // after other errors, the outcome is unknown
 		return errors.Join(err, writeJSON(env.stdout, struct {
 			lockJSON
 			Removed bool `json:"removed"`
-			removedSharer
-		}{lockToJSON(a.name, info), err == nil, sharer}))
-	case sharer.Token != 0:
-		_, err = fmt.Fprintf(env.stdout, "removed the holder with the token %v, which leaves %s\n", sharer.Token, count(sharer.Remaining, "other holder"))
+		}{lockToJSON(a.name, info), err == nil}))
+	case err == nil && info.Sharers > 0:
+		_, err = fmt.Fprintf(env.stdout, "removed this holder, which leaves %s\n", count(info.Sharers-1, "other holder"))
 	case err == nil:
 		_, err = fmt.Fprintln(env.stdout, "removed this holder")
 	}
 	return err
 }
 
-// removedSharer says what unlock has done to a shared lock.
-type removedSharer struct {
-	Token     distlock.Token `json:"removed_token,omitzero"`
-	Remaining int            `json:"remaining,omitzero"`
-}
-
-// tokenStep divides the tokens of all sharers. ForceUnlock ignores the remainder, so a mistyped token
-// could remove another holder.
-const tokenStep = 32
-
-// unlock removes the holder that info describes. If token is not 0, it must be that holder's, or
-// choose another holder of a shared lock.
+// unlock removes the holder that info describes. If token is not 0, it must be that holder's.
 func unlock(ctx context.Context, client *distlock.Client, name string, info distlock.Info, token distlock.Token) error {
 	switch {
 	case !info.Held:
 		return &statusError{exitNothing, errors.New("nothing removed: the lock is free")}
 	case token != 0 && token != info.Token && info.Sharers > 0:
-		err := distlock.ErrNotHeld
-		if token%tokenStep == 0 {
-			err = client.ForceUnlock(ctx, name, token)
-		}
-		if errors.Is(err, distlock.ErrNotHeld) {
-			return &statusError{exitNothing, fmt.Errorf("nothing removed: no holder has the token %v", token)}
-		}
-		return err
+		return &statusError{exitNothing, fmt.Errorf("nothing removed: no holder has the token %v", token)}
 	case token != 0 && token != info.Token:
 		return &statusError{exitNothing, fmt.Errorf("nothing removed: the holder has the token %v, not %v", info.Token, token)}
 	}

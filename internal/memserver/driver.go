@@ -92,20 +92,32 @@ func (d *memDriver) newLock(r driver.Request, limit int) driver.Lock {
 
 // Inspect implements driver.Inspector.
 func (d *memDriver) Inspect(ctx context.Context, name string) (driver.Info, error) {
-	var info driver.Info
-	err := d.send(ctx, call{op: Inspect, lock: name}, func(context.Context) error {
-		d.s.locked(func() {
-			d.s.expireAll()
-			if q := d.s.queues[name]; q != nil {
-				info = q.info()
+	holders, err := sharer{d}.Holders(ctx, name)
+	if len(holders) == 0 {
+		return driver.Info{}, err
+	}
+	return holders[0], nil
+}
+
+// Holders implements driver.Sharer.
+func (s sharer) Holders(ctx context.Context, name string) ([]driver.Info, error) {
+	var holders []driver.Info
+	store := s.d.s
+	err := s.d.send(ctx, call{op: Inspect, lock: name}, func(context.Context) error {
+		store.locked(func() {
+			store.expireAll()
+			if q := store.queues[name]; q != nil {
+				for _, l := range q.holders {
+					holders = append(holders, q.info(l))
+				}
 			}
 		})
 		return nil
 	})
-	if err != nil { // then a late request may still write to info, so do not read it
-		return driver.Info{}, err
+	if err != nil { // then a late request may still write to holders, so do not read it
+		return nil, err
 	}
-	return info, nil
+	return holders, nil
 }
 
 // Remove implements driver.Inspector.

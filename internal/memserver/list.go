@@ -16,7 +16,7 @@ func (d *memDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 		d.s.expireAll()
 		for name, q := range d.s.queues {
 			if len(q.holders) > 0 && strings.HasPrefix(name, prefix) {
-				page = append(page, driver.Entry{Name: name, Info: q.info()})
+				page = append(page, driver.Entry{Name: name, Info: q.info(q.holders[0])})
 			}
 		}
 		return page

@@ -77,9 +77,8 @@ func (q *queue) admits(l *lock, n int) bool {
 	return from == to
 }
 
-// info describes a lock that is held.
-func (q *queue) info() driver.Info {
-	l := q.holders[0]
+// info describes a lock by one of its holders.
+func (q *queue) info(l *lock) driver.Info {
 	info := driver.Info{Number: l.number, Metadata: l.r.Metadata, Requested: l.requested}
 	share.Describe(&info, limitsOf(slices.Concat(q.holders, q.waiters)))
 	return info
@@ -144,7 +143,7 @@ func (s *Store) acquire(l *lock, join bool) error {
 	admitted := q.admits(l, len(q.waiters))
 	if !admitted {
 		holder := q.holders[0]
-		if err := share.Check(l.limit, holder.limit); err != nil {
+		if err := share.Check(l.limit, limitsOf(slices.Concat(q.holders, q.waiters))...); err != nil {
 			return err
 		}
 		if !join {

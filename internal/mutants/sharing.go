@@ -27,8 +27,8 @@ var sharing = []mutant{
 		pkg:  ".", test: "TestReentryOfSharedLocks",
 		edits: []edit{{
 			file: "holder.go",
-			old:  ` || cfg.limit < h.attempt.Limit()`,
-			new:  ``,
+			old:  `cfg.limit < h.attempt.Limit()`,
+			new:  `false`,
 		}},
 	},
 	{
@@ -149,8 +149,8 @@ var sharing = []mutant{
 		pkg:  "./zkbackend", test: "TestRemoveTakesNoWaitingSharer",
 		edits: []edit{{
 			file: "zkbackend/inspect.go",
-			old:  `passed == share.Holders(limits)`,
-			new:  `passed > share.Holders(limits)`,
+			old:  `share.Holders(limits)`,
+			new:  `len(limits)`,
 		}},
 	},
 	{

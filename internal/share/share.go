@@ -44,12 +44,13 @@ func Holders(queue []int) (n int) {
 	return n
 }
 
-// Check returns a permanent ErrLimit if an owner and a holder both share the lock, with different limits.
-func Check(limit, holders int) error {
-	if limit == holders || limit == Exclusive || holders == Exclusive {
+// Check returns a permanent ErrLimit if a sharer has another limit than the oldest sharer ahead of it.
+func Check(limit int, ahead ...int) error {
+	i := slices.IndexFunc(ahead, func(other int) bool { return other != Exclusive })
+	if limit == Exclusive || i < 0 || ahead[i] == limit {
 		return nil
 	}
-	return &driver.PermanentError{Err: fmt.Errorf("%w: they have %s, this call has %s", driver.ErrLimit, describe(holders), describe(limit))}
+	return &driver.PermanentError{Err: fmt.Errorf("%w: others have %s, this call has %s", driver.ErrLimit, describe(ahead[i]), describe(limit))}
 }
 
 func describe(limit int) string {
