@@ -84,9 +84,10 @@ func TestDoAllStartsAgainAfterALossWhileItWaits(t *testing.T) {
 			token = locks[0].Token()
 			return ctx.Err()
 		})
-		next := e.lockInBackground(bg, rival, "a")
+		heal := e.s.Partition("all") // or DoAll could take the name again before the rival
 		e.s.Expire("a")
-		a := (<-next).lk
+		a := e.lock(rival, "a")
+		heal()
 		time.Sleep(ttl) // some backends tell the holder only at its next renewal
 		if waiters := e.s.Inspect("b").Waiters; len(waiters) > 0 {
 			e.Error("DoAll still waits for the second name")
