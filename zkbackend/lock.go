@@ -166,7 +166,15 @@ func (l *lock) grant() (number uint64, granted bool, err error) {
 
 // join creates the node unless it exists already. If it is the only node in the directory, it
 // is the first in the queue. Otherwise join lists the queue.
+//
+// If an earlier call has failed to leave the queue, its deletion may still arrive, as the creation
+// of a stray does. So that node must never hold the lock, and join replaces it.
 func (l *lock) join(c *connection) (err error) {
+	if l.deleted && l.path != "" {
+		if err := l.delete(c); err != nil && !errors.Is(err, driver.ErrNotHeld) {
+			return err
+		}
+	}
 	if l.unsure {
 		if err := l.find(c); err != nil {
 			return err

@@ -1,19 +1,27 @@
 package zkbackend
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"slices"
 	"testing"
 
+	"github.com/go-zookeeper/zk"
+
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/share"
 )
 
+// newSharer returns a new attempt for the lock "a".
+func newSharer(s *session, limit int) *lock {
+	return s.backend.NewSharedLock(driver.Request{Name: "a", Owner: rand.Text()[:22], TTL: s.ttl, Session: s, Lost: func(error) {}}, limit).(*lock)
+}
+
 // joinShared joins the queue of the lock "a", and checks whether that grants the lock.
 func joinShared(t *testing.T, s *session, limit int, want bool) *lock {
 	t.Helper()
-	l := s.backend.NewSharedLock(driver.Request{Name: "a", Owner: rand.Text()[:22], TTL: s.ttl, Session: s, Lost: func(error) {}}, limit).(*lock)
+	l := newSharer(s, limit)
 	if _, granted, err := l.Enqueue(soon(t)); err != nil || granted != want {
 		t.Fatalf("Enqueue: %v, %v; want %v", granted, err, want)
 	}
@@ -89,4 +97,35 @@ func TestRemoveTakesNoWaitingSharer(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustFollow(t, receive(t, waiting(t, soon(t), waiter)), holder.czxid)
+}
+
+// The attempt is repeated after it has failed to leave the queue. Its first deletion arrives after that.
+func TestLateDeletionSparesTheRepeatedAttempt(t *testing.T) {
+	t.Parallel()
+	p, addr := proxied(t)
+	root, tp := testRoot(t), new(tap)
+	s, rival := newSessionWith(t, &Options{Root: root, Dial: tp.dial}, p.Addr()), newSession(t, root, addr)
+	other, l := joinShared(t, rival, 2, true), newSharer(s, 3)
+	ctx, giveUp := context.WithCancel(soon(t))
+	defer giveUp()
+	tp.once(opDelete, func() error {
+		p.Refuse()
+		giveUp()
+		return errors.New("cut")
+	})
+	if _, _, err := l.Enqueue(ctx); err == nil || isPermanent(err) {
+		t.Fatalf("Enqueue: %v, want the error of the deletion", err)
+	}
+	doomed := l.path
+	mustRelease(t, other)
+	p.Heal()
+	if _, granted, err := l.Enqueue(soon(t)); !granted || err != nil {
+		t.Fatalf("Enqueue: %v, %v", granted, err)
+	}
+	if err := admin(t, addr).Delete(doomed, -1); err != nil && !errors.Is(err, zk.ErrNoNode) {
+		t.Fatal(err)
+	}
+	if _, err := rival.newLock("a").Acquire(soon(t)); !errors.Is(err, driver.ErrHeld) {
+		t.Errorf("Acquire of a writer beside the sharer: %v", err)
+	}
 }

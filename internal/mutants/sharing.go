@@ -154,6 +154,16 @@ var sharing = []mutant{
 		}},
 	},
 	{
+		name: "sharing/zookeeper-late-deletion",
+		bug:  "An attempt gets the lock with a node whose deletion is on its way.",
+		pkg:  "./zkbackend", test: "TestLateDeletionSparesTheRepeatedAttempt",
+		edits: []edit{{
+			file: "zkbackend/lock.go",
+			old:  `if l.deleted && l.path != "" {`,
+			new:  `if false {`,
+		}},
+	},
+	{
 		name: "sharing/etcd-own-key-deleted",
 		bug:  "A sharer does not notice that its key was deleted.",
 		pkg:  "./etcdbackend", test: "TestSharerWithoutItsKeyIsNotGranted",
