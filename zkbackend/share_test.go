@@ -28,13 +28,13 @@ func together(t *testing.T, s *session, p *tap, calls ...func() error) error {
 	c.shared.Slow = time.Hour // so that the blocked requests count as in flight
 	p.on(func(int32, []byte) error { <-block; return nil })
 	var wg sync.WaitGroup
-	for i := range maxSharedInFlight {
-		wg.Go(func() { _ = c.dequeue("/busy", "/busy/none") })
-		eventually(t, "a request is in flight", func() bool {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			return c.unanswered > i && c.shared.Waiting() == 0
-		})
+	for range maxSharedInFlight {
+		wg.Add(1)
+		busy := change{"/busy", []any{&zk.DeleteRequest{Path: "/busy/none"}}}
+		if err := c.shared.Go(time.Time{}, busy, func(*outcome) { wg.Done() }); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the request is in flight", func() bool { return c.shared.Waiting() == 0 })
 	}
 	errs := make([]error, len(calls))
 	for i, call := range calls {
