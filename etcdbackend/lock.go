@@ -213,7 +213,8 @@ func (l *lock) begin() {
 	if !l.hasKey {
 		l.first = l.lease.Load()
 		l.key, l.hasKey = l.keys.reserve(l.b.entry(l.req.Name, l.first.id), l.limit), true
-		l.began = l.keys.latest()
+		l.began, l.revision = l.keys.latest(), 0
+		l.maybePut, l.maybeDeleted = false, false
 	}
 }
 

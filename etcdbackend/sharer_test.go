@@ -125,6 +125,9 @@ func TestLateDeletionSparesTheRepeatedAttempt(t *testing.T) {
 		t.Fatalf("Enqueue: %v, %v", granted, err)
 	}
 	r.refused("a")
+
+	r.remove(s.key)
+	wantErr(t, "Release after somebody else has deleted the new key", s.Release(bounded(t)), driver.ErrNotHeld)
 }
 
 // Nobody reads the events of the watch that stays open, so they would fill the memory.
