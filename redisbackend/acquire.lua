@@ -49,6 +49,9 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, t
   local agreed = group and group.agreed(me)
   if group then
     value = group.value
+    if group.opened and not group.number(me) then -- the first sharer's own call will not know that it is the first
+      group.wake(true)
+    end
   end
   if agreed and agreed ~= limitOf(me) then
     leave(me)

@@ -155,8 +155,8 @@ sharers = function(places, queue, lock)
         return nil
       end
       add(me, record, ttl, not self.limit)
-      leave(me)
     end
+    leave(me)
     self.wake(self.opened) -- the release of an exclusive lock notifies only one
     return number
   end

@@ -108,14 +108,15 @@ func TestSharersGoWithTheLockKey(t *testing.T) {
 	}
 }
 
+// joinFromPeer adds a waiter of another client, and returns its notifications.
+func (n *node) joinFromPeer(limit int, age time.Duration) (*lock, <-chan struct{}) {
+	peer := open(n.t, n.raw.Options().Addr, &Options{Prefix: n.layout.Prefix})
+	notified, stop := peer.mustSubscribe("n")
+	n.t.Cleanup(stop)
+	return peer.join(sharerOf(limit), age), notified
+}
+
 func TestSharersAreNotified(t *testing.T) {
-	// join adds a waiter of another client, and returns its notifications.
-	join := func(n *node, limit int, age time.Duration) (*lock, <-chan struct{}) {
-		peer := open(n.t, n.raw.Options().Addr, &Options{Prefix: n.layout.Prefix})
-		notified, stop := peer.mustSubscribe("n")
-		n.t.Cleanup(stop)
-		return peer.join(sharerOf(limit), age), notified
-	}
 	for name, age := range map[string]time.Duration{"after a grant": fresh, "after a message": stale} {
 		t.Run(name, func(t *testing.T) {
 			n := open(t, testbed.Redis(t).Addr(), nil)
@@ -123,10 +124,10 @@ func TestSharersAreNotified(t *testing.T) {
 			var readers [3]*lock
 			var notified [3]<-chan struct{}
 			for i := range readers {
-				readers[i], notified[i] = join(n, share.Unlimited, age)
+				readers[i], notified[i] = n.joinFromPeer(share.Unlimited, age)
 			}
-			writer, writerNotified := join(n, share.Exclusive, fresh)
-			late, lateNotified := join(n, share.Unlimited, fresh)
+			writer, writerNotified := n.joinFromPeer(share.Exclusive, fresh)
+			late, lateNotified := n.joinFromPeer(share.Unlimited, fresh)
 
 			n.release(holder)
 			wantNotification(t, notified[0], "of the release")
@@ -147,7 +148,7 @@ func TestSharersAreNotified(t *testing.T) {
 			default:
 			}
 
-			writer, writerNotified = join(n, share.Exclusive, fresh)
+			writer, writerNotified = n.joinFromPeer(share.Exclusive, fresh)
 			for _, l := range append(readers[:], late) {
 				n.wantQueued(writer)
 				n.release(l)
@@ -156,6 +157,22 @@ func TestSharersAreNotified(t *testing.T) {
 			n.wantTurn(writer)
 		})
 	}
+}
+
+// A release has granted the lock to the first reader, but another one polls before it does.
+func TestReadersAreNotifiedWhoeverPollsFirst(t *testing.T) {
+	n := open(t, testbed.Redis(t).Addr(), nil)
+	holder := n.acquire(request("n"))
+	first, _ := n.joinFromPeer(share.Unlimited, fresh)
+	n.joinFromPeer(share.Unlimited, fresh)
+	_, notified := n.joinFromPeer(share.Unlimited, fresh)
+	n.join(request("n"), fresh)
+	late := n.join(sharerOf(share.Unlimited), fresh)
+	n.wantQueued(first) // a release grants the lock only to a waiter that has just polled
+	n.release(holder)
+	n.wantQueued(late)
+	n.wantTurn(first)
+	wantNotification(t, notified, "that readers may enter")
 }
 
 func TestDeadWaiterDoesNotBlockSharers(t *testing.T) {
@@ -215,6 +232,18 @@ func TestQuarantineKeepsSharersOut(t *testing.T) {
 	wantQuarantine(t, n.lock(sharerOf(2)).Acquire)
 	n.endQuarantine()
 	n.acquire(sharerOf(2))
+}
+
+// The reply with the grant is lost, and a quarantine puts the holder into the queue when it asks again.
+func TestSharerKeepsNoPlaceInTheQueue(t *testing.T) {
+	n := openTrusted(t, testbed.Redis(t).Addr())
+	l := n.lock(sharerOf(2))
+	n.wantTurn(l)
+	n.raw.Del(t.Context(), n.layout.Server(redisnode.Bucket("n")))
+	wantQuarantine(t, l.Poll)
+	n.endQuarantine()
+	n.wantTurn(l)
+	n.wantSharers(1, 0)
 }
 
 // The server has lost the grant of one sharer and the release of another.
