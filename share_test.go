@@ -100,6 +100,23 @@ func TestReadersBehindALocalWriterThatGivesUp(t *testing.T) {
 	})
 }
 
+// Some of the readers, and the writer, wait in memory, so the server does not know of the writer.
+func TestTryLockDoesNotOvertakeALocalWriter(t *testing.T) {
+	sharing(t, func(e *env) {
+		c := e.sharer("a")
+		e.unlock(e.lock(c, "warm"))
+		for _, op := range []memserver.Op{memserver.Acquire, memserver.Enqueue} {
+			e.inject(memserver.Fault{Op: op, Kind: memserver.SlowReply, Delay: soon, Times: -1})
+		}
+		for range 40 {
+			e.lockInBackground(bg, c, "x", distlock.Shared())
+		}
+		e.lockInBackground(bg, c, "x")
+		_, err := c.TryLock(bg, "x", distlock.Shared())
+		e.is(err, distlock.ErrHeld)
+	})
+}
+
 func TestFewCallersOfASemaphoreWaitAtTheServer(t *testing.T) {
 	sharing(t, func(e *env) {
 		for limit, want := range map[int]int{3: 3, 40: 32} {
@@ -221,7 +238,7 @@ func TestSharingIsRefused(t *testing.T) {
 
 		e.lock(c, "x", distlock.WithLimit(2))
 		ran, err := distlock.TryDo(bg, e.sharer("c"), "x", work, distlock.Shared())
-		if e.is(err, distlock.ErrLimit); ran || !strings.Contains(fmt.Sprint(err), "others have a limit of 2, this call has no limit") {
+		if e.is(err, distlock.ErrLimit); ran || !strings.Contains(fmt.Sprint(err), "others have a limit of 2, this call has a read lock") {
 			e.Errorf("TryDo with another limit: %v, %v", ran, err)
 		}
 	})

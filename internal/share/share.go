@@ -55,7 +55,7 @@ func Check(limit int, ahead ...int) error {
 
 func describe(limit int) string {
 	if limit == Unlimited {
-		return "no limit"
+		return "a read lock"
 	}
 	return "a limit of " + strconv.Itoa(limit)
 }

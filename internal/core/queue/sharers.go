@@ -11,10 +11,17 @@ func (q *Queue[H]) hasRoom(limit int) bool {
 	return q.sharers > 0 && limit == int(q.limit) && int(q.sharers) < min(limit, maxAskers)
 }
 
-// onlySharersAhead reports whether sharers have the turn, and no exclusive caller is next.
+// onlySharersAhead reports whether sharers have the turn, and no exclusive caller waits.
 func (q *Queue[H]) onlySharersAhead() bool {
-	w := q.first()
-	return q.sharers > 0 && (w == nil || w.limit > share.Exclusive)
+	if q.sharers == 0 || q.waiters == nil {
+		return q.sharers > 0
+	}
+	for e := q.waiters.Front(); e != nil; e = e.Next() {
+		if e.Value.(*Waiter[H]).limit == share.Exclusive {
+			return false
+		}
+	}
+	return true
 }
 
 // join counts a caller that gets the turn.
