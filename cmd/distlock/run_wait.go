@@ -26,7 +26,11 @@ func (j *job) waitAndRun(ctx context.Context, client *distlock.Client) (err erro
 		return fmt.Errorf("the lock server stopped answering during the wait: %w", down)
 	}
 	info.Waiters = 0 // they may still include this run
-	return &statusError{exitHeld, fmt.Errorf("lock %q is still held by %s after -wait %v", j.name, holderOf(info), j.wait)}
+	err = fmt.Errorf("lock %q is still held by %s after -wait %v", j.name, holderOf(info), j.wait)
+	if j.shared && info.Sharers > 0 && info.Limit == 0 { // readers alone do not keep a reader out
+		err = fmt.Errorf("%w; this run was behind a writer", err)
+	}
+	return &statusError{exitHeld, err}
 }
 
 // runOnce waits for the lock as long as the server keeps reporting a holder. It gives up after two

@@ -30,7 +30,7 @@ func TestRunWithLimit(t *testing.T) {
 	second.ready()
 	echo("-limit 2 -v -skip-code 75").exits(75, "is held by 2 holders with a limit of 2")
 	echo("-limit 3 -skip-code 75").exits(exitUsage, "others have a limit of 2, this call has a limit of 3")
-	echo("-shared -wait 1h").exits(exitUsage, "others have a limit of 2, this call has no limit")
+	echo("-shared -wait 1h").exits(exitUsage, "others have a limit of 2, this call has a read lock")
 
 	third := echo("-limit 2 -wait 1m")
 	awaitWaiter(t, c, name)
@@ -60,6 +60,7 @@ func TestRunShared(t *testing.T) {
 	writer := startRun(t, server, "-wait", "1m", name, "--", "true")
 	awaitWaiter(t, c, name)
 	startRun(t, server, "-shared", "-v", "-skip-code", "75", name, "--", "true").exits(75, "1 reader, and has 1 waiter")
+	startRun(t, server, "-shared", "-wait", "500ms", name, "--", "true").exits(exitHeld, "1 reader after -wait 500ms; this run was behind a writer")
 	reader.Unlock()
 	writer.exits(0, "")
 
@@ -117,7 +118,8 @@ func TestOperateSharedLock(t *testing.T) {
 
 		last := pool[2].Token()
 		do(exitNothing, "no holder has the token", "unlock", "-token", (last + 1).String(), "pool")
-		do(exitNothing, "no holder has the token", "unlock", "-token", (last + 32).String(), "pool")
+		do(exitNothing, "distlock inspect shows all 3 holders", "unlock", "-token", (last + 32).String(), "pool")
+		do(exitUsage, "distlock inspect shows all 3 holders", "unlock", "pool")
 		do(exitOK, "\n\nholder   web-2\n", "inspect", "pool")
 		do(exitOK, fmt.Sprintf(`"token":"%v"}]}`, last), "inspect", "-json", "pool")
 		do(exitOK, "name     pool\nholder   web-2\n", "unlock", "-token", last.String(), "pool")
@@ -125,7 +127,7 @@ func TestOperateSharedLock(t *testing.T) {
 		lost := func(lock *distlock.Lock) bool { return errors.Is(lock.Renew(t.Context()), distlock.ErrLost) }
 		eventually(t, "both have lost the lock", func() bool { return lost(pool[0]) && lost(pool[2]) })
 		do(exitOK, "holder   web-1", "inspect", "pool")
-		do(exitOK, "leaves 0 other holders", "unlock", "-yes", "pool")
+		do(exitOK, "removed this holder\n", "unlock", "-yes", "pool")
 		do(exitNothing, "the lock is free", "unlock", "-yes", "pool")
 	})
 }

@@ -66,7 +66,7 @@ func runUnlock(ctx context.Context, env env, args []string) error {
 			lockJSON
 			Removed bool `json:"removed"`
 		}{lockToJSON(a.name, info), err == nil}))
-	case err == nil && info.Sharers > 0:
+	case err == nil && info.Sharers > 1:
 		_, err = fmt.Fprintf(env.stdout, "removed this holder, which leaves %s\n", count(info.Sharers-1, "other holder"))
 	case err == nil:
 		_, err = fmt.Fprintln(env.stdout, "removed this holder")
@@ -80,7 +80,7 @@ func unlock(ctx context.Context, client *distlock.Client, name string, info dist
 	case !info.Held:
 		return &statusError{exitNothing, errors.New("nothing removed: the lock is free")}
 	case token != 0 && token != info.Token && info.Sharers > 0:
-		return &statusError{exitNothing, fmt.Errorf("nothing removed: no holder has the token %v", token)}
+		return &statusError{exitNothing, fmt.Errorf("nothing removed: no holder has the token %v%s", token, otherHolders(info))}
 	case token != 0 && token != info.Token:
 		return &statusError{exitNothing, fmt.Errorf("nothing removed: the holder has the token %v, not %v", info.Token, token)}
 	}
@@ -91,6 +91,14 @@ func unlock(ctx context.Context, client *distlock.Client, name string, info dist
 	return err
 }
 
+// otherHolders returns the end of a message, which says where the holders besides info are shown.
+func otherHolders(info distlock.Info) string {
+	if info.Sharers < 2 {
+		return ""
+	}
+	return fmt.Sprintf("; distlock inspect shows all %d holders", info.Sharers)
+}
+
 func isTerminal(env env) bool {
 	f, ok := env.stdin.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
@@ -99,7 +107,7 @@ func isTerminal(env env) bool {
 // confirm returns an error unless the user answers yes.
 func confirm(ctx context.Context, env env, info distlock.Info) error {
 	if !isTerminal(env) {
-		return usageError("nothing removed: without a terminal to ask on, add -token %v to remove this holder", info.Token)
+		return usageError("nothing removed: without a terminal to ask on, add -token %v to remove this holder%s", info.Token, otherHolders(info))
 	}
 	if info.Sharers > 1 {
 		fmt.Fprintf(env.stderr, "This removes only the holder above, and leaves %s.\n", count(info.Sharers-1, "other holder"))
