@@ -56,7 +56,9 @@ func testLocks(t *testing.T, released, current version) {
 				c := start(current)
 				checkQueue(t, a, b, start(released))
 				checkQueue(t, b, a, c)
-				checkSharing(t, a, b, c, start(current))
+				sharers := []*process{b, c, start(current)}
+				checkSharing(t, a, sharers...)
+				checkOperator(t, backend, a, sharers)
 			}
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -136,6 +137,23 @@ func checkSharedTurns(t *testing.T, writer *process, sharers []*process) {
 		}
 		inside[tok], largest = true, max(largest, tok)
 	}
+}
+
+// checkOperator checks what Inspect and ForceUnlock of a released process make of sharers.
+func checkOperator(t *testing.T, backend string, operator *process, sharers []*process) {
+	name, others := testbed.Name(t), len(sharers)-1
+	if backend == "redis" { // the operator knows only the lock key
+		others = 0
+	}
+	var tokens []string
+	for _, p := range sharers {
+		tokens = append(tokens, p.ask("lock %q", name))
+	}
+	operator.expect(strconv.Itoa(others), "waiters %q", name)
+	if removed := operator.ask("force %q", name); !slices.Contains(tokens, removed) {
+		t.Fatalf("%v has removed the holder %s, want one of %v", operator, removed, tokens)
+	}
+	sharers[0].expect(strconv.Itoa(others), "holders %q", name)
 }
 
 // checkDoAll checks DoAll in the current process against single locks of the released one.

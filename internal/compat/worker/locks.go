@@ -97,6 +97,9 @@ func (l *locker) handle(ctx context.Context, request string) (reply string, err 
 	case "waiters":
 		info, err := l.client.Inspect(ctx, name)
 		return strconv.Itoa(info.Waiters), err
+	case "force":
+		info, err := l.client.Inspect(ctx, name)
+		return info.Token.String(), errors.Join(err, l.client.ForceUnlock(ctx, name, info.Token))
 	case "once":
 		reply = "skipped"
 		_, err = distlock.Once(ctx, l.client, name, time.Hour, func(context.Context, *distlock.Lock) error {

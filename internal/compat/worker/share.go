@@ -13,8 +13,9 @@ import (
 
 func init() {
 	newVerbs = map[string]func(*locker, context.Context, string) (string, error){
-		"limit": (*locker).setLimit,
-		"all":   (*locker).doAll,
+		"limit":   (*locker).setLimit,
+		"holders": (*locker).countHolders,
+		"all":     (*locker).doAll,
 	}
 }
 
@@ -27,6 +28,16 @@ func (l *locker) setLimit(_ context.Context, request string) (string, error) {
 	n, err := strconv.Atoi(request)
 	l.opts = []distlock.LockOption{distlock.WithLimit(n)}
 	return "ok", err
+}
+
+// countHolders returns the number of holders of a quoted name.
+func (l *locker) countHolders(ctx context.Context, request string) (string, error) {
+	name, err := strconv.Unquote(request)
+	if err != nil {
+		return "", err
+	}
+	holders, err := l.client.Holders(ctx, name)
+	return strconv.Itoa(len(holders)), err
 }
 
 // doAll calls DoAll with two quoted names, of which one must be taken. It prints "waiting" and then
