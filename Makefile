@@ -20,8 +20,8 @@ RACE_TEST = DISTLOCK_REQUIRE_SERVERS=1 GO=$(GO) $(CURDIR)/internal/testrun/test.
 # `make lint` runs go vet.
 RACE_FLAGS = -race -vet=off -timeout $(TEST_TIMEOUT)
 
-# How many packages `make test` tests at once. The tests mostly wait, so one for each core,
-# the default of go test, leaves a small machine half idle.
+# How many packages `make test` tests at once, and how many parallel tests in each. The tests mostly
+# wait, so one for each core, the default of go test, leaves a small machine half idle.
 TEST_JOBS ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
 
 # The packages whose tests import the testbed, which starts real servers.
@@ -58,7 +58,7 @@ provider:
 # The root package comes last. Its tests only compute, so they use the cores while the last backend waits.
 .PHONY: test
 test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race detector
-	@packages=$$($(GO) list ./...) && $(RACE_TEST) "$$(tail -n +2 <<<"$$packages") ." $(RACE_FLAGS) -p $(TEST_JOBS)
+	@packages=$$($(GO) list ./...) && $(RACE_TEST) "$$(tail -n +2 <<<"$$packages") ." $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS)
 	@cd bench/peers && $(RACE_TEST) ./... $(RACE_FLAGS)
 
 .PHONY: test-backends
