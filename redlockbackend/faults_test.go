@@ -181,7 +181,7 @@ func TestNoQuorum(t *testing.T) {
 			for i := range c.dead {
 				through[i] = deadAddr(i)
 			}
-			r := open(t, s, through, nil)
+			r := open(t, s, through, nil, noRetries) // on a busy machine, go-redis's retries outlast Check
 			err := r.check()
 			q := wantQuorum(t, err, false)
 			if len(q.Failed) != c.dead || q.Quorum != quorum(c.n) || q.Nodes != c.n {
