@@ -2,7 +2,7 @@ version: "2"
 
 run:
   timeout: 15m
-  build-tags: [compat, deployments, install, mutants] # internal/compat, internal/deployments, internal/mutants, and the slow tests of internal/testbed
+  build-tags: [compat, deployments, install, mutants] # the slow tests
 
 linters:
   # The standard set is errcheck, govet, ineffassign, staticcheck and unused.
@@ -55,8 +55,39 @@ linters:
   # - Linters for length, complexity, names and layout: reviewers judge these better.
 
   settings:
-    depguard:
+    depguard: # docs/design.md shows the direction of imports
       rules:
+        library: # what a program links
+          list-mode: lax
+          files:
+            - "${config-path}/*backend/**"
+            - "${config-path}/fence/**"
+            - "!${config-path}/fence/internal/fencetest/**"
+            - "!$test"
+          deny:
+            - { pkg: example.com/distlock/, desc: "a backend or fence may import only the root package, driver, fence and internal/lib" }
+            - { pkg: testing, desc: "programs link this package" }
+          allow:
+            - example.com/distlock/driver$
+            - example.com/distlock/fence$
+            - example.com/distlock/fence/internal/claim$
+            - example.com/distlock/fence/internal/sqlfence$
+            - example.com/distlock/internal/lib/
+        lib:
+          list-mode: strict
+          files: ["${config-path}/internal/lib/**", "!$test"]
+          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/lib/, github.com/redis/go-redis/v9$]
+        harness:
+          list-mode: lax
+          files: ["${config-path}/internal/harness/**", "!$test"]
+          deny:
+            - { pkg: example.com/distlock/, desc: "the harness knows no backend, and none of its users" }
+          allow: [example.com/distlock/internal/harness/, example.com/distlock/internal/lib/]
+        tests:
+          list-mode: lax
+          files: ["$all", "!$test", "!${config-path}/internal/test/**"]
+          deny:
+            - { pkg: example.com/distlock/internal/test/, desc: "only tests may import it" }
         driver:
           list-mode: strict
           files: ["${config-path}/driver/*.go", "!$test"]
@@ -64,14 +95,14 @@ linters:
         root:
           list-mode: strict
           files: ["${config-path}/*.go", "!$test"]
-          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/core/, example.com/distlock/internal/serverurl$, example.com/distlock/internal/share$]
+          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/lib/core/, example.com/distlock/internal/lib/serverurl$, example.com/distlock/internal/lib/share$]
         core: # the compiler forbids cycles, so imports between its packages go one way
           list-mode: strict
-          files: ["${config-path}/internal/core/**", "!$test"]
-          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/core/, example.com/distlock/internal/share$]
+          files: ["${config-path}/internal/lib/core/**", "!$test"]
+          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/lib/core/, example.com/distlock/internal/lib/share$]
         serverurl: # every program links it
           list-mode: strict
-          files: ["${config-path}/internal/serverurl/*.go", "!$test"]
+          files: ["${config-path}/internal/lib/serverurl/*.go", "!$test"]
           allow: [$gostd, example.com/distlock/driver$]
         conformance:
           list-mode: strict
@@ -80,9 +111,9 @@ linters:
             - $gostd
             - example.com/distlock$
             - example.com/distlock/driver$
-            - example.com/distlock/internal/admin$
-            - example.com/distlock/internal/faultproxy$
-            - example.com/distlock/internal/serverurl$
+            - example.com/distlock/internal/lib/admin$
+            - example.com/distlock/internal/harness/faultproxy$
+            - example.com/distlock/internal/lib/serverurl$
         otellock: # programs bring their own SDK
           list-mode: strict
           files: ["${config-path}/otellock/*.go", "!$test"]
@@ -94,42 +125,6 @@ linters:
             - go.opentelemetry.io/otel/codes$
             - go.opentelemetry.io/otel/metric$
             - go.opentelemetry.io/otel/trace$
-        backends-apart:
-          list-mode: lax
-          files:
-            - "${config-path}/*backend/*.go"
-            - "${config-path}/fence/**"
-            - "!$test"
-          deny:
-            - pkg: example.com/distlock/membackend
-              desc: a backend must not import another backend
-            - pkg: example.com/distlock/redisbackend
-              desc: code that Redis and Redlock share belongs in an internal package
-            - pkg: example.com/distlock/redlockbackend
-              desc: a backend must not import another backend
-            - pkg: example.com/distlock/zkbackend
-              desc: a backend must not import another backend
-            - pkg: example.com/distlock/etcdbackend
-              desc: a backend must not import another backend
-            - pkg: example.com/distlock/conformance
-              desc: only tests may import the conformance suite
-        testbed:
-          list-mode: lax
-          files:
-            - "$all"
-            - "!$test"
-            - "!${config-path}/internal/testbed/**"
-            - "!${config-path}/internal/demo/**"
-            - "!${config-path}/internal/torture/**"
-            - "!${config-path}/examples/**"
-            - "!${config-path}/bench/**"
-            - "!${config-path}/cmd/**"
-            - "!${config-path}/conformance/**" # its own rule allows faultproxy, but not testbed
-          deny:
-            - pkg: example.com/distlock/internal/testbed
-              desc: only tests, examples, bench, demo and cmd may start servers
-            - pkg: example.com/distlock/internal/faultproxy
-              desc: only tests, examples, bench, demo, torture, cmd and conformance may cause faults
     errcheck:
       # Errors of these calls do not matter: they print to a terminal, or close
       # something that was only read.

@@ -16,7 +16,7 @@ export GOTESTSUM := $(BIN)/gotestsum-v1.13.0
 # The time limit of each package's tests. The default of go test is longer than the whole
 # run should take.
 TEST_TIMEOUT ?= 8m
-RACE_TEST = DISTLOCK_REQUIRE_SERVERS=1 GO=$(GO) $(CURDIR)/internal/testrun/test.sh
+RACE_TEST = DISTLOCK_REQUIRE_SERVERS=1 GO=$(GO) $(CURDIR)/internal/test/testrun/test.sh
 # `make lint` runs go vet.
 RACE_FLAGS = -race -vet=off -timeout $(TEST_TIMEOUT)
 
@@ -25,7 +25,7 @@ RACE_FLAGS = -race -vet=off -timeout $(TEST_TIMEOUT)
 TEST_JOBS ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
 
 # The packages whose tests import the testbed, which starts real servers.
-TESTBED := example.com/distlock/internal/testbed
+TESTBED := example.com/distlock/internal/harness/testbed
 SERVER_PACKAGES = $$($(GO) list -f '{{$$p := .ImportPath}}{{range .TestImports}}{{if eq . "$(TESTBED)"}}{{$$p}}{{"\n"}}{{end}}{{end}}{{range .XTestImports}}{{if eq . "$(TESTBED)"}}{{$$p}}{{"\n"}}{{end}}{{end}}' ./... | sort -u)
 
 .PHONY: help
@@ -39,14 +39,14 @@ help: ## List the targets
 deps: servers postgres mariadb cc ## Install the lock servers, PostgreSQL, MariaDB and a C compiler (Debian, Ubuntu)
 
 servers: ## Install Redis and ZooKeeper, and build etcd
-	@internal/testbed/install-deps.sh $@
+	@internal/harness/testbed/install-deps.sh $@
 	@etcd=$$($(GO) run $(TESTBED)/cmd/testbed etcd) && echo "deps: etcd is $$etcd"
 
 browser: ## Install Chromium, for the tests of the demo's page
 
 # The race detector and the demo's shifted clocks need cc.
 redis postgres mariadb cc browser:
-	@internal/testbed/install-deps.sh $@
+	@internal/harness/testbed/install-deps.sh $@
 
 # provider pulls or builds the images if the servers can run in containers. Otherwise it
 # installs the servers. The demo and its tests always use processes.
@@ -94,7 +94,7 @@ ETCDUTL := $(BIN)/etcdutl-$(lastword $(ETCD_VERSIONS))
 DEPLOYED := $(REDIS_8) $(VALKEY) $(ETCD_3_5) $(ETCD_3_6) $(ETCD_NEWEST) $(ETCDUTL)
 DEPLOYMENTS_TEST = DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_REDIS_8=$(REDIS_8) DISTLOCK_VALKEY=$(VALKEY) \
 	DISTLOCK_ETCD_3_5=$(ETCD_3_5) DISTLOCK_ETCD_3_6=$(ETCD_3_6) DISTLOCK_ETCD_NEWEST=$(ETCD_NEWEST) DISTLOCK_ETCDUTL=$(ETCDUTL) \
-	$(GO) test -C internal/deployments -tags deployments -count=1
+	$(GO) test -C internal/test/deployments -tags deployments -count=1
 
 # RUN='Etcd|(Conformance|Failover)/etcd' selects etcd, and RUN='(Conformance|Failover)/zookeeper' ZooKeeper.
 .PHONY: test-deployments
@@ -138,12 +138,12 @@ test-run: servers cc ## Test each way to end a job of distlock run on all backen
 
 .PHONY: test-install
 test-install: servers ## Check that the installed command runs without the repository
-	@$(GO) test -tags install -count=1 -timeout 30m -run '^TestInstalled' ./internal/testbed
+	@$(GO) test -tags install -count=1 -timeout 30m -run '^TestInstalled' ./internal/harness/testbed
 
 .PHONY: test-images
 test-images: ## Check that images are built if they cannot be pulled (needs a container engine)
-	@internal/testbed/install-deps.sh debootstrap
-	@$(GO) test -tags install -count=1 -timeout 30m -run '^TestImagesFromNothing' ./internal/testbed
+	@internal/harness/testbed/install-deps.sh debootstrap
+	@$(GO) test -tags install -count=1 -timeout 30m -run '^TestImagesFromNothing' ./internal/harness/testbed
 
 .PHONY: fuzz
 fuzz: provider ## Run each fuzz target for FUZZTIME (RUN=regexp selects packages or targets)
@@ -159,11 +159,11 @@ fuzz: provider ## Run each fuzz target for FUZZTIME (RUN=regexp selects packages
 
 .PHONY: compat
 compat: provider cc $(APIDIFF) ## Check that programs and stored data of the last release keep working
-	@APIDIFF=$(APIDIFF) DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $(RACE_FLAGS) -tags compat -count=1 ./internal/compat
+	@APIDIFF=$(APIDIFF) DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $(RACE_FLAGS) -tags compat -count=1 ./internal/test/compat
 
 .PHONY: mutants
 mutants: provider postgres ## Put known bugs into the code, and check that tests catch them (RUN=regexp selects bugs; ARGS=-v shows the failures)
-	@$(GO) test -C internal/mutants -tags mutants -count=1 -timeout 60m $(ARGS) $(if $(RUN),-run='^TestMutants$$' -mutants='$(value RUN)')
+	@$(GO) test -C internal/test/mutants -tags mutants -count=1 -timeout 60m $(ARGS) $(if $(RUN),-run='^TestMutants$$' -mutants='$(value RUN)')
 
 .PHONY: bench
 bench: provider ## Measure all backends and print the comparison (ARGS=-help lists the flags)
@@ -188,7 +188,7 @@ demo-web: servers cc ## Serve a page that animates the stories
 
 .PHONY: screenshots
 screenshots: servers cc browser ## Save pictures of that page in .cache/screenshots
-	@$(GO) test ./internal/demo -count=1 -run '^TestPage$$' -screenshots "$(CURDIR)/.cache/screenshots"
+	@$(GO) test ./cmd/distlock/internal/demo -count=1 -run '^TestPage$$' -screenshots "$(CURDIR)/.cache/screenshots"
 
 .PHONY: peers
 peers: provider ## Compare with other lock libraries (ARGS=-help lists the flags)
@@ -204,7 +204,7 @@ lint: cc $(GOLANGCI_LINT) ## Check formatting, golangci-lint (with go vet) and g
 	@files=$$(gofmt -l $$(git ls-files '*.go')); if [[ -n "$$files" ]]; then echo "gofmt would change: $$files"; exit 1; fi
 	GOFLAGS=-race $(GOLANGCI_LINT) run # -race reuses the packages that the tests have compiled
 	cd bench/peers && GOFLAGS=-race $(GOLANGCI_LINT) run
-	for system in darwin windows; do GOOS=$$system $(GO) vet ./internal/supervise || exit; done
+	for system in darwin windows; do GOOS=$$system $(GO) vet ./cmd/distlock/internal/supervise || exit; done
 	$(GO) mod tidy -diff
 	$(GO) -C bench/peers mod tidy -diff
 
@@ -238,19 +238,19 @@ $(GOVULNCHECK):
 
 $(BIN)/etcd-%:
 	@echo "building $(notdir $@) (once)"
-	@GO=$(GO) internal/testbed/etcdserver/build.sh $* $@
+	@GO=$(GO) internal/harness/testbed/etcdserver/build.sh $* $@
 
 $(BIN)/etcdutl-%:
 	@echo "building $(notdir $@) (once)"
-	@GO=$(GO) internal/testbed/etcdserver/build.sh $* $@ etcdutl
+	@GO=$(GO) internal/harness/testbed/etcdserver/build.sh $* $@ etcdutl
 
 $(BIN)/redis-%:
 	@echo "unpacking $(notdir $@) (once)"
-	@internal/testbed/unpack-server.sh $(SERVER_SUITE) redis $* $@
+	@internal/harness/testbed/unpack-server.sh $(SERVER_SUITE) redis $* $@
 
 $(BIN)/valkey-%:
 	@echo "unpacking $(notdir $@) (once)"
-	@internal/testbed/unpack-server.sh $(SERVER_SUITE) valkey $* $@
+	@internal/harness/testbed/unpack-server.sh $(SERVER_SUITE) valkey $* $@
 
 # install builds a command and adds its version to the file name.
 define install

@@ -13,7 +13,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // notifiedPause is the pause between polls of a waiter that is notified of releases.

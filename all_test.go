@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 type allFunc = func(context.Context, []*distlock.Lock) error

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A serverCheck calls the driver's Check for one caller at a time, until it has succeeded once. It does not retry.

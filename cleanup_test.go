@@ -12,7 +12,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // shortTimeout is a release timeout that is much shorter than the TTL.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 func TestManyGoroutinesAndNamesLeaveNoRecords(t *testing.T) {

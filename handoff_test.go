@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 var handOff = distlock.WithHandOff(time.Hour)

@@ -6,12 +6,12 @@ import (
 	"sync"
 	"time"
 
-	"example.com/distlock/internal/core/attempt"
-	"example.com/distlock/internal/core/cleanup"
-	"example.com/distlock/internal/core/clock"
-	"example.com/distlock/internal/core/lease"
-	"example.com/distlock/internal/core/queue"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/core/attempt"
+	"example.com/distlock/internal/lib/core/cleanup"
+	"example.com/distlock/internal/lib/core/clock"
+	"example.com/distlock/internal/lib/core/lease"
+	"example.com/distlock/internal/lib/core/queue"
+	"example.com/distlock/internal/lib/share"
 )
 
 // A holder is a lock that this process holds. It owns the token, the handles, of which re-entry makes more

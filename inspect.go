@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/core/task"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/share"
 )
 
 // Info describes a lock at the server. If the lock is shared, "the holder" is the one with the

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // Lead runs fn while this process is the leader: while it holds the lock called name. Call it

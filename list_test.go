@@ -11,7 +11,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // pagedLister lists the locks "a" and "b", then an empty page, then "c". Its last page comes from last.

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"example.com/distlock/internal/core/cleanup"
+	"example.com/distlock/internal/lib/core/cleanup"
 )
 
 // A Lock is a lock that was acquired by Lock or TryLock. Its methods are safe for

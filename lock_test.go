@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 func TestTokenIsMadeFromNumber(t *testing.T) {

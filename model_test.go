@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // step is one step of the machine. Its fields are drawn in advance, so that rapid can

@@ -9,7 +9,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 func TestPollingRateIsLimited(t *testing.T) {

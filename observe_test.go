@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // The test runs many times, because the event for the end of a wait races with Close.

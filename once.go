@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/core/attempt"
-	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/lib/core/attempt"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // Once runs fn once for each name, in whichever process calls it first. If fn returns nil, the

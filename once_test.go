@@ -10,7 +10,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 const keep = time.Hour

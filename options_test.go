@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 func TestInvalidDurations(t *testing.T) {

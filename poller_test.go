@@ -8,7 +8,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // pollingDriver turns the Queuers of the in-memory server into Pollers. The test sends the

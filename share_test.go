@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // sharing runs f for the kinds of backends that have shared locks.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // renewalsIn returns the number of renewals that the Store receives in the next d.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/shirou/gopsutil/v4/cpu"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // Cores reports how many CPU cores were in use during a load, on average. All fields are 0 on

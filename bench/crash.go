@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // Crash reports how long a waiter had to wait for a lock after the process that held it

@@ -11,8 +11,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // This file is about servers that the run has not started.

@@ -14,8 +14,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/bench/internal/chart"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 )
 
 const secret = "open-sesame"

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/serverurl"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // Failover reports what happened to locks that a Redis primary granted and had not copied to

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // Held measures what held locks cost, on one backend after another, and writes a table to w.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"example.com/distlock/internal/pace"
+	"example.com/distlock/internal/harness/pace"
 )
 
 // Latency is the result of an open loop: calls of Lock for free names start at a fixed rate,

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // A load is one round of a closed loop: each contender locks, unlocks and starts over, so it

@@ -11,7 +11,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 func memory(t *testing.T, store *memserver.Store, n int) []distlock.Locker {

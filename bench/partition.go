@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/faultproxy"
+	"example.com/distlock/internal/harness/faultproxy"
 )
 
 // Partition reports what happened to holders that were cut off from the servers, while a rival

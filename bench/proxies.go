@@ -5,8 +5,8 @@ import (
 	"net"
 	"sync"
 
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // proxies has a fault proxy for each address that clients have dialed. With Sentinel and Cluster,

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // Each lock and release adds to etcd's history. Once a member reaches its quota, the cluster refuses

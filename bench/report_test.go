@@ -14,7 +14,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func writers(r *Report) map[string]func(io.Writer) error {

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // rounds is the number of times that each load is repeated. The rounds of a load are spread over

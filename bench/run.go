@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/lib/admin"
 )
 
 // Run starts servers, runs the workloads and stops the servers. It returns an error if cfg

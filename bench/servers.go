@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"example.com/distlock/internal/serverurl"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // servers starts and stops the servers of all backends.

@@ -13,10 +13,10 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	_ "example.com/distlock/etcdbackend" // registers its URLs
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/memserver"
-	"example.com/distlock/internal/serverurl"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/memserver"
+	"example.com/distlock/internal/lib/serverurl"
 	_ "example.com/distlock/membackend"     // registers its URLs
 	_ "example.com/distlock/redisbackend"   // registers its URLs
 	_ "example.com/distlock/redlockbackend" // registers its URLs

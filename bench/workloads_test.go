@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // quick returns a runner with short rounds, and its subject.

@@ -3,7 +3,7 @@ package conformance_test
 import (
 	"testing"
 
-	"example.com/distlock/internal/guarantees"
+	"example.com/distlock/internal/test/guarantees"
 )
 
 func TestGuarantees(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // TestMembackend runs the suite on all kinds of backends in memory. It also checks that

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/serverurl"
 	_ "example.com/distlock/membackend"
 )
 

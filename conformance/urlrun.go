@@ -11,8 +11,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // A urlRun is one run of the suite on the servers of a URL.

@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/status"
 
-	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/lib/admin"
 )
 
 var _ admin.Auditor = (*backend)(nil)

@@ -5,7 +5,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/lib/admin"
 )
 
 func TestAuditLevels(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestConformance(t *testing.T) {

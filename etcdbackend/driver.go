@@ -15,7 +15,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/batch"
+	"example.com/distlock/internal/lib/batch"
 )
 
 // backend is the driver for one etcd cluster.

@@ -5,7 +5,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/lib/admin"
 )
 
 var _ admin.Expirer = (*backend)(nil)

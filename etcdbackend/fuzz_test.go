@@ -23,9 +23,9 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/listtest"
-	"example.com/distlock/internal/pathname"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/internal/test/listtest"
 )
 
 // The targets in this file need no server. They use fakes, since a real one never sends most of

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/share"
 )
 
 var _ driver.Inspector = (*backend)(nil)

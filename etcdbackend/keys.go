@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"sync"
 
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/share"
 )
 
 // keys chooses the keys of the attempts of one session. After an attempt has ended, another

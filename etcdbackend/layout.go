@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"example.com/distlock/internal/pathname"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/internal/lib/share"
 )
 
 // layoutVersion is the value of the version key. Change it if clients with the old layout

@@ -14,11 +14,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // A leader that was frozen revokes the leases that it knows. Here the test does that for it, since a
-// real one does it only if it wins a race. TestEtcdThawedLeader in internal/deployments has a real one.
+// real one does it only if it wins a race. TestEtcdThawedLeader in internal/test/deployments has a real one.
 func TestLocksSurviveFormerLeader(t *testing.T) {
 	t.Parallel()
 	c := testbed.Etcd(t, 3, testbed.Own())

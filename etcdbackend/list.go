@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/pathname"
+	"example.com/distlock/internal/lib/pathname"
 )
 
 var _ driver.Lister = (*backend)(nil)

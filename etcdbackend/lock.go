@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/share"
 )
 
 // A lock is one key in the queue of a name. The key with the lowest create revision

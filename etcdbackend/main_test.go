@@ -23,8 +23,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestMain(m *testing.M) {

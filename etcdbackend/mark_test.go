@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // The server sets the mark, but the reply is lost. Then the owner loses the lock, so the repeated

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/client/v3/namespace"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestNamespaceWarning(t *testing.T) {

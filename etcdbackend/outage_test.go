@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // If the connection stops working without being closed, Wait goes on until its context

@@ -11,8 +11,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/listtest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/listtest"
 )
 
 // fill writes to the server until it refuses all further writes.

@@ -3,7 +3,7 @@ package etcdbackend
 import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/lib/admin"
 )
 
 var _ admin.Raw[*clientv3.Client] = (*backend)(nil)

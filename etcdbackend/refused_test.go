@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/outagetest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/outagetest"
 )
 
 func TestServersRefuseConnections(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 var firstSeed = flag.Uint64("seed", 0, "first seed of TestSpoiledReplies")

@@ -7,7 +7,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"example.com/distlock/internal/pathname"
+	"example.com/distlock/internal/lib/pathname"
 )
 
 // pageSize is the most keys that one request of a scan returns.

@@ -11,7 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/share"
 )
 
 // A sharer is a key in the queue of a name that several owners may hold. It is put and deleted like that

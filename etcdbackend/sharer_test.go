@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/share"
 )
 
 // sharer returns a new attempt for the lock "a".

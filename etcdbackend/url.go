@@ -18,7 +18,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 func init() { serverurl.Register(serverurl.Scheme{Name: "etcd", Port: "2379", Open: openURL}) }

@@ -8,8 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/conformance"
-	"example.com/distlock/internal/admin/admintest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/admintest"
 )
 
 // urlAndKeys returns a URL with a new prefix, and a function that lists its keys.

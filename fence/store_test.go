@@ -16,7 +16,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/fence/internal/claim"
 	"example.com/distlock/fence/internal/fencetest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/redisbackend"
 )
 

@@ -14,7 +14,7 @@ import (
 	"sync"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // Store plays the part of the server: it keeps the locks of all Clients that [New] creates

@@ -7,8 +7,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/memserver"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 func init() { serverurl.Register(serverurl.Scheme{Name: "memory", Open: openURL}) }

@@ -23,7 +23,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/memserver"
+	"example.com/distlock/internal/lib/memserver"
 	"example.com/distlock/membackend"
 	"example.com/distlock/otellock"
 )

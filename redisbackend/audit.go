@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 var _ admin.Auditor = (*redisDriver)(nil)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/lib/admin"
 )
 
 // promotionTime is about how long a failover takes once the failure has been detected.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // demotionTime is how long an old primary may answer after SENTINEL FAILOVER.

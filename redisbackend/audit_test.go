@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/lib/admin"
 )
 
 func TestAuditNodeTimeout(t *testing.T) {

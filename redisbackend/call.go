@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"example.com/distlock/internal/batch"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // A call is one call of acquire.lua or release.lua. Its keys and arguments are made only when it is

@@ -12,8 +12,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/batch"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // shards sends calls through a ClusterClient, and follows its failovers. go-redis learns of a new

@@ -16,10 +16,10 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/batch"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // cluster is a Redis Cluster of three primaries.

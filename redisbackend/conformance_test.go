@@ -14,10 +14,10 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/redistest"
 )
 
 func TestConformance(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 var capabilities = driver.Capabilities{

@@ -17,7 +17,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // The holder's deadline is the time just before the call, plus the TTL. Even on a slow

@@ -14,10 +14,10 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/redisnode/replytest"
-	"example.com/distlock/internal/serverurl"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/test/replytest"
 )
 
 // isDecimal reports whether text is n, with or without leading zeros.

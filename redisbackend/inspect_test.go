@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // After Remove, requests of the former holder must not restore the lock, whether they were

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // Other programs may rely on the examples in docs/wire.md, so they must match the code.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 var _ driver.Lister = (*redisDriver)(nil)

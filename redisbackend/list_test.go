@@ -13,10 +13,10 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/listtest"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/listtest"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // twoPages is a number of keys that one SCAN does not return.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/share"
 )
 
 var (

@@ -15,8 +15,8 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // If the environment variable workerEnv is set, the test binary runs as a worker process of

@@ -10,7 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // A monitor notices when the client reaches a server that may lack its latest writes: after a

@@ -11,7 +11,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // notifier subscribes to the client's inboxes. It has one connection or, in a Cluster, one for

@@ -10,7 +10,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // wantQueued polls, and expects that l has to wait. It returns the time until the next poll.

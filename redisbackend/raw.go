@@ -3,7 +3,7 @@ package redisbackend
 import (
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/lib/admin"
 )
 
 var _ admin.Raw[[]redis.UniversalClient] = (*redisDriver)(nil)

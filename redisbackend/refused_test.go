@@ -6,9 +6,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/outagetest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/outagetest"
 )
 
 func TestServersRefuseConnections(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/share"
 )
 
 // A shared lock differs from an exclusive one in its owner, which ends with the limit, and in its

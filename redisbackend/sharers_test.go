@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/share"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/share"
 )
 
 // sharerOf returns a request for the lock "n" with a limit.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // One name begins with the other, and their messages share a channel.

@@ -11,8 +11,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 func init() {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 var _ admin.Wiper = (*redisDriver)(nil)

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"example.com/distlock/conformance"
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/admin/admintest"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/test/admintest"
+	"example.com/distlock/internal/test/redistest"
 )
 
 func TestWipe(t *testing.T) {

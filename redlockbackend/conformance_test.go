@@ -15,10 +15,10 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // workerEnv is set in worker processes of the conformance suite. The value is

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/redisnode/replytest"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/replytest"
 )
 
 func FuzzVote(f *testing.F) {

@@ -8,8 +8,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // waiting returns the request of a caller that waits.

@@ -3,8 +3,8 @@ package redlockbackend
 import (
 	"testing"
 
-	"example.com/distlock/internal/guarantees"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/guarantees"
 )
 
 func TestGuarantees(t *testing.T) {

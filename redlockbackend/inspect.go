@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // Inspect returns the holder on which a majority of the nodes agrees.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // Keys on each node. b is the bucket of the name, a number below 1024:

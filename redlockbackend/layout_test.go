@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // TestWireVectors compares the code with the test vectors in docs/wire.md, on which other

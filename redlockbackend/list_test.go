@@ -9,9 +9,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/listtest"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/listtest"
 )
 
 // plant writes a lock or a mark with this number to some nodes.

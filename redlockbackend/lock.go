@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // lock implements driver.Lock. One call of Acquire may need several tries. The nodes treat

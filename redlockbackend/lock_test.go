@@ -12,8 +12,8 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 func TestAcquireRelease(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // patientTimeout is the default NodeTimeout in tests. It is so long that nodes on a busy

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 var _ driver.Marker = (*lock)(nil)

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // Three of five nodes have the mark, and one of them loses its data. While the other two

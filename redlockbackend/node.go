@@ -11,8 +11,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/batch"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // node is one of the independent servers.

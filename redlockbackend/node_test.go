@@ -11,7 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // Renew and Release of a former holder send one script to each node, so nothing can come between the

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/batch"
-	"example.com/distlock/internal/redisnode"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/redistest"
 )
 
 func (r *testDriver) endQuarantine() {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 func (l *lock) Renew(ctx context.Context) error { return l.d.RenewAll(ctx, []driver.Lock{l})[0] }

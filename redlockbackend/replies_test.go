@@ -8,8 +8,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 )
 
 func TestSpoiledReplies(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // Calls that are made while a node is busy go to it in one pipeline, and each gets its own reply.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // vote is a node's reply to acquire.lua or accept.lua.

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"sync"
 
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 var _ admin.Wiper = (*redlockDriver)(nil)

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"example.com/distlock/conformance"
-	"example.com/distlock/internal/admin/admintest"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/admintest"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // urlAndKeys returns a URL with a new prefix, and a function that lists its keys on all nodes. It

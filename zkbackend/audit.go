@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	tools "example.com/distlock/internal/admin" // the tests have a function called admin
+	tools "example.com/distlock/internal/lib/admin" // the tests have a function called admin
 )
 
 var _ tools.Auditor = (*backend)(nil)

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	tools "example.com/distlock/internal/admin" // the tests have a function called admin
+	tools "example.com/distlock/internal/lib/admin" // the tests have a function called admin
 )
 
 func TestAuditLevels(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // The conformance suite starts the test binary again as a worker process. These environment

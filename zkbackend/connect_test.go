@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/faultproxy"
+	"example.com/distlock/internal/harness/faultproxy"
 )
 
 // The leader freezes. The followers are silent too, until they give up on it. Then they close

@@ -16,7 +16,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/batch"
+	"example.com/distlock/internal/lib/batch"
 )
 
 // This file opens connections. A zk.Conn could do this itself, but has three flaws. It

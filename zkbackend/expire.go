@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	tools "example.com/distlock/internal/admin" // the tests have a function called admin
+	tools "example.com/distlock/internal/lib/admin" // the tests have a function called admin
 )
 
 // An expirer is the driver of a scope. It remembers its sessions, since ending one takes its password.

@@ -19,7 +19,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	tools "example.com/distlock/internal/admin"
+	tools "example.com/distlock/internal/lib/admin"
 )
 
 // The targets in this file need no server. They use fakes, since a real one never sends most of

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"example.com/distlock/internal/pathname"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/internal/lib/share"
 )
 
 // layoutVersion is the data of the version node. docs/wire.md describes the layout.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/pathname"
+	"example.com/distlock/internal/lib/pathname"
 )
 
 var _ driver.Lister = (*backend)(nil)

@@ -13,7 +13,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/share"
+	"example.com/distlock/internal/lib/share"
 )
 
 var _ driver.Queuer = (*lock)(nil)

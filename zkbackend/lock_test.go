@@ -17,7 +17,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestAcquireAndRelease(t *testing.T) {

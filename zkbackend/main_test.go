@@ -18,8 +18,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // The test servers grant session timeouts from minTTL, which is two ticks of 500 ms, to

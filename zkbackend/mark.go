@@ -10,7 +10,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/pathname"
+	"example.com/distlock/internal/lib/pathname"
 )
 
 // A mark is a persistent node. Its name contains the time when it expires, by the clock of

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/faultproxy"
+	"example.com/distlock/internal/harness/faultproxy"
 )
 
 // This file puts further addresses and TLS in front of the test servers.

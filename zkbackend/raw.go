@@ -1,6 +1,6 @@
 package zkbackend
 
-import tools "example.com/distlock/internal/admin" // the tests have a function called admin
+import tools "example.com/distlock/internal/lib/admin" // the tests have a function called admin
 
 var _ tools.Raw[Options] = (*backend)(nil)
 

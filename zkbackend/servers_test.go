@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestServerStrings(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/batch"
+	"example.com/distlock/internal/lib/batch"
 )
 
 // together makes calls wait for the same request, in this order. It returns their errors.

@@ -9,7 +9,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 func init() {

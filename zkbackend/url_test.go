@@ -8,8 +8,8 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/admin/admintest"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/test/admintest"
 )
 
 // The server removes the empty directory of the sessions, so a visitor may have to create it.

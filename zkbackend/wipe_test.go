@@ -8,7 +8,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/conformance"
-	"example.com/distlock/internal/admin/admintest"
+	"example.com/distlock/internal/test/admintest"
 )
 
 // urlAndNodes returns a URL with a new chroot that is prepared as an operator would, and a function

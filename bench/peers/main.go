@@ -25,7 +25,7 @@ import (
 	"strings"
 	"time"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func main() {

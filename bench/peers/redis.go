@@ -17,7 +17,7 @@ import (
 	"github.com/redis/rueidis/rueidislock"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/redisnode/redistest"
+	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
 )

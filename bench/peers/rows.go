@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // A backend is a kind of server, the libraries that keep locks on it, and their workloads.

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"example.com/distlock/internal/pace"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/pace"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // A turn is the result of one contestant in one round.

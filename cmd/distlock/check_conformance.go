@@ -6,8 +6,8 @@ import (
 	"io"
 
 	_ "example.com/distlock/conformance" // sets admin.RunConformance
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // checkConformance runs the conformance suite on the servers of u, as conformance.RunURL does. When

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"testing"
 
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/admin/admintest"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/serverurl"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/test/admintest"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // An interrupter cancels a context when the first cases are done.

@@ -14,9 +14,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // checked is the output of distlock check -json.

@@ -10,8 +10,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/admin"
-	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // A trial makes real calls, to find out what the user may do and how long it takes.

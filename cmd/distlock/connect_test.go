@@ -18,7 +18,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/etcdbackend"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
 	"example.com/distlock/zkbackend"

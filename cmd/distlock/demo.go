@@ -9,7 +9,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"example.com/distlock/internal/demo"
+	"example.com/distlock/cmd/distlock/internal/demo"
 )
 
 func runDemo(ctx context.Context, env env, args []string) error {

@@ -16,8 +16,8 @@ import (
 	"strings"
 	"syscall"
 
-	"example.com/distlock/internal/demo"
-	"example.com/distlock/internal/supervise"
+	"example.com/distlock/cmd/distlock/internal/demo"
+	"example.com/distlock/cmd/distlock/internal/supervise"
 )
 
 // A command is one subcommand.

@@ -10,7 +10,7 @@ import (
 	"strconv"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // exitNothing is the exit code of unlock and forget if they have removed nothing.

@@ -19,8 +19,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // ownURL returns url with a prefix that no other test has.

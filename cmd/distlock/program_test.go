@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // asProgram makes the test binary behave as the program.

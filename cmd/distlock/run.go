@@ -16,8 +16,8 @@ import (
 
 	"example.com/distlock"
 	_ "example.com/distlock/cmd/distlock/internal/headstart"
-	"example.com/distlock/internal/serverurl"
-	"example.com/distlock/internal/supervise"
+	"example.com/distlock/cmd/distlock/internal/supervise"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // Exit codes of distlock run. All others are those of the command. As env and timeout do,

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 var baseline = flag.String("baseline", "", "`file` of another build of distlock, for BenchmarkRun to compare with")

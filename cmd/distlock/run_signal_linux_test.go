@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // childrenOf lists the children of a process.

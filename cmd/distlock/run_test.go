@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // holding is a command that runs until its stdin is closed.

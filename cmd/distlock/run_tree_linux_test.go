@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/faultproxy"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 var allCells = flag.Bool("all-cells", false, "give each kind of child a job of its own, use all backends, and repeat the dialogues with -once")

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func sharingURLs(t *testing.T) []string {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }

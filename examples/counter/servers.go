@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // startServers starts the servers of a backend: one for Redis, five for Redlock, three for

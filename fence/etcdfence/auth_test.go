@@ -11,7 +11,7 @@ import (
 
 	"example.com/distlock/fence"
 	"example.com/distlock/fence/etcdfence"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // The permission for the locks does not cover the fence. The error names the one that does.

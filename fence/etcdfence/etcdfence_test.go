@@ -17,7 +17,7 @@ import (
 	"example.com/distlock/fence/etcdfence"
 	"example.com/distlock/fence/internal/claim"
 	"example.com/distlock/fence/internal/fencetest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }

@@ -7,7 +7,7 @@ import (
 
 	"example.com/distlock/fence/internal/fencetest"
 	"example.com/distlock/fence/redisfence"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func FuzzStoredClaim(f *testing.F) {

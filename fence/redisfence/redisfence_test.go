@@ -15,8 +15,8 @@ import (
 	"example.com/distlock/fence/internal/claim"
 	"example.com/distlock/fence/internal/fencetest"
 	"example.com/distlock/fence/redisfence"
-	"example.com/distlock/internal/redisnode/redistest"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend"
 )
 

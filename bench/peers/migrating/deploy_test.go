@@ -14,7 +14,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // A version of the program runs work under its locks.

@@ -9,7 +9,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/fence"
 	"example.com/distlock/fence/redisfence"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // A claim is what a holder does at the start of a transaction.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestOnceAcrossVersions(t *testing.T) {

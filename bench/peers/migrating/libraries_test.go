@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 const shortTTL = 250 * time.Millisecond

@@ -15,7 +15,7 @@ import (
 
 	"example.com/distlock"
 	_ "example.com/distlock/etcdbackend"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 	_ "example.com/distlock/redisbackend"
 	_ "example.com/distlock/zkbackend"
 )

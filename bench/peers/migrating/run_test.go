@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/testbed"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 var program = flag.String("distlock", "", "the absolute `path` of the distlock command, for TestNestedRun")

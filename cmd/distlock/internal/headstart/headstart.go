@@ -6,7 +6,7 @@ package headstart
 import (
 	"os"
 
-	"example.com/distlock/internal/supervise"
+	"example.com/distlock/cmd/distlock/internal/supervise"
 )
 
 func init() {

@@ -1,0 +1,335 @@
+// Package attempt owns a driver.Lock, from the first request for the lock to its release. It chooses
+// how to ask the server, and lends the driver.Lock to package lease for renewals, to package cleanup for
+// the release, and to Once for marks. Its caller decides when to ask again. It knows the lock's holder
+// only as a lease.Listener.
+package attempt
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/cleanup"
+	"example.com/distlock/internal/lib/core/lease"
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// ErrQueued is the error of Ask when the attempt has joined the server's queue. The next Ask waits there.
+var ErrQueued = errors.New("distlock: queued")
+
+// Timeout returns the time limit of one request for a lock.
+func Timeout(ttl time.Duration) time.Duration { return min(ttl/3, task.MaxCall) }
+
+// A Source makes the attempts of a Client.
+type Source struct {
+	Driver   driver.Driver
+	Prompt   bool // see driver.Capabilities
+	Tasks    *task.Group
+	Leases   *lease.Keeper
+	Sessions *lease.Pool // nil if each lock has a lease of its own
+	Cleanups *cleanup.Set
+}
+
+// An Attempt is one try to get a lock and, once granted, the lock at the server. One goroutine at a
+// time may call the methods that ask and release.
+type Attempt struct {
+	src     *Source
+	name    string
+	ttl     time.Duration
+	limit   int
+	lock    driver.Lock
+	session *lease.Session // nil if the lock has a lease of its own
+	lease   *lease.Lease   // that one is nil until the server keeps a lock or a place in its queue
+
+	next   step // nil when the attempt is over
+	number uint64
+	sent   time.Time    // start of the latest request for the lock
+	late   <-chan error // of a call that has not returned in time
+
+	fixed     bool // the lock needs its full TTL, and is not renewed by itself
+	asked     bool // the running Ask has sent a request
+	mayRemain bool // a call may have left something at the server
+
+	mu       sync.Mutex
+	listener lease.Listener // the holder, or the wait in the server's queue
+	loss     *lease.Loss
+}
+
+// A step is what Ask does next. The first step is the way to wait: acquire, poll or enqueue.
+type step func(a *Attempt, wait *task.Request) error
+
+// New prepares an attempt, and opens a session for it if necessary. It fills in the Owner, Session and
+// Lost of r. A limit above 1 needs a driver.Sharer. With fixed, a lock with a lease of its own is not renewed
+// once it is held.
+func (src *Source) New(ctx context.Context, r driver.Request, limit int, fixed bool) (_ *Attempt, err error) {
+	a := &Attempt{src: src, name: r.Name, ttl: r.TTL, limit: limit, fixed: fixed, next: (*Attempt).acquire}
+	if src.Sessions != nil {
+		if a.session, err = src.Sessions.Join(ctx, r.TTL, a); err != nil {
+			return nil, err
+		}
+		a.lease, r.Session = a.session.Lease, a.session.Server
+	}
+	var id [16]byte
+	var owner [22]byte
+	_, _ = rand.Read(id[:]) // never fails
+	base64.RawURLEncoding.Encode(owner[:], id[:])
+	r.Owner, r.Lost = string(owner[:]), a.revoke
+	if limit > 1 {
+		a.lock = src.Driver.(driver.Sharer).NewSharedLock(r, limit)
+	} else {
+		a.lock = src.Driver.NewLock(r)
+	}
+	if r.Waits {
+		switch a.lock.(type) {
+		case driver.Poller:
+			a.next = (*Attempt).poll
+		case driver.Queuer:
+			a.next = (*Attempt).enqueue
+		}
+	}
+	return a, nil
+}
+
+// Name returns the name of the lock.
+func (a *Attempt) Name() string { return a.name }
+
+// TTL returns the TTL that the attempt has requested.
+func (a *Attempt) TTL() time.Duration { return a.ttl }
+
+// Limit returns how many owners may hold the lock together.
+func (a *Attempt) Limit() int { return a.limit }
+
+// Marker returns the lock's driver.Marker, if it is one.
+func (a *Attempt) Marker() (driver.Marker, bool) {
+	m, ok := a.lock.(driver.Marker)
+	return m, ok
+}
+
+// Number returns the server's number for the lock, after Ask has returned nil.
+func (a *Attempt) Number() uint64 { return a.number }
+
+// Lease returns the lease of the lock, after Ask has returned nil.
+func (a *Attempt) Lease() *lease.Lease { return a.lease }
+
+// Over reports whether the caller needs a new attempt. a may be nil.
+func (a *Attempt) Over() bool { return a == nil || a.next == nil }
+
+// Ask asks for the lock once, or waits in the server's queue. sent is the time of its request for the
+// lock, or zero if it needed none. After an error, the attempt goes on if its outcome is unknown or
+// if it has a place in the queue; see Over.
+func (a *Attempt) Ask(wait *task.Request) (sent time.Time, err error) {
+	a.asked = false
+	if err = a.next(a, wait); a.asked {
+		sent = a.sent
+	}
+	switch permanent := task.IsPermanent(err); {
+	case err == nil:
+		a.next = (*Attempt).granted
+		if a.startLease() && a.lease.Check() != nil {
+			a.Abandon()
+			err = lease.ErrTooLate // or the Client is closing, and then nobody sees the error
+		}
+	case errors.Is(err, driver.ErrHeld):
+	case permanent && !a.mayRemain:
+		a.leave()
+	case permanent, errors.Is(err, driver.ErrNotHeld), a.late != nil:
+		a.Abandon()
+	}
+	return sent, err
+}
+
+// acquire is the way of TryLock, and of servers without a queue.
+func (a *Attempt) acquire(wait *task.Request) error {
+	err := a.request(wait, driver.Lock.Acquire)
+	if errors.Is(err, driver.ErrHeld) {
+		a.leave() // the server has kept nothing
+	}
+	return err
+}
+
+// poll is the way of a driver.Poller. If a notification has granted the lock, its lease counts from
+// the last poll. If that makes it too short, another poll gets the full TTL.
+func (a *Attempt) poll(wait *task.Request) error {
+	if number, ok := a.lock.(driver.Poller).Granted(); ok && !a.fixed && time.Since(a.sent) < a.ttl/10 {
+		a.number = number
+		return nil
+	}
+	return a.request(wait, func(l driver.Lock, ctx context.Context) (uint64, error) { return l.(driver.Poller).Poll(ctx) })
+}
+
+// enqueue is the way of a driver.Queuer. The place in the queue is renewed like a lock.
+func (a *Attempt) enqueue(wait *task.Request) error {
+	err := a.request(wait, func(l driver.Lock, ctx context.Context) (uint64, error) {
+		number, granted, err := l.(driver.Queuer).Enqueue(ctx)
+		if err == nil && !granted {
+			err = ErrQueued
+		}
+		return number, err
+	})
+	switch {
+	case errors.Is(err, ErrQueued):
+		a.startLease()
+		a.next = (*Attempt).waitTurn
+	case errors.Is(err, driver.ErrHeld):
+		a.leave()
+	}
+	return err
+}
+
+func (a *Attempt) waitTurn(wait *task.Request) error {
+	ctx, leave := context.WithCancel(wait)
+	defer leave()
+	if err := a.listen(waiter(leave)); err != nil {
+		return err
+	}
+	err := a.call(ctx, func(l driver.Lock, ctx context.Context) (uint64, error) { return l.(driver.Queuer).Wait(ctx) })
+	if err != nil && !task.IsPermanent(err) && ctx.Err() != nil && wait.Err() == nil {
+		return driver.ErrNotHeld // the place was lost
+	}
+	return err
+}
+
+// A waiter ends the wait in the server's queue when the place there is lost.
+type waiter context.CancelFunc
+
+func (waiter) Renewed(error)          {}
+func (leave waiter) Lost(*lease.Loss) { leave() }
+
+// granted is the step of a lock that its holder has handed off.
+func (*Attempt) granted(*task.Request) error { return nil }
+
+// request makes a call that may acquire the lock, and applies its error to the session.
+func (a *Attempt) request(wait *task.Request, f func(driver.Lock, context.Context) (uint64, error)) error {
+	a.sent, a.asked = time.Now(), true
+	ctx := wait.Until(a.sent.Add(Timeout(a.ttl)))
+	defer ctx.Cancel()
+	err := a.call(ctx, f)
+	permanent := task.IsPermanent(err)
+	a.mayRemain = a.mayRemain || !permanent
+	switch {
+	case err == nil, a.session == nil, errors.Is(err, driver.ErrHeld), errors.Is(err, ErrQueued):
+	case errors.Is(err, driver.ErrNotHeld):
+		a.lease.Lose(lease.Revoked, err) // the server says that the session has ended
+	case !permanent && a.lease.Check() != nil:
+		err = fmt.Errorf("%w: the session was lost during the request: %w", driver.ErrNotHeld, err)
+	}
+	return err
+}
+
+// call calls f, and keeps the number that it returns.
+func (a *Attempt) call(ctx context.Context, f func(driver.Lock, context.Context) (uint64, error)) (err error) {
+	if a.src.Prompt {
+		a.number, err = f(a.lock, ctx)
+		return err
+	}
+	a.late, err = a.src.Tasks.Call(ctx, func(ctx context.Context) (err error) {
+		a.number, err = f(a.lock, ctx) // nobody reads it after a late call
+		return err
+	})
+	return err
+}
+
+// startLease reports whether it has started a lease. Acquiring a lock does not extend a session.
+func (a *Attempt) startLease() bool {
+	if a.lease != nil {
+		return false
+	}
+	a.lease = a.src.Leases.Start(a.lock, driver.Expiry{From: a.sent, TTL: a.ttl}, a)
+	return true
+}
+
+// Hold makes holder the one who is told of renewals and of the loss. It fails if the lock is lost.
+func (a *Attempt) Hold(holder lease.Listener) error {
+	if a.fixed && a.session == nil {
+		a.lease.Fix()
+	}
+	return a.listen(holder)
+}
+
+func (a *Attempt) listen(l lease.Listener) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case a.loss != nil:
+		return errors.Join(driver.ErrNotHeld, a.loss.Err)
+	case a.lease.Check() != nil:
+		return driver.ErrNotHeld
+	}
+	a.listener = l
+	return nil
+}
+
+// Renewed implements lease.Listener.
+func (a *Attempt) Renewed(err error) {
+	a.mu.Lock()
+	l := a.listener
+	a.mu.Unlock()
+	if l != nil {
+		l.Renewed(err)
+	}
+}
+
+// Lost implements lease.Listener.
+func (a *Attempt) Lost(loss *lease.Loss) {
+	a.mu.Lock()
+	l := a.listener
+	a.loss = loss
+	a.mu.Unlock()
+	if l != nil {
+		l.Lost(loss)
+	}
+}
+
+// revoke is driver.Request.Lost, which must not block.
+func (a *Attempt) revoke(reason error) {
+	a.src.Tasks.Go(func() { a.Lost(&lease.Loss{Cause: lease.Revoked, Err: reason}) })
+}
+
+// Release tries to release the lock. It returns nil if the server has confirmed that.
+func (a *Attempt) Release() *cleanup.Cleanup {
+	l := a.remains()
+	a.leave()
+	return a.src.Cleanups.Release(l)
+}
+
+// ReleaseAfter releases a lost lock in the background, when its holders have had time to stop.
+func (a *Attempt) ReleaseAfter(grace time.Duration) *cleanup.Cleanup {
+	defer a.leave() // not earlier: a session that is lost meanwhile must wait for the holders
+	l := a.remains()
+	l.SessionLost = a.session != nil && a.lease.Check() != nil
+	return a.src.Cleanups.Start(l, grace)
+}
+
+// Abandon removes in the background what the attempt may have left at the server, unless it is Over.
+func (a *Attempt) Abandon() {
+	if !a.Over() {
+		a.src.Cleanups.Start(a.remains(), 0)
+		a.leave()
+	}
+}
+
+func (a *Attempt) remains() cleanup.Lock {
+	l := cleanup.Lock{Name: a.name, TTL: a.ttl, Handle: a.lock, Late: a.late}
+	if a.lease != nil {
+		l.Valid = a.lease.Valid()
+	}
+	if a.session != nil {
+		l.Session = a.session.Cleanup
+	}
+	return l
+}
+
+// leave ends the attempt and its use of the lease.
+func (a *Attempt) leave() {
+	a.next = nil
+	if a.session != nil {
+		a.session.Leave(a)
+	} else if a.lease != nil {
+		a.lease.Stop()
+	}
+}

@@ -1,0 +1,340 @@
+// Package cleanup removes from the server what nobody uses any more: locks, places in its queues,
+// attempts whose outcome is unknown, and sessions. It sends every release, and delays that of a lost lock
+// so that its holders can stop. It retries until the server confirms, the lease must have expired, or Close
+// gives up. It calls only the driver's Release and End, and never its users.
+package cleanup
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/clock"
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// maxRunning limits concurrent requests. Otherwise an outage could cost a goroutine for each lock.
+const maxRunning = 64
+
+// ErrUnconfirmed is the error of a release before any request for it has returned.
+var ErrUnconfirmed = errors.New("distlock: the server has not confirmed the release yet")
+
+// A Set has the cleanups of a Client. A release that succeeds at once never touches its mutex.
+type Set struct {
+	clock   *clock.Clock
+	tasks   *task.Group
+	timeout time.Duration // of a request
+	prompt  bool          // see driver.Capabilities
+
+	mu      sync.Mutex // also guards the Cleanups and Sessions
+	all     map[*Cleanup]struct{}
+	due     []*Cleanup
+	running int
+}
+
+// NewSet returns an empty Set.
+func NewSet(c *clock.Clock, g *task.Group, timeout time.Duration, prompt bool) *Set {
+	return &Set{clock: c, tasks: g, timeout: timeout, prompt: prompt, all: map[*Cleanup]struct{}{}}
+}
+
+// A Lock is something to release.
+type Lock struct {
+	Name        string
+	TTL         time.Duration
+	Handle      driver.Lock
+	Valid       clock.Span   // until its end nobody else can have acquired the lock
+	Session     *Session     // nil if the lock has a lease of its own
+	SessionLost bool         // Session.End was or will be called
+	Late        <-chan error // of a call of Handle that has not returned; nil if there is none
+}
+
+// A Cleanup is a release that the server has not confirmed at once.
+type Cleanup struct {
+	set   *Set
+	lock  Lock
+	timer clock.Timer
+	at    time.Time // of the next step; zero if none is planned
+
+	stopping bool      // the former holders have time to stop, until at
+	trying   bool      // a request is running
+	blocked  bool      // a call has not returned in time, so Release must wait
+	done     time.Time // zero until the lock is gone
+	tries    int
+	err      error         // of the last try; once done, nil or ErrNotHeld
+	tried    chan struct{} // closed after the next try; nil if nobody waits for it
+}
+
+// Release makes the first try to release l, and returns nil if the server confirms it.
+func (s *Set) Release(l Lock) *Cleanup {
+	began := time.Now()
+	late, err := s.send(&l)
+	if err == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	u := s.add(l, began)
+	u.returned(late, err)
+	return u
+}
+
+// Start releases l in the background. If grace is positive, that begins after this time, or when
+// HoldersStopped is called. Until then the session of l is not ended.
+func (s *Set) Start(l Lock, grace time.Duration) *Cleanup {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	u := s.add(l, time.Now())
+	switch session := u.lock.Session; {
+	case grace > 0:
+		u.stopping = true
+		session.stopping++
+		u.plan(time.Now().Add(grace))
+	case !l.SessionLost || session.stopping > 0 || session.ending: // otherwise the session is about to end
+		u.start()
+	}
+	return u
+}
+
+// add registers a Cleanup for l, which nobody renews from the time since on.
+func (s *Set) add(l Lock, since time.Time) *Cleanup {
+	if l.Session == nil {
+		// A renewal that was already sent may arrive at the end of one TTL, and add another.
+		l.Session = &Session{gone: since.Add(l.TTL).Add(l.TTL)} // 2 * l.TTL may overflow
+	}
+	u := &Cleanup{set: s, lock: l, err: ErrUnconfirmed}
+	s.all[u] = struct{}{}
+	s.tasks.Add()
+	u.await(l.Late, func(error) {})
+	return u
+}
+
+// Pending returns the names of the locks that are not released yet, the reason for one of them, and
+// the time at which all former holders have had time to stop.
+func (s *Set) Pending() (names []string, stopped time.Time, why error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	stopped, why = time.Now(), ErrUnconfirmed
+	for u := range s.all {
+		names = append(names, u.lock.Name)
+		if u.stopping && u.at.After(stopped) {
+			stopped = u.at
+		}
+		if errors.Is(why, ErrUnconfirmed) {
+			why = u.err
+		}
+	}
+	return names, stopped, why
+}
+
+// send calls Release once. The mutex is not held.
+func (s *Set) send(l *Lock) (late <-chan error, err error) {
+	needed := context.Background()
+	if l.Session != nil && l.Session.alive != nil {
+		needed = l.Session.alive
+	}
+	ctx := s.tasks.Background(needed, s.timeout)
+	defer ctx.Cancel()
+	if s.prompt {
+		return nil, l.Handle.Release(ctx)
+	}
+	return s.tasks.Call(ctx, l.Handle.Release)
+}
+
+// Wake implements clock.Sleeper.
+func (u *Cleanup) Wake() {
+	u.set.mu.Lock()
+	defer u.set.mu.Unlock()
+	if !clock.Passed(u.at) {
+		return
+	}
+	// The holders of a lost session stop together, and then one request releases all their locks.
+	together := u.stopping && u.lock.Session.lost
+	u.stopped()
+	if !together {
+		u.start()
+	}
+}
+
+// stopped cancels the planned step, and ends the time to stop.
+func (u *Cleanup) stopped() {
+	u.plan(time.Time{})
+	if u.stopping {
+		u.stopping = false
+		u.lock.Session.stopping--
+		u.lock.Session.endIfUnused()
+	}
+}
+
+// plan sets the time of the next step: t, or the time when the lease is gone if that is earlier.
+func (u *Cleanup) plan(t time.Time) {
+	if gone := u.lock.Session.gone; !gone.IsZero() && gone.Before(t) {
+		t = gone
+	}
+	u.at = t
+	if t.IsZero() {
+		u.set.clock.Stop(&u.timer)
+	} else {
+		u.set.clock.Set(&u.timer, u, t)
+	}
+}
+
+// start makes a try in the background, as soon as fewer than maxRunning are running.
+func (u *Cleanup) start() {
+	u.set.due = append(u.set.due, u)
+	u.set.run()
+}
+
+func (s *Set) run() {
+	for !s.tasks.Closed() && s.running < maxRunning && len(s.due) > 0 { // after Close, locks expire
+		u := s.due[0]
+		s.due[0], s.due = nil, s.due[1:]
+		switch session := u.lock.Session; {
+		case !u.done.IsZero(), u.trying:
+		case clock.Passed(session.gone):
+			u.finish(nil)
+		case session.ending, u.blocked:
+			u.plan(session.gone)
+		default:
+			s.running++
+			u.trying = true
+			s.tasks.Go(func() {
+				late, err := s.send(&u.lock)
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				s.running--
+				u.trying = false
+				u.returned(late, err)
+				s.run()
+			})
+		}
+	}
+}
+
+// returned handles the results of send.
+func (u *Cleanup) returned(late <-chan error, err error) {
+	u.tries++
+	u.await(late, u.answered)
+	u.answered(err)
+}
+
+// await blocks u until a late call has returned, and then passes its result to handle.
+func (u *Cleanup) await(late <-chan error, handle func(error)) {
+	u.blocked = late != nil
+	if u.blocked {
+		u.set.tasks.Go(func() {
+			err := <-late
+			u.set.mu.Lock()
+			defer u.set.mu.Unlock()
+			u.blocked = false
+			handle(err)
+			u.start()
+		})
+	}
+}
+
+// answered handles the result of a try, and plans the next one if necessary.
+func (u *Cleanup) answered(err error) {
+	missing, session := errors.Is(err, driver.ErrNotHeld), u.lock.Session
+	switch {
+	case !u.done.IsZero():
+	case err == nil, session.ending && clock.Passed(session.gone):
+		u.finish(nil)
+	case missing && session.ending: // perhaps because the session is ending; wait for that
+		u.plan(session.gone)
+	case missing && u.set.clock.Remaining(u.lock.Valid) <= 0: // it has expired since Unlock
+		u.finish(nil)
+	case missing:
+		u.finish(err)
+	default:
+		u.err = err
+		pause := min(u.lock.TTL/4, 5*time.Second, 20*time.Millisecond<<min(u.tries, 8))
+		if u.tried != nil { // an Unlock is waiting
+			pause = min(pause, 500*time.Millisecond)
+		}
+		u.plan(time.Now().Add(pause/2 + rand.N(pause/2+1)))
+		u.wakeWaiters()
+	}
+}
+
+func (u *Cleanup) finish(err error) {
+	u.done, u.err = time.Now(), err
+	u.plan(time.Time{})
+	delete(u.set.all, u)
+	u.wakeWaiters()
+	u.set.tasks.Done()
+}
+
+func (u *Cleanup) wakeWaiters() {
+	if u.tried != nil {
+		close(u.tried)
+		u.tried = nil
+	}
+}
+
+// HoldersStopped ends the time to stop, if that is running. Then it waits for the release, so that
+// TryLock can succeed afterwards.
+func (u *Cleanup) HoldersStopped() {
+	u.set.mu.Lock()
+	defer u.set.mu.Unlock()
+	if !u.stopping {
+		return
+	}
+	until := time.Now().Add(u.set.timeout)
+	if u.set.clock.Remaining(u.lock.Valid) <= 0 && u.at.Before(until) {
+		until = u.at // by then the lease has expired at the server, too
+	}
+	u.stopped()
+	u.start()
+	u.wait(until, u.tries)
+}
+
+// An Outcome is the state of a Cleanup after Wait.
+type Outcome struct {
+	Done    bool      // the lock is gone. Err is nil, or ErrNotHeld if it was lost before its release
+	Err     error     // of the last try
+	At      time.Time // when it was done
+	Stopped error     // of the context, if time or Close has ended the wait
+}
+
+// Wait waits until u is done, a try fails permanently, or the time until is reached. With again, it
+// tries now instead of after the pause, and ignores earlier errors: their cause may have been fixed.
+func (u *Cleanup) Wait(until time.Time, again bool) Outcome {
+	u.set.mu.Lock()
+	defer u.set.mu.Unlock()
+	if !again {
+		return u.wait(until, 0)
+	}
+	if !u.at.IsZero() {
+		u.plan(time.Now())
+	}
+	return u.wait(until, u.tries)
+}
+
+// wait unlocks the mutex while it waits. It ignores the errors of the first oldTries tries.
+func (u *Cleanup) wait(until time.Time, oldTries int) Outcome {
+	// Wait a little longer, so that a try that times out at the same time still reports its error.
+	ctx := u.set.tasks.Background(context.Background(), time.Until(until.Add(task.Grace)))
+	defer ctx.Cancel()
+	for u.done.IsZero() && (u.tries == oldTries || !task.IsPermanent(u.err)) {
+		if err := ctx.Err(); err != nil {
+			return Outcome{Err: u.err, Stopped: err}
+		}
+		if u.tried == nil {
+			u.tried = make(chan struct{})
+		}
+		u.sleep(ctx, u.tried)
+	}
+	return Outcome{Done: !u.done.IsZero(), At: u.done, Err: u.err}
+}
+
+func (u *Cleanup) sleep(ctx context.Context, tried <-chan struct{}) {
+	u.set.mu.Unlock()
+	defer u.set.mu.Lock()
+	select {
+	case <-tried:
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,253 @@
+// Package lease decides how long the server is sure to keep a lock. It owns the deadlines, the renewals
+// and the shared sessions. It calls the driver's OpenSession and its methods that renew, leaves the end
+// of sessions to package cleanup, and reaches its users only through a Listener.
+package lease
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/clock"
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// ErrTooLate means that the deadline of a lock or session had passed when the server's grant arrived.
+var ErrTooLate = errors.New("distlock: the server's reply came after the end of the TTL")
+
+// A Cause is why a lease was lost.
+type Cause uint8
+
+// The causes have the values of the matching distlock.Reason.
+const (
+	Expired Cause = iota + 1
+	Revoked
+	Closed
+)
+
+// A Loss says how a lease was lost.
+type Loss struct {
+	Cause Cause
+	Err   error // may be nil
+}
+
+// A Listener depends on a lease. Its methods must not block. The lease's mutex is not held for them.
+type Listener interface {
+	Renewed(err error)
+	Lost(*Loss)
+}
+
+// A Margin is the safety margin that the user has chosen, or 0.
+type Margin time.Duration
+
+// For returns the margin for a lease of ttl: at least the Redlock article's allowance for clock drift.
+func (m Margin) For(ttl time.Duration) time.Duration {
+	return max(time.Duration(m), ttl/100+2*time.Millisecond)
+}
+
+// Fits reports whether the margin leaves enough of a lease of ttl. The renewals need the rest: on
+// ZooKeeper, half the lease may be over when they prove that the session lives.
+func (m Margin) Fits(ttl time.Duration) bool { return m.For(ttl) <= ttl/3 }
+
+// A Lease is what expires as a unit at the server: a single lock, or a session with all its locks.
+type Lease struct {
+	k        *Keeper
+	listener Listener
+	lock     driver.Lock // nil if the listener is a Session
+
+	mu      sync.Mutex
+	timer   clock.Timer   // runs until the listener knows of the loss, or until Stop
+	ttl     time.Duration // granted by the server
+	valid   clock.Span    // until its end the server is sure to keep the lease
+	renewAt time.Time     // zero if no renewal is planned
+	waiters []chan error  // receive the result of the next renewal
+	lastErr error         // of the last renewal
+	loss    *Loss         // never reset
+
+	manual, renewing, told bool
+}
+
+// Start starts to keep the lease of a single lock.
+func (k *Keeper) Start(lock driver.Lock, e driver.Expiry, listener Listener) *Lease {
+	l := &Lease{k: k, listener: listener, lock: lock}
+	l.start(e)
+	return l
+}
+
+func (l *Lease) start(e driver.Expiry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.extend(e)
+	l.plan(l.k.renewalAt(e.From, l.ttl))
+}
+
+// extend records that the server keeps l until e.TTL after e.From.
+func (l *Lease) extend(e driver.Expiry) {
+	if e.From.After(l.valid.From) {
+		l.ttl, l.valid = e.TTL, clock.Span{From: e.From, Length: e.TTL - l.k.margin.For(e.TTL)}
+	}
+}
+
+// plan sets the time of the next renewal, and the timer for that or the deadline.
+func (l *Lease) plan(renewAt time.Time) {
+	l.renewAt = renewAt
+	if l.manual {
+		l.renewAt = time.Time{}
+	}
+	l.k.clock.Set(&l.timer, l, clock.Earlier(l.renewAt, time.Now().Add(l.k.clock.Remaining(l.valid))))
+}
+
+// Check returns the loss of l, or nil. It reads the clock, since timers are late after a pause.
+func (l *Lease) Check() *Loss {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.check()
+}
+
+func (l *Lease) check() *Loss {
+	switch {
+	case l.loss != nil:
+	case l.k.clock.Remaining(l.valid) <= 0:
+		l.lose(&Loss{Expired, l.lastErr})
+	case l.k.tasks.Closing():
+		l.lose(&Loss{Cause: Closed})
+	}
+	return l.loss
+}
+
+// Lose ends l, unless it has ended before. Check reports that at once, and the listener soon.
+func (l *Lease) Lose(cause Cause, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.loss == nil {
+		l.lose(&Loss{cause, err})
+	}
+}
+
+// lose leaves the listener to Wake, so that callers of Check and Lose may hold their own mutexes.
+func (l *Lease) lose(loss *Loss) {
+	l.end(loss)
+	l.k.clock.Set(&l.timer, l, time.Now())
+}
+
+// Stop ends the renewals for good. The listener is not told.
+func (l *Lease) Stop() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.end(stopped)
+	l.told = true
+	l.k.clock.Stop(&l.timer)
+}
+
+var stopped = &Loss{Cause: Closed}
+
+func (l *Lease) end(loss *Loss) {
+	for _, w := range l.waiters {
+		w <- driver.ErrNotHeld
+	}
+	l.loss, l.waiters = loss, nil
+}
+
+// Wake implements clock.Sleeper.
+func (l *Lease) Wake() {
+	l.mu.Lock()
+	loss := l.check()
+	tell, due := loss != nil && !l.told, loss == nil && clock.Passed(l.renewAt)
+	l.told = loss != nil
+	if l.told {
+		l.k.clock.Stop(&l.timer)
+	} else if due {
+		l.plan(time.Time{})
+	} else {
+		l.plan(l.renewAt) // the wall clock may have moved the deadline
+	}
+	l.mu.Unlock()
+	if tell {
+		l.listener.Lost(loss)
+	} else if due {
+		l.k.add(l)
+	}
+}
+
+// Valid returns the time in which the server is sure to keep l.
+func (l *Lease) Valid() clock.Span {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.valid
+}
+
+// TTL returns the TTL that the server has granted.
+func (l *Lease) TTL() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.ttl
+}
+
+// Fix ends the automatic renewals of l.
+func (l *Lease) Fix() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.manual = true
+	if l.loss == nil {
+		l.plan(time.Time{})
+	}
+}
+
+// Sound reports whether l can take a new holder: its last renewal has succeeded, and it is not short.
+func (l *Lease) Sound() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.lastErr == nil && !l.short()
+}
+
+// short reports whether l lives, but has less left than a quarter of the TTL, less half the safety
+// margin. While the server responds, more is left on every backend.
+func (l *Lease) short() bool {
+	return l.loss == nil && l.k.clock.Remaining(l.valid) < l.valid.Length/2-l.ttl/4
+}
+
+// Refresh renews a session until it is not short, or is lost, or ctx ends. Acquiring a lock does not
+// extend a session, which may have been renewed long ago. Refresh returns the last error of a renewal.
+func (l *Lease) Refresh(ctx context.Context) (lastErr error) {
+	short := func() bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return l.short()
+	}
+	for l.lock == nil && short() && ctx.Err() == nil { // ZooKeeper needs three renewals
+		pause := l.k.interval(l.TTL())
+		if err := l.Renew(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, driver.ErrNotHeld) {
+			lastErr, pause = err, l.k.retryPause(l.TTL())
+		}
+		if short() {
+			task.Sleep(ctx, pause)
+		}
+	}
+	return lastErr
+}
+
+// Renew sends a renewal now or, if one is running, after that one. It returns the result, or the
+// error of ctx.
+func (l *Lease) Renew(ctx context.Context) error {
+	result := make(chan error, 1)
+	l.mu.Lock()
+	if l.loss != nil {
+		result <- driver.ErrNotHeld
+	} else {
+		l.waiters = append(l.waiters, result)
+	}
+	if !l.renewing && len(l.waiters) == 1 {
+		l.renewNow()
+	}
+	l.mu.Unlock()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (l *Lease) renewNow() { l.k.tasks.Go(func() { l.k.renew([]*Lease{l}) }) }

@@ -1,0 +1,73 @@
+package queue
+
+import "example.com/distlock/internal/lib/share"
+
+// maxAskers is how many sharers of a name ask the server at the same time, at most. The server's work
+// for each of them grows with the length of its queue.
+const maxAskers = 32
+
+// hasRoom reports whether a caller with this limit may join those that have the turn.
+func (q *Queue[H]) hasRoom(limit int) bool {
+	return q.sharers > 0 && limit == int(q.limit) && int(q.sharers) < min(limit, maxAskers)
+}
+
+// onlySharersAhead reports whether sharers have the turn, and no exclusive caller waits.
+func (q *Queue[H]) onlySharersAhead() bool {
+	if q.sharers == 0 || q.waiters == nil {
+		return q.sharers > 0
+	}
+	for e := q.waiters.Front(); e != nil; e = e.Next() {
+		if e.Value.(*Waiter[H]).limit == share.Exclusive {
+			return false
+		}
+	}
+	return true
+}
+
+// join counts a caller that gets the turn.
+func (q *Queue[H]) join(limit int) {
+	if limit > share.Exclusive {
+		q.sharers, q.limit = q.sharers+1, int32(limit)
+	}
+}
+
+// admit gives the turn to the first waiters, for as long as there is room.
+func (q *Queue[H]) admit() {
+	for w := q.first(); w != nil && q.hasRoom(w.limit); w = q.first() {
+		w.wake()
+	}
+}
+
+// Seat ends the turn of a sharer that has got the lock, and returns its seat.
+func (q *Queue[H]) Seat() *Queue[H] {
+	if q.isSeat {
+		return q
+	}
+	q.shard.Lock()
+	defer q.shard.Unlock()
+	q.isHeld = true
+	q.set(held) // or a stream of sharers would keep an exclusive TryLock waiting for an outcome
+	q.pass()
+	return q.shard.seat(q.name)
+}
+
+// seat returns a Queue for one sharer, in which nobody ever waits. So the Table knows each holder and its
+// release, until Pass.
+func (s *shard[H]) seat(name string) *Queue[H] {
+	q := &Queue[H]{shard: s, name: name, state: asking, isSeat: true}
+	if s.seats == nil {
+		s.seats = map[string]map[*Queue[H]]struct{}{}
+	}
+	if s.seats[name] == nil {
+		s.seats[name] = map[*Queue[H]]struct{}{}
+	}
+	s.seats[name][q] = struct{}{}
+	return q
+}
+
+func (q *Queue[H]) leaveSeat() {
+	seats := q.shard.seats
+	if delete(seats[q.name], q); len(seats[q.name]) == 0 {
+		delete(seats, q.name)
+	}
+}

@@ -1,0 +1,140 @@
+// Package task owns what Close waits for, and the contexts of calls to the driver. It has a default time
+// limit and retry pause. At Close it wakes all timers, and then stops the clock. It calls only what it is given.
+package task
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/clock"
+)
+
+const (
+	// MaxCall limits calls of the driver that have no shorter limit.
+	MaxCall = 5 * time.Second
+	// Grace is how long a driver has to return after its context has ended. Its error says more than ours.
+	Grace = 20 * time.Millisecond
+)
+
+// A Group is the work of one Client. It closes in two steps: BeginClose, then EndClose.
+type Group struct {
+	Backoff func(n int) time.Duration // the pause before retry n, from 0; replaced only by tests
+
+	clock                *clock.Clock
+	server               fmt.Stringer    // nil if the driver does not tell its address
+	open, alive          context.Context // until BeginClose, and until EndClose
+	beginClose, endClose context.CancelFunc
+	active               atomic.Int64
+	idle                 chan struct{} // signals that active has been 0
+}
+
+// NewGroup returns a Group whose errors name the server of d.
+func NewGroup(c *clock.Clock, d driver.Driver) *Group {
+	g := &Group{Backoff: backoff, clock: c, idle: make(chan struct{}, 1)}
+	g.server, _ = d.(fmt.Stringer)
+	g.alive, g.endClose = context.WithCancel(context.Background())
+	g.open, g.beginClose = context.WithCancel(g.alive)
+	return g
+}
+
+// Add registers work. Wait waits until Done is called for it.
+func (g *Group) Add() { g.active.Add(1) }
+
+// Done ends the work that Add has registered.
+func (g *Group) Done() {
+	if g.active.Add(-1) == 0 && g.Closing() {
+		select {
+		case g.idle <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Go runs f in a goroutine that Wait waits for.
+func (g *Group) Go(f func()) {
+	g.Add()
+	go func() {
+		defer g.Done()
+		f()
+	}()
+}
+
+// BeginClose ends the Requests of callers, and wakes all Sleepers, which find that g is Closing.
+func (g *Group) BeginClose() {
+	g.beginClose()
+	g.clock.WakeAll()
+}
+
+// Wait waits for all work, but not past the time until. Call it after BeginClose.
+func (g *Group) Wait(until time.Time) {
+	limit := time.NewTimer(time.Until(until))
+	defer limit.Stop()
+	for g.active.Load() > 0 {
+		select {
+		case <-g.idle:
+		case <-limit.C:
+			return
+		}
+	}
+}
+
+// EndClose also ends the Requests of the background, and stops the clock.
+func (g *Group) EndClose() {
+	g.endClose()
+	g.clock.Close()
+}
+
+// Closing reports whether BeginClose was called.
+func (g *Group) Closing() bool { return g.open.Err() != nil }
+
+// Closed reports whether EndClose was called.
+func (g *Group) Closed() bool { return g.alive.Err() != nil }
+
+// Call runs f, which calls the driver, and returns its error. Some client libraries do not return when
+// ctx ends. Then Call returns an error soon after, f goes on, and late will receive its result.
+// Otherwise late is nil. So read what f writes only after a nil error.
+func (g *Group) Call(ctx context.Context, f func(context.Context) error) (late <-chan error, err error) {
+	result := make(chan error, 1)
+	g.Go(func() { result <- f(ctx) })
+	select {
+	case err := <-result:
+		return nil, err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-result:
+		return nil, err
+	case <-time.After(Grace):
+	}
+	if g.server != nil {
+		return result, fmt.Errorf("no answer from %v: %w", g.server, ctx.Err())
+	}
+	return result, fmt.Errorf("no answer: %w", ctx.Err())
+}
+
+// IsPermanent reports whether retrying cannot fix err.
+func IsPermanent(err error) bool {
+	_, ok := errors.AsType[*driver.PermanentError](err)
+	return ok
+}
+
+// Sleep waits for d or the end of ctx. It returns false if ctx has ended.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// backoff doubles from 4 ms up to 200 ms. Half of it is random, so that waiters do not keep polling
+// at the same time.
+func backoff(n int) time.Duration {
+	d := min(4*time.Millisecond<<min(n, 6), 200*time.Millisecond)
+	return d/2 + rand.N(d/2)
+}

@@ -1,0 +1,225 @@
+package memserver
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/share"
+)
+
+// memDriver is the driver of one Client. It sends requests to the Store.
+type memDriver struct {
+	s      *Store
+	opts   Options
+	closed bool // guarded by s.mu
+}
+
+func newDriver(s *Store, o Options) *memDriver {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lockers++
+	if o.Name == "" {
+		o.Name = fmt.Sprintf("locker-%d", s.lockers)
+	}
+	return &memDriver{s: s, opts: o}
+}
+
+// Capabilities implements driver.Driver.
+func (d *memDriver) Capabilities() driver.Capabilities {
+	return driver.Capabilities{
+		Backend:       "memory",
+		Fencing:       true,
+		FIFO:          !d.opts.Polling,
+		SharedSession: d.opts.Sessions,
+		LockTTL:       true,
+		Push:          true,
+		Inspect:       true,
+		Marks:         true,
+		List:          true,
+		Sharing:       !d.opts.Polling,
+		MinTTL:        10 * time.Millisecond,
+		TTLQuantum:    time.Millisecond,
+	}
+}
+
+// Check implements driver.Driver.
+func (d *memDriver) Check(ctx context.Context) error {
+	return d.send(ctx, call{op: Check}, func(context.Context) error { return nil })
+}
+
+// NewLock implements driver.Driver.
+func (d *memDriver) NewLock(r driver.Request) driver.Lock { return d.newLock(r, share.Exclusive) }
+
+// A sharer is a driver with a queue at the Store, which shared locks need.
+type sharer struct{ d *memDriver }
+
+// NewSharedLock implements driver.Sharer.
+func (s sharer) NewSharedLock(r driver.Request, limit int) driver.Lock { return s.d.newLock(r, limit) }
+
+type (
+	queuedLeases struct {
+		leases
+		sharer
+	}
+	queuedSessions struct {
+		sessions
+		sharer
+	}
+)
+
+func (d *memDriver) newLock(r driver.Request, limit int) driver.Lock {
+	l := &lock{d: d, r: r, limit: limit}
+	l.session, _ = r.Session.(*session)
+	d.s.locked(func() {
+		if d.s.violation != nil {
+			if d.s.owners[r.Owner] {
+				d.s.breach("owner %s used for two locks", r.Owner)
+			}
+			d.s.owners[r.Owner] = true
+		}
+		if d.opts.Sessions != (l.session != nil) {
+			d.s.breach("NewLock(%q) with session %v", r.Name, r.Session)
+		}
+	})
+	if d.opts.Polling {
+		return l
+	}
+	return queued{l}
+}
+
+// Inspect implements driver.Inspector.
+func (d *memDriver) Inspect(ctx context.Context, name string) (driver.Info, error) {
+	holders, err := sharer{d}.Holders(ctx, name)
+	if len(holders) == 0 {
+		return driver.Info{}, err
+	}
+	return holders[0], nil
+}
+
+// Holders implements driver.Sharer.
+func (s sharer) Holders(ctx context.Context, name string) ([]driver.Info, error) {
+	var holders []driver.Info
+	store := s.d.s
+	err := s.d.send(ctx, call{op: Inspect, lock: name}, func(context.Context) error {
+		store.locked(func() {
+			store.expireAll()
+			if q := store.queues[name]; q != nil {
+				for _, l := range q.holders {
+					holders = append(holders, q.info(l))
+				}
+			}
+		})
+		return nil
+	})
+	if err != nil { // then a late request may still write to holders, so do not read it
+		return nil, err
+	}
+	return holders, nil
+}
+
+// Remove implements driver.Inspector.
+func (d *memDriver) Remove(ctx context.Context, name string, number uint64) error {
+	return d.send(ctx, call{op: Remove, lock: name}, func(context.Context) (err error) {
+		d.s.locked(func() {
+			var holders []*lock
+			if q := d.s.queues[name]; q != nil {
+				d.s.expireHolder(q)
+				holders = q.holders
+			}
+			i := slices.IndexFunc(holders, func(l *lock) bool { return l.number == number })
+			if i < 0 {
+				err = driver.ErrNotHeld
+				return
+			}
+			l := holders[i]
+			l.over = true
+			d.s.remove(l, errRemoved)
+		})
+		return err
+	})
+}
+
+// Close implements driver.Driver.
+func (d *memDriver) Close(context.Context) error {
+	d.s.locked(func() {
+		for ss := range d.s.sessions {
+			if ss.d == d && !ss.ended {
+				d.s.breach("%s: Close before End of a session", d.opts.Name)
+			}
+		}
+		d.closed = true
+	})
+	return nil
+}
+
+// send sends one request to the Store and returns the error of the reply. apply is what the
+// Store does with the request. An injected Fault or a partition can delay the request or
+// make it fail. After such a failure apply may still run later, so the caller must not read
+// the variables that apply writes.
+func (d *memDriver) send(ctx context.Context, c call, apply func(context.Context) error) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	var f *Injected
+	closed := false
+	d.s.locked(func() {
+		d.s.requests[c.op]++
+		if closed = d.closed; closed {
+			d.s.breach("%s of %s after Close", c.op, d.opts.Name)
+			return
+		}
+		f = d.s.hit(d, c)
+	})
+	if closed {
+		return errClosed
+	}
+	return d.carry(ctx, c.op, f, apply)
+}
+
+// carry sends one request, subject to the fault f, which may be nil.
+func (d *memDriver) carry(ctx context.Context, op Op, f *Injected, apply func(context.Context) error) error {
+	switch {
+	case f.is(FailBefore), f.is(Late) && op == Wait: // a Wait changes nothing, so it cannot be late
+		return f.f.Err
+	case f.is(Late):
+		f.later(func() { _ = apply(context.WithoutCancel(ctx)) })
+		return f.f.Err
+	case f.before():
+		if err := f.pause(ctx); err != nil {
+			return err
+		}
+	}
+	if err := d.reach(ctx); err != nil {
+		return err
+	}
+	err := apply(ctx)
+	switch {
+	case f.is(LoseReply):
+		return f.f.Err
+	case f.afterwards():
+		if late := f.pause(ctx); late != nil {
+			return late
+		}
+	}
+	return err
+}
+
+// reach waits while a partition separates the Client from the Store.
+func (d *memDriver) reach(ctx context.Context) error {
+	for {
+		d.s.mu.Lock()
+		p := d.s.partitions[d.opts.Name]
+		d.s.mu.Unlock()
+		if p == nil {
+			return nil
+		}
+		select {
+		case <-p.healed:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}

@@ -1,0 +1,624 @@
+package memserver_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/memserver"
+)
+
+const ttl = 3 * time.Second
+
+var bg = context.Background()
+
+// env is a Store in a bubble of virtual time.
+type env struct {
+	*testing.T
+	s *memserver.Store
+}
+
+func bubble(t *testing.T, f func(e *env)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		f(&env{t, memserver.NewStore(memserver.Strict(func(v string) { t.Error("driver contract:", v) }))})
+	})
+}
+
+func (e *env) driver(o memserver.Options) driver.Driver {
+	e.Helper()
+	d, err := memserver.NewDriver(e.s, &o)
+	if err != nil {
+		e.Fatal(err)
+	}
+	return d
+}
+
+var owners int
+
+func request(name string) driver.Request {
+	owners++
+	return driver.Request{Name: name, Owner: fmt.Sprintf("owner-%d", owners), TTL: ttl}
+}
+
+// lock acquires a free lock.
+func (e *env) lock(d driver.Driver, name string) (driver.Lock, uint64) {
+	e.Helper()
+	l := d.NewLock(request(name))
+	g, err := l.Acquire(bg)
+	if err != nil {
+		e.Fatalf("Acquire(%q): %v", name, err)
+	}
+	return l, g
+}
+
+func (e *env) enqueue(d driver.Driver, name string) driver.Queuer {
+	e.Helper()
+	l := d.NewLock(request(name)).(driver.Queuer)
+	if _, granted, err := l.Enqueue(bg); err != nil || granted {
+		e.Fatalf("Enqueue(%q): granted %v, %v", name, granted, err)
+	}
+	return l
+}
+
+func (e *env) taken(d driver.Driver, name string) *driver.HeldError {
+	e.Helper()
+	_, err := d.NewLock(request(name)).Acquire(bg)
+	if err == nil {
+		e.Fatalf("two holders at once: Acquire(%q) acquired a lock that is already held", name)
+	}
+	var held *driver.HeldError
+	if !errors.As(err, &held) || !errors.Is(err, driver.ErrHeld) {
+		e.Fatalf("Acquire(%q) = %v, want a HeldError", name, err)
+	}
+	return held
+}
+
+func (e *env) is(got, want error) {
+	e.Helper()
+	if !errors.Is(got, want) {
+		e.Errorf("error %v, want %v", got, want)
+	}
+}
+
+func (e *env) empty() {
+	e.Helper()
+	if left := e.s.Leftovers(); len(left) > 0 {
+		e.Errorf("not released: %q", left)
+	}
+}
+
+func TestNewNeedsAStore(t *testing.T) {
+	if _, err := memserver.New(nil, nil); !errors.Is(err, distlock.ErrInvalid) {
+		t.Errorf("nil Store: %v, want ErrInvalid", err)
+	}
+}
+
+func TestOptionsChooseTheInterfaces(t *testing.T) {
+	bubble(t, func(e *env) {
+		for _, o := range []memserver.Options{{}, {Polling: true}, {Sessions: true}, {Polling: true, Sessions: true}} {
+			d := e.driver(o)
+			_, notifies := d.(driver.Notifier)
+			_, sessions := d.(driver.SessionDriver)
+			_, batches := d.(driver.BatchRenewer)
+			c := d.Capabilities()
+			if notifies != o.Polling || c.FIFO == o.Polling || sessions != o.Sessions || c.SharedSession != o.Sessions || batches == o.Sessions {
+				t.Errorf("%+v: notifies %v, sessions %v, batches %v, %+v", o, notifies, sessions, batches, c)
+			}
+		}
+	})
+}
+
+func TestLockExpiresAfterTTL(t *testing.T) {
+	bubble(t, func(e *env) {
+		a, b := e.driver(memserver.Options{}), e.driver(memserver.Options{})
+		l, number := e.lock(a, "n")
+		time.Sleep(ttl - 1)
+		if r := e.taken(b, "n").Remaining; r != 1 {
+			t.Errorf("remaining %v, want 1ns", r)
+		}
+		time.Sleep(time.Nanosecond)
+		next, second := e.lock(b, "n")
+		if second <= number {
+			t.Errorf("tokens out of order: %d after %d", second, number)
+		}
+		e.is(l.Renew(bg), driver.ErrNotHeld)
+		e.is(l.Release(bg), driver.ErrNotHeld)
+		if !e.s.Inspect("n").Held {
+			t.Error("a late release has removed the lock of the next holder")
+		}
+		e.is(next.Release(bg), nil)
+		e.empty()
+	})
+}
+
+func TestRenewExtendsTTL(t *testing.T) {
+	bubble(t, func(e *env) {
+		d := e.driver(memserver.Options{})
+		l, _ := e.lock(d, "n")
+		time.Sleep(ttl - 1)
+		e.is(l.Renew(bg), nil)
+		time.Sleep(ttl - 1)
+		e.taken(d, "n")
+		time.Sleep(time.Nanosecond)
+		e.empty()
+	})
+}
+
+func TestQueueServesInOrderOfArrival(t *testing.T) {
+	bubble(t, func(e *env) {
+		d, poller := e.driver(memserver.Options{}), e.driver(memserver.Options{Polling: true})
+		last, number := e.lock(d, "n")
+		waiters := []driver.Queuer{e.enqueue(d, "n"), e.enqueue(d, "n"), e.enqueue(d, "n"), e.enqueue(d, "n")}
+		e.is(waiters[1].Release(bg), nil)
+		for _, i := range []int{0, 2, 3} {
+			e.is(last.Release(bg), nil)
+			e.taken(poller, "n") // waiters in the queue come before pollers
+			next, err := waiters[i].Wait(bg)
+			if err != nil {
+				t.Fatalf("waiter %d: %v", i, err)
+			}
+			if next <= number {
+				t.Fatalf("waiter %d: tokens out of order: %d after %d", i, next, number)
+			}
+			last, number = waiters[i], next
+		}
+		e.is(last.Release(bg), nil)
+		e.empty()
+	})
+}
+
+func TestPlaceInTheQueueExpiresUnlessRenewed(t *testing.T) {
+	bubble(t, func(e *env) {
+		d := e.driver(memserver.Options{})
+		l, _ := e.lock(d, "n")
+		dead, live := e.enqueue(d, "n"), e.enqueue(d, "n")
+		for range 3 {
+			time.Sleep(2 * time.Second)
+			for _, err := range d.(driver.BatchRenewer).RenewAll(bg, []driver.Lock{l, live}) {
+				e.is(err, nil)
+			}
+		}
+		e.is(dead.Renew(bg), driver.ErrNotHeld)
+		time.Sleep(time.Second)
+		e.is(l.Release(bg), nil)
+		start := time.Now()
+		_, err := live.Wait(bg)
+		if err != nil || time.Since(start) != 0 {
+			t.Fatalf("Wait: %v after %v, want the lock at once: the expired waiter must not delay it", err, time.Since(start))
+		}
+		_, err = dead.Wait(bg)
+		e.is(err, driver.ErrNotHeld)
+		e.is(live.Release(bg), nil)
+		e.empty()
+	})
+}
+
+func TestRepeatedWait(t *testing.T) {
+	bubble(t, func(e *env) {
+		d := e.driver(memserver.Options{})
+		l, _ := e.lock(d, "n")
+		w := e.enqueue(d, "n")
+		ctx, cancel := context.WithTimeout(bg, time.Second)
+		defer cancel()
+		_, err := w.Wait(ctx)
+		e.is(err, context.DeadlineExceeded)
+		e.is(l.Release(bg), nil)
+		_, err = w.Wait(bg)
+		e.is(err, nil)
+		e.is(w.Release(bg), nil)
+		e.empty()
+	})
+}
+
+func TestAcquireAfterALostReply(t *testing.T) {
+	bubble(t, func(e *env) {
+		d := e.driver(memserver.Options{})
+		e.s.Inject(memserver.Fault{Op: memserver.Acquire, Times: 2, Kind: memserver.LoseReply})
+		l := d.NewLock(request("n"))
+		_, err := l.Acquire(bg)
+		e.is(err, memserver.ErrInjected)
+		refused := d.NewLock(request("n"))
+		_, err = refused.Acquire(bg)
+		e.is(err, memserver.ErrInjected)
+		time.Sleep(time.Second)
+		number, err := l.Acquire(bg)
+		if err != nil || number != 1 || e.s.Inspect("n").Remaining != ttl {
+			t.Errorf("%d, %v", number, err)
+		}
+		e.is(l.Release(bg), nil)
+		_, err = refused.Acquire(bg) // the Store repeats its answer
+		e.is(err, driver.ErrHeld)
+	})
+}
+
+func TestLateAcquireAfterReleaseIsRefused(t *testing.T) {
+	bubble(t, func(e *env) {
+		d := e.driver(memserver.Options{})
+		f := e.s.Inject(memserver.Fault{Op: memserver.Acquire, Kind: memserver.Late})
+		l := d.NewLock(request("n"))
+		_, err := l.Acquire(bg)
+		e.is(err, memserver.ErrInjected)
+		e.is(l.Release(bg), driver.ErrNotHeld)
+		f.Resume()
+		e.empty()
+	})
+}
+
+func TestRepeatedRelease(t *testing.T) {
+	bubble(t, func(e *env) {
+		d := e.driver(memserver.Options{})
+		l, _ := e.lock(d, "n")
+		e.s.Inject(memserver.Fault{Op: memserver.Release, Kind: memserver.LoseReply})
+		e.is(l.Release(bg), memserver.ErrInjected)
+		e.is(l.Release(bg), nil) // the first one has released the lock
+
+		l, _ = e.lock(d, "n")
+		e.s.Expire("n")
+		e.s.Inject(memserver.Fault{Op: memserver.Release, Kind: memserver.FailBefore})
+		e.is(l.Release(bg), memserver.ErrInjected)
+		e.is(l.Release(bg), driver.ErrNotHeld)
+	})
+}
+
+func TestLateReleaseDoesNotAffectNextHolder(t *testing.T) {
+	bubble(t, func(e *env) {
+		a, b := e.driver(memserver.Options{}), e.driver(memserver.Options{})
+		l, _ := e.lock(a, "n")
+		f := e.s.Inject(memserver.Fault{Op: memserver.Release, Kind: memserver.Late})
+		e.is(l.Release(bg), memserver.ErrInjected)
+		time.Sleep(ttl)
+		next, _ := e.lock(b, "n")
+		f.Resume()
+		e.is(next.Release(bg), nil)
+	})
+}
+
+// session opens a session and returns it with a function that creates locks on it.
+func (e *env) session(d driver.Driver) (driver.Session, func(name string) driver.Lock) {
+	e.Helper()
+	s, expiry, err := d.(driver.SessionDriver).OpenSession(bg, ttl)
+	if err != nil || expiry.From != time.Now() || expiry.TTL != ttl {
+		e.Fatalf("OpenSession: %+v, %v", expiry, err)
+	}
+	return s, func(name string) driver.Lock {
+		r := request(name)
+		r.Session = s
+		return d.NewLock(r)
+	}
+}
+
+func TestSessionCarriesItsLocks(t *testing.T) {
+	bubble(t, func(e *env) {
+		d, rival := e.driver(memserver.Options{Sessions: true}), e.driver(memserver.Options{})
+		s, newLock := e.session(d)
+		l := newLock("1")
+		number, err := l.Acquire(bg)
+		if err != nil || number != 1 {
+			t.Errorf("%d, %v", number, err)
+		}
+		time.Sleep(2 * time.Second)
+		_, err = newLock("2").Acquire(bg) // does not extend the session
+		e.is(err, nil)
+		if r := e.taken(rival, "1").Remaining; r != time.Second {
+			t.Errorf("%v remain, want 1 s", r)
+		}
+		_, err = s.Renew(bg)
+		e.is(err, nil)
+		if r := e.taken(rival, "1").Remaining; r != ttl {
+			t.Errorf("%v remain, want %v", r, ttl)
+		}
+		time.Sleep(ttl)
+		e.empty()
+		_, err = s.Renew(bg)
+		e.is(err, driver.ErrNotHeld)
+		_, err = newLock("3").Acquire(bg)
+		e.is(err, driver.ErrNotHeld)
+		e.is(l.Release(bg), driver.ErrNotHeld)
+	})
+}
+
+func TestEndReleasesLocksOfSession(t *testing.T) {
+	bubble(t, func(e *env) {
+		d := e.driver(memserver.Options{Name: "a", Sessions: true})
+		s, newLock := e.session(d)
+		l := newLock("1")
+		_, err := l.Acquire(bg)
+		e.is(err, nil)
+		e.is(s.End(bg), nil)
+		e.empty()
+
+		s, newLock = e.session(d)
+		_, err = newLock("1").Acquire(bg)
+		e.is(err, nil)
+		heal := e.s.Partition("a")
+		ctx, cancel := context.WithTimeout(bg, time.Second)
+		defer cancel()
+		e.is(s.End(ctx), context.DeadlineExceeded)
+		if len(e.s.Leftovers()) == 0 {
+			t.Error("End reached the Store in spite of the partition")
+		}
+		time.Sleep(2 * time.Second)
+		e.empty()
+		heal()
+	})
+}
+
+func TestLostIsCalledOncePerLossAndNotForRelease(t *testing.T) {
+	for what, c := range map[string]struct {
+		sessions bool
+		end      func(*env, driver.Session, driver.Lock)
+		want     int
+	}{
+		"removed":         {false, func(e *env, _ driver.Session, _ driver.Lock) { e.s.Expire("n") }, 1},
+		"expired":         {false, func(*env, driver.Session, driver.Lock) { time.Sleep(ttl) }, 1},
+		"released":        {false, func(_ *env, _ driver.Session, l driver.Lock) { _ = l.Release(bg) }, 0},
+		"session expired": {true, func(*env, driver.Session, driver.Lock) { time.Sleep(ttl) }, 1},
+		"session removed": {true, func(e *env, _ driver.Session, _ driver.Lock) { e.s.ExpireAll("a") }, 1},
+		"session ended":   {true, func(_ *env, s driver.Session, _ driver.Lock) { _ = s.End(bg) }, 0},
+	} {
+		t.Run(what, func(t *testing.T) {
+			bubble(t, func(e *env) {
+				d := e.driver(memserver.Options{Name: "a", Sessions: c.sessions})
+				calls := 0
+				r := request("n")
+				r.Lost = func(reason error) {
+					if calls++; reason == nil {
+						t.Error("Lost was called without a reason")
+					}
+				}
+				var s driver.Session
+				if c.sessions {
+					s, _ = e.session(d)
+					r.Session = s
+				}
+				l := d.NewLock(r)
+				_, err := l.Acquire(bg)
+				e.is(err, nil)
+				c.end(e, s, l)
+				synctest.Wait()
+				e.s.Expire("n")
+				if calls != c.want {
+					t.Errorf("Lost was called %d times, want %d", calls, c.want)
+				}
+			})
+		})
+	}
+}
+
+func TestSubscribersAreNotifiedOfReleaseAndExpiry(t *testing.T) {
+	bubble(t, func(e *env) {
+		d := e.driver(memserver.Options{Polling: true})
+		released, stop, err := d.(driver.Notifier).Subscribe(bg, "n")
+		if err != nil {
+			t.Fatal(err)
+		}
+		notified := func() bool {
+			synctest.Wait()
+			select {
+			case <-released:
+				return true
+			default:
+				return false
+			}
+		}
+		release := func(name string) {
+			l, _ := e.lock(d, name)
+			e.is(l.Release(bg), nil)
+		}
+		release("n")
+		if !notified() {
+			t.Error("no notification of a release")
+		}
+		e.lock(d, "n")
+		time.Sleep(ttl)
+		if !notified() {
+			t.Error("no notification when the lock expired")
+		}
+		release("other")
+		if notified() {
+			t.Error("notification for another lock")
+		}
+		stop()
+		stop()
+		release("n")
+		if notified() {
+			t.Error("notification after stop")
+		}
+	})
+}
+
+func TestPartitionDelaysRequestsAndNotifications(t *testing.T) {
+	bubble(t, func(e *env) {
+		a, b := e.driver(memserver.Options{Name: "a", Polling: true}), e.driver(memserver.Options{Name: "b"})
+		lost := make(chan error, 1)
+		r := request("n")
+		r.Lost = func(err error) { lost <- err }
+		l := a.NewLock(r)
+		_, err := l.Acquire(bg)
+		e.is(err, nil)
+		released, stop, err := a.(driver.Notifier).Subscribe(bg, "n")
+		e.is(err, nil)
+		defer stop()
+		heal := e.s.Partition("a")
+		ctx, cancel := context.WithTimeout(bg, time.Second)
+		defer cancel()
+		e.is(l.Renew(ctx), context.DeadlineExceeded)
+		late := make(chan error, 1)
+		go func() { late <- l.Renew(bg) }()
+		time.Sleep(2 * time.Second)
+		next, _ := e.lock(b, "n")
+		e.is(next.Release(bg), nil)
+		synctest.Wait()
+		if len(lost) != 0 || len(late) != 0 || len(released) != 0 {
+			t.Error("a request or a notification got through the partition")
+		}
+		heal()
+		heal()
+		synctest.Wait()
+		if len(lost) != 1 || len(released) != 1 {
+			t.Error("a notification was lost in the partition")
+		}
+		e.is(<-late, driver.ErrNotHeld)
+	})
+}
+
+func TestInspect(t *testing.T) {
+	bubble(t, func(e *env) {
+		d := e.driver(memserver.Options{})
+		r := request("n")
+		r.Metadata = "me"
+		_, err := d.NewLock(r).Acquire(bg)
+		e.is(err, nil)
+		e.enqueue(d, "n")
+		info := e.s.Inspect("n")
+		if !info.Held || info.Owner != r.Owner || info.Metadata != "me" || info.Number != 1 || info.Requested != time.Now() ||
+			info.Remaining != ttl || len(info.Waiters) != 1 {
+			t.Errorf("%+v", info)
+		}
+	})
+}
+
+func TestFaultKinds(t *testing.T) {
+	const delay = time.Second
+	boom := errors.New("boom")
+	for _, c := range []struct {
+		f       memserver.Fault
+		err     error         // of an Acquire with a timeout of 500 ms
+		took    time.Duration // duration of that Acquire
+		applied time.Duration // when the Store grants the lock, from the start; -1: never
+	}{
+		{memserver.Fault{Kind: memserver.FailBefore, Err: boom}, boom, 0, -1},
+		{memserver.Fault{Kind: memserver.LoseReply}, memserver.ErrInjected, 0, 0},
+		{memserver.Fault{Kind: memserver.Late, Delay: delay}, memserver.ErrInjected, 0, delay},
+		{memserver.Fault{Kind: memserver.HangRequest, Delay: delay}, nil, delay, delay},
+		{memserver.Fault{Kind: memserver.HangReply, Delay: delay}, nil, delay, 0},
+		{memserver.Fault{Kind: memserver.SlowRequest, Delay: delay}, context.DeadlineExceeded, delay / 2, -1},
+		{memserver.Fault{Kind: memserver.SlowReply, Delay: delay}, context.DeadlineExceeded, delay / 2, 0},
+		{memserver.Fault{Kind: memserver.SlowRequest, Delay: delay / 4}, nil, delay / 4, delay / 4},
+		{memserver.Fault{Kind: memserver.SlowReply, Delay: delay / 4}, nil, delay / 4, 0},
+	} {
+		t.Run(fmt.Sprint(c.f.Kind, c.f.Delay), func(t *testing.T) {
+			bubble(t, func(e *env) {
+				d := e.driver(memserver.Options{})
+				c.f.Op = memserver.Acquire
+				f := e.s.Inject(c.f)
+				ctx, cancel := context.WithTimeout(bg, delay/2)
+				defer cancel()
+				start := time.Now()
+				_, err := d.NewLock(request("n")).Acquire(ctx)
+				e.is(err, c.err)
+				if took := time.Since(start); took != c.took {
+					t.Errorf("took %v, want %v", took, c.took)
+				}
+				time.Sleep(2*delay - time.Since(start))
+				applied := time.Duration(-1)
+				if i := e.s.Inspect("n"); i.Held {
+					applied = i.Requested.Sub(start)
+				}
+				if applied != c.applied {
+					t.Errorf("granted after %v, want %v", applied, c.applied)
+				}
+				if f.Hits() != 1 || e.s.Requests(memserver.Acquire) != 1 || e.s.Requests() != 1 {
+					t.Errorf("%d hits and %d requests, want 1 and 1", f.Hits(), e.s.Requests())
+				}
+			})
+		})
+	}
+}
+
+func TestFaultMatchesRequests(t *testing.T) {
+	bubble(t, func(e *env) {
+		a, b := e.driver(memserver.Options{Name: "a"}), e.driver(memserver.Options{Name: "b"})
+		f := e.s.Inject(memserver.Fault{Op: memserver.Acquire, Locker: "a", Lock: "x", Skip: 1, Times: 2, Kind: memserver.FailBefore})
+		var got []bool
+		for _, c := range []struct {
+			d    driver.Driver
+			name string
+		}{{b, "x"}, {a, "y"}, {a, "x"}, {a, "x"}, {b, "x"}, {a, "x"}, {a, "x"}} {
+			l := c.d.NewLock(request(c.name))
+			_, err := l.Acquire(bg)
+			got = append(got, errors.Is(err, memserver.ErrInjected))
+			_ = l.Release(bg)
+		}
+		if w := []bool{false, false, false, true, false, true, false}; !slices.Equal(got, w) || f.Hits() != 2 {
+			t.Errorf("failed requests: %v, want %v", got, w)
+		}
+
+		l1, _ := e.lock(a, "1")
+		l2, _ := e.lock(a, "2")
+		renew := func() []error { return a.(driver.BatchRenewer).RenewAll(bg, []driver.Lock{l1, l2}) }
+		e.s.Inject(memserver.Fault{Op: memserver.Renew, Lock: "2", Kind: memserver.FailBefore})
+		if errs := renew(); errs[0] != nil || !errors.Is(errs[1], memserver.ErrInjected) {
+			t.Errorf("only one renewal should fail: %v", errs)
+		}
+		e.s.Inject(memserver.Fault{Op: memserver.Renew, Kind: memserver.LoseReply})
+		for _, err := range renew() {
+			e.is(err, memserver.ErrInjected)
+		}
+	})
+}
+
+func TestLateRenewalStillExtends(t *testing.T) {
+	for _, name := range []string{"", "n"} {
+		bubble(t, func(e *env) {
+			l, _ := e.lock(e.driver(memserver.Options{}), "n")
+			f := e.s.Inject(memserver.Fault{Op: memserver.Renew, Lock: name, Kind: memserver.Late})
+			e.is(l.Renew(bg), memserver.ErrInjected)
+			time.Sleep(2 * time.Second)
+			f.Resume()
+			if r := e.s.Inspect("n").Remaining; r != ttl {
+				t.Errorf("%v remain, want %v", r, ttl)
+			}
+		})
+	}
+}
+
+func TestStrictReportsBrokenRules(t *testing.T) {
+	var got []string
+	s := memserver.NewStore(memserver.Strict(func(v string) { got = append(got, v) }))
+	d, err := memserver.NewDriver(s, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reported := func(what string, n int) {
+		t.Helper()
+		if len(got) != n {
+			t.Errorf("%s: %d reports %q, want %d", what, len(got), got, n)
+		}
+		got = nil
+	}
+	l, refused := d.NewLock(request("n")), d.NewLock(request("n"))
+	_, _ = l.Acquire(bg)
+	_, _ = refused.Acquire(bg)
+	_ = l.Release(bg)
+	reported("correct use", 0)
+	for _, used := range []driver.Lock{l, refused} {
+		_, _ = used.Acquire(bg)
+		reported("call after the end of the attempt", 1)
+	}
+	r := request("n")
+	d.NewLock(r)
+	d.NewLock(r)
+	reported("two locks of one owner", 1)
+	waiter := d.NewLock(request("n")).(driver.Queuer)
+	f := s.Inject(memserver.Fault{Op: memserver.Acquire, Kind: memserver.HangRequest})
+	done := make(chan struct{})
+	go func() { _, _ = waiter.Acquire(bg); close(done) }()
+	<-f.Reached()
+	_ = waiter.Release(bg)
+	f.Resume()
+	<-done
+	reported("overlapping calls", 1)
+	_ = d.Close(bg)
+	if _, err := d.NewLock(request("n")).Acquire(bg); err == nil {
+		t.Error("a closed driver granted a lock")
+	}
+	reported("after Close", 1)
+}

@@ -1,0 +1,208 @@
+package redisnode
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/admin"
+)
+
+// A Server is what one server tells an audit about itself.
+type Server struct {
+	addr        string
+	info        info              // empty if the server refuses INFO
+	config      map[string]string // lacks what the server does not tell
+	clock       *clockReading     // nil if the server refuses TIME
+	noSubscribe bool
+}
+
+// A clockReading says that a server's clock is ahead of ours by at least low and at most high.
+type clockReading struct{ low, high time.Duration }
+
+// auditedSettings are asked for by name, since the other settings include passwords.
+var auditedSettings = []string{"appendfsync", "no-appendfsync-on-rewrite", "cluster-node-timeout", "min-replicas-to-write", "min-replicas-max-lag"}
+
+// Examine reads the state of a primary or a replica. A refused command is no error.
+func Examine(ctx context.Context, addr string, c redis.UniversalClient, l Layout) (*Server, error) {
+	s := &Server{addr: addr, config: map[string]string{}}
+	text, err := c.Info(ctx).Result()
+	if err == nil {
+		s.info, err = parseInfo(text)
+	}
+	if err != nil && !refusesInfo(err) {
+		return nil, Classify(err)
+	}
+
+	p := c.Pipeline()
+	var replies []*redis.MapStringStringCmd
+	for _, name := range auditedSettings {
+		replies = append(replies, p.ConfigGet(ctx, name))
+	}
+	exec(ctx, p)
+	for i, name := range auditedSettings {
+		s.config[name] = replies[i].Val()[name]
+	}
+
+	sent := time.Now()
+	if now, err := c.Time(ctx).Result(); err == nil {
+		s.clock = &clockReading{time.Until(now), now.Sub(sent)}
+	}
+
+	ps := c.Subscribe(ctx, l.probe())
+	defer ps.Close()
+	_, err = Receive(ctx, ps, 0)
+	s.noSubscribe = says(err, forbiddenTexts) || says(err, disabledTexts)
+	return s, nil
+}
+
+func (s *Server) String() string { return s.addr }
+
+// Replicas returns the number of connected replicas.
+func (s *Server) Replicas() (n int, known bool) {
+	if n, err := strconv.Atoi(s.info["connected_slaves"]); err == nil && n >= 0 {
+		return n, true
+	}
+	return 0, false
+}
+
+// NeededReplicas returns the number of replicas without which the server refuses writes. INFO has its
+// field only if both min-replicas-to-write and min-replicas-max-lag are set. It does not tell the
+// number, which is then 1 unless CONFIG GET tells more.
+func (s *Server) NeededReplicas() (n int, known bool) {
+	if s.info["min_slaves_good_slaves"] == "" {
+		return 0, s.info["role"] != ""
+	}
+	n, _ = strconv.Atoi(s.config["min-replicas-to-write"])
+	return max(n, 1), true
+}
+
+// Duration returns one of the auditedSettings, which counts in this unit.
+func (s *Server) Duration(setting string, unit time.Duration) (d time.Duration, known bool) {
+	n, err := strconv.ParseUint(s.config[setting], 10, 31)
+	return time.Duration(n) * unit, err == nil
+}
+
+// Audit judges what matters on every kind of deployment. q is the client's quarantine, and enough
+// is the one that fixes should propose.
+func Audit(servers []*Server, q Quarantine, enough time.Duration) []admin.Finding {
+	findings := admin.Merge(servers, func(s *Server) []admin.Finding {
+		findings := []admin.Finding{s.info.version(), s.info.eviction(), s.persistence(q, enough)}
+		if _, known := s.Replicas(); !known {
+			findings = append(findings, admin.Unknown.Finding("replicas", "the server does not say whether it has any; a promoted one may lack locks").
+				WithFix("as an administrator, run `INFO replication`"))
+		}
+		if s.info.almostFull() {
+			findings = append(findings, admin.Warning.Finding("memory", "over 90 %% of maxmemory is in use; at the limit, the server refuses new locks").
+				WithFix("raise maxmemory, or remove data"))
+		}
+		if s.noSubscribe {
+			findings = append(findings, admin.Note.Finding("waiting", "the server refuses SUBSCRIBE, so waiters poll, and get a lock up to 200 ms late").
+				WithFix("add the ACL rule `+@pubsub`"))
+		}
+		return findings
+	})
+	if len(servers) > 1 { // the time of a single server matters only when it jumps
+		findings = append(findings, clocks(servers))
+	}
+	return findings
+}
+
+func (field info) version() admin.Finding {
+	switch {
+	case field["valkey_version"] != "": // its redis_version is always 7.2.4
+		return admin.OK.Finding("version", "Valkey %.40s", field["valkey_version"])
+	case field["redis_version"] == "":
+		return admin.Unknown.Finding("version", "the server does not say; locks need Redis 6.2, or 7.0 in a Cluster").
+			WithFix("add the ACL rule `+info`, or run `INFO server` as an administrator")
+	}
+	if err := field.checkVersion(); err != nil {
+		return admin.Failure.Finding("version", "%v", err).WithFix("update the server")
+	}
+	return admin.OK.Finding("version", "Redis %.40s", field["redis_version"])
+}
+
+func (field info) eviction() admin.Finding {
+	const topic, fix = "eviction", "set `maxmemory-policy noeviction`"
+	switch policy := field["maxmemory_policy"]; {
+	case policy == "":
+		return admin.Unknown.Finding(topic, "the server does not say whether it evicts keys").
+			WithFix("as an administrator, check that `CONFIG GET maxmemory-policy` says noeviction")
+	case policy == "noeviction":
+		return admin.OK.Finding(topic, "maxmemory-policy is noeviction")
+	case field["maxmemory"] == "0":
+		return admin.Note.Finding(topic, "maxmemory-policy is %.40s, which is harmless only while there is no maxmemory", policy).WithFix(fix)
+	default:
+		return admin.Warning.Finding(topic, "maxmemory-policy is %.40s: when memory runs out, the server may evict held locks "+
+			"and the marks of Once, so that a lock gets two holders or a job runs again", policy).WithFix(fix)
+	}
+}
+
+// almostFull reports whether a server that does not evict is close to its memory limit.
+func (field info) almostFull() bool {
+	number := func(name string) float64 {
+		n, _ := strconv.ParseFloat(field[name], 64)
+		return n
+	}
+	used, limit := number("used_memory")-number("mem_not_counted_for_evict"), number("maxmemory")
+	return field["maxmemory_policy"] == "noeviction" && limit > 0 && used > 0.9*limit
+}
+
+func (s *Server) persistence(q Quarantine, enough time.Duration) admin.Finding {
+	const topic = "persistence"
+	var cause, fix string
+	switch aof, fsync := s.info["aof_enabled"], s.config["appendfsync"]; {
+	case aof == "0":
+		cause, fix = "appendonly is off, so a restart", "`appendonly yes` and `appendfsync always`"
+	case fsync != "" && fsync != "always":
+		cause, fix = "appendfsync is "+fsync+", so a crash of the machine", "`appendfsync always`"
+	case s.config["no-appendfsync-on-rewrite"] == "yes":
+		cause, fix = "no-appendfsync-on-rewrite is on, so a crash of the machine", "`no-appendfsync-on-rewrite no`"
+	case aof == "1" && fsync == "always":
+		return admin.OK.Finding(topic, "appendonly is on, and appendfsync is always")
+	default:
+		text := "the server does not say whether each write goes to disk"
+		if q > 0 {
+			text += "; with the quarantine, only the marks of Once depend on that"
+		}
+		return admin.Unknown.Finding(topic, "%s", text).
+			WithFix("as an administrator, check that `CONFIG GET append*` says appendonly yes and appendfsync always")
+	}
+	if q > 0 {
+		return admin.Note.Finding(topic, "%.80s can lose the marks of Once; the quarantine protects locks", cause).WithFix("set %s", fix)
+	}
+	return admin.Warning.Finding(topic, "%.80s can lose held locks, which then get a second holder", cause).
+		WithFix("set %s, or add `quarantine=%v` to the URL of all clients", fix, enough)
+}
+
+// ClockSpread returns the least by which the clocks of two servers differ, whatever the delays of
+// the network were.
+func ClockSpread(servers []*Server) (spread time.Duration) {
+	for _, a := range servers {
+		for _, b := range servers {
+			if a.clock != nil && b.clock != nil {
+				spread = max(spread, a.clock.low-b.clock.high)
+			}
+		}
+	}
+	return spread
+}
+
+func clocks(servers []*Server) admin.Finding {
+	const topic, tolerance = "clocks", time.Second
+	if slices.ContainsFunc(servers, func(s *Server) bool { return s.clock == nil }) {
+		return admin.Unknown.Finding(topic, "not all servers tell their time").WithFix("compare `TIME` on all servers")
+	}
+	spread := ClockSpread(servers)
+	if spread <= tolerance {
+		return admin.OK.Finding(topic, "the servers agree within %v", tolerance)
+	}
+	byClock := func(a, b *Server) int { return cmp.Compare(a.clock.low, b.clock.low) }
+	return admin.Warning.Finding(topic, "%v is %v behind %v: tokens can fall when a server is lost, and a step forward ends leases early",
+		slices.MinFunc(servers, byClock), spread.Round(100*time.Millisecond), slices.MaxFunc(servers, byClock)).
+		WithFix("synchronize the clocks; step them only while no lock is held")
+}

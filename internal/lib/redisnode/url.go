@@ -1,0 +1,202 @@
+package redisnode
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/serverurl"
+)
+
+var (
+	// clientParams are the parameters that go-redis knows for all kinds of clients.
+	clientParams = []string{
+		"client_name", "protocol", "dial_timeout", "read_timeout", "write_timeout", "max_retries", "min_retry_backoff", "max_retry_backoff",
+		"pool_size", "pool_timeout", "pool_fifo", "min_idle_conns", "max_idle_conns", "max_active_conns", "max_concurrent_dials",
+		"conn_max_idle_time", "conn_max_lifetime", "conn_max_lifetime_jitter",
+		"pipeline_pool_size", "pipeline_read_buffer_size", "pipeline_write_buffer_size",
+	}
+
+	// ServerParams are the parameters of a URL that NewClient reads.
+	ServerParams = slices.Concat([]string{"db", "skip_verify"}, clientParams, []string{"idle_timeout", "max_conn_age"})
+
+	// SentinelParams are those that NewSentinelClient reads.
+	SentinelParams = slices.Concat([]string{"sentinel_user", "sentinel_password", "sentinel_password_file", "db", "skip_verify"}, clientParams)
+
+	// ClusterParams are those that NewClusterClient reads.
+	ClusterParams = slices.Concat([]string{"skip_verify"}, clientParams)
+)
+
+// dialTimeout is well below the usual TTLs.
+const dialTimeout = 2 * time.Second
+
+// NewClient returns a client for one host of u, with the settings that docs/servers.md recommends.
+func NewClient(u *serverurl.URL, host string) (*redis.Client, error) {
+	o, err := serverOptions(u, u.Path)
+	if err != nil {
+		return nil, err
+	}
+	o.Addr = host
+	return redis.NewClient(o), nil
+}
+
+// NewSentinelClient returns a client for the primary that the Sentinels of u know by the name in
+// its path.
+func NewSentinelClient(u *serverurl.URL) (*redis.Client, error) {
+	primary, db, _ := strings.Cut(u.Path, "/")
+	if primary == "" {
+		return nil, errors.New("the name of the primary must follow the Sentinels, as in redis+sentinel://host/mymaster")
+	}
+	s, err := serverOptions(u, db)
+	if err != nil {
+		return nil, err
+	}
+	o, err := redis.ParseFailoverURL(forGoRedis(u, "", clientParams))
+	if err != nil {
+		return nil, err
+	}
+	o.SentinelAddrs, o.MasterName = slices.Clone(u.Hosts), primary // go-redis reorders them
+	o.SentinelUsername, o.SentinelPassword = u.Param("sentinel_user"), u.Param("sentinel_password")
+	o.Username, o.Password, o.DB, o.TLSConfig = s.Username, s.Password, s.DB, s.TLSConfig
+	o.Dialer, o.DialTimeout, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, true
+	// To dial the primary, go-redis dials the Sentinels, so its retries multiply, and a call would time
+	// out before it learns that they refuse. Two are needed: a silent Sentinel uses up the first.
+	o.DialerRetries, o.DialerRetryTimeout = 2, time.Millisecond
+	return redis.NewFailoverClient(o), nil
+}
+
+// OptionsBehindSentinels returns the options for one server of a URL with Sentinels: for a Sentinel
+// itself, or else for a server with data.
+func OptionsBehindSentinels(u *serverurl.URL, addr string, sentinel bool) (*redis.Options, error) {
+	o, err := serverOptions(u, "")
+	if err != nil {
+		return nil, err
+	}
+	if o.Addr = addr; sentinel {
+		o.DB, o.Username, o.Password = 0, u.Param("sentinel_user"), u.Param("sentinel_password")
+	}
+	return o, nil
+}
+
+// NewClusterClient returns a client for the Cluster to which the hosts of u belong.
+func NewClusterClient(u *serverurl.URL) (*redis.ClusterClient, error) {
+	if u.Path != "" && u.Path != "0" {
+		return nil, errors.New("nothing may follow the hosts of a Cluster, which has only one database")
+	}
+	s, err := serverOptions(u, "")
+	if err != nil {
+		return nil, err
+	}
+	o, err := redis.ParseClusterURL(forGoRedis(u, "", clientParams))
+	if err != nil {
+		return nil, err
+	}
+	o.Addrs = slices.Clone(u.Hosts)
+	o.Username, o.Password, o.TLSConfig = s.Username, s.Password, s.TLSConfig
+	o.Dialer, o.DialTimeout, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, true
+	return redis.NewClusterClient(o), nil
+}
+
+// serverOptions returns the options for any one server of u.
+func serverOptions(u *serverurl.URL, db string) (*redis.Options, error) {
+	if db = strings.Trim(db, "/"); strings.Trim(db, "+-0123456789") != "" {
+		return nil, errors.New("invalid database number: the path must end with a number, such as /0, or with nothing")
+	}
+	o, err := redis.ParseURL(forGoRedis(u, db, ServerParams))
+	if err != nil {
+		return nil, invalidParam(u, err)
+	}
+	// go-redis would panic, or allocate whatever it is told to.
+	switch {
+	case o.PoolSize < 0, max(o.PoolSize, o.MinIdleConns, o.MaxConcurrentDials, o.PipelinePoolSize) > 1<<16:
+		return nil, errors.New("pool_size must be from 0 to 65536, and no other number of connections may be larger")
+	case max(o.PipelineReadBufferSize, o.PipelineWriteBufferSize) > 1<<24:
+		return nil, errors.New("the size of a buffer must be at most 16777216")
+	}
+	if u.TLS != nil {
+		skipVerify := o.TLSConfig.InsecureSkipVerify
+		o.TLSConfig = u.TLS.Clone()
+		o.TLSConfig.InsecureSkipVerify = skipVerify
+	}
+	o.Username, o.Password = u.User, u.Password
+	o.DialTimeout, o.ContextTimeoutEnabled = cmp.Or(max(o.DialTimeout, 0), dialTimeout), true
+	if u.Dial != nil {
+		o.Dialer = withTap(withTLS(u.Dial, o.TLSConfig), u.Tap)
+	}
+	return o, nil
+}
+
+// invalidParam replaces an error of go-redis's parser, which quotes a value. After a slip, that may
+// contain a password.
+func invalidParam(u *serverurl.URL, err error) error {
+	for _, name := range ServerParams {
+		if _, err := redis.ParseURL(forGoRedis(u, "", []string{name})); err != nil {
+			return fmt.Errorf("invalid %s: go-redis takes numbers, times such as 500ms, and true or false, and skip_verify only with TLS", name)
+		}
+	}
+	return err
+}
+
+// forGoRedis returns a URL with the database and these parameters of u, and without credentials.
+func forGoRedis(u *serverurl.URL, db string, params []string) string {
+	query := url.Values{}
+	for _, name := range params {
+		if value := u.Param(name); name == "client_name" && value != "" {
+			query.Set(name, value)
+		} else if value != "" {
+			query.Set(name, strings.ToLower(value))
+		}
+	}
+	scheme := "redis"
+	if u.TLS != nil {
+		scheme = "rediss"
+	}
+	return scheme + "://localhost/" + db + "?" + query.Encode()
+}
+
+type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// withTap passes the connections of dial through tap, unless that is nil.
+func withTap(dial dialer, tap func(net.Conn) net.Conn) dialer {
+	if tap == nil {
+		return dial
+	}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return tap(conn), nil
+	}
+}
+
+// withTLS adds TLS to dial, unless config is nil. go-redis does that only for its own dialer.
+func withTLS(dial dialer, config *tls.Config) dialer {
+	if config == nil {
+		return dial
+	}
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		tcp, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		host, _, _ := net.SplitHostPort(address)
+		own := config.Clone()
+		own.ServerName = cmp.Or(own.ServerName, host)
+		conn := tls.Client(tcp, own)
+		if err := conn.HandshakeContext(ctx); err != nil {
+			tcp.Close()
+			return nil, err
+		}
+		return conn, nil
+	}
+}

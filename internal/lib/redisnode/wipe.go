@@ -1,0 +1,68 @@
+package redisnode
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/admin"
+)
+
+// wipeBatch is the number of keys that one request of Wipe visits. Other clients wait meanwhile.
+const wipeBatch = 1000
+
+// Wipe removes all keys of a prefix. It takes a round trip for each 1000 keys of the database. If the
+// server refuses SCAN, Wipe removes the keys that never expire, and returns admin.ErrRestExpires.
+func Wipe(ctx context.Context, c redis.UniversalClient, l Layout) error {
+	err := wipeFound(ctx, c, l.Prefix+":")
+	if !says(err, forbiddenTexts) && !says(err, disabledTexts) {
+		return err
+	}
+	keys := []string{l.Version()}
+	for bucket := range Buckets {
+		keys = append(keys, l.keyIn(bucket, "clock", ""), l.Server(bucket))
+	}
+	if err := deleteKeys(ctx, c, keys); err != nil {
+		return err
+	}
+	return admin.ErrRestExpires
+}
+
+// wipeFound searches each primary for the keys that begin with prefix, and deletes them.
+func wipeFound(ctx context.Context, c redis.UniversalClient, prefix string) error {
+	pattern := escapeGlob(prefix) + "*"
+	search := func(ctx context.Context, primary redis.Cmdable) error {
+		for cursor := uint64(0); ; {
+			keys, next, err := primary.Scan(ctx, cursor, pattern, wipeBatch).Result()
+			if err != nil {
+				return err
+			}
+			// A proxy may ignore the pattern.
+			keys = slices.DeleteFunc(keys, func(key string) bool { return !strings.HasPrefix(key, prefix) })
+			if err := deleteKeys(ctx, c, keys); err != nil || next == 0 {
+				return err
+			}
+			cursor = next
+		}
+	}
+	if cluster, ok := c.(*redis.ClusterClient); ok {
+		return cluster.ForEachMaster(ctx, func(ctx context.Context, primary *redis.Client) error { return search(ctx, primary) })
+	}
+	return search(ctx, c)
+}
+
+// deleteKeys deletes keys in one pipeline.
+func deleteKeys(ctx context.Context, c redis.UniversalClient, keys []string) error {
+	size := wipeBatch
+	if _, ok := c.(*redis.ClusterClient); ok {
+		size = 1 // the keys of a command must share a slot
+	}
+	p := c.Pipeline()
+	for some := range slices.Chunk(keys, size) {
+		p.Del(ctx, some...)
+	}
+	_, err := p.Exec(ctx)
+	return err
+}

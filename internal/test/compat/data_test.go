@@ -1,0 +1,166 @@
+//go:build compat
+
+package compat
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// addresses returns the servers of a backend, or the file of a SQLite database.
+func addresses(t *testing.T, kind string) (addrs []string) {
+	switch kind {
+	case "redis":
+		return []string{testbed.Redis(t).Addr()}
+	case "redlock":
+		for _, node := range testbed.RedisNodes(t, 3) {
+			addrs = append(addrs, node.Addr())
+		}
+		return addrs
+	case "zookeeper":
+		return testbed.ZooKeeper(t, 1).Addrs()
+	case "etcd":
+		return testbed.Etcd(t, 1).Addrs()
+	}
+	return []string{filepath.Join(t.TempDir(), "db")}
+}
+
+// bothWays runs check with a and b in both orders, each time with new names: a plain one, one that
+// needs escapes, and one of the largest length.
+func bothWays(t *testing.T, a, b *process, check func(t *testing.T, first, second *process, name string)) {
+	for _, suffix := range []string{"", "/../{ä} 100%:", strings.Repeat("/", 512)} {
+		name := func() string { return fmt.Sprintf("%.512s", testbed.Name(t)+suffix) }
+		check(t, a, b, name())
+		check(t, b, a, name())
+	}
+}
+
+func testLocks(t *testing.T, released, current version) {
+	for _, backend := range []string{"redis", "redlock", "zookeeper", "etcd"} {
+		t.Run(backend, func(t *testing.T) {
+			addrs := addresses(t, backend)
+			start := func(v version) *process { return v.start(t, "locks", backend, addrs) }
+			a, b := start(released), start(current)
+			bothWays(t, a, b, checkExclusion)
+			bothWays(t, a, b, checkMark)
+			checkTurns(t, a, b)
+			checkDoAll(t, a, b)
+			if backend != "redlock" { // it shows no waiters
+				c := start(current)
+				checkQueue(t, a, b, start(released))
+				checkQueue(t, b, a, c)
+				sharers := []*process{b, c, start(current)}
+				checkSharing(t, a, sharers...)
+				checkOperator(t, backend, a, sharers)
+			}
+		})
+	}
+}
+
+func checkExclusion(t *testing.T, holder, rival *process, name string) {
+	first := token(t, holder.ask("lock %q", name))
+	if rival.ask("try %q", name) != "held" {
+		t.Fatalf("two holders at once: %v got the lock %.60q of %v", rival, name, holder)
+	}
+	rival.expect(first.String(), "holder %q", name)
+	rival.expect("waiting", "wait %q", name)
+	holder.expect("ok", "unlock %q", name)
+	if second := token(t, rival.read()); second <= first {
+		t.Fatalf("tokens out of order: %v got %v after %v", rival, second, first)
+	}
+	holder.expect("held", "try %q", name)
+	rival.expect("ok", "unlock %q", name)
+}
+
+// checkQueue checks that the waiters get a lock in order of arrival. If one overtakes, it keeps the
+// lock, and the one before it does not reply.
+func checkQueue(t *testing.T, holder *process, waiters ...*process) {
+	name := testbed.Name(t)
+	holder.ask("lock %q", name)
+	for i, waiter := range waiters {
+		enqueue(t, waiter, name, holder, i+1)
+	}
+	holder.expect("ok", "unlock %q", name)
+	for _, waiter := range waiters {
+		t.Logf("%v is first in the queue", waiter)
+		waiter.read()
+		waiter.expect("ok", "unlock %q", name)
+	}
+}
+
+// enqueue lets waiter wait for a lock, and returns when observer sees n waiters.
+func enqueue(t *testing.T, waiter *process, name string, observer *process, n int) {
+	t.Helper()
+	waiter.expect("waiting", "wait %q", name)
+	for end := time.Now().Add(patience); observer.ask("waiters %q", name) != fmt.Sprint(n); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("%v does not see %v in the queue", observer, waiter)
+		}
+	}
+}
+
+func checkMark(_ *testing.T, first, second *process, name string) {
+	first.expect("ran", "once %q", name)
+	second.expect("skipped", "once %q", name)
+}
+
+// checkTurns lets both processes compete for a lock. Each holder appends its token to a file at
+// the start and at the end of its turn.
+func checkTurns(t *testing.T, a, b *process) {
+	const turns = 20
+	name, file := testbed.Name(t), filepath.Join(t.TempDir(), "turns")
+	for range turns {
+		a.send("turn %q %q", name, file)
+		b.send("turn %q %q", name, file)
+	}
+	for range turns {
+		a.read()
+		b.read()
+	}
+	text, err := os.ReadFile(file)
+	must(t, err)
+	lines := strings.Fields(string(text))
+	if len(lines) != 4*turns {
+		t.Fatalf("the file has %d lines, want %d", len(lines), 4*turns)
+	}
+	for i := 0; i < len(lines); i += 2 {
+		if lines[i] != lines[i+1] {
+			t.Fatalf("two holders at once: tokens %s and %s", lines[i], lines[i+1])
+		}
+		if i > 0 && token(t, lines[i]) <= token(t, lines[i-1]) {
+			t.Fatalf("tokens out of order: %s after %s", lines[i], lines[i-1])
+		}
+	}
+}
+
+func testFences(t *testing.T, released, current version) {
+	for _, store := range []string{"sqlite", "redis", "etcd"} {
+		t.Run(store, func(t *testing.T) {
+			addrs := addresses(t, store)
+			// The released process starts first, so it creates the SQL table.
+			bothWays(t, released.start(t, "fence", store, addrs), current.start(t, "fence", store, addrs), checkClaims)
+		})
+	}
+}
+
+func checkClaims(_ *testing.T, first, second *process, name string) {
+	first.expect("ok", "%q 1 64", name)
+	second.expect("stale 1 64", "%q 1 32", name)
+	second.expect("stale 1 64", "%q 0 96", name)
+	second.expect("ok", "%q 1 64", name)
+	second.expect("ok", "%q 1 128", name)
+	first.expect("stale 1 128", "%q 1 64", name)
+}
+
+func token(t *testing.T, text string) (token distlock.Token) {
+	t.Helper()
+	must(t, token.UnmarshalText([]byte(text)))
+	return token
+}

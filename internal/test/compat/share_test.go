@@ -1,0 +1,187 @@
+//go:build compat
+
+package compat
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// checkSharing checks a released process, the writer, against three current ones that share the lock.
+// The limit leaves room for all three, so only the writer can keep one out.
+func checkSharing(t *testing.T, writer *process, sharers ...*process) {
+	for _, limit := range []string{"none", "3"} {
+		t.Logf("sharers with the limit %s", limit)
+		for _, p := range sharers {
+			p.expect("ok", "limit %s", limit)
+		}
+		for _, order := range [][]int{{0, 1, 2}, {2, 1, 0}, {1, 0, 2}} {
+			checkWaitsForAll(t, writer, sharers, order)
+		}
+		checkWriterFirst(t, writer, sharers)
+		checkSharedTurns(t, writer, sharers)
+	}
+}
+
+func refused(t *testing.T, p *process, name string) {
+	t.Helper()
+	if p.ask("try %q", name) != "held" {
+		t.Fatalf("two holders at once: %v got the lock %q", p, name)
+	}
+}
+
+// after returns the token in reply, which must be larger than all earlier ones.
+func after(t *testing.T, reply string, earlier ...distlock.Token) distlock.Token {
+	t.Helper()
+	got := token(t, reply)
+	if got <= slices.Max(earlier) {
+		t.Fatalf("tokens out of order: %v after %v", got, earlier)
+	}
+	return got
+}
+
+// checkWaitsForAll lets the sharers wait for the writer and enter together. They leave in the given
+// order, while the writer waits for them.
+func checkWaitsForAll(t *testing.T, writer *process, sharers []*process, order []int) {
+	name := testbed.Name(t)
+	first := token(t, writer.ask("lock %q", name))
+	for i, p := range sharers {
+		refused(t, p, name)
+		enqueue(t, p, name, writer, i+1)
+	}
+	writer.expect("ok", "unlock %q", name)
+	var tokens []distlock.Token
+	for _, p := range sharers { // none leaves before all have entered
+		tokens = append(tokens, after(t, p.read(), first))
+	}
+
+	refused(t, writer, name)
+	enqueue(t, writer, name, sharers[0], 1)
+	for _, i := range order {
+		writer.expectSilence()
+		sharers[i].expect("1", "waiters %q", name)
+		sharers[i].expect("ok", "unlock %q", name)
+	}
+	after(t, writer.read(), tokens...)
+	writer.expect("ok", "unlock %q", name)
+}
+
+// checkWriterFirst checks that sharers do not overtake a waiting writer, although there is room.
+func checkWriterFirst(t *testing.T, writer *process, sharers []*process) {
+	name, early, late := testbed.Name(t), sharers[0], sharers[1:]
+	first := token(t, early.ask("lock %q", name))
+	enqueue(t, writer, name, early, 1)
+	for i, p := range late {
+		p.expect("held", "try %q", name)
+		enqueue(t, p, name, early, i+2)
+	}
+	early.expect("ok", "unlock %q", name)
+	second := after(t, writer.read(), first)
+	refused(t, early, name)
+	for _, p := range late {
+		p.expectSilence()
+	}
+	writer.expect("ok", "unlock %q", name)
+	for _, p := range late {
+		after(t, p.read(), second)
+	}
+	for _, p := range late {
+		p.expect("ok", "unlock %q", name)
+	}
+}
+
+// checkSharedTurns lets all compete for a lock. Each holder appends its token to a file at the start
+// and at the end of its turn.
+func checkSharedTurns(t *testing.T, writer *process, sharers []*process) {
+	const turns = 10
+	name, file, all := testbed.Name(t), filepath.Join(t.TempDir(), "turns"), append([]*process{writer}, sharers...)
+	for range turns {
+		for _, p := range all {
+			p.send("turn %q %q", name, file)
+		}
+	}
+	var exclusive []distlock.Token
+	for range turns {
+		exclusive = append(exclusive, token(t, writer.read()))
+		for _, p := range sharers {
+			p.read()
+		}
+	}
+	text, err := os.ReadFile(file)
+	must(t, err)
+	lines := strings.Fields(string(text))
+	if want := 2 * turns * len(all); len(lines) != want {
+		t.Fatalf("the file has %d lines, want %d", len(lines), want)
+	}
+	inside := map[distlock.Token]bool{}
+	var largest, lastWriter distlock.Token
+	for _, line := range lines {
+		tok := token(t, line)
+		switch writes := slices.Contains(exclusive, tok); {
+		case inside[tok]:
+			delete(inside, tok)
+			continue
+		case inside[lastWriter], writes && len(inside) > 0:
+			t.Fatalf("two holders at once: %v joins %v; the writer had %v", tok, inside, exclusive)
+		case writes:
+			lastWriter = after(t, line, largest)
+		default:
+			after(t, line, lastWriter)
+		}
+		inside[tok], largest = true, max(largest, tok)
+	}
+}
+
+// checkOperator checks what Inspect and ForceUnlock of a released process make of sharers.
+func checkOperator(t *testing.T, backend string, operator *process, sharers []*process) {
+	name, others := testbed.Name(t), len(sharers)-1
+	if backend == "redis" { // the operator knows only the lock key
+		others = 0
+	}
+	var tokens []string
+	for _, p := range sharers {
+		tokens = append(tokens, p.ask("lock %q", name))
+	}
+	operator.expect(strconv.Itoa(others), "waiters %q", name)
+	if removed := operator.ask("force %q", name); !slices.Contains(tokens, removed) {
+		t.Fatalf("%v has removed the holder %s, want one of %v", operator, removed, tokens)
+	}
+	sharers[0].expect(strconv.Itoa(others), "holders %q", name)
+}
+
+// checkDoAll checks DoAll in the current process against single locks of the released one.
+func checkDoAll(t *testing.T, released, current *process) {
+	base := testbed.Name(t)
+	names := []string{base + "/a", base + "/b"}
+	for i, name := range names {
+		first := token(t, released.ask("lock %q", name))
+		current.expect("waiting", "all %q %q", names[0], names[1])
+		current.expectSilence()
+		released.expect("ok", "unlock %q", name)
+		tokens := strings.Fields(current.read())
+		second := after(t, tokens[i], first)
+		for _, name := range names {
+			refused(t, released, name)
+		}
+		released.expect("waiting", "wait %q", name)
+		current.expect("ok", "return")
+		after(t, released.read(), second)
+		released.expect("ok", "unlock %q", name)
+	}
+
+	released.ask("lock %q", names[1])
+	current.expect("waiting", "all %q %q", names[1], names[0])
+	if released.ask("holder %q", names[0]) == "0" {
+		t.Fatalf("%v does not hold the first name while it waits for the second", current)
+	}
+	current.expect("canceled", "return")
+	released.expect("0", "holder %q", names[0])
+	released.expect("ok", "unlock %q", names[1])
+}

@@ -1,0 +1,97 @@
+//go:build deployments
+
+package deployments
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// quorum is what the deployments of etcd and ZooKeeper have in common: three members, of which one
+// leads.
+type quorum struct {
+	caps    driver.Capabilities
+	cluster *testbed.Cluster
+}
+
+const members = 3
+
+// quorumOptions adds what all members need. They sync to disk, as they do by default.
+func quorumOptions(opts ...[]testbed.Option) []testbed.Option {
+	return append([]testbed.Option{testbed.Own(), testbed.Direct(), testbed.Durable()}, slices.Concat(opts...)...)
+}
+
+// neighbor returns base, since each member has all locks.
+func (quorum) neighbor(_, base string) string { return base }
+
+// waitReplicated has nothing to wait for: a majority has a lock before it is granted.
+func (quorum) waitReplicated(testing.TB, string) {}
+
+// heal has nothing to do: each failover brings its member back, even if it fails.
+func (quorum) heal(testing.TB) {}
+
+// rollingRestart stops and starts one member after the other, the leader last, as operators do.
+func (q quorum) rollingRestart(l limits) failover {
+	return failover{
+		name: "rolling-restart", limits: l, load: load{exclusive: true, holders: 4},
+		prepare: func(t testing.TB) {
+			leader := q.cluster.Leader(t)
+			for _, s := range q.cluster.Servers() {
+				if s != leader {
+					s.Stop(t)
+					s.Restart(t, true)
+				}
+			}
+		},
+		begin: func(t testing.TB, _ string) progress {
+			old := q.cluster.Leader(t)
+			// etcd may hand over seconds before it ends.
+			stopped := make(chan error, 1)
+			go func() {
+				ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
+				defer cancel()
+				stopped <- old.Fault().Stop(ctx)
+			}()
+			restart := sync.OnceFunc(func() {
+				must(t, <-stopped)
+				old.Restart(t, true)
+			})
+			t.Cleanup(restart)
+			return progress{promoted: func() { q.cluster.NextLeader(t, old) }, complete: restart}
+		},
+	}
+}
+
+// freeze pauses the member that victim returns, as if its machine hung. Its connections stay open.
+func (q quorum) freeze(name string, l limits, victim func(testing.TB) *testbed.Server) failover {
+	renewals := max(3, q.caps.RenewalsPerTTL)
+	return failover{
+		name: name, limits: l, load: load{exclusive: true, holders: 16, spread: defaultTTL / time.Duration(renewals)},
+		begin: func(t testing.TB, _ string) progress {
+			s := victim(t)
+			s.Pause(t)
+			thaw := sync.OnceFunc(func() {
+				s.Resume(t)
+				q.waitFollows(t, s)
+			})
+			t.Cleanup(thaw)
+			return progress{promoted: func() { q.cluster.NextLeader(t, s) }, rejoined: thaw}
+		},
+	}
+}
+
+// waitFollows waits until s serves clients, and no longer takes itself for the leader.
+func (q quorum) waitFollows(t testing.TB, s *testbed.Server) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience) // it may run in a Cleanup
+	defer cancel()
+	eventually(t, s.Addr()+" rejoins", func() bool {
+		leads, err := q.cluster.Leads(ctx, s)
+		return err == nil && !leads && s.Ping(ctx) == nil
+	})
+}

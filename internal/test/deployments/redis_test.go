@@ -1,0 +1,160 @@
+//go:build deployments
+
+package deployments
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/redisbackend"
+)
+
+// redisSetup says how a deployment of redisbackend differs from the simplest one.
+type redisSetup struct {
+	program    program
+	mutualTLS  bool
+	acl        string // clients have only the documented rules of this kind
+	replicaAck int
+	routed     bool // go-redis then uses a ClusterClient
+}
+
+var redisLimits = limits{firstCall: 2 * time.Second, hotPause: 5 * time.Second, handOver: 2 * time.Second}
+
+// appUser is the user of clients in a deployment with ACLs or other permissions.
+var appUser = user{"app", "app-password"}
+
+// ownPasswords are further passwords of a user on Redis, so that a test can lock out single clients.
+var ownPasswords = []string{"first", "second", "third", "fourth"}
+
+func ownPasswordRules(except []string) (rules []string) {
+	for _, password := range ownPasswords {
+		if !slices.Contains(except, password) {
+			rules = append(rules, ">"+password)
+		}
+	}
+	return rules
+}
+
+type user struct{ name, password string }
+
+func (s redisSetup) serverOptions(t testing.TB, more []testbed.Option) []testbed.Option {
+	opts := []testbed.Option{testbed.RedisProgram(s.program.path(t))}
+	if s.mutualTLS {
+		opts = append(opts, testbed.RedisMutualTLS())
+	}
+	if s.acl != "" {
+		rules := slices.Concat(redistest.DocumentedRules(t, s.acl), redistest.DocumentedRules(t, "list"))
+		rules = append(rules, ownPasswordRules(nil)...)
+		// The password keeps a client from falling back to the default user.
+		opts = append(opts, testbed.RedisPassword("admin-password"), testbed.RedisUser(appUser.name, appUser.password, rules...))
+	}
+	return append(opts, more...)
+}
+
+// deploy returns the deployment of redisbackend on servers. connect adds their addresses to the
+// options, and returns a client.
+func (s redisSetup) deploy(servers []*testbed.Server, connect func(*redis.UniversalOptions) redis.UniversalClient) redisDeployment {
+	d := redisDeployment{backend: "redis", prefix: "distlock", servers: servers, routed: s.routed}
+	d.address.params = url.Values{}
+	if s.replicaAck > 0 {
+		d.address.params.Set("replica_ack", fmt.Sprint(s.replicaAck))
+	}
+	if s.acl != "" {
+		d.user = appUser
+	}
+	d.newClient = func(t testing.TB, o redis.UniversalOptions, prefix string, opts []distlock.Option) (*distlock.Client, error) {
+		o.RouteRandomly = s.routed // RouteByLatency gives the same client, but has a data race in go-redis 9.23
+		c := connect(&o)
+		t.Cleanup(func() { _ = c.Close() })
+		return redisbackend.New(c, &redisbackend.Options{Prefix: prefix, ReplicaAck: redisbackend.ReplicaAck{N: s.replicaAck}}, opts...)
+	}
+	return d
+}
+
+// redisDeployment is what all deployments on Redis servers have in common.
+type redisDeployment struct {
+	backend   string
+	prefix    string            // the backend's default
+	servers   []*testbed.Server // those with data
+	sentinels []*testbed.Server
+	user      user
+	routed    bool
+	address   address // without the user
+
+	// newClient closes its connections at the end of the test. The options contain no addresses.
+	newClient func(t testing.TB, o redis.UniversalOptions, prefix string, opts []distlock.Option) (*distlock.Client, error)
+}
+
+// clientOptions returns the settings that the documentation recommends.
+func (d redisDeployment) clientOptions() redis.UniversalOptions {
+	return redis.UniversalOptions{
+		ContextTimeoutEnabled: true,
+		DialTimeout:           2 * time.Second,
+		Username:              d.user.name,
+		Password:              d.user.password,
+		TLSConfig:             d.servers[0].TLSConfig(),
+	}
+}
+
+func (d redisDeployment) url(t testing.TB) string { return d.address.url(t, d.user, d.servers[0]) }
+
+func (d redisDeployment) open(t testing.TB, opts ...distlock.Option) *distlock.Client {
+	t.Helper()
+	if !d.routed { // which no URL asks for
+		return openURL(t, d.url(t), opts...)
+	}
+	c, err := d.newClient(t, d.clientOptions(), "", opts)
+	must(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+func (d redisDeployment) version(t testing.TB) string {
+	var versions []string
+	for _, s := range d.servers {
+		versions = append(versions, s.RedisVersion(t))
+	}
+	slices.Sort(versions)
+	return strings.Join(slices.Compact(versions), ", ")
+}
+
+// neighbor returns a name in the same bucket, and so in the same slot of a Cluster.
+func (d redisDeployment) neighbor(name, base string) string {
+	for i := 0; ; i++ {
+		if other := fmt.Sprint(base, "-", i); redisnode.Bucket(other) == redisnode.Bucket(name) {
+			return other
+		}
+	}
+}
+
+// key returns the key of a lock. An empty prefix means the default.
+func (d redisDeployment) key(prefix, name string) string {
+	return redisnode.Layout{Prefix: cmp.Or(prefix, d.prefix)}.Lock(name)
+}
+
+// admin returns a client of one Redis server, with all permissions.
+func admin(t testing.TB, s *testbed.Server) *redis.Client {
+	c := redis.NewClient(&redis.Options{Addr: s.Addr(), Password: s.Password(), TLSConfig: s.TLSConfig()})
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// waitDemoted waits until s is a replica.
+func waitDemoted(t testing.TB, s *testbed.Server) {
+	t.Helper()
+	c := admin(t, s)
+	eventually(t, "the old primary becomes a replica", func() bool {
+		return strings.Contains(c.Info(t.Context(), "replication").Val(), "role:slave")
+	})
+}

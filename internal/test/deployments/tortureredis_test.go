@@ -1,0 +1,206 @@
+//go:build deployments && linux
+
+package deployments
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/torture"
+)
+
+// This file has the faults of all Redis servers, and those of independent ones.
+
+// quarantine returns the quarantine that the URL asks for, or 0.
+func (d redisDeployment) quarantine() time.Duration {
+	q, _ := time.ParseDuration(d.address.params.Get("quarantine"))
+	return q
+}
+
+// lostWrites returns the promises that end if a server loses writes that it has confirmed.
+func (d redisDeployment) lostWrites() torture.Promises {
+	if d.quarantine() > 0 {
+		return torture.Data
+	}
+	return torture.Data | torture.Exclusion
+}
+
+func (d redisDeployment) newTarget(t *testing.T, faults ...torture.Fault) torture.Target {
+	faults = append(faults,
+		torture.Fault{Kind: "password changed", Lane: "credentials", Cause: d.changePassword},
+		torture.Fault{Kind: "scripts flushed", Lane: "settings", Cause: func(s *torture.Step) {
+			d.onAll(s, func(ctx context.Context, c *redis.Client) error { return c.ScriptFlush(ctx).Err() })
+		}},
+		torture.Fault{Kind: "memory full", Lane: "settings", Cause: func(s *torture.Step) {
+			d.onAll(s, func(ctx context.Context, c *redis.Client) error { return c.ConfigSet(ctx, "maxmemory", "1").Err() })
+			s.Wait()
+			d.restore(s, func(ctx context.Context, c *redis.Client) error { return c.ConfigSet(ctx, "maxmemory", "0").Err() })
+		}})
+	target := torture.Target{
+		URL: d.url(t), Servers: addrs(slices.Concat(d.servers, d.sentinels)), TTL: tortureTTL,
+		Faults: faults, Recovery: d.quarantine(), Leftovers: d.leftovers,
+	}
+	for _, password := range ownPasswords[:torture.Workers] {
+		target.OwnURLs = append(target.OwnURLs, d.address.url(t, user{d.workerUser(), password}, d.servers[0]))
+	}
+	return target
+}
+
+// unrestrictedUser adds the user of the workers for deployments without ACL rules.
+func unrestrictedUser() testbed.Option {
+	return testbed.RedisUser("worker", appUser.password, append(ownPasswordRules(nil), "allkeys", "allchannels", "allcommands")...)
+}
+
+func (d redisDeployment) workerUser() string { return cmp.Or(d.user.name, "worker") }
+
+// changePassword locks out some workers. It also ends the connections, which would stay logged in.
+func (d redisDeployment) changePassword(s *torture.Step) {
+	allowAllBut := func(refused []string) redisCommand {
+		rules := append([]string{"resetpass", ">" + appUser.password}, ownPasswordRules(refused)...)
+		return func(ctx context.Context, c *redis.Client) error {
+			return c.ACLSetUser(ctx, d.workerUser(), rules...).Err()
+		}
+	}
+	refused := torture.Some(s.Rand, ownPasswords)
+	s.Describe("of the workers %v", refused)
+	s.Voids(torture.Retries)
+	for _, password := range refused {
+		s.Only(slices.Index(ownPasswords, password))
+	}
+	d.onAll(s, allowAllBut(refused))
+	d.onAll(s, func(ctx context.Context, c *redis.Client) error {
+		return c.ClientKillByFilter(ctx, "USER", d.workerUser()).Err()
+	})
+	s.Wait()
+	d.restore(s, allowAllBut(nil))
+}
+
+type redisCommand func(context.Context, *redis.Client) error
+
+// restore is onAll for a command that undoes a setting. Sentinel may have saved that to the servers' files.
+func (d redisDeployment) restore(s *torture.Step, command redisCommand) {
+	d.onAll(s, func(ctx context.Context, c *redis.Client) error {
+		if err := command(ctx, c); err != nil || d.sentinels == nil {
+			return err
+		}
+		return c.ConfigRewrite(ctx).Err()
+	})
+}
+
+// onAll runs a command on each server with data, as soon as that is up. It waits for a frozen server,
+// since a command that it had given up could take effect after the next one.
+func (d redisDeployment) onAll(s *torture.Step, command redisCommand) {
+	errs := make([]error, len(d.servers))
+	var wg sync.WaitGroup
+	for i, server := range d.servers {
+		wg.Go(func() {
+			c := redis.NewClient(&redis.Options{Addr: server.Addr(), Password: server.Password(), TLSConfig: server.TLSConfig(), ReadTimeout: patience})
+			defer c.Close()
+			within(patience, func() bool { errs[i] = command(s.T.Context(), c); return errs[i] == nil })
+		})
+	}
+	wg.Wait()
+	for _, err := range errs {
+		must(s.T, err)
+	}
+}
+
+func (d redisDeployment) leftovers(t *testing.T) (left []string) {
+	for _, s := range d.servers {
+		c := admin(t, s)
+		keys, err := c.Keys(t.Context(), "*").Result()
+		must(t, err)
+		for _, key := range keys {
+			permanent := slices.ContainsFunc([]string{":version", "}:clock", "}:server"}, func(end string) bool { return strings.HasSuffix(key, end) })
+			tombstone := strings.Contains(key, "}:dead:") && c.PTTL(t.Context(), key).Val() != -1 // some last a minute
+			if !permanent && !tombstone && !strings.Contains(key, "}:done:") {
+				left = append(left, s.Addr()+" has "+key)
+			}
+		}
+		c.Close()
+	}
+	return left
+}
+
+// ageClock sets the counter of a name's bucket to what a server leaves behind whose clock was years ahead.
+func (d redisDeployment) ageClock(t *testing.T, name string) string {
+	const years = 10 * 365 * 24 * time.Hour
+	number := time.Now().Add(years).UnixMicro() / 10
+	must(t, admin(t, d.servers[0]).Set(t.Context(), redisnode.Layout{Prefix: d.prefix}.Clock(name), number, 0).Err())
+	return fmt.Sprintf("of %s on %s: %d", name, d.servers[0].Addr(), number)
+}
+
+// independentServers is one Redis server, or the nodes of Redlock. Only the torture test uses it.
+type independentServers struct {
+	deployment
+	redis redisDeployment
+}
+
+func (d independentServers) target(t *testing.T) torture.Target { return d.redis.independentTarget(t) }
+
+func (d redlockDeployment) target(t *testing.T) torture.Target { return d.independentTarget(t) }
+
+// independentTarget gives each server a lane. Servers lose their data only behind a quarantine, so locks
+// must be exclusive at all times.
+func (d redisDeployment) independentTarget(t *testing.T) torture.Target {
+	var faults []torture.Fault
+	for _, server := range d.servers {
+		lane := server.Addr()
+		faults = append(faults,
+			freezeServers("server frozen", lane, func(*torture.Step) []*testbed.Server { return []*testbed.Server{server} }),
+			torture.Fault{Kind: "server killed", Lane: lane, Cause: func(s *torture.Step) { restartServer(s, server, true) }})
+		if d.quarantine() > 0 {
+			faults = append(faults, torture.Fault{Kind: "server emptied", Lane: lane, Cause: func(s *torture.Step) {
+				s.Voids(d.lostWrites())
+				if s.Rand.IntN(2) == 0 {
+					restartServer(s, server, false)
+					return
+				}
+				s.Describe("%s by FLUSHALL", server.Addr())
+				must(s.T, admin(s.T, server).FlushAll(s.T.Context()).Err())
+			}})
+		}
+	}
+	for i := range faults {
+		faults[i].Minor = len(d.servers) > 1 // or there would seldom be a majority
+	}
+	target := d.newTarget(t, faults...)
+	if d.quarantine() == 0 { // tokens do not survive a loss of data together with a clock that is set back
+		target.Age = d.ageClock
+	}
+	return target
+}
+
+// singleRedis is one server that syncs each write, or one with a quarantine.
+func singleRedis(quarantine bool) func(*testing.T, ...testbed.Option) deployment {
+	return func(t *testing.T, opts ...testbed.Option) deployment {
+		setup := redisSetup{acl: "redis"}
+		if !quarantine {
+			opts = append(opts, testbed.Durable())
+		}
+		server := testbed.Redis(t, setup.serverOptions(t, append(opts, testbed.Own()))...)
+		d := setup.deploy([]*testbed.Server{server}, nil)
+		d.address.scheme, d.address.hosts = "redis", []string{server.Addr()}
+		if quarantine {
+			d.address.params.Set("quarantine", tortureTTL.String())
+		}
+		return independentServers{redis: d}
+	}
+}
+
+func quarantinedRedlock(t *testing.T, opts ...testbed.Option) deployment {
+	d := redlock(installedRedis, installedRedis, installedRedis)(t, redisSetup{acl: "redlock"}.serverOptions(t, opts)...).(redlockDeployment)
+	d.user, d.address.params = appUser, url.Values{"quarantine": {"5s"}} // tokens need more than 4 s
+	return d
+}

@@ -1,0 +1,288 @@
+package main
+
+var core = []mutant{
+	{
+		name: "core/deadline-from-reply",
+		bug:  "The deadline counts from the reply to a renewal, not from its send time.",
+		pkg:  ".", test: "TestDeadlineIsCountedFromTheSendNotTheReply",
+		edits: []edit{{
+			file: "internal/lib/core/lease/keeper.go",
+			old:  `l.extend(e)`,
+			new:  `l.extend(driver.Expiry{From: time.Now(), TTL: e.TTL})`,
+		}},
+	},
+	{
+		name: "core/lease-from-grant",
+		bug:  "The first lease counts from the reply or notification that grants the lock.",
+		pkg:  ".", test: "TestGrantByNotification",
+		edits: []edit{{
+			file: "internal/lib/core/attempt/attempt.go",
+			old:  `From: a.sent,`,
+			new:  `From: time.Now(),`,
+		}},
+	},
+	{
+		name: "core/late-notification",
+		bug:  "A notification grants the lock although much of its lease is over.",
+		pkg:  ".", test: "TestGrantByNotification",
+		edits: []edit{{
+			file: "internal/lib/core/attempt/attempt.go",
+			old:  ` && time.Since(a.sent) < a.ttl/10`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "core/acquire-extends-session",
+		bug:  "The deadline of a lock on a session counts from the acquire, not from the last renewal.",
+		pkg:  ".", test: "TestDeadlineIsCountedFromTheSessionNotTheAcquire",
+		edits: []edit{{
+			file: "internal/lib/core/lease/session.go",
+			old:  `s.members[m] = struct{}{}`,
+			new:  `s.members[m] = struct{}{}; s.Lease.start(driver.Expiry{From: time.Now(), TTL: ttl})`,
+		}},
+	},
+	{
+		name: "core/no-margin",
+		bug:  "The deadline leaves no safety margin.",
+		pkg:  ".", test: "TestDeadlineIsCountedFromTheSendNotTheReply",
+		edits: []edit{{
+			file: "internal/lib/core/lease/lease.go",
+			old:  `e.TTL - l.k.margin.For(e.TTL)}`,
+			new:  `e.TTL}`,
+		}},
+	},
+	{
+		name: "core/suspend-unnoticed",
+		bug:  "The deadline ignores the wall clock, so a lock outlives a suspend.",
+		pkg:  ".", test: "TestLockMethodsCheckWallClockAfterSuspend",
+		edits: []edit{{
+			file: "internal/lib/core/clock/clock.go",
+			old:  `return s.Length - max(mono, wall)`,
+			new:  `_ = wall; return s.Length - mono`,
+		}},
+	},
+	{
+		name: "core/renewals-stop",
+		bug:  "Renewals stop at the first network error.",
+		pkg:  ".", test: "TestWatchdogSurvivesTransientErrors",
+		edits: []edit{{
+			file: "internal/lib/core/lease/keeper.go",
+			old:  `l.plan(time.Now().Add(l.k.retryPause(l.ttl)))`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "core/attempt-reused-after-held",
+		bug:  "An attempt is used again after a HeldError.",
+		pkg:  ".", test: "TestLockErrorMatchesErrHeldAndContextError",
+		edits: []edit{{
+			file: "internal/lib/core/attempt/attempt.go",
+			old:  `a.leave() // the server has kept nothing`,
+			new:  `_ = a`,
+		}},
+	},
+	{
+		name: "core/attempt-reused-after-release",
+		bug:  "An attempt is used again after its Release.",
+		pkg:  ".", test: "TestWaiterRejoinsQueueAfterLosingItsPlace",
+		edits: []edit{{
+			file: "internal/lib/core/attempt/attempt.go",
+			old: `a.late != nil:
+		a.Abandon()`,
+			new: `a.late != nil:
+		a.Abandon()
+		a.next = (*Attempt).enqueue`,
+		}},
+	},
+	{
+		name: "core/release-overtakes-acquire",
+		bug:  "Release is called before Acquire has returned.",
+		pkg:  ".", test: "TestHungAttemptIsReleasedAndRetried",
+		edits: []edit{{
+			file: "internal/lib/core/cleanup/cleanup.go",
+			old:  `case session.ending, u.blocked:`,
+			new:  `case session.ending:`,
+		}},
+	},
+	{
+		name: "core/hand-off-keeps-token",
+		bug:  "A hand-off keeps the token.",
+		pkg:  ".", test: "TestHandOff",
+		edits: []edit{{
+			file: "holder.go",
+			old:  `h.token += Token(h.handOffs)`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "core/hand-offs-unlimited",
+		bug:  "Hand-offs go on until their tokens reach those of the server's next number.",
+		pkg:  ".", test: "TestHandOff",
+		edits: []edit{{
+			file: "holder.go",
+			old:  `h.handOffs < maxHandOffs && `,
+			new:  ``,
+		}},
+	},
+	{
+		name: "core/hand-off-of-endangered-lock",
+		bug:  "A lock is handed off although it may soon be lost.",
+		pkg:  ".", test: "TestNoHandOffOfEndangeredLock",
+		edits: []edit{{
+			file: "holder.go",
+			old:  ` && h.attempt.Lease().Sound()`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "core/loss-after-unlock",
+		bug:  "A loss is reported after Unlock.",
+		pkg:  ".", test: "TestUnlockIsNotReportedAsLoss",
+		edits: []edit{{
+			file: "lock.go",
+			old:  `!errors.Is(why, ErrReleased) && `,
+			new:  ``,
+		}},
+	},
+	{
+		name: "core/release-confirmed-after-ttl",
+		bug:  "A release counts as confirmed after one TTL, although a late renewal may keep the lock.",
+		pkg:  ".", test: "TestUnlockFailsWhileLateRenewalKeepsLock",
+		edits: []edit{{
+			file: "internal/lib/core/cleanup/cleanup.go",
+			old:  `since.Add(l.TTL).Add(l.TTL)`,
+			new:  `since.Add(l.TTL)`,
+		}},
+	},
+	{
+		name: "core/release-confirmed-by-lost-session",
+		bug:  "A release counts as confirmed when its session is lost.",
+		pkg:  ".", test: "TestUnlockFailsWhileLostSessionKeepsLock",
+		edits: []edit{{
+			file: "internal/lib/core/cleanup/session.go",
+			old:  `case ended:`,
+			new:  `case ended, s.lost:`,
+		}},
+	},
+	{
+		name: "core/release-confirmed-ttl-after-session",
+		bug:  "A release counts as confirmed one TTL after the last try to end its session.",
+		pkg:  ".", test: "TestUnlockIsNotConfirmedWhileEndExtendsSession",
+		edits: []edit{{
+			file: "internal/lib/core/cleanup/session.go",
+			old:  `s.gone.Add(s.ttl * 3 / 2)`,
+			new:  `s.gone.Add(s.ttl)`,
+		}},
+	},
+	{
+		name: "core/not-held-confirms",
+		bug:  "ErrNotHeld confirms a release after a failed try, and so hides a loss.",
+		pkg:  ".", test: "TestUnlockAfterOutageReportsLoss",
+		edits: []edit{{
+			file: "internal/lib/core/cleanup/cleanup.go",
+			old:  `case err == nil, session.ending`,
+			new:  `case err == nil, missing && u.tries > 1, session.ending`,
+		}},
+	},
+	{
+		name: "core/expiry-after-unlock-is-loss",
+		bug:  "ErrNotHeld counts as a loss although the lease has expired since Unlock.",
+		pkg:  ".", test: "TestUnlockSucceedsIfLeaseExpiresDuringOutage",
+		edits: []edit{{
+			file: "internal/lib/core/cleanup/cleanup.go",
+			old:  `case missing && u.set.clock`,
+			new:  `case false && u.set.clock`,
+		}},
+	},
+	{
+		name: "core/ended-session-is-loss",
+		bug:  "ErrNotHeld counts as a loss although the Client has ended the session in the meantime.",
+		pkg:  ".", test: "TestUnlockDuringCloseIsNotErrNotHeld",
+		edits: []edit{{
+			file: "internal/lib/core/cleanup/cleanup.go",
+			old:  `case missing && session.ending:`,
+			new:  `case false:`,
+		}},
+	},
+	{
+		name: "core/lost-before-held",
+		bug:  "A lock is held although the server has announced its loss.",
+		pkg:  ".", test: "TestLossAnnouncedBeforeGrantArrives",
+		edits: []edit{{
+			file: "internal/lib/core/attempt/attempt.go",
+			old:  `case a.loss != nil:`,
+			new:  `case false:`,
+		}},
+	},
+	{
+		name: "core/session-ends-under-holders",
+		bug:  "A lost session is ended while its holders still have time to stop.",
+		pkg:  ".", test: "TestSessionLossKeepsTimeToStop",
+		edits: []edit{{
+			file: "internal/lib/core/cleanup/session.go",
+			old:  ` s.stopping > 0 ||`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "core/suspend-wakes-nobody",
+		bug:  "After a suspend, a loss is reported only when its timer fires.",
+		pkg:  ".", test: "TestLossAfterSuspendOfFixedLease",
+		edits: []edit{{
+			file: "internal/lib/core/clock/clock.go",
+			old:  `c.wake(mono, jumped)`,
+			new:  `c.wake(mono, false)`,
+		}},
+	},
+	{
+		name: "core/close-misses-locks",
+		bug:  "Close does not tell the holders.",
+		pkg:  ".", test: "TestCloseMissesNoLock",
+		edits: []edit{{
+			file: "internal/lib/core/task/task.go",
+			old: `g.beginClose()
+	g.clock.WakeAll()`,
+			new: `g.beginClose()`,
+		}},
+	},
+	{
+		name: "core/close-confirms-running-release",
+		bug:  "Close returns nil although the first try of a release is still running.",
+		pkg:  ".", test: "TestCloseErrorNamesRunningRelease",
+		edits: []edit{{
+			file: "internal/lib/core/queue/queue.go",
+			old:  "s.queues {\n\t\t\tf(name, q.state == releasing",
+			new:  "s.queues {\n\t\t\tf(name, q.state == free",
+		}},
+	},
+	{
+		name: "core/late-job-not-marked",
+		bug:  "A job whose context ends at its last step is not marked as done.",
+		pkg:  ".", test: "TestOnceMarksAfterTheEndOfTheContext",
+		edits: []edit{{
+			file: "once.go",
+			old:  `context.WithoutCancel(ctx)`,
+			new:  `ctx`,
+		}},
+	},
+	{
+		name: "core/mark-after-end",
+		bug:  "Once sends a mark after the end of its lock.",
+		pkg:  ".", test: "TestOnceSendsNothingAfterTheEndOfTheLock",
+		edits: []edit{{
+			file: "once.go",
+			old:  `for fails := 0; held.Err() == nil; fails++`,
+			new:  `for fails := 0; ; fails++`,
+		}},
+	},
+	{
+		name: "core/loss-is-failure",
+		bug:  "Lead takes a loss that fn has noticed first for a failure.",
+		pkg:  ".", test: "TestLeadStandsAgainAfterAnUnnoticedLoss",
+		edits: []edit{{
+			file: "lead.go",
+			old:  `lost := errors.Is(err, ErrLost)`,
+			new:  `lost := failed == nil && errors.Is(err, ErrLost)`,
+		}},
+	},
+}

@@ -1,0 +1,42 @@
+// Mutants lists bugs that the tests must catch, each as a few edits of the source. The edits
+// reach the compiler through an overlay, so the working tree never changes. `make mutants` tries
+// them all.
+//
+// The command writes the overlay of one mutant, so that any test can be run against its bug:
+//
+//	go run ./internal/test/mutants redis/empty-reply-renews /tmp/bug.json
+//	go test -overlay /tmp/bug.json ./redisbackend
+//
+// Without arguments, it lists the mutants. Run it in the root of the module.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+)
+
+func main() {
+	if err := command(".", os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "mutants:", err)
+		os.Exit(1)
+	}
+}
+
+func command(root string, args []string) error {
+	if len(args) == 0 {
+		for _, m := range all {
+			fmt.Printf("%-40s %s\n", m.name, m.bug)
+		}
+		return nil
+	}
+	if len(args) != 2 {
+		return errors.New("usage: go run ./internal/test/mutants [NAME OVERLAY.json]")
+	}
+	i := slices.IndexFunc(all, func(m mutant) bool { return m.name == args[0] })
+	if i < 0 {
+		return fmt.Errorf("no mutant is named %q; run the command without arguments for a list", args[0])
+	}
+	return all[i].writeOverlay(root, args[1])
+}

@@ -1,0 +1,153 @@
+package main
+
+var redis = []mutant{
+	{
+		name: "redis/empty-reply-renews",
+		bug:  "A pipeline whose error go-redis did not copy to its commands counts as a renewal.",
+		pkg:  "./redisbackend", test: "TestSpoiledReplies/renew",
+		edits: []edit{{
+			file: "internal/lib/redisnode/script.go",
+			old:  `exec(ctx, p)`,
+			new:  `_, _ = p.Exec(ctx)`,
+		}, {
+			file: "internal/lib/redisnode/reply.go",
+			old:  `case errors.Is(err, redis.Nil), err == nil && v == nil:`,
+			new:  `case errors.Is(err, redis.Nil):`,
+		}, {
+			file: "redisbackend/lock.go",
+			old:  `if errs[i] = confirmed(reply); errs[i] == nil {`,
+			new: `if errs[i] = confirmed(reply); errs[i] == nil || errors.Is(errs[i], redisnode.ErrUnexpected) {
+				errs[i] = nil`,
+		}},
+	},
+	{
+		name: "redis/release-ignores-owner",
+		bug:  "The release script does not compare the owner.",
+		pkg:  "./redisbackend", test: "TestRelease",
+		edits: []edit{{
+			file: "redisbackend/release.lua",
+			old:  `'^dl1 (%S+) ') == me`,
+			new:  `'^dl1 (%S+) ') ~= nil`,
+		}},
+	},
+	{
+		name: "redis/renewal-ignores-owner",
+		bug:  "The renewal script does not compare the owner.",
+		pkg:  "./redisbackend", test: "TestRenew",
+		edits: []edit{{
+			file: "internal/lib/redisnode/extend.lua",
+			old:  `if owner ~= ARGV[1] then`,
+			new:  `if not owner then`,
+		}},
+	},
+	{
+		name: "redis/no-tombstone",
+		bug:  "Acquire does not check for a tombstone.",
+		pkg:  "./redisbackend", test: "TestLateAcquireIsRefusedAfterRelease",
+		edits: []edit{{
+			file: "redisbackend/acquire.lua",
+			old:  ` or redis.call('GET', tombstone)`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "redis/withdrawn-acquires",
+		bug:  "A call that was withdrawn can still acquire the lock.",
+		pkg:  "./redisbackend", test: "TestWithdrawnCallsDoNothing",
+		edits: []edit{{
+			file: "redisbackend/acquire.lua",
+			old:  `late == 'withdrawn' or `,
+			new:  ``,
+		}},
+	},
+	{
+		name: "redis/earlier-grant",
+		bug:  "A grant for an earlier poll counts.",
+		pkg:  "./redisbackend", test: "TestGrantForEarlierPollIsIgnored",
+		edits: []edit{{
+			file: "redisbackend/lock.go",
+			old:  `if s.last.poll == poll {`,
+			new:  `if s.last.poll != "" && s.last.poll <= poll {`,
+		}},
+	},
+	{
+		name: "redis/unconfirmed-grant",
+		bug:  "A grant counts although no replica has confirmed it.",
+		pkg:  "./redisbackend", test: "TestGrantNeedsReplicaAck",
+		edits: []edit{{
+			file: "redisbackend/lock.go",
+			old:  ` || l.d.opt.ReplicaAck.N > 0 ||`,
+			new:  ` ||`,
+		}},
+	},
+	{
+		name: "redis/unsent-release",
+		bug:  "A release that was never sent counts as one without an answer, and so hides a loss.",
+		pkg:  "./redisbackend", test: "TestLossIsReportedAfterUnsentRelease",
+		edits: []edit{{
+			file: "redisbackend/lock.go",
+			old:  `err != nil && sends.Count() > 0 && !refused`,
+			new:  `err != nil && !refused`,
+		}},
+	},
+	{
+		name: "redis/number-is-clock",
+		bug:  "The number is the server's time even if an earlier number was larger.",
+		pkg:  "./redisbackend", test: "TestNumbersIncrease",
+		edits: []edit{{
+			file: "redisbackend/queue.lua",
+			old:  `if last >= tonumber(number) then`,
+			new:  `if false then`,
+		}},
+	},
+	{
+		name: "redis/merged-acquire-on-other-server",
+		bug:  "Behind a proxy, a merged call acquires a lock on a server that does not have its bucket.",
+		pkg:  "./redisbackend", test: "TestMergedCallsBehindShardingProxy",
+		edits: []edit{{
+			file: "redisbackend/acquire.lua",
+			old:  `if merged and not last then`,
+			new:  `if false then`,
+		}},
+	},
+	{
+		name: "redis/merged-release-on-other-server",
+		bug:  "Behind a proxy, a merged call believes a server that does not have its bucket.",
+		pkg:  "./redisbackend", test: "TestMergedCallsBehindShardingProxy",
+		edits: []edit{{
+			file: "redisbackend/release.lua",
+			old:  `elseif merged then`,
+			new:  `elseif false then`,
+		}},
+	},
+	{
+		name: "redis/merged-reply-unchecked",
+		bug:  "Any list of the right length counts as the reply to merged calls.",
+		pkg:  "./redisbackend", test: "TestSpoiledMergedReply",
+		edits: []edit{{
+			file: "redisbackend/merge.go",
+			old:  ` && list[0] == "merged"`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "redis/merged-grant-unconfirmed",
+		bug:  "A merged grant counts although no replica has confirmed it.",
+		pkg:  "./redisbackend", test: "TestMergedCallsNeedReplicaAck",
+		edits: []edit{{
+			file: "redisbackend/merge.go",
+			old:  `Value: list[1+j], Err: r.Err}`,
+			new:  `Value: list[1+j]}`,
+		}},
+	},
+	{
+		name: "redis/reply-of-neighbour",
+		bug:  "After a call was withdrawn, later callers get the replies of their neighbours.",
+		pkg:  "./internal/lib/batch", test: "TestWithdraw",
+		edits: []edit{{
+			file: "internal/lib/batch/request.go",
+			old:  `r.replies[i-removed]`,
+			new:  `r.replies[min(i, len(r.replies)-1)+removed*0]`,
+		}},
+	},
+}

@@ -1,0 +1,196 @@
+package main
+
+var sharing = []mutant{
+	{
+		name: "sharing/last-of-a-full-queue",
+		bug:  "A semaphore admits one holder too many.",
+		pkg:  "./internal/lib/share", test: "TestBlockersAndHoldersFollowTheRule",
+		edits: []edit{{
+			file: "internal/lib/share/share.go",
+			old:  `len(ahead)-i == limit`,
+			new:  `len(ahead)-i > limit`,
+		}},
+	},
+	{
+		name: "sharing/overtakes-local-writer",
+		bug:  "A reader overtakes a writer that waits in the same Client.",
+		pkg:  ".", test: "TestReadersBehindALocalWriterThatGivesUp",
+		edits: []edit{{
+			file: "internal/lib/core/queue/queue.go",
+			old:  `q.first() == nil && q.hasRoom(limit)`,
+			new:  `q.hasRoom(limit)`,
+		}},
+	},
+	{
+		name: "sharing/reader-becomes-writer",
+		bug:  "Re-entry gives a reader the exclusive lock.",
+		pkg:  ".", test: "TestReentryOfSharedLocks",
+		edits: []edit{{
+			file: "holder.go",
+			old:  `cfg.limit < h.attempt.Limit()`,
+			new:  `false`,
+		}},
+	},
+	{
+		name: "sharing/handed-off",
+		bug:  "An exclusive lock is handed off to a reader.",
+		pkg:  ".", test: "TestSharersOfOneClientKeepTheOrderOfArrival",
+		edits: []edit{{
+			file: "acquire.go",
+			old:  ` || a.cfg.shared() {`,
+			new:  ` {`,
+		}},
+	},
+	{
+		name: "sharing/one-is-notified",
+		bug:  "Only one of a Client's sharers learns of a release.",
+		pkg:  "./internal/lib/core/notify", test: "TestSharersUseOneSubscription",
+		edits: []edit{{
+			file: "internal/lib/core/notify/notify.go",
+			old:  `close(*last)`,
+			new:  `_ = last`,
+		}},
+	},
+	{
+		name: "sharing/redis-key-of-first",
+		bug:  "The lock key expires with the first sharer.",
+		pkg:  "./redisbackend", test: "TestLockKeyLastsAsLongAsTheLastSharer",
+		edits: []edit{{
+			file: "redisbackend/sharers.lua",
+			old: `'-1', '-1', 'WITHSCORES')
+    self`,
+			new: `'0', '0', 'WITHSCORES')
+    self`,
+		}},
+	},
+	{
+		name: "sharing/redis-expired-sharer",
+		bug:  "A sharer keeps its seat after its TTL.",
+		pkg:  "./redisbackend", test: "TestExpiredSharerLeavesItsSeat",
+		edits: []edit{{
+			file: "redisbackend/sharers.lua",
+			old:  `drop(sharer)`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "sharing/redis-void-records",
+		bug:  "Sharers come back after their lock key was deleted.",
+		pkg:  "./redisbackend", test: "TestSharersGoWithTheLockKey",
+		edits: []edit{{
+			file: "redisbackend/sharers.lua",
+			old:  `if alone then`,
+			new:  `if false then`,
+		}},
+	},
+	{
+		name: "sharing/redis-grant-beside-sharers",
+		bug:  "A waiter that gives up passes on a lock that sharers hold.",
+		pkg:  "./redisbackend", test: "TestSharersAreNotified",
+		edits: []edit{{
+			file: "redisbackend/release.lua",
+			old:  `local number = free and age`,
+			new:  `local number = age`,
+		}},
+	},
+	{
+		name: "sharing/redis-other-clock",
+		bug:  "Sharers expire early after a move to a server whose clock is ahead.",
+		pkg:  "./redisbackend", test: "TestSharersMoveToAnotherClock",
+		edits: []edit{{
+			file: "redisbackend/sharers.lua",
+			old:  `math.abs(skew) > 1`,
+			new:  `false`,
+		}},
+	},
+	{
+		name: "sharing/redis-quarantine",
+		bug:  "A sharer enters during a quarantine.",
+		pkg:  "./redisbackend", test: "TestQuarantineKeepsSharersOut",
+		edits: []edit{{
+			file: "redisbackend/acquire.lua",
+			old:  `if not left and not refused then`,
+			new:  `if not left then`,
+		}},
+	},
+	{
+		name: "sharing/redis-full-server",
+		bug:  "A full server refuses the renewal of a sharer.",
+		pkg:  "./redisbackend", test: "TestSharersOnAFullServer",
+		edits: []edit{{
+			file: "redisbackend/sharer_extend.lua",
+			old:  `redis.call('ZREM', expiries, '')`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "sharing/redis-lost-release",
+		bug:  "A sharer's release is not repeated after a failover.",
+		pkg:  "./redisbackend", test: "TestRepairOfSharers",
+		edits: []edit{{
+			file: "redisbackend/owners.lua",
+			old:  `owners[#owners + 1] = sharer`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "sharing/zookeeper-one-predecessor",
+		bug:  "A waiter watches only one of the holders.",
+		pkg:  "./zkbackend", test: "TestSharerWatchesAsManyNodesAsItsLimit",
+		edits: []edit{{
+			file: "zkbackend/lock.go",
+			old:  `range nodes[from:to]`,
+			new:  `range nodes[from:min(from+1, to)]`,
+		}},
+	},
+	{
+		name: "sharing/zookeeper-removes-waiter",
+		bug:  "ForceUnlock removes a sharer that only waits.",
+		pkg:  "./zkbackend", test: "TestRemoveTakesNoWaitingSharer",
+		edits: []edit{{
+			file: "zkbackend/inspect.go",
+			old:  `share.Holders(limits)`,
+			new:  `len(limits)`,
+		}},
+	},
+	{
+		name: "sharing/zookeeper-late-deletion",
+		bug:  "An attempt gets the lock with a node whose deletion is on its way.",
+		pkg:  "./zkbackend", test: "TestLateDeletionSparesTheRepeatedAttempt",
+		edits: []edit{{
+			file: "zkbackend/lock.go",
+			old:  `if l.deleted && l.path != "" {`,
+			new:  `if false {`,
+		}},
+	},
+	{
+		name: "sharing/etcd-own-key-deleted",
+		bug:  "A sharer does not notice that its key was deleted.",
+		pkg:  "./etcdbackend", test: "TestSharerWithoutItsKeyIsNotGranted",
+		edits: []edit{{
+			file: "etcdbackend/sharer.go",
+			old:  `return !keys[s.key]`,
+			new:  `return true`,
+		}},
+	},
+	{
+		name: "sharing/etcd-late-deletion",
+		bug:  "An attempt gets the lock with a key whose deletion is on its way.",
+		pkg:  "./etcdbackend", test: "TestLateDeletionSparesTheRepeatedAttempt",
+		edits: []edit{{
+			file: "etcdbackend/lock.go",
+			old:  `if l.leaving {`,
+			new:  `if false {`,
+		}},
+	},
+	{
+		name: "sharing/etcd-refused-key-stays",
+		bug:  "A sharer that is refused leaves its key in the queue.",
+		pkg:  "./etcdbackend", test: "TestRefusedSharerLeavesNoKey",
+		edits: []edit{{
+			file: "etcdbackend/sharer.go",
+			old:  `return 0, s.leave(ctx, held)`,
+			new:  `return 0, held`,
+		}},
+	},
+}

@@ -1,0 +1,206 @@
+package torture
+
+import (
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/lib/share"
+)
+
+const testTTL = 10
+
+// held returns a hold of the name "n" whose call has taken no time.
+func held(id string, number int, from, until instant, changes ...func(*hold)) entry {
+	h := &hold{ID: id, Name: "n", Token: distlock.Token(32 * number), Called: from, From: from, Until: until}
+	for _, change := range changes {
+		change(h)
+	}
+	return entry{Hold: h}
+}
+
+func finished(h *hold)  { h.Finished = true }
+func marked(h *hold)    { h.Finished, h.Marked = true, true }
+func revoked(h *hold)   { h.Loss = distlock.ReasonRevoked.String() }
+func handedOff(h *hold) { h.Token++ }
+func slowReply(h *hold) { h.Called = 0 }
+func otherName(h *hold) { h.Name = "other" }
+func reader(h *hold)    { h.Limit = share.Unlimited }
+func oneOfTwo(h *hold)  { h.Limit = 2 }
+
+func voids(p Promises, from, until instant) entry {
+	return entry{Fault: &fault{Kind: "fault", From: from, Until: until, Voids: p}}
+}
+
+func historyOf(entries []entry) *history {
+	h := new(history)
+	for _, e := range entries {
+		h.add(e)
+	}
+	return h
+}
+
+func TestCheck(t *testing.T) {
+	skipped, refused := entry{Skip: &skip{Name: "n", At: 50}}, entry{Refusal: &refusal{Called: 40, At: 50}}
+	for _, test := range []struct {
+		name        string
+		entries     []entry
+		unexplained []string
+	}{
+		{"turns", []entry{held("a", 1, 1, 2), held("b", 2, 2, 3)}, nil},
+		{"two names", []entry{held("a", 2, 1, 5), held("b", 1, 2, 3, otherName)}, nil},
+		{"overlap", []entry{held("a", 1, 1, 3), held("b", 2, 2, 4)}, []string{twoHolders}},
+		{"one hold spans two", []entry{held("a", 1, 1, 9), held("b", 2, 2, 3), held("c", 3, 4, 5)}, []string{twoHolders, twoHolders}},
+		{"the last version counts", []entry{held("a", 1, 1, 9), held("b", 2, 3, 4), held("a", 1, 1, 2)}, nil},
+		{"frozen before it saw its lock", []entry{held("a", 2, 1, 5), held("b", 1, 2, 0)}, nil},
+		{"overlap a TTL after a fault", []entry{held("a", 1, 1, 99), held("b", 2, 30, 31), voids(Exclusion, 10, 20)}, nil},
+		{"overlap later than that", []entry{held("a", 1, 1, 99), held("b", 2, 31, 32), voids(Exclusion, 10, 20)}, []string{twoHolders}},
+		{"overlap before a fault", []entry{held("a", 1, 1, 99), held("b", 2, 9, 32), voids(Exclusion, 10, 20)}, []string{twoHolders}},
+		{"overlap in another fault", []entry{held("a", 1, 1, 99), held("b", 2, 15, 16), voids(Data|Tokens|Retries, 10, 20)}, []string{twoHolders}},
+
+		{"smaller token", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4)}, []string{disorder}},
+		{"same token", []entry{held("a", 1, 1, 2), held("b", 1, 3, 4, slowReply), voids(Exclusion, 0, 9)}, []string{tokenRepeated}},
+		{"smaller token after a fault", []entry{held("a", 2, 1, 2), held("b", 1, 90, 91), voids(Tokens, 5, 6)}, nil},
+		{"smaller token without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4), voids(Exclusion, 0, 9)}, []string{disorder}},
+		{"late reply without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, slowReply), voids(Exclusion, 0, 9)}, nil},
+		{"late reply", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, slowReply)}, []string{disorder}},
+		{"hand-off without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, handedOff), voids(Exclusion, 0, 9)}, nil},
+
+		{"readers", []entry{held("a", 3, 1, 9, reader), held("b", 1, 2, 9, reader), held("c", 2, 3, 9, reader)}, nil},
+		{"readers between writers", []entry{held("a", 1, 1, 2), held("b", 3, 2, 5, reader), held("c", 2, 3, 4, reader), held("d", 4, 5, 6)}, nil},
+		{"reader beside a writer", []entry{held("a", 1, 1, 3), held("b", 2, 2, 4, reader)}, []string{twoHolders}},
+		{"writer beside the first reader", []entry{held("a", 1, 1, 9, reader), held("b", 2, 2, 3, reader), held("c", 3, 4, 5)}, []string{twoHolders}},
+		{"writer hidden by a longer reader", []entry{held("a", 1, 1, 99, reader), held("b", 2, 15, 40), held("c", 3, 35, 36, reader), voids(Exclusion, 10, 20)}, []string{twoHolders}},
+		{"reader beside a writer in a fault", []entry{held("a", 1, 1, 99), held("b", 2, 15, 16, reader), voids(Exclusion, 10, 20)}, nil},
+		{"two limits", []entry{held("a", 1, 1, 3, reader), held("b", 2, 2, 4, oneOfTwo)}, []string{twoHolders}},
+		{"at the limit", []entry{held("a", 1, 1, 9, oneOfTwo), held("b", 2, 2, 3, oneOfTwo), held("c", 3, 3, 4, oneOfTwo)}, nil},
+		{"over the limit", []entry{held("a", 1, 1, 9, oneOfTwo), held("b", 2, 2, 4, oneOfTwo), held("c", 3, 3, 4, oneOfTwo)}, []string{overLimit}},
+		{"over the limit in a fault", []entry{held("a", 1, 1, 99, oneOfTwo), held("b", 2, 2, 99, oneOfTwo), held("c", 3, 30, 31, oneOfTwo), voids(Exclusion, 10, 20)}, nil},
+		{"over the limit after a fault", []entry{held("a", 1, 1, 99, oneOfTwo), held("b", 2, 2, 99, oneOfTwo), held("c", 3, 31, 32, oneOfTwo), voids(Exclusion, 10, 20)}, []string{overLimit}},
+
+		{"readers with one token", []entry{held("a", 1, 1, 9, reader), held("b", 2, 2, 9, reader), held("c", 1, 3, 9, reader), voids(Exclusion, 0, 9)}, []string{tokenRepeated}},
+		{"readers with one token after a fault", []entry{held("a", 1, 1, 2, reader), held("b", 1, 90, 91, reader), voids(Tokens, 5, 6)}, nil},
+		{"reader below a writer", []entry{held("a", 2, 1, 2), held("b", 3, 3, 9, reader), held("c", 1, 4, 9, reader)}, []string{disorder}},
+		{"writer below the first reader", []entry{held("a", 3, 1, 4, reader), held("b", 1, 2, 4, reader), held("c", 2, 5, 6)}, []string{disorder}},
+		{"reader below a writer after a fault", []entry{held("a", 2, 1, 2), held("b", 1, 90, 91, reader), voids(Tokens, 5, 6)}, nil},
+		{"late reader without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, reader, slowReply), voids(Exclusion, 0, 9)}, nil},
+
+		{"job after one without a mark", []entry{held("a", 1, 1, 2, finished), held("b", 2, 3, 4)}, nil},
+		{"job after a mark", []entry{held("a", 1, 1, 2, marked), held("b", 2, 3, 4)}, []string{jobRepeated}},
+		{"job after a lost mark", []entry{held("a", 1, 1, 2, marked), held("b", 2, 90, 91), voids(Data, 5, 6)}, nil},
+		{"skip after a job", []entry{held("a", 1, 1, 2, finished), skipped}, nil},
+		{"skip after a failed job", []entry{held("a", 1, 1, 2), skipped}, []string{jobSkipped}},
+		{"skip before the job", []entry{held("a", 1, 60, 61, marked), skipped}, []string{jobSkipped}},
+
+		{"revoked", []entry{held("a", 1, 1, 2, revoked)}, []string{takenAway}},
+		{"revoked after a loss of data", []entry{held("a", 1, 1, 90, revoked), voids(Data, 5, 6)}, nil},
+		{"refusal", []entry{refused, voids(Data, 0, 99)}, []string{gaveUp}},
+		{"refusal of another worker", []entry{refused, {Fault: &fault{Until: 99, Voids: Retries, Workers: []string{"w2"}}}}, []string{gaveUp}},
+		{"refusal of a wrong password", []entry{refused, voids(Retries, 45, 46)}, nil},
+	} {
+		var kinds []string
+		for _, f := range historyOf(test.entries).check(testTTL) {
+			if f.cause == nil {
+				kinds = append(kinds, f.kind)
+			}
+		}
+		if !slices.Equal(kinds, test.unexplained) {
+			t.Errorf("%s: found %q, want %q", test.name, kinds, test.unexplained)
+		}
+	}
+}
+
+func TestOverlap(t *testing.T) {
+	h := historyOf([]entry{
+		held("a", 1, 1, 9, reader), held("b", 2, 2, 4, reader), held("c", 3, 3, 4, reader), held("d", 4, 5, 6, reader),
+		held("e", 1, 1, 3, oneOfTwo, otherName), held("f", 2, 3, 5, oneOfTwo, otherName),
+		held("frozen", 3, 4, 0, oneOfTwo, otherName), held("exclusive", 4, 2, 9, otherName),
+	})
+	if got, want := h.mostSharers(), map[string]int{"Shared": 3, "WithLimit(2)": 1}; !maps.Equal(got, want) {
+		t.Errorf("the most sharers at once are %v, want %v", got, want)
+	}
+	if got, want := h.checkOverlap(9), []finding{{at: 9, kind: neverShared, detail: "WithLimit(2)"}}; !slices.Equal(got, want) {
+		t.Errorf("found %v, want %v", got, want)
+	}
+	var r Report
+	r.add(h, nil, 0)
+	if want := "7: Shared 4, WithLimit(2) 3; most at once: Shared 3, WithLimit(2) 1\n"; !strings.Contains(r.String(), want) {
+		t.Errorf("the report lacks %q:\n%v", want, &r)
+	}
+}
+
+func TestCheckRegisters(t *testing.T) {
+	const killed = 0
+	wrote := func(id, read string, from, returned instant) entry {
+		return entry{Hold: &hold{ID: id, From: from, Update: &update{Register: "r/1", Read: read, Returned: returned}}}
+	}
+	refused := wrote("a", "", 1, 9)
+	refused.Hold.Update.Refused = true
+	for _, test := range []struct {
+		name         string
+		entries      []entry
+		linearizable bool
+	}{
+		{"turns", []entry{wrote("a", "", 1, 2), wrote("b", "a", 3, 4)}, true},
+		{"both read the same", []entry{wrote("a", "", 1, 4), wrote("b", "", 2, 3)}, false},
+		{"read from the future", []entry{wrote("a", "", 3, 4), wrote("b", "a", 1, 2)}, false},
+		{"late write refused", []entry{refused, wrote("b", "", 2, 3)}, true},
+		{"refused write seen", []entry{refused, wrote("b", "a", 2, 3)}, false},
+		{"killed before its write", []entry{wrote("a", "", 1, killed), wrote("b", "", 2, 3)}, true},
+		{"killed after its write", []entry{wrote("a", "", 1, killed), wrote("b", "a", 2, 3)}, true},
+		{"killed after a late write", []entry{wrote("a", "", 1, killed), wrote("b", "", 2, 3), wrote("c", "a", 4, 5)}, false},
+	} {
+		dir := t.TempDir()
+		found, err := historyOf(test.entries).checkRegisters(dir)
+		pictures, _ := os.ReadDir(dir)
+		if err != nil || (len(found) == 0) != test.linearizable || len(pictures) != len(found) {
+			t.Errorf("%s: found %v with %d pictures, %v", test.name, found, len(pictures), err)
+		}
+	}
+}
+
+func TestTimeline(t *testing.T) {
+	h := historyOf([]entry{held("a", 1, 1e9, 9e9, revoked), held("b", 2, 5e9, 6e9), voids(Data, 3e9, 4e9), {Phase: &phase{1, "faults", 2e9}}})
+	head, events, _ := strings.Cut(string(timeline("title", h, h.check(testTTL))), "\n\n")
+	if head != "title\nunexplained: 1: "+twoHolders+" 1" {
+		t.Errorf("the timeline begins with %q", head)
+	}
+	var words []string
+	for line := range strings.Lines(events) {
+		fields := strings.Fields(line)
+		words = append(words, fields[0][:1]+" "+fields[1])
+	}
+	if want := []string{"2 ==", "3 begin", "4 end", "5 FOUND", "9 loss", "9 due"}; !slices.Equal(words, want) {
+		t.Errorf("the lines begin with %q, want %q", words, want)
+	}
+}
+
+func TestPlanFollowsSeed(t *testing.T) {
+	faults := []Fault{{Kind: "a", Lane: "1"}, {Kind: "b", Lane: "1"}, {Kind: "c", Lane: "2"}, {Kind: "d", Lane: "3"}}
+	rounds := func(seed uint64) (lanes [][]planned) {
+		d := newDice(seed, 0)
+		for range 10 {
+			lanes = append(lanes, plan(d, faults, time.Second)...)
+		}
+		return lanes
+	}
+	if !reflect.DeepEqual(rounds(1), rounds(1)) || reflect.DeepEqual(rounds(1), rounds(2)) {
+		t.Error("the seed alone must choose the plan")
+	}
+	var kinds tally
+	for _, lane := range rounds(1) {
+		for _, p := range lane {
+			if kinds.add(p.Kind); p.Lane != lane[0].Lane {
+				t.Errorf("%s is in the lane %s", p.Kind, lane[0].Lane)
+			}
+		}
+	}
+	if len(kinds) != len(faults) {
+		t.Errorf("the plan has only %v", kinds)
+	}
+}

@@ -1,0 +1,166 @@
+package torture
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/lib/share"
+)
+
+// An instant is the time since the start of a run, by the monotonic clock that all processes share.
+type instant time.Duration
+
+func (i instant) add(d time.Duration) instant { return i + instant(d) }
+
+func (i instant) String() string { return fmt.Sprintf("%.6f", time.Duration(i).Seconds()) }
+
+// An entry is a line of history.jsonl. One of its fields is set.
+type entry struct {
+	Hold    *hold    `json:",omitempty"`
+	Skip    *skip    `json:",omitempty"`
+	Refusal *refusal `json:",omitempty"`
+	Fault   *fault   `json:",omitempty"`
+	Phase   *phase   `json:",omitempty"`
+	Rested  string   `json:",omitempty"` // all calls of this worker have returned
+}
+
+// A phase is the beginning of a part of a round.
+type phase struct {
+	Round int
+	Name  string
+	At    instant
+}
+
+// A hold is one grant of a lock. A worker may be killed at any time, so it writes the hold again
+// with each change. The last version counts.
+type hold struct {
+	ID     string
+	Worker string
+	Call   string // Lock, TryLock, DoAll, Once or Lead
+	Name   string
+	Limit  int `json:",omitempty"` // of a sharer: that of WithLimit, or share.Unlimited for Shared
+	Token  distlock.Token
+
+	// The worker may rely on the lock from From to Until. Until is the lock's last ValidUntil, or the
+	// end of the work if that is earlier. So the promise to a worker outlasts its freeze or death.
+	Called, From, Until instant
+
+	Loss   string  `json:",omitempty"` // its distlock.Reason
+	Update *update `json:",omitempty"`
+
+	Finished bool `json:",omitempty"` // the job of Once has returned nil
+	Marked   bool `json:",omitempty"` // and so has Once
+}
+
+// valid reports whether the worker has seen the lock held. It may have been frozen until the loss.
+func (h *hold) valid() bool { return h.Until > h.From }
+
+func (h *hold) shared() bool { return h.Limit > 0 }
+
+// mode returns the option with which a sharer has asked for the lock.
+func (h *hold) mode() string {
+	if h.Limit == share.Unlimited {
+		return "Shared"
+	}
+	return fmt.Sprintf("WithLimit(%d)", h.Limit)
+}
+
+// handedOff reads the low bits of the token, which count hand-offs.
+func (h *hold) handedOff() bool { return h.Token%32 != 0 }
+
+func (h *hold) String() string {
+	text := fmt.Sprintf("%s (%s of %s at %v, token %v, held from %v to %v", h.ID, h.Call, h.Name, h.Called, h.Token, h.From, h.Until)
+	if h.shared() {
+		text += ", " + h.mode()
+	}
+	if h.Loss != "" {
+		text += ", lost: " + h.Loss
+	}
+	return text + ")"
+}
+
+// An update reads a fenced register, and later writes the hold's ID to it.
+type update struct {
+	Register string
+	Read     string
+	Returned instant `json:",omitempty"` // from the write; 0 if the worker has not got that far
+	Refused  bool    `json:",omitempty"`
+}
+
+// A skip is a call of Once that has found its job done.
+type skip struct {
+	Worker, Name string
+	At           instant
+}
+
+// A refusal is an error of a call that could still have waited.
+type refusal struct {
+	Worker, Name, Err string
+	Called, At        instant
+}
+
+// A fault is a step of the schedule. It lasts until the servers have recovered from it.
+type fault struct {
+	Kind, Detail string
+	From, Until  instant
+	Voids        Promises
+	Workers      []string `json:",omitempty"` // for which Retries are void; all if it is empty
+}
+
+func (f *fault) String() string {
+	text := strings.TrimSpace(f.Kind + " " + f.Detail)
+	if f.Voids != 0 {
+		text += fmt.Sprintf(" [voids %v]", f.Voids)
+	}
+	return text
+}
+
+// Promises is a set of promises. docs/guarantees.md says which faults suspend which.
+type Promises uint8
+
+// The promises that a fault can suspend.
+const (
+	Exclusion Promises = 1 << iota // a lock has one holder at a time, or sharers up to its limit
+	Tokens                         // tokens rise from holder to holder
+	Data                           // the servers keep locks and marks until they expire
+	Retries                        // a call that may wait does not give up
+)
+
+func (p Promises) String() string {
+	var names []string
+	for i, name := range []string{"exclusion", "tokens", "data", "retries"} {
+		if p&(1<<i) != 0 {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+// A history is what has happened in a run, or in one of its rounds.
+type history struct {
+	holds    map[string]*hold // by ID
+	skips    []*skip
+	refusals []*refusal
+	faults   []*fault
+	phases   []*phase
+}
+
+func (h *history) add(e entry) {
+	switch {
+	case e.Hold != nil:
+		if h.holds == nil {
+			h.holds = map[string]*hold{}
+		}
+		h.holds[e.Hold.ID] = e.Hold
+	case e.Skip != nil:
+		h.skips = append(h.skips, e.Skip)
+	case e.Refusal != nil:
+		h.refusals = append(h.refusals, e.Refusal)
+	case e.Fault != nil:
+		h.faults = append(h.faults, e.Fault)
+	case e.Phase != nil:
+		h.phases = append(h.phases, e.Phase)
+	}
+}
