@@ -15,7 +15,7 @@ import (
 // backend of the locks, restart the service after its last client has changed.
 type Guard struct {
 	mu     sync.Mutex
-	latest map[string]distlock.Token
+	latest map[string]distlock.Token // all claims pass through one program, so they have the same generation
 }
 
 // Do claims the data of the lock name with token, and calls f. It returns the error of f. If

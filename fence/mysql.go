@@ -8,6 +8,8 @@ import (
 	"example.com/distlock/fence/internal/sqlfence"
 )
 
+// MySQL is a separate type, and not a case of SQL, since Schema has no connection to ask for the dialect.
+
 // MySQL fences data in MySQL 5.7 or newer, or in MariaDB. The zero value is ready to use. It needs
 // a table with a row for each lock name; see [MySQL.Schema]. Your other tables stay as they are.
 // The driver and the server need no special settings.

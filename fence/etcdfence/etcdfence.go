@@ -44,6 +44,8 @@ func (f Fence) Claim(ctx context.Context, kv clientv3.KV, name string, token dis
 	prefix := cmp.Or(f.Prefix, "distlock-fence") + "/"
 	key := prefix + name
 	ours := claim.Claim{Generation: f.Generation, Token: token}
+	// etcd has no open transaction that an error could end. So errors come with this condition too, and a
+	// caller that overlooks one cannot commit.
 	stands := clientv3.Compare(clientv3.Value(key), "=", ours.String())
 	if err := claim.Check(name, token); err != nil {
 		return stands, err

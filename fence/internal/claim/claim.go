@@ -10,6 +10,16 @@ import (
 	"example.com/distlock"
 )
 
+// All fences follow one rule: claim, read, write. Checking the token with each write would be simpler,
+// but an earlier holder could then still write between our read and our write.
+//
+// Each lock name has its own row or key for its claim. So one lock can protect many rows.
+//
+// The generation is not a part of the token, which has no bits to spare, and only the operator knows that
+// tokens have started again. Records are pruned by generation, since no age proves that a paused holder
+// is gone. A record of an earlier generation refuses no claim of a later one, so deleting it changes no
+// answer.
+
 // A Claim says which of two holders is the later one: the one with the larger generation,
 // or the larger token if the generations are equal.
 type Claim struct {
