@@ -51,6 +51,17 @@ import (
 	"example.com/distlock"
 )
 
+// This package is separate so that the core needs only the standard library. It is an ordinary observer,
+// and keeps no state for each lock. For each lock, the metrics cost 0.4 µs and no allocations, and the
+// two spans some microseconds.
+//
+// The histograms contain only calls and locks that have ended, so only the two "active" metrics show a
+// stuck lock. The age of the oldest held lock would say more, but needs a list of all held locks.
+//
+// An observer sees only events, so it makes a span when the wait or the hold is over. The spans of the
+// work are therefore siblings of distlock.hold, not children. A failed renewal has its own span, of
+// length 0, which can be seen while the lock is still held.
+
 const scope = "example.com/distlock/otellock"
 
 const (
@@ -252,8 +263,8 @@ func (o *observer) countError(ctx context.Context, ev distlock.Event, errorType 
 }
 
 // span creates a span of length d that ends at the time of ev. It does nothing without a sampled
-// parent: spans that belong to no request or job would help nobody. The parent may have ended, so
-// IsRecording would be the wrong question.
+// parent: spans that belong to no request or job would help nobody, and each lock would make two
+// traces of one span. The parent may have ended, so IsRecording would be the wrong question.
 func (o *observer) span(ctx context.Context, name string, ev distlock.Event, d time.Duration, outcome, errorType string) {
 	if !trace.SpanContextFromContext(ctx).IsSampled() {
 		return
