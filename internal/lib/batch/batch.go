@@ -38,8 +38,8 @@ type Batcher[C, R any] struct {
 	Slow time.Duration
 
 	// Even holds a request back until it has half as many calls as are in flight. Otherwise
-	// callers that come one after another each get a request, and the rest must share one. Set
-	// it before the first call of Do.
+	// callers that come one after another each get a request, and the rest must share one. A request
+	// costs as much as several calls. Set Even before the first call of Do.
 	Even bool
 
 	send        func(context.Context, []C) []R

@@ -12,6 +12,11 @@ import (
 	"example.com/distlock/driver"
 )
 
+// A lock is a string, not a hash, list or stream. One command writes it with its expiry, so the key never
+// exists without one. Scripts recognize foreign data by its type or format.
+//
+// The names of a bucket share a counter, since a counter for each name would stay for ever.
+
 // Buckets is the number of buckets for the names of locks. It is part of the wire version:
 // clients with different numbers would not exclude each other.
 const Buckets = 1024

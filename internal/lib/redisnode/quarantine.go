@@ -11,6 +11,9 @@ import (
 	"example.com/distlock/driver"
 )
 
+// A quarantine goes by the server's replication ID. run_id would miss a promotion, and the uptime a flush
+// too.
+
 var (
 	// QuarantineSource defines a Lua function for the scripts that grant locks.
 	//

@@ -9,6 +9,9 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
+// With INFO in each script, a quarantine costs Redlock 13 % of its throughput. A server could remember
+// the answer for a millisecond, which is cheaper than a Witness, but a replica would inherit that memory.
+
 // A Witness makes a Quarantine cheaper for the calls that share a pipeline to one server. INFO is
 // most of its cost, so the scripts get the replication ID that the server had before, and one INFO
 // at the end of the pipeline proves that it still has it. An ID never comes back, so it was also
