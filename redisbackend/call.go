@@ -66,6 +66,10 @@ func (c *call) alone() redisnode.Call {
 
 // newBatcher returns a Batcher that lets callers share round trips: the calls that are made while
 // requests are in flight go together in the next one.
+//
+// go-redis can pipeline by itself, but that part of its API is experimental. More connections would not
+// help: each lock would still cost the server two system calls to read and two to write, which is most of
+// its time.
 func newBatcher[C any](send func(context.Context, []C) []redisnode.Reply) *batch.Batcher[C, redisnode.Reply] {
 	const requests, size = 4, 256 // with more requests in flight, each would carry fewer calls
 	b := batch.New(requests, size, send)

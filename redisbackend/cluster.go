@@ -135,7 +135,7 @@ func (s *shards) run(ctx context.Context, calls []redisnode.Call) []redisnode.Re
 }
 
 // send sends calls to one shard. If the shard gets a new primary before the reply has arrived, send
-// repeats the request there, as go-redis does after a lost connection.
+// repeats the request there, as go-redis does after a lost connection. Tombstones make both safe.
 func (s *shards) send(ctx context.Context, calls []redisnode.Call) []redisnode.Reply {
 	for {
 		key := calls[0].Keys[0]

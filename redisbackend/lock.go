@@ -14,6 +14,19 @@ import (
 	"example.com/distlock/internal/lib/share"
 )
 
+// All waiters queue, although both scripts must then look at the queue. If a release woke them all, all
+// but one would ask in vain, which is slower than taking turns. An option would double the cases to test,
+// and clients without the queue would starve behind those with it.
+//
+// A release grants the lock only to a waiter that is almost surely alive; see serve in release.lua. On a
+// hot name that is every waiter, so a cycle takes two requests. The alternatives are worse:
+//
+//   - Always grant. Then each waiter that has died in the last 3 s costs a TTL.
+//   - Never grant. Then a cycle takes three requests, and a change of holder two round trips instead of
+//     one.
+//   - Grant for three heartbeats, and let the new holder renew. Then a pause of 3 s would give two
+//     holders to a user who has chosen a TTL of 30 s.
+
 var (
 	//go:embed queue.lua
 	queueSource string
@@ -36,6 +49,9 @@ var (
 
 // lock implements driver.Poller and driver.Marker. Each request is one script, which compares the
 // owner before it changes anything.
+//
+// It is not a driver.Queuer, whose Wait would need a copy of the core's subscriptions, pauses and
+// retries.
 type lock struct {
 	d *redisDriver
 	driver.Request
@@ -82,6 +98,7 @@ func (l *lock) Poll(ctx context.Context) (uint64, error) {
 // Granted implements driver.Poller. A grant names the last poll that the server has received.
 // One for an earlier poll does not count: it may have expired before the latest poll.
 func (l *lock) Granted() (number uint64, ok bool) {
+	// The lease counts from the last poll, since the waiter cannot know how long the message took.
 	if !l.waiting || l.d.opt.ReplicaAck.N > 0 || l.shared() { // only a poll waits for the replicas, or wakes other sharers
 		return 0, false
 	}

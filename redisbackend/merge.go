@@ -16,6 +16,12 @@ import (
 // client and server, starting a script costs about as much as the work for one lock.
 //
 // The keys of a merged call are in different slots, so that needs a server that has them all.
+//
+// Only a call that was routed alone creates its bucket's counter. So the counter shows a merged call that
+// it has come to the right server.
+//
+// Separate short scripts for free locks would save the server another 15 %, but each contended lock would
+// need a second round trip.
 type merger struct {
 	single      atomic.Bool  // see redisnode.Report
 	pausedUntil atomic.Int64 // a time.Duration since origin
@@ -26,7 +32,7 @@ const (
 	maxMerged = 32
 
 	// mergePause is how long calls stay apart after the server has refused a merged one. A proxy
-	// that demands one slot refuses them all.
+	// that demands one slot refuses them all. An ACL key pattern can refuse one too.
 	mergePause = 10 * time.Second
 )
 

@@ -19,6 +19,10 @@ import (
 // go-redis does not report new connections, except to hooks, which could never be removed from the
 // user's client. So the monitor reads the statistics of the connection pools, which costs no
 // request. Only if they have changed does it ask the server whether it is still the same.
+//
+// A heartbeat would also tell an idle holder of a restart, but would cost each holder ten times as many
+// requests. The connection of a subscription says nothing, since go-redis does not move it when the
+// Sentinels switch.
 type monitor struct {
 	d       *redisDriver
 	ctx     context.Context // canceled by close

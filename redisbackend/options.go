@@ -11,6 +11,11 @@ import (
 	"example.com/distlock/internal/lib/redisnode"
 )
 
+// The driver does not shorten the timeouts of the user's client. With a limit of 1 s for each reply,
+// go-redis would soon repeat a request after a connection has died silently. But if a busy server needed
+// longer, no request would succeed, and held locks would be lost. ConnMaxIdleTime avoids dead connections
+// without this risk.
+
 // Options configure New. The zero value and nil mean the defaults.
 type Options struct {
 	// Prefix is the first part of all keys and channels. Clients exclude each other only if

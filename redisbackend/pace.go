@@ -7,12 +7,17 @@ import (
 
 // heartbeat returns the longest time between the polls of a waiter. Its place lasts three times
 // as long.
+//
+// The polls keep the place, since waiters must poll anyway: Redis does nothing when a key expires, and
+// its messages can get lost. A place belongs to one attempt and not to a process, so a live process
+// cannot keep an orphan alive.
 func heartbeat(ttl time.Duration) time.Duration {
 	return min(max(ttl/3, 100*time.Millisecond), time.Second)
 }
 
 // A pace times the polls of a waiter. Without notifications, a free lock is idle until the first
-// waiter polls. So such a waiter polls sooner if few are ahead of it, and if the queue has just moved.
+// waiter polls. So such a waiter polls sooner if few are ahead of it, and if the queue has just moved. A
+// plain backoff would make the first waiter the slowest.
 type pace struct {
 	ahead int64     // waiters before this one
 	moved time.Time // when ahead last changed; zero if the waiter gets notifications

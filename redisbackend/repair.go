@@ -43,6 +43,9 @@ func (d *redisDriver) recheck(ctx context.Context, held []lease) (failure error)
 
 // releaseAgain removes locks and places whose release the server has lost. A lock would block its
 // name for a TTL, and a place for up to 3 s.
+//
+// Only the owner repeats a release. A client could also remove any lock whose number is below one that it
+// has released, but around a failover a new holder's number can be smaller.
 func (d *redisDriver) releaseAgain(ctx context.Context, released []release) (failure error) {
 	byOwner := make(map[string]release)
 	seen := make(map[string]bool)
