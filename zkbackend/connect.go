@@ -26,7 +26,8 @@ func (s *session) connect(ctx context.Context, outage time.Time) (c *connection,
 			return nil, err
 		}
 		if g.overtaken && g.response.Session != 0 && s.id != 0 {
-			// Ask this server again. Its head start now suffices, so no other one is asked.
+			// Ask this server again. Its head start now suffices, so no other one is asked. Otherwise
+			// handshakes on a slow network could displace each other for ever.
 			g.tcp.Close()
 			if g, err = s.reach(ctx, addrs, outage, s.greet); err != nil {
 				return nil, err
@@ -56,7 +57,8 @@ func (s *session) connect(ctx context.Context, outage time.Time) (c *connection,
 // It begins with backend.server, and adds the next server when the last one has failed or has
 // had its head start. From then on each server is retried independently. A slow server needs
 // a long timeout, and a frozen one looks the same. If they took turns, a frozen leader would
-// keep the session waiting while the others have long elected a new one.
+// keep the session waiting while the others have long elected a new one. By then, a lock with the default
+// TTL may have only 3 s left.
 func (s *session) reach(ctx context.Context, addrs []address, outage time.Time, h handshake) (greeting, error) {
 	type result struct {
 		greeting
@@ -163,7 +165,8 @@ func (b *backend) headStart(ttl time.Duration) time.Duration {
 }
 
 // requestTimeout returns how long the driver waits for the reply to a request before it gives
-// up the connection. It doubles each time all servers have failed to reply.
+// up the connection. It doubles each time all servers have failed to reply. A server can fall silent
+// without closing the connection, but with a fixed timeout a slow ensemble could never be used.
 func (b *backend) requestTimeout(ttl time.Duration) time.Duration {
 	rounds := min(b.timeouts.Load()/max(b.addresses.Load(), 1), 3)
 	return min(b.headStart(ttl)<<rounds, maxTimeout(ttl))

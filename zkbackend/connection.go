@@ -34,7 +34,8 @@ type connection struct {
 	timeout    *time.Timer // closes the connection; runs while unanswered > 0
 }
 
-// create creates a node and its missing parents.
+// create creates a node and its missing parents. It does not fall back to persistent directories: servers
+// without container nodes are not supported.
 func (c *connection) create(path string, data []byte, flags int32) (err error) {
 	b := c.session.backend
 	for {
@@ -75,7 +76,8 @@ func (c *connection) createNode(path string, data []byte, flags int32) error {
 // The same transaction writes to the directory, which stays empty. The only purpose is the
 // directory's stat in the reply. Its Mzxid is the ID of the transaction, and so the czxid of
 // the new node. Its NumChildren counts the directory's nodes right after the transaction. If
-// it is 1, the new node is the only one.
+// it is 1, the new node is the only one. For the server, this write costs much less than the recipe's
+// second request, which lists the directory.
 func (c *connection) enqueue(dir, prefix string, metadata []byte) (path string, stat *zk.Stat, err error) {
 	create := &zk.CreateRequest{Path: dir + "/" + prefix, Data: metadata, Acl: c.session.backend.opts.ACL, Flags: zk.FlagEphemeralSequential}
 	write := &zk.SetDataRequest{Path: dir, Version: -1}

@@ -295,6 +295,10 @@ func (l *lock) findPlace(c *connection) error {
 // finds them instead and wakes Wait, which then calls watchPredecessors again.
 //
 // It also watches l's own node. Otherwise Wait could grant the lock although this node is gone.
+//
+// A waiter reads the queue after its predecessor has left. It could watch the node two places ahead, and
+// read while the lock is still held. But that costs another read and another event, and pays only for
+// long holds; see docs/performance.md.
 func (l *lock) watchPredecessors(c *connection) error {
 	s := l.session
 	s.mu.Lock()

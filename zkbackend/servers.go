@@ -87,6 +87,9 @@ func (a address) String() string {
 //
 // Nothing is cached, since an old address may now belong to another ensemble. If a lookup
 // fails, the name stays in the list, and the dialer tries again and reports the error.
+//
+// The user's Dial gets the name, since it may check a certificate against it, or resolve it differently.
+// Options.TLS exists so that TLS needs no Dial.
 func (b *backend) lookUp(ctx context.Context, timeout time.Duration) []address {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -66,7 +66,8 @@ func (b *backend) openSession(ctx context.Context, ttl time.Duration) (*session,
 
 // Renew sends a heartbeat. If another heartbeat would complete a proof, Renew sends it at
 // once. The error of this second heartbeat does not matter, since the first has renewed the
-// session. Type proof explains why the expiry counts from an earlier heartbeat.
+// session. Type proof explains why the expiry counts from an earlier heartbeat. With the second
+// heartbeat, a proof is at most about half a session timeout old.
 func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 	err := s.do(ctx, func(c *connection) error {
 		again, err := s.heartbeat(c)
@@ -88,7 +89,8 @@ func (s *session) expiry() driver.Expiry {
 }
 
 // do runs f on the session's connection. If the connection breaks, do runs f again on the
-// next one. So f must be safe to repeat after a lost reply.
+// next one. So f must be safe to repeat after a lost reply. For that, the name of each node contains an
+// ID that its attempt has chosen, and setUp makes the new server catch up before it gets other requests.
 func (s *session) do(ctx context.Context, f func(*connection) error) error {
 	for {
 		c, err := s.connection(ctx)

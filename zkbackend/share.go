@@ -36,7 +36,8 @@ type outcome struct {
 }
 
 // share sends the operations of a change, if possible together with those of other locks. Like
-// any request, they cannot be canceled. So the caller's next request never overtakes them.
+// any request, they cannot be canceled. So the caller's next request never overtakes them. That is why
+// the driver does not claim Prompt.
 func (c *connection) share(dir string, ops ...any) ([]zk.MultiResponse, error) {
 	o, _, err := c.shared.Do(context.Background(), change{dir, ops})
 	switch {

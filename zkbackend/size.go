@@ -4,6 +4,9 @@ package zkbackend
 // ends a session with one transaction that lists them all. By default, servers cannot read a
 // transaction of more than 2 MiB, but the leader writes it nevertheless. Then it loses its
 // followers, and cannot start again from its own log. See ZOOKEEPER-4306.
+//
+// ZooKeeper 3.8 fails in this way with 2.2 MB. Deleting the nodes before Close would not be enough, since
+// a session also ends after a crash.
 const maxSessionSize = 2_000_000
 
 // reserve adds l's node to the size of the session, unless an earlier call has done so.
