@@ -93,7 +93,9 @@ var capabilities = driver.Capabilities{
 	Prompt:        true,
 
 	// For each put of a user other than root, the server checks the permission for every key of
-	// the lease. No other write is applied meanwhile.
+	// the lease. No other write is applied meanwhile. With one lease, the time to acquire n locks would
+	// grow with n². The limit applies to root too, since a client with a certificate does not know its
+	// user.
 	LocksPerSession: 256,
 }
 

@@ -23,6 +23,9 @@ const maxIdleStreams = 8
 //
 // The TTL counts from the request, but an answer does not say which request it belongs to. So a
 // stream carries one request at a time, and is used again only after the answer.
+//
+// A renewal as a unary call would need no login. But it closes its side of the stream, and etcd's gRPC
+// proxy then drops the answer.
 type keepalives struct {
 	leases etcdserverpb.LeaseClient
 	ctx    context.Context // of all streams

@@ -34,7 +34,8 @@ func (l layout) dir(name string) string {
 
 // entry is the beginning of the keys of all attempts with a lease to acquire a lock. A
 // number follows. Concurrent attempts have different keys, even if they share a lease. If
-// two attempts shared a key, both could get the lock.
+// two attempts shared a key, both could get the lock. That happens with concurrency.Mutex, which
+// has one key per session.
 func (l layout) entry(name string, lease clientv3.LeaseID) string {
 	return l.dir(name) + fmt.Sprintf("%016x-", lease)
 }

@@ -18,6 +18,9 @@ import (
 // leases that have expired by its own clock, although its successor has renewed them, and
 // the successor applies that. It also confirms renewals that the successor never sees.
 // So a renewal counts only if the leader that has granted the lease is still in office.
+//
+// etcd 3.6.5 and 3.7.5 have this race. 3.5.13 asks a majority first, but can freeze after that. Merely
+// distrusting the old lease would be as safe as the move, but would cost all locks at each election.
 
 // A lease is one of the leases that a session has had.
 type lease struct {

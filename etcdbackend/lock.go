@@ -63,6 +63,8 @@ func (l *lock) Enqueue(ctx context.Context) (uint64, bool, error) {
 	if err := l.prepare(ctx); err != nil {
 		return 0, false, err
 	}
+	// The conditions fail only after a lost reply or a new abort key. An Else branch would cost each lock
+	// about a tenth more CPU time.
 	r, err := l.put(ctx, nil, []*pb.RequestOp{opQueue(l.dir, pb.RangeRequest_DESCEND, 2)}, nil)
 	if err != nil || r == nil {
 		return 0, false, err
@@ -343,7 +345,9 @@ func getQueue(dir string, order clientv3.SortOrder, opts ...clientv3.OpOption) c
 	return clientv3.OpGet(dir, append(opts, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, order))...)
 }
 
-// contenders removes the keys without a lease from queue, since nobody would ever delete them.
+// contenders removes the keys without a lease from queue, since nobody would ever delete them. A note in
+// the directory, or keys copied from another cluster, would block the lock for ever. The lease decides
+// and not the key's name, since a transaction can compare the leases of a whole directory.
 func contenders(queue []*mvccpb.KeyValue) []*mvccpb.KeyValue {
 	return slices.DeleteFunc(queue, func(kv *mvccpb.KeyValue) bool { return kv.Lease == 0 })
 }

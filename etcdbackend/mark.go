@@ -70,6 +70,8 @@ func (b *backend) readMark(ctx context.Context, name string) (mark *mvccpb.KeyVa
 // overdue reports whether a mark exists only because a new leader has started its lease again. If
 // leaders change often, such a lease never ends. While the leader stays, the lease decides, and no
 // client's clock can shorten the mark.
+//
+// Clients do not delete the overdue marks of other names: one wrong clock could make all jobs run again.
 func overdue(value []byte, term uint64) bool {
 	expires, began, ok := parseMark(value)
 	return ok && began > 0 && began < term && time.Now().After(expires)

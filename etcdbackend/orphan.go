@@ -16,7 +16,7 @@ import (
 // session can tell it from the key of a holder.
 
 // sweep deletes the orphans of the lease. It runs after each renewal, so after an error the
-// next renewal tries again.
+// next renewal tries again. Without orphans, it usually costs one request.
 func (s *session) sweep() {
 	if !s.sweeping.CompareAndSwap(false, true) {
 		return

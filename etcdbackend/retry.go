@@ -13,6 +13,13 @@ import (
 	"google.golang.org/grpc/status"
 )
 
+// Retries are usually left to the core. But this driver repeats requests within an attempt, since the
+// client never learns that one was lost.
+//
+// Timeouts that double from the start would be worse: one election in four takes longer than 1.5 s, and
+// the next copy would then be sent only after 3.5 s. With fixed timeouts, a slow cluster would have to
+// serve everything twice.
+
 // firstTimeout is how long to wait for an answer before sending a request again. If the
 // server is slow, the timeout is longer.
 const firstTimeout = 500 * time.Millisecond

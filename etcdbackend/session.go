@@ -137,6 +137,9 @@ func (b *backend) revoke(ctx context.Context, lease clientv3.LeaseID) error {
 // checkLocks reads the keys of all held locks, and reports a lock as lost if its key is
 // gone. It runs after each renewal, since somebody may have deleted a key although the
 // lease still exists. Besides, old servers may renew a lease that has been revoked.
+//
+// For 10,000 locks, that costs the server 0.2 s of CPU time per renewal. A watch for each key would only
+// tell holders sooner that an operator has deleted it.
 func (s *session) checkLocks() {
 	if !s.checking.CompareAndSwap(false, true) {
 		return

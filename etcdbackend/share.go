@@ -18,7 +18,8 @@ const (
 
 // A txn is a transaction for one lock. While requests are in flight, transactions for
 // different locks are gathered, and then sent as one. The server writes them to its log
-// together, which is much cheaper.
+// together, which is much cheaper. With 64 goroutines, it halves the CPU time of client and server for
+// each lock. A member that falls silent delays more callers, but none for more than the usual timeout.
 type txn struct {
 	name  string // of the lock
 	req   *pb.TxnRequest

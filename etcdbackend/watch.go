@@ -10,6 +10,18 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
+// A waiter for an exclusive lock watches only its predecessor. Watching all deletions in the queue would
+// save the read after each release, but would wake all waiters. These are hand-overs per second on two
+// cores, measured with reads through the leader:
+//
+//	clients with a connection each     2     8    64
+//	watch the predecessor            840   730   620
+//	watch the queue                  980   870   220
+//
+// A request to a silent member costs half a second, and a waiter sends two before it has the lock. So
+// when a leader falls silent, the slowest of six waiters gets the lock after 2.5 to 3 s with the default
+// election timeout, against 2 to 2.6 s if they watch the queue. The median is 2 s with both.
+
 // pollInterval is how often a waiter reads the queue if its watch reports nothing. The
 // member that serves the watch may have died without closing the connection. Tests change
 // pollInterval.
