@@ -16,7 +16,12 @@ import (
 // has a suffix. So all waiters learn of the same node, in whatever order they list the nodes. They
 // ask it first, and only the waiter that gets the lock there goes on.
 //
-// The gate only saves requests. A lock still needs a majority, which need not include the gate.
+// So the gate also moves away from a node that is dead, slow, or has an orphaned key. Sorting the nodes
+// would need names on which all clients agree. But addresses differ between clients, and run_id needs
+// INFO and changes with each restart. The fastest node would favor the clients in its zone.
+//
+// The gate only saves requests. A lock still needs a majority, which need not include the gate. TryLock
+// asks no gate, since one node cannot tell whether the lock is held.
 type gate struct {
 	node  *node     // nil until a release has named one
 	named time.Time // when that was

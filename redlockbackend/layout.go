@@ -40,6 +40,11 @@ var (
 	//go:embed refill.lua
 	refillSource string
 
+	// Far ahead of the node's clock, acquireScript accepts only the counter + 1. With a tolerance relative
+	// to the counter, repeated proposals could move the counter arbitrarily far.
+	//
+	// While a node has a subscriber without an inbox, such as a client of commit b419b02, releaseScript
+	// wakes all waiters. It does not also wake the first one, which would then always win.
 	acquireScript = redisnode.NewScript(redisnode.QuarantineSource + queueSource + acquireSource)
 	acceptScript  = redisnode.NewScript(acceptSource)
 	releaseScript = redisnode.NewScript(queueSource + releaseSource)

@@ -321,6 +321,7 @@ func (l *lock) release(ctx context.Context, enough func(had, not int) bool) (had
 // afterAcquire calls release when n has answered the acquire, or has had some time to. The program
 // may release the lock before the slower nodes have answered. Usually they answer a moment later.
 // A release that is sent earlier must leave a tombstone there, a key that can exist as long as the TTL.
+// With five nodes, each short lock would leave one or two.
 func (l *lock) afterAcquire(n *node, release func()) {
 	l.mu.Lock()
 	s := &l.nodes[n.index]

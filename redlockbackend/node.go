@@ -43,7 +43,8 @@ func (d *redlockDriver) newNode(i int, c redis.UniversalClient) *node {
 		n.addr = o.Options().Addr
 		n.name += " (" + n.addr + ")"
 	}
-	// With one request in flight, a node that lags behind the majority catches up in one round trip.
+	// With one request in flight, a node that lags behind the majority catches up in one round trip. A
+	// call waits behind it for at most Slow, unless more calls wait than fit into one request.
 	n.calls = batch.New(1, 256, func(ctx context.Context, calls []redisnode.Call) []redisnode.Reply {
 		return d.roundTrip(ctx, n, calls)
 	})

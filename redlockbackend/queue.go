@@ -10,11 +10,14 @@ import (
 // A node that refuses a waiter gives it a place in a queue (queue.lua), and a release wakes only
 // the first waiter of each node. That waiter then acquires the lock like any other client. So the
 // queues only save requests: if they disagree or get lost, several waiters ask at once, or one
-// asks at its next poll.
+// asks at its next poll. Each node has a queue, so a dead node loses no wake-up. With 8 clients, a lock
+// costs 11 requests and one message. Waking all waiters would cost 20 requests and 40 messages.
 //
 // Tickets keep the queues of all nodes in the same order. A ticket is the counter of the node that
 // first refused the waiter, so no client's clock has a say. Waiters that arrive while the counter
-// stands still get the same ticket, and their random owner IDs decide.
+// stands still get the same ticket, and their random owner IDs decide. For this reason, and since TryLock
+// ignores the queues, the driver does not claim FIFO. Timestamps as tickets would starve a client whose
+// clock is fast.
 
 // A manner says how an attempt treats other waiters. With the zero manner, it ignores them.
 type manner struct {
@@ -41,7 +44,8 @@ type waiter struct {
 	stalled bool   // the last two polls had the same rival
 }
 
-// manner returns the manner of the next poll.
+// manner returns the manner of the next poll. Waiters usually yield: otherwise the last holder would take
+// the lock again.
 func (w *waiter) manner(woken wakeUp, g gate) manner {
 	if w.polls == 0 {
 		return manner{queues: true, yields: true, gate: g.node}

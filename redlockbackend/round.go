@@ -116,6 +116,7 @@ func (r *round[T]) ask(ctx context.Context, nodes []*node, enough func(*node, T)
 // linger returns how long to wait for the open nodes after a majority has answered in the time took.
 // Usually it does not wait for nodes that did not answer the previous request. Otherwise each attempt
 // to acquire a lock would wait for a dead node, and would block the lock on the live nodes for that long.
+// go-redis can take seconds to report a refused connection.
 func (r *round[T]) linger(took time.Duration) (d time.Duration) {
 	if len(r.expected) > 0 {
 		d = r.d.minorityTimeout(took)

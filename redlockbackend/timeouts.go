@@ -4,7 +4,8 @@ import "time"
 
 // Waiting for a majority costs nothing, since the caller could not go on without it. Waiting for
 // the other nodes delays the caller, and others who want the nodes that it has got. So by default
-// the two have different limits. Options.NodeTimeout sets both.
+// the two have different limits. Options.NodeTimeout sets both. One short limit would shut out distant
+// nodes, and on a busy machine each timeout would cost a new connection.
 const (
 	defaultMajorityTimeout = 3 * time.Second // a new connection takes up to ten round trips
 	defaultMinorityTimeout = 50 * time.Millisecond

@@ -125,6 +125,9 @@ func (b *ballot) strongestRival() (strongest []vote) {
 //
 // The owners may see different votes. If two of them lead, or none does, that only costs
 // time.
+//
+// The gate does not replace this: callers that arrive together at a free lock have none, and one of their
+// TryLocks should succeed.
 func (b *ballot) leads(owner string, quorum int) bool {
 	mine := len(b.granted)
 	if mine == 0 || len(b.held) == 0 || mine+len(b.left) < quorum || len(b.strongestRival()) >= quorum {
@@ -140,6 +143,9 @@ func (b *ballot) leads(owner string, quorum int) bool {
 
 // refusal returns the error for a lock that this owner did not get. took is the duration of
 // the round.
+//
+// A split vote counts as held, even if dead nodes leave only a bare majority to split. So the losers wait
+// for the notification of a release. After a network error they would poll.
 func (b *ballot) refusal(quorum int, took time.Duration) *driver.HeldError {
 	rival := b.strongestRival()
 	if len(rival) < quorum {
