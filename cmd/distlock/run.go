@@ -20,6 +20,10 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
+// A skipped command is a quiet success. Cron mails all output, and systemd reports each exit code but 0,
+// so both would complain about an entry that works as planned. With -wait, the user expects the command
+// to run, so a lock that is still taken is an error.
+
 // Exit codes of distlock run. All others are those of the command. As env and timeout do,
 // run uses numbers for its own failures that few commands use.
 const (

@@ -38,6 +38,14 @@ import (
 	"time"
 )
 
+// The supervisor exists because the program cannot act when it is killed or stopped. A cgroup would need
+// root or delegation. A PID namespace or ptrace would work even if both processes die, but would break
+// setuid programs and debuggers.
+//
+// In a process group of its own, the command would have to take the terminal from the rest of a pipeline,
+// and the calling script would miss Ctrl-C. The witness is the price of avoiding that: many programs take
+// a second Ctrl-C as an order to skip their cleanup.
+
 // A Job is a command and the rules for ending it. The command gets the program's open files.
 type Job struct {
 	Args []string // as for execvp
