@@ -17,6 +17,9 @@ import (
 //go:embed clockshim/clockshim.c
 var clockShimSource []byte
 
+// clockShim is a preloaded library that shifts a server's wall clock. Setting the system's clock would
+// affect all programs, Linux's time namespaces leave out the wall clock, and libfaketime does not work
+// with the allocator of Debian's Redis.
 const clockShim = "clockshim.so"
 
 // clockDir returns the directory that contains the shim, and a file for each server whose clock

@@ -1,17 +1,3 @@
-// Package demo plays the classic stories of distributed locks on real servers. It is the code
-// behind "distlock demo".
-//
-// A story is a list of scenes, and has a file of its name. A scene is a function that reads like
-// a test: it starts actors on a stage, tells them what to do, causes faults, and checks what
-// happens. Each actor is a process, so a crash is a SIGKILL and a pause is a SIGSTOP.
-//
-//	stage.go, servers.go   what a scene can use: the timeline, checks, servers
-//	actor.go, process.go   an actor as the scene sees it, and the program that it runs
-//	database.go            the data that the lock protects
-//	attack.go              the beginning and the endings that all attacks share
-//	print.go               the output in a terminal
-//	web.go, page/          the web page
-//	frame.go, probe.go     what the page draws, and how that is read from the servers
 package demo
 
 import (
