@@ -5,7 +5,9 @@ import "encoding/json"
 // A Codec converts between messages and lines. The lines have no newline.
 type Codec[In, Out any] struct {
 	Encode func(In) ([]byte, error)
-	Decode func(line []byte) (Out, error) // an error kills the process
+	Decode func(line []byte) (Out, error)
+
+	SkipInvalid bool // ignore lines that Decode rejects. Default: kill the process, and report the line
 }
 
 // JSON returns the Codec for one JSON value per line.

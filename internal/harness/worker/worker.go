@@ -89,7 +89,7 @@ func Start[In, Out any](cmd *exec.Cmd, codec Codec[In, Out]) (*Process[In, Out],
 
 var errPartialLine = errors.New("output ends within a line")
 
-// read fills the inbox until the output ends. It kills a process that writes an invalid line.
+// read fills the inbox until the output ends.
 func (p *Process[In, Out]) read(stdout io.Reader) error {
 	for lines := bufio.NewReader(stdout); ; {
 		line, err := lines.ReadBytes('\n')
@@ -102,6 +102,9 @@ func (p *Process[In, Out]) read(stdout io.Reader) error {
 		line = line[:len(line)-1]
 		m, err := p.codec.Decode(line)
 		if err != nil {
+			if p.codec.SkipInvalid {
+				continue
+			}
 			_ = p.cmd.Process.Kill() // fails if it has ended
 			return fmt.Errorf("invalid output %.200q: %w", line, err)
 		}

@@ -141,6 +141,14 @@ func TestFailures(t *testing.T) {
 	}
 }
 
+func TestSkipInvalid(t *testing.T) {
+	codec := JSON[int, int]()
+	codec.SkipInvalid = true
+	if got := receive(t, start(t, shell("echo PASS; echo 7"), codec)); got != 7 {
+		t.Errorf("got %d, want 7", got)
+	}
+}
+
 func TestKill(t *testing.T) {
 	p := start(t, shell(`echo note >&2; printf '1\n2'; exec sleep 60`), JSON[int, int]())
 	receive(t, p)
