@@ -112,7 +112,9 @@ linters:
             - example.com/distlock$
             - example.com/distlock/driver$
             - example.com/distlock/internal/lib/admin$
+            - example.com/distlock/internal/harness/exclusion$
             - example.com/distlock/internal/harness/faultproxy$
+            - example.com/distlock/internal/harness/worker$
             - example.com/distlock/internal/lib/serverurl$
         otellock: # programs bring their own SDK
           list-mode: strict

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/exclusion"
 )
 
 // Bench measures how fast clients acquire and release locks. It runs with one client,
@@ -92,20 +93,22 @@ func (l load) bench(b *testing.B, h Harness) {
 func cycles(ctx context.Context, lockers []*distlock.Client, names []string, n int, fencing bool) ([]time.Duration, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watches := make([]watch, len(names))
+	holders, tokens := make([]exclusion.Holders, len(names)), make([]exclusion.Tokens, len(names))
 	times := make([][]time.Duration, len(lockers))
 	var left atomic.Int64
 	left.Store(int64(n))
 	var wg sync.WaitGroup
 	for i, l := range lockers {
-		name, w := names[i%len(names)], &watches[i%len(names)]
+		key := i % len(names)
 		wg.Go(func() {
 			for left.Add(-1) >= 0 {
 				start := time.Now()
-				lk, err := l.Lock(ctx, name)
+				lk, err := l.Lock(ctx, names[key])
 				if err == nil {
-					err = w.enter(lk.Token(), fencing)
-					w.leave()
+					if err = holders[key].Enter(); err == nil && fencing {
+						err = tokens[key].Next(lk.Token())
+					}
+					holders[key].Leave()
 					err = errors.Join(err, lk.Unlock())
 				}
 				if err != nil {
@@ -119,21 +122,3 @@ func cycles(ctx context.Context, lockers []*distlock.Client, names []string, n i
 	wg.Wait()
 	return slices.Concat(times...), context.Cause(ctx)
 }
-
-// watch checks that a lock has only one holder at a time, and that its tokens increase.
-type watch struct {
-	holders atomic.Int64
-	last    atomic.Uint64
-}
-
-func (w *watch) enter(tok distlock.Token, fencing bool) error {
-	if n := w.holders.Add(1); n != 1 {
-		return fmt.Errorf("two holders at once: %d clients hold one lock", n)
-	}
-	if last := w.last.Swap(uint64(tok)); fencing && uint64(tok) <= last {
-		return fmt.Errorf("tokens out of order: %d of a later holder is not larger than %d of an earlier one", tok, last)
-	}
-	return nil
-}
-
-func (w *watch) leave() { w.holders.Add(-1) }

@@ -84,6 +84,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/worker"
 )
 
 // A Harness connects the suite to a backend. Each case has its own Harness, and several
@@ -162,7 +163,7 @@ type Case struct {
 // Cases returns all cases.
 func Cases() []Case {
 	return slices.Concat(
-		exclusion(), waiting(), fairness(), withManyLocks(loss()), fencing(), names(),
+		mutualExclusion(), waiting(), fairness(), withManyLocks(loss()), fencing(), names(),
 		ttl(), reentry(), sharing(), doAll(), errorsArea(), inspection(), once(), listing(), lead(), closing(),
 		driverArea(), capabilities(),
 	)
@@ -401,7 +402,7 @@ var (
 	restarts   = implements[Restarter]("Restarter")
 	spawns     = implements[Spawner]("Spawner")
 	pauses     = need{what: "Spawner on a system that can pause processes", implemented: func(h Harness) bool {
-		return canPause && spawns.implemented(h)
+		return worker.CanFreeze && spawns.implemented(h)
 	}}
 )
 

@@ -13,6 +13,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/exclusion"
 )
 
 // env is the environment of one case: the test, the harness, and helpers. A helper that
@@ -295,8 +296,8 @@ func (e *env) held(lk *distlock.Lock) {
 // follows checks that next has a larger token than previous, if the backend claims Fencing.
 func (e *env) follows(next, previous *distlock.Lock) {
 	e.Helper()
-	if e.caps.Fencing && next.Token() <= previous.Token() {
-		e.Errorf("tokens out of order: %d of the next holder is not larger than %d", next.Token(), previous.Token())
+	if err := exclusion.Follows(next.Token(), previous.Token()); e.caps.Fencing && err != nil {
+		e.Error(err)
 	}
 }
 

@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/exclusion"
 )
 
-func exclusion() []Case {
+func mutualExclusion() []Case {
 	return []Case{
 		{
 			Name: "exclusion/one-holder",
@@ -287,8 +288,9 @@ func (e *env) count(ls []*distlock.Client, name string, rounds int) {
 // sharedCounter is a counter that only the holder of a lock may change. It detects
 // holders that overlap.
 type sharedCounter struct {
-	holders, overlaps, value atomic.Int64
-	updates                  atomic.Int64 // number of increments
+	holders         exclusion.Holders
+	overlaps, value atomic.Int64
+	updates         atomic.Int64 // number of increments
 }
 
 // increment acquires the lock, adds 1 to the value and releases the lock.
@@ -299,18 +301,15 @@ func (c *sharedCounter) increment(e *env, l distlock.Locker, name string) error 
 	if err != nil {
 		return err
 	}
-	if c.holders.Add(1) != 1 {
+	if c.holders.Enter() != nil {
 		c.overlaps.Add(1)
 	}
 	v := c.value.Load()
 	for range 50 { // give a second holder the time to appear
-		if c.holders.Load() != 1 {
-			c.overlaps.Add(1)
-		}
 		runtime.Gosched()
 	}
 	c.value.Store(v + 1)
 	c.updates.Add(1)
-	c.holders.Add(-1)
+	c.holders.Leave()
 	return e.release(lk)
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/exclusion"
 )
 
 func fencing() []Case {
@@ -197,8 +198,8 @@ func fencing() []Case {
 				if stale != first {
 					e.Errorf("token %d became %d after the loss", first, stale)
 				}
-				if f.accepts(stale) {
-					e.Errorf("tokens out of order: the store accepts token %d of the former holder after token %d of the next holder", stale, f.last)
+				if stale > f.Highest() {
+					e.Errorf("tokens out of order: the store accepts token %d of the former holder after token %d of the next holder", stale, f.Highest())
 				}
 			},
 		},
@@ -220,29 +221,14 @@ func fencing() []Case {
 }
 
 // fence is a store that remembers the highest token.
-type fence struct {
-	mu   sync.Mutex
-	last distlock.Token
-}
+type fence struct{ exclusion.Tokens }
 
 // next checks that tok is larger than all earlier tokens.
 func (f *fence) next(e *env, tok distlock.Token) {
 	e.Helper()
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	if tok == 0 {
 		e.Error("a held lock has token 0")
-		return
+	} else if err := f.Next(tok); err != nil {
+		e.Error(err)
 	}
-	if tok <= f.last {
-		e.Errorf("tokens out of order: %d of a later holder is not larger than %d of an earlier one", tok, f.last)
-	}
-	f.last = max(f.last, tok)
-}
-
-// accepts reports whether the store accepts a write with tok.
-func (f *fence) accepts(tok distlock.Token) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return tok > f.last
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/exclusion"
 )
 
 func once() []Case {
@@ -138,14 +139,14 @@ func lead() []Case {
 				name := e.name("leader")
 				var f fence
 				elected := make(chan context.CancelFunc)
-				var leaders atomic.Int32
+				var leaders exclusion.Holders
 				var wg sync.WaitGroup
 				for _, l := range e.lockers(candidates) {
 					ctx, stop := e.withTimeout()
 					wg.Go(func() {
 						defer stop()
 						err := distlock.Lead(ctx, l, name, func(ctx context.Context, lock *distlock.Lock) error {
-							if leaders.Add(1) > 1 {
+							if leaders.Enter() != nil {
 								e.Error(e.overlap(name, "two Clients lead"))
 							}
 							if e.caps.Fencing {
@@ -153,7 +154,7 @@ func lead() []Case {
 							}
 							elected <- stop
 							<-ctx.Done()
-							leaders.Add(-1)
+							leaders.Leave()
 							return ctx.Err()
 						})
 						if err != nil {

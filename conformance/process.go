@@ -1,127 +1,89 @@
 package conformance
 
 import (
-	"bufio"
-	"bytes"
-	"encoding/json"
-	"io"
 	"os"
-	"os/exec"
 	"strings"
-	"sync"
 	"time"
+
+	"example.com/distlock/internal/harness/worker"
 )
 
-// process is a worker process.
+// process is a worker process. Only the goroutine of the case may use it.
 type process struct {
-	e   *env
-	cmd *exec.Cmd
-	in  io.WriteCloser
-	err bytes.Buffer // standard error, logged if the case fails
-
-	mu      sync.Mutex
+	e       *env
+	worker  *worker.Process[workerRequest, workerAnswer]
 	lastID  int
-	answers map[int]chan workerAnswer // by request ID
-	gone    chan struct{}             // closed when its standard output has ended
+	answers map[int][]workerAnswer // that no call has read yet, by request ID
 }
 
 // call is a request to a worker process.
 type call struct {
-	p       *process
-	what    string
-	answers chan workerAnswer
+	p    *process
+	id   int
+	what string
 }
 
 // spawn starts a worker process whose Client has the given TTL.
 func (e *env) spawn(ttl time.Duration) *process {
 	e.Helper()
-	p := &process{e: e, cmd: e.h.(Spawner).Worker(e.trial), answers: map[int]chan workerAnswer{}, gone: make(chan struct{})}
-	p.cmd.Stderr = &p.err
-	in, err := p.cmd.StdinPipe()
+	cmd := e.h.(Spawner).Worker(e.trial)
+	cmd.Stdout, cmd.Stderr = nil, nil // the suite uses them
+	codec := worker.JSON[workerRequest, workerAnswer]()
+	codec.SkipInvalid = true // such as PASS from a test binary
+	w, err := worker.Start(cmd, codec)
 	if err != nil {
-		e.Fatal(err)
-	}
-	p.in = in
-	// Do not use StdoutPipe: Wait would close it before read has read everything.
-	out, w, err := os.Pipe()
-	if err != nil {
-		e.Fatal(err)
-	}
-	p.cmd.Stdout = w
-	if err := p.cmd.Start(); err != nil {
 		e.Fatalf("worker process: %v", err)
 	}
-	_ = w.Close() // the child process has its own copy
-	go p.read(out)
 	e.Cleanup(func() {
-		_ = p.cmd.Process.Kill() // the process may have ended already
-		_ = p.in.Close()
-		<-p.gone
-		_ = p.cmd.Wait() // always returns an error, since the process was killed
+		_ = w.Kill() // a data race does not end the process, so its standard error decides
 		for _, sign := range []string{"panic: ", "fatal error: ", "DATA RACE"} {
-			if strings.Contains(p.err.String(), sign) {
+			if strings.Contains(w.Stderr(), sign) {
 				e.Errorf("worker process crashed: %s", sign)
 			}
 		}
-		if e.Failed() && p.err.Len() > 0 {
-			e.Logf("standard error of the worker process:\n%s", p.err.Bytes())
+		if e.Failed() && w.Stderr() != "" {
+			e.Logf("standard error of the worker process:\n%s", w.Stderr())
 		}
 	})
+	p := &process{e: e, worker: w, answers: map[int][]workerAnswer{}}
 	p.send("open", "", ttl).answer()
 	return p
 }
 
-func (p *process) read(out *os.File) {
-	defer close(p.gone)
-	defer func() { _ = out.Close() }()
-	lines := bufio.NewScanner(out)
-	for lines.Scan() {
-		var a workerAnswer
-		if json.Unmarshal(lines.Bytes(), &a) != nil {
-			continue // other output, such as PASS from a test binary
-		}
-		p.mu.Lock()
-		ch := p.answers[a.ID]
-		p.mu.Unlock()
-		if ch != nil {
-			ch <- a
-		}
+func (p *process) must(err error) {
+	p.e.Helper()
+	if err != nil {
+		p.e.Fatalf("worker process: %v", err)
 	}
 }
 
 // send sends a request and does not wait for the answer.
 func (p *process) send(op, name string, ttl time.Duration) *call {
 	p.e.Helper()
-	p.mu.Lock()
 	p.lastID++
-	id := p.lastID
-	c := &call{p: p, what: op + " " + name, answers: make(chan workerAnswer, 2)} // room for "waiting" and the final answer
-	p.answers[id] = c.answers
-	p.mu.Unlock()
-	line, err := json.Marshal(workerRequest{ID: id, Op: op, Name: name, TTL: ttl})
-	if err != nil {
-		p.e.Fatal(err)
-	}
-	if _, err := p.in.Write(append(line, '\n')); err != nil {
-		p.e.Fatalf("worker process: %v", err)
-	}
-	return c
+	p.must(p.worker.Send(workerRequest{ID: p.lastID, Op: op, Name: name, TTL: ttl}))
+	return &call{p: p, id: p.lastID, what: op + " " + name}
 }
 
 // next returns the next answer.
 func (c *call) next() workerAnswer {
-	c.p.e.Helper()
-	ctx, cancel := c.p.e.withTimeout()
+	p := c.p
+	p.e.Helper()
+	ctx, cancel := p.e.withTimeout()
 	defer cancel()
-	select {
-	case a := <-c.answers:
-		return a
-	case <-c.p.gone:
-		c.p.e.Fatalf("worker process exited during %s", c.what)
-	case <-ctx.Done():
-		c.p.e.Fatalf("worker process did not answer %s within %v", c.what, waitTimeout)
+	for len(p.answers[c.id]) == 0 {
+		switch a, err := p.worker.Receive(ctx); {
+		case err == nil:
+			p.answers[a.ID] = append(p.answers[a.ID], a)
+		case ctx.Err() != nil:
+			p.e.Fatalf("worker process did not answer %s within %v", c.what, waitTimeout)
+		default:
+			p.e.Fatalf("worker process exited during %s", c.what)
+		}
 	}
-	panic("unreachable")
+	a := p.answers[c.id][0]
+	p.answers[c.id] = p.answers[c.id][1:]
+	return a
 }
 
 // answer returns the final answer.
@@ -169,11 +131,14 @@ func (p *process) refused(name string) {
 	}
 }
 
-// kill kills the process and waits until it has ended.
+// kill kills the process and waits until it has ended. It leaves the input open: a worker
+// behind a wrapper would release its locks at the end of the input.
 func (p *process) kill() {
 	p.e.Helper()
-	if err := p.cmd.Process.Kill(); err != nil {
-		p.e.Fatalf("worker process: %v", err)
-	}
-	p.e.await(p.gone, "the killed worker process to end")
+	p.must(p.worker.Signal(os.Kill))
+	p.e.await(p.worker.Done(), "the killed worker process to end")
 }
+
+// pause stops the process until resume.
+func (p *process) pause()  { p.e.Helper(); p.must(p.worker.Freeze()) }
+func (p *process) resume() { p.e.Helper(); p.must(p.worker.Thaw()) }

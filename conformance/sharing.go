@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/exclusion"
 )
 
 func sharing() []Case {
@@ -73,7 +74,7 @@ func sharing() []Case {
 			run: func(e *env) {
 				const limit, clients, each, rounds = 3, 3, 2, 4
 				ls, name := e.lockers(clients), e.name("x")
-				var g gauge
+				holders := exclusion.Holders{Limit: limit}
 				var wg sync.WaitGroup
 				defer wg.Wait()
 				crowded := make(chan struct{}) // the first holders stay until all others wait
@@ -83,10 +84,10 @@ func sharing() []Case {
 					wg.Go(func() {
 						for range rounds {
 							err := e.do(l, name, func() {
-								g.add(1)
+								_ = holders.Enter() // the peak is checked below
 								<-crowded
 								time.Sleep(time.Millisecond) // give a surplus holder the time to appear
-								g.add(-1)
+								holders.Leave()
 							}, distlock.WithLimit(limit))
 							if err != nil {
 								e.Errorf("contender failed: %v", err)
@@ -96,16 +97,16 @@ func sharing() []Case {
 					})
 				}
 				e.eventually("the lock has as many holders as its limit, and the others wait", func() bool {
-					arrived := g.peak()
+					arrived := holders.Peak()
 					for _, l := range ls {
 						arrived += e.eventsOf(l).waitsFor(name)
 					}
-					return g.peak() >= limit && arrived >= clients*each
+					return holders.Peak() >= limit && arrived >= clients*each
 				})
 				goOn()
 				wg.Wait()
-				if g.peak() > limit {
-					e.Fatal(e.overlap(name, "a lock with a limit of %d had %d holders", limit, g.peak()))
+				if holders.Peak() > limit {
+					e.Fatal(e.overlap(name, "a lock with a limit of %d had %d holders", limit, holders.Peak()))
 				}
 				e.take(ls[0], name)
 			},
@@ -356,23 +357,4 @@ func (e *env) wantSharers(l *distlock.Client, want distlock.Info, sharers map[*d
 			e.Fatalf("Holders: %+v, without %q and its token %d", holders, metadata, lk.Token())
 		}
 	}
-}
-
-// A gauge counts the holders of a lock.
-type gauge struct {
-	mu        sync.Mutex
-	now, most int
-}
-
-func (g *gauge) add(n int) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.now += n
-	g.most = max(g.most, g.now)
-}
-
-func (g *gauge) peak() int {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.most
 }

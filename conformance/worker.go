@@ -39,14 +39,14 @@ type (
 // Client with newClient, and executes the requests of the suite. It returns at the end of
 // its standard input.
 func WorkerMain(newClient func(opts ...distlock.Option) (*distlock.Client, error)) {
-	w := &worker{newClient: newClient, out: json.NewEncoder(os.Stdout), locks: map[string]*distlock.Lock{}, ids: map[string]int{}}
+	w := &workerState{newClient: newClient, out: json.NewEncoder(os.Stdout), locks: map[string]*distlock.Lock{}, ids: map[string]int{}}
 	if err := w.serve(os.Stdin); err != nil {
 		fmt.Fprintln(os.Stderr, "conformance worker:", err)
 		os.Exit(1)
 	}
 }
 
-type worker struct {
+type workerState struct {
 	newClient func(opts ...distlock.Option) (*distlock.Client, error)
 	l         *distlock.Client
 
@@ -56,7 +56,7 @@ type worker struct {
 	ids   map[string]int // of the last request for each lock name
 }
 
-func (w *worker) serve(in io.Reader) error {
+func (w *workerState) serve(in io.Reader) error {
 	lines := bufio.NewScanner(in)
 	for lines.Scan() {
 		var req workerRequest
@@ -80,7 +80,7 @@ func (w *worker) serve(in io.Reader) error {
 	return lines.Err()
 }
 
-func (w *worker) open(req workerRequest) error {
+func (w *workerState) open(req workerRequest) error {
 	l, err := w.newClient(distlock.WithTTL(req.TTL), distlock.WithObserver(w.observe), quiet)
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (w *worker) open(req workerRequest) error {
 	return nil
 }
 
-func (w *worker) observe(_ context.Context, ev distlock.Event) {
+func (w *workerState) observe(_ context.Context, ev distlock.Event) {
 	if ev.Kind == distlock.EventWaiting {
 		w.mu.Lock()
 		id := w.ids[ev.Name]
@@ -99,13 +99,13 @@ func (w *worker) observe(_ context.Context, ev distlock.Event) {
 	}
 }
 
-func (w *worker) answer(a workerAnswer) {
+func (w *workerState) answer(a workerAnswer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	_ = w.out.Encode(a) // if it fails, the suite has ended, and standard input ends too
 }
 
-func (w *worker) do(req workerRequest) workerAnswer {
+func (w *workerState) do(req workerRequest) workerAnswer {
 	ctx := context.Background()
 	var err error
 	w.mu.Lock()
