@@ -2,19 +2,17 @@ package demo
 
 import (
 	"cmp"
-	"encoding/json"
+	"context"
+	"errors"
 	"fmt"
-	"io"
-	"os"
-	"os/exec"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"example.com/distlock"
 	"example.com/distlock/fence"
 	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/worker"
 	"example.com/distlock/redisbackend"
 )
 
@@ -52,10 +50,8 @@ type actor struct {
 	grant   reply // of the call that has acquired the lock
 	balance int   // that the actor has read
 
-	cmd      *exec.Cmd
-	requests *json.Encoder
-	replies  chan reply // closed when the process has ended
-	stderr   strings.Builder
+	process *worker.Process[request, message]
+	replies chan reply // closed when the process has ended
 
 	mu     sync.Mutex
 	events map[distlock.EventKind][]time.Time
@@ -118,21 +114,13 @@ func (s *stage) actors(names ...string) []*actor {
 }
 
 func (a *actor) start() {
-	program, err := os.Executable()
+	var err error
+	a.process, err = worker.Start(worker.Self(ActorCommand), worker.JSON[request, message]())
 	a.s.must(err)
-	a.cmd = exec.Command(program, ActorCommand)
-	a.cmd.Stderr = &a.stderr
-	detach(a.cmd)
-	in, err := a.cmd.StdinPipe()
-	a.s.must(err)
-	out, err := a.cmd.StdoutPipe()
-	a.s.must(err)
-	a.s.must(a.cmd.Start())
-	a.requests = json.NewEncoder(in)
-	go a.listen(out)
+	go a.listen()
 	a.s.cleanup(func() error {
 		a.stop()
-		if state := a.cmd.ProcessState; state != nil && state.Exited() && a.stderr.Len() > 0 {
+		if err := a.process.Wait(); err != nil && !errors.Is(err, worker.ErrKilled) {
 			return a.crash()
 		}
 		return nil
@@ -140,12 +128,11 @@ func (a *actor) start() {
 }
 
 // listen handles the messages of the process until it has ended.
-func (a *actor) listen(out io.Reader) {
+func (a *actor) listen() {
 	defer close(a.replies)
-	for dec := json.NewDecoder(out); ; {
-		var m message
-		if dec.Decode(&m) != nil {
-			_ = a.cmd.Wait() // ProcessState has the result
+	for {
+		m, err := a.process.Receive(context.Background())
+		if err != nil {
 			return
 		}
 		a.s.update(func() { a.follow(&m) })
@@ -165,7 +152,7 @@ func (a *actor) listen(out io.Reader) {
 
 // stop kills the process and waits until it has ended.
 func (a *actor) stop() {
-	_ = a.cmd.Process.Kill() // fails if it has ended before
+	_ = a.process.Kill() // the cleanup reports a crash
 	for open := true; open; {
 		_, open = <-a.replies
 	}
@@ -173,12 +160,12 @@ func (a *actor) stop() {
 }
 
 func (a *actor) crash() error {
-	return fmt.Errorf("process %s ended unexpectedly (%v) %s", a.name, a.cmd.ProcessState, &a.stderr)
+	return fmt.Errorf("process %s ended unexpectedly: %w", a.name, cmp.Or(a.process.Wait(), errors.New("exit status 0")))
 }
 
 // begin sends a request. Call finish before the next one.
 func (a *actor) begin(req request) {
-	_ = a.requests.Encode(req) // if the process has ended, finish reports why
+	_ = a.process.Send(req) // if the process has ended, finish reports why
 }
 
 // finish waits for the reply to begin.
@@ -338,7 +325,7 @@ func (a *actor) kill() {
 }
 
 func (a *actor) freeze() {
-	a.s.must(freeze(a.cmd.Process))
+	a.s.must(a.process.Freeze())
 	a.setState(frozen)
 	a.s.fault("%s freezes (SIGSTOP), as in a long garbage collection", a.name)
 }
@@ -346,7 +333,7 @@ func (a *actor) freeze() {
 func (a *actor) thaw() {
 	a.setState(running)
 	a.say("wakes up (SIGCONT)")
-	a.s.must(thaw(a.cmd.Process))
+	a.s.must(a.process.Thaw())
 }
 
 func (a *actor) cutOff() { a.cut(a.links, "the lock servers") }

@@ -8,7 +8,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -215,18 +214,23 @@ func TestOneGivenRedis(t *testing.T) {
 func TestInterruptEndsFrozenActor(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	var cmd *exec.Cmd
+	var ended <-chan struct{}
 	s := newStage(ctx, nil, printer{t.Output()}, "")
 	_, err := s.play(scene{play: func(s *stage) string {
 		a := s.actor("A", role{})
-		cmd = a.cmd
+		ended = a.process.Done()
 		a.freeze()
 		cancel()
 		s.sleep(time.Hour)
 		return ""
 	}})
-	if !errors.Is(err, context.Canceled) || cmd.ProcessState == nil {
-		t.Errorf("got error %v and the process state %v, want Canceled and a process that has ended", err, cmd.ProcessState)
+	if !errors.Is(err, context.Canceled) {
+		t.Errorf("got error %v, want Canceled", err)
+	}
+	select {
+	case <-ended:
+	default:
+		t.Error("the process has not ended")
 	}
 	if _, err := os.Stat(s.db.path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the database was not removed: %v", err)

@@ -58,12 +58,12 @@ func (c control) check(servers int) error {
 func playFreely(s *stage) string {
 	s.openAccount()
 	s.startServers(usualSize[s.backend])
-	workers := make(map[string]*worker)
+	players := make(map[string]*player)
 	for i, name := range []string{"A", "B"} {
-		w := &worker{actor: s.actor(name, role{TTL: shortTTL, Margin: timeToStop, NodeTimeout: 200 * time.Millisecond, Cuttable: true})}
-		w.next, w.due = w.ask, time.Now().Add(time.Duration(i)*restTime)
-		w.amount = []int{depositOfA, depositOfB}[i]
-		workers[name] = w
+		p := &player{actor: s.actor(name, role{TTL: shortTTL, Margin: timeToStop, NodeTimeout: 200 * time.Millisecond, Cuttable: true})}
+		p.next, p.due = p.ask, time.Now().Add(time.Duration(i)*restTime)
+		p.amount = []int{depositOfA, depositOfB}[i]
+		players[name] = p
 	}
 	restarts := make(chan restart, len(s.servers.members))
 	for end := time.Now().Add(playTime); time.Now().Before(end); s.sleep(10 * time.Millisecond) {
@@ -72,24 +72,24 @@ func playFreely(s *stage) string {
 			if c.atServer() {
 				controlServer(s, c, restarts)
 			} else {
-				workers[c.Actor].control(c)
+				players[c.Actor].control(c)
 			}
 		case r := <-restarts:
 			r.finish(s)
 		default:
 		}
-		for _, w := range workers {
-			if w.view.State == running {
-				w.next()
+		for _, p := range players {
+			if p.view.State == running {
+				p.next()
 			}
 		}
-		s.update(func() { s.hint = hint(s, workers["A"], workers["B"]) })
+		s.update(func() { s.hint = hint(s, players["A"], players["B"]) })
 	}
 	return fmt.Sprintf("The playground has closed after %.0f minutes.", playTime.Minutes())
 }
 
 // hint suggests the next fault. s.mu must be held.
-func hint(s *stage, a, b *worker) string {
+func hint(s *stage, a, b *player) string {
 	up := 0
 	for _, v := range s.serverViews {
 		if v.State != dead {
@@ -112,8 +112,8 @@ func hint(s *stage, a, b *worker) string {
 	return "Try to freeze the holder."
 }
 
-// A worker is an actor that makes deposits again and again.
-type worker struct {
+// A player is an actor that makes deposits again and again.
+type player struct {
 	*actor
 	amount   int       // of each deposit
 	refusals int       // of its writes
@@ -122,108 +122,108 @@ type worker struct {
 }
 
 // await sends a request, and makes the handling of its reply the next step.
-func (w *worker) await(req request, handle func(reply)) {
-	w.begin(req)
-	w.next = func() {
+func (p *player) await(req request, handle func(reply)) {
+	p.begin(req)
+	p.next = func() {
 		select {
-		case r := <-w.replies:
-			handle(w.alive(r))
+		case r := <-p.replies:
+			handle(p.alive(r))
 		default:
 		}
 	}
 }
 
-func (w *worker) ask() {
-	if time.Now().Before(w.due) {
+func (p *player) ask() {
+	if time.Now().Before(p.due) {
 		return
 	}
-	w.beginWaiting("waits for the lock")
-	w.await(request{Op: opLock, Wait: playTime}, func(r reply) {
+	p.beginWaiting("waits for the lock")
+	p.await(request{Op: opLock, Wait: playTime}, func(r reply) {
 		if r.Err != "" {
-			w.believe(idle, reply{})
-			w.say("gets an error instead of the lock: %s", r.Err)
-			w.rest(r)
+			p.believe(idle, reply{})
+			p.say("gets an error instead of the lock: %s", r.Err)
+			p.rest(r)
 			return
 		}
-		if !w.held() {
-			w.say("has lost the lock before it could use it")
-			w.release()
+		if !p.held() {
+			p.say("has lost the lock before it could use it")
+			p.release()
 			return
 		}
-		w.s.firstHolder = nil // no need to compare each token with the first
-		w.granted(r, "")
-		if r = w.call(request{Op: opRead}); r.is(fence.ErrStale) {
-			w.s.tell(kindRescue, "database", "REFUSES %s's read at the fence: its token is too small", w.name)
-			w.release()
+		p.s.firstHolder = nil // no need to compare each token with the first
+		p.granted(r, "")
+		if r = p.call(request{Op: opRead}); r.is(fence.ErrStale) {
+			p.s.tell(kindRescue, "database", "REFUSES %s's read at the fence: its token is too small", p.name)
+			p.release()
 			return
 		}
-		w.setWork(turnTime)
-		w.hasRead(r)
-		w.next, w.due = w.work, time.Now().Add(turnTime)
+		p.setWork(turnTime)
+		p.hasRead(r)
+		p.next, p.due = p.work, time.Now().Add(turnTime)
 	})
 }
 
-func (w *worker) held() bool { return w.call(request{Op: opCheck}).Err == "" }
+func (p *player) held() bool { return p.call(request{Op: opCheck}).Err == "" }
 
-func (w *worker) work() {
+func (p *player) work() {
 	switch {
-	case !w.held():
-		w.say("has lost the lock, so it stops without writing")
-		w.release()
-	case time.Now().After(w.due):
-		w.commit()
+	case !p.held():
+		p.say("has lost the lock, so it stops without writing")
+		p.release()
+	case time.Now().After(p.due):
+		p.commit()
 	}
 }
 
 // commit writes the deposit without another check.
-func (w *worker) commit() {
-	sum := w.balance + w.amount
-	r := w.call(request{Op: opWrite, N: sum})
-	w.tell(kindQuery, "writes %d + %d = %d", w.balance, w.amount, sum)
+func (p *player) commit() {
+	sum := p.balance + p.amount
+	r := p.call(request{Op: opWrite, N: sum})
+	p.tell(kindQuery, "writes %d + %d = %d", p.balance, p.amount, sum)
 	if r.is(fence.ErrStale) {
-		w.refusals++
-		w.s.tell(kindHarm, "database", "accepts %s's late write in the unfenced copy: any deposit since its read is LOST", w.name)
-		w.s.tell(kindRescue, "database", "REFUSES it at the fence: %s's token is too small", w.name)
+		p.refusals++
+		p.s.tell(kindHarm, "database", "accepts %s's late write in the unfenced copy: any deposit since its read is LOST", p.name)
+		p.s.tell(kindRescue, "database", "REFUSES it at the fence: %s's token is too small", p.name)
 	} else {
-		w.succeeded(r)
+		p.succeeded(r)
 	}
-	w.release()
+	p.release()
 }
 
-func (w *worker) release() {
-	w.setBlind(false)
-	w.setWork(0)
-	w.believe(idle, reply{})
-	w.tell(kindRequest, "calls Unlock")
-	w.await(request{Op: opUnlock}, w.rest) // if it fails, the lease expires
+func (p *player) release() {
+	p.setBlind(false)
+	p.setWork(0)
+	p.believe(idle, reply{})
+	p.tell(kindRequest, "calls Unlock")
+	p.await(request{Op: opUnlock}, p.rest) // if it fails, the lease expires
 }
 
-func (w *worker) rest(reply) { w.next, w.due = w.ask, time.Now().Add(restTime) }
+func (p *player) rest(reply) { p.next, p.due = p.ask, time.Now().Add(restTime) }
 
-func (w *worker) control(c control) {
-	links, to := w.links, "the lock servers"
+func (p *player) control(c control) {
+	links, to := p.links, "the lock servers"
 	if c.Server != nil {
-		links, to = links[*c.Server:][:1], w.s.serverName(*c.Server)
+		links, to = links[*c.Server:][:1], p.s.serverName(*c.Server)
 	}
 	some := func(cut bool) bool {
-		return slices.ContainsFunc(links, func(p *faultproxy.Proxy) bool { return p.Faults().RequestsCut == cut })
+		return slices.ContainsFunc(links, func(link *faultproxy.Proxy) bool { return link.Faults().RequestsCut == cut })
 	}
 	switch {
-	case c.Do == "freeze" && w.view.State == running:
-		if w.view.Work > 0 && w.held() {
-			w.setWork(0)
-			w.setBlind(true)
-			w.say("ends its work early, and checks its lock: held")
-			w.next = w.commit
+	case c.Do == "freeze" && p.view.State == running:
+		if p.view.Work > 0 && p.held() {
+			p.setWork(0)
+			p.setBlind(true)
+			p.say("ends its work early, and checks its lock: held")
+			p.next = p.commit
 		}
-		w.freeze()
-	case c.Do == "wake" && w.view.State == frozen:
-		w.thaw()
+		p.freeze()
+	case c.Do == "wake" && p.view.State == frozen:
+		p.thaw()
 	case c.Do == "cut" && some(false):
-		w.cut(links, to)
+		p.cut(links, to)
 	case c.Do == "heal" && some(true):
 		each(links, (*faultproxy.Proxy).Heal)
-		w.s.say("network", "works again between %s and %s", w.name, to)
+		p.s.say("network", "works again between %s and %s", p.name, to)
 	}
 }
 
