@@ -3,7 +3,6 @@
 package torture
 
 import (
-	"syscall"
 	"time"
 
 	"example.com/distlock/internal/harness/faultproxy"
@@ -24,9 +23,9 @@ func processFaults(machines []*machine) []Fault {
 	}
 	return []Fault{
 		on("client frozen", func(s *Step, m *machine) {
-			m.signal(s.T, syscall.SIGSTOP)
+			m.must(s.T, m.process.Freeze())
 			s.Wait()
-			m.signal(s.T, syscall.SIGCONT)
+			m.must(s.T, m.process.Thaw())
 		}),
 		on("client killed", func(s *Step, m *machine) {
 			m.kill(s.T)

@@ -3,18 +3,17 @@
 package torture
 
 import (
+	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
 
 	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/worker"
 )
 
 // A machine runs one worker process at a time. It has its own way to each server.
@@ -24,10 +23,8 @@ type machine struct {
 	log      *os.File // the standard error of its processes
 	journal  *journal
 
-	cmd    *exec.Cmd
-	in     *json.Encoder
-	exited chan struct{}
-	err    error // of the process, once it has exited
+	process *worker.Process[command, entry]
+	exited  chan struct{} // closed when the process has ended, and the journal has all its entries
 }
 
 // newMachine starts a worker, which is killed at the end of the test.
@@ -46,73 +43,60 @@ func newMachine(t *testing.T, s settings, servers []string, dir string, j *journ
 	t.Cleanup(func() { m.log.Close() })
 	m.start(t)
 	t.Cleanup(func() {
-		_ = m.cmd.Process.Kill() // fails if the run has ended the worker
+		_ = m.process.Kill() // the run has reported a crash, or has failed before
 		<-m.exited
 	})
 	return m
 }
 
 func (m *machine) start(t *testing.T) {
-	self, err := os.Executable()
-	must(t, err)
-	cmd := exec.Command(self)
+	cmd := worker.Self()
 	cmd.Env = append(os.Environ(), workerVariable+"=1", "GORACE=halt_on_error=1 atexit_sleep_ms=0")
 	cmd.Stderr = m.log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a frozen worker would miss the end of its input
-	in, err := cmd.StdinPipe()
+	p, err := worker.Start(cmd, worker.JSON[command, entry]())
 	must(t, err)
-	out, err := cmd.StdoutPipe()
-	must(t, err)
-	must(t, cmd.Start())
-
 	exited := make(chan struct{})
-	m.cmd, m.in, m.exited = cmd, json.NewEncoder(in), exited
+	m.process, m.exited = p, exited
 	go func() {
 		defer close(exited)
-		m.err = errors.Join(m.read(out), cmd.Wait())
+		for {
+			e, err := p.Receive(context.Background())
+			if err != nil {
+				return
+			}
+			m.journal.add(e)
+		}
 	}()
 	m.settings.Life++
-	must(t, m.in.Encode(m.settings))
+	m.must(t, json.NewEncoder(p.Stdin()).Encode(m.settings))
 }
 
-func (m *machine) read(out io.Reader) error {
-	for entries := json.NewDecoder(out); ; {
-		var e entry
-		switch err := entries.Decode(&e); {
-		case errors.Is(err, io.EOF):
-			return nil
-		case err != nil:
-			return err
-		}
-		m.journal.add(e)
+// must ends the test if an operation on the process has failed. Only a process that has ended causes that.
+func (m *machine) must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		_ = m.process.Kill() // exit has the result
+		t.Fatalf("worker process crashed (%v): %s", err, m.exit())
 	}
 }
 
 func (m *machine) send(t *testing.T, c command) {
 	t.Helper()
-	m.checkRunning(t)
-	must(t, m.in.Encode(c))
-}
-
-func (m *machine) signal(t *testing.T, s syscall.Signal) {
-	t.Helper()
-	m.checkRunning(t)
-	must(t, m.cmd.Process.Signal(s))
+	m.must(t, m.process.Send(c))
 }
 
 func (m *machine) checkRunning(t *testing.T) {
 	t.Helper()
 	select {
 	case <-m.exited:
-		if m.err != nil {
-			t.Fatalf("worker process crashed: %s", m.exit())
-		}
+		m.must(t, m.process.Wait())
 	default:
 	}
 }
 
 func (m *machine) kill(t *testing.T) {
-	m.signal(t, syscall.SIGKILL)
+	m.must(t, m.process.Signal(os.Kill)) // unlike Kill, it fails after an exit with status 0
+	m.must(t, m.process.Kill())
 	<-m.exited
 }
 
@@ -122,7 +106,7 @@ func (m *machine) end(t *testing.T, c command) {
 	m.send(t, c)
 	select {
 	case <-m.exited:
-		if m.err != nil {
+		if m.process.Wait() != nil {
 			t.Fatalf("a worker has failed at its end: %s", m.exit())
 		}
 	case <-time.After(2 * patience):
@@ -133,13 +117,13 @@ func (m *machine) end(t *testing.T, c command) {
 
 // dump ends the worker, and makes it write the stacks of its goroutines to its log.
 func (m *machine) dump() {
-	_ = m.cmd.Process.Signal(syscall.SIGQUIT) // fails if it has exited
-	_ = m.cmd.Process.Signal(syscall.SIGCONT)
+	_ = m.process.Signal(syscall.SIGQUIT) // fails if it has exited
+	_ = m.process.Thaw()
 	<-m.exited
 }
 
 // exit describes how the worker has ended.
 func (m *machine) exit() string {
 	log, _ := os.ReadFile(m.log.Name()) // the path says enough if this fails
-	return fmt.Sprintf("%v; %s ends with:\n%s", m.err, m.log.Name(), log[max(0, len(log)-4000):])
+	return fmt.Sprintf("%v; %s ends with:\n%s", m.process.Wait(), m.log.Name(), log[max(0, len(log)-4000):])
 }

@@ -68,7 +68,7 @@ func fatal(err error) {
 	os.Exit(1)
 }
 
-type worker struct {
+type workerState struct {
 	settings
 	client *distlock.Client
 	store  *rpc.Client
@@ -79,7 +79,7 @@ type worker struct {
 }
 
 func work(in *json.Decoder) (err error) {
-	w := &worker{out: json.NewEncoder(os.Stdout)}
+	w := &workerState{out: json.NewEncoder(os.Stdout)}
 	if err := in.Decode(&w.settings); err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func work(in *json.Decoder) (err error) {
 }
 
 // open tries for as long as the servers refuse a login.
-func (w *worker) open() error {
+func (w *workerState) open() error {
 	u, err := serverurl.Parse(w.URL)
 	if err != nil {
 		return err
@@ -147,7 +147,7 @@ func (w *worker) open() error {
 }
 
 // begin starts the tasks of a round. rest cancels them, and waits for their end.
-func (w *worker) begin(round int) (rest func()) {
+func (w *workerState) begin(round int) (rest func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for i, step := range tasks {
@@ -164,7 +164,7 @@ func (w *worker) begin(round int) (rest func()) {
 	}
 }
 
-func (w *worker) record(e entry) {
+func (w *workerState) record(e entry) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err := w.out.Encode(e); err != nil {
@@ -172,7 +172,7 @@ func (w *worker) record(e entry) {
 	}
 }
 
-func (w *worker) access(a Access) (answer Answer) {
+func (w *workerState) access(a Access) (answer Answer) {
 	if err := w.store.Call(storeMethod, a, &answer); err != nil {
 		fatal(err)
 	}
@@ -181,7 +181,7 @@ func (w *worker) access(a Access) (answer Answer) {
 
 // checkLeaks waits until the Client's goroutines have ended. A client library may still be waiting
 // for a reply that the network has lost.
-func (w *worker) checkLeaks(before goleak.Option) (err error) {
+func (w *workerState) checkLeaks(before goleak.Option) (err error) {
 	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
 		if err = goleak.Find(before); err == nil { // Find waits, too
 			break

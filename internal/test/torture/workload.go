@@ -21,7 +21,7 @@ var tasks = []func(task, context.Context){
 }
 
 type task struct {
-	*worker
+	*workerState
 	round int
 	dice
 }
@@ -157,7 +157,7 @@ func (t task) takeAll(ctx context.Context) {
 }
 
 // fork returns a task for another goroutine.
-func (t task) fork() task { return task{t.worker, t.round, newDice(t.Uint64(), 0)} }
+func (t task) fork() task { return task{t.workerState, t.round, newDice(t.Uint64(), 0)} }
 
 // hoard takes several locks at the same time and keeps them, so that they are renewed together.
 func (t task) hoard(ctx context.Context) {
@@ -234,12 +234,12 @@ func (t task) runJob(ctx context.Context) {
 }
 
 // call begins a hold, which use completes if the call succeeds.
-func (w *worker) call(call, name string) *hold {
+func (w *workerState) call(call, name string) *hold {
 	return &hold{Worker: w.Name, Call: call, Name: name, Called: w.Clock.now()}
 }
 
 // checkWaited records an error that has come before the end of ctx.
-func (w *worker) checkWaited(ctx context.Context, h *hold, err error) {
+func (w *workerState) checkWaited(ctx context.Context, h *hold, err error) {
 	if err != nil && ctx.Err() == nil && !errors.Is(err, distlock.ErrClosed) {
 		w.record(entry{Refusal: &refusal{w.Name, h.Name, err.Error(), h.Called, w.Clock.now()}})
 	}
