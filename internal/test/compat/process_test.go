@@ -3,12 +3,14 @@
 package compat
 
 import (
-	"bufio"
+	"context"
+	"errors"
 	"fmt"
-	"io"
 	"os/exec"
 	"testing"
 	"time"
+
+	"example.com/distlock/internal/harness/worker"
 )
 
 // patience limits each wait for a process.
@@ -16,34 +18,19 @@ const patience = 30 * time.Second
 
 // A process is a running worker. Its methods end the test if the worker fails.
 type process struct {
-	t        *testing.T
-	version  string
-	cmd      *exec.Cmd
-	requests io.Writer
-	replies  <-chan string
+	t       *testing.T
+	version string
+	worker  *worker.Process[string, string]
 }
 
 // start starts a worker, which runs until the test ends.
 func (v version) start(t *testing.T, mode, kind string, addrs []string) *process {
-	cmd := exec.CommandContext(t.Context(), v.file("worker"), append([]string{mode, kind}, addrs...)...)
+	cmd := exec.Command(v.file("worker"), append([]string{mode, kind}, addrs...)...)
 	cmd.Stderr = t.Output()
-	stdin, err := cmd.StdinPipe()
+	w, err := worker.Start(cmd, worker.Text())
 	must(t, err)
-	stdout, err := cmd.StdoutPipe()
-	must(t, err)
-	must(t, cmd.Start())
-	t.Cleanup(func() { cmd.Wait() })
-	replies := make(chan string)
-	go func() {
-		defer close(replies)
-		for lines := bufio.NewScanner(stdout); lines.Scan(); {
-			select {
-			case replies <- lines.Text():
-			case <-t.Context().Done():
-			}
-		}
-	}()
-	p := &process{t, v.name, cmd, stdin, replies}
+	t.Cleanup(func() { w.Kill() })
+	p := &process{t, v.name, w}
 	p.read() // "ready"
 	return p
 }
@@ -52,16 +39,20 @@ func (p *process) String() string { return "the " + p.version + " version" }
 
 func (p *process) send(format string, args ...any) {
 	p.t.Helper()
-	_, err := fmt.Fprintf(p.requests, format+"\n", args...)
-	must(p.t, err)
+	must(p.t, p.worker.Send(fmt.Sprintf(format, args...)))
+}
+
+func (p *process) receive(within time.Duration) (string, error) {
+	ctx, cancel := context.WithTimeout(p.t.Context(), within)
+	defer cancel()
+	return p.worker.Receive(ctx)
 }
 
 func (p *process) read() string {
 	p.t.Helper()
-	defer time.AfterFunc(patience, func() { p.cmd.Process.Kill() }).Stop()
-	reply, ok := <-p.replies
-	if !ok {
-		p.t.Fatalf("%v has failed, or has not replied within %v", p, patience)
+	reply, err := p.receive(patience)
+	if err != nil {
+		p.t.Fatalf("%v has not replied: %v", p, err)
 	}
 	return reply
 }
@@ -70,13 +61,11 @@ func (p *process) read() string {
 // only hide a fault.
 func (p *process) expectSilence() {
 	p.t.Helper()
-	select {
-	case reply, ok := <-p.replies:
-		if !ok {
-			p.t.Fatalf("%v has failed", p)
-		}
+	switch reply, err := p.receive(15 * time.Millisecond); {
+	case err == nil:
 		p.t.Fatalf("two holders at once: %v should wait, but has got the token %s", p, reply)
-	case <-time.After(15 * time.Millisecond):
+	case !errors.Is(err, context.DeadlineExceeded):
+		p.t.Fatalf("%v has failed: %v", p, err)
 	}
 }
 

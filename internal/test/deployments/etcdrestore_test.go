@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/exclusion"
 )
 
 // snapshot saves the cluster's data, and returns the path of the file.
@@ -43,14 +44,13 @@ func TestEtcdRestore(t *testing.T) {
 	t.Parallel()
 	d := etcdSetup{program: newestEtcd}.start(t)
 	first, second := d.open(t), d.open(t)
-	var last distlock.Token
+	var tokens exclusion.Tokens
 	take := func(c *distlock.Client) *distlock.Lock {
 		lock, err := c.Lock(t.Context(), "job", distlock.WithWait(patience))
 		must(t, err)
-		if lock.Token() <= last {
-			t.Errorf("tokens out of order: %v after %v", lock.Token(), last)
+		if err := tokens.Next(lock.Token()); err != nil {
+			t.Error(err)
 		}
-		last = lock.Token()
 		return lock
 	}
 	// This lock keeps the lease alive, so the one that comes back does not simply expire.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/exclusion"
 )
 
 // hotName is a lock that several Clients take in turn.
@@ -19,8 +20,6 @@ type hotName struct {
 	grants  []time.Time
 	latest  []time.Time // the last grant to each Client
 	lastErr error
-	holders int
-	token   distlock.Token // of the last turn
 }
 
 // contend lets n new Clients take the lock called name in turn, until the end of the test. If
@@ -28,6 +27,8 @@ type hotName struct {
 func contend(t *testing.T, d deployment, name string, n int, exclusive bool) *hotName {
 	const work = 20 * time.Millisecond
 	h := &hotName{latest: make([]time.Time, n)}
+	var holders exclusion.Holders
+	var tokens exclusion.Tokens
 	for i := range n {
 		c := d.open(t)
 		var wg sync.WaitGroup
@@ -37,7 +38,10 @@ func contend(t *testing.T, d deployment, name string, n int, exclusive bool) *ho
 				err := distlock.Do(t.Context(), c, name, func(_ context.Context, lock *distlock.Lock) error {
 					h.granted(i)
 					if exclusive {
-						defer h.enter(t, lock.Token())()
+						defer holders.Leave()
+						if err := errors.Join(holders.Enter(), tokens.Next(lock.Token())); err != nil {
+							t.Errorf("the hot name, with the token %v: %v", lock.Token(), err)
+						}
 					}
 					time.Sleep(work)
 					return nil
@@ -60,24 +64,6 @@ func (h *hotName) granted(client int) {
 	defer h.mu.Unlock()
 	now := time.Now()
 	h.grants, h.latest[client] = append(h.grants, now), now
-}
-
-// enter checks that a turn may begin.
-func (h *hotName) enter(t *testing.T, token distlock.Token) (leave func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.holders++; h.holders > 1 {
-		t.Errorf("two holders of the hot name at once, with the tokens %v and %v", h.token, token)
-	}
-	if token <= h.token {
-		t.Errorf("tokens of the hot name out of order: %v after %v", token, h.token)
-	}
-	h.token = token
-	return func() {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.holders--
-	}
 }
 
 func (h *hotName) failed(err error) {

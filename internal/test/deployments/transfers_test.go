@@ -12,7 +12,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -21,6 +20,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/harness/worker"
 )
 
 var transferCount = flag.Int("transfers", 0, "how many transfers TestTransfers makes on each backend")
@@ -124,14 +124,25 @@ func runTellers(t *testing.T, settings teller) audit {
 	for account := range accounts {
 		must(t, settings.Bank.write(account, 0))
 	}
-	var processes []tellerProcess
+	var processes []*worker.Process[[]transfer, statement]
 	for range tellers {
-		p := startTeller(ctx, t, settings)
-		defer p.stop(t)
+		cmd := worker.Self()
+		cmd.Env, cmd.Stderr = append(os.Environ(), tellerVariable+"=1"), os.Stderr
+		p, err := worker.Start(cmd, worker.JSON[[]transfer, statement]())
+		must(t, err)
+		context.AfterFunc(ctx, func() { p.Kill() })
+		defer func() {
+			p.Stdin().Close()
+			if err := p.Wait(); err != nil {
+				t.Errorf("a teller has failed: %v", err)
+			}
+		}()
+		must(t, json.NewEncoder(p.Stdin()).Encode(settings))
 		processes = append(processes, p)
 	}
 	for _, p := range processes {
-		must(t, p.out.Decode(new(struct{}))) // it is connected
+		_, err := p.Receive(ctx) // it is connected
+		must(t, err)
 	}
 
 	began := time.Now()
@@ -141,13 +152,13 @@ func runTellers(t *testing.T, settings teller) audit {
 			pair := r.Perm(accounts)
 			orders = append(orders, transfer{From: pair[0], To: pair[1], Amount: 1 + r.Int64N(1e6)})
 		}
-		must(t, json.NewEncoder(p.in).Encode(orders))
+		must(t, p.Send(orders))
 	}
 	a := audit{waitsFor: map[int]int{}}
 	var want [accounts]int64
 	for _, p := range processes {
-		var s statement
-		must(t, p.out.Decode(&s))
+		s, err := p.Receive(ctx)
+		must(t, err)
 		for _, done := range s.Done {
 			want[done.From] -= done.Amount
 			want[done.To] += done.Amount
@@ -170,34 +181,8 @@ func runTellers(t *testing.T, settings teller) audit {
 	return a
 }
 
-type tellerProcess struct {
-	cmd *exec.Cmd
-	in  io.WriteCloser
-	out *json.Decoder
-}
-
-func startTeller(ctx context.Context, t *testing.T, settings teller) tellerProcess {
-	self, err := os.Executable()
-	must(t, err)
-	cmd := exec.CommandContext(ctx, self)
-	cmd.Env, cmd.Stderr = append(os.Environ(), tellerVariable+"=1"), os.Stderr
-	in, err := cmd.StdinPipe()
-	must(t, err)
-	out, err := cmd.StdoutPipe()
-	must(t, err)
-	must(t, cmd.Start())
-	must(t, json.NewEncoder(in).Encode(settings))
-	return tellerProcess{cmd, in, json.NewDecoder(out)}
-}
-
-func (p tellerProcess) stop(t *testing.T) {
-	if err := errors.Join(p.in.Close(), p.cmd.Wait()); err != nil {
-		t.Errorf("a teller has failed: %v", err)
-	}
-}
-
-// A teller is a process. It reads these settings, connects and says so, reads its transfers, and writes a
-// statement. It exits at the end of its input.
+// A teller is a process. It reads these settings, connects and says so with an empty statement, reads its
+// transfers, and writes a statement. It exits at the end of its input.
 type teller struct {
 	URL     string
 	Bank    bank
@@ -242,7 +227,7 @@ func serveAsTeller(in *json.Decoder, out *json.Encoder) (err error) {
 	}
 	defer func() { err = errors.Join(err, client.Close()) }()
 	var orders []transfer
-	if err := errors.Join(out.Encode(struct{}{}), in.Decode(&orders)); err != nil {
+	if err := errors.Join(out.Encode(statement{}), in.Decode(&orders)); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
