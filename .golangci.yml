@@ -127,6 +127,33 @@ linters:
             - go.opentelemetry.io/otel/codes$
             - go.opentelemetry.io/otel/metric$
             - go.opentelemetry.io/otel/trace$
+        bench-claims: # workload -> results <- claims <- render; only the left side knows servers
+          list-mode: strict
+          files: ["${config-path}/bench/internal/results/**", "${config-path}/bench/internal/format/**", "${config-path}/bench/internal/claims/**", "!$test"]
+          allow:
+            - $gostd
+            - example.com/distlock/bench/internal/format$
+            - example.com/distlock/bench/internal/results$
+        bench-render:
+          list-mode: strict
+          files: ["${config-path}/bench/internal/render/**", "!$test"]
+          allow:
+            - $gostd
+            - example.com/distlock/bench/internal/claims$
+            - example.com/distlock/bench/internal/format$
+            - example.com/distlock/bench/internal/render/chart$
+            - example.com/distlock/bench/internal/results$
+        bench-workload:
+          list-mode: lax
+          files:
+            - "${config-path}/bench/internal/held/**"
+            - "${config-path}/bench/internal/setup/**"
+            - "${config-path}/bench/internal/target/**"
+            - "${config-path}/bench/internal/workload/**"
+            - "!$test"
+          deny:
+            - { pkg: example.com/distlock/bench/internal/claims, desc: "workloads only produce results" }
+            - { pkg: example.com/distlock/bench/internal/render, desc: "workloads only produce results" }
     errcheck:
       # Errors of these calls do not matter: they print to a terminal, or close
       # something that was only read.

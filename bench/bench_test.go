@@ -6,6 +6,10 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/bench/internal/results"
+	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/bench/internal/target/targettest"
+	"example.com/distlock/bench/internal/workload"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
 )
@@ -20,13 +24,13 @@ import (
 func BenchmarkLock(b *testing.B) {
 	for _, backend := range Backends {
 		b.Run("backend="+backend, func(b *testing.B) {
-			s := inMemory()
+			s := target.InMemory()
 			if backend != "memory" {
-				s = serve(b, backend)
+				s = targettest.Serve(b, backend)
 			}
-			warmUp := sync.OnceValues(func() (Warmup, error) {
+			warmUp := sync.OnceValues(func() (results.Warmup, error) {
 				cfg, _ := Config{}.withDefaults()
-				return (&runner{cfg: cfg}).warmUp(b.Context(), s, cfg.Warmup)
+				return workload.WarmUp(b.Context(), s, workload.Config(cfg))
 			})
 			conformance.Bench(b, func(b testing.TB) conformance.Harness {
 				if w, err := warmUp(); err != nil {
@@ -41,11 +45,11 @@ func BenchmarkLock(b *testing.B) {
 }
 
 // harness connects the conformance suite to a target.
-type harness struct{ s *target }
+type harness struct{ s *target.Target }
 
 func (h harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
-	c, err := h.s.dial(t.Context(), append([]distlock.Option{distlock.WithTTL(10 * time.Second)}, opts...)...)
+	c, err := h.s.Dial(t.Context(), append([]distlock.Option{distlock.WithTTL(10 * time.Second)}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,5 +58,5 @@ func (h harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Clie
 }
 
 func (h harness) Capabilities() driver.Capabilities {
-	return driver.Capabilities{Backend: h.s.backend, Fencing: true}
+	return driver.Capabilities{Backend: h.s.Backend, Fencing: true}
 }

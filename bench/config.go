@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"example.com/distlock/bench/internal/target"
 )
 
 var (
@@ -34,17 +36,7 @@ var Workloads = []struct{ Name, Does string }{
 	{"loss", "kill a minority of the servers, then the majority"},
 }
 
-const (
-	fewContenders  = 8
-	manyContenders = 64
-	mostContenders = 256
-	hotContenders  = 8
-)
-
-const (
-	defaultTTL = 10 * time.Second
-	maxColumns = 7 // the charts have no more colors
-)
+const maxColumns = 7 // the charts have no more colors
 
 // Config configures Run.
 type Config struct {
@@ -68,9 +60,6 @@ type Config struct {
 	// command must call HoldMain with the arguments that Run appends. Default: this
 	// program with HoldCommand.
 	Hold []string
-
-	// callLimit is the limit of each Lock and Unlock on running servers; default 10 s.
-	callLimit time.Duration
 }
 
 func (cfg Config) withDefaults() (Config, error) {
@@ -117,9 +106,8 @@ func (cfg Config) withDefaults() (Config, error) {
 		name     string
 	}{
 		{&cfg.Duration, 3 * time.Second, "duration"},
-		{&cfg.TTL, defaultTTL, "TTL"},
+		{&cfg.TTL, target.DefaultTTL, "TTL"},
 		{&cfg.CrashTTL, 3 * time.Second, "TTL of the crash workload"},
-		{&cfg.callLimit, 10 * time.Second, "limit of a call"},
 	} {
 		if *d.value < 0 {
 			return cfg, fmt.Errorf("%s %v is negative", d.name, *d.value)
@@ -158,5 +146,3 @@ func (cfg Config) conflict() error {
 func killsServers(workload string) bool {
 	return workload == "recovery" || workload == "failover" || workload == "loss"
 }
-
-func (cfg Config) runs(workload string) bool { return slices.Contains(cfg.Workloads, workload) }

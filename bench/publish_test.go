@@ -4,12 +4,17 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"example.com/distlock/bench/internal/format"
+	"example.com/distlock/bench/internal/render"
+	"example.com/distlock/bench/internal/results"
 )
 
 var publish = flag.String("publish", "", "report.json `file` whose figures TestPublished writes into the README and the docs")
@@ -21,11 +26,12 @@ func TestPublished(t *testing.T) {
 	if *publish != "" {
 		source = *publish
 	}
-	r := readReport(t, source)
+	report := readReport(t, source)
+	r := report.internal()
 	files := map[string]string{
-		"../docs/comparison.json": render(t, r.WriteJSON),
-		"../docs/comparison.md":   render(t, r.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). [benchmark.md](benchmark.md) has the method.\n",
-		"../docs/comparison.svg":  render(t, r.writeReadmeChart),
+		"../docs/comparison.json": written(t, report.WriteJSON),
+		"../docs/comparison.md":   written(t, report.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). [benchmark.md](benchmark.md) has the method.\n",
+		"../docs/comparison.svg":  written(t, func(w io.Writer) error { return render.ReadmeChart(w, r) }),
 	}
 	for _, name := range []string{"../README.md", "../docs/choosing.md"} {
 		text, err := os.ReadFile(name)
@@ -61,7 +67,7 @@ func readReport(t *testing.T, name string) *Report {
 	if err := json.Unmarshal(data, &r); err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
-	r.Table = compare(r.Results, r.Setup.Cores)
+	r = *judged(r.internal())
 	if r.Err() != nil || len(r.Results) != len(Default) {
 		t.Fatalf("%s must be a complete run of %v: %v", name, Default, r.Err())
 	}
@@ -77,60 +83,60 @@ var measuredBlock = regexp.MustCompile(`(?s)<!-- begin measured: (\w+) -->.*?<!-
 
 type publishedRow struct {
 	label  string
-	figure func(*Result) string
+	figure func(*results.Result) string
 }
 
 var (
-	manyNames  = publishedRow{"cycles/s, many names", func(r *Result) string { return rate(peak(r.byCallers()).Value) }}
-	oneName    = publishedRow{"cycles/s, 8 clients on one name", func(r *Result) string { return rate(r.Hot.Value) }}
-	timeToLock = publishedRow{"time to lock, with 0 / 1 / 5 ms added to a round trip", func(r *Result) string { return r.Latency.medians() }}
-	twoHolders = publishedRow{"two holders when a server dies", func(r *Result) string {
+	manyNames  = publishedRow{"cycles/s, many names", func(r *results.Result) string { return format.Rate(results.Peak(r.ByCallers()).Value) }}
+	oneName    = publishedRow{"cycles/s, 8 clients on one name", func(r *results.Result) string { return format.Rate(r.Hot.Value) }}
+	timeToLock = publishedRow{"time to lock, with 0 / 1 / 5 ms added to a round trip", func(r *results.Result) string { return format.Medians(r.Latency) }}
+	twoHolders = publishedRow{"two holders when a server dies", func(r *results.Result) string {
 		if f := r.Failover.Value; r.Failover.Ran {
-			return fmt.Sprintf("for %s after a failover", dur(median(f.Following)))
+			return fmt.Sprintf("for %s after a failover", format.Duration(results.Median(f.Following)))
 		}
 		if r.Killed.Value.Lost > 0 {
 			return "unknown"
 		}
 		return "no"
 	}}
-	afterCrash = publishedRow{"lock free after its holder's crash", func(r *Result) string { return dur(r.Crash.Value.median()) }}
+	afterCrash = publishedRow{"lock free after its holder's crash", func(r *results.Result) string { return format.Duration(r.Crash.Value.Median()) }}
 )
 
 // region is the round trip between two regions that docs/choosing.md calculates with.
 const region = 70 * time.Millisecond
 
 // roundTrips returns how many round trips Lock takes one after another.
-func roundTrips(r *Result) float64 {
-	return float64(r.Latency.Far.Value.Acquire.P50-r.Latency.Near.Value.Acquire.P50) / float64(distances[1].added-distances[0].added)
+func roundTrips(r *results.Result) float64 {
+	return float64(r.Latency.Far.Value.Acquire.P50-r.Latency.Near.Value.Acquire.P50) / float64(results.FarDelay-results.NearDelay)
 }
 
-func acrossRegions(r *Result) time.Duration {
-	return r.Latency.Far.Value.Acquire.P50 + time.Duration(roundTrips(r)*float64(region-distances[1].added))
+func acrossRegions(r *results.Result) time.Duration {
+	return r.Latency.Far.Value.Acquire.P50 + time.Duration(roundTrips(r)*float64(region-results.FarDelay))
 }
 
 var publishedTables = map[string][]publishedRow{
 	"summary": {manyNames, oneName, timeToLock, afterCrash, twoHolders},
 	"safety": {
 		twoHolders,
-		{"holder that is cut off is told before a rival gets in, at the closest cut, by", func(r *Result) string { return dur(-slices.Max(r.Partition.Value.overlaps())) }},
-		{"longest call after a server is killed", func(r *Result) string {
+		{"holder that is cut off is told before a rival gets in, at the closest cut, by", func(r *results.Result) string { return format.Duration(-slices.Max(r.Partition.Value.Overlaps())) }},
+		{"longest call after a server is killed", func(r *results.Result) string {
 			k := r.Killed.Value
-			if longest := dur(slices.Max(slices.Concat(k.Renewal, k.Release, k.Handoff, k.Lock))); r.Servers > 1 {
+			if longest := format.Duration(slices.Max(slices.Concat(k.Renewal, k.Release, k.Handoff, k.Lock))); r.Servers > 1 {
 				return longest
 			}
 			return "until it is back"
 		}},
 		afterCrash,
 	},
-	"speed": {manyNames, oneName, timeToLock, {"CPU time of all servers for a cycle", func(r *Result) string { return dur(peak(r.byCallers()).Value.serverCPU()) }}},
+	"speed": {manyNames, oneName, timeToLock, {"CPU time of all servers for a cycle", func(r *results.Result) string { return format.Duration(results.Peak(r.ByCallers()).Value.ServerCPU()) }}},
 	"regions": {
-		{"round trips of Lock, measured", func(r *Result) string { return fmt.Sprintf("%.1f", roundTrips(r)) }},
-		{"time to lock at 70 ms, calculated", func(r *Result) string { return dur(acrossRegions(r)) }},
-		{"cycles/s of one caller, if Unlock takes as long", func(r *Result) string { return fmt.Sprintf("%.1f", 0.5/acrossRegions(r).Seconds()) }},
+		{"round trips of Lock, measured", func(r *results.Result) string { return fmt.Sprintf("%.1f", roundTrips(r)) }},
+		{"time to lock at 70 ms, calculated", func(r *results.Result) string { return format.Duration(acrossRegions(r)) }},
+		{"cycles/s of one caller, if Unlock takes as long", func(r *results.Result) string { return fmt.Sprintf("%.1f", 0.5/acrossRegions(r).Seconds()) }},
 	},
 }
 
-func publishedTable(r *Report, name string) string {
+func publishedTable(r *results.Report, name string) string {
 	var b strings.Builder
 	line := func(row publishedRow) {
 		b.WriteString("| " + row.label + " |")
@@ -139,8 +145,8 @@ func publishedTable(r *Report, name string) string {
 		}
 		b.WriteByte('\n')
 	}
-	line(publishedRow{"distlock on", func(r *Result) string { return title(r.Backend) }})
-	line(publishedRow{"---", func(*Result) string { return "---" }})
+	line(publishedRow{"distlock on", func(r *results.Result) string { return results.Title(r.Backend) }})
+	line(publishedRow{"---", func(*results.Result) string { return "---" }})
 	for _, row := range publishedTables[name] {
 		line(row)
 	}

@@ -1,49 +1,6 @@
 package bench
 
-import (
-	"cmp"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"slices"
-	"time"
-)
-
-// An Outcome is the result of a workload, or the reason why there is none.
-type Outcome[T any] struct {
-	Value   T
-	Ran     bool   // Value is valid
-	Failure string // why the workload failed
-	Skipped string // why the workload cannot run on these servers
-}
-
-func (o *Outcome[T]) set(v T, err error) {
-	o.Value, o.Ran = v, err == nil
-	if err != nil {
-		o.Failure = err.Error()
-	}
-}
-
-// MarshalJSON writes the value, the failure or null.
-func (o Outcome[T]) MarshalJSON() ([]byte, error) {
-	switch {
-	case o.Ran:
-		return json.Marshal(o.Value)
-	case o.Failure != "":
-		return json.Marshal(map[string]string{"failure": o.Failure})
-	}
-	return []byte("null"), nil
-}
-
-// UnmarshalJSON reads what MarshalJSON has written.
-func (o *Outcome[T]) UnmarshalJSON(data []byte) error {
-	var failed *struct{ Failure string }
-	if err := json.Unmarshal(data, &failed); err != nil || failed == nil {
-		return err
-	}
-	*o = Outcome[T]{Ran: failed.Failure == "", Failure: failed.Failure}
-	return json.Unmarshal(data, &o.Value)
-}
+import "time"
 
 // Result contains all results of one backend.
 type Result struct {
@@ -90,14 +47,13 @@ type Result struct {
 	Plain Plain `json:"plain"`
 }
 
-// given reports whether the servers are from Config.Servers, so that little is known about them.
-func (r *Result) given() bool { return r.URL != "" }
-
-// title names r's column.
-func (r *Result) title() string { return cmp.Or(r.Title, title(r.Backend)) }
-
-// label names r in the progress and in failures.
-func (r *Result) label() string { return cmp.Or(r.Title, r.Backend) }
+// An Outcome is the result of a workload, or the reason why there is none.
+type Outcome[T any] struct {
+	Value   T
+	Ran     bool   // Value is valid
+	Failure string // why the workload failed
+	Skipped string // why the workload cannot run on these servers
+}
 
 // Plain contains the results of the plain recipe: the lock that the server's documentation
 // describes, without this library. The fields mean the same as in Result.
@@ -110,6 +66,63 @@ type Plain struct {
 	Latency Latencies     `json:"latency"`
 }
 
+// Code is the size of a backend in lines of code, without blank lines, comments and tests.
+type Code struct {
+	Own    int `json:"own"`    // Go code in the backend's package
+	Lua    int `json:"lua"`    // scripts that run in the server
+	Shared int `json:"shared"` // Go code in the internal packages that the backend uses
+}
+
+// Warmup reports how the throughput of freshly started servers has settled.
+type Warmup struct {
+	Seconds float64   `json:"seconds"`
+	Rates   []float64 `json:"rates"`  // cycles per second of each trial
+	Steady  bool      `json:"steady"` // false if the rate was still rising at the time limit
+
+	Violations []string `json:"violations,omitempty"`
+}
+
+// Load is the result of a closed loop, over all its rounds and without their warm-up.
+type Load struct {
+	Contenders      int     `json:"contenders"`
+	Lockers         int     `json:"lockers"`
+	Names           int     `json:"names"`
+	Seconds         float64 `json:"seconds"`
+	Cycles          int64   `json:"cycles"`
+	CyclesPerSecond float64 `json:"cycles_per_second"`
+
+	// RequestsPerCycle counts all requests to the servers, including renewals and
+	// heartbeats. It is 0 if they cannot be counted.
+	RequestsPerCycle float64 `json:"requests_per_cycle,omitempty"`
+
+	Acquire Quantiles `json:"acquire"` // duration of Lock; if the run ends during a wait, the time waited so far
+	Release Quantiles `json:"release"` // duration of Unlock
+	Handoff Quantiles `json:"handoff"` // from the call of Unlock until the next holder's Lock returns
+
+	Shares    []int64 `json:"shares,omitempty"` // cycles of each contender
+	Jain      float64 `json:"jain,omitempty"`   // Jain's fairness index of Shares
+	Overtaken float64 `json:"overtaken"`        // share of waits during which another contender got the lock twice
+	Lost      int64   `json:"lost"`             // locks lost while held
+	Repeated  int64   `json:"repeated"`         // calls of Unlock that were repeated because their outcome was unknown
+	Open      string  `json:"open,omitempty"`   // error of one of those calls
+
+	OutOfTurn float64   `json:"out_of_turn"`     // share of grants to a contender that had the lock during a wait that still goes on
+	Rates     []float64 `json:"rates,omitempty"` // cycles per second in each round
+	Cores     Cores     `json:"cores"`
+
+	Violations []string `json:"violations,omitempty"`
+}
+
+// Cores reports how many CPU cores were in use during a load, on average. All fields are 0 on
+// other systems than Linux, and those of the servers also if their processes cannot be seen.
+type Cores struct {
+	Client  float64 `json:"client"`         // by this process
+	Servers float64 `json:"servers"`        // by all servers of the backend
+	Busiest float64 `json:"busiest_server"` // by the busiest of them
+	Idle    float64 `json:"idle"`           // by no process of the machine
+	Disk    float64 `json:"idle_for_disk"`  // the part of Idle in which a process waited for the disk
+}
+
 // Latencies contains the results of open loops, by the time that was added to each round trip.
 type Latencies struct {
 	Direct Outcome[Latency] `json:"direct"`
@@ -117,128 +130,84 @@ type Latencies struct {
 	Far    Outcome[Latency] `json:"plus_5ms"`
 }
 
-// A check is the part of an outcome that does not depend on its type.
-type check struct {
-	what, failure string
-	violations    []string
+// Latency is the result of an open loop: calls of Lock for free names start at a fixed rate,
+// whether or not the earlier ones have returned.
+type Latency struct {
+	Rate    float64         `json:"calls_per_second"`
+	Acquire Quantiles       `json:"acquire"`    // from the intended start of a call until it returned
+	Medians []time.Duration `json:"medians_ns"` // median of each round
+	Late    time.Duration   `json:"late_ns"`    // median of the part of Acquire before the call began
+
+	// Members is set if the added time also applied between the servers.
+	Members bool `json:"between_members,omitempty"`
 }
 
-// checks lists all outcomes of r.
-func (r *Result) checks() []check {
-	all := []check{{"warm-up", r.Warmup.Failure, r.Warmup.Value.Violations}}
-	for _, l := range closedLoops {
-		o := l.outcome(r)
-		all = append(all, check{l.name, o.Failure, o.Value.Violations})
-	}
-	for i, l := range []Latencies{r.Latency, r.Plain.Latency} {
-		what := []string{"latency", "latency, plain recipe"}[i]
-		all = append(all, check{what, l.Direct.Failure, nil}, check{what + ", +1 ms", l.Near.Failure, nil}, check{what + ", +5 ms", l.Far.Failure, nil})
-	}
-	return append(all,
-		check{"re-entry", r.Reentry.Failure, nil},
-		check{"client crash", r.Crash.Failure, r.Crash.Value.Violations},
-		check{"partition", r.Partition.Failure, r.Partition.Value.Violations},
-		check{"failover", r.Failover.Failure, r.Failover.Value.Violations},
-		check{"server killed", r.Killed.Failure, r.Killed.Value.Violations},
-		check{"server paused", r.Silent.Failure, r.Silent.Value.Violations},
-		check{"loss of the majority", r.Loss.Failure, r.Loss.Value.Violations})
+// Quantiles summarizes recorded durations. If Count is 0, the other fields have no meaning.
+type Quantiles struct {
+	Count                    int64
+	P50, P90, P99, P999, Max time.Duration
 }
 
-// violations lists all cases of two holders at once or of tokens out of order.
-func (r *Result) violations() (all []string) {
-	for _, c := range r.checks() {
-		for _, v := range c.violations {
-			all = append(all, r.label()+": "+c.what+": "+v)
-		}
-	}
-	return all
+// Reentry reports what happens when a holder calls Lock again for the same lock.
+type Reentry struct {
+	Counted  bool  `json:"counted"`  // with Reentrant: granted with the same token, and only the last Unlock releases the lock
+	Refused  bool  `json:"refused"`  // without Reentrant: Lock returned ErrDeadlock
+	Requests int64 `json:"requests"` // requests sent by the second Lock and its Unlock
 }
 
-// failures lists the workloads that failed. If the servers failed, it lists only that.
-func (r *Result) failures() (all []string) {
-	if r.Failure != "" {
-		return []string{r.label() + ": " + r.Failure}
-	}
-	for _, c := range r.checks() {
-		if c.failure != "" {
-			all = append(all, r.label()+": "+c.what+": "+c.failure)
-		}
-	}
-	return all
+// Crash reports how long a waiter had to wait for a lock after the process that held it
+// was killed (SIGKILL). It has one sample per killed process.
+type Crash struct {
+	TTL     time.Duration   `json:"ttl_ns"`
+	Samples []time.Duration `json:"samples_ns"` // in ascending order
+
+	Violations []string `json:"violations,omitempty"`
 }
 
-// grants returns the number of distlock's grants that were checked in the closed loops. It does
-// not include the warm-up, which was checked too.
-func (r *Result) grants() (n int64) {
-	for _, o := range []Outcome[Load]{r.Alone, r.Few, r.Many, r.Most, r.Hot, r.Polling, r.Local} {
-		n += o.Value.Cycles
-	}
-	return n
+// Partition reports what happened to holders that were cut off from the servers, while a rival
+// waited. Index i of both lists belongs to the same holder. Times count from the cut.
+type Partition struct {
+	TTL   time.Duration   `json:"ttl_ns"`
+	Told  []time.Duration `json:"told_ns"`     // until the holder got the loss signal
+	Rival []time.Duration `json:"rival_in_ns"` // until the rival got the lock
+
+	Violations []string `json:"violations,omitempty"`
 }
 
-// remarks lists a warm-up that was too short, lost locks and repeated calls of Unlock.
-func (r *Result) remarks() (all []string) {
-	if w := r.Warmup.Value; r.Warmup.Ran && !w.Steady && r.Failure == "" && r.missing == "" {
-		all = append(all, fmt.Sprintf("%s was not steady after %.0f s of warm-up, so its figures may be too low. Raise -warmup.", r.title(), w.Seconds))
-	}
-	for _, l := range closedLoops {
-		load := l.outcome(r).Value
-		if load.Repeated > 0 {
-			all = append(all, fmt.Sprintf("%s, %s: %d calls of Unlock were repeated, because the client could not tell whether the lock was released; first error: %s",
-				r.label(), l.name, load.Repeated, load.Open))
-		}
-		if load.Lost > 0 {
-			all = append(all, fmt.Sprintf("%s, %s: %d locks were lost while held; their holders were notified", r.label(), l.name, load.Lost))
-		}
-	}
-	return all
+// Failover reports what happened to locks that a Redis primary granted and had not copied to
+// its replica when it died. The lists say for how long each lock had two holders, in ascending
+// order: from the grant to a rival by the promoted replica until the first holder got the loss
+// signal.
+type Failover struct {
+	TTL       time.Duration   `json:"ttl_ns"`
+	Following []time.Duration `json:"following_ns"` // holders that connect to the new primary
+	Stranded  []time.Duration `json:"stranded_ns"`  // holders that do not
+
+	Violations []string `json:"violations,omitempty"`
 }
 
-// Report is the result of one run of the benchmark.
-type Report struct {
-	Setup       Setup     `json:"setup"`
-	Results     []*Result `json:"results"`
-	Table       []Row     `json:"table"`
-	Violations  []string  `json:"violations,omitempty"`
-	Failures    []string  `json:"failures,omitempty"`
-	Interrupted bool      `json:"interrupted,omitempty"`
+// Recovery reports how long calls took after one server failed. Each list has one time
+// per client, in ascending order, counted from the failure. Calls that returned an error
+// were repeated.
+type Recovery struct {
+	Lost    int             `json:"lost"`        // held locks that were lost
+	Renewal []time.Duration `json:"renewal_ns"`  // until a renewal succeeded, or the holder learned that the lock was lost
+	Release []time.Duration `json:"release_ns"`  // until Unlock succeeded
+	Handoff []time.Duration `json:"handoff_ns"`  // until a waiter got the lock that Unlock released
+	Lock    []time.Duration `json:"new_lock_ns"` // until a client had connected and acquired a free lock
+
+	Violations []string `json:"violations,omitempty"`
 }
 
-var (
-	// ErrViolation means that two clients held a lock at the same time, or that a token
-	// did not grow.
-	ErrViolation = errors.New("mutual exclusion or token order was violated")
+// Loss reports whether a client could still get a lock after servers were killed. First
+// the largest minority is killed, then one more server.
+type Loss struct {
+	Servers  int           `json:"servers"`
+	Minority int           `json:"minority"`  // number of servers killed first; 0 if there is only one server
+	Majority int           `json:"majority"`  // number of servers killed in the end
+	Granted  bool          `json:"granted"`   // a lock was granted without a majority of the servers
+	Waited   time.Duration `json:"waited_ns"` // duration of the last call of Lock
+	Error    string        `json:"error"`     // error of the last call of Lock
 
-	// ErrIncomplete means that some workloads failed.
-	ErrIncomplete = errors.New("some measurements failed")
-
-	// ErrInterrupted means that the run was interrupted.
-	ErrInterrupted = errors.New("interrupted")
-)
-
-// given reports whether the servers are from Config.Servers.
-func (r *Report) given() bool { return slices.ContainsFunc(r.Results, (*Result).given) }
-
-// Err returns nil, ErrViolation, ErrInterrupted or ErrIncomplete. If several apply, it
-// returns the first in this order.
-func (r *Report) Err() error {
-	switch {
-	case len(r.Violations) > 0:
-		return ErrViolation
-	case r.Interrupted:
-		return ErrInterrupted
-	case len(r.Failures) > 0:
-		return ErrIncomplete
-	}
-	return nil
-}
-
-// finish collects violations and failures, and compares the results with the claims.
-func (r *Report) finish(now time.Time) {
-	for _, res := range r.Results {
-		r.Violations = append(r.Violations, res.violations()...)
-		r.Failures = append(r.Failures, res.failures()...)
-	}
-	r.Setup.Took = now.Sub(r.Setup.Date).Round(time.Second)
-	r.Table = compare(r.Results, r.Setup.Cores)
+	Violations []string `json:"violations,omitempty"`
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/bench/internal/target/targettest"
+	"example.com/distlock/bench/internal/workload"
 )
 
 const (
@@ -29,9 +31,9 @@ const (
 func BenchmarkSharing(b *testing.B) {
 	for _, backend := range []string{"redis", "zookeeper", "etcd"} {
 		b.Run("backend="+backend, func(b *testing.B) {
-			h := harness{serve(b, backend)}
+			h := harness{targettest.Serve(b, backend)}
 			cfg, _ := Config{}.withDefaults()
-			if w, err := (&runner{cfg: cfg}).warmUp(b.Context(), h.s, cfg.Warmup); err != nil {
+			if w, err := workload.WarmUp(b.Context(), h.s, workload.Config(cfg)); err != nil {
 				b.Fatal(err)
 			} else if !w.Steady {
 				b.Logf("the rate was not steady after %.0f s", w.Seconds)

@@ -1,0 +1,321 @@
+// Package claims judges results by the claims of a textbook chapter about locks on Redis, ZooKeeper
+// and etcd. [Compare] makes the rows of the comparison, and [Summary] the short form of those that
+// are in the textbook's table.
+package claims
+
+import (
+	"fmt"
+	"time"
+
+	"example.com/distlock/bench/internal/format"
+	"example.com/distlock/bench/internal/results"
+)
+
+// Chapter names the source of the claims. It is the first line of each report.
+const Chapter = `Claims of "Chapter 11: Distributed locks, with the Redlock debate", measured`
+
+// textbookRows are the eight rows of the textbook's table. Its claims are about servers, so the
+// results of the plain recipes decide, and not those of distlock.
+var textbookRows = []dimension{
+	{
+		name:   "CAP tendency",
+		how:    "Redis: the primary dies while its replica lags, and the replica is promoted; the others: a minority of the servers is killed, then one more. Can clients still acquire locks?",
+		claims: map[string]string{"redis": "AP", "zookeeper": "CP", "etcd": "CP (Raft)"},
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			if r.Backend == "redis" {
+				return ofFailover(r, func(f results.Failover) results.Cell {
+					if results.Median(f.Following) == 0 {
+						return results.Cell{Figure: "failover: one holder", Verdict: results.Differs, Reason: "the new primary granted no lock that was still held"}
+					}
+					return results.Cell{Figure: "failover: locks granted, two holders for " + format.Duration(results.Median(f.Following)),
+						Verdict: results.Reproduced, Reason: "the promoted replica granted locks that it did not know to be held: availability over consistency"}
+				})
+			}
+			return ofLoss(r, func(l results.Loss) results.Cell {
+				c := results.Cell{Figure: fmt.Sprintf("%d of %d killed: locks granted; %d killed: ", l.Minority, l.Servers, l.Majority)}
+				if l.Granted {
+					c.Figure += "locks granted"
+					c.Verdict, c.Reason = results.Differs, "a lock was granted without a majority of the servers"
+					return c
+				}
+				c.Figure += "no locks"
+				c.Verdict, c.Reason = results.Reproduced, "locks were granted only while a majority of the servers was running: consistency over availability"
+				return c
+			})
+		},
+	},
+	{
+		name:   "performance",
+		how:    fmt.Sprintf("the highest rate of 1, %d, %d and %d goroutines that share one client and use one lock each; a cycle is one Lock and one Unlock, and counts as two queries; ± is half the range of the rounds", results.FewContenders, results.ManyContenders, results.MostContenders),
+		claims: map[string]string{"redis": "100k+ QPS, ten times ZooKeeper", "zookeeper": "low: each write needs a majority (10k QPS)", "etcd": "medium"},
+		cell: func(r *results.Result, all *comparison) results.Cell {
+			figure := func(l results.Load) string {
+				s := format.Count(l.CyclesPerSecond) + " cycles/s" + format.Spread(l.Rates)
+				s += fmt.Sprintf(", %s QPS, %d callers", format.Count(l.QPS()), l.Contenders)
+				if limit := bound(l.Cores, r.Backend, all.cores); limit != "" {
+					s += ", bound by " + limit
+				}
+				return s
+			}
+			c := ofBoth(r, results.Peak(r.Plain.ByCallers()), results.Peak(r.ByCallers()), figure, func(l results.Load) results.Cell { return all.judgeThroughput(r, l) })
+			if _, ok := qpsClaims[r.Backend]; ok && c.Figure != "" && all.redisOverZooKeeper() > 0 {
+				c.Figure += fmt.Sprintf("\nthe verdict is only on the ratio: Redis has %s times the rate of ZooKeeper", factor(all.redisOverZooKeeper()))
+			}
+			return c
+		},
+	},
+	{
+		name:     "acquire latency",
+		how:      "median time to acquire a free lock in an open loop, on loopback and with 1 and 5 ms added to each round trip, also between the servers; the verdict is for 2 ms",
+		howGiven: "median time to acquire a free lock in an open loop, as the network is, and with 1 and 5 ms added to each round trip between client and servers",
+		claims:   map[string]string{"redis": "1–3 ms (elsewhere: 1 ms)", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			return outcome(r, r.Latency.Direct, nil, func(results.Latency) results.Cell {
+				c := judgeLatency(r)
+				c.Figure = both(format.Medians(r.Plain.Latency), format.Medians(r.Latency))
+				return c
+			})
+		},
+	},
+	{
+		name: "client crash",
+		how:  "time from kill -9 of the process that holds the lock until a waiter gets the lock: median, range, and the median as a multiple of the TTL",
+		claims: map[string]string{"redis": "by TTL expiry (coarse)", "zookeeper": "heartbeat lost, released at once (elsewhere: seconds)",
+			"etcd": "lease heartbeat"},
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			if r.Backend == "memory" {
+				return results.Cell{Verdict: results.NotComparable, Reason: "the locks vanish with the process"}
+			}
+			return outcome(r, r.Crash, func(c results.Crash) []string { return c.Violations }, func(c results.Crash) results.Cell {
+				cell := results.Cell{Figure: fmt.Sprintf("%s, %.2f × TTL", format.MedianAndRange(c.Samples), c.OfTTL())}
+				atOnce := c.OfTTL() < 0.1
+				expiry := c.OfTTL() >= 0.5 && c.OfTTL() <= 1.5
+				switch {
+				case r.Backend == "zookeeper" && atOnce:
+					cell.Verdict, cell.Reason = results.Reproduced, "released within a tenth of the session timeout"
+				case r.Backend == "zookeeper":
+					cell.Verdict, cell.Reason = results.Differs, "a session ends at its timeout, not when its connection breaks; the other claim, seconds, holds"
+				case expiry:
+					cell.Verdict, cell.Reason = results.Reproduced, "the lock is free when its TTL ends, counted from the last renewal; the holder renews every TTL/3"
+				default:
+					cell.Verdict, cell.Reason = results.Differs, "the time does not match a TTL that starts at the last renewal"
+				}
+				return cell
+			})
+		},
+	},
+	{
+		name:   "re-entry",
+		how:    "the holder calls Lock again for its own lock, with and without the option Reentrant; the requests are those of the second Lock and its Unlock",
+		claims: map[string]string{"redis": "do it yourself", "zookeeper": "do it yourself (count in the znode)", "etcd": "do it yourself"},
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			return outcome(r, r.Reentry, nil, func(re results.Reentry) results.Cell {
+				c := results.Cell{Figure: "not supported"}
+				if re.Counted {
+					c.Figure = fmt.Sprintf("counted by the library, %d requests", re.Requests)
+				}
+				if re.Refused {
+					c.Figure += "; refused without the option"
+				}
+				switch {
+				case !re.Counted:
+					c.Verdict, c.Reason = results.Reproduced, "the second Lock returned another token, or its Unlock released the lock too early"
+				case re.Requests > 0:
+					c.Verdict, c.Reason = results.Differs, "re-entry sent requests, so the servers take part in it"
+				case r.Backend == "zookeeper":
+					c.Verdict, c.Reason = results.Reproduced, "the client must count, as claimed, though it needs no counter in the znode: this library counts within the process"
+				default:
+					c.Verdict, c.Reason = results.Reproduced, "the servers do not support re-entry, so the client must count; this library does that within the process"
+				}
+				return c
+			})
+		},
+	},
+	{
+		name: "fairness",
+		how: fmt.Sprintf("%d clients compete for one lock; out of turn = share of grants to a client that has had the lock once already while another one waits (up to %s counts as first come, first served); Jain = Jain's fairness index, 1 if all clients got the lock equally often",
+			results.HotContenders, format.Percent(fifoTolerance)),
+		claims: map[string]string{"redis": "none by default; FIFO in Redisson", "zookeeper": "FIFO by design", "etcd": "possible with watch"},
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			figure := func(l results.Load) string {
+				return fmt.Sprintf("%s out of turn, Jain %.3f, longest wait %s", format.Percent(l.OutOfTurn), l.Jain, format.Duration(l.Acquire.Max))
+			}
+			return ofBoth(r, r.Plain.Hot, r.Hot, figure, func(l results.Load) results.Cell {
+				fifo := l.OutOfTurn <= fifoTolerance
+				c := results.Cell{Verdict: results.Differs, Reason: "with the plain recipe, the first request after a release wins"}
+				if fifo {
+					c.Reason = "with the plain recipe, clients get the lock in order of arrival"
+				}
+				if fifo == (r.Backend != "redis") {
+					c.Verdict = results.Reproduced
+				}
+				if r.Backend == "redis" && r.Hot.Value.OutOfTurn <= fifoTolerance {
+					c.Reason += "; distlock keeps a queue, as Redisson does"
+				}
+				return c
+			})
+		},
+	},
+	{
+		name:   "complexity",
+		how:    "requests per cycle for a free lock and for one that must be waited for; lines of code of distlock's backend, without tests, comments and code that all backends share",
+		claims: map[string]string{"redis": "simple (one command)", "zookeeper": "medium (needs Curator)", "etcd": "medium"},
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			return ofLoad(r, r.Alone, func(results.Load) results.Cell {
+				library := requestsPerCycle(r.Alone, r.Hot)
+				if r.Code.Own > 0 {
+					library += ", " + format.Thousands(r.Lines()) + " lines"
+				}
+				judged := r.Plain.Hot
+				if r.Backend == "redis" { // its waiters only repeat the one command, the more often the slower the holder
+					judged = r.Plain.Alone
+				}
+				c := ofLoad(r, judged, func(l results.Load) results.Cell { return judgeComplexity(r.Backend, l.RequestsPerCycle) })
+				c.Figure = both(requestsPerCycle(r.Plain.Alone, r.Plain.Hot), library)
+				return c
+			})
+		},
+	},
+	{
+		name: "typical use",
+		how:  "recommended use, based on the other rows",
+		claims: map[string]string{"redis": "high concurrency, tolerates rare edge cases", "zookeeper": "strong consistency (finance, configuration)",
+			"etcd": "Kubernetes controller election"},
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			return results.Cell{Figure: uses[r.Backend], Verdict: results.NotComparable, Reason: "a recommendation cannot be measured"}
+		},
+	},
+}
+
+// Split divides the rows of Compare into those of the textbook's table and the others.
+func Split(rows []results.Row) (textbook, more []results.Row) {
+	n := min(len(textbookRows), len(rows))
+	return rows[:n], rows[n:]
+}
+
+// The claims of the textbook that are numbers.
+var (
+	qpsClaims     = map[string]span{"redis": {100_000, infinity}, "zookeeper": {10_000, 10_000}}
+	latencyClaims = map[string]span{"redis": {1, 3}, "zookeeper": {10, 50}, "etcd": {5, 20}} // ms
+)
+
+// fifoTolerance is the largest share of grants out of turn with which a lock still counts as
+// first come, first served. A few look so on every backend: a wait starts when Lock is called, and
+// another client may get the lock twice before the request reaches the server.
+const fifoTolerance = 0.1
+
+var uses = map[string]string{
+	"memory":    "tests of code that uses locks",
+	"redis":     "jobs that may rarely run twice, or that check fencing tokens",
+	"redlock":   "like Redis, but a server may fail",
+	"zookeeper": "locks that must survive the loss of a server",
+	"etcd":      "locks that must survive the loss of a server",
+}
+
+// redisOverZooKeeper returns the ratio of the plain recipes' rates, or 0.
+func (c *comparison) redisOverZooKeeper() float64 {
+	if c.speed("zookeeper") == 0 {
+		return 0
+	}
+	return c.speed("redis") / c.speed("zookeeper")
+}
+
+// judgeThroughput judges the ratio of the claimed rates. The rates themselves say more about the
+// machine than about the servers, and the textbook does not name its machines.
+func (c *comparison) judgeThroughput(r *results.Result, l results.Load) results.Cell {
+	claim, ok := qpsClaims[r.Backend]
+	ratio := c.redisOverZooKeeper()
+	switch {
+	case r.Given():
+		return unknownMachines
+	case r.Backend == "etcd":
+		return c.middle(r)
+	case !ok:
+		return results.Cell{}
+	case ratio == 0:
+		return results.Cell{Verdict: results.NotComparable, Reason: "needs Redis and ZooKeeper in the same run"}
+	}
+	claimed := qpsClaims["redis"].Lo / qpsClaims["zookeeper"].Lo
+	verdict, _ := span{claimed, infinity}.judge(ratio)
+	_, how := claim.judge(l.QPS())
+	return results.Cell{Verdict: verdict, Reason: fmt.Sprintf("the claimed rates have a ratio of %.0f or more; %s QPS itself is %s, on %d cores that clients and servers share",
+		claimed, format.Count(l.QPS()), how, c.cores)}
+}
+
+// judgeLatency judges the claim at a round trip of 2 ms. The textbook does not name its network, but
+// its 1 to 3 ms for Redis are one round trip.
+func judgeLatency(r *results.Result) results.Cell {
+	claim, ok := latencyClaims[r.Backend]
+	if !ok {
+		return results.Cell{}
+	}
+	if r.Given() {
+		return unknownMachines
+	}
+	l := r.Plain.Latency
+	return outcome(r, l.Near, nil, func(near results.Latency) results.Cell {
+		return outcome(r, l.Far, nil, func(far results.Latency) results.Cell {
+			ms := func(l results.Latency) float64 { return float64(l.Acquire.P50) / float64(time.Millisecond) }
+			at2ms := ms(near) + (ms(far)-ms(near))/4
+			c, how := claim.latency(at2ms)
+			c.Reason = fmt.Sprintf("at the round trip of 2 ms that the claim for Redis implies, the plain recipe would take %.1f ms, which is %s", at2ms, how)
+			if !near.Members && !results.OnRedis(r.Backend) {
+				c.Reason += "; no time was added between the external servers"
+			}
+			return c
+		})
+	})
+}
+
+// requestsPerCycle formats the requests for a free lock and for a contended one.
+func requestsPerCycle(free, contended results.Outcome[results.Load]) string {
+	if !results.Valid(free) || free.Value.RequestsPerCycle == 0 {
+		return ""
+	}
+	if !results.Valid(contended) {
+		return fmt.Sprintf("%.1f requests", free.Value.RequestsPerCycle)
+	}
+	return fmt.Sprintf("%.1f / %.1f requests", free.Value.RequestsPerCycle, contended.Value.RequestsPerCycle)
+}
+
+// judgeComplexity calls a recipe simple if a cycle is little more than one request to
+// lock and one to unlock.
+func judgeComplexity(backend string, requestsPerCycle float64) results.Cell {
+	if requestsPerCycle == 0 {
+		return results.Cell{Verdict: results.NotMeasured, Reason: "requests were not counted"}
+	}
+	simple := requestsPerCycle < 3
+	c := results.Cell{Verdict: results.Differs, Reason: "a waiter of the plain recipe needs several steps: it joins a queue, watches its predecessor and reads again"}
+	if simple {
+		c.Reason = "the plain recipe needs one request to lock and one to unlock; distlock's code adds token, renewal, loss signal and queue"
+	}
+	if simple == (backend == "redis") {
+		c.Verdict = results.Reproduced
+	}
+	return c
+}
+
+// bound names what limits a load on a machine with the given number of cores. It returns "" if
+// the measurements do not tell.
+func bound(c results.Cores, backend string, cores int) string {
+	const full = 0.75 // a resource that is this busy has a queue
+	used := c.Client + c.Servers
+	saturated := c.Idle <= (1-full)*float64(cores)
+	switch {
+	case c.Client == 0:
+		return ""
+	case c.Client >= full*float64(cores):
+		return "client CPU"
+	case c.Servers == 0:
+		return ""
+	case saturated && used < float64(cores)/2:
+		return "other processes"
+	case saturated && c.Client > c.Servers:
+		return "client CPU"
+	case saturated, results.OnRedis(backend) && c.Busiest >= full: // Redis runs commands on one core
+		return "server CPU"
+	case !results.OnRedis(backend) && c.Disk >= c.Idle/3:
+		return "disk"
+	}
+	return "round trips"
+}

@@ -1,0 +1,202 @@
+package claims
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"example.com/distlock/bench/internal/format"
+	"example.com/distlock/bench/internal/results"
+)
+
+// claimed lists the backends that the textbook compares, in its order.
+var claimed = []string{"redis", "zookeeper", "etcd"}
+
+// NoClaim is the reason of a cell about which the textbook says nothing.
+const NoClaim = "the textbook makes no claim here"
+
+// A dimension defines a row of the comparison.
+type dimension struct {
+	name, how string
+	howGiven  string // replaces how for the servers of Config.Servers
+	claims    map[string]string
+	cell      func(*results.Result, *comparison) results.Cell // Compare sets Claim and Backend
+}
+
+// A comparison contains the results of all backends, for cells that compare them.
+type comparison struct {
+	results map[string]*results.Result // the first of each backend
+	cores   int
+}
+
+func newComparison(columns []*results.Result, cores int) *comparison {
+	all := &comparison{results: map[string]*results.Result{}, cores: cores}
+	for _, r := range columns {
+		all.results[r.Backend] = cmp.Or(all.results[r.Backend], r)
+	}
+	return all
+}
+
+// Compare makes the rows of the comparison.
+func Compare(columns []*results.Result, cores int) []results.Row {
+	all := newComparison(columns, cores)
+	var rows []results.Row
+	for _, d := range slices.Concat(textbookRows, impliedRows) {
+		row := results.Row{Dimension: d.name, How: d.how}
+		for _, r := range columns {
+			if r.Given() {
+				row.How = cmp.Or(d.howGiven, d.how)
+			}
+			c := d.cell(r, all)
+			c.Backend, c.Claim = r.Backend, d.claims[r.Backend]
+			if c.Claim == "" && (c.Verdict == "" || c.Verdict == results.Reproduced || c.Verdict == results.Differs || c.Verdict == results.Borderline) {
+				c.Verdict, c.Direction, c.Reason = results.NotComparable, "", NoClaim
+			}
+			row.Claimed = row.Claimed || c.Claim != ""
+			row.Cells = append(row.Cells, c)
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// outcome returns the cell for a result, or a cell that says why there is none. A violation
+// invalidates the result: a lock without mutual exclusion is fast.
+func outcome[T any](r *results.Result, o results.Outcome[T], violations func(T) []string, cell func(T) results.Cell) results.Cell {
+	if violations != nil {
+		if vs := violations(o.Value); len(vs) > 0 {
+			return results.Cell{Figure: "invalid", Verdict: results.Violated, Reason: vs[0]}
+		}
+	}
+	if o.Ran {
+		return cell(o.Value)
+	}
+	return results.Cell{Verdict: results.NotMeasured, Reason: cmp.Or(o.Failure, o.Skipped, r.Failure, r.Missing, "not selected for this run")}
+}
+
+func ofLoad(r *results.Result, o results.Outcome[results.Load], cell func(results.Load) results.Cell) results.Cell {
+	return outcome(r, o, func(l results.Load) []string { return l.Violations }, func(l results.Load) results.Cell {
+		c := cell(l)
+		if l.Lost > 0 {
+			c.Figure += fmt.Sprintf(" (%d locks lost while held)", l.Lost)
+		}
+		if l.Repeated > 0 {
+			c.Figure += fmt.Sprintf(" (%d calls of Unlock repeated)", l.Repeated)
+		}
+		return c
+	})
+}
+
+var noServer = results.Cell{Verdict: results.NotComparable, Reason: "it needs no server"}
+
+// unknownMachines replaces the verdicts on speed for the servers of Config.Servers.
+var unknownMachines = results.Cell{Verdict: results.NotComparable, Reason: "the figures depend on the machines, the network and the other load of these servers, which are unknown"}
+
+// ofPlain is ofLoad for a load that needs a server.
+func ofPlain(r *results.Result, o results.Outcome[results.Load], cell func(results.Load) results.Cell) results.Cell {
+	if r.Backend == "memory" {
+		return noServer
+	}
+	return ofLoad(r, o, cell)
+}
+
+// ofBoth returns a cell with the figures of the plain recipe and of the library. judge, which may be
+// nil, gets the result of the plain recipe.
+func ofBoth(r *results.Result, plain, library results.Outcome[results.Load], figure func(results.Load) string, judge func(results.Load) results.Cell) results.Cell {
+	return ofLoad(r, library, func(l results.Load) results.Cell {
+		var plainFigure string
+		c := ofPlain(r, plain, func(p results.Load) results.Cell {
+			if plainFigure = figure(p); judge == nil {
+				return results.Cell{}
+			}
+			return judge(p)
+		})
+		c.Figure = both(plainFigure, figure(l))
+		return c
+	})
+}
+
+// both labels the figures of the plain recipe and of the library. The first may be missing.
+func both(plain, library string) string {
+	if plain == "" {
+		return library
+	}
+	return "plain recipe: " + plain + "\ndistlock: " + library
+}
+
+func ofLoss(r *results.Result, cell func(results.Loss) results.Cell) results.Cell {
+	if r.Backend == "memory" {
+		return noServer
+	}
+	return outcome(r, r.Loss, func(l results.Loss) []string { return l.Violations }, cell)
+}
+
+func ofRecovery(r *results.Result, o results.Outcome[results.Recovery], cell func(results.Recovery) results.Cell) results.Cell {
+	if r.Backend == "memory" {
+		return noServer
+	}
+	return outcome(r, o, func(rec results.Recovery) []string { return rec.Violations }, cell)
+}
+
+func ofFailover(r *results.Result, cell func(results.Failover) results.Cell) results.Cell {
+	return outcome(r, r.Failover, func(f results.Failover) []string { return f.Violations }, cell)
+}
+
+// speed returns the highest cycles/s of a backend's plain recipe. It returns 0 if there is
+// none that can be compared.
+func (c *comparison) speed(backend string) float64 {
+	if r := c.results[backend]; r != nil && !r.Given() && results.Valid(results.Peak(r.Plain.ByCallers())) {
+		return results.Peak(r.Plain.ByCallers()).Value.CyclesPerSecond
+	}
+	return 0
+}
+
+// middle judges the claim that r lies between Redis and ZooKeeper.
+func (c *comparison) middle(r *results.Result) (cell results.Cell) {
+	redis, zk := c.speed("redis"), c.speed("zookeeper")
+	if redis == 0 || zk == 0 {
+		cell.Verdict, cell.Reason = results.NotComparable, "needs Redis and ZooKeeper in the same run"
+		return cell
+	}
+	cell.Verdict, cell.Reason = results.Differs, "not between the other two: "
+	switch v := c.speed(r.Backend); {
+	case near(v, zk) || near(v, redis):
+		cell.Verdict, cell.Reason = results.Borderline, "too close to one of the other two: "
+	case v > min(redis, zk) && v < max(redis, zk):
+		cell.Verdict, cell.Reason = results.Reproduced, "between the other two: "
+	}
+	cell.Reason += fmt.Sprintf("Redis %s, etcd %s, ZooKeeper %s cycles/s with the plain recipes", format.Count(redis), format.Count(c.speed(r.Backend)), format.Count(zk))
+	return cell
+}
+
+// rank compares r's rank among Redis, etcd and ZooKeeper with the claimed rank.
+func (c *comparison) rank(r *results.Result) results.Cell {
+	if r.Given() {
+		return unknownMachines
+	}
+	want := []string{"redis", "etcd", "zookeeper"}
+	order := slices.Clone(want)
+	speed := c.speed
+	for _, b := range want {
+		if speed(b) == 0 {
+			return results.Cell{Verdict: results.NotMeasured, Reason: "needs Redis, etcd and ZooKeeper in the same run"}
+		}
+	}
+	slices.SortStableFunc(order, func(a, b string) int { return cmp.Compare(speed(b), speed(a)) })
+	at := slices.Index(order, r.Backend)
+	cell := results.Cell{Figure: []string{"first", "second", "third"}[at], Verdict: results.Differs}
+	if want[at] == r.Backend {
+		cell.Verdict = results.Reproduced
+	}
+	for _, b := range want {
+		if b != r.Backend && near(speed(r.Backend), speed(b)) {
+			cell.Verdict = results.Borderline
+		}
+	}
+	for i, b := range order {
+		order[i] = fmt.Sprintf("%s %s", results.Title(b), format.Count(speed(b)))
+	}
+	cell.Reason = strings.Join(order, " > ") + " cycles/s"
+	return cell
+}

@@ -1,0 +1,25 @@
+package render
+
+import (
+	"io"
+
+	"example.com/distlock/bench/internal/render/chart"
+	"example.com/distlock/bench/internal/results"
+)
+
+// ReadmeChart writes an SVG file with the throughput and the time to lock.
+func ReadmeChart(w io.Writer, report *results.Report) error {
+	r := view{report}
+	left, rates := r.throughputFigure()
+	right, times := r.roundTripFigure()
+	footnote := "Solid: distlock. Dashed: the lock of the server's documentation."
+	if len(left.Missing)+len(right.Missing) > 0 {
+		footnote += " Some values are missing: see the report."
+	}
+	return chart.Sheet{
+		Description: left.Title + ". " + right.Title + ".",
+		Panels:      [2]chart.Panel{{Title: left.Title, Chart: rates}, {Title: right.Title, Chart: times}},
+		Legend:      r.chartKeys(rates, times),
+		Footnote:    footnote,
+	}.Write(w)
+}

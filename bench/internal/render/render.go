@@ -1,0 +1,160 @@
+// Package render writes a report for readers: for a terminal, as Markdown, and as a web page with charts.
+package render
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"example.com/distlock/bench/internal/claims"
+	"example.com/distlock/bench/internal/format"
+	"example.com/distlock/bench/internal/results"
+)
+
+// A view is a report with the methods that describe and draw it.
+type view struct{ *results.Report }
+
+// intro describes the set-up and the method.
+func (r view) intro() []string {
+	s := r.Setup
+	var (
+		cores    = "shared by servers and clients"
+		redis    = "one or five Redis"
+		faults   = "crashes, partitions and the failover"
+		distance = "on a second cluster whose ZooKeeper uses only the JVM's quick compiler and has a short warm-up"
+	)
+	if r.Given() {
+		cores, faults = "for the clients", "crashes and partitions, unless a quarantine or a server limits it"
+		redis, distance = "each Redis, without quarantine and replica_ack", "which add no time between the servers"
+	}
+	lines := []string{
+		fmt.Sprintf("distlock %s, measured %s, took %v", cmp.Or(s.Revision, "of unknown revision"), s.Date.Format("2006-01-02 15:04 MST"), s.Took),
+		fmt.Sprintf("%s, %d cores %s, %s, %s", s.CPU, s.Cores, cores, s.OS, s.Go),
+		fmt.Sprintf("load average before the run: %s; servers run as: %s", s.Load, s.Provider),
+	}
+	for _, res := range r.Results {
+		if res.Servers > 0 || res.Given() {
+			lines = append(lines, introOf(res))
+		}
+	}
+	var clients []string
+	for _, path := range slices.Sorted(maps.Keys(s.Clients)) {
+		clients = append(clients, path+" "+s.Clients[path])
+	}
+	if s.Fsync > 0 {
+		lines = append(lines, fmt.Sprintf("writing 4 KiB to the temporary directory with fsync takes %s (median)", format.Duration(s.Fsync)))
+	}
+	if len(clients) > 0 {
+		lines = append(lines, "client libraries: "+strings.Join(clients, ", "))
+	}
+	return append(lines,
+		fmt.Sprintf("each main load is measured for %v and each other one for %v, in %d rounds; the TTL of locks is %v, and %v for %s", s.Duration, s.Duration/2, results.Rounds, s.TTL, s.CrashTTL, faults),
+		"plain recipe: the lock of the server's documentation without distlock (SET NX on "+redis+", zk.Lock, etcd's concurrency.Mutex); the claims of the textbook's table are judged by it",
+		"latency at a distance is measured through proxies, "+distance,
+		"claims: the chapter compares locks on Redis, ZooKeeper and etcd; its table has no column for Redlock",
+		"verdicts: reproduced = the claim holds, ratios of rates and latencies within a factor of two; borderline = within 20 % of that limit; differs = the claim does not hold; not comparable = no claim, or one that this set-up cannot test")
+}
+
+// introOf describes r's servers.
+func introOf(r *results.Result) string {
+	where := "over the network"
+	if r.Loopback {
+		where = "on loopback"
+	}
+	line := fmt.Sprintf("%s: %d × %s, %s, %s", r.Column(), r.Servers, format.OrUnknown(r.Version), where, r.Durability)
+	if r.Given() {
+		line = fmt.Sprintf("%s: %s, %s (machines, persistence and other load unknown)", r.Column(), r.URL, format.OrUnknown(r.Version))
+	}
+	if w := r.Warmup.Value; w.Steady {
+		line += fmt.Sprintf(", steady after %.0f s of warm-up", w.Seconds)
+	}
+	if len(r.Settings) > 0 {
+		line += "; settings that are not defaults: " + strings.Join(r.Settings, ", ")
+	}
+	return line
+}
+
+// closing lists violations, failures and remarks.
+func (r view) closing() []string { return append(r.problems(), r.remarks()...) }
+
+// problems lists the reasons for an error of Report.Err, the worst first.
+func (r view) problems() (lines []string) {
+	for _, v := range r.Violations {
+		lines = append(lines, "VIOLATION: "+v)
+	}
+	if r.Interrupted {
+		lines = append(lines, "Interrupted: some tests did not run.")
+	}
+	for _, f := range r.Failures {
+		lines = append(lines, "Not measured: "+f)
+	}
+	return lines
+}
+
+func (r view) remarks() (lines []string) {
+	if s := r.Setup; s.Busy > float64(s.Cores)/4 {
+		lines = append(lines, fmt.Sprintf("Other programs used %.1f cores before the run. On an idle machine, the results may be better.", s.Busy))
+	}
+	var grants int64
+	for _, res := range r.Results {
+		if res.Leftovers != "" {
+			lines = append(lines, res.Column()+": "+res.Leftovers)
+		}
+		if ttl := cmp.Or(res.Crash.Value.TTL, res.Partition.Value.TTL); ttl > 0 && r.Setup.CrashTTL > 0 && ttl != r.Setup.CrashTTL {
+			lines = append(lines, fmt.Sprintf("%s allowed a TTL of %v instead of %v for crashes and partitions.", res.Column(), ttl, r.Setup.CrashTTL))
+		}
+		lines = append(lines, remarksOn(res)...)
+		grants += res.Grants()
+	}
+	if len(r.Violations) == 0 && grants > 0 {
+		lines = append(lines, fmt.Sprintf("No violation: mutual exclusion and token order were checked at each of %s grants.", format.Thousands(int(grants))))
+	}
+	return lines
+}
+
+// notes numbers the reasons in a table. Equal reasons share a number.
+type notes struct{ list []string }
+
+func (n *notes) number(reason string) int {
+	if i := slices.Index(n.list, reason); i >= 0 {
+		return i + 1
+	}
+	n.list = append(n.list, reason)
+	return len(n.list)
+}
+
+const noClaimShort = "(no claim)"
+
+// verdict returns the verdict with the number of the note that explains it. If the textbook
+// makes no claim about the whole row, there is nothing to explain and verdict returns "".
+func verdict(c results.Cell, row results.Row, n *notes) string {
+	switch {
+	case c.Reason == claims.NoClaim && !row.Claimed:
+		return ""
+	case c.Reason == claims.NoClaim:
+		return noClaimShort
+	case c.Direction != "":
+		return fmt.Sprintf("→ %s: %s [%d]", c.Verdict, c.Direction, n.number(c.Reason))
+	}
+	return fmt.Sprintf("→ %s [%d]", c.Verdict, n.number(c.Reason))
+}
+
+// remarksOn lists a warm-up that was too short, lost locks and repeated calls of Unlock.
+func remarksOn(r *results.Result) (all []string) {
+	if w := r.Warmup.Value; r.Warmup.Ran && !w.Steady && r.Failure == "" && r.Missing == "" {
+		all = append(all, fmt.Sprintf("%s was not steady after %.0f s of warm-up, so its figures may be too low. Raise -warmup.", r.Column(), w.Seconds))
+	}
+	for _, l := range results.ClosedLoops {
+		load := l.Outcome(r).Value
+		if load.Repeated > 0 {
+			all = append(all, fmt.Sprintf("%s, %s: %d calls of Unlock were repeated, because the client could not tell whether the lock was released; first error: %s",
+				r.Label(), l.Name, load.Repeated, load.Open))
+		}
+		if load.Lost > 0 {
+			all = append(all, fmt.Sprintf("%s, %s: %d locks were lost while held; their holders were notified", r.Label(), l.Name, load.Lost))
+		}
+	}
+	return all
+}

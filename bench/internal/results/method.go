@@ -1,0 +1,83 @@
+package results
+
+import (
+	"errors"
+	"time"
+)
+
+// Rounds is the number of times that each load is repeated. The rounds of a load are spread over
+// the run, so that a slow minute of the machine shows as spread and favours no backend. There are
+// as many as a cluster has members, since the members take turns.
+const Rounds = 3
+
+// The numbers of goroutines in the closed loops.
+const (
+	FewContenders  = 8
+	ManyContenders = 64
+	MostContenders = 256
+	HotContenders  = 8
+)
+
+// PollInterval is the time between two attempts of a waiter that has no queue.
+const PollInterval = 10 * time.Millisecond
+
+// RecoveryClients is the number of clients for each list of Recovery. Clients are connected
+// to different servers, so the failure affects some more than others.
+const RecoveryClients = 6
+
+// ErrOnlyServer says why a single server is not paused.
+var ErrOnlyServer = errors.New("there is only one server: while it is paused, no client can acquire or release a lock")
+
+// The times that the distance workload adds to each round trip, for Latencies.Near and Latencies.Far.
+const (
+	NearDelay = time.Millisecond
+	FarDelay  = 5 * time.Millisecond
+)
+
+// A Recipe says how a load takes its locks.
+type Recipe int
+
+// The recipes.
+const (
+	WithLibrary Recipe = iota // as users of distlock do
+	WithPlain                 // as the documentation of the server describes
+	WithPolling               // with distlock, but without its queue
+	WithReads                 // not at all: a cycle is one read
+)
+
+// A ClosedLoop is a load that a run measures.
+type ClosedLoop struct {
+	Workload, Name             string
+	Recipe                     Recipe
+	Contenders, Lockers, Names int
+	Main                       bool // takes Config.Duration, and not half of it
+	Outcome                    func(*Result) *Outcome[Load]
+}
+
+// ClosedLoops lists all closed loops in the order in which they run.
+var ClosedLoops = []ClosedLoop{
+	{"alone", "uncontended lock", WithLibrary, 1, 1, 1, true, func(r *Result) *Outcome[Load] { return &r.Alone }},
+	{"alone", "uncontended lock, plain recipe", WithPlain, 1, 1, 1, false, func(r *Result) *Outcome[Load] { return &r.Plain.Alone }},
+	{"callers", "8 locks", WithLibrary, FewContenders, 1, FewContenders, false, func(r *Result) *Outcome[Load] { return &r.Few }},
+	{"callers", "8 locks, plain recipe", WithPlain, FewContenders, 1, FewContenders, false, func(r *Result) *Outcome[Load] { return &r.Plain.Few }},
+	{"many", "many locks", WithLibrary, ManyContenders, 1, ManyContenders, true, func(r *Result) *Outcome[Load] { return &r.Many }},
+	{"many", "many locks, plain recipe", WithPlain, ManyContenders, 1, ManyContenders, false, func(r *Result) *Outcome[Load] { return &r.Plain.Many }},
+	{"callers", "256 locks", WithLibrary, MostContenders, 1, MostContenders, true, func(r *Result) *Outcome[Load] { return &r.Most }},
+	{"callers", "256 locks, plain recipe", WithPlain, MostContenders, 1, MostContenders, true, func(r *Result) *Outcome[Load] { return &r.Plain.Most }},
+	{"callers", "reads", WithReads, ManyContenders, 1, ManyContenders, false, func(r *Result) *Outcome[Load] { return &r.Reads }},
+	{"hot", "contended lock", WithLibrary, HotContenders, HotContenders, 1, true, func(r *Result) *Outcome[Load] { return &r.Hot }},
+	{"hot", "contended lock, polling", WithPolling, HotContenders, HotContenders, 1, false, func(r *Result) *Outcome[Load] { return &r.Polling }},
+	{"hot", "contended lock, plain recipe", WithPlain, HotContenders, HotContenders, 1, false, func(r *Result) *Outcome[Load] { return &r.Plain.Hot }},
+	{"local", "contended lock, one client", WithLibrary, HotContenders, 1, 1, true, func(r *Result) *Outcome[Load] { return &r.Local }},
+}
+
+// Applies reports whether l can run on a backend.
+func (l ClosedLoop) Applies(r *Result) bool {
+	switch out := l.Outcome(r); {
+	case out == &r.Polling:
+		return r.Backend != "redlock" && r.Backend != "memory" // Redlock does not claim FIFO
+	case r.Backend == "memory": // it has no plain recipe
+		return out == &r.Alone || out == &r.Few || out == &r.Many || out == &r.Most || out == &r.Hot || out == &r.Local
+	}
+	return true
+}

@@ -1,0 +1,28 @@
+package results
+
+// A Row is one line of the comparison.
+type Row struct {
+	Dimension, How string
+	Claimed        bool
+	Cells          []Cell
+}
+
+// A Cell compares a claim of the textbook with the result of one backend.
+type Cell struct {
+	Backend, Claim, Figure string
+	Verdict                Verdict
+	Direction, Reason      string
+}
+
+// A Verdict says whether the measurements confirm a claim of the textbook.
+type Verdict string
+
+// The verdicts.
+const (
+	Reproduced    Verdict = "reproduced"     // the claim holds; if it is a number, within a factor of two
+	Borderline    Verdict = "borderline"     // the next run may confirm or refute the claim
+	Differs       Verdict = "differs"        // the claim does not hold in this run
+	NotComparable Verdict = "not comparable" // there is no claim, or this set-up cannot test it
+	NotMeasured   Verdict = "not measured"   // there is no result; Reason says why
+	Violated      Verdict = "VIOLATION"      // two clients held a lock at once, or a token did not grow: the results are invalid
+)

@@ -1,0 +1,103 @@
+package target
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/serverurl"
+)
+
+// Servers starts and stops the servers of all backends.
+type Servers struct {
+	Provider    string
+	Log         io.Writer
+	ZooKeeper   []testbed.Option // added to the options of ZooKeeper
+	BuildImages bool             // see testbed.Config
+	Bed         *testbed.Bed     // opened when it is first needed
+}
+
+// Name returns the name of the provider in use.
+func (s *Servers) Name() string {
+	if s.Bed == nil {
+		return "none"
+	}
+	return s.Bed.Provider()
+}
+
+// Close stops all servers.
+func (s *Servers) Close() error {
+	if s.Bed == nil {
+		return nil
+	}
+	return s.Bed.Close()
+}
+
+// Start starts the servers of one backend. Redis runs without persistence, as it often
+// does. ZooKeeper and etcd write to disk before they reply, since their guarantees depend
+// on it.
+func (s *Servers) Start(ctx context.Context, backend string, opts ...testbed.Option) (t *Target, err error) {
+	if backend == "memory" {
+		return InMemory(), nil
+	}
+	if s.Bed == nil {
+		s.Bed, err = testbed.Open(ctx, testbed.Config{Provider: s.Provider, Log: s.Log, BuildImages: s.BuildImages})
+		if err != nil {
+			return nil, err
+		}
+	}
+	var list []*testbed.Server
+	var cluster *testbed.Cluster
+	durability := "in memory, no persistence"
+	switch backend {
+	case "redis":
+		var one *testbed.Server
+		if one, err = s.Bed.Redis(ctx); err == nil {
+			list = []*testbed.Server{one}
+		}
+	case "redlock":
+		list, err = s.Bed.RedisNodes(ctx, 5)
+	case "zookeeper":
+		cluster, err = s.Bed.ZooKeeper(ctx, 3, slices.Concat(opts, s.ZooKeeper, []testbed.Option{testbed.Durable()})...)
+		durability = "each write synced to disk before the reply"
+	case "etcd":
+		cluster, err = s.Bed.Etcd(ctx, 3, append(slices.Clip(opts), testbed.Durable())...)
+		durability = "each write synced to disk before the reply"
+	default:
+		err = fmt.Errorf("unknown backend %q", backend)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if cluster != nil {
+		list = cluster.Servers()
+	}
+	if t, err = Of(backend, list); err != nil {
+		return nil, err
+	}
+	if s.Bed.Provider() == "external" {
+		t.Fault = nil
+	} else {
+		t.Cluster, t.Durability = cluster, durability
+	}
+	return t, nil
+}
+
+// Of returns the target for servers of the testbed.
+func Of(backend string, list []*testbed.Server) (*Target, error) {
+	var addrs []string
+	for _, server := range list {
+		addrs = append(addrs, server.Addr())
+	}
+	u, err := serverurl.Parse(backend + "://" + strings.Join(addrs, ","))
+	if err != nil {
+		return nil, err
+	}
+	t := New(u)
+	t.Servers = list
+	t.Fault = func(addr string) testbed.Fault { return list[slices.Index(u.Hosts, addr)].Fault() }
+	return t, nil
+}

@@ -1,0 +1,197 @@
+// Package target connects the benchmark to the servers of a backend. It starts them, dials them,
+// counts the requests that they get, and asks them for their state.
+package target
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock"
+	"example.com/distlock/bench/internal/results"
+	"example.com/distlock/driver"
+	_ "example.com/distlock/etcdbackend" // registers its URLs
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/memserver"
+	"example.com/distlock/internal/lib/serverurl"
+	_ "example.com/distlock/membackend"     // registers its URLs
+	_ "example.com/distlock/redisbackend"   // registers its URLs
+	_ "example.com/distlock/redlockbackend" // registers its URLs
+	_ "example.com/distlock/zkbackend"      // registers its URLs
+)
+
+// A Target is a backend and its running servers.
+type Target struct {
+	Backend    string
+	URL        *serverurl.URL    // nil for the backend "memory"
+	Quarantine time.Duration     // of URL
+	Servers    []*testbed.Server // nil for the servers of Config.Servers
+	Cluster    *testbed.Cluster  // only for ZooKeeper and etcd
+	Store      *memserver.Store  // only for the backend "memory"
+
+	Durability    string                          // describes when writes are safe
+	DelaysMembers bool                            // the proxies to the servers delay data, and so do those between them
+	Fault         func(addr string) testbed.Fault // nil for external servers, which cannot be killed
+
+	sent      atomic.Int64 // requests sent by all clients
+	pipelined atomic.Int64 // Redis only: requests that shared the round trip of an earlier one
+}
+
+// New returns the target for a URL. It does not connect.
+func New(u *serverurl.URL) *Target {
+	backend, _, _ := strings.Cut(u.Scheme.Name, "+")
+	if backend == "memory" {
+		return InMemory()
+	}
+	t := &Target{Backend: backend, URL: u, Durability: "persistence unknown (external server)"}
+	t.Quarantine, _ = u.Duration("quarantine") // the driver reports an invalid one
+	t.countRequests()
+	return t
+}
+
+// InMemory returns a target for the backend "memory", with an empty store.
+func InMemory() *Target {
+	return &Target{Backend: "memory", Store: memserver.NewStore(), Durability: "no persistence"}
+}
+
+// Variant returns a target for the same servers with a changed URL. Its requests count for t.
+func (t *Target) Variant(change func(*serverurl.URL)) *Target {
+	u := *t.URL
+	change(&u)
+	return &Target{Backend: t.Backend, URL: &u, Quarantine: t.Quarantine, Servers: t.Servers}
+}
+
+// Member returns a target whose clients use only the host with the index i, modulo their number.
+func (t *Target) Member(i int) *Target {
+	return t.Variant(func(u *serverurl.URL) { u.Hosts = []string{u.Hosts[i%len(u.Hosts)]} })
+}
+
+// Dial returns a lock client with its own connections. Only etcd with a password gets a request yet.
+func (t *Target) Dial(ctx context.Context, opts ...distlock.Option) (c *distlock.Client, err error) {
+	standard := []distlock.Option{distlock.WithLogger(slog.New(slog.DiscardHandler))} // failures are in the report
+	if t.Quarantine > 0 {
+		standard = append(standard, distlock.WithTTL(t.Limit(DefaultTTL)))
+	}
+	opts = slices.Concat(standard, opts)
+	if t.Store != nil {
+		return memserver.New(t.Store, nil, opts...)
+	}
+	err = t.URL.Open(ctx, func(d driver.Driver) (err error) {
+		c, err = distlock.New(d, opts...)
+		return err
+	})
+	return c, err
+}
+
+// DialAll calls Dial n times. If one call fails, it closes all clients.
+func (t *Target) DialAll(ctx context.Context, n int, opts ...distlock.Option) (clients []*distlock.Client, closeAll func(), err error) {
+	closeAll = func() {
+		for _, c := range clients {
+			_ = c.Close() // the workload has already reported an unreachable server
+		}
+	}
+	for range n {
+		c, err := t.Dial(ctx, opts...)
+		if err != nil {
+			closeAll()
+			return nil, nil, err
+		}
+		clients = append(clients, c)
+	}
+	return clients, closeAll, nil
+}
+
+// withDriver calls f with a driver that has its own connections.
+func (t *Target) withDriver(ctx context.Context, f func(driver.Driver) error) error {
+	return t.URL.Open(ctx, func(d driver.Driver) error {
+		err := f(d)
+		if err == nil { // otherwise Open closes it
+			_ = d.Close(ctx) // the result does not depend on it
+		}
+		return err
+	})
+}
+
+// A Raw is a client without distlock, with the settings of a URL.
+type Raw[C any] struct {
+	Client C
+	Prefix string // of the keys that it may use
+	Close  func() error
+}
+
+// OpenRaw returns a Raw with its own connections. See the backend's admin.Raw for C.
+func OpenRaw[C any](ctx context.Context, t *Target) (r Raw[C], err error) {
+	err = t.URL.Open(ctx, func(d driver.Driver) error {
+		r.Client, r.Prefix = d.(admin.Raw[C]).Raw()
+		r.Prefix += "plain/"
+		r.Close = func() error { return d.Close(context.Background()) }
+		return nil
+	})
+	return r, err
+}
+
+// Limit returns ttl, or the quarantine if that is shorter: clients refuse a TTL above it.
+func (t *Target) Limit(ttl time.Duration) time.Duration { return min(ttl, cmp.Or(t.Quarantine, ttl)) }
+
+// Granted returns the TTL that a client gets if it asks for ttl. A default ZooKeeper, for instance,
+// grants no less than 4 s.
+func (t *Target) Granted(ctx context.Context, ttl time.Duration) (time.Duration, error) {
+	if results.OnRedis(t.Backend) {
+		return t.Limit(ttl), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	err := t.withDriver(ctx, func(d driver.Driver) error {
+		session, expiry, err := d.(driver.SessionDriver).OpenSession(ctx, ttl)
+		if err != nil {
+			return err
+		}
+		ttl = expiry.TTL
+		return session.End(ctx)
+	})
+	return ttl, err
+}
+
+// Reachable returns an error if a server does not respond. A cluster may work without that
+// server, but its results would not be those of the described set-up.
+func (t *Target) Reachable(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if t.URL != nil && t.Servers == nil {
+		return t.AskEachServer(ctx)
+	}
+	for i, s := range t.Servers {
+		if err := s.Ping(ctx); err != nil {
+			return fmt.Errorf("server %d of %d: %w", i+1, len(t.Servers), err)
+		}
+	}
+	return nil
+}
+
+// DefaultTTL is the default of bench.Config.TTL.
+const DefaultTTL = 10 * time.Second
+
+// RedisNodes are clients for Redis, or for each node of Redlock.
+type RedisNodes = []redis.UniversalClient
+
+// DialZooKeeper connects to an address of t's first server.
+func (t *Target) DialZooKeeper(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := t.URL.Dial(ctx, "tcp", addr)
+	if err != nil || t.URL.TLS == nil {
+		return c, err
+	}
+	config := t.URL.TLS.Clone()
+	host, _, _ := net.SplitHostPort(t.URL.Hosts[0])
+	config.ServerName = cmp.Or(config.ServerName, host)
+	return tls.Client(c, config), nil
+}

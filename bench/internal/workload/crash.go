@@ -1,0 +1,194 @@
+package workload
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/bench/internal/results"
+	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/lib/serverurl"
+)
+
+// crashes kills n processes that each hold a different lock. The result depends on the
+// time between the last renewal and the kill, so the kills are spread evenly over the
+// renewal interval. Several run at the same time: the measured times are so long that this
+// does not distort them.
+func crashes(ctx context.Context, t *target.Target, holder []string, ttl time.Duration, n int) (results.Crash, error) {
+	ttl, err := t.Granted(ctx, ttl)
+	res := results.Crash{TTL: ttl}
+	if err != nil {
+		return res, err
+	}
+	var mu sync.Mutex
+	err = eachHolder("crash", n, func(i int, name string) error {
+		d, violation, err := crash(ctx, t, holder, name, ttl, phase(ttl, i, n))
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case violation != "":
+			res.Violations = append(res.Violations, violation)
+		case err == nil:
+			res.Samples = append(res.Samples, d)
+		}
+		return err
+	})
+	slices.Sort(res.Samples)
+	return res, err
+}
+
+// holdersAtOnce limits the holders that are killed or cut off at the same time. Each has a rival, and a
+// default ZooKeeper allows 60 connections from one address.
+const holdersAtOnce = 10
+
+// eachHolder calls f concurrently for n names, and joins the errors.
+func eachHolder(prefix string, n int, f func(i int, name string) error) error {
+	errs := make([]error, n)
+	running := make(chan struct{}, holdersAtOnce)
+	var wg sync.WaitGroup
+	for i, name := range Numbered(prefix, n) {
+		running <- struct{}{}
+		wg.Go(func() {
+			errs[i] = f(i, name)
+			<-running
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+func crash(ctx context.Context, t *target.Target, holder []string, name string, ttl, phase time.Duration) (took time.Duration, violation string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*ttl+20*time.Second)
+	defer cancel()
+
+	child, err := startHolder(ctx, t, holder, name, ttl)
+	if err != nil {
+		return 0, "", err
+	}
+	defer child.kill()
+
+	waiter, err := t.Dial(ctx, distlock.WithTTL(ttl))
+	if err != nil {
+		return 0, "", err
+	}
+	defer waiter.Close()
+
+	type outcome struct {
+		lk  *distlock.Lock
+		at  time.Time
+		err error
+	}
+	got := make(chan outcome, 1)
+	go func() {
+		lk, err := waiter.Lock(ctx, name)
+		got <- outcome{lk, time.Now(), err}
+	}()
+
+	// Long enough for the waiter to start waiting and for a first renewal.
+	select {
+	case o := <-got:
+		if o.err != nil {
+			return 0, "", fmt.Errorf("wait for %s: %w", name, o.err)
+		}
+		return 0, fmt.Sprintf("%s: two holders at once: token %d granted while the holder of token %d was alive", name, o.lk.Token(), child.token), nil
+	case <-time.After(ttl/2 + phase):
+	}
+
+	killed := time.Now()
+	child.kill()
+	o := <-got
+	if o.err != nil {
+		return 0, "", fmt.Errorf("wait for the lock of a killed process: %w", o.err)
+	}
+	defer func() { _ = o.lk.Unlock() }() // the result does not depend on it
+	if tok := o.lk.Token(); tok <= child.token {
+		return 0, fmt.Sprintf("%s: tokens out of order: %d after the killed holder's %d", name, tok, child.token), nil
+	}
+	return o.at.Sub(killed), "", nil
+}
+
+// A holderProcess is a child process that holds a lock until it is killed.
+type holderProcess struct {
+	cmd   *exec.Cmd
+	token distlock.Token
+	kill  func()
+}
+
+// startHolder starts a child process that runs HoldMain, and returns when the child holds
+// the lock called name.
+func startHolder(ctx context.Context, t *target.Target, command []string, name string, ttl time.Duration) (*holderProcess, error) {
+	args := append(slices.Clone(command[1:]), "-name", name, "-ttl", ttl.String())
+	cmd := exec.CommandContext(ctx, command[0], args...)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	stdin, err := cmd.StdinPipe() // closes if this process dies, which ends the child
+	if err != nil {
+		return nil, err
+	}
+	stdout, err := cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	h := &holderProcess{cmd: cmd, kill: sync.OnceFunc(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait() // returns the expected error "signal: killed"
+		_ = stdin.Close()
+	})}
+	_ = t.URL.Send(stdin) // other users could see arguments; if this fails, so does the read
+	line, readErr := bufio.NewReader(stdout).ReadString('\n')
+	tok, err := strconv.ParseUint(strings.TrimSpace(strings.TrimPrefix(line, "held ")), 10, 64)
+	if err = cmp.Or(readErr, err); err != nil {
+		h.kill()
+		return nil, fmt.Errorf("holder process: %w: %s", err, strings.TrimSpace(stderr.String()))
+	}
+	h.token = distlock.Token(tok)
+	return h, nil
+}
+
+// HoldMain is the main function of the process that the crash workload kills. See bench.HoldMain.
+func HoldMain(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
+	flags := flag.NewFlagSet("hold", flag.ContinueOnError)
+	var (
+		backend = flags.String("backend", "", "")
+		addrs   = flags.String("addrs", "", "")
+		name    = flags.String("name", "", "")
+		ttl     = flags.Duration("ttl", 0, "")
+	)
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	u, err := serverurl.Parse(*backend + "://" + *addrs)
+	if *addrs == "" {
+		u, err = serverurl.Receive(in)
+	}
+	if err != nil {
+		return err
+	}
+	c, err := target.New(u).Dial(ctx, distlock.WithTTL(*ttl))
+	if err != nil {
+		return err
+	}
+	lockCtx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	lk, err := c.Lock(lockCtx, *name)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "held %d\n", uint64(lk.Token()))
+	_, err = io.Copy(io.Discard, in)
+	return err
+}

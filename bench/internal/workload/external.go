@@ -1,0 +1,165 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/bench/internal/format"
+	"example.com/distlock/bench/internal/results"
+	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/serverurl"
+)
+
+// This file is about servers that the run has not started.
+
+const (
+	checkLimit = 3500 * time.Millisecond // with the cleanup, an error takes less than 5 s
+	wipeLimit  = 2 * time.Minute         // on Redis, it searches the whole database
+)
+
+// subjectsFor returns a subject for each URL. It does not connect.
+func subjectsFor(urls []string) (subjects []*subject, err error) {
+	columns := map[string]int{}
+	for i, text := range urls {
+		u, err := serverurl.Parse(text)
+		if err != nil && len(urls) > 1 {
+			err = fmt.Errorf("server %d of %d: %w", i+1, len(urls), err)
+		}
+		if err != nil {
+			return nil, err
+		}
+		u.Scope = admin.NewScope("bench")
+		t := target.New(u)
+		s := newSubject(t.Backend)
+		s.Target, s.res.Title, s.res.URL = t, results.Title(u.Scheme.Name), shown(u)
+		why := errExternal.Error()
+		s.res.Killed.Skipped, s.res.Silent.Skipped, s.res.Failover.Skipped, s.res.Loss.Skipped = why, why, why, why
+		columns[s.res.Title]++
+		subjects = append(subjects, s)
+	}
+	for i, s := range subjects {
+		if columns[s.res.Title] > 1 {
+			s.res.Title += fmt.Sprintf(" #%d", i+1)
+		}
+	}
+	return subjects, nil
+}
+
+// shown returns u without secrets, but with the parameters that change the figures most.
+func shown(u *serverurl.URL) string {
+	text, separator := u.String(), "?"
+	for _, name := range []string{"quarantine", "replica_ack", "node_timeout", "pool_size"} {
+		if value := u.Param(name); value != "" {
+			text, separator = text+separator+name+"="+value, "&"
+		}
+	}
+	return text
+}
+
+// A checkError is the error of Run for servers that cannot be used.
+type checkError struct {
+	url, scope string
+	err        error
+}
+
+func (e checkError) Unwrap() []error { return []error{e.err, results.ErrIncomplete} }
+
+func (e checkError) Error() string {
+	return format.Printable(e.url + ": " + admin.WithoutScope(e.err.Error(), e.scope))
+}
+
+// checkServers returns an error unless all subjects can be measured. Before that, it removes what
+// the checks have written.
+func (r *runner) checkServers(ctx context.Context) error {
+	failed := make([]bool, len(r.subjects))
+	err := target.AllAtOnce(len(r.subjects), func(i int) error {
+		s := r.subjects[i]
+		err := check(ctx, s.Target, r.cfg)
+		if failed[i] = err != nil; failed[i] {
+			return checkError{s.res.URL, s.URL.Scope, err}
+		}
+		return nil
+	})
+	if err == nil {
+		return nil
+	}
+	_ = target.AllAtOnce(len(r.subjects), func(i int) error { // err says more
+		limit := wipeLimit
+		if failed[i] && ctx.Err() == nil {
+			limit = 300 * time.Millisecond // it has probably written nothing, and may never answer
+		}
+		return r.subjects[i].Wipe(ctx, limit)
+	})
+	if ctx.Err() != nil {
+		return results.ErrInterrupted
+	}
+	return err
+}
+
+// check returns an error unless all servers of t respond, and grant locks as cfg needs them.
+func check(ctx context.Context, t *target.Target, cfg Config) error {
+	if t.URL == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkLimit)
+	defer cancel()
+	// The client libraries would try again until the time is over, and some lose the cause.
+	err := target.AllAtOnce(len(t.URL.Hosts), func(i int) error {
+		c, err := new(net.Dialer).DialContext(ctx, "tcp", t.URL.Hosts[i])
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	})
+	if err != nil {
+		return err
+	}
+	ttl := cfg.TTL
+	if cfg.runs("crash") || cfg.runs("partition") {
+		ttl = min(ttl, cfg.CrashTTL)
+	}
+	c, err := t.Dial(ctx, distlock.WithTTL(t.Limit(ttl)), distlock.WithReleaseTimeout(checkLimit/8))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if err := t.AskEachServer(ctx); err != nil || t.Quarantine > 0 {
+		return err
+	}
+	return lockOnce(ctx, c)
+}
+
+// awaitQuarantine returns when the quarantine is over with which each new prefix begins.
+func (r *runner) awaitQuarantine(ctx context.Context, s *subject) error {
+	r.progress.say("%s: the run's new prefix begins with the URL's quarantine of %v; a shorter one costs each lock the same", s.res.Label(), s.Quarantine)
+	c, err := s.Dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, s.Quarantine+r.callLimit)
+	defer cancel()
+	return lockOnce(ctx, c)
+}
+
+// cleanUp removes what the run has written on external servers, even if ctx has ended.
+func (r *runner) cleanUp(ctx context.Context) {
+	var wg sync.WaitGroup
+	for _, s := range r.subjects {
+		wg.Go(func() {
+			switch err := s.Wipe(ctx, wipeLimit); {
+			case errors.Is(err, admin.ErrRestExpires):
+				r.progress.say("%s: cleanup: %v", s.res.Label(), err)
+			case err != nil:
+				s.res.Leftovers = fmt.Sprintf("what the run has written under %s, inside the prefix, was not removed: %v", s.URL.Scope, err)
+			}
+		})
+	}
+	wg.Wait()
+}

@@ -1,0 +1,139 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"example.com/distlock/bench/internal/results"
+)
+
+// A job is one step of a run.
+type job struct {
+	step
+	run func(ctx context.Context)
+}
+
+// expected says how long some jobs take on a small machine. Only the progress uses it.
+var expected = map[string]struct{ start, warmup, recovery time.Duration }{
+	"redis":     {time.Second, 4 * time.Second, time.Second},
+	"redlock":   {time.Second, 4 * time.Second, time.Second},
+	"zookeeper": {6 * time.Second, 40 * time.Second, 8 * time.Second},
+	"etcd":      {4 * time.Second, 7 * time.Second, 5 * time.Second},
+}
+
+// plan adds a Result for each backend to the report, and returns the jobs that fill them.
+func (r *runner) plan() (jobs []job) {
+	for _, s := range r.subjects {
+		r.report.Results = append(r.report.Results, s.res)
+	}
+	// inTurn adds a job for each backend: they share the CPU cores.
+	inTurn := func(what string, takes func(*subject) time.Duration, run func(context.Context, *subject)) {
+		for _, s := range r.subjects {
+			jobs = append(jobs, job{step{s.res.Label() + ": " + what, takes(s)}, func(ctx context.Context) { r.withinQuota(ctx, s, run) }})
+		}
+	}
+	// together adds one job for all backends, for workloads that mostly wait.
+	together := func(what string, takes time.Duration, run func(context.Context, *subject)) {
+		jobs = append(jobs, job{step{"all: " + what, takes}, func(ctx context.Context) {
+			var wg sync.WaitGroup
+			for _, s := range r.subjects {
+				if s.res.Backend != "memory" { // it has no servers, and its locks vanish with the process
+					wg.Go(func() { r.withinQuota(ctx, s, run) })
+				}
+			}
+			wg.Wait()
+		}})
+	}
+	cfg := r.cfg
+	waves := (cfg.Crashes + holdersAtOnce - 1) / holdersAtOnce
+
+	if len(cfg.Servers) > 0 {
+		inTurn("prepare", func(s *subject) time.Duration { return s.Quarantine }, r.prepare)
+	} else {
+		inTurn("start servers", func(s *subject) time.Duration { return expected[s.res.Backend].start }, r.prepare)
+	}
+	if slices.ContainsFunc(results.ClosedLoops, func(l results.ClosedLoop) bool { return cfg.runs(l.Workload) }) {
+		inTurn("warm up until the rate is steady", func(s *subject) time.Duration { return min(cfg.Warmup, expected[s.res.Backend].warmup) },
+			func(ctx context.Context, s *subject) {
+				measure(ctx, r, s, &s.res.Warmup, func() (results.Warmup, error) { return r.warmUp(ctx, s.Target, cfg.Warmup) })
+			})
+		for round := range results.Rounds {
+			inTurn(fmt.Sprintf("throughput and latency, round %d of %d", round+1, results.Rounds), r.roundTime,
+				func(ctx context.Context, s *subject) { r.round(ctx, s, round) })
+		}
+	}
+	if cfg.runs("distance") {
+		inTurn("latency at a distance", r.distanceTime, r.distance)
+	}
+	if cfg.runs("reentry") {
+		inTurn("re-entry", func(*subject) time.Duration { return 0 }, func(ctx context.Context, s *subject) {
+			measure(ctx, r, s, &s.res.Reentry, func() (results.Reentry, error) { return reentry(ctx, s.Target) })
+		})
+	}
+	if cfg.runs("crash") {
+		together("kill processes that hold a lock", time.Duration(waves)*(2*cfg.CrashTTL+time.Second), func(ctx context.Context, s *subject) {
+			measure(ctx, r, s, &s.res.Crash, func() (results.Crash, error) { return crashes(ctx, s.Target, cfg.Hold, cfg.CrashTTL, cfg.Crashes) })
+		})
+	}
+	if cfg.runs("partition") || cfg.runs("failover") {
+		what := "cut holders off"
+		if cfg.runs("failover") {
+			what += ", and let Redis fail over"
+		}
+		together(what, time.Duration(waves)*2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			if cfg.runs("failover") && s.res.Backend == "redis" && s.res.Failure == "" {
+				wg.Go(func() { r.failover(ctx, s) })
+			}
+			if cfg.runs("partition") {
+				measure(ctx, r, s, &s.res.Partition, func() (results.Partition, error) { return partitions(ctx, s.Target, cfg.CrashTTL, cfg.Crashes) })
+			}
+		})
+	}
+	if cfg.runs("recovery") { // after the loads, because a restarted server is cold
+		inTurn("kill a server, then pause one", func(s *subject) time.Duration { return 2 * expected[s.res.Backend].recovery },
+			func(ctx context.Context, s *subject) {
+				measure(ctx, r, s, &s.res.Killed, func() (results.Recovery, error) { return recovery(ctx, s.Target, cfg.TTL, false) })
+				measure(ctx, r, s, &s.res.Silent, func() (results.Recovery, error) { return recovery(ctx, s.Target, cfg.TTL, true) })
+			})
+	}
+	if cfg.runs("loss") { // last, because it does not restart the servers
+		together("kill the majority of the servers", refusalWait+3*time.Second, r.loss)
+	}
+	return jobs
+}
+
+// failover has servers of its own, so it does not depend on those of s.
+func (r *runner) failover(ctx context.Context, s *subject) {
+	out := &s.res.Failover
+	if s.Fault == nil {
+		out.Skipped = errExternal.Error()
+		return
+	}
+	var res results.Failover
+	primary, replica, err := r.servers.Bed.RedisPair(ctx)
+	if err == nil {
+		res, err = failover(ctx, primary, replica, r.cfg.CrashTTL, r.cfg.Crashes)
+	}
+	if ctx.Err() == nil {
+		out.Set(res, err)
+	}
+}
+
+// loss cannot use measure: in the end, the servers do not respond.
+func (r *runner) loss(ctx context.Context, s *subject) {
+	if !r.responding(ctx, s) {
+		return
+	}
+	res, err := loss(ctx, s.Target, r.cfg.TTL)
+	if errors.Is(err, errExternal) {
+		s.res.Loss.Skipped = err.Error()
+		return
+	}
+	s.res.Loss.Set(res, err)
+}

@@ -1,0 +1,241 @@
+// Package workload runs the workloads of the benchmark, and produces their results. plan.go lists the
+// steps of a run. Each fault has a file with its name, and rounds.go runs the loads.
+package workload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/bench/internal/results"
+	"example.com/distlock/bench/internal/setup"
+	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/lib/admin"
+)
+
+// Config is bench.Config, after it has been checked and has got its defaults.
+type Config struct {
+	Backends, Workloads             []string
+	Duration, Warmup, TTL, CrashTTL time.Duration
+	Crashes                         int
+	Provider                        string
+	Servers                         []string
+	Progress                        io.Writer
+	Hold                            []string
+}
+
+func (cfg Config) runs(workload string) bool { return slices.Contains(cfg.Workloads, workload) }
+
+const defaultCallLimit = 10 * time.Second
+
+// Run starts servers, runs the workloads and stops the servers, as bench.Run describes. The Table of
+// the report is empty.
+func Run(ctx context.Context, cfg Config) (*results.Report, error) {
+	r := &runner{cfg: cfg, callLimit: defaultCallLimit}
+	if err := r.chooseSubjects(ctx); err != nil {
+		return nil, err
+	}
+	r.report = &results.Report{Setup: setup.Describe(time.Now())}
+	r.report.Setup.Busy = setup.BusyCores()
+	r.servers = &target.Servers{Provider: cfg.Provider, Log: r, BuildImages: true}
+	r.report.Setup.Duration, r.report.Setup.TTL, r.report.Setup.CrashTTL = cfg.Duration, cfg.TTL, cfg.CrashTTL
+
+	jobs := r.plan()
+	steps := make([]step, len(jobs))
+	for i, j := range jobs {
+		steps[i] = j.step
+	}
+	r.progress = newProgress(cfg.Progress, steps)
+	for _, j := range jobs {
+		if ctx.Err() != nil {
+			break
+		}
+		r.progress.next()
+		j.run(ctx)
+	}
+	for _, s := range r.subjects {
+		s.dropUnfinished()
+	}
+	if ctx.Err() != nil {
+		r.report.Interrupted = true
+		for _, res := range r.report.Results {
+			res.Missing = "the run was interrupted before this test"
+		}
+	}
+	r.cleanUp(ctx)
+	r.report.Setup.Provider = r.servers.Name()
+	if len(cfg.Servers) > 0 {
+		r.report.Setup.Provider = "external"
+	}
+	// Processes keep their data in os.TempDir. The volumes of containers are usually on the same disk.
+	if p := r.report.Setup.Provider; p == "processes" || p == "containers" {
+		// Measure this after the workloads, when the servers no longer write to the disk.
+		var err error
+		if r.report.Setup.Fsync, err = setup.FsyncTime(os.TempDir()); err != nil {
+			r.progress.say("fsync: %v", err)
+		}
+	}
+	if err := r.servers.Close(); err != nil {
+		r.progress.say("stopping the servers: %v", err)
+	}
+	r.progress.stop()
+	r.report.Finish(time.Now())
+	return r.report, nil
+}
+
+type runner struct {
+	cfg       Config
+	callLimit time.Duration // of each Lock and Unlock on running servers
+	servers   *target.Servers
+	progress  *progress
+	report    *results.Report
+	subjects  []*subject
+}
+
+func (r *runner) chooseSubjects(ctx context.Context) (err error) {
+	if len(r.cfg.Servers) == 0 {
+		for _, name := range r.cfg.Backends {
+			r.subjects = append(r.subjects, newSubject(name))
+		}
+		return nil
+	}
+	if r.subjects, err = subjectsFor(r.cfg.Servers); err != nil {
+		return err
+	}
+	return r.checkServers(ctx)
+}
+
+// Write shows the log of package testbed in the progress.
+func (r *runner) Write(p []byte) (int, error) {
+	r.progress.say("%s", strings.TrimRight(string(p), "\n"))
+	return len(p), nil
+}
+
+// A subject is a backend, its servers and its results.
+type subject struct {
+	*target.Target
+	res *results.Result
+
+	tallies   map[*results.Outcome[results.Load]]*tally      // of the closed loops
+	latencies map[*results.Outcome[results.Latency]][]timing // of the open loops
+
+	unwatched bool // the progress has said that etcd does not tell its size
+}
+
+func newSubject(backend string) *subject {
+	s := &subject{res: &results.Result{Backend: backend}, tallies: map[*results.Outcome[results.Load]]*tally{}, latencies: map[*results.Outcome[results.Latency]][]timing{}}
+	s.res.Code, _ = setup.CountCode(backend)
+	return s
+}
+
+// prepare starts the servers of s unless they are running, and describes them.
+func (r *runner) prepare(ctx context.Context, s *subject) {
+	var err error
+	if !s.res.Given() {
+		s.Target, err = r.servers.Start(ctx, s.res.Backend)
+	} else if s.Quarantine > 0 {
+		err = r.awaitQuarantine(ctx, s)
+	}
+	if err != nil {
+		if ctx.Err() == nil {
+			s.res.Failure = err.Error()
+			r.progress.say("%s: %v", s.res.Label(), err)
+		}
+		return
+	}
+	s.res.Durability = s.Durability
+	if s.URL == nil {
+		return
+	}
+	s.res.Servers, s.res.Loopback = len(s.URL.Hosts), onLoopback(s.URL.Hosts)
+	if s.Fault == nil {
+		s.URL.Scope = cmp.Or(s.URL.Scope, admin.NewScope("bench"))
+		r.progress.say("%s: writing under %s, inside the prefix", s.res.Label(), s.URL.Scope)
+	} else {
+		s.res.Settings = s.Servers[0].Settings()
+	}
+	if s.res.Version, err = s.Version(ctx); err != nil {
+		r.progress.say("%s: version: %v", s.res.Label(), err)
+	}
+}
+
+// responding reports whether a lock can be acquired and all servers respond. If
+// not, it sets the backend's Failure, so that later workloads are skipped instead of each
+// running into a timeout.
+func (r *runner) responding(ctx context.Context, s *subject) bool {
+	if s.res.Failure != "" || ctx.Err() != nil {
+		return false
+	}
+	err := func() error {
+		ctx, cancel := context.WithTimeout(ctx, r.callLimit)
+		defer cancel()
+		c, err := s.Dial(ctx, distlock.WithTTL(s.Limit(r.cfg.TTL)))
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		if err := s.Reachable(ctx); err != nil {
+			return err
+		}
+		return lockOnce(ctx, c)
+	}()
+	if err != nil && ctx.Err() == nil {
+		s.res.Failure = fmt.Sprintf("the servers do not respond: %v", err)
+		r.progress.say("%s: %s", s.res.Label(), s.res.Failure)
+	}
+	return err == nil
+}
+
+func lockOnce(ctx context.Context, c *distlock.Client) error {
+	lk, err := c.Lock(ctx, "responding")
+	if err != nil {
+		return err
+	}
+	return lk.Unlock()
+}
+
+// measure runs a workload and stores its outcome, unless the servers have failed before. If a
+// server fails meanwhile, perhaps too late for a call to notice, the outcome is a failure.
+func measure[T any](ctx context.Context, r *runner, s *subject, out *results.Outcome[T], workload func() (T, error)) {
+	if s.res.Failure != "" || ctx.Err() != nil {
+		return
+	}
+	value, err := workload()
+	switch {
+	case errors.Is(err, errExternal), errors.Is(err, results.ErrOnlyServer):
+		out.Skipped = err.Error()
+		return
+	case ctx.Err() != nil && err != nil:
+		out.Value, out.Ran = value, false // only its violations count
+		return
+	}
+	if !r.responding(ctx, s) && s.res.Failure != "" {
+		out.Set(value, errors.New(s.res.Failure))
+		return
+	}
+	if out.Set(value, err); err != nil {
+		r.progress.say("%s: %v", s.res.Label(), err) // the report lists it again
+	}
+}
+
+// onLoopback reports whether all servers are reached over the loopback interface.
+func onLoopback(addrs []string) bool {
+	for _, a := range addrs {
+		host, _, err := net.SplitHostPort(a)
+		if err != nil {
+			return false
+		}
+		if ip := net.ParseIP(host); host != "localhost" && (ip == nil || !ip.IsLoopback()) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,301 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"example.com/distlock/bench/internal/claims"
+	"example.com/distlock/bench/internal/render"
+	"example.com/distlock/bench/internal/results"
+	"example.com/distlock/bench/internal/results/resultstest"
+	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/bench/internal/target/targettest"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// quick returns a runner with short rounds, and its subject.
+func quick(t *testing.T, on *target.Target, workloads ...string) (*runner, *subject) {
+	r := &runner{
+		cfg:       Config{Workloads: workloads, Duration: 150 * time.Millisecond, Warmup: time.Millisecond, TTL: 10 * time.Second},
+		callLimit: 20 * time.Second,
+		progress:  newProgress(nil, nil),
+	}
+	t.Cleanup(r.progress.stop)
+	s := newSubject(on.Backend)
+	s.Target = on
+	return r, s
+}
+
+// The plain recipes must exclude each other, or their figures mean nothing.
+func TestPlainRecipes(t *testing.T) {
+	t.Parallel()
+	targettest.OnServers(t, func(t *testing.T, on *target.Target) {
+		t.Parallel()
+		r, _ := quick(t, on)
+		locks, closeAll, err := r.open(t.Context(), on, plain, 3, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer closeAll()
+		got, err := load{
+			contenders: 3, lockers: locks, names: Numbered("exclusion", 1), duration: 300 * time.Millisecond, opTimeout: 20 * time.Second,
+			whileHeld: func() { time.Sleep(2 * results.PollInterval) }, // long enough for a rival to try
+		}.run(t.Context())
+		if err != nil || len(got.Violations) > 0 || got.Cycles == 0 {
+			t.Errorf("%d cycles, %v, %v", got.Cycles, got.Violations, err)
+		}
+	})
+}
+
+// A closed loop would have one slow call. In an open loop, each call that was due during the stall is slow.
+func TestOpenLoopCountsStall(t *testing.T) {
+	t.Parallel()
+	const stall = 300 * time.Millisecond
+	var calls atomic.Int64
+	var server sync.Mutex
+	o := openLoop{rate: 1000, duration: stall, opTimeout: 20 * time.Second, lockers: []lockFunc{func(context.Context, string) (hold, error) {
+		server.Lock()
+		defer server.Unlock()
+		if calls.Add(1) == openNames+1 { // the first one that is timed
+			time.Sleep(stall)
+		}
+		return &plainHold{func() error { return nil }}, nil
+	}}}
+	times, err := o.round(t.Context())
+	if err != nil || len(times) != 300 {
+		t.Fatalf("%d calls, %v", len(times), err)
+	}
+	for i, call := range times {
+		if due := time.Duration(i) * time.Millisecond; call.returned < stall-due {
+			t.Errorf("the call that was due %v into a stall of %v took %v", due, stall, call.returned)
+		}
+	}
+}
+
+// The added time is a lower limit, so a slow machine cannot fail this test.
+func TestDistance(t *testing.T) {
+	t.Parallel()
+	r, s := quick(t, targettest.Serve(t, "redis"))
+	r.distance(t.Context(), s)
+	for _, d := range distances {
+		for _, l := range []*results.Latencies{&s.res.Latency, &s.res.Plain.Latency} {
+			if got := d.outcome(l); !got.Ran || got.Value.Acquire.P50 < d.added || len(got.Value.Medians) != results.Rounds {
+				t.Errorf("with %v added: %+v", d.added, got)
+			}
+		}
+	}
+}
+
+func TestPartition(t *testing.T) {
+	t.Parallel()
+	const ttl = 4 * time.Second
+	got, err := partitions(t.Context(), targettest.Serve(t, "redlock"), ttl, 2)
+	if err != nil || len(got.Violations) > 0 {
+		t.Fatalf("%v, %v", err, got.Violations)
+	}
+	if slices.Min(got.Told) <= 0 || slices.Min(got.Rival) < ttl/10 {
+		t.Errorf("a lock ended without the cut: %+v", got)
+	}
+}
+
+func TestFailover(t *testing.T) {
+	t.Parallel()
+	primary, replica := testbed.RedisPair(t, testbed.Own())
+	got, err := failover(t.Context(), primary, replica, 4*time.Second, 2)
+	if err != nil || len(got.Violations) > 0 || len(got.Following) != 2 || len(got.Stranded) != 2 {
+		t.Fatalf("%+v, %v", got, err)
+	}
+	if slices.Max(got.Stranded) <= got.TTL/3 || slices.Min(got.Following) >= slices.Max(got.Stranded) {
+		t.Errorf("want a double hold beyond the next renewal, and a shorter one for a holder that follows: %+v", got)
+	}
+}
+
+// A server that fails between two rounds must cost the backend all figures that lack a round, even if
+// no call fails, as with Redlock. The rest of the run must skip the backend.
+func TestServerFailsDuringRun(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		backend, says string
+		fail          func(*testbed.Server, testing.TB)
+	}{
+		"only server killed": {"redis", "server 1 of 1", (*testbed.Server).Kill},
+		"node killed":        {"redlock", "server 5 of 5", (*testbed.Server).Kill},
+		"node paused":        {"redlock", "server 5 of 5", (*testbed.Server).Pause},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r, s := quick(t, targettest.Serve(t, c.backend, testbed.Own()), "hot", "local")
+			r.round(t.Context(), s, 0)
+			if !s.res.Hot.Ran || !s.res.Local.Ran {
+				t.Fatalf("before the failure: %q", s.res.Failures())
+			}
+			r.callLimit = time.Second
+			c.fail(s.Servers[len(s.Servers)-1], t)
+			r.round(t.Context(), s, 1)
+			r.round(t.Context(), s, 2)
+			s.dropUnfinished()
+
+			report := &results.Report{Results: []*results.Result{s.res}}
+			report.Finish(time.Now())
+			report.Table = claims.Compare(report.Results, 2)
+			for _, row := range []string{"contended lock", "contended lock, one client"} {
+				if cell := resultstest.CellOf(t, report.Table, row, c.backend); cell.Verdict != results.NotMeasured || cell.Figure != "" || !strings.Contains(cell.Reason, c.says) {
+					t.Errorf("%s: %+v", row, cell)
+				}
+			}
+			if out := resultstest.Written(t, render.Summary, report); report.Err() != results.ErrIncomplete || !strings.Contains(out, c.says) {
+				t.Errorf("%v\n%s", report.Err(), out)
+			}
+		})
+	}
+}
+
+// The loads that had their last round before a failure must not pass for the backend's highest rate.
+func TestNoPeakWithoutAllLoads(t *testing.T) {
+	s := newSubject("etcd")
+	s.res.Failure = "the servers do not respond"
+	for out, finished := range map[*results.Outcome[results.Load]]int{&s.res.Plain.Few: results.Rounds, &s.res.Plain.Many: results.Rounds - 1} {
+		out.Set(results.Load{CyclesPerSecond: 600, Rates: make([]float64, finished)}, nil)
+		s.tallies[out] = newTally()
+	}
+	s.dropUnfinished()
+	if got := results.Peak(s.res.Plain.ByCallers()); got.Ran || !s.res.Plain.Few.Ran {
+		t.Errorf("peak: %+v; finished load: %+v", got, s.res.Plain.Few)
+	}
+}
+
+func TestCrash(t *testing.T) {
+	exe, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	targettest.OnServers(t, func(t *testing.T, s *target.Target) {
+		t.Parallel()
+		const ttl = 2 * time.Second
+		got, err := crashes(t.Context(), s, []string{exe, holdCommand}, ttl, 1)
+		if err != nil || len(got.Violations) > 0 {
+			t.Fatalf("%v, %v", err, got.Violations)
+		}
+		// A broken connection must not release the lock at once, and the lock must not last
+		// long after its TTL. The limits are wide, for late renewals and slow machines.
+		if d := got.Median(); d < ttl/10 || d > 5*ttl {
+			t.Errorf("the waiter got the lock after %v", d)
+		}
+	})
+}
+
+func TestRequestsAreCounted(t *testing.T) {
+	targettest.OnServers(t, func(t *testing.T, s *target.Target) {
+		t.Parallel()
+		c, err := s.Dial(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		l := load{
+			contenders: 1, lockers: waiting(c), names: []string{testbed.Name(t)},
+			warmup: 50 * time.Millisecond, duration: 2 * time.Second, opTimeout: 20 * time.Second, requests: s.Requests,
+		}
+		got, err := l.run(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		least := map[string]float64{"redis": 1.9, "redlock": 5.9, "zookeeper": 1.9, "etcd": 1.9}[s.Backend]
+		least -= 1 / float64(got.Cycles)                               // the first cycle may have called Lock before the measurement
+		if got.RequestsPerCycle < least || got.RequestsPerCycle > 50 { // the limit is high: with few cycles, heartbeats add much to the average
+			t.Errorf("%.2f requests per cycle", got.RequestsPerCycle)
+		}
+		if v, err := s.Version(t.Context()); err != nil || !strings.ContainsAny(v, "0123456789") {
+			t.Errorf("version %q, %v", v, err)
+		}
+	})
+}
+
+// Redlock on five nodes grants locks after the loss of two nodes, but not of three.
+func TestLoss(t *testing.T) {
+	t.Parallel()
+	s := targettest.Serve(t, "redlock", testbed.Own())
+	got, err := loss(t.Context(), s, 10*time.Second)
+	if err != nil || len(got.Violations) > 0 {
+		t.Fatalf("%v, %v", err, got.Violations)
+	}
+	if got.Minority != 2 || got.Majority != 3 || got.Granted || got.Error == "" || got.Waited < refusalWait {
+		t.Errorf("%+v", got)
+	}
+	res := &results.Result{Backend: "redlock"}
+	res.Loss.Set(got, err)
+	if c := resultstest.CellOf(t, claims.Compare([]*results.Result{res}, 2), "loss of the majority", "redlock"); !strings.HasPrefix(c.Figure, "3 of 5 killed: no lock in ") {
+		t.Errorf("%+v", c)
+	}
+}
+
+// If a Redlock node is killed or paused, no client loses its lock. A single Redis loses all
+// locks when it restarts.
+func TestRecovery(t *testing.T) {
+	const ttl = 30 * time.Second // a busy machine must not lose locks
+	check := func(t *testing.T, s *target.Target, pause bool, lost int) {
+		t.Helper()
+		got, err := recovery(t.Context(), s, ttl, pause)
+		if err != nil || len(got.Violations) > 0 {
+			t.Fatalf("%v, %v", err, got.Violations)
+		}
+		for _, times := range [][]time.Duration{got.Renewal, got.Release, got.Handoff, got.Lock} {
+			if len(times) != results.RecoveryClients || times[0] <= 0 {
+				t.Errorf("%+v", got)
+			}
+		}
+		if got.Lost != lost {
+			t.Errorf("%d locks lost, want %d", got.Lost, lost)
+		}
+		if err := s.Reachable(t.Context()); err != nil {
+			t.Errorf("after the recovery: %v", err)
+		}
+	}
+	t.Run("redlock", func(t *testing.T) {
+		t.Parallel()
+		s := targettest.Serve(t, "redlock", testbed.Own())
+		check(t, s, false, 0)
+		check(t, s, true, 0)
+	})
+	t.Run("redis", func(t *testing.T) {
+		t.Parallel()
+		s := targettest.Serve(t, "redis", testbed.Own(), testbed.RedisArgs("--appendonly", "no"))
+		check(t, s, false, results.RecoveryClients)
+		if _, err := recovery(t.Context(), s, ttl, true); !errors.Is(err, results.ErrOnlyServer) {
+			t.Errorf("pausing the only server: %v, want errOnlyServer", err)
+		}
+	})
+}
+
+// A rival that cannot ask the servers proves nothing.
+func TestRivalNeedsAnAnswer(t *testing.T) {
+	t.Parallel()
+	on := targettest.Serve(t, "redis")
+	c, err := on.Dial(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	held, err := c.Lock(t.Context(), testbed.Name(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer held.Unlock()
+	if violations, err := rival(t.Context(), on, held); len(violations) > 0 || err != nil {
+		t.Errorf("%q, %v", violations, err)
+	}
+	via, links := on.BehindProxies()
+	links.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if _, err := rival(ctx, via, held); err == nil {
+		t.Error("no error without a server")
+	}
+}
