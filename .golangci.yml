@@ -143,6 +143,7 @@ linters:
             - example.com/distlock/bench/internal/format$
             - example.com/distlock/bench/internal/render/chart$
             - example.com/distlock/bench/internal/results$
+            - github.com/go-analyze/charts/chartdraw$
         bench-workload:
           list-mode: lax
           files:

@@ -59,5 +59,4 @@ func TestSteady(t *testing.T) {
 	if !steady(jvm, 0.95) || !steady([]float64{245, 252, 212, 226, 247, 246}, 0.95) {
 		t.Error("a level rate is not steady")
 	}
-
 }
