@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
 )
 
@@ -86,7 +87,7 @@ func TestOverlapIsAnError(t *testing.T) {
 		}, nil
 	}}
 	_, err := runTurn(t.Context(), broken, goroutines, nil, time.Second, "")
-	if !errors.Is(err, errOverlap) {
+	if !errors.Is(err, exclusion.ErrTwoHolders) {
 		t.Error(err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/pace"
 	"example.com/distlock/internal/harness/testbed"
 )
@@ -66,14 +67,14 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	defer context.AfterFunc(ctx, closeAll)() // ends calls that have no context
 
 	var phase atomic.Int32
-	holders, last := make([]atomic.Int32, w.names), make([]atomic.Int32, w.names)
+	holders, last := make([]exclusion.Holders, w.names), make([]atomic.Int32, w.names)
 	workers := make([]*worker, w.goroutines)
 	for i := range workers {
 		m, err := clients[i%w.clients].mutex(fmt.Sprintf("%s-%d", c.name, i%w.names))
 		if err != nil {
 			return turn{}, err
 		}
-		workers[i] = &worker{id: int32(i + 1), mutex: m, holder: &holders[i%w.names], last: &last[i%w.names], phase: &phase, work: w.work}
+		workers[i] = &worker{id: int32(i + 1), mutex: m, holders: &holders[i%w.names], last: &last[i%w.names], phase: &phase, work: w.work}
 	}
 
 	// The first cycle of each worker is slow: it opens connections and creates nodes.
@@ -134,12 +135,12 @@ func together(ctx context.Context, workers []*worker, f func(*worker, context.Co
 
 // A worker locks and unlocks in a loop.
 type worker struct {
-	id     int32 // not 0
-	mutex  mutex
-	holder *atomic.Int32 // the worker that has the lock, or 0
-	last   *atomic.Int32 // the worker that had it last
-	phase  *atomic.Int32
-	work   time.Duration
+	id      int32 // not 0
+	mutex   mutex
+	holders *exclusion.Holders // of its lock
+	last    *atomic.Int32      // the worker that had the lock last
+	phase   *atomic.Int32
+	work    time.Duration
 
 	waits  []time.Duration
 	cycles int
@@ -157,8 +158,6 @@ func (w *worker) loop(ctx context.Context) error {
 	return nil
 }
 
-var errOverlap = errors.New("two holders at once")
-
 func (w *worker) cycle(ctx context.Context) error {
 	began, measured := time.Now(), w.phase.Load() == measuring
 	if err := w.mutex.lock(ctx); err != nil {
@@ -167,12 +166,13 @@ func (w *worker) cycle(ctx context.Context) error {
 	if measured {
 		w.waits = append(w.waits, time.Since(began))
 	}
-	overlap := w.holder.Swap(w.id) != 0
+	overlap := w.holders.Enter()
 	passed := w.last.Swap(w.id) != w.id
 	runtime.Gosched() // without a pause, two holders would hardly ever overlap
 	w.pause()
-	if w.holder.Swap(0) != w.id || overlap {
-		return errOverlap
+	w.holders.Leave()
+	if overlap != nil {
+		return overlap
 	}
 	if err := w.mutex.unlock(ctx); err != nil {
 		return err

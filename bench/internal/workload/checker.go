@@ -1,12 +1,13 @@
 package workload
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
-	"example.com/distlock"
+	"example.com/distlock/internal/harness/exclusion"
 )
 
 // A checker watches one lock name during a run. It checks that no client acquires the
@@ -15,8 +16,7 @@ import (
 // return to their callers, not on the backend.
 type checker struct {
 	mu       sync.Mutex
-	holder   hold
-	last     distlock.Token
+	leases   exclusion.Leases
 	unlocked time.Time // when the last holder called Unlock; zero before the first
 	grants   int       // number of grants so far
 	previous []int     // by contender: the index of its second-to-last grant, or -1
@@ -56,20 +56,15 @@ func (c *checker) acquired(contender int, lk hold, now time.Time) grant {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	// A client that has lost the lock already may get here after the next holder.
-	if lk.Err() == nil {
-		if c.holder != nil && c.holder.Err() == nil {
+	if err := c.leases.Acquired(lk); err != nil {
+		if errors.Is(err, exclusion.ErrTwoHolders) {
 			c.overlaps++
-			c.note("two holders at once: grant %d came while an earlier one was held", c.grants+1)
 		}
-		c.holder = lk
-		if fenced, ok := lk.(*distlock.Lock); ok {
-			tok := fenced.Token()
-			if tok <= c.last {
-				c.disorder++
-				c.note("tokens out of order: %d was granted after %d", tok, c.last)
-			}
-			c.last = max(c.last, tok)
+		if errors.Is(err, exclusion.ErrDisorder) {
+			c.disorder++
+		}
+		if c.example == "" {
+			c.example = fmt.Sprintf("grant %d: %v", c.grants+1, err)
 		}
 	}
 
@@ -93,16 +88,8 @@ func (c *checker) acquired(contender int, lk hold, now time.Time) grant {
 func (c *checker) releasing(lk hold, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.holder == lk {
-		c.holder = nil
-	}
+	c.leases.Releasing(lk)
 	c.unlocked = now
-}
-
-func (c *checker) note(format string, args ...any) {
-	if c.example == "" {
-		c.example = fmt.Sprintf(format, args...)
-	}
 }
 
 // violations describes the violations on the lock called name, if there were any.

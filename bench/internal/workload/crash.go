@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -18,6 +17,8 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/harness/exclusion"
+	"example.com/distlock/internal/harness/worker"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -72,11 +73,11 @@ func crash(ctx context.Context, t *target.Target, holder []string, name string, 
 	ctx, cancel := context.WithTimeout(ctx, 5*ttl+20*time.Second)
 	defer cancel()
 
-	child, err := startHolder(ctx, t, holder, name, ttl)
+	child, token, err := startHolder(ctx, t, holder, name, ttl)
 	if err != nil {
 		return 0, "", err
 	}
-	defer child.kill()
+	defer func() { _ = child.Kill() }() // for the early returns
 
 	waiter, err := t.Dial(ctx, distlock.WithTTL(ttl))
 	if err != nil {
@@ -101,62 +102,38 @@ func crash(ctx context.Context, t *target.Target, holder []string, name string, 
 		if o.err != nil {
 			return 0, "", fmt.Errorf("wait for %s: %w", name, o.err)
 		}
-		return 0, fmt.Sprintf("%s: two holders at once: token %d granted while the holder of token %d was alive", name, o.lk.Token(), child.token), nil
+		return 0, fmt.Sprintf("%s: two holders at once: token %d granted while the holder of token %d was alive", name, o.lk.Token(), token), nil
 	case <-time.After(ttl/2 + phase):
 	}
 
 	killed := time.Now()
-	child.kill()
+	_ = child.Kill() // the result does not depend on its exit status
 	o := <-got
 	if o.err != nil {
 		return 0, "", fmt.Errorf("wait for the lock of a killed process: %w", o.err)
 	}
 	defer func() { _ = o.lk.Unlock() }() // the result does not depend on it
-	if tok := o.lk.Token(); tok <= child.token {
-		return 0, fmt.Sprintf("%s: tokens out of order: %d after the killed holder's %d", name, tok, child.token), nil
+	if err := exclusion.Follows(o.lk.Token(), token); err != nil {
+		return 0, fmt.Sprintf("%s: after its holder was killed: %v", name, err), nil
 	}
 	return o.at.Sub(killed), "", nil
 }
 
-// A holderProcess is a child process that holds a lock until it is killed.
-type holderProcess struct {
-	cmd   *exec.Cmd
-	token distlock.Token
-	kill  func()
-}
-
-// startHolder starts a child process that runs HoldMain, and returns when the child holds
+// startHolder starts a child process that runs HoldMain, and returns its token when it holds
 // the lock called name.
-func startHolder(ctx context.Context, t *target.Target, command []string, name string, ttl time.Duration) (*holderProcess, error) {
+func startHolder(ctx context.Context, t *target.Target, command []string, name string, ttl time.Duration) (*worker.Process[string, string], distlock.Token, error) {
 	args := append(slices.Clone(command[1:]), "-name", name, "-ttl", ttl.String())
-	cmd := exec.CommandContext(ctx, command[0], args...)
-	var stderr strings.Builder
-	cmd.Stderr = &stderr
-	stdin, err := cmd.StdinPipe() // closes if this process dies, which ends the child
+	child, err := worker.Start(exec.CommandContext(ctx, command[0], args...), worker.Text())
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	if err := cmd.Start(); err != nil {
-		return nil, err
-	}
-	h := &holderProcess{cmd: cmd, kill: sync.OnceFunc(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // returns the expected error "signal: killed"
-		_ = stdin.Close()
-	})}
-	_ = t.URL.Send(stdin) // other users could see arguments; if this fails, so does the read
-	line, readErr := bufio.NewReader(stdout).ReadString('\n')
-	tok, err := strconv.ParseUint(strings.TrimSpace(strings.TrimPrefix(line, "held ")), 10, 64)
+	_ = t.URL.Send(child.Stdin()) // other users could see arguments; if this fails, so does Receive
+	line, readErr := child.Receive(ctx)
+	token, err := strconv.ParseUint(strings.TrimSpace(strings.TrimPrefix(line, "held ")), 10, 64)
 	if err = cmp.Or(readErr, err); err != nil {
-		h.kill()
-		return nil, fmt.Errorf("holder process: %w: %s", err, strings.TrimSpace(stderr.String()))
+		return nil, 0, fmt.Errorf("holder process: %w", cmp.Or(child.Kill(), err)) // the error of Kill quotes a child that has failed
 	}
-	h.token = distlock.Token(tok)
-	return h, nil
+	return child, distlock.Token(token), nil
 }
 
 // HoldMain is the main function of the process that the crash workload kills. See bench.HoldMain.

@@ -13,6 +13,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -87,8 +88,8 @@ func failover(ctx context.Context, primary, replica *testbed.Server, ttl time.Du
 		}
 		h.rivalIn = time.Now()
 		defer func() { _ = lk.Unlock() }() // the result does not depend on it
-		if lk.Token() <= h.lock.Token() {
-			res.Violations = append(res.Violations, fmt.Sprintf("%s: tokens out of order: %d after a failover, %d before", lk.Name(), lk.Token(), h.lock.Token()))
+		if err := exclusion.Follows(lk.Token(), h.lock.Token()); err != nil {
+			res.Violations = append(res.Violations, fmt.Sprintf("%s: after a failover: %v", lk.Name(), err))
 		}
 	}
 	wg.Wait()
