@@ -1,7 +1,8 @@
-package distlock_test
+package docs
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -9,7 +10,7 @@ import (
 
 // Each row of the README's first table names an example, or a test, that go test runs.
 func TestReadmeExamples(t *testing.T) {
-	readme, err := os.ReadFile("README.md")
+	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -19,7 +20,7 @@ func TestReadmeExamples(t *testing.T) {
 	}
 	for _, row := range rows {
 		name, file := row[1], row[2]
-		source, err := os.ReadFile(file)
+		source, err := os.ReadFile(filepath.Join(root, file))
 		if err != nil {
 			t.Error(err)
 		}

@@ -1,0 +1,22 @@
+package docs
+
+import (
+	"os"
+	"testing"
+)
+
+const root = "../../.."
+
+func TestDocs(t *testing.T) {
+	t.Parallel()
+	c := check(os.DirFS(root))
+	for _, fault := range c.faults {
+		t.Error(fault)
+	}
+	if len(c.programs) == 0 {
+		t.Error("found no Go block with a package clause, not even the README's example")
+	}
+	if err := compile(t, c.programs); err != nil {
+		t.Errorf("a Go block does not compile: %v", err)
+	}
+}
