@@ -24,6 +24,9 @@ RACE_FLAGS = -race -vet=off -timeout $(TEST_TIMEOUT)
 # wait, so one for each core, the default of go test, leaves a small machine half idle.
 TEST_JOBS ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
 
+# The other modules. They keep their dependencies out of the library's go.mod.
+MODULES := bench/peers examples/cron examples/leader
+
 # The packages whose tests import the testbed, which starts real servers.
 TESTBED := example.com/distlock/internal/harness/testbed
 SERVER_PACKAGES = $$($(GO) list -f '{{$$p := .ImportPath}}{{range .TestImports}}{{if eq . "$(TESTBED)"}}{{$$p}}{{"\n"}}{{end}}{{end}}{{range .XTestImports}}{{if eq . "$(TESTBED)"}}{{$$p}}{{"\n"}}{{end}}{{end}}' ./... | sort -u)
@@ -59,7 +62,7 @@ provider:
 .PHONY: test
 test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race detector
 	@packages=$$($(GO) list ./...) && $(RACE_TEST) "$$(tail -n +2 <<<"$$packages") ." $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS)
-	@cd bench/peers && $(RACE_TEST) ./... $(RACE_FLAGS)
+	@for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done
 
 .PHONY: test-backends
 test-backends: deps browser $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp and PACKAGES select tests; DISTLOCK_TESTBED=containers builds the images first)
@@ -186,6 +189,16 @@ demo: servers cc ## Show on real servers how locks work and fail (STORY=name cho
 demo-web: servers cc ## Serve a page that animates the stories
 	@$(GO) run ./cmd/distlock demo -web
 
+EXAMPLE_SERVER := $(if $(value DISTLOCK_SERVER),,redis)
+
+.PHONY: example-leader
+example-leader: $(EXAMPLE_SERVER) ## Run three replicas that elect a leader, on a throw-away Redis or DISTLOCK_SERVER
+	@GO=$(GO) examples/run.sh leader -listen 127.0.0.1:0
+
+.PHONY: example-cron
+example-cron: $(EXAMPLE_SERVER) ## Run three replicas that share a scheduled job, on a throw-away Redis or DISTLOCK_SERVER
+	@GO=$(GO) examples/run.sh cron
+
 .PHONY: screenshots
 screenshots: servers cc browser ## Save pictures of that page in .cache/screenshots
 	@$(GO) test ./cmd/distlock/internal/demo -count=1 -run '^TestPage$$' -screenshots "$(CURDIR)/.cache/screenshots"
@@ -203,10 +216,10 @@ held: provider ## Hold 10,000 locks for five minutes on each backend (ARGS=-help
 lint: cc $(GOLANGCI_LINT) ## Check formatting, golangci-lint (with go vet) and go.mod
 	@files=$$(gofmt -l $$(git ls-files '*.go')); if [[ -n "$$files" ]]; then echo "gofmt would change: $$files"; exit 1; fi
 	GOFLAGS=-race $(GOLANGCI_LINT) run # -race reuses the packages that the tests have compiled
-	cd bench/peers && GOFLAGS=-race $(GOLANGCI_LINT) run
+	for module in $(MODULES); do (cd $$module && GOFLAGS=-race $(GOLANGCI_LINT) run) || exit; done
 	for system in darwin windows; do GOOS=$$system $(GO) vet ./cmd/distlock/internal/supervise || exit; done
 	$(GO) mod tidy -diff
-	$(GO) -C bench/peers mod tidy -diff
+	for module in $(MODULES); do $(GO) -C $$module mod tidy -diff || exit; done
 
 .PHONY: vuln
 vuln: $(GOVULNCHECK) ## Check for known vulnerabilities (needs access to the Go vulnerability database)

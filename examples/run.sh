@@ -1,0 +1,107 @@
+#!/usr/bin/env bash
+# run.sh NAME [FLAG...] runs three replicas of the example NAME until Ctrl-C. They use
+# DISTLOCK_SERVER or, without it, a throw-away Redis.
+set -euo pipefail
+
+name=${1:?usage: run.sh leader|cron [FLAG...]}
+shift
+dir=$(mktemp -d)
+redis= replicas= labels= # pids
+
+signal() { kill "$@" 2>/dev/null; }
+
+# await NAME waits for the processes in that variable, and removes each one that has ended. It
+# polls, since bash's wait can hang after a signal has interrupted it.
+await() {
+	local pid alive
+	while [[ -n ${!1} ]]; do
+		sleep 0.1
+		alive=
+		for pid in ${!1}; do
+			if signal -0 "$pid"; then alive+=" $pid"; fi
+		done
+		printf -v "$1" %s "$alive"
+	done
+}
+
+cleanup() {
+	set +e
+	trap '' PIPE HUP TERM
+	trap 'signal -KILL $replicas' INT
+	# The replicas end first, since they release their locks. A frozen one has to wake up for that.
+	signal -TERM $replicas
+	signal -CONT $replicas
+	await replicas
+	signal -KILL $redis
+	await redis
+	await labels
+	rm -rf -- "$dir"
+}
+trap cleanup EXIT
+trap 'exit 130' INT
+trap 'exit 143' TERM HUP PIPE
+
+# start NAME COMMAND... starts a process, and adds its pid to the variable NAME. The
+# process gets its own group, so that Ctrl-C reaches only this script.
+start() {
+	set -m
+	"${@:2}" &
+	printf -v "$1" %s "${!1:+${!1} }$!"
+	disown
+	set +m
+}
+
+into() { exec "${@:2}" </dev/null >"$1" 2>&1; }
+label() { while IFS= read -r line; do printf '%s %s\n' "$2" "$line"; done <"$1"; }
+
+# start_redis fails if Redis ends before it is ready, as it does if the port is taken.
+start_redis() {
+	: >redis.log
+	start redis into redis.log redis-server --bind 127.0.0.1 --port "$1" --save ''
+	until grep -q 'Ready to accept connections' redis.log; do
+		signal -0 "$redis" || { redis=; return 1; }
+		sleep 0.05
+	done
+}
+
+echo "building examples/$name"
+"${GO:-go}" build -C "$(dirname "$0")/$name" -o "$dir/$name" .
+cd "$dir"
+
+if [[ -n ${DISTLOCK_SERVER:-} ]]; then
+	echo "using DISTLOCK_SERVER; the TTL is 30s unless the URL sets one"
+else
+	for _ in {1..10}; do
+		port=$((20000 + RANDOM % 10000))
+		if start_redis "$port"; then break; fi
+	done
+	if [[ -z $redis ]]; then cat redis.log >&2; exit 1; fi
+	export DISTLOCK_SERVER="redis://127.0.0.1:$port?ttl=3s"
+	echo "started Redis, pid $redis: DISTLOCK_SERVER=$DISTLOCK_SERVER"
+fi
+
+echo
+echo 'Try these in another terminal, with the PID of the replica that has logged "started" last:'
+echo '  kill -STOP PID   freezes it: another replica takes over after the TTL'
+echo '  kill -CONT PID   wakes it up: it has lost its lock, and does no more work under it'
+echo '  kill -KILL PID   crashes it: another replica takes over after the TTL'
+case $name in
+leader)
+	echo '  kill -TERM PID   shuts it down: another replica takes over at once'
+	echo '  curl URL         asks who leads; each replica logs its URL'
+	;;
+cron) echo '  kill -TERM PID   shuts it down: it finishes its job first' ;;
+esac
+echo 'Ctrl-C shuts everything down. A second one does not wait for running work.'
+echo
+
+for i in 1 2 3; do
+	mkfifo "$i.out"
+	start replicas into "$i.out" "./$name" "$@"
+	start labels label "$i.out" "[replica $i, pid $!]"
+done
+
+await replicas
+await labels
+echo 'all replicas have ended' >&2
+exit 1
