@@ -11,6 +11,8 @@ const forgetHelp = `usage: distlock forget [flags] name
 
 distlock forget removes the mark that says that a job is done. The next distlock run -once with
 this name, or the next call of Once, runs the job again. distlock list -marks shows the names.
+
+-json prints name and removed.
 `
 
 func runForget(ctx context.Context, env env, args []string) error {

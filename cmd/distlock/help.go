@@ -34,15 +34,17 @@ in them as %2F %3F %23 %25. Everybody can see the arguments of a process, so put
 ` + serverVariable + `, or use password_file.
 
 Parameters follow the hosts, as in 'redis://host?prefix=billing&ttl=10s'. Quote the URL in a shell.
+Write + & @ in their values as %2B %26 %40. A time looks like 500ms or 1m30s, or is in seconds.
 
   prefix                 where the locks are kept; give the Options.Prefix or Root of your services
-  ttl                    time for which a crashed machine keeps a lock
-  password_file          file with the password
-  ca_file                file with the authorities that sign the servers' certificates
-  cert_file, key_file    files with the client's certificate and its key
+  ttl                    time for which a crashed machine keeps a lock, unless the program sets one
+  password_file          file with the password, on one line
+  ca_file                PEM file with the authorities to trust instead of the system's
+  cert_file, key_file    files with the client's certificate and its key; cert_file may have both
   server_name            name in the servers' certificates, if it is not the host's
 
-  quarantine             Redis, Redlock: grant no lock for this time after a restart or failover
+  quarantine             Redis, Redlock: grant no lock for this time after a restart or failover;
+                         at least the TTL
   replica_ack            Redis, Sentinel: number of replicas that must confirm each lock
   replica_ack_timeout    time for that
   sentinel_user, sentinel_password, sentinel_password_file

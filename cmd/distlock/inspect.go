@@ -13,6 +13,10 @@ const inspectHelp = `usage: distlock inspect [flags] name
 
 distlock inspect shows who holds a lock, since when, with which token, and how many clients wait.
 For a shared lock, it shows the limit and all holders.
+
+-json prints name, held, holder, since, token and waiters. A shared lock also has sharers (the
+number of holders), limit if it has one, and others (holder, since and token of each further holder).
+Tokens are strings, and times are in the format of RFC 3339. Unknown values are left out.
 `
 
 func runInspect(ctx context.Context, env env, args []string) error {

@@ -26,7 +26,10 @@ it shows the jobs that are done: distlock run -once skips them until their marks
   distlock list -marks invoices/    then distlock forget lets a job run again
 
 There are no wildcards. Names with unusual characters are shown in quotes, with escapes, and the
-other commands accept them in that form.
+other commands accept them in that form. After --, a name is taken as it is.
+
+-json prints an array of objects as inspect does, but without others. With -marks, they have
+name, done_by and expires.
 `
 
 func runList(ctx context.Context, env env, args []string) error {

@@ -28,7 +28,7 @@ runs it at a time. If somebody else has the lock, it skips the command. In a cro
 With -shared or -limit, several runs hold the lock together, but never with a run that has neither.
 With -once or -wait, it also waits for a lock server that is down; -v says so at once.
 The command finds the fencing token in DISTLOCK_TOKEN, and the name in DISTLOCK_NAME.
-A time looks like 30s, 5m, 1h30m or 2d. A number alone means seconds.
+Flags go before or after the name. A time looks like 30s, 5m, 1h30m or 2d, or is in seconds.
 
 `
 

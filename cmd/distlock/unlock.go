@@ -24,6 +24,8 @@ names. The others keep the lock.
 
 A holder that is still running may work on for a third of its TTL, when the next one has already
 begun. So stop it first, if you can. The lock of a crashed holder is free after its TTL anyway.
+
+-json prints removed, and the fields of list as they were before.
 `
 
 const unlockExitCodes = "  3  nothing was removed: the lock is free, has another holder, or the answer was no\n"

@@ -22,7 +22,7 @@ func runVersion(_ context.Context, env env, args []string) error {
 			"distlock version shows what this program was built from. distlock check shows the server's version.\n\n")
 		flags.PrintDefaults()
 	}
-	asJSON := flags.Bool("json", false, "print JSON")
+	asJSON := flags.Bool("json", false, "print JSON: version, go, system and libraries")
 	if err := parse(env, flags, args); err != nil {
 		return err
 	}

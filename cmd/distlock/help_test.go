@@ -1,0 +1,36 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+)
+
+// TestCommandsPage checks that docs/commands.md has the help texts. With DISTLOCK_UPDATE=1, it writes the page.
+func TestCommandsPage(t *testing.T) {
+	const path = "../../docs/commands.md"
+	var page strings.Builder
+	page.WriteString("# Commands\n\nThis page is generated from `distlock help`. [cli.md](cli.md) says how to install the command.\n")
+	section := func(topic string) {
+		code, out, errs := program(t.Context(), "help", topic)
+		if code != exitOK {
+			t.Fatalf("help %s: exit %d\n%s", topic, code, errs)
+		}
+		fmt.Fprintf(&page, "\n## %s\n\n```\n%s\n```\n", topic, strings.TrimSpace(out))
+	}
+	for _, c := range commands {
+		if c.summary != "" {
+			section(c.name)
+		}
+	}
+	section("urls")
+	if os.Getenv("DISTLOCK_UPDATE") != "" {
+		if err := os.WriteFile(path, []byte(page.String()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := os.ReadFile(path); string(got) != page.String() {
+		t.Errorf("%s is out of date (%v): run this test with DISTLOCK_UPDATE=1", path, err)
+	}
+}
