@@ -65,7 +65,7 @@ test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race 
 	@for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done
 
 .PHONY: test-backends
-test-backends: deps browser $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp and PACKAGES select tests; DISTLOCK_TESTBED=containers builds the images first)
+test-backends: deps browser $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp and PACKAGES select tests; DISTLOCK_HANDOFF=1 adds hand-off; DISTLOCK_TESTBED=containers builds the images first)
 	@$(RACE_TEST) "$(or $(PACKAGES),$(SERVER_PACKAGES))" $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(RUN)')
 
 ifeq ($(DISTLOCK_TESTBED),containers)
@@ -148,8 +148,10 @@ test-images: ## Check that images are built if they cannot be pulled (needs a co
 	@internal/harness/testbed/install-deps.sh debootstrap
 	@$(GO) test -tags install -count=1 -timeout 30m -run '^TestImagesFromNothing' ./internal/harness/testbed
 
+# The targets cover what distlock reads from servers, except the streams of etcd's watches and renewals.
+# Malformed data must never count as a grant, a token, an owner or a mark. `make test` runs only the seeds.
 .PHONY: fuzz
-fuzz: provider ## Run each fuzz target for FUZZTIME (RUN=regexp selects packages or targets)
+fuzz: provider ## Run each fuzz target for FUZZTIME=10s (RUN=regexp selects packages or targets)
 	@$(call want,FUZZTIME,$(DURATION_RE)|[0-9]+x,a time such as 10s or a count such as 1000x)
 	@all=$$(grep -rE --include='*_test.go' --exclude-dir='.?*' '^func Fuzz' . | sed -E 's|/[^/]*:func (Fuzz[[:alnum:]_]*).*| \1|' | sort); \
 	chosen=$$(awk -v re='$(value RUN)' '$$1 ~ re || $$2 ~ re' <<<"$$all"); \

@@ -15,11 +15,11 @@ import (
 //	})
 //
 // locks[i] is the lock of names[i], with its own token. A name that is given twice is locked once. fn's
-// context ends when any of the locks is lost or released.
+// context ends when any of the locks is lost or released. An empty list is ErrInvalid.
 //
 // DoAll takes the locks one after another, in the byte order of their names. So calls of DoAll never
 // wait for each other in a circle. If one of its locks is lost while it waits for the next, it releases
-// them all and starts again.
+// them all and starts again. Each name costs a round trip, but the releases go together.
 //
 // The options apply to each lock, except that [WithWait] limits the whole wait. The times of [WithMaxHold]
 // and [WithFixedLease] run while DoAll waits for later locks. If they end then, the error matches ErrLost.

@@ -29,7 +29,7 @@ import (
 // Ports, databases and the chroot are optional. Credentials go before the hosts, as in
 // redis://user:password@host. For TLS, add an s to the backend's name: rediss, rediss+cluster,
 // etcds. All backends take the parameters prefix and ttl, and all servers password_file, ca_file,
-// cert_file, key_file and server_name. docs/urls.md describes these and each backend's own.
+// cert_file, key_file and server_name. "distlock help urls" lists these and each backend's own.
 // [WithTTL] overrides the URL's ttl.
 //
 // Open does not wait for the servers, so a program can start while they are down, and the first

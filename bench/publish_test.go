@@ -30,10 +30,10 @@ func TestPublished(t *testing.T) {
 	r := report.internal()
 	files := map[string]string{
 		"../docs/comparison.json": written(t, report.WriteJSON),
-		"../docs/comparison.md":   written(t, report.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). [benchmark.md](benchmark.md) has the method.\n",
+		"../docs/comparison.md":   written(t, report.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). [Package bench](../bench/doc.go) has the method.\n",
 		"../docs/comparison.svg":  written(t, func(w io.Writer) error { return render.ReadmeChart(w, r) }),
 	}
-	for _, name := range []string{"../README.md", "../docs/choosing.md"} {
+	for _, name := range []string{"../README.md", "../docs/choosing.md", "../docs/capacity.md"} {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -102,7 +102,7 @@ var (
 	afterCrash = publishedRow{"lock free after its holder's crash", func(r *results.Result) string { return format.Duration(r.Crash.Value.Median()) }}
 )
 
-// region is the round trip between two regions that docs/choosing.md calculates with.
+// region is the round trip between two regions that docs/capacity.md calculates with.
 const region = 70 * time.Millisecond
 
 // roundTrips returns how many round trips Lock takes one after another.

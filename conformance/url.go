@@ -18,13 +18,17 @@ import (
 // inside this process. RunURL leaves out the cases that restart a server, change credentials or start
 // a process. On ZooKeeper and etcd it runs fewer cases at once, and needs about 30 connections.
 //
+// On Redis, the URL's prefix may have at most 46 bytes, and the cleanup and each list walk through all keys. If a
+// list is refused or takes over 2 s, the cases that list do not run. On an overloaded machine, cases can fail
+// although the server is right.
+//
 // At the end RunURL removes all that it has written, also after a failure, and before go test's
 // -timeout would end the process. Leases without keys, and some keys on a Redis that does not allow
 // SCAN, expire within three minutes. If the process is killed, even by Ctrl-C, keys stay. The log
 // names their prefix.
 //
-// RunURL chooses TTLs that suit the servers and their distance, and ignores the URL's ttl. It also
-// ignores a quarantine, with which the prefix of each case would begin.
+// The TTL is the longest of: 2 s on Redis or 4 s on the others, 60 round trips, and what the server grants.
+// RunURL ignores the URL's ttl, and a quarantine, with which the prefix of each case would begin.
 func RunURL(t *testing.T, url string, areas ...string) {
 	t.Helper()
 	u, err := serverurl.Parse(url)

@@ -17,7 +17,8 @@
 // restore the cluster from a backup, use the options --bump-revision and --mark-compacted
 // of etcdutl snapshot restore. Otherwise tokens may start again at lower numbers.
 // A restore also brings back locks that were released after the backup. The Client that held
-// such a lock deletes it at its next renewal. If that Client is gone, the lock expires.
+// such a lock deletes it at its next renewal. If that Client is gone, the lock expires. Holders of
+// newer locks learn of their loss at the next renewal, and an Unlock before that may return nil.
 //
 // Up to 256 locks of a Client with the same TTL share a lease. They are renewed together,
 // and lost together. Acquiring a lock does not renew the lease, so a new lock can
@@ -29,6 +30,10 @@
 // If somebody revokes the lease, deletes the key of a lock or calls ForceUnlock, the
 // holder notices it at the next renewal. A waiter may get the lock before that.
 //
+// Each sharer that is not alone reads the whole queue, and again once a second while it waits. So its
+// cost grows with the number of holders. A sharer that is refused, as a TryLock or with ErrLimit, can be
+// in the queue for a moment. That can make another TryLock fail although there is room.
+//
 // # Servers
 //
 // The backend needs etcd 3.5.13 or later. In older versions, a leader whose disk hangs
@@ -36,24 +41,15 @@
 // 3.6.5, may renew a lease that was just revoked. The backend detects this at the next
 // renewal, but update such servers anyway.
 //
-// With authentication, the user needs read and write permission for all keys under
-// Options.Prefix. Some servers, such as 3.6.5, tell their version only to root. For other
-// users, the backend then skips the check of the version.
+// Some servers, such as 3.6.5, tell their version only to root. For other users, the backend then
+// skips the check of the version.
 //
-// Set --auto-compaction-retention. By default etcd keeps every lock and release, until it
-// reaches its quota and refuses all writes. Then Lock waits, TryLock fails, and Once starts
-// no job. Held locks stay held, and Unlock, Inspect and ForceUnlock work.
+// Set --auto-compaction-retention, or etcd reaches its quota and refuses all writes. docs/etcd.md has
+// the other settings of servers and client, and the permissions.
 //
 // TTLs are rounded up to whole seconds. The shortest is 2 s, since servers with the
 // default election timeout grant no less. If a server grants a longer TTL than requested,
 // the Client uses the longer one.
-//
-// # Client settings
-//
-// In clientv3.Config, set Endpoints to all members, so that locks work while one is down.
-// Also set DialKeepAliveTime and DialKeepAliveTimeout to about 5 s. Without them, gRPC
-// needs minutes to detect a dead connection. Until then, in a cluster of three, one
-// request in three waits half a second for the dead member.
 //
 // # Outages
 //
@@ -64,7 +60,11 @@
 // stops responding, the waiter notices a release about two seconds late.
 //
 // While no member can be reached, the Client makes the connection of its clientv3.Client
-// try again about once a second. By itself, gRPC would pause for up to two minutes.
+// try again about once a second. By itself, gRPC would pause for up to two minutes. If the network
+// drops the packets, the operating system's pauses come on top.
+//
+// Without a majority, nobody gets a lock, and holders lose theirs at their deadlines. These locks come
+// free when the cluster is back, or a TTL later if their Client is gone.
 //
 // If a holder crashes, its lock becomes free when the TTL has passed. This can take up to
 // two TTLs if the leader crashes too, because a new leader restarts the TTL of all
@@ -96,6 +96,5 @@
 // Client writes an abort key, which makes the late request fail. A lease has at most 64
 // abort keys, and they are deleted with it.
 //
-// See docs/servers.md for tested deployments, docs/design.md for the reasons, and
-// docs/wire.md for the keys and values.
+// docs/wire.md describes the keys and values.
 package etcdbackend

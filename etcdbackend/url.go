@@ -51,7 +51,7 @@ func openURL(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 // loginTimeout limits the login for which clientv3.New waits.
 const loginTimeout = 4 * time.Second
 
-// clientFor returns a client with the settings that docs/servers.md recommends.
+// clientFor returns a client with the settings that docs/etcd.md recommends.
 func clientFor(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) {
 	// The client keeps its context, so ctx may end it only during the login.
 	lifetime, cancel := context.WithCancel(context.Background())

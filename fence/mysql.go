@@ -12,7 +12,11 @@ import (
 
 // MySQL fences data in MySQL 5.7 or newer, or in MariaDB. The zero value is ready to use. It needs
 // a table with a row for each lock name; see [MySQL.Schema]. Your other tables stay as they are.
-// The driver and the server need no special settings.
+// The driver and the server need no special settings, but all writes must go through one primary.
+//
+// A claim takes three statements, or seven if sql_mode hides the table's engine, as ANSI does. Do takes
+// twelve besides yours. The tests have passed on MariaDB 10.11 and 11.8, and on MySQL 9.7. MySQL 5.7 and 8
+// are not tested.
 type MySQL struct {
 	Table      string // as in a statement: quote it if SQL demands that. Default: distlock_fence
 	Generation uint32 // see the package documentation. Default: 0

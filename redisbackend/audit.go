@@ -18,7 +18,7 @@ type deployment struct {
 	replicas  int             // of the primary that has the most
 	findings  []admin.Finding // those that only this kind of deployment has
 
-	// overlap is how long an old primary may answer after a promotion; see docs/servers.md. If the
+	// overlap is how long an old primary may answer after a promotion; see docs/quarantine.md. If the
 	// servers do not say, it is the least that is certain, and checkOverlap says how to find out.
 	overlap      time.Duration
 	checkOverlap string

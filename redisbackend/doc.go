@@ -2,7 +2,8 @@
 // replicas and Sentinels, or in a Redis Cluster.
 //
 // [New] returns a distlock.Client. Acquiring, renewing and releasing a lock take one round
-// trip each. Waiters get the lock in order of arrival.
+// trip each. Waiters get the lock in order of arrival. With one or two callers, a call can return up to
+// 250 ms after its context was canceled.
 //
 // Importing the package lets distlock.Open use the schemes redis, redis+sentinel and redis+cluster.
 //
@@ -15,8 +16,25 @@
 // holders would do harm, use ZooKeeper or etcd.
 //
 // Fencing tokens increase from holder to holder, even if the server loses its data. So a resource
-// that checks tokens refuses the first of two holders. The exception is a loss of data together
-// with a clock that is set back, or a failover to a replica whose clock is behind.
+// that checks tokens refuses the first of two holders. There are two exceptions: a loss of data
+// together with a clock that is set back, and a failover that loses a grant, if the new primary
+// grants the lock before its clock has reached the time of that grant. That takes a clock that is
+// behind, or an old primary that still answers. A quarantine that is long enough prevents both, if
+// the clock is behind by less than the TTL.
+//
+// A shared lock can exceed its limit whenever an exclusive one can get two holders.
+//
+// # Faults
+//
+// A restart with all data does no harm, if the server is back before the holder's deadline.
+//
+// If the key is evicted, flushed or deleted, or the server's clock steps past its expiry, somebody
+// else can get the lock at once. The holder learns of the loss at its next renewal. After a restart or
+// a failover, it learns of it when it reconnects, if that is earlier. Deleting the key of a shared lock
+// takes it from all holders. The marks of Once get lost in the same ways.
+//
+// If the server's clock steps back, the lock or the place of a crashed process lasts longer, and new
+// waiters may overtake earlier ones.
 //
 // If a request reaches the server long after its caller has given up, it can still acquire
 // the lock. This takes a delay of one TTL or three minutes, whichever is less. Nobody holds
@@ -25,19 +43,14 @@
 // A waiter whose process dies delays the others by at most 3 s. So does one that freezes or is
 // cut off, unless its turn comes within 100 ms after its last request. On a hot name it usually
 // does. Then the waiter gets the lock, and the others wait for its TTL, as after the crash of a
-// holder. So give hot names a short TTL.
+// holder. A waiter that comes back late may have to queue again. If only the message to a waiter is
+// lost, it gets the lock within a second.
 //
 // # Servers
 //
-// The backend needs Redis 6.2 or newer, or Valkey. A Cluster needs Redis 7.0 or newer. Set
-// maxmemory-policy to noeviction. Otherwise the server may evict a lock, which another client can
-// then acquire, or the mark of a job, which then runs again.
-//
-// In redis.Options, set ContextTimeoutEnabled, and a DialTimeout well below the TTL.
-//
-// docs/servers.md has the tested deployments, their settings and ACL rules, and what happens in a
-// failover. The Client tries its commands before the first lock, and returns an error that says
-// what is missing.
+// Set maxmemory-policy to noeviction, or the server may evict locks and marks. docs/redis.md has the
+// versions, the other settings of server and client, and the ACL rules. docs/sentinel.md covers
+// failovers.
 //
 // # Algorithm
 //
@@ -56,6 +69,5 @@
 // The fencing token is made from the server's clock, in units of 10 µs, or from the last
 // number + 1 if that is larger.
 //
-// See docs/guarantees.md for the effects of each fault, docs/design.md for the reasons, and
-// docs/wire.md for the keys and values.
+// docs/wire.md describes the keys and values.
 package redisbackend

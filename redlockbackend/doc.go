@@ -28,6 +28,19 @@
 // lock as held for a moment after Unlock: Unlock returns when a majority of the nodes has
 // released the lock, and slow nodes may still be busy with several releases.
 //
+// Shared locks are not supported, since majorities do not enforce a limit: three nodes that admit
+// two holders each have six places, which is a majority for three clients.
+//
+// # Faults
+//
+// While a minority is down or slow, hot names get slower. An attempt that the majority refuses waits
+// for a slow node for 50 ms or Options.NodeTimeout, and longer only while leftover keys make that node
+// decisive. Keys that a crashed client has left on a minority cost a waiter at most one such pause, and
+// do not affect TryLock.
+//
+// While a majority is down, nobody gets a lock, and holders lose theirs at their deadlines. If the
+// nodes have lost a lock, its holder learns of that at its next renewal.
+//
 // # Errors
 //
 // An operation succeeds if a majority of the nodes agrees, whatever is wrong with the
@@ -37,19 +50,9 @@
 //
 // # Servers
 //
-// Use an odd number of independent servers, normally five, with Redis 6.2 or newer. They
-// must not belong to a Redis Cluster.
-//
-//   - Set Options.Quarantine. Or set appendfsync to always, so that a node still has its locks
-//     after a restart, and do not let a replica take the place of a node.
-//   - Set maxmemory-policy to noeviction, so that Redis evicts neither locks nor the marks of jobs.
-//   - Synchronize the clocks.
-//
-// In the options of the Redis clients, set ContextTimeoutEnabled or short timeouts. Then
-// fewer requests wait for a dead node in the background.
-//
-// docs/servers.md has the ACL rules. The first call checks the permissions, and its error names
-// those that are missing.
+// Use an odd number of independent servers, normally five, with maxmemory-policy noeviction and
+// synchronized clocks. Set Options.Quarantine, or appendfsync always. docs/redis.md has the other
+// settings of servers and clients, and the ACL rules.
 //
 // # Algorithm
 //

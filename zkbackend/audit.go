@@ -208,7 +208,7 @@ func (m *member) sessionTimeout(ttl, tick time.Duration) tools.Finding {
 	return tools.OK.Finding(topic, "the server grants a timeout of %v", m.granted)
 }
 
-// electionTime is what docs/servers.md allows for an election and for reconnecting.
+// electionTime is what docs/zookeeper.md allows for an election and for reconnecting.
 const electionTime = 4 * time.Second
 
 // frozenLeader judges whether locks outlast the syncLimit ticks for which followers wait for a leader.

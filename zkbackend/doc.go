@@ -18,9 +18,27 @@
 // does. If the holder is connected, it learns of this at once, but not before it has held the
 // lock for 0.1 to 0.2 s.
 //
+// # Faults
+//
 // If a server does not answer a request within a second, the Client turns to the other
-// servers and usually keeps its locks. It waits less if the session timeout is below 8 s,
-// and longer if all servers are slow.
+// servers, repeats its calls there, and usually keeps its locks. It waits less if the session timeout
+// is below 8 s, and longer if all servers are slow. It also leaves a read-only server. Calls wait for an
+// election, and locks stay held if it ends before their deadlines.
+//
+// A holder that is cut off, or whose server is cut off from the leader, loses its locks at their
+// deadline, before the session can expire. So do all holders while the majority is lost. The Client
+// then ends the session, which frees the locks if only the replies were lost. It tries that for one TTL,
+// since each attempt may extend the session. If all servers were down for longer, the locks are free one
+// TTL after they are back.
+//
+// With enforceQuota, Lock waits and TryLock fails at a hard quota, while held locks are still renewed and
+// released. Concurrent calls can exceed the quota. Lock retries a request that the server throttles.
+// These refusals are permanent errors:
+//
+//   - enforce.auth.enabled without matching credentials, and sessionRequireClientSASLAuth
+//   - localSessionsEnabled without localSessionsUpgradingEnabled
+//   - a refused certificate or TLS version, unless another server may still answer, or the Client
+//     has been connected before
 //
 // # Servers
 //
@@ -44,7 +62,7 @@
 // create Root if it does not exist. It does not support SASL.
 //
 // With Options.Auth, the nodes that a Client creates are private, which locks out clients
-// without the same credentials. docs/servers.md says how to introduce them in a running fleet.
+// without the same credentials. docs/zookeeper.md says how to introduce them in a running fleet.
 //
 // # Session timeout
 //
@@ -52,10 +70,10 @@
 // ticks, which is 4 to 40 seconds with the usual tick. Below 2 s, a busy machine loses
 // locks. A separate TTL for a single lock is not supported.
 //
-// Locks survive an outage of almost half the session timeout. If the leader freezes, the others
-// wait for syncLimit ticks and then elect a new one. To keep locks through that, use at least
-// 2 × (syncLimit × tickTime + 4 s), which is 28 s with the usual settings. The Client must be
-// able to reach each server: behind a load balancer, it cannot avoid the frozen one.
+// It takes up to three heartbeats to prove that the session lives, so a lock's deadline is between
+// half a timeout and a whole one ahead. If a request takes more than a fiftieth of the timeout, it is
+// down to a third. That is too little for the largest safety margin: use a longer TTL or a shorter
+// margin then. docs/zookeeper.md has the timeout that outlasts a frozen leader.
 //
 // # Limits
 //
@@ -66,8 +84,11 @@
 // limit assumes that the servers' jute.maxbuffer has not been lowered. Below 128 KB, they may also
 // refuse the requests that several locks share.
 //
-// A TryLock that fails is in the queue for a moment. If the holder releases the lock at
-// that moment, another TryLock can fail although nobody holds the lock.
+// A call that is refused, as a TryLock or with ErrLimit, is in the queue for a moment. That can make
+// another TryLock fail although the lock is free or has room.
+//
+// Each sharer that is not alone reads the whole queue, so its cost grows with the number of holders.
+// A waiter for a semaphore watches as many nodes as the limit, and reads the queue when one of them goes.
 //
 // ZooKeeper runs out of sequence numbers after 2³¹ attempts on a lock that is always in use.
 // The lock still works, but until its queue is empty once, each attempt reads all nodes in the
@@ -76,7 +97,7 @@
 // If you set up an ensemble again without its data, fencing tokens start again as well.
 // Stores that remember larger tokens then refuse the new ones.
 //
-// Inspect, Watch and ForceUnlock share a second session, which ends 10 s after the last call.
+// Inspect, Watch, ForceUnlock and lists share a second session, which ends 10 s after the last call.
 // Each call costs one write, which makes the server catch up with the leader. Info.Requested is
 // the time on the server's clock.
 //

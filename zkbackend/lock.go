@@ -298,7 +298,7 @@ func (l *lock) findPlace(c *connection) error {
 //
 // A waiter reads the queue after its predecessor has left. It could watch the node two places ahead, and
 // read while the lock is still held. But that costs another read and another event, and pays only for
-// long holds; see docs/performance.md.
+// long holds: against zk.Lock, it gave 1.04 with work in the lock, but 0.75 to 0.85 without.
 func (l *lock) watchPredecessors(c *connection) error {
 	s := l.session
 	s.mu.Lock()

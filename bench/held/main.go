@@ -2,6 +2,27 @@
 // no lock is lost. It starts the servers itself. `make held` runs it.
 //
 //	make held ARGS='-backends redis,etcd -duration 1m'
+//
+// The run also fails if Close returns an error, or if a second client finds a name free before Close or taken
+// after it. The clients with one lock each then use new servers. All four backends take about half an hour.
+//
+// # What is counted
+//
+// A request is a Redis command, a ZooKeeper packet or a gRPC message, and a pipeline is one round trip. Requests
+// and server CPU are sums over all servers: five for Redlock, and three for ZooKeeper and etcd. CPU is a share of
+// one core. Heap and goroutines include the client library and its connections.
+//
+// Server memory is the mean growth of one server. On Redis it is used_memory, where a client's buffers varied from
+// 14 to 25 kB. On ZooKeeper it is the live objects after a full collection, which needs jcmd, and on etcd also the
+// stacks. A process needs more, for garbage and socket buffers. Released names are measured right after Close.
+// The memory of containers is unknown, so set DISTLOCK_TESTBED=processes.
+//
+// # What the figures consist of
+//
+// Redis and Redlock renew each lock every 10 s, 100 in a round trip, and Close releases 64 at a time. go-redis
+// opens a second connection to each server for pipelines. ZooKeeper renews only the session; taking the locks is
+// slow because each new name needs a directory. etcd renews a lease for each 256 locks, with five more requests
+// that check its keys and the Raft term. Close first gives the holders 0.3 s to stop.
 package main
 
 import (

@@ -7,6 +7,33 @@
 //
 //	make peers ARGS='-rows "^Redis, 64" -profile /tmp/profiles'
 //	go tool pprof -top /tmp/profiles/redis-64-names-distlock-*.pprof
+//
+// "64 names" means 64 goroutines that each lock a name of their own. With "1 ms of work", each sleeps that long
+// with the lock, and again without it. "raw" is the server's bare commands. The Cluster has three primaries. etcd
+// and ZooKeeper have three members that write to disk. docs/performance.md has the results of one run.
+//
+// # What bounds each figure
+//
+// Redis with one goroutine: two round trips, whose system calls take half of the client's CPU time. distlock needs
+// 11 µs more of the server than redislock, for the token, the queue and the tombstone, and 23 µs more of the client.
+// The same scripts reached 0.96 without the rest of distlock. About 7 µs go to the contexts that let a call end in
+// time; with one context for many calls, a canceled call would go on for up to 250 ms.
+//
+// Redis with many names: the server's one thread, at 10 to 11 µs for a cycle or 15 µs in a Cluster, and the
+// client's 13 to 19 µs. With 8 clients on one name, a cycle takes two requests and a message. With hand-off, 32
+// holders share one cycle at the server.
+//
+// Redlock: ten round trips, for which the nodes need a third more CPU time than with redsync. With 8 clients on one
+// name, a cycle takes eleven requests and a message. A waiter that is not woken within 50 ms queues on all nodes, so
+// with 64 clients it takes about 22 requests, and with 200 two cores make only 85 cycles/s.
+//
+// etcd and ZooKeeper with 8 clients on one name: a write to a majority, its event, and a read, one after the other.
+// The read proves that the waiter is first, and takes 30 % of the time. Even without it, which is unsafe, the ratios
+// were only 4.4 and 1.07.
+//
+// etcd otherwise: the disk, with two writes for a cycle. On one member, the same transactions without distlock reach
+// 0.97 to 0.99. ZooKeeper: for one goroutine the disk, and with many names the servers' work for each transaction.
+// Callers share transactions only for names whose directory still exists, which it does for about a minute.
 package main
 
 import (

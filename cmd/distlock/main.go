@@ -1,7 +1,3 @@
-// Command distlock runs commands under a lock, and shows and removes locks for operators. On real
-// servers, it also compares lock backends and shows how locks fail.
-//
-// "distlock help" lists the commands. "distlock help <command>" explains one.
 package main
 
 import (

@@ -22,6 +22,16 @@
 //   - auto, the default: containers if there is a container engine that has or can get the
 //     images, and a trial container shares 127.0.0.1 with the caller. Otherwise processes.
 //
+// # Images
+//
+// `make images`, `make bench` and "distlock bench" build the images that are missing, in about two minutes.
+// go test never does. A build needs Linux and a Debian base image, which debootstrap makes as root or through
+// sudo. DISTLOCK_IMAGE_BASE=debian:bookworm names an existing one instead. Only make installs debootstrap and
+// asks for a password; "distlock bench" falls back to processes.
+//
+// As a process, etcd has the version of the image, and is built from its Go module. Redis and ZooKeeper are
+// those of the system. The package embeds all files that it needs, since the installed command has no repository.
+//
 // # Tests
 //
 // [Redis], [RedisNodes], [RedisPair], [ZooKeeper] and [Etcd] return servers for a test. All

@@ -39,7 +39,7 @@ var (
 // dialTimeout is well below the usual TTLs.
 const dialTimeout = 2 * time.Second
 
-// NewClient returns a client for one host of u, with the settings that docs/servers.md recommends.
+// NewClient returns a client for one host of u, with the settings that docs/redis.md recommends.
 func NewClient(u *serverurl.URL, host string) (*redis.Client, error) {
 	o, err := serverOptions(u, u.Path)
 	if err != nil {

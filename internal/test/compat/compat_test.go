@@ -1,7 +1,17 @@
 //go:build compat
 
-// Package compat compares the working tree with the last release. `make compat` runs it, and
-// docs/compatibility.md says what it checks.
+// Package compat compares the working tree with the last release. `make compat` runs it. It builds both,
+// and checks the promises of docs/compatibility.md:
+//
+//   - apidiff finds no incompatible change in a public package.
+//   - The help texts still list each subcommand, flag, exit code and variable. What these mean, and the
+//     routes, are left to `make test`.
+//   - A released report.json decodes, and each of its fields is still written in the same way.
+//   - On each backend, the versions refuse and wait for each other's locks, with growing tokens. So they do
+//     with sharers and DoAll, and each skips a job that the other has done.
+//   - On SQLite, Redis and etcd, each refuses a claim that is earlier than the other's.
+//
+// The release comes from the git history, and is kept under distlock/ in the user's cache directory.
 package compat
 
 import (

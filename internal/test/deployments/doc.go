@@ -2,10 +2,21 @@
 // failovers, with TLS and permissions, and in several versions. It contains only tests, which have the
 // build tag "deployments". Run them with `make test-deployments`.
 //
-// A deployment is a row of the table in rows_test.go. Each row must pass the conformance suite,
-// and keep its locks through each of its failovers. The rows of etcd and ZooKeeper have three members
-// with the servers' default timing.
+// A deployment is a row of the table in rows_test.go. Each row must pass the conformance suite, except the
+// cases that call a driver, restart a server or start a process, and behind a DNS name those that need a proxy.
+// A program that knows only its URL must work. Then come its failovers, while locks are held, a client waits,
+// four clients take turns on a hot name, and on etcd and ZooKeeper three run jobs. No lock may be lost, and no job
+// may run twice.
+//
+// Sentinel has a primary, two replicas and three Sentinels, and a Cluster three primaries with a replica each. etcd
+// and ZooKeeper have three members with their usual timing. They are restarted one by one, and then their
+// leader is frozen. Redis 6.2 is not tested, since Debian has no package of it.
+//
+// RUN=Failover/cluster selects tests, and ARGS='-losses 3' shortens the test of lost writes.
 //
 // `make torture` runs package torture on the rows. The files torture*_test.go have the faults of their servers.
-// `make transfers` runs transfers_test.go.
+//
+// In `make transfers`, eight processes make 10,000 transfers between ten files that only DoAll protects. The sum
+// must be kept, and no call may wait for 45 s. Two more runs show that the checks can fail: without locks the
+// balances must be wrong, and with nested calls of Do the processes must deadlock.
 package deployments

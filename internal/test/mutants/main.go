@@ -1,6 +1,15 @@
 // Mutants lists bugs that the tests must catch, each as a few edits of the source. The edits
 // reach the compiler through an overlay, so the working tree never changes. `make mutants` tries
-// them all.
+// them all, RUN=etcd/ selects by name, and ARGS=-v shows how each test fails.
+//
+// A mutant is caught if its test passes without it and fails with it. If it has SURVIVED, strengthen the
+// test. If it is BROKEN, the trial shows nothing: the mutant does not compile, or the test is skipped, times
+// out or fails without it.
+//
+// To add a mutant, give it a name, a sentence, a quick test, and edits whose old text occurs once in its
+// file, which may be a Lua script. Check that the test fails because of that bug. `make test` checks that the
+// edits still apply. If they do not, put the same bug into the new code. Remove a mutant only if its bug can
+// no longer exist.
 //
 // The command writes the overlay of one mutant, so that any test can be run against its bug:
 //

@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-// DocumentedRules returns the ACL rules that docs/servers.md gives for a kind of user: "redis",
+// DocumentedRules returns the ACL rules that docs/redis.md gives for a kind of user: "redis",
 // "cluster", "redlock", "fence" or "sentinel".
 func DocumentedRules(t testing.TB, kind string) []string {
 	t.Helper()
-	path := filepath.Join("docs", "servers.md")
+	path := filepath.Join("docs", "redis.md")
 	page, err := os.ReadFile(path)
 	for range 3 { // tests run in the folder of their package
 		if err != nil {

@@ -1,7 +1,69 @@
 // Package torture looks for faults that nobody has thought of. Worker processes use locks while a
 // seeded schedule disturbs them, their network and their servers. They record all that they see, and
-// the checks compare that history with docs/guarantees.md. docs/testing.md describes the method.
+// the checks compare that history with docs/guarantees.md.
+//
+//	make torture DURATION=10m SEED=7                # 10 minutes for each backend, two at a time
+//	make torture DURATION=1m RUN='^sentinel-acl$'   # one deployment, with a new seed
+//	make torture ARGS='-race -parallel 1'           # needs two cores for one backend
+//
+// It needs Debian and an idle machine. A backend's time is divided among its deployments, and each gets at
+// least one round. Rare bugs need more: the mutant redis/empty-reply-renews showed only after three minutes.
+// The TTL is 3 s, or 4 s on ZooKeeper, so that many leases end.
 //
 // The package knows no server. Package deployments supplies each [Target], with the faults of its
 // servers. Only the history and its checks work on other systems than Linux.
+//
+// # Workers
+//
+// Four processes have one Client each, two of them with hand-off. Each calls Lock and TryLock on three hot
+// names and 96 others, and cancels a third of the calls at a random moment. It also keeps up to 16 locks for
+// many TTLs, stands for election with Lead, runs jobs with Once, shares a read-write lock and a semaphore, and
+// calls DoAll. Each exclusive holder reads a fenced register, works, and writes it, even up to a TTL after a loss.
+//
+// # Rounds
+//
+//  1. For six TTLs, overlapping faults hit the workers, their links and the servers. Half of them are shorter
+//     than the TTL, and half up to three times as long.
+//  2. All faults end. Each worker, each hot or shared name, DoAll and Once must make progress.
+//  3. The workers cancel their calls. All calls must return, and no lock may be left.
+//
+// Steps 2 and 3 may each take two TTLs and 15 s. The quarantine comes on top, or a TTL on etcd, or a tick on
+// ZooKeeper. After the last round the Clients close. Then they must have no goroutines, and the servers no keys
+// or ephemeral nodes, except marks, tombstones that expire, and permanent records.
+//
+// Workers are frozen, killed, or closed under their callers. Links are cut in one or both directions, delayed or
+// refused, or lose their replies. Servers are frozen, killed, cut off or far apart. They also fail over, move
+// slots, fill up, lose scripts or data, compact, change credentials, and have their counters aged. Clocks are
+// left to the demo.
+//
+// # Checks
+//
+// All processes read one monotonic clock. A holder counts from the return of its call until its work ends, or
+// until its last ValidUntil if that is earlier. The checks look for two holders, more holders than a limit,
+// tokens that fall or repeat, a job that starts after its mark or is skipped without one, a lock that the server
+// drops early, a call that gives up although it may wait, a register that is not linearizable, and sharers that
+// never overlap. The order of waiters and the timing of losses are left to the conformance suite.
+//
+// A fault can void some [Promises], for all names, from its start until a TTL after its end. The report counts
+// such findings as explained:
+//
+//   - exclusion and tokens, if a former Redis primary can answer for longer than a quarantine allows
+//   - exclusion, if a primary is killed without a quarantine; tokens then only for a late reply or a hand-off
+//   - marks and early drops, if a Redis loses data
+//   - retries, if credentials are changed
+//
+// A failover that an overloaded machine has caused is no such fault, so it can fail the test.
+//
+// # When it fails
+//
+// A deployment stops after the round in which it has failed. torture-results/NAME-seed-N then has
+//
+//   - timeline.txt, with a command that repeats the run, and the rounds, faults and losses in seconds. FOUND marks
+//     an unexplained finding, and w4.1.27 is the 27th grant of the first process of worker 4;
+//   - history.jsonl, with the entries of history.go, in nanoseconds. A later line with the same ID replaces an
+//     earlier one;
+//   - each worker's log, and a picture of each register that is not linearizable.
+//
+// The seed and the deployment's name fix the faults, but not the timing of processes. So a failure may take
+// several runs to come back. Once you know the cause, write a test for it.
 package torture

@@ -238,8 +238,8 @@ func TestInterruptEndsFrozenActor(t *testing.T) {
 }
 
 func TestDocs(t *testing.T) {
-	doc, err := os.ReadFile("../../../../docs/guarantees.md")
+	doc, err := os.ReadFile("../../../../docs/attacks.md")
 	if want := table(attackRows(allTakes())) + "\n" + attackLegend; err != nil || !strings.Contains(string(doc), want) {
-		t.Errorf("docs/guarantees.md (error: %v) must contain:\n%s", err, want)
+		t.Errorf("docs/attacks.md (error: %v) must contain:\n%s", err, want)
 	}
 }
