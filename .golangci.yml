@@ -61,6 +61,7 @@ linters:
           list-mode: lax
           files:
             - "${config-path}/*backend/**"
+            - "${config-path}/internal/lib/memserver/**"
             - "${config-path}/fence/**"
             - "!${config-path}/fence/internal/fencetest/**"
             - "!$test"
@@ -75,7 +76,7 @@ linters:
             - example.com/distlock/internal/lib/
         lib:
           list-mode: strict
-          files: ["${config-path}/internal/lib/**", "!$test"]
+          files: ["${config-path}/internal/lib/**", "!${config-path}/internal/lib/memserver/**", "!$test"]
           allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/lib/, github.com/redis/go-redis/v9$]
         harness:
           list-mode: lax
