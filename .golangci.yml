@@ -86,7 +86,7 @@ linters:
           allow: [example.com/distlock/internal/harness/, example.com/distlock/internal/lib/]
         tests:
           list-mode: lax
-          files: ["$all", "!$test", "!${config-path}/internal/test/**"]
+          files: ["$all", "!$test", "!${config-path}/internal/test/**", "!${config-path}/bench/peers/**"] # peers is never installed
           deny:
             - { pkg: example.com/distlock/internal/test/, desc: "only tests may import it" }
         driver:
