@@ -226,8 +226,9 @@ const faultEnv = "DISTLOCK_CONFORMANCE_FAULT"
 
 // TestPlantedFaults checks that the suite finds each planted fault. It runs each case in
 // a separate process, since the case must fail.
+//
+// It is not parallel: on a busy machine, its processes would starve the suites that must pass.
 func TestPlantedFaults(t *testing.T) {
-	t.Parallel()
 	areas := map[string]bool{}
 	for _, c := range conformance.Cases() {
 		areas[c.Area()] = true
