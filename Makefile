@@ -195,7 +195,7 @@ EXAMPLE_SERVER := $(if $(value DISTLOCK_SERVER),,redis)
 
 .PHONY: example-leader
 example-leader: $(EXAMPLE_SERVER) ## Run three replicas that elect a leader, on a throw-away Redis or DISTLOCK_SERVER
-	@GO=$(GO) examples/run.sh leader -listen 127.0.0.1:0
+	@GO=$(GO) examples/run.sh leader
 
 .PHONY: example-cron
 example-cron: $(EXAMPLE_SERVER) ## Run three replicas that share a scheduled job, on a throw-away Redis or DISTLOCK_SERVER

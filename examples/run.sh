@@ -56,9 +56,9 @@ label() { while IFS= read -r line; do printf '%s %s\n' "$2" "$line"; done <"$1";
 
 # start_redis fails if Redis ends before it is ready, as it does if the port is taken.
 start_redis() {
-	: >redis.log
-	start redis into redis.log redis-server --bind 127.0.0.1 --port "$1" --save ''
-	until grep -q 'Ready to accept connections' redis.log; do
+	: >"$dir/redis.log"
+	start redis into "$dir/redis.log" redis-server --bind 127.0.0.1 --port "$1" --save '' --dir "$dir"
+	until grep -q 'Ready to accept connections' "$dir/redis.log"; do
 		signal -0 "$redis" || { redis=; return 1; }
 		sleep 0.05
 	done
@@ -66,7 +66,6 @@ start_redis() {
 
 echo "building examples/$name"
 "${GO:-go}" build -C "$(dirname "$0")/$name" -o "$dir/$name" .
-cd "$dir"
 
 if [[ -n ${DISTLOCK_SERVER:-} ]]; then
 	echo "using DISTLOCK_SERVER; the TTL is 30s unless the URL sets one"
@@ -75,7 +74,7 @@ else
 		port=$((20000 + RANDOM % 10000))
 		if start_redis "$port"; then break; fi
 	done
-	if [[ -z $redis ]]; then cat redis.log >&2; exit 1; fi
+	if [[ -z $redis ]]; then cat "$dir/redis.log" >&2; exit 1; fi
 	export DISTLOCK_SERVER="redis://127.0.0.1:$port?ttl=3s"
 	echo "started Redis, pid $redis: DISTLOCK_SERVER=$DISTLOCK_SERVER"
 fi
@@ -87,6 +86,7 @@ echo '  kill -CONT PID   wakes it up: it has lost its lock, and does no more wor
 echo '  kill -KILL PID   crashes it: another replica takes over after the TTL'
 case $name in
 leader)
+	set -- -listen 127.0.0.1:0 -db "$dir/leader.db" "$@"
 	echo '  kill -TERM PID   shuts it down: another replica takes over at once'
 	echo '  curl URL         asks who leads; each replica logs its URL'
 	;;
@@ -96,9 +96,9 @@ echo 'Ctrl-C shuts everything down. A second one does not wait for running work.
 echo
 
 for i in 1 2 3; do
-	mkfifo "$i.out"
-	start replicas into "$i.out" "./$name" "$@"
-	start labels label "$i.out" "[replica $i, pid $!]"
+	mkfifo "$dir/$i.out"
+	start replicas into "$dir/$i.out" "$dir/$name" "$@"
+	start labels label "$dir/$i.out" "[replica $i, pid $!]"
 done
 
 await replicas

@@ -23,6 +23,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -35,7 +36,8 @@ import (
 const (
 	jobName = "example/report"
 	// spec is in UTC, and its first field, the seconds, is optional. For another time zone, write
-	// "CRON_TZ=Europe/Berlin 30 4 * * *".
+	// "CRON_TZ=Europe/Berlin 30 4 * * *", and import time/tzdata if the machine has no zone files. Avoid
+	// the hour in which the clocks change: it is skipped in spring, and gives two periods in autumn.
 	spec = "*/10 * * * * *"
 
 	retryPause = 5 * time.Second  // between the attempts of one replica
@@ -78,8 +80,6 @@ func run(ctx context.Context) error {
 
 // schedule runs fn at the times of spec until ctx ends.
 func schedule(ctx context.Context, locker distlock.Locker, spec string, fn job) error {
-	jobs, interrupt := context.WithCancel(context.WithoutCancel(ctx))
-	defer interrupt()
 	// Without Recover, a job that panics would end one replica after the other.
 	c := cron.New(cron.WithParser(parser), cron.WithLocation(time.UTC), cron.WithChain(cron.Recover(cron.DefaultLogger)))
 	var id cron.EntryID
@@ -87,39 +87,50 @@ func schedule(ctx context.Context, locker distlock.Locker, spec string, fn job) 
 		// cron does not pass the scheduled time, and time.Now differs between replicas. Prev has it:
 		// the scheduler sets Prev before it answers Entry. If this goroutine starts a whole period
 		// late, it gets the next period, and leaves its own to the other replicas.
-		runPeriod(jobs, locker, c.Entry(id).Prev, fn)
+		runPeriod(ctx, locker, c.Entry(id).Prev, fn)
 	})
 	if err != nil {
 		return fmt.Errorf("schedule %q: %w", spec, err)
 	}
+	// After a freeze or a suspend, cron's next sleep is too long by as much. This keeps its sleeps short.
+	c.Schedule(cron.Every(5*time.Second), cron.FuncJob(func() {}))
 	c.Start()
 	slog.Info("scheduled", "spec", spec, "next", c.Entry(id).Next)
 
 	<-ctx.Done()
 	slog.Info("shutting down", "grace", grace)
-	// An interrupted job is not marked as done, so a waiting replica runs it again.
-	defer time.AfterFunc(grace, interrupt).Stop()
 	<-c.Stop().Done()
 	return nil
 }
 
-// runPeriod returns when some replica has done the period, or when its time is over.
+// runPeriod returns when some replica has done the period, when its time is over, or after ctx has ended.
 func runPeriod(ctx context.Context, locker distlock.Locker, due time.Time, fn job) {
 	name := jobName + "/" + due.UTC().Format(time.RFC3339)
 	// The deadline also stops a replica that wakes up so late that the server has forgotten the period.
-	ctx, cancel := context.WithDeadline(ctx, due.Add(timeLimit))
+	period, cancel := context.WithDeadline(context.WithoutCancel(ctx), due.Add(timeLimit))
 	defer cancel()
+	// At shutdown, only a job that has begun may go on. If it is interrupted, another replica runs it again.
+	var working atomic.Bool
+	defer context.AfterFunc(ctx, func() {
+		if working.Load() {
+			time.AfterFunc(grace, cancel)
+		} else {
+			cancel()
+		}
+	})()
 	// If the job fails, Once lets each waiting replica try. After the last one, only this loop retries.
 	for {
-		_, err := distlock.Once(ctx, locker, name, keep, func(ctx context.Context, lock *distlock.Lock) error {
+		_, err := distlock.Once(period, locker, name, keep, func(ctx context.Context, lock *distlock.Lock) error {
+			working.Store(true)
 			return fn(ctx, lock, due)
 		})
-		if err == nil {
+		working.Store(false)
+		if err == nil || ctx.Err() != nil {
 			return
 		}
 		select {
 		case <-time.After(retryPause): // Once has logged the error
-		case <-ctx.Done():
+		case <-period.Done():
 			slog.Error("giving up; another replica may still finish the job", "name", name, "error", err)
 			return
 		}

@@ -158,6 +158,21 @@ func TestShutdownHandsLongJobOver(t *testing.T) {
 	})
 }
 
+func TestShutdownEndsWait(t *testing.T) {
+	inFleet(t, takes(grace/2), func(f *fleet) {
+		stop := f.start()
+		time.Sleep(first - time.Second)
+		go runPeriod(f.t.Context(), f.client(), time.Now().Add(time.Second), f.job) // is first
+		time.Sleep(2 * time.Second)
+		began := time.Now()
+		if stop(); time.Since(began) > 0 {
+			f.t.Errorf("a replica that only waits has taken %v to end", time.Since(began))
+		}
+		time.Sleep(grace)
+		f.want("01:00:00")
+	})
+}
+
 func TestSpec(t *testing.T) {
 	if _, err := parser.Parse(spec); err != nil {
 		t.Error(err)
