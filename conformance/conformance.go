@@ -142,7 +142,9 @@ type (
 	// Spawner returns a command that starts a worker process. The suite starts it, and
 	// uses its standard input, output and error. The process must call WorkerMain with
 	// the backend of this Harness. Usually the command is the test binary itself, with an
-	// environment variable that makes TestMain call WorkerMain.
+	// environment variable that makes TestMain call WorkerMain. On Unix the process gets
+	// a process group of its own, so it cannot read from the terminal, unless the command has
+	// a SysProcAttr.
 	Spawner interface{ Worker(t testing.TB) *exec.Cmd }
 
 	// TTLer returns the TTL for cases that wait until a lock expires. Default: 1 s, or
