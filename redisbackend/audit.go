@@ -16,6 +16,7 @@ type deployment struct {
 	servers   []*redisnode.Server // primaries and replicas, since a replica may be promoted
 	primaries []*redisnode.Server
 	replicas  int             // of the primary that has the most
+	outage    time.Duration   // from a primary's failure to the promotion; 0 if unknown
 	findings  []admin.Finding // those that only this kind of deployment has
 
 	// overlap is how long an old primary may answer after a promotion; see docs/quarantine.md. If the

@@ -64,7 +64,7 @@ func (d *redisDriver) examineCluster(ctx context.Context, ttl time.Duration) (de
 			obstacles = append(obstacles, admin.Warning.Finding("failover", "the Cluster cannot replace a dead primary, since that takes the votes of a majority of the primaries").
 				WithFix("spread the slots over at least 3 primaries, or use Sentinel"))
 		}
-		d.auditFailover(&dep, dep.auditNodeTimeout(ttl), obstacles)
+		d.auditFailover(&dep, ttl, dep.auditNodeTimeout(ttl), obstacles)
 	}
 	return dep
 }
@@ -81,7 +81,7 @@ func (dep *deployment) auditNodeTimeout(ttl time.Duration) []admin.Finding {
 			dep.overlap, dep.checkOverlap = max(dep.overlap, time.Millisecond), check
 			return []admin.Finding{admin.Unknown.Finding("failover", "held locks outlast a failover only if %s is at most %v", nodeTimeout.setting, nodeTimeout.longest(ttl)).WithFix("%s", check)}
 		}
-		dep.overlap = max(dep.overlap, timeout)
+		dep.overlap, dep.outage = max(dep.overlap, timeout), max(dep.outage, nodeTimeout.outage(timeout))
 		return []admin.Finding{nodeTimeout.audit(timeout, ttl)}
 	})
 }

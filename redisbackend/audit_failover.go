@@ -24,6 +24,11 @@ func (d detector) longest(ttl time.Duration) time.Duration {
 	return time.Duration(float64(max(ttl*2/3-promotionTime, 0)) / d.factor).Truncate(time.Millisecond)
 }
 
+// outage returns how long a failover can take with a value of the setting.
+func (d detector) outage(value time.Duration) time.Duration {
+	return time.Duration(float64(value)*d.factor) + promotionTime
+}
+
 // audit judges a value of the setting.
 func (d detector) audit(value, ttl time.Duration) admin.Finding {
 	const topic = "failover"
@@ -31,7 +36,7 @@ func (d detector) audit(value, ttl time.Duration) admin.Finding {
 	if value <= longest {
 		return admin.OK.Finding(topic, "%s is %v, so held locks outlast a failover", d.setting, value)
 	}
-	outage := time.Duration(float64(value)*d.factor) + promotionTime
+	outage := d.outage(value)
 	f := admin.Warning.Finding(topic, "%s is %v, so a failover can take %v, and held locks can expire meanwhile", d.setting, value, admin.Seconds(outage))
 	enough := admin.Seconds(outage * 3 / 2)
 	longer := fmt.Sprintf("put `ttl=%v` in the URL, and make any quarantine %v longer too", enough, enough-ttl)
@@ -43,12 +48,12 @@ func (d detector) audit(value, ttl time.Duration) admin.Finding {
 
 // auditFailover adds the findings on the time of a failover, and the obstacles to it. A short time
 // helps only if there is no obstacle, and the new primary can renew locks.
-func (d *redisDriver) auditFailover(dep *deployment, timing, obstacles []admin.Finding) {
+func (d *redisDriver) auditFailover(dep *deployment, ttl time.Duration, timing, obstacles []admin.Finding) {
 	const topic = "failover"
-	needed := 0
+	needed, syncDelay := 0, time.Duration(0)
 	for _, s := range dep.servers {
 		n, _ := s.NeededReplicas()
-		needed = max(needed, n)
+		needed, syncDelay = max(needed, n), max(syncDelay, s.SyncDelay())
 	}
 	switch left := dep.fewestReplicas() - 1; {
 	case left < needed:
@@ -58,6 +63,10 @@ func (d *redisDriver) auditFailover(dep *deployment, timing, obstacles []admin.F
 	case left < d.opt.ReplicaAck.N:
 		obstacles = append(obstacles, admin.Note.Finding(topic, "replica_ack is %d, but a failover leaves %d: "+
 			"no lock is granted or renewed until the old primary is back", d.opt.ReplicaAck.N, left))
+	case max(needed, d.opt.ReplicaAck.N) > 0 && syncDelay > 0 && dep.outage+syncDelay > ttl*2/3:
+		// A replica that is ahead of the promoted one needs a full copy.
+		obstacles = append(obstacles, admin.Warning.Finding(topic, "renewals need a replica, which the new primary may keep waiting for %v; "+
+			"held locks can expire meanwhile", syncDelay).WithFix("set `repl-diskless-sync-delay 0` on all servers"))
 	}
 	if len(obstacles) > 0 {
 		timing = slices.DeleteFunc(timing, func(f admin.Finding) bool { return f.Level == admin.OK })

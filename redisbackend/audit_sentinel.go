@@ -71,9 +71,10 @@ func (d *redisDriver) examineSentinels(ctx context.Context, ttl time.Duration) (
 		if v.downAfter == 0 {
 			return nil
 		}
+		dep.outage = max(dep.outage, downAfter.outage(v.downAfter))
 		return []admin.Finding{downAfter.audit(v.downAfter, ttl)}
 	})
-	d.auditFailover(&dep, timing, admin.Merge(views, sentinelView.obstacles))
+	d.auditFailover(&dep, ttl, timing, admin.Merge(views, sentinelView.obstacles))
 	if !d.confirmedByAll(dep) {
 		dep.auditPartition()
 	}

@@ -31,7 +31,7 @@ func TestAuditFailoverWithReplicaAck(t *testing.T) {
 	d.opt.ReplicaAck.N = 1
 	for replicas, want := range map[int]admin.Level{1: admin.Note, 2: admin.OK} {
 		dep := deployment{replicas: replicas}
-		d.auditFailover(&dep, []admin.Finding{nodeTimeout.audit(time.Second, time.Minute)}, nil)
+		d.auditFailover(&dep, time.Minute, []admin.Finding{nodeTimeout.audit(time.Second, time.Minute)}, nil)
 		if len(dep.findings) != 1 || dep.findings[0].Level != want {
 			t.Errorf("%d replicas: %+v, want only one finding, %s", replicas, dep.findings, want)
 		}

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/test/redistest"
@@ -52,6 +53,55 @@ func TestCheckDeployedSentinel(t *testing.T) {
 	set.Sentinels()[0].Pause(t)
 	set.Servers()[2].Kill(t)
 	wantCheck(t, server+params, exitDangerous, "warning sentinels", "warning servers").wantText(t, "`SENTINEL RESET "+set.MasterName()+"`")
+}
+
+// The steps of docs/sentinel.md must satisfy check, and keep a lock through a failover.
+func TestCheckDeployedSentinelRecipe(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/sentinel.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	recipe := regexp.MustCompile(`(?s)\n1\. (.*)\n2\. (.*)\n3\. .*/mymaster(\?\S+)'`).FindStringSubmatch(string(page))
+	settings := func(step string) []string {
+		return regexp.MustCompile(`[a-z-]+ \d+\b`).FindAllString(strings.Join(regexp.MustCompile("`.*?`").FindAllString(step, -1), ""), -1)
+	}
+	set := testbed.RedisSentinel(t, testbed.Durable())
+	server := "redis+sentinel://" + hostsOf(set.Sentinels()...) + "/" + set.MasterName() + recipe[3]
+	for _, s := range set.Sentinels() {
+		for _, setting := range settings(recipe[2]) {
+			redisDo(t, s, "SENTINEL SET "+set.MasterName()+" "+setting)
+		}
+	}
+	for _, s := range set.Servers() {
+		redisDo(t, s, "CONFIG SET repl-diskless-sync-delay 5 min-replicas-to-write 1") // 5 is the default
+	}
+	wantCheck(t, server, exitDangerous, "warning failover").wantText(t, "`repl-diskless-sync-delay 0`")
+	for _, s := range set.Servers() {
+		redisDo(t, s, "CONFIG SET min-replicas-to-write 0")
+		for _, setting := range settings(recipe[1]) {
+			redisDo(t, s, "CONFIG SET "+setting)
+		}
+	}
+	wantCheck(t, server, exitOK, "ok failover", "ok partition", "ok replicas")
+
+	client, err := distlock.Open(t.Context(), server)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	lock, err := client.Lock(t.Context(), "held", distlock.WithWait(time.Minute)) // waits for the first quarantine
+	if err != nil {
+		t.Fatal(err)
+	}
+	set.WaitReplicated(t)
+	set.Primary(t).Kill(t)
+	for horizon := time.Now().Add(15 * time.Second); lock.Err() == nil && lock.ValidUntil().Before(horizon); {
+		time.Sleep(100 * time.Millisecond) // until it is renewed or lost
+	}
+	if err := lock.Unlock(); err != nil {
+		t.Error(err)
+	}
 }
 
 func (c checked) wantText(t *testing.T, text string) {

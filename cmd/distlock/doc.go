@@ -77,18 +77,20 @@
 //   - on Redis and Redlock, if there is a memory limit and eviction, or 90 % of the limit is in use; if not
 //     every write is synced and there is no quarantine; if the quarantine is too short for a promotion, or
 //     there are fewer replicas than replica_ack; if clocks differ by over 1 s;
-//   - with Sentinel or Cluster, if a failover would outlast a lock, or leave fewer replicas than
-//     min-replicas-to-write; if none can happen, for lack of three primaries, a quorum, or a replica that
-//     may be promoted; with Sentinel, if min-replicas-to-write is off;
+//   - with Sentinel or Cluster, if a failover would outlast a lock, also through repl-diskless-sync-delay, or
+//     leave fewer replicas than min-replicas-to-write; if none can happen, for lack of three primaries, a
+//     quorum, or a replica that may be promoted; with Sentinel, if min-replicas-to-write is off;
 //   - on etcd, below 3.5.23 or 3.6.5, with an alarm, above 80 % of the quota, or after 100,000 revisions
 //     without a compaction;
 //   - on ZooKeeper, if the granted timeout is below the TTL or two ticks, differs between servers, or is too
 //     short for a frozen leader.
 //
-// A Redis user without CONFIG GET does not learn appendfsync, cluster-node-timeout and min-replicas-max-lag,
-// and takes min-replicas-to-write for 1 if it is on. A Sentinel user needs +sentinel|ckquorum to learn of the
-// quorum. Refused attempts add to ACL LOG. The time of a failover is an estimate, and
-// cluster-replica-no-failover is not read. etcd tells only whether it has ever compacted, and 3.5 does not
+// A Redis user without CONFIG GET does not learn appendfsync, cluster-node-timeout, min-replicas-max-lag and
+// repl-diskless-sync-delay, and takes min-replicas-to-write for 1 if it is on. A Sentinel user needs
+// +sentinel|ckquorum to learn of the quorum. Refused attempts add to ACL LOG. The time of a failover is an
+// estimate, and cluster-replica-no-failover is not read.
+//
+// etcd tells only whether it has ever compacted, and 3.5 does not
 // tell its quota. Members that the URL lacks are named, but not asked. ZooKeeper tells syncLimit,
 // maxClientCnxns and its ensemble only if 4lw.commands.whitelist has conf.
 //

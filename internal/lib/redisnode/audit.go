@@ -25,7 +25,10 @@ type Server struct {
 type clockReading struct{ low, high time.Duration }
 
 // auditedSettings are asked for by name, since the other settings include passwords.
-var auditedSettings = []string{"appendfsync", "no-appendfsync-on-rewrite", "cluster-node-timeout", "min-replicas-to-write", "min-replicas-max-lag"}
+var auditedSettings = []string{
+	"appendfsync", "no-appendfsync-on-rewrite", "cluster-node-timeout",
+	"min-replicas-to-write", "min-replicas-max-lag", "repl-diskless-sync", "repl-diskless-sync-delay",
+}
 
 // Examine reads the state of a primary or a replica. A refused command is no error.
 func Examine(ctx context.Context, addr string, c redis.UniversalClient, l Layout) (*Server, error) {
@@ -79,6 +82,16 @@ func (s *Server) NeededReplicas() (n int, known bool) {
 	}
 	n, _ = strconv.Atoi(s.config["min-replicas-to-write"])
 	return max(n, 1), true
+}
+
+// SyncDelay returns how long the server waits before it sends a replica a full copy of its data. It is 0 if
+// the server does not tell.
+func (s *Server) SyncDelay() time.Duration {
+	if s.config["repl-diskless-sync"] != "yes" {
+		return 0
+	}
+	delay, _ := s.Duration("repl-diskless-sync-delay", time.Second)
+	return delay
 }
 
 // Duration returns one of the auditedSettings, which counts in this unit.
