@@ -36,8 +36,9 @@ func TestNestedRun(t *testing.T) {
 	newFleet := func(t *testing.T) fleet {
 		next, old := etcdURL(t)+"?prefix="+testbed.Name(t), redisURL(t)+"?prefix="+testbed.Name(t)
 		return fleet{open(t, next), open(t, old), func(flags, job string) *exec.Cmd {
-			cmd := exec.CommandContext(patient(t), "sh", "-c", strings.ReplaceAll(blocks(t, "sh")[0], "distlock run", "distlock run "+flags))
-			cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "NEW="+next, "OLD="+old, "JOB="+job)
+			script := "NEW=$1 OLD=$2\n" + strings.ReplaceAll(blocks(t, "sh")[0], "distlock run", "distlock run "+flags) // not exported
+			cmd := exec.CommandContext(patient(t), "sh", "-c", script, "sh", next, old)
+			cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "JOB="+job)
 			return cmd
 		}}
 	}
