@@ -38,7 +38,7 @@ cleanup() {
 	rm -rf -- "$dir"
 }
 trap cleanup EXIT
-trap 'exit 130' INT
+trap 'exit 0' INT # the usual way to end
 trap 'exit 143' TERM HUP PIPE
 
 # start NAME COMMAND... starts a process, and adds its pid to the variable NAME. The

@@ -17,7 +17,8 @@ import (
 const unlockHelp = `usage: distlock unlock [flags] name
 
 distlock unlock shows the holder of a lock, asks, and takes the lock away from that holder. If
-somebody else has got the lock meanwhile, it stays. In a script, give -token or -yes.
+somebody else has got the lock meanwhile, it stays. In a script, give -token or -yes:
+without a terminal, leaving both out is an invalid call.
 
 It removes only one holder of a shared lock: the one with the smallest token, or the one that -token
 names. The others keep the lock.
