@@ -249,8 +249,9 @@ func TestSharerKeepsNoPlaceInTheQueue(t *testing.T) {
 // The server has lost the grant of one sharer and the release of another.
 func TestRepairOfSharers(t *testing.T) {
 	n, ctx := open(t, testbed.Redis(t).Addr(), nil), t.Context()
-	kept, released := n.acquire(sharerOf(3)), n.acquire(sharerOf(3))
-	n.wantRenewal(kept, nil) // so the lock key does not name the other
+	longer := sharerOf(3)
+	longer.TTL *= 2 // so the lock key does not name the other
+	kept, released := n.acquire(longer), n.acquire(sharerOf(3))
 	dumps := map[string]string{}
 	for _, key := range []string{n.layout.Lock("n"), n.layout.Sharers("n"), n.layout.Expiries("n")} {
 		dumps[key] = n.raw.Dump(ctx, key).Val()
@@ -260,7 +261,7 @@ func TestRepairOfSharers(t *testing.T) {
 	forgotten.Lost = func(error) { told = true }
 	n.acquire(forgotten)
 	for key, dump := range dumps {
-		n.raw.RestoreReplace(ctx, key, ttl, dump)
+		n.raw.RestoreReplace(ctx, key, longer.TTL, dump)
 	}
 	n.wantSharers(2, 0)
 
