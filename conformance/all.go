@@ -145,8 +145,14 @@ func doAll() []Case {
 				}
 				e.unlock(lk)
 				e.await(proceed, "DoAll to call fn")
+				e.eventually("EventLost", func() bool { return e.eventsOf(a).firstLoss(first) != 0 })
 				for _, lk := range locks {
-					if err := e.stillHeld(lk, b); err != nil {
+					err := lk.Err()
+					// If the lock has expired in a stall, expire may have hit its successor. A rival proves nothing then.
+					if e.eventsOf(a).firstLoss(lk.Name()) != distlock.ReasonExpired {
+						err = e.stillHeld(lk, b)
+					}
+					if err != nil {
 						e.Fatalf("fn got a lock that is not held: %v", err)
 					}
 				}

@@ -71,6 +71,7 @@ var withHandOff = distlock.WithHandOff(time.Hour)
 type eventCounter struct {
 	mu     sync.Mutex
 	counts map[eventKey]int
+	losses sync.Map // of each name, the distlock.Reason of its first loss
 }
 
 type eventKey struct {
@@ -78,13 +79,23 @@ type eventKey struct {
 	kind distlock.EventKind
 }
 
-// observe counts calls of Lock that have to wait, and renewals that have failed.
+// observe counts calls of Lock that have to wait, and renewals that have failed. It also records losses.
 func (c *eventCounter) observe(_ context.Context, ev distlock.Event) {
+	if lost, ok := errors.AsType[*distlock.LostError](ev.Err); ok && ev.Kind == distlock.EventLost {
+		c.losses.LoadOrStore(ev.Name, lost.Reason)
+	}
 	if ev.Kind == distlock.EventWaiting || ev.Kind == distlock.EventRenewed && ev.Err != nil {
 		c.mu.Lock()
 		c.counts[eventKey{ev.Name, ev.Kind}]++
 		c.mu.Unlock()
 	}
+}
+
+// firstLoss returns the reason of the first loss of a name, or 0.
+func (c *eventCounter) firstLoss(name string) distlock.Reason {
+	stored, _ := c.losses.Load(name)
+	reason, _ := stored.(distlock.Reason)
+	return reason
 }
 
 func (c *eventCounter) count(name string, kind distlock.EventKind) int {
