@@ -15,6 +15,19 @@ import (
 
 // This file decides which server a session connects to, and how long it waits for each.
 
+// connectFirst connects a new session. If there is only one address, and it falls silent, there is no other
+// to turn to, so it gets a second try with the doubled timeout. Otherwise a pause of one second, as for a
+// slow disk, would fail a program's first call.
+func (s *session) connectFirst(ctx context.Context) (*connection, error) {
+	b, began := s.backend, time.Now()
+	wasSilent := b.timeouts.Load() > 0
+	c, err := s.connect(ctx, began)
+	if err != nil && ctx.Err() == nil && !wasSilent && b.timeouts.Load() > 0 && b.addresses.Load() == 1 {
+		return s.connect(ctx, began)
+	}
+	return c, err
+}
+
 // connect tries each server at least once. outage is the time since which the session has had
 // no connection.
 func (s *session) connect(ctx context.Context, outage time.Time) (c *connection, err error) {

@@ -137,6 +137,7 @@ func TestBadNetwork(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"ExpiryCountsFromSendTime":    testExpiryCountsFromSendTime,
 		"OverlappingHandshakes":       testOverlappingHandshakes,
+		"OnlyServerStalls":            testOnlyServerStalls,
 		"RenewWithSlowReplies":        testRenewWithSlowReplies,
 		"ServerClosesEveryConnection": testServerClosesEveryConnection,
 		"SlowServer":                  testSlowServer,
@@ -165,6 +166,29 @@ func testSlowServer(t *testing.T) {
 	}
 	if n := p.Stats().Conns - conns; n > 0 {
 		t.Errorf("the driver has reconnected %d times", n)
+	}
+}
+
+// A new session survives one stall of the only server, as it would with a second server to turn to.
+func testOnlyServerStalls(t *testing.T) {
+	for _, during := range []string{"the handshake", "a request"} {
+		stalled, addr := proxied(t)
+		var requests tap
+		if during == "the handshake" {
+			stalled.Cut()
+		} else {
+			requests.once(opSetData, func() error { stalled.Cut(); return nil })
+		}
+		var dials atomic.Int32
+		b := newTestBackend(t, &Options{Root: testRoot(t), Dial: func(ctx context.Context, network, direct string) (net.Conn, error) {
+			if dials.Add(1) == 1 {
+				return requests.dial(ctx, network, stalled.Addr())
+			}
+			return requests.dial(ctx, network, direct)
+		}}, addr)
+		if _, _, err := b.OpenSession(t.Context(), longTTL); err != nil || dials.Load() < 2 {
+			t.Errorf("a stall during %s: %v after %d connections", during, err, dials.Load())
+		}
 	}
 }
 

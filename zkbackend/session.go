@@ -52,7 +52,7 @@ func (b *backend) openSession(ctx context.Context, ttl time.Duration) (*session,
 		nodes: make(map[string]*lock), waiters: make(map[string][]*lock),
 	}
 	s.ctx, s.end = context.WithCancelCause(b.ctx)
-	c, err := s.connect(ctx, time.Now())
+	c, err := s.connectFirst(ctx)
 	if err != nil {
 		s.end(err)
 		return nil, driver.Expiry{}, err
