@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // promotionTime is about how long a failover takes once the failure has been detected.
@@ -50,10 +51,10 @@ func (d detector) audit(value, ttl time.Duration) admin.Finding {
 // helps only if there is no obstacle, and the new primary can renew locks.
 func (d *redisDriver) auditFailover(dep *deployment, ttl time.Duration, timing, obstacles []admin.Finding) {
 	const topic = "failover"
-	needed, syncDelay := 0, time.Duration(0)
+	needed := 0
 	for _, s := range dep.servers {
 		n, _ := s.NeededReplicas()
-		needed, syncDelay = max(needed, n), max(syncDelay, s.SyncDelay())
+		needed = max(needed, n)
 	}
 	switch left := dep.fewestReplicas() - 1; {
 	case left < needed:
@@ -63,15 +64,30 @@ func (d *redisDriver) auditFailover(dep *deployment, ttl time.Duration, timing, 
 	case left < d.opt.ReplicaAck.N:
 		obstacles = append(obstacles, admin.Note.Finding(topic, "replica_ack is %d, but a failover leaves %d: "+
 			"no lock is granted or renewed until the old primary is back", d.opt.ReplicaAck.N, left))
-	case max(needed, d.opt.ReplicaAck.N) > 0 && syncDelay > 0 && dep.outage+syncDelay > ttl*2/3:
-		// A replica that is ahead of the promoted one needs a full copy.
-		obstacles = append(obstacles, admin.Warning.Finding(topic, "renewals need a replica, which the new primary may keep waiting for %v; "+
-			"held locks can expire meanwhile", syncDelay).WithFix("set `repl-diskless-sync-delay 0` on all servers"))
+	case needed > 0 || d.opt.ReplicaAck.N > 0:
+		obstacles = append(obstacles, dep.auditSyncDelay(ttl)...)
 	}
 	if len(obstacles) > 0 {
 		timing = slices.DeleteFunc(timing, func(f admin.Finding) bool { return f.Level == admin.OK })
 	}
 	dep.add(slices.Concat(obstacles, timing)...)
+}
+
+// auditSyncDelay judges how long a new primary can be without a replica. One that is ahead of the promoted
+// server needs a full copy, which that server delays.
+func (dep *deployment) auditSyncDelay(ttl time.Duration) []admin.Finding {
+	const topic = "failover"
+	return admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
+		switch delay, known := s.SyncDelay(); {
+		case !known:
+			return []admin.Finding{admin.Unknown.Finding(topic, "renewals need a replica, and the server does not say how long it keeps one waiting after a failover").
+				WithFix("as an administrator, check that `CONFIG GET repl-diskless-sync-delay` says 0")}
+		case delay > 0 && dep.outage+delay > ttl*2/3:
+			return []admin.Finding{admin.Warning.Finding(topic, "renewals need a replica, which the new primary may keep waiting for %v; "+
+				"held locks can expire meanwhile", delay).WithFix("set `repl-diskless-sync-delay 0` on all servers")}
+		}
+		return nil
+	})
 }
 
 // fewestReplicas returns the lowest number of connected replicas among the primaries that have any.

@@ -47,7 +47,8 @@ func TestCheckDeployedSentinel(t *testing.T) {
 	_, params := wantCheck(t, server+"&quarantine=30s", exitDangerous, "ok failover", "ok partition", "warning replicas").fixes()
 	wantCheck(t, server+params, exitOK, "ok replicas", "ok clocks", "unknown sentinels")
 	wantCheck(t, server+params+"&replica_ack=3", exitError, "failure replicas")
-	wantCheck(t, "rediss+sentinel://app:secret"+rest+params, exitOK, "ok failover", "ok partition", "unknown persistence", "unknown replicas")
+	wantCheck(t, "rediss+sentinel://app:secret"+rest+params, exitOK, "unknown failover", "ok partition", "unknown persistence", "unknown replicas").
+		wantText(t, "`CONFIG GET repl-diskless-sync-delay`")
 	wantOneLine(t, server+"&sentinel_password=secret3", "WRONGPASS")
 
 	set.Sentinels()[0].Pause(t)
@@ -55,7 +56,8 @@ func TestCheckDeployedSentinel(t *testing.T) {
 	wantCheck(t, server+params, exitDangerous, "warning sentinels", "warning servers").wantText(t, "`SENTINEL RESET "+set.MasterName()+"`")
 }
 
-// The steps of docs/sentinel.md must satisfy check, and keep a lock through a failover.
+// The steps of docs/sentinel.md must satisfy check, and keep a lock through a slow failover: it begins just
+// before a renewal, and the other replica needs a full copy.
 func TestCheckDeployedSentinelRecipe(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/sentinel.md")
@@ -74,7 +76,12 @@ func TestCheckDeployedSentinelRecipe(t *testing.T) {
 		}
 	}
 	for _, s := range set.Servers() {
-		redisDo(t, s, "CONFIG SET repl-diskless-sync-delay 5 min-replicas-to-write 1") // 5 is the default
+		redisDo(t, s, "CONFIG SET repl-diskless-sync-delay 5") // the default
+	}
+	wantCheck(t, server, exitDangerous, "ok failover", "warning partition")
+	wantCheck(t, server+"&replica_ack=1", exitDangerous, "warning failover").wantText(t, "`repl-diskless-sync-delay 0`")
+	for _, s := range set.Servers() {
+		redisDo(t, s, "CONFIG SET min-replicas-to-write 1")
 	}
 	wantCheck(t, server, exitDangerous, "warning failover").wantText(t, "`repl-diskless-sync-delay 0`")
 	for _, s := range set.Servers() {
@@ -85,23 +92,53 @@ func TestCheckDeployedSentinelRecipe(t *testing.T) {
 	}
 	wantCheck(t, server, exitOK, "ok failover", "ok partition", "ok replicas")
 
-	client, err := distlock.Open(t.Context(), server)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	lock, err := client.Lock(t.Context(), "held", distlock.WithWait(time.Minute)) // waits for the first quarantine
+	primary, next, ahead := set.Servers()[0], set.Servers()[1], set.Servers()[2]
+	redisDo(t, ahead, "CONFIG SET replica-priority 0")
+	lock, err := dial(t, server).Lock(t.Context(), "held", distlock.WithWait(time.Minute)) // waits for the first quarantine
 	if err != nil {
 		t.Fatal(err)
 	}
 	set.WaitReplicated(t)
-	set.Primary(t).Kill(t)
-	for horizon := time.Now().Add(15 * time.Second); lock.Err() == nil && lock.ValidUntil().Before(horizon); {
-		time.Sleep(100 * time.Millisecond) // until it is renewed or lost
+	validity := time.Until(lock.ValidUntil())
+	eventually(t, "a renewal is near", func() bool { return time.Until(lock.ValidUntil()) < validity*3/4 })
+	redisDo(t, next, "CONFIG SET masterauth wrong")
+	redisDo(t, next, "CLIENT KILL TYPE master")
+	writer := redisAdmin(t, primary).Conn()
+	defer writer.Close()
+	if err := writer.Set(t.Context(), "missed", "", 0).Err(); err != nil || writer.Wait(t.Context(), 1, time.Minute).Val() != 1 {
+		t.Fatalf("no replica is ahead: %v", err)
 	}
+	primary.Kill(t)
+	horizon := time.Now().Add(validity)
+	eventually(t, "the lock is renewed or lost", func() bool { return lock.Err() != nil || lock.ValidUntil().After(horizon) })
 	if err := lock.Unlock(); err != nil {
 		t.Error(err)
 	}
+	if n := redisAdmin(t, next).InfoMap(t.Context(), "stats").Item("Stats", "sync_full"); n != "1" {
+		t.Errorf("the new primary has sent %q full copies, want 1", n)
+	}
+}
+
+func TestCheckDeployedClusterSyncDelay(t *testing.T) {
+	t.Parallel()
+	set := testbed.RedisCluster(t, 1, testbed.Own())
+	for _, s := range set.Servers() {
+		redisDo(t, s, "CONFIG SET cluster-allow-replica-migration no cluster-node-timeout 4000")
+	}
+	// The first primary gets all replicas, so that a failover leaves it some.
+	primary := set.Servers()[0]
+	for _, s := range set.Servers()[4:] {
+		redisDo(t, s, "CLUSTER REPLICATE "+redisAdmin(t, primary).ClusterMyID(t.Context()).Val())
+	}
+	c := redisAdmin(t, primary)
+	eventually(t, "the replicas have moved", func() bool { return strings.Count(c.Info(t.Context(), "replication").Val(), "state=online") == 3 })
+	redisDo(t, primary, "CONFIG SET min-replicas-to-write 1")
+	for _, s := range set.Servers() {
+		redisDo(t, s, "CONFIG SET repl-diskless-sync-delay 5")
+	}
+	server := "redis+cluster://" + primary.Addr() + "?quarantine=45s"
+	awaitNoFailover(t, server+"&ttl=15s", "`repl-diskless-sync-delay 0`")
+	wantCheck(t, server+"&ttl=30s", exitOK, "ok failover")
 }
 
 func (c checked) wantText(t *testing.T, text string) {

@@ -84,14 +84,12 @@ func (s *Server) NeededReplicas() (n int, known bool) {
 	return max(n, 1), true
 }
 
-// SyncDelay returns how long the server waits before it sends a replica a full copy of its data. It is 0 if
-// the server does not tell.
-func (s *Server) SyncDelay() time.Duration {
-	if s.config["repl-diskless-sync"] != "yes" {
-		return 0
+// SyncDelay returns how long the server waits before it sends a replica a full copy of its data.
+func (s *Server) SyncDelay() (d time.Duration, known bool) {
+	if s.config["repl-diskless-sync"] == "no" {
+		return 0, true
 	}
-	delay, _ := s.Duration("repl-diskless-sync-delay", time.Second)
-	return delay
+	return s.Duration("repl-diskless-sync-delay", time.Second)
 }
 
 // Duration returns one of the auditedSettings, which counts in this unit.
