@@ -70,7 +70,7 @@ func run(ctx context.Context) error {
 	if server == "" {
 		return errors.New("set DISTLOCK_SERVER to the URL of the lock server, such as redis://localhost:6379")
 	}
-	client, err := distlock.Open(ctx, server)
+	client, err := distlock.Open(context.WithoutCancel(ctx), server) // a signal during the start is no error
 	if err != nil {
 		return fmt.Errorf("DISTLOCK_SERVER: %w", err)
 	}

@@ -191,3 +191,12 @@ func TestBadServer(t *testing.T) {
 		}
 	}
 }
+
+func TestSignalAtStart(t *testing.T) {
+	t.Setenv("DISTLOCK_SERVER", "memory://")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := run(ctx); err != nil {
+		t.Error(err)
+	}
+}

@@ -67,12 +67,13 @@ func run(ctx context.Context, listen, file string) error {
 	if server == "" {
 		return errors.New("set DISTLOCK_SERVER to the URL of the lock server, such as redis://localhost:6379")
 	}
-	client, err := distlock.Open(ctx, server)
+	start := context.WithoutCancel(ctx) // a signal during the start is no error
+	client, err := distlock.Open(start, server)
 	if err != nil {
 		return fmt.Errorf("DISTLOCK_SERVER: %w", err)
 	}
 	defer client.Close()
-	db, err := openDatabase(ctx, file)
+	db, err := openDatabase(start, file)
 	if err != nil {
 		return fmt.Errorf("database: %w", err)
 	}

@@ -143,6 +143,13 @@ func TestLockServerDown(t *testing.T) {
 	})
 }
 
+func TestSignalAtStart(t *testing.T) {
+	t.Setenv("DISTLOCK_SERVER", "memory://")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	must(t, run(ctx, "127.0.0.1:0", filepath.Join(t.TempDir(), "leader.db")))
+}
+
 func TestBadServer(t *testing.T) {
 	for _, server := range []string{"", "memory://user:secret@name?ttl=soon"} {
 		t.Setenv("DISTLOCK_SERVER", server)
