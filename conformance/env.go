@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -71,7 +72,7 @@ var withHandOff = distlock.WithHandOff(time.Hour)
 type eventCounter struct {
 	mu     sync.Mutex
 	counts map[eventKey]int
-	losses sync.Map // of each name, the distlock.Reason of its first loss
+	losses map[string]distlock.Reason // the first one of each name
 }
 
 type eventKey struct {
@@ -81,21 +82,21 @@ type eventKey struct {
 
 // observe counts calls of Lock that have to wait, and renewals that have failed. It also records losses.
 func (c *eventCounter) observe(_ context.Context, ev distlock.Event) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if lost, ok := errors.AsType[*distlock.LostError](ev.Err); ok && ev.Kind == distlock.EventLost {
-		c.losses.LoadOrStore(ev.Name, lost.Reason)
+		c.losses[ev.Name] = cmp.Or(c.losses[ev.Name], lost.Reason)
 	}
 	if ev.Kind == distlock.EventWaiting || ev.Kind == distlock.EventRenewed && ev.Err != nil {
-		c.mu.Lock()
 		c.counts[eventKey{ev.Name, ev.Kind}]++
-		c.mu.Unlock()
 	}
 }
 
 // firstLoss returns the reason of the first loss of a name, or 0.
 func (c *eventCounter) firstLoss(name string) distlock.Reason {
-	stored, _ := c.losses.Load(name)
-	reason, _ := stored.(distlock.Reason)
-	return reason
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.losses[name]
 }
 
 func (c *eventCounter) count(name string, kind distlock.EventKind) int {
@@ -141,7 +142,7 @@ func (e *env) revocable(ttl time.Duration) (l *distlock.Client, revoke func()) {
 func (e *env) openWith(newClient func(testing.TB, ...distlock.Option) *distlock.Client, ttl time.Duration, opts []distlock.Option) *distlock.Client {
 	e.Helper()
 	e.dependOn(ttl)
-	events := &eventCounter{counts: map[eventKey]int{}}
+	events := &eventCounter{counts: map[eventKey]int{}, losses: map[string]distlock.Reason{}}
 	opts = append([]distlock.Option{distlock.WithTTL(ttl), distlock.WithObserver(events.observe), quiet}, opts...)
 	if os.Getenv("DISTLOCK_HANDOFF") == "1" {
 		opts = append(opts, withHandOff)
