@@ -46,7 +46,8 @@
 // An operation succeeds if a majority of the nodes agrees, whatever is wrong with the
 // others. If too many nodes fail, the error contains a [QuorumError], which has the error of
 // each failed node. Inspect and ForceUnlock fail if so many nodes are down that the others
-// cannot tell whether the lock is held.
+// cannot tell whether the lock is held. Info.Requested is the earliest time among the nodes that have
+// answered, so it can differ a little from call to call.
 //
 // # Servers
 //

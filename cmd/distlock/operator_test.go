@@ -75,8 +75,12 @@ func TestFreeStuckLockAndRunJobAgain(t *testing.T) {
 			t.Errorf("list: %q", lines)
 		}
 		listed := decode[[]lockJSON](t, do(exitOK, "", "list", "-json", "daily "))
-		if len(listed) != 1 || listed[0].Token != token || listed[0] != decode[lockJSON](t, do(exitOK, "", "inspect", name, "-json")) {
-			t.Errorf("list -json: %+v", listed)
+		inspected := decode[lockJSON](t, do(exitOK, "", "inspect", name, "-json"))
+		if len(listed) == 1 && schemeOf(url) == "redlock" && inspected.Since.Sub(listed[0].Since).Abs() < time.Minute {
+			inspected.Since = listed[0].Since // each node has its own time, and inspect waits only for a majority
+		}
+		if len(listed) != 1 || listed[0].Token != token || listed[0] != inspected {
+			t.Errorf("list -json: %+v\ninspect -json: %+v", listed, inspected)
 		}
 		do(exitUsage, "-token "+token.String(), "unlock", name)
 		do(exitNothing, `"removed":false`, "unlock", "-json", "-token", (token - 32).String(), name)

@@ -140,8 +140,9 @@ func testWorkEndsFirst(t *testing.T, scheme string, servers []*testbed.Server, k
 		outputs = append(outputs, newOutput(t, filepath.Join(dir, fmt.Sprint("out", i))))
 		script += fmt.Sprintf("sh child%d out%d &\n", i, i)
 	}
+	// All endings start at once. Without -wait, one slow reply would end the run.
 	s.running = newRun(t, scheme+"://"+strings.Join(proxied, ","),
-		slices.Concat(strings.Fields("-ttl 9s "+ending.flags), []string{name, "--", "sh", "-c", "echo $$; " + script + "wait"})...)
+		slices.Concat(strings.Fields("-ttl 9s -wait 1m "+ending.flags), []string{name, "--", "sh", "-c", "echo $$; " + script + "wait"})...)
 	s.Dir = dir
 	withoutRoot(s.Cmd)
 	s.start()
