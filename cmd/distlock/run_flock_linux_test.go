@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -99,10 +100,19 @@ func TestRunLikeFlock(t *testing.T) {
 			wrappers = append(wrappers, "flock")
 		}
 		together(t, wrappers, func(w string) string { return d.name + "/" + w }, func(t *testing.T, w string) {
-			run := os.Args[0] + " run -server " + server + " " + fmt.Sprintf("%x", testbed.Name(t))
-			d.play(t, cmp.Or(map[string]string{"distlock": run + " --", "distlock -once": run + " -once 1m --"}[w], w+" lock"))
+			d.play(t, func() string {
+				if flags, ok := map[string]string{"distlock": "", "distlock -once": "-once 1m"}[w]; ok {
+					return wrapperFor(t, server, flags)
+				}
+				return w + " lock"
+			})
 		})
 	}
+}
+
+// wrapperFor returns a distlock run with a new name, since a killed one keeps its lock.
+func wrapperFor(t *testing.T, server, flags string) string {
+	return fmt.Sprintf("%s run -server %s %s %x --", os.Args[0], server, flags, testbed.Name(t))
 }
 
 // Where the command has a process group of its own, it borrows the terminal.
@@ -112,7 +122,7 @@ func TestRunInTerminalWithoutProc(t *testing.T) {
 		script: `hidden() { unshare -rm sh -c 'mount -t tmpfs none /proc && exec "$@"' sh "$@"; }
 			hidden $W sh -c 'trap "exit 4" INT; read x; say $x; while :; do sleep 0.05 & wait; done'; say $?; read y; say $y`,
 		steps: []string{"> a\n", "a", "> \x1a\x03", "4", "> b\n", "b"},
-	}.play(t, os.Args[0]+" run -server "+redisURL(t)+" "+testbed.Name(t)+" --")
+	}.play(t, func() string { return wrapperFor(t, redisURL(t), "") })
 }
 
 // A command that exits with 0 after Ctrl-C is not done, and the script must not go on.
@@ -120,10 +130,25 @@ func TestRunOnceInTerminal(t *testing.T) {
 	dialogue{
 		script: `$W sh -c 'trap "exit 0" INT; say ready; while :; do sleep 0.05 & wait; done'; say next step`,
 		steps:  []string{"ready", "> \x03", "= signal: interrupt"},
-	}.play(t, os.Args[0]+" run -once 1m -server "+redisURL(t)+" "+testbed.Name(t)+" --")
+	}.play(t, func() string { return wrapperFor(t, redisURL(t), "-once 1m") })
 }
 
-func (d dialogue) play(t *testing.T, wrapper string) {
+var errHeardTwice = errors.New("a signal has arrived twice")
+
+// play repeats the dialogue if a signal arrives twice. That is allowed if one of the wrapper's processes stalls
+// for 0.1 s, which a test cannot rule out.
+func (d dialogue) play(t *testing.T, wrapper func() string) {
+	err := d.try(t, wrapper())
+	for left := 2; left > 0 && errors.Is(err, errHeardTwice); left-- {
+		t.Log(err)
+		err = d.try(t, wrapper())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (d dialogue) try(t *testing.T, wrapper string) error {
 	dir := t.TempDir()
 	said, says, err := os.Pipe()
 	if err != nil {
@@ -174,7 +199,12 @@ func (d dialogue) play(t *testing.T, wrapper string) {
 			got = "= " + cmd.ProcessState.String()
 		}
 		if got != step {
-			t.Fatalf("after %q: got %q, want %q", d.steps[:i], got, step)
+			err := fmt.Errorf("after %q: got %q, want %q", d.steps[:i], got, step)
+			if d.script == listener && slices.Contains(d.steps[:i], got) {
+				return fmt.Errorf("%w: %w", errHeardTwice, err)
+			}
+			return err
 		}
 	}
+	return nil
 }
