@@ -86,7 +86,8 @@ func TestInspectsShareFailure(t *testing.T) {
 		for range 5 {
 			wg.Go(func() {
 				time.Sleep(time.Millisecond)
-				if _, err := b.Inspect(t.Context(), "a"); !errors.Is(err, errNoReply) || time.Since(began) > 4*time.Second {
+				const bothTries = time.Second + 2*time.Second
+				if _, err := b.Inspect(t.Context(), "a"); !errors.Is(err, errNoReply) || time.Since(began).Round(time.Second) != bothTries {
 					t.Errorf("after %v: %v", time.Since(began), err)
 				}
 			})
