@@ -51,10 +51,10 @@ func (d detector) audit(value, ttl time.Duration) admin.Finding {
 // helps only if there is no obstacle, and the new primary can renew locks.
 func (d *redisDriver) auditFailover(dep *deployment, ttl time.Duration, timing, obstacles []admin.Finding) {
 	const topic = "failover"
-	needed := 0
+	needed, mayNeed := 0, d.opt.ReplicaAck.N > 0
 	for _, s := range dep.servers {
-		n, _ := s.NeededReplicas()
-		needed = max(needed, n)
+		n, known := s.NeededReplicas()
+		needed, mayNeed = max(needed, n), mayNeed || n > 0 || !known
 	}
 	switch left := dep.fewestReplicas() - 1; {
 	case left < needed:
@@ -64,7 +64,7 @@ func (d *redisDriver) auditFailover(dep *deployment, ttl time.Duration, timing, 
 	case left < d.opt.ReplicaAck.N:
 		obstacles = append(obstacles, admin.Note.Finding(topic, "replica_ack is %d, but a failover leaves %d: "+
 			"no lock is granted or renewed until the old primary is back", d.opt.ReplicaAck.N, left))
-	case needed > 0 || d.opt.ReplicaAck.N > 0:
+	case mayNeed:
 		obstacles = append(obstacles, dep.auditSyncDelay(ttl)...)
 	}
 	if len(obstacles) > 0 {
@@ -80,7 +80,7 @@ func (dep *deployment) auditSyncDelay(ttl time.Duration) []admin.Finding {
 	return admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
 		switch delay, known := s.SyncDelay(); {
 		case !known:
-			return []admin.Finding{admin.Unknown.Finding(topic, "renewals need a replica, and the server does not say how long it keeps one waiting after a failover").
+			return []admin.Finding{admin.Unknown.Finding(topic, "renewals may need a replica, and the server does not say how long it keeps one waiting after a failover").
 				WithFix("as an administrator, check that `CONFIG GET repl-diskless-sync-delay` says 0")}
 		case delay > 0 && dep.outage+delay > ttl*2/3:
 			return []admin.Finding{admin.Warning.Finding(topic, "renewals need a replica, which the new primary may keep waiting for %v; "+

@@ -49,6 +49,14 @@ func TestCheckDeployedSentinel(t *testing.T) {
 	wantCheck(t, server+params+"&replica_ack=3", exitError, "failure replicas")
 	wantCheck(t, "rediss+sentinel://app:secret"+rest+params, exitOK, "unknown failover", "ok partition", "unknown persistence", "unknown replicas").
 		wantText(t, "`CONFIG GET repl-diskless-sync-delay`")
+	for _, s := range set.Servers() {
+		redisDo(t, s, "ACL SETUSER app -info")
+	}
+	wantCheck(t, "rediss+sentinel://app:secret"+rest, exitDangerous, "unknown failover", "unknown partition")
+	for _, s := range set.Servers() {
+		redisDo(t, s, "ACL SETUSER app +config|get")
+	}
+	wantCheck(t, "rediss+sentinel://app:secret"+rest, exitDangerous, "ok failover", "ok partition")
 	wantOneLine(t, server+"&sentinel_password=secret3", "WRONGPASS")
 
 	set.Sentinels()[0].Pause(t)
@@ -85,7 +93,11 @@ func TestCheckDeployedSentinelRecipe(t *testing.T) {
 	}
 	wantCheck(t, server, exitDangerous, "warning failover").wantText(t, "`repl-diskless-sync-delay 0`")
 	for _, s := range set.Servers() {
-		redisDo(t, s, "CONFIG SET min-replicas-to-write 0")
+		redisDo(t, s, "CONFIG SET repl-diskless-sync-max-replicas 1")
+	}
+	wantCheck(t, server, exitOK, "ok failover")
+	for _, s := range set.Servers() {
+		redisDo(t, s, "CONFIG SET min-replicas-to-write 0 repl-diskless-sync-max-replicas 0")
 		for _, setting := range settings(recipe[1]) {
 			redisDo(t, s, "CONFIG SET "+setting)
 		}
@@ -111,6 +123,9 @@ func TestCheckDeployedSentinelRecipe(t *testing.T) {
 	primary.Kill(t)
 	horizon := time.Now().Add(validity)
 	eventually(t, "the lock is renewed or lost", func() bool { return lock.Err() != nil || lock.ValidUntil().After(horizon) })
+	if lock.Err() != nil && redisAdmin(t, next).InfoMap(t.Context(), "replication").Item("Replication", "role") == "slave" {
+		t.Skip("no promotion yet, as after a split vote, which the recipe does not cover")
+	}
 	if err := lock.Unlock(); err != nil {
 		t.Error(err)
 	}

@@ -27,7 +27,8 @@ type clockReading struct{ low, high time.Duration }
 // auditedSettings are asked for by name, since the other settings include passwords.
 var auditedSettings = []string{
 	"appendfsync", "no-appendfsync-on-rewrite", "cluster-node-timeout",
-	"min-replicas-to-write", "min-replicas-max-lag", "repl-diskless-sync", "repl-diskless-sync-delay",
+	"min-replicas-to-write", "min-replicas-max-lag",
+	"repl-diskless-sync", "repl-diskless-sync-delay", "repl-diskless-sync-max-replicas",
 }
 
 // Examine reads the state of a primary or a replica. A refused command is no error.
@@ -77,16 +78,19 @@ func (s *Server) Replicas() (n int, known bool) {
 // field only if both min-replicas-to-write and min-replicas-max-lag are set. It does not tell the
 // number, which is then 1 unless CONFIG GET tells more.
 func (s *Server) NeededReplicas() (n int, known bool) {
-	if s.info["min_slaves_good_slaves"] == "" {
-		return 0, s.info["role"] != ""
+	n, err := strconv.Atoi(s.config["min-replicas-to-write"])
+	switch {
+	case s.info["min_slaves_good_slaves"] != "":
+		return max(n, 1), true
+	case s.info["role"] != "", s.config["min-replicas-max-lag"] == "0":
+		return 0, true
 	}
-	n, _ = strconv.Atoi(s.config["min-replicas-to-write"])
-	return max(n, 1), true
+	return max(n, 0), err == nil
 }
 
 // SyncDelay returns how long the server waits before it sends a replica a full copy of its data.
 func (s *Server) SyncDelay() (d time.Duration, known bool) {
-	if s.config["repl-diskless-sync"] == "no" {
+	if s.config["repl-diskless-sync"] == "no" || s.config["repl-diskless-sync-max-replicas"] == "1" {
 		return 0, true
 	}
 	return s.Duration("repl-diskless-sync-delay", time.Second)
