@@ -58,11 +58,17 @@ provider:
 	@provider=$$($(GO) run $(TESTBED)/cmd/testbed provider) && \
 		if [[ $$provider == processes ]]; then $(MAKE) --no-print-directory servers; fi
 
-# The root package comes last. Its tests only compute, so they use the cores while the last backend waits.
+# The slow packages start first, so that the quick ones fill the gaps at the end. In this order, one that
+# mostly computes runs beside one that mostly waits.
+SLOW_PACKAGES := ./cmd/distlock/internal/demo ./etcdbackend ./redisbackend ./cmd/distlock ./bench/internal/workload \
+	./redlockbackend ./zkbackend ./conformance . ./internal/harness/testbed ./internal/test/testrun ./fence
+
+# The other modules are tested meanwhile. The pipe keeps their output for the end.
 .PHONY: test
 test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race detector
-	@packages=$$($(GO) list ./...) && $(RACE_TEST) "$$(tail -n +2 <<<"$$packages") ." $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS)
-	@for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done
+	@set -o pipefail; for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done 2>&1 | { \
+		$(RACE_TEST) "$(SLOW_PACKAGES) ./..." $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS) </dev/null; \
+		status=$$?; cat; exit $$status; }
 
 .PHONY: test-backends
 test-backends: deps browser $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp and PACKAGES select tests; DISTLOCK_HANDOFF=1 adds hand-off; DISTLOCK_TESTBED=containers builds the images first)
