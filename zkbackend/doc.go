@@ -93,6 +93,7 @@
 // ZooKeeper runs out of sequence numbers after 2³¹ attempts on a lock that is always in use.
 // The lock still works, but until its queue is empty once, each attempt reads all nodes in the
 // queue, and a contender that stalls while it joins can cost later waiters their places.
+// docs/wire.md#exhausted-counters has the limits with older clients and servers.
 //
 // If you set up an ensemble again without its data, fencing tokens start again as well.
 // Stores that remember larger tokens then refuse the new ones.

@@ -10,7 +10,8 @@
 //
 // "64 names" means 64 goroutines that each lock a name of their own. With "1 ms of work", each sleeps that long
 // with the lock, and again without it. "raw" is the server's bare commands. The Cluster has three primaries. etcd
-// and ZooKeeper have three members that write to disk. docs/performance.md has the results of one run.
+// and ZooKeeper have three members that write to disk. On ZooKeeper with 512 names, each library first practises
+// for 15 s. docs/performance.md has the results of one run.
 //
 // # What bounds each figure
 //
