@@ -1,6 +1,7 @@
 package migrating
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -11,7 +12,10 @@ import (
 	"github.com/go-redsync/redsync/v4"
 	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
 	"github.com/go-zookeeper/zk"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+	"google.golang.org/grpc"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
@@ -57,6 +61,23 @@ func TestMutexLosesItsSession(t *testing.T) {
 		return nil
 	})
 	wantError(t, err, context.Canceled)
+}
+
+// lostReply is a KV whose transactions take effect, but end like a canceled call.
+type lostReply struct{ etcdserverpb.KVClient }
+
+func (kv lostReply) Txn(ctx context.Context, r *etcdserverpb.TxnRequest, opts ...grpc.CallOption) (*etcdserverpb.TxnResponse, error) {
+	_, err := kv.KVClient.Txn(ctx, r, opts...)
+	return nil, cmp.Or(err, context.Canceled)
+}
+
+func TestMutexCanceledBeforeTheReply(t *testing.T) {
+	t.Parallel()
+	s, name := openSession(t), testbed.Name(t)
+	c := s.Client()
+	c.KV = clientv3.NewKVFromKVClient(lostReply{clientv3.RetryKVClient(c)}, c)
+	wantError(t, withMutex(t.Context(), s, name, nothing), context.Canceled)
+	must(t, concurrency.NewMutex(openSession(t), name).TryLock(t.Context()))
 }
 
 func TestMutexMissesADeletedKey(t *testing.T) {

@@ -3,6 +3,7 @@ package migrating
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/bsm/redislock"
@@ -61,6 +62,10 @@ func withMutex(ctx context.Context, s *concurrency.Session, prefix string, work 
 	defer context.AfterFunc(s.Ctx(), cancel)() // s.Ctx ends when s.Done is closed
 	m := concurrency.NewMutex(s, prefix)
 	if err := m.Lock(held); err != nil {
+		if strings.HasPrefix(m.Key(), prefix) { // Lock leaves its key if the first request has no reply
+			_, deleteErr := s.Client().Delete(s.Ctx(), m.Key())
+			err = errors.Join(err, deleteErr)
+		}
 		return err
 	}
 	defer func() { err = errors.Join(err, m.Unlock(s.Ctx())) }()
