@@ -43,7 +43,8 @@ type redisDriver struct {
 	layout     redisnode.Layout
 	id         string // of this client, in the names of its inboxes
 	warn       func(error)
-	shards     *shards // nil unless c is a ClusterClient
+	shards     *shards    // nil unless c is a ClusterClient
+	discovery  *discovery // nil unless c uses Sentinels
 	notifier   *notifier
 	ledger     ledger
 	monitor    *monitor
@@ -72,7 +73,9 @@ var queueCommands = []string{"ZADD 0 x", "ZRANGE 0 0", "ZREM x", "HSET x x", "HG
 
 // Check implements driver.Driver.
 func (d *redisDriver) Check(ctx context.Context) error {
+	done := d.discovery.watch()
 	report, err := redisnode.Probe(ctx, d.c, d.layout, wire, queueCommands...)
+	done(err)
 	if err == nil && d.opt.ReplicaAck.N > 0 {
 		_, err = redisnode.ReplyTo(d.c.Do(ctx, "WAIT", 0, 0)).Count() // fails if the user may not call WAIT
 	}
@@ -110,6 +113,7 @@ func (d *redisDriver) run(ctx context.Context, ack ReplicaAck, calls ...redisnod
 		then = func(p redis.Pipeliner) { waits = append(waits, p.Do(ctx, "WAIT", ack.N, ack.Timeout.Milliseconds())) }
 	}
 	var replies []redisnode.Reply
+	done := d.discovery.watch()
 	if d.shards != nil { // which excludes ack
 		replies = d.shards.run(ctx, calls)
 	} else {
@@ -122,19 +126,23 @@ func (d *redisDriver) run(ctx context.Context, ack ReplicaAck, calls ...redisnod
 		}
 		unconfirmed = errors.Join(unconfirmed, err)
 	}
+	var failed error
 	for i, r := range replies {
 		if r.Err != nil {
+			failed = r.Err
 			replies[i].Err = d.failure(r.Err)
 		} else {
 			// Not a PermanentError: the lock may have been acquired and must be released.
 			replies[i].Err = unconfirmed
 		}
 	}
+	done(failed)
 	return replies
 }
 
 // Close implements driver.Driver. It leaves the user's Redis client open.
 func (d *redisDriver) Close(context.Context) error {
+	d.discovery.close()
 	d.monitor.close()
 	d.notifier.close()
 	if d.shards != nil {

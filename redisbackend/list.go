@@ -62,7 +62,9 @@ func (d *redisDriver) Marks(prefix string) driver.Pager[driver.Mark] {
 func pages[T driver.Entry | driver.Mark](d *redisDriver, keys *redisnode.Selection, read func(context.Context, []string) ([]T, error)) driver.Pager[T] {
 	scan := keys.Scan(d.c)
 	return func(ctx context.Context) (page []T, more bool, err error) {
+		done := d.discovery.watch()
 		found, more, err := scan.Next(ctx)
+		done(err)
 		if err != nil {
 			return nil, false, d.failure(err)
 		}

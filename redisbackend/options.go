@@ -103,7 +103,7 @@ func newDriver(c redis.UniversalClient, o *Options) (*redisDriver, error) {
 	if cluster, ok := c.(*redis.ClusterClient); ok {
 		d.shards = newShards(cluster, layout)
 	}
-	d.notifier, d.monitor = newNotifier(c, d.shards), newMonitor(d)
+	d.discovery, d.notifier, d.monitor = newDiscovery(c), newNotifier(c, d.shards), newMonitor(d)
 	d.acquires = d.shareCalls(opt.ReplicaAck)
 	d.releases = d.acquires
 	if opt.ReplicaAck.N > 0 { // no replica needs to confirm a release

@@ -1,0 +1,135 @@
+package redisbackend
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/redisnode"
+)
+
+// A discovery makes go-redis ask the Sentinels for the primary when a request gets no reply. A nil
+// discovery does nothing.
+//
+// go-redis listens to one Sentinel, and asks it only when it needs a new connection. That Sentinel often
+// shares the primary's host. If the host fails, go-redis hears of no switch, and tries its idle connections
+// one by one. Then it asks the same silent Sentinel again and again; see sentinelContext.
+type discovery struct {
+	ask     func(context.Context) error
+	ctx     context.Context // canceled by close
+	cancel  context.CancelFunc
+	running sync.Mutex
+}
+
+const (
+	discoverAfter   = 500 * time.Millisecond // without a reply to a request
+	sentinelTimeout = time.Second            // for the present Sentinel
+	choiceTimeout   = 2 * time.Second        // to choose another; go-redis also waits for the silent one
+	discoveryPause  = time.Second            // spares a primary that is only slow
+)
+
+// newDiscovery returns nil if c uses no Sentinels, or hides its options.
+func newDiscovery(c redis.UniversalClient) *discovery {
+	d := new(discovery)
+	switch c := c.(type) {
+	case interface{ Options() *redis.Options }:
+		if o := c.Options(); o.Addr == redisnode.FailoverAddr {
+			d.ask = func(ctx context.Context) error {
+				conn, err := o.Dialer(ctx, o.Network, o.Addr) // also closes the connections to a former primary
+				if err == nil {
+					conn.Close()
+				}
+				return err
+			}
+		}
+	case *redis.ClusterClient:
+		if load := c.Options().ClusterSlots; load != nil { // as from redis.NewFailoverClusterClient
+			d.ask = func(ctx context.Context) error {
+				_, err := load(ctx)
+				return err
+			}
+		}
+	}
+	if d.ask == nil {
+		return nil
+	}
+	d.ctx, d.cancel = context.WithCancel(context.Background())
+	return d
+}
+
+// watch begins to watch a request. Call done with its result. If the caller has given up before the
+// reply, the discovery still takes place, since the next caller may be in the same hurry.
+func (d *discovery) watch() (done func(error)) {
+	if d == nil {
+		return func(error) {}
+	}
+	timer := time.AfterFunc(discoverAfter, d.run)
+	return func(err error) {
+		if err == nil || isAnswer(err) {
+			timer.Stop()
+		}
+	}
+}
+
+// run asks the Sentinels, unless another call is doing so or has just done it.
+func (d *discovery) run() {
+	if d.ctx.Err() != nil || !d.running.TryLock() {
+		return
+	}
+	defer time.AfterFunc(discoveryPause, d.running.Unlock)
+	present := sentinelContext{parent: d.ctx}
+	defer present.stop()
+	if d.ask(&present) != nil { // go-redis may now listen to no Sentinel
+		ctx, cancel := context.WithTimeout(d.ctx, choiceTimeout)
+		defer cancel()
+		_ = d.ask(ctx) // the requests report their own errors
+	}
+}
+
+func (d *discovery) close() {
+	if d != nil {
+		d.cancel()
+	}
+}
+
+// A sentinelContext makes go-redis leave a Sentinel that is silent for sentinelTimeout.
+//
+// go-redis keeps the Sentinel after a failed request if the context says DeadlineExceeded, and with the usual
+// timeouts the context of a dial always does. Without a deadline, its retries would take 40 s. So this
+// context has another error, against the rule of package context.
+//
+// Its time begins at its first use. Before that, go-redis may wait for a goroutine that is choosing a
+// Sentinel, and the chosen one is not to blame for the wait.
+type sentinelContext struct {
+	parent context.Context
+	begin  sync.Once
+	timed  context.Context
+	cancel context.CancelFunc
+}
+
+var errSilentSentinel = errors.New("no reply in time")
+
+func (c *sentinelContext) use() context.Context {
+	c.begin.Do(func() { c.timed, c.cancel = context.WithTimeout(c.parent, sentinelTimeout) })
+	return c.timed
+}
+
+func (c *sentinelContext) Deadline() (time.Time, bool) { return c.use().Deadline() }
+func (c *sentinelContext) Done() <-chan struct{}       { return c.use().Done() }
+func (c *sentinelContext) Value(key any) any           { return c.use().Value(key) }
+
+func (c *sentinelContext) Err() error {
+	err := c.use().Err()
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errSilentSentinel
+	}
+	return err
+}
+
+func (c *sentinelContext) stop() {
+	c.use()
+	c.cancel()
+}

@@ -1,0 +1,73 @@
+package redisbackend
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// A client needs a new connection while its Sentinel is frozen. make test-deployments adds a failover.
+func TestSilentSentinel(t *testing.T) {
+	t.Parallel()
+	set := testbed.RedisSentinel(t, testbed.DetectionTime(time.Minute))
+	primary, silent := set.Primary(t), set.Sentinels()[0]
+	options := func() *redis.FailoverOptions { // go-redis learns of the other Sentinels from this one
+		return &redis.FailoverOptions{MasterName: set.MasterName(), SentinelAddrs: []string{silent.Addr()}, ContextTimeoutEnabled: true, DialTimeout: 2 * time.Second}
+	}
+	held := mustLock(t, newClient(t, redis.NewFailoverClient(options()), nil, neverRenewed), "held")
+	hurried := newClient(t, redis.NewFailoverClient(options()), nil)
+	inspect := func() bool { // gives up before its request is overdue
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		_, err := hurried.Inspect(ctx, "free")
+		return err == nil
+	}
+	eventually(t, "Inspect succeeds", inspect)
+
+	silent.Pause(t)
+	defer silent.Resume(t)
+	admin := redis.NewClient(&redis.Options{Addr: primary.Addr()})
+	defer admin.Close()
+	if err := admin.ClientKillByFilter(t.Context(), "TYPE", "normal").Err(); err != nil {
+		t.Fatal(err)
+	}
+	inspect() // so that both clients recover at the same time
+	eventually(t, "the lock is renewed", func() bool { return held.Renew(t.Context()) == nil })
+	eventually(t, "Inspect succeeds again", inspect)
+}
+
+func TestDiscoveryOnlyWithoutReply(t *testing.T) {
+	for name, test := range map[string]struct {
+		took time.Duration
+		err  error
+		want int32
+	}{
+		"reply":       {},
+		"error reply": {err: redis.Nil},
+		"late reply":  {took: 2 * discoverAfter, want: 1},
+		"given up":    {err: context.Canceled, want: 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var asked atomic.Int32
+			d := &discovery{ctx: t.Context(), ask: func(ctx context.Context) error {
+				asked.Add(1)
+				time.Sleep(2 * sentinelTimeout) // as if go-redis were choosing a Sentinel
+				return ctx.Err()
+			}}
+			for range 10 {
+				done := d.watch()
+				time.AfterFunc(test.took, func() { done(test.err) })
+			}
+			time.Sleep(time.Minute)
+			if got := asked.Load(); got != test.want {
+				t.Errorf("%s: the Sentinels were asked %d times, want %d", name, got, test.want)
+			}
+		})
+	}
+}
