@@ -291,7 +291,12 @@ func testSilentServer(t *testing.T, enabled bool) {
 	within("Subscribe", func(ctx context.Context) error { _, _, err := n.Subscribe(ctx, "n"); return err })
 	proxy.Heal() // delivers the buffered requests
 
-	succeeds("Release", l.Release)
+	succeeds("Release", func(ctx context.Context) error {
+		if err := l.Release(ctx); !errors.Is(err, driver.ErrNotHeld) { // the earlier calls may not have been sent
+			return err
+		}
+		return nil
+	})
 	acquire(n.lock(request("n")))
 	succeeds("the second Release, after the first one got no reply", g.Release)
 }
