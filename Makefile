@@ -63,9 +63,11 @@ provider:
 SLOW_PACKAGES := ./cmd/distlock/internal/demo ./etcdbackend ./redisbackend ./cmd/distlock ./bench/internal/workload \
 	./redlockbackend ./zkbackend ./conformance . ./internal/harness/testbed ./internal/test/testrun ./fence
 
-# The other modules are tested meanwhile. The pipe keeps their output for the end.
+# The other modules are tested meanwhile. The pipe keeps their output for the end. go list compiles them
+# first: further compilers beside the tests would stall those for longer than their TTLs.
 .PHONY: test
 test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race detector
+	@for module in $(MODULES); do $(GO) list -C $$module -race -test -export ./... >/dev/null || exit; done
 	@set -o pipefail; for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done 2>&1 | { \
 		$(RACE_TEST) "$(SLOW_PACKAGES) ./..." $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS) </dev/null; \
 		status=$$?; cat; exit $$status; }
