@@ -96,7 +96,9 @@ func (d *redisDriver) call(ctx context.Context, via *sharedCalls, c *call) redis
 		if few {
 			return d.runUnconfirmed(ctx, c.alone())[0]
 		}
+		done := d.discovery.watch()
 		r := d.shards.share(ctx, c.alone())
+		done(r.Err)
 		r.Err = d.failure(r.Err)
 		return r
 	}

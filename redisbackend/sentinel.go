@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -18,10 +19,11 @@ import (
 // shares the primary's host. If the host fails, go-redis hears of no switch, and tries its idle connections
 // one by one. Then it asks the same silent Sentinel again and again; see sentinelContext.
 type discovery struct {
-	ask     func(context.Context) error
-	ctx     context.Context // canceled by close
-	cancel  context.CancelFunc
-	running sync.Mutex
+	ask         func(context.Context) error
+	dialTimeout time.Duration   // of the client
+	ctx         context.Context // canceled by close
+	cancel      context.CancelFunc
+	running     sync.Mutex
 }
 
 const (
@@ -37,6 +39,7 @@ func newDiscovery(c redis.UniversalClient) *discovery {
 	switch c := c.(type) {
 	case interface{ Options() *redis.Options }:
 		if o := c.Options(); o.Addr == redisnode.FailoverAddr {
+			d.dialTimeout = o.DialTimeout
 			d.ask = func(ctx context.Context) error {
 				conn, err := o.Dialer(ctx, o.Network, o.Addr) // also closes the connections to a former primary
 				if err == nil {
@@ -47,6 +50,7 @@ func newDiscovery(c redis.UniversalClient) *discovery {
 		}
 	case *redis.ClusterClient:
 		if load := c.Options().ClusterSlots; load != nil { // as from redis.NewFailoverClusterClient
+			d.dialTimeout = c.Options().DialTimeout
 			d.ask = func(ctx context.Context) error {
 				_, err := load(ctx)
 				return err
@@ -74,19 +78,31 @@ func (d *discovery) watch() (done func(error)) {
 	}
 }
 
-// run asks the Sentinels, unless another call is doing so or has just done it.
+// run asks the Sentinels, unless another call is doing so or has just done it. It goes on until it succeeds:
+// after a failure, go-redis may listen to no Sentinel, and would miss a planned failover.
 func (d *discovery) run() {
 	if d.ctx.Err() != nil || !d.running.TryLock() {
 		return
 	}
-	defer time.AfterFunc(discoveryPause, d.running.Unlock)
+	defer d.running.Unlock()
+	for limit := choiceTimeout; ; limit = max(limit, d.dialTimeout) {
+		err := d.try(limit)
+		if !task.Sleep(d.ctx, discoveryPause) || err == nil || redisnode.Permanent(err) {
+			return // the requests report their own errors
+		}
+	}
+}
+
+// try asks the present Sentinel. If that fails, go-redis has limit to choose another one.
+func (d *discovery) try(limit time.Duration) error {
 	present := sentinelContext{parent: d.ctx}
 	defer present.stop()
-	if d.ask(&present) != nil { // go-redis may now listen to no Sentinel
-		ctx, cancel := context.WithTimeout(d.ctx, choiceTimeout)
-		defer cancel()
-		_ = d.ask(ctx) // the requests report their own errors
+	if d.ask(&present) == nil {
+		return nil
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit) // the user's client needs one after close too
+	defer cancel()
+	return d.ask(ctx)
 }
 
 func (d *discovery) close() {

@@ -10,6 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A client needs a new connection while its Sentinel is frozen. make test-deployments adds a failover.
@@ -18,7 +19,8 @@ func TestSilentSentinel(t *testing.T) {
 	set := testbed.RedisSentinel(t, testbed.DetectionTime(time.Minute))
 	primary, silent := set.Primary(t), set.Sentinels()[0]
 	options := func() *redis.FailoverOptions { // go-redis learns of the other Sentinels from this one
-		return &redis.FailoverOptions{MasterName: set.MasterName(), SentinelAddrs: []string{silent.Addr()}, ContextTimeoutEnabled: true, DialTimeout: 2 * time.Second}
+		return &redis.FailoverOptions{MasterName: set.MasterName(), SentinelAddrs: []string{silent.Addr()},
+			ContextTimeoutEnabled: true, DialTimeout: 2 * time.Second, ReadTimeout: time.Second}
 	}
 	held := mustLock(t, newClient(t, redis.NewFailoverClient(options()), nil, neverRenewed), "held")
 	hurried := newClient(t, redis.NewFailoverClient(options()), nil)
@@ -70,4 +72,20 @@ func TestDiscoveryOnlyWithoutReply(t *testing.T) {
 			}
 		})
 	}
+}
+
+// After an outage, go-redis must listen to a Sentinel again, even if it needs no new connection.
+func TestDiscoveryOutlastsAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		over, chosen := time.Now().Add(time.Minute), false
+		d := &discovery{ctx: t.Context(), dialTimeout: 3 * choiceTimeout, ask: func(ctx context.Context) error {
+			if chosen = time.Now().After(over) && task.Sleep(ctx, 2*choiceTimeout); !chosen { // a distant one
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		}}
+		if d.run(); !chosen {
+			t.Error("the discovery has ended without a Sentinel")
+		}
+	})
 }

@@ -39,6 +39,9 @@ var (
 // dialTimeout is well below the usual TTLs.
 const dialTimeout = 2 * time.Second
 
+// These are the defaults of go-redis.
+const readTimeout, poolTimeout = 5 * time.Second, 6 * time.Second
+
 // NewClient returns a client for one host of u, with the settings that docs/redis.md recommends.
 func NewClient(u *serverurl.URL, host string) (*redis.Client, error) {
 	o, err := serverOptions(u, u.Path)
@@ -69,9 +72,15 @@ func NewSentinelClient(u *serverurl.URL) (*redis.Client, error) {
 	o.Username, o.Password, o.DB, o.TLSConfig = s.Username, s.Password, s.DB, s.TLSConfig
 	o.Dialer, o.DialTimeout, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, true
 	// To dial the primary, go-redis dials the Sentinels, so its retries multiply, and a call would time
-	// out before it learns that they refuse. Two are needed: a silent Sentinel uses up the first.
+	// out before it learns that they refuse. Two are needed: a silent Sentinel may use up the first.
 	o.DialerRetries, o.DialerRetryTimeout = 2, time.Millisecond
-	return redis.NewFailoverClient(o), nil
+	if o.ReadTimeout != 0 || o.WriteTimeout != 0 {
+		return redis.NewFailoverClient(o), nil
+	}
+	// While go-redis chooses a Sentinel, all dials wait for the silent ones. A dial that runs out of time meanwhile
+	// discards the choice, and under load that repeats itself. So Sentinels get less time than a dial.
+	o.ReadTimeout, o.PoolTimeout = o.DialTimeout/2, cmp.Or(o.PoolTimeout, poolTimeout)
+	return redis.NewFailoverClient(o).WithTimeout(readTimeout), nil
 }
 
 // OptionsBehindSentinels returns the options for one server of a URL with Sentinels: for a Sentinel

@@ -5,6 +5,7 @@ package deployments
 import (
 	"context"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/redisbackend"
 )
 
@@ -44,12 +47,13 @@ func testSentinelFailsWithPrimary(t *testing.T, fail func(*testbed.Server, testi
 	// All clients choose this Sentinel, since they learn of the others from it.
 	clients := map[string]*distlock.Client{"URL": openURL(t, "redis+sentinel://"+sentinel.Addr()+"/"+set.MasterName())}
 	for name, o := range map[string]*redis.UniversalOptions{
-		"defaults":         {},
-		"idle connections": {ContextTimeoutEnabled: true, MinIdleConns: 20, PoolSize: 20, PipelinePoolSize: -1},
-		"dropped packets":  {ContextTimeoutEnabled: true, Dialer: dropping},
-		"routed":           {ContextTimeoutEnabled: true, RouteRandomly: true},
+		"no context timeouts": {},
+		"idle connections":    {ContextTimeoutEnabled: true, MinIdleConns: 20, PoolSize: 20, PipelinePoolSize: -1},
+		"dropped packets":     {ContextTimeoutEnabled: true, Dialer: dropping},
+		"routed":              {ContextTimeoutEnabled: true, RouteRandomly: true},
 	} {
 		o.MasterName, o.Addrs = set.MasterName(), []string{sentinel.Addr()}
+		o.DialTimeout, o.ReadTimeout = 2*time.Second, time.Second
 		c := redis.NewUniversalClient(o)
 		defer c.Close()
 		client, err := redisbackend.New(c, nil)
@@ -80,4 +84,25 @@ func testSentinelFailsWithPrimary(t *testing.T, fail func(*testbed.Server, testi
 		})
 	}
 	checks.Wait()
+}
+
+// The client of a URL gives up on a silent Sentinel before the end of a dial, but waits longer for the primary.
+func TestURLTimeoutsWithSentinels(t *testing.T) {
+	set := testbed.RedisSentinel(t)
+	u, err := serverurl.Parse("redis+sentinel://" + strings.Join(set.Addrs(), ",") + "/" + set.MasterName() + "?dial_timeout=4s")
+	must(t, err)
+	c, err := redisnode.NewSentinelClient(u)
+	must(t, err)
+	defer c.Close()
+	o, usual := c.Options(), admin(t, set.Primary(t)).Options()
+	if o.ReadTimeout != usual.ReadTimeout || o.WriteTimeout != usual.WriteTimeout || o.PoolTimeout != usual.PoolTimeout {
+		t.Errorf("the primary has the timeouts %v, %v and %v; want go-redis's defaults", o.ReadTimeout, o.WriteTimeout, o.PoolTimeout)
+	}
+
+	set.Sentinels()[0].Pause(t)
+	ctx, cancel := context.WithTimeout(t.Context(), o.DialTimeout)
+	defer cancel()
+	conn, err := o.Dialer(ctx, o.Network, o.Addr)
+	must(t, err)
+	conn.Close()
 }
