@@ -39,7 +39,10 @@ func testSentinelFailsWithPrimary(t *testing.T, fail func(*testbed.Server, testi
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
 		if failed.Load() && (addr == primary.Addr() || addr == sentinel.Addr()) {
-			<-ctx.Done()
+			select {
+			case <-ctx.Done():
+			case <-t.Context().Done(): // go-redis goes on dialing after Close
+			}
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
