@@ -33,13 +33,12 @@ func (d detector) outage(value time.Duration) time.Duration {
 // audit judges a value of the setting.
 func (d detector) audit(value, ttl time.Duration) admin.Finding {
 	const topic = "failover"
-	longest := d.longest(ttl)
-	if value <= longest {
-		return admin.OK.Finding(topic, "%s is %v, so held locks outlast a failover", d.setting, value)
-	}
-	outage := d.outage(value)
-	f := admin.Warning.Finding(topic, "%s is %v, so a failover can take %v, and held locks can expire meanwhile", d.setting, value, admin.Seconds(outage))
+	longest, outage := d.longest(ttl), d.outage(value)
 	enough := admin.Seconds(outage * 3 / 2)
+	if value <= longest {
+		return admin.OK.Finding(topic, "%s is %v, so held locks outlast a failover%s", d.setting, value, admin.ForJobs(ttl, enough))
+	}
+	f := admin.Warning.Finding(topic, "%s is %v, so a failover can take %v, and held locks can expire meanwhile", d.setting, value, admin.Seconds(outage))
 	longer := fmt.Sprintf("put `ttl=%v` in the URL, and make any quarantine %v longer too", enough, enough-ttl)
 	if longest < time.Second { // a busy server would be taken for dead
 		return f.WithFix("%s", longer)
@@ -58,12 +57,12 @@ func (d *redisDriver) auditFailover(dep *deployment, ttl time.Duration, timing, 
 	}
 	switch left := dep.fewestReplicas() - 1; {
 	case left < needed:
-		obstacles = append(obstacles, admin.Warning.Finding(topic, "min-replicas-to-write is %d, but a failover leaves %d: "+
-			"the new primary refuses all writes until the old one is back", needed, left).
-			WithFix("give each primary %d replicas", needed+1))
+		obstacles = append(obstacles, admin.Warning.Finding(topic, "min-replicas-to-write is %d, but the next failover would leave %d: "+
+			"the new primary would refuse all writes until the old one is back", needed, left).
+			WithFix("keep %d replicas connected to each primary", needed+1))
 	case left < d.opt.ReplicaAck.N:
-		obstacles = append(obstacles, admin.Note.Finding(topic, "replica_ack is %d, but a failover leaves %d: "+
-			"no lock is granted or renewed until the old primary is back", d.opt.ReplicaAck.N, left))
+		obstacles = append(obstacles, admin.Note.Finding(topic, "replica_ack is %d, but the next failover would leave %d: "+
+			"no lock would be granted or renewed until the old primary is back", d.opt.ReplicaAck.N, left))
 	case mayNeed:
 		obstacles = append(obstacles, dep.auditSyncDelay(ttl)...)
 	}

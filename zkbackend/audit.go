@@ -217,6 +217,7 @@ func (m *member) frozenLeader(tick time.Duration) tools.Finding {
 	longest := m.granted/2 - electionTime
 	limit, known := m.number("syncLimit")
 	wait := time.Duration(limit) * tick
+	needed := 2 * (wait + electionTime)
 	switch {
 	case longest <= 0 && !known && m.srvr["Mode"] != "":
 		return tools.Warning.Finding(topic, "a session of %v can end before a new leader is elected", m.granted).
@@ -225,11 +226,10 @@ func (m *member) frozenLeader(tick time.Duration) tools.Finding {
 		return tools.Unknown.Finding(topic, "held locks outlast a frozen leader only if syncLimit × tickTime is at most %v", max(longest, 0)).
 			WithFix("look in zoo.cfg, " + allowConf)
 	case wait > longest:
-		needed := 2 * (wait + electionTime)
 		return tools.Warning.Finding(topic, "syncLimit × tickTime is %v, so held locks can expire before a frozen leader is replaced", wait).
 			WithFix("put `ttl=%v` in the URL, with a maxSessionTimeout of at least %d; or lower syncLimit", needed, needed.Milliseconds())
 	}
-	return tools.OK.Finding(topic, "syncLimit × tickTime is %v, so held locks outlast a frozen leader", wait)
+	return tools.OK.Finding(topic, "syncLimit × tickTime is %v, so held locks outlast a frozen leader%s", wait, tools.ForJobs(m.granted, needed))
 }
 
 func (m *member) connections() tools.Finding {

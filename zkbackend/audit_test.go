@@ -1,6 +1,7 @@
 package zkbackend
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -39,5 +40,13 @@ func TestAuditIgnoresOtherFamily(t *testing.T) {
 		if got := otherFamily(addr, members); got != want {
 			t.Errorf("%v: %t, want %t", addr, got, want)
 		}
+	}
+}
+
+func TestAuditNamesTheTTLOfJobs(t *testing.T) {
+	t.Parallel()
+	m := &member{granted: 30 * time.Second, conf: map[string]string{"syncLimit": "5"}}
+	if f := m.frozenLeader(2 * time.Second); !strings.HasSuffix(f.Text, "a TTL of 1m24s") {
+		t.Errorf("with the usual settings: %+v", f)
 	}
 }

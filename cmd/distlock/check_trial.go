@@ -39,7 +39,7 @@ func (t trial) run(ctx context.Context, ttl time.Duration) []admin.Finding {
 	if q, ok := errors.AsType[*redisnode.QuarantineError](err); ok {
 		findings = append(findings,
 			admin.OK.Finding("permissions", "the server accepts the commands that locks need"),
-			admin.Note.Finding("quarantine", "no locks for another %v, under the prefix of this check, since that or the server is new, or the server was restarted, flushed or promoted", admin.Seconds(q.Left)))
+			admin.Note.Finding("quarantine", "no locks under this prefix for another %v, since the prefix or the server is new, or the server was restarted, flushed or promoted", admin.Seconds(q.Left)))
 		what = "an inspection"
 		took, err = median(ctx, t.inspect)
 	} else if err == nil {

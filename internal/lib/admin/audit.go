@@ -125,3 +125,12 @@ func Majority(topic, noun string, n int) Finding {
 
 // Seconds rounds d up to whole seconds, for a setting that a fix proposes.
 func Seconds(d time.Duration) time.Duration { return (d + time.Second - 1).Truncate(time.Second) }
+
+// ForJobs returns a remark if ttl is too short for distlock run, whose safety margin is a third of the TTL.
+// needed is the TTL with which other holders outlast the outage.
+func ForJobs(ttl, needed time.Duration) string {
+	if ttl >= 3*needed {
+		return ""
+	}
+	return fmt.Sprintf("; those of `distlock run` need a TTL of %v", 3*needed)
+}
