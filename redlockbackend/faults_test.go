@@ -449,6 +449,9 @@ func TestLateRequests(t *testing.T) {
 	r, ps := openProxied(t, 5, &Options{NodeTimeout: 50 * time.Millisecond})
 	r.warmUp()
 	name := testbed.Name(t)
+	// Load the scripts, or the late requests would only get NOSCRIPT.
+	r.mustRelease(r.mustAcquireOnAll(name + "-first"))
+	r.requests.Wait()
 	for _, p := range ps[:3] {
 		p.CutRequests()
 	}
@@ -459,9 +462,10 @@ func TestLateRequests(t *testing.T) {
 	for _, p := range ps {
 		p.Heal()
 	}
-	eventually(t, "the release succeeds", func() bool {
-		err := l.Release(t.Context())
-		return err == nil || errors.Is(err, driver.ErrNotHeld)
+	// Release would return after a majority, and on a busy machine another node can exceed the short timeout.
+	eventually(t, "all nodes have confirmed the release", func() bool {
+		had, not, _ := l.(*lock).release(t.Context(), func(int, int) bool { return false })
+		return had+not == len(ps)
 	})
 	r.requests.Wait() // now no request is in the network
 	if n := r.countNodes(name, ""); n > 0 {
