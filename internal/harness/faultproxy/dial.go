@@ -8,7 +8,7 @@ import (
 // NewDialer returns a proxy without a target or an address. Clients connect with [Proxy.Dial], so
 // they may use TLS, and servers that they discover by themselves.
 func NewDialer() *Proxy {
-	return &Proxy{changed: make(chan struct{}), cutTags: make(map[string]bool), conns: make(map[*conn]struct{})}
+	return &Proxy{changed: make(chan struct{}), cutTags: make(map[string]bool), cutHosts: make(map[string]bool), conns: make(map[*conn]struct{})}
 }
 
 // Dial connects to address through the proxy. During a cut it waits, as on a real network, so a

@@ -59,17 +59,19 @@ type Proxy struct {
 	ln      net.Listener // nil after NewDialer
 	inspect func(bool, []byte) ([]byte, string)
 
-	mu      sync.Mutex
-	changed chan struct{} // closed and replaced when one of the fields below changes
-	cut     [2]bool
-	cutTags map[string]bool
-	delay   time.Duration
-	swallow int
-	fail    int
-	refuse  bool
-	closed  bool
-	conns   map[*conn]struct{}
-	stats   Stats
+	mu       sync.Mutex
+	changed  chan struct{} // closed and replaced when one of the fields below changes
+	cut      [2]bool
+	cutTags  map[string]bool
+	cutHosts map[string]bool
+	redial   time.Duration
+	delay    time.Duration
+	swallow  int
+	fail     int
+	refuse   bool
+	closed   bool
+	conns    map[*conn]struct{}
+	stats    Stats
 
 	wg sync.WaitGroup
 }
@@ -77,7 +79,12 @@ type Proxy struct {
 // New returns a proxy that listens on a free loopback port and forwards connections to
 // target, a host:port.
 func New(target string, opts ...Option) (*Proxy, error) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	return Listen("127.0.0.1:0", target, opts...)
+}
+
+// Listen is like New, but the proxy listens at addr.
+func Listen(addr, target string, opts ...Option) (*Proxy, error) {
+	ln, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +121,18 @@ func (p *Proxy) CutTag(tag string) { p.update(func() { p.cutTags[tag] = true }) 
 // HealTag ends CutTag for one tag.
 func (p *Proxy) HealTag(tag string) { p.update(func() { delete(p.cutTags, tag) }) }
 
-// Heal ends all faults and delivers the buffered data.
+// CutHost stops both directions of the connections that come from this IP address. Only HealHost ends
+// that, so other faults can come and go meanwhile.
+func (p *Proxy) CutHost(ip string) { p.update(func() { p.cutHosts[ip] = true }) }
+
+// HealHost ends CutHost for one address.
+func (p *Proxy) HealHost(ip string) { p.update(func() { delete(p.cutHosts, ip) }) }
+
+// Redial makes the proxy try for d to reach a target that does not listen. By default it resets the
+// client's connection at once. Some clients try again after a refused connection, but not after a reset.
+func (p *Proxy) Redial(d time.Duration) { p.update(func() { p.redial = d }) }
+
+// Heal ends all faults except CutHost, and delivers the buffered data.
 func (p *Proxy) Heal() {
 	p.update(func() {
 		p.cut = [2]bool{}
@@ -141,11 +159,18 @@ func (p *Proxy) FailReplies(n int) { p.update(func() { p.fail = n }) }
 func (p *Proxy) Refuse() { p.update(func() { p.refuse = true }) }
 
 // Reset resets all open connections: both sides get a TCP RST. Their buffered data is lost.
-func (p *Proxy) Reset() {
+func (p *Proxy) Reset() { p.resetIf(func(*conn) bool { return true }) }
+
+// ResetHost is Reset for the connections that come from this IP address.
+func (p *Proxy) ResetHost(ip string) { p.resetIf(func(c *conn) bool { return c.host == ip }) }
+
+func (p *Proxy) resetIf(chosen func(*conn) bool) {
 	p.mu.Lock()
 	conns := make([]*conn, 0, len(p.conns))
 	for c := range p.conns {
-		conns = append(conns, c)
+		if chosen(c) {
+			conns = append(conns, c)
+		}
 	}
 	p.mu.Unlock()
 	for _, c := range conns {
@@ -210,7 +235,8 @@ func (p *Proxy) accept() {
 
 // serve starts to forward a client's connection. If server is nil, the proxy connects to its target.
 func (p *Proxy) serve(client, server net.Conn) {
-	c := &conn{p: p, client: client, server: server, done: make(chan struct{})}
+	host, _, _ := net.SplitHostPort(client.RemoteAddr().String()) // a TCP address always has a port
+	c := &conn{p: p, client: client, host: host, server: server, done: make(chan struct{})}
 	p.mu.Lock()
 	p.stats.Conns++
 	ok := !p.closed && !p.refuse
@@ -228,6 +254,7 @@ func (p *Proxy) serve(client, server net.Conn) {
 type conn struct {
 	p      *Proxy
 	client net.Conn
+	host   string        // the client's IP address
 	done   chan struct{} // closed by reset
 	once   sync.Once
 
@@ -246,7 +273,7 @@ func (c *conn) run(server net.Conn) {
 	}()
 	if server == nil {
 		var err error
-		if server, err = net.DialTimeout("tcp", c.p.target, 5*time.Second); err != nil {
+		if server, err = c.dialTarget(); err != nil {
 			return // the deferred reset ends the client's connection
 		}
 	}
@@ -263,6 +290,23 @@ func (c *conn) run(server net.Conn) {
 	wg.Go(func() { c.pump(requests, c.client, server) })
 	wg.Go(func() { c.pump(replies, server, c.client) })
 	wg.Wait()
+}
+
+func (c *conn) dialTarget() (net.Conn, error) {
+	c.p.mu.Lock()
+	giveUp := time.Now().Add(c.p.redial)
+	c.p.mu.Unlock()
+	for {
+		server, err := net.DialTimeout("tcp", c.p.target, 5*time.Second)
+		if err == nil || !time.Now().Before(giveUp) {
+			return server, err
+		}
+		select {
+		case <-time.After(50 * time.Millisecond):
+		case <-c.done:
+			return nil, err
+		}
+	}
 }
 
 func (c *conn) reset() {
@@ -374,7 +418,7 @@ func (c *conn) pass(dir direction, ch chunk) bool {
 	pace.Until(ch.due)
 	for {
 		c.p.mu.Lock()
-		cut := c.p.cut[dir] || c.p.cutTags[c.tag]
+		cut := c.p.cut[dir] || c.p.cutTags[c.tag] || c.p.cutHosts[c.host]
 		changed := c.p.changed
 		c.p.mu.Unlock()
 		if !cut {

@@ -395,3 +395,42 @@ func TestClose(t *testing.T) {
 		t.Errorf("%d connections are open", s.Open)
 	}
 }
+
+func TestCutHost(t *testing.T) {
+	const own, other = "127.0.0.1", "127.0.0.2"
+	_, p := setup(t)
+	c := dial(t, p)
+	p.CutHost(other)
+	c.send("passes")
+	c.want("passes")
+	p.ResetHost(other)
+
+	p.CutHost(own)
+	c.send("waits")
+	p.Heal()
+	c.wantSilence()
+	p.HealHost(own)
+	c.want("waits")
+
+	p.ResetHost(own)
+	if got, err := c.receive(5 * time.Second); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("received %q, %v; want a closed connection", got, err)
+	}
+}
+
+func TestRedial(t *testing.T) {
+	gone, p := setup(t)
+	e := startEcho(t)
+	gone.ln.Close()
+	p.Redial(time.Minute)
+	c := dial(t, p)
+	c.send("early")
+	c.wantSilence()
+
+	late, err := faultproxy.Listen(p.Target(), e.ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer late.Close()
+	c.want("early")
+}

@@ -32,6 +32,13 @@
 // As a process, etcd has the version of the image, and is built from its Go module. Redis and ZooKeeper are
 // those of the system. The package embeds all files that it needs, since the installed command has no repository.
 //
+// # Another ZooKeeper
+//
+// DISTLOCK_ZOOKEEPER_CLASSPATH makes the provider processes run any version of ZooKeeper. It is a Java class
+// path with absolute paths. If it does not contain the server, tests fail. For an unpacked release:
+//
+//	DISTLOCK_TESTBED=processes DISTLOCK_ZOOKEEPER_CLASSPATH='/opt/zookeeper-3.9.5/lib/*' go test ./zkbackend
+//
 // # Tests
 //
 // [Redis], [RedisNodes], [RedisPair], [ZooKeeper] and [Etcd] return servers for a test. All

@@ -13,6 +13,7 @@ type options struct {
 	durable   bool
 	quickJIT  bool
 	cut       bool
+	zones     bool
 	ownClock  bool
 	tick      time.Duration
 	redisArgs []string
@@ -57,6 +58,11 @@ func Cuttable() Option { return func(o *options) { o.cut = true } }
 // then resets it. The follower then starts another election, and the leader waits for it
 // for initLimit ticks.
 func Direct() Option { return func(o *options) { o.cut = false } }
+
+// Zones prepares any replicated deployment for partitions. It implies [Cuttable], and makes
+// [SentinelSet.Cut] and [ShardSet.Cut] work, which need Linux and Redis 7.0 or newer. The proxies of
+// a test's [ZooKeeper] ensemble wait for a new leader to listen, so the test does not need [Direct].
+func Zones() Option { return func(o *options) { o.zones, o.cut = true, true } }
 
 // OwnClock gives each Redis or ZooKeeper server a wall clock that [Fault.ShiftClock] can set. It
 // needs Linux and a C compiler. It has no effect on etcd, which reads the clock without the C

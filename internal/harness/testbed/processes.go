@@ -65,14 +65,14 @@ func (p *processes) program(ctx context.Context, s *spec) ([]string, error) {
 		if err != nil {
 			return nil, missingServer("ZooKeeper", "java is not in PATH")
 		}
-		cp := zookeeperClassPath()
-		if cp == "" {
-			return nil, missingServer("ZooKeeper", "its jars were not found")
+		cp, err := zooKeeperClassPath()
+		if err != nil {
+			return nil, err
 		}
 		argv := append([]string{java}, strings.Fields(s.jvm)...)
 		return append(argv,
 			"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-			"-cp", cp, "org.apache.zookeeper.server.quorum.QuorumPeerMain"), nil
+			"-cp", cp, zooKeeperMain), nil
 	case kindEtcd:
 		path, err := EtcdBinary(ctx, p.log)
 		if err != nil {
@@ -104,32 +104,6 @@ func findJava() (string, error) {
 		}
 	}
 	return exec.LookPath("java")
-}
-
-// zookeeperClassPath looks for ZooKeeper's jars in the folders of the Debian package, of
-// Homebrew and of an unpacked release. The manifest of Debian's zookeeper.jar lists all
-// jars that it needs except slf4j-simple.jar, which logs to standard error, and the parts of
-// Netty that only TLS needs.
-func zookeeperClassPath() string {
-	if cp := os.Getenv("DISTLOCK_ZOOKEEPER_CLASSPATH"); cp != "" {
-		return cp
-	}
-	const debian = "/usr/share/java/"
-	if exists(debian + "zookeeper.jar") {
-		jars := []string{"zookeeper.jar", "slf4j-simple.jar", "netty-codec.jar", "netty-resolver.jar", "netty-transport-native-unix-common.jar"}
-		return debian + strings.Join(jars, ":"+debian)
-	}
-	for _, dir := range []string{
-		os.Getenv("ZOOKEEPER_HOME") + "/lib",
-		"/opt/homebrew/opt/zookeeper/libexec/lib",
-		"/usr/local/opt/zookeeper/libexec/lib",
-		"/opt/zookeeper/lib",
-	} {
-		if jars, _ := filepath.Glob(filepath.Join(dir, "zookeeper-*.jar")); len(jars) > 0 {
-			return filepath.Join(dir, "*")
-		}
-	}
-	return ""
 }
 
 func exists(path string) bool {

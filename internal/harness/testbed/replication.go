@@ -63,10 +63,11 @@ func revive(ctx context.Context, servers []*Server) error {
 	return nil
 }
 
-// allowReplication undoes StopReplication.
+// allowReplication undoes StopReplication. After a partition, a server may be busy with all that was held back.
 func allowReplication(ctx context.Context, servers []*Server) error {
 	for _, s := range servers {
-		if err := s.order(ctx, "ACL", "SETUSER", replicationUser, "on"); err != nil {
+		allow := func() error { return s.order(ctx, "ACL", "SETUSER", replicationUser, "on") }
+		if err := poll(ctx, "a server to admit replicas", allow); err != nil {
 			return err
 		}
 	}

@@ -59,7 +59,7 @@ func (b *Bed) redisSentinel(ctx context.Context, o options) (*group, error) {
 			s := newRedisProcess(fmt.Sprintf("sentinel-%d", b.serial()), port, o, []string{"--sentinel"})
 			servers = append(servers, withConfigFile(s, sentinelConfig(port, dataPorts, sentinelPorts, o)))
 		}
-		return servers, nil, nil
+		return onOwnHosts(servers, o)
 	})
 }
 
@@ -68,6 +68,7 @@ func sentinelConfig(own int, dataPorts, sentinelPorts []int, o options) []string
 	id := func(port int) string { return fmt.Sprintf("%040d", port) }
 	config := []string{
 		"sentinel myid " + id(own),
+		"sentinel announce-ip 127.0.0.1",
 		fmt.Sprintf("sentinel monitor %s 127.0.0.1 %d %d", masterName, dataPorts[0], sentinelCount/2+1),
 		fmt.Sprintf("sentinel down-after-milliseconds %s %d", masterName, o.detection.Milliseconds()),
 		fmt.Sprintf("sentinel failover-timeout %s %d", masterName, sentinelFailoverTimeout.Milliseconds()),
@@ -170,6 +171,14 @@ func (s *SentinelSet) WaitReplicated(t testing.TB) {
 func (s *SentinelSet) Failover(t testing.TB) {
 	t.Helper()
 	try(t, func(ctx context.Context) error { return s.sentinels[0].order(ctx, "SENTINEL", "FAILOVER", masterName) })
+}
+
+// Cut separates a zone of servers and Sentinels from the others, but not from clients. It needs the
+// option [Zones]. Connections stay open, so a primary learns of the cut only from its replicas' silence.
+// heal ends the cut, and resets these connections.
+func (s *SentinelSet) Cut(t testing.TB, zone ...*Server) (heal func()) {
+	t.Helper()
+	return cutZone(t, slices.Concat(s.servers, s.sentinels), zone)
 }
 
 // Heal restarts what was killed, undoes [Server.StopReplication], and waits until the next

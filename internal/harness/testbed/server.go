@@ -28,6 +28,7 @@ type Server struct {
 	inst   instance // nil for an external server
 	ready  func(ctx context.Context, addr string) error
 	link   *faultproxy.Proxy
+	host   *redisHost // nil without the option Zones
 	login  redisLogin
 	tls    tlsMode
 	shared bool

@@ -53,6 +53,9 @@ func (b *Bed) redisCluster(ctx context.Context, replicasPerPrimary int, o option
 		for i := range servers {
 			// The default port of the bus, 10000 higher, could belong to another Bed.
 			args := []string{"--cluster-enabled", "yes", "--cluster-port", strconv.Itoa(ports[n+i])}
+			if o.zones {
+				args = append(args, "--cluster-announce-ip", "127.0.0.1")
+			}
 			// Without replicas, a short timeout would only stop the Cluster on a busy machine.
 			if replicasPerPrimary > 0 {
 				args = append(args, "--cluster-node-timeout", strconv.FormatInt(o.detection.Milliseconds(), 10))
@@ -61,7 +64,7 @@ func (b *Bed) redisCluster(ctx context.Context, replicasPerPrimary int, o option
 			o.redisArgs = append(args, o.redisArgs...)
 			servers[i] = b.redisServer(ports[i], o)
 		}
-		return servers, nil, nil
+		return onOwnHosts(servers, o, ports[n:]...)
 	})
 }
 
@@ -174,6 +177,12 @@ func (c *ShardSet) WaitReplicated(t testing.TB) {
 			return waitReplicated(ctx, primary, replica)
 		})
 	}
+}
+
+// Cut is like [SentinelSet.Cut].
+func (c *ShardSet) Cut(t testing.TB, zone ...*Server) (heal func()) {
+	t.Helper()
+	return cutZone(t, c.servers, zone)
 }
 
 // Heal restarts what was killed, undoes [Server.StopReplication], and waits until the next

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 )
@@ -88,7 +89,13 @@ func RedisCluster(t testing.TB, replicasPerPrimary int, opts ...Option) *ShardSe
 func ZooKeeper(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	return serve(t, fmt.Sprintf("zookeeper %d", n), opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
-		return b.zooKeeper(ctx, n, o)
+		g, err := b.zooKeeper(ctx, n, o)
+		if err == nil && o.zones {
+			for _, p := range g.cluster.links {
+				p.Redial(2 * time.Second)
+			}
+		}
+		return g, err
 	}).cluster
 }
 

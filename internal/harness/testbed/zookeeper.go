@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"time"
 
@@ -23,6 +24,9 @@ func (b *Bed) ZooKeeper(ctx context.Context, n int, opts ...Option) (*Cluster, e
 }
 
 func (b *Bed) zooKeeper(ctx context.Context, n int, o options) (*group, error) {
+	if b.cfg.Provider == "auto" && b.name != "processes" && os.Getenv(zooKeeperClassPathVar) != "" {
+		return nil, fmt.Errorf("testbed: containers would ignore %s; set DISTLOCK_TESTBED to processes or containers", zooKeeperClassPathVar)
+	}
 	if o.zkTLS != noTLS {
 		if err := b.needProcesses("ZooKeeper with TLS"); err != nil {
 			return nil, err

@@ -4,9 +4,47 @@ import (
 	"encoding/binary"
 	"hash/adler32"
 	"maps"
+	"os"
 	"path"
+	"path/filepath"
 	"slices"
+	"testing"
 )
+
+// SlowZooKeeperSnapshot calls write, which must make a transaction, until the server has taken a snapshot.
+// restart restarts the server as if that snapshot had begun before the first transaction, and were the latest.
+// So the server replays its whole log over the nodes in it. It needs [Own] and the provider processes.
+func (s *Server) SlowZooKeeperSnapshot(t testing.TB, write func()) (restart func()) {
+	t.Helper()
+	p, ok := s.inst.(*process)
+	if !ok {
+		t.Fatal("testbed: a slow snapshot needs DISTLOCK_TESTBED=processes")
+	}
+	prefix := filepath.Join(p.dir, "data", "version-2", "snapshot.") // then comes the zxid at its beginning
+	except := func(known ...string) []string {
+		files, err := filepath.Glob(prefix + "*")
+		check(t, err)
+		return slices.DeleteFunc(files, func(f string) bool { return slices.Contains(known, f) })
+	}
+	next := func() string {
+		for known := except(); ; write() {
+			if files := except(known...); len(files) > 0 {
+				return files[0]
+			}
+		}
+	}
+	slow := next()
+	next() // a server begins a snapshot only when the last one is complete
+	return func() {
+		t.Helper()
+		s.Stop(t)
+		for _, file := range except(slow) {
+			check(t, os.Remove(file))
+		}
+		check(t, os.Rename(slow, prefix+"0"))
+		s.Restart(t, true)
+	}
+}
 
 // ZooKeeperCounters starts the servers with persistent nodes at these paths. The number says
 // how many children a node has had, and so is the sequence number of the next one. No request can set it.

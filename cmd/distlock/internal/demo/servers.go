@@ -251,9 +251,14 @@ func (s *stage) deleteKeys() error {
 // nobody stands for the owner of a key that does not exist.
 const nobody = "-"
 
-// owner returns the actor that owns the lock's key on a Redis server.
+// owner returns the actor that owns the lock's key on a Redis server, which may be a replica.
 func (s *stage) owner(node int) string {
-	v, err := redisnode.Read(s.ctx, s.servers.nodes[node], s.layout().Lock(s.name))
+	text, err := s.servers.nodes[node].Get(s.ctx, s.layout().Lock(s.name)).Result()
+	if errors.Is(err, redis.Nil) {
+		return nobody
+	}
+	s.must(err)
+	v, err := redisnode.ParseValue(text)
 	s.must(err)
 	return cmp.Or(v.Metadata, nobody)
 }
