@@ -181,6 +181,16 @@ func (a *acquisition) checkServer() error {
 // enterQueue waits for the turn in the local queue. After a hand-off, the call also has an attempt.
 func (a *acquisition) enterQueue() (err error) {
 	if a.try {
+		if h := a.c.queues.Holder(a.name, func(*holder) bool { return true }); h != nil && h.isLost() {
+			// A lost lock is no reason to refuse. Its cleanUp passes the turn on, and Soon keeps the order.
+			cleaned := make(chan struct{})
+			a.c.clock.Soon(func() { close(cleaned) })
+			select {
+			case <-cleaned:
+			case <-a.wait.Done():
+				return errGaveUp
+			}
+		}
 		if a.queue, err = a.c.queues.TryEnter(a.wait, a.name, a.cfg.limit); a.queue == nil && err == nil {
 			return errGaveUp
 		}
@@ -225,7 +235,7 @@ func (a *acquisition) ask() (lk *Lock, err error) {
 	if a.attempt.Over() {
 		a.from = nil
 		request := driver.Request{Name: a.name, TTL: a.ttl, Metadata: a.cfg.metadata, Waits: !a.try}
-		if a.attempt, err = a.c.attempts.New(a.wait, request, a.cfg.limit, a.cfg.fixed > 0); err != nil {
+		if a.attempt, err = a.c.attempts.New(a.wait, request, a.cfg.limit, a.cfg.fixed); err != nil {
 			return nil, err
 		}
 	}

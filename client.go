@@ -61,7 +61,7 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 	notifier, _ := d.(driver.Notifier)
 	c.subscriptions = notify.Set{Clock: c.clock, Tasks: c.tasks, Notifier: notifier, Warn: c.warn}
 	leases := lease.NewKeeper(c.clock, c.tasks, d, cfg.margin, cfg.ttl)
-	c.attempts = attempt.Source{Driver: d, Prompt: c.caps.Prompt, Tasks: c.tasks, Leases: leases, Cleanups: c.cleanups}
+	c.attempts = attempt.Source{Driver: d, Prompt: c.caps.Prompt, Clock: c.clock, Tasks: c.tasks, Leases: leases, Cleanups: c.cleanups}
 	if d, ok := d.(driver.SessionDriver); ok {
 		c.attempts.Sessions = lease.NewPool(leases, d, c.cleanups)
 	}

@@ -3,7 +3,9 @@ package distlock_test
 import (
 	"context"
 	"runtime"
+	"slices"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,6 +38,41 @@ func BenchmarkClient(b *testing.B) {
 			}
 		}
 	})
+}
+
+// BenchmarkLoss measures how long it takes to tell the holders of 100,000 locks that are lost at the same
+// moment. Each is a goroutine that waits for its context, and then calls Unlock.
+func BenchmarkLoss(b *testing.B) {
+	const locks = 100000
+	var took []time.Duration
+	for b.Loop() {
+		c, err := distlock.New(&idleDriver{}, distlock.WithTTL(time.Hour))
+		if err != nil {
+			b.Fatal(err)
+		}
+		var holders sync.WaitGroup
+		told := make([]time.Time, locks)
+		for i := range told {
+			lk, err := c.Lock(b.Context(), strconv.Itoa(i))
+			if err != nil {
+				b.Fatal(err)
+			}
+			work := lk.Context(b.Context())
+			holders.Go(func() {
+				<-work.Done()
+				told[i] = time.Now()
+				_ = lk.Unlock()
+			})
+		}
+		runtime.GC() // the garbage of the set-up is no cost of the loss
+		began := time.Now()
+		_ = c.Close() // its releases come after the measurement
+		holders.Wait()
+		took = append(took, slices.MaxFunc(told, time.Time.Compare).Sub(began))
+	}
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(float64(slices.Min(took))/locks, "best-ns/lock")
+	b.ReportMetric(float64(slices.Max(took))/locks, "worst-ns/lock")
 }
 
 func TestShortLockAllocatesLittle(t *testing.T) {

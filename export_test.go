@@ -1,6 +1,13 @@
 package distlock
 
-import "time"
+import (
+	"time"
+
+	"example.com/distlock/internal/lib/core/clock"
+)
+
+// Clock returns the clock of c, so that a test can keep it busy.
+func (c *Client) Clock() *clock.Clock { return c.clock }
 
 // SetWallSkew sets the wall clock of c ahead of the monotonic one by d. A suspended machine
 // has the same effect, because Linux's monotonic clock stops.

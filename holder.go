@@ -16,7 +16,9 @@ import (
 
 // A holder is a lock that this process holds. It owns the token, the handles, of which re-entry makes more
 // than one, the caller's limits, and the events of renewals and of the loss. The last Unlock hands the lock
-// off or releases it. A loss passes the turn in the local queue on, and leaves the lock to package cleanup.
+// off or releases it. A loss ends the handles at once. Later it passes the turn in the local queue on, and
+// leaves the lock to package cleanup.
+//
 // The holder reaches the driver only through the attempt and its lease. Lock shares its mutex.
 type holder struct {
 	c       *Client
@@ -29,21 +31,32 @@ type holder struct {
 	handOffTime time.Duration // after since, in which the lock may be handed off
 	handOffs    uint8         // since the server has granted the lock
 
-	ended    bool // this field and those below are guarded by mu
-	mu       sync.Mutex
-	limits   *limits    // nil if there are none
-	news     *LostError // nil unless it has happened since the mutex was locked
-	first    Lock
-	others   map[*Lock]bool   // handles of re-entry, until their Unlock
-	release  *cleanup.Cleanup // nil unless the lock was lost, or the first try has failed
-	firstTry sync.WaitGroup   // of Unlock; release does not change after it
+	posting sync.Mutex // keeps the event of a renewal from following that of the loss
+
+	ended   bool // the fields of this group are guarded by mu
+	noticed bool // the loss has happened since the mutex was locked
+	mu      sync.Mutex
+	limits  *limits // nil if there are none
+	loss    *loss   // nil unless h has ended with one
+	first   Lock
+	others  map[*Lock]bool // handles of re-entry, until their Unlock
+
+	releasing sync.WaitGroup   // for cleanUp, or the first try of Unlock; read release only after it
+	release   *cleanup.Cleanup // nil unless the lock was lost, or the first try has failed
+}
+
+// A loss is how a holder has lost its lock.
+type loss struct {
+	LostError
+	refused  bool // Err is the result of a renewal
+	reported bool // by the call of the user that has noticed it; guarded by the holder's mutex
 }
 
 // limits end a lock although its lease lives. A Span without length is no limit.
 type limits struct {
-	max   clock.Span // from WithMaxHold
-	fixed clock.Span // from WithFixedLease, for a lock on a shared session
-	timer clock.Timer
+	max   clock.Span  // from WithMaxHold
+	fixed clock.Span  // from WithFixedLease, for a lock on a shared session
+	timer clock.Timer // urgent
 }
 
 // begin returns the first handle. It fails if the lock is lost already.
@@ -63,8 +76,9 @@ func (h *holder) begin(cfg *lockConfig) (*Lock, error) {
 	}
 	if cfg.maxHold > 0 || fixed > 0 {
 		h.limits = &limits{max: clock.Span{From: h.since, Length: cfg.maxHold}, fixed: clock.Span{From: h.since, Length: fixed}}
-		h.c.clock.Set(&h.limits.timer, h, h.limits.earlier(time.Time{}))
+		h.c.clock.Urgent.Set(&h.limits.timer, h, h.limits.earlier(time.Time{}))
 	}
+	h.c.attempts.Leases.Holders.Add(1)
 	h.first.h = h
 	return &h.first, nil
 }
@@ -80,86 +94,128 @@ func (l *limits) earlier(t time.Time) time.Time {
 	return t
 }
 
-// lock locks the mutex. It also ends h if its time is over, even if no timer has fired yet.
+// lock locks the mutex. It also ends h if it is lost or its time is over, even if no timer has fired yet.
 func (h *holder) lock() {
 	h.mu.Lock()
 	if h.ended {
 		return
 	}
 	over := func(s clock.Span) bool { return s.Length > 0 && h.c.clock.Remaining(s) <= 0 }
-	switch loss := h.attempt.Lease().Check(); {
+	switch loss := h.attempt.Check(); {
 	case loss != nil:
-		h.lose(Reason(loss.Cause), loss.Err)
+		h.lose(Reason(loss.Cause), loss.Err, loss.Refused)
 	case h.limits == nil:
 	case over(h.limits.fixed):
-		h.lose(ReasonExpired, nil)
+		h.lose(ReasonExpired, nil, false)
 	case over(h.limits.max):
-		h.lose(ReasonMaxHold, nil)
+		h.lose(ReasonMaxHold, nil, false)
 	}
 }
 
-// unlock unlocks the mutex, and then passes the event of a new loss to send. That is the Client's emit in
-// calls of the user, and otherwise the outbox's post.
-func (h *holder) unlock(send func(context.Context, Event)) {
-	lost := h.news
-	h.news = nil
-	h.mu.Unlock()
-	if lost != nil {
-		send(h.ctx, Event{Kind: EventLost, Name: lost.Name, Token: h.token, At: lost.At, Held: lost.At.Sub(h.since), Err: lost})
+// unlock unlocks the mutex in a call of the user. If that call has noticed the loss, it reports it: the
+// program may exit right after the call.
+func (h *holder) unlock() {
+	noticed := h.noticed
+	if noticed {
+		h.noticed, h.loss.reported = false, true
 	}
+	h.mu.Unlock()
+	if noticed {
+		h.reportLoss(h.c.emit)
+	}
+}
+
+func (h *holder) reportLoss(send func(context.Context, Event)) {
+	lost := &h.loss.LostError
+	if h.loss.refused {
+		send(h.ctx, Event{Kind: EventRenewed, Name: lost.Name, Token: h.token, At: lost.At, Err: lost.Err})
+	}
+	send(h.ctx, Event{Kind: EventLost, Name: lost.Name, Token: h.token, At: lost.At, Held: lost.At.Sub(h.since), Err: lost})
 }
 
 // Wake implements clock.Sleeper.
 func (h *holder) Wake() {
 	h.lock()
-	h.unlock(h.c.outbox.post)
+	defer h.mu.Unlock()
+	h.noticed = false // cleanUp reports it
 }
+
+// Lost implements lease.Listener. The attempt already has the loss.
+func (h *holder) Lost(*lease.Loss) { h.Wake() }
 
 // Renewed implements lease.Listener.
 func (h *holder) Renewed(err error) {
+	h.posting.Lock()
+	defer h.posting.Unlock()
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	if !h.ended {
+	ended := h.ended
+	h.mu.Unlock()
+	if !ended {
 		h.c.outbox.post(h.ctx, Event{Kind: EventRenewed, Name: h.attempt.Name(), Token: h.token, At: time.Now(), Err: err})
 	}
-}
-
-// Lost implements lease.Listener.
-func (h *holder) Lost(loss *lease.Loss) {
-	h.lock()
-	defer h.unlock(h.c.outbox.post)
-	h.lose(Reason(loss.Cause), loss.Err)
 }
 
 // revoke is for a call of the user that finds that the server has taken the lock away.
 func (h *holder) revoke(err error) {
 	h.lock()
-	defer h.unlock(h.c.emit)
-	h.lose(ReasonRevoked, err)
+	defer h.unlock()
+	if !h.ended {
+		h.lose(ReasonRevoked, err, false)
+	}
 }
 
-// lose ends h with a LostError, unless it has ended. The lock is released when its holders have
-// stopped, or had time to.
-func (h *holder) lose(reason Reason, err error) {
-	if h.ended {
-		return
-	}
-	h.news = &LostError{Name: h.attempt.Name(), Token: h.token, Reason: reason, At: time.Now(), Err: err}
-	h.end(h.news)
+// lose ends h with a LostError. Many other holders may be waiting for the same news, so all else is left to
+// cleanUp. refused says that err is the result of a renewal.
+func (h *holder) lose(reason Reason, err error, refused bool) {
+	lost := LostError{Name: h.attempt.Name(), Token: h.token, Reason: reason, At: time.Now(), Err: err}
+	h.loss, h.noticed = &loss{LostError: lost, refused: refused}, true
+	h.end(&h.loss.LostError)
+	h.releasing.Add(1)
+	h.c.clock.Soon(h.cleanUp)
+}
+
+// cleanUp does the bookkeeping for a loss. The lock is released when its holders have stopped, or had time to.
+func (h *holder) cleanUp() {
+	defer h.releasing.Done()
 	var grace time.Duration // none if the server has taken the lock away
-	if margin := h.c.cfg.margin; reason != ReasonRevoked {
+	if margin := h.c.cfg.margin; h.loss.Reason != ReasonRevoked {
 		// The margin for a long TTL is long, but stopping takes no longer because of it.
 		grace = max(time.Duration(margin), min(margin.For(h.attempt.TTL()), time.Second))
 	}
 	h.release = h.attempt.ReleaseAfter(grace)
 	h.queue.Pass()
+
+	h.mu.Lock()
+	reported := h.loss.reported
+	h.mu.Unlock()
+	if !reported {
+		h.posting.Lock()
+		defer h.posting.Unlock()
+		h.reportLoss(h.c.outbox.post)
+	}
+}
+
+func (h *holder) isLost() bool {
+	h.lock()
+	defer h.unlock()
+	return h.loss != nil
+}
+
+// awaitCleanUp returns the Cleanup of a lost lock, or nil if h is not lost. The wait needs no server.
+func (h *holder) awaitCleanUp() *cleanup.Cleanup {
+	if !h.isLost() {
+		return nil
+	}
+	h.releasing.Wait()
+	return h.release
 }
 
 // end ends h and its handles.
 func (h *holder) end(why error) {
 	h.ended = true
+	h.c.attempts.Leases.Holders.Add(-1)
 	if h.limits != nil {
-		h.c.clock.Stop(&h.limits.timer)
+		h.c.clock.Urgent.Stop(&h.limits.timer)
 	}
 	h.first.end(why)
 	for l := range h.others {
@@ -177,16 +233,13 @@ func (h *holder) forget(l *Lock) (others bool) {
 // tryRelease makes the first try to release the lock of h, which has ended. It returns nil if the server
 // has confirmed the release. It is called with the mutex held, and unlocks it.
 func (h *holder) tryRelease() *cleanup.Cleanup {
-	h.firstTry.Add(1)
-	defer h.firstTry.Done()
+	h.releasing.Add(1)
+	defer h.releasing.Done()
 	h.queue.Releasing()
 	h.mu.Unlock()
-	u := h.attempt.Release()
+	h.release = h.attempt.Release()
 	h.queue.Pass() // the next local caller does not wait for retries
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.release = u
-	return u
+	return h.release
 }
 
 // maxHandOffs is how often a lock can pass from caller to caller without a new number from the server.
@@ -237,7 +290,7 @@ func (c *Client) reenter(ctx context.Context, name string, cfg *lockConfig) (*Lo
 		return nil, nil
 	}
 	h.lock()
-	defer h.unlock(c.emit)
+	defer h.unlock()
 	if h.ended {
 		return nil, nil
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/lease"
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/share"
 )
@@ -51,11 +52,7 @@ func (c *Client) Inspect(ctx context.Context, name string) (Info, error) {
 // Token, Metadata and Requested. The smallest token comes first. A free lock has no holders.
 func (c *Client) Holders(ctx context.Context, name string) ([]Info, error) {
 	all, err := inspect(ctx, c, "inspect", name, checkName("Name", name), func(ctx context.Context, d driver.Inspector) ([]driver.Info, error) {
-		if d, ok := d.(driver.Sharer); ok {
-			return d.Holders(ctx, name)
-		}
-		info, err := d.Inspect(ctx, name)
-		return []driver.Info{info}, err
+		return lease.Holders(ctx, d, name)
 	})
 	var holders []Info
 	for _, info := range all {
@@ -71,7 +68,7 @@ func (c *Client) Holders(ctx context.Context, name string) ([]Info, error) {
 // If that holder no longer has the lock, the error matches ErrNotHeld. The low five bits of the
 // token do not matter; see [WithHandOff]. The other holders of a shared lock keep it.
 //
-// The holder may not notice the loss until its next renewal, up to a third of the TTL later,
+// The holder may not notice the loss for a third of its TTL or fixed lease,
 // when somebody else may already have the lock. So first make sure that the holder has
 // stopped, or that the database refuses its late writes (see [Lock.Token]).
 func (c *Client) ForceUnlock(ctx context.Context, name string, token Token) error {

@@ -64,7 +64,7 @@ func (l *Lock) ValidUntil() time.Time {
 	}
 	h := l.h
 	h.lock()
-	defer h.unlock(h.c.emit)
+	defer h.unlock()
 	if l.err != nil {
 		return time.Time{}
 	}
@@ -90,7 +90,7 @@ func (l *Lock) Context(ctx context.Context) context.Context {
 	// Do not hold the mutex here: the Err of ctx may use the lock.
 	work, cancel := context.WithCancelCause(context.WithValue(ctx, heldKey{h.c, l.Name()}, h))
 	h.lock()
-	defer h.unlock(h.c.emit)
+	defer h.unlock()
 	if l.err != nil {
 		cancel(l.err)
 		return work
@@ -134,7 +134,7 @@ func (l *Lock) Err() error {
 		return ErrNotHeld
 	}
 	l.h.lock()
-	defer l.h.unlock(l.h.c.emit)
+	defer l.h.unlock()
 	return l.err
 }
 
@@ -155,13 +155,13 @@ func (l *Lock) Renew(ctx context.Context) error {
 		}
 	}
 	h.lock()
-	defer h.unlock(h.c.emit)
+	defer h.unlock()
 	switch limits := h.limits; {
 	case l.err != nil:
 		err = l.endedErr()
 	case err == nil && limits != nil && before.After(limits.fixed.From):
 		limits.fixed.From = before
-		h.c.clock.Set(&limits.timer, h, limits.earlier(time.Time{}))
+		h.c.clock.Urgent.Set(&limits.timer, h, limits.earlier(time.Time{}))
 	}
 	return h.wrap("renew", err)
 }
@@ -191,9 +191,9 @@ func (l *Lock) Unlock() error {
 	case l.err == nil:
 		return h.wrap("unlock", l.unlockLast())
 	default: // the lock was lost, or other handles held it when this one was unlocked
-		u, err := h.release, l.endedErr()
-		h.unlock(h.c.emit)
-		if u != nil && !others {
+		err := l.endedErr()
+		h.unlock()
+		if u := h.awaitCleanUp(); u != nil && !others {
 			u.HoldersStopped()
 		}
 		return h.wrap("unlock", err)
@@ -227,7 +227,7 @@ func (l *Lock) unlockLast() (err error) {
 func (l *Lock) unlockAgain() error {
 	until := time.Now().Add(l.h.c.cfg.releaseTimeout)
 	outcome := cleanup.Outcome{Done: true}
-	l.h.firstTry.Wait()
+	l.h.releasing.Wait()
 	if u := l.h.release; u != nil {
 		outcome = u.Wait(until, true)
 	}

@@ -143,6 +143,20 @@ func TestLossAfterSuspendIsReportedWithoutCalls(t *testing.T) {
 	})
 }
 
+// The machine is suspended during a renewal, so the reply comes before the timer of the deadline.
+func TestReplyAfterDeadlineRenewsNothing(t *testing.T) {
+	where(t, ownTTL, func(e *env) {
+		l := e.locker("a")
+		lk := e.lock(l, "n")
+		time.Sleep(ttl / 7)
+		e.inject(memserver.Fault{Op: memserver.Renew, Kind: memserver.SlowReply, Delay: time.Millisecond})
+		time.AfterFunc(time.Microsecond, func() { l.SetWallSkew(ttl * 9 / 10) })
+		if err := lk.Renew(bg); !errors.Is(err, distlock.ErrLost) {
+			e.Errorf("Renew: %v, want ErrLost", err)
+		}
+	})
+}
+
 func TestWatchdogKeepsALockForManyTTLs(t *testing.T) {
 	each(t, func(e *env) {
 		l := e.locker("a")

@@ -105,7 +105,9 @@ func (s sharer) Holders(ctx context.Context, name string) ([]driver.Info, error)
 	store := s.d.s
 	err := s.d.send(ctx, call{op: Inspect, lock: name}, func(context.Context) error {
 		store.locked(func() {
-			store.expireAll()
+			if q := store.queues[name]; q != nil {
+				store.expireQueue(q) // may remove q
+			}
 			if q := store.queues[name]; q != nil {
 				for _, l := range q.holders {
 					holders = append(holders, q.info(l))

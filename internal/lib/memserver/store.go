@@ -279,11 +279,16 @@ func (s *Store) expireAll() {
 		}
 	}
 	for _, q := range s.queues {
-		s.expireHolder(q)
-		for _, l := range slices.Clone(q.waiters) {
-			if l.expired() {
-				s.expire(l)
-			}
+		s.expireQueue(q)
+	}
+}
+
+// expireQueue removes the holders and waiters of q that have expired.
+func (s *Store) expireQueue(q *queue) {
+	s.expireHolder(q)
+	for _, l := range slices.Clone(q.waiters) {
+		if l.expired() {
+			s.expire(l)
 		}
 	}
 }

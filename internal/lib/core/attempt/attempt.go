@@ -5,6 +5,7 @@
 package attempt
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
@@ -15,6 +16,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/cleanup"
+	"example.com/distlock/internal/lib/core/clock"
 	"example.com/distlock/internal/lib/core/lease"
 	"example.com/distlock/internal/lib/core/task"
 )
@@ -29,6 +31,7 @@ func Timeout(ttl time.Duration) time.Duration { return min(ttl/3, task.MaxCall) 
 type Source struct {
 	Driver   driver.Driver
 	Prompt   bool // see driver.Capabilities
+	Clock    *clock.Clock
 	Tasks    *task.Group
 	Leases   *lease.Keeper
 	Sessions *lease.Pool // nil if each lock has a lease of its own
@@ -45,15 +48,16 @@ type Attempt struct {
 	lock    driver.Lock
 	session *lease.Session // nil if the lock has a lease of its own
 	lease   *lease.Lease   // that one is nil until the server keeps a lock or a place in its queue
+	watch   *lease.Watch   // nil unless the lock is held with a fixed lease
 
 	next   step // nil when the attempt is over
 	number uint64
 	sent   time.Time    // start of the latest request for the lock
 	late   <-chan error // of a call that has not returned in time
 
-	fixed     bool // the lock needs its full TTL, and is not renewed by itself
-	asked     bool // the running Ask has sent a request
-	mayRemain bool // a call may have left something at the server
+	fixed     time.Duration // the length of a fixed lease, or 0
+	asked     bool          // the running Ask has sent a request
+	mayRemain bool          // a call may have left something at the server
 
 	mu       sync.Mutex
 	listener lease.Listener // the holder, or the wait in the server's queue
@@ -64,9 +68,8 @@ type Attempt struct {
 type step func(a *Attempt, wait *task.Request) error
 
 // New prepares an attempt, and opens a session for it if necessary. It fills in the Owner, Session and
-// Lost of r. A limit above 1 needs a driver.Sharer. With fixed, a lock with a lease of its own is not renewed
-// once it is held.
-func (src *Source) New(ctx context.Context, r driver.Request, limit int, fixed bool) (_ *Attempt, err error) {
+// Lost of r. A limit above 1 needs a driver.Sharer. fixed is the length of a fixed lease, or 0.
+func (src *Source) New(ctx context.Context, r driver.Request, limit int, fixed time.Duration) (_ *Attempt, err error) {
 	a := &Attempt{src: src, name: r.Name, ttl: r.TTL, limit: limit, fixed: fixed, next: (*Attempt).acquire}
 	if src.Sessions != nil {
 		if a.session, err = src.Sessions.Join(ctx, r.TTL, a); err != nil {
@@ -155,7 +158,7 @@ func (a *Attempt) acquire(wait *task.Request) error {
 // poll is the way of a driver.Poller. If a notification has granted the lock, its lease counts from
 // the last poll. If that makes it too short, another poll gets the full TTL.
 func (a *Attempt) poll(wait *task.Request) error {
-	if number, ok := a.lock.(driver.Poller).Granted(); ok && !a.fixed && time.Since(a.sent) < a.ttl/10 {
+	if number, ok := a.lock.(driver.Poller).Granted(); ok && a.fixed == 0 && time.Since(a.sent) < a.ttl/10 {
 		a.number = number
 		return nil
 	}
@@ -245,10 +248,20 @@ func (a *Attempt) startLease() bool {
 
 // Hold makes holder the one who is told of renewals and of the loss. It fails if the lock is lost.
 func (a *Attempt) Hold(holder lease.Listener) error {
-	if a.fixed && a.session == nil {
+	if a.fixed > 0 && a.session == nil {
 		a.lease.Fix()
 	}
+	if a.fixed > 0 && (a.session == nil || a.fixed < a.lease.TTL()) { // otherwise the session's renewals come often enough
+		a.watch = a.src.Leases.Watch(a.name, a.number, a.fixed, a.revoke)
+	}
 	return a.listen(holder)
+}
+
+// Check returns the loss of the lock, or nil. The holder may not have been told yet.
+func (a *Attempt) Check() *lease.Loss {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return cmp.Or(a.lease.Check(), a.loss)
 }
 
 func (a *Attempt) listen(l lease.Listener) error {
@@ -285,9 +298,13 @@ func (a *Attempt) Lost(loss *lease.Loss) {
 	}
 }
 
-// revoke is driver.Request.Lost, which must not block.
+// revoke is driver.Request.Lost, which must not block. When it returns, the lock no longer counts as held.
 func (a *Attempt) revoke(reason error) {
-	a.src.Tasks.Go(func() { a.Lost(&lease.Loss{Cause: lease.Revoked, Err: reason}) })
+	loss := &lease.Loss{Cause: lease.Revoked, Err: reason}
+	a.mu.Lock()
+	a.loss = loss
+	a.mu.Unlock()
+	a.src.Clock.Urgent.Soon(func() { a.Lost(loss) })
 }
 
 // Release tries to release the lock. It returns nil if the server has confirmed that.
@@ -327,6 +344,9 @@ func (a *Attempt) remains() cleanup.Lock {
 // leave ends the attempt and its use of the lease.
 func (a *Attempt) leave() {
 	a.next = nil
+	if a.watch != nil {
+		a.watch.Stop()
+	}
 	if a.session != nil {
 		a.session.Leave(a)
 	} else if a.lease != nil {

@@ -106,6 +106,9 @@ func (s *Set) add(l Lock, since time.Time) *Cleanup {
 	}
 	u := &Cleanup{set: s, lock: l, err: ErrUnconfirmed}
 	s.all[u] = struct{}{}
+	if l.Session.cleanups != nil {
+		l.Session.cleanups[u] = struct{}{}
+	}
 	s.tasks.Add()
 	u.await(l.Late, func(error) {})
 	return u
@@ -263,6 +266,7 @@ func (u *Cleanup) finish(err error) {
 	u.done, u.err = time.Now(), err
 	u.plan(time.Time{})
 	delete(u.set.all, u)
+	delete(u.lock.Session.cleanups, u)
 	u.wakeWaiters()
 	u.set.tasks.Done()
 }

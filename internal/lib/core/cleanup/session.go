@@ -18,6 +18,8 @@ type Session struct {
 	alive  context.Context // ends running releases when the server has confirmed the end
 	ended  context.CancelFunc
 
+	cleanups map[*Cleanup]struct{} // those of the Set that are for its locks
+
 	stopping int       // Cleanups whose former holders have time to stop
 	lost     bool      // End was called
 	ending   bool      // the server was asked to end the session
@@ -26,7 +28,7 @@ type Session struct {
 
 // Session returns the Session for the locks on server.
 func (s *Set) Session(server driver.Session) *Session {
-	session := &Session{set: s, server: server}
+	session := &Session{set: s, server: server, cleanups: map[*Cleanup]struct{}{}}
 	session.alive, session.ended = context.WithCancel(context.Background())
 	return session
 }
@@ -41,8 +43,8 @@ func (s *Session) End(ttl time.Duration) {
 	// the first locks would be released one by one just before the session ends.
 	var stopping []*Cleanup
 	var last time.Time
-	for u := range s.set.all {
-		if u.lock.Session == s && u.stopping {
+	for u := range s.cleanups {
+		if u.stopping {
 			stopping = append(stopping, u)
 			if u.at.After(last) {
 				last = u.at
@@ -79,6 +81,7 @@ func (s *Session) tryEnd(ctx *task.Request) bool {
 	s.gone = time.Time{} // the request may extend s
 	set.mu.Unlock()
 	_, err := set.tasks.Call(ctx, s.server.End)
+	set.clock.Urgent.CatchUp() // the holders of other sessions need the CPU more
 	ended := err == nil || errors.Is(err, driver.ErrNotHeld)
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -90,12 +93,10 @@ func (s *Session) tryEnd(ctx *task.Request) bool {
 		// tick, which can be half the TTL.
 		s.gone = s.gone.Add(s.ttl * 3 / 2)
 	}
-	for u := range set.all {
-		switch {
-		case u.lock.Session != s:
-		case ended:
+	for u := range s.cleanups {
+		if ended {
 			u.finish(nil)
-		default:
+		} else {
 			u.err = err
 			u.plan(s.gone)
 		}

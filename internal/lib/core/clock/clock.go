@@ -3,42 +3,41 @@
 package clock
 
 import (
-	"container/heap"
-	"math"
-	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// A Clock runs any number of timers on one time.Timer. Setting a timer allocates nothing.
+// A Clock has two Schedulers, so that no bookkeeping can delay the news of a loss.
 type Clock struct {
 	Skew atomic.Int64 // added to the wall clock; set only by tests
 
+	// Urgent tells holders that their locks are lost, and does nothing else.
+	Urgent Scheduler
+	// The embedded Scheduler is for all other work. It pauses while Urgent has something to do.
+	Scheduler
+
 	origin time.Time // times of type Duration count from here
-	shards [16]shard
-	next   atomic.Int64 // when alarm fires
-
-	mu     sync.Mutex // guards alarm, closed and changes of next
-	alarm  *time.Timer
-	closed bool
-
-	waking sync.Mutex    // held while Sleepers run; guards ahead
-	ahead  time.Duration // how far the wall clock was ahead of the monotonic one at the last alarm
 }
-
-const (
-	never = math.MaxInt64
-	// maxSleep limits the time between alarms. Timers stop while the machine is suspended, so the
-	// Clock must read the wall clock regularly, even if its next timer is due much later.
-	maxSleep = 5 * time.Second
-)
 
 // New returns a Clock without timers.
 func New() *Clock {
 	c := &Clock{origin: time.Now()}
-	c.next.Store(never)
+	c.Urgent.init(c, nil)
+	c.init(c, &c.Urgent)
 	return c
+}
+
+// WakeAll wakes all Sleepers whose timers are running. It returns when they have run, and so has
+// the work that the urgent ones have passed to Soon.
+func (c *Clock) WakeAll() {
+	c.Urgent.run(true)
+	c.run(true)
+}
+
+// Close stops the timers for good.
+func (c *Clock) Close() {
+	c.Urgent.close()
+	c.close()
 }
 
 // A Span is a period of local time.
@@ -72,146 +71,4 @@ func Earlier(a, b time.Time) time.Time {
 		return b
 	}
 	return a
-}
-
-// A Sleeper has a Timer. Wake does whatever is due by the Sleeper's own state, which may be nothing:
-// it is also called early, and may be called just after Stop. Sleepers run one at a time, so Wake
-// must not wait for a server or call an observer.
-type Sleeper interface{ Wake() }
-
-// A Timer wakes a Sleeper at a set time. The Sleeper's mutex must be held for Set and Stop.
-type Timer struct {
-	sleeper Sleeper
-	at      time.Duration
-	pos     int32 // in the shard's heap, from 1; 0 if not running
-	shard   uint8 // from 1; 0 before the first Set
-}
-
-// Set makes t wake s at the time at.
-func (c *Clock) Set(t *Timer, s Sleeper, at time.Time) {
-	when := at.Sub(c.origin)
-	if t.shard == 0 {
-		t.sleeper, t.shard = s, uint8(1+rand.N(len(c.shards)))
-	}
-	sh := &c.shards[t.shard-1]
-	sh.Lock()
-	t.at = when
-	if t.pos == 0 {
-		heap.Push(sh, t)
-	} else {
-		heap.Fix(sh, int(t.pos-1))
-	}
-	sh.Unlock()
-	if int64(when) < c.next.Load() {
-		c.setAlarm(when)
-	}
-}
-
-// Stop stops t. It leaves the alarm as it is, which is cheaper than to change it for each lock.
-func (c *Clock) Stop(t *Timer) {
-	if t.shard == 0 {
-		return
-	}
-	sh := &c.shards[t.shard-1]
-	sh.Lock()
-	defer sh.Unlock()
-	if t.pos != 0 {
-		heap.Remove(sh, int(t.pos-1))
-	}
-}
-
-// setAlarm makes the alarm fire at the time at, or earlier.
-func (c *Clock) setAlarm(at time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	now := time.Since(c.origin)
-	at = min(at, now+maxSleep)
-	if c.closed || int64(at) >= c.next.Load() {
-		return
-	}
-	c.next.Store(int64(at))
-	if c.alarm == nil {
-		c.alarm = time.AfterFunc(at-now, c.ring)
-	} else {
-		c.alarm.Reset(at - now)
-	}
-}
-
-// ring wakes the Sleepers that are due. Timers that they set wait for the next alarm. If the wall
-// clock has run ahead, as it does during a suspend, any timer may be late, so ring wakes them all.
-func (c *Clock) ring() {
-	c.waking.Lock()
-	defer c.waking.Unlock()
-	c.mu.Lock()
-	c.next.Store(never)
-	c.mu.Unlock()
-	mono, wall := c.since(c.origin)
-	// The clocks are read one after the other, so they always differ a little.
-	jumped := wall-mono > c.ahead+time.Millisecond
-	if jumped || wall-mono < c.ahead {
-		c.ahead = wall - mono
-	}
-	c.wake(mono, jumped)
-}
-
-// WakeAll wakes all Sleepers whose timers are running, and returns when they have run.
-func (c *Clock) WakeAll() {
-	c.waking.Lock()
-	defer c.waking.Unlock()
-	c.wake(time.Since(c.origin), true)
-}
-
-func (c *Clock) wake(now time.Duration, all bool) {
-	var due []*Timer
-	for i := range c.shards {
-		sh := &c.shards[i]
-		sh.Lock()
-		for len(sh.timers) > 0 && sh.timers[0].at <= now {
-			due = append(due, heap.Pop(sh).(*Timer))
-		}
-		if len(sh.timers) > 0 {
-			c.setAlarm(sh.timers[0].at)
-		}
-		if all {
-			due = append(due, sh.timers...)
-		}
-		sh.Unlock()
-	}
-	for _, t := range due {
-		t.sleeper.Wake()
-	}
-}
-
-// Close stops the alarm for good.
-func (c *Clock) Close() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.closed = true
-	if c.alarm != nil {
-		c.alarm.Stop()
-	}
-}
-
-// A shard is a heap with some of the timers. There are several, so that goroutines seldom meet.
-type shard struct {
-	sync.Mutex
-	timers []*Timer
-	_      [32]byte // fills the cache line
-}
-
-func (h *shard) Len() int           { return len(h.timers) }
-func (h *shard) Less(i, j int) bool { return h.timers[i].at < h.timers[j].at }
-func (h *shard) Swap(i, j int) {
-	h.timers[i], h.timers[j] = h.timers[j], h.timers[i]
-	h.timers[i].pos, h.timers[j].pos = int32(i+1), int32(j+1)
-}
-func (h *shard) Push(t any) {
-	h.timers = append(h.timers, t.(*Timer))
-	t.(*Timer).pos = int32(len(h.timers))
-}
-func (h *shard) Pop() any {
-	last := len(h.timers) - 1
-	t := h.timers[last]
-	h.timers[last], h.timers, t.pos = nil, h.timers[:last], 0
-	return t
 }

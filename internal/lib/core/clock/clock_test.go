@@ -92,3 +92,46 @@ func TestEarlyWakesKeepTheTimer(t *testing.T) {
 		after("its time", time.Hour, 3)
 	})
 }
+
+type wakeFunc func()
+
+func (f wakeFunc) Wake() { f() }
+
+// Other work pauses for an urgent timer, even in the middle of a series.
+func TestUrgentGoesFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New()
+		defer c.Close()
+		order := make(chan byte, 8)
+		work := wakeFunc(func() {
+			order <- 'w'
+			c.Urgent.Set(new(Timer), wakeFunc(func() { time.Sleep(time.Second); order <- 'U' }), time.Now())
+		})
+		for range 2 {
+			c.Soon(work)
+			c.Set(new(Timer), work, time.Now())
+		}
+		var got []byte
+		for range cap(order) {
+			got = append(got, <-order)
+		}
+		if want := "wUwUwUwU"; string(got) != want {
+			t.Errorf("order %s, want %s", got, want)
+		}
+	})
+}
+
+func TestCatchUpDoesNotQueueBehindOtherCallers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New()
+		defer c.Close()
+		c.Urgent.turn <- struct{}{} // as by a caller that has waited, and finds nothing left to do
+		time.AfterFunc(time.Second, func() { <-c.Urgent.turn })
+		began := time.Now()
+		c.Urgent.CatchUp()
+		if took := time.Since(began); took > 0 {
+			t.Errorf("CatchUp took %v although nothing was due", took)
+		}
+		time.Sleep(2 * time.Second)
+	})
+}

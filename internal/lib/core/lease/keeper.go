@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/distlock/driver"
@@ -13,35 +14,33 @@ import (
 	"example.com/distlock/internal/lib/core/task"
 )
 
-const (
-	maxRenewals = 8                      // concurrent requests; leaves connections free for other calls
-	slowRenewal = 100 * time.Millisecond // after this time, a request no longer counts for maxRenewals
-	maxBatch    = 100                    // locks in one request; the limit is documented in driver.BatchRenewer
-)
+const maxBatch = 100 // locks in one request; the limit is documented in driver.BatchRenewer
 
-// A Keeper sends the renewals of a Client. A lease that ends before its first renewal never touches
-// the Keeper's mutex.
+// A Keeper sends the renewals of a Client, and the reads of its Watches. A lease that ends before its first
+// renewal never touches the Keeper's mutexes.
 type Keeper struct {
+	Holders atomic.Int64 // of the Client; they count themselves
+
 	clock  *clock.Clock
 	tasks  *task.Group
+	d      driver.Driver
 	margin Margin
 	perTTL int                 // renewals
 	batch  driver.BatchRenewer // nil if each lease needs a request
-	size   int                 // of a batch
 	origin time.Time           // a random time before NewKeeper; see renewalAt
 
-	mu      sync.Mutex
-	timer   clock.Timer
-	due     []*Lease
-	running int
+	renewals sender[*Lease]
+	reads    sender[*Watch] // separate, so that no renewal waits for them
 }
 
 // NewKeeper returns a Keeper for leases of d. Most of them have this ttl.
 func NewKeeper(c *clock.Clock, g *task.Group, d driver.Driver, m Margin, ttl time.Duration) *Keeper {
-	k := &Keeper{clock: c, tasks: g, margin: m, perTTL: max(3, d.Capabilities().RenewalsPerTTL), size: 1, origin: time.Now().Add(-rand.N(ttl))}
+	k := &Keeper{clock: c, tasks: g, d: d, margin: m, perTTL: max(3, d.Capabilities().RenewalsPerTTL), origin: time.Now().Add(-rand.N(ttl))}
+	k.renewals = sender[*Lease]{clock: c, tasks: g, size: 1, send: k.renew}
+	k.reads = sender[*Watch]{clock: c, tasks: g, size: math.MaxInt, send: k.read}
 	_, sessions := d.(driver.SessionDriver)
 	if batch, ok := d.(driver.BatchRenewer); ok && !sessions {
-		k.batch, k.size = batch, maxBatch
+		k.batch, k.renewals.size = batch, maxBatch
 	}
 	return k
 }
@@ -65,42 +64,6 @@ func (k *Keeper) renewalAt(from time.Time, ttl time.Duration) time.Time {
 	}
 	since := from.Add(interval).Sub(k.origin)
 	return k.origin.Add(since - since%grid)
-}
-
-// add renews l at the next alarm. By then the clock has woken all leases that are due with l.
-func (k *Keeper) add(l *Lease) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.due = append(k.due, l)
-	if len(k.due) == 1 {
-		k.clock.Set(&k.timer, k, time.Now())
-	}
-}
-
-// Wake implements clock.Sleeper. It starts the requests for which there is room.
-func (k *Keeper) Wake() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for k.running < maxRenewals && len(k.due) > 0 {
-		batch := k.due[:min(len(k.due), k.size)]
-		k.due = k.due[len(batch):]
-		if len(k.due) == 0 {
-			k.due = nil
-		}
-		k.running++
-		k.tasks.Go(func() {
-			makeRoom := sync.OnceFunc(func() {
-				k.mu.Lock()
-				k.running--
-				k.mu.Unlock()
-				k.Wake()
-			})
-			defer makeRoom()
-			// A request without a reply must not keep locks on other servers from being renewed.
-			defer time.AfterFunc(slowRenewal, makeRoom).Stop()
-			k.renew(batch)
-		})
-	}
 }
 
 // renew renews leases with one request.
@@ -161,7 +124,7 @@ type renewal struct {
 func (l *Lease) beginRenewal() (r renewal, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.loss != nil || l.renewing {
+	if l.check() != nil || l.renewing {
 		return r, false
 	}
 	r = renewal{lease: l, waiters: l.waiters}
@@ -176,9 +139,6 @@ func (r renewal) finish(sent time.Time) {
 	if l.renewed(sent, r.expiry, r.err) {
 		l.listener.Renewed(r.err)
 	}
-	if errors.Is(r.err, driver.ErrNotHeld) {
-		l.Lose(Revoked, r.err)
-	}
 	for _, w := range r.waiters {
 		w <- r.err
 	}
@@ -187,13 +147,14 @@ func (r renewal) finish(sent time.Time) {
 func (l *Lease) renewed(sent time.Time, e driver.Expiry, err error) (alive bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.loss != nil {
-		return false // a late reply does not undo a loss
+	if l.check() != nil {
+		return false // a late reply does not undo a loss, even if the timer is later still
 	}
 	l.lastErr = err
 	switch {
 	case errors.Is(err, driver.ErrNotHeld):
-		return true
+		l.lose(&Loss{Cause: Revoked, Err: err, Refused: true})
+		return false
 	case err == nil:
 		l.extend(e)
 		l.plan(l.k.renewalAt(sent, l.ttl))

@@ -1,9 +1,10 @@
 // Package lease decides how long the server is sure to keep a lock. It owns the deadlines, the renewals
-// and the shared sessions. It calls the driver's OpenSession and its methods that renew, leaves the end
-// of sessions to package cleanup, and reaches its users only through a Listener.
+// and the shared sessions. It calls the driver's OpenSession and its methods that renew or inspect, leaves
+// the end of sessions to package cleanup, and reaches its users only through a Listener.
 package lease
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -29,13 +30,16 @@ const (
 
 // A Loss says how a lease was lost.
 type Loss struct {
-	Cause Cause
-	Err   error // may be nil
+	Cause   Cause
+	Err     error // may be nil
+	Refused bool  // Err is the result of a renewal, for which Renewed is not called
 }
 
-// A Listener depends on a lease. Its methods must not block. The lease's mutex is not held for them.
+// A Listener depends on a lease. Its methods wait for no I/O. The lease's mutex is not held for them.
 type Listener interface {
 	Renewed(err error)
+	// Lost runs on the clock's urgent Scheduler, where other holders wait for their turn. So it only signals
+	// the loss, and passes all bookkeeping to the clock's Soon.
 	Lost(*Loss)
 }
 
@@ -45,6 +49,15 @@ type Margin time.Duration
 // For returns the margin for a lease of ttl: at least the Redlock article's allowance for clock drift.
 func (m Margin) For(ttl time.Duration) time.Duration {
 	return max(time.Duration(m), ttl/100+2*time.Millisecond)
+}
+
+// Among returns the margin for a lease of ttl in a Client with this many holders. They are told one after
+// another, so it adds time for that: otherwise the last ones would be told when the server has let a rival in.
+// BenchmarkLoss measures how much they need.
+func (m Margin) Among(holders int, ttl time.Duration) time.Duration {
+	const perThousand = 10 * time.Millisecond
+	own := m.For(ttl)
+	return own + max(0, min(time.Duration(holders/1000)*perThousand, ttl/10, ttl/3-own))
 }
 
 // Fits reports whether the margin leaves enough of a lease of ttl. The renewals need the rest: on
@@ -57,14 +70,15 @@ type Lease struct {
 	listener Listener
 	lock     driver.Lock // nil if the listener is a Session
 
-	mu      sync.Mutex
-	timer   clock.Timer   // runs until the listener knows of the loss, or until Stop
-	ttl     time.Duration // granted by the server
-	valid   clock.Span    // until its end the server is sure to keep the lease
-	renewAt time.Time     // zero if no renewal is planned
-	waiters []chan error  // receive the result of the next renewal
-	lastErr error         // of the last renewal
-	loss    *Loss         // never reset
+	mu       sync.Mutex
+	renewal  clock.Timer   // for renewAt
+	deadline clock.Timer   // urgent; runs until the listener knows of the loss, or until Stop
+	ttl      time.Duration // granted by the server
+	valid    clock.Span    // until its end the server is sure to keep the lease
+	renewAt  time.Time     // zero if no renewal is planned
+	waiters  []chan error  // receive the result of the next renewal
+	lastErr  error         // of the last renewal
+	loss     *Loss         // never reset
 
 	manual, renewing, told bool
 }
@@ -85,18 +99,45 @@ func (l *Lease) start(e driver.Expiry) {
 
 // extend records that the server keeps l until e.TTL after e.From.
 func (l *Lease) extend(e driver.Expiry) {
+	valid := clock.Span{From: e.From, Length: e.TTL - l.k.margin.Among(int(l.k.Holders.Load()), e.TTL)}
 	if e.From.After(l.valid.From) {
-		l.ttl, l.valid = e.TTL, clock.Span{From: e.From, Length: e.TTL - l.k.margin.For(e.TTL)}
+		if e.TTL == l.ttl { // more holders do not take back time that was promised
+			valid.Length = max(valid.Length, l.valid.End().Sub(e.From))
+		}
+		l.ttl, l.valid = e.TTL, valid
 	}
+	l.setDeadline()
 }
 
-// plan sets the time of the next renewal, and the timer for that or the deadline.
+func (l *Lease) setDeadline() {
+	l.k.clock.Urgent.Set(&l.deadline, l, time.Now().Add(l.k.clock.Remaining(l.valid)))
+}
+
+// plan sets the time of the next renewal. The zero Time means none.
 func (l *Lease) plan(renewAt time.Time) {
-	l.renewAt = renewAt
-	if l.manual {
+	if l.manual || renewAt.IsZero() {
 		l.renewAt = time.Time{}
+		l.k.clock.Stop(&l.renewal)
+		return
 	}
-	l.k.clock.Set(&l.timer, l, clock.Earlier(l.renewAt, time.Now().Add(l.k.clock.Remaining(l.valid))))
+	l.renewAt = renewAt
+	l.k.clock.Set(&l.renewal, (*renewer)(l), renewAt)
+}
+
+// A renewer is a Lease as the clock.Sleeper of its renewals.
+type renewer Lease
+
+func (r *renewer) Wake() {
+	l := (*Lease)(r)
+	l.mu.Lock()
+	due := l.check() == nil && clock.Passed(l.renewAt)
+	if due {
+		l.plan(time.Time{})
+	}
+	l.mu.Unlock()
+	if due {
+		l.k.renewals.add("", l)
+	}
 }
 
 // Check returns the loss of l, or nil. It reads the clock, since timers are late after a pause.
@@ -110,7 +151,7 @@ func (l *Lease) check() *Loss {
 	switch {
 	case l.loss != nil:
 	case l.k.clock.Remaining(l.valid) <= 0:
-		l.lose(&Loss{Expired, l.lastErr})
+		l.lose(&Loss{Cause: Expired, Err: l.lastErr})
 	case l.k.tasks.Closing():
 		l.lose(&Loss{Cause: Closed})
 	}
@@ -122,23 +163,24 @@ func (l *Lease) Lose(cause Cause, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.loss == nil {
-		l.lose(&Loss{cause, err})
+		l.lose(&Loss{Cause: cause, Err: err})
 	}
 }
 
 // lose leaves the listener to Wake, so that callers of Check and Lose may hold their own mutexes.
 func (l *Lease) lose(loss *Loss) {
 	l.end(loss)
-	l.k.clock.Set(&l.timer, l, time.Now())
+	l.k.clock.Urgent.Set(&l.deadline, l, time.Now())
 }
 
 // Stop ends the renewals for good. The listener is not told.
 func (l *Lease) Stop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.end(stopped)
+	l.end(cmp.Or(l.loss, stopped))
 	l.told = true
-	l.k.clock.Stop(&l.timer)
+	l.k.clock.Urgent.Stop(&l.deadline)
+	l.plan(time.Time{})
 }
 
 var stopped = &Loss{Cause: Closed}
@@ -150,24 +192,20 @@ func (l *Lease) end(loss *Loss) {
 	l.loss, l.waiters = loss, nil
 }
 
-// Wake implements clock.Sleeper.
+// Wake implements clock.Sleeper, for the deadline.
 func (l *Lease) Wake() {
 	l.mu.Lock()
 	loss := l.check()
-	tell, due := loss != nil && !l.told, loss == nil && clock.Passed(l.renewAt)
+	tell := loss != nil && !l.told
 	l.told = loss != nil
 	if l.told {
-		l.k.clock.Stop(&l.timer)
-	} else if due {
-		l.plan(time.Time{})
+		l.k.clock.Urgent.Stop(&l.deadline)
 	} else {
-		l.plan(l.renewAt) // the wall clock may have moved the deadline
+		l.setDeadline() // the wall clock may have moved it
 	}
 	l.mu.Unlock()
 	if tell {
 		l.listener.Lost(loss)
-	} else if due {
-		l.k.add(l)
 	}
 }
 
@@ -190,9 +228,7 @@ func (l *Lease) Fix() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.manual = true
-	if l.loss == nil {
-		l.plan(time.Time{})
-	}
+	l.plan(time.Time{})
 }
 
 // Sound reports whether l can take a new holder: its last renewal has succeeded, and it is not short.

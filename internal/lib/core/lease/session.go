@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"container/list"
 	"context"
 	"fmt"
 	"maps"
@@ -21,8 +22,8 @@ type Pool struct {
 	cleanups *cleanup.Set
 	limit    int // members of a session; 0 means no limit
 
-	mu       sync.Mutex                   // also guards the Sessions and openings
-	sessions map[time.Duration][]*Session // by requested TTL, oldest first
+	mu       sync.Mutex                   // also guards the openings
+	sessions map[time.Duration]*list.List // of *Session, by requested TTL, newest first
 	opening  map[time.Duration]*opening
 }
 
@@ -30,7 +31,7 @@ type Pool struct {
 func NewPool(k *Keeper, d driver.SessionDriver, cleanups *cleanup.Set) *Pool {
 	return &Pool{
 		k: k, d: d, cleanups: cleanups, limit: d.Capabilities().LocksPerSession,
-		sessions: map[time.Duration][]*Session{}, opening: map[time.Duration]*opening{},
+		sessions: map[time.Duration]*list.List{}, opening: map[time.Duration]*opening{},
 	}
 }
 
@@ -42,7 +43,10 @@ type Session struct {
 
 	p         *Pool
 	requested time.Duration
-	members   map[Listener]struct{}
+	place     *list.Element // guarded by the Pool's mutex; nil if the Pool has not kept the session
+
+	mu        sync.Mutex            // not the Pool's, for which a loss must not wait
+	members   map[Listener]struct{} // nil after the loss
 	timer     clock.Timer
 	idleUntil time.Time // the session ends then, if it has no members
 }
@@ -73,11 +77,8 @@ func (p *Pool) Join(ctx context.Context, ttl time.Duration, m Listener) (*Sessio
 func (p *Pool) join(ttl time.Duration, m Listener) (*Session, *opening) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, s := range slices.Backward(p.sessions[ttl]) {
-		if p.usable(s) {
-			s.members[m] = struct{}{}
-			return s, nil
-		}
+	if s := p.newest(ttl, func(s *Session) bool { return s.admit(m) }); s != nil {
+		return s, nil
 	}
 	o := p.opening[ttl]
 	if o == nil {
@@ -89,9 +90,30 @@ func (p *Pool) join(ttl time.Duration, m Listener) (*Session, *opening) {
 	return nil, o
 }
 
-func (p *Pool) usable(s *Session) bool {
-	return (p.limit <= 0 || len(s.members) < p.limit) && s.Lease.Check() == nil
+// newest returns the newest session for ttl that is ok, or nil.
+func (p *Pool) newest(ttl time.Duration, ok func(*Session) bool) *Session {
+	if sessions := p.sessions[ttl]; sessions != nil {
+		for e := sessions.Front(); e != nil; e = e.Next() {
+			if s := e.Value.(*Session); ok(s) {
+				return s
+			}
+		}
+	}
+	return nil
 }
+
+// admit makes m a member, unless s is full or lost.
+func (s *Session) admit(m Listener) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.p.limit > 0 && len(s.members) >= s.p.limit || !s.alive() {
+		return false
+	}
+	s.members[m] = struct{}{}
+	return true
+}
+
+func (s *Session) alive() bool { return s.Lease.Check() == nil }
 
 // await waits for o. The last waiter that gives up cancels it.
 func (p *Pool) await(ctx context.Context, ttl time.Duration, o *opening) error {
@@ -148,10 +170,15 @@ func (p *Pool) add(server driver.Session, e driver.Expiry, ttl time.Duration) (e
 	switch {
 	case !p.k.margin.Fits(e.TTL):
 		err = &driver.PermanentError{Err: shortTTLError{e.TTL, p.k.margin.For(e.TTL)}}
-	case s.Lease.Check() != nil: // or the Client is closing, and then nobody sees the error
+	case !s.alive(): // or the Client is closing, and then nobody sees the error
 		err = ErrTooLate
-	case p.limit > 0 || !slices.ContainsFunc(p.sessions[ttl], p.usable):
-		p.sessions[ttl] = append(p.sessions[ttl], s)
+	case p.limit > 0 || p.newest(ttl, (*Session).alive) == nil:
+		if p.sessions[ttl] == nil {
+			p.sessions[ttl] = list.New()
+		}
+		s.place = p.sessions[ttl].PushFront(s)
+		s.mu.Lock()
+		defer s.mu.Unlock()
 		s.idle()
 		return nil
 	}
@@ -172,8 +199,8 @@ func (e shortTTLError) GrantedTTL() time.Duration { return e.granted }
 
 // Leave ends the membership of m.
 func (s *Session) Leave(m Listener) {
-	s.p.mu.Lock()
-	defer s.p.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	delete(s.members, m)
 	if len(s.members) == 0 && s.members != nil {
 		s.idle()
@@ -188,8 +215,8 @@ func (s *Session) idle() {
 
 // Wake implements clock.Sleeper.
 func (s *Session) Wake() {
-	s.p.mu.Lock()
-	defer s.p.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if len(s.members) == 0 && clock.Passed(s.idleUntil) {
 		s.Lease.Lose(Expired, nil)
 	}
@@ -197,29 +224,46 @@ func (s *Session) Wake() {
 
 // Renewed implements Listener.
 func (s *Session) Renewed(err error) {
-	s.p.mu.Lock()
+	s.p.k.clock.Urgent.CatchUp() // losses go before an event for each member
+	s.mu.Lock()
 	members := slices.Collect(maps.Keys(s.members))
-	s.p.mu.Unlock()
+	s.mu.Unlock()
 	for _, m := range members {
 		m.Renewed(err)
 	}
 }
 
-// Lost implements Listener. The members lose their locks first. Then the server is asked to end the
-// session: it could otherwise keep locks that nobody holds.
+// Lost implements Listener.
 func (s *Session) Lost(loss *Loss) {
-	p := s.p
-	p.mu.Lock()
-	p.sessions[s.requested] = slices.DeleteFunc(p.sessions[s.requested], func(other *Session) bool { return other == s })
-	if len(p.sessions[s.requested]) == 0 {
-		delete(p.sessions, s.requested)
-	}
-	p.k.clock.Stop(&s.timer)
+	s.mu.Lock()
 	members := s.members
 	s.members = nil
-	p.mu.Unlock()
+	s.mu.Unlock()
 	for m := range members {
 		m.Lost(loss)
 	}
+	s.p.k.clock.Soon(s.end)
+}
+
+// end asks the server to end a lost session, which could otherwise keep locks that nobody holds. It runs
+// after the bookkeeping of the members, so package cleanup knows which of them need time to stop.
+func (s *Session) end() {
+	s.p.remove(s)
+	s.mu.Lock()
+	s.p.k.clock.Stop(&s.timer)
+	s.mu.Unlock()
+	s.Lease.Stop()
 	s.Cleanup.End(s.Lease.TTL())
+}
+
+func (p *Pool) remove(s *Session) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s.place == nil {
+		return
+	}
+	sessions := p.sessions[s.requested]
+	if sessions.Remove(s.place); sessions.Len() == 0 {
+		delete(p.sessions, s.requested)
+	}
 }

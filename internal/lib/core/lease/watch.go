@@ -1,0 +1,134 @@
+package lease
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/clock"
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// A Watch finds out that the server has taken away a lock with a fixed lease. It reads the lock's
+// holders as often as a lease of that length would be renewed, and never extends it.
+type Watch struct {
+	k      *Keeper
+	name   string
+	number uint64
+	length time.Duration
+	lost   func(error)
+
+	mu      sync.Mutex
+	timer   clock.Timer
+	at      time.Time // of the next read; zero while one is running
+	stopped bool
+}
+
+// An Announcer is a driver that soon reports each removed lock through Request.Lost. It needs no Watch.
+type Announcer interface{ AnnouncesLosses() }
+
+// A Guesser is a driver whose Inspect may have to choose between several numbers. A Watch must not rely on that choice.
+type Guesser interface {
+	// Candidates returns all numbers that the holder of a lock may have, and none if the lock is free.
+	Candidates(ctx context.Context, name string) ([]uint64, error)
+}
+
+// minWatched keeps the reads apart. On a session, a fixed lease has no minimum.
+const minWatched = 10 * time.Millisecond
+
+// Watch calls lost when the holder with this number no longer has the lock called name. It returns nil
+// if the driver cannot tell, or is an Announcer.
+func (k *Keeper) Watch(name string, number uint64, length time.Duration, lost func(error)) *Watch {
+	_, announces := k.d.(Announcer)
+	if _, inspects := k.d.(driver.Inspector); !inspects || announces || number == 0 {
+		return nil
+	}
+	w := &Watch{k: k, name: name, number: number, length: max(length, minWatched), lost: lost}
+	w.plan(k.renewalAt(time.Now(), w.length))
+	return w
+}
+
+// Stop ends the reads.
+func (w *Watch) Stop() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stopped = true
+	w.k.clock.Stop(&w.timer)
+}
+
+func (w *Watch) isStopped() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.stopped
+}
+
+func (w *Watch) plan(at time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.stopped {
+		w.at = at
+		w.k.clock.Set(&w.timer, w, at)
+	}
+}
+
+// Wake implements clock.Sleeper.
+func (w *Watch) Wake() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if clock.Passed(w.at) {
+		w.at = time.Time{}
+		w.k.reads.add(w.name, w)
+	}
+}
+
+// read serves Watches of one name with one request. A read that fails proves nothing, and the deadline
+// does not depend on it.
+func (k *Keeper) read(watches []*Watch) {
+	if watches = slices.DeleteFunc(watches, (*Watch).isStopped); len(watches) == 0 {
+		return
+	}
+	first, sent := watches[0], time.Now()
+	ctx := k.tasks.Request(context.Background(), sent.Add(min(first.length/4, task.MaxCall)))
+	defer ctx.Cancel()
+	holds := map[uint64]bool{}
+	_, err := k.tasks.Call(ctx, func(ctx context.Context) error {
+		numbers, err := k.candidates(ctx, first.name)
+		for _, number := range numbers {
+			holds[number] = true
+		}
+		return err
+	})
+	for _, w := range watches {
+		switch {
+		case err != nil:
+			w.plan(time.Now().Add(k.retryPause(w.length)))
+		case holds[w.number]:
+			w.plan(k.renewalAt(sent, w.length))
+		default:
+			w.lost(driver.ErrNotHeld)
+		}
+	}
+}
+
+// candidates returns the numbers of all who may hold a lock.
+func (k *Keeper) candidates(ctx context.Context, name string) (numbers []uint64, _ error) {
+	if d, ok := k.d.(Guesser); ok {
+		return d.Candidates(ctx, name)
+	}
+	holders, err := Holders(ctx, k.d.(driver.Inspector), name)
+	for _, h := range holders {
+		numbers = append(numbers, h.Number)
+	}
+	return numbers, err
+}
+
+// Holders returns the holders of a lock. For a free lock, there may be one Info whose Number is 0.
+func Holders(ctx context.Context, d driver.Inspector, name string) ([]driver.Info, error) {
+	if d, ok := d.(driver.Sharer); ok {
+		return d.Holders(ctx, name)
+	}
+	info, err := d.Inspect(ctx, name)
+	return []driver.Info{info}, err
+}
