@@ -40,7 +40,7 @@ func doAll() []Case {
 					c.succeeds()
 				}
 				if x, y := balances[0].Load(), balances[1].Load(); x != 0 || y != 0 {
-					e.Fatal(e.overlap("", "the balances are %d and %d after %d transfers in each direction", x, y, rounds))
+					e.overlap("", "the balances are %d and %d after %d transfers in each direction", x, y, rounds)
 				}
 			},
 		},
@@ -56,7 +56,7 @@ func doAll() []Case {
 				cancel()
 				err := c.result()
 				if c.called.Load() {
-					e.Fatal(e.overlap(names[2], "DoAll called fn although another Client holds %q", names[2]))
+					e.overlap(names[2], "DoAll called fn although another Client holds %q", names[2])
 				}
 				e.wantErr("DoAll", err, context.Canceled)
 				for _, name := range []string{names[0], names[1], names[3]} {
@@ -153,7 +153,7 @@ func doAll() []Case {
 						err = e.stillHeld(lk, b)
 					}
 					if err != nil {
-						e.Fatalf("fn got a lock that is not held: %v", err)
+						e.unlessStalled().Fatalf("fn got a lock that is not held: %v", err)
 					}
 				}
 				cancel()
@@ -189,7 +189,7 @@ func (e *env) waitForAll(ctx context.Context, l distlock.Locker, names []string,
 		return events.waitsFor(names...) > before || c.called.Load() || isClosed(c.done)
 	})
 	if c.called.Load() {
-		e.Fatal(e.overlap("", "DoAll(%q) called fn although another Client holds one of the locks", names))
+		e.overlap("", "DoAll(%q) called fn although another Client holds one of the locks", names)
 	}
 	return c
 }
@@ -213,6 +213,6 @@ func (c *allCall) result() error {
 func (c *allCall) succeeds() {
 	c.e.Helper()
 	if err := c.result(); !c.called.Load() || inContract(err) {
-		c.e.Fatalf("DoAll: %v; fn was called: %v", err, c.called.Load())
+		c.e.unlessStalled().Fatalf("DoAll: %v; fn was called: %v", err, c.called.Load())
 	}
 }

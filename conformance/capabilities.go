@@ -111,7 +111,7 @@ func capabilities() []Case {
 				e.lost(first)
 				e.sleep(e.renewTTL()/2, "the other locks are renewed at least once")
 				if !slices.ContainsFunc(others, func(lk *distlock.Lock) bool { return lk.Err() == nil }) {
-					e.Error("SharedSession is not claimed, but all locks of the Client were lost together")
+					e.unlessStalled().Error("SharedSession is not claimed, but all locks of the Client were lost together")
 				}
 			},
 		},

@@ -201,6 +201,6 @@ func closing() []Case {
 func (e *env) close(l *distlock.Client) {
 	e.Helper()
 	if err := l.Close(); err != nil {
-		e.Errorf("Close: %v", err)
+		e.unlessStalled().Errorf("Close: %v", err)
 	}
 }

@@ -63,9 +63,12 @@
 //
 // A run takes 5 to 60 seconds, depending on the shortest TTL. RunURL uses longer TTLs and may take
 // a few minutes. The cases wait for events and compare the order of events instead of durations.
-// So they also pass on slow machines. If a case fails after this process was stalled for a good
-// part of its TTL, it runs again with the same Harness, up to five times in all. A case that has
-// found two holders, tokens out of order or a lost update never runs again.
+// So they also pass on slow machines.
+//
+// If this process is stalled for a good part of a TTL, a lease can expire, a request can time out and
+// a timer can be late, although the backend is right. If the suite has measured such a stall, these
+// effects and the failures of the Harness let the case run again with the same Harness, up to five
+// times in all. Every other failure is final.
 package conformance
 
 import (
@@ -217,6 +220,9 @@ func casesFor(h Harness) []Case {
 // Run runs each case as a subtest with its own Harness. It also calls newHarness once to
 // find out which cases can run. If areas are given, such as "driver", Run runs only the
 // cases of these areas.
+//
+// Many cases run at once, which can keep two cores busy. So do not call t.Parallel before Run:
+// on a small machine, the requests of other tests in the process would time out.
 func Run(t *testing.T, newHarness func(t *testing.T) Harness, areas ...string) {
 	t.Helper()
 	h := newHarness(t)
@@ -336,12 +342,11 @@ func (c Case) runUntil(ctx context.Context, t testing.TB, h Harness) {
 }
 
 // runTrial runs the case once, with new lock names.
-func (c Case) runTrial(ctx context.Context, trial *trial, h Harness) {
-	t := trial.TB // no stall excuses the failures below
+func (c Case) runTrial(ctx context.Context, t *trial, h Harness) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	e := newEnv(ctx, trial, h, c.Name)
+	e := newEnv(ctx, t, h, c.Name)
 	e.shared = c.has(shares.what)
 	if c.waits {
 		e.dependOn(e.ttl)

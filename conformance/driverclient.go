@@ -21,7 +21,7 @@ type client struct {
 // client returns a client with its own connection.
 func (e *env) client(ttl time.Duration) *client {
 	e.Helper()
-	c := &client{e: e, d: e.h.(DriverOpener).OpenDriver(e.trial), ttl: ttl}
+	c := &client{e: e, d: e.h.(DriverOpener).OpenDriver(e.unlessStalled()), ttl: ttl}
 	e.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(e.ctx), waitTimeout)
 		defer cancel()
@@ -29,7 +29,7 @@ func (e *env) client(ttl time.Duration) *client {
 			_ = c.session.End(ctx) // after an error the session expires
 		}
 		if err := c.d.Close(ctx); err != nil {
-			e.Errorf("Close of the driver: %v", err)
+			e.unlessStalled().Errorf("Close of the driver: %v", err)
 		}
 	})
 	e.retry("Check", func() error { return c.d.Check(e.ctx) })
@@ -65,7 +65,7 @@ func (c *client) take(name string) *attempt {
 func (c *client) refused(name string) {
 	c.e.Helper()
 	if lk := c.newLock(name); lk.try() {
-		c.e.Fatal(c.e.overlap(name, "Acquire(%q) granted a lock that another owner holds (number %d)", name, lk.number))
+		c.e.overlap(name, "Acquire(%q) granted a lock that another owner holds (number %d)", name, lk.number)
 	}
 }
 
@@ -173,14 +173,14 @@ func (lk *attempt) enqueue() {
 	e.Helper()
 	if p, ok := lk.Lock.(driver.Poller); ok {
 		if _, granted := p.Granted(); granted || lk.ask("Poll", p.Poll) {
-			e.Fatal(e.overlap(lk.name, "a poll for %q granted a lock that another owner holds", lk.name))
+			e.overlap(lk.name, "a poll for %q granted a lock that another owner holds", lk.name)
 		}
 		return
 	}
 	e.retry("Enqueue", func() error {
 		_, granted, err := lk.Lock.(driver.Queuer).Enqueue(e.ctx)
 		if granted {
-			e.Fatal(e.overlap(lk.name, "Enqueue(%q) granted a lock that another owner holds", lk.name))
+			e.overlap(lk.name, "Enqueue(%q) granted a lock that another owner holds", lk.name)
 		}
 		return err
 	})
@@ -217,7 +217,7 @@ func (lk *attempt) waitBriefly() {
 	ctx, cancel := context.WithTimeout(e.ctx, 50*time.Millisecond)
 	defer cancel()
 	if _, err := lk.Lock.(driver.Queuer).Wait(ctx); err == nil {
-		e.Fatal(e.overlap(lk.name, "Wait for %q granted a lock that another owner holds", lk.name))
+		e.overlap(lk.name, "Wait for %q granted a lock that another owner holds", lk.name)
 	} else if errors.Is(err, driver.ErrNotHeld) {
 		e.Fatalf("Wait for %q: %v, want an error of the ctx, since the place in the queue still exists", lk.name, err)
 	}
@@ -296,7 +296,7 @@ func (e *env) retry(what string, fn func() error) {
 		}
 		_, permanent := errors.AsType[*driver.PermanentError](err)
 		if n == 5 || permanent || errors.Is(err, driver.ErrHeld) || errors.Is(err, driver.ErrNotHeld) {
-			e.Fatalf("%s: %v", what, err)
+			e.unlessStalled().Fatalf("%s: %v", what, err)
 		}
 	}
 }

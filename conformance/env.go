@@ -147,7 +147,7 @@ func (e *env) openWith(newClient func(testing.TB, ...distlock.Option) *distlock.
 	if os.Getenv("DISTLOCK_HANDOFF") == "1" {
 		opts = append(opts, withHandOff)
 	}
-	l := newClient(e.trial, opts...)
+	l := newClient(e.unlessStalled(), opts...)
 	e.mu.Lock()
 	e.events[l] = events
 	e.mu.Unlock()
@@ -189,6 +189,13 @@ func (e *env) withTimeout() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(e.ctx, e.stretch(waitTimeout))
 }
 
+// unlessStalledInWait is for the end of a context from withTimeout. Short stalls leave enough time
+// between them, so only one that took most of the wait explains that.
+func (e *env) unlessStalledInWait() testing.TB {
+	timeout := e.stretch(waitTimeout)
+	return excusable{e.trial, []stallLimit{{meter: stallMeter{time.Now().Add(-timeout)}, tolerance: timeout / 2}}}
+}
+
 // lock calls Lock, and fails if it does not acquire the lock in time.
 func (e *env) lock(l distlock.Locker, name string, opts ...distlock.LockOption) *distlock.Lock {
 	e.Helper()
@@ -197,7 +204,7 @@ func (e *env) lock(l distlock.Locker, name string, opts ...distlock.LockOption) 
 	wait := e.lockNeighbors(l, name)
 	lk, err := l.Lock(ctx, name, opts...)
 	if err != nil {
-		e.Fatalf("Lock(%q) failed: %v", name, err)
+		e.unlessStalledInWait().Fatalf("Lock(%q) failed: %v", name, err)
 	}
 	e.acquired(lk)
 	wait()
@@ -242,7 +249,7 @@ func (e *env) take(l distlock.Locker, name string, opts ...distlock.LockOption) 
 		lk, err = l.TryLock(e.ctx, name, opts...)
 		if err != nil && !afterNetworkError {
 			if inContract(err) {
-				e.Fatalf("TryLock(%q) of a free lock failed: %v", name, err)
+				e.unlessStalled().Fatalf("TryLock(%q) of a free lock failed: %v", name, err)
 			}
 			afterNetworkError = true
 		}
@@ -257,10 +264,10 @@ func (e *env) refused(l distlock.Locker, name string, opts ...distlock.LockOptio
 	e.Helper()
 	lk, err := e.try(e.ctx, l, name, opts...)
 	if err == nil {
-		e.Fatal(e.overlap(name, "TryLock(%q) got the lock (token %d) that another Client holds", name, lk.Token()))
+		e.overlap(name, "TryLock(%q) got the lock (token %d) that another Client holds", name, lk.Token())
 	}
 	if !errors.Is(err, distlock.ErrHeld) {
-		e.Fatalf("TryLock(%q) of a held lock: %v, want an error that matches ErrHeld", name, err)
+		e.unlessStalled().Fatalf("TryLock(%q) of a held lock: %v, want an error that matches ErrHeld", name, err)
 	}
 }
 
@@ -269,7 +276,7 @@ func (e *env) refused(l distlock.Locker, name string, opts ...distlock.LockOptio
 func (e *env) unlock(lk *distlock.Lock) {
 	e.Helper()
 	if err := e.release(lk); err != nil {
-		e.Fatalf("Unlock(%q) of a held lock: %v", lk.Name(), err)
+		e.unlessStalled().Fatalf("Unlock(%q) of a held lock: %v", lk.Name(), err)
 	}
 }
 
@@ -294,14 +301,16 @@ func (e *env) release(lk *distlock.Lock) error {
 // held checks that lk reports that it is held.
 func (e *env) held(lk *distlock.Lock) {
 	e.Helper()
+	// Err comes last, since the lock may expire between two calls.
+	lost, cause := isClosed(lk.Lost()), context.Cause(lk.Context(e.ctx))
 	if err := lk.Err(); err != nil {
-		e.Fatalf("lock %q: Err() = %v, want nil, since it is held", lk.Name(), err)
+		e.unlessStalled().Fatalf("lock %q: Err() = %v, want nil, since it is held", lk.Name(), err)
 	}
-	if isClosed(lk.Lost()) {
+	if lost {
 		e.Fatalf("lock %q: Lost() is closed while Err() is nil", lk.Name())
 	}
-	if err := lk.Context(e.ctx).Err(); err != nil {
-		e.Fatalf("lock %q: Context() has ended (%v) while Err() is nil", lk.Name(), context.Cause(lk.Context(e.ctx)))
+	if cause != nil {
+		e.Fatalf("lock %q: Context() has ended (%v) while Err() is nil", lk.Name(), cause)
 	}
 }
 
@@ -317,6 +326,22 @@ func (e *env) follows(next, previous *distlock.Lock) {
 func (e *env) lost(lk *distlock.Lock) {
 	e.Helper()
 	_ = e.lossOf(lk)
+}
+
+// lostWithSession waits for the loss of lk, after the case has ended the session of another lock of its
+// Client. If a session has expired in a stall, the two may have different ones.
+func (e *env) lostWithSession(lk *distlock.Lock) {
+	e.Helper()
+	ctx, cancel := e.withTimeout()
+	defer cancel()
+	select {
+	case <-lk.Lost():
+	case <-ctx.Done():
+		if e.stillHeld(lk, e.locker()) == nil {
+			e.unlessStalled().Fatalf("lock %q has outlived the session of its Client", lk.Name())
+		}
+	}
+	e.lost(lk)
 }
 
 // lossOf waits until lk reports that it was lost, and returns the error.
@@ -344,7 +369,7 @@ func (e *env) lossNow(lk *distlock.Lock) *distlock.LostError {
 func (e *env) wantErr(what string, err error, targets ...error) {
 	e.Helper()
 	if err == nil && slices.Contains(targets, distlock.ErrHeld) {
-		e.Fatal(e.overlap("", "%s: no error, want ErrHeld", what))
+		e.overlap("", "%s: no error, want ErrHeld", what)
 	}
 	for _, target := range targets {
 		if !errors.Is(err, target) {
@@ -361,7 +386,7 @@ func (e *env) await(ch <-chan struct{}, format string, args ...any) {
 	select {
 	case <-ch:
 	case <-ctx.Done():
-		e.Fatalf("timed out after %v while waiting for "+format, append([]any{e.stretch(waitTimeout)}, args...)...)
+		e.unlessStalledInWait().Fatalf("timed out after %v while waiting for "+format, append([]any{e.stretch(waitTimeout)}, args...)...)
 	}
 }
 
@@ -376,7 +401,7 @@ func (e *env) eventually(what string, cond func() bool) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			e.Fatalf("timed out after %v while waiting until %s", e.stretch(waitTimeout), what)
+			e.unlessStalledInWait().Fatalf("timed out after %v while waiting until %s", e.stretch(waitTimeout), what)
 		}
 	}
 }
@@ -422,7 +447,7 @@ func (e *env) wait(ctx context.Context, l distlock.Locker, name string, opts ...
 	e.Helper()
 	p := e.arrive(ctx, l, name, opts...)
 	if isClosed(p.done) && p.err == nil {
-		e.Fatal(e.overlap(name, "Lock(%q) got the lock that another Client holds", name))
+		e.overlap(name, "Lock(%q) got the lock that another Client holds", name)
 	}
 	return p
 }
@@ -455,7 +480,7 @@ func (p *pending) failed() error {
 	p.e.Helper()
 	p.e.await(p.done, "Lock(%q) to return", p.name)
 	if p.err == nil {
-		p.e.Fatal(p.e.overlap(p.name, "Lock(%q) acquired the lock (token %d), want an error", p.name, p.lk.Token()))
+		p.e.overlap(p.name, "Lock(%q) acquired the lock (token %d), want an error", p.name, p.lk.Token())
 	}
 	return p.err
 }
@@ -467,7 +492,7 @@ func (p *pending) mustWait(why string) {
 		return
 	}
 	if p.err == nil {
-		p.e.Fatal(p.e.overlap(p.name, "Lock(%q) acquired the lock, but it must wait: %s", p.name, why))
+		p.e.overlap(p.name, "Lock(%q) acquired the lock, but it must wait: %s", p.name, why)
 	}
 	p.e.Fatalf("Lock(%q) returned (%v), but it must wait: %s", p.name, p.err, why)
 }
@@ -484,14 +509,14 @@ func isClosed(ch <-chan struct{}) bool {
 // expire makes the backend take the lock away from its holder.
 func (e *env) expire(name string) {
 	e.Helper()
-	e.h.(Expirer).Expire(e.trial, name)
+	e.h.(Expirer).Expire(e.unlessStalled(), name)
 	e.expireNeighbors(name)
 }
 
 // partition separates l from the backend until heal is called or the case ends.
 func (e *env) partition(l *distlock.Client) (heal func()) {
 	e.Helper()
-	heal = sync.OnceFunc(e.h.(Partitioner).Partition(e.trial, l))
+	heal = sync.OnceFunc(e.h.(Partitioner).Partition(e.unlessStalled(), l))
 	e.Cleanup(heal)
 	return heal
 }

@@ -88,7 +88,7 @@ func mutualExclusion() []Case {
 				close(begin)
 				wg.Wait()
 				if n := winners.Load(); n > 1 {
-					e.Fatal(e.overlap(name, "%d of %d TryLocks got the lock", n, contenders))
+					e.overlap(name, "%d of %d TryLocks got the lock", n, contenders)
 				}
 				if lk := winner.Load(); lk != nil {
 					e.refused(e.locker(), name)
@@ -132,7 +132,7 @@ func mutualExclusion() []Case {
 				e.refused(here, name)
 				q.refused(name)
 				if a := p.send("unlock", name, 0).answer(); a.Err != "" {
-					e.Fatalf("Unlock in a process: %s", a.Err)
+					e.unlessStalled().Fatalf("Unlock in a process: %s", a.Err)
 				}
 				lk := e.take(here, name)
 				p.refused(name)
@@ -204,7 +204,7 @@ func mutualExclusion() []Case {
 				e.held(second)
 				e.refused(b, name)
 				if err := second.Renew(e.ctx); err != nil {
-					e.Errorf("Renew of the new lock: %v", err)
+					e.unlessStalled().Errorf("Renew of the new lock: %v", err)
 				}
 				e.unlock(second)
 			},
@@ -240,12 +240,12 @@ func mutualExclusion() []Case {
 			run: func(e *env) {
 				a, b, name := e.locker(), e.locker(), e.name("x")
 				lk := e.take(a, name)
-				e.h.(Restarter).Restart(e.trial)
+				e.h.(Restarter).Restart(e.unlessStalled())
 				e.held(lk)
 				e.eventually("TryLock of another Client returns ErrHeld", func() bool {
 					got, err := e.try(e.ctx, b, name)
 					if err == nil {
-						e.Fatal(e.overlap(name, "a rival got the held lock (token %d) after a restart", got.Token()))
+						e.overlap(name, "a rival got the held lock (token %d) after a restart", got.Token())
 					}
 					return errors.Is(err, distlock.ErrHeld)
 				})
@@ -267,7 +267,7 @@ func (e *env) count(ls []*distlock.Client, name string, rounds int) {
 		wg.Go(func() {
 			for range rounds {
 				if err := c.increment(e, l, name); err != nil {
-					e.Errorf("contender failed: %v", err)
+					e.unlessStalled().Errorf("contender failed: %v", err)
 					return
 				}
 			}
@@ -276,7 +276,7 @@ func (e *env) count(ls []*distlock.Client, name string, rounds int) {
 	wg.Wait()
 	if n := c.overlaps.Load(); n > 0 {
 		if err := e.mayHaveExpired(name); err != nil {
-			e.Fatalf("holders overlapped %d times, but their leases may have expired: %v", n, err)
+			e.unlessStalled().Fatalf("holders overlapped %d times, but their leases may have expired: %v", n, err)
 		}
 		e.Errorf("two holders at once, %d times", n)
 	}

@@ -1,8 +1,11 @@
 package conformance
 
 import (
+	"runtime"
 	"strconv"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/exclusion"
@@ -40,18 +43,24 @@ func fencing() []Case {
 							lk, err := l.Lock(ctx, name)
 							cancel()
 							if err != nil {
-								e.Errorf("contender failed: %v", err)
+								e.unlessStalled().Errorf("contender failed: %v", err)
 								return
 							}
 							f.next(e, lk.Token())
 							if err := e.release(lk); err != nil {
-								e.Errorf("Unlock: %v", err)
+								e.unlessStalled().Errorf("Unlock: %v", err)
 							}
 						}
 					})
 				}
 				wg.Wait()
 			},
+		},
+		{
+			Name:  "fencing/tokens-grow-under-trylock",
+			Rule:  "With Fencing, tokens increase even if many Clients call TryLock and Unlock without a pause. So the server must not choose the number before the attempt has won the lock.",
+			needs: all(fences),
+			run:   (*env).raceForTokens,
 		},
 		{
 			Name:  "fencing/token-is-constant",
@@ -62,7 +71,7 @@ func fencing() []Case {
 				tok := lk.Token()
 				for range 3 {
 					if err := lk.Renew(e.ctx); err != nil {
-						e.Fatalf("Renew: %v", err)
+						e.unlessStalled().Fatalf("Renew: %v", err)
 					}
 					if lk.Token() != tok {
 						e.Fatalf("token %d became %d after a renewal", tok, lk.Token())
@@ -136,7 +145,7 @@ func fencing() []Case {
 					f.next(e, lk.Token())
 					e.unlock(lk)
 				}
-				e.h.(Restarter).Restart(e.trial)
+				e.h.(Restarter).Restart(e.unlessStalled())
 				lk := e.lock(b, name)
 				f.next(e, lk.Token())
 				e.unlock(lk)
@@ -218,6 +227,41 @@ func fencing() []Case {
 			},
 		},
 	}
+}
+
+// raceForTokens lets holders come and go while the requests of others are under way at the server.
+// With Lock that hardly happens, since waiters pause between their requests.
+func (e *env) raceForTokens() {
+	const contenders, enough = 8, 200
+	const attempts, longest = 400, 20 * time.Second // limits for servers that grant few, or are far away
+	ls, name := e.lockers(contenders), e.name("x")
+	var leases exclusion.Leases
+	var grants atomic.Int32 // attempts prove little: while one holder is slow, all are refused
+	hold := func(lk *distlock.Lock) {
+		grants.Add(1)
+		if err := leases.Acquired(lk); err != nil {
+			e.Error(err)
+		}
+		leases.Releasing(lk)
+		e.unlock(lk)
+	}
+	for _, l := range ls { // the first call of a Client is slow
+		hold(e.lock(l, name))
+	}
+	end := time.Now().Add(longest)
+	var wg sync.WaitGroup
+	for _, l := range ls {
+		wg.Go(func() {
+			for n := 0; grants.Load() < enough && n < attempts && time.Now().Before(end) && !e.Failed(); n++ {
+				if lk, err := l.TryLock(e.ctx, name); err == nil {
+					hold(lk)
+				}
+				runtime.Gosched() // calls of a backend in memory never block, and would starve other cases
+			}
+		})
+	}
+	wg.Wait()
+	hold(e.lock(ls[0], name))
 }
 
 // fence is a store that remembers the highest token.

@@ -3,6 +3,7 @@ package conformance
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"time"
 
 	"example.com/distlock"
@@ -51,12 +52,21 @@ func (e *env) mayHaveExpired(name string) error {
 	return nil
 }
 
-// overlap returns the message for a rival that has just got the lock called name, which
-// should have a holder. name is empty if the caller does not know it.
-func (e *env) overlap(name, format string, args ...any) string {
+// reportOverlap reports that a rival has just got the lock called name, which should have a holder.
+// name is empty if the caller does not know it.
+func (e *env) reportOverlap(name, format string, args ...any) {
+	e.Helper()
 	what := fmt.Sprintf(format, args...)
 	if err := e.mayHaveExpired(name); err != nil {
-		return fmt.Sprintf("%s, but the holder's lease may have expired: %v", what, err)
+		e.unlessStalled().Errorf("%s, but the holder's lease may have expired: %v", what, err)
+	} else {
+		e.Errorf("two holders at once: %s", what)
 	}
-	return "two holders at once: " + what
+}
+
+// overlap calls reportOverlap, and ends the case.
+func (e *env) overlap(name, format string, args ...any) {
+	e.Helper()
+	e.reportOverlap(name, format, args...)
+	runtime.Goexit()
 }

@@ -75,13 +75,46 @@ func inspection() []Case {
 				e.forceUnlock(e.locker(), name, lk.Token())
 				got := next.got()
 				if le := e.lossOf(lk); le.Reason != distlock.ReasonRevoked {
-					e.Errorf("the former holder lost the lock with reason %v, want %v", le.Reason, distlock.ReasonRevoked)
+					e.unlessStalled().Errorf("the former holder lost the lock with reason %v, want %v", le.Reason, distlock.ReasonRevoked)
 				}
 				e.follows(got, lk)
 				e.sleep(e.ttl, "late requests of the former holder arrive")
 				e.held(got)
 				e.refused(a, name)
 				e.unlock(got)
+			},
+		},
+		{
+			Name:  "inspect/force-unlock-of-fixed-lease",
+			Rule:  "The holder of a fixed lease, shared or not, learns of a ForceUnlock after about a third of the lease at the latest. Its Client can then acquire the lock again. Other holders keep their leases until they expire.",
+			needs: all(inspects),
+			waits: true,
+			run: func(e *env) {
+				length := e.ttl // shorter than the session of e.locker, whose renewals would find the loss too late
+				e.dependOn(length)
+				a, b, name, fixed := e.locker(), e.locker(), e.name("x"), distlock.WithFixedLease(length)
+				e.inspect(b, name) // connects before the leases begin
+				removed, kept := []*distlock.Lock{e.take(a, name, fixed)}, []*distlock.Lock{e.take(a, e.name("kept"), fixed)}
+				if e.caps.Sharing {
+					e.shared = true
+					removed = append(removed, e.take(a, e.name("shared"), fixed, distlock.Shared()))
+					kept = append(kept, e.take(a, e.name("shared"), fixed, distlock.Shared()))
+				}
+				for _, lk := range removed {
+					e.forceUnlock(b, lk.Name(), lk.Token())
+				}
+				forced := time.Now()
+				for _, lk := range removed {
+					if le := e.lossOf(lk); le.Reason != distlock.ReasonRevoked || le.At.Sub(forced) > length*2/3 {
+						e.unlessStalled().Errorf("a lease of %v was lost %v after ForceUnlock with reason %v, want %v after a third of it", length, le.At.Sub(forced), le.Reason, distlock.ReasonRevoked)
+					}
+				}
+				e.unlock(e.take(a, name))
+				for _, lk := range kept {
+					if le := e.lossOf(lk); le.Reason != distlock.ReasonExpired {
+						e.unlessStalled().Errorf("lock %q was not removed, but lost with reason %v", lk.Name(), le.Reason)
+					}
+				}
 			},
 		},
 		{
@@ -132,7 +165,7 @@ func (e *env) forceUnlock(l *distlock.Client, name string, token distlock.Token)
 	e.eventually("ForceUnlock releases the lock", func() bool {
 		err := l.ForceUnlock(e.ctx, name, token)
 		if errors.Is(err, distlock.ErrNotHeld) && !failed {
-			e.Fatalf("ForceUnlock of a held lock: %v", err)
+			e.unlessStalled().Fatalf("ForceUnlock of a held lock: %v", err)
 		}
 		failed = err != nil
 		return err == nil || errors.Is(err, distlock.ErrNotHeld)

@@ -73,8 +73,10 @@ func once() []Case {
 						}
 						return nil
 					})
-					if !ran {
-						e.Errorf("the job was not run: %v", err)
+					if !ran && err != nil {
+						e.unlessStalled().Fatalf("the job was not run: %v", err)
+					} else if !ran {
+						e.Error("the job counts as done, although its lock was lost")
 					}
 					return err
 				}
@@ -147,7 +149,7 @@ func lead() []Case {
 						defer stop()
 						err := distlock.Lead(ctx, l, name, func(ctx context.Context, lock *distlock.Lock) error {
 							if leaders.Enter() != nil {
-								e.Error(e.overlap(name, "two Clients lead"))
+								e.reportOverlap(name, "two Clients lead")
 							}
 							if e.caps.Fencing {
 								f.next(e, lock.Token())
@@ -167,7 +169,7 @@ func lead() []Case {
 					stop := <-elected
 					// The other candidates may not have asked yet.
 					if lock, err := e.try(e.ctx, rival, name); err == nil {
-						e.Error(e.overlap(name, "a rival got the leader's lock"))
+						e.reportOverlap(name, "a rival got the leader's lock")
 						_ = lock.Unlock()
 					}
 					stop()

@@ -50,7 +50,7 @@ func loss() []Case {
 				e.sleep(2*e.renewTTL(), "all locks must be renewed")
 				for _, lk := range lks {
 					if err := e.stillHeld(lk, b); err != nil {
-						e.Fatalf("lock %q of %d: %v", lk.Name(), n, err)
+						e.unlessStalled().Fatalf("lock %q of %d: %v", lk.Name(), n, err)
 					}
 				}
 				e.close(a)
@@ -86,18 +86,20 @@ func loss() []Case {
 			run: func(e *env) {
 				// The timer that closes the channel may be late by the safety margin.
 				margin := max(e.ttl/10, 50*time.Millisecond)
-				e.tolerate(margin/2, 0)
 				a, b, name := e.shortLocker(distlock.WithSafetyMargin(margin)), e.shortLocker(), e.name("x")
 				lk := e.lock(a, name)
 				p := e.start(e.ctx, b, name)
 				e.partition(a)
+				deadline := lk.ValidUntil()
 				next := p.got()
-				closed := isClosed(lk.Lost())
+				if !isClosed(lk.Lost()) {
+					if lk.Err() == nil {
+						e.Fatal("two holders at once: a rival got the lock while Err() of the holder was nil")
+					}
+					e.unlessStalledSince(deadline, margin/2).Fatal("a rival got the lock before Lost() was closed")
+				}
 				e.lost(lk)
 				e.unlock(next)
-				if !closed {
-					e.Fatal("a rival got the lock before Lost() was closed")
-				}
 			},
 		},
 		{
@@ -126,7 +128,7 @@ func loss() []Case {
 				a, b, name := e.shortLocker(), e.locker(), e.name("x")
 				lk := e.lock(a, name)
 				_ = lk.Renew(e.ctx) // the first renewal may take longer
-				stop := e.h.(Delayer).Delay(e.trial, a, e.ttl/24)
+				stop := e.h.(Delayer).Delay(e.unlessStalled(), a, e.ttl/24)
 				e.eventually("a renewal over the slow connection succeeds", func() bool {
 					return lk.Renew(e.ctx) == nil || lk.Err() != nil
 				})
@@ -290,7 +292,7 @@ func loss() []Case {
 				heal()
 				e.sleep(ttl, "the renewal before the outage no longer keeps the lock")
 				if err := e.stillHeld(lk, b); err != nil {
-					e.Fatalf("lost after a short outage: %v", err)
+					e.unlessStalled().Fatalf("lost after a short outage: %v", err)
 				}
 				e.close(a)
 			},
@@ -369,7 +371,8 @@ func loss() []Case {
 			waits: true,
 			run: func(e *env) {
 				for _, what := range []string{"MaxHold", "Close"} {
-					a, b, name := e.locker(distlock.WithSafetyMargin(min(2*time.Second, e.long/3))), e.locker(), e.name(what)
+					margin, began := min(2*time.Second, e.long/3), time.Now()
+					a, b, name := e.locker(distlock.WithSafetyMargin(margin)), e.locker(), e.name(what)
 					var opts []distlock.LockOption
 					if what == "MaxHold" {
 						opts = append(opts, distlock.WithMaxHold(100*time.Millisecond))
@@ -381,7 +384,7 @@ func loss() []Case {
 					}
 					e.lost(lk)
 					e.sleep(300*time.Millisecond, "the work needs time to stop")
-					if isClosed(next.done) {
+					if isClosed(next.done) && next.at.Sub(began) < margin {
 						e.Errorf("%s: somebody else got the lock before the work had stopped", what)
 					}
 					_ = lk.Unlock()
@@ -434,7 +437,7 @@ func loss() []Case {
 				}
 				e.expire(first.Name())
 				e.lost(first)
-				e.lost(second)
+				e.lostWithSession(second)
 			},
 		},
 		{
@@ -491,7 +494,7 @@ func loss() []Case {
 				e.sleep(ttl, "the renewal before the pause no longer keeps the lock")
 				rival, err := e.try(e.ctx, b, name)
 				if a := p.send("state", name, 0).answer(); a.Err != "" {
-					e.Fatalf("after a pause of TTL/4: %s", a.Err)
+					e.unlessStalled().Fatalf("after a pause of TTL/4: %s", a.Err)
 				}
 				if err == nil {
 					e.Fatalf("two holders at once: a rival got %q (token %d)", name, rival.Token())
@@ -559,17 +562,17 @@ func (e *env) staysHeld(fn func(l distlock.Locker, name string) (*distlock.Lock,
 	a, b, name := e.open(ttl, nil), e.locker(), e.name("x")
 	lk, err := fn(a, name)
 	if err != nil {
-		e.Fatalf("lock: %v", err)
+		e.unlessStalledInWait().Fatalf("lock: %v", err)
 	}
 	first := lk.ValidUntil()
 	for end := time.Now().Add(ttl * 5 / 2); time.Now().Before(end); {
 		if err := e.stillHeld(lk, b); err != nil {
-			e.Fatal(err)
+			e.unlessStalled().Fatal(err)
 		}
 		e.sleep(ttl/10, "the lock must be renewed")
 	}
 	if err := lk.Err(); err != nil {
-		e.Fatalf("after 2.5 TTLs: %v", err)
+		e.unlessStalled().Fatalf("after 2.5 TTLs: %v", err)
 	}
 	if !lk.ValidUntil().After(first) {
 		e.Fatalf("ValidUntil is still %v: the lock was not renewed", first)

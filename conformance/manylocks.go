@@ -82,7 +82,7 @@ func (e *env) expireNeighbors(name string) {
 // checkNeighbors checks that a rival gets no neighbor whose holder believes that it is held.
 func (e *env) checkNeighbors() {
 	for _, lk := range e.expired { // their session has ended early, so they learn of it late
-		e.lost(lk)
+		e.lostWithSession(lk)
 	}
 	rival := e.locker()
 	for _, n := range e.neighbors {

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -52,6 +53,7 @@ var planted = append([]plantedFault{
 	})},
 	{"false claim of SharedSession", "loss/shared-session", claim(polling, func(c *driver.Capabilities) { c.SharedSession = true })},
 	{"numbers do not increase", "fencing/tokens-grow", broken(func(f *faults) { f.number = sameNumber })},
+	{"the number is drawn before the lock is won", "fencing/tokens-grow-under-trylock", broken(drawEarly)},
 	{"each client has its own numbers", "fencing/grows-over-new-clients", broken(func(f *faults) {
 		var n uint64
 		f.number = func(uint64) uint64 { n++; return n }
@@ -507,6 +509,21 @@ func queueRefused(f *faults) {
 		return err
 	}
 }
+
+// drawEarly takes the number from a sequence before it asks for the lock, as an INSERT with nextval does.
+// Now and then a request waits between the two steps.
+func drawEarly(f *faults) {
+	f.acquire = func(ctx context.Context, l *faultyLock) (uint64, error) {
+		number := sequence.Add(1)
+		if number%10 == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		_, err := l.Lock.Acquire(ctx)
+		return number, err
+	}
+}
+
+var sequence atomic.Uint64
 
 func sameNumber(uint64) uint64 { return 1 }
 

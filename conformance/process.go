@@ -26,7 +26,7 @@ type call struct {
 // spawn starts a worker process whose Client has the given TTL.
 func (e *env) spawn(ttl time.Duration) *process {
 	e.Helper()
-	cmd := e.h.(Spawner).Worker(e.trial)
+	cmd := e.h.(Spawner).Worker(e.unlessStalled())
 	cmd.Stdout, cmd.Stderr = nil, nil // the suite uses them
 	codec := worker.JSON[workerRequest, workerAnswer]()
 	codec.SkipInvalid = true // such as PASS from a test binary
@@ -76,7 +76,7 @@ func (c *call) next() workerAnswer {
 		case err == nil:
 			p.answers[a.ID] = append(p.answers[a.ID], a)
 		case ctx.Err() != nil:
-			p.e.Fatalf("worker process did not answer %s within %v", c.what, waitTimeout)
+			p.e.unlessStalledInWait().Fatalf("worker process did not answer %s within %v", c.what, waitTimeout)
 		default:
 			p.e.Fatalf("worker process exited during %s", c.what)
 		}
@@ -114,7 +114,7 @@ func (p *process) lock(name string) workerAnswer {
 	var a workerAnswer
 	for _, c := range calls {
 		if a = c.answer(); a.Err != "" {
-			p.e.Fatalf("worker process: %s failed: %s", c.what, a.Err)
+			p.e.unlessStalled().Fatalf("worker process: %s failed: %s", c.what, a.Err)
 		}
 	}
 	return a
@@ -125,9 +125,9 @@ func (p *process) refused(name string) {
 	p.e.Helper()
 	switch a := p.send("trylock", name, 0).answer(); {
 	case a.Err == "":
-		p.e.Fatal(p.e.overlap(name, "TryLock(%q) in a worker process got the lock (token %d) that somebody else holds", name, a.Token))
+		p.e.overlap(name, "TryLock(%q) in a worker process got the lock (token %d) that somebody else holds", name, a.Token)
 	case !a.Held:
-		p.e.Fatalf("TryLock(%q) of a held lock in a worker process: %s, want an error that matches ErrHeld", name, a.Err)
+		p.e.unlessStalled().Fatalf("TryLock(%q) of a held lock in a worker process: %s, want an error that matches ErrHeld", name, a.Err)
 	}
 }
 

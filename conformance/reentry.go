@@ -149,7 +149,7 @@ func reentry() []Case {
 				first := e.take(a, name, distlock.WithMaxHold(300*time.Millisecond))
 				second, err := a.Lock(first.Context(e.ctx), name, distlock.Reentrant())
 				if err != nil {
-					e.Fatalf("Lock with Reentrant: %v", err)
+					e.unlessStalled().Fatalf("Lock with Reentrant: %v", err)
 				}
 				for _, lk := range []*distlock.Lock{first, second} {
 					if le := e.lossOf(lk); le.Reason != distlock.ReasonMaxHold {

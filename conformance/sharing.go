@@ -61,7 +61,7 @@ func sharing() []Case {
 				for i := range limit {
 					for round := 1; !replace(i) && e.caps.Push; round++ {
 						if round == 5 { // on a slow machine some rounds may take too long
-							e.Fatalf("the release of holder %d of %d never woke the waiter", i+1, limit)
+							e.unlessStalled().Fatalf("the release of holder %d of %d never woke the waiter", i+1, limit)
 						}
 					}
 				}
@@ -90,7 +90,7 @@ func sharing() []Case {
 								holders.Leave()
 							}, distlock.WithLimit(limit))
 							if err != nil {
-								e.Errorf("contender failed: %v", err)
+								e.unlessStalled().Errorf("contender failed: %v", err)
 								return
 							}
 						}
@@ -106,7 +106,7 @@ func sharing() []Case {
 				goOn()
 				wg.Wait()
 				if holders.Peak() > limit {
-					e.Fatal(e.overlap(name, "a lock with a limit of %d had %d holders", limit, holders.Peak()))
+					e.overlap(name, "a lock with a limit of %d had %d holders", limit, holders.Peak())
 				}
 				e.take(ls[0], name)
 			},
@@ -238,7 +238,7 @@ func sharing() []Case {
 				e.sleep(time.Until(end), "the other sharers must keep the lock")
 				for _, lk := range stay {
 					if err := e.stillHeld(lk, rival); err != nil {
-						e.Fatalf("a sharer with a working connection: %v", err)
+						e.unlessStalled().Fatalf("a sharer with a working connection: %v", err)
 					}
 					e.renewed(lk)
 					e.unlock(lk)
@@ -260,7 +260,7 @@ func sharing() []Case {
 				e.forceUnlock(a, name, second.Token())
 				third := p.got()
 				if le := e.lossOf(second); le.Reason != distlock.ReasonRevoked {
-					e.Errorf("the sharer lost the lock with reason %v, want %v", le.Reason, distlock.ReasonRevoked)
+					e.unlessStalled().Errorf("the sharer lost the lock with reason %v, want %v", le.Reason, distlock.ReasonRevoked)
 				}
 				e.renewed(first)
 				e.wantSharers(a, distlock.Info{Limit: 2}, map[*distlock.Lock]string{first: "first", third: "third"})
@@ -309,7 +309,7 @@ func sharing() []Case {
 func (e *env) renewed(lk *distlock.Lock) {
 	e.Helper()
 	if err := persist(e.ctx, func() error { return lk.Renew(e.ctx) }); err != nil {
-		e.Fatalf("Renew(%q) of a held lock: %v", lk.Name(), err)
+		e.unlessStalled().Fatalf("Renew(%q) of a held lock: %v", lk.Name(), err)
 	}
 }
 
@@ -346,15 +346,15 @@ func (e *env) wantSharers(l *distlock.Client, want distlock.Info, sharers map[*d
 	want.Held, want.Token, want.Metadata, want.Sharers = true, first.Token(), sharers[first], len(sharers)
 	want.Requested = got.Requested
 	if got != want {
-		e.Fatalf("Inspect of a shared lock: %+v, want %+v", got, want)
+		e.unlessStalled().Fatalf("Inspect of a shared lock: %+v, want %+v", got, want)
 	}
 	holders, err := l.Holders(e.ctx, first.Name())
 	if err != nil || len(holders) != len(sharers) || holders[0] != got {
-		e.Fatalf("Holders: %+v, %v; want %d, beginning with %+v", holders, err, len(sharers), got)
+		e.unlessStalled().Fatalf("Holders: %+v, %v; want %d, beginning with %+v", holders, err, len(sharers), got)
 	}
 	for lk, metadata := range sharers {
 		if !slices.ContainsFunc(holders, func(h distlock.Info) bool { return h.Token == lk.Token() && h.Metadata == metadata }) {
-			e.Fatalf("Holders: %+v, without %q and its token %d", holders, metadata, lk.Token())
+			e.unlessStalled().Fatalf("Holders: %+v, without %q and its token %d", holders, metadata, lk.Token())
 		}
 	}
 }

@@ -2,7 +2,6 @@ package conformance
 
 import (
 	"fmt"
-	"regexp"
 	"runtime"
 	"strings"
 	"sync"
@@ -13,13 +12,12 @@ import (
 // maxTrials limits how often a case runs. The last trial is never spoiled.
 const maxTrials = 5
 
-// certain matches the failures that no stall can explain.
-var certain = regexp.MustCompile(`two holders at once|tokens out of order|lost update|worker process crashed`)
-
-// A trial is one run of a case. If this process gets too little CPU time, locks with a
-// short TTL expire, and the case fails although the backend is right. So a failure after a
-// stall only spoils the trial, and the case runs again. Other failures reach the test.
-// Each repetition lets a rare fault escape, so only stalls that matter to the case count.
+// A trial is one run of a case. A failure that is reported to it fails the test.
+//
+// If this process gets too little CPU time, leases expire and requests time out although the backend
+// is right. A check that can fail in this way reports to unlessStalled instead. After a stall, its
+// failure only spoils the trial, and the case runs again. No stall explains two holders, tokens out
+// of order, or a wrong reply.
 type trial struct {
 	testing.TB
 	meter stallMeter
@@ -28,47 +26,75 @@ type trial struct {
 	mu      sync.Mutex
 	limits  []stallLimit
 	spoiled bool
+	ended   bool
 }
 
-type stallLimit struct{ tolerance, span time.Duration }
+// A stallLimit is exceeded if the stalls that meter has seen within a period of length span are
+// longer than tolerance in total.
+type stallLimit struct {
+	meter           stallMeter
+	tolerance, span time.Duration
+}
 
 // startTrial returns a trial, which the caller must end.
 func startTrial(t testing.TB, last bool) *trial {
 	return &trial{TB: t, meter: startStallMeter(), last: last}
 }
 
-// tolerate says that the case may fail if the stalls within a period of length span are
-// longer than tolerance in total. The limits of earlier calls remain.
+// end reports whether the case must run again.
+func (t *trial) end() (again bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.ended = true
+	t.meter.stop()
+	return t.spoiled && !t.Failed()
+}
+
+// tolerate adds a limit for unlessStalled.
 func (t *trial) tolerate(tolerance, span time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.limits = append(t.limits, stallLimit{tolerance, span})
+	t.limits = append(t.limits, stallLimit{t.meter, tolerance, span})
 }
 
 // dependOn says that the case needs locks with this TTL to last.
 func (t *trial) dependOn(ttl time.Duration) { t.tolerate(ttl/4, ttl) }
 
+// unlessStalled is for checks that fail if a lease has expired or a request has timed out. The
+// harness gets it too, since it only sets the scene.
+func (t *trial) unlessStalled() testing.TB { return excusable{trial: t} }
+
+// unlessStalledSince is for checks that something has happened in time. Only the stalls after start
+// excuse a failure, and only if they are longer than tolerance in total.
+func (t *trial) unlessStalledSince(start time.Time, tolerance time.Duration) testing.TB {
+	return excusable{t, []stallLimit{{stallMeter{start}, tolerance, time.Since(start)}}}
+}
+
+// An excusable is a view of a trial whose failures a stall can excuse.
+type excusable struct {
+	*trial
+	own []stallLimit // if nil, the limits of the trial apply
+}
+
 // stalled returns the length of the stalls that exceed a limit, or 0. The mutex is held.
-func (t *trial) stalled() time.Duration {
-	for _, limit := range t.limits {
-		if d := t.meter.worst(limit.span); d > limit.tolerance {
+func (t excusable) stalled() time.Duration {
+	if t.ended { // it is too late to run the case again
+		return 0
+	}
+	limits := t.own
+	if limits == nil {
+		limits = t.limits
+	}
+	for _, limit := range limits {
+		if d := limit.meter.worst(limit.span); d > limit.tolerance {
 			return d
 		}
 	}
 	return 0
 }
 
-// end reports whether the case must run again.
-func (t *trial) end() (again bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.limits = nil // it is too late for a new failure to spoil the trial
-	t.meter.stop()
-	return t.spoiled && !t.Failed()
-}
-
 // report logs a failure. It reports whether the failure counts, and then fails the test.
-func (t *trial) report(message string) (counts bool) {
+func (t excusable) report(message string) (counts bool) {
 	t.Helper()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,7 +102,7 @@ func (t *trial) report(message string) (counts bool) {
 	if stalled > 0 {
 		message += fmt.Sprintf(" (this process was stalled for %v)", stalled.Round(time.Millisecond))
 	}
-	if t.last || certain.MatchString(message) || stalled == 0 && !t.spoiled {
+	if t.last || stalled == 0 && !t.spoiled {
 		t.TB.Error(message)
 		return true
 	}
@@ -86,7 +112,7 @@ func (t *trial) report(message string) (counts bool) {
 }
 
 // abort reports a failure, and ends the goroutine.
-func (t *trial) abort(message string) {
+func (t excusable) abort(message string) {
 	t.Helper()
 	if t.report(message) {
 		t.FailNow()
@@ -96,10 +122,10 @@ func (t *trial) abort(message string) {
 
 func sprint(args []any) string { return strings.TrimSuffix(fmt.Sprintln(args...), "\n") }
 
-func (t *trial) Error(args ...any)            { t.Helper(); t.report(sprint(args)) }
-func (t *trial) Errorf(f string, args ...any) { t.Helper(); t.report(fmt.Sprintf(f, args...)) }
-func (t *trial) Fatal(args ...any)            { t.Helper(); t.abort(sprint(args)) }
-func (t *trial) Fatalf(f string, args ...any) { t.Helper(); t.abort(fmt.Sprintf(f, args...)) }
+func (t excusable) Error(args ...any)            { t.Helper(); t.report(sprint(args)) }
+func (t excusable) Errorf(f string, args ...any) { t.Helper(); t.report(fmt.Sprintf(f, args...)) }
+func (t excusable) Fatal(args ...any)            { t.Helper(); t.abort(sprint(args)) }
+func (t excusable) Fatalf(f string, args ...any) { t.Helper(); t.abort(fmt.Sprintf(f, args...)) }
 
 // Cleanup registers f for the end of the test, after all trials.
 func (t *trial) Cleanup(f func()) {

@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -44,29 +45,44 @@ func TestTrials(t *testing.T) {
 		trials int
 		fails  bool
 	}{
-		{"failure without a stall", func(e *env, _ int) { e.Error("wrong") }, 1, true},
-		{"stall that is short for the TTL", func(e *env, _ int) { e.locker(); blockMeters(); e.Error("wrong") }, 1, true},
+		{"failure after a stall", func(e *env, _ int) { fakeStall(e); e.Error("wrong") }, 1, true},
+		{"expiry without a stall", func(e *env, _ int) { e.unlessStalled().Error("expired") }, 1, true},
+		{"stall that is short for the TTL", func(e *env, _ int) { e.locker(); blockMeters(); e.unlessStalled().Error("expired") }, 1, true},
 		{"stall without a failure", func(e *env, _ int) { fakeStall(e) }, 1, false},
-		{"failure after a stall", func(e *env, trial int) {
+		{"expiry after a stall", func(e *env, trial int) {
 			if trial == 1 {
-				e.Cleanup(func() { e.Fatal("wrong at the end") })
+				e.Cleanup(func() { e.unlessStalled().Fatal("data are left") })
 				fakeStall(e)
-				e.Fatal("wrong")
-				e.Error("two holders at once: Fatal has returned")
+				e.unlessStalled().Fatal("expired")
+				e.Error("Fatal has returned")
 			}
 		}, 2, false},
-		{"failure before a stall", func(e *env, _ int) {
-			e.Error("wrong")
+		{"expiry before a stall", func(e *env, _ int) {
+			e.unlessStalled().Error("expired")
 			fakeStall(e)
-			e.Error("wrong again")
+			e.unlessStalled().Error("expired again")
 		}, 1, true},
-		{"failure after each stall", func(e *env, _ int) { fakeStall(e); e.Error("wrong") }, maxTrials, true},
+		{"expiry after each stall", func(e *env, _ int) { fakeStall(e); e.unlessStalled().Error("expired") }, maxTrials, true},
+		{"failure after the end of a stalled trial", func(e *env, _ int) {
+			e.Cleanup(func() { e.unlessStalled().Error("data are left") })
+			fakeStall(e)
+		}, 1, true},
+		{"stall before a timer is due", func(e *env, _ int) {
+			fakeStall(e)
+			e.unlessStalledSince(time.Now().Add(time.Hour), 0).Error("late")
+		}, 1, true},
+		{"stall while a timer is due", func(e *env, trial int) {
+			if due := time.Now(); trial == 1 {
+				blockMeters()
+				e.unlessStalledSince(due, 5*time.Millisecond).Error("late")
+			}
+		}, 2, false},
 		{"a waiter gets a held lock after a stall", func(e *env, _ int) { secondHolder(e).mustWait("it is held") }, 1, true},
 		{"a waiter that should fail gets a held lock after a stall", func(e *env, _ int) { _ = secondHolder(e).failed() }, 1, true},
-		{"two holders in a spoiled trial", func(e *env, _ int) {
+		{"failure in a spoiled trial", func(e *env, _ int) {
 			fakeStall(e)
+			e.unlessStalled().Error("expired")
 			e.Error("wrong")
-			e.refused(e.locker(), e.name("x"))
 		}, 1, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -111,15 +127,16 @@ func TestOverlapNeedsAHolder(t *testing.T) {
 		{"unknown, after the TTL", func(e *env, _ string) { e.began = e.began.Add(-e.long) }, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			var message string
-			if failed, log := recordInMemory(t, func(e *env) {
-				c.hold(e, e.name("x"))
-				message = e.overlap(e.name("x"), "a rival got the lock")
-			}); failed {
-				t.Fatal(log)
-			}
-			if certain.MatchString(message) != c.certain {
-				t.Errorf("got %q, want a certain failure: %v", message, c.certain)
+			trials := 0
+			failed, log := recordInMemory(t, func(e *env) {
+				if trials++; trials == 1 {
+					c.hold(e, e.name("x"))
+					fakeStall(e)
+					e.overlap(e.name("x"), "a rival got the lock")
+				}
+			})
+			if failed != c.certain || !strings.Contains(log, "a rival got the lock") {
+				t.Errorf("failed: %v, want %v\n%s", failed, c.certain, log)
 			}
 		})
 	}

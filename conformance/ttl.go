@@ -152,7 +152,7 @@ func ttl() []Case {
 				last := first
 				e.eventually("renewals move ValidUntil forward", func() bool {
 					if err := lk.Renew(e.ctx); err != nil {
-						e.Fatalf("Renew: %v", err)
+						e.unlessStalled().Fatalf("Renew: %v", err)
 					}
 					now := lk.ValidUntil()
 					if now.Before(last) {
@@ -176,7 +176,7 @@ func ttl() []Case {
 				lk := e.lock(a, name, distlock.WithFixedLease(d))
 				e.sleep(d/2, "half of the lease passes before the renewal")
 				if err := lk.Renew(e.ctx); err != nil {
-					e.Fatalf("renew: %v", err)
+					e.unlessStalled().Fatalf("renew: %v", err)
 				}
 				until := lk.ValidUntil()
 				e.lock(b, name)
@@ -185,7 +185,7 @@ func ttl() []Case {
 					e.Errorf("two holders at once: a rival got the lock %v before the holder's ValidUntil()", until.Sub(now))
 				}
 				if held := now.Sub(before); held < d+d/4 {
-					e.Fatalf("another Client got the lock after %v, although the lease of %v was renewed halfway", held, d)
+					e.unlessStalled().Fatalf("another Client got the lock after %v, although the lease of %v was renewed halfway", held, d)
 				}
 				e.lost(lk)
 			},
@@ -212,7 +212,7 @@ func ttl() []Case {
 				// the holder. That is earlier than the TTL by the safety margin of
 				// TTL/100 + 2 ms.
 				if held := now.Sub(before); held < d-d/100-3*time.Millisecond {
-					e.Errorf("another Client got the lock after %v, although the lease is %v", held, d)
+					e.unlessStalled().Errorf("another Client got the lock after %v, although the lease is %v", held, d)
 				}
 			},
 		},

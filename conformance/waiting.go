@@ -38,7 +38,7 @@ func waiting() []Case {
 						return
 					}
 				}
-				e.Error("the waiter was never woken by a release")
+				e.unlessStalled().Error("the waiter was never woken by a release")
 			},
 		},
 		{
@@ -63,7 +63,7 @@ func waiting() []Case {
 							return
 						}
 						if err := e.release(p.lk); err != nil {
-							e.Errorf("Unlock: %v", err)
+							e.unlessStalled().Errorf("Unlock: %v", err)
 						}
 					})
 				}
@@ -107,7 +107,7 @@ func waiting() []Case {
 				err := e.untilHeld(300*time.Millisecond, func(ctx context.Context) error {
 					got, err := b.Lock(ctx, name)
 					if err == nil {
-						e.Fatal(e.overlap(name, "Lock acquired a held lock"))
+						e.overlap(name, "Lock acquired a held lock")
 					}
 					if got != nil {
 						e.Errorf("Lock returned a non-nil *Lock with the error %v", err)
@@ -159,7 +159,7 @@ func waiting() []Case {
 					lk, err := l.Lock(ctx, name)
 					cancel()
 					if err != nil {
-						e.Fatalf("Lock failed, although the lock was free: %v", err)
+						e.unlessStalled().Fatalf("Lock failed, although the lock was free: %v", err)
 					}
 					e.unlock(lk)
 				}
@@ -347,7 +347,7 @@ func waiting() []Case {
 				a, b, name := e.locker(), e.locker(), e.name("x")
 				lk := e.take(a, name)
 				p := e.wait(e.ctx, b, name)
-				e.h.(Restarter).Restart(e.trial)
+				e.h.(Restarter).Restart(e.unlessStalled())
 				p.mustWait("another Client holds the lock")
 				e.eventually("Unlock succeeds", func() bool { return lk.Unlock() == nil })
 				p.got()
@@ -372,7 +372,7 @@ func waiting() []Case {
 								err = nil
 							}
 							if err != nil {
-								e.Errorf("contender %s, round %s: %v", strconv.Itoa(i), strconv.Itoa(n), err)
+								e.unlessStalled().Errorf("contender %s, round %s: %v", strconv.Itoa(i), strconv.Itoa(n), err)
 							}
 						}
 					})

@@ -16,7 +16,25 @@
 //   - Release deletes the row if name and owner match.
 //
 // Give each new owner the next number of a sequence that does not restart when the row is
-// deleted. Then create a Client from the driver:
+// deleted. Draw the number only while no other Acquire for the name can run. An INSERT alone does
+// not ensure that: it computes its values first, and a rival can acquire and release the lock
+// with a larger number before the row is written. SQLite has only one writer at a time. On
+// PostgreSQL, lock the name until the statement commits:
+//
+//	WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock(hashtext($1::bytea::text)))
+//	INSERT INTO locks (name, owner, number, expires)
+//	SELECT $1, $2, nextval('numbers'), clock_timestamp() + $3 * interval '1 ms' FROM turn
+//	ON CONFLICT (name) DO UPDATE
+//	SET owner = $2, number = excluded.number, expires = excluded.expires
+//	WHERE locks.owner = $2 OR locks.expires < clock_timestamp()
+//	RETURNING number
+//
+// If it returns no row, the lock is held. Run it in a transaction of its own, at READ COMMITTED.
+// Leave the sequence at CACHE 1, or each connection draws from its own range. Give the statement
+// the TTL as its timeout, and do not cancel it with ctx: the server may still run a cancelled
+// statement after the Release, and the name is then blocked for a TTL.
+//
+// Then create a Client from the driver:
 //
 //	func New(db *sql.DB, opts ...distlock.Option) (*distlock.Client, error) {
 //		return distlock.New(&sqlDriver{db}, opts...)
@@ -314,6 +332,9 @@ type Warner interface {
 
 // An Inspector is a Driver that can show who holds a lock, and take the lock away from its
 // holder. It needs Fencing.
+//
+// distlock also calls Inspect, or the Holders of a Sharer, while a lock has a fixed lease, and takes a
+// missing holder for a loss. So return an error rather than data that may be old.
 type Inspector interface {
 	Driver
 

@@ -25,8 +25,8 @@ func Example() {
 }
 
 // A lock is held while its row exists and has not expired. Times are in seconds, by the
-// database's clock. AUTOINCREMENT never reuses the number of a deleted row, so numbers
-// increase from owner to owner.
+// database's clock. AUTOINCREMENT never reuses the number of a deleted row, and SQLite has
+// only one writer at a time, so numbers increase from owner to owner.
 const (
 	prepare = `
 		CREATE TABLE IF NOT EXISTS distlock (

@@ -11,7 +11,7 @@ import (
 	"example.com/distlock"
 )
 
-// Each violation matches one of these errors. internal/test/testrun/test.sh knows their words.
+// Each violation matches one of these errors.
 var (
 	ErrTwoHolders = errors.New("two holders at once")
 	ErrDisorder   = errors.New("tokens out of order")
