@@ -23,13 +23,11 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	t.Parallel()
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.Etcd(t, 1)) })
 }
 
 // TestConformanceOnCluster runs some cases on a cluster of three members.
 func TestConformanceOnCluster(t *testing.T) {
-	t.Parallel()
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.Etcd(t, 3)) },
 		"exclusion", "fairness", "fencing", "loss")
 }

@@ -21,7 +21,6 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	t.Parallel()
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.Redis(t)) })
 }
 
@@ -144,7 +143,6 @@ type restartHarness struct {
 func (h *restartHarness) Restart(t testing.TB) { h.srv.Restart(t, true) }
 
 func TestConformanceOnCluster(t *testing.T) {
-	t.Parallel()
 	k := newCluster(t)
 	conformance.Run(t, func(t *testing.T) conformance.Harness {
 		return &clusterHarness{k, "c-" + rand.Text()}

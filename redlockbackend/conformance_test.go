@@ -48,7 +48,6 @@ func work(where string) {
 }
 
 func TestConformance(t *testing.T) {
-	t.Parallel()
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.RedisNodes(t, 5)) })
 }
 

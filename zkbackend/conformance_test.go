@@ -209,7 +209,6 @@ type restartHarness struct{ *harness }
 func (h *restartHarness) Restart(t testing.TB) { h.server.Restart(t, true) }
 
 func TestConformance(t *testing.T) {
-	t.Parallel()
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.ZooKeeper(t, 1)) })
 }
 
