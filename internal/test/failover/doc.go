@@ -1,0 +1,18 @@
+// Package failover is a model of one lock during the failover of a Redis primary. Its tests explore all
+// states of the model, and so derive the conditions of docs/quarantine.md: for each combination of
+// settings, they demand that the lock gets too many holders if, and only if, a condition is broken.
+//
+//	go test -v ./internal/test/failover   # prints the shortest way to two holders for each danger
+//	make model                            # all combinations instead of a sample
+//
+// There are an old primary and two replicas, of which the first may be promoted. Time passes in ticks,
+// and between two ticks anything can happen in any order. Replication may lag by any time, so a server
+// that restarts empty is the case of a replica that has copied nothing. Each client may send each request
+// to either primary, or none at all. That covers all partitions between clients and servers.
+//
+// The model leaves out tokens, queues and the errors of clocks. A request takes no time: a client counts
+// its lease from before the request, so a delay only makes it stop earlier. All clients have the same
+// TTL, the longest. Only its owner writes and removes the record of a lease. The scripts do more, for
+// the sake of earlier releases: a waiter records the holder, and a grant removes the records that are left
+// over. They also ask for no proof on a server that has had no replica.
+package failover

@@ -1,0 +1,35 @@
+package failover
+
+import "slices"
+
+// explore visits all states that a deployment can reach. It returns the shortest way to a lock with too
+// many holders, or nil, and the number of states that it has seen.
+func explore(d deployment) (way []string, states int) {
+	type visit struct {
+		state
+		from, step int
+	}
+	steps := d.steps()
+	visits, seen := []visit{{}}, map[state]bool{{}: true}
+	var next state
+	for i := 0; i < len(visits); i++ {
+		here := visits[i].state
+		if d.tooManyHolders(&here) {
+			for ; i > 0; i = visits[i].from {
+				way = append(way, steps[visits[i].step].name)
+			}
+			slices.Reverse(way)
+			return way, len(visits)
+		}
+		for k, step := range steps {
+			if next = here; !step.do(&next) {
+				continue
+			}
+			if d.forget(&next); next != here && !seen[next] {
+				seen[next] = true
+				visits = append(visits, visit{next, i, k})
+			}
+		}
+	}
+	return nil, len(visits)
+}

@@ -1,0 +1,327 @@
+package failover
+
+import "fmt"
+
+// ticks is a length of time.
+type ticks int8
+
+// never is the length of a time without a limit.
+const never ticks = 100
+
+// A deployment has the settings of servers and clients, and the faults that can happen.
+type deployment struct {
+	clients    []version // in the order in which they acquire the lock, which has room for all but one
+	ttl        ticks
+	quarantine ticks
+	replicaAck int
+
+	detection ticks // the least time from the loss of the replicas to the promotion
+	demotion  ticks // the old primary answers for at most this long after the promotion
+	maxLag    ticks // it refuses writes when no replica has acknowledged for longer
+
+	straggler bool // the second replica may still follow the old primary after the promotion
+	lateAcks  bool // an acknowledgement may arrive long after it was sent, as at a primary that was frozen
+	redlock   bool // the primary is one of three nodes
+}
+
+// A version is the rule by which a client's scripts grant a lock whose last holder has expired.
+type version int
+
+const (
+	// released grants it at once, and keeps no record of leases.
+	released version = iota
+	// current first lets the replicas acknowledge a write; see redisbackend/takeover.go.
+	current
+	// byLag is the simpler alternative: it grants a lock if an acknowledgement has just arrived.
+	byLag
+)
+
+const (
+	oldPrimary = iota
+	newPrimary // the first replica, until it is promoted
+	secondNode
+	thirdNode
+)
+
+const maxClients = 3
+
+// A state is comparable, and counts times from now. So there are only finitely many.
+type state struct {
+	clients  [maxClients]client
+	keys     [thirdNode + 1][maxClients]ticks // on each server, until each client's lease expires
+	records  [maxClients]ticks                // on the old primary, until the record of each lease is void
+	replicas [2]replica
+	promoted bool
+	age      ticks // of the promotion
+}
+
+// A client acquires the lock at most once, since each attempt has a new owner.
+type client struct {
+	acquired bool
+	lease    ticks // it holds the lock for this long
+}
+
+type replica struct {
+	link      link
+	gone      ticks // how long it has not followed the old primary
+	lag       ticks // the age of its last acknowledgement, as the old primary sees it
+	confirmed bool  // it has acknowledged a write that came after the last expiry
+}
+
+type link int8
+
+const (
+	following link = iota
+	silent         // the old primary still lists the replica
+	closed
+)
+
+// A step is something that can happen. do changes the state, and reports whether that was possible.
+type step struct {
+	name string
+	do   func(*state) bool
+}
+
+// A quorum is a set of servers whose answers suffice for a client.
+type quorum struct {
+	name    string
+	servers []int
+}
+
+func (d deployment) quorums() []quorum {
+	if !d.redlock {
+		return []quorum{{"the old primary", []int{oldPrimary}}, {"the new primary", []int{newPrimary}}}
+	}
+	return []quorum{
+		{"the old primary and node 2", []int{oldPrimary, secondNode}},
+		{"the old primary and node 3", []int{oldPrimary, thirdNode}},
+		{"the new primary and node 2", []int{newPrimary, secondNode}},
+		{"the new primary and node 3", []int{newPrimary, thirdNode}},
+		{"nodes 2 and 3", []int{secondNode, thirdNode}},
+	}
+}
+
+func (d deployment) steps() (steps []step) {
+	add := func(name string, do func(*state) bool) { steps = append(steps, step{name, do}) }
+	add("time passes", d.tick)
+	add("replica 1 catches up", replicate)
+	add("replica 1 is promoted", d.promote)
+	for r := range 2 {
+		name := fmt.Sprint("replica ", r+1)
+		add(name+" acknowledges", func(s *state) bool { return s.replicas[r].acknowledge() })
+		add(name+" is cut off", func(s *state) bool { return s.replicas[r].leave(silent) })
+		add(name+" disconnects", func(s *state) bool { return s.replicas[r].leave(closed) })
+		if d.lateAcks {
+			add("an old acknowledgement of "+name+" arrives", func(s *state) bool { s.replicas[r].lag = 0; return true })
+		}
+	}
+	for c := range d.clients {
+		name := string(rune('A' + c))
+		for _, q := range d.quorums() {
+			add(name+" acquires on "+q.name, func(s *state) bool { return d.acquire(s, c, q) })
+			add(name+" renews on "+q.name, func(s *state) bool { return d.renew(s, c, q) })
+			add(name+" releases on "+q.name, func(s *state) bool { return d.release(s, c, q) })
+		}
+		if d.redlock {
+			add(name+" refills the new primary", func(s *state) bool { return d.refill(s, c) })
+		}
+	}
+	return steps
+}
+
+func (d deployment) tick(s *state) bool {
+	for c := range d.clients {
+		if s.keys[oldPrimary][c] == 1 {
+			s.replicas[0].confirmed, s.replicas[1].confirmed = false, false
+		}
+		for server := range s.keys {
+			s.keys[server][c].fall()
+		}
+		s.records[c].fall()
+		s.clients[c].lease.fall()
+	}
+	for i := range s.replicas {
+		if r := &s.replicas[i]; r.link != following {
+			r.gone.rise(d.detection)
+			r.lag.rise(1, d.maxLag+1)
+		}
+	}
+	if s.promoted {
+		s.age.rise(d.quarantine, d.demotion+1)
+	}
+	return true
+}
+
+func (t *ticks) fall() { *t = max(*t-1, 0) }
+
+// rise counts a tick while that brings t nearer to one of the limits with which it is compared.
+func (t *ticks) rise(limits ...ticks) {
+	for _, limit := range limits {
+		if *t < limit && limit < never {
+			*t++
+			return
+		}
+	}
+}
+
+func replicate(s *state) bool {
+	s.keys[newPrimary] = s.keys[oldPrimary]
+	return s.replicas[0].link == following
+}
+
+func (r *replica) acknowledge() bool {
+	r.confirmed = true
+	return r.link == following
+}
+
+func (r *replica) leave(how link) bool {
+	r.link = max(r.link, how)
+	return true
+}
+
+// promote is the moment from which clients can use the new primary.
+func (d deployment) promote(s *state) bool {
+	left := func(r replica) bool { return r.link != following && r.gone >= d.detection }
+	s.promoted = true
+	return left(s.replicas[0]) && (left(s.replicas[1]) || d.straggler)
+}
+
+func (d deployment) acquire(s *state, c int, q quorum) bool {
+	for _, server := range q.servers {
+		if !d.hasRoom(s, server) || server == newPrimary && s.age < d.quarantine || server == oldPrimary && !d.mayTakeOver(s, c) {
+			return false
+		}
+	}
+	return !s.clients[c].acquired && (c == 0 || s.clients[c-1].acquired) && d.extend(s, c, q)
+}
+
+func (d deployment) hasRoom(s *state, server int) bool {
+	return count(s.keys[server][:], func(left ticks) bool { return left > 0 }) < d.limit()
+}
+
+func (d deployment) limit() int { return len(d.clients) - 1 }
+
+// mayTakeOver applies the rule of a client's version on the old primary.
+func (d deployment) mayTakeOver(s *state, c int) bool {
+	switch d.clients[c] {
+	case byLag:
+		return s.hasReplica(0)
+	case current:
+		unconfirmed := count(s.replicas[:], func(r replica) bool { return r.link != closed && !r.confirmed })
+		return !s.hasExpiredRecord() || s.hasReplica(never) && unconfirmed == 0
+	}
+	return true
+}
+
+func (s *state) hasExpiredRecord() bool {
+	for c, record := range s.records {
+		if record > 0 && s.keys[oldPrimary][c] == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *state) hasReplica(maxLag ticks) bool {
+	return count(s.replicas[:], func(r replica) bool { return r.link != closed && r.lag <= maxLag }) > 0
+}
+
+func (d deployment) renew(s *state, c int, q quorum) bool {
+	for _, server := range q.servers {
+		if s.keys[server][c] == 0 {
+			return false
+		}
+	}
+	return s.clients[c].lease > 0 && d.extend(s, c, q)
+}
+
+// extend writes a lease of one TTL. The client counts it only if enough replicas confirm it.
+func (d deployment) extend(s *state, c int, q quorum) bool {
+	confirmed := true
+	for _, server := range q.servers {
+		if !d.writable(s, server) {
+			return false
+		}
+		s.keys[server][c] = d.ttl
+		if server == oldPrimary {
+			if d.clients[c] == current {
+				s.records[c] = d.quarantine
+			}
+			confirmed = d.wait(s)
+		}
+	}
+	s.clients[c].acquired = true
+	if confirmed {
+		s.clients[c].lease = d.ttl
+	}
+	return true
+}
+
+// wait is WAIT on the old primary. In the worst case, the replica that will be promoted answers last.
+func (d deployment) wait(s *state) bool {
+	followers := count(s.replicas[:], func(r replica) bool { return r.link == following })
+	if followers == d.replicaAck && s.replicas[0].link == following {
+		replicate(s)
+	}
+	return followers >= d.replicaAck
+}
+
+func (d deployment) writable(s *state, server int) bool {
+	switch server {
+	case oldPrimary:
+		return s.age <= d.demotion && (d.maxLag == never || s.hasReplica(d.maxLag))
+	case newPrimary:
+		return s.promoted
+	}
+	return true
+}
+
+func (d deployment) release(s *state, c int, q quorum) bool {
+	s.clients[c].lease = 0
+	for _, server := range q.servers {
+		if d.writable(s, server) {
+			s.keys[server][c] = 0
+			if server == oldPrimary {
+				s.records[c] = 0
+			}
+		}
+	}
+	return true
+}
+
+// refill is how Redlock gives a lock back to a node that has lost it.
+func (d deployment) refill(s *state, c int) bool {
+	free := d.hasRoom(s, newPrimary)
+	s.keys[newPrimary][c] = s.clients[c].lease
+	return s.promoted && free
+}
+
+// forget clears what no later step can read, so that fewer states differ.
+func (d deployment) forget(s *state) {
+	for i := range s.replicas {
+		r := &s.replicas[i]
+		r.confirmed = r.confirmed && r.link != closed && s.hasExpiredRecord()
+		if r.link == closed {
+			r.lag = 0
+		}
+		if s.promoted {
+			r.gone = 0
+		}
+	}
+	if s.age > d.demotion {
+		s.keys[oldPrimary], s.records, s.replicas = [maxClients]ticks{}, [maxClients]ticks{}, [2]replica{{link: closed}, {link: closed}}
+	}
+}
+
+func (d deployment) tooManyHolders(s *state) bool {
+	return count(s.clients[:], func(c client) bool { return c.lease > 0 }) > d.limit()
+}
+
+func count[T any](all []T, match func(T) bool) (n int) {
+	for _, one := range all {
+		if match(one) {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,133 @@
+package failover
+
+import (
+	"flag"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var all = flag.Bool("all", false, "let TestConditions explore all deployments instead of a sample")
+
+// overlap returns how long after the promotion the old primary can still give a client a lease. It is
+// negative if that ends before the promotion.
+func (d deployment) overlap() ticks {
+	switch {
+	case d.replicaAck == 2, d.replicaAck == 1 && !d.straggler:
+		return -d.detection
+	case d.maxLag == never, d.straggler, d.lateAcks:
+		return d.demotion
+	}
+	return min(d.demotion, d.maxLag-d.detection)
+}
+
+// meetsConditions is the promise of docs/quarantine.md.
+func (d deployment) meetsConditions() bool {
+	switch {
+	case d.replicaAck == 2:
+		return true
+	case d.quarantine < d.ttl+d.overlap():
+		return false
+	case d.overlap() <= 0:
+		return true
+	}
+	return !d.redlock && !d.straggler && !slices.Contains(d.clients, released)
+}
+
+// deployments returns all combinations of settings and faults.
+func deployments() []deployment {
+	ds := []deployment{{}}
+	vary := func(n int, set func(*deployment, int)) {
+		var more []deployment
+		for _, d := range ds {
+			for i := range n {
+				set(&d, i)
+				more = append(more, d)
+			}
+		}
+		ds = more
+	}
+	fleets := [][]version{{current, current}, {current, released}, {released, current}, {released, released}}
+	limits := []ticks{0, 1, 2, never}
+	vary(len(fleets), func(d *deployment, i int) { d.clients = fleets[i] })
+	vary(2, func(d *deployment, i int) { d.ttl = 2 + ticks(i) })
+	vary(3, func(d *deployment, i int) { d.quarantine = d.ttl + ticks(i) })
+	vary(3, func(d *deployment, i int) { d.replicaAck = i })
+	vary(2, func(d *deployment, i int) { d.detection = ticks(i) })
+	vary(len(limits), func(d *deployment, i int) { d.demotion = limits[i] })
+	vary(len(limits)-1, func(d *deployment, i int) { d.maxLag = limits[i+1] })
+	vary(2, func(d *deployment, i int) { d.straggler = i == 1 })
+	vary(2, func(d *deployment, i int) { d.lateAcks = i == 1 })
+	vary(2, func(d *deployment, i int) { d.redlock = i == 1 })
+	// Redlock has no ReplicaAck, and keeps no record of leases.
+	return slices.DeleteFunc(ds, func(d deployment) bool { return d.redlock && (d.replicaAck > 0 || slices.Contains(d.clients, current)) })
+}
+
+func TestConditions(t *testing.T) {
+	ds := deployments()
+	if !*all {
+		rand.New(rand.NewPCG(1, 1)).Shuffle(len(ds), func(i, j int) { ds[i], ds[j] = ds[j], ds[i] })
+		ds = ds[:10]
+	}
+	total, safe := 0, 0
+	for _, d := range ds {
+		way, states := explore(d)
+		switch total += states; {
+		case way != nil && d.meetsConditions():
+			t.Fatalf("the conditions are too weak for %+v:\n%s", d, strings.Join(way, "\n"))
+		case way == nil && !d.meetsConditions():
+			t.Fatalf("the conditions are too strict for %+v", d)
+		case way == nil:
+			safe++
+		}
+	}
+	t.Logf("%d of %d deployments are safe; %d states", safe, len(ds), total)
+}
+
+func TestDangers(t *testing.T) {
+	old := func(d *deployment) { d.clients = []version{released, released} }
+	planned := func(d *deployment) { d.detection, d.demotion, d.maxLag = 0, 2, never } // both replicas leave together
+	frozen := func(d *deployment) { d.demotion, d.lateAcks = 2, true }
+	lagOnly := func(d *deployment) { d.clients = []version{byLag, byLag} }
+	const safe, expired, lost = "", "acquires on the old primary", "acquires on the new primary"
+
+	for _, test := range []struct {
+		name   string
+		change func(*deployment)
+		want   string // in the step that gives the lock one holder too many
+	}{
+		{"partition", func(*deployment) {}, safe},
+		{"planned failover", planned, safe},
+		{"frozen primary", frozen, safe},
+		{"semaphore", func(d *deployment) { d.clients, d.ttl, d.quarantine = []version{current, current, current}, 2, 3 }, safe},
+
+		{"released clients in a partition", old, expired},
+		{"released clients in a planned failover", func(d *deployment) { old(d); planned(d) }, expired},
+		{"released clients with a long quarantine", func(d *deployment) { old(d); d.quarantine = 20 }, expired},
+		{"released clients with a short lag", func(d *deployment) { old(d); d.maxLag = d.detection }, safe},
+		{"released clients with ReplicaAck", func(d *deployment) { old(d); frozen(d); d.replicaAck = 1 }, safe},
+
+		{"lag alone in a partition", lagOnly, safe},
+		{"lag alone at a frozen primary", func(d *deployment) { lagOnly(d); frozen(d) }, expired},
+
+		{"no quarantine", func(d *deployment) { d.quarantine = 0 }, "acquires"},
+		{"short quarantine", func(d *deployment) { d.quarantine, d.demotion = d.ttl-1, 0 }, lost},
+		{"min-replicas-to-write is ignored", func(d *deployment) { d.maxLag = never }, "acquires"},
+		{"a replica stays with the old primary", func(d *deployment) { d.straggler = true }, expired},
+
+		{"a Redlock node fails over", func(d *deployment) { old(d); d.redlock, d.ttl, d.quarantine = true, 2, 20 }, expired},
+		{"a Redlock node restarts", func(d *deployment) { old(d); d.redlock, d.ttl, d.quarantine, d.demotion = true, 2, 2, 0 }, safe},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			// Sentinel with ttl=15s&quarantine=30s and the default min-replicas-max-lag. A tick is 5 s.
+			d := deployment{clients: []version{current, current}, ttl: 3, quarantine: 6, detection: 1, demotion: never, maxLag: 2}
+			test.change(&d)
+			way, states := explore(d)
+			t.Logf("%d states\n%s", states, strings.Join(way, "\n"))
+			if (way == nil) != (test.want == safe) || way != nil && !strings.Contains(way[len(way)-1], test.want) {
+				t.Errorf("want a last step with %q", test.want)
+			}
+		})
+	}
+}
