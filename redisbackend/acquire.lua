@@ -15,13 +15,14 @@
 --           held, …, ahead    for a waiter without notifications: how many wait before it, up to 100
 --           quarantine, ms, began
 --                             the server grants nothing yet; began is 1 if that is new
+--           takeover, ms, n   a holder has expired, but may be using a newer primary; see takeover.lua
 --           limit, n          the owner wants to share the lock, but others have this other limit
 --           dead              this owner was refused before, or has released the lock
 --           conflict, key     the key contains foreign data
 --
 -- Redis runs one script at a time, so only one owner gets the lock, and its number is
 -- larger than those of all earlier owners. After sharers.lua, the script acquires a shared lock.
-local function call(merged, places, queue, lock, clock, tombstone, record, me, ttl, late, metadata, waiter, length, deaf)
+local function call(merged, places, queue, lock, clock, tombstone, record, leases, me, ttl, late, metadata, waiter, length, deaf)
   local last = merged and redis.call('GET', clock)
   if merged and not last then -- the bucket may belong to another server
     return nil
@@ -39,9 +40,17 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, t
   -- refusal returns the reply of a server in quarantine, or nil.
   local function refusal()
     if record then
-      local left, began = quarantine(record, length, tonumber(string.sub(now(), 1, -4)), true)
+      local left, began = quarantine(record, length, ms(), true)
       return left > 0 and {'quarantine', left, began and 1 or 0} or nil
     end
+  end
+
+  -- granted returns the reply to a grant.
+  local function granted(number)
+    if number and leases then
+      recordLease(leases, length, me, ms() + ttl)
+    end
+    return number or {'conflict', clock}
   end
 
   local left, holder, refused
@@ -58,9 +67,9 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, t
     refused, waiter = {'limit', agreed}, ''
   elseif group and (group.limit or not value) then
     left = not group.number(me) and group.wait(me)
-    refused = refusal()
+    refused = refusal() or not (left and value) and leases and takeover(leases, length - ttl, ms(), not value)
     if not left and not refused then
-      return group.enter(clock, me, ttl, metadata) or {'conflict', clock}
+      return granted(group.enter(clock, me, ttl, metadata))
     end
     holder = string.match(value or '', '^dl1 %S+ %d+ %d+ %d+ (.*)$') or ''
   elseif value then
@@ -74,16 +83,16 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, t
       if not refused then
         redis.call('PEXPIRE', lock, math.max(tonumber(ttl), left))
       end
-      return refused or number
+      return refused or granted(number)
     end
   else
     local owner, place = first()
-    refused = refusal()
+    refused = refusal() or leases and takeover(leases, length - ttl, ms(), true)
     if not refused and (not owner or owner == me) then
       if owner then
         leave(me)
       end
-      return grant(lock, clock, me, ttl, metadata, last) or {'conflict', clock}
+      return granted(grant(lock, clock, me, ttl, metadata, last))
     end
     left, holder = remaining(place), ''
   end
@@ -104,10 +113,17 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, t
       if early and early[3] == 1 then
         refused = early
       end
+      -- A holder of an earlier release does not record its own lease.
+      if leases and value and not (group and group.limit) then
+        recordLease(leases, length, string.match(value, '^dl1 (%S+)'), ms() + redis.call('PTTL', lock))
+      end
     end
-  elseif late ~= '0' then
+  elseif late ~= '0' and not (refused and refused[1] == 'takeover') then
     -- The owner gives up. An earlier copy of its request must not acquire the lock later.
     redis.call('SET', tombstone, '1', 'PX', late)
+  else
+    -- A refusal counts only from a server that takes writes. Any other may have been replaced.
+    redis.call('ZREM', queue, '')
   end
 
   local ahead

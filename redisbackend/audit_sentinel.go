@@ -22,6 +22,8 @@ type sentinelView struct {
 	addr       string
 	primary    string
 	replicas   []string
+	reachable  int           // replicas that are up
+	parallel   int           // its parallel-syncs; 0 if it does not say
 	promotable bool          // one of the replicas is up, and its priority is not 0
 	sentinels  int           // including this one
 	down       []string      // the Sentinels that do not answer this one
@@ -76,7 +78,8 @@ func (d *redisDriver) examineSentinels(ctx context.Context, ttl time.Duration) (
 	})
 	d.auditFailover(&dep, ttl, timing, admin.Merge(views, sentinelView.obstacles))
 	if !d.confirmedByAll(dep) {
-		dep.auditPartition()
+		d.auditPartition(&dep, views)
+		dep.add(admin.Merge(views, func(v sentinelView) []admin.Finding { return dep.auditStragglers(v, name) })...)
 	}
 	return dep
 }
@@ -142,6 +145,9 @@ func (d *redisDriver) askSentinel(ctx context.Context, addr, name string) (v sen
 	replicas, err := c.Replicas(ctx, name).Result()
 	for _, r := range replicas {
 		v.replicas = append(v.replicas, net.JoinHostPort(r["ip"], r["port"]))
+		if !isDown(r) {
+			v.reachable++
+		}
 		v.promotable = v.promotable || !isDown(r) && r["slave-priority"] != "0"
 		ms, err := strconv.ParseUint(r["down-after-milliseconds"], 10, 40)
 		if err != nil {
@@ -150,6 +156,9 @@ func (d *redisDriver) askSentinel(ctx context.Context, addr, name string) (v sen
 		v.downAfter = time.Duration(ms) * time.Millisecond
 	}
 	slices.Sort(v.replicas)
+	if v.reachable > 2 { // otherwise any value will do
+		v.parallel, _ = strconv.Atoi(c.Master(ctx, name).Val()["parallel-syncs"])
+	}
 	return v, err
 }
 
@@ -186,29 +195,4 @@ func (d *redisDriver) examineWatched(ctx context.Context, dep *deployment, v sen
 				WithFix("repair the replica; if it is gone for good, run `SENTINEL RESET %s` on all Sentinels, 30s apart", name))
 		}
 	}
-}
-
-// auditPartition judges whether a primary stops when it is cut off from the Sentinels, and adds the
-// time that this takes to the overlap.
-func (dep *deployment) auditPartition() {
-	const topic = "partition"
-	fix := "set `min-replicas-to-write 1` and `min-replicas-max-lag 10` on all servers; a primary without a replica then refuses all writes, not only locks"
-	if dep.fewestReplicas() < 2 {
-		fix = "first add a second replica, so that a failover leaves one; then " + fix
-	}
-	dep.add(admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
-		switch needed, known := s.NeededReplicas(); {
-		case !known:
-			return []admin.Finding{admin.Unknown.Finding(topic, "the server does not say whether it stops when it is cut off").
-				WithFix("as an administrator, check that `CONFIG GET min-replicas-to-write` says at least 1")}
-		case needed == 0:
-			return []admin.Finding{admin.Warning.Finding(topic, "a primary that is cut off goes on granting locks after it has been replaced, which no quarantine covers").
-				WithFix("%s", fix)}
-		}
-		lag, known := s.Duration("min-replicas-max-lag", time.Second)
-		if dep.overlap = max(dep.overlap, lag+2*time.Second); !known {
-			dep.checkOverlap = "as an administrator, compare with `CONFIG GET min-replicas-max-lag`, plus 2s"
-		}
-		return []admin.Finding{admin.OK.Finding(topic, "a primary that is cut off from its replicas stops granting locks")}
-	})...)
 }

@@ -8,8 +8,8 @@ import (
 	"example.com/distlock/internal/lib/redisnode"
 )
 
-// A call is one call of acquire.lua or release.lua. Its keys and arguments are made only when it is
-// sent, so that merged calls need no lists of their own.
+// A call is one call of acquire.lua or release.lua, or a precheck. Its keys and arguments are made only
+// when it is sent, so that merged calls need no lists of their own.
 type call struct {
 	form
 	lock   *lock
@@ -21,8 +21,10 @@ type call struct {
 type form struct {
 	script *redisnode.Script
 	deaf   bool // the waiter gets no notifications
-	shared bool // then the call is never merged
+	shared bool
 }
+
+func (f form) mergeable() bool { return !f.shared && f.script != precheckScript }
 
 func (l *lock) newCall(script *redisnode.Script, waiter string) *call {
 	return &call{
@@ -43,7 +45,7 @@ func (c *call) appendTo(run *redisnode.Call) {
 		run.Args = append(run.Args, l.Owner, &c.sends, redisnode.PublishCommand(d.shards.sharded()))
 	}
 	if d.quarantine > 0 {
-		run.Keys = append(run.Keys, d.layout.Server(redisnode.Bucket(l.Name)))
+		run.Keys = append(run.Keys, d.layout.Server(redisnode.Bucket(l.Name)), d.layout.Leases(l.Name))
 	}
 	if d.quarantine > 0 || c.deaf {
 		run.Args = append(run.Args, d.quarantine.Milliseconds(), c.deaf)
@@ -52,7 +54,10 @@ func (c *call) appendTo(run *redisnode.Call) {
 
 // alone returns a run of the script that makes only c.
 func (c *call) alone() redisnode.Call {
-	run := redisnode.Call{Script: c.script, Keys: make([]string, 0, 6), Args: make([]any, 0, 7)}
+	if c.script == precheckScript {
+		return c.lock.extendCall(redisnode.PrecheckTTL)
+	}
+	run := redisnode.Call{Script: c.script, Keys: make([]string, 0, 7), Args: make([]any, 0, 7)}
 	c.appendTo(&run)
 	switch l := c.lock; {
 	case !c.shared:
@@ -92,8 +97,8 @@ func (d *redisDriver) call(ctx context.Context, via *sharedCalls, c *call) redis
 	defer d.callers.Add(-1)
 	few := d.callers.Add(1) <= fewCallers
 	if d.shards != nil {
-		defer c.sends.Withdraw() // a request to an old primary may still be running
-		if few {
+		defer c.sends.Withdraw()               // a request to an old primary may still be running
+		if few || c.script == precheckScript { // sendShared needs the keys of queue.lua
 			return d.runUnconfirmed(ctx, c.alone())[0]
 		}
 		done := d.discovery.watch()

@@ -12,8 +12,8 @@
 // An exclusive lock has one holder at a time as long as the server keeps its data and its clock
 // does not jump forward. A server can lose confirmed writes in a failover, or in a restart
 // without "appendfsync always". Then a lock can have two holders. [ReplicaAck] makes such a loss
-// less likely, and Options.Quarantine keeps the second holder out, at the price of a pause. If two
-// holders would do harm, use ZooKeeper or etcd.
+// less likely, and Options.Quarantine keeps the second holder out, at the price of a pause and under
+// the conditions of docs/quarantine.md. If two holders would do harm, use ZooKeeper or etcd.
 //
 // Fencing tokens increase from holder to holder, even if the server loses its data. So a resource
 // that checks tokens refuses the first of two holders. There are two exceptions: a loss of data

@@ -49,8 +49,10 @@ type redisDriver struct {
 	ledger     ledger
 	monitor    *monitor
 	merger     merger
+	prechecks  redisnode.Prechecks
 	acquires   *sharedCalls // not used with shards, which has one for each primary
 	releases   *sharedCalls // the same as acquires, unless replicas must confirm acquires
+	asking     atomic.Bool  // see askReplicas
 	callers    atomic.Int32 // in call
 	took       atomic.Int64 // duration of the last shared call that had a reply, a time.Duration
 }

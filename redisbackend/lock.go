@@ -41,10 +41,14 @@ var (
 	//go:embed owners.lua
 	ownersSource string
 
-	acquireScript = redisnode.NewScript(redisnode.QuarantineSource + queueSource + acquireSource + mergeSource)
-	releaseScript = redisnode.NewScript(redisnode.QuarantineSource + queueSource + releaseSource + mergeSource)
+	guardSource = redisnode.QuarantineSource + redisnode.TakeoverSource
+
+	acquireScript = redisnode.NewScript(guardSource + queueSource + acquireSource + mergeSource)
+	releaseScript = redisnode.NewScript(guardSource + queueSource + releaseSource + mergeSource)
 	inspectScript = redisnode.NewScript(queueSource + inspectSource)
 	ownersScript  = redisnode.NewScript(ownersSource)
+
+	precheckScript = redisnode.Extend
 )
 
 // lock implements driver.Poller and driver.Marker. Each request is one script, which compares the
@@ -60,7 +64,10 @@ type lock struct {
 	waiting  bool // the owner has polled, and knows of no grant
 	late     bool // a request of an earlier Acquire or Poll may still reach the server
 	released bool // a request of Release whose reply was lost may have removed the lock
+	lost     bool // a precheck has not found the lock
 	pace     pace
+
+	acquired time.Duration // since origin; 0 if the owner knows of no grant
 }
 
 var _ driver.Poller = (*lock)(nil)
@@ -73,7 +80,7 @@ func (l *lock) key() string { return l.d.layout.Lock(l.Name) }
 
 // Acquire implements driver.Lock.
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
-	number, err := l.acquire(ctx, "")
+	number, err := l.acquireOrTakeOver(ctx, "")
 	if errors.Is(err, driver.ErrNotHeld) { // an earlier copy of the request was refused
 		err = &driver.HeldError{Remaining: time.Millisecond}
 	}
@@ -86,7 +93,7 @@ func (l *lock) Poll(ctx context.Context) (uint64, error) {
 		l.d.ledger.forget(l) // distlock does not use a grant that has come too late
 	}
 	life := 3 * heartbeat(l.TTL).Milliseconds()
-	number, err := l.acquire(ctx, strconv.FormatInt(life, 10)+" "+strconv.Itoa(l.polls)+" "+l.d.id)
+	number, err := l.acquireOrTakeOver(ctx, strconv.FormatInt(life, 10)+" "+strconv.Itoa(l.polls)+" "+l.d.id)
 	l.waiting = err != nil
 	if held, ok := errors.AsType[*driver.HeldError](err); ok {
 		pause := l.pace.pause(l.TTL)
@@ -109,9 +116,15 @@ func (l *lock) Granted() (number uint64, ok bool) {
 		}
 	})
 	if l.waiting = number == 0; !l.waiting {
-		l.d.ledger.hold(l)
+		l.hold()
 	}
 	return number, !l.waiting
+}
+
+// hold records a grant.
+func (l *lock) hold() {
+	l.acquired = time.Since(origin)
+	l.d.ledger.hold(l)
 }
 
 // acquire runs acquire.lua. waiter describes the place in the queue, or is empty if the owner
@@ -121,6 +134,7 @@ func (l *lock) Granted() (number uint64, ok bool) {
 // credentials, acquire returns a PermanentError although the first request may have acquired
 // the lock. Nobody releases that lock, so it stays until its TTL ends.
 func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
+	l.acquired = 0
 	c := l.newCall(acquireScript, waiter)
 	r, sends := l.d.call(ctx, l.d.acquires, c), &c.sends
 	number, ahead, err := parseAcquire(r)
@@ -139,7 +153,7 @@ func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 		return 0, l.d.at(err)
 	}
 	if err == nil {
-		l.d.ledger.hold(l)
+		l.hold()
 	}
 	return number, err
 }
@@ -153,13 +167,15 @@ func (limitError) Error() string { return driver.ErrLimit.Error() }
 func parseAcquire(r redisnode.Reply) (number uint64, ahead int64, err error) {
 	text, _ := r.Value.(string)
 	list, _ := r.Value.([]any)
-	switch q := redisnode.ParseQuarantine(list); {
+	switch q, takeover := redisnode.ParseQuarantine(list), parseTakeover(list); {
 	case text != "" && r.Err == nil: // with an error, too few replicas have confirmed the lock
 		if number, err := strconv.ParseUint(text, 10, 64); err == nil && number > 0 {
 			return number, -1, nil
 		}
 	case q != nil:
 		return 0, -1, q
+	case takeover != nil:
+		return 0, -1, takeover
 	case len(list) == 1 && list[0] == "dead":
 		return 0, -1, driver.ErrNotHeld
 	case len(list) == 2 && list[0] == "limit":
@@ -221,6 +237,9 @@ func (d *redisDriver) RenewAll(ctx context.Context, locks []driver.Lock) []error
 
 func (l *lock) extendCall(ttl time.Duration) redisnode.Call {
 	call := redisnode.Call{Script: redisnode.Extend, Keys: []string{l.key()}, Args: []any{l.Owner, ttl.Milliseconds()}}
+	if l.d.quarantine > 0 {
+		call.Keys, call.Args = append(call.Keys, l.d.layout.Leases(l.Name)), append(call.Args, l.d.quarantine.Milliseconds())
+	}
 	if l.shared() {
 		return l.d.forSharers(sharerExtendScript, l.Name, call)
 	}
@@ -230,12 +249,31 @@ func (l *lock) extendCall(ttl time.Duration) redisnode.Call {
 // Release implements driver.Lock.
 func (l *lock) Release(ctx context.Context) error {
 	l.d.ledger.forget(l)
+	if err := l.precheck(ctx); err != nil {
+		return err
+	}
 	err := l.remove(ctx)
 	// Not before the reply: if a repair removed the lock first, it would seem to have been lost.
 	if err == nil || errors.Is(err, driver.ErrNotHeld) {
 		l.d.ledger.release(l)
 	}
 	return err
+}
+
+// precheck asks whether the owner still has the lock; see redisnode.Prechecks. Unless it returns an
+// error, the release must follow.
+func (l *lock) precheck(ctx context.Context) error {
+	if l.acquired == 0 || l.released || l.lost || !l.d.prechecks.Admit(time.Since(origin)-l.acquired) {
+		return nil
+	}
+	ctx, cancel := redisnode.PrecheckContext(ctx)
+	defer cancel()
+	err := confirmed(l.d.call(ctx, l.d.releases, l.newCall(precheckScript, "")))
+	if redisnode.Disconnected(err) {
+		return err
+	}
+	l.lost = errors.Is(err, driver.ErrNotHeld)
+	return nil
 }
 
 // remove runs release.lua.
@@ -248,7 +286,7 @@ func (l *lock) remove(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case removed, l.released, l.waiting:
+	case removed, l.released && !l.lost, l.waiting:
 		return nil
 	}
 	return driver.ErrNotHeld

@@ -84,7 +84,7 @@ type group []int
 
 func groupCalls(calls []*call) (groups []group) {
 	for i, c := range calls {
-		k := slices.IndexFunc(groups, func(g group) bool { return len(g) < maxMerged && !c.shared && calls[g[0]].form == c.form })
+		k := slices.IndexFunc(groups, func(g group) bool { return len(g) < maxMerged && c.mergeable() && calls[g[0]].form == c.form })
 		if k < 0 {
 			k, groups = len(groups), append(groups, make(group, 0, min(len(calls)-i, maxMerged)))
 		}

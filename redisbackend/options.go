@@ -32,6 +32,9 @@ type Options struct {
 	// returns an error that does not match distlock.ErrHeld. A new server or prefix also begins
 	// with a quarantine, since it looks like one that was flushed.
 	//
+	// A primary with replicas also asks them before it grants a lock that has expired, since its holder
+	// may have moved to a newer primary. While they do not answer, that lock stays in quarantine.
+	//
 	// Give all clients of the prefix the same value: their longest TTL, plus the time for which an
 	// old primary may go on answering after a failover. Longer TTLs are an error. The server must
 	// allow INFO in scripts. docs/quarantine.md has the exact conditions. Default: 0, which means off.

@@ -6,6 +6,7 @@
 -- clock      the last number of a lock in the bucket
 -- tombstone  of the caller
 -- record     for quarantine.lua; only with a quarantine
+-- leases     for takeover.lua; only with a quarantine
 
 local sharers -- nil, unless sharers.lua follows
 
@@ -18,6 +19,10 @@ local function now()
     time = t[1] .. string.sub('00000', #t[2]) .. t[2]
   end
   return time
+end
+
+local function ms()
+  return tonumber(string.sub(now(), 1, -4))
 end
 
 -- grant gives a free lock to an owner and returns its number, or nil if the clock key has

@@ -11,14 +11,17 @@
 --             another owner, or contains a string that is not a lock
 --
 -- Redis runs one script at a time, so the lock cannot pass to another owner between the
--- comparison and the removal. The removal is the first write, since the server checks its
+-- comparison and the removal. A removal is the first write, since the server checks its
 -- memory limit only before that one, and allows removals.
-local function call(merged, places, queue, lock, clock, tombstone, record, me, late, publish, length)
+local function call(merged, places, queue, lock, clock, tombstone, record, leases, me, late, publish, length)
   if late == 'withdrawn' then
     return 0
   end
   local value = redis.call('GET', lock)
   local mine = string.match(value or '', '^dl1 (%S+) ') == me
+  if leases then -- also after the expiry, since the owner has stopped
+    redis.pcall('ZREM', leases, me)
+  end
   if mine then
     redis.call('DEL', lock)
     if late == '0' and redis.call('PTTL', queue) == -2 then -- the usual case
@@ -30,13 +33,15 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, l
 
   local remaining, leave, first = waiters(places, queue)
 
-  -- trusted reports whether the server may grant locks. An error must not fail the release.
-  local function trusted()
+  -- trusted reports whether the server may grant the lock. An error must not fail the release.
+  local function trusted(ttl)
     if not record then
       return true
     end
-    local ok, left = pcall(quarantine, record, length, tonumber(string.sub(now(), 1, -4)), false)
-    return ok and left == 0
+    local ok, refused = pcall(function()
+      return quarantine(record, length, ms(), false) > 0 or takeover(leases, length - ttl, ms(), true)
+    end)
+    return ok and not refused
   end
 
   -- serve gives the lock to a waiter that is almost surely alive: it has polled in the last
@@ -51,9 +56,12 @@ local function call(merged, places, queue, lock, clock, tombstone, record, me, l
     local channel = bucket .. 'inbox:' .. client
     local _, age = remaining(place)
     local listeners = redis.pcall('PUBSUB', publish == 'PUBLISH' and 'NUMSUB' or 'SHARDNUMSUB', channel)[2] or 0
-    local number = free and age < 100 and listeners > 0 and trusted() and grant(lock, clock, owner, ttl, metadata)
+    local number = free and age < 100 and listeners > 0 and trusted(ttl) and grant(lock, clock, owner, ttl, metadata)
     if number then
       leave(owner)
+      if leases then
+        recordLease(leases, length, owner, ms() + ttl)
+      end
     end
     redis.pcall(publish, channel, owner .. '.' .. poll .. ' ' .. (number or '0') .. ' ' .. name)
   end

@@ -31,6 +31,7 @@ const (
 	sentinelTimeout = time.Second            // for the present Sentinel
 	choiceTimeout   = 2 * time.Second        // to choose another; go-redis also waits for the silent one
 	discoveryPause  = time.Second            // spares a primary that is only slow
+	hangTimeout     = 30 * time.Second       // beyond the limit of a try
 )
 
 // newDiscovery returns nil if c uses no Sentinels, or hides its options.
@@ -86,10 +87,24 @@ func (d *discovery) run() {
 	}
 	defer d.running.Unlock()
 	for limit := choiceTimeout; ; limit = max(limit, d.dialTimeout) {
-		err := d.try(limit)
+		err := d.tryOrAbandon(limit)
 		if !task.Sleep(d.ctx, discoveryPause) || err == nil || redisnode.Permanent(err) {
 			return // the requests report their own errors
 		}
+	}
+}
+
+// tryOrAbandon is try, but does not wait for one that hangs. The TLS handshake of go-redis ignores its
+// context, and has no limit unless the user sets DialTimeout. So a frozen primary would prevent all later
+// discoveries. The goroutine ends with its connection.
+func (d *discovery) tryOrAbandon(limit time.Duration) error {
+	result := make(chan error, 1)
+	go func() { result <- d.try(limit) }()
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(limit + hangTimeout):
+		return context.DeadlineExceeded
 	}
 }
 
@@ -109,6 +124,20 @@ func (d *discovery) close() {
 	if d != nil {
 		d.cancel()
 	}
+}
+
+var errSentinelDropped = errors.New("the connection to a Sentinel was closed")
+
+// sentinelDropped reports whether err is the ErrClosed of a Sentinel that go-redis has left, and not that
+// of c. A dial that was asking this Sentinel returns it if its time runs out at that moment.
+func sentinelDropped(c redis.UniversalClient, err error) bool {
+	client, ok := c.(*redis.Client)
+	if !ok || !errors.Is(err, redis.ErrClosed) || client.Options().Addr != redisnode.FailoverAddr {
+		return false
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel() // so nothing is sent; a closed client says ErrClosed all the same
+	return errors.Is(client.Ping(ctx).Err(), context.Canceled)
 }
 
 // A sentinelContext makes go-redis leave a Sentinel that is silent for sentinelTimeout.

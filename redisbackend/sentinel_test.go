@@ -2,6 +2,7 @@ package redisbackend
 
 import (
 	"context"
+	"net"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,6 +12,7 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // A client needs a new connection while its Sentinel is frozen. make test-deployments adds a failover.
@@ -88,4 +90,35 @@ func TestDiscoveryOutlastsAnOutage(t *testing.T) {
 			t.Error("the discovery has ended without a Sentinel")
 		}
 	})
+}
+
+// The first try hangs, as in a TLS handshake with a frozen primary.
+func TestDiscoveryOutlastsAHangingDial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var asked atomic.Int32
+		d := &discovery{ctx: t.Context(), ask: func(context.Context) error {
+			if asked.Add(1) == 1 {
+				<-t.Context().Done()
+			}
+			return nil
+		}}
+		go d.run()
+		time.Sleep(time.Minute)
+		if d.run(); asked.Load() != 3 {
+			t.Errorf("the Sentinels were asked %d times, want twice by the first discovery and once by the second", asked.Load())
+		}
+	})
+}
+
+// The dialer fakes the error of a dropped Sentinel, since the real race lasts only microseconds.
+func TestDroppedSentinelIsNoClosedClient(t *testing.T) {
+	n := open(t, testbed.Redis(t).Addr(), nil, func(o *redis.Options) {
+		o.Addr, o.DialerRetries = redisnode.FailoverAddr, 1
+		o.Dialer = func(context.Context, string, string) (net.Conn, error) { return nil, redis.ErrClosed }
+	})
+	acquire := func() error { _, err := n.lock(request("n")).Acquire(t.Context()); return err }
+	wantTransient(t, n.check())
+	wantTransient(t, acquire())
+	_ = n.c.Close()
+	wantPermanent(t, acquire())
 }

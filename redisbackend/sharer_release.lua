@@ -1,12 +1,15 @@
 -- Removes a sharer, or its place in the queue, and notifies the waiters that may enter then. After those
 -- of sharers.lua, the keys, arguments and reply are those of release.lua.
-local places, queue, lock, _, tombstone = unpack(KEYS)
+local places, queue, lock, _, tombstone, _, leases = unpack(KEYS)
 local me, late = unpack(ARGV)
 if late == 'withdrawn' then
   return 0
 end
 local _, leave = waiters(places, queue)
 leave(me) -- the first write must be one that a full server allows
+if leases then
+  redis.pcall('ZREM', leases, me)
+end
 local group = sharers(places, queue, lock)
 local mine = group.number(me)
 if mine then

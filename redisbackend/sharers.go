@@ -24,9 +24,9 @@ var (
 	//go:embed sharer_read.lua
 	sharerReadSource string
 
-	sharerAcquireScript = redisnode.NewScript(redisnode.QuarantineSource + queueSource + sharersSource + acquireSource + mergeSource)
+	sharerAcquireScript = redisnode.NewScript(guardSource + queueSource + sharersSource + acquireSource + mergeSource)
 	sharerReleaseScript = redisnode.NewScript(queueSource + sharersSource + sharerReleaseSource)
-	sharerExtendScript  = redisnode.NewScript(queueSource + sharersSource + sharerExtendSource)
+	sharerExtendScript  = redisnode.NewScript(redisnode.TakeoverSource + queueSource + sharersSource + sharerExtendSource)
 	sharerReadScript    = redisnode.NewScript(queueSource + sharersSource + sharerReadSource)
 )
 

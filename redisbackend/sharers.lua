@@ -18,10 +18,6 @@ local function limitOf(owner)
   return tonumber(string.match(owner, '~([1-9]%d*)$')) or 1
 end
 
-local function ms()
-  return tonumber(string.sub(now(), 1, -4))
-end
-
 -- sharers removes the sharers that have expired, and returns an object for the others. Its field value
 -- is the content of the lock key. limit is that of the holders, or nil unless the lock is shared.
 sharers = function(places, queue, lock)

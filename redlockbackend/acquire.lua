@@ -103,6 +103,8 @@ end
 if refusal then
   if ARGV[6] ~= '0' then
     redis.call('SET', KEYS[3], ARGV[2], 'PX', ARGV[6])
+  else -- changes nothing, but fails on a server that may have been replaced, and have old data
+    redis.call('PEXPIRE', KEYS[3], tombstone and redis.call('PTTL', KEYS[3]) or 1)
   end
   return refusal
 end

@@ -14,6 +14,12 @@ var _ admin.Auditor = (*redlockDriver)(nil)
 // tokenWindow is how long a node that has lost its data may accept an old number: see acquire.lua.
 const tokenWindow = 4 * time.Second
 
+// A node that fails over has two votes while its old primary answers; see package internal/test/failover.
+const (
+	replicaDanger = "if a replica takes the place of its node, both can vote, each for another holder; no quarantine prevents that"
+	replicaFix    = "use servers without replicas"
+)
+
 // Audit implements admin.Auditor.
 func (d *redlockDriver) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
 	answers, errs := admin.AskAll(ctx, d.nodes, func(ctx context.Context, n *node) (*redisnode.Server, error) {
@@ -48,10 +54,9 @@ func (d *redlockDriver) Audit(ctx context.Context, ttl time.Duration) []admin.Fi
 			WithFix("put `quarantine=%v` in the URL of all clients", enough))
 	}
 	return append(findings, admin.Merge(servers, func(s *redisnode.Server) []admin.Finding {
-		if n, _ := s.Replicas(); n == 0 || d.quarantine > 0 {
+		if n, _ := s.Replicas(); n == 0 {
 			return nil
 		}
-		return []admin.Finding{admin.Warning.Finding("replicas", "a replica that takes the place of its node may lack locks, and vote for a second holder").
-			WithFix("remove the replicas, or add `quarantine=%v` to the URL of all clients", enough)}
+		return []admin.Finding{admin.Warning.Finding("replicas", replicaDanger).WithFix(replicaFix)}
 	})...)
 }

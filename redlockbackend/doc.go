@@ -13,6 +13,7 @@
 //
 //   - a node loses a lock that it has granted, for example in a restart without its data,
 //     and Options.Quarantine is not set,
+//   - a replica takes the place of a node that still answers some clients, even with a quarantine,
 //   - the clock of a node jumps, or
 //   - the holder is suspended and does not notice that its lease has expired.
 //
@@ -51,9 +52,9 @@
 //
 // # Servers
 //
-// Use an odd number of independent servers, normally five, with maxmemory-policy noeviction and
-// synchronized clocks. Set Options.Quarantine, or appendfsync always. docs/redis.md has the other
-// settings of servers and clients, and the ACL rules.
+// Use an odd number of independent servers, normally five, with maxmemory-policy noeviction,
+// synchronized clocks and no replicas. Set Options.Quarantine, or appendfsync always. docs/redis.md has
+// the other settings of servers and clients, and the ACL rules.
 //
 // # Algorithm
 //

@@ -46,6 +46,7 @@ type redlockDriver struct {
 	clock         func() time.Time // used only to propose numbers
 	warn          func(error)
 	subscriptions subscriptions
+	prechecks     redisnode.Prechecks
 
 	mu       sync.Mutex
 	closed   bool

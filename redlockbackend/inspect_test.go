@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
@@ -77,6 +78,64 @@ func TestInspectWithDeadNodes(t *testing.T) {
 				t.Errorf("Inspect: %+v, %v; want %+v", info, err, want)
 			}
 		})
+	}
+}
+
+// setNumbers gives the lock "n" to owner, with these numbers on the nodes.
+func setNumbers(t *testing.T, r *testDriver, owner string, numbers ...uint64) {
+	t.Helper()
+	for i, number := range numbers {
+		v := redisnode.Value{Owner: owner, Number: number, Since: time.Now(), TTL: ttl}
+		if err := r.raw[i].Set(t.Context(), r.layout.Lock("n"), v.String(), time.Minute).Err(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// The first majority agrees on the owner, but leaves the number open.
+func TestInspectWaitsForTheNumber(t *testing.T) {
+	r, ps := openProxied(t, 5, nil)
+	r.warmUp()
+	setNumbers(t, r, "o.1", 9, 7, 7, 7, 9)
+	for i := 3; i < 5; i++ {
+		ps[i].Delay(20 * time.Millisecond)
+		r.nodes[i].silent.Store(true)
+		r.nodes[i].slow.Store(true)
+	}
+	if info, err := r.Inspect(t.Context(), "n"); err != nil || info.Number != 7 {
+		t.Errorf("Inspect: %+v, %v; want number 7", info, err)
+	}
+}
+
+// The nodes that could settle the number are dead.
+func TestFixedLeaseSurvivesOpenNumber(t *testing.T) {
+	r, ps := openProxied(t, 5, nil)
+	r.warmUp()
+	c, err := distlock.New(r.redlockDriver)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	lk, err := c.Lock(t.Context(), "n", distlock.WithFixedLease(time.Second))
+	if err != nil {
+		t.Fatal(err)
+	}
+	v, err := r.holder(t.Context(), "inspect", "n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	setNumbers(t, r, v.Owner, v.Number+2, v.Number, v.Number, v.Number, v.Number+2)
+	for _, p := range ps[3:] {
+		p.Refuse()
+		p.Reset()
+		defer p.Heal()
+	}
+	if info, err := c.Inspect(t.Context(), "n"); err != nil || !info.Held {
+		t.Errorf("Inspect: %+v, %v; want a holder", info, err)
+	}
+	<-lk.Lost()
+	if lost, ok := errors.AsType[*distlock.LostError](lk.Err()); !ok || lost.Reason != distlock.ReasonExpired {
+		t.Errorf("the lease did not last until it expired: %v", lk.Err())
 	}
 }
 

@@ -23,6 +23,9 @@ type lock struct {
 	number uint64 // the number that a majority has accepted
 	waiter waiter
 
+	acquired time.Time // the start of the latest try, from its success until the first release is sent
+	lost     bool      // a precheck has not found the lock
+
 	mu       sync.Mutex // guards the fields below
 	released bool       // Release was called, so no node may get the lock back
 	nextGate *node      // the gate if the release wakes all waiters; nil unless the lock was acquired
@@ -74,6 +77,7 @@ func (l *lock) contend(ctx context.Context, m manner) (uint64, error) {
 		}
 		again, err := l.acquire(ctx, r, proposal, start)
 		if err == nil {
+			l.acquired = start
 			return l.number, nil
 		}
 		// The other contenders need about as long as this try to release their nodes.
@@ -115,6 +119,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 // that the round proposes.
 func (l *lock) firstRound(m manner) (*round[vote], uint64) {
 	l.try++
+	l.acquired = time.Time{}
 	try, proposal := l.try, uint64(l.d.clock().UnixMicro()/10)
 	call := l.acquireCall(try, proposal, m)
 	return newRound(l.d, l.timeout(), func(n *node, deadline time.Time, done func(vote, error)) {
@@ -280,6 +285,10 @@ func (l *lock) startAccept(n *node, deadline time.Time, try, number uint64, done
 // unknown whether the lock was still held before. In that case Release returns nil, too.
 func (l *lock) Release(ctx context.Context) error {
 	d := l.d
+	if err := l.precheck(ctx); err != nil {
+		return err
+	}
+	l.acquired = time.Time{}
 	l.mu.Lock()
 	l.released = true
 	if !l.gateWorks() {
@@ -293,8 +302,41 @@ func (l *lock) Release(ctx context.Context) error {
 	switch {
 	case had+not < d.quorum:
 		return d.noQuorum("release", had, not, failed)
-	case not > spare && !l.waiter.refused: // a waiter had no lock to lose
+	case l.lost, not > spare && !l.waiter.refused: // a waiter had no lock to lose
 		return driver.ErrNotHeld
+	}
+	return nil
+}
+
+// precheck asks whether a majority can still have the lock; see redisnode.Prechecks. Unless it returns an
+// error, the release must follow.
+func (l *lock) precheck(ctx context.Context) error {
+	d := l.d
+	if l.acquired.IsZero() || !d.prechecks.Admit(time.Since(l.acquired)) {
+		return nil
+	}
+	ctx, cancel := redisnode.PrecheckContext(ctx)
+	defer cancel()
+	call := l.extendCall()
+	call.Args[1] = redisnode.PrecheckTTL.Milliseconds()
+	has, not := 0, 0
+	r := newRound(d, d.longTimeout(), func(n *node, deadline time.Time, done func(bool, error)) {
+		n.run(deadline, call, func(r redisnode.Reply) { done(r.Owned()) })
+	})
+	r.all = true // a node whose connection was closed counts as silent, but its answer may decide
+	failed := r.ask(ctx, d.nodes, func(_ *node, owned bool) bool {
+		if owned {
+			has++
+		} else {
+			not++
+		}
+		l.lost = not > len(d.nodes)-d.quorum
+		return l.lost || has >= d.quorum
+	})
+	// A minority that is down must not hold up the release.
+	disconnected := slices.DeleteFunc(slices.Clone(failed), func(e NodeError) bool { return !redisnode.Disconnected(e.Err) })
+	if len(disconnected) > len(d.nodes)-d.quorum {
+		return d.noQuorum("release", has, not, failed)
 	}
 	return nil
 }

@@ -26,6 +26,7 @@ type node struct {
 	slow      atomic.Bool            // it has answered its latest pipeline, but late
 	runID     atomic.Pointer[string] // run_id of the server; nil until check has succeeded
 	checking  chan struct{}          // has an element while check runs
+	probes    atomic.Int32           // renewals in flight that were sent while the node was silent
 	witness   redisnode.Witness
 	beginner  redisnode.Beginner
 	listener  listener
@@ -121,6 +122,9 @@ func (d *redlockDriver) check(ctx context.Context, n *node) error {
 		if err := redisnode.Observe(ctx, n.runAll, d.layout, 0); err != nil {
 			return err
 		}
+	}
+	if report.HasReplicas || n.addr == redisnode.FailoverAddr {
+		report.Warnings = append(report.Warnings, replicaDanger+"; "+replicaFix)
 	}
 	for _, w := range report.Warnings {
 		d.warn(fmt.Errorf("%s: %s", n.name, w))

@@ -6,6 +6,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -13,6 +14,35 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 )
+
+func TestSilentNodeGetsFewRenewals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var n node
+		admit := func() (func(), bool) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			return n.admitRenewal(ctx)
+		}
+		n.silent.Store(true)
+		var running []func()
+		for range 2 * maxProbes {
+			if done, ok := admit(); ok {
+				running = append(running, done)
+			}
+		}
+		if len(running) != maxProbes {
+			t.Fatalf("%d renewals were sent, want %d", len(running), maxProbes)
+		}
+		running[0]()
+		if _, ok := admit(); !ok {
+			t.Error("no renewal has replaced the one that has failed")
+		}
+		time.AfterFunc(time.Second, func() { n.silent.Store(false) })
+		if _, ok := admit(); !ok {
+			t.Error("a renewal went on waiting after the node had answered")
+		}
+	})
+}
 
 // Renew and Release of a former holder send one script to each node, so nothing can come between the
 // comparison of the owner and the change.

@@ -127,9 +127,37 @@ func (l *lock) mayRefill(n *node) bool {
 	return true
 }
 
+// Each renewal on a silent node costs a new connection. With many locks, that would take the CPU just when
+// their holders must be told of the loss. So only a few probe the node, and the others wait for their success.
+const (
+	maxProbes  = 8
+	probePause = 200 * time.Millisecond
+)
+
+// admitRenewal returns false if ctx ends before n can take a renewal. Call done after the renewal.
+func (n *node) admitRenewal(ctx context.Context) (done func(), ok bool) {
+	if n.silent.Load() {
+		if n.probes.Add(1) <= maxProbes {
+			return func() { n.probes.Add(-1) }, true
+		}
+		n.probes.Add(-1)
+	}
+	for n.silent.Load() {
+		if !sleep(ctx, probePause) {
+			return nil, false
+		}
+	}
+	return func() {}, true
+}
+
 // runAll runs one script for each lock, all in one pipeline. It returns an error only if the
 // node answered none of them.
 func runAll(ctx context.Context, n *node, locks []driver.Lock, call func(*lock) redisnode.Call) ([]redisnode.Reply, error) {
+	done, ok := n.admitRenewal(ctx)
+	if !ok {
+		return nil, errNoAnswer
+	}
+	defer done()
 	calls := make([]redisnode.Call, len(locks))
 	for i, l := range locks {
 		calls[i] = call(l.(*lock))

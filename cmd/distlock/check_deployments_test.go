@@ -95,14 +95,16 @@ func TestCheckDeployedSentinelRecipe(t *testing.T) {
 	for _, s := range set.Servers() {
 		redisDo(t, s, "CONFIG SET repl-diskless-sync-max-replicas 1")
 	}
-	wantCheck(t, server, exitOK, "ok failover")
+	wantCheck(t, server, exitOK, "ok failover", "note upgrade").wantText(t, "`min-replicas-max-lag 2`")
 	for _, s := range set.Servers() {
 		redisDo(t, s, "CONFIG SET min-replicas-to-write 0 repl-diskless-sync-max-replicas 0")
 		for _, setting := range settings(recipe[1]) {
 			redisDo(t, s, "CONFIG SET "+setting)
 		}
 	}
-	wantCheck(t, server, exitOK, "ok failover", "ok partition", "ok replicas")
+	if c := wantCheck(t, server, exitOK, "ok failover", "ok partition", "ok replicas"); strings.Contains(fmt.Sprint(c.Findings), "upgrade") {
+		t.Error("the recipe does not suit clients of earlier releases")
+	}
 
 	primary, next, ahead := set.Servers()[0], set.Servers()[1], set.Servers()[2]
 	redisDo(t, ahead, "CONFIG SET replica-priority 0")
@@ -132,6 +134,25 @@ func TestCheckDeployedSentinelRecipe(t *testing.T) {
 	if n := redisAdmin(t, next).InfoMap(t.Context(), "stats").Item("Stats", "sync_full"); n != "1" {
 		t.Errorf("the new primary has sent %q full copies, want 1", n)
 	}
+}
+
+func TestCheckDeployedSentinelStragglers(t *testing.T) {
+	t.Parallel()
+	set := testbed.RedisSentinel(t, testbed.RedisArgs("--min-replicas-to-write", "1"))
+	server := "redis+sentinel://" + set.Addrs()[0] + "/" + set.MasterName() + "?quarantine=45s"
+	await := func(text string, want bool) {
+		eventually(t, fmt.Sprintf("%q is among the findings: %t", text, want), func() bool {
+			_, out, _ := program(t.Context(), "check", "-json", "-server", server)
+			return strings.Contains(out, text) == want
+		})
+	}
+	third := testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--min-replicas-to-write", "1"))
+	redisDo(t, third, "REPLICAOF "+strings.ReplaceAll(set.Primary(t).Addr(), ":", " "))
+	await("parallel-syncs 2", true)
+	redisDo(t, set.Sentinels()[0], "SENTINEL SET "+set.MasterName()+" parallel-syncs 2")
+	await(`"warning"`, false)
+	redisDo(t, third, "ACL SETUSER default -ping")
+	await("reaches only 2 of the 3", true)
 }
 
 func TestCheckDeployedClusterSyncDelay(t *testing.T) {

@@ -76,10 +76,13 @@
 //     of the TTL, or a server does not answer, refuses the user or belongs to another cluster;
 //   - on Redis and Redlock, if there is a memory limit and eviction, or 90 % of the limit is in use; if not
 //     every write is synced and there is no quarantine; if the quarantine is too short for a promotion, or
-//     there are fewer replicas than replica_ack; if clocks differ by over 1 s;
+//     there are fewer replicas than replica_ack; if clocks differ by over 1 s; if a replica accepts writes, or
+//     a Redlock node has one at all; if the server is Garnet, or older than 6.2.7 with min-replicas-to-write;
 //   - with Sentinel or Cluster, if a failover would outlast a lock, also through repl-diskless-sync-delay, or
 //     leave fewer replicas than min-replicas-to-write; if none can happen, for lack of three primaries, a
-//     quorum, or a replica that may be promoted; with Sentinel, if min-replicas-to-write is off;
+//     quorum, or a replica that may be promoted;
+//   - with Sentinel, if both min-replicas-to-write and replica_ack are off, or if a failover would leave a
+//     replica with the old primary, because of parallel-syncs or since a Sentinel does not reach it;
 //   - on etcd, below 3.5.23 or 3.6.5, with an alarm, above 80 % of the quota, or after 100,000 revisions
 //     without a compaction;
 //   - on ZooKeeper, if the granted timeout is below the TTL or two ticks, differs between servers, or is too
@@ -87,8 +90,8 @@
 //
 // A Redis user without CONFIG GET does not learn appendfsync, cluster-node-timeout, min-replicas-max-lag and
 // repl-diskless-sync-delay, and takes min-replicas-to-write for 1 if it is on. A Sentinel user needs
-// +sentinel|ckquorum to learn of the quorum. Refused attempts add to ACL LOG. The time of a failover is an
-// estimate, and cluster-replica-no-failover is not read.
+// +sentinel|ckquorum to learn of the quorum, and +sentinel|master of parallel-syncs. Refused attempts add to
+// ACL LOG. The time of a failover is an estimate, and cluster-replica-no-failover is not read.
 //
 // etcd tells only whether it has ever compacted, and 3.5 does not
 // tell its quota. Members that the URL lacks are named, but not asked. ZooKeeper tells syncLimit,

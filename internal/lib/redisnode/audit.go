@@ -88,6 +88,9 @@ func (s *Server) NeededReplicas() (n int, known bool) {
 	return max(n, 0), err == nil
 }
 
+// IgnoresNeededReplicas reports whether scripts can write although the server lacks its NeededReplicas.
+func (s *Server) IgnoresNeededReplicas() bool { return s.info.scriptsIgnoreMinReplicas() }
+
 // SyncDelay returns how long the server waits before it sends a replica a full copy of its data.
 func (s *Server) SyncDelay() (d time.Duration, known bool) {
 	if s.config["repl-diskless-sync"] == "no" || s.config["repl-diskless-sync-max-replicas"] == "1" {
@@ -107,6 +110,7 @@ func (s *Server) Duration(setting string, unit time.Duration) (d time.Duration, 
 func Audit(servers []*Server, q Quarantine, enough time.Duration) []admin.Finding {
 	findings := admin.Merge(servers, func(s *Server) []admin.Finding {
 		findings := []admin.Finding{s.info.version(), s.info.eviction(), s.persistence(q, enough)}
+		findings = append(findings, s.info.flaws()...)
 		if _, known := s.Replicas(); !known {
 			findings = append(findings, admin.Unknown.Finding("replicas", "the server does not say whether it has any; a promoted one may lack locks").
 				WithFix("as an administrator, run `INFO replication`"))

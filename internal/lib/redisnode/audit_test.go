@@ -26,3 +26,29 @@ func TestAudit(t *testing.T) {
 		}
 	}
 }
+
+// Debian has none of the first three servers, so these are only the fields by which they differ.
+func TestFlaws(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		info info
+		want string // in the warning; empty for none
+	}{
+		{info{"redis_version": "6.2.6", "min_slaves_good_slaves": "2"}, "6.2.7"},
+		{info{"redis_version": "6.3.4", "role": "active-replica", "slave_read_only": "0"}, "KeyDB"},
+		{info{"redis_version": "7.4.3", "garnet_version": "1.0.50"}, "Garnet"},
+		{info{"redis_version": "7.0.15", "slave_read_only": "0"}, "replica-read-only"},
+		{info{"redis_version": "6.2.6"}, ""},
+		{info{"redis_version": "6.2.7", "min_slaves_good_slaves": "2"}, ""},
+		{info{"redis_version": "6.2.14", "min_slaves_good_slaves": "2"}, ""},
+	} {
+		report, err := test.info.check(nil)
+		if err != nil || (len(report.Warnings) == 0) != (test.want == "") || !strings.Contains(fmt.Sprint(report.Warnings), test.want) {
+			t.Errorf("%v: the Client gets %q, %v; want %q", test.info, report.Warnings, err, test.want)
+		}
+		audit := fmt.Sprint(Audit([]*Server{{info: test.info}}, 0, time.Minute))
+		if strings.Contains(audit, "warning") != (test.want != "") || !strings.Contains(audit, test.want) {
+			t.Errorf("%v: the audit is %s; want %q", test.info, audit, test.want)
+		}
+	}
+}

@@ -61,6 +61,7 @@ func History(ctx context.Context, c redis.Cmdable, l Layout) (string, error) {
 func (field info) check(c redis.UniversalClient) (r Report, err error) {
 	r.RunID, r.History, r.Standalone = field["run_id"], field["master_replid"], field["cluster_enabled"] != "1"
 	r.Single = field["cluster_enabled"] == "0" && r.RunID != "" && r.History != ""
+	r.HasReplicas = field["connected_slaves"] != "" && field["connected_slaves"] != "0"
 	if field["redis_mode"] == "sentinel" || field["server_mode"] == "sentinel" { // the second is Valkey's
 		return r, permanent("the server is a Sentinel: use a URL such as redis+sentinel://host/mymaster, or redis.NewFailoverClient")
 	}
@@ -73,7 +74,36 @@ func (field info) check(c redis.UniversalClient) (r Report, err error) {
 	if f := field.eviction(); f.Level == admin.Warning {
 		r.Warnings = append(r.Warnings, f.Text+"; set noeviction")
 	}
+	for _, f := range field.flaws() {
+		r.Warnings = append(r.Warnings, f.Text+"; "+f.Fix)
+	}
 	return r, nil
+}
+
+// flaws returns a warning for each way in which the server differs from what locks assume.
+func (field info) flaws() (findings []admin.Finding) {
+	warn := func(topic, text, fix string) {
+		findings = append(findings, admin.Finding{Topic: topic, Level: admin.Warning, Text: text, Fix: fix})
+	}
+	if field["min_slaves_good_slaves"] != "" && field.scriptsIgnoreMinReplicas() {
+		warn("version", "before Redis 6.2.7, scripts ignore min-replicas-to-write, so that setting does not stop a primary that is cut off from granting locks", "update the server")
+	}
+	if field["garnet_version"] != "" {
+		warn("version", "the server is Garnet, whose scripts are not atomic by default, so a lock can get two holders", "use Redis or Valkey")
+	}
+	switch {
+	case field["role"] == "active-replica":
+		warn("replicas", "the server is an active replica of KeyDB: each of these grants locks on its own, so a lock can get two holders", "set `active-replica no`, and use the primary")
+	case field["slave_read_only"] == "0":
+		warn("replicas", "replicas accept writes, so a primary that was demoted goes on renewing locks", "set `replica-read-only yes` on all servers")
+	}
+	return findings
+}
+
+func (field info) scriptsIgnoreMinReplicas() bool {
+	var patch int
+	_, err := fmt.Sscanf(field["redis_version"], "6.2.%d", &patch)
+	return err == nil && patch < 7
 }
 
 func (field info) checkVersion() error {

@@ -91,6 +91,9 @@ func (l Layout) Sharers(name string) string { return l.key(name, "sharers:", nam
 // Expiries returns the key that has the times at which these holders expire.
 func (l Layout) Expiries(name string) string { return l.key(name, "expiries:", name) }
 
+// Leases returns the key that records a lock's holders beyond their expiry, for a Quarantine.
+func (l Layout) Leases(name string) string { return l.key(name, "leases:", name) }
+
 // AppendKeys appends the results of Places, Queue, Lock, Clock and Dead to keys. They share one
 // allocation.
 func (l Layout) AppendKeys(keys []string, name, owner string) []string {

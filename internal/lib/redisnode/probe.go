@@ -20,6 +20,8 @@ type Report struct {
 	RunID    string   // identifies the server process; empty if the server does not say
 	History  string   // see History; empty if the server does not say
 
+	HasReplicas bool
+
 	// Standalone is true if the server says that it is not in a Cluster. The client may still be a
 	// ClusterClient, as that of redis.NewFailoverClusterClient is.
 	Standalone bool

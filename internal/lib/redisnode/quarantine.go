@@ -19,6 +19,10 @@ var (
 	//
 	//go:embed quarantine.lua
 	QuarantineSource string
+	// TakeoverSource defines the Lua functions with which an old primary keeps expired locks closed.
+	//
+	//go:embed takeover.lua
+	TakeoverSource string
 	//go:embed observe.lua
 	observeSource string
 

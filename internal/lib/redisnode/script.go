@@ -1,10 +1,13 @@
 package redisnode
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"errors"
+	"runtime"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -20,13 +23,13 @@ var (
 	markSource string
 
 	// Extend renews a lock; see extend.lua.
-	Extend = NewScript(replicaSource + extendSource)
+	Extend = NewScript(replicaSource + TakeoverSource + extendSource)
 	// Mark marks the name of a lock as done; see mark.lua.
 	Mark = NewScript(replicaSource + markSource)
 
 	// read is a script, since a Cluster client may send a plain GET to a replica. It returns 0
 	// for a missing key, so that an empty reply does not look like one.
-	read = NewScript("return redis.call('GET', KEYS[1]) or 0")
+	read = NewScript(replicaSource + "return onReplica(KEYS[1]) or redis.call('GET', KEYS[1]) or 0")
 )
 
 // Read returns the content of a key that contains a Value, or the zero Value if the key does not
@@ -149,13 +152,22 @@ type Sends struct {
 	TTL    time.Duration // of the lock
 	Before bool          // a request of an earlier call may still reach the server
 
-	count     atomic.Int32
+	written   atomic.Int32 // calls of MarshalBinary that write to a connection
+	others    atomic.Int32 // its other calls
+	forgotten atomic.Int32
 	withdrawn atomic.Bool
 }
 
-// MarshalBinary returns the argument for the script. go-redis calls it for each copy.
+// MarshalBinary returns the argument for the script. go-redis calls it for each copy. But hooks may
+// call it too, and an AutoPipeliner does so to measure the request. Only the caller tells these apart:
+// go-redis repeats requests below its hooks, and does not report that.
 func (s *Sends) MarshalBinary() ([]byte, error) {
-	s.count.Add(1)
+	var caller [1]uintptr
+	if runtime.Callers(2, caller[:]); isWriter(caller[0]) {
+		s.written.Add(1)
+	} else {
+		s.others.Add(1)
+	}
 	switch {
 	case s.withdrawn.Load():
 		return []byte("withdrawn"), nil
@@ -167,15 +179,34 @@ func (s *Sends) MarshalBinary() ([]byte, error) {
 
 var noTombstone = []byte("0")
 
+// writerPC saves isWriter from looking up the same function for each request.
+var writerPC atomic.Uintptr
+
+// isWriter reports whether pc is in the package with which go-redis writes to connections.
+func isWriter(pc uintptr) bool {
+	if pc == writerPC.Load() {
+		return true
+	}
+	frame, _ := runtime.CallersFrames([]uintptr{pc}).Next()
+	if !strings.HasPrefix(frame.Function, "github.com/redis/go-redis/v9/internal/proto.") {
+		return false
+	}
+	writerPC.Store(pc)
+	return true
+}
+
 // String is for hooks of go-redis that log commands. Reading the fields would be a data race.
 func (s *Sends) String() string { return "sends" }
 
-// Count returns how many copies were sent, without those of Forget.
-func (s *Sends) Count() int { return int(s.count.Load()) }
+// Count returns how many copies were sent, without those of Forget. It must never be too low. So
+// if the known writer has not called MarshalBinary, all calls count: a later go-redis may have another.
+func (s *Sends) Count() int {
+	return int(cmp.Or(s.written.Load(), s.others.Load()) - s.forgotten.Load())
+}
 
 // Forget subtracts a copy that the server has answered without making the call, as with NOSCRIPT.
 // Earlier copies still count, since another server may have received them.
-func (s *Sends) Forget() { s.count.Add(-1) }
+func (s *Sends) Forget() { s.forgotten.Add(1) }
 
 // Withdraw makes the copies that go-redis sends from now on ineffective. A caller that does
 // not wait for the reply calls it before it reads Count.

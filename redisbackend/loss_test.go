@@ -1,0 +1,167 @@
+package redisbackend
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding"
+	"errors"
+	"net"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+func marshalArgs(cmd redis.Cmder) {
+	for _, arg := range cmd.Args() {
+		if m, ok := arg.(encoding.BinaryMarshaler); ok {
+			_, _ = m.MarshalBinary()
+		}
+	}
+}
+
+// An AutoPipeliner and a hook marshal arguments without sending them.
+func TestLossIsReportedIfOthersMarshal(t *testing.T) {
+	for name, wrap := range map[string]func(*redis.Client) (redis.UniversalClient, error){
+		"AutoPipeliner": func(c *redis.Client) (redis.UniversalClient, error) { return c.AutoPipeline() },
+		"hook":          func(c *redis.Client) (redis.UniversalClient, error) { c.AddHook(hook(marshalArgs)); return c, nil },
+	} {
+		t.Run(name, func(t *testing.T) {
+			srv := testbed.Redis(t)
+			n, proxy := open(t, srv.Addr(), nil), srv.Proxy(t)
+			plain := redis.NewClient(&redis.Options{Addr: proxy.Addr()})
+			t.Cleanup(func() { _ = plain.Close() })
+			c, err := wrap(plain)
+			if err != nil {
+				t.Fatal(err)
+			}
+			client := newClient(t, c, &n.opt)
+			for kind, opts := range map[string][]distlock.LockOption{"exclusive": nil, "shared": {distlock.Shared()}} {
+				lock := mustLock(t, client, kind, opts...)
+				owner := n.value(kind).Owner
+				n.raw.Del(t.Context(), n.layout.Lock(kind))
+				if err := lock.Unlock(); !errors.Is(err, distlock.ErrLost) {
+					t.Errorf("Unlock of a lost %s lock: %v, want ErrLost", kind, err)
+				}
+				if n.exists(n.layout.Dead(kind, owner)) {
+					t.Errorf("the %s lock has left a tombstone, although no request was repeated", kind)
+				}
+				lock = mustLock(t, client, kind, opts...)
+				proxy.FailReplies(1)
+				if err := lock.Unlock(); err != nil {
+					t.Errorf("Unlock of a %s lock after a lost reply: %v", kind, err)
+				}
+			}
+		})
+	}
+}
+
+// hideSocket keeps go-redis from seeing that an idle connection was closed, as TLS does.
+func hideSocket(o *redis.Options) {
+	o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+		return struct{ net.Conn }{conn}, err
+	}
+}
+
+// acquireOld acquires a lock, as if a second ago.
+func (n *node) acquireOld(l driver.Lock) heldLock {
+	n.t.Helper()
+	h := n.acquireLock(l.(*lock))
+	h.acquired -= time.Second
+	return h
+}
+
+// releaseUntilAnswered repeats Release as distlock does.
+func releaseUntilAnswered(t *testing.T, l driver.Lock) (err error) {
+	t.Helper()
+	eventually(t, "the release is answered", func() bool {
+		err = l.Release(t.Context())
+		return err == nil || errors.Is(err, driver.ErrNotHeld)
+	})
+	return err
+}
+
+func TestLossIsReportedAfterIdleTimeout(t *testing.T) {
+	srv := testbed.Redis(t)
+	direct, proxy := open(t, srv.Addr(), nil), srv.Proxy(t)
+	for _, retries := range []int{-1, 3} {
+		n := open(t, proxy.Addr(), &direct.opt, hideSocket, func(o *redis.Options) { o.MaxRetries = retries })
+		loseReply := false // of the next release
+		n.c.AddHook(hook(func(cmd redis.Cmder) {
+			if loseReply && (cmd.Args()[1] == releaseScript.Hash() || cmd.Args()[1] == sharerReleaseScript.Hash()) {
+				loseReply = false
+				proxy.FailReplies(1)
+			}
+		}))
+		for _, c := range []struct {
+			want      error
+			loseReply bool
+		}{{nil, false}, {nil, true}, {driver.ErrNotHeld, false}, {driver.ErrNotHeld, true}} {
+			for _, l := range []driver.Lock{n.NewLock(request("exclusive")), n.NewSharedLock(request("shared"), 2)} {
+				h := n.acquireOld(l)
+				if c.want != nil {
+					direct.raw.Del(t.Context(), h.key())
+				}
+				proxy.Reset()
+				loseReply = c.loseReply
+				if err := releaseUntilAnswered(t, h); !errors.Is(err, c.want) || direct.exists(h.key()) {
+					t.Errorf("%s lock, %d retries, reply lost: %t: Release = %v, want %v and no key", h.Name, retries, c.loseReply, err, c.want)
+				}
+			}
+		}
+	}
+}
+
+func TestReleaseFollowsUnansweredPrecheck(t *testing.T) {
+	proxy := testbed.Redis(t).Proxy(t)
+	n := open(t, proxy.Addr(), nil)
+	h := n.acquireOld(n.NewLock(request("n")))
+	proxy.SwallowReplies(1)
+	defer proxy.Reset()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	if err := h.Release(ctx); err != nil || n.exists(h.key()) {
+		t.Errorf("Release = %v, want nil and no key", err)
+	}
+}
+
+// extend.lua cannot make several calls.
+func TestPrechecksAreNotMerged(t *testing.T) {
+	n := open(t, testbed.Redis(t).Addr(), nil)
+	n.merger.single.Store(true)
+	held, free := n.acquire(request("held")), n.lock(request("free"))
+	r := n.merger.send(t.Context(), n.runUnconfirmed, []*call{held.newCall(precheckScript, ""), free.newCall(precheckScript, "")})
+	if confirmed(r[0]) != nil || !errors.Is(confirmed(r[1]), driver.ErrNotHeld) {
+		t.Errorf("replies are %v, want 1 and 0", r)
+	}
+}
+
+func TestConcurrentPrechecksWithClusterClient(t *testing.T) {
+	proxy := testbed.Redis(t).Proxy(t)
+	c := redis.NewClusterClient(&redis.ClusterOptions{ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+		return []redis.ClusterSlot{{End: slots - 1, Nodes: []redis.ClusterNode{{Addr: proxy.Addr()}}}}, nil
+	}})
+	t.Cleanup(func() { _ = c.Close() })
+	n := (&cluster{t: t}).openWith(c, "t-"+rand.Text())
+	held := make([]heldLock, 20)
+	for i := range held {
+		held[i] = n.acquireOld(n.NewLock(request(strconv.Itoa(i))))
+	}
+	proxy.Delay(10 * time.Millisecond) // so that the calls overlap
+	var wg sync.WaitGroup
+	for _, h := range held {
+		wg.Go(func() {
+			if err := h.Release(t.Context()); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+}
