@@ -158,7 +158,7 @@ func auditAlarms(list *pb.AlarmResponse) admin.Finding {
 		switch a.Alarm {
 		case pb.AlarmType_NONE:
 		case pb.AlarmType_NOSPACE:
-			return admin.Failure.Finding(topic, "NOSPACE: the database has reached its quota, so the cluster grants no locks").
+			return admin.Failure.Finding(topic, "NOSPACE: the database has reached its quota, so the cluster grants no locks, and an election ends those that are held").
 				WithFix(shrink + "; then `etcdctl alarm disarm`")
 		default:
 			return admin.Failure.Finding(topic, "%v on member %x", a.Alarm, a.MemberID).WithFix("replace the member; then run `etcdctl alarm disarm`")

@@ -25,10 +25,12 @@
 // have less than its full TTL left.
 //
 // After each change of the leader, the locks move to a new lease, since a former leader that
-// wakes up may revoke the old one. A cluster at its quota does not allow that.
+// wakes up may revoke the old one. A cluster at its quota does not allow the move. Holders then lose
+// their locks at their deadlines, unless the cluster is repaired first.
 //
 // If somebody revokes the lease, deletes the key of a lock or calls ForceUnlock, the
-// holder notices it at the next renewal. A waiter may get the lock before that.
+// holder notices it at the next renewal. A waiter may get the lock before that. If the holder
+// cannot read its keys then, further renewals fail until it can.
 //
 // Each sharer that is not alone reads the whole queue, and again once a second while it waits. So its
 // cost grows with the number of holders. A sharer that is refused, as a TryLock or with ErrLimit, can be

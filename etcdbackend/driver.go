@@ -68,7 +68,7 @@ func newBackend(cli *clientv3.Client, o *Options) (*backend, error) {
 	b.watcher = clientv3.NewWatchFromWatchClient(etcdserverpb.NewWatchClient(b.watchConn), cli)
 	warning := namespaceWarning(cli.KV, l.prefix)
 	b.start, b.stop = sync.OnceFunc(func() {
-		go reconnect(running, cli.ActiveConnection())
+		go reconnect(running, cli)
 		if warning != nil {
 			b.warn(warning)
 		}

@@ -16,6 +16,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestNewChecksItsArguments(t *testing.T) {
@@ -252,12 +253,54 @@ func TestHolderKeyDeleted(t *testing.T) {
 	if _, err := r.Renew(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, soon, "the loss is reported", func() bool { return len(lost) == 1 && !r.checking.Load() })
-	r.checkLocks()
+	eventually(t, soon, "the loss is reported", func() bool { return len(lost) == 1 && !r.unchecked.Load() })
+	if err := r.checkLocks(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
 	if len(lost) != 1 {
 		t.Error("the loss was reported twice")
 	}
 	wantErr(t, "Release", l.Release(bounded(t)), driver.ErrNotHeld)
+}
+
+// If renewals went on, a holder whose key was deleted would never learn of it.
+func TestRenewalsNeedTheKeys(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.take("a")
+	r.tap.set(func(method string, _ any) fault {
+		if method == "Txn" {
+			return fault{kind: loseRequest}
+		}
+		return fault{}
+	})
+	_, _ = r.Renew(bounded(t)) // its check runs in the background
+	for range 2 {
+		_, err := r.Renew(bounded(t))
+		wantErr(t, "Renew while the keys cannot be read", err, errLost)
+	}
+	r.tap.set(nil)
+	if _, err := r.Renew(bounded(t)); err != nil {
+		t.Errorf("Renew: %v", err)
+	}
+}
+
+func TestKeysAreCheckedWithinServersLimit(t *testing.T) {
+	t.Parallel()
+	r := newRigOn(t, testbed.Etcd(t, 1, testbed.Own(), testbed.EtcdArgs("--max-txn-ops=4")).Addrs(), "x/")
+	lost := make(chan error, 1)
+	l := r.lockLost("a", func(err error) { lost <- err })
+	acquire(t, l)
+	for i := range 8 {
+		r.take(fmt.Sprint("other", i))
+	}
+	r.remove(l.key)
+	for range 2 {
+		if _, err := r.Renew(bounded(t)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	eventually(t, soon, "the loss is reported", func() bool { return len(lost) == 1 })
 }
 
 // A lock that is released while checkLocks reads the keys is not lost.
@@ -272,7 +315,9 @@ func TestReleaseDuringCheckIsNotALoss(t *testing.T) {
 		r.tap.hook = nil
 		return fault{kind: slowRequest, between: func() { release(t, l) }}
 	})
-	r.checkLocks()
+	if err := r.checkLocks(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
 	wantErr(t, "second Release", l.Release(bounded(t)), driver.ErrNotHeld)
 	release(t, other)
 }

@@ -67,7 +67,7 @@ func TestForeignDataInOwnKey(t *testing.T) {
 	if _, err := r.Renew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, soon, "the renewal has checked the lock", func() bool { return !r.checking.Load() })
+	eventually(t, soon, "the renewal has checked the lock", func() bool { return !r.unchecked.Load() })
 	select {
 	case err := <-lost:
 		t.Errorf("the lock counts as lost: %v", err)

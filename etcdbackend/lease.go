@@ -3,6 +3,7 @@ package etcdbackend
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 
@@ -21,6 +22,10 @@ import (
 //
 // etcd 3.6.5 and 3.7.5 have this race. 3.5.13 asks a majority first, but can freeze after that. Merely
 // distrusting the old lease would be as safe as the move, but would cost all locks at each election.
+//
+// A cluster at its quota grants no lease, so renewals fail after an election. The locks keep their
+// deadlines, before which no leader revokes them, and move if the cluster is repaired by then. It is not
+// enough that the former leader has stepped down: it still proposes the revocations that it has begun.
 
 // A lease is one of the leases that a session has had.
 type lease struct {
@@ -43,12 +48,12 @@ func (s *session) followLeader(ctx context.Context, old *lease) error {
 	if err != nil {
 		return err
 	}
+	if r.Get().Header.RaftTerm == 0 {
+		return fmt.Errorf("%w: it has no Raft term", errReply)
+	}
 	current := old
 	if r.Get().Header.RaftTerm != old.term {
 		granted, err := s.b.grant(ctx, s.ttl)
-		if outOfSpace(err) && old.complete.Load() {
-			return nil // the alternative is to lose all locks for certain
-		}
 		if err != nil {
 			return err
 		}

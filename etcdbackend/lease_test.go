@@ -92,6 +92,16 @@ func TestRenewalNeedsTheTerm(t *testing.T) {
 	}
 }
 
+// A proxy that leaves out the terms would hide all elections.
+func TestRepliesWithoutTerm(t *testing.T) {
+	t.Parallel()
+	r := newRigOn(t, testbed.Etcd(t, 1).Addrs(), "test-"+rand.Text()+"/",
+		editReplies(func(r *etcdserverpb.LeaseGrantResponse) { r.Header.RaftTerm = 0 }),
+		editReplies(func(r *etcdserverpb.RangeResponse) { r.Header.RaftTerm = 0 }))
+	_, err := r.Renew(bounded(t))
+	wantErr(t, "Renew", err, errReply)
+}
+
 func TestKeyThatArrivesAfterTheMove(t *testing.T) {
 	t.Parallel()
 	for name, kind := range map[string]faultKind{"answered": pass, "unanswered": loseReply} {

@@ -31,7 +31,7 @@ func TestServerAtItsQuota(t *testing.T) {
 	if err := r.Check(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	done, job, stuck := r.take("done"), r.take("job"), r.take("stuck")
+	done, job, stuck := r.take("done"), r.take("job"), r.peer().take("stuck")
 	if err := done.Mark(bounded(t), time.Hour); err != nil {
 		t.Fatal(err)
 	}
@@ -85,6 +85,14 @@ func TestServerAtItsQuota(t *testing.T) {
 		for _, reply := range r.sendShared(bounded(t), txns) {
 			wantErr(t, "sendShared", rpctypes.Error(reply.err), rpctypes.ErrNoSpace)
 		}
+	})
+	t.Run("renewals count only until an election", func(t *testing.T) {
+		if _, err := r.Renew(bounded(t)); err != nil {
+			t.Errorf("Renew: %v", err)
+		}
+		r.pretendElection()
+		_, err := r.Renew(bounded(t))
+		wantErr(t, "Renew of a lease that the former leader may revoke", err, rpctypes.ErrNoSpace)
 	})
 	t.Run("the layout version is still required", func(t *testing.T) {
 		wantErr(t, "Check without a version key", newDriver(t, c.Addrs(), "y/").Check(bounded(t)), rpctypes.ErrNoSpace)

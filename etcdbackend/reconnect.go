@@ -3,22 +3,20 @@ package etcdbackend
 import (
 	"context"
 	"math/rand/v2"
+	"reflect"
+	"sync"
 	"time"
 
-	"google.golang.org/grpc"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/connectivity"
 )
 
-// reconnect makes cc try to connect about once a second while no member is connected, until ctx
-// ends. gRPC's own pauses grow to two minutes, and go on when the servers are back. cc belongs to the
+// reconnect makes cli try to connect about once a second while no member is connected, until ctx
+// ends. gRPC's own pauses grow to two minutes, and go on when the servers are back. cli belongs to the
 // user, and cannot be configured afterwards. A separate connection would not help, since logins use the
 // user's.
-//
-// ResetConnectBackoff is experimental, and reads the set of connections without a lock (gRPC 1.83 to
-// 1.85). So it must not run while a member is connected: then the client library could change the
-// endpoints, with AutoSyncInterval. A program's own SetEndpoints during an outage can still hit those
-// microseconds, and crash.
-func reconnect(ctx context.Context, cc *grpc.ClientConn) {
+func reconnect(ctx context.Context, cli *clientv3.Client) {
+	cc := cli.ActiveConnection()
 	for ctx.Err() == nil {
 		if state := cc.GetState(); state != connectivity.TransientFailure {
 			cc.WaitForStateChange(ctx, state)
@@ -26,8 +24,26 @@ func reconnect(ctx context.Context, cc *grpc.ClientConn) {
 		}
 		pause, cancel := context.WithTimeout(ctx, 3*time.Second/4+rand.N(time.Second/2))
 		if !cc.WaitForStateChange(pause, connectivity.TransientFailure) && ctx.Err() == nil {
-			cc.ResetConnectBackoff()
+			resetBackoff(cli)
 		}
 		cancel()
+	}
+}
+
+// resetBackoff ends gRPC's pauses if no member is connected.
+//
+// ResetConnectBackoff reads the set of connections without a lock (gRPC 1.83 to 1.86), and would crash
+// while SetEndpoints changes it. Only the client's private mutex keeps SetEndpoints out. If a later
+// client lacks it, gRPC keeps its pauses, and TestIdleClientReconnects fails.
+func resetBackoff(cli *clientv3.Client) {
+	field := reflect.ValueOf(cli).Elem().FieldByName("epMu")
+	if !field.IsValid() || field.Type() != reflect.TypeFor[*sync.RWMutex]() || field.IsNil() {
+		return
+	}
+	endpoints := (*sync.RWMutex)(field.UnsafePointer())
+	endpoints.RLock()
+	defer endpoints.RUnlock()
+	if cc := cli.ActiveConnection(); cc.GetState() == connectivity.TransientFailure {
+		cc.ResetConnectBackoff()
 	}
 }

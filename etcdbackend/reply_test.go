@@ -167,7 +167,7 @@ func (o oracle) story(name string, rng *rand.Rand) {
 	if queue := o.stored(l.dir); len(queue) != 1 || string(queue[0].Key) != l.key || uint64(queue[0].CreateRevision) != number {
 		o.Fatalf("two holders at once or tokens out of order: %s has number %d, but the queue is %v", l.key, number, queue)
 	}
-	if o.r.checkLocks(); lost.Load() {
+	if o.settle(nil, o.r.checkLocks); lost.Load() {
 		o.Fatal("the lock counts as lost, but its key exists")
 	}
 	held := rng.IntN(3) > 0

@@ -11,6 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
@@ -29,10 +30,10 @@ type session struct {
 	ctx    context.Context // canceled by End
 	cancel context.CancelFunc
 
-	keys     keys
-	held     sync.Map    // the set of held locks; its keys are of type *lock
-	checking atomic.Bool // whether checkLocks is running
-	sweeping atomic.Bool // whether sweep is running
+	keys      keys
+	held      sync.Map    // the set of held locks; its keys are of type *lock
+	unchecked atomic.Bool // checkLocks has not succeeded since the last renewal
+	sweeping  atomic.Bool // whether sweep is running
 }
 
 // OpenSession implements driver.SessionDriver.
@@ -104,7 +105,9 @@ func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 	if err := s.followLeader(ctx, renewed); err != nil {
 		return driver.Expiry{}, s.b.classify(ctx, err)
 	}
-	go s.checkLocks()
+	if err := s.ensureCheck(ctx); err != nil {
+		return driver.Expiry{}, s.b.classify(ctx, err)
+	}
 	go s.sweep()
 	seconds := min(ttl, int64(s.ttl/time.Second)) // rely on no more than was granted
 	return driver.Expiry{From: from, TTL: time.Duration(seconds) * time.Second}, nil
@@ -134,17 +137,24 @@ func (b *backend) revoke(ctx context.Context, lease clientv3.LeaseID) error {
 	return err
 }
 
+// ensureCheck runs checkLocks for a renewal. It usually does not wait, since each request may meet a silent
+// member. But unless the last check has succeeded, the renewal depends on this one. Otherwise a lock whose
+// key is gone would last for as long as the checks fail.
+func (s *session) ensureCheck(ctx context.Context) error {
+	if s.unchecked.Swap(true) {
+		return s.checkLocks(ctx)
+	}
+	go func() { _ = s.checkLocks(s.ctx) }()
+	return nil
+}
+
 // checkLocks reads the keys of all held locks, and reports a lock as lost if its key is
 // gone. It runs after each renewal, since somebody may have deleted a key although the
 // lease still exists. Besides, old servers may renew a lease that has been revoked.
 //
 // For 10,000 locks, that costs the server 0.2 s of CPU time per renewal. A watch for each key would only
 // tell holders sooner that an operator has deleted it.
-func (s *session) checkLocks() {
-	if !s.checking.CompareAndSwap(false, true) {
-		return
-	}
-	defer s.checking.Store(false)
+func (s *session) checkLocks(ctx context.Context) error {
 	var held []*lock
 	for l := range s.held.Range {
 		held = append(held, l.(*lock))
@@ -154,9 +164,9 @@ func (s *session) checkLocks() {
 		for _, l := range batch {
 			keys = append(keys, l.key)
 		}
-		kvs, err := s.read(s.ctx, keys, clientv3.WithKeysOnly())
+		kvs, err := s.read(ctx, keys, clientv3.WithKeysOnly())
 		if err != nil {
-			return // the next renewal checks again
+			return err
 		}
 		for i, l := range batch {
 			if kvs[i].GetCreateRevision() == l.revision {
@@ -167,6 +177,8 @@ func (s *session) checkLocks() {
 			}
 		}
 	}
+	s.unchecked.Store(false)
+	return nil
 }
 
 // read returns keys, in the same order. A key that does not exist is nil.
@@ -176,6 +188,14 @@ func (s *session) read(ctx context.Context, keys []string, opts ...clientv3.OpOp
 		ops = append(ops, clientv3.OpGet(key, opts...))
 	}
 	r, _, err := s.b.do(ctx, clientv3.OpTxn(nil, ops, nil))
+	if half := len(keys) / 2; half > 0 && errors.Is(err, rpctypes.ErrTooManyOps) { // the server has a low --max-txn-ops
+		first, err := s.read(ctx, keys[:half], opts...)
+		if err != nil {
+			return nil, err
+		}
+		second, err := s.read(ctx, keys[half:], opts...)
+		return append(first, second...), err
+	}
 	if err != nil {
 		return nil, err
 	}
