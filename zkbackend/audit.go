@@ -3,6 +3,7 @@ package zkbackend
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"slices"
@@ -51,7 +52,7 @@ func (b *backend) Audit(ctx context.Context, ttl time.Duration) []tools.Finding 
 		}
 	}
 	return slices.Concat(
-		tools.Merge(up, func(m *member) []tools.Finding { return []tools.Finding{m.version()} }),
+		tools.Merge(up, func(m *member) []tools.Finding { return append([]tools.Finding{m.version()}, m.hiddenNodes()...) }),
 		auditEnsemble(up, len(down)), down,
 		tools.Merge(up, func(m *member) []tools.Finding { return m.settings(ttl) }),
 		auditSameTimeouts(up),
@@ -125,6 +126,19 @@ func (m *member) version() tools.Finding {
 		mode = "standalone"
 	}
 	return tools.OK.Finding("version", "ZooKeeper %.40s, %s", version, mode)
+}
+
+// hiddenNodes reports a version that can hide nodes; see hidden.go. That is no warning, since servers
+// do not tell whether they have the setting that avoids it.
+func (m *member) hiddenNodes() []tools.Finding {
+	v := make([]int, 3)
+	_, err := fmt.Sscanf(m.srvr["Zookeeper version"], "%d.%d.%d", &v[0], &v[1], &v[2])
+	before := func(version ...int) bool { return slices.Compare(v, version) < 0 }
+	if err == nil && (before(3, 8, 5) || !before(3, 9, 0) && before(3, 9, 4)) {
+		return nil
+	}
+	return []tools.Finding{tools.Unknown.Finding("restart", "from 3.8.5 and 3.9.4 on, a restart can give a lock a second holder if the servers remove empty directories").
+		WithFix("check that all servers run with `-Dznode.container.checkIntervalMs=2147483647`; docs/zookeeper.md#hidden-nodes has the price")}
 }
 
 // auditEnsemble compares the ensemble with the servers that have answered. down counts the others.

@@ -57,7 +57,7 @@ func (s *session) connect(ctx context.Context, outage time.Time) (c *connection,
 			c.kill()
 		}
 		b.nextServer(g.server)
-		if errors.Is(err, driver.ErrNotHeld) || errors.Is(err, errTimeoutReduced) || isPermanent(err) || ctx.Err() != nil {
+		if errors.Is(err, driver.ErrNotHeld) || isPermanent(err) || ctx.Err() != nil {
 			break
 		}
 	}

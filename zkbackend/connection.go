@@ -45,9 +45,11 @@ func (c *connection) create(path string, data []byte, flags int32) (err error) {
 			return err
 		}
 		kind, note := int32(zk.FlagPersistent), []byte(nil)
-		if strings.HasPrefix(dir, b.layout.root+"/") {
+		switch {
+		case dir == b.layout.locks(), dir == b.layout.done(): // their removal could hide the next directories
+		case strings.HasPrefix(dir, b.layout.root+"/"):
 			kind = zk.FlagContainer // the server removes it some time after its last child
-		} else if b.scoped {
+		case b.scoped:
 			note = []byte(madeForScope)
 		}
 		if err := c.create(dir, note, kind); err != nil && !errors.Is(err, zk.ErrNodeExists) {
@@ -81,14 +83,15 @@ func (c *connection) createNode(path string, data []byte, flags int32) error {
 func (c *connection) enqueue(dir, prefix string, metadata []byte) (path string, stat *zk.Stat, err error) {
 	create := &zk.CreateRequest{Path: dir + "/" + prefix, Data: metadata, Acl: c.session.backend.opts.ACL, Flags: zk.FlagEphemeralSequential}
 	write := &zk.SetDataRequest{Path: dir, Version: -1}
+	ops := []any{create, write}
 	for {
 		send := c.share
 		if last := c.missedDir.Load(); last != nil && time.Since(*last) < createAlone {
 			send = c.transact
 		}
-		results, err := send(dir, create, write)
+		results, err := send(dir, ops...)
 		if err == nil {
-			return results[0].String, results[1].Stat, nil
+			return results[len(ops)-2].String, results[len(ops)-1].Stat, nil
 		}
 		if !errors.Is(err, zk.ErrNoNode) {
 			return "", nil, err
@@ -97,6 +100,7 @@ func (c *connection) enqueue(dir, prefix string, metadata []byte) (path string, 
 		if err := c.create(dir, nil, zk.FlagContainer); err != nil && !errors.Is(err, zk.ErrNodeExists) {
 			return "", nil, err
 		}
+		ops = append(replayable(create.Path+firstNumber, create), write)
 	}
 }
 
@@ -151,6 +155,12 @@ func confirms(r zk.MultiResponse, op any) bool {
 func (c *connection) delete(path string) error {
 	c.begin()
 	return c.finish(path, c.zk.Delete(path, -1))
+}
+
+// deleteUnused deletes a lock's directory unless enqueue has written to it.
+func (c *connection) deleteUnused(dir string) error {
+	c.begin()
+	return c.finish(dir, c.zk.Delete(dir, 0))
 }
 
 func (c *connection) set(path string) error {

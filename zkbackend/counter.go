@@ -38,6 +38,8 @@ func (n node) before(o node) bool { return !n.exhausted() && !o.exhausted() && n
 // server may give the maximum to a younger node.
 func (n node) justWrapped() bool { return n.seq < math.MinInt32/2 }
 
+func byNumber(a, b node) int { return cmp.Compare(a.seq, b.seq) }
+
 // queue returns the contenders' nodes in a lock's directory, the oldest first. It reads the
 // nodes only if their numbers do not tell the order.
 func (c *connection) queue(dir string) ([]node, error) {
@@ -45,7 +47,7 @@ func (c *connection) queue(dir string) ([]node, error) {
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(nodes, func(a, b node) int { return cmp.Compare(a.seq, b.seq) })
+	slices.SortFunc(nodes, byNumber)
 	ordered := true
 	for i := 1; i < len(nodes); i++ {
 		ordered = ordered && nodes[i-1].before(nodes[i])

@@ -1,6 +1,7 @@
 package zkbackend
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -44,7 +45,8 @@ func (c numbered) Write(p []byte) (int, error) {
 	if be.Uint32(p[8:]) != opMulti || be.Uint32(p[12:]) != opCreate {
 		return c.Conn.Write(p)
 	}
-	const path = 25 // offset in the packet, after the path's length
+	header := slices.Concat(int32s(opCreate), []byte{0}, int32s(-1))
+	path := uint32(bytes.LastIndex(p, header) + len(header) + 4) // of the last node, after the path's length
 	end := path + be.Uint32(p[path-4:])
 	if p[end-1] != '.' {
 		return c.Conn.Write(p)

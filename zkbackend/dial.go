@@ -114,19 +114,18 @@ func (s *session) newConnection(g greeting) (*connection, error) {
 	if s.id == 0 {
 		s.id, s.passwd, s.ttl = r.Session, r.Passwd, ttl
 	}
+	if ttl < s.ttl {
+		// This server has a lower maxSessionTimeout. The leader now uses the shorter timeout, but the
+		// holders' deadlines rely on the longer one. So the session is lost. Ending it here would free its
+		// locks too early: distlock calls End when the holders have stopped.
+		tcp.Close()
+		return nil, fmt.Errorf("%w: zookeeper: %s: %w from %v to %v; all servers need the same maxSessionTimeout",
+			driver.ErrNotHeld, c.addr, errTimeoutReduced, s.ttl, ttl)
+	}
 	c.proof = newProof(c.sent, s.ttl)
 	if err := c.start(tcp, r); err != nil {
 		tcp.Close()
 		return nil, fmt.Errorf("zookeeper: %s: %w", c.addr, err)
-	}
-	if ttl < s.ttl {
-		// This server has a lower maxSessionTimeout. The leader now uses the shorter
-		// timeout, but the holders' deadlines rely on the longer one.
-		err := fmt.Errorf("zookeeper: %s: %w from %v to %v; all servers need the same maxSessionTimeout", c.addr, errTimeoutReduced, s.ttl, ttl)
-		if c.endSession() {
-			err = fmt.Errorf("%w: %w", driver.ErrNotHeld, err)
-		}
-		return nil, err
 	}
 	return c, nil
 }

@@ -16,7 +16,7 @@
 // together. If a holder crashes, its locks become free when the session times out, not when
 // the connection breaks. A single lock is lost if somebody deletes its node, as ForceUnlock
 // does. If the holder is connected, it learns of this at once, but not before it has held the
-// lock for 0.1 to 0.2 s.
+// lock for 0.1 to 0.2 s. A lock is also lost if, after a reconnect, its directory's list lacks its node.
 //
 // # Faults
 //
@@ -51,6 +51,8 @@
 //   - The client is not connected to an observer that follows a follower (observerMasterPort).
 //   - All servers have the same minSessionTimeout and maxSessionTimeout. If the Client sees
 //     that a server has shortened the timeout, it gives up the session and its locks.
+//   - From 3.8.5 and 3.9.4 on, the servers are set to keep empty directories. Otherwise a restart can
+//     hide a holder's node. docs/zookeeper.md#hidden-nodes has the setting, and the Client's guards.
 //
 // An ensemble removes at most 10,000 unused lock directories a minute. If you use new names
 // faster than that, such as one for each order, raise the Java system property
@@ -125,7 +127,8 @@
 // to a heartbeat node six times in each session timeout, and the deadline of a lock counts
 // only from writes that a quorum has confirmed.
 //
-// Directories are container nodes, which ZooKeeper removes some time after their last
-// child. If a process crashes, or closes its Client, after it has created a directory and before
+// The directory of a lock is a container node, which ZooKeeper removes some time after its last child.
+// Its parent, "locks", is persistent, unless an older client has created it; see docs/zookeeper.md#older-roots.
+// If a process crashes, or closes its Client, after it has created a directory and before
 // it has created a node in it, the empty directory remains until the name is locked again.
 package zkbackend

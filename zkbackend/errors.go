@@ -17,6 +17,7 @@ var (
 	errEnded          = errors.New("zookeeper: session ended")
 	errExpired        = fmt.Errorf("%w: %w", driver.ErrNotHeld, zk.ErrSessionExpired)
 	errNodeDeleted    = errors.New("zookeeper: somebody else deleted the lock's node")
+	errNodeUnlisted   = fmt.Errorf("%w, or a server hides it; see docs/zookeeper.md#hidden-nodes", errNodeDeleted)
 	errDisconnected   = errors.New("connection lost")
 	errNoReply        = errors.New("no reply")
 	errInvalidReply   = errors.New("invalid reply from the server")

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -44,6 +45,11 @@ type node struct {
 	owner string
 	seq   int32
 	czxid int64 // the ID of the transaction that created it; 0 if unknown
+}
+
+// placeOf returns the index of n in nodes, or -1.
+func placeOf(n node, nodes []node) int {
+	return slices.IndexFunc(nodes, func(o node) bool { return o.name == n.name })
 }
 
 // limitsOf returns the limits of holders that the contenders have asked for.

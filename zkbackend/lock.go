@@ -35,6 +35,7 @@ type lock struct {
 	czxid    int64  // of the node
 	holder   string // path of the first node in the queue when findPlace read it
 	negative string // path of an older node that, by its number, comes after this one; see giveWay
+	seen     memory // of findPlace
 	size     int    // this attempt's part of session.size
 
 	// Guarded by session.mu.
@@ -42,7 +43,7 @@ type lock struct {
 	predecessors []string // paths of the nodes of which at least one must go before that; nil if unknown
 	second       bool     // the lock is exclusive, and its predecessor is the only node before this one
 	watching     []string // paths under which session.waiters may have this lock
-	gone         bool     // somebody else has deleted the node
+	gone         bool     // somebody else has deleted the node, or the server hides it
 	granted      bool
 	held         string // path of the node when it was granted
 }
@@ -202,7 +203,9 @@ func (l *lock) join(c *connection) (err error) {
 	err = l.findPlace(c)
 	if errors.Is(err, errNodeDeleted) {
 		l.session.untrack(l)
-		l.path = ""
+		if err := l.delete(c); err != nil && !errors.Is(err, driver.ErrNotHeld) { // the node may only be hidden
+			return err
+		}
 	}
 	return err
 }
@@ -260,11 +263,16 @@ func (l *lock) findPlace(c *connection) error {
 		return err
 	}
 	own := l.node()
-	place := slices.IndexFunc(nodes, func(n node) bool { return n.name == own.name })
+	place := placeOf(own, nodes)
 	if place < 0 {
 		l.session.nodeDeleted(l.path)
 		return errNodeDeleted
 	}
+	if nodes, err = l.seen.addHidden(c, l.dir, nodes[:place]); err != nil {
+		return err
+	}
+	place = len(nodes)
+	nodes = append(nodes, own)
 	ahead := limitsOf(nodes[:place])
 	if err := share.Check(l.limit, ahead...); err != nil {
 		return err
@@ -286,6 +294,7 @@ func (l *lock) findPlace(c *connection) error {
 	defer l.session.mu.Unlock()
 	l.first, l.second, l.predecessors = from == to, place == 1 && l.limit == share.Exclusive, predecessors
 	if l.first {
+		l.seen = memory{}
 		l.stopWaiting()
 	}
 	return nil
@@ -344,7 +353,7 @@ func (l *lock) wakeUp() {
 
 // delete deletes the node. If there is no node, delete tries to delete the directory, since
 // ZooKeeper never removes a container that has had no children. The server refuses this if
-// the directory has children. If another contender is about to create a node there, it
+// the directory has had a node. If another contender is about to create a node there, it
 // creates the directory again.
 func (l *lock) delete(c *connection) error {
 	if l.unsure {
@@ -353,7 +362,7 @@ func (l *lock) delete(c *connection) error {
 		}
 	}
 	if l.path == "" {
-		if err := c.delete(l.dir); errors.Is(err, errDisconnected) {
+		if err := c.deleteUnused(l.dir); errors.Is(err, errDisconnected) {
 			return err
 		}
 		l.unsure = false
@@ -403,12 +412,17 @@ func (s *session) nodeDeleted(path string) {
 		l.wakeUp()
 	}
 	delete(s.waiters, path)
+	s.loseNode(path, errNodeDeleted)
+}
+
+// loseNode takes the lock or the place from the node's owner, if that is in this session. The caller holds s.mu.
+func (s *session) loseNode(path string, why error) {
 	if l := s.nodes[path]; l != nil {
 		delete(s.nodes, path)
 		l.gone = true
 		l.wakeUp()
 		if l.granted {
-			l.request.Lost(errNodeDeleted)
+			l.request.Lost(why)
 		}
 	}
 }

@@ -294,7 +294,7 @@ func TestForeignNodes(t *testing.T) {
 func TestNodesWithEqualNumbers(t *testing.T) {
 	addr, root := single(t), testRoot(t)
 	s, c := newSession(t, root, addr), admin(t, addr)
-	mustRelease(t, mustAcquire(t, s, "a")) // uses number 0
+	mustRelease(t, mustAcquire(t, s, "a")) // uses the numbers 0 and 1
 	twin := func(number int32) string {
 		t.Helper()
 		path, err := c.Create(fmt.Sprintf("%s/lock.twin.%010d", s.backend.layout.lock("a"), number), nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
@@ -303,9 +303,9 @@ func TestNodesWithEqualNumbers(t *testing.T) {
 		}
 		return path
 	}
-	path := twin(2)
+	path := twin(3)
 	l := mustEnqueue(t, s, "a")
-	if !strings.HasSuffix(l.path, ".0000000002") {
+	if !strings.HasSuffix(l.path, ".0000000003") {
 		t.Fatalf("%s does not have the same number as %s", l.path, path)
 	}
 	w := waiting(t, soon(t), l)
@@ -315,7 +315,7 @@ func TestNodesWithEqualNumbers(t *testing.T) {
 	if r := receive(t, w); r.err != nil {
 		t.Fatal(r.err)
 	}
-	twin(2)
+	twin(3)
 	mustBeGranted(t, l) // a younger node with the same number does not matter
 }
 
@@ -467,6 +467,7 @@ func TestOperatorDeletesManyNodes(t *testing.T) {
 	for i := range n {
 		l := s.newLockWith(fmt.Sprint(i), func(error) { lost.Add(1) })
 		mustBeGranted(t, l)
+		forbidList(t, c, l.dir) // so that only the watch can report the loss
 		locks = append(locks, l)
 	}
 	disconnect(t, p, s)

@@ -73,16 +73,15 @@ func parseMark(node string) (name string, expires time.Time, ok bool) {
 
 // mark creates the node path if the node lock exists. Otherwise it returns ErrNotHeld.
 func (c *connection) mark(lock, path string, metadata []byte) error {
+	create := &zk.CreateRequest{Path: path, Data: metadata, Acl: c.session.backend.opts.ACL}
+	ops := append([]any{&zk.CheckVersionRequest{Path: lock, Version: -1}}, replayable(path, create)...)
 	for {
 		c.begin()
-		results, err := c.zk.Multi(
-			&zk.CheckVersionRequest{Path: lock, Version: -1},
-			&zk.CreateRequest{Path: path, Data: metadata, Acl: c.session.backend.opts.ACL},
-		)
+		results, err := c.zk.Multi(ops...)
 		switch {
-		case len(results) == 2 && results[0].Error == nil && errors.Is(results[1].Error, zk.ErrNodeExists):
+		case len(results) == len(ops) && results[0].Error == nil && errors.Is(results[1].Error, zk.ErrNodeExists):
 			err = nil // an earlier request has created it
-		case err == nil && (len(results) != 2 || results[1].String != path):
+		case err == nil && (len(results) != len(ops) || results[len(ops)-1].String != path):
 			err = errInvalidReply
 		}
 		if err = c.finish(path, err); !errors.Is(err, zk.ErrNoNode) {

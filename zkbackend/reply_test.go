@@ -232,14 +232,16 @@ func TestRefusedWatchOfWaiter(t *testing.T) {
 	}
 }
 
-// The driver gives up a session whose timeout was reduced, but the server does not end it.
-func TestRefusedEndAfterReducedTimeout(t *testing.T) {
+// The driver gives up a session whose timeout was reduced. Its locks stay until End, so that the holders can stop.
+func TestReducedTimeoutKeepsRivalsOut(t *testing.T) {
 	addr, p := single(t), new(spoiler)
 	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, addr)
 	_, lost := acquireWithMetadata(t, s, "a", "")
-	p.set(refusal(opCloseSession), &fault{op: opHandshake, spoil: func(r []byte, _ int) []byte { copy(r[4:], int32s(5000)); return r }})
+	p.set(&fault{op: opHandshake, spoil: func(r []byte, _ int) []byte { copy(r[4:], int32s(5000)); return r }})
 	s.testConn().kill()
 	receive(t, lost)
+	mustBeHeld(t, newSession(t, s.backend.opts.Root, addr), "a")
+	p.set(refusal(opCloseSession))
 	eventually(t, "End returns nil", func() bool { return s.End(soon(t)) == nil })
 	mustBeEmpty(t, admin(t, addr), s, "a")
 }

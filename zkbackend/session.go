@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -162,8 +164,8 @@ func (s *session) run() {
 			switch {
 			case err == nil:
 				s.replaceConnection(c)
-			case errors.Is(err, driver.ErrNotHeld), errors.Is(err, errTimeoutReduced):
-				s.ended = errors.Is(err, driver.ErrNotHeld)
+			case errors.Is(err, driver.ErrNotHeld):
+				s.ended = !errors.Is(err, errTimeoutReduced)
 				s.lose(err)
 				return
 			default:
@@ -178,7 +180,7 @@ func (s *session) run() {
 // setUp prepares a new connection. The heartbeat makes the server catch up with the
 // leader, so that the server knows the effects of all earlier requests. Then setUp
 // watches the nodes of all locks again. If a node was deleted during the outage, its lock
-// is reported as lost before the session is renewed.
+// is reported as lost before the session is renewed. Renewals do not wait for the search for hidden nodes.
 func (s *session) setUp(c *connection) error {
 	if err := c.authenticate(); err != nil {
 		return err
@@ -193,11 +195,11 @@ func (s *session) setUp(c *connection) error {
 		return err
 	}
 	s.mu.Lock()
-	var paths []string
-	for path := range s.nodes {
-		paths = append(paths, path)
-	}
+	paths := slices.Collect(maps.Keys(s.nodes))
 	s.mu.Unlock()
+	if len(paths) > 0 {
+		s.backend.running.Go(func() { c.pollListed(paths) })
+	}
 	c.watchOwn(paths) // if c has broken, no heartbeat succeeds on it, and the next connection repeats all this
 	return nil
 }
@@ -217,6 +219,9 @@ func (s *session) replaceConnection(c *connection) {
 		}
 	}
 	clear(s.waiters)
+	for _, l := range s.nodes {
+		l.predecessors = nil // even if it does not wait yet, since its node may be hidden now
+	}
 }
 
 // heartbeat writes to the session's heartbeat node and adds the write to the proof. It

@@ -25,7 +25,7 @@ func TestNegotiatedTimeout(t *testing.T) {
 	}
 }
 
-// A server shortens the session timeout when the driver reconnects. The driver must end the
+// A server shortens the session timeout when the driver reconnects. The driver must give up the
 // session and report the loss.
 func TestTimeoutShortenedOnReconnect(t *testing.T) {
 	p, addr := proxied(t)
@@ -39,6 +39,12 @@ func TestTimeoutShortenedOnReconnect(t *testing.T) {
 	p.Reset()
 	if err := receive(t, lost); !mentions(err, longTTL.String(), "1s") {
 		t.Errorf("Lost: %v", err)
+	}
+	if _, err := s.Renew(soon(t)); !errors.Is(err, driver.ErrNotHeld) {
+		t.Errorf("Renew: %v", err)
+	}
+	if err := s.End(soon(t)); err != nil {
+		t.Errorf("End: %v", err)
 	}
 	mustBeEmpty(t, admin(t, addr), s, "a")
 }

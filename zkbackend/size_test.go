@@ -13,6 +13,11 @@ func TestSessionSizeIsLimited(t *testing.T) {
 	s := newSession(t, testRoot(t), addr)
 	keepRenewing(t, s)
 	name := func(letter string) string { return strings.Repeat(letter, 450_000) }
+	for _, letter := range []string{"a", "b", "c"} { // the request for a first node would be too large
+		if err := s.testConn().create(s.backend.layout.lock(name(letter)), nil, zk.FlagContainer); err != nil {
+			t.Fatal(err)
+		}
+	}
 	mustBeFull := func() {
 		t.Helper()
 		l := s.newLock(name("d"))

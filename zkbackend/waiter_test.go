@@ -27,7 +27,7 @@ func predecessorOf(t *testing.T, l *lock) (path string) {
 	return path
 }
 
-// The order of the owners' IDs is the reverse of that of their numbers, which begin at 0 and have
+// The order of the owners' IDs is the reverse of that of their numbers, which begin at 1 and have
 // a gap. Each waiter watches the node with the highest number below its own.
 func TestOnlyNumbersOrderTheQueue(t *testing.T) {
 	t.Parallel()
@@ -45,7 +45,7 @@ func TestOnlyNumbersOrderTheQueue(t *testing.T) {
 			queue = append(queue, l)
 		}
 	}
-	if !strings.HasSuffix(queue[0].path, "zzz.0000000000") {
+	if !strings.HasSuffix(queue[0].path, "zzz.0000000001") {
 		t.Fatalf("the first node is %s", queue[0].path)
 	}
 	var waits []<-chan waited
@@ -90,7 +90,7 @@ func TestOwnNodeIsMissingFromQueue(t *testing.T) {
 	addr, root, p := single(t), testRoot(t), new(tap)
 	mustAcquire(t, newSession(t, root, addr), "a")
 	l, c := newSessionWith(t, &Options{Root: root, Dial: p.dial}, addr).newLock("a"), admin(t, addr)
-	p.once(opGetChildren2, func() error { return c.Delete(l.dir+"/"+nodeName(l.request.Owner, 1), -1) })
+	p.once(opGetChildren2, func() error { return c.Delete(l.dir+"/"+nodeName(l.request.Owner, 2), -1) })
 	if _, granted, err := l.Enqueue(soon(t)); granted || !errors.Is(err, errNodeDeleted) {
 		t.Errorf("Enqueue: %v, %v", granted, err)
 	}
