@@ -14,7 +14,7 @@ import (
 // a table with a row for each lock name; see [MySQL.Schema]. Your other tables stay as they are.
 // The driver and the server need no special settings, but all writes must go through one primary.
 //
-// A claim takes three statements, or seven if sql_mode hides the table's engine, as ANSI does. Do takes
+// A claim takes three statements, or eight if sql_mode hides the table's engine, as ANSI does. Do takes
 // twelve besides yours. The tests have passed on MariaDB 10.11 and 11.8, and on MySQL 9.7. MySQL 5.7 and 8
 // are not tested.
 type MySQL struct {
@@ -47,7 +47,7 @@ func (f MySQL) Do(ctx context.Context, db *sql.DB, name string, token distlock.T
 // the data, the error matches ErrStale. After any error, tx is rolled back. As with [SQL.Claim],
 // commit tx even if it only reads.
 //
-// Make all claims of tx before it reads anything. With REPEATABLE READ, the default, the first read
+// Make all claims of tx before it reads or writes. With REPEATABLE READ, the default, the first read
 // takes a snapshot, and later reads miss what an earlier holder has committed since.
 //
 // The claim ends with the transaction. The server ends it at a deadlock, and at a statement that

@@ -12,6 +12,8 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
@@ -38,6 +40,7 @@ func TestMySQL(t *testing.T) {
 			}
 		},
 		"unfit tables":      func(t *testing.T) { unfitTables(t, server) },
+		"busy unfit table":  func(t *testing.T) { busyUnfitTable(t, server) },
 		"quoted table":      func(t *testing.T) { quotedTable(t, server) },
 		"transaction ended": func(t *testing.T) { transactionEnded(t, server) },
 	}
@@ -90,6 +93,26 @@ func unfitTables(t *testing.T, server mysqlServer) {
 	must(t, s.claim(t, "n", 1))
 	wantError(t, s.claim(t, "N", 2), "VARBINARY(512)")
 	wantError(t, s.claim(t, "n", 1<<40), "neither confirms") // the server stores the largest INT instead
+}
+
+// Without row locks, claims disturb each other's probes of a hidden engine.
+func busyUnfitTable(t *testing.T, server mysqlServer) {
+	s, _ := server.store(t, "", "SET sql_mode = 'ANSI'")
+	s.exec(t, "ALTER TABLE distlock_fence ENGINE=MyISAM")
+	var accepted atomic.Int64
+	var claims sync.WaitGroup
+	for range 4 {
+		claims.Go(func() {
+			for range 50 {
+				if s.claim(t, "n", 1) == nil {
+					accepted.Add(1)
+				}
+			}
+		})
+	}
+	if claims.Wait(); accepted.Load() > 0 {
+		t.Errorf("%d claims have succeeded on a table without row locks", accepted.Load())
+	}
 }
 
 func quotedTable(t *testing.T, server mysqlServer) {

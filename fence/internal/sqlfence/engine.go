@@ -33,22 +33,34 @@ func checkEngine(ctx context.Context, q Querier, table, name string) error {
 
 // checkRollback refuses a table that cannot take back a change to the row of name. The row stays
 // locked, since its lock is older than the savepoint.
+//
+// Without row locks, another claim can restore the row, which looks like a rollback. So the server must
+// also confirm the change, and not warn that the rollback was incomplete.
 func checkRollback(ctx context.Context, q Querier, table, name string) error {
 	negate := fmt.Sprintf(`UPDATE %s SET token = -token WHERE name = X'%x'`, table, name)
-	for _, statement := range []string{
-		`SAVEPOINT distlock_probe`,
-		negate + ` AND token > 0`,
-		`ROLLBACK TO SAVEPOINT distlock_probe`,
-	} {
-		if _, err := q.Exec(ctx, statement); err != nil {
-			return err
-		}
+	if _, err := q.Exec(ctx, `SAVEPOINT distlock_probe`); err != nil {
+		return err
 	}
-	repaired, err := q.Exec(ctx, negate+` AND token < 0`)
-	if err == nil && repaired != 0 {
+	changed, err := q.Exec(ctx, negate+` AND token > 0`)
+	if err != nil {
+		return err
+	}
+	if _, err := q.Exec(ctx, `ROLLBACK TO SAVEPOINT distlock_probe`); err != nil {
+		return err
+	}
+	var warnings int
+	if err := q.QueryRow(ctx, `SHOW COUNT(*) WARNINGS`).Scan(&warnings); err != nil {
+		return hideNoRows(err)
+	}
+	switch repaired, err := q.Exec(ctx, negate+` AND token < 0`); {
+	case err != nil:
+		return err
+	case repaired != 0:
 		return wrongEngine(table)
+	case changed != 1, warnings != 0:
+		return fmt.Errorf("the server has not confirmed a rollback: table %s needs ENGINE=InnoDB, and the claim must come before writes to tables of other engines", table)
 	}
-	return err
+	return nil
 }
 
 func wrongEngine(table string) error {
