@@ -12,7 +12,8 @@
 // and ZooKeeper have three members with their usual timing. They are restarted one by one, and then their
 // leader is frozen. Redis 6.2 is not tested, since Debian has no package of it.
 //
-// RUN=Failover/cluster selects tests, and ARGS='-losses 3' shortens the test of lost writes.
+// RUN=Failover/cluster selects tests, ARGS='-losses 3' shortens the test of lost writes, and -old-primaries
+// that of old primaries.
 //
 // `make torture` runs package torture on the rows. The files torture*_test.go have the faults of their servers.
 //

@@ -3,10 +3,16 @@
 package deployments
 
 import (
+	"context"
+	"errors"
 	"flag"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"example.com/distlock"
 )
@@ -41,4 +47,72 @@ func TestEtcdThawedLeader(t *testing.T) {
 		_ = holder.Close()
 	}
 	t.Logf("%d of %d thawed leaders have taken a lock away", taken, *thaws)
+}
+
+// A full cluster grants no lease to which locks could move. So they must end before the frozen leader
+// could revoke them, whether or not it wins its race this time. Waiters need no write to get in.
+func TestEtcdThawAtQuota(t *testing.T) {
+	t.Parallel()
+	const holders, ttl = 40, 12 * time.Second
+	d := etcdSetup{program: newestEtcd, args: quotaArgs}.start(t)
+	rival := d.open(t, distlock.WithTTL(time.Hour)) // it needs no renewal
+	var locks []*distlock.Lock
+	var waiters sync.WaitGroup
+	t.Cleanup(waiters.Wait)
+	for i := range holders {
+		lock, err := d.open(t, distlock.WithTTL(ttl)).Lock(t.Context(), fmt.Sprint("job-", i), distlock.WithWait(patience))
+		must(t, err)
+		locks = append(locks, lock)
+		waiters.Go(func() {
+			if _, err := rival.Lock(t.Context(), lock.Name(), distlock.WithWait(ttl+2*patience)); err != nil {
+				t.Errorf("the rival's Lock: %v", err)
+			} else if lock.Err() == nil {
+				t.Errorf("%s: two holders at once", lock.Name())
+			}
+		})
+		eventually(t, "the rival waits", func() bool {
+			info, err := rival.Inspect(t.Context(), lock.Name())
+			return err == nil && info.Waiters == 1
+		})
+	}
+	d.fill(t)
+	for _, lock := range locks {
+		must(t, lock.Err())
+	}
+
+	old := d.cluster.Leader(t)
+	old.Pause(t)
+	time.Sleep(ttl) // the holders' leases expire in the eyes of old
+	for _, lock := range locks {
+		if lock.Err() == nil {
+			t.Errorf("%s is still held, although the frozen leader may revoke it", lock.Name())
+		}
+	}
+	old.Resume(t)
+	waiters.Wait()
+}
+
+// A renewal that a full cluster has refused is repeated until the lock's deadline.
+func TestEtcdRepairAfterElection(t *testing.T) {
+	t.Parallel()
+	d := etcdSetup{program: newestEtcd, args: quotaArgs}.start(t)
+	var refused atomic.Bool
+	holder := d.open(t, distlock.WithTTL(time.Minute), distlock.WithObserver(func(_ context.Context, e distlock.Event) {
+		if errors.Is(e.Err, rpctypes.ErrNoSpace) {
+			refused.Store(true)
+		}
+	}))
+	lock, err := holder.Lock(t.Context(), "job", distlock.WithWait(patience))
+	must(t, err)
+	d.fill(t)
+
+	old := d.cluster.Leader(t)
+	old.Pause(t)
+	eventually(t, "the cluster refuses a new lease", refused.Load)
+	deadline := lock.ValidUntil()
+	old.Resume(t)
+	d.waitFollows(t, old)
+	d.repair(t)
+	eventually(t, "a renewal counts", func() bool { return lock.Err() != nil || lock.ValidUntil().After(deadline) })
+	checkStillHeld(t, d.open(t), lock)
 }

@@ -38,11 +38,37 @@ func TestTestbedCluster(t *testing.T) {
 	checkFailovers(t, set, func() *testbed.Server { return set.Primary(t, "{a}") }, func(old *testbed.Server) { set.Failover(t, old) })
 }
 
+// A primary that is cut off is replaced, but keeps its clients and its replicas' connections.
+func TestTestbedZones(t *testing.T) {
+	t.Parallel()
+	for name, start := range map[string]func(*testing.T) replicated{
+		"sentinel": func(t *testing.T) replicated { return testbed.RedisSentinel(t, testbed.Zones()) },
+		"cluster":  func(t *testing.T) replicated { return testbed.RedisCluster(t, 1, testbed.Zones()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			set := start(t)
+			old := set.Servers()[0]
+			must(t, admin(t, old).Set(t.Context(), "{b}", "a key of the first shard", 0).Err())
+			set.WaitReplicated(t)
+			heal := set.Cut(t, old)
+			set.WaitPromotion(t, old)
+			info, err := admin(t, old).Info(t.Context(), "replication").Result()
+			if err != nil || !strings.Contains(info, "role:master") || !strings.Contains(info, "state=online") {
+				t.Errorf("the old primary reports %q, %v; want a primary with replicas", info, err)
+			}
+			heal()
+			set.Heal(t)
+			waitDemoted(t, old)
+		})
+	}
+}
+
 // replicated is what testbed.SentinelSet and testbed.ShardSet have in common.
 type replicated interface {
 	Servers() []*testbed.Server
 	WaitReplicated(testing.TB)
 	WaitPromotion(testing.TB, *testbed.Server) *testbed.Server
+	Cut(testing.TB, ...*testbed.Server) (heal func())
 	Heal(testing.TB)
 }
 

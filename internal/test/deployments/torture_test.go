@@ -31,16 +31,20 @@ func init() { torture.WorkIfWorker() }
 // tortureTTL is short, so that many leases end in a run. ZooKeeper's sample settings need more.
 const tortureTTL = 3 * time.Second
 
-// tortureRows add the faults and promises that the other rows lack. They need no further programs.
+// outlastingTTL lets held locks outlast a failover or an election.
+const outlastingTTL = 8 * time.Second
+
+// tortureRows add the faults and promises that the other rows lack. Those of make torture-smoke need no
+// further programs.
 var tortureRows = []row{
 	{"redis-durable", singleRedis(false)},
 	{"redis-quarantine", singleRedis(true)},
+	{"sentinel-quarantine", quarantinedSentinel},
 	{"cluster-quarantine", quarantinedCluster},
 	{"redlock-quarantine", quarantinedRedlock},
 	{"zookeeper-partitions", zooKeeperWithPartitions},
-	{"etcd-partitions", func(t *testing.T, opts ...testbed.Option) deployment {
-		return etcdSetup{}.start(t, append(opts, testbed.Cuttable())...)
-	}},
+	{"etcd-partitions", etcd(etcdSetup{})},
+	{"etcd-full", etcd(etcdSetup{program: newestEtcd, args: []string{smallQuota, noSnapshots}})},
 }
 
 // A tortured deployment has faults for the torture test.
@@ -88,12 +92,22 @@ func TestTorture(t *testing.T) {
 						fmt.Printf("torture: %s has %s\n", r.name, map[bool]string{false: "passed", true: "FAILED"}[t.Failed()])
 					})
 					// Servers ignore the options for other backends.
-					torture.Run(t, r.start(t, agedDirectories(seed), unrestrictedUser()).(tortured).target(t), o, &report)
+					torture.Run(t, r.start(t, agedDirectories(seed), unrestrictedUser(), testbed.Zones()).(tortured).target(t), o, &report)
 				})
 			}
 			fmt.Printf("\n%s\n%v\n", backend, &report)
 		})
 	}
+}
+
+// zoneCut is the kind of the faults that leave servers and workers on both sides of a partition.
+const zoneCut = "zone cut off"
+
+// favor adds f to the faults of its lane, so that three quarters of them are a long f, and the lane is active
+// in each round. It is for a deployment that exists for f, and may get only one round.
+func favor(f torture.Fault, faults []torture.Fault) []torture.Fault {
+	f.Activity, f.Long = torture.Always, true
+	return append(slices.Repeat([]torture.Fault{f}, 3*len(faults)), faults...)
 }
 
 // freezeServers returns a fault that pauses the servers that victims chooses.

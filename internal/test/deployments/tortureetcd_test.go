@@ -12,29 +12,60 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/torture"
 )
+
+// smallQuota is quick enough to fill before each fault.
+var smallQuota = fmt.Sprint("--quota-backend-bytes=", quota/4)
+
+// noSnapshots lets a member catch up from the log. After a snapshot, etcd still compares its quota with the
+// database that it has replaced. If that was full, the member raises the alarm again after each repair.
+const noSnapshots = "--snapshot-catchup-entries=500000"
 
 func (d etcdDeployment) target(t *testing.T) torture.Target {
 	_, err := d.root.Delete(t.Context(), etcdPrefix+"lock/", clientv3.WithPrefix()) // a restore has brought one back
 	must(t, err)
-	faults := append(d.memberFaults(), torture.Fault{Kind: "history compacted", Lane: "history", Cause: d.compact})
+	faults, ttl := d.memberFaults(), tortureTTL
+	switch settings := d.cluster.Servers()[0].Settings(); {
+	case slices.Contains(settings, smallQuota):
+		faults, ttl = d.faultsWhileFull(), outlastingTTL
+	case slices.Contains(settings, quotaArgs[0]):
+		full := d.whileFull(torture.Fault{Kind: "time", Lane: "servers", Cause: (*torture.Step).Wait})
+		faults = append(faults, full, full, full)
+	}
+	faults = append(faults, torture.Fault{Kind: "history compacted", Lane: "history", Cause: d.compact})
 	if d.login != anonymous { // in this lane, no change is repeated after a timeout, to take effect later
 		faults = append(faults, torture.Fault{Kind: "permission revoked", Lane: "servers", Cause: d.revokeRole})
 	}
 	if d.login == byPassword {
 		faults = append(faults, torture.Fault{Kind: "password changed", Lane: "servers", Cause: d.changePassword})
 	}
-	if slices.Contains(d.cluster.Servers()[0].Settings(), quotaArgs[0]) {
-		full := torture.Fault{Kind: "quota reached", Lane: "servers", Cause: func(s *torture.Step) {
-			d.fill(s.T)
-			s.Wait()
-			d.repair(s.T)
-		}}
-		faults = append(faults, full, full, full) // no other deployment has it
-	}
 	// A new leader starts all leases again.
-	return torture.Target{URL: d.url(t), Servers: d.cluster.Addrs(), TTL: tortureTTL, Faults: faults, Recovery: tortureTTL, Leftovers: d.leftovers}
+	return torture.Target{URL: d.url(t), Servers: d.cluster.Addrs(), TTL: ttl, Faults: faults, Recovery: ttl, Leftovers: d.leftovers}
+}
+
+// faultsWhileFull returns the faults of the members, each of which hits a cluster at its quota.
+func (d etcdDeployment) faultsWhileFull() []torture.Fault {
+	frozen := freezeServers("leader frozen", "servers", func(s *torture.Step) []*testbed.Server { return []*testbed.Server{d.cluster.Leader(s.T)} })
+	faults := favor(d.recovering(frozen), d.memberFaults())
+	for i, f := range faults {
+		faults[i] = d.whileFull(f)
+	}
+	return faults
+}
+
+// whileFull fills the cluster before f, and repairs it afterwards. That needs all members, so the quota
+// cannot have its own lane.
+func (d etcdDeployment) whileFull(f torture.Fault) torture.Fault {
+	cause := f.Cause
+	f.Kind += " at the quota"
+	f.Cause = func(s *torture.Step) {
+		d.fill(s.T)
+		cause(s)
+		d.repair(s.T)
+	}
+	return f
 }
 
 func (d etcdDeployment) compact(s *torture.Step) {

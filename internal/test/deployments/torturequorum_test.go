@@ -3,7 +3,6 @@
 package deployments
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -33,31 +32,47 @@ func (q quorum) memberFaults() []torture.Fault {
 			s.Wait()
 			q.cluster.Restart(s.T)
 		}},
-	}
-	if !errors.Is(q.cluster.Delay(0), errors.ErrUnsupported) {
-		faults = append(faults,
-			torture.Fault{Kind: "server cut off", Lane: "servers", Cause: func(s *torture.Step) {
-				server := victim(s)
-				s.Describe("%s, but not from its clients", server.Addr())
-				defer q.cluster.Cut(s.T, server)()
-				s.Wait()
-			}},
-			torture.Fault{Kind: "servers far apart", Lane: "servers", Cause: func(s *torture.Step) {
-				// ZooKeeper's exclusion assumes less than a sixteenth of the session timeout.
-				d := time.Duration(s.Rand.Int64N(int64(tortureTTL / 32)))
-				s.Describe("by %v", d)
-				must(s.T, q.cluster.Delay(d))
-				s.Wait()
-				must(s.T, q.cluster.Delay(0))
-			}})
+		{Kind: "server cut off", Lane: "servers", Cause: func(s *torture.Step) {
+			server := victim(s)
+			s.Describe("%s, but not from its clients", server.Addr())
+			defer q.cluster.Cut(s.T, server)()
+			s.Wait()
+		}},
+		{Kind: "servers far apart", Lane: "servers", Cause: func(s *torture.Step) {
+			// ZooKeeper's exclusion assumes less than a sixteenth of the session timeout.
+			d := time.Duration(s.Rand.Int64N(int64(tortureTTL / 32)))
+			s.Describe("by %v", d)
+			must(s.T, q.cluster.Delay(d))
+			s.Wait()
+			must(s.T, q.cluster.Delay(0))
+		}},
+		q.cutZone(victim),
+		q.cutZone(func(s *torture.Step) *testbed.Server { return q.cluster.Leader(s.T) }),
 	}
 	for i, f := range faults {
-		faults[i].Cause = func(s *torture.Step) {
-			f.Cause(s)
-			q.waitServing(s.T)
-		}
+		faults[i] = q.recovering(f)
 	}
 	return faults
+}
+
+// cutZone returns a fault that leaves some workers alone with the member that victim chooses.
+func (q quorum) cutZone(victim func(*torture.Step) *testbed.Server) torture.Fault {
+	return torture.Fault{Kind: zoneCut, Lane: "servers", Cause: func(s *torture.Step) {
+		server := victim(s)
+		defer q.cluster.Cut(s.T, server)()
+		defer s.Split([]string{server.Addr()})()
+		s.Wait()
+	}}
+}
+
+// recovering makes f last until all members serve again.
+func (q quorum) recovering(f torture.Fault) torture.Fault {
+	cause := f.Cause
+	f.Cause = func(s *torture.Step) {
+		cause(s)
+		q.waitServing(s.T)
+	}
+	return f
 }
 
 func (q quorum) waitServing(t testing.TB) {

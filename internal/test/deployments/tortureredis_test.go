@@ -28,6 +28,12 @@ func (d redisDeployment) quarantine() time.Duration {
 	return q
 }
 
+// ttl returns the TTL that the URL asks for, or tortureTTL.
+func (d redisDeployment) ttl() time.Duration {
+	ttl, _ := time.ParseDuration(d.address.params.Get("ttl"))
+	return cmp.Or(ttl, tortureTTL)
+}
+
 // lostWrites returns the promises that end if a server loses writes that it has confirmed.
 func (d redisDeployment) lostWrites() torture.Promises {
 	if d.quarantine() > 0 {
@@ -48,7 +54,7 @@ func (d redisDeployment) newTarget(t *testing.T, faults ...torture.Fault) tortur
 			d.restore(s, func(ctx context.Context, c *redis.Client) error { return c.ConfigSet(ctx, "maxmemory", "0").Err() })
 		}})
 	target := torture.Target{
-		URL: d.url(t), Servers: addrs(slices.Concat(d.servers, d.sentinels)), TTL: tortureTTL,
+		URL: d.url(t), Servers: addrs(slices.Concat(d.servers, d.sentinels)), TTL: d.ttl(),
 		Faults: faults, Recovery: d.quarantine(), Leftovers: d.leftovers,
 	}
 	for _, password := range ownPasswords[:torture.Workers] {
@@ -172,8 +178,15 @@ func (d redisDeployment) independentTarget(t *testing.T) torture.Target {
 			}})
 		}
 	}
-	for i := range faults {
-		faults[i].Minor = len(d.servers) > 1 // or there would seldom be a majority
+	if len(d.servers) > 1 {
+		for i := range faults {
+			faults[i].Activity = torture.Seldom // or there would seldom be a majority
+		}
+		faults = append(faults, torture.Fault{Kind: zoneCut, Lane: "zones", Cause: func(s *torture.Step) {
+			nodes := torture.Some(s.Rand, d.servers)
+			defer s.Split(addrs(nodes[:min(len(nodes), len(d.servers)/2)]))()
+			s.Wait()
+		}})
 	}
 	target := d.newTarget(t, faults...)
 	if d.quarantine() == 0 { // tokens do not survive a loss of data together with a clock that is set back

@@ -3,8 +3,11 @@
 package deployments
 
 import (
+	"fmt"
+	"math"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -12,51 +15,108 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/torture"
 )
 
 // This file has the faults of Sentinel and Cluster. They share one lane, and each ends with a deployment
 // that is ready for a failover.
 
-// replicaFaults returns the faults that both have. primary returns the primary for a key.
-func (d redisDeployment) replicaFaults(set replicated, primary func(t testing.TB, key string) *testbed.Server) []torture.Fault {
-	hotKey := func(s *torture.Step) string { return d.key("", busyName(s)) }
+// replicaFaults has the faults that both have.
+type replicaFaults struct {
+	redisDeployment
+	set replicated
+
+	// primary returns the primary for a key.
+	primary func(t testing.TB, key string) *testbed.Server
+
+	// names returns the names that a primary has now. It is nil if there is only one primary.
+	names func(t testing.TB, primary *testbed.Server) func(name string) bool
+
+	// writesAlone is how long a primary accepts writes after it is cut off, according to docs/quarantine.md.
+	writesAlone time.Duration
+}
+
+// forever is the writesAlone of a primary that nothing stops.
+const forever time.Duration = math.MaxInt64
+
+func (d replicaFaults) all() []torture.Fault {
 	return []torture.Fault{
-		{Kind: "primary killed", Lane: "servers", Cause: func(s *torture.Step) {
-			s.Voids(d.lostWrites()) // even without a failover, since it has nothing on disk
-			old := primary(s.T, hotKey(s))
-			if s.Describe("%s", old.Addr()); s.Rand.IntN(2) == 0 {
-				s.Describe("%s, whose replicas lag", old.Addr())
-				old.StopReplication(s.T)
-				s.Wait()
-			}
-			old.Kill(s.T)
-			set.WaitPromotion(s.T, old)
-			set.Heal(s.T)
-		}},
-		{Kind: "primary frozen", Lane: "servers", Cause: func(s *torture.Step) {
-			key := hotKey(s)
-			old := primary(s.T, key)
-			s.Describe("%s", old.Addr())
-			began := time.Now()
-			old.Pause(s.T)
-			s.Wait()
-			old.Resume(s.T)
-			frozen := time.Since(began)
-			switch set.Heal(s.T); {
-			case primary(s.T, key) == old:
-			case frozen+tortureTTL <= detectionTime+d.quarantine(): // its last leases end within the quarantine
-				s.Voids(d.lostWrites())
-			default:
-				s.Voids(staleWrites)
-			}
-		}},
+		{Kind: "primary killed", Lane: "servers", Cause: d.killPrimary},
+		{Kind: "primary frozen", Lane: "servers", Cause: d.freezePrimary},
 		{Kind: "replica killed", Lane: "servers", Cause: func(s *torture.Step) {
 			replica := torture.Pick(s.Rand, d.withRole(s.T, "slave"))
 			restartServer(s, replica, true)
-			set.Heal(s.T)
+			d.set.Heal(s.T)
 		}},
+		d.cutZone(), d.cutZone(),
 	}
+}
+
+// victim returns the primary of a busy name, and limits the step to that primary's names. replaced heals the
+// deployment, and reports whether there was a failover.
+func (d replicaFaults) victim(s *torture.Step) (old *testbed.Server, replaced func() bool) {
+	key := d.key("", busyName(s))
+	old = d.primary(s.T, key)
+	s.Describe("%s", old.Addr())
+	if d.names != nil {
+		s.OnlyNames(d.names(s.T, old))
+	}
+	return old, func() bool {
+		d.set.Heal(s.T)
+		return d.primary(s.T, key) != old
+	}
+}
+
+func (d replicaFaults) killPrimary(s *torture.Step) {
+	s.Voids(d.lostWrites()) // even without a failover, since it has nothing on disk
+	old, _ := d.victim(s)
+	if s.Rand.IntN(2) == 0 {
+		s.Describe("%s, whose replicas lag", old.Addr())
+		old.StopReplication(s.T)
+		time.Sleep(min(s.Length, 5*detectionTime)) // much longer, and no replica would be promoted
+	}
+	old.Kill(s.T)
+	d.set.WaitPromotion(s.T, old)
+	d.set.Heal(s.T)
+}
+
+func (d replicaFaults) freezePrimary(s *torture.Step) {
+	old, replaced := d.victim(s)
+	began := time.Now()
+	old.Pause(s.T)
+	s.Wait()
+	old.Resume(s.T)
+	if frozen := time.Since(began); replaced() {
+		s.Voids(d.answersFor(frozen - detectionTime))
+	}
+}
+
+// cutZone returns a fault that leaves some workers alone with a primary, and perhaps a Sentinel. No replica
+// stays with them, since nothing would be promised then.
+func (d replicaFaults) cutZone() torture.Fault {
+	return torture.Fault{Kind: zoneCut, Lane: "servers", Cause: func(s *torture.Step) {
+		old, replaced := d.victim(s)
+		zone := []*testbed.Server{old}
+		if d.sentinels != nil && s.Rand.IntN(2) == 0 {
+			zone = append(zone, torture.Pick(s.Rand, d.sentinels))
+		}
+		healServers, healWorkers := d.set.Cut(s.T, zone...), s.Split(addrs(zone))
+		s.Wait()
+		healServers()
+		healWorkers()
+		if replaced() {
+			s.Voids(d.answersFor(d.writesAlone))
+		}
+	}}
+}
+
+// answersFor returns the promises that end if a former primary accepts writes for this long.
+func (d redisDeployment) answersFor(stale time.Duration) torture.Promises {
+	if stale <= d.quarantine()-d.ttl() { // its last leases end within the quarantine
+		return d.lostWrites()
+	}
+	return staleWrites
 }
 
 // busyName returns one of the names for which all workers compete.
@@ -79,7 +139,11 @@ func (d redisDeployment) withRole(t testing.TB, role string) []*testbed.Server {
 }
 
 func (d sentinelDeployment) target(t *testing.T) torture.Target {
-	return d.newTarget(t, append(d.replicaFaults(d.set, func(t testing.TB, _ string) *testbed.Server { return d.set.Primary(t) }),
+	replicas := replicaFaults{
+		redisDeployment: d.redisDeployment, set: d.set, writesAlone: d.writesAlone(t),
+		primary: func(t testing.TB, _ string) *testbed.Server { return d.set.Primary(t) },
+	}
+	faults := append(replicas.all(),
 		torture.Fault{Kind: "SENTINEL FAILOVER", Lane: "servers", Cause: func(s *torture.Step) {
 			s.Voids(staleWrites)
 			old := d.set.Primary(s.T)
@@ -92,11 +156,26 @@ func (d sentinelDeployment) target(t *testing.T) torture.Target {
 		torture.Fault{Kind: "Sentinel killed", Lane: "servers", Cause: func(s *torture.Step) {
 			restartServer(s, torture.Pick(s.Rand, d.sentinels), true)
 			d.set.Heal(s.T)
-		}})...)
+		}})
+	if d.quarantine() > 0 {
+		faults = favor(replicas.cutZone(), faults)
+	}
+	return d.newTarget(t, faults...)
+}
+
+func (d sentinelDeployment) writesAlone(t *testing.T) time.Duration {
+	config, err := admin(t, d.servers[0]).ConfigGet(t.Context(), "min-replicas-*").Result()
+	if must(t, err); config["min-replicas-to-write"] == "0" {
+		return forever
+	}
+	lag, err := strconv.Atoi(config["min-replicas-max-lag"])
+	must(t, err)
+	return time.Duration(lag+2) * time.Second
 }
 
 func (d clusterDeployment) target(t *testing.T) torture.Target {
-	return d.newTarget(t, append(d.replicaFaults(d.set, d.set.Primary),
+	replicas := replicaFaults{redisDeployment: d.redisDeployment, set: d.set, primary: d.set.Primary, names: d.names, writesAlone: detectionTime}
+	return d.newTarget(t, append(replicas.all(),
 		torture.Fault{Kind: "CLUSTER FAILOVER", Lane: "servers", Cause: func(s *torture.Step) {
 			old := torture.Pick(s.Rand, d.withRole(s.T, "master"))
 			s.Describe("from %s", old.Addr())
@@ -104,6 +183,24 @@ func (d clusterDeployment) target(t *testing.T) torture.Target {
 			d.set.Heal(s.T)
 		}},
 		torture.Fault{Kind: "slot moved", Lane: "servers", Cause: d.moveSlot})...)
+}
+
+// names returns a function that reports whether a name was in the slots of primary at the time of this call.
+func (d clusterDeployment) names(t testing.TB, primary *testbed.Server) func(name string) bool {
+	pipe := admin(t, primary).Pipeline()
+	spans := pipe.ClusterSlots(t.Context())
+	var slots [redisnode.Buckets]*redis.IntCmd
+	for bucket := range slots {
+		slots[bucket] = pipe.ClusterKeySlot(t.Context(), redisnode.Layout{Prefix: d.prefix}.Server(bucket))
+	}
+	_, err := pipe.Exec(t.Context())
+	must(t, err)
+	return func(name string) bool {
+		slot := int(slots[redisnode.Bucket(name)].Val())
+		return slices.ContainsFunc(spans.Val(), func(span redis.ClusterSlot) bool {
+			return span.Nodes[0].Addr == primary.Addr() && span.Start <= slot && slot <= span.End
+		})
+	}
 }
 
 // moveSlot moves the slot of a busy name to another shard. It pauses when half of the keys have moved.
@@ -142,6 +239,17 @@ func (d clusterDeployment) moveSlot(s *torture.Step) {
 	}
 	d.set.Primary(t, d.key("", name))
 	d.set.Heal(t)
+}
+
+// quarantinedSentinel is the recipe of docs/sentinel.md in about half the time. Held locks outlast a failover,
+// and their keys expire on an old primary while it still accepts writes.
+func quarantinedSentinel(t *testing.T, opts ...testbed.Option) deployment {
+	const maxLag = 7 * time.Second
+	opts = append(opts, testbed.RedisArgs("--min-replicas-to-write", "1", "--min-replicas-max-lag", fmt.Sprint(maxLag.Seconds())))
+	d := sentinel(redisSetup{acl: "redis"})(t, opts...).(sentinelDeployment)
+	d.address.params.Set("ttl", outlastingTTL.String())
+	d.address.params.Set("quarantine", (outlastingTTL + maxLag + 2*time.Second).String())
+	return d
 }
 
 func quarantinedCluster(t *testing.T, opts ...testbed.Option) deployment {

@@ -16,10 +16,9 @@ import (
 	"example.com/distlock/internal/test/torture"
 )
 
-// zooKeeperWithPartitions has proxies between its members, and timeouts so short that elections fit
-// into a fault.
+// zooKeeperWithPartitions has timeouts so short that elections fit into a fault.
 func zooKeeperWithPartitions(t *testing.T, opts ...testbed.Option) deployment {
-	return zooKeeper(zooKeeperSetup{})(t, append(opts, testbed.Cuttable(), testbed.ZooKeeperConfig(
+	return zooKeeper(zooKeeperSetup{})(t, append(opts, testbed.ZooKeeperConfig(
 		"tickTime=500", "initLimit=8", "syncLimit=4", "fastleader.maxNotificationInterval=1000", "cnxTimeout=1000"))...)
 }
 

@@ -38,7 +38,7 @@ var core = []mutant{
 		edits: []edit{{
 			file: "internal/lib/core/lease/session.go",
 			old:  `s.members[m] = struct{}{}`,
-			new:  `s.members[m] = struct{}{}; s.Lease.start(driver.Expiry{From: time.Now(), TTL: ttl})`,
+			new:  `s.members[m] = struct{}{}; s.Lease.start(driver.Expiry{From: time.Now(), TTL: s.requested})`,
 		}},
 	},
 	{
@@ -47,8 +47,18 @@ var core = []mutant{
 		pkg:  ".", test: "TestDeadlineIsCountedFromTheSendNotTheReply",
 		edits: []edit{{
 			file: "internal/lib/core/lease/lease.go",
-			old:  `e.TTL - l.k.margin.For(e.TTL)}`,
+			old:  `e.TTL - l.k.margin.Among(int(l.k.Holders.Load()), e.TTL)}`,
 			new:  `e.TTL}`,
+		}},
+	},
+	{
+		name: "core/no-time-to-tell",
+		bug:  "The deadline leaves no time to tell thousands of holders.",
+		pkg:  ".", test: "TestMarginGrowsWithTheHolders",
+		edits: []edit{{
+			file: "internal/lib/core/lease/lease.go",
+			old:  `int(l.k.Holders.Load())`,
+			new:  `0`,
 		}},
 	},
 	{
@@ -160,8 +170,10 @@ var core = []mutant{
 		pkg:  ".", test: "TestUnlockFailsWhileLostSessionKeepsLock",
 		edits: []edit{{
 			file: "internal/lib/core/cleanup/session.go",
-			old:  `case ended:`,
-			new:  `case ended, s.lost:`,
+			old: `if ended {
+			u.finish`,
+			new: `if ended || s.lost {
+			u.finish`,
 		}},
 	},
 	{
@@ -229,9 +241,9 @@ var core = []mutant{
 		bug:  "After a suspend, a loss is reported only when its timer fires.",
 		pkg:  ".", test: "TestLossAfterSuspendOfFixedLease",
 		edits: []edit{{
-			file: "internal/lib/core/clock/clock.go",
-			old:  `c.wake(mono, jumped)`,
-			new:  `c.wake(mono, false)`,
+			file: "internal/lib/core/clock/scheduler.go",
+			old:  `all || jumped`,
+			new:  `all`,
 		}},
 	},
 	{
@@ -283,6 +295,109 @@ var core = []mutant{
 			file: "lead.go",
 			old:  `lost := errors.Is(err, ErrLost)`,
 			new:  `lost := failed == nil && errors.Is(err, ErrLost)`,
+		}},
+	},
+	{
+		name: "core/loss-waits-for-cleanup",
+		bug:  "The next holder is told of its loss only after the cleanup of the last one.",
+		pkg:  ".", test: "TestLossDoesNotWaitForCleanup/shared",
+		edits: []edit{{
+			file: "holder.go",
+			old:  `h.c.clock.Soon(h.cleanUp)`,
+			new:  `h.noticed = false; h.mu.Unlock(); h.cleanUp(); h.mu.Lock()`,
+		}},
+	},
+	{
+		name: "core/loss-waits-for-session",
+		bug:  "The holders of a session are told only after the cleanup of the last session.",
+		pkg:  ".", test: "TestLossDoesNotWaitForCleanup/shared",
+		edits: []edit{{
+			file: "internal/lib/core/lease/session.go",
+			old:  `s.p.k.clock.Soon(s.end)`,
+			new:  `s.end()`,
+		}},
+	},
+	{
+		name: "core/bookkeeping-before-loss",
+		bug:  "Bookkeeping goes on while holders wait for the news of their loss.",
+		pkg:  "./internal/lib/core/clock", test: "TestUrgentGoesFirst",
+		edits: []edit{{
+			file: "internal/lib/core/clock/clock.go",
+			old:  `c.init(c, &c.Urgent)`,
+			new:  `c.init(c, nil)`,
+		}},
+	},
+	{
+		name: "core/close-tells-late",
+		bug:  "Close tells the holders only after other work.",
+		pkg:  ".", test: "TestCloseTellsHoldersBeforeBookkeeping",
+		edits: []edit{{
+			file: "internal/lib/core/clock/clock.go",
+			old:  `c.Urgent.run(true)`,
+			new:  `c.run(true); c.Urgent.run(true)`,
+		}},
+	},
+	{
+		name: "core/announced-loss-handed-off",
+		bug:  "A lock is handed off although the driver has reported its loss.",
+		pkg:  ".", test: "TestAnnouncedLossIsNotHandedOff",
+		edits: []edit{{
+			file: "internal/lib/core/attempt/attempt.go",
+			old: `a.loss = loss
+	a.mu.Unlock()
+	a.src`,
+			new: `a.mu.Unlock()
+	a.src`,
+		}},
+	},
+	{
+		name: "core/lost-lock-refused",
+		bug:  "TryLock refuses a free name whose local holder has just lost it.",
+		pkg:  ".", test: "TestTryLockAfterLossWaitsForBookkeeping",
+		edits: []edit{{
+			file: "acquire.go",
+			old:  `h.isLost()`,
+			new:  `false`,
+		}},
+	},
+	{
+		name: "core/fixed-lease-unwatched",
+		bug:  "The holder of a fixed lease does not learn of a ForceUnlock.",
+		pkg:  ".", test: "TestFixedLeaseNoticesForceUnlock",
+		edits: []edit{{
+			file: "internal/lib/core/lease/watch.go",
+			old:  `w.lost(driver.ErrNotHeld)`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "core/failed-read-is-loss",
+		bug:  "A fixed lease is lost when a read of its holders fails.",
+		pkg:  ".", test: "TestReadsNeitherEndNorExtendFixedLease",
+		edits: []edit{{
+			file: "internal/lib/core/lease/watch.go",
+			old:  `w.plan(time.Now().Add(k.retryPause(w.length)))`,
+			new:  `w.lost(err)`,
+		}},
+	},
+	{
+		name: "core/guess-is-loss",
+		bug:  "A fixed lease is lost when Redlock cannot tell which of two numbers the lock has.",
+		pkg:  "./redlockbackend", test: "TestFixedLeaseSurvivesOpenNumber",
+		edits: []edit{{
+			file: "internal/lib/core/lease/watch.go",
+			old:  `k.d.(Guesser); ok`,
+			new:  `k.d.(Guesser); ok && false`,
+		}},
+	},
+	{
+		name: "core/fixed-lease-read-on-replica",
+		bug:  "A Redis replica's old data can end a fixed lease.",
+		pkg:  "./redisbackend", test: "TestOnlyPrimaryAnswers",
+		edits: []edit{{
+			file: "internal/lib/redisnode/script.go",
+			old:  `onReplica(KEYS[1]) or `,
+			new:  ``,
 		}},
 	},
 }

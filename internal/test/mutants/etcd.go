@@ -71,8 +71,18 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestHolderKeyDeleted",
 		edits: []edit{{
 			file: "etcdbackend/session.go",
-			old:  `go s.checkLocks()`,
+			old:  `_ = s.checkLocks(s.ctx)`,
 			new:  ``,
+		}},
+	},
+	{
+		name: "etcd/failed-checks-ignored",
+		bug:  "Renewals go on although the keys of held locks cannot be read.",
+		pkg:  "./etcdbackend", test: "TestRenewalsNeedTheKeys",
+		edits: []edit{{
+			file: "etcdbackend/session.go",
+			old:  `s.ensureCheck(ctx); err != nil`,
+			new:  `s.ensureCheck(ctx); false`,
 		}},
 	},
 	{
@@ -133,6 +143,26 @@ var etcd = []mutant{
 			file: "etcdbackend/session.go",
 			old:  `s.followLeader(ctx, renewed); err != nil`,
 			new:  `s.followLeader(ctx, renewed); false`,
+		}},
+	},
+	{
+		name: "etcd/missing-term-counts",
+		bug:  "Replies without a term count as proof that the leader has not changed.",
+		pkg:  "./etcdbackend", test: "TestRepliesWithoutTerm",
+		edits: []edit{{
+			file: "etcdbackend/lease.go",
+			old:  `r.Get().Header.RaftTerm == 0`,
+			new:  `false`,
+		}},
+	},
+	{
+		name: "etcd/lease-kept-at-quota",
+		bug:  "At the quota, renewals count although the locks stay on a lease that a former leader may revoke.",
+		pkg:  "./etcdbackend", test: "TestServerAtItsQuota",
+		edits: []edit{{
+			file: "etcdbackend/lease.go",
+			old:  `granted, err := s.b.grant(ctx, s.ttl)`,
+			new:  `granted, err := s.b.grant(ctx, s.ttl); if outOfSpace(err) { return nil }`,
 		}},
 	},
 	{

@@ -105,6 +105,16 @@ var fence = []mutant{
 		}},
 	},
 	{
+		name: "fence/disturbed-probe-counts",
+		bug:  "A table without row locks passes for InnoDB if another claim has undone the probe's change.",
+		pkg:  "./fence", test: "TestMySQL/busy_unfit_table",
+		edits: []edit{{
+			file: "fence/internal/sqlfence/engine.go",
+			old:  `case changed != 1, warnings != 0:`,
+			new:  `case changed < 0:`,
+		}},
+	},
+	{
 		name: "fence/no-fixed-width",
 		bug:  "Claims are written without a fixed width.",
 		pkg:  "./fence/redisfence", test: "TestFence/order",

@@ -2,6 +2,66 @@ package main
 
 var redis = []mutant{
 	{
+		name: "redis/old-primary-grants",
+		bug:  "An old primary grants a lock that has expired there.",
+		pkg:  "./redisbackend", test: "TestOldPrimary/expired_lock",
+		edits: []edit{{
+			file: "internal/lib/redisnode/takeover.lua",
+			old:  `if replicas == 0 or behind then`,
+			new:  `if false then`,
+		}},
+	},
+	{
+		name: "redis/silent-replica-vouches",
+		bug:  "A replica that is only listed counts as one that has acknowledged.",
+		pkg:  "./redisbackend", test: "TestTakeoverWaitsForSilentReplica",
+		edits: []edit{{
+			file: "internal/lib/redisnode/takeover.lua",
+			old:  `replicas == 0 or behind`,
+			new:  `replicas == 0`,
+		}},
+	},
+	{
+		name: "redis/old-primary-admits-sharer",
+		bug:  "An old primary gives away the place of a sharer that has expired there.",
+		pkg:  "./redisbackend", test: "TestOldPrimary/expired_sharer",
+		edits: []edit{{
+			file: "redisbackend/acquire.lua",
+			old:  `not (left and value) and leases and`,
+			new:  `false and`,
+		}},
+	},
+	{
+		name: "redis/old-primary-serves",
+		bug:  "On an old primary, a release gives an expired lock to a waiter.",
+		pkg:  "./redisbackend", test: "TestOldPrimary/a_release_serves_no_waiter",
+		edits: []edit{{
+			file: "redisbackend/release.lua",
+			old:  ` or takeover(leases, length - ttl, ms(), true)`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "redis/renewal-unrecorded",
+		bug:  "A renewal does not extend the record of its lease.",
+		pkg:  "./redisbackend", test: "TestLeasesAreRecorded",
+		edits: []edit{{
+			file: "internal/lib/redisnode/extend.lua",
+			old:  `if time then`,
+			new:  `if false then`,
+		}},
+	},
+	{
+		name: "redis/replica-refuses",
+		bug:  "The refusal of a replica counts, so TryDo skips a free lock.",
+		pkg:  "./redisbackend", test: "TestOnlyPrimaryAnswers",
+		edits: []edit{{
+			file: "redisbackend/acquire.lua",
+			old:  `redis.call('ZREM', queue, '')`,
+			new:  ``,
+		}},
+	},
+	{
 		name: "redis/empty-reply-renews",
 		bug:  "A pipeline whose error go-redis did not copy to its commands counts as a renewal.",
 		pkg:  "./redisbackend", test: "TestSpoiledReplies/renew",
@@ -88,6 +148,26 @@ var redis = []mutant{
 			file: "redisbackend/lock.go",
 			old:  `err != nil && sends.Count() > 0 && !refused`,
 			new:  `err != nil && !refused`,
+		}},
+	},
+	{
+		name: "redis/marshal-counts-as-send",
+		bug:  "An argument that is marshaled but not sent counts as a copy, and so hides a loss.",
+		pkg:  "./redisbackend", test: "TestLossIsReportedIfOthersMarshal",
+		edits: []edit{{
+			file: "internal/lib/redisnode/script.go",
+			old:  `s.others.Add(1)`,
+			new:  `s.written.Add(1)`,
+		}},
+	},
+	{
+		name: "redis/precheck-ignored",
+		bug:  "A release that was written to a closed connection hides a loss.",
+		pkg:  "./redisbackend", test: "TestLossIsReportedAfterIdleTimeout",
+		edits: []edit{{
+			file: "redisbackend/lock.go",
+			old:  `l.released && !l.lost,`,
+			new:  `l.released,`,
 		}},
 	},
 	{

@@ -102,6 +102,16 @@ var redlock = []mutant{
 		}},
 	},
 	{
+		name: "redlock/precheck-ignored",
+		bug:  "A release that was written to a closed connection hides a loss.",
+		pkg:  "./redlockbackend", test: "TestLossIsReportedAfterIdleTimeout",
+		edits: []edit{{
+			file: "redlockbackend/lock.go",
+			old:  `case l.lost, not`,
+			new:  `case not`,
+		}},
+	},
+	{
 		name: "redlock/mark-after-release",
 		bug:  "A mark is sent after the release.",
 		pkg:  "./redlockbackend", test: "TestNoMarkAfterRelease",

@@ -138,4 +138,54 @@ var zookeeper = []mutant{
 			new:  `c.watchOwn(paths[:min(len(paths), 64)])`,
 		}},
 	},
+	{
+		name: "zookeeper/first-node-hidden",
+		bug:  "A server that replays its log can hide the first node of a directory.",
+		pkg:  "./zkbackend", test: "TestFirstNodeAndMarkAreReplayable",
+		edits: []edit{{
+			file: "zkbackend/connection.go",
+			old:  `append(replayable(create.Path+firstNumber, create), write)`,
+			new:  `[]any{create, write}`,
+		}},
+	},
+	{
+		name: "zookeeper/hidden-holder",
+		bug:  "A holder keeps its lock although the server no longer lists its node.",
+		pkg:  "./zkbackend", test: "TestHiddenNode/exclusive",
+		edits: []edit{{
+			file: "zkbackend/hidden.go",
+			old:  `!found {`,
+			new:  `!found && false {`,
+		}},
+	},
+	{
+		name: "zookeeper/listed-only-once",
+		bug:  "A holder is not told if a new leader removes its directory after the reconnect.",
+		pkg:  "./zkbackend", test: "TestNodeUnlistedLater",
+		edits: []edit{{
+			file: "zkbackend/hidden.go",
+			old:  `time.After(pollPause +`,
+			new:  `time.After(time.Hour +`,
+		}},
+	},
+	{
+		name: "zookeeper/hidden-node-passed",
+		bug:  "A waiter passes a node that exists, but is no longer listed.",
+		pkg:  "./zkbackend", test: "TestHiddenNode",
+		edits: []edit{{
+			file: "zkbackend/hidden.go",
+			old:  `if m.listedBy != c {`,
+			new:  `if false {`,
+		}},
+	},
+	{
+		name: "zookeeper/ended-before-loss",
+		bug:  "A session with a reduced timeout is ended before its holders have stopped.",
+		pkg:  "./zkbackend", test: "TestReducedTimeoutKeepsRivalsOut",
+		edits: []edit{{
+			file: "zkbackend/dial.go",
+			old:  `if ttl < s.ttl {`,
+			new:  `if ttl < s.ttl && c.start(tcp, r) == nil && c.endSession() {`,
+		}},
+	},
 }

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/core/lease"
 )
 
 // A finding is a broken promise.
 type finding struct {
 	at     instant
-	kind   string // for the first three, internal/test/testrun/test.sh knows these words
+	kind   string
 	detail string
 	cause  *fault // explains the finding; nil if nothing does
 }
@@ -26,6 +27,7 @@ const (
 	tokenRepeated = "token repeated"
 	neverShared   = "sharers never overlapped"
 	takenAway     = "lock taken away before its deadline"
+	lateSignal    = "context outlived its deadline"
 	jobRepeated   = "job after its mark"
 	jobSkipped    = "job skipped without a mark"
 	gaveUp        = "call gave up"
@@ -117,32 +119,66 @@ func (h *history) checkOverlap(end instant) (findings []finding) {
 	return findings
 }
 
+// checkUsualSignal returns a finding if most contexts have outlived their deadlines by more than the safety
+// margin. A busy machine can do that to a few, so a single context has until overdueLimit.
+func (h *history) checkUsualSignal(ttl time.Duration, end instant) []finding {
+	const enough = 30 // more than one worker loses at once
+	margin, late, all := lease.Margin(0).For(ttl), 0, 0
+	for _, h := range h.holds {
+		if h.timedOut() {
+			if all++; h.Overdue > margin {
+				late++
+			}
+		}
+	}
+	if late < enough || late <= all/2 {
+		return nil
+	}
+	return []finding{{at: end, kind: lateSignal, detail: fmt.Sprintf("%d of %d, by more than the safety margin of %v", late, all, margin)}}
+}
+
 func (c *checker) report(at instant, kind string, cause *fault, format string, args ...any) {
 	c.findings = append(c.findings, finding{at, kind, fmt.Sprintf(format, args...), cause})
 }
 
-// voided returns a fault that has suspended a promise at some time between from and until, or nil.
-func (c *checker) voided(p Promises, from, until instant) *fault {
-	for _, f := range c.faults {
-		if c.voids(f, p, from, until) {
-			return f
-		}
+// cause returns the first fault that explains a finding, or nil.
+func (c *checker) cause(explains func(*fault) bool) *fault {
+	if i := slices.IndexFunc(c.faults, explains); i >= 0 {
+		return c.faults[i]
 	}
 	return nil
 }
 
-// voids gives a fault one more TTL, since a holder may not learn of it before its deadline.
-func (c *checker) voids(f *fault, p Promises, from, until instant) bool {
-	return f.Voids&p != 0 && f.From <= until && from <= f.Until.add(c.ttl)
+// affects reports whether f has suspended a promise for h, which was then requested or held.
+func (c *checker) affects(f *fault, p Promises, h *hold) bool {
+	return f.voids(p, h.Name) && f.during(h.requested(c.ttl), h.Until)
+}
+
+// conflictCause returns a fault that explains why the grant h conflicts with an earlier one, or nil. The fault
+// must affect one of the two. It counts for one more TTL, since a holder may not learn of it before its deadline.
+func (c *checker) conflictCause(p Promises, earlier, h *hold) *fault {
+	return c.cause(func(f *fault) bool {
+		return f.during(h.From.add(-c.ttl), h.From) && (c.affects(f, p, earlier) || c.affects(f, p, h))
+	})
+}
+
+// crowdCause returns a fault that explains why h was granted beside these holders, or nil. At most room of
+// them may be left without an explanation.
+func (c *checker) crowdCause(holders []*hold, room int, h *hold) (cause *fault) {
+	for _, other := range holders {
+		if f := c.conflictCause(Exclusion, other, h); f != nil {
+			cause = f
+		} else if room--; room < 0 {
+			return nil
+		}
+	}
+	return cause
 }
 
 func (c *checker) refusal(r *refusal) {
-	var cause *fault
-	for _, f := range c.faults {
-		if c.voids(f, Retries, r.Called, r.At) && (f.Workers == nil || slices.Contains(f.Workers, r.Worker)) {
-			cause = f
-		}
-	}
+	cause := c.cause(func(f *fault) bool {
+		return f.Voids&Retries != 0 && f.during(r.Called.add(-c.ttl), r.At) && (f.Workers == nil || slices.Contains(f.Workers, r.Worker))
+	})
 	c.report(r.At, gaveUp, cause, "%s by %s: %s", r.Name, r.Worker, r.Err)
 }
 
@@ -150,12 +186,12 @@ func (c *checker) refusal(r *refusal) {
 
 func (c *checker) exclusion(holds []*hold) {
 	for h, holders := range grants(holds) {
-		rival := slices.IndexFunc(holders, func(other *hold) bool { return !h.shared() || other.Limit != h.Limit })
+		rivals := slices.DeleteFunc(slices.Clone(holders), func(other *hold) bool { return !h.excludes(other) })
 		switch {
-		case rival >= 0:
-			c.report(h.From, twoHolders, c.voided(Exclusion, h.From, h.From), "%v and %v", holders[rival], h)
+		case len(rivals) > 0:
+			c.report(h.From, twoHolders, c.crowdCause(rivals, 0, h), "%v and %v", rivals, h)
 		case h.shared() && len(holders) >= h.Limit:
-			c.report(h.From, overLimit, c.voided(Exclusion, h.From, h.From), "%v and %v", holders, h)
+			c.report(h.From, overLimit, c.crowdCause(holders, h.Limit-1, h), "%v and %v", holders, h)
 		}
 	}
 }
@@ -170,7 +206,7 @@ func (c *checker) tokens(holds []*hold) {
 			floor = highestExclusive
 		}
 		if owner := owners[h.Token]; owner != nil {
-			c.report(h.From, tokenRepeated, c.voided(Tokens, owner.From, h.From), "%v after %v", h, owner)
+			c.report(h.From, tokenRepeated, c.conflictCause(Tokens, owner, h), "%v after %v", h, owner)
 		} else if floor != nil && h.Token < floor.Token {
 			c.report(h.From, disorder, c.disorderCause(floor, h), "%v after %v", h, floor)
 		}
@@ -191,11 +227,11 @@ func higher(earlier, h *hold) *hold {
 
 // disorderCause returns the fault that explains why h has a smaller token than an earlier hold, or nil.
 func (c *checker) disorderCause(earlier, h *hold) *fault {
-	cause := c.voided(Tokens, earlier.From, h.From)
+	cause := c.conflictCause(Tokens, earlier, h)
 	// Without exclusion, the order of two holders is not that of their grants if a reply is late, or
 	// if hand-offs go on after a loss.
 	if cause == nil && (h.Called < earlier.From || h.handedOff()) {
-		cause = c.voided(Exclusion, h.From, h.From)
+		cause = c.conflictCause(Exclusion, earlier, h)
 	}
 	return cause
 }
@@ -204,7 +240,8 @@ func (c *checker) marks(holds []*hold) {
 	var marked *hold
 	for _, h := range holds {
 		if marked != nil {
-			c.report(h.From, jobRepeated, c.voided(Data, marked.From, h.From), "%v after %v", h, marked)
+			cause := c.cause(func(f *fault) bool { return f.voids(Data, h.Name) && f.during(marked.requested(c.ttl), h.From) })
+			c.report(h.From, jobRepeated, cause, "%v after %v", h, marked)
 		}
 		if h.Marked {
 			marked = h
@@ -212,11 +249,15 @@ func (c *checker) marks(holds []*hold) {
 	}
 }
 
-// losses finds locks that the server has given up while their holders still relied on them.
+// losses finds locks that the server has given up while their holders still relied on them, and
+// holders that were told too late. No fault explains the latter.
 func (c *checker) losses(holds []*hold) {
 	for _, h := range holds {
 		if h.Loss == distlock.ReasonRevoked.String() {
-			c.report(h.Until, takenAway, c.voided(Data, h.Called, h.Until), "%v", h)
+			c.report(h.Until, takenAway, c.cause(func(f *fault) bool { return c.affects(f, Data, h) }), "%v", h)
+		}
+		if h.timedOut() && h.Overdue >= overdueLimit {
+			c.report(h.Until, lateSignal, nil, "by %v or more: %v", h.Overdue, h)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"fmt"
 	"maps"
 	"os"
 	"reflect"
@@ -37,6 +38,17 @@ func voids(p Promises, from, until instant) entry {
 	return entry{Fault: &fault{Kind: "fault", From: from, Until: until, Voids: p}}
 }
 
+// voidsFor is like voids, for one name.
+func voidsFor(name string, p Promises, from, until instant) entry {
+	e := voids(p, from, until)
+	e.Fault.names = func(other string) bool { return other == name }
+	return e
+}
+
+func expired(overdue time.Duration) func(*hold) {
+	return func(h *hold) { h.Loss, h.Overdue = distlock.ReasonExpired.String(), overdue }
+}
+
 func historyOf(entries []entry) *history {
 	h := new(history)
 	for _, e := range entries {
@@ -62,10 +74,18 @@ func TestCheck(t *testing.T) {
 		{"overlap later than that", []entry{held("a", 1, 1, 99), held("b", 2, 31, 32), voids(Exclusion, 10, 20)}, []string{twoHolders}},
 		{"overlap before a fault", []entry{held("a", 1, 1, 99), held("b", 2, 9, 32), voids(Exclusion, 10, 20)}, []string{twoHolders}},
 		{"overlap in another fault", []entry{held("a", 1, 1, 99), held("b", 2, 15, 16), voids(Data|Tokens|Retries, 10, 20)}, []string{twoHolders}},
+		{"overlap on the shard of a fault", []entry{held("a", 1, 1, 99), held("b", 2, 15, 16), voidsFor("n", Exclusion, 10, 20)}, nil},
+		{"overlap on another shard", []entry{held("a", 1, 1, 99), held("b", 2, 15, 16), voidsFor("other", Exclusion, 10, 20)}, []string{twoHolders}},
+		{"overlap of two grants after a fault", []entry{held("a", 1, 21, 99), held("b", 2, 22, 23), voids(Exclusion, 10, 20)}, []string{twoHolders}},
+		{"overlap with a reply from a fault", []entry{held("a", 1, 21, 99), held("b", 2, 22, 23, slowReply), voids(Exclusion, 10, 20)}, nil},
+		{"overlap with a hand-off from a fault", []entry{held("a", 1, 21, 99, handedOff), held("b", 2, 22, 23), voids(Exclusion, 10, 20)}, nil},
+		{"overlap behind an explained one", []entry{held("a", 1, 1, 99), held("b", 2, 21, 99), held("c", 3, 22, 23), voids(Exclusion, 10, 20)}, []string{twoHolders}},
 
 		{"smaller token", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4)}, []string{disorder}},
 		{"same token", []entry{held("a", 1, 1, 2), held("b", 1, 3, 4, slowReply), voids(Exclusion, 0, 9)}, []string{tokenRepeated}},
-		{"smaller token after a fault", []entry{held("a", 2, 1, 2), held("b", 1, 90, 91), voids(Tokens, 5, 6)}, nil},
+		{"smaller token in a fault", []entry{held("a", 2, 1, 2), held("b", 1, 5, 6), voids(Tokens, 5, 6)}, nil},
+		{"smaller token after a fault", []entry{held("a", 2, 1, 2), held("b", 1, 7, 8), voids(Tokens, 5, 6)}, []string{disorder}},
+		{"smaller token on another shard", []entry{held("a", 2, 1, 2), held("b", 1, 5, 6), voidsFor("other", Tokens, 5, 6)}, []string{disorder}},
 		{"smaller token without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4), voids(Exclusion, 0, 9)}, []string{disorder}},
 		{"late reply without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, slowReply), voids(Exclusion, 0, 9)}, nil},
 		{"late reply", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, slowReply)}, []string{disorder}},
@@ -81,24 +101,32 @@ func TestCheck(t *testing.T) {
 		{"at the limit", []entry{held("a", 1, 1, 9, oneOfTwo), held("b", 2, 2, 3, oneOfTwo), held("c", 3, 3, 4, oneOfTwo)}, nil},
 		{"over the limit", []entry{held("a", 1, 1, 9, oneOfTwo), held("b", 2, 2, 4, oneOfTwo), held("c", 3, 3, 4, oneOfTwo)}, []string{overLimit}},
 		{"over the limit in a fault", []entry{held("a", 1, 1, 99, oneOfTwo), held("b", 2, 2, 99, oneOfTwo), held("c", 3, 30, 31, oneOfTwo), voids(Exclusion, 10, 20)}, nil},
+		{"over the limit by one from a fault", []entry{held("a", 1, 1, 99, oneOfTwo), held("b", 2, 21, 99, oneOfTwo), held("c", 3, 22, 99, oneOfTwo), voids(Exclusion, 10, 20)}, nil},
+		{"over the limit by one more", []entry{held("a", 1, 1, 99, oneOfTwo), held("b", 2, 21, 99, oneOfTwo), held("c", 3, 22, 99, oneOfTwo), held("d", 4, 23, 99, oneOfTwo), voids(Exclusion, 10, 20)}, []string{overLimit}},
 		{"over the limit after a fault", []entry{held("a", 1, 1, 99, oneOfTwo), held("b", 2, 2, 99, oneOfTwo), held("c", 3, 31, 32, oneOfTwo), voids(Exclusion, 10, 20)}, []string{overLimit}},
 
 		{"readers with one token", []entry{held("a", 1, 1, 9, reader), held("b", 2, 2, 9, reader), held("c", 1, 3, 9, reader), voids(Exclusion, 0, 9)}, []string{tokenRepeated}},
-		{"readers with one token after a fault", []entry{held("a", 1, 1, 2, reader), held("b", 1, 90, 91, reader), voids(Tokens, 5, 6)}, nil},
+		{"readers with one token in a fault", []entry{held("a", 1, 1, 2, reader), held("b", 1, 5, 6, reader), voids(Tokens, 5, 6)}, nil},
 		{"reader below a writer", []entry{held("a", 2, 1, 2), held("b", 3, 3, 9, reader), held("c", 1, 4, 9, reader)}, []string{disorder}},
 		{"writer below the first reader", []entry{held("a", 3, 1, 4, reader), held("b", 1, 2, 4, reader), held("c", 2, 5, 6)}, []string{disorder}},
-		{"reader below a writer after a fault", []entry{held("a", 2, 1, 2), held("b", 1, 90, 91, reader), voids(Tokens, 5, 6)}, nil},
+		{"reader below a writer in a fault", []entry{held("a", 2, 1, 2), held("b", 1, 5, 6, reader), voids(Tokens, 5, 6)}, nil},
 		{"late reader without exclusion", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4, reader, slowReply), voids(Exclusion, 0, 9)}, nil},
 
 		{"job after one without a mark", []entry{held("a", 1, 1, 2, finished), held("b", 2, 3, 4)}, nil},
 		{"job after a mark", []entry{held("a", 1, 1, 2, marked), held("b", 2, 3, 4)}, []string{jobRepeated}},
 		{"job after a lost mark", []entry{held("a", 1, 1, 2, marked), held("b", 2, 90, 91), voids(Data, 5, 6)}, nil},
+		{"job after a mark on another shard", []entry{held("a", 1, 1, 2, marked), held("b", 2, 90, 91), voidsFor("other", Data, 5, 6)}, []string{jobRepeated}},
+		{"job after a mark that follows a fault", []entry{held("a", 1, 7, 8, marked), held("b", 2, 90, 91), voids(Data, 5, 6)}, []string{jobRepeated}},
 		{"skip after a job", []entry{held("a", 1, 1, 2, finished), skipped}, nil},
 		{"skip after a failed job", []entry{held("a", 1, 1, 2), skipped}, []string{jobSkipped}},
 		{"skip before the job", []entry{held("a", 1, 60, 61, marked), skipped}, []string{jobSkipped}},
 
 		{"revoked", []entry{held("a", 1, 1, 2, revoked)}, []string{takenAway}},
 		{"revoked after a loss of data", []entry{held("a", 1, 1, 90, revoked), voids(Data, 5, 6)}, nil},
+		{"revoked on another shard", []entry{held("a", 1, 1, 90, revoked), voidsFor("other", Data, 5, 6)}, []string{takenAway}},
+		{"granted after a loss of data, and revoked", []entry{held("a", 1, 7, 8, revoked), voids(Data, 5, 6)}, []string{takenAway}},
+		{"signal on a busy machine", []entry{held("a", 1, 1, 2, expired(overdueLimit-overdueStep))}, nil},
+		{"late signal", []entry{held("a", 1, 1, 2, expired(overdueLimit)), voids(Exclusion|Tokens|Data, 0, 9)}, []string{lateSignal}},
 		{"refusal", []entry{refused, voids(Data, 0, 99)}, []string{gaveUp}},
 		{"refusal of another worker", []entry{refused, {Fault: &fault{Until: 99, Voids: Retries, Workers: []string{"w2"}}}}, []string{gaveUp}},
 		{"refusal of a wrong password", []entry{refused, voids(Retries, 45, 46)}, nil},
@@ -111,6 +139,22 @@ func TestCheck(t *testing.T) {
 		}
 		if !slices.Equal(kinds, test.unexplained) {
 			t.Errorf("%s: found %q, want %q", test.name, kinds, test.unexplained)
+		}
+	}
+}
+
+func TestUsualSignal(t *testing.T) {
+	const ttl, margin = 3 * time.Second, 32 * time.Millisecond
+	for _, test := range []struct{ punctual, late, findings int }{{0, 0, 0}, {0, 20, 0}, {50, 50, 0}, {49, 50, 1}} {
+		h := new(history)
+		for i := range test.punctual {
+			h.add(held(fmt.Sprint("punctual", i), 1, 1, 2, expired(margin)))
+		}
+		for i := range test.late {
+			h.add(held(fmt.Sprint("late", i), 1, 1, 2, expired(margin+1)))
+		}
+		if found := h.checkUsualSignal(ttl, 9); len(found) != test.findings {
+			t.Errorf("%+v: found %v", test, found)
 		}
 	}
 }
@@ -202,5 +246,14 @@ func TestPlanFollowsSeed(t *testing.T) {
 	}
 	if len(kinds) != len(faults) {
 		t.Errorf("the plan has only %v", kinds)
+	}
+}
+
+func TestPlanOfFavoredFault(t *testing.T) {
+	faults := []Fault{{Lane: "always", Activity: Always, Long: true}, {Lane: "often"}}
+	for seed := range uint64(50) {
+		if first := plan(newDice(seed, 0), faults, time.Second)[0][0]; first.Lane != "always" || first.length < time.Second {
+			t.Errorf("with the seed %d, the first fault is in the lane %q and lasts %v", seed, first.Lane, first.length)
+		}
 	}
 }

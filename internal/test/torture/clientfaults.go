@@ -41,7 +41,7 @@ func processFaults(machines []*machine) []Fault {
 // networkFaults hit the links of m to some of the servers, or to all.
 func networkFaults(m *machine) []Fault {
 	on := func(kind string, disturb func(*Step, *faultproxy.Proxy)) Fault {
-		return Fault{Kind: kind, Lane: "network of " + m.settings.Name, Minor: true, Cause: func(s *Step) {
+		return Fault{Kind: kind, Lane: "network of " + m.settings.Name, Activity: Seldom, Cause: func(s *Step) {
 			links := Some(s.Rand, m.links)
 			var servers []string
 			for _, p := range links {

@@ -8,7 +8,8 @@
 //
 // It needs Debian and an idle machine. A backend's time is divided among its deployments, and each gets at
 // least one round. Rare bugs need more: the mutant redis/empty-reply-renews showed only after three minutes.
-// The TTL is 3 s, or 4 s on ZooKeeper, so that many leases end.
+// The TTL is 3 s, or 4 s on ZooKeeper, so that many leases end. It is 8 s on sentinel-quarantine and
+// etcd-full, so that held locks outlast a failover.
 //
 // The package knows no server. Package deployments supplies each [Target], with the faults of its
 // servers. Only the history and its checks work on other systems than Linux.
@@ -17,8 +18,9 @@
 //
 // Four processes have one Client each, two of them with hand-off. Each calls Lock and TryLock on three hot
 // names and 96 others, and cancels a third of the calls at a random moment. It also keeps up to 16 locks for
-// many TTLs, stands for election with Lead, runs jobs with Once, shares a read-write lock and a semaphore, and
-// calls DoAll. Each exclusive holder reads a fenced register, works, and writes it, even up to a TTL after a loss.
+// many TTLs, waits as long for those of others, stands for election with Lead, runs jobs with Once, shares a
+// read-write lock and a semaphore, and calls DoAll. Each exclusive holder reads a fenced register, works, and
+// writes it, even up to a TTL after a loss.
 //
 // # Rounds
 //
@@ -36,16 +38,26 @@
 // slots, fill up, lose scripts or data, compact, change credentials, and have their counters aged. Clocks are
 // left to the demo.
 //
+// Each deployment with several servers is also split into two zones. One to three workers stay with a primary
+// and perhaps a Sentinel, with a leader or follower, or with a minority of Redlock's nodes. The other workers
+// reach only the other servers. No replica stays with its primary, and Redlock's nodes have no replicas, since
+// exclusion is not promised then.
+//
 // # Checks
 //
 // All processes read one monotonic clock. A holder counts from the return of its call until its work ends, or
 // until its last ValidUntil if that is earlier. The checks look for two holders, more holders than a limit,
 // tokens that fall or repeat, a job that starts after its mark or is skipped without one, a lock that the server
 // drops early, a call that gives up although it may wait, a register that is not linearizable, and sharers that
-// never overlap. The order of waiters and the timing of losses are left to the conformance suite.
+// never overlap. The order of waiters is left to the conformance suite.
 //
-// A fault can void some [Promises], for all names, from its start until a TTL after its end. The report counts
-// such findings as explained:
+// The context of a lock must also end at its deadline, without a call that makes the lock read the clock. Only
+// the time in which the worker runs counts, so neither a freeze nor a busy machine makes a context late. No
+// context may be 200 ms late, and most must end within the safety margin.
+//
+// A fault can void some [Promises], but only for the names on the shard that it hits, and only for the locks
+// that are requested or held while it lasts. A conflict with such a lock must begin within a TTL after the
+// fault's end. The report counts such findings as explained:
 //
 //   - exclusion and tokens, if a former Redis primary can answer for longer than a quarantine allows
 //   - exclusion, if a primary is killed without a quarantine; tokens then only for a late reply or a hand-off

@@ -47,6 +47,9 @@ type hold struct {
 	// end of the work if that is earlier. So the promise to a worker outlasts its freeze or death.
 	Called, From, Until instant
 
+	// Overdue is how long the context of a lost lock has outlived its deadline, while the worker was running.
+	Overdue time.Duration `json:",omitempty"`
+
 	Loss   string  `json:",omitempty"` // its distlock.Reason
 	Update *update `json:",omitempty"`
 
@@ -69,6 +72,23 @@ func (h *hold) mode() string {
 
 // handedOff reads the low bits of the token, which count hand-offs.
 func (h *hold) handedOff() bool { return h.Token%32 != 0 }
+
+// requested returns the earliest time at which the server may have granted the lease of h. After a hand-off,
+// that is the lease of an earlier call, whose reply may have taken up to a TTL.
+func (h *hold) requested(ttl time.Duration) instant {
+	if h.handedOff() {
+		return min(h.Called, h.From.add(-ttl))
+	}
+	return h.Called
+}
+
+// excludes reports whether h and other must not hold their lock together.
+func (h *hold) excludes(other *hold) bool { return !h.shared() || other.Limit != h.Limit }
+
+// timedOut reports whether the worker has held the lock until its deadline.
+func (h *hold) timedOut() bool {
+	return h.valid() && (h.Loss == distlock.ReasonExpired.String() || h.Loss == distlock.ReasonMaxHold.String())
+}
 
 func (h *hold) String() string {
 	text := fmt.Sprintf("%s (%s of %s at %v, token %v, held from %v to %v", h.ID, h.Call, h.Name, h.Called, h.Token, h.From, h.Until)
@@ -107,7 +127,17 @@ type fault struct {
 	From, Until  instant
 	Voids        Promises
 	Workers      []string `json:",omitempty"` // for which Retries are void; all if it is empty
+
+	names func(string) bool // for which the other promises are void; all if it is nil
 }
+
+// voids reports whether f suspends a promise for a name.
+func (f *fault) voids(p Promises, name string) bool {
+	return f.Voids&p != 0 && (f.names == nil || f.names(name))
+}
+
+// during reports whether f was in effect at some time between from and until.
+func (f *fault) during(from, until instant) bool { return f.From <= until && from <= f.Until }
 
 func (f *fault) String() string {
 	text := strings.TrimSpace(f.Kind + " " + f.Detail)

@@ -16,6 +16,7 @@ type Report struct {
 	elapsed      time.Duration
 	recovery     time.Duration // the longest
 	slowest      string        // its deployment and round
+	overdue      time.Duration // the longest
 
 	handOffs, refusedWrites, marks, skips         int
 	calls, losses, faults, explained, unexplained tally
@@ -37,6 +38,9 @@ func (r *Report) add(h *history, findings []finding, elapsed time.Duration) {
 		r.calls.add(h.Call)
 		if h.Loss != "" {
 			r.losses.add(h.Loss)
+		}
+		if h.timedOut() {
+			r.overdue = max(r.overdue, h.Overdue)
 		}
 		if h.handedOff() {
 			r.handOffs++
@@ -74,13 +78,14 @@ func (r *Report) String() string {
   hand-offs    %d
   jobs         %d marked, %d found done
   losses       %v
+  loss signal  at most %v of running time after the deadline
   fence        %d updates refused
   faults       %v
   recovery     at most %.1f s (%s)
   explained    %v
   unexplained  %v
 `, r.runs, r.rounds, r.elapsed.Round(time.Second), r.calls, r.shared, cmp.Or(r.mostSharers.list(), "none"),
-		r.handOffs, r.marks, r.skips, r.losses, r.refusedWrites, r.faults, r.recovery.Seconds(), cmp.Or(r.slowest, "no round"), r.explained, r.unexplained)
+		r.handOffs, r.marks, r.skips, r.losses, r.overdue, r.refusedWrites, r.faults, r.recovery.Seconds(), cmp.Or(r.slowest, "no round"), r.explained, r.unexplained)
 }
 
 // A tally counts things by kind. The zero value is empty.

@@ -175,7 +175,11 @@ func (r *run) follow(t *testing.T, round int, lane []planned, end time.Time) {
 				f.Until = r.clock.now()
 				r.journal.add(entry{Fault: f})
 			}()
-			p.Cause(&Step{t, newDice(p.seed, 0).Rand, round, min(p.length, time.Until(end)), f})
+			s := &Step{T: t, Rand: newDice(p.seed, 0).Rand, Round: round, Length: min(p.length, time.Until(end)), record: f}
+			for _, m := range r.machines {
+				s.links = append(s.links, m.links)
+			}
+			p.Cause(s)
 		}()
 	}
 }
@@ -263,7 +267,7 @@ func (r *run) conclude(t *testing.T) {
 	if !t.Failed() { // otherwise the run may have ended before the sharers could meet
 		r.findings = append(r.findings, h.checkOverlap(r.clock.now())...)
 	}
-	findings := append(h.check(r.TTL), r.findings...)
+	findings := slices.Concat(h.check(r.TTL), h.checkUsualSignal(r.TTL, r.clock.now()), r.findings)
 	r.report.add(h, findings, time.Duration(r.clock.now()))
 	shown := map[string]int{}
 	for _, f := range findings {

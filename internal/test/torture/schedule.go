@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"example.com/distlock/internal/harness/faultproxy"
 )
 
 // A Fault is a way to disturb a run.
@@ -20,28 +22,72 @@ type Fault struct {
 	// fault of the lane can begin.
 	Cause func(*Step)
 
-	// Minor makes the lane active half as often. It is for one of several lanes of a kind.
-	Minor bool
+	// Activity says in how many rounds the lane is active. The first fault of the lane decides.
+	Activity Activity
+
+	// Long makes the fault outlast a lease each time, unless the round ends first.
+	Long bool
 }
+
+// An Activity is how often a lane takes part in a round.
+type Activity uint8
+
+// The activities of a lane.
+const (
+	Often  Activity = iota // in more than half of the rounds
+	Seldom                 // half as often, for one of several lanes of a kind
+	Always                 // for the faults that are the purpose of a deployment
+)
 
 // A Step is one occurrence of a Fault.
 type Step struct {
-	T     *testing.T
-	Rand  *rand.Rand
-	Round int
+	T      *testing.T
+	Rand   *rand.Rand
+	Round  int
+	Length time.Duration // for which the fault should last
 
-	length time.Duration
 	record *fault
+	links  [][]*faultproxy.Proxy // of each worker
 }
 
 // Wait lets the fault last for its planned time.
-func (s *Step) Wait() { time.Sleep(s.length) }
+func (s *Step) Wait() { time.Sleep(s.Length) }
 
 // Describe tells the timeline what the fault has hit.
 func (s *Step) Describe(format string, args ...any) { s.record.Detail = fmt.Sprintf(format, args...) }
 
-// Voids says that these promises are suspended from the start of the step until a TTL after its end.
+// Voids says that these promises are suspended for the locks that are requested or held during the step.
 func (s *Step) Voids(p Promises) { s.record.Voids |= p }
+
+// OnlyNames limits the suspension to the names for which affected returns true, such as those of a shard.
+// The checks call it after the servers have changed, so it must not ask them.
+func (s *Step) OnlyNames(affected func(name string) bool) { s.record.names = affected }
+
+// Split divides the workers into two zones, with at least one in each. One zone reaches only the servers
+// at these addresses, and the other only the rest. The caller cuts the links between the servers.
+func (s *Step) Split(zone []string) (heal func()) {
+	const host = "127.0.0.1" // of all workers
+	inside := s.Rand.Perm(len(s.links))[:1+s.Rand.IntN(len(s.links)-1)]
+	var workers []string
+	var cut []*faultproxy.Proxy
+	for i, links := range s.links {
+		if slices.Contains(inside, i) {
+			workers = append(workers, workerName(i))
+		}
+		for _, p := range links {
+			if slices.Contains(inside, i) != slices.Contains(zone, p.Target()) {
+				p.CutHost(host)
+				cut = append(cut, p)
+			}
+		}
+	}
+	s.Describe("%v with %v", zone, workers)
+	return func() {
+		for _, p := range cut {
+			p.HealHost(host)
+		}
+	}
+}
 
 // Only limits a suspension of Retries to the workers that it names. They count from 0.
 func (s *Step) Only(worker int) { s.record.Workers = append(s.record.Workers, workerName(worker)) }
@@ -82,17 +128,18 @@ func plan(d dice, faults []Fault, ttl time.Duration) (lanes [][]planned) {
 		}
 		byLane[f.Lane] = append(byLane[f.Lane], f)
 	}
-	major := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return byLane[name][0].Minor })
+	major := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return byLane[name][0].Activity == Seldom })
 	density, certain := d.Float64(), Pick(d.Rand, major)
 	for _, name := range names {
-		if name != certain && (d.Float64() > density || byLane[name][0].Minor && d.oneIn(2)) {
+		activity := byLane[name][0].Activity
+		if name != certain && activity != Always && (d.Float64() > density || activity == Seldom && d.oneIn(2)) {
 			continue
 		}
 		var lane []planned
 		// Only the pauses are certain to take time: some faults have no duration.
 		for paused := time.Duration(0); paused < stormLength*ttl; {
 			p := planned{Pick(d.Rand, byLane[name]), d.upTo(ttl * 3 / 2), d.duration(20*time.Millisecond, ttl), d.Uint64()}
-			if d.oneIn(2) {
+			if d.oneIn(2) || p.Long {
 				p.length = ttl + d.upTo(2*ttl)
 			}
 			lane, paused = append(lane, p), paused+p.pause

@@ -189,12 +189,3 @@ func (w *workerState) checkLeaks(before goleak.Option) (err error) {
 	}
 	return err
 }
-
-// sleep reports whether ctx has lasted for d.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
-}

@@ -17,7 +17,7 @@ import (
 // tasks has the step that each goroutine of a worker repeats.
 var tasks = []func(task, context.Context){
 	task.takeHot, task.takeHot, task.takeHot, task.takeCold, task.takeCold, task.hoard, task.hoard, task.lead, task.runJob,
-	task.takeShared, task.takeShared, task.takeShared, task.takeShared, task.takeAll,
+	task.takeShared, task.takeShared, task.takeShared, task.takeShared, task.takeAll, task.standBy, task.standBy,
 }
 
 type task struct {
@@ -56,6 +56,11 @@ func (t task) takeHot(ctx context.Context) {
 // takeCold keeps requests under way while the hot names wait for a holder that is cut off.
 func (t task) takeCold(ctx context.Context) {
 	t.take(ctx, coldName(t.IntN(coldNames)), 0, 100*time.Millisecond, t.moment())
+}
+
+// standBy waits for a long time if another task hoards the lock. So a fault meets waiters whose holders go on renewing.
+func (t task) standBy(ctx context.Context) {
+	t.take(ctx, coldName(t.IntN(coldNames)), 0, 2*stormLength*t.TTL, t.moment())
 }
 
 // takeShared takes the read-write lock or the semaphore, now and then alone. Most sharers stay much
@@ -265,13 +270,18 @@ func (t task) use(ctx context.Context, h *hold, lock *distlock.Lock, d time.Dura
 
 	ctx, cancel := context.WithTimeout(lock.Context(ctx), d)
 	defer cancel()
+	signal, overdue := watchSignal(ctx, valid), time.Duration(0)
 	for working := true; working; {
 		working = sleep(ctx, 50*time.Millisecond)
+		overdue = signal.wait() // first, since ValidUntil would end a context that the library has forgotten
 		if renewed := lock.ValidUntil(); renewed.After(valid) {
+			signal.stop()
+			signal, overdue = watchSignal(ctx, renewed), 0
 			valid, h.Until = renewed, t.Clock.at(renewed)
 			t.record(entry{Hold: h})
 		}
 	}
+	signal.stop()
 
 	if lock.Err() != nil && t.oneIn(3) {
 		time.Sleep(t.upTo(t.TTL))
@@ -284,7 +294,7 @@ func (t task) use(ctx context.Context, h *hold, lock *distlock.Lock, d time.Dura
 	if lost, ok := errors.AsType[*distlock.LostError](lock.Err()); !ok {
 		h.Until = end
 	} else {
-		h.Until = min(h.Until, t.Clock.at(lost.At))
+		h.Until, h.Overdue = min(h.Until, t.Clock.at(lost.At)), overdue
 		// After the deadline, the server may well say that the lock is gone.
 		if h.Loss = lost.Reason.String(); lost.Reason == distlock.ReasonRevoked && !lost.At.Before(valid) {
 			h.Loss = distlock.ReasonExpired.String()
