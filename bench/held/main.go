@@ -1,10 +1,21 @@
 // Command held measures what many held locks and many clients cost on each backend, and checks that
-// no lock is lost. It starts the servers itself. `make held` runs it.
+// no lock is lost, and that a client that is cut off tells all holders in time.
+// It starts the servers itself. `make held` runs it.
 //
 //	make held ARGS='-backends redis,etcd -duration 1m'
 //
 // The run also fails if Close returns an error, or if a second client finds a name free before Close or taken
 // after it. The clients with one lock each then use new servers. All four backends take about half an hour.
+//
+// # Cutting a client off
+//
+// Last, on new servers, one client takes 100,000 locks, or ZooKeeper's limit of 25,000, and is cut off. For each
+// lock, a goroutine waits for the end of its context, notes the time, and calls Unlock. The run fails unless each of
+// these times is before the end of that lock's TTL, when the server may let a rival in. Real rivals wait for 200 of the
+// locks, since one for each would slow down the servers, and so come later. This takes about a minute for each
+// backend, and needs an idle machine. To run little else:
+//
+//	make held ARGS='-locks 1 -duration 1s'
 //
 // # What is counted
 //
@@ -27,6 +38,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"log"
 	"os"
@@ -35,6 +47,7 @@ import (
 	"time"
 
 	"example.com/distlock/bench"
+	"example.com/distlock/bench/internal/held"
 )
 
 func main() {
@@ -42,8 +55,9 @@ func main() {
 	backends := flag.String("backends", strings.Join(bench.Default, ","), "`list` of backends")
 	locks := flag.Int("locks", 10000, "`number` of locks, and of clients up to 500")
 	duration := flag.Duration("duration", 5*time.Minute, "`time` to hold them on each backend; best a multiple of 10s, the time between renewals")
+	cut := flag.Int("cut", 100000, "`number` of locks of the client that is cut off, on ZooKeeper up to 25000; 0 skips that")
 	flag.Parse()
-	if flag.NArg() > 0 || *locks < 1 || *duration <= 0 {
+	if flag.NArg() > 0 || *locks < 1 || *cut < 0 || *duration <= 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
@@ -54,6 +68,10 @@ func main() {
 	log.Printf("holding %d locks for %v on each of %s", *locks, *duration, *backends)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	err := bench.Held(ctx, os.Stdout, strings.Split(*backends, ","), *locks, *duration)
+	if *cut > 0 && ctx.Err() == nil {
+		log.Printf("cutting off a client with up to %d locks", *cut)
+		err = errors.Join(err, held.CutOff(ctx, os.Stdout, strings.Split(*backends, ","), *cut))
+	}
 	stop()
 	if err != nil {
 		log.Fatal("held: ", err)
