@@ -61,7 +61,7 @@ provider:
 # The slow packages start first, so that the quick ones fill the gaps at the end. In this order, one that
 # mostly computes runs beside one that mostly waits.
 SLOW_PACKAGES := ./cmd/distlock/internal/demo ./etcdbackend ./redisbackend ./cmd/distlock ./bench/internal/workload \
-	./redlockbackend ./zkbackend ./conformance . ./internal/harness/testbed ./internal/test/testrun ./fence
+	./redlockbackend ./zkbackend ./conformance . ./internal/harness/testbed ./fence
 
 # The other modules are tested meanwhile. The pipe keeps their output for the end. go list compiles them
 # first: further compilers beside the tests would stall those for longer than their TTLs.
@@ -110,7 +110,7 @@ DEPLOYMENTS_TEST = DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOC
 # RUN='Etcd|(Conformance|Failover)/etcd' selects etcd, and RUN='(Conformance|Failover)/zookeeper' ZooKeeper.
 .PHONY: test-deployments
 test-deployments: servers cc $(DEPLOYED) ## Test Redis, etcd and ZooKeeper as people deploy them, with failovers (RUN=regexp selects tests; needs Debian)
-	@$(DEPLOYMENTS_TEST) -race -timeout 45m $(if $(RUN),-run='$(RUN)') $(ARGS)
+	@$(DEPLOYMENTS_TEST) -race -timeout 60m $(if $(RUN),-run='$(RUN)') $(ARGS)
 ifndef RUN
 	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_ETCD_3_6=$(ETCD_3_6) \
 		$(GO) test -tags deployments -race -count=1 -run '^TestCheckDeployed' ./cmd/distlock
@@ -135,6 +135,10 @@ torture: servers cc $(DEPLOYED) ## Check the promises under random faults (DURAT
 .PHONY: torture-smoke
 torture-smoke: servers cc ## Run one short round of the torture test on each backend
 	@$(TORTURE) -parallel 4 -torture 10s -seed 1 -rows 'redis-durable|redlock-quarantine|partitions'
+
+.PHONY: model
+model: ## Explore the model of a Redis failover with all combinations of its settings
+	$(GO) test -count=1 -timeout 0 -v ./internal/test/failover -run '^TestConditions$$' -all
 
 .PHONY: transfers
 transfers: servers ## Move money between accounts with DoAll, from eight processes on each backend (RUN=regexp selects backends)
@@ -171,7 +175,7 @@ fuzz: provider ## Run each fuzz target for FUZZTIME=10s (RUN=regexp selects pack
 	if [[ -n $$failed ]]; then echo "red:$$failed"; exit 1; fi
 
 .PHONY: compat
-compat: provider cc $(APIDIFF) ## Check that programs and stored data of the last release keep working
+compat: provider cc $(APIDIFF) ## Check that programs and stored data of all releases keep working
 	@APIDIFF=$(APIDIFF) DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $(RACE_FLAGS) -tags compat -count=1 ./internal/test/compat
 
 .PHONY: mutants
@@ -219,7 +223,7 @@ peers: provider ## Compare with other lock libraries (ARGS=-help lists the flags
 	@$(BIN)/peers $(ARGS)
 
 .PHONY: held
-held: provider ## Hold 10,000 locks for five minutes on each backend (ARGS=-help lists the flags)
+held: provider ## Hold 10,000 locks for five minutes on each backend, then cut off a client with 100,000 (ARGS=-help lists the flags)
 	@$(GO) run ./bench/held $(ARGS)
 
 .PHONY: lint

@@ -1,17 +1,20 @@
 //go:build compat
 
-// Package compat compares the working tree with the last release. `make compat` runs it. It builds both,
+// Package compat compares the working tree with each release. `make compat` runs it. It builds them all,
 // and checks the promises of docs/compatibility.md:
 //
 //   - apidiff finds no incompatible change in a public package.
-//   - The help texts still list each subcommand, flag, exit code and variable. What these mean, and the
-//     routes, are left to `make test`.
-//   - A released report.json decodes, and each of its fields is still written in the same way.
+//   - The help texts still list each subcommand, flag, exit code, variable and URL parameter. What these
+//     mean, and the routes, are left to `make test`.
+//   - A released report.json decodes. Each of its fields is still written in the same way, and so is each
+//     field that a command prints with -json.
 //   - On each backend, the versions refuse and wait for each other's locks, with growing tokens. So they do
 //     with sharers and DoAll, and each skips a job that the other has done.
+//   - Sharers of both versions hold a lock together, and count against the same limit.
+//   - On Redis and Redlock, a quarantine that one version has begun ends at the same time for both.
 //   - On SQLite, Redis and etcd, each refuses a claim that is earlier than the other's.
 //
-// The release comes from the git history, and is kept under distlock/ in the user's cache directory.
+// The releases come from the git history, and are kept under distlock/ in the user's cache directory.
 package compat
 
 import (
@@ -25,8 +28,11 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 )
 
-// release is the commit that the working tree must be compatible with.
-const release = "b419b02d4b69fa2b47785c3544a3c09c97095663"
+// releases has the commits that the working tree must be compatible with, oldest first.
+var releases = []string{
+	"b419b02d4b69fa2b47785c3544a3c09c97095663",
+	"a91e0076ae944f93092b3b82cc730599efdd0247",
+}
 
 func TestMain(m *testing.M) { testbed.Main(m) }
 
@@ -36,48 +42,68 @@ func TestCompat(t *testing.T) {
 	t.Setenv("GORACE", "halt_on_error=1 atexit_sleep_ms=0")
 	t.Setenv("GOWORK", "off")
 
-	current := version{name: "current", source: "../../..", tags: "compat", out: t.TempDir()}
-	released := version{name: "released", source: checkOut(t, current.source), tags: "compat,released", out: t.TempDir()}
-	t.Run("API", func(t *testing.T) { testAPI(t, released, current) })
-
+	current := version{name: "current", source: "../../..", out: t.TempDir()}
+	var earlier []version
+	for i, commit := range releases {
+		earlier = append(earlier, version{name: commit[:7], source: checkOut(t, current.source, commit), out: t.TempDir(), first: i == 0})
+	}
 	built := t.Run("build", func(t *testing.T) {
-		t.Run(released.name, released.build)
-		t.Run(current.name, current.build)
+		for _, v := range append(earlier, current) {
+			t.Run(v.name, v.build)
+		}
 	})
 	if !built {
 		return
 	}
-	t.Run("commands", func(t *testing.T) { testCommands(t, released, current) })
-	t.Run("report", func(t *testing.T) { testReport(t, released, current) })
-	t.Run("locks", func(t *testing.T) { testLocks(t, released, current) })
-	t.Run("fences", func(t *testing.T) { testFences(t, released, current) })
+	for _, released := range earlier {
+		t.Run(released.name, func(t *testing.T) {
+			t.Run("API", func(t *testing.T) { testAPI(t, released, current) })
+			t.Run("commands", func(t *testing.T) { testCommands(t, released, current) })
+			t.Run("report", func(t *testing.T) { testReport(t, released, current) })
+			t.Run("locks", func(t *testing.T) { testLocks(t, released, current) })
+			t.Run("fences", func(t *testing.T) { testFences(t, released, current) })
+			if !released.first {
+				t.Run("JSON", func(t *testing.T) { testJSON(t, released, current) })
+				t.Run("quarantines", func(t *testing.T) { testQuarantines(t, released, current) })
+			}
+		})
+	}
 }
 
-// A version is a source tree of the module, its build tags, and a directory for what is built from it.
-type version struct{ name, source, tags, out string }
+// A version is a source tree of the module, and a directory for what is built from it.
+type version struct {
+	name, source, out string
+
+	first bool // the first release, which has no sharers, DoAll, Open, quarantine or commands for operators
+}
 
 func (v version) file(name string) string { return filepath.Join(v.out, name) }
 
-// build builds the programs distlock and worker. The worker's files come from the working tree,
-// and the packages that they import from v.
+// build describes the API, and builds the programs distlock and worker. The worker's files come from the
+// working tree, and the packages that they import from v.
 func (v version) build(t *testing.T) {
 	t.Parallel()
+	run(t, v.source, apidiff, "-m", "-w", v.file("api"), "example.com/distlock")
+	tags := "-tags=compat"
+	if v.first {
+		tags += ",firstrelease"
+	}
 	dir, err := filepath.Abs("worker")
 	must(t, err)
 	// go build ignores the constraints of files that are named as arguments.
-	files, _ := run(t, dir, "go", "list", "-tags="+v.tags, "-f", `{{join .GoFiles " "}}`)
+	files, _ := run(t, dir, "go", "list", tags, "-f", `{{join .GoFiles " "}}`)
 	var worker []string
 	for file := range strings.FieldsSeq(files) {
 		worker = append(worker, filepath.Join(dir, file))
 	}
 	for program, source := range map[string][]string{"distlock": {"./cmd/distlock"}, "worker": worker} {
-		run(t, v.source, "go", append([]string{"build", "-tags=" + v.tags, "-ldflags=-s -w", "-o", v.file(program)}, source...)...)
+		run(t, v.source, "go", append([]string{"build", tags, "-ldflags=-s -w", "-o", v.file(program)}, source...)...)
 	}
 }
 
-// checkOut returns a directory with the source of the release. It is always the same one, since Go
+// checkOut returns a directory with the source of a release. It is always the same one, since Go
 // compiles a package again if its directory changes.
-func checkOut(t *testing.T, repo string) string {
+func checkOut(t *testing.T, repo, release string) string {
 	if out, err := exec.Command("git", "-C", repo, "cat-file", "-e", release).CombinedOutput(); err != nil {
 		t.Fatalf("the released commit %.7s is not in the git history; in a shallow clone, run `git fetch --unshallow`\ngit: %v\n%s", release, err, out)
 	}

@@ -15,21 +15,29 @@ import (
 )
 
 // addresses returns the servers of a backend, or the file of a SQLite database.
-func addresses(t *testing.T, kind string) (addrs []string) {
+func addresses(t *testing.T, kind string) []string {
 	switch kind {
 	case "redis":
 		return []string{testbed.Redis(t).Addr()}
 	case "redlock":
-		for _, node := range testbed.RedisNodes(t, 3) {
-			addrs = append(addrs, node.Addr())
-		}
-		return addrs
+		return addrsOf(testbed.RedisNodes(t, 3))
 	case "zookeeper":
 		return testbed.ZooKeeper(t, 1).Addrs()
 	case "etcd":
 		return testbed.Etcd(t, 1).Addrs()
 	}
 	return []string{filepath.Join(t.TempDir(), "db")}
+}
+
+func addrsOf(servers []*testbed.Server) (addrs []string) {
+	for _, s := range servers {
+		addrs = append(addrs, s.Addr())
+	}
+	return addrs
+}
+
+func serverURL(scheme string, addrs ...string) string {
+	return scheme + "://" + strings.Join(addrs, ",")
 }
 
 // bothWays runs check with a and b in both orders, each time with new names: a plain one, one that
@@ -52,14 +60,27 @@ func testLocks(t *testing.T, released, current version) {
 			bothWays(t, a, b, checkMark)
 			checkTurns(t, a, b)
 			checkDoAll(t, a, b)
-			if backend != "redlock" { // it shows no waiters
-				c := start(current)
-				checkQueue(t, a, b, start(released))
-				checkQueue(t, b, a, c)
-				sharers := []*process{b, c, start(current)}
-				checkSharing(t, a, sharers...)
-				checkOperator(t, backend, a, sharers)
+			if !released.first {
+				checkDoAll(t, b, a)
 			}
+			if backend == "redis" || backend == "redlock" {
+				bothWays(t, a, current.startAfterQuarantine(t, backend, addrs), checkExclusion)
+			}
+			if backend == "redlock" { // it shows no waiters, and has no sharers
+				return
+			}
+			a2, b2 := start(released), start(current)
+			checkQueue(t, a, b, a2)
+			checkQueue(t, b, a, b2)
+			sharers := []*process{b, b2, start(current)}
+			checkSharing(t, a, sharers...)
+			if released.first {
+				checkFirstOperator(t, backend, a, sharers)
+				return
+			}
+			checkSharing(t, start(current), a, b, a2)
+			checkLimit(t, a, b, a2)
+			checkLimit(t, b, a, b2)
 		})
 	}
 }

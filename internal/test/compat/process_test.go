@@ -35,7 +35,12 @@ func (v version) start(t *testing.T, mode, kind string, addrs []string) *process
 	return p
 }
 
-func (p *process) String() string { return "the " + p.version + " version" }
+// open starts a worker for the locks at a URL.
+func (v version) open(t *testing.T, url string) *process {
+	return v.start(t, "locks", "url", []string{url})
+}
+
+func (p *process) String() string { return "version " + p.version }
 
 func (p *process) send(format string, args ...any) {
 	p.t.Helper()

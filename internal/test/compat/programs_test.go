@@ -9,16 +9,15 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"example.com/distlock/bench"
 )
 
+var apidiff = cmp.Or(os.Getenv("APIDIFF"), "apidiff")
+
 func testAPI(t *testing.T, released, current version) {
-	apidiff := cmp.Or(os.Getenv("APIDIFF"), "apidiff")
-	for _, v := range []version{released, current} {
-		run(t, v.source, apidiff, "-m", "-w", v.file("api"), "example.com/distlock")
-	}
 	// The exit code is 0 whatever apidiff finds.
 	if changes, _ := run(t, ".", apidiff, "-m", "-incompatible", released.file("api"), current.file("api")); changes != "" {
 		t.Errorf("incompatible changes:\n%s", changes)
@@ -40,12 +39,20 @@ func commands(t *testing.T, v version) []string {
 		text := help(command, "-h")
 		all = append(all, "distlock "+command)
 		for kind, pattern := range map[string]string{
-			"flag":      `(?m)^  (-[\w-]+)`,
-			"exit code": `(?m)^ +(\d+)  `,
-			"variable":  `(DISTLOCK_\w+)`,
+			"boolean flag":      `(?m)^  (-[\w-]+)(?:\t|$)`,
+			"flag with a value": `(?m)^  (-[\w-]+) `,
+			"exit code":         `(?m)^ +(\d+)  `,
+			"variable":          `(DISTLOCK_\w+)`,
 		} {
 			for _, name := range find(pattern, text) {
 				all = append(all, fmt.Sprintf("distlock %s: %s %s", command, kind, name))
+			}
+		}
+	}
+	if !v.first {
+		for _, names := range find(`(?m)^  (\w+(?:, \w+)*)(?:  |$)`, help("help", "urls")) {
+			for name := range strings.SplitSeq(names, ", ") {
+				all = append(all, "the URL parameter "+name)
 			}
 		}
 	}

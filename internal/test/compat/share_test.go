@@ -14,7 +14,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 )
 
-// checkSharing checks a released process, the writer, against three current ones that share the lock.
+// checkSharing checks a writer against three processes that share the lock.
 // The limit leaves room for all three, so only the writer can keep one out.
 func checkSharing(t *testing.T, writer *process, sharers ...*process) {
 	for _, limit := range []string{"none", "3"} {
@@ -139,8 +139,27 @@ func checkSharedTurns(t *testing.T, writer *process, sharers []*process) {
 	}
 }
 
-// checkOperator checks what Inspect and ForceUnlock of a released process make of sharers.
-func checkOperator(t *testing.T, backend string, operator *process, sharers []*process) {
+// checkLimit checks that sharers count each other, and that second can remove first alone.
+func checkLimit(t *testing.T, first, second, third *process) {
+	name := testbed.Name(t)
+	first.expect("ok", "limit 2")
+	oldest := first.ask("lock %q", name)
+	second.expect("ok", "limit 3")
+	second.expect("other limit", "probe %q", name)
+	second.expect("ok", "limit 2")
+	after(t, second.ask("try %q", name), token(t, oldest))
+	third.expect("ok", "limit 2")
+	refused(t, third, name)
+	enqueue(t, third, name, second, 1)
+	second.expect(oldest, "force %q", name)
+	after(t, third.read(), token(t, oldest))
+	third.expect("2", "holders %q", name)
+	second.expect("ok", "unlock %q", name)
+	third.expect("ok", "unlock %q", name)
+}
+
+// checkFirstOperator checks what Inspect and ForceUnlock of the first release make of sharers.
+func checkFirstOperator(t *testing.T, backend string, operator *process, sharers []*process) {
 	name, others := testbed.Name(t), len(sharers)-1
 	if backend == "redis" { // the operator knows only the lock key
 		others = 0
@@ -156,32 +175,32 @@ func checkOperator(t *testing.T, backend string, operator *process, sharers []*p
 	sharers[0].expect(strconv.Itoa(others), "holders %q", name)
 }
 
-// checkDoAll checks DoAll in the current process against single locks of the released one.
-func checkDoAll(t *testing.T, released, current *process) {
+// checkDoAll checks DoAll in one process against single locks of another.
+func checkDoAll(t *testing.T, single, all *process) {
 	base := testbed.Name(t)
 	names := []string{base + "/a", base + "/b"}
 	for i, name := range names {
-		first := token(t, released.ask("lock %q", name))
-		current.expect("waiting", "all %q %q", names[0], names[1])
-		current.expectSilence()
-		released.expect("ok", "unlock %q", name)
-		tokens := strings.Fields(current.read())
+		first := token(t, single.ask("lock %q", name))
+		all.expect("waiting", "all %q %q", names[0], names[1])
+		all.expectSilence()
+		single.expect("ok", "unlock %q", name)
+		tokens := strings.Fields(all.read())
 		second := after(t, tokens[i], first)
 		for _, name := range names {
-			refused(t, released, name)
+			refused(t, single, name)
 		}
-		released.expect("waiting", "wait %q", name)
-		current.expect("ok", "return")
-		after(t, released.read(), second)
-		released.expect("ok", "unlock %q", name)
+		single.expect("waiting", "wait %q", name)
+		all.expect("ok", "return")
+		after(t, single.read(), second)
+		single.expect("ok", "unlock %q", name)
 	}
 
-	released.ask("lock %q", names[1])
-	current.expect("waiting", "all %q %q", names[1], names[0])
-	if released.ask("holder %q", names[0]) == "0" {
-		t.Fatalf("%v does not hold the first name while it waits for the second", current)
+	single.ask("lock %q", names[1])
+	all.expect("waiting", "all %q %q", names[1], names[0])
+	if single.ask("holder %q", names[0]) == "0" {
+		t.Fatalf("%v does not hold the first name while it waits for the second", all)
 	}
-	current.expect("canceled", "return")
-	released.expect("0", "holder %q", names[0])
-	released.expect("ok", "unlock %q", names[1])
+	all.expect("canceled", "return")
+	single.expect("0", "holder %q", names[0])
+	single.expect("ok", "unlock %q", names[1])
 }

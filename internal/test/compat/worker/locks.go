@@ -30,8 +30,11 @@ type locker struct {
 	announce atomic.Bool           // print "waiting" when the next wait for a holder begins
 }
 
-// newVerbs has the verbs that need more than the released API. They parse the request themselves.
-var newVerbs map[string]func(l *locker, ctx context.Context, request string) (reply string, err error)
+// These are nil in the first release. The verbs parse the request themselves.
+var (
+	newVerbs map[string]func(l *locker, ctx context.Context, request string) (reply string, err error)
+	open     func(ctx context.Context, url string, opts ...distlock.Option) (*distlock.Client, error)
+)
 
 func serveLocks(backend string, addrs []string) (err error) {
 	var l locker
@@ -43,6 +46,8 @@ func serveLocks(backend string, addrs []string) (err error) {
 
 func connect(backend string, addrs []string, opt distlock.Option) (*distlock.Client, error) {
 	switch backend {
+	case "url":
+		return open(context.Background(), addrs[0], opt)
 	case "redis":
 		return redisbackend.New(redis.NewClient(&redis.Options{Addr: addrs[0]}), nil, opt)
 	case "redlock":

@@ -1,14 +1,15 @@
 //go:build compat
 
-// Command worker uses distlock on behalf of the compatibility test. The test builds it from the
-// release and from the working tree, so it may only use the released API. Files with the build
-// constraint !released are the exception.
+// Command worker uses distlock on behalf of the compatibility test. The test builds it from each
+// release and from the working tree, so it may only use the API of the first release. Files with the
+// build constraint !firstrelease may use that of the second.
 //
 //	worker locks backend address ...
+//	worker locks url URL
 //	worker fence store address ...
 //	worker report
 //
-// The first two forms reply to each line of the standard input, and exit at the first error.
+// All but the last form reply to each line of the standard input, and exit at the first error.
 package main
 
 import (
@@ -20,7 +21,7 @@ import (
 )
 
 func main() {
-	slog.SetLogLoggerLevel(slog.LevelWarn)
+	slog.SetLogLoggerLevel(slog.LevelError) // each refusal in a quarantine is a warning
 	var err error
 	switch args := os.Args[1:]; {
 	case len(args) > 2 && args[0] == "locks":

@@ -1,4 +1,4 @@
-//go:build compat && !released
+//go:build compat && !firstrelease
 
 package main
 
@@ -12,10 +12,29 @@ import (
 )
 
 func init() {
+	open = distlock.Open
 	newVerbs = map[string]func(*locker, context.Context, string) (string, error){
 		"limit":   (*locker).setLimit,
 		"holders": (*locker).countHolders,
 		"all":     (*locker).doAll,
+		"probe":   (*locker).probe,
+	}
+}
+
+// probe tries a quoted name, and releases it at once. It replies with the error, if any.
+func (l *locker) probe(ctx context.Context, request string) (string, error) {
+	name, err := strconv.Unquote(request)
+	if err != nil {
+		return "", err
+	}
+	switch lock, err := l.client.TryLock(ctx, name, l.opts...); {
+	case err == nil:
+		_ = lock.Unlock() // a short lease may have expired
+		return "granted", nil
+	case errors.Is(err, distlock.ErrLimit):
+		return "other limit", nil
+	default:
+		return fmt.Sprintf("%q", err), nil
 	}
 }
 

@@ -1,0 +1,104 @@
+//go:build compat
+
+package compat
+
+import (
+	"encoding/json"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// testJSON lets both versions print the same locks, marks and servers. bench -json is left to testReport.
+func testJSON(t *testing.T, released, current version) {
+	addrs := addrsOf(testbed.RedisNodes(t, 3, testbed.Own()))
+	url := serverURL("redis", addrs[0])
+	holder, waiter := released.open(t, url), released.open(t, url)
+	holder.ask("lock %q", "exclusive")
+	enqueue(t, waiter, "exclusive", holder, 1)
+	holder.expect("ran", "once %q", "done")
+	holder.expect("ok", "limit 3")
+	holder.ask("lock %q", "shared")
+	holder.ask("lock %q", "shared")
+	durable := redis.NewClient(&redis.Options{Addr: addrs[0]}) // check finds it fit, and warns of the others
+	defer durable.Close()
+	must(t, durable.ConfigSet(t.Context(), "appendfsync", "always").Err())
+
+	const findings = "findings[].text findings[].fix"
+	for _, c := range []struct {
+		command, server string
+		prepare         string // a request to holder before each call
+		varying         string // fields of which only the type must stay
+	}{
+		{command: "version", varying: "version go libraries"},
+		{command: "inspect free", server: url},
+		{command: "inspect exclusive", server: url},
+		{command: "inspect shared", server: url},
+		{command: "list", server: url},
+		{command: "list nothing", server: url},
+		{command: "list -marks", server: url, varying: "expires"},
+		{command: "unlock -yes free", server: url},
+		{command: "unlock -yes stuck", server: url, prepare: `lock "stuck"`, varying: "since token"},
+		{command: "forget nothing", server: url},
+		{command: "forget job", server: url, prepare: `once "job"`},
+		{command: "check", server: url, varying: findings},
+		{command: "check", server: serverURL("redlock", addrs...) + "?node_timeout=5s", varying: findings},
+		{command: "check", server: url + "/99", varying: findings}, // there is no such database
+	} {
+		t.Logf("distlock %s %s", c.command, c.server)
+		printed := func(v version) []string {
+			if c.prepare != "" {
+				holder.ask("%s", c.prepare)
+			}
+			return v.printJSON(t, c.command, c.server, strings.Fields(c.varying))
+		}
+		noneGone(t, printed(released), printed(current))
+	}
+}
+
+// printJSON runs a command with -json, and lists its exit code and the fields of its output. Fields whose
+// paths begin with one of varying have their type in place of their value.
+func (v version) printJSON(t *testing.T, command, server string, varying []string) []string {
+	cmd := exec.CommandContext(t.Context(), v.file("distlock"), slices.Insert(strings.Fields(command), 1, "-json")...)
+	cmd.Env, cmd.Stderr = append(cmd.Environ(), "DISTLOCK_SERVER="+server), t.Output()
+	out, err := cmd.Output()
+	if !json.Valid(out) {
+		t.Fatalf("version %s has printed no JSON: %v\n%s", v.name, err, out)
+	}
+	all := []string{fmt.Sprint("the exit code ", cmd.ProcessState.ExitCode()), "the outer " + jsonType(string(out))}
+	for _, field := range fields("", out) {
+		path, value, _ := strings.Cut(field, " = ")
+		if slices.ContainsFunc(varying, func(start string) bool { return strings.HasPrefix(strings.TrimLeft(path, "[]."), start) }) {
+			field = path + " as a " + jsonType(value)
+		}
+		all = append(all, field)
+	}
+	return all
+}
+
+// jsonType names the type of a valid JSON value.
+func jsonType(value string) string {
+	switch value[0] {
+	case '{':
+		return "object"
+	case '[':
+		return "array"
+	case 't', 'f':
+		return "boolean"
+	case 'n':
+		return "null"
+	case '"':
+		if new(time.Time).UnmarshalJSON([]byte(value)) == nil {
+			return "time"
+		}
+		return "string"
+	}
+	return "number"
+}
