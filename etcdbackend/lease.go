@@ -98,11 +98,11 @@ func (s *session) move(ctx context.Context, keys []string) ([]*mvccpb.KeyValue, 
 		if len(ops) == 0 {
 			return kvs, nil
 		}
-		r, _, err := s.b.do(ctx, clientv3.OpTxn(nil, ops, nil))
+		results, err := s.b.doAll(ctx, ops)
 		if err != nil {
 			return nil, err
 		}
-		if !slices.ContainsFunc(r.Txn().Responses, func(op *etcdserverpb.ResponseOp) bool { return !op.GetResponseTxn().Succeeded }) {
+		if !slices.ContainsFunc(results, func(op *etcdserverpb.ResponseOp) bool { return !op.GetResponseTxn().Succeeded }) {
 			return kvs, nil
 		}
 	}

@@ -275,3 +275,21 @@ func TestReleaseKeyThatCannotMove(t *testing.T) {
 		t.Errorf("Release has left the key, or has failed: %v", err)
 	}
 }
+
+func TestMoveAndSweepWithinServersLimit(t *testing.T) {
+	t.Parallel()
+	r := newRigOn(t, testbed.Etcd(t, 1, testbed.Own(), testbed.EtcdArgs("--max-txn-ops=4")).Addrs(), "x/")
+	var locks []*lock
+	for i := range 9 {
+		locks = append(locks, r.take(fmt.Sprint(i)))
+	}
+	r.revokeLease(r.changeLease())
+	for _, l := range locks {
+		r.checkHolds(l)
+		orphan(l)
+	}
+	eventually(t, soon, "the orphans are gone", func() bool {
+		r.sweep()
+		return !slices.ContainsFunc(locks, func(l *lock) bool { return len(r.entries(l.req.Name)) > 0 })
+	})
+}

@@ -73,6 +73,6 @@ func (b *backend) deleteOrphans(ctx context.Context, orphans []*mvccpb.KeyValue)
 		same := clientv3.Compare(clientv3.CreateRevision(string(kv.Key)), "=", kv.CreateRevision)
 		ops = append(ops, clientv3.OpTxn([]clientv3.Cmp{same}, []clientv3.Op{clientv3.OpDelete(string(kv.Key))}, nil))
 	}
-	_, _, err := b.do(ctx, clientv3.OpTxn(nil, ops, nil))
+	_, err := b.doAll(ctx, ops)
 	return err
 }

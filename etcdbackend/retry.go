@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
@@ -153,4 +154,23 @@ func (b *backend) do(ctx context.Context, op clientv3.Op) (r clientv3.OpResponse
 		b.term.Store(termOf(r))
 	}
 	return r, unanswered, err
+}
+
+// doAll sends ops that need not be atomic, and returns their results. They share one transaction, unless
+// the server has a low --max-txn-ops.
+func (b *backend) doAll(ctx context.Context, ops []clientv3.Op) ([]*etcdserverpb.ResponseOp, error) {
+	r, _, err := b.do(ctx, clientv3.OpTxn(nil, ops, nil))
+	if err == nil {
+		return r.Txn().Responses, nil
+	}
+	half := len(ops) / 2
+	if half == 0 || !errors.Is(err, rpctypes.ErrTooManyOps) {
+		return nil, err
+	}
+	first, err := b.doAll(ctx, ops[:half])
+	if err != nil {
+		return nil, err
+	}
+	second, err := b.doAll(ctx, ops[half:])
+	return append(first, second...), err
 }

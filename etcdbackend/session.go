@@ -11,7 +11,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
@@ -187,20 +186,12 @@ func (s *session) read(ctx context.Context, keys []string, opts ...clientv3.OpOp
 	for _, key := range keys {
 		ops = append(ops, clientv3.OpGet(key, opts...))
 	}
-	r, _, err := s.b.do(ctx, clientv3.OpTxn(nil, ops, nil))
-	if half := len(keys) / 2; half > 0 && errors.Is(err, rpctypes.ErrTooManyOps) { // the server has a low --max-txn-ops
-		first, err := s.read(ctx, keys[:half], opts...)
-		if err != nil {
-			return nil, err
-		}
-		second, err := s.read(ctx, keys[half:], opts...)
-		return append(first, second...), err
-	}
+	results, err := s.b.doAll(ctx, ops)
 	if err != nil {
 		return nil, err
 	}
 	var kvs []*mvccpb.KeyValue
-	for _, result := range r.Txn().Responses {
+	for _, result := range results {
 		kvs = append(kvs, firstKey(result))
 	}
 	return kvs, nil
