@@ -227,7 +227,8 @@ type Lock interface {
 	// Release releases the lock and removes everything that the attempt has left at the
 	// server. Once Release has returned nil or ErrNotHeld, a request that was sent earlier
 	// must not acquire the lock any more. If the server cannot refuse such a late request,
-	// the request may block the name for at most one TTL.
+	// let Acquire wait for its reply even after ctx is done. Then only a request that has
+	// failed can arrive late, and it may block the name for at most one TTL.
 	//
 	// After an error distlock calls Release again, since the reply may have been lost. If
 	// the lock no longer exists, return nil if an earlier call of Release may have removed
