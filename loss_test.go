@@ -193,3 +193,16 @@ func TestMarginGrowsWithTheHolders(t *testing.T) {
 		renew(soon, margin)
 	})
 }
+
+// One server may deny a lock that the others still have, as ZooKeeper does with a hidden node.
+func TestRevokedHolderHasTimeToStop(t *testing.T) {
+	each(t, func(e *env) {
+		const stop = ttl / 10
+		lk := e.lock(e.locker("a", distlock.WithSafetyMargin(stop)), "n")
+		e.inject(memserver.Fault{Op: memserver.Renew, Kind: memserver.FailBefore, Err: driver.ErrNotHeld})
+		e.lost(lk, ttl/3, distlock.ReasonRevoked)
+		began := time.Now()
+		e.lock(e.locker("b"), "n")
+		e.took(began, stop, 2*stop)
+	})
+}
