@@ -319,7 +319,7 @@ func (c *connection) explain(err error) error {
 
 // count updates the number of unanswered requests. Each reply restarts the timeout, so
 // that a busy server, which replies slowly to many requests, does not lose the
-// connection.
+// connection. So does each part of a long reply, for which n is 0.
 func (c *connection) count(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -327,7 +327,7 @@ func (c *connection) count(n int) {
 	switch {
 	case c.unanswered == 0:
 		c.timeout.Stop()
-	case c.unanswered == 1 || n < 0:
+	case c.unanswered == 1 || n <= 0:
 		c.timeout.Reset(c.session.backend.requestTimeout(c.session.ttl))
 	}
 }

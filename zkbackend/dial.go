@@ -188,7 +188,7 @@ func (c *connection) start(tcp net.Conn, r connectResponse) (err error) {
 		c.kill()
 	})
 	c.timeout.Stop() // count starts it with the first request
-	c.wire = &wire{Conn: tcp, r: bufio.NewReader(tcp), locks: []byte(b.layout.locks() + "/")}
+	c.wire = &wire{Conn: tcp, r: bufio.NewReader(tcp), locks: []byte(b.layout.locks() + "/"), progress: func() { c.count(0) }}
 	if err := binary.Write(&c.wire.packet, binary.BigEndian, r); err != nil {
 		return err
 	}

@@ -200,7 +200,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add(int32s(-1, 1), false)
 	f.Add(int32s(0), false)
 	f.Fuzz(func(t *testing.T, stream []byte, ending bool) {
-		w := &wire{r: bytes.NewReader(stream), pending: []requestHeader{{1, opDelete}, {2, opGetChildren2}, {3, opGetACL}, {4, opCreateContainer}}}
+		w := &wire{r: bytes.NewReader(stream), progress: func() {}, pending: []requestHeader{{1, opDelete}, {2, opGetChildren2}, {3, opGetACL}, {4, opCreateContainer}}}
 		w.ending.Store(ending)
 		passed, _ := io.ReadAll(w)
 		if !bytes.HasPrefix(stream, passed) || w.packet.Cap() > 4*len(stream)+4096 {

@@ -230,3 +230,21 @@ func TestFailedAttemptKeepsUsedDirectory(t *testing.T) {
 		t.Errorf("the directory is gone: %v", err)
 	}
 }
+
+// The session does not know this node yet when it reconnects.
+func TestRecoveredNodeUnlistedLater(t *testing.T) {
+	t.Parallel()
+	h, lost := new(hider), make(chan error, 1)
+	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: h.dial}, single(t))
+	l := s.newLockWith("a", func(err error) { lost <- err })
+	l.unsure, l.owner = true, l.nextOwner() // as after a reply that was lost
+	created, _, err := s.testConn().enqueue(l.dir, nodePrefix(l.owner), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustBeGranted(t, l)
+	h.name.Store(new(path.Base(created)))
+	if err := receive(t, lost); !errors.Is(err, errNodeUnlisted) {
+		t.Errorf("Lost: %v", err)
+	}
+}

@@ -181,7 +181,7 @@ func (l *lock) join(c *connection) (err error) {
 			return err
 		}
 	}
-	alone := false
+	alone, recovered := false, l.unsure && l.path != ""
 	if l.path == "" {
 		l.unsure, l.owner = true, l.nextOwner()
 		path, dir, err := c.enqueue(l.dir, nodePrefix(l.owner), []byte(l.request.Metadata))
@@ -197,6 +197,9 @@ func (l *lock) join(c *connection) (err error) {
 	}
 	l.unsure, l.deleted = false, false
 	l.session.track(l, alone)
+	if recovered { // session.setUp did not know the node
+		go c.pollListed([]string{l.path})
+	}
 	if alone {
 		return nil
 	}

@@ -30,6 +30,8 @@ type wire struct {
 	ended   atomic.Bool  // the server has confirmed the end of the session
 	invalid atomic.Bool  // the server has sent an invalid reply
 
+	progress func() // called when a part of a long reply has arrived
+
 	mu      sync.Mutex
 	pending []requestHeader // unanswered requests, oldest first
 }
@@ -54,8 +56,14 @@ func (w *wire) receive() error {
 	if _, err := io.CopyN(&w.packet, w.r, 4); err != nil {
 		return err
 	}
-	if _, err := io.CopyN(&w.packet, w.r, int64(binary.BigEndian.Uint32(w.packet.Bytes()))); err != nil {
-		return err
+	const part = 4096 // more than the reply to a ping, which is no progress
+	for left := int64(binary.BigEndian.Uint32(w.packet.Bytes())); left > 0; left -= part {
+		if _, err := io.CopyN(&w.packet, w.r, min(left, part)); err != nil {
+			return err
+		}
+		if left > part {
+			w.progress()
+		}
 	}
 	if w.invalid.Load() || !w.accept(&reply{rest: w.packet.Bytes()[4:]}) {
 		w.invalid.Store(true)
