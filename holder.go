@@ -2,6 +2,7 @@ package distlock
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -175,12 +176,14 @@ func (h *holder) lose(reason Reason, err error, refused bool) {
 }
 
 // cleanUp does the bookkeeping for a loss. The lock is released when its holders have stopped, or had time to.
-// That includes a revoked lock: other servers than the one that has denied it may still keep rivals out.
 func (h *holder) cleanUp() {
 	defer h.releasing.Done()
-	// The margin for a long TTL is long, but stopping takes no longer because of it.
-	margin := h.c.cfg.margin
-	grace := max(time.Duration(margin), min(margin.For(h.attempt.TTL()), time.Second))
+	var grace time.Duration // none if the server has taken the lock away
+	_, remains := errors.AsType[lease.RemainsError](h.loss.Err)
+	if margin := h.c.cfg.margin; h.loss.Reason != ReasonRevoked || remains {
+		// The margin for a long TTL is long, but stopping takes no longer because of it.
+		grace = max(time.Duration(margin), min(margin.For(h.attempt.TTL()), time.Second))
+	}
 	h.release = h.attempt.ReleaseAfter(grace)
 	h.queue.Pass()
 

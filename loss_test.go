@@ -11,6 +11,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/lease"
 	"example.com/distlock/internal/lib/memserver"
 )
 
@@ -194,15 +195,18 @@ func TestMarginGrowsWithTheHolders(t *testing.T) {
 	})
 }
 
-// One server may deny a lock that the others still have, as ZooKeeper does with a hidden node.
-func TestRevokedHolderHasTimeToStop(t *testing.T) {
-	each(t, func(e *env) {
-		const stop = ttl / 10
-		lk := e.lock(e.locker("a", distlock.WithSafetyMargin(stop)), "n")
-		e.inject(memserver.Fault{Op: memserver.Renew, Kind: memserver.FailBefore, Err: driver.ErrNotHeld})
-		e.lost(lk, ttl/3, distlock.ReasonRevoked)
-		began := time.Now()
-		e.lock(e.locker("b"), "n")
-		e.took(began, stop, 2*stop)
-	})
+// One server may deny a lock that the others still have, as ZooKeeper does with a hidden node. Only then
+// is there a reason to delay the release, and with it Close.
+func TestTimeToStopAfterRevocation(t *testing.T) {
+	const stop = ttl / 10
+	for reason, want := range map[error]time.Duration{driver.ErrNotHeld: 0, lease.RemainsError{Err: driver.ErrNotHeld}: stop} {
+		each(t, func(e *env) {
+			lk := e.lock(e.locker("a", distlock.WithSafetyMargin(stop)), "n")
+			e.inject(memserver.Fault{Op: memserver.Renew, Kind: memserver.FailBefore, Err: reason})
+			e.lost(lk, ttl/3, distlock.ReasonRevoked)
+			began := time.Now()
+			e.lock(e.locker("b"), "n")
+			e.took(began, want, 2*want+stop/2)
+		})
+	}
 }

@@ -11,17 +11,18 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/lease"
 )
 
 var (
 	errEnded          = errors.New("zookeeper: session ended")
 	errExpired        = fmt.Errorf("%w: %w", driver.ErrNotHeld, zk.ErrSessionExpired)
 	errNodeDeleted    = errors.New("zookeeper: somebody else deleted the lock's node")
-	errNodeUnlisted   = fmt.Errorf("%w, or a server hides it; see docs/zookeeper.md#hidden-nodes", errNodeDeleted)
+	errNodeUnlisted   = lease.RemainsError{Err: fmt.Errorf("%w, or a server hides it; see docs/zookeeper.md#hidden-nodes", errNodeDeleted)}
 	errDisconnected   = errors.New("connection lost")
 	errNoReply        = errors.New("no reply")
 	errInvalidReply   = errors.New("invalid reply from the server")
-	errTimeoutReduced = errors.New("server reduced the session timeout")
+	errTimeoutReduced = lease.RemainsError{Err: errors.New("server reduced the session timeout")}
 )
 
 // classify explains err, the error of a request for path. The result matches

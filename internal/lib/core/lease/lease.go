@@ -35,6 +35,13 @@ type Loss struct {
 	Refused bool  // Err is the result of a renewal, for which Renewed is not called
 }
 
+// A RemainsError is a driver's reason to revoke a lock that may still keep rivals out. So the holder gets
+// time to stop before the lock is released.
+type RemainsError struct{ Err error }
+
+func (e RemainsError) Error() string { return e.Err.Error() }
+func (e RemainsError) Unwrap() error { return e.Err }
+
 // A Listener depends on a lease. Its methods wait for no I/O. The lease's mutex is not held for them.
 type Listener interface {
 	Renewed(err error)
