@@ -23,6 +23,7 @@ type connection struct {
 	wire      *wire
 	shared    *batch.Batcher[change, *outcome]
 	missedDir atomic.Pointer[time.Time] // when a lock last had no directory; see createAlone
+	pollers   atomic.Int64              // running calls of pollListed
 	server    uint32
 	addr      address
 	sent      time.Time     // when the connect request was sent

@@ -37,7 +37,7 @@ func replayable(path string, create *zk.CreateRequest) []any {
 // deletion would pass the lock on.
 const firstNumber = "0000000001"
 
-// The pause of pollListed grows with the lists, so that it reads at most 100 names a second on average.
+// The pause of pollListed grows with the lists, so that it reads about 100 names a second at most.
 const (
 	pollPause        = time.Second
 	pollPausePerNode = 10 * time.Millisecond
@@ -49,6 +49,8 @@ const (
 // later removes the seemingly empty directory on all servers. That does not fire the node's watch. A watch
 // on the directory would have to be set again for each new contender.
 func (c *connection) pollListed(paths []string) {
+	c.pollers.Add(1)
+	defer c.pollers.Add(-1)
 	for {
 		byDir := c.session.trackedByDir(paths)
 		if len(byDir) == 0 {
@@ -65,6 +67,7 @@ func (c *connection) pollListed(paths []string) {
 			nodes.Add(int64(max(len(listed), 1)))
 			return err
 		})
+		nodes.Add(c.pollers.Load() - 1) // each recovered node has a call of its own
 		select {
 		case <-c.down:
 			return

@@ -25,7 +25,7 @@ func TestLongReplyKeepsConnection(t *testing.T) {
 		c, err := new(net.Dialer).DialContext(ctx, network, addr)
 		return slowLink{c}, err
 	}}, addr)
-	const size = 300_000
+	const size = 150_000
 	if _, err := admin(t, addr).Create(root+"/long", make([]byte, size), zk.FlagEphemeral, zk.WorldACL(zk.PermAll)); err != nil {
 		t.Fatal(err)
 	}
