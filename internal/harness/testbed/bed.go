@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -223,7 +224,8 @@ type group struct {
 
 // start starts a group of servers and waits until each responds. plan defines the
 // servers, given free ports. If a server exits during startup, another program may have
-// taken its port. So start tries again with new ports.
+// taken its port. A proxy can find its port in use too: a child process that is just starting
+// has a copy of the socket that has tested the port. So start tries again with new ports.
 func (b *Bed) start(ctx context.Context, ports int, plan func(ports []int) ([]*Server, []io.Closer, error)) (*group, error) {
 	b.mu.Lock()
 	if b.closed {
@@ -240,7 +242,8 @@ func (b *Bed) start(ctx context.Context, ports int, plan func(ports []int) ([]*S
 	const attempts = 3
 	for try := 1; ; try++ {
 		g, err := b.tryStart(ctx, ports, plan)
-		if err == nil || try == attempts || !errors.Is(err, ErrExited) {
+		portTaken := errors.Is(err, ErrExited) || errors.Is(err, syscall.EADDRINUSE)
+		if !portTaken || try == attempts {
 			return g, err
 		}
 	}
