@@ -90,6 +90,7 @@ func TestCallsGatherWhileRequestsAreInFlight(t *testing.T) {
 		if d := time.Since(began); d != 2*roundTrip {
 			t.Errorf("six calls took %v", d)
 		}
+		slices.SortFunc(s.requests, slices.Compare) // the last two start at the same moment
 		s.want(t, "[a]", "[b]", "[c d e]", "[f]")
 	})
 }
