@@ -40,6 +40,7 @@ func (d *memDriver) Capabilities() driver.Capabilities {
 		Marks:         true,
 		List:          true,
 		Sharing:       !d.opts.Polling,
+		Prompt:        d.opts.Prompt,
 		MinTTL:        10 * time.Millisecond,
 		TTLQuantum:    time.Millisecond,
 	}
@@ -84,8 +85,11 @@ func (d *memDriver) newLock(r driver.Request, limit int) driver.Lock {
 			d.s.breach("NewLock(%q) with session %v", r.Name, r.Session)
 		}
 	})
-	if d.opts.Polling {
+	switch {
+	case d.opts.Polling:
 		return l
+	case d.opts.PolledQueue:
+		return polled{l}
 	}
 	return queued{l}
 }
@@ -178,7 +182,7 @@ func (d *memDriver) send(ctx context.Context, c call, apply func(context.Context
 	if closed {
 		return errClosed
 	}
-	return d.carry(ctx, c.op, f, apply)
+	return d.carry(ctx, c.op, f, func(ctx context.Context) error { return d.s.atSpeed(ctx, c.op, apply) })
 }
 
 // carry sends one request, subject to the fault f, which may be nil.

@@ -174,6 +174,24 @@ func (l queued) Wait(ctx context.Context) (uint64, error) {
 	return number, nil
 }
 
+// polled is a lock whose waiters keep their places in the queue by polling.
+type polled struct{ *lock }
+
+// Poll implements driver.Poller.
+func (l polled) Poll(ctx context.Context) (uint64, error) {
+	number, granted, err := l.acquire(ctx, Enqueue, true)
+	if err == nil && !granted {
+		err = &driver.HeldError{Remaining: l.r.TTL / 3}
+	}
+	return number, err
+}
+
+// Granted implements driver.Poller.
+func (polled) Granted() (uint64, bool) { return 0, false }
+
+// plain returns the lock inside a queued or a polled.
+func (l *lock) plain() *lock { return l }
+
 // leases is the driver for locks that each have their own TTL.
 type leases struct{ *memDriver }
 
@@ -196,10 +214,7 @@ func (d *memDriver) renewAll(ctx context.Context, locks []driver.Lock) []error {
 			s.breach("RenewAll of %d locks", len(locks))
 		}
 		for i, dl := range locks {
-			if q, ok := dl.(queued); ok {
-				dl = q.lock
-			}
-			ls[i] = dl.(*lock)
+			ls[i] = dl.(interface{ plain() *lock }).plain()
 			faults[i] = s.hit(d, call{op: Renew, lock: ls[i].r.Name, part: true})
 			if faults[i].before() || faults[i].afterwards() {
 				slow = faults[i] // a delay of one lock delays the whole request

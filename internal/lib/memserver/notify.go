@@ -56,6 +56,11 @@ type (
 		leases
 		notifier
 	}
+	polledLeases struct {
+		leases
+		sharer
+		notifier
+	}
 	pollingSessions struct {
 		sessions
 		notifier

@@ -15,9 +15,16 @@ type Options struct {
 	Name string
 
 	// Polling makes waiters retry from time to time and after each notification of a
-	// release, as on Redis. Default: waiters queue at the Store and get the lock in order
+	// release, as on Redlock. Default: waiters queue at the Store and get the lock in order
 	// of arrival, as on etcd and ZooKeeper.
 	Polling bool
+
+	// PolledQueue makes waiters keep their places in the queue by polling, as on Redis. It
+	// does not go with Polling or Sessions.
+	PolledQueue bool
+
+	// Prompt sets the capability of that name. It does not go with faults that hang.
+	Prompt bool
 
 	// Sessions puts all locks of a Client that have the same TTL on one session, as on
 	// etcd and ZooKeeper. One request renews them, and they are lost together. Default:
@@ -55,6 +62,8 @@ func NewDriver(s *Store, o *Options) (driver.Driver, error) {
 		return pollingSessions{sessions{d}, notifier{d}}, nil
 	case opts.Sessions:
 		return queuedSessions{sessions{d}, sharer{d}}, nil
+	case opts.PolledQueue:
+		return polledLeases{leases{d}, sharer{d}, notifier{d}}, nil
 	case opts.Polling:
 		return pollingLeases{leases{d}, notifier{d}}, nil
 	}

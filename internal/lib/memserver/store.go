@@ -15,10 +15,12 @@ import (
 // Store is the server: it keeps the locks for which Clients contend. Its methods are safe
 // for concurrent use.
 type Store struct {
-	violation func(string) // nil unless Strict
+	violation       func(string)  // nil unless Strict
+	roundTrip, cost time.Duration // see Speed
 
 	mu          sync.Mutex
-	callbacks   []func() // to call once mu is unlocked
+	busyUntil   time.Time // with the requests that were sent so far
+	callbacks   []func()  // to call once mu is unlocked
 	queues      map[string]*queue
 	sessions    map[*session]struct{}
 	subscribers map[string]map[*subscriber]struct{}
@@ -184,6 +186,11 @@ func (s *Store) grant(q *queue, l *lock) {
 	q.holders = append(q.holders, l)
 	if l.state == waiting {
 		close(l.turn)
+		for sub := range s.subscribers[q.name] {
+			if sub.d == l.d {
+				s.notify(sub.d, sub.notify)
+			}
+		}
 	}
 	l.state = held
 	if l.session == nil {
