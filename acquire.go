@@ -26,12 +26,15 @@ type acquisition struct {
 	ttl     time.Duration // requested from the server
 	started time.Time
 
-	wait    *task.Request         // ends when the call must give up
-	queue   *queue.Queue[*holder] // nil until the call has the turn
-	attempt *attempt.Attempt      // the latest one
-	from    *holder               // has handed attempt off; nil if nobody has
+	wait    *task.Request          // ends when the call must give up
+	waiter  *queue.Waiter[*holder] // nil unless the call waits for the turn
+	queue   *queue.Queue[*holder]  // nil until the call has the turn
+	witness *queue.Witness         // nil unless the latest reply has named another holder
+	attempt *attempt.Attempt       // the latest one
+	from    *holder                // has handed attempt off; nil if nobody has
 
-	roundTrip    time.Duration // of the last request that could acquire the lock; a lower bound if it was canceled
+	queued       bool // the call had to wait for its turn
+	admitted     bool // the server has answered the call, so the throttle no longer applies
 	attempts     int
 	waits        int   // number of EventWaiting that were sent
 	heldErr      error // the last ErrHeld; nil if no reply has said that somebody else has the lock
@@ -70,18 +73,14 @@ func (a *acquisition) run(opts []LockOption) (*Lock, error) {
 		deadline = a.started.Add(a.cfg.wait)
 	}
 	a.wait = c.tasks.Request(a.ctx, deadline)
-	defer a.wait.Cancel()
+	defer a.leave()
 	lk, err := a.contend()
 	if err == nil {
+		a.attempt, a.queue = nil, nil // they belong to the holder now
+		a.reportAcquired(lk)
 		return lk, nil
 	}
-	a.attempt.Abandon()
-	if a.queue != nil {
-		if a.wait.Err() != nil {
-			a.queue.SkipHopeless(a.roundTrip)
-		}
-		a.queue.Pass()
-	}
+	a.tellQueue(err)
 	switch {
 	case c.tasks.Closing():
 		return nil, ErrClosed // replaces the errors that Close has caused
@@ -91,6 +90,30 @@ func (a *acquisition) run(opts []LockOption) (*Lock, error) {
 		return nil, newWaitError(contextError(a.ctx), a.heldErr, a.lastErr)
 	}
 	return nil, newWaitError(a.wait.Err(), a.heldErr, a.lastErr)
+}
+
+// tellQueue lets the callers that wait for the turn learn from err, with which the call has failed.
+func (a *acquisition) tellQueue(err error) {
+	switch gaveUp := errors.Is(err, errGaveUp); {
+	case a.queue == nil:
+	case gaveUp && a.queued:
+		a.c.queues.Wasted(a.name, time.Since(a.started))
+	case !gaveUp && a.try:
+		a.queue.Tried(a.ttl, err)
+	}
+}
+
+// leave gives up all that the call still has. It is deferred, since an observer may panic.
+func (a *acquisition) leave() {
+	a.wait.Cancel()
+	if a.waiter != nil {
+		a.awaitTurn() // returns at once
+	}
+	a.attempt.Abandon()
+	if a.queue != nil {
+		a.stopWitnessing()
+		a.queue.Pass()
+	}
 }
 
 // prepare checks the arguments.
@@ -132,18 +155,19 @@ func (a *acquisition) contend() (*Lock, error) {
 	}
 	pace := a.c.subscriptions.Waiter(a.name)
 	defer pace.Leave()
-	for losses := 0; ; {
+	for losses := 0; a.wait.Err() == nil; {
 		pace.Asking()
 		lk, err := a.ask()
 		switch {
 		case err == nil, task.IsPermanent(err), errors.Is(err, errGaveUp), a.try && errors.Is(err, ErrHeld):
 			return lk, err
 		case errors.Is(err, attempt.ErrQueued):
-			a.waitsForHolder(ErrHeld)
+			a.waitsForHolder(ErrHeld, &queue.Witness{Failure: a.attempt.Lease().Failure})
 		case errors.Is(err, ErrHeld):
-			a.waitsForHolder(err)
+			a.waitsForHolder(err, new(queue.Witness))
 			pace.AfterRefusal(a.wait, err)
 		case errors.Is(err, ErrNotHeld): // the session or the place in the server's queue was lost
+			a.stopWitnessing()
 			a.lastErr = err
 			if losses > 0 {
 				pace.Pause(a.wait, a.c.tasks.Backoff(losses))
@@ -155,10 +179,8 @@ func (a *acquisition) contend() (*Lock, error) {
 			a.waitsForServer(err)
 			pace.AfterFailure(a.wait)
 		}
-		if a.wait.Err() != nil {
-			return nil, errGaveUp
-		}
 	}
+	return nil, errGaveUp
 }
 
 // checkServer has the driver check its server, once per Client.
@@ -191,33 +213,33 @@ func (a *acquisition) enterQueue() (err error) {
 				return errGaveUp
 			}
 		}
-		if a.queue, err = a.c.queues.TryEnter(a.wait, a.name, a.cfg.limit); a.queue == nil && err == nil {
-			return errGaveUp
+		if a.queue, err = a.c.queues.TryEnter(a.wait, a.name, a.cfg.limit, a.ttl); err != nil && !errors.Is(err, ErrHeld) {
+			return a.failed(err)
 		}
 		return err
 	}
 	ours, _ := a.wait.Deadline()
 	callers, _ := a.ctx.Deadline()
-	q, w := a.c.queues.Enter(a.name, a.cfg.limit, a.terms(), clock.Earlier(ours, callers))
-	if w == nil {
-		a.queue = q
-		return nil
+	a.queue, a.waiter = a.c.queues.Enter(a.name, queue.Caller{
+		Limit: a.cfg.limit, Terms: a.terms(), Arrived: a.started, Deadline: clock.Earlier(ours, callers), Cancelable: a.ctx.Done() != nil,
+	})
+	if a.waiter != nil {
+		a.reportWaiting(&a.reportedHeld, nil)
+		a.awaitTurn()
 	}
-	a.lastErr = nil
-	a.reportWaiting(&a.reportedHeld, nil)
-	turn := w.Wait(a.wait)
-	a.heldErr = turn.Held
-	switch {
-	case !turn.Came:
-		return errGaveUp
-	case turn.From != nil:
-		a.from, a.attempt = turn.From, turn.From.attempt
-	case a.wait.Err() != nil:
-		q.Pass()
+	if a.queue == nil {
 		return errGaveUp
 	}
-	a.queue = q
 	return nil
+}
+
+func (a *acquisition) awaitTurn() {
+	turn := a.waiter.Wait(a.wait)
+	a.waiter, a.queue, a.queued = nil, turn.Queue, true
+	a.heldErr, a.lastErr = turn.Held, turn.Failure
+	if turn.From != nil {
+		a.from, a.attempt, a.admitted = turn.From, turn.From.attempt, true
+	}
 }
 
 // terms returns the terms on which the call takes part in hand-offs. A fixed lease must have its full
@@ -230,21 +252,12 @@ func (a *acquisition) terms() queue.Terms {
 	return queue.Terms{TTL: a.ttl, Metadata: a.cfg.metadata}
 }
 
-// ask asks for the lock once, with a new attempt unless the last one goes on.
+// ask asks for the lock once, and accepts it if it is granted.
 func (a *acquisition) ask() (lk *Lock, err error) {
-	if a.attempt.Over() {
-		a.from = nil
-		request := driver.Request{Name: a.name, TTL: a.ttl, Metadata: a.cfg.metadata, Waits: !a.try}
-		if a.attempt, err = a.c.attempts.New(a.wait, request, a.cfg.limit, a.cfg.fixed); err != nil {
-			return nil, err
-		}
-	}
-	sent, err := a.attempt.Ask(a.wait)
-	if !sent.IsZero() {
-		a.attempts++
-		if took := time.Since(sent); took > a.roundTrip || a.wait.Err() == nil {
-			a.roundTrip = took
-		}
+	if a.admitted {
+		err = a.request()
+	} else {
+		err = a.throttledRequest()
 	}
 	if err != nil {
 		return nil, err
@@ -253,6 +266,37 @@ func (a *acquisition) ask() (lk *Lock, err error) {
 		a.attempt.Abandon()
 	}
 	return lk, err
+}
+
+// throttledRequest makes a request when the throttle allows it. A retry is urgent, since it may have the lock already.
+func (a *acquisition) throttledRequest() error {
+	slot, err := a.c.throttle.Enter(a.wait, attempt.Timeout(a.ttl), a.cfg.urgent || a.attempts > 0)
+	if err != nil {
+		return err
+	}
+	failure := errPanic
+	defer func() { a.c.throttle.Leave(slot, failure) }()
+	err = a.request()
+	if failure = err; err == nil || errors.Is(err, ErrHeld) || errors.Is(err, attempt.ErrQueued) {
+		a.admitted, failure = true, nil
+	}
+	return err
+}
+
+// request makes the next step of the attempt, or of a new one if the last is over.
+func (a *acquisition) request() (err error) {
+	if a.attempt.Over() {
+		a.from = nil
+		request := driver.Request{Name: a.name, TTL: a.ttl, Metadata: a.cfg.metadata, Waits: !a.try}
+		if a.attempt, err = a.c.attempts.New(a.wait, request, a.cfg.limit, a.cfg.fixed); err != nil {
+			return err
+		}
+	}
+	asked, err := a.attempt.Ask(a.wait)
+	if asked {
+		a.attempts++
+	}
+	return err
 }
 
 // accept makes a holder for the lock that the server has granted, or that a holder has handed off.
@@ -274,18 +318,37 @@ func (a *acquisition) accept() (*Lock, error) {
 	} else if a.terms() != (queue.Terms{}) {
 		h.handOffTime = c.cfg.handOff
 	}
-	lk, err := h.begin(&a.cfg)
-	if err == nil {
-		c.emit(h.ctx, Event{Kind: EventAcquired, Name: a.name, Token: h.token, At: h.since, Waited: h.since.Sub(a.started), Attempts: a.attempts, Waits: a.waits})
+	if a.queued {
+		h.waited = max(h.since.Sub(a.started), 1)
 	}
-	return lk, err
+	a.stopWitnessing()
+	return h.begin(&a.cfg)
+}
+
+// reportAcquired sends the EventAcquired. If an observer panics, the caller never gets lk, so it is released.
+func (a *acquisition) reportAcquired(lk *Lock) {
+	reported, h := false, lk.h
+	defer func() {
+		if !reported {
+			_ = lk.Unlock() // a release that fails goes on in the background
+		}
+	}()
+	a.c.emit(h.ctx, Event{Kind: EventAcquired, Name: a.name, Token: h.token, At: h.since, Waited: h.since.Sub(a.started), Attempts: a.attempts, Waits: a.waits})
+	reported = true
 }
 
 // waitsForHolder records that somebody else has the lock. held matches ErrHeld.
-func (a *acquisition) waitsForHolder(held error) {
+func (a *acquisition) waitsForHolder(held error, w *queue.Witness) {
 	a.heldErr, a.lastErr = held, nil
-	a.queue.Held(nil, metadataOf(held))
+	a.queue.Refused(w, metadataOf(held))
+	a.stopWitnessing()
+	a.witness = w
 	a.reportWaiting(&a.reportedHeld, nil)
+}
+
+func (a *acquisition) stopWitnessing() {
+	a.queue.Forget(a.witness)
+	a.witness = nil
 }
 
 // waitsForServer records err as the reason for the wait. An error that was caused by the end of the
@@ -294,9 +357,10 @@ func (a *acquisition) waitsForServer(err error) {
 	if a.wait.Err() != nil && (a.heldErr != nil || a.lastErr != nil) {
 		return
 	}
-	a.lastErr = asText(a.wait, err)
+	a.lastErr = err
 	if a.queue != nil {
-		a.queue.Failed()
+		a.stopWitnessing()
+		a.queue.Failed(err)
 	}
 	a.reportWaiting(&a.reportedErr, err)
 }
@@ -314,7 +378,7 @@ func (a *acquisition) reportWaiting(reported *bool, err error) {
 // only its reason.
 func (a *acquisition) failed(err error) error {
 	if a.wait.Err() != nil && !task.IsPermanent(err) {
-		a.lastErr = asText(a.wait, err)
+		a.lastErr = err
 		return errGaveUp
 	}
 	return err

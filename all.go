@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // DoAll is like [Do] for several names. It waits until it holds all their locks, runs fn, and releases
@@ -50,10 +51,46 @@ func DoAll(ctx context.Context, l Locker, names []string, fn func(ctx context.Co
 		k, _ := slices.BinarySearch(sorted, name)
 		locks[i] = held[k]
 	}
+	work := newSetContext(ctx)
+	defer work.cancel(ErrReleased)
 	for _, lock := range held {
-		ctx = lock.Context(ctx) //nolint:fatcontext // it must carry each lock, for re-entry
+		work.add(lock)
 	}
-	return fn(ctx, locks)
+	if err = fn(work, locks); err != nil && ctx.Err() != nil {
+		held.wasted()
+	}
+	return err
+}
+
+// A setContext is what Lock.Context is, for any number of locks: it ends with each, and carries them for re-entry.
+// With one context inside the other, each use would take longer with each lock.
+type setContext struct {
+	context.Context
+	cancel  context.CancelCauseFunc
+	holders sync.Map // by heldKey
+}
+
+func newSetContext(parent context.Context) *setContext {
+	ctx, cancel := context.WithCancelCause(parent)
+	return &setContext{Context: ctx, cancel: cancel}
+}
+
+func (c *setContext) add(l *Lock) {
+	if l.isZero() {
+		c.cancel(ErrNotHeld)
+		return
+	}
+	c.holders.Store(heldKey{l.h.c, l.Name()}, l.h)
+	l.cancelAtEnd(c.cancel)
+}
+
+func (c *setContext) Value(key any) any {
+	if key, ok := key.(heldKey); ok {
+		if h, ok := c.holders.Load(key); ok {
+			return h
+		}
+	}
+	return c.Context.Value(key)
 }
 
 // A lockSet has the locks that a call of DoAll holds.
@@ -72,29 +109,45 @@ func (s *lockSet) acquire(ctx context.Context, l Locker, names []string, cfg loc
 		if err == nil && lost == nil {
 			return nil
 		}
+		if ctx.Err() != nil {
+			s.wasted()
+		}
 		s.unlock() // no work was done, so the errors do not matter
 		switch {
-		case lost == nil, errors.Is(err, ErrClosed), err != nil && ctx.Err() != nil:
+		case lost == nil, errors.Is(err, ErrClosed):
 			return err
 		case lost.Reason == ReasonMaxHold, lost.Reason == ReasonExpired && cfg.fixed > 0: // that could repeat for ever
 			return &Error{Op: "lock", Name: lost.Name, Err: lost}
+		case ctx.Err() != nil:
+			return &Error{Op: "lock", Name: lost.Name, Err: newWaitError(contextError(ctx), lost)}
 		}
 	}
 }
 
 // try gets one lock after the other. The loss of one ends the wait for the next.
 func (s *lockSet) try(ctx context.Context, l Locker, names []string, opts []LockOption) error {
-	for _, name := range names {
-		if n := len(*s); n > 0 {
-			ctx = (*s)[n-1].Context(ctx) //nolint:fatcontext // it must end with each lock
+	wait := newSetContext(ctx)
+	defer wait.cancel(nil)
+	for i, name := range names {
+		if i == 1 {
+			opts = append(slices.Clip(opts), urgent())
 		}
-		lock, err := l.Lock(ctx, name, opts...)
+		if i > 0 {
+			wait.add((*s)[i-1])
+		}
+		lock, err := l.Lock(wait, name, opts...)
 		if err != nil {
 			return err
 		}
 		*s = append(*s, lock)
 	}
 	return nil
+}
+
+func (s *lockSet) wasted() {
+	for _, lock := range *s {
+		lock.wasted()
+	}
 }
 
 // loss returns the error of a lock that was lost, or nil.
@@ -107,14 +160,26 @@ func (s *lockSet) loss() *LostError {
 	return nil
 }
 
-// unlock releases all locks at the same time, so that an outage costs only one release timeout.
+// unlock releases all locks at the same time, so that an outage costs only one release timeout. It passes
+// the panic of an observer on to its caller, who may recover.
 func (s *lockSet) unlock() []error {
 	errs := make([]error, len(*s))
+	var panicked atomic.Pointer[any]
 	var wg sync.WaitGroup
 	for i, lock := range *s {
-		wg.Go(func() { errs[i] = lock.Unlock() })
+		wg.Go(func() {
+			defer func() {
+				if p := recover(); p != nil {
+					panicked.Store(&p)
+				}
+			}()
+			errs[i] = lock.Unlock()
+		})
 	}
 	wg.Wait()
 	*s = nil
+	if p := panicked.Load(); p != nil {
+		panic(*p)
+	}
 	return errs
 }

@@ -15,6 +15,7 @@ import (
 	"example.com/distlock/internal/lib/core/notify"
 	"example.com/distlock/internal/lib/core/queue"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/core/throttle"
 )
 
 // Client acquires locks on one server or cluster. [Open] returns one, and so does the New
@@ -29,6 +30,7 @@ type Client struct {
 	tasks         *task.Group
 	check         serverCheck
 	queues        queue.Table[*holder]
+	throttle      *throttle.Throttle
 	subscriptions notify.Set
 	attempts      attempt.Source
 	cleanups      *cleanup.Set
@@ -56,7 +58,8 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 		return nil, err
 	}
 	c.tasks, c.outbox.c = task.NewGroup(c.clock, d), c
-	c.check = serverCheck{check: d.Check, tasks: c.tasks, running: make(chan struct{}, 1)}
+	c.check = serverCheck{check: d.Check, tasks: c.tasks}
+	c.throttle = throttle.New(cfg.ttl)
 	c.cleanups = cleanup.NewSet(c.clock, c.tasks, cfg.releaseTimeout, c.caps.Prompt)
 	notifier, _ := d.(driver.Notifier)
 	c.subscriptions = notify.Set{Clock: c.clock, Tasks: c.tasks, Notifier: notifier, Warn: c.warn}

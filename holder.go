@@ -28,6 +28,7 @@ type holder struct {
 	queue   *queue.Queue[*holder]
 	token   Token
 	since   time.Time
+	waited  time.Duration // from the call until since; 0 if the call had its turn at once
 
 	handOffTime time.Duration // after since, in which the lock may be handed off
 	handOffs    uint8         // since the server has granted the lock
@@ -70,7 +71,7 @@ func (h *holder) begin(cfg *lockConfig) (*Lock, error) {
 	if cfg.shared() {
 		h.queue = h.queue.Seat()
 	}
-	h.queue.Held(h, cfg.metadata)
+	h.queue.Acquired(h, cfg.metadata)
 	fixed := cfg.fixed
 	if h.c.attempts.Sessions == nil {
 		fixed = 0 // the lease itself is fixed
@@ -247,7 +248,7 @@ func (h *holder) tryRelease() *cleanup.Cleanup {
 // maxHandOffs is how often a lock can pass from caller to caller without a new number from the server.
 const maxHandOffs = 1<<reservedBits - 1
 
-// handOff passes the lock of h, which has ended, to the first local waiter. It returns false if the lock
+// handOff passes the lock of h, which has ended, to the next local waiter. It returns false if the lock
 // must go back to the server. The waiter treats the lock like one that the server has just granted. So
 // it notices if the lease ends, or the Client is closed, before its goroutine runs.
 func (h *holder) handOff() bool {

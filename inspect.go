@@ -117,7 +117,7 @@ func inspect[D driver.Driver, T any](ctx context.Context, c *Client, op, name st
 		case ctx.Err() == nil:
 			return none, err
 		}
-		return none, newWaitError(contextError(ctx), asText(request, err))
+		return none, newWaitError(contextError(ctx), err)
 	}()
 	if err != nil {
 		if c.tasks.Closing() {

@@ -72,10 +72,20 @@ func Lead(ctx context.Context, l Locker, name string, fn func(ctx context.Contex
 		case lost || time.Since(began) > maxPause:
 			pause = minPause
 		}
-		if !task.Sleep(ctx, pause/2+rand.N(pause)) {
+		if lock.sleep(ctx, pause/2+rand.N(pause)); ctx.Err() != nil {
 			return nil
 		}
 	}
+}
+
+// sleep waits for d, the end of ctx, or the Close of l's Client.
+func (l *Lock) sleep(ctx context.Context, d time.Duration) {
+	if !l.isZero() {
+		open := l.h.c.tasks.Request(ctx, time.Time{})
+		defer open.Cancel()
+		ctx = open
+	}
+	task.Sleep(ctx, d)
 }
 
 // Watch reports who holds the lock called name: the present holder first, and then each

@@ -100,16 +100,32 @@ func (l *Lock) Context(ctx context.Context) context.Context {
 		return w.ctx
 	}
 	w := &workContext{ctx: work, cancel: cancel}
-	if l.contexts == nil {
-		l.contexts = map[any]*workContext{}
-	}
-	l.contexts[parent] = w
+	l.keep(parent, w)
 	w.forget = context.AfterFunc(work, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		delete(l.contexts, parent)
 	})
 	return work
+}
+
+// cancelAtEnd makes another context end with l, at the same moment as those of Context.
+func (l *Lock) cancelAtEnd(cancel context.CancelCauseFunc) {
+	l.h.lock()
+	defer l.h.unlock()
+	if l.err != nil {
+		cancel(l.err)
+		return
+	}
+	w := &workContext{cancel: cancel, forget: func() bool { return true }}
+	l.keep(w, w)
+}
+
+func (l *Lock) keep(key any, w *workContext) {
+	if l.contexts == nil {
+		l.contexts = map[any]*workContext{}
+	}
+	l.contexts[key] = w
 }
 
 // Lost returns a channel that is closed when the lock is lost. Unlock does not close it. If
@@ -261,6 +277,13 @@ func (l *Lock) endedErr() error {
 		return ErrNotHeld
 	}
 	return l.err
+}
+
+// wasted records that the caller had too little time left to use l.
+func (l *Lock) wasted() {
+	if !l.isZero() && l.h.waited > 0 {
+		l.h.c.queues.Wasted(l.Name(), l.h.waited+time.Since(l.h.since))
+	}
 }
 
 // isZero reports whether l is nil or the zero Lock.

@@ -69,10 +69,10 @@ type step func(a *Attempt, wait *task.Request) error
 
 // New prepares an attempt, and opens a session for it if necessary. It fills in the Owner, Session and
 // Lost of r. A limit above 1 needs a driver.Sharer. fixed is the length of a fixed lease, or 0.
-func (src *Source) New(ctx context.Context, r driver.Request, limit int, fixed time.Duration) (_ *Attempt, err error) {
+func (src *Source) New(wait *task.Request, r driver.Request, limit int, fixed time.Duration) (_ *Attempt, err error) {
 	a := &Attempt{src: src, name: r.Name, ttl: r.TTL, limit: limit, fixed: fixed, next: (*Attempt).acquire}
 	if src.Sessions != nil {
-		if a.session, err = src.Sessions.Join(ctx, r.TTL, a); err != nil {
+		if a.session, err = src.Sessions.Join(wait, r.TTL, a); err != nil {
 			return nil, err
 		}
 		a.lease, r.Session = a.session.Lease, a.session.Server
@@ -116,20 +116,18 @@ func (a *Attempt) Marker() (driver.Marker, bool) {
 // Number returns the server's number for the lock, after Ask has returned nil.
 func (a *Attempt) Number() uint64 { return a.number }
 
-// Lease returns the lease of the lock, after Ask has returned nil.
+// Lease returns the lease of the lock, after Ask has returned nil or ErrQueued.
 func (a *Attempt) Lease() *lease.Lease { return a.lease }
 
 // Over reports whether the caller needs a new attempt. a may be nil.
 func (a *Attempt) Over() bool { return a == nil || a.next == nil }
 
-// Ask asks for the lock once, or waits in the server's queue. sent is the time of its request for the
-// lock, or zero if it needed none. After an error, the attempt goes on if its outcome is unknown or
+// Ask asks for the lock once, or waits in the server's queue. asked reports whether it has sent a
+// request for the lock. After an error, the attempt goes on if its outcome is unknown or
 // if it has a place in the queue; see Over.
-func (a *Attempt) Ask(wait *task.Request) (sent time.Time, err error) {
+func (a *Attempt) Ask(wait *task.Request) (asked bool, err error) {
 	a.asked = false
-	if err = a.next(a, wait); a.asked {
-		sent = a.sent
-	}
+	err = a.next(a, wait)
 	switch permanent := task.IsPermanent(err); {
 	case err == nil:
 		a.next = (*Attempt).granted
@@ -143,7 +141,7 @@ func (a *Attempt) Ask(wait *task.Request) (sent time.Time, err error) {
 	case permanent, errors.Is(err, driver.ErrNotHeld), a.late != nil:
 		a.Abandon()
 	}
-	return sent, err
+	return a.asked, err
 }
 
 // acquire is the way of TryLock, and of servers without a queue.
@@ -193,6 +191,11 @@ func (a *Attempt) waitTurn(wait *task.Request) error {
 	err := a.call(ctx, func(l driver.Lock, ctx context.Context) (uint64, error) { return l.(driver.Queuer).Wait(ctx) })
 	if err != nil && !task.IsPermanent(err) && ctx.Err() != nil && wait.Err() == nil {
 		return driver.ErrNotHeld // the place was lost
+	}
+	if err == nil && a.fixed > 0 && a.session == nil { // the lease is that of the place, and partly used up
+		if err = a.lease.Renew(wait); err != nil {
+			a.Abandon()
+		}
 	}
 	return err
 }

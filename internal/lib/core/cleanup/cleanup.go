@@ -26,7 +26,7 @@ var ErrUnconfirmed = errors.New("distlock: the server has not confirmed the rele
 type Set struct {
 	clock   *clock.Clock
 	tasks   *task.Group
-	timeout time.Duration // of a request
+	timeout time.Duration // of a caller that waits for a release
 	prompt  bool          // see driver.Capabilities
 
 	mu      sync.Mutex // also guards the Cleanups and Sessions
@@ -70,7 +70,7 @@ type Cleanup struct {
 // Release makes the first try to release l, and returns nil if the server confirms it.
 func (s *Set) Release(l Lock) *Cleanup {
 	began := time.Now()
-	late, err := s.send(&l)
+	late, err := s.send(&l, s.timeout)
 	if err == nil {
 		return nil
 	}
@@ -132,13 +132,16 @@ func (s *Set) Pending() (names []string, stopped time.Time, why error) {
 	return names, stopped, why
 }
 
+// patience returns the time limit of a request in the background. That of the callers may be below the round trip.
+func (s *Set) patience() time.Duration { return max(s.timeout, task.MaxCall) }
+
 // send calls Release once. The mutex is not held.
-func (s *Set) send(l *Lock) (late <-chan error, err error) {
+func (s *Set) send(l *Lock, timeout time.Duration) (late <-chan error, err error) {
 	needed := context.Background()
 	if l.Session != nil && l.Session.alive != nil {
 		needed = l.Session.alive
 	}
-	ctx := s.tasks.Background(needed, s.timeout)
+	ctx := s.tasks.Background(needed, timeout)
 	defer ctx.Cancel()
 	if s.prompt {
 		return nil, l.Handle.Release(ctx)
@@ -204,7 +207,7 @@ func (s *Set) run() {
 			s.running++
 			u.trying = true
 			s.tasks.Go(func() {
-				late, err := s.send(&u.lock)
+				late, err := s.send(&u.lock, s.patience())
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.running--

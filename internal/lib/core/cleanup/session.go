@@ -75,7 +75,7 @@ func (s *Session) endIfUnused() {
 // tryEnd asks the server once to end s. It reports whether s has ended.
 func (s *Session) tryEnd(ctx *task.Request) bool {
 	set := s.set
-	ctx = ctx.Until(time.Now().Add(set.timeout))
+	ctx = ctx.Until(time.Now().Add(set.patience()))
 	defer ctx.Cancel()
 	set.mu.Lock()
 	s.gone = time.Time{} // the request may extend s

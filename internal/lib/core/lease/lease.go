@@ -137,13 +137,13 @@ type renewer Lease
 func (r *renewer) Wake() {
 	l := (*Lease)(r)
 	l.mu.Lock()
-	due := l.check() == nil && clock.Passed(l.renewAt)
+	due, deadline := l.check() == nil && clock.Passed(l.renewAt), l.valid.End()
 	if due {
 		l.plan(time.Time{})
 	}
 	l.mu.Unlock()
 	if due {
-		l.k.renewals.add("", l)
+		l.k.renewals.add("", l, deadline)
 	}
 }
 
@@ -236,6 +236,16 @@ func (l *Lease) Fix() {
 	defer l.mu.Unlock()
 	l.manual = true
 	l.plan(time.Time{})
+}
+
+// Failure returns the error of the last renewal, or nil.
+func (l *Lease) Failure() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if errors.Is(l.lastErr, driver.ErrNotHeld) { // that is a reply
+		return nil
+	}
+	return l.lastErr
 }
 
 // Sound reports whether l can take a new holder: its last renewal has succeeded, and it is not short.

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -15,7 +16,8 @@ const (
 
 type item interface{ *Lease | *Watch }
 
-// A sender gathers the items that are due into requests, and runs a few of these at a time.
+// A sender gathers the items that are due into requests, and runs a few of these at a time. The nearest
+// deadline goes first.
 type sender[T item] struct {
 	clock *clock.Clock
 	tasks *task.Group
@@ -25,17 +27,19 @@ type sender[T item] struct {
 	mu      sync.Mutex
 	due     []*request[T]
 	last    map[string]*request[T] // of those that are due, by key
+	sorted  bool                   // due is in the order of the deadlines
 	running int
 }
 
 type request[T item] struct {
-	key   string
-	items []T
+	key      string
+	items    []T
+	deadline time.Time // the nearest of the items
 }
 
 // add sends item when the clock has woken all that are due with it. Only items with the same key
 // share a request.
-func (s *sender[T]) add(key string, item T) {
+func (s *sender[T]) add(key string, item T, deadline time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.due) == 0 {
@@ -47,13 +51,17 @@ func (s *sender[T]) add(key string, item T) {
 		r = &request[T]{key: key}
 		s.due, s.last[key] = append(s.due, r), r
 	}
-	r.items = append(r.items, item)
+	r.items, r.deadline, s.sorted = append(r.items, item), clock.Earlier(r.deadline, deadline), false
 }
 
 // start starts the requests for which there is room.
 func (s *sender[T]) start() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if !s.sorted {
+		slices.SortFunc(s.due, func(a, b *request[T]) int { return a.deadline.Compare(b.deadline) })
+		s.sorted = true
+	}
 	for s.running < maxRequests && len(s.due) > 0 {
 		r := s.due[0]
 		s.due[0], s.due = nil, s.due[1:]

@@ -21,7 +21,7 @@ func TestRequestsWaitForLossSignals(t *testing.T) {
 			time.Sleep(time.Second)
 		}}
 		for range 3 * maxRequests {
-			s.add("", nil)
+			s.add("", nil, time.Now())
 		}
 		synctest.Wait()
 		c.Urgent.Soon(func() {

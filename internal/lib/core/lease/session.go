@@ -22,16 +22,16 @@ type Pool struct {
 	cleanups *cleanup.Set
 	limit    int // members of a session; 0 means no limit
 
-	mu       sync.Mutex                   // also guards the openings
-	sessions map[time.Duration]*list.List // of *Session, by requested TTL, newest first
-	opening  map[time.Duration]*opening
+	mu       sync.Mutex
+	sessions map[time.Duration]*list.List   // of *Session, by requested TTL, newest first
+	opening  map[time.Duration]*task.Shared // until it has succeeded
 }
 
 // NewPool returns a Pool without sessions.
 func NewPool(k *Keeper, d driver.SessionDriver, cleanups *cleanup.Set) *Pool {
 	return &Pool{
 		k: k, d: d, cleanups: cleanups, limit: d.Capabilities().LocksPerSession,
-		sessions: map[time.Duration]*list.List{}, opening: map[time.Duration]*opening{},
+		sessions: map[time.Duration]*list.List{}, opening: map[time.Duration]*task.Shared{},
 	}
 }
 
@@ -51,22 +51,15 @@ type Session struct {
 	idleUntil time.Time // the session ends then, if it has no members
 }
 
-// An opening is a running request for a new session. Several callers can wait for it.
-type opening struct {
-	request *task.Request
-	waiters int
-	done    chan struct{}
-	err     error // valid once done is closed
-}
-
-// Join makes m a member of a session for ttl, and opens one if necessary.
-func (p *Pool) Join(ctx context.Context, ttl time.Duration, m Listener) (*Session, error) {
+// Join makes m a member of a session for ttl, and opens one if necessary. A session that comes too late for
+// this caller is kept for the next.
+func (p *Pool) Join(wait *task.Request, ttl time.Duration, m Listener) (*Session, error) {
 	for {
-		s, o := p.join(ttl, m)
+		s, opening := p.join(ttl, m)
 		if s != nil {
 			return s, nil
 		}
-		if err := p.await(ctx, ttl, o); err != nil {
+		if err := opening.Do(p.k.tasks, wait, func(ctx context.Context) error { return p.open(ctx, ttl, opening) }); err != nil {
 			return nil, err
 		}
 	}
@@ -74,20 +67,16 @@ func (p *Pool) Join(ctx context.Context, ttl time.Duration, m Listener) (*Sessio
 
 // join adds m to the newest session with room, so that older ones become idle. Without such a
 // session, it returns the opening to wait for.
-func (p *Pool) join(ttl time.Duration, m Listener) (*Session, *opening) {
+func (p *Pool) join(ttl time.Duration, m Listener) (*Session, *task.Shared) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.newest(ttl, func(s *Session) bool { return s.admit(m) }); s != nil {
 		return s, nil
 	}
-	o := p.opening[ttl]
-	if o == nil {
-		o = &opening{request: p.k.tasks.Request(context.Background(), time.Now().Add(task.MaxCall)), done: make(chan struct{})}
-		p.opening[ttl] = o
-		p.k.tasks.Go(func() { p.open(ttl, o) })
+	if p.opening[ttl] == nil {
+		p.opening[ttl] = new(task.Shared)
 	}
-	o.waiters++
-	return nil, o
+	return nil, p.opening[ttl]
 }
 
 // newest returns the newest session for ttl that is ok, or nil.
@@ -115,49 +104,19 @@ func (s *Session) admit(m Listener) bool {
 
 func (s *Session) alive() bool { return s.Lease.Check() == nil }
 
-// await waits for o. The last waiter that gives up cancels it.
-func (p *Pool) await(ctx context.Context, ttl time.Duration, o *opening) error {
-	select {
-	case <-o.done:
-		return o.err
-	case <-ctx.Done():
-	}
+// open opens a session, unless opening has just succeeded for other callers.
+func (p *Pool) open(ctx context.Context, ttl time.Duration, opening *task.Shared) error {
 	p.mu.Lock()
-	o.waiters--
-	last := o.waiters == 0
-	if last && p.opening[ttl] == o {
-		delete(p.opening, ttl) // the next caller makes a request of its own
-	}
+	needed := p.opening[ttl] == opening
 	p.mu.Unlock()
-	if last {
-		o.request.Cancel()
-		select {
-		case <-o.done:
-			if o.err != nil {
-				return o.err
-			}
-		case <-time.After(task.Grace):
-		}
+	if !needed {
+		return nil
 	}
-	return ctx.Err()
-}
-
-// open opens a session. If the reply comes too late for o, the session is kept for the next caller.
-func (p *Pool) open(ttl time.Duration, o *opening) {
-	defer o.request.Cancel()
-	_, o.err = p.k.tasks.Call(o.request, func(ctx context.Context) error {
-		server, expiry, err := p.d.OpenSession(ctx, ttl)
-		if err != nil {
-			return err
-		}
-		return p.add(server, expiry, ttl)
-	})
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.opening[ttl] == o {
-		delete(p.opening, ttl)
+	server, expiry, err := p.d.OpenSession(ctx, ttl)
+	if err != nil {
+		return err
 	}
-	close(o.done)
+	return p.add(server, expiry, ttl)
 }
 
 // add keeps a new session, or ends it if it is unusable or not needed.
@@ -177,6 +136,7 @@ func (p *Pool) add(server driver.Session, e driver.Expiry, ttl time.Duration) (e
 			p.sessions[ttl] = list.New()
 		}
 		s.place = p.sessions[ttl].PushFront(s)
+		delete(p.opening, ttl)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.idle()

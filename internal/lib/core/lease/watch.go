@@ -79,7 +79,7 @@ func (w *Watch) Wake() {
 	defer w.mu.Unlock()
 	if clock.Passed(w.at) {
 		w.at = time.Time{}
-		w.k.reads.add(w.name, w)
+		w.k.reads.add(w.name, w, time.Now().Add(w.length))
 	}
 }
 

@@ -13,15 +13,7 @@ func (q *Queue[H]) hasRoom(limit int) bool {
 
 // onlySharersAhead reports whether sharers have the turn, and no exclusive caller waits.
 func (q *Queue[H]) onlySharersAhead() bool {
-	if q.sharers == 0 || q.waiters == nil {
-		return q.sharers > 0
-	}
-	for e := q.waiters.Front(); e != nil; e = e.Next() {
-		if e.Value.(*Waiter[H]).limit == share.Exclusive {
-			return false
-		}
-	}
-	return true
+	return q.sharers > 0 && (q.contention == nil || q.writers == 0)
 }
 
 // join counts a caller that gets the turn.
@@ -31,9 +23,13 @@ func (q *Queue[H]) join(limit int) {
 	}
 }
 
-// admit gives the turn to the first waiters, for as long as there is room.
+// admit gives the turn to the next waiters, for as long as there is room.
 func (q *Queue[H]) admit() {
-	for w := q.first(); w != nil && q.hasRoom(w.limit); w = q.first() {
+	for q.hasRoom(int(q.limit)) {
+		w := q.next()
+		if w == nil || !q.hasRoom(w.Limit) {
+			return
+		}
 		w.wake()
 	}
 }
@@ -45,8 +41,7 @@ func (q *Queue[H]) Seat() *Queue[H] {
 	}
 	q.shard.Lock()
 	defer q.shard.Unlock()
-	q.isHeld = true
-	q.set(held) // or a stream of sharers would keep an exclusive TryLock waiting for an outcome
+	q.seenHeld() // or a stream of sharers would keep an exclusive TryLock waiting for an outcome
 	q.pass()
 	return q.shard.seat(q.name)
 }
@@ -54,7 +49,7 @@ func (q *Queue[H]) Seat() *Queue[H] {
 // seat returns a Queue for one sharer, in which nobody ever waits. So the Table knows each holder and its
 // release, until Pass.
 func (s *shard[H]) seat(name string) *Queue[H] {
-	q := &Queue[H]{shard: s, name: name, state: asking, isSeat: true}
+	q := &Queue[H]{shard: s, name: name, isSeat: true}
 	if s.seats == nil {
 		s.seats = map[string]map[*Queue[H]]struct{}{}
 	}

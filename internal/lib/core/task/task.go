@@ -111,10 +111,15 @@ func (g *Group) Call(ctx context.Context, f func(context.Context) error) (late <
 		return nil, err
 	case <-time.After(Grace):
 	}
+	return result, g.noAnswer(ctx)
+}
+
+// noAnswer returns the error of a call whose context has ended.
+func (g *Group) noAnswer(ctx context.Context) error {
 	if g.server != nil {
-		return result, fmt.Errorf("no answer from %v: %w", g.server, ctx.Err())
+		return fmt.Errorf("no answer from %v: %w", g.server, ctx.Err())
 	}
-	return result, fmt.Errorf("no answer: %w", ctx.Err())
+	return fmt.Errorf("no answer: %w", ctx.Err())
 }
 
 // IsPermanent reports whether retrying cannot fix err.

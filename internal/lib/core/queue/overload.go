@@ -1,0 +1,65 @@
+package queue
+
+import (
+	"time"
+
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// An overload keeps a name useful when more calls arrive than it can serve. In strict order, each would get its
+// turn just before its timeout: too late to ask the server, to get the other locks of DoAll, or to do its work.
+// So a Queue learns from such wasted turns how much time a turn needs, and passes over waiters that have less.
+type overload struct {
+	wasted   int           // turns
+	needed   time.Duration // doubles with each wasted turn, and shrinks slowly with each turn
+	patience time.Duration // of the last caller that has wasted its turn
+}
+
+// chanceWastes is how many wasted turns do not change the order yet.
+const chanceWastes = 3
+
+// Wasted records that a caller who had waited for its turn gave up during it, this long after its arrival.
+func (t *Table[H]) Wasted(name string, patience time.Duration) {
+	s := t.lock(name)
+	defer s.Unlock()
+	q := s.queues[name]
+	if q == nil || q.contention == nil {
+		return
+	}
+	if q.wasted++; q.wasted > chanceWastes {
+		q.needed, q.patience = min(max(2*q.needed, patience/32), max(q.needed, patience), task.MaxCall), patience
+	}
+}
+
+// next returns the waiter that gets the next turn, or nil: the first one that has enough time, or else the newest.
+func (q *Queue[H]) next() (w *Waiter[H]) {
+	if q.contention == nil {
+		return nil
+	}
+	now := time.Now()
+	for e := q.waiters.Front(); e != nil; e = e.Next() {
+		if w = e.Value.(*Waiter[H]); q.hasTime(w.Caller, now) {
+			break
+		}
+	}
+	return w
+}
+
+func (o *overload) hasTime(c Caller, now time.Time) bool {
+	switch {
+	case o.needed == 0:
+		return true
+	case !c.Deadline.IsZero() && c.Deadline.Sub(now) < o.needed:
+		return false
+	case c.Cancelable: // probably after the same time as others. If it stays much longer, it gets its place back
+		return (now.Sub(c.Arrived) - o.patience).Abs() >= o.needed
+	}
+	return true
+}
+
+// relax is called for each turn. It undoes a doubling in 22 turns, so about one in 22 is wasted.
+func (o *overload) relax() {
+	if o.needed -= o.needed / 32; o.needed > 0 && o.needed < time.Microsecond {
+		*o = overload{}
+	}
+}

@@ -1,0 +1,85 @@
+package task
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// staleCall is the age of a shared call at which new callers make another. It may hang on a dead connection.
+const staleCall = 2 * time.Second
+
+// Shared is work that several callers need, such as opening a session. It has its own time limit. With
+// that of a caller, it would never finish in a stream of callers that have little time left. The zero Shared is ready.
+type Shared struct {
+	mu      sync.Mutex
+	call    *sharedCall // that new callers wait for; nil if there is none
+	lastErr error
+}
+
+type sharedCall struct {
+	request *Request
+	began   time.Time
+	waiters int
+	done    chan struct{}
+	err     error // valid once done is closed
+}
+
+// Do calls f, which calls the driver, unless it is running already. It waits for the result, or the end of wait.
+func (s *Shared) Do(g *Group, wait *Request, f func(context.Context) error) error {
+	c := s.join(g, wait, f)
+	select {
+	case <-c.done:
+		return c.err
+	case <-wait.Done():
+	}
+	switch canceled, lastErr := s.leave(c); {
+	case canceled:
+		<-c.done // within Grace
+		return c.err
+	case lastErr != nil && !IsPermanent(lastErr): // the cause of a permanent error may have been fixed
+		return fmt.Errorf("%w; the last error was: %w", g.noAnswer(wait), lastErr)
+	}
+	return g.noAnswer(wait)
+}
+
+func (s *Shared) join(g *Group, wait *Request, f func(context.Context) error) *sharedCall {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if now := time.Now(); s.call == nil || now.Sub(s.call.began) > staleCall {
+		c := &sharedCall{request: g.Request(wait.Values(), now.Add(MaxCall)), began: now, done: make(chan struct{})}
+		s.call = c
+		g.Go(func() {
+			_, c.err = g.Call(c.request, f)
+			s.finish(c)
+		})
+	}
+	s.call.waiters++
+	return s.call
+}
+
+// leave cancels c if nobody waits for it, but only until a call has failed. Some client libraries say
+// only then why they cannot connect.
+func (s *Shared) leave(c *sharedCall) (canceled bool, lastErr error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c.waiters--; c.waiters > 0 || s.lastErr != nil {
+		return false, s.lastErr
+	}
+	if s.call == c {
+		s.call = nil
+	}
+	c.request.Cancel()
+	return true, nil
+}
+
+func (s *Shared) finish(c *sharedCall) {
+	c.request.Cancel()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.lastErr = c.err; s.call == c {
+		s.call = nil
+	}
+	close(c.done)
+}
