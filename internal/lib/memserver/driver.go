@@ -113,7 +113,7 @@ func (s sharer) Holders(ctx context.Context, name string) ([]driver.Info, error)
 				store.expireQueue(q) // may remove q
 			}
 			if q := store.queues[name]; q != nil {
-				for _, l := range q.holders {
+				for _, l := range q.holders.all() {
 					holders = append(holders, q.info(l))
 				}
 			}
@@ -132,8 +132,8 @@ func (d *memDriver) Remove(ctx context.Context, name string, number uint64) erro
 		d.s.locked(func() {
 			var holders []*lock
 			if q := d.s.queues[name]; q != nil {
-				d.s.expireHolder(q)
-				holders = q.holders
+				d.s.expireQueue(q)
+				holders = q.holders.all()
 			}
 			i := slices.IndexFunc(holders, func(l *lock) bool { return l.number == number })
 			if i < 0 {

@@ -15,8 +15,8 @@ func (d *memDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 	return onePage(d, func() (page []driver.Entry) {
 		d.s.expireAll()
 		for name, q := range d.s.queues {
-			if len(q.holders) > 0 && strings.HasPrefix(name, prefix) {
-				page = append(page, driver.Entry{Name: name, Info: q.info(q.holders[0])})
+			if q.holders.Len() > 0 && strings.HasPrefix(name, prefix) {
+				page = append(page, driver.Entry{Name: name, Info: q.info(q.holders.first())})
 			}
 		}
 		return page

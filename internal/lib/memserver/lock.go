@@ -1,6 +1,7 @@
 package memserver
 
 import (
+	"container/list"
 	"context"
 	"slices"
 	"time"
@@ -26,9 +27,10 @@ type lock struct {
 
 	// State at the Store:
 	state     state
-	refused   bool // another owner held the lock
-	over      bool // after Release or Remove: the Store refuses later requests
-	released  bool // Release has removed the lock
+	place     *list.Element // among the holders or the waiters
+	refused   bool          // another owner held the lock
+	over      bool          // after Release or Remove: the Store refuses later requests
+	released  bool          // Release has removed the lock
 	number    uint64
 	requested time.Time
 	expires   time.Time     // unused with a session

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/share"
 )
 
 // Store is the server: it keeps the locks for which Clients contend. Its methods are safe
@@ -63,37 +62,6 @@ func NewStore(opts ...StoreOption) *Store {
 	return s
 }
 
-// queue has the holders and the waiters of one lock, each in order of arrival.
-type queue struct {
-	name    string
-	holders []*lock
-	waiters []*lock
-}
-
-// admits reports whether l may enter, if it is behind the holders and the first n waiters.
-func (q *queue) admits(l *lock, n int) bool {
-	if len(q.holders) == 0 {
-		return n == 0
-	}
-	from, to := share.Blockers(l.limit, limitsOf(slices.Concat(q.holders, q.waiters[:n])))
-	return from == to
-}
-
-// info describes a lock by one of its holders.
-func (q *queue) info(l *lock) driver.Info {
-	info := driver.Info{Number: l.number, Metadata: l.r.Metadata, Requested: l.requested}
-	share.Describe(&info, limitsOf(slices.Concat(q.holders, q.waiters)))
-	return info
-}
-
-func limitsOf(locks []*lock) []int {
-	limits := make([]int, len(locks))
-	for i, l := range locks {
-		limits[i] = l.limit
-	}
-	return limits
-}
-
 var (
 	errExpired  = errors.New("memserver: TTL expired without a renewal")
 	errEnded    = errors.New("memserver: session ended")
@@ -142,10 +110,10 @@ func (s *Store) acquire(l *lock, join bool) error {
 		return driver.ErrNotHeld
 	}
 	q := s.queue(l.r.Name)
-	admitted := q.admits(l, len(q.waiters))
+	admitted := q.waiters.Len() == 0 && q.fits(l)
 	if !admitted {
-		holder := q.holders[0]
-		if err := share.Check(l.limit, limitsOf(slices.Concat(q.holders, q.waiters))...); err != nil {
+		holder := q.holders.first()
+		if err := q.checkLimit(l); err != nil {
 			return err
 		}
 		if !join {
@@ -163,7 +131,7 @@ func (s *Store) acquire(l *lock, join bool) error {
 	}
 	l.state, l.turn = waiting, make(chan struct{})
 	l.expires = time.Now().Add(l.r.TTL)
-	q.waiters = append(q.waiters, l)
+	q.waiters.add(l)
 	return nil
 }
 
@@ -183,7 +151,7 @@ func (s *Store) queue(name string) *queue {
 func (s *Store) grant(q *queue, l *lock) {
 	s.number++
 	l.number = s.number
-	q.holders = append(q.holders, l)
+	q.holders.add(l)
 	if l.state == waiting {
 		close(l.turn)
 		for sub := range s.subscribers[q.name] {
@@ -206,13 +174,7 @@ func (s *Store) extend(l *lock) {
 	case l.timer != nil:
 		l.timer.Reset(l.r.TTL)
 	default:
-		l.timer = time.AfterFunc(l.r.TTL, func() {
-			s.locked(func() {
-				if q := s.queues[l.r.Name]; q != nil {
-					s.expireHolder(q)
-				}
-			})
-		})
+		l.timer = time.AfterFunc(l.r.TTL, func() { s.locked(func() { s.alive(l) }) })
 	}
 }
 
@@ -233,16 +195,16 @@ func (s *Store) remove(l *lock, why error) {
 	}
 	q := s.queues[l.r.Name]
 	if was == waiting {
-		q.waiters = slices.DeleteFunc(q.waiters, func(w *lock) bool { return w == l })
+		q.waiters.remove(l)
 		close(l.turn)
 	} else {
-		q.holders = slices.DeleteFunc(q.holders, func(h *lock) bool { return h == l })
+		q.holders.remove(l)
 		if why != nil && l.r.Lost != nil {
 			s.notify(l.d, func() { l.r.Lost(why) })
 		}
 	}
 	s.serve(q)
-	if len(q.holders) == 0 && len(q.waiters) == 0 {
+	if q.holders.Len() == 0 && q.waiters.Len() == 0 {
 		delete(s.queues, q.name)
 	}
 }
@@ -250,31 +212,27 @@ func (s *Store) remove(l *lock, why error) {
 // serve gives the lock to the first waiters that may enter. If there is room for another holder, and no
 // waiter, it notifies the subscribers.
 func (s *Store) serve(q *queue) {
-	for len(q.waiters) > 0 && q.admits(q.waiters[0], 0) {
-		l := q.waiters[0]
+	for q.waiters.Len() > 0 && q.fits(q.waiters.first()) {
+		l := q.waiters.first()
 		if l.expired() {
 			s.expire(l)
 			continue
 		}
-		q.waiters = q.waiters[1:]
+		q.waiters.remove(l)
 		s.grant(q, l)
 	}
-	if len(q.waiters) == 0 && (len(q.holders) == 0 || len(q.holders) < q.holders[0].limit) {
+	if q.waiters.Len() == 0 && (q.holders.Len() == 0 || q.holders.Len() < q.holders.first().limit) {
 		for sub := range s.subscribers[q.name] {
 			s.notify(sub.d, sub.notify)
 		}
 	}
 }
 
-// expireHolder removes each holder whose lock has expired, even if the timer has not
+// expireHolder removes the oldest holders if their locks have expired, even if the timers have not
 // fired yet. It does the same for the waiters that get the lock next.
 func (s *Store) expireHolder(q *queue) {
-	for {
-		i := slices.IndexFunc(q.holders, (*lock).expired)
-		if i < 0 {
-			return
-		}
-		s.expire(q.holders[i])
+	for q.holders.Len() > 0 && q.holders.first().expired() {
+		s.expire(q.holders.first())
 	}
 }
 
@@ -292,8 +250,7 @@ func (s *Store) expireAll() {
 
 // expireQueue removes the holders and waiters of q that have expired.
 func (s *Store) expireQueue(q *queue) {
-	s.expireHolder(q)
-	for _, l := range slices.Clone(q.waiters) {
+	for _, l := range append(q.holders.all(), q.waiters.all()...) {
 		if l.expired() {
 			s.expire(l)
 		}
@@ -362,9 +319,9 @@ func (s *Store) endSession(ss *session, why error) {
 func (s *Store) Expire(name string) (found bool) {
 	s.locked(func() {
 		if q := s.queues[name]; q != nil {
-			s.expireHolder(q)
-			found = len(q.holders) > 0
-			for _, l := range slices.Clone(q.holders) {
+			s.expireQueue(q)
+			found = q.holders.Len() > 0
+			for _, l := range q.holders.all() {
 				s.remove(l, errRemoved)
 			}
 		}
@@ -379,7 +336,7 @@ func (s *Store) ExpireAll(locker string) (held int) {
 		s.expireAll()
 		var locks []*lock
 		for _, q := range s.queues {
-			for _, l := range q.waiters {
+			for _, l := range q.waiters.all() {
 				if l.d.opts.Name == locker {
 					locks = append(locks, l)
 				}
@@ -388,7 +345,7 @@ func (s *Store) ExpireAll(locker string) (held int) {
 		// Remove the waiters first, or they would get the locks that these Clients lose.
 		waiters := len(locks)
 		for _, q := range s.queues {
-			for _, l := range q.holders {
+			for _, l := range q.holders.all() {
 				if l.d.opts.Name == locker {
 					locks = append(locks, l)
 				}
@@ -426,14 +383,14 @@ func (s *Store) Inspect(name string) (info LockInfo) {
 		if q == nil {
 			return
 		}
-		if len(q.holders) > 0 {
-			l := q.holders[0]
+		if q.holders.Len() > 0 {
+			l := q.holders.first()
 			info = LockInfo{
 				Held: true, Owner: l.r.Owner, Metadata: l.r.Metadata, Number: l.number,
 				Requested: l.requested, Remaining: l.remaining(),
 			}
 		}
-		for _, l := range q.waiters {
+		for _, l := range q.waiters.all() {
 			info.Waiters = append(info.Waiters, l.r.Owner)
 		}
 	})
@@ -447,10 +404,10 @@ func (s *Store) Leftovers() (left []string) {
 	s.locked(func() {
 		s.expireAll()
 		for _, q := range s.queues {
-			for _, l := range q.holders {
+			for _, l := range q.holders.all() {
 				left = append(left, fmt.Sprintf("lock %q held by %s (owner %s)", q.name, l.d.opts.Name, l.r.Owner))
 			}
-			for _, l := range q.waiters {
+			for _, l := range q.waiters.all() {
 				left = append(left, fmt.Sprintf("lock %q waited for by %s (owner %s)", q.name, l.d.opts.Name, l.r.Owner))
 			}
 		}
