@@ -741,3 +741,28 @@ func TestFreeLockNeedsTimeForOneRoundTrip(t *testing.T) {
 		}
 	})
 }
+
+func TestWaitMatchesOnlyItsOwnContextError(t *testing.T) {
+	each(t, func(e *env) {
+		e.inject(memserver.Fault{Kind: memserver.FailBefore, Times: -1, Err: errors.Join(errBrokenPipe, context.Canceled)})
+		_, err := e.locker("a").Lock(bg, "n", distlock.WithWait(ttl))
+		e.is(err, context.DeadlineExceeded, errBrokenPipe)
+		e.isNot(err, context.Canceled)
+	})
+}
+
+// Each caller has time for a lock, but not for connecting.
+func TestSetUpOutlastsItsCallers(t *testing.T) {
+	each(t, func(e *env) {
+		for _, op := range []memserver.Op{memserver.Check, memserver.OpenSession} {
+			e.inject(memserver.Fault{Op: op, Kind: memserver.SlowRequest, Delay: 3 * soon, Times: -1})
+		}
+		l := e.locker("a")
+		for range 12 {
+			if _, err := l.Lock(bg, "n", distlock.WithWait(soon)); err == nil {
+				return
+			}
+		}
+		e.Error("no call got the free lock")
+	})
+}

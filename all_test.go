@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -164,5 +165,35 @@ func TestDoAllChecksItsArgumentsFirst(t *testing.T) {
 		if n := e.s.Requests(); n != 0 {
 			e.Errorf("%d requests were sent", n)
 		}
+	})
+}
+
+func TestDoAllErrorIsShortAfterManyLosses(t *testing.T) {
+	bubble(t, kinds["shared"], func(e *env) {
+		var names []string
+		for i := range 200 {
+			names = append(names, strconv.Itoa(i))
+		}
+		err := distlock.DoAll(bg, e.locker("all"), names, func(ctx context.Context, _ []*distlock.Lock) error {
+			e.s.ExpireAll("all")
+			<-ctx.Done()
+			return nil
+		})
+		if e.is(err, distlock.ErrLost); len(err.Error()) > 500 || !strings.Contains(err.Error(), "197 more") {
+			e.Errorf("the error has %d bytes: %.500s", len(err.Error()), err)
+		}
+	})
+}
+
+// The wait ends while DoAll releases its locks after the loss.
+func TestDoAllReportsALossBeforeItsTimeout(t *testing.T) {
+	each(t, func(e *env) {
+		e.lock(e.locker("rival"), "c")
+		done := doAllInBackground(e.locker("all"), []string{"a", "b", "c"}, e.mustNotRun, distlock.WithWait(ttl))
+		e.inject(memserver.Fault{Op: memserver.Release, Kind: memserver.FailBefore, Times: -1})
+		e.s.Expire("a")
+		err := <-done
+		e.is(err, distlock.ErrLost, context.DeadlineExceeded)
+		e.isNot(err, context.Canceled)
 	})
 }

@@ -91,8 +91,8 @@ func TestShortLockAllocatesLittle(t *testing.T) {
 		}
 	}
 	runtime.ReadMemStats(&after)
-	if n, size := (after.Mallocs-before.Mallocs)/cycles, (after.TotalAlloc-before.TotalAlloc)/cycles; n > 15 || size > 1200 {
-		t.Errorf("a cycle takes %d allocations and %d bytes, want at most 15 and 1200", n, size)
+	if n, size := (after.Mallocs-before.Mallocs)/cycles, (after.TotalAlloc-before.TotalAlloc)/cycles; n > 12 || size > 1200 {
+		t.Errorf("a cycle takes %d allocations and %d bytes, want at most 12 and 1200", n, size)
 	}
 }
 

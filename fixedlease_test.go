@@ -75,3 +75,13 @@ func TestSharersWithFixedLeasesShareTheirReads(t *testing.T) {
 		}
 	})
 }
+
+func TestFixedLeaseIsWholeAfterAWait(t *testing.T) {
+	where(t, ownTTL, func(e *env) {
+		first := e.lock(e.locker("rival"), "n")
+		time.AfterFunc(ttl/4, func() { e.unlock(first) })
+		if left := time.Until(e.lock(e.locker("a"), "n", distlock.WithFixedLease(ttl)).ValidUntil()); left != ttl-margin {
+			e.Errorf("the lock is valid for %v, want %v", left, ttl-margin)
+		}
+	})
+}

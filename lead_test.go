@@ -352,3 +352,12 @@ type zeroLocker struct{ distlock.Locker }
 func (zeroLocker) Lock(context.Context, string, ...distlock.LockOption) (*distlock.Lock, error) {
 	return new(distlock.Lock), nil
 }
+
+func TestLeadReturnsAtCloseDuringItsPause(t *testing.T) {
+	each(t, func(e *env) {
+		c, start := e.locker("a"), time.Now()
+		time.AfterFunc(soon, func() { _ = c.Close() })
+		e.is(distlock.Lead(bg, c, "n", func(context.Context, *distlock.Lock) error { return errBrokenPipe }), distlock.ErrClosed)
+		e.took(start, soon, soon)
+	})
+}

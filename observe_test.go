@@ -163,28 +163,33 @@ func TestObserverMayUseTheLock(t *testing.T) {
 	})
 }
 
-func TestMutexIsReleasedWhenObserverPanics(t *testing.T) {
-	each(t, func(e *env) {
-		l := e.locker("a", distlock.WithObserver(func(_ context.Context, ev distlock.Event) {
-			if ev.Kind == distlock.EventWaiting && ev.Name == "n" {
-				panic("observer")
-			}
-		}))
-		lk := e.lock(l, "n")
-		func() {
-			defer func() {
-				if recover() == nil {
-					e.Error("no panic")
-				}
-			}()
-			ctx, cancel := context.WithTimeout(bg, ttl)
-			defer cancel()
-			_, _ = l.Lock(ctx, "n")
-		}()
-		e.held(lk)
-		e.unlock(lk)
-		e.unlock(e.lock(l, "m"))
-	})
+// net/http recovers from a panic, so the program goes on.
+func TestObserverPanicLeavesNothing(t *testing.T) {
+	for _, kind := range []distlock.EventKind{distlock.EventWaiting, distlock.EventAcquired, distlock.EventReleased} {
+		for _, holder := range []string{"local", "rival"} {
+			t.Run(kind.String()+" behind a "+holder, func(t *testing.T) {
+				each(t, func(e *env) {
+					type broken struct{}
+					l := e.locker("a", distlock.WithHandOff(ttl), distlock.WithObserver(func(ctx context.Context, ev distlock.Event) {
+						if ev.Kind == kind && ev.Name == "n" && ctx.Value(broken{}) != nil {
+							panic("observer")
+						}
+					}))
+					first := e.lock(map[string]*distlock.Client{"local": l, "rival": e.locker("rival")}[holder], "n")
+					time.AfterFunc(soon, func() { e.unlock(first) })
+					defer func() {
+						if p := recover(); p != "observer" {
+							e.Errorf("recovered %v, want the observer's panic", p)
+						}
+						time.Sleep(2 * soon)
+						e.free()
+						e.unlock(e.lock(l, "n"))
+					}()
+					_ = distlock.DoAll(context.WithValue(bg, broken{}, true), l, []string{"m", "n"}, func(context.Context, []*distlock.Lock) error { return nil })
+				})
+			})
+		}
+	}
 }
 
 // logText is a log that several goroutines can write.

@@ -263,3 +263,51 @@ func (l timingOutLock) Acquire(ctx context.Context) (uint64, error) {
 	}
 	return number, err
 }
+
+// The refusal is on its way when the lock is released, so it is wrong for a call that begins then.
+func TestRefusalAnswersOnlyEarlierTryLocks(t *testing.T) {
+	each(t, func(e *env) {
+		l, rival := e.locker("a"), e.lock(e.locker("rival"), "n")
+		slow := e.inject(memserver.Fault{Op: memserver.Acquire, Locker: "a", Kind: memserver.SlowReply, Delay: soon, Times: -1})
+		var wg sync.WaitGroup
+		for range 10 {
+			wg.Go(func() {
+				_, err := l.TryLock(bg, "n")
+				e.is(err, distlock.ErrHeld)
+			})
+		}
+		time.Sleep(soon + soon/2)
+		e.unlock(rival)
+		_, err := l.TryLock(bg, "n")
+		e.is(err, nil)
+		if wg.Wait(); slow.Hits() != 3 {
+			e.Errorf("%d requests, want one for the first call, one for the next nine, and one for the last", slow.Hits())
+		}
+	})
+}
+
+// Waiters without a timeout keep their places, or soon get them back, while others are passed over.
+func TestOverloadStarvesNoPatientWaiter(t *testing.T) {
+	each(t, func(e *env) {
+		const patience = 10 * soon
+		l := e.locker("a")
+		work := func(ctx context.Context, _ *distlock.Lock) error {
+			time.Sleep(soon)
+			return ctx.Err()
+		}
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for i := range 300 {
+			ctx, cancel := context.WithCancel(bg)
+			time.AfterFunc(patience, cancel)
+			wg.Go(func() { _ = distlock.Do(ctx, l, "n", work) })
+			if patient := map[int]context.Context{100: bg, 101: e.Context()}[i]; patient != nil {
+				wg.Go(func() {
+					defer e.took(time.Now(), 0, 3*patience)
+					e.is(distlock.Do(patient, l, "n", work), nil)
+				})
+			}
+			time.Sleep(soon / 3)
+		}
+	})
+}

@@ -856,3 +856,16 @@ func TestRenewalsWithoutReplyDelayNoOthers(t *testing.T) {
 		e.neverLost(e.lock(l, "n"), time.Minute)
 	})
 }
+
+func TestNearestDeadlineIsRenewedFirst(t *testing.T) {
+	bubble(t, kinds["queue"], func(e *env) {
+		l, err := distlock.New(struct{ driver.Driver }{e.driver("a")}) // with a request for each renewal
+		e.is(err, nil)
+		defer l.Close()
+		for i := range 400 {
+			e.lock(l, fmt.Sprint(i))
+		}
+		defer e.inject(memserver.Fault{Kind: memserver.SlowReply, Delay: 70 * time.Millisecond, Times: -1}).Remove()
+		e.neverLost(e.lock(l, "leader", distlock.WithTTL(2*time.Second)), 15*time.Second)
+	})
+}

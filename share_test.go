@@ -314,3 +314,22 @@ func TestRandomSharers(t *testing.T) {
 		}
 	})
 }
+
+func TestRefusalOfAWriterDoesNotAnswerAReader(t *testing.T) {
+	sharing(t, func(e *env) {
+		e.lock(e.sharer("rival"), "x", distlock.Shared())
+		c := e.sharer("a")
+		e.inject(memserver.Fault{Op: memserver.Acquire, Kind: memserver.SlowReply, Delay: soon, Times: -1})
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for range 3 {
+			wg.Go(func() {
+				_, err := c.TryLock(bg, "x")
+				e.is(err, distlock.ErrHeld)
+			})
+		}
+		time.Sleep(soon / 2)
+		_, err := c.TryLock(bg, "x", distlock.Shared())
+		e.is(err, nil)
+	})
+}
