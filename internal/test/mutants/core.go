@@ -263,8 +263,8 @@ var core = []mutant{
 		pkg:  ".", test: "TestCloseErrorNamesRunningRelease",
 		edits: []edit{{
 			file: "internal/lib/core/queue/queue.go",
-			old:  "s.queues {\n\t\t\tf(name, q.state == releasing",
-			new:  "s.queues {\n\t\t\tf(name, q.state == free",
+			old:  "s.queues {\n\t\t\tf(name, q.releasing",
+			new:  "s.queues {\n\t\t\tf(name, q == nil",
 		}},
 	},
 	{

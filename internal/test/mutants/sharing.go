@@ -17,8 +17,8 @@ var sharing = []mutant{
 		pkg:  ".", test: "TestReadersBehindALocalWriterThatGivesUp",
 		edits: []edit{{
 			file: "internal/lib/core/queue/queue.go",
-			old:  `q.first() == nil && q.hasRoom(limit)`,
-			new:  `q.hasRoom(limit)`,
+			old:  `q.waiters.Len() == 0 && q.hasRoom(c.Limit)`,
+			new:  `q.hasRoom(c.Limit)`,
 		}},
 	},
 	{
