@@ -311,3 +311,21 @@ func TestOverloadStarvesNoPatientWaiter(t *testing.T) {
 		}
 	})
 }
+
+func TestOrderIsStrictAgainAfterAnOverload(t *testing.T) {
+	each(t, func(e *env) {
+		l, rival := e.locker("a"), e.lock(e.locker("rival"), "n")
+		for range 100 {
+			e.lockInBackground(bg, l, "n", distlock.WithWait(time.Second))
+			time.Sleep(soon)
+		}
+		first := e.lockInBackground(bg, l, "n")
+		time.Sleep(2 * time.Minute)
+		e.unlock(rival)
+		lk := (<-first).lk
+		second := e.lockInBackground(bg, l, "n", distlock.WithWait(soon))
+		e.lockInBackground(bg, l, "n")
+		e.unlock(lk)
+		e.is((<-second).err, nil)
+	})
+}

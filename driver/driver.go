@@ -160,7 +160,8 @@ type Driver interface {
 	// Check asks the server whether it can be used: whether its version is new enough, and
 	// whether the client has the permissions that it needs. Check may also create what the
 	// driver needs at the server, such as a table. distlock calls Check before the first
-	// lock, and again until it has succeeded once.
+	// lock, and again until it has succeeded once. If a call takes more than 2 s, another may
+	// start beside it.
 	Check(ctx context.Context) error
 
 	// NewLock returns the handle for one attempt to acquire a lock. It sends no request.

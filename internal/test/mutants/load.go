@@ -68,7 +68,7 @@ var load = []mutant{
 		pkg:  "./internal/test/service", test: "TestTenTimesTheCapacity",
 		edits: []edit{{
 			file: "internal/lib/core/throttle/throttle.go",
-			old:  `return t.running < int(t.limit)`,
+			old:  `return t.running < t.limit.value()`,
 			new:  `return true`,
 		}},
 	},
@@ -77,8 +77,8 @@ var load = []mutant{
 		bug:  "Requests to a dead shard lower the limit for all.",
 		pkg:  "./internal/test/service", test: "TestPartialOutage",
 		edits: []edit{{
-			file: "internal/lib/core/throttle/throttle.go",
-			old:  ` && !t.hadRoom.After(s.sent)`,
+			file: "internal/lib/core/throttle/limit.go",
+			old:  `, l.hadRoom.After(s.sent)`,
 			new:  ``,
 		}},
 	},

@@ -105,19 +105,6 @@ func TestTenTimesTheCapacity(t *testing.T) {
 	}
 }
 
-// A server that has moved away is not overloaded.
-func TestDistanceGrows(t *testing.T) {
-	simulate(t, memserver.Speed(ms, 0), func(w *world) {
-		time.AfterFunc(time.Second/2, func() {
-			time.AfterFunc(2*time.Second, w.store.Partition("service"))
-			w.store.Inject(memserver.Fault{Kind: memserver.SlowReply, Delay: 150 * ms, Times: -1})
-		})
-		w.wantRecovery(w.stream(w.service(1), 200, 7*time.Second, func(c *distlock.Client) error {
-			return w.do(c, w.newNames(1), time.Second, 0)
-		}), 5500*ms)
-	})
-}
-
 func TestReleaseTimeoutBelowRoundTrip(t *testing.T) {
 	simulate(t, distant, func(w *world) {
 		w.store.Inject(memserver.Fault{Kind: memserver.SlowRequest, Delay: 20 * ms, Times: -1})

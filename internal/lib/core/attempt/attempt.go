@@ -192,13 +192,15 @@ func (a *Attempt) waitTurn(wait *task.Request) error {
 	if err != nil && !task.IsPermanent(err) && ctx.Err() != nil && wait.Err() == nil {
 		return driver.ErrNotHeld // the place was lost
 	}
-	if err == nil && a.fixed > 0 && a.session == nil { // the lease is that of the place, and partly used up
-		if err = a.lease.Renew(wait); err != nil {
-			a.Abandon()
-		}
+	if err == nil && a.fixed > 0 && a.session == nil {
+		a.next = (*Attempt).refill
+		return a.refill(wait)
 	}
 	return err
 }
+
+// refill gives a fixed lease its full length. The wait in the server's queue has used up a part.
+func (a *Attempt) refill(wait *task.Request) error { return a.lease.Renew(wait) }
 
 // A waiter ends the wait in the server's queue when the place there is lost.
 type waiter context.CancelFunc

@@ -17,7 +17,8 @@ import (
 )
 
 // maxRunning limits concurrent requests. Otherwise an outage could cost a goroutine for each lock.
-const maxRunning = 64
+// fewRunning is the limit after a request has timed out, or the retries would keep a server overloaded.
+const maxRunning, fewRunning = 64, 8
 
 // ErrUnconfirmed is the error of a release before any request for it has returned.
 var ErrUnconfirmed = errors.New("distlock: the server has not confirmed the release yet")
@@ -33,11 +34,12 @@ type Set struct {
 	all     map[*Cleanup]struct{}
 	due     []*Cleanup
 	running int
+	limit   int // of running
 }
 
 // NewSet returns an empty Set.
 func NewSet(c *clock.Clock, g *task.Group, timeout time.Duration, prompt bool) *Set {
-	return &Set{clock: c, tasks: g, timeout: timeout, prompt: prompt, all: map[*Cleanup]struct{}{}}
+	return &Set{clock: c, tasks: g, timeout: timeout, prompt: prompt, limit: maxRunning, all: map[*Cleanup]struct{}{}}
 }
 
 // A Lock is something to release.
@@ -187,14 +189,14 @@ func (u *Cleanup) plan(t time.Time) {
 	}
 }
 
-// start makes a try in the background, as soon as fewer than maxRunning are running.
+// start makes a try in the background, as soon as the limit allows.
 func (u *Cleanup) start() {
 	u.set.due = append(u.set.due, u)
 	u.set.run()
 }
 
 func (s *Set) run() {
-	for !s.tasks.Closed() && s.running < maxRunning && len(s.due) > 0 { // after Close, locks expire
+	for !s.tasks.Closed() && s.running < s.limit && len(s.due) > 0 { // after Close, locks expire
 		u := s.due[0]
 		s.due[0], s.due = nil, s.due[1:]
 		switch session := u.lock.Session; {
@@ -207,10 +209,14 @@ func (s *Set) run() {
 			s.running++
 			u.trying = true
 			s.tasks.Go(func() {
+				began := time.Now()
 				late, err := s.send(&u.lock, s.patience())
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.running--
+				if s.limit = maxRunning; time.Since(began) >= s.patience() {
+					s.limit = fewRunning
+				}
 				u.trying = false
 				u.returned(late, err)
 				s.run()

@@ -116,7 +116,15 @@ func (p *Pool) open(ctx context.Context, ttl time.Duration, opening *task.Shared
 	if err != nil {
 		return err
 	}
-	return p.add(server, expiry, ttl)
+	if err := p.add(server, expiry, ttl); err != nil {
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.opening[ttl] == opening {
+		delete(p.opening, ttl)
+	}
+	return nil
 }
 
 // add keeps a new session, or ends it if it is unusable or not needed.
@@ -136,7 +144,6 @@ func (p *Pool) add(server driver.Session, e driver.Expiry, ttl time.Duration) (e
 			p.sessions[ttl] = list.New()
 		}
 		s.place = p.sessions[ttl].PushFront(s)
-		delete(p.opening, ttl)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.idle()

@@ -11,12 +11,16 @@ import (
 // So a Queue learns from such wasted turns how much time a turn needs, and passes over waiters that have less.
 type overload struct {
 	wasted   int           // turns
+	wastedAt time.Time     // of the last one
 	needed   time.Duration // doubles with each wasted turn, and shrinks slowly with each turn
 	patience time.Duration // of the last caller that has wasted its turn
 }
 
-// chanceWastes is how many wasted turns do not change the order yet.
-const chanceWastes = 3
+const (
+	chanceWastes = 3           // so many wasted turns do not change the order yet
+	maxPassed    = 100         // limits the search for a waiter with enough time
+	calm         = time.Minute // without a wasted turn ends an overload
+)
 
 // Wasted records that a caller who had waited for its turn gave up during it, this long after its arrival.
 func (t *Table[H]) Wasted(name string, patience time.Duration) {
@@ -26,23 +30,27 @@ func (t *Table[H]) Wasted(name string, patience time.Duration) {
 	if q == nil || q.contention == nil {
 		return
 	}
+	q.wastedAt = time.Now()
 	if q.wasted++; q.wasted > chanceWastes {
 		q.needed, q.patience = min(max(2*q.needed, patience/32), max(q.needed, patience), task.MaxCall), patience
 	}
 }
 
 // next returns the waiter that gets the next turn, or nil: the first one that has enough time, or else the newest.
-func (q *Queue[H]) next() (w *Waiter[H]) {
-	if q.contention == nil {
+func (q *Queue[H]) next() *Waiter[H] {
+	if q.contention == nil || q.waiters.Len() == 0 {
 		return nil
 	}
 	now := time.Now()
-	for e := q.waiters.Front(); e != nil; e = e.Next() {
-		if w = e.Value.(*Waiter[H]); q.hasTime(w.Caller, now) {
-			break
+	if now.Sub(q.wastedAt) > calm {
+		q.overload = overload{}
+	}
+	for e, passed := q.waiters.Front(), 0; e != nil && passed < maxPassed; e, passed = e.Next(), passed+1 {
+		if w := e.Value.(*Waiter[H]); q.hasTime(w.Caller, now) {
+			return w
 		}
 	}
-	return w
+	return q.waiters.Back().Value.(*Waiter[H])
 }
 
 func (o *overload) hasTime(c Caller, now time.Time) bool {
@@ -58,8 +66,4 @@ func (o *overload) hasTime(c Caller, now time.Time) bool {
 }
 
 // relax is called for each turn. It undoes a doubling in 22 turns, so about one in 22 is wasted.
-func (o *overload) relax() {
-	if o.needed -= o.needed / 32; o.needed > 0 && o.needed < time.Microsecond {
-		*o = overload{}
-	}
-}
+func (o *overload) relax() { o.needed -= o.needed / 32 }

@@ -38,8 +38,13 @@ func (t *Table[H]) TryEnter(ctx context.Context, name string, limit int, ttl tim
 			return s.open(name, limit), nil
 		}
 		q.contend()
-		if status, current := q.status(); current || status.Held != nil && q.waiters.Len() > 0 {
-			return nil, cmp.Or(status.Held, status.Failure)
+		switch status, current := q.status(); {
+		case current && status.Held != nil:
+			return nil, status.Held
+		case current: // the Witness may make no request for a long time, so ask beside it
+			return s.seat(name), nil
+		case status.Held != nil && q.waiters.Len() > 0:
+			return nil, driver.ErrHeld
 		}
 		w := &try{limit: limit, ttl: ttl, done: make(chan struct{})}
 		w.place = q.tries.PushBack(w)
@@ -52,6 +57,8 @@ func (t *Table[H]) TryEnter(ctx context.Context, name string, limit int, ttl tim
 		s.Lock()
 		q.tries.Remove(w.place)
 		switch {
+		case w.turn && limit > share.Exclusive:
+			return s.seat(name), nil
 		case w.turn:
 			return q, nil
 		case w.answer != nil:
@@ -78,13 +85,16 @@ func (q *Queue[H]) Tried(ttl time.Duration, err error) {
 	q.answerTries(err, func(w *try) bool { return w.early && (held || w.ttl == ttl) })
 }
 
-// answerTries ends the exclusive tries that match. Sharers look again, since the lock may have room for them.
+// answerTries ends the exclusive tries that match. The lock may have room for sharers, so they ask
+// the server if only tries are ahead of them, and otherwise look again.
 func (q *Queue[H]) answerTries(answer error, match func(*try) bool) {
 	for e := q.tries.Front(); e != nil; {
 		w := e.Value.(*try)
 		e = e.Next()
 		switch {
 		case w.limit > share.Exclusive:
+			_, current := q.status()
+			w.turn = !current && q.writers == 0
 			q.endTry(w)
 		case match(w):
 			w.answer = answer

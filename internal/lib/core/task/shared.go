@@ -10,12 +10,14 @@ import (
 // staleCall is the age of a shared call at which new callers make another. It may hang on a dead connection.
 const staleCall = 2 * time.Second
 
-// Shared is work that several callers need, such as opening a session. It has its own time limit. With
+// Shared is work that several callers need once, such as opening a session. It has its own time limit. With
 // that of a caller, it would never finish in a stream of callers that have little time left. The zero Shared is ready.
 type Shared struct {
-	mu      sync.Mutex
-	call    *sharedCall // that new callers wait for; nil if there is none
-	lastErr error
+	mu        sync.Mutex
+	call      *sharedCall // that new callers wait for; nil if there is none
+	lastErr   error
+	succeeded chan struct{} // closed when any call has; nil before the first
+	once      sync.Once     // closes succeeded
 }
 
 type sharedCall struct {
@@ -32,6 +34,8 @@ func (s *Shared) Do(g *Group, wait *Request, f func(context.Context) error) erro
 	select {
 	case <-c.done:
 		return c.err
+	case <-s.succeeded:
+		return nil
 	case <-wait.Done():
 	}
 	switch canceled, lastErr := s.leave(c); {
@@ -47,6 +51,9 @@ func (s *Shared) Do(g *Group, wait *Request, f func(context.Context) error) erro
 func (s *Shared) join(g *Group, wait *Request, f func(context.Context) error) *sharedCall {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.succeeded == nil {
+		s.succeeded = make(chan struct{})
+	}
 	if now := time.Now(); s.call == nil || now.Sub(s.call.began) > staleCall {
 		c := &sharedCall{request: g.Request(wait.Values(), now.Add(MaxCall)), began: now, done: make(chan struct{})}
 		s.call = c
@@ -80,6 +87,9 @@ func (s *Shared) finish(c *sharedCall) {
 	defer s.mu.Unlock()
 	if s.lastErr = c.err; s.call == c {
 		s.call = nil
+	}
+	if c.err == nil {
+		s.once.Do(func() { close(s.succeeded) })
 	}
 	close(c.done)
 }
