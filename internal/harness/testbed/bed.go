@@ -82,8 +82,11 @@ type Bed struct {
 const startTimeout = 60 * time.Second
 
 // Open chooses the provider and prepares a directory. It does not start servers. The caller
-// must call Close.
+// must call Close. Under go test -short, Open fails.
 func Open(ctx context.Context, cfg Config) (*Bed, error) {
+	if inShortTest() {
+		return nil, errShort
+	}
 	cfg = cfg.withDefaults()
 	b := &Bed{cfg: cfg, name: cfg.Provider, closers: make(map[int]func() error)}
 	b.ended, b.end = context.WithCancel(context.Background())

@@ -9,7 +9,7 @@ import (
 
 func needContainers(t *testing.T) {
 	t.Helper()
-	b, err := sharedBed()
+	b, err := sharedBed(t)
 	if err != nil {
 		giveUp(t, err)
 	}

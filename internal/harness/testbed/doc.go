@@ -49,7 +49,7 @@
 //
 // If a program that the server needs is not installed, the test is skipped. The message
 // says what is missing and how to install it. With DISTLOCK_REQUIRE_SERVERS=1, the test
-// fails instead.
+// fails instead. Under go test -short, it is always skipped; see [SkipIfShort].
 //
 // [RedisSentinel] and [RedisCluster] return servers that replace a failed primary. Their Heal
 // method prepares the next failover, so a test can repeat these steps:

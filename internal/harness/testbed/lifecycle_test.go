@@ -54,6 +54,7 @@ func startHelper(t *testing.T) (cmd *exec.Cmd, addrs []string) {
 
 func provider(t *testing.T) string {
 	t.Helper()
+	testbed.SkipIfShort(t)
 	b, err := testbed.Open(t.Context(), testbed.Config{Log: io.Discard})
 	if err != nil {
 		t.Fatal(err)
@@ -124,6 +125,7 @@ func TestIgnoredSignals(t *testing.T) {
 
 // The error must name the missing program and the command that installs it.
 func TestMissingProgram(t *testing.T) {
+	testbed.SkipIfShort(t)
 	t.Setenv("PATH", t.TempDir())
 	b, err := testbed.Open(t.Context(), testbed.Config{Provider: "processes", Log: io.Discard})
 	if err != nil {
@@ -147,6 +149,7 @@ func TestMissingProgram(t *testing.T) {
 }
 
 func TestUnknownProvider(t *testing.T) {
+	testbed.SkipIfShort(t)
 	_, err := testbed.Open(t.Context(), testbed.Config{Provider: "cloud", Log: io.Discard})
 	if err == nil || !strings.Contains(err.Error(), "DISTLOCK_TESTBED=cloud") {
 		t.Errorf("%v", err)

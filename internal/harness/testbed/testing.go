@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"flag"
 	"fmt"
 	"log/slog"
 	"os"
@@ -58,7 +59,7 @@ func RedisPair(t testing.TB, opts ...Option) (primary, replica *Server) {
 // implies [Own], and skips the test if the servers run in containers.
 func RedisSentinel(t testing.TB, opts ...Option) *SentinelSet {
 	t.Helper()
-	if b, err := sharedBed(); err == nil && b.name == "containers" {
+	if b, err := sharedBed(t); err == nil && b.name == "containers" {
 		t.Skip("testbed: Sentinel needs DISTLOCK_TESTBED=processes")
 	}
 	g := serve(t, "redis sentinel", append([]Option{Own()}, opts...), func(ctx context.Context, b *Bed, o options) (*group, error) {
@@ -114,8 +115,25 @@ func Name(t testing.TB) string {
 
 var notInName = regexp.MustCompile(`[^A-Za-z0-9-]+`)
 
+// SkipIfShort skips the test under go test -short, even with DISTLOCK_REQUIRE_SERVERS=1. [Redis] and
+// the like call it. A test that gets its servers in another way, such as [Open], must call it first.
+func SkipIfShort(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("-short: needs servers")
+	}
+}
+
+// errShort is not a MissingError, so that it fails the test.
+var errShort = errors.New("testbed: no servers under go test -short; call testbed.SkipIfShort first")
+
+// inShortTest is like testing.Short, but does not panic outside of a test.
+func inShortTest() bool { return testing.Testing() && flag.Parsed() && testing.Short() }
+
 // sharedBed returns the shared Bed. The first call opens it.
-func sharedBed() (*Bed, error) {
+func sharedBed(t testing.TB) (*Bed, error) {
+	t.Helper()
+	SkipIfShort(t)
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
 	if shared.bed == nil && shared.err == nil {
@@ -127,7 +145,7 @@ func sharedBed() (*Bed, error) {
 
 func serve(t testing.TB, what string, opts []Option, start func(context.Context, *Bed, options) (*group, error)) *group {
 	t.Helper()
-	b, err := sharedBed()
+	b, err := sharedBed(t)
 	if err != nil {
 		giveUp(t, err)
 	}
