@@ -101,6 +101,9 @@ func TestErr(t *testing.T) {
 }
 
 func TestRunInMemory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: measures in real time")
+	}
 	var progress bytes.Buffer
 	r, err := Run(t.Context(), Config{Backends: []string{"memory"}, Duration: 150 * time.Millisecond, Warmup: time.Millisecond, Progress: &progress})
 	if err != nil || r.Err() != nil {
@@ -150,6 +153,9 @@ func TestQuantilesJSON(t *testing.T) {
 
 // Nothing is known about the machines of given servers, so their speed confirms no claim.
 func TestGivenServersHaveNoVerdictOnSpeed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: measures in real time")
+	}
 	t.Parallel()
 	r := readReport(t, "../docs/comparison.json")
 	for len(r.Results) < maxColumns {

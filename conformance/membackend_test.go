@@ -18,6 +18,9 @@ import (
 // TestMembackend runs the suite on all kinds of backends in memory. It also checks that
 // distlock and the suite keep the rules of package driver.
 func TestMembackend(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: waits for leases in real time")
+	}
 	t.Parallel()
 	var wg sync.WaitGroup
 	defer wg.Wait()

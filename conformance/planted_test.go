@@ -231,6 +231,9 @@ const faultEnv = "DISTLOCK_CONFORMANCE_FAULT"
 //
 // It is not parallel: on a busy machine, its processes would starve the suites that must pass.
 func TestPlantedFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: waits for leases in real time")
+	}
 	areas := map[string]bool{}
 	for _, c := range conformance.Cases() {
 		areas[c.Area()] = true

@@ -22,6 +22,9 @@ import (
 // suite. The driver implements no optional interfaces, so waiters poll.
 
 func TestThirdParty(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: waits for leases in real time")
+	}
 	t.Parallel()
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newExample(t) })
 }

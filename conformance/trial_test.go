@@ -39,6 +39,9 @@ func recordInMemory(t *testing.T, run func(*env)) (failed bool, log string) {
 }
 
 func TestTrials(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: waits in real time")
+	}
 	for _, c := range []struct {
 		name   string
 		run    func(e *env, trial int)
@@ -96,6 +99,9 @@ func TestTrials(t *testing.T) {
 }
 
 func TestOverlapNeedsAHolder(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: waits in real time")
+	}
 	for _, c := range []struct {
 		name    string
 		hold    func(e *env, name string)

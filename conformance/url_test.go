@@ -15,6 +15,9 @@ import (
 )
 
 func TestRunURL(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: waits for leases in real time")
+	}
 	t.Parallel()
 	RunURL(t, "memory://"+t.Name(), "driver", "lead")
 }

@@ -8,6 +8,9 @@ import (
 
 // Programs choose their own database driver, so the package needs no other module.
 func TestImportsNoDriver(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: runs the go command")
+	}
 	t.Parallel()
 	const foreign = "{{if and .Module (not .Module.Main)}}{{.ImportPath}}{{end}}"
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", foreign, ".").Output()

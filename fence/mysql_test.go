@@ -19,6 +19,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"example.com/distlock/fence"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 var mysqld = flag.String("mysqld", "", "absolute `path` of the server for TestMySQL. Default: the installed mariadbd or mysqld")
@@ -220,6 +221,7 @@ while read -r line; do :; done
 // mysqlOrMariaDB starts a server, and stops it at the end of the test.
 func mysqlOrMariaDB(t *testing.T) mysqlServer {
 	t.Helper()
+	testbed.SkipIfShort(t)
 	program := *mysqld
 	for _, name := range []string{"mariadbd", "/usr/sbin/mariadbd", "mysqld", "/usr/sbin/mysqld"} {
 		if path, err := exec.LookPath(name); err == nil && program == "" {

@@ -19,6 +19,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/fence"
 	"example.com/distlock/fence/pgxfence"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestPostgres(t *testing.T) {
@@ -162,6 +163,7 @@ while read -r line; do :; done
 // postgres starts a PostgreSQL server, and stops it at the end of the test.
 func postgres(t *testing.T) postgresServer {
 	t.Helper()
+	testbed.SkipIfShort(t)
 	initdb, err := exec.LookPath("initdb")
 	if debian, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb"); err != nil && len(debian) > 0 {
 		initdb, err = debian[len(debian)-1], nil

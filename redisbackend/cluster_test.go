@@ -282,6 +282,9 @@ func TestClusterSlotMoves(t *testing.T) {
 }
 
 func TestSubscribeWithoutClusterNodes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: waits in real time")
+	}
 	c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"127.0.0.1:1"}, MaxRedirects: -1})
 	defer c.Close()
 	n := (&cluster{t: t}).openWith(c, "c")

@@ -302,6 +302,9 @@ func testSilentServer(t *testing.T, enabled bool) {
 }
 
 func TestNoServer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: waits in real time")
+	}
 	// No server listens on port 1, and the system does not assign this port to other tests.
 	n := open(t, "127.0.0.1:1", nil, noRetries)
 	err := n.check()

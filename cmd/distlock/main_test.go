@@ -18,6 +18,9 @@ func program(ctx context.Context, args ...string) (code int, stdout, stderr stri
 }
 
 func TestBench(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: measures in real time")
+	}
 	dir := filepath.Join(t.TempDir(), "results")
 	code, out, errs := program(t.Context(), "bench", "-backends", "memory", "-duration", "100ms", "-warmup", "1ms", "-out", dir)
 	if code != exitOK || !strings.Contains(out, "acquire latency") || !strings.Contains(errs, "] memory: warm up") {
@@ -34,6 +37,9 @@ func TestBench(t *testing.T) {
 }
 
 func TestBenchJSON(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: measures in real time")
+	}
 	code, out, errs := program(t.Context(), "bench", "-backends", "memory", "-workloads", "alone", "-duration", "100ms", "-warmup", "1ms", "-json", "-quiet", "-out", "")
 	if code != exitOK || !json.Valid([]byte(out)) || errs != "" {
 		t.Errorf("exit %d\n%s\n%s", code, out, errs)
@@ -41,6 +47,9 @@ func TestBenchJSON(t *testing.T) {
 }
 
 func TestBenchFull(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: measures in real time")
+	}
 	for flag, want := range map[string]bool{"-full": true, "-full=false": false} {
 		code, out, errs := program(t.Context(), "bench", "-backends", " Memory, memory", "-workloads", "reentry", "-out", "", flag)
 		if code != exitOK || strings.Contains(out, "fencing token") != want {
@@ -50,6 +59,9 @@ func TestBenchFull(t *testing.T) {
 }
 
 func TestBenchInterrupted(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: measures in real time")
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	dir := t.TempDir()

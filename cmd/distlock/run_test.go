@@ -50,12 +50,12 @@ func TestRunCommand(t *testing.T) {
 
 func TestRunDoesNotOverlap(t *testing.T) {
 	t.Parallel()
-	for backend, server := range map[string]func() string{
-		"redis": func() string { return redisURL(t) },
-		"etcd":  func() string { return "etcd://" + testbed.Etcd(t, 1).Addrs()[0] },
+	for backend, server := range map[string]func(*testing.T) string{
+		"redis": redisURL,
+		"etcd":  func(t *testing.T) string { return "etcd://" + testbed.Etcd(t, 1).Addrs()[0] },
 	} {
 		t.Run(backend, func(t *testing.T) {
-			server, name := server(), testbed.Name(t)
+			server, name := server(t), testbed.Name(t)
 			first := startRun(t, server, append([]string{name}, holding...)...)
 			first.ready()
 			if out := startRun(t, server, name, "--", "echo", "overlap").exits(0, ""); out != "" {
@@ -338,6 +338,9 @@ func TestRunOnceOutwaitsLongHolder(t *testing.T) {
 }
 
 func TestRunWithoutServer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: waits in real time")
+	}
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -138,6 +138,7 @@ func TestGivenServersAreChecked(t *testing.T) {
 }
 
 func TestExternalProviderRefusesURL(t *testing.T) {
+	testbed.SkipIfShort(t)
 	for _, name := range []string{"REDIS", "ZOOKEEPER", "ETCD"} {
 		t.Setenv("DISTLOCK_TESTBED_"+name, "x://user:"+secret+"@127.0.0.1:1")
 	}

@@ -64,6 +64,9 @@ func TestLostHolderReportedLateIsNotAViolation(t *testing.T) {
 }
 
 func TestLoad(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: measures in real time")
+	}
 	for _, c := range []struct{ contenders, lockers, names int }{{1, 1, 1}, {8, 8, 1}, {8, 1, 1}, {8, 1, 8}} {
 		l := load{
 			contenders: c.contenders, lockers: waiting(memory(t, memserver.NewStore(), c.lockers)...), names: Numbered("n", c.names),
@@ -229,6 +232,9 @@ func TestOvertaking(t *testing.T) {
 // If the servers stop responding during the load, run must return an error in time and the
 // report must not show results. This holds for calls that fail and for calls that hang.
 func TestLoadFailsWhenServersDie(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: measures in real time")
+	}
 	for name, kind := range map[string]memserver.Kind{"fail": memserver.FailBefore, "hang": memserver.HangRequest} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -259,6 +265,9 @@ func TestLoadFailsWhenServersDie(t *testing.T) {
 
 // An Unlock that fails after the measurement also invalidates the results.
 func TestLateUnlockFailureIsReported(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: measures in real time")
+	}
 	store := memserver.NewStore()
 	c, err := memserver.New(store, nil, distlock.WithReleaseTimeout(50*time.Millisecond))
 	if err != nil {

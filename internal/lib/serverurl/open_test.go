@@ -111,6 +111,9 @@ func TestOpenCanceled(t *testing.T) {
 }
 
 func TestProgramsLinkOnlyTheirBackend(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: runs the go command")
+	}
 	for backend, allowed := range map[string]string{
 		"membackend": "", "redisbackend": "go-redis", "redlockbackend": "go-redis", "zkbackend": "go-zookeeper", "etcdbackend": "go.etcd.io grpc",
 	} {

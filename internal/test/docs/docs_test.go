@@ -16,7 +16,9 @@ func TestDocs(t *testing.T) {
 	if len(c.programs) == 0 {
 		t.Error("found no Go block with a package clause, not even the README's example")
 	}
-	if err := compile(t, c.programs); err != nil {
-		t.Errorf("a Go block does not compile: %v", err)
-	}
+	t.Run("Go blocks", func(t *testing.T) {
+		if err := compile(t, c.programs); err != nil {
+			t.Errorf("a Go block does not compile: %v", err)
+		}
+	})
 }

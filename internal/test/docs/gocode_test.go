@@ -36,6 +36,9 @@ func (c *checker) checkGo(file string, code snippet) {
 
 // compile compiles each program as a package of this module, and returns the errors.
 func compile(t *testing.T, programs []program) error {
+	if testing.Short() {
+		t.Skip("-short: runs the compiler")
+	}
 	if len(programs) == 0 {
 		return nil
 	}

@@ -11,6 +11,9 @@ import (
 )
 
 func TestOneFailureIsRed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: builds a test binary")
+	}
 	if os.Getenv("GOTESTSUM") == "" {
 		t.Skip("GOTESTSUM is not set: make test does that")
 	}

@@ -52,6 +52,7 @@ func quick(t take) bool {
 var allScenes = flag.Bool("all", false, "let TestQuickScenes and TestPage play the other scenes, too")
 
 func testPool(t *testing.T, cfg Config) *pool {
+	testbed.SkipIfShort(t)
 	p := newPool(cfg)
 	t.Cleanup(func() {
 		if err := p.close(); err != nil {

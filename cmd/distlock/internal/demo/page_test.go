@@ -209,6 +209,9 @@ func testOtherOrigin(p *tab) {
 }
 
 func startBrowser(t *testing.T) context.Context {
+	if testing.Short() {
+		t.Skip("-short: needs a browser")
+	}
 	names := []string{"chromium", "chromium-browser", "google-chrome"}
 	i := slices.IndexFunc(names, func(name string) bool { _, err := exec.LookPath(name); return err == nil })
 	if i < 0 && os.Getenv("DISTLOCK_REQUIRE_SERVERS") != "1" {
