@@ -60,17 +60,31 @@ provider:
 
 # The slow packages start first, so that the quick ones fill the gaps at the end. In this order, one that
 # mostly computes runs beside one that mostly waits.
-SLOW_PACKAGES := ./cmd/distlock/internal/demo ./etcdbackend ./redisbackend ./cmd/distlock ./bench/internal/workload \
-	./redlockbackend ./zkbackend ./conformance . ./internal/harness/testbed ./fence
+SLOW_PACKAGES := ./redlockbackend ./etcdbackend ./redisbackend ./cmd/distlock ./zkbackend \
+	./conformance . ./internal/harness/testbed ./fence
+
+# `make test` leaves these packages, and this test of package fence, to `make test-extras`.
+EXTRA_PACKAGES := ./cmd/distlock/internal/demo ./bench/internal/workload
+MARIADB_TEST := ^TestMySQL$$
+TEST_PACKAGES = $$($(GO) list -e $(SLOW_PACKAGES) ./... | grep -vxF "$$($(GO) list -e $(EXTRA_PACKAGES))")
+
+.PHONY: test-short
+test-short: ## Run the quick tests, which need only Go and start no server (ARGS adds flags)
+	@$(GO) test -short -vet=off -timeout $(TEST_TIMEOUT) -p $(TEST_JOBS) $(ARGS) ./...
 
 # The other modules are tested meanwhile. The pipe keeps their output for the end. go list compiles them
 # first: further compilers beside the tests would stall those for longer than their TTLs.
 .PHONY: test
-test: deps browser $(GOTESTSUM) ## Run all tests on real servers, with the race detector
+test: servers postgres cc $(GOTESTSUM) ## Run the tests on real servers with the race detector, except those of test-extras
 	@for module in $(MODULES); do $(GO) list -C $$module -race -test -export ./... >/dev/null || exit; done
 	@set -o pipefail; for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done 2>&1 | { \
-		$(RACE_TEST) "$(SLOW_PACKAGES) ./..." $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS) </dev/null; \
+		$(RACE_TEST) "$(TEST_PACKAGES)" $(RACE_FLAGS) -skip '$(MARIADB_TEST)' -p $(TEST_JOBS) -parallel $(TEST_JOBS) </dev/null; \
 		status=$$?; cat; exit $$status; }
+
+.PHONY: test-extras
+test-extras: servers mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark's workloads, and fence.MySQL on MariaDB
+	@$(RACE_TEST) "$(EXTRA_PACKAGES)" $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS)
+	@$(RACE_TEST) ./fence $(RACE_FLAGS) -run '$(MARIADB_TEST)'
 
 .PHONY: test-backends
 test-backends: deps browser $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp and PACKAGES select tests; DISTLOCK_HANDOFF=1 adds hand-off; DISTLOCK_TESTBED=containers builds the images first)
@@ -179,7 +193,7 @@ compat: provider cc $(APIDIFF) ## Check that programs and stored data of all rel
 	@APIDIFF=$(APIDIFF) DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $(RACE_FLAGS) -tags compat -count=1 ./internal/test/compat
 
 .PHONY: mutants
-mutants: provider postgres ## Put known bugs into the code, and check that tests catch them (RUN=regexp selects bugs; ARGS=-v shows the failures)
+mutants: provider postgres mariadb ## Put known bugs into the code, and check that tests catch them (RUN=regexp selects bugs; ARGS=-v shows the failures)
 	@$(GO) test -C internal/test/mutants -tags mutants -count=1 -timeout 60m $(ARGS) $(if $(RUN),-run='^TestMutants$$' -mutants='$(value RUN)')
 
 .PHONY: bench
