@@ -150,6 +150,11 @@ torture: servers cc $(DEPLOYED) ## Check the promises under random faults (DURAT
 torture-smoke: servers cc ## Run one short round of the torture test on each backend
 	@$(TORTURE) -parallel 4 -torture 10s -seed 1 -rows 'redis-durable|redlock-quarantine|partitions'
 
+.PHONY: simulate
+simulate: ## Simulate services under load and in outages, in virtual time, with each kind of driver (SEEDS=30)
+	@$(call want,SEEDS,$(SEED_RE),a whole number)
+	@$(GO) test -count=1 -timeout 0 ./internal/test/service $(ARGS) -seeds $$((10#$(or $(strip $(SEEDS)),30)))
+
 .PHONY: model
 model: ## Explore the model of a Redis failover with all combinations of its settings
 	$(GO) test -count=1 -timeout 0 -v ./internal/test/failover -run '^TestConditions$$' -all
@@ -239,6 +244,11 @@ peers: provider ## Compare with other lock libraries (ARGS=-help lists the flags
 .PHONY: held
 held: provider ## Hold 10,000 locks for five minutes on each backend, then cut off a client with 100,000 (ARGS=-help lists the flags)
 	@$(GO) run ./bench/held $(ARGS)
+
+.PHONY: load
+load: provider ## Measure all backends under a service's load, with overload and outages (ARGS=-help lists the flags)
+	@$(GO) build -C bench/peers -o $(BIN)/load ./load
+	@$(BIN)/load $(ARGS)
 
 .PHONY: lint
 lint: cc $(GOLANGCI_LINT) ## Check formatting, golangci-lint (with go vet) and go.mod

@@ -18,7 +18,7 @@ import (
 	"example.com/distlock/internal/lib/memserver"
 )
 
-var seeds = flag.Uint64("seeds", 1, "how many seeds to run")
+var seeds = flag.Uint64("seeds", 0, "run each test with every kind of driver and this many seeds, instead of once")
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -47,14 +47,15 @@ type world struct {
 	judge   judge
 }
 
-// simulate runs f with each kind of driver and each seed. Three seeds give each kind each timeout.
+// simulate runs f with each kind of driver and each seed. Three seeds give each kind each timeout. Without
+// -seeds, it uses only one kind, since the race detector makes the runs slow.
 func simulate(t *testing.T, speed memserver.StoreOption, f func(*world)) {
 	t.Helper()
 	t.Parallel()
-	for seed := range *seeds {
+	for seed := range max(*seeds, 1) {
 		for i, kind := range kinds {
-			if testing.Short() && i > 0 {
-				break
+			if *seeds == 0 && kind.Name != "etcd" {
+				continue
 			}
 			timeout := timeouts[(int(seed)+i)%len(timeouts)]
 			t.Run(fmt.Sprintf("%s,%s,%d", kind.Name, timeout, seed), func(t *testing.T) {
