@@ -1,6 +1,6 @@
 // Package faultproxy is a TCP proxy that simulates network faults. It can cut a connection
-// in one or both directions, delay data, lose replies and reset connections. The server
-// behind it keeps running.
+// in one or both directions, delay or throttle data, lose replies and reset connections. The
+// server behind it keeps running.
 //
 // A cut works like a network that loses packets: nothing arrives and nobody sees an
 // error. The proxy buffers the data and delivers it after [Proxy.Heal], even if the
@@ -66,12 +66,14 @@ type Proxy struct {
 	cutHosts map[string]bool
 	redial   time.Duration
 	delay    time.Duration
+	rate     int // of Throttle
 	swallow  int
 	fail     int
 	refuse   bool
 	closed   bool
 	conns    map[*conn]struct{}
 	stats    Stats
+	busyTill time.Time // when the last throttled request may pass
 
 	wg sync.WaitGroup
 }
@@ -136,7 +138,7 @@ func (p *Proxy) Redial(d time.Duration) { p.update(func() { p.redial = d }) }
 func (p *Proxy) Heal() {
 	p.update(func() {
 		p.cut = [2]bool{}
-		p.delay, p.swallow, p.fail, p.refuse = 0, 0, 0, false
+		p.delay, p.rate, p.swallow, p.fail, p.refuse = 0, 0, 0, 0, false
 		clear(p.cutTags)
 	})
 }
@@ -145,6 +147,11 @@ func (p *Proxy) Heal() {
 // ends the delay for data that is sent afterwards. Delays below a millisecond work too, with
 // the precision of [pace.Until].
 func (p *Proxy) Delay(d time.Duration) { p.update(func() { p.delay = d }) }
+
+// Throttle limits the requests of all connections together to a rate, so the server appears to
+// have that capacity. The connections take turns, each with the data of one read. Throttle(0) ends
+// the limit for data whose turn is not yet scheduled.
+func (p *Proxy) Throttle(bytesPerSecond int) { p.update(func() { p.rate = bytesPerSecond }) }
 
 // SwallowReplies drops the next n replies, and all later replies on their connections. The
 // server has applied the request, but the client waits for the reply until it gives up. The
@@ -403,10 +410,26 @@ func (c *conn) pump(dir direction, from, to net.Conn) {
 	}
 }
 
+// schedule returns when the chunk may pass, and charges it to the rate of Throttle.
+func (p *Proxy) schedule(dir direction, ch chunk) time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if dir != requests || p.rate <= 0 {
+		return ch.due
+	}
+	// Count from the chunk's arrival, not from now, so that late timers do not lower the rate.
+	if p.busyTill.Before(ch.due) {
+		p.busyTill = ch.due
+	}
+	p.busyTill = p.busyTill.Add(time.Duration(len(ch.data)) * time.Second / time.Duration(p.rate))
+	return p.busyTill
+}
+
 // pass waits until the chunk is due and its direction is not cut. It returns false if the
 // connection is reset during the wait.
 func (c *conn) pass(dir direction, ch chunk) bool {
-	if d := time.Until(ch.due); d > pace.Window {
+	due := c.p.schedule(dir, ch)
+	if d := time.Until(due); d > pace.Window {
 		t := time.NewTimer(d - pace.Window)
 		defer t.Stop()
 		select {
@@ -415,7 +438,7 @@ func (c *conn) pass(dir direction, ch chunk) bool {
 			return false
 		}
 	}
-	pace.Until(ch.due)
+	pace.Until(due)
 	for {
 		c.p.mu.Lock()
 		cut := c.p.cut[dir] || c.p.cutTags[c.tag] || c.p.cutHosts[c.host]
