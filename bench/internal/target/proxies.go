@@ -58,6 +58,16 @@ func (all *Proxies) Set(fault func(*faultproxy.Proxy)) {
 	}
 }
 
+// MaxRequestBytes returns how many bytes the busiest proxy has forwarded to its server.
+func (all *Proxies) MaxRequestBytes() (n int64) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for _, p := range all.byAddr {
+		n = max(n, p.Stats().RequestBytes)
+	}
+	return n
+}
+
 // Close closes all proxies. Later dials fail.
 func (all *Proxies) Close() {
 	all.mu.Lock()
