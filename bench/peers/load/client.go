@@ -1,0 +1,133 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"net"
+	"sync"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/bench/internal/workload"
+	"example.com/distlock/internal/harness/faultproxy"
+)
+
+const (
+	nearRoundTrip = 2 * time.Millisecond
+	farRoundTrip  = 20 * time.Millisecond
+	maxWait       = time.Second
+)
+
+// A client is a Client behind its own proxies.
+type client struct {
+	*distlock.Client
+	proxies   *target.Proxies
+	roundTrip time.Duration
+	conns     *connCounter
+}
+
+// dial returns a client that has made no call yet.
+func dial(ctx context.Context, t *target.Target, roundTrip time.Duration, opts ...distlock.Option) (c *client, err error) {
+	t, proxies := t.BehindProxies()
+	conns := &connCounter{next: t.URL.Dial, open: map[string]int{}, opened: map[string]int{}}
+	t.URL.Dial = conns.dial
+	c = &client{proxies: proxies, roundTrip: roundTrip, conns: conns}
+	c.set((*faultproxy.Proxy).Uncut)
+	if c.Client, err = t.Dial(ctx, opts...); err != nil {
+		proxies.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// set applies a fault and the delay to all proxies, including later ones.
+func (c *client) set(fault func(*faultproxy.Proxy)) {
+	c.proxies.Set(func(p *faultproxy.Proxy) {
+		p.Delay(c.roundTrip / 2)
+		fault(p)
+	})
+}
+
+func (c *client) close() {
+	_ = c.Close() // no name is used again, so it does not matter if locks remain
+	c.proxies.Close()
+}
+
+// cycle takes and releases the locks of names.
+func (c *client) cycle(ctx context.Context, names []string) error {
+	if len(names) == 1 {
+		return distlock.Do(ctx, c.Client, names[0], noWork, distlock.WithWait(maxWait))
+	}
+	return distlock.DoAll(ctx, c.Client, names, noWork, distlock.WithWait(maxWait))
+}
+
+// cycleNew returns a call that takes and releases n new names.
+func (c *client) cycleNew(n int) call {
+	return func(ctx context.Context) error { return c.cycle(ctx, newNames(n)) }
+}
+
+func noWork[L *distlock.Lock | []*distlock.Lock](context.Context, L) error { return nil }
+
+func newName() string { return "load-" + rand.Text()[:12] }
+
+func newNames(n int) []string { return workload.Numbered(newName(), n) }
+
+// occupy returns a Client without proxies that holds name as often as limit allows.
+func occupy(ctx context.Context, t *target.Target, name string, limit int) (*distlock.Client, error) {
+	c, err := t.Dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for range limit {
+		if _, err := c.Lock(ctx, name, distlock.WithLimit(limit), distlock.WithWait(time.Minute)); err != nil {
+			_ = c.Close()
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// A connCounter counts a client's connections to each server. A proxy cannot do that: during a cut,
+// it keeps the connections that the client has closed.
+type connCounter struct {
+	next func(ctx context.Context, network, addr string) (net.Conn, error)
+
+	mu                   sync.Mutex
+	open, opened         map[string]int // by address
+	mostOpen, mostOpened int
+}
+
+func (c *connCounter) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := c.next(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.open[addr]++
+	c.opened[addr]++
+	c.mostOpen, c.mostOpened = max(c.mostOpen, c.open[addr]), max(c.mostOpened, c.opened[addr])
+	return &countedConn{conn, sync.OnceFunc(func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.open[addr]--
+	})}, nil
+}
+
+// most returns the most connections to one server: open at a time, and opened in all.
+func (c *connCounter) most() (open, opened int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mostOpen, c.mostOpened
+}
+
+type countedConn struct {
+	net.Conn
+	closed func()
+}
+
+func (c *countedConn) Close() error {
+	c.closed()
+	return c.Conn.Close()
+}

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestJudging(t *testing.T) {
+	least, most := atLeast("", "", 99, percent), atMost("", "", 3, times)
+	for _, tt := range []struct {
+		goal  goal
+		value float64
+		want  string
+	}{
+		{least, 99, "99 %"},
+		{least, 98.99, "98.9 % **missed**"},
+		{least, math.NaN(), "NaN % **missed**"},
+		{most, 3, "3×"},
+		{most, 3.01, "3.1× **missed**"},
+		{most, math.NaN(), "NaN× **missed**"},
+	} {
+		c := column{"redis", []figure{{goal: tt.goal, value: tt.value}}}
+		got, err := c.cell(tt.goal), table{c}.misses()
+		if got != tt.want || (err != nil) != strings.Contains(tt.want, "missed") {
+			t.Errorf("%v against %v: got %q and error %v, want %q", tt.value, tt.goal, got, err, tt.want)
+		}
+	}
+}
+
+func TestTableWithAMissingFigure(t *testing.T) {
+	f := figure{goal: atMost("readers", "CPU", 12, times), value: 10, detail: "1 s"}
+	const want = `| load | result | goal | Redlock | etcd |
+|---|---|---|---|---|
+| readers | CPU | ≤ 12× | – | 10× (1 s) |
+`
+	if got := (table{{"redlock", nil}, {"etcd", []figure{f}}}).markdown(); got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+func TestRecoveryCountsCallsByTheirStart(t *testing.T) {
+	all := outcomes{{4 * time.Second, 2 * time.Second, "early"}, {5 * time.Second, 0, ""}, {8 * time.Second, time.Minute, "late"}}
+	if f := recovery("", all, 2*time.Second); f.value != 50 || f.cause != "late" {
+		t.Errorf("got %v %% with cause %q, want 50 %% and the late error", f.value, f.cause)
+	}
+	if recovery("", nil, 0).met() {
+		t.Error("the goal is met without a call")
+	}
+}
+
+func TestSuccessRateLeavesOutTheBacklog(t *testing.T) {
+	all := outcomes{{0, time.Second, ""}, {0, time.Second, "failed"}, {time.Second, time.Minute, ""}}
+	if got := all.successRate(0, 2*time.Second); got != 0.5 {
+		t.Errorf("got %v/s, want 0.5/s", got)
+	}
+}
+
+func TestStreamDoesNotWaitForSlowCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all, err := stream(t.Context(), 100, time.Second, func(context.Context) error {
+			time.Sleep(5 * time.Second)
+			return errors.New("slow")
+		})
+		if n := all.failed(); err != nil || n < 99 || n > 101 || all.median() != 5*time.Second || all.firstError() != "slow" {
+			t.Errorf("%d calls failed with %q after %v, error %v; want 100 slow ones", n, all.firstError(), all.median(), err)
+		}
+	})
+}
+
+func TestSubsetFlag(t *testing.T) {
+	var flags flag.FlagSet
+	list := []string{"a", "b", "c"}
+	subsetFlag(&flags, "rows", &list)
+	for _, bad := range []string{"", "d", "a,"} {
+		if flags.Set("rows", bad) == nil {
+			t.Errorf("%q was accepted", bad)
+		}
+	}
+	if err := flags.Set("rows", "a,c"); err != nil || !slices.Equal(list, []string{"a", "c"}) {
+		t.Errorf("got %v, %v; want [a c]", list, err)
+	}
+}

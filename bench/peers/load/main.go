@@ -1,0 +1,154 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9/logging"
+	"golang.org/x/sync/errgroup"
+
+	"example.com/distlock"
+	"example.com/distlock/bench/internal/setup"
+	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// A measurement puts a load on servers. Its figures are printed even if it also returns an error.
+type measurement func(context.Context, *target.Target) ([]figure, error)
+
+var rows = []struct {
+	name    string
+	measure measurement
+}{
+	{"try", tryHeldName},
+	{"outage", sideBySide(outage(shortOutage, leadIn), outage(shortOutage, 0))},
+	{"long-outage", sideBySide(outage(longOutage, leadIn), outage(longOutage, 0), busyInOutage("lock", 1), busyInOutage("semaphore", 2))},
+	{"hot", inTurn(hot(1, 80), hot(5, 50))},
+	{"overload", inTurn(overload(1, 80), overload(5, 50))},
+	{"flood", flood},
+	{"scale", inTurn(scale("names", manyNames), scale("waiters", manyWaiters), scale("readers", manyReaders))},
+}
+
+func main() {
+	log.SetFlags(0)
+	logging.Disable() // go-redis would log each failed connection
+	backends := []string{"redis", "redlock", "zookeeper", "etcd"}
+	var names []string
+	for _, r := range rows {
+		names = append(names, r.name)
+	}
+	subsetFlag(flag.CommandLine, "backends", &backends)
+	subsetFlag(flag.CommandLine, "rows", &names)
+	flag.Parse()
+	if flag.NArg() > 0 {
+		log.Printf("unexpected argument %q", flag.Arg(0))
+		flag.Usage()
+		os.Exit(2)
+	}
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	s := setup.Describe(time.Now())
+	fmt.Printf("%s, %d cores (%.1f busy at the start), %s, distlock %s\n\n", s.CPU, s.Cores, setup.BusyCores(), s.Go, s.Revision)
+	var results table
+	var failures error
+	for _, backend := range backends {
+		figures, err := run(ctx, backend, names)
+		results = append(results, column{backend, figures})
+		failures = errors.Join(failures, err)
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	fmt.Print(results.markdown())
+	if err := errors.Join(results.misses(), failures); err != nil {
+		log.Fatal("\nload: ", err)
+	}
+}
+
+// subsetFlag defines a flag that selects some elements of list.
+func subsetFlag(flags *flag.FlagSet, name string, list *[]string) {
+	all := *list
+	flags.Func(name, "`list` of "+name+" (default "+strings.Join(all, ",")+")", func(value string) error {
+		*list = strings.Split(value, ",")
+		for _, s := range *list {
+			if !slices.Contains(all, s) {
+				return fmt.Errorf("%q is not one of %s", s, strings.Join(all, ", "))
+			}
+		}
+		return nil
+	})
+}
+
+// run starts the servers of a backend, measures the named rows, and stops the servers.
+func run(ctx context.Context, backend string, names []string) (all []figure, failures error) {
+	// This is ZooKeeper's usual tick. That of the testbed would limit the TTL to 10 s.
+	servers := target.Servers{Log: io.Discard, ZooKeeper: []testbed.Option{testbed.Tick(2 * time.Second)}}
+	defer func() { failures = errors.Join(failures, servers.Close()) }()
+	t, err := servers.Start(ctx, backend)
+	if err == nil {
+		err = warmUp(ctx, t)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("starting %s: %w", backend, err)
+	}
+	for _, r := range rows {
+		if !slices.Contains(names, r.name) {
+			continue
+		}
+		log.Printf("%s %s: %s", time.Now().Format(time.TimeOnly), backend, r.name)
+		figures, err := r.measure(ctx, t)
+		if ctx.Err() != nil {
+			return all, errors.Join(failures, context.Cause(ctx))
+		}
+		all = append(all, figures...)
+		if err != nil {
+			failures = errors.Join(failures, fmt.Errorf("%s, row %s: %w", backend, r.name, err))
+		}
+	}
+	return all, failures
+}
+
+// warmUp makes the servers load their scripts and compile their classes.
+func warmUp(ctx context.Context, t *target.Target) error {
+	c, err := t.Dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	_, err = repeat(ctx, serverCallers, 2*time.Second, func(ctx context.Context) error { return manyNames(ctx, c, 1) })
+	return err
+}
+
+// inTurn makes measurements one after another.
+func inTurn(parts ...measurement) measurement { return combine(1, parts) }
+
+// sideBySide makes measurements at the same time.
+func sideBySide(parts ...measurement) measurement { return combine(len(parts), parts) }
+
+func combine(atOnce int, parts []measurement) measurement {
+	return func(ctx context.Context, t *target.Target) ([]figure, error) {
+		figures := make([][]figure, len(parts))
+		var g errgroup.Group
+		g.SetLimit(atOnce)
+		for i, measure := range parts {
+			g.Go(func() (err error) {
+				if figures[i], err = measure(ctx, t); errors.Is(err, distlock.ErrUnsupported) {
+					return nil
+				}
+				return err
+			})
+		}
+		err := g.Wait()
+		return slices.Concat(figures...), err
+	}
+}

@@ -1,0 +1,142 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"example.com/distlock"
+	"example.com/distlock/bench/internal/format"
+	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/bench/internal/workload"
+	"example.com/distlock/internal/harness/faultproxy"
+)
+
+// capacity is that of throttled servers, in locks per second.
+const capacity = 300
+
+// These numbers of callers keep a name or throttled servers busy, and are too small for timeouts.
+const hotCallers, serverCallers = 4, 24
+
+// hot measures twice the calls that the same n names can serve. want is a percentage of the peak rate.
+func hot(n int, want float64) measurement {
+	return func(ctx context.Context, t *target.Target) ([]figure, error) {
+		c, err := dial(ctx, t, nearRoundTrip)
+		if err != nil {
+			return nil, err
+		}
+		defer c.close()
+		names := newNames(n)
+		return twiceThePeak(ctx, "twice the capacity of hot names", hotCallers, n, want, func(ctx context.Context) error { return c.cycle(ctx, names) })
+	}
+}
+
+// overload is like hot, but each call takes n new names on throttled servers.
+func overload(n int, want float64) measurement {
+	return func(ctx context.Context, t *target.Target) ([]figure, error) {
+		c, err := dialThrottled(ctx, t)
+		if err != nil {
+			return nil, err
+		}
+		defer c.close()
+		return twiceThePeak(ctx, "twice the servers' capacity", serverCallers, n, want, c.cycleNew(n))
+	}
+}
+
+func twiceThePeak(ctx context.Context, load string, callers uint64, names int, want float64, f call) ([]figure, error) {
+	const from, to = 3 * time.Second, 7 * time.Second // timeouts begin after 2*maxWait
+	peak, err := peakRate(ctx, callers, f)
+	if err != nil {
+		return nil, err
+	}
+	all, err := stream(ctx, 2*peak, to, f)
+	function := "Do"
+	if names > 1 {
+		function = fmt.Sprintf("DoAll of %d", names)
+	}
+	return []figure{{
+		goal:   atLeast(load, function+": successes, against the peak rate", want, percent),
+		value:  100 * all.successRate(from, to) / peak,
+		detail: "of " + format.Count(peak) + "/s",
+		cause:  all.begunIn(from, to).firstError(),
+	}}, err
+}
+
+// flood measures whether held locks and the Client survive ten times the servers' capacity.
+func flood(ctx context.Context, t *target.Target) ([]figure, error) {
+	const load, ttl, length = "ten times the servers' capacity", 10 * time.Second, 15 * time.Second
+	c, err := dialThrottled(ctx, t, distlock.WithTTL(ttl))
+	if err != nil {
+		return nil, err
+	}
+	defer c.close()
+	peak, err := peakRate(ctx, serverCallers, c.cycleNew(1))
+	if err != nil {
+		return nil, err
+	}
+	locks := make([]*distlock.Lock, 100)
+	for i := range locks {
+		if locks[i], err = c.Lock(ctx, newName(), distlock.WithWait(ttl)); err != nil {
+			return nil, err
+		}
+	}
+	var g errgroup.Group
+	g.Go(func() error { // the light load must not wait for the last of these calls
+		_, err := stream(ctx, 10*peak, length, c.cycleNew(1))
+		return err
+	})
+	_ = workload.Sleep(ctx, length) // the streams end with ctx too
+	after, err := stream(ctx, peak/2, recoveryTo, c.cycleNew(1))
+	err = errors.Join(err, g.Wait())
+
+	c.set((*faultproxy.Proxy).Heal) // lets Unlock reach the servers
+	unlocked := make(chan error)
+	for _, l := range locks {
+		go func() { unlocked <- l.Unlock() }()
+	}
+	lost := figure{goal: atMost(load, "lost of 100 held locks", 0, ""), detail: "at " + format.Count(10*peak) + "/s"}
+	for range locks {
+		if err := <-unlocked; errors.Is(err, distlock.ErrNotHeld) {
+			lost.value++
+			lost.cause = err.Error()
+		}
+	}
+	return []figure{lost, recovery(load, after, 0)}, err
+}
+
+// peakRate returns the successes per second in a closed loop.
+func peakRate(ctx context.Context, callers uint64, f call) (float64, error) {
+	all, err := repeat(ctx, callers, 2*time.Second, f)
+	if err != nil {
+		return 0, fmt.Errorf("measuring the peak rate: %w", err)
+	}
+	if all.percentFailed() > 1 { // too low a peak would make the goal easy
+		return 0, fmt.Errorf("measuring the peak rate: %d of %d calls failed: %s", all.failed(), len(all), all.firstError())
+	}
+	last := all[len(all)-1]
+	return all.successRate(0, last.began+last.took), nil
+}
+
+// dialThrottled returns a client whose proxies pass the requests for about capacity locks a second.
+func dialThrottled(ctx context.Context, t *target.Target, opts ...distlock.Option) (*client, error) {
+	const sample = 30 // calls
+	c, err := dial(ctx, t, nearRoundTrip, opts...)
+	if err != nil {
+		return nil, err
+	}
+	var sent [2]int64 // the first sample includes the cost of connecting
+	for i := range sent {
+		for range sample {
+			if err := manyNames(ctx, c.Client, 1); err != nil {
+				c.close()
+				return nil, err
+			}
+		}
+		sent[i] = c.proxies.MaxRequestBytes()
+	}
+	c.set(func(p *faultproxy.Proxy) { p.Throttle(int(sent[1]-sent[0]) * capacity / sample) })
+	return c, nil
+}
