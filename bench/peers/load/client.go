@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"net"
-	"sync"
 	"time"
 
 	"example.com/distlock"
@@ -24,15 +22,15 @@ type client struct {
 	*distlock.Client
 	proxies   *target.Proxies
 	roundTrip time.Duration
-	conns     *connCounter
+	dialer    *dialer
 }
 
 // dial returns a client that has made no call yet.
 func dial(ctx context.Context, t *target.Target, roundTrip time.Duration, opts ...distlock.Option) (c *client, err error) {
 	t, proxies := t.BehindProxies()
-	conns := &connCounter{next: t.URL.Dial, open: map[string]int{}, opened: map[string]int{}}
-	t.URL.Dial = conns.dial
-	c = &client{proxies: proxies, roundTrip: roundTrip, conns: conns}
+	d := &dialer{next: t.URL.Dial, open: map[string]int{}, opened: map[string]int{}}
+	t.URL.Dial = d.dial
+	c = &client{proxies: proxies, roundTrip: roundTrip, dialer: d}
 	c.set((*faultproxy.Proxy).Uncut)
 	if c.Client, err = t.Dial(ctx, opts...); err != nil {
 		proxies.Close()
@@ -86,48 +84,4 @@ func occupy(ctx context.Context, t *target.Target, name string, limit int) (*dis
 		}
 	}
 	return c, nil
-}
-
-// A connCounter counts a client's connections to each server. A proxy cannot do that: during a cut,
-// it keeps the connections that the client has closed.
-type connCounter struct {
-	next func(ctx context.Context, network, addr string) (net.Conn, error)
-
-	mu                   sync.Mutex
-	open, opened         map[string]int // by address
-	mostOpen, mostOpened int
-}
-
-func (c *connCounter) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	conn, err := c.next(ctx, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.open[addr]++
-	c.opened[addr]++
-	c.mostOpen, c.mostOpened = max(c.mostOpen, c.open[addr]), max(c.mostOpened, c.opened[addr])
-	return &countedConn{conn, sync.OnceFunc(func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.open[addr]--
-	})}, nil
-}
-
-// most returns the most connections to one server: open at a time, and opened in all.
-func (c *connCounter) most() (open, opened int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.mostOpen, c.mostOpened
-}
-
-type countedConn struct {
-	net.Conn
-	closed func()
-}
-
-func (c *countedConn) Close() error {
-	c.closed()
-	return c.Conn.Close()
 }

@@ -16,10 +16,10 @@
 // try: 5,000 calls of TryDo a second, for 5 s, on a name that another Client holds. Their median time is
 // compared with that of a lone caller.
 //
-// outage, long-outage: the proxies accept connections, but hold back all data for 2 s or 60 s. The round trip
+// outage, long-outage: for 2 s or 60 s, the proxies hold back all data, and connecting hangs. The round trip
 // is 20 ms. Two Clients each make 200 calls a second on new names. One is cut off after 2 s, the other before
 // its first call. Recovery is the share of successes among the calls that begin 3 to 7 s after the outage.
-// Connections are counted in the client, for the server that gets most. In the long outage, two more Clients call
+// Connections and attempts are counted for the server that gets most. In the long outage, two more Clients call
 // TryDo on a busy lock and a busy semaphore. From 10 s into the outage, all these calls must return an error.
 //
 // hot: all calls want the same name, or the same five. First a closed loop of 2 s finds the peak rate. Then

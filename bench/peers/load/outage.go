@@ -39,7 +39,7 @@ func outage(length, start time.Duration) measurement {
 		end := start + length
 		c.scheduleOutage(start, end)
 		all, err := stream(ctx, 200, end+recoveryTo, c.cycleNew(1))
-		open, opened := c.conns.most()
+		open, opened := c.dialer.most()
 		return []figure{recovery(load, all, end), {
 			goal:   atMost(load, "open connections to a server (opened in all)", float64(maxConns), ""),
 			value:  float64(open),
@@ -77,10 +77,14 @@ func busyInOutage(kind string, limit int) measurement {
 }
 
 func (c *client) scheduleOutage(start, end time.Duration) {
+	cut := func() {
+		c.dialer.hangFor(end - start)
+		c.set((*faultproxy.Proxy).Cut)
+	}
 	if start == 0 {
-		c.set((*faultproxy.Proxy).Cut) // a timer could fire after the first call
+		cut() // a timer could fire after the first call
 	} else {
-		time.AfterFunc(start, func() { c.set((*faultproxy.Proxy).Cut) })
+		time.AfterFunc(start, cut)
 	}
 	time.AfterFunc(end, func() { c.set((*faultproxy.Proxy).Uncut) })
 }
