@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"sync"
 	"time"
 
 	"example.com/distlock"
@@ -52,18 +53,23 @@ func (c *client) close() {
 	c.proxies.Close()
 }
 
-// cycle takes and releases the locks of names.
-func (c *client) cycle(ctx context.Context, names []string) error {
-	if len(names) == 1 {
-		return distlock.Do(ctx, c.Client, names[0], noWork, distlock.WithWait(maxWait))
+// cycle returns a call that takes and releases the locks of names.
+func (c *client) cycle(names nameSource, wait time.Duration) call {
+	return func(ctx context.Context) error {
+		list := names()
+		if len(list) == 1 {
+			return distlock.Do(ctx, c.Client, list[0], noWork, distlock.WithWait(wait))
+		}
+		return distlock.DoAll(ctx, c.Client, list, noWork, distlock.WithWait(wait))
 	}
-	return distlock.DoAll(ctx, c.Client, names, noWork, distlock.WithWait(maxWait))
 }
 
-// cycleNew returns a call that takes and releases n new names.
-func (c *client) cycleNew(n int) call {
-	return func(ctx context.Context) error { return c.cycle(ctx, newNames(n)) }
-}
+// A nameSource returns the names for one call.
+type nameSource func() []string
+
+func fresh(n int) nameSource { return func() []string { return newNames(n) } }
+
+func same(n int) nameSource { return sync.OnceValue(fresh(n)) }
 
 func noWork[L *distlock.Lock | []*distlock.Lock](context.Context, L) error { return nil }
 

@@ -38,7 +38,7 @@ func outage(length, start time.Duration) measurement {
 		defer c.close()
 		end := start + length
 		c.scheduleOutage(start, end)
-		all, err := stream(ctx, 200, end+recoveryTo, c.cycleNew(1))
+		all, err := stream(ctx, 200, end+recoveryTo, c.cycle(fresh(1), maxWait))
 		open, opened := c.dialer.most()
 		return []figure{recovery(load, all, end), {
 			goal:   atMost(load, "open connections to a server (opened in all)", float64(maxConns), ""),

@@ -15,11 +15,10 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 )
 
-// capacity is that of throttled servers, in locks per second.
-const capacity = 300
-
-// These numbers of callers keep a name or throttled servers busy, and are too small for timeouts.
-const hotCallers, serverCallers = 4, 24
+const (
+	peakCallers = 32
+	capacity    = 300 // of throttled servers, in locks per second
+)
 
 // hot measures twice the calls that the same n names can serve. want is a percentage of the peak rate.
 func hot(n int, want float64) measurement {
@@ -29,8 +28,7 @@ func hot(n int, want float64) measurement {
 			return nil, err
 		}
 		defer c.close()
-		names := newNames(n)
-		return twiceThePeak(ctx, "twice the capacity of hot names", hotCallers, n, want, func(ctx context.Context) error { return c.cycle(ctx, names) })
+		return c.twiceThePeak(ctx, "twice the capacity of hot names", same(n), want)
 	}
 }
 
@@ -42,20 +40,20 @@ func overload(n int, want float64) measurement {
 			return nil, err
 		}
 		defer c.close()
-		return twiceThePeak(ctx, "twice the servers' capacity", serverCallers, n, want, c.cycleNew(n))
+		return c.twiceThePeak(ctx, "twice the servers' capacity", fresh(n), want)
 	}
 }
 
-func twiceThePeak(ctx context.Context, load string, callers uint64, names int, want float64, f call) ([]figure, error) {
+func (c *client) twiceThePeak(ctx context.Context, load string, names nameSource, want float64) ([]figure, error) {
 	const from, to = 3 * time.Second, 7 * time.Second // timeouts begin after 2*maxWait
-	peak, err := peakRate(ctx, callers, f)
+	peak, err := c.peakRate(ctx, names)
 	if err != nil {
 		return nil, err
 	}
-	all, err := stream(ctx, 2*peak, to, f)
+	all, err := stream(ctx, 2*peak, to, c.cycle(names, maxWait))
 	function := "Do"
-	if names > 1 {
-		function = fmt.Sprintf("DoAll of %d", names)
+	if n := len(names()); n > 1 {
+		function = fmt.Sprintf("DoAll of %d", n)
 	}
 	return []figure{{
 		goal:   atLeast(load, function+": successes, against the peak rate", want, percent),
@@ -73,7 +71,7 @@ func flood(ctx context.Context, t *target.Target) ([]figure, error) {
 		return nil, err
 	}
 	defer c.close()
-	peak, err := peakRate(ctx, serverCallers, c.cycleNew(1))
+	peak, err := c.peakRate(ctx, fresh(1))
 	if err != nil {
 		return nil, err
 	}
@@ -85,11 +83,11 @@ func flood(ctx context.Context, t *target.Target) ([]figure, error) {
 	}
 	var g errgroup.Group
 	g.Go(func() error { // the light load must not wait for the last of these calls
-		_, err := stream(ctx, 10*peak, length, c.cycleNew(1))
+		_, err := stream(ctx, 10*peak, length, c.cycle(fresh(1), maxWait))
 		return err
 	})
 	_ = workload.Sleep(ctx, length) // the streams end with ctx too
-	after, err := stream(ctx, peak/2, recoveryTo, c.cycleNew(1))
+	after, err := stream(ctx, peak/2, recoveryTo, c.cycle(fresh(1), maxWait))
 	err = errors.Join(err, g.Wait())
 
 	c.set((*faultproxy.Proxy).Heal) // lets Unlock reach the servers
@@ -108,8 +106,8 @@ func flood(ctx context.Context, t *target.Target) ([]figure, error) {
 }
 
 // peakRate returns the successes per second in a closed loop.
-func peakRate(ctx context.Context, callers uint64, f call) (float64, error) {
-	all, err := repeat(ctx, callers, 2*time.Second, f)
+func (c *client) peakRate(ctx context.Context, names nameSource) (float64, error) {
+	all, err := repeat(ctx, peakCallers, 2*time.Second, c.cycle(names, time.Minute))
 	if err != nil {
 		return 0, fmt.Errorf("measuring the peak rate: %w", err)
 	}
