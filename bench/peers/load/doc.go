@@ -1,6 +1,6 @@
 // Command load checks that a Client keeps working under the load of a service. It starts the servers of each
 // backend, prints a Markdown table of results beside their goals, and fails if a goal is missed. A full run
-// takes about 12 minutes, and needs an idle machine.
+// takes about 14 minutes, and needs an idle machine.
 //
 //	go run -C bench/peers ./load -backends redis,etcd -rows try,outage
 //
@@ -22,12 +22,14 @@
 // Connections and attempts are counted for the server that gets most. In the long outage, two more Clients call
 // TryDo on a busy lock and a busy semaphore. From 10 s into the outage, all these calls must return an error.
 //
-// hot: all calls want the same name, or the same five. First 32 callers find the peak rate in a closed loop,
+// hot: all calls want the same name, or the same five. First 16 callers find the peak rate in a closed loop,
 // without timeouts. Then calls arrive at twice that rate for 7 s. The result is the rate of successes in the last
 // 4 s, as a share of the peak.
 //
 // overload: like hot, but with new names, so the servers are the limit. A small machine cannot overload Redis.
-// So the proxies pass only as many bytes of requests in a second as a lone caller sends for 300 locks.
+// So the proxies pass only as many bytes of requests in a second as a lone caller sends for 300 locks. The
+// peak is the better rate of 16 and 160 callers. Larger batches can still raise the result above 100 %. Above
+// 180 % the run fails, since there was hardly an overload.
 //
 // flood: ten times the peak rate of those servers for 15 s, while the Client holds 100 locks with a TTL of 10 s.
 // Then the rate falls to half the peak, and recovery is measured as after an outage. A lock counts as lost if

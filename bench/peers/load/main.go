@@ -125,7 +125,7 @@ func warmUp(ctx context.Context, t *target.Target) error {
 		return err
 	}
 	defer c.Close()
-	_, err = repeat(ctx, peakCallers, 2*time.Second, func(ctx context.Context) error { return manyNames(ctx, c, 1) })
+	_, err = repeat(ctx, fewCallers, 2*time.Second, func(ctx context.Context) error { return manyNames(ctx, c, 1) })
 	return err
 }
 

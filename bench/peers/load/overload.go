@@ -15,10 +15,11 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 )
 
-const (
-	peakCallers = 32
-	capacity    = 300 // of throttled servers, in locks per second
-)
+// capacity is that of throttled servers, in locks per second.
+const capacity = 300
+
+// The sizes of closed loops. Backends that batch requests need many callers to reach their peak.
+const fewCallers, manyCallers = 16, 160
 
 // hot measures twice the calls that the same n names can serve. want is a percentage of the peak rate.
 func hot(n int, want float64) measurement {
@@ -28,7 +29,7 @@ func hot(n int, want float64) measurement {
 			return nil, err
 		}
 		defer c.close()
-		return c.twiceThePeak(ctx, "twice the capacity of hot names", same(n), want)
+		return c.twiceThePeak(ctx, "twice the capacity of hot names", same(n), want, fewCallers)
 	}
 }
 
@@ -40,24 +41,28 @@ func overload(n int, want float64) measurement {
 			return nil, err
 		}
 		defer c.close()
-		return c.twiceThePeak(ctx, "twice the servers' capacity", fresh(n), want)
+		return c.twiceThePeak(ctx, "twice the servers' capacity", fresh(n), want, fewCallers, manyCallers)
 	}
 }
 
-func (c *client) twiceThePeak(ctx context.Context, load string, names nameSource, want float64) ([]figure, error) {
+func (c *client) twiceThePeak(ctx context.Context, load string, names nameSource, want float64, callers ...uint64) ([]figure, error) {
 	const from, to = 3 * time.Second, 7 * time.Second // timeouts begin after 2*maxWait
-	peak, err := c.peakRate(ctx, names)
+	peak, err := c.peakRate(ctx, names, callers...)
 	if err != nil {
 		return nil, err
 	}
 	all, err := stream(ctx, 2*peak, to, c.cycle(names, maxWait))
+	rate := all.successRate(from, to)
+	if rate > 1.8*peak {
+		err = errors.Join(err, fmt.Errorf("no overload: %.0f calls/s succeeded, but the closed loop reached only %.0f", rate, peak))
+	}
 	function := "Do"
 	if n := len(names()); n > 1 {
 		function = fmt.Sprintf("DoAll of %d", n)
 	}
 	return []figure{{
 		goal:   atLeast(load, function+": successes, against the peak rate", want, percent),
-		value:  100 * all.successRate(from, to) / peak,
+		value:  100 * rate / peak,
 		detail: "of " + format.Count(peak) + "/s",
 		cause:  all.begunIn(from, to).firstError(),
 	}}, err
@@ -71,7 +76,7 @@ func flood(ctx context.Context, t *target.Target) ([]figure, error) {
 		return nil, err
 	}
 	defer c.close()
-	peak, err := c.peakRate(ctx, fresh(1))
+	peak, err := c.peakRate(ctx, fresh(1), fewCallers, manyCallers)
 	if err != nil {
 		return nil, err
 	}
@@ -105,17 +110,17 @@ func flood(ctx context.Context, t *target.Target) ([]figure, error) {
 	return []figure{lost, recovery(load, after, 0)}, err
 }
 
-// peakRate returns the successes per second in a closed loop.
-func (c *client) peakRate(ctx context.Context, names nameSource) (float64, error) {
-	all, err := repeat(ctx, peakCallers, 2*time.Second, c.cycle(names, time.Minute))
-	if err != nil {
-		return 0, fmt.Errorf("measuring the peak rate: %w", err)
+// peakRate returns the most successes per second in closed loops with these numbers of callers.
+func (c *client) peakRate(ctx context.Context, names nameSource, callers ...uint64) (peak float64, err error) {
+	for _, n := range callers {
+		all, err := repeat(ctx, n, 1500*time.Millisecond, c.cycle(names, time.Minute))
+		if err != nil {
+			return 0, fmt.Errorf("measuring the peak rate: %w", err)
+		}
+		last := all[len(all)-1]
+		peak = max(peak, float64(len(all)-all.failed())/(last.began+last.took).Seconds())
 	}
-	if all.percentFailed() > 1 { // too low a peak would make the goal easy
-		return 0, fmt.Errorf("measuring the peak rate: %d of %d calls failed: %s", all.failed(), len(all), all.firstError())
-	}
-	last := all[len(all)-1]
-	return all.successRate(0, last.began+last.took), nil
+	return peak, nil
 }
 
 // dialThrottled returns a client whose proxies pass the requests for about capacity locks a second.
