@@ -29,7 +29,7 @@
 // overload: like hot, but with new names, so the servers are the limit. A small machine cannot overload Redis.
 // So the proxies pass only as many bytes of requests in a second as a lone caller sends for 300 locks. The
 // peak is the better rate of 16 and 160 callers. Larger batches can still raise the result above 100 %. Above
-// 180 % the run fails, since there was hardly an overload.
+// 180 % the run fails, since there was hardly an overload. On etcd, the Client uses only one member.
 //
 // flood: ten times the peak rate of those servers for 15 s, while the Client holds 100 locks with a TTL of 10 s.
 // Then the rate falls to half the peak, and recovery is measured as after an outage. A lock counts as lost if

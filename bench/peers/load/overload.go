@@ -126,6 +126,9 @@ func (c *client) peakRate(ctx context.Context, names nameSource, callers ...uint
 // dialThrottled returns a client whose proxies pass the requests for about capacity locks a second.
 func dialThrottled(ctx context.Context, t *target.Target, opts ...distlock.Option) (*client, error) {
 	const sample = 30 // calls
+	if t.Backend == "etcd" {
+		t = t.Member(0) // a cluster has one capacity for writes, but each proxy has its own rate
+	}
 	c, err := dial(ctx, t, nearRoundTrip, opts...)
 	if err != nil {
 		return nil, err
