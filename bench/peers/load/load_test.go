@@ -13,7 +13,7 @@ import (
 )
 
 func TestJudging(t *testing.T) {
-	least, most := atLeast("", "", 99, percent), atMost("", "", 3, times)
+	least, most := atLeastPercent("", "", 99), atMost("", "", 3, times)
 	for _, tt := range []struct {
 		goal  goal
 		value float64

@@ -70,7 +70,7 @@ func busyInOutage(kind string, limit int) measurement {
 			return err
 		})
 		return []figure{{
-			goal:  atLeast("TryDo on a busy "+kind, "errors from 10 s into an outage", 100, percent),
+			goal:  atLeastPercent("TryDo on a busy "+kind, "errors from 10 s into an outage", 100),
 			value: all.begunIn(leadIn+10*time.Second, end).percentFailed(),
 		}}, err
 	}
@@ -92,5 +92,5 @@ func (c *client) scheduleOutage(start, end time.Duration) {
 // recovery judges the calls that follow the end of an outage or a flood.
 func recovery(load string, all outcomes, end time.Duration) figure {
 	late := all.begunIn(end+recoveryFrom, end+recoveryTo)
-	return figure{goal: atLeast(load, "successes from 3 s after it", 99, percent), value: 100 - late.percentFailed(), cause: late.firstError()}
+	return figure{goal: atLeastPercent(load, "successes from 3 s after it", 99), value: 100 - late.percentFailed(), cause: late.firstError()}
 }

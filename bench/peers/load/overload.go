@@ -61,7 +61,7 @@ func (c *client) twiceThePeak(ctx context.Context, load string, names nameSource
 		function = fmt.Sprintf("DoAll of %d", n)
 	}
 	return []figure{{
-		goal:   atLeast(load, function+": successes, against the peak rate", want, percent),
+		goal:   atLeastPercent(load, function+": successes, against the peak rate", want),
 		value:  100 * rate / peak,
 		detail: "of " + format.Count(peak) + "/s",
 		cause:  all.begunIn(from, to).firstError(),

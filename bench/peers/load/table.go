@@ -27,8 +27,8 @@ type goal struct {
 	upper          bool // limit is a maximum
 }
 
-func atLeast(load, quantity string, limit float64, u unit) goal {
-	return goal{load, quantity, limit, u, false}
+func atLeastPercent(load, quantity string, limit float64) goal {
+	return goal{load, quantity, limit, percent, false}
 }
 
 func atMost(load, quantity string, limit float64, u unit) goal {
