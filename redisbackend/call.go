@@ -78,7 +78,7 @@ func (c *call) alone() redisnode.Call {
 func newBatcher[C any](send func(context.Context, []C) []redisnode.Reply) *batch.Batcher[C, redisnode.Reply] {
 	const requests, size = 4, 256 // with more requests in flight, each would carry fewer calls
 	b := batch.New(requests, size, send)
-	b.Even = true
+	b.Even, b.Pooled = true, true
 	return b
 }
 

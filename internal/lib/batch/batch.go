@@ -28,6 +28,12 @@ const maxWaiting = 1 << 14
 // maxIdle is how many goroutines wait for calls. Others end.
 const maxIdle = 8
 
+// Limits of a Pooled Batcher.
+const (
+	fewRequests = 8 // fit into the smallest default pool of go-redis
+	maxSlow     = 250 * time.Millisecond
+)
+
 // A Batcher sends calls of type C, and returns a reply of type R for each. While requests
 // are in flight, it gathers the calls that are made, and sends them together in the next
 // request. A call that is made alone is sent at once.
@@ -42,6 +48,12 @@ type Batcher[C, R any] struct {
 	// costs as much as several calls. Set Even before the first call of Do.
 	Even bool
 
+	// Pooled says that each request occupies a connection of a pool. If more than a few requests are
+	// unanswered, each further one then doubles Slow, so calls gather here. Otherwise small requests would
+	// queue at the pool, where each gets its turn just before its deadline, times out, and so breaks the
+	// connection. That goes on when the server is back. Set Pooled before the first call of Do.
+	Pooled bool
+
 	send        func(context.Context, []C) []R
 	maxInFlight int
 	size        int
@@ -50,6 +62,7 @@ type Batcher[C, R any] struct {
 	queue    []*request[C, R] // not sent yet, oldest first; all but the last are full
 	waiting  int              // calls in queue
 	lastSize int              // of the latest request; the next one is probably similar
+	running  int              // requests that have not returned
 	inFlight int              // requests, without slow ones
 	carried  int              // calls in these requests
 	coming   bool             // a goroutine is about to take the waiting calls
@@ -215,12 +228,14 @@ func (b *Batcher[C, R]) sendNext() {
 	b.waiting -= len(r.calls)
 	b.lastSize = len(r.calls)
 	r.counts = true
+	b.running++
 	b.inFlight++
 	b.carried += len(r.calls)
 	b.coming = false
 	b.next() // for the calls that did not fit
+	slow := b.slowAfter(r)
 	b.mu.Unlock()
-	timer := time.AfterFunc(b.Slow, func() {
+	timer := time.AfterFunc(slow, func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		if b.finish(r) {
@@ -231,6 +246,7 @@ func (b *Batcher[C, R]) sendNext() {
 	r.cancel()
 	timer.Stop()
 	b.mu.Lock()
+	b.running--
 	b.coming = b.finish(r) || b.coming
 	b.mu.Unlock()
 	r.answer(replies)
@@ -239,6 +255,14 @@ func (b *Batcher[C, R]) sendNext() {
 	runtime.Gosched()
 	b.mu.Lock()
 	b.coming = false
+}
+
+// slowAfter returns how long r counts as in flight. The mutex is held.
+func (b *Batcher[C, R]) slowAfter(r *request[C, R]) time.Duration {
+	if !b.Pooled || b.running <= fewRequests || len(r.calls) == b.size { // waiting cannot make a full request larger
+		return b.Slow
+	}
+	return min(b.Slow<<min(b.running-fewRequests, 16), maxSlow)
 }
 
 // Close makes later calls fail with ErrClosed. Earlier calls are still sent. The goroutines
