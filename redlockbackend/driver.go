@@ -75,7 +75,7 @@ func (d *redlockDriver) Capabilities() driver.Capabilities { return d.quarantine
 // again before their next request.
 func (d *redlockDriver) Check(ctx context.Context) error {
 	usable := 0
-	failed := ask(ctx, d, d.nodes, 5*time.Second, func(context.Context, *node) (struct{}, error) {
+	failed := ask(ctx, d, d.nodes, checkTimeout, func(context.Context, *node) (struct{}, error) {
 		return struct{}{}, nil // ask has checked the node
 	}, func(*node, struct{}) bool {
 		usable++
@@ -107,6 +107,7 @@ func (d *redlockDriver) Close(ctx context.Context) (err error) {
 	for _, n := range d.nodes {
 		d.start(func() { d.unsubscribe(n) })
 		defer n.calls.Close()
+		defer n.abandon() // ends a check that no request waits for
 	}
 	d.mu.Lock()
 	d.closed = true

@@ -25,7 +25,7 @@ type node struct {
 	silent    atomic.Bool            // the node did not answer the previous request in time
 	slow      atomic.Bool            // it has answered its latest pipeline, but late
 	runID     atomic.Pointer[string] // run_id of the server; nil until check has succeeded
-	checking  chan struct{}          // has an element while check runs
+	checking  *nodeCheck             // running or successful, or else nil; guarded by redlockDriver.mu
 	probes    atomic.Int32           // renewals in flight that were sent while the node was silent
 	witness   redisnode.Witness
 	beginner  redisnode.Beginner
@@ -38,18 +38,19 @@ type node struct {
 
 func (d *redlockDriver) newNode(i int, c redis.UniversalClient) *node {
 	name := fmt.Sprintf("node %d", i+1)
-	n := &node{index: i, name: name, addr: name, c: c, checking: make(chan struct{}, 1)}
+	n := &node{index: i, name: name, addr: name, c: c}
 	n.abandoned, n.abandon = context.WithCancel(context.Background())
 	if o, ok := c.(interface{ Options() *redis.Options }); ok {
 		n.addr = o.Options().Addr
 		n.name += " (" + n.addr + ")"
 	}
 	// With one request in flight, a node that lags behind the majority catches up in one round trip. A
-	// call waits behind it for at most Slow, unless more calls wait than fit into one request.
+	// call waits behind it for at most Slow, unless many calls wait or many requests are unanswered.
 	n.calls = batch.New(1, 256, func(ctx context.Context, calls []redisnode.Call) []redisnode.Reply {
 		return d.roundTrip(ctx, n, calls)
 	})
 	n.calls.Slow = min(n.calls.Slow, d.minorityTimeout(0)/10) // the wait to be sent is part of the timeout
+	n.calls.Pooled = true
 	return n
 }
 
@@ -95,24 +96,56 @@ func isAnswer(err error) bool {
 	return reply || permanent || quarantine
 }
 
-// check runs before the first request to n. It fails if the server cannot be used, or if
-// another node is the same server, which would then have two votes.
+// A nodeCheck is one call of probe.
+type nodeCheck struct {
+	done chan struct{}
+	err  error // valid once done is closed
+}
+
+// check runs before each request to n, and waits for probe until that has succeeded once. Requests share
+// a probe, since one for each would keep all connections to a distant node busy. It goes on when they
+// give up, since it takes longer than a request.
 func (d *redlockDriver) check(ctx context.Context, n *node) error {
 	if n.runID.Load() != nil {
 		return nil
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(n.abandoned, cancel)()
-	select { // a check for each request would keep all connections to a distant node busy
-	case n.checking <- struct{}{}:
-		defer func() { <-n.checking }()
+	c := d.startCheck(n)
+	select {
+	case <-c.done:
+		return c.err
+	case <-n.abandoned.Done():
+		return batch.ErrClosed
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if n.runID.Load() != nil {
-		return nil
+}
+
+// startCheck starts probe in the background, unless it is running or has succeeded.
+func (d *redlockDriver) startCheck(n *node) *nodeCheck {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if n.checking != nil {
+		return n.checking
 	}
+	c := &nodeCheck{done: make(chan struct{})}
+	n.checking = c
+	go func() {
+		defer close(c.done)
+		ctx, cancel := context.WithTimeout(n.abandoned, max(checkTimeout, d.opt.NodeTimeout))
+		defer cancel()
+		c.err = d.probe(ctx, n)
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if c.err != nil {
+			n.checking = nil
+		}
+	}()
+	return c
+}
+
+// probe fails if the server cannot be used, or if another node is the same server, which would then
+// have two votes.
+func (d *redlockDriver) probe(ctx context.Context, n *node) error {
 	sent := time.Now()
 	report, err := redisnode.Probe(ctx, n.c, d.layout, wire)
 	if n.answered(sent, err); err != nil {

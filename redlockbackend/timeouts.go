@@ -11,6 +11,9 @@ const (
 	defaultMinorityTimeout = 50 * time.Millisecond
 )
 
+// checkTimeout limits the check of a node.
+const checkTimeout = 5 * time.Second
+
 // majorityTimeout limits the wait for a majority in operations on a lock with this TTL. The wait is
 // subtracted from the TTL.
 func (d *redlockDriver) majorityTimeout(ttl time.Duration) time.Duration {
