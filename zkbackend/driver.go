@@ -46,7 +46,7 @@ type backend struct {
 func makeBackend(servers []string, o Options) *backend {
 	b := &backend{servers: servers, opts: o, layout: layout{o.Root}}
 	b.ctx, b.close = context.WithCancelCause(context.Background())
-	b.inspector = inspector{turn: make(chan struct{}, 1), maxIdle: 10 * time.Second}
+	b.inspector.maxIdle = 10 * time.Second
 	switch {
 	case len(o.ACL) > 0:
 	case len(o.Auth) > 0:

@@ -3,7 +3,10 @@ package zkbackend
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,12 +24,18 @@ const locklessTTL = 10 * time.Second
 type inspector struct {
 	calls atomic.Int64 // running ones
 
-	turn    chan struct{} // a mutex for the fields below that callers can give up waiting for
-	session *session      // nil before the first call
+	mu      sync.Mutex
+	session *session      // nil before the first call, and while a new one is being opened
+	opening *opening      // nil unless a session is being opened
 	idle    *time.Timer   // ends the session
 	maxIdle time.Duration // longer than the pauses of distlock.Client.Watch
-	err     error         // of the last attempt to open a session
-	failed  time.Time     // when that attempt has failed
+}
+
+// An opening is an attempt to open the inspector's session. Its results are valid once done is closed.
+type opening struct {
+	done    chan struct{}
+	session *session
+	err     error
 }
 
 // inspect runs f with session.do, on a connection whose server knows all changes that were
@@ -62,36 +71,54 @@ func (b *backend) inspect(ctx context.Context, f func(*connection) error) error 
 	}
 }
 
-// inspectorSession returns the shared session, and reports whether it has just opened it. It
-// replaces a session that is disconnected, so that the caller learns at once why no server
-// can be used. Callers that have waited for one attempt share its error.
+// inspectorSession returns the shared session, and reports whether it is new. Callers that have waited
+// for one attempt to open it share its error.
 func (b *backend) inspectorSession(ctx context.Context) (s *session, opened bool, err error) {
-	i, arrived := &b.inspector, time.Now()
+	s, o := b.sessionOrOpening()
+	if s != nil {
+		return s, false, nil
+	}
 	select {
-	case i.turn <- struct{}{}:
-		defer func() { <-i.turn }()
+	case <-o.done:
+		return o.session, true, o.err
 	case <-ctx.Done():
-		return nil, false, context.Cause(ctx)
+		return nil, false, fmt.Errorf("zookeeper: %s: %w", strings.Join(b.servers, ","), context.Cause(ctx))
 	}
-	if i.err != nil && i.failed.After(arrived) {
-		return nil, false, i.err
-	}
-	if s = i.session; s != nil {
+}
+
+// sessionOrOpening returns the shared session, or else the attempt to open one. It replaces a session that
+// is disconnected, so that the caller learns at once why no server can be used. The attempt runs in the
+// background, since it may take longer than any caller waits. It ends when each server has failed.
+func (b *backend) sessionOrOpening() (*session, *opening) {
+	i := &b.inspector
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if s := i.session; s != nil {
 		if i.idle.Stop() && s.connected() {
 			i.idle.Reset(i.maxIdle)
-			return s, false, nil
+			return s, nil
 		}
 		s.end(errEnded)
 	}
-	s, _, err = b.openSession(ctx, locklessTTL)
-	if err != nil {
-		if ctx.Err() == nil {
-			i.err, i.failed = err, time.Now()
-		}
-		return nil, false, err
+	if i.opening != nil {
+		return nil, i.opening
 	}
-	i.session, i.idle, i.err = s, i.endWhenIdle(s), nil
-	return s, true, nil
+	o := &opening{done: make(chan struct{})}
+	if o.err = context.Cause(b.ctx); o.err != nil { // Close may be waiting for b.running
+		close(o.done)
+		return nil, o
+	}
+	i.session, i.opening = nil, o
+	b.running.Go(func() {
+		defer close(o.done)
+		o.session, _, o.err = b.openSession(b.ctx, locklessTTL)
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		if i.opening = nil; o.err == nil {
+			i.session, i.idle = o.session, i.endWhenIdle(o.session)
+		}
+	})
+	return nil, o
 }
 
 // endWhenIdle returns a timer that ends s after maxIdle, or later if a call is running then.
