@@ -31,7 +31,7 @@ type backend struct {
 	keepalives *keepalives
 	revoker    *revoker
 	latency    atomic.Int64  // duration of the last answered request, a time.Duration; see retry
-	term       atomic.Uint64 // Raft term in the last reply to do; see grant
+	term       atomic.Uint64 // Raft term in the last reply to do or OpenSession; see grant
 	shared     *batch.Batcher[txn, txnReply]
 	callers    atomic.Int32 // running calls of share
 

@@ -38,6 +38,12 @@ type session struct {
 // OpenSession implements driver.SessionDriver.
 func (b *backend) OpenSession(ctx context.Context, ttl time.Duration) (driver.Session, driver.Expiry, error) {
 	granted, err := b.grant(ctx, ttl)
+	if err == nil && granted.earliest != granted.latest {
+		// The first renewal would have to replace this lease, which fails if the cluster is full by then. The
+		// next lease is surely not from an earlier term. This one has no keys, and expires.
+		b.term.Store(granted.latest)
+		granted, err = b.grant(ctx, ttl)
+	}
 	if err != nil {
 		return nil, driver.Expiry{}, err
 	}
