@@ -38,7 +38,8 @@
 //     affect the next holder.
 //   - [Partitioner]: a holder without a connection notices the loss before another Client can
 //     acquire the lock, and late requests do no harm.
-//   - [Delayer]: the TTL counts from the request, not from the reply.
+//   - [Delayer]: the TTL counts from the request, not from the reply. With a Partitioner, a
+//     Client recovers from an outage while calls keep arriving.
 //   - [Revoker]: a request that the server has refused does not count as a success.
 //   - [Restarter]: locks, waiters and tokens survive a restart of the server.
 //   - [Spawner]: locks work between processes, even if one of them is killed.
@@ -169,7 +170,7 @@ type Case struct {
 func Cases() []Case {
 	return slices.Concat(
 		mutualExclusion(), waiting(), fairness(), withManyLocks(loss()), fencing(), names(),
-		ttl(), reentry(), sharing(), doAll(), errorsArea(), inspection(), once(), listing(), lead(), closing(),
+		ttl(), reentry(), sharing(), doAll(), errorsArea(), inspection(), once(), listing(), lead(), underLoad(), closing(),
 		driverArea(), capabilities(),
 	)
 }

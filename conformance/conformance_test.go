@@ -30,7 +30,7 @@ func TestCases(t *testing.T) {
 		}
 	}
 	for _, area := range []string{
-		"exclusion", "waiting", "fairness", "loss", "fencing", "names", "ttl", "reentry", "sharing", "all", "errors", "inspect", "once", "list", "lead", "close", "driver", "capabilities",
+		"exclusion", "waiting", "fairness", "loss", "fencing", "names", "ttl", "reentry", "sharing", "all", "errors", "inspect", "once", "list", "lead", "load", "close", "driver", "capabilities",
 	} {
 		if areas[area] < 3 {
 			t.Errorf("area %q has %d cases", area, areas[area])

@@ -263,6 +263,12 @@ func (e *env) take(l distlock.Locker, name string, opts ...distlock.LockOption) 
 func (e *env) refused(l distlock.Locker, name string, opts ...distlock.LockOption) {
 	e.Helper()
 	lk, err := e.try(e.ctx, l, name, opts...)
+	e.wantRefusal(name, lk, err)
+}
+
+// wantRefusal checks the results of TryLock for a lock that somebody else holds.
+func (e *env) wantRefusal(name string, lk *distlock.Lock, err error) {
+	e.Helper()
 	if err == nil {
 		e.overlap(name, "TryLock(%q) got the lock (token %d) that another Client holds", name, lk.Token())
 	}

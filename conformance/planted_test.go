@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,7 +24,7 @@ type plantedFault struct {
 	h     func() conformance.Harness
 }
 
-var planted = append([]plantedFault{
+var planted = slices.Concat([]plantedFault{
 	{"grants a held lock", "exclusion/one-holder", broken(func(f *faults) { f.acquire = grantAnyway })},
 	{"all attempts of a client have the same owner", "exclusion/own-late-release-is-harmless", broken(oneOwner)},
 	{"release does not check the owner", "exclusion/late-release-is-harmless", brokenStore(releaseAny)},
@@ -222,7 +223,7 @@ var planted = append([]plantedFault{
 	{"FIFO not claimed", "capabilities/fifo-not-claimed", claim(queueing, func(c *driver.Capabilities) { c.FIFO = false })},
 	{"Push not claimed", "driver/interfaces", claim(queueing, func(c *driver.Capabilities) { c.Push = false })},
 	{"SharedSession not claimed", "capabilities/shared-session-not-claimed", brokenStore(func(h *memory, _ *faults) { h.together = true })},
-}, plantedInSharers...)
+}, plantedInSharers, plantedUnderLoad)
 
 const faultEnv = "DISTLOCK_CONFORMANCE_FAULT"
 
