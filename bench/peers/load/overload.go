@@ -46,7 +46,7 @@ func overload(n int, want float64) measurement {
 }
 
 func (c *client) twiceThePeak(ctx context.Context, load string, names nameSource, want float64, callers ...uint64) ([]figure, error) {
-	const from, to = 3 * time.Second, 7 * time.Second // timeouts begin after 2*maxWait
+	const from, to = 3 * time.Second, 15 * time.Second // timeouts begin after 2*maxWait
 	peak, err := c.peakRate(ctx, names, callers...)
 	if err != nil {
 		return nil, err
