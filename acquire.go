@@ -218,10 +218,8 @@ func (a *acquisition) enterQueue() (err error) {
 		}
 		return err
 	}
-	ours, _ := a.wait.Deadline()
-	callers, _ := a.ctx.Deadline()
 	a.queue, a.waiter = a.c.queues.Enter(a.name, queue.Caller{
-		Limit: a.cfg.limit, Terms: a.terms(), Arrived: a.started, Deadline: clock.Earlier(ours, callers), Cancelable: a.ctx.Done() != nil,
+		Limit: a.cfg.limit, Terms: a.terms(), Arrived: a.started, Deadline: a.deadline(), Cancelable: a.ctx.Done() != nil,
 	})
 	if a.waiter != nil {
 		a.reportWaiting(&a.reportedHeld, nil)
@@ -231,6 +229,13 @@ func (a *acquisition) enterQueue() (err error) {
 		return errGaveUp
 	}
 	return nil
+}
+
+// deadline returns the time at which the call gives up, or zero.
+func (a *acquisition) deadline() time.Time {
+	ours, _ := a.wait.Deadline()
+	callers, _ := a.ctx.Deadline()
+	return clock.Earlier(ours, callers)
 }
 
 func (a *acquisition) awaitTurn() {
@@ -270,7 +275,11 @@ func (a *acquisition) ask() (lk *Lock, err error) {
 
 // throttledRequest makes a request when the throttle allows it. A retry is urgent, since it may have the lock already.
 func (a *acquisition) throttledRequest() error {
-	slot, err := a.c.throttle.Enter(a.wait, attempt.Timeout(a.ttl), a.cfg.urgent || a.attempts > 0)
+	timeout := attempt.Timeout(a.ttl)
+	if deadline := a.deadline(); !deadline.IsZero() {
+		timeout = min(timeout, deadline.Sub(a.started))
+	}
+	slot, err := a.c.throttle.Enter(a.wait, timeout, a.cfg.urgent || a.attempts > 0)
 	if err != nil {
 		return err
 	}

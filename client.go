@@ -59,7 +59,7 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 	}
 	c.tasks, c.outbox.c = task.NewGroup(c.clock, d), c
 	c.check = serverCheck{check: d.Check, tasks: c.tasks}
-	c.throttle = throttle.New(cfg.ttl)
+	c.throttle = throttle.New()
 	c.cleanups = cleanup.NewSet(c.clock, c.tasks, cfg.releaseTimeout, c.caps.Prompt)
 	notifier, _ := d.(driver.Notifier)
 	c.subscriptions = notify.Set{Clock: c.clock, Tasks: c.tasks, Notifier: notifier, Warn: c.warn}

@@ -12,22 +12,19 @@ const (
 	// A request that times out lowers the limit by shrink, and a slow reply raises it by grow. So it settles where
 	// one request in 40 is wasted.
 	shrink, grow = 2, 0.05
+	// A reply is late after three quarters of its timeout, within these bounds. Renewals wait as long as other requests.
+	minLate, maxLate = 250 * time.Millisecond, 2 * time.Second
 )
 
 // A limit learns how many requests may run at a time. A long round trip alone does not lower it, since that
 // may be mere distance.
 type limit struct {
 	useful float64 // with more requests, callers give up before their replies
-	safe   float64 // with more, replies would take longer than slow, if the server goes on at the rate of the last one
+	safe   float64 // with more, replies would come too late, if the server goes on at the rate of the last one
 
-	slow            time.Duration // lets neither a request nor a renewal time out
 	fastest, latest time.Duration // of the replies; 0 before the first
 	tooLong         time.Duration // of the last request that has timed out
 	hadRoom         time.Time     // when the latest request with a quick reply was sent
-}
-
-func newLimit(ttl time.Duration) limit {
-	return limit{useful: firstLimit, safe: math.Inf(1), slow: min(max(ttl/4, 250*time.Millisecond), 2*time.Second)}
 }
 
 func (l *limit) value() int { return int(max(minLimit, min(l.useful, l.safe))) }
@@ -48,10 +45,11 @@ func (l *limit) answered(s Slot, took time.Duration, calm bool) {
 		l.useful += grow
 	}
 	l.safe = math.Inf(1)
+	late := min(max(s.timeout*3/4, minLate), maxLate)
 	if quick {
 		l.hadRoom = s.sent
-	} else if took > l.slow/6 {
-		l.safe = among * l.slow.Seconds() / took.Seconds()
+	} else if took > late/4 {
+		l.safe = among * late.Seconds() / took.Seconds()
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 )
@@ -33,30 +34,33 @@ type Throttle struct {
 	lastErr  error     // nil after a reply
 }
 
-// New returns a Throttle for a Client whose locks mostly have this ttl.
-func New(ttl time.Duration) *Throttle { return &Throttle{limit: newLimit(ttl)} }
+// New returns a Throttle.
+func New() *Throttle { return &Throttle{limit: limit{useful: firstLimit, safe: math.Inf(1)}} }
 
 // A Slot allows one request.
 type Slot struct {
-	sent   time.Time
-	waited time.Duration // before that
-	among  int           // running requests, with this one
+	sent    time.Time
+	waited  time.Duration // before that
+	timeout time.Duration // from the start of that wait
+	among   int           // running requests, with this one
 }
 
-// Enter waits for a Slot, at most for timeout. An urgent request gets one at once.
-func (t *Throttle) Enter(ctx context.Context, timeout time.Duration, urgent bool) (Slot, error) {
+// Enter waits for a Slot, at most for the timeout of the request. An urgent request gets one at once.
+func (t *Throttle) Enter(ctx context.Context, timeout time.Duration, urgent bool) (s Slot, err error) {
 	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
 	case urgent:
 		t.running++
-		return Slot{sent: now, among: t.running}, nil
+		s = Slot{sent: now, among: t.running}
 	case t.hasRoom(), now.Sub(t.lastSent) >= probe:
-		return t.take(now), nil
+		s = t.take(now)
+	default:
+		s, err = t.wait(ctx, now.Add(timeout))
+		s.waited = time.Since(now)
 	}
-	s, err := t.wait(ctx, now.Add(timeout))
-	s.waited = time.Since(now)
+	s.timeout = timeout
 	return s, err
 }
 
