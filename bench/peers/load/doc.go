@@ -23,8 +23,8 @@
 // TryDo on a busy lock and a busy semaphore. From 10 s into the outage, all these calls must return an error.
 //
 // hot: all calls want the same name, or the same five. First 16 callers find the peak rate in a closed loop,
-// without timeouts. Then calls arrive at twice that rate for 7 s. The result is the rate of successes in the last
-// 4 s, as a share of the peak.
+// without timeouts. Then calls arrive at twice that rate for 15 s. The result is the rate of successes in the last
+// 12 s, as a share of the peak.
 //
 // overload: like hot, but with new names, so the servers are the limit. A small machine cannot overload Redis.
 // So the proxies pass only as many bytes of requests in a second as a lone caller sends for 300 locks. The

@@ -40,7 +40,7 @@ func scale(what string, do job) measurement {
 		var costs [2]cost
 		for i, n := range []int{n, 10 * n} {
 			if costs[i], err = meanCost(func() error { return do(ctx, c, n) }); err != nil {
-				return nil, fmt.Errorf("%d %s: %.300v", n, what, err.Error()) // DoAll may have an error for each name
+				return nil, fmt.Errorf("%d %s: %w", n, what, err)
 			}
 		}
 		load := "10 times the " + what
@@ -96,22 +96,19 @@ func manyWaiters(ctx context.Context, c *distlock.Client, n int) error {
 	return errors.Join(first.Unlock(), g.Wait())
 }
 
-// manyReaders lets n readers hold one name at the same time.
-func manyReaders(ctx context.Context, c *distlock.Client, n int) error {
+// manyReaders holds one name n times as a reader. With a goroutine for each, their stacks would cost more than the locks.
+func manyReaders(ctx context.Context, c *distlock.Client, n int) (err error) {
 	name := newName()
-	var g errgroup.Group
-	var entered sync.WaitGroup
-	entered.Add(n)
-	for range n {
-		g.Go(func() error {
-			l, err := c.Lock(ctx, name, distlock.Shared())
-			entered.Done()
-			if err != nil {
-				return err
-			}
-			entered.Wait()
-			return l.Unlock()
-		})
+	locks := make([]*distlock.Lock, n)
+	for i := range locks {
+		if locks[i], err = c.Lock(ctx, name, distlock.Shared()); err != nil {
+			return err
+		}
 	}
-	return g.Wait()
+	for _, l := range locks {
+		if err := l.Unlock(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
