@@ -144,7 +144,7 @@ func TestRunStopsAfterLoss(t *testing.T) {
 func TestRunWarnsBeforeKill(t *testing.T) {
 	t.Parallel()
 	proxy := testbed.Redis(t).Proxy(t)
-	r := startRun(t, "redis://"+proxy.Addr(), "-ttl", "4s", testbed.Name(t), "--", "sh", "-c", "trap 'echo warned' TERM; echo ready; while :; do sleep 0.05 & wait; done")
+	r := startRun(t, "redis://"+proxy.Addr(), "-ttl", "4s", "-wait", "1m", testbed.Name(t), "--", "sh", "-c", "trap 'echo warned' TERM; echo ready; while :; do sleep 0.05 & wait; done")
 	r.ready()
 	proxy.Cut()
 	if line := r.ready(); line != "warned" {
