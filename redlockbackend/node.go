@@ -98,8 +98,9 @@ func isAnswer(err error) bool {
 
 // A nodeCheck is one call of probe.
 type nodeCheck struct {
-	done chan struct{}
-	err  error // valid once done is closed
+	began time.Time
+	done  chan struct{}
+	err   error // valid once done is closed
 }
 
 // check runs before each request to n, and waits for probe until that has succeeded once. Requests share
@@ -120,14 +121,14 @@ func (d *redlockDriver) check(ctx context.Context, n *node) error {
 	}
 }
 
-// startCheck starts probe in the background, unless it is running or has succeeded.
+// startCheck starts probe in the background, unless it has begun less than staleCheck ago and has not failed.
 func (d *redlockDriver) startCheck(n *node) *nodeCheck {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if n.checking != nil {
+	if n.checking != nil && time.Since(n.checking.began) < staleCheck {
 		return n.checking
 	}
-	c := &nodeCheck{done: make(chan struct{})}
+	c := &nodeCheck{began: time.Now(), done: make(chan struct{})}
 	n.checking = c
 	go func() {
 		defer close(c.done)
@@ -136,7 +137,7 @@ func (d *redlockDriver) startCheck(n *node) *nodeCheck {
 		c.err = d.probe(ctx, n)
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if c.err != nil {
+		if c.err != nil && n.checking == c {
 			n.checking = nil
 		}
 	}()

@@ -11,8 +11,8 @@ const (
 	defaultMinorityTimeout = 50 * time.Millisecond
 )
 
-// checkTimeout limits the check of a node.
-const checkTimeout = 5 * time.Second
+// checkTimeout limits the check of a node. After staleCheck another may start, since its connection may be dead.
+const checkTimeout, staleCheck = 5 * time.Second, 1500 * time.Millisecond
 
 // majorityTimeout limits the wait for a majority in operations on a lock with this TTL. The wait is
 // subtracted from the TTL.

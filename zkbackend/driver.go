@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -92,3 +93,6 @@ func (b *backend) Close(context.Context) error {
 	b.running.Wait()
 	return nil
 }
+
+// String names the servers in the errors of package distlock.
+func (b *backend) String() string { return strings.Join(b.servers, ",") }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -82,7 +81,7 @@ func (b *backend) inspectorSession(ctx context.Context) (s *session, opened bool
 	case <-o.done:
 		return o.session, true, o.err
 	case <-ctx.Done():
-		return nil, false, fmt.Errorf("zookeeper: %s: %w", strings.Join(b.servers, ","), context.Cause(ctx))
+		return nil, false, fmt.Errorf("zookeeper: %s: %w", b, context.Cause(ctx))
 	}
 }
 

@@ -233,15 +233,18 @@ func (b *Batcher[C, R]) sendNext() {
 	b.carried += len(r.calls)
 	b.coming = false
 	b.next() // for the calls that did not fit
-	slow := b.slowAfter(r)
-	b.mu.Unlock()
-	timer := time.AfterFunc(slow, func() {
+	sent := time.Now()
+	var timer *time.Timer
+	timer = time.AfterFunc(b.Slow, func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if b.finish(r) {
+		if r.counts && time.Since(sent) < b.slowAfter(r) {
+			timer.Reset(b.Slow) // replies to earlier requests shorten the time
+		} else if b.finish(r) {
 			b.next()
 		}
 	})
+	b.mu.Unlock()
 	replies := b.send(ctx, r.calls)
 	r.cancel()
 	timer.Stop()
