@@ -114,10 +114,12 @@ func inspect[D driver.Driver, T any](ctx context.Context, c *Client, op, name st
 		switch {
 		case err == nil:
 			return v, nil
-		case ctx.Err() == nil:
-			return none, err
+		case ctx.Err() != nil:
+			return none, newWaitError(contextError(ctx), err)
+		case request.Err() != nil:
+			return none, newWaitError(request.Err(), err)
 		}
-		return none, newWaitError(contextError(ctx), err)
+		return none, err
 	}()
 	if err != nil {
 		if c.tasks.Closing() {

@@ -72,20 +72,21 @@ func Lead(ctx context.Context, l Locker, name string, fn func(ctx context.Contex
 		case lost || time.Since(began) > maxPause:
 			pause = minPause
 		}
-		if lock.sleep(ctx, pause/2+rand.N(pause)); ctx.Err() != nil {
+		if !lock.sleep(ctx, pause/2+rand.N(pause)) {
 			return nil
 		}
 	}
 }
 
-// sleep waits for d, the end of ctx, or the Close of l's Client.
-func (l *Lock) sleep(ctx context.Context, d time.Duration) {
-	if !l.isZero() {
-		open := l.h.c.tasks.Request(ctx, time.Time{})
-		defer open.Cancel()
-		ctx = open
+// sleep waits for d, the end of ctx, or the Close of l's Client. It returns false if ctx has ended.
+func (l *Lock) sleep(ctx context.Context, d time.Duration) bool {
+	if l.isZero() {
+		return task.Sleep(ctx, d)
 	}
-	task.Sleep(ctx, d)
+	open := l.h.c.tasks.Request(ctx, time.Time{})
+	defer open.Cancel()
+	task.Sleep(open, d)
+	return ctx.Err() == nil
 }
 
 // Watch reports who holds the lock called name: the present holder first, and then each

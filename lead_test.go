@@ -130,6 +130,7 @@ func TestLeadReturnsWhenTheWorkIsDone(t *testing.T) {
 // A leader that fails gives others the chance to do better, and then tries again itself. The
 // pauses grow until it has led for a while.
 func TestLeadStandsAgainAfterAFailure(t *testing.T) {
+	slow(t)
 	each(t, func(e *env) {
 		ctx, cancel := context.WithCancel(bg)
 		ended := time.Now()

@@ -29,6 +29,7 @@ func (e stuckError) Is(target error) bool {
 
 // This test runs in real time, since virtual time stands still while a goroutine waits for a mutex.
 func TestLossDoesNotWaitForCleanup(t *testing.T) {
+	slow(t)
 	for _, name := range []string{"queue", "shared"} {
 		t.Run(name, func(t *testing.T) {
 			const short = 300 * time.Millisecond

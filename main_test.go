@@ -63,6 +63,14 @@ type env struct {
 	o kind
 }
 
+// slow skips a test under -short.
+func slow(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("too slow for -short")
+	}
+}
+
 // each runs f for every kind of backend, in virtual time.
 func each(t *testing.T, f func(e *env)) {
 	t.Helper()

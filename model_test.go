@@ -342,6 +342,7 @@ func newMachine(kinds ...kind) (*machine, error) {
 //   - After the last step, when all faults are removed, no lock is left at the Store, every
 //     Client can lock again, and Close succeeds.
 func TestRandomMachine(t *testing.T) {
+	slow(t)
 	mixes := map[string][]kind{
 		// Clients of different kinds contend for the same locks.
 		"mixed": {kinds["queue"], kinds["poll"], kinds["single session"], kinds["shared poll"]},

@@ -158,6 +158,7 @@ func TestReplyAfterDeadlineRenewsNothing(t *testing.T) {
 }
 
 func TestWatchdogKeepsALockForManyTTLs(t *testing.T) {
+	slow(t)
 	each(t, func(e *env) {
 		l := e.locker("a")
 		locks := []*distlock.Lock{}
@@ -190,6 +191,7 @@ func TestWatchdogKeepsALockForManyTTLs(t *testing.T) {
 }
 
 func TestManyLocksAreRenewedAFewBatchesAtATime(t *testing.T) {
+	slow(t)
 	where(t, ownTTL, func(e *env) {
 		l := e.locker("a")
 		var locks []*distlock.Lock

@@ -94,3 +94,16 @@ func TestTryDoAfterOneFailedRenewal(t *testing.T) {
 		}), 0)
 	})
 }
+
+// Some callers have too little time for the new round trip, whatever the load.
+func TestHopelessCallersAfterDistanceGrows(t *testing.T) {
+	simulate(t, memserver.Speed(ms, 0), func(w *world) {
+		time.AfterFunc(time.Second/2, func() { w.store.Inject(memserver.Fault{Kind: memserver.SlowReply, Delay: 50 * ms, Times: -1}) })
+		w.wantRecovery(w.stream(w.service(1), 100, 6*time.Second, func(c *distlock.Client) error {
+			if w.names.Load()%5 == 0 {
+				_ = w.do(c, w.newNames(1), 30*ms, 0)
+			}
+			return w.do(c, w.newNames(1), time.Second, 0)
+		}), 4*time.Second)
+	})
+}

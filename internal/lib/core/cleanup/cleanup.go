@@ -9,6 +9,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/distlock/driver"
@@ -23,23 +24,23 @@ const maxRunning, fewRunning = 64, 8
 // ErrUnconfirmed is the error of a release before any request for it has returned.
 var ErrUnconfirmed = errors.New("distlock: the server has not confirmed the release yet")
 
-// A Set has the cleanups of a Client. A release that succeeds at once never touches its mutex.
+// A Set has the cleanups of a Client. A release that succeeds at once touches its mutex only after a timeout.
 type Set struct {
 	clock   *clock.Clock
 	tasks   *task.Group
 	timeout time.Duration // of a caller that waits for a release
 	prompt  bool          // see driver.Capabilities
+	silent  atomic.Bool   // the last request has timed out
 
 	mu      sync.Mutex // also guards the Cleanups and Sessions
 	all     map[*Cleanup]struct{}
 	due     []*Cleanup
 	running int
-	limit   int // of running
 }
 
 // NewSet returns an empty Set.
 func NewSet(c *clock.Clock, g *task.Group, timeout time.Duration, prompt bool) *Set {
-	return &Set{clock: c, tasks: g, timeout: timeout, prompt: prompt, limit: maxRunning, all: map[*Cleanup]struct{}{}}
+	return &Set{clock: c, tasks: g, timeout: timeout, prompt: prompt, all: map[*Cleanup]struct{}{}}
 }
 
 // A Lock is something to release.
@@ -73,11 +74,16 @@ type Cleanup struct {
 func (s *Set) Release(l Lock) *Cleanup {
 	began := time.Now()
 	late, err := s.send(&l, s.timeout)
-	if err == nil {
+	if err == nil && !s.silent.Load() {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if err == nil { // the timeouts are over, or concern another shard
+		s.silent.Store(false)
+		s.run()
+		return nil
+	}
 	u := s.add(l, began)
 	u.returned(late, err)
 	return u
@@ -195,8 +201,12 @@ func (u *Cleanup) start() {
 	u.set.run()
 }
 
+func (s *Set) hasRoom() bool {
+	return s.running < fewRunning || s.running < maxRunning && !s.silent.Load()
+}
+
 func (s *Set) run() {
-	for !s.tasks.Closed() && s.running < s.limit && len(s.due) > 0 { // after Close, locks expire
+	for !s.tasks.Closed() && s.hasRoom() && len(s.due) > 0 { // after Close, locks expire
 		u := s.due[0]
 		s.due[0], s.due = nil, s.due[1:]
 		switch session := u.lock.Session; {
@@ -214,9 +224,7 @@ func (s *Set) run() {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.running--
-				if s.limit = maxRunning; time.Since(began) >= s.patience() {
-					s.limit = fewRunning
-				}
+				s.silent.Store(time.Since(began) >= s.patience())
 				u.trying = false
 				u.returned(late, err)
 				s.run()

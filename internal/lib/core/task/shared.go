@@ -42,7 +42,9 @@ func (s *Shared) Do(g *Group, wait *Request, f func(context.Context) error) erro
 	case canceled:
 		<-c.done // within Grace
 		return c.err
-	case lastErr != nil && !IsPermanent(lastErr): // the cause of a permanent error may have been fixed
+	case IsPermanent(lastErr):
+		return fmt.Errorf("%w; the last error was: %v", g.noAnswer(wait), lastErr) //nolint:errorlint // its cause may have been fixed
+	case lastErr != nil:
 		return fmt.Errorf("%w; the last error was: %w", g.noAnswer(wait), lastErr)
 	}
 	return g.noAnswer(wait)

@@ -23,6 +23,7 @@ type limit struct {
 	safe   float64 // with more, replies would come too late, if the server goes on at the rate of the last one
 
 	fastest, latest time.Duration // of the replies; 0 before the first
+	alone           time.Duration // the fastest since the last one with hardly any other request
 	tooLong         time.Duration // of the last request that has timed out
 	hadRoom         time.Time     // when the latest request with a quick reply was sent
 }
@@ -33,6 +34,9 @@ func (l *limit) value() int { return int(max(minLimit, min(l.useful, l.safe))) }
 func (l *limit) answered(s Slot, took time.Duration, calm bool) {
 	if l.latest = took; l.fastest == 0 || took < l.fastest {
 		l.fastest = took
+	}
+	if s.among <= minLimit || took < l.alone {
+		l.alone = took
 	}
 	among, quick := float64(s.among), l.isQuick(took)
 	switch {
@@ -57,6 +61,8 @@ func (l *limit) answered(s Slot, took time.Duration, calm bool) {
 func (l *limit) unanswered(s Slot, took time.Duration, running int) bool {
 	switch {
 	case took < l.latest && l.latest <= took+s.waited: // without its wait, it would have had a reply
+		return false
+	case took < l.alone: // no limit would have helped
 		return false
 	case l.isQuick(took), l.hadRoom.After(s.sent): // a refused connection, or a dead shard
 		return false
