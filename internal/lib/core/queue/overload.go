@@ -65,5 +65,6 @@ func (o *overload) hasTime(c Caller, now time.Time) bool {
 	return true
 }
 
-// relax is called for each turn. It undoes a doubling in 22 turns, so about one in 22 is wasted.
-func (o *overload) relax() { o.needed -= o.needed / 32 }
+// relax is called for each turn. It undoes a doubling in 88 turns, so about one in 88 is wasted. A waste
+// can cost the time of several turns, since the abandoned attempt is in the way of the next.
+func (o *overload) relax() { o.needed -= o.needed / 128 }

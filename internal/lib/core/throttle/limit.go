@@ -12,7 +12,8 @@ const (
 	// A request that times out lowers the limit by shrink, and a slow reply raises it by grow. So it settles where
 	// one request in 40 is wasted.
 	shrink, grow = 2, 0.05
-	// A reply is late after three quarters of its timeout, within these bounds. Renewals wait as long as other requests.
+	// A reply is late after 60 % of its timeout, or later if a lone request is nearly that slow. These are the bounds.
+	// The upper one protects the renewals, which wait as long as other requests.
 	minLate, maxLate = 250 * time.Millisecond, 2 * time.Second
 )
 
@@ -49,7 +50,7 @@ func (l *limit) answered(s Slot, took time.Duration, calm bool) {
 		l.useful += grow
 	}
 	l.safe = math.Inf(1)
-	late := min(max(s.timeout*3/4, minLate), maxLate)
+	late := min(max(s.timeout*3/5, min(s.timeout, l.alone*3/2), minLate), maxLate)
 	if quick {
 		l.hadRoom = s.sent
 	} else if took > late/4 {
