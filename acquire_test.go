@@ -747,7 +747,9 @@ func TestWaitMatchesOnlyItsOwnContextError(t *testing.T) {
 		e.inject(memserver.Fault{Kind: memserver.FailBefore, Times: -1, Err: errors.Join(errBrokenPipe, context.Canceled)})
 		_, err := e.locker("a").Lock(bg, "n", distlock.WithWait(ttl))
 		e.is(err, context.DeadlineExceeded, errBrokenPipe)
-		e.isNot(err, context.Canceled)
+		if e.isNot(err, context.Canceled); strings.Contains(err.Error(), "canceled") {
+			e.Errorf("nobody has canceled: %v", err)
+		}
 	})
 }
 
