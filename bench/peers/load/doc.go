@@ -1,6 +1,6 @@
 // Command load checks that a Client keeps working under the load of a service. It starts the servers of each
 // backend, prints a Markdown table of results beside their goals, and fails if a goal is missed. A full run
-// takes about 14 minutes, and needs an idle machine.
+// takes about 15 minutes, and needs an idle machine.
 //
 //	go run -C bench/peers ./load -backends redis,etcd -rows try,outage
 //
