@@ -37,7 +37,7 @@ func TestRecoveryFromOutage(t *testing.T) {
 						}
 						time.AfterFunc(start, func() { time.AfterFunc(length, begin(w.store)) })
 						end := time.Now().Add(start + length)
-						time.Sleep(ms) // an outage at the start comes before the first call
+						time.Sleep(ms)                                   // an outage at the start comes before the first call
 						w.stream(clients, 3, length-4*time.Second, call) // few calls, which saves real time
 						recovered := time.Until(end) + 3*time.Second
 						w.wantRecovery(w.stream(clients, 80, recovered+time.Second, call), recovered)
