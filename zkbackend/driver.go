@@ -38,8 +38,6 @@ type backend struct {
 	visitor      bool        // see errUnused
 	hasConnected atomic.Bool // a session has been opened, so the TLS settings were right once
 
-	openFailed atomic.Pointer[time.Time] // when openSession last failed
-
 	// The timeouts follow from these.
 	latency   atomic.Int64  // a time.Duration: of the last heartbeat, or of a slower handshake after it
 	timeouts  atomic.Uint32 // requests that have timed out since that heartbeat

@@ -48,17 +48,7 @@ func (b *backend) OpenSession(ctx context.Context, ttl time.Duration) (driver.Se
 	return s, expiry, nil
 }
 
-// reopenPause follows each failure to open a session. Otherwise a stream of calls would flood servers
-// that refuse connections, as they do while they start.
-const reopenPause = 50 * time.Millisecond
-
 func (b *backend) openSession(ctx context.Context, ttl time.Duration) (*session, driver.Expiry, error) {
-	if failed := b.openFailed.Load(); failed != nil {
-		select {
-		case <-time.After(reopenPause - time.Since(*failed)):
-		case <-ctx.Done(): // connectFirst reports it
-		}
-	}
 	s := &session{
 		backend: b, ttl: ttl, done: make(chan struct{}), replaced: make(chan struct{}),
 		nodes: make(map[string]*lock), waiters: make(map[string][]*lock),
@@ -66,7 +56,6 @@ func (b *backend) openSession(ctx context.Context, ttl time.Duration) (*session,
 	s.ctx, s.end = context.WithCancelCause(b.ctx)
 	c, err := s.connectFirst(ctx)
 	if err != nil {
-		b.openFailed.Store(new(time.Now()))
 		s.end(err)
 		return nil, driver.Expiry{}, err
 	}

@@ -10,7 +10,7 @@ import (
 	"example.com/distlock/internal/lib/memserver"
 )
 
-// These loads look like an overload, but are none. So no call may fail.
+// These loads look like an overload, but are none. So their calls must succeed.
 
 func TestDistanceGrowsAfterOutage(t *testing.T) {
 	simulate(t, memserver.Speed(ms, 0), func(w *world) {
@@ -64,7 +64,7 @@ func TestPoolOfWorkers(t *testing.T) {
 func TestReadersBesideWritersThatTry(t *testing.T) {
 	simulate(t, distant, func(w *world) {
 		if w.kind.Polling {
-			return
+			w.Skip("the driver has no shared locks")
 		}
 		defer w.hold(w.open("rival"), "n", distlock.Shared())()
 		w.wantRecovery(w.stream(w.service(1), 200, time.Second, func(c *distlock.Client) error {

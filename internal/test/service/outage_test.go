@@ -77,7 +77,7 @@ func TestOutageIsReported(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, distant, func(w *world) {
 				if w.kind.Polling && test.limit > 1 {
-					return
+					w.Skip("the driver has no shared locks")
 				}
 				defer w.hold(w.open("rival"), "n")()
 				clients, limit := w.service(1), distlock.WithLimit(test.limit)
@@ -115,5 +115,18 @@ func TestPartialOutage(t *testing.T) {
 			go func() { _ = w.do(c, []string{silent[int(w.names.Load())%len(silent)]}, time.Second, 0) }()
 			return w.do(c, w.newNames(1), 200*ms, 0)
 		}), 0)
+	})
+}
+
+// Each check and each new session may open a connection.
+func TestRefusingServerIsNotFlooded(t *testing.T) {
+	simulate(t, distant, func(w *world) {
+		for _, op := range []memserver.Op{memserver.Check, memserver.OpenSession} {
+			refusals := w.store.Inject(memserver.Fault{Op: op, Kind: memserver.FailBefore, Times: -1})
+			w.stream(w.service(1), 100, time.Second, func(c *distlock.Client) error { return w.do(c, w.newNames(1), time.Second, 0) })
+			if refusals.Remove(); refusals.Hits() > 50 {
+				w.Errorf("%s: %d requests in 2 s", op, refusals.Hits())
+			}
+		}
 	})
 }

@@ -7,8 +7,13 @@ import (
 	"time"
 )
 
-// staleCall is the age of a shared call at which new callers make another. It may hang on a dead connection.
-const staleCall = 2 * time.Second
+const (
+	// staleCall is the age of a shared call at which new callers make another. It may hang on a dead connection.
+	staleCall = 2 * time.Second
+	// retryGap is the least time from the start of a failed call to the next. Otherwise a stream of callers would
+	// flood a server that refuses connections.
+	retryGap = 50 * time.Millisecond
+)
 
 // Shared is work that several callers need once, such as opening a session. It has its own time limit. With
 // that of a caller, it would never finish in a stream of callers that have little time left. The zero Shared is ready.
@@ -16,6 +21,7 @@ type Shared struct {
 	mu        sync.Mutex
 	call      *sharedCall // that new callers wait for; nil if there is none
 	lastErr   error
+	retryAt   time.Time
 	succeeded chan struct{} // closed when any call has; nil before the first
 	once      sync.Once     // closes succeeded
 }
@@ -57,9 +63,11 @@ func (s *Shared) join(g *Group, wait *Request, f func(context.Context) error) *s
 		s.succeeded = make(chan struct{})
 	}
 	if now := time.Now(); s.call == nil || now.Sub(s.call.began) > staleCall {
-		c := &sharedCall{request: g.Request(wait.Values(), now.Add(MaxCall)), began: now, done: make(chan struct{})}
+		began := now.Add(max(0, s.retryAt.Sub(now)))
+		c := &sharedCall{request: g.Request(wait.Values(), began.Add(MaxCall)), began: began, done: make(chan struct{})}
 		s.call = c
 		g.Go(func() {
+			Sleep(c.request, time.Until(began))
 			_, c.err = g.Call(c.request, f)
 			s.finish(c)
 		})
@@ -68,8 +76,8 @@ func (s *Shared) join(g *Group, wait *Request, f func(context.Context) error) *s
 	return s.call
 }
 
-// leave cancels c if nobody waits for it, but only until a call has failed. Some client libraries say
-// only then why they cannot connect.
+// leave cancels c if nobody waits for it and no error is known yet. Some client libraries say why they
+// cannot connect only when they are canceled.
 func (s *Shared) leave(c *sharedCall) (canceled bool, lastErr error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,6 +100,8 @@ func (s *Shared) finish(c *sharedCall) {
 	}
 	if c.err == nil {
 		s.once.Do(func() { close(s.succeeded) })
+	} else if !IsPermanent(c.err) { // callers do not retry after a permanent error
+		s.retryAt = c.began.Add(retryGap)
 	}
 	close(c.done)
 }
