@@ -62,8 +62,8 @@ func DoAll(ctx context.Context, l Locker, names []string, fn func(ctx context.Co
 	return err
 }
 
-// A setContext is what Lock.Context is, for any number of locks: it ends with each, and carries them for re-entry.
-// With one context inside the other, each use would take longer with each lock.
+// A setContext is like Lock.Context for many locks: it ends with any of them, and carries all for re-entry.
+// Nested contexts would take quadratic time.
 type setContext struct {
 	context.Context
 	cancel  context.CancelCauseFunc

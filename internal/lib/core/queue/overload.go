@@ -17,9 +17,9 @@ type overload struct {
 }
 
 const (
-	chanceWastes = 3           // so many wasted turns do not change the order yet
+	chanceWastes = 3           // wasted turns that do not change the order
 	maxPassed    = 100         // limits the search for a waiter with enough time
-	calm         = time.Minute // without a wasted turn ends an overload
+	calm         = time.Minute // time without a wasted turn that ends an overload
 )
 
 // Wasted records that a caller who had waited for its turn gave up during it, this long after its arrival.
@@ -59,7 +59,7 @@ func (o *overload) hasTime(c Caller, now time.Time) bool {
 		return true
 	case !c.Deadline.IsZero() && c.Deadline.Sub(now) < o.needed:
 		return false
-	case c.Cancelable: // probably after the same time as others. If it stays much longer, it gets its place back
+	case c.Cancelable: // expect it to give up at the same age as the others, until it has outlived them
 		return (now.Sub(c.Arrived) - o.patience).Abs() >= o.needed
 	}
 	return true

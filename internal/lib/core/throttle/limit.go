@@ -12,8 +12,8 @@ const (
 	// A request that times out lowers the limit by shrink, and a slow reply raises it by grow. So it settles where
 	// one request in 40 is wasted.
 	shrink, grow = 2, 0.05
-	// A reply is late after 60 % of its timeout, or later if a lone request is nearly that slow. These are the bounds.
-	// The upper one protects the renewals, which wait as long as other requests.
+	// A reply is late after 60 % of its timeout, or later if a lone request is nearly that slow, but within
+	// these bounds. maxLate protects the renewals, which wait as long as other requests.
 	minLate, maxLate = 250 * time.Millisecond, 2 * time.Second
 )
 
@@ -24,7 +24,7 @@ type limit struct {
 	safe   float64 // with more, replies would come too late, if the server goes on at the rate of the last one
 
 	fastest, latest time.Duration // of the replies; 0 before the first
-	alone           time.Duration // the fastest since the last one with hardly any other request
+	alone           time.Duration // the round trip without this Client's load
 	tooLong         time.Duration // of the last request that has timed out
 	hadRoom         time.Time     // when the latest request with a quick reply was sent
 }
