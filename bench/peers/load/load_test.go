@@ -78,12 +78,12 @@ func TestSubsetFlag(t *testing.T) {
 	var flags flag.FlagSet
 	list := []string{"a", "b", "c"}
 	subsetFlag(&flags, "rows", &list)
-	for _, bad := range []string{"", "d", "a,"} {
+	for _, bad := range []string{"", "d", " ,"} {
 		if flags.Set("rows", bad) == nil {
 			t.Errorf("%q was accepted", bad)
 		}
 	}
-	if err := flags.Set("rows", "a,c"); err != nil || !slices.Equal(list, []string{"a", "c"}) {
+	if err := flags.Set("rows", "A, c,"); err != nil || !slices.Equal(list, []string{"a", "c"}) {
 		t.Errorf("got %v, %v; want [a c]", list, err)
 	}
 }

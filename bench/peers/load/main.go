@@ -48,6 +48,11 @@ func main() {
 	}
 	subsetFlag(flag.CommandLine, "backends", &backends)
 	subsetFlag(flag.CommandLine, "rows", &names)
+	flag.Usage = func() {
+		log.Print("load starts local servers and measures a Client under a service's load, in about 15 minutes.\n" +
+			"`go doc -C bench/peers ./load` describes the rows.")
+		flag.PrintDefaults()
+	}
 	flag.Parse()
 	if flag.NArg() > 0 {
 		log.Printf("unexpected argument %q", flag.Arg(0))
@@ -79,7 +84,10 @@ func main() {
 func subsetFlag(flags *flag.FlagSet, name string, list *[]string) {
 	all := *list
 	flags.Func(name, "`list` of "+name+" (default "+strings.Join(all, ",")+")", func(value string) error {
-		*list = strings.Split(value, ",")
+		*list = strings.Fields(strings.ToLower(strings.ReplaceAll(value, ",", " ")))
+		if len(*list) == 0 {
+			return errors.New("the list is empty")
+		}
 		for _, s := range *list {
 			if !slices.Contains(all, s) {
 				return fmt.Errorf("%q is not one of %s", s, strings.Join(all, ", "))
