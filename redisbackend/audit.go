@@ -6,15 +6,15 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redistools"
 )
 
 var _ admin.Auditor = (*redisDriver)(nil)
 
 // A deployment is what an audit has learned about the servers, and how they replace a primary.
 type deployment struct {
-	servers   []*redisnode.Server // primaries and replicas, since a replica may be promoted
-	primaries []*redisnode.Server
+	servers   []*redistools.Server // primaries and replicas, since a replica may be promoted
+	primaries []*redistools.Server
 	replicas  int             // of the primary that has the most
 	outage    time.Duration   // from a primary's failure to the promotion; 0 if unknown
 	findings  []admin.Finding // those that only this kind of deployment has
@@ -59,19 +59,19 @@ func (d *redisDriver) Audit(ctx context.Context, ttl time.Duration) []admin.Find
 	if dep.replicas > 0 {
 		dep.add(d.auditLostWrites(dep, ttl))
 	}
-	return slices.Concat(redisnode.Audit(dep.servers, d.quarantine, dep.enough(ttl)), dep.findings)
+	return slices.Concat(redistools.Audit(dep.servers, d.quarantine, dep.enough(ttl)), dep.findings)
 }
 
 // examineServer examines the one server that the client talks to.
 func (d *redisDriver) examineServer(ctx context.Context) (dep deployment) {
 	ctx, cancel := context.WithTimeout(ctx, admin.AnswerTimeout)
 	defer cancel()
-	s, err := redisnode.Examine(ctx, d.String(), d.c, d.layout)
+	s, err := redistools.Examine(ctx, d.String(), d.c, d.layout)
 	if err != nil {
 		dep.add(admin.Failure.Unusable("servers", d.String(), err))
 		return dep
 	}
-	dep.servers, dep.primaries = []*redisnode.Server{s}, []*redisnode.Server{s}
+	dep.servers, dep.primaries = []*redistools.Server{s}, []*redistools.Server{s}
 	dep.replicas, _ = s.Replicas()
 	dep.checkOverlap = "ask whoever promotes the replicas how long an old primary may go on answering"
 	return dep
@@ -80,7 +80,7 @@ func (d *redisDriver) examineServer(ctx context.Context) (dep deployment) {
 // auditReplicaAck finds the primaries that have too few replicas to grant a lock. During a quarantine,
 // no trial shows that.
 func (d *redisDriver) auditReplicaAck(dep deployment) []admin.Finding {
-	return admin.Merge(dep.primaries, func(s *redisnode.Server) []admin.Finding {
+	return admin.Merge(dep.primaries, func(s *redistools.Server) []admin.Finding {
 		if n, known := s.Replicas(); known && n < d.opt.ReplicaAck.N {
 			return []admin.Finding{admin.Failure.Finding("replicas", "%d must confirm each lock, but the primary has %d", d.opt.ReplicaAck.N, n).
 				WithFix("connect more replicas, or lower replica_ack in the URL")}

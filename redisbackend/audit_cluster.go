@@ -11,6 +11,7 @@ import (
 
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redistools"
 )
 
 // examineCluster examines all primaries and replicas of a Cluster.
@@ -23,9 +24,9 @@ func (d *redisDriver) examineCluster(ctx context.Context, ttl time.Duration) (de
 		return dep
 	}
 	nodes := slices.Concat(primaries, replicas)
-	answers, errs := admin.AskAll(ctx, nodes, func(ctx context.Context, node *redis.Client) (*redisnode.Server, error) {
+	answers, errs := admin.AskAll(ctx, nodes, func(ctx context.Context, node *redis.Client) (*redistools.Server, error) {
 		addr := node.Options().Addr
-		s, err := redisnode.Examine(ctx, addr, node, d.layout)
+		s, err := redistools.Examine(ctx, addr, node, d.layout)
 		if err == nil && slices.Contains(primaries, node) {
 			err = redisnode.ProbeShard(ctx, c, addr, d.layout, queueCommands...)
 		}
@@ -75,7 +76,7 @@ var nodeTimeout = detector{setting: "cluster-node-timeout", command: "CONFIG SET
 // auditNodeTimeout judges cluster-node-timeout, which is also the overlap.
 func (dep *deployment) auditNodeTimeout(ttl time.Duration) []admin.Finding {
 	check := "as an administrator, compare with `CONFIG GET " + nodeTimeout.setting + "`"
-	return admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
+	return admin.Merge(dep.servers, func(s *redistools.Server) []admin.Finding {
 		timeout, known := s.Duration(nodeTimeout.setting, time.Millisecond)
 		if !known {
 			dep.overlap, dep.checkOverlap = max(dep.overlap, time.Millisecond), check

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redistools"
 )
 
 // promotionTime is about how long a failover takes once the failure has been detected.
@@ -76,7 +76,7 @@ func (d *redisDriver) auditFailover(dep *deployment, ttl time.Duration, timing, 
 // server needs a full copy, which that server delays.
 func (dep *deployment) auditSyncDelay(ttl time.Duration) []admin.Finding {
 	const topic = "failover"
-	return admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
+	return admin.Merge(dep.servers, func(s *redistools.Server) []admin.Finding {
 		switch delay, known := s.SyncDelay(); {
 		case !known:
 			return []admin.Finding{admin.Unknown.Finding(topic, "renewals may need a replica, and the server does not say how long it keeps one waiting after a failover").

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redistools"
 )
 
 // This file judges what an old primary does after the Sentinels have replaced it. docs/quarantine.md has
@@ -31,7 +31,7 @@ func (d *redisDriver) auditPartition(dep *deployment, views []sentinelView) {
 		fix = "first add a second replica, so that a failover leaves one; then " + fix
 	}
 	var longestLag time.Duration
-	dep.add(admin.Merge(dep.servers, func(s *redisnode.Server) []admin.Finding {
+	dep.add(admin.Merge(dep.servers, func(s *redistools.Server) []admin.Finding {
 		switch needed, known := s.NeededReplicas(); {
 		case s.IgnoresNeededReplicas():
 			return []admin.Finding{goesOn.WithFix("update to Redis 6.2.7 or newer")}

@@ -11,7 +11,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redistools"
 )
 
 // demotionTime is how long an old primary may answer after SENTINEL FAILOVER.
@@ -43,7 +44,7 @@ func (d *redisDriver) examineSentinels(ctx context.Context, ttl time.Duration) (
 	var views []sentinelView
 	for i, v := range answers {
 		if errs[i] != nil {
-			dep.add(admin.Warning.Unusable("sentinels", hosts[i], redisnode.Classify(errs[i])))
+			dep.add(admin.Warning.Unusable("sentinels", hosts[i], redisconn.Classify(errs[i])))
 		} else {
 			views = append(views, v)
 		}
@@ -113,7 +114,7 @@ func (v sentinelView) obstacles() (findings []admin.Finding) {
 // askSentinel needs only the commands that go-redis needs too, so the documented ACL rules suffice.
 // SENTINEL MASTER is not among them, but replicas inherit down-after-milliseconds from their primary.
 func (d *redisDriver) askSentinel(ctx context.Context, addr, name string) (v sentinelView, err error) {
-	o, err := redisnode.OptionsBehindSentinels(d.sentinels, addr, true)
+	o, err := redisconn.OptionsBehindSentinels(d.sentinels, addr, true)
 	if err != nil {
 		return v, err
 	}
@@ -128,7 +129,7 @@ func (d *redisDriver) askSentinel(ctx context.Context, addr, name string) (v sen
 		return v, err
 	}
 	if len(primary) != 2 {
-		return v, redisnode.Unexpected(primary)
+		return v, redisconn.Unexpected(primary)
 	}
 	v = sentinelView{addr: addr, primary: net.JoinHostPort(primary[0], primary[1]), sentinels: len(others) + 1}
 	for _, other := range others {
@@ -151,7 +152,7 @@ func (d *redisDriver) askSentinel(ctx context.Context, addr, name string) (v sen
 		v.promotable = v.promotable || !isDown(r) && r["slave-priority"] != "0"
 		ms, err := strconv.ParseUint(r["down-after-milliseconds"], 10, 40)
 		if err != nil {
-			return v, redisnode.Unexpected(r)
+			return v, redisconn.Unexpected(r)
 		}
 		v.downAfter = time.Duration(ms) * time.Millisecond
 	}
@@ -170,14 +171,14 @@ func isDown(peer map[string]string) bool {
 // examineWatched adds the servers that a Sentinel knows to dep.
 func (d *redisDriver) examineWatched(ctx context.Context, dep *deployment, v sentinelView, name string) {
 	addrs := append([]string{v.primary}, v.replicas...)
-	servers, errs := admin.AskAll(ctx, addrs, func(ctx context.Context, addr string) (*redisnode.Server, error) {
-		o, err := redisnode.OptionsBehindSentinels(d.sentinels, addr, false)
+	servers, errs := admin.AskAll(ctx, addrs, func(ctx context.Context, addr string) (*redistools.Server, error) {
+		o, err := redisconn.OptionsBehindSentinels(d.sentinels, addr, false)
 		if err != nil {
 			return nil, err
 		}
 		c := redis.NewClient(o)
 		defer c.Close()
-		return redisnode.Examine(ctx, addr, c, d.layout)
+		return redistools.Examine(ctx, addr, c, d.layout)
 	})
 	dep.replicas, dep.overlap = len(v.replicas), demotionTime
 	for i, s := range servers {

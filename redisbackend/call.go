@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -14,35 +15,35 @@ type call struct {
 	form
 	lock   *lock
 	waiter string // describes the place in the queue; empty if the owner does not wait
-	sends  redisnode.Sends
+	sends  redisconn.Sends
 }
 
 // Calls of the same form have the same script, and as many keys and arguments.
 type form struct {
-	script *redisnode.Script
+	script *redisconn.Script
 	deaf   bool // the waiter gets no notifications
 	shared bool
 }
 
 func (f form) mergeable() bool { return !f.shared && f.script != precheckScript }
 
-func (l *lock) newCall(script *redisnode.Script, waiter string) *call {
+func (l *lock) newCall(script *redisconn.Script, waiter string) *call {
 	return &call{
 		form:   form{script, waiter != "" && l.d.notifier.deaf.Load(), l.shared()},
 		lock:   l,
 		waiter: waiter,
-		sends:  redisnode.Sends{TTL: l.TTL, Before: l.late},
+		sends:  redisconn.Sends{TTL: l.TTL, Before: l.late},
 	}
 }
 
 // appendTo appends the keys and arguments of c to those of run.
-func (c *call) appendTo(run *redisnode.Call) {
+func (c *call) appendTo(run *redisconn.Call) {
 	l, d := c.lock, c.lock.d
 	run.Keys = d.layout.AppendKeys(run.Keys, l.Name, l.Owner)
 	if c.script == acquireScript {
 		run.Args = append(run.Args, l.Owner, l.TTL.Milliseconds(), &c.sends, l.Metadata, c.waiter)
 	} else {
-		run.Args = append(run.Args, l.Owner, &c.sends, redisnode.PublishCommand(d.shards.sharded()))
+		run.Args = append(run.Args, l.Owner, &c.sends, redisconn.PublishCommand(d.shards.sharded()))
 	}
 	if d.quarantine > 0 {
 		run.Keys = append(run.Keys, d.layout.Server(redisnode.Bucket(l.Name)), d.layout.Leases(l.Name))
@@ -53,11 +54,11 @@ func (c *call) appendTo(run *redisnode.Call) {
 }
 
 // alone returns a run of the script that makes only c.
-func (c *call) alone() redisnode.Call {
+func (c *call) alone() redisconn.Call {
 	if c.script == precheckScript {
 		return c.lock.extendCall(redisnode.PrecheckTTL)
 	}
-	run := redisnode.Call{Script: c.script, Keys: make([]string, 0, 7), Args: make([]any, 0, 7)}
+	run := redisconn.Call{Script: c.script, Keys: make([]string, 0, 7), Args: make([]any, 0, 7)}
 	c.appendTo(&run)
 	switch l := c.lock; {
 	case !c.shared:
@@ -75,7 +76,7 @@ func (c *call) alone() redisnode.Call {
 // go-redis can pipeline by itself, but that part of its API is experimental. More connections would not
 // help: each lock would still cost the server two system calls to read and two to write, which is most of
 // its time.
-func newBatcher[C any](send func(context.Context, []C) []redisnode.Reply) *batch.Batcher[C, redisnode.Reply] {
+func newBatcher[C any](send func(context.Context, []C) []redisconn.Reply) *batch.Batcher[C, redisconn.Reply] {
 	const requests, size = 4, 256 // with more requests in flight, each would carry fewer calls
 	b := batch.New(requests, size, send)
 	b.Even, b.Pooled = true, true
@@ -83,17 +84,17 @@ func newBatcher[C any](send func(context.Context, []C) []redisnode.Reply) *batch
 }
 
 // sharedCalls gathers the calls to a single server.
-type sharedCalls = batch.Batcher[*call, redisnode.Reply]
+type sharedCalls = batch.Batcher[*call, redisconn.Reply]
 
 // shareCalls returns sharedCalls. The replicas must confirm their writes as ack says.
 func (d *redisDriver) shareCalls(ack ReplicaAck) *sharedCalls {
-	run := func(ctx context.Context, runs ...redisnode.Call) []redisnode.Reply { return d.run(ctx, ack, runs...) }
-	return newBatcher(func(ctx context.Context, calls []*call) []redisnode.Reply { return d.merger.send(ctx, run, calls) })
+	run := func(ctx context.Context, runs ...redisconn.Call) []redisconn.Reply { return d.run(ctx, ack, runs...) }
+	return newBatcher(func(ctx context.Context, calls []*call) []redisconn.Reply { return d.merger.send(ctx, run, calls) })
 }
 
 // call makes one call. If ctx ends first, call returns soon, and copies of the request that
 // go-redis sends later have no effect.
-func (d *redisDriver) call(ctx context.Context, via *sharedCalls, c *call) redisnode.Reply {
+func (d *redisDriver) call(ctx context.Context, via *sharedCalls, c *call) redisconn.Reply {
 	defer d.callers.Add(-1)
 	few := d.callers.Add(1) <= fewCallers
 	if d.shards != nil {
@@ -116,7 +117,7 @@ func (d *redisDriver) call(ctx context.Context, via *sharedCalls, c *call) redis
 	r, _, err := via.Do(ctx, c)
 	if err != nil {
 		c.sends.Withdraw()
-		return redisnode.Reply{Err: d.failure(err)}
+		return redisconn.Reply{Err: d.failure(err)}
 	}
 	d.took.Store(int64(time.Since(began)))
 	return r

@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -21,7 +22,7 @@ import (
 type shards struct {
 	c        *redis.ClusterClient
 	layout   redisnode.Layout
-	requests *batch.Batcher[[]redisnode.Call, []redisnode.Reply] // lets callers leave before go-redis returns
+	requests *batch.Batcher[[]redisconn.Call, []redisconn.Reply] // lets callers leave before go-redis returns
 	closed   context.Context
 	cancel   context.CancelFunc
 
@@ -35,7 +36,7 @@ type shards struct {
 }
 
 // shardCalls gathers the calls to one primary.
-type shardCalls = batch.Batcher[redisnode.Call, redisnode.Reply]
+type shardCalls = batch.Batcher[redisconn.Call, redisconn.Reply]
 
 // overdue is how long a request may take before shards looks for a new primary. It is also the
 // time between two such looks.
@@ -46,8 +47,8 @@ var errNewPrimary = errors.New("the shard has a new primary")
 func newShards(c *redis.ClusterClient, layout redisnode.Layout) *shards {
 	s := &shards{c: c, layout: layout, shared: make(map[*redis.Client]*shardCalls)}
 	s.closed, s.cancel = context.WithCancel(context.Background())
-	s.requests = batch.New(math.MaxInt, 1, func(ctx context.Context, calls [][]redisnode.Call) [][]redisnode.Reply {
-		return [][]redisnode.Reply{redisnode.RunAll(ctx, c, calls[0], nil)}
+	s.requests = batch.New(math.MaxInt, 1, func(ctx context.Context, calls [][]redisconn.Call) [][]redisconn.Reply {
+		return [][]redisconn.Reply{redisconn.RunAll(ctx, c, calls[0], nil)}
 	})
 	return s
 }
@@ -56,7 +57,7 @@ func newShards(c *redis.ClusterClient, layout redisnode.Layout) *shards {
 func (s *shards) sharded() bool { return s != nil && !s.standalone.Load() }
 
 // share makes a call in one request with other calls to its shard.
-func (s *shards) share(ctx context.Context, c redisnode.Call) redisnode.Reply {
+func (s *shards) share(ctx context.Context, c redisconn.Call) redisconn.Reply {
 	for {
 		primary := s.primary(ctx, c.Keys[0])
 		switch r, _, err := s.sharedWith(ctx, primary).Do(ctx, c); {
@@ -71,12 +72,12 @@ func (s *shards) share(ctx context.Context, c redisnode.Call) redisnode.Reply {
 // sendShared is send for the calls of several callers. go-redis repeats a whole pipeline if its first
 // command gets TRYAGAIN, as one with several keys does while its slot moves. The other releases would
 // then count as sent twice, which hides a loss. So a read of one key comes first.
-func (s *shards) sendShared(ctx context.Context, calls []redisnode.Call) []redisnode.Reply {
+func (s *shards) sendShared(ctx context.Context, calls []redisconn.Call) []redisconn.Reply {
 	if len(calls) == 1 {
 		return s.send(ctx, calls)
 	}
 	const clock = 3 // see queue.lua
-	return s.send(ctx, slices.Concat([]redisnode.Call{redisnode.ReadCall(calls[0].Keys[clock])}, calls))[1:]
+	return s.send(ctx, slices.Concat([]redisconn.Call{redisnode.ReadCall(calls[0].Keys[clock])}, calls))[1:]
 }
 
 // sharedWith returns the shardCalls for a primary. When it sees a new one, it closes those of
@@ -108,7 +109,7 @@ func (s *shards) sharedWith(ctx context.Context, primary *redis.Client) *shardCa
 
 // run sends a separate request to each shard, so that a silent shard does not make the calls to the
 // others fail. It returns when ctx ends, at the latest.
-func (s *shards) run(ctx context.Context, calls []redisnode.Call) []redisnode.Reply {
+func (s *shards) run(ctx context.Context, calls []redisconn.Call) []redisconn.Reply {
 	if len(calls) == 1 {
 		return s.send(ctx, calls)
 	}
@@ -117,11 +118,11 @@ func (s *shards) run(ctx context.Context, calls []redisnode.Call) []redisnode.Re
 		primary := s.primary(ctx, c.Keys[0])
 		indexes[primary] = append(indexes[primary], i)
 	}
-	replies := make([]redisnode.Reply, len(calls))
+	replies := make([]redisconn.Reply, len(calls))
 	var wg sync.WaitGroup
 	for _, indexes := range indexes {
 		wg.Go(func() {
-			some := make([]redisnode.Call, len(indexes))
+			some := make([]redisconn.Call, len(indexes))
 			for j, i := range indexes {
 				some[j] = calls[i]
 			}
@@ -136,7 +137,7 @@ func (s *shards) run(ctx context.Context, calls []redisnode.Call) []redisnode.Re
 
 // send sends calls to one shard. If the shard gets a new primary before the reply has arrived, send
 // repeats the request there, as go-redis does after a lost connection. Tombstones make both safe.
-func (s *shards) send(ctx context.Context, calls []redisnode.Call) []redisnode.Reply {
+func (s *shards) send(ctx context.Context, calls []redisconn.Call) []redisconn.Reply {
 	for {
 		key := calls[0].Keys[0]
 		primary := s.primary(ctx, key)
@@ -147,17 +148,17 @@ func (s *shards) send(ctx context.Context, calls []redisnode.Call) []redisnode.R
 			return replies
 		}
 		if !errors.Is(context.Cause(same), errNewPrimary) {
-			return slices.Repeat([]redisnode.Reply{noAnswer(primary, err)}, len(calls))
+			return slices.Repeat([]redisconn.Reply{noAnswer(primary, err)}, len(calls))
 		}
 	}
 }
 
 // noAnswer returns the Reply for a caller that has stopped waiting. primary may be nil.
-func noAnswer(primary *redis.Client, err error) redisnode.Reply {
+func noAnswer(primary *redis.Client, err error) redisconn.Reply {
 	if primary != nil {
 		err = fmt.Errorf("no answer from %s: %w", primary.Options().Addr, err)
 	}
-	return redisnode.Reply{Err: err}
+	return redisconn.Reply{Err: err}
 }
 
 // whilePrimary returns a context that also ends when key gets another primary than old.

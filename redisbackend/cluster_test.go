@@ -19,6 +19,7 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -253,7 +254,7 @@ func TestClusterSlotMoves(t *testing.T) {
 		_, node = k.slot(d.layout.Lock(other))
 	}
 	moving, bystander := d.lock(request(name)).newCall(acquireScript, ""), d.lock(request(other)).newCall(releaseScript, "")
-	if r := d.shards.sendShared(ctx, []redisnode.Call{moving.alone(), bystander.alone()}); r[0].Err == nil || r[1].Err != nil || bystander.sends.Count() != 1 {
+	if r := d.shards.sendShared(ctx, []redisconn.Call{moving.alone(), bystander.alone()}); r[0].Err == nil || r[1].Err != nil || bystander.sends.Count() != 1 {
 		t.Errorf("replies %v; the other call was sent %d times, want once", r, bystander.sends.Count())
 	}
 	k.do(from, "MIGRATE", host, port, d.layout.Clock(name), 0, 5000)

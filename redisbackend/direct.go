@@ -8,7 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 const (
@@ -21,7 +21,7 @@ const (
 // switching to another goroutine and back takes a quarter of the time for a lock.
 //
 // If there is no reply, callDirectly returns false, and the call must be repeated.
-func (d *redisDriver) callDirectly(ctx context.Context, c redisnode.Call) (r redisnode.Reply, ok bool) {
+func (d *redisDriver) callDirectly(ctx context.Context, c redisconn.Call) (r redisconn.Reply, ok bool) {
 	once, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	r = c.Script.Run(once, d.c, c.Keys, c.Args...)

@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -39,7 +40,7 @@ type redisDriver struct {
 	scoped     bool           // Wipe is allowed
 	opt        Options
 	quarantine redisnode.Quarantine
-	beginner   redisnode.Beginner
+	starter    redisnode.QuarantineStarter
 	layout     redisnode.Layout
 	id         string // of this client, in the names of its inboxes
 	warn       func(error)
@@ -79,7 +80,7 @@ func (d *redisDriver) Check(ctx context.Context) error {
 	report, err := redisnode.Probe(ctx, d.c, d.layout, wire, queueCommands...)
 	done(err)
 	if err == nil && d.opt.ReplicaAck.N > 0 {
-		_, err = redisnode.ReplyTo(d.c.Do(ctx, "WAIT", 0, 0)).Count() // fails if the user may not call WAIT
+		_, err = redisconn.ReplyTo(d.c.Do(ctx, "WAIT", 0, 0)).Count() // fails if the user may not call WAIT
 	}
 	if err != nil {
 		return d.failure(err)
@@ -96,33 +97,33 @@ func (d *redisDriver) Check(ctx context.Context) error {
 		d.shards.standalone.Store(report.Standalone)
 	}
 	d.merger.single.Store(report.Single)
-	d.monitor.start(report.History)
+	d.monitor.start(report.ReplicationID)
 	return nil
 }
 
 // runUnconfirmed is run for calls that no replica needs to confirm.
-func (d *redisDriver) runUnconfirmed(ctx context.Context, calls ...redisnode.Call) []redisnode.Reply {
+func (d *redisDriver) runUnconfirmed(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
 	return d.run(ctx, ReplicaAck{}, calls...)
 }
 
 // run makes all calls in one round trip. If ack is set and too few replicas confirm the writes,
 // each Reply has both a Value and an Err.
-func (d *redisDriver) run(ctx context.Context, ack ReplicaAck, calls ...redisnode.Call) []redisnode.Reply {
+func (d *redisDriver) run(ctx context.Context, ack ReplicaAck, calls ...redisconn.Call) []redisconn.Reply {
 	var unconfirmed error
 	var waits []*redis.Cmd
 	var then func(redis.Pipeliner)
 	if ack.N > 0 { // in the same pipeline, since WAIT covers only writes of its own connection
 		then = func(p redis.Pipeliner) { waits = append(waits, p.Do(ctx, "WAIT", ack.N, ack.Timeout.Milliseconds())) }
 	}
-	var replies []redisnode.Reply
+	var replies []redisconn.Reply
 	done := d.discovery.watch()
 	if d.shards != nil { // which excludes ack
 		replies = d.shards.run(ctx, calls)
 	} else {
-		replies = redisnode.RunAll(ctx, d.c, calls, then)
+		replies = redisconn.RunAll(ctx, d.c, calls, then)
 	}
 	for _, wait := range waits {
-		n, err := redisnode.ReplyTo(wait).Count()
+		n, err := redisconn.ReplyTo(wait).Count()
 		if err == nil && n < ack.N {
 			err = &errUnconfirmed{n, ack}
 		}

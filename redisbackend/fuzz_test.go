@@ -15,6 +15,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/replytest"
@@ -35,7 +36,7 @@ func FuzzAcquireReply(f *testing.F) {
 		f.Add(seed, true)
 	}
 	f.Fuzz(func(t *testing.T, text string, unconfirmed bool) {
-		r := redisnode.Reply{Value: replytest.Parse(t, text)}
+		r := redisconn.Reply{Value: replytest.Parse(t, text)}
 		if unconfirmed {
 			r.Err = errors.New("too few replicas")
 		}
@@ -189,7 +190,7 @@ func FuzzStoredQuarantine(f *testing.F) {
 	fuzzStored(f, &Options{Quarantine: time.Hour}, []string{
 		"0", "1781234567890", "99999999999999", "", "-1", "-inf", "nan", "0x10", "1e3",
 	}, func(t *testing.T, n *node, stored string) {
-		history, err := redisnode.History(t.Context(), n.raw, n.layout)
+		history, err := redisnode.ReplicationID(t.Context(), n.raw, n.layout)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -232,7 +233,7 @@ func FuzzSentinelReplica(f *testing.F) {
 		replicas.Store(new("*1\r\n*6\r\n" + bulk("flags") + bulk(flags) + bulk("slave-priority") + bulk(priority) + bulk("down-after-milliseconds") + bulk(downAfter)))
 		v, err := (&redisDriver{sentinels: u}).askSentinel(t.Context(), sentinel.addr(), "primary")
 		if replytest.WantShort(t, err); err != nil {
-			if !errors.Is(err, redisnode.ErrUnexpected) {
+			if !errors.Is(err, redisconn.ErrUnexpected) {
 				t.Fatal(err)
 			}
 			return

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -21,8 +22,8 @@ func (d *redisDriver) Inspect(ctx context.Context, name string) (driver.Info, er
 }
 
 // countWaiters returns a call whose reply is the number of waiters.
-func (d *redisDriver) countWaiters(name string) redisnode.Call {
-	return redisnode.Call{Script: inspectScript, Keys: []string{d.layout.Places(name)}}
+func (d *redisDriver) countWaiters(name string) redisconn.Call {
+	return redisconn.Call{Script: inspectScript, Keys: []string{d.layout.Places(name)}}
 }
 
 // Remove implements driver.Inspector. It releases the lock as its holder would.
@@ -59,5 +60,5 @@ func (d *redisDriver) lockOf(name, owner string, ttl time.Duration) *lock {
 
 // read returns the Value in a key, or the zero Value if the key does not exist.
 func (d *redisDriver) read(ctx context.Context, key string) (redisnode.Value, error) {
-	return d.runUnconfirmed(ctx, redisnode.ReadCall(key))[0].Content(key)
+	return redisnode.Content(d.runUnconfirmed(ctx, redisnode.ReadCall(key))[0], key)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -33,7 +34,7 @@ func (d *redisDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 		}
 		for i, waiters := range replies[len(names):] {
 			e := driver.Entry{Name: names[i], Info: describe(holders[i], 0)}
-			if e.Waiters, err = waiters.Count(); err != nil && !redisnode.WrongType(err) {
+			if e.Waiters, err = waiters.Count(); err != nil && !redisconn.WrongType(err) {
 				return nil, err
 			}
 			if e.Number != 0 {
@@ -83,7 +84,7 @@ func (d *redisDriver) Forget(ctx context.Context, name string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	r := d.run(ctx, d.opt.ReplicaAck, redisnode.Call{Script: redisnode.Forget, Keys: []string{key}, Args: []any{mark.Owner}})[0]
+	r := d.run(ctx, d.opt.ReplicaAck, redisconn.Call{Script: redisnode.Forget, Keys: []string{key}, Args: []any{mark.Owner}})[0]
 	if _, err := r.Count(); err != nil {
 		return false, err
 	}

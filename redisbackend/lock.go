@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/share"
 )
@@ -43,10 +44,10 @@ var (
 
 	guardSource = redisnode.QuarantineSource + redisnode.TakeoverSource
 
-	acquireScript = redisnode.NewScript(guardSource + queueSource + acquireSource + mergeSource)
-	releaseScript = redisnode.NewScript(guardSource + queueSource + releaseSource + mergeSource)
-	inspectScript = redisnode.NewScript(queueSource + inspectSource)
-	ownersScript  = redisnode.NewScript(ownersSource)
+	acquireScript = redisconn.NewScript(guardSource + queueSource + acquireSource + mergeSource)
+	releaseScript = redisconn.NewScript(guardSource + queueSource + releaseSource + mergeSource)
+	inspectScript = redisconn.NewScript(queueSource + inspectSource)
+	ownersScript  = redisconn.NewScript(ownersSource)
 
 	precheckScript = redisnode.Extend
 )
@@ -139,16 +140,16 @@ func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 	r, sends := l.d.call(ctx, l.d.acquires, c), &c.sends
 	number, ahead, err := parseAcquire(r)
 	l.pace.observe(ahead)
-	l.late = sends.Doubt() || (r.Err != nil || errors.Is(err, redisnode.ErrUnexpected)) && sends.Count() > 0
-	if redisnode.WrongType(r.Err) {
+	l.late = sends.MayArriveLate() || (r.Err != nil || errors.Is(err, redisconn.ErrUnexpected)) && sends.Count() > 0
+	if redisconn.WrongType(r.Err) {
 		return 0, &driver.PermanentError{Err: fmt.Errorf("one of the keys %q holds foreign data; use another Prefix or remove the key", c.alone().Keys)}
 	}
 	if other, ok := errors.AsType[limitError](err); ok {
-		return 0, cmp.Or(share.Check(l.limit(), int(other)), redisnode.Unexpected(r.Value))
+		return 0, cmp.Or(share.Check(l.limit(), int(other)), redisconn.Unexpected(r.Value))
 	}
 	if q, ok := errors.AsType[*redisnode.QuarantineError](err); ok {
 		if q.Began {
-			l.d.beginner.Start(func(f func()) { go f() }, l.d.runUnconfirmed, l.d.layout)
+			l.d.starter.Start(func(f func()) { go f() }, l.d.runUnconfirmed, l.d.layout)
 		}
 		return 0, l.d.at(err)
 	}
@@ -164,7 +165,7 @@ type limitError int64
 func (limitError) Error() string { return driver.ErrLimit.Error() }
 
 // parseAcquire reads a reply of acquire.lua. ahead is -1 unless the reply has it.
-func parseAcquire(r redisnode.Reply) (number uint64, ahead int64, err error) {
+func parseAcquire(r redisconn.Reply) (number uint64, ahead int64, err error) {
 	text, _ := r.Value.(string)
 	list, _ := r.Value.([]any)
 	switch q, takeover := redisnode.ParseQuarantine(list), parseTakeover(list); {
@@ -194,16 +195,16 @@ func parseAcquire(r redisnode.Reply) (number uint64, ahead int64, err error) {
 			ahead, ok3 = list[3].(int64)
 		}
 		if ok1 && ok2 && ok3 {
-			return 0, ahead, &driver.HeldError{Remaining: redisnode.TimeLeft(left), Metadata: metadata}
+			return 0, ahead, &driver.HeldError{Remaining: redisconn.TimeLeft(left), Metadata: metadata}
 		}
 	}
-	return 0, -1, cmp.Or(r.Err, redisnode.Unexpected(r.Value))
+	return 0, -1, cmp.Or(r.Err, redisconn.Unexpected(r.Value))
 }
 
 // confirmed returns nil if r says that the owner has the lock, and ErrNotHeld if it says that the
 // owner does not.
-func confirmed(r redisnode.Reply) error {
-	owned, err := r.Owned()
+func confirmed(r redisconn.Reply) error {
+	owned, err := redisnode.Owned(r)
 	if err == nil && !owned {
 		return driver.ErrNotHeld
 	}
@@ -221,7 +222,7 @@ func (d *redisDriver) RenewAll(ctx context.Context, locks []driver.Lock) []error
 		ctx, cancel = context.WithDeadline(ctx, end.Add(-time.Until(end)/4))
 		defer cancel()
 	}
-	calls := make([]redisnode.Call, len(locks))
+	calls := make([]redisconn.Call, len(locks))
 	for i := range locks {
 		l := locks[i].(*lock)
 		calls[i] = l.extendCall(l.TTL)
@@ -235,8 +236,8 @@ func (d *redisDriver) RenewAll(ctx context.Context, locks []driver.Lock) []error
 	return errs
 }
 
-func (l *lock) extendCall(ttl time.Duration) redisnode.Call {
-	call := redisnode.Call{Script: redisnode.Extend, Keys: []string{l.key()}, Args: []any{l.Owner, ttl.Milliseconds()}}
+func (l *lock) extendCall(ttl time.Duration) redisconn.Call {
+	call := redisconn.Call{Script: redisnode.Extend, Keys: []string{l.key()}, Args: []any{l.Owner, ttl.Milliseconds()}}
 	if l.d.quarantine > 0 {
 		call.Keys, call.Args = append(call.Keys, l.d.layout.Leases(l.Name)), append(call.Args, l.d.quarantine.Milliseconds())
 	}
@@ -269,7 +270,7 @@ func (l *lock) precheck(ctx context.Context) error {
 	ctx, cancel := redisnode.PrecheckContext(ctx)
 	defer cancel()
 	err := confirmed(l.d.call(ctx, l.d.releases, l.newCall(precheckScript, "")))
-	if redisnode.Disconnected(err) {
+	if redisconn.Disconnected(err) {
 		return err
 	}
 	l.lost = errors.Is(err, driver.ErrNotHeld)
@@ -280,8 +281,8 @@ func (l *lock) precheck(ctx context.Context) error {
 func (l *lock) remove(ctx context.Context) error {
 	c := l.newCall(releaseScript, "")
 	sends := &c.sends
-	removed, err := l.d.call(ctx, l.d.releases, c).Owned()
-	refused := isAnswer(err)
+	removed, err := redisnode.Owned(l.d.call(ctx, l.d.releases, c))
+	refused := redisconn.IsAnswer(err)
 	l.released = l.released || sends.Count() > 1 || err != nil && sends.Count() > 0 && !refused
 	switch {
 	case err != nil:
@@ -300,7 +301,7 @@ func (l *lock) Marked(ctx context.Context) (bool, error) {
 
 // Mark implements driver.Marker.
 func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
-	return confirmed(l.d.run(ctx, l.d.opt.ReplicaAck, redisnode.Call{
+	return confirmed(l.d.run(ctx, l.d.opt.ReplicaAck, redisconn.Call{
 		Script: redisnode.Mark,
 		Keys:   []string{l.key(), l.d.layout.Done(l.Name)},
 		Args:   []any{l.Owner, keep.Milliseconds()},

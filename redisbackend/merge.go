@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -38,26 +39,26 @@ const (
 
 // send makes calls in one request, and returns their replies. It repeats some calls in a second one,
 // so that each gets the reply that it would have got alone.
-func (m *merger) send(ctx context.Context, run redisnode.Runner, calls []*call) []redisnode.Reply {
+func (m *merger) send(ctx context.Context, run redisnode.Runner, calls []*call) []redisconn.Reply {
 	if len(calls) == 1 || !m.single.Load() || time.Since(origin) < time.Duration(m.pausedUntil.Load()) {
-		runs := make([]redisnode.Call, len(calls))
+		runs := make([]redisconn.Call, len(calls))
 		for i, c := range calls {
 			runs[i] = c.alone()
 		}
 		return run(ctx, runs...)
 	}
 	groups := groupCalls(calls)
-	runs := make([]redisnode.Call, len(groups))
+	runs := make([]redisconn.Call, len(groups))
 	for i, g := range groups {
 		runs[i] = g.merge(calls)
 	}
-	replies := make([]redisnode.Reply, len(calls))
+	replies := make([]redisconn.Reply, len(calls))
 	var again []int
-	var repeated []redisnode.Call
+	var repeated []redisconn.Call
 	for k, r := range run(ctx, runs...) {
 		g := groups[k]
 		// A busy server would refuse each call alone, too.
-		refused := len(g) > 1 && r.Value == nil && isAnswer(r.Err) && !redis.HasErrorPrefix(r.Err, "BUSY ")
+		refused := len(g) > 1 && r.Value == nil && redisconn.IsAnswer(r.Err) && !redis.HasErrorPrefix(r.Err, "BUSY ")
 		if refused {
 			m.pausedUntil.Store(int64(time.Since(origin) + mergePause))
 		}
@@ -65,7 +66,7 @@ func (m *merger) send(ctx context.Context, run redisnode.Runner, calls []*call) 
 			if replies[i] = g.reply(r, j); !refused && replies[i].Value != "alone" {
 				continue
 			}
-			if !refused || redisnode.NotStarted(r.Err) { // after other errors of a proxy, the script may have run
+			if !refused || redisconn.NotStarted(r.Err) { // after other errors of a proxy, the script may have run
 				calls[i].sends.Forget()
 			}
 			again, repeated = append(again, i), append(repeated, calls[i].alone())
@@ -94,7 +95,7 @@ func groupCalls(calls []*call) (groups []group) {
 }
 
 // merge returns a run of the script that makes all calls of g.
-func (g group) merge(calls []*call) redisnode.Call {
+func (g group) merge(calls []*call) redisconn.Call {
 	run := calls[g[0]].alone()
 	if others := len(g) - 1; others > 0 {
 		run.Keys, run.Args = slices.Grow(run.Keys, others*len(run.Keys)), slices.Grow(run.Args, others*len(run.Args)+1)
@@ -107,12 +108,12 @@ func (g group) merge(calls []*call) redisnode.Call {
 }
 
 // reply returns the part of r that belongs to call j of g.
-func (g group) reply(r redisnode.Reply, j int) redisnode.Reply {
+func (g group) reply(r redisconn.Reply, j int) redisconn.Reply {
 	if len(g) == 1 {
 		return r
 	}
 	if list, _ := r.Value.([]any); len(list) == 1+len(g) && list[0] == "merged" {
-		return redisnode.Reply{Value: list[1+j], Err: r.Err} // see redisDriver.run
+		return redisconn.Reply{Value: list[1+j], Err: r.Err} // see redisDriver.run
 	}
-	return redisnode.Reply{Err: cmp.Or(r.Err, redisnode.Unexpected(r.Value))}
+	return redisconn.Reply{Err: cmp.Or(r.Err, redisconn.Unexpected(r.Value))}
 }

@@ -17,18 +17,18 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 // together makes one call for each lock, in one request. It expects that each call counts as sent
 // once, since a second copy would leave a tombstone and hide a loss.
-func (n *node) together(script *redisnode.Script, locks []*lock) []redisnode.Reply {
+func (n *node) together(script *redisconn.Script, locks []*lock) []redisconn.Reply {
 	n.t.Helper()
 	var calls []*call
 	for _, l := range locks {
 		calls = append(calls, l.newCall(script, ""))
 	}
-	replies := n.merger.send(n.t.Context(), func(ctx context.Context, runs ...redisnode.Call) []redisnode.Reply {
+	replies := n.merger.send(n.t.Context(), func(ctx context.Context, runs ...redisconn.Call) []redisconn.Reply {
 		return n.run(ctx, n.opt.ReplicaAck, runs...)
 	}, calls)
 	for i, r := range replies {
@@ -255,10 +255,10 @@ func TestSpoiledMergedReply(t *testing.T) {
 	locks := n.merging("a", "b")
 	calls := []*call{locks[0].newCall(releaseScript, ""), locks[1].newCall(releaseScript, "")}
 	for _, junk := range []any{nil, one, "alone", []any{one, one}, []any{"merged", one}, []any{"held", one, one}, []any{"merged", one, one, one}} {
-		replies := n.merger.send(t.Context(), func(context.Context, ...redisnode.Call) []redisnode.Reply {
-			return []redisnode.Reply{{Value: junk}}
+		replies := n.merger.send(t.Context(), func(context.Context, ...redisconn.Call) []redisconn.Reply {
+			return []redisconn.Reply{{Value: junk}}
 		}, calls)
-		if slices.ContainsFunc(replies, func(r redisnode.Reply) bool { return !errors.Is(confirmed(r), redisnode.ErrUnexpected) }) {
+		if slices.ContainsFunc(replies, func(r redisconn.Reply) bool { return !errors.Is(confirmed(r), redisconn.ErrUnexpected) }) {
 			t.Errorf("%#v was read as %v", junk, replies)
 		}
 	}

@@ -40,7 +40,7 @@ type server struct {
 
 	mu      sync.Mutex // held during a look
 	pools   pools      // before the last look
-	history string     // see redisnode.History
+	history string     // see redisnode.ReplicationID
 	repairs int        // how many are still due
 
 	pause time.Duration // after the latest repair, if it has failed
@@ -132,7 +132,7 @@ func (m *monitor) look(s *server, buckets []int) {
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, lookTimeout)
 	defer cancel()
-	history, err := redisnode.History(ctx, s.c, m.d.layout)
+	history, err := redisnode.ReplicationID(ctx, s.c, m.d.layout)
 	if err != nil {
 		_ = m.d.failure(err) // makes a Cluster look for a new primary
 		return

@@ -11,7 +11,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 // notifier subscribes to the client's inboxes. It has one connection or, in a Cluster, one for
@@ -240,7 +240,7 @@ func (n *notifier) read(addr string, cn *conn) {
 
 // receive handles the next message.
 func (n *notifier) receive(cn *conn) error {
-	msg, err := redisnode.Receive(n.ctx, cn.ps, n.maxIdle)
+	msg, err := redisconn.Receive(n.ctx, cn.ps, n.maxIdle)
 	if err != nil {
 		return err
 	}

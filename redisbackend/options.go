@@ -8,6 +8,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -89,7 +90,7 @@ func newDriver(c redis.UniversalClient, o *Options) (*redisDriver, error) {
 		opt.ReplicaAck.Timeout = 500 * time.Millisecond
 	}
 	layout := redisnode.Layout{Prefix: opt.Prefix}
-	if err := redisnode.CheckClient(c); err != nil {
+	if err := redisconn.CheckClient(c); err != nil {
 		return nil, fmt.Errorf("client %w", err)
 	}
 	if err := layout.Check(); err != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/share"
 )
@@ -26,12 +27,12 @@ func (d *redisDriver) repair(ctx context.Context, buckets []int) error {
 // recheck tells holders whose locks are gone. The other locks get back the time of renewals that
 // the server has lost, but no more: a fixed lease must not grow.
 func (d *redisDriver) recheck(ctx context.Context, held []lease) (failure error) {
-	calls := make([]redisnode.Call, len(held))
+	calls := make([]redisconn.Call, len(held))
 	for i, h := range held {
 		calls[i] = h.lock.extendCall(max(h.until-time.Since(origin), time.Millisecond))
 	}
 	for i, r := range d.runUnconfirmed(ctx, calls...) {
-		switch owned, err := r.Owned(); {
+		switch owned, err := redisnode.Owned(r); {
 		case err != nil:
 			failure = err
 		case !owned && d.ledger.lose(held[i]):
@@ -49,17 +50,17 @@ func (d *redisDriver) recheck(ctx context.Context, held []lease) (failure error)
 func (d *redisDriver) releaseAgain(ctx context.Context, released []release) (failure error) {
 	byOwner := make(map[string]release)
 	seen := make(map[string]bool)
-	var reads []redisnode.Call
+	var reads []redisconn.Call
 	for _, r := range released {
 		if byOwner[share.Tag(string(r.owner[:]), int(r.limit))] = r; !seen[r.name] {
 			seen[r.name] = true
-			reads = append(reads, redisnode.Call{Script: ownersScript, Keys: []string{d.layout.Lock(r.name), d.layout.Queue(r.name), d.layout.Expiries(r.name)}})
+			reads = append(reads, redisconn.Call{Script: ownersScript, Keys: []string{d.layout.Lock(r.name), d.layout.Queue(r.name), d.layout.Expiries(r.name)}})
 		}
 	}
 	for _, reply := range d.runUnconfirmed(ctx, reads...) {
 		owners, ok := reply.Value.([]any)
-		if !ok && !redisnode.WrongType(reply.Err) {
-			failure = cmp.Or(reply.Err, redisnode.Unexpected(reply.Value))
+		if !ok && !redisconn.WrongType(reply.Err) {
+			failure = cmp.Or(reply.Err, redisconn.Unexpected(reply.Value))
 		}
 		for _, owner := range owners { // the places first, or the lock's release would serve them
 			owner, _ := owner.(string)

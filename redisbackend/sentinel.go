@@ -9,7 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 // A discovery makes go-redis ask the Sentinels for the primary when a request gets no reply. A nil
@@ -39,7 +39,7 @@ func newDiscovery(c redis.UniversalClient) *discovery {
 	d := new(discovery)
 	switch c := c.(type) {
 	case interface{ Options() *redis.Options }:
-		if o := c.Options(); o.Addr == redisnode.FailoverAddr {
+		if o := c.Options(); o.Addr == redisconn.FailoverAddr {
 			d.dialTimeout = o.DialTimeout
 			d.ask = func(ctx context.Context) error {
 				conn, err := o.Dialer(ctx, o.Network, o.Addr) // also closes the connections to a former primary
@@ -73,7 +73,7 @@ func (d *discovery) watch() (done func(error)) {
 	}
 	timer := time.AfterFunc(discoverAfter, d.run)
 	return func(err error) {
-		if err == nil || isAnswer(err) {
+		if err == nil || redisconn.IsAnswer(err) {
 			timer.Stop()
 		}
 	}
@@ -88,7 +88,7 @@ func (d *discovery) run() {
 	defer d.running.Unlock()
 	for limit := choiceTimeout; ; limit = max(limit, d.dialTimeout) {
 		err := d.tryOrAbandon(limit)
-		if !task.Sleep(d.ctx, discoveryPause) || err == nil || redisnode.Permanent(err) {
+		if !task.Sleep(d.ctx, discoveryPause) || err == nil || redisconn.Permanent(err) {
 			return // the requests report their own errors
 		}
 	}
@@ -132,7 +132,7 @@ var errSentinelDropped = errors.New("the connection to a Sentinel was closed")
 // of c. A dial that was asking this Sentinel returns it if its time runs out at that moment.
 func sentinelDropped(c redis.UniversalClient, err error) bool {
 	client, ok := c.(*redis.Client)
-	if !ok || !errors.Is(err, redis.ErrClosed) || client.Options().Addr != redisnode.FailoverAddr {
+	if !ok || !errors.Is(err, redis.ErrClosed) || client.Options().Addr != redisconn.FailoverAddr {
 		return false
 	}
 	ctx, cancel := context.WithCancel(context.Background())

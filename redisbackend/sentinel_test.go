@@ -12,7 +12,7 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 // A client needs a new connection while its Sentinel is frozen. make test-deployments adds a failover.
@@ -113,7 +113,7 @@ func TestDiscoveryOutlastsAHangingDial(t *testing.T) {
 // The dialer fakes the error of a dropped Sentinel, since the real race lasts only microseconds.
 func TestDroppedSentinelIsNoClosedClient(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil, func(o *redis.Options) {
-		o.Addr, o.DialerRetries = redisnode.FailoverAddr, 1
+		o.Addr, o.DialerRetries = redisconn.FailoverAddr, 1
 		o.Dialer = func(context.Context, string, string) (net.Conn, error) { return nil, redis.ErrClosed }
 	})
 	acquire := func() error { _, err := n.lock(request("n")).Acquire(t.Context()); return err }

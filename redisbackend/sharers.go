@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/share"
 )
@@ -24,10 +25,10 @@ var (
 	//go:embed sharer_read.lua
 	sharerReadSource string
 
-	sharerAcquireScript = redisnode.NewScript(guardSource + queueSource + sharersSource + acquireSource + mergeSource)
-	sharerReleaseScript = redisnode.NewScript(queueSource + sharersSource + sharerReleaseSource)
-	sharerExtendScript  = redisnode.NewScript(redisnode.TakeoverSource + queueSource + sharersSource + sharerExtendSource)
-	sharerReadScript    = redisnode.NewScript(queueSource + sharersSource + sharerReadSource)
+	sharerAcquireScript = redisconn.NewScript(guardSource + queueSource + sharersSource + acquireSource + mergeSource)
+	sharerReleaseScript = redisconn.NewScript(queueSource + sharersSource + sharerReleaseSource)
+	sharerExtendScript  = redisconn.NewScript(redisnode.TakeoverSource + queueSource + sharersSource + sharerExtendSource)
+	sharerReadScript    = redisconn.NewScript(queueSource + sharersSource + sharerReadSource)
 )
 
 var _ driver.Sharer = (*redisDriver)(nil)
@@ -42,10 +43,10 @@ func (l *lock) limit() int   { return share.LimitOf(l.Owner) }
 func (l *lock) shared() bool { return l.limit() != share.Exclusive }
 
 // forSharers returns call with another script, and with the keys and the argument of sharers.lua.
-func (d *redisDriver) forSharers(script *redisnode.Script, name string, call redisnode.Call) redisnode.Call {
+func (d *redisDriver) forSharers(script *redisconn.Script, name string, call redisconn.Call) redisconn.Call {
 	call.Script = script
 	call.Keys = slices.Insert(call.Keys, 0, d.layout.Sharers(name), d.layout.Expiries(name))
-	call.Args = slices.Insert(call.Args, 0, any(redisnode.PublishCommand(d.shards.sharded())))
+	call.Args = slices.Insert(call.Args, 0, any(redisconn.PublishCommand(d.shards.sharded())))
 	return call
 }
 
@@ -68,13 +69,13 @@ func (d *redisDriver) Holders(ctx context.Context, name string) ([]driver.Info, 
 func (d *redisDriver) holders(ctx context.Context, names []string, values []redisnode.Value) ([][]redisnode.Value, error) {
 	all := make([][]redisnode.Value, len(names))
 	var shared []int
-	var calls []redisnode.Call
+	var calls []redisconn.Call
 	for i, v := range values {
 		if v.Owner != "" {
 			all[i] = values[i : i+1]
 		}
 		if share.LimitOf(v.Owner) != share.Exclusive {
-			call := redisnode.Call{Keys: []string{d.layout.Lock(names[i])}}
+			call := redisconn.Call{Keys: []string{d.layout.Lock(names[i])}}
 			shared, calls = append(shared, i), append(calls, d.forSharers(sharerReadScript, names[i], call))
 		}
 	}
@@ -82,7 +83,7 @@ func (d *redisDriver) holders(ctx context.Context, names []string, values []redi
 		return all, nil
 	}
 	for k, r := range d.runUnconfirmed(ctx, calls...) {
-		if redisnode.WrongType(r.Err) { // the lock key is all there is
+		if redisconn.WrongType(r.Err) { // the lock key is all there is
 			continue
 		}
 		var err error
@@ -94,16 +95,16 @@ func (d *redisDriver) holders(ctx context.Context, names []string, values []redi
 }
 
 // parseHolders reads a reply of sharer_read.lua.
-func parseHolders(r redisnode.Reply) (holders []redisnode.Value, _ error) {
+func parseHolders(r redisconn.Reply) (holders []redisnode.Value, _ error) {
 	list, _ := r.Value.([]any)
 	if len(list) == 0 || list[0] != int64(len(list)-1) {
-		return nil, cmp.Or(r.Err, redisnode.Unexpected(r.Value))
+		return nil, cmp.Or(r.Err, redisconn.Unexpected(r.Value))
 	}
 	for _, record := range list[1:] {
 		text, _ := record.(string)
 		v, err := redisnode.ParseValue(text)
 		if err != nil {
-			return nil, redisnode.Unexpected(record)
+			return nil, redisconn.Unexpected(record)
 		}
 		holders = append(holders, v)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 // A quarantine keeps a new primary from granting a lock that is held on the old one. This file covers the
@@ -53,7 +53,7 @@ func parseTakeover(reply []any) *takeoverError {
 	if !ok1 || !ok2 {
 		return nil
 	}
-	return &takeoverError{redisnode.TimeLeft(left), replicas}
+	return &takeoverError{redisconn.TimeLeft(left), replicas}
 }
 
 // acquireOrTakeOver repeats acquire while a takeover waits for the replicas. So TryLock gets the lock of a

@@ -11,15 +11,15 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
 func init() {
 	params := []string{"quarantine", "replica_ack", "replica_ack_timeout"}
-	serverurl.Register(serverurl.Scheme{Name: "redis", Port: "6379", Params: slices.Concat(params, redisnode.ServerParams), Open: openURL})
-	serverurl.Register(serverurl.Scheme{Name: "redis+sentinel", Port: "26379", Params: slices.Concat(params, redisnode.SentinelParams), Open: openURL})
-	serverurl.Register(serverurl.Scheme{Name: "redis+cluster", Port: "6379", Params: slices.Concat(params[:1], redisnode.ClusterParams), Open: openURL})
+	serverurl.Register(serverurl.Scheme{Name: "redis", Port: "6379", Params: slices.Concat(params, redisconn.ServerParams), Open: openURL})
+	serverurl.Register(serverurl.Scheme{Name: "redis+sentinel", Port: "26379", Params: slices.Concat(params, redisconn.SentinelParams), Open: openURL})
+	serverurl.Register(serverurl.Scheme{Name: "redis+cluster", Port: "6379", Params: slices.Concat(params[:1], redisconn.ClusterParams), Open: openURL})
 }
 
 func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
@@ -61,13 +61,13 @@ func driverFor(u *serverurl.URL) (_ *redisDriver, err error) {
 func clientFor(u *serverurl.URL) (redis.UniversalClient, error) {
 	switch {
 	case u.Scheme.Name == "redis+sentinel":
-		return redisnode.NewSentinelClient(u)
+		return redisconn.NewSentinelClient(u)
 	case u.Scheme.Name == "redis+cluster":
-		return redisnode.NewClusterClient(u)
+		return redisconn.NewClusterClient(u)
 	case len(u.Hosts) > 1:
 		return nil, errors.New("redis takes one host; for several independent servers, use redlock, and otherwise redis+sentinel or redis+cluster")
 	}
-	return redisnode.NewClient(u, u.Hosts[0])
+	return redisconn.NewClient(u, u.Hosts[0])
 }
 
 // Explain names the quarantine in an error of distlock.New that it has caused.

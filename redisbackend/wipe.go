@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redistools"
 )
 
 var _ admin.Wiper = (*redisDriver)(nil)
@@ -15,7 +15,7 @@ func (d *redisDriver) Wipe(ctx context.Context) error {
 	if !d.scoped {
 		return admin.ErrNoScope
 	}
-	err := redisnode.Wipe(ctx, d.c, d.layout)
+	err := redistools.Wipe(ctx, d.c, d.layout)
 	if err == nil || errors.Is(err, admin.ErrRestExpires) {
 		return err
 	}

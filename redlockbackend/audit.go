@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redistools"
 )
 
 var _ admin.Auditor = (*redlockDriver)(nil)
@@ -22,13 +22,13 @@ const (
 
 // Audit implements admin.Auditor.
 func (d *redlockDriver) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
-	answers, errs := admin.AskAll(ctx, d.nodes, func(ctx context.Context, n *node) (*redisnode.Server, error) {
+	answers, errs := admin.AskAll(ctx, d.nodes, func(ctx context.Context, n *node) (*redistools.Server, error) {
 		if err := d.check(ctx, n); err != nil {
 			return nil, err
 		}
-		return redisnode.Examine(ctx, n.addr, n.c, d.layout)
+		return redistools.Examine(ctx, n.addr, n.c, d.layout)
 	})
-	var servers []*redisnode.Server
+	var servers []*redistools.Server
 	for i, s := range answers {
 		if errs[i] == nil {
 			servers = append(servers, s)
@@ -47,13 +47,13 @@ func (d *redlockDriver) Audit(ctx context.Context, ttl time.Duration) []admin.Fi
 		}
 	}
 
-	enough := max(ttl, admin.Seconds(tokenWindow+redisnode.ClockSpread(servers)))
-	findings = append(findings, redisnode.Audit(servers, d.quarantine, enough)...)
+	enough := max(ttl, admin.Seconds(tokenWindow+redistools.ClockSpread(servers)))
+	findings = append(findings, redistools.Audit(servers, d.quarantine, enough)...)
 	if q := time.Duration(d.quarantine); q > 0 && q < enough {
 		findings = append(findings, admin.Warning.Finding("quarantine", "%v is too short to keep tokens in order when a node loses its data", q).
 			WithFix("put `quarantine=%v` in the URL of all clients", enough))
 	}
-	return append(findings, admin.Merge(servers, func(s *redisnode.Server) []admin.Finding {
+	return append(findings, admin.Merge(servers, func(s *redistools.Server) []admin.Finding {
 		if n, _ := s.Replicas(); n == 0 {
 			return nil
 		}

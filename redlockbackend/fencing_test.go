@@ -18,6 +18,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -372,7 +373,7 @@ func TestChaosDataLoss(t *testing.T) {
 // the other tests prove nothing.
 func TestChaosFindsBugs(t *testing.T) {
 	for what, m := range map[string]struct {
-		script   **redisnode.Script
+		script   **redisconn.Script
 		src      string
 		from, to string
 	}{
@@ -385,7 +386,7 @@ func TestChaosFindsBugs(t *testing.T) {
 				t.Fatalf("the script must contain %q exactly once", m.from)
 			}
 			good := *m.script
-			*m.script = redisnode.NewScript(strings.Replace(m.src, m.from, m.to, 1))
+			*m.script = redisconn.NewScript(strings.Replace(m.src, m.from, m.to, 1))
 			defer func() { *m.script = good }()
 			for range 60 { // one run is enough, unless the machine is very busy
 				c := newChaos(t)

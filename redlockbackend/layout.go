@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -45,10 +46,10 @@ var (
 	//
 	// While a node has a subscriber without an inbox, such as a client of commit b419b02, releaseScript
 	// wakes all waiters. It does not also wake the first one, which would then always win.
-	acquireScript = redisnode.NewScript(redisnode.QuarantineSource + queueSource + acquireSource)
-	acceptScript  = redisnode.NewScript(acceptSource)
-	releaseScript = redisnode.NewScript(queueSource + releaseSource)
-	refillScript  = redisnode.NewScript(refillSource)
+	acquireScript = redisconn.NewScript(redisnode.QuarantineSource + queueSource + acquireSource)
+	acceptScript  = redisconn.NewScript(acceptSource)
+	releaseScript = redisconn.NewScript(queueSource + releaseSource)
+	refillScript  = redisconn.NewScript(refillSource)
 )
 
 // keys contains the names of the keys and the channel of one lock.

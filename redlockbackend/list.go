@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -120,7 +121,7 @@ func (l *listing) next(ctx context.Context, found func(name string, items []redi
 	l.names = l.names[len(names):]
 	calls, items := l.keys.Reads(names), make([][]redisnode.Item, len(names))
 	err := l.drop(askAll(ctx, l.d, l.live, func(ctx context.Context, n *node) ([]redisnode.Item, error) {
-		return redisnode.Items(redisnode.RunAll(ctx, n.c, calls, nil))
+		return redisnode.Items(redisconn.RunAll(ctx, n.c, calls, nil))
 	}, func(_ *node, ofNode []redisnode.Item) {
 		for i, item := range ofNode {
 			if item.Owner != "" {

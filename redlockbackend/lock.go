@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -210,30 +211,29 @@ func (l *lock) expect(n *node, try uint64) {
 
 // acquireCall returns the call of acquire.lua that proposes number. All nodes share it, which saves
 // most allocations of a round.
-func (l *lock) acquireCall(try, number uint64, m manner) redisnode.Call {
+func (l *lock) acquireCall(try, number uint64, m manner) redisconn.Call {
 	q, client := l.d.quarantine, ""
 	if m.queues {
 		client = l.d.id
 	}
-	call := redisnode.Call{
-		Script:  acquireScript,
-		Keys:    []string{l.keys.lock, l.keys.clock, l.keys.dead, l.keys.queue, l.keys.server},
-		Args:    []any{l.req.Owner, try, number, l.req.TTL.Milliseconds(), l.req.Metadata, nil, client, l.waiter.ticket, m.yields, q.Milliseconds()},
-		Guarded: q > 0,
+	call := redisconn.Call{
+		Script: acquireScript,
+		Keys:   []string{l.keys.lock, l.keys.clock, l.keys.dead, l.keys.queue, l.keys.server},
+		Args:   []any{l.req.Owner, try, number, l.req.TTL.Milliseconds(), l.req.Metadata, nil, client, l.waiter.ticket, m.yields, q.Milliseconds()},
 	}
-	if !call.Guarded {
+	if q == 0 {
 		call.Keys, call.Args = call.Keys[:4], call.Args[:9]
 	}
 	return call
 }
 
 // startAcquire sends an acquireCall to n.
-func (l *lock) startAcquire(n *node, deadline time.Time, try uint64, call redisnode.Call, done func(vote, error)) {
-	sends := &redisnode.Sends{TTL: l.req.TTL}
+func (l *lock) startAcquire(n *node, deadline time.Time, try uint64, call redisconn.Call, done func(vote, error)) {
+	sends := &redisconn.Sends{TTL: l.req.TTL}
 	call.Args = slices.Clone(call.Args)
 	call.Args[5] = sends
-	n.run(deadline, call, func(r redisnode.Reply) {
-		if redisnode.WrongType(r.Err) {
+	n.run(deadline, call, func(r redisconn.Reply) {
+		if redisconn.WrongType(r.Err) {
 			r.Err = redisnode.Conflict(l.keys.lock)
 		}
 		v, err := vote{}, r.Err
@@ -242,17 +242,17 @@ func (l *lock) startAcquire(n *node, deadline time.Time, try uint64, call redisn
 		}
 		reply, _ := r.Value.([]any) // even with an error of the Witness
 		if q := redisnode.ParseQuarantine(reply); q != nil && q.Began {
-			n.beginner.Start(l.d.start, n.runAll, l.d.layout)
+			n.starter.Start(l.d.start, n.runAll, l.d.layout)
 		}
 		l.mu.Lock()
 		s := &l.nodes[n.index]
-		if r.Err == nil && !errors.Is(err, redisnode.ErrUnexpected) && !sends.Doubt() {
+		if r.Err == nil && !errors.Is(err, redisconn.ErrUnexpected) && !sends.MayArriveLate() {
 			s.unresolved--
 		} else if sends.Count() == 0 {
 			s.unsent++
 		}
 		s.has = s.has || v.granted()
-		s.refused = s.refused || !v.granted() || sends.Doubt()
+		s.refused = s.refused || !v.granted() || sends.MayArriveLate()
 		var onResult func()
 		if s.awaited == try {
 			onResult, s.onResult, s.awaited = s.onResult, nil, 0
@@ -267,11 +267,11 @@ func (l *lock) startAcquire(n *node, deadline time.Time, try uint64, call redisn
 
 // startAccept proposes the number of the second round to n.
 func (l *lock) startAccept(n *node, deadline time.Time, try, number uint64, done func(vote, error)) {
-	n.run(deadline, redisnode.Call{
+	n.run(deadline, redisconn.Call{
 		Script: acceptScript,
 		Keys:   []string{l.keys.lock, l.keys.clock},
 		Args:   []any{l.req.Owner, try, number},
-	}, func(r redisnode.Reply) {
+	}, func(r redisconn.Reply) {
 		if r.Err != nil {
 			done(vote{}, r.Err)
 			return
@@ -321,7 +321,7 @@ func (l *lock) precheck(ctx context.Context) error {
 	call.Args[1] = redisnode.PrecheckTTL.Milliseconds()
 	has, not := 0, 0
 	r := newRound(d, d.longTimeout(), func(n *node, deadline time.Time, done func(bool, error)) {
-		n.run(deadline, call, func(r redisnode.Reply) { done(r.Owned()) })
+		n.run(deadline, call, func(r redisconn.Reply) { done(redisnode.Owned(r)) })
 	})
 	r.all = true // a node whose connection was closed counts as silent, but its answer may decide
 	failed := r.ask(ctx, d.nodes, func(_ *node, owned bool) bool {
@@ -334,7 +334,7 @@ func (l *lock) precheck(ctx context.Context) error {
 		return l.lost || has >= d.quorum
 	})
 	// A minority that is down must not hold up the release.
-	disconnected := slices.DeleteFunc(slices.Clone(failed), func(e NodeError) bool { return !redisnode.Disconnected(e.Err) })
+	disconnected := slices.DeleteFunc(slices.Clone(failed), func(e NodeError) bool { return !redisconn.Disconnected(e.Err) })
 	if len(disconnected) > len(d.nodes)-d.quorum {
 		return d.noQuorum("release", has, not, failed)
 	}
@@ -382,10 +382,10 @@ func (l *lock) afterAcquire(n *node, release func()) {
 }
 
 // releaseCall returns the call of release.lua, which startRelease adapts to each node.
-func (l *lock) releaseCall(try uint64) redisnode.Call {
+func (l *lock) releaseCall(try uint64) redisconn.Call {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return redisnode.Call{
+	return redisconn.Call{
 		Script: releaseScript,
 		Keys:   []string{l.keys.lock, l.keys.dead, l.keys.queue},
 		Args:   []any{l.req.Owner, try, nil, l.keys.hints, l.req.Name, "", l.d.inboxes(l.req.Name), l.gate != nil},
@@ -393,7 +393,7 @@ func (l *lock) releaseCall(try uint64) redisnode.Call {
 }
 
 // startRelease sends a releaseCall to n. It tells done whether n had the lock, or may have had it.
-func (l *lock) startRelease(n *node, deadline time.Time, try uint64, call redisnode.Call, done func(had bool, err error)) {
+func (l *lock) startRelease(n *node, deadline time.Time, try uint64, call redisconn.Call, done func(had bool, err error)) {
 	l.mu.Lock()
 	s := &l.nodes[n.index]
 	had := s.removed == try // an earlier release has removed the lock, or may have removed it
@@ -402,7 +402,7 @@ func (l *lock) startRelease(n *node, deadline time.Time, try uint64, call redisn
 	if needed {
 		s.removed = max(s.removed, try)
 	}
-	sends := &redisnode.Sends{TTL: l.req.TTL, Before: unresolved}
+	sends := &redisconn.Sends{TTL: l.req.TTL, Before: unresolved}
 	call.Args = slices.Clone(call.Args)
 	call.Args[2] = sends
 	if n == l.nextGate {
@@ -417,13 +417,13 @@ func (l *lock) startRelease(n *node, deadline time.Time, try uint64, call redisn
 	if !needed {
 		if leaves { // the reply says nothing about the lock, and the place expires anyway
 			end := l.d.begin()
-			n.run(deadline, call, func(redisnode.Reply) { end() })
+			n.run(deadline, call, func(redisconn.Reply) { end() })
 		}
 		done(had, nil)
 		return
 	}
-	n.run(deadline, call, func(r redisnode.Reply) {
-		removed, err := r.Owned()
+	n.run(deadline, call, func(r redisconn.Reply) {
+		removed, err := redisnode.Owned(r)
 		if err != nil {
 			removed = sends.Count() > 0
 		}

@@ -13,6 +13,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -370,7 +371,7 @@ func TestForeignData(t *testing.T) {
 // Unexpected replies are errors.
 func TestInvalidReplies(t *testing.T) {
 	for _, reply := range []any{nil, "", "1", "OK", int64(2), int64(-1), []any{}, 1, true} {
-		if ok, err := (redisnode.Reply{Value: reply}).Owned(); ok || err == nil {
+		if ok, err := redisnode.Owned((redisconn.Reply{Value: reply})); ok || err == nil {
 			t.Errorf("Owned of %v = %v, %v", reply, ok, err)
 		}
 	}

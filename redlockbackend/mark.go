@@ -21,8 +21,9 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 	}
 	d, marked, refused := l.d, 0, 0
 	failed := decide(ctx, d, d.longTimeout(), func(ctx context.Context, n *node) (bool, error) {
-		return redisnode.Mark.Run(ctx, n.c, []string{l.keys.lock, d.layout.Done(l.req.Name)},
-			wireOwner(l.req.Owner, l.try), keep.Milliseconds()).Owned()
+		return redisnode.Owned(redisnode.Mark.Run(ctx, n.c, []string{l.keys.lock, d.layout.Done(l.req.Name)},
+			wireOwner(l.req.Owner, l.try), keep.Milliseconds()))
+
 	}, func(_ *node, ok bool) {
 		if ok {
 			marked++

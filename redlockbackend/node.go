@@ -12,6 +12,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -21,14 +22,13 @@ type node struct {
 	name      string // "node 2 (127.0.0.1:6379)"
 	addr      string // the same as name if c does not tell it
 	c         redis.UniversalClient
-	calls     *batch.Batcher[redisnode.Call, redisnode.Reply]
+	calls     *batch.Batcher[redisconn.Call, redisconn.Reply]
 	silent    atomic.Bool            // the node did not answer the previous request in time
 	slow      atomic.Bool            // it has answered its latest pipeline, but late
 	runID     atomic.Pointer[string] // run_id of the server; nil until check has succeeded
 	checking  *nodeCheck             // running or successful, or else nil; guarded by redlockDriver.mu
 	probes    atomic.Int32           // renewals in flight that were sent while the node was silent
-	witness   redisnode.Witness
-	beginner  redisnode.Beginner
+	starter   redisnode.QuarantineStarter
 	listener  listener
 	leftovers leftovers
 
@@ -46,7 +46,7 @@ func (d *redlockDriver) newNode(i int, c redis.UniversalClient) *node {
 	}
 	// With one request in flight, a node that lags behind the majority catches up in one round trip. A
 	// call waits behind it for at most Slow, unless many calls wait or many requests are unanswered.
-	n.calls = batch.New(1, 256, func(ctx context.Context, calls []redisnode.Call) []redisnode.Reply {
+	n.calls = batch.New(1, 256, func(ctx context.Context, calls []redisconn.Call) []redisconn.Reply {
 		return d.roundTrip(ctx, n, calls)
 	})
 	n.calls.Slow = min(n.calls.Slow, d.minorityTimeout(0)/10) // the wait to be sent is part of the timeout
@@ -61,24 +61,24 @@ var (
 
 // run runs a script on n, and passes the reply to done, which must not block. Calls that are made
 // at about the same time share a round trip.
-func (n *node) run(deadline time.Time, c redisnode.Call, done func(redisnode.Reply)) {
+func (n *node) run(deadline time.Time, c redisconn.Call, done func(redisconn.Reply)) {
 	if err := n.calls.Go(deadline, c, done); err != nil {
-		done(redisnode.Reply{Err: err})
+		done(redisconn.Reply{Err: err})
 	}
 }
 
 // roundTrip sends the calls that run has gathered.
-func (d *redlockDriver) roundTrip(ctx context.Context, n *node, calls []redisnode.Call) []redisnode.Reply {
+func (d *redlockDriver) roundTrip(ctx context.Context, n *node, calls []redisconn.Call) []redisconn.Reply {
 	if err := d.check(ctx, n); err != nil {
-		return slices.Repeat([]redisnode.Reply{{Err: err}}, len(calls))
+		return slices.Repeat([]redisconn.Reply{{Err: err}}, len(calls))
 	}
 	return n.runAll(ctx, calls...)
 }
 
 // runAll makes calls in one pipeline, and waits for the replies.
-func (n *node) runAll(ctx context.Context, calls ...redisnode.Call) []redisnode.Reply {
+func (n *node) runAll(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
 	sent := time.Now()
-	replies := n.witness.RunAll(ctx, n.c, calls, nil)
+	replies := redisconn.RunAll(ctx, n.c, calls, nil)
 	n.answered(sent, replies[0].Err)
 	return replies
 }
@@ -157,7 +157,7 @@ func (d *redlockDriver) probe(ctx context.Context, n *node) error {
 			return err
 		}
 	}
-	if report.HasReplicas || n.addr == redisnode.FailoverAddr {
+	if report.HasReplicas || n.addr == redisconn.FailoverAddr {
 		report.Warnings = append(report.Warnings, replicaDanger+"; "+replicaFix)
 	}
 	for _, w := range report.Warnings {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 // Subscribe listens for releases of name. All subscriptions share one connection to each
@@ -65,10 +65,10 @@ func (d *redlockDriver) subscribe(ctx context.Context, n *node, name string) err
 		return l.ps.Subscribe(ctx, channels...)
 	}
 	ps := n.c.Subscribe(ctx, channels...)
-	msg, err := redisnode.Receive(ctx, ps, 0) // only this reports a refusal
+	msg, err := redisconn.Receive(ctx, ps, 0) // only this reports a refusal
 	if _, confirmed := msg.(*redis.Subscription); !confirmed {
 		_ = ps.Close()
-		return cmp.Or(err, redisnode.Unexpected(msg))
+		return cmp.Or(err, redisconn.Unexpected(msg))
 	}
 	l.ps, l.channels = ps, map[string][]string{channel: channels}
 	go d.listen(n, ps)
@@ -152,7 +152,7 @@ const (
 func (d *redlockDriver) listen(n *node, ps *redis.PubSub) {
 	s := &d.subscriptions
 	for failing := false; ; {
-		msg, err := redisnode.Receive(context.Background(), ps, pingAfter)
+		msg, err := redisconn.Receive(context.Background(), ps, pingAfter)
 		if errors.Is(err, redis.ErrClosed) {
 			return
 		}

@@ -11,6 +11,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/redistest"
 )
@@ -70,7 +71,7 @@ func TestQuarantineBeginsUnderLoad(t *testing.T) {
 	r.warmUp()
 	n := r.nodes[0]
 	n.calls.Close()
-	n.calls = batch.New(1, 256, func(ctx context.Context, calls []redisnode.Call) []redisnode.Reply {
+	n.calls = batch.New(1, 256, func(ctx context.Context, calls []redisconn.Call) []redisconn.Reply {
 		return n.runAll(ctx, slices.Repeat(calls, 3)...)[:len(calls)]
 	})
 	r.mustRelease(r.mustAcquire(request("n")))

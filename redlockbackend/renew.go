@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -44,9 +45,9 @@ func (d *redlockDriver) renew(ctx context.Context, locks []driver.Lock, results 
 	unconfirmed := func(c renewalCount) bool { return c.has < d.quorum }
 	undecided := func(c renewalCount) bool { return unconfirmed(c) && len(c.lost) <= len(d.nodes)-d.quorum }
 	sent := false
-	failed := decide(ctx, d, timeout, func(ctx context.Context, n *node) ([]redisnode.Reply, error) {
+	failed := decide(ctx, d, timeout, func(ctx context.Context, n *node) ([]redisconn.Reply, error) {
 		return runAll(ctx, n, locks, (*lock).extendCall)
-	}, func(n *node, replies []redisnode.Reply) {
+	}, func(n *node, replies []redisconn.Reply) {
 		for i := range counts {
 			counts[i].add(n, replies[i])
 		}
@@ -77,8 +78,8 @@ type renewalCount struct {
 	failed []NodeError
 }
 
-func (c *renewalCount) add(n *node, reply redisnode.Reply) {
-	switch has, err := reply.Owned(); {
+func (c *renewalCount) add(n *node, reply redisconn.Reply) {
+	switch has, err := redisnode.Owned(reply); {
 	case has:
 		c.has++
 	case err == nil:
@@ -109,9 +110,9 @@ func (d *redlockDriver) refill(ctx context.Context, start time.Time, missing map
 			nodes = append(nodes, n)
 		}
 	}
-	ask(ctx, d, nodes, d.majorityTimeout(maxTTL), func(ctx context.Context, n *node) ([]redisnode.Reply, error) {
-		return runAll(ctx, n, missing[n], func(l *lock) redisnode.Call { return l.refillCall(start) })
-	}, func(*node, []redisnode.Reply) bool { return false })
+	ask(ctx, d, nodes, d.majorityTimeout(maxTTL), func(ctx context.Context, n *node) ([]redisconn.Reply, error) {
+		return runAll(ctx, n, missing[n], func(l *lock) redisconn.Call { return l.refillCall(start) })
+	}, func(*node, []redisconn.Reply) bool { return false })
 }
 
 // mayRefill reports whether n may get the lock back. After a release, it must not. If the
@@ -152,13 +153,13 @@ func (n *node) admitRenewal(ctx context.Context) (done func(), ok bool) {
 
 // runAll runs one script for each lock, all in one pipeline. It returns an error only if the
 // node answered none of them.
-func runAll(ctx context.Context, n *node, locks []driver.Lock, call func(*lock) redisnode.Call) ([]redisnode.Reply, error) {
+func runAll(ctx context.Context, n *node, locks []driver.Lock, call func(*lock) redisconn.Call) ([]redisconn.Reply, error) {
 	done, ok := n.admitRenewal(ctx)
 	if !ok {
 		return nil, errNoAnswer
 	}
 	defer done()
-	calls := make([]redisnode.Call, len(locks))
+	calls := make([]redisconn.Call, len(locks))
 	for i, l := range locks {
 		calls[i] = call(l.(*lock))
 	}
@@ -172,17 +173,17 @@ func runAll(ctx context.Context, n *node, locks []driver.Lock, call func(*lock) 
 	return nil, err
 }
 
-func (l *lock) extendCall() redisnode.Call {
-	return redisnode.Call{
+func (l *lock) extendCall() redisconn.Call {
+	return redisconn.Call{
 		Script: redisnode.Extend,
 		Keys:   []string{l.keys.lock},
 		Args:   []any{wireOwner(l.req.Owner, l.try), l.req.TTL.Milliseconds()},
 	}
 }
 
-func (l *lock) refillCall(renewed time.Time) redisnode.Call {
+func (l *lock) refillCall(renewed time.Time) redisconn.Call {
 	left := max(validity(l.req.TTL, time.Since(renewed)), time.Millisecond)
-	return redisnode.Call{
+	return redisconn.Call{
 		Script: refillScript,
 		Keys:   []string{l.keys.lock, l.keys.clock, l.keys.dead},
 		Args:   []any{l.req.Owner, l.try, l.number, left.Milliseconds(), l.req.TTL.Milliseconds(), l.req.Metadata},

@@ -10,12 +10,12 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
 func init() {
-	params := slices.Concat([]string{"quarantine", "node_timeout"}, redisnode.ServerParams)
+	params := slices.Concat([]string{"quarantine", "node_timeout"}, redisconn.ServerParams)
 	serverurl.Register(serverurl.Scheme{Name: "redlock", Port: "6379", Params: params, Open: openURL})
 }
 
@@ -45,7 +45,7 @@ func driverFor(u *serverurl.URL) (d *redlockDriver, err error) {
 		if slices.Contains(u.Hosts[:i], host) {
 			return nil, fmt.Errorf("has %s twice: each node must be a separate server", host)
 		}
-		c, err := redisnode.NewClient(u, host)
+		c, err := redisconn.NewClient(u, host)
 		if err != nil {
 			return nil, err
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -23,7 +24,7 @@ func (v vote) granted() bool { return v.verdict == "accepted" || v.verdict == "g
 func parseVote(reply any) (vote, error) {
 	f, _ := reply.([]any)
 	if len(f) < 2 {
-		return vote{}, redisnode.Unexpected(reply)
+		return vote{}, redisconn.Unexpected(reply)
 	}
 	if q := redisnode.ParseQuarantine(f); q != nil {
 		return vote{}, q
@@ -48,7 +49,7 @@ func parseVote(reply any) (vote, error) {
 			holder, ok2 := f[3].(string)
 			metadata, ok3 := f[4].(string)
 			if ok1 && ok2 && ok3 {
-				v.holder, v.metadata, v.left = holder, metadata, redisnode.TimeLeft(left)+time.Millisecond
+				v.holder, v.metadata, v.left = holder, metadata, redisconn.TimeLeft(left)+time.Millisecond
 				if left < 0 { // the key has no expiry
 					v.left = maxTTL
 				}
@@ -56,7 +57,7 @@ func parseVote(reply any) (vote, error) {
 			}
 		}
 	}
-	return vote{}, redisnode.Unexpected(reply)
+	return vote{}, redisconn.Unexpected(reply)
 }
 
 // ballot counts the votes of the first round.

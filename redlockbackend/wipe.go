@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redistools"
 )
 
 var _ admin.Wiper = (*redlockDriver)(nil)
@@ -22,7 +22,7 @@ func (d *redlockDriver) Wipe(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for i, n := range d.nodes {
 		wg.Go(func() {
-			if err := redisnode.Wipe(ctx, n.c, d.layout); errors.Is(err, admin.ErrRestExpires) {
+			if err := redistools.Wipe(ctx, n.c, d.layout); errors.Is(err, admin.ErrRestExpires) {
 				incomplete[i] = err
 			} else if err != nil {
 				failed[i] = fmt.Errorf("%s: %w", n.name, err)

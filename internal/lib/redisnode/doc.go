@@ -1,3 +1,3 @@
-// Package redisnode contains what redisbackend and redlockbackend share: scripts, the names
-// of keys, the value of a lock key, the check of a server, and the list of permanent errors.
+// Package redisnode describes the locks on one Redis server, for redisbackend and redlockbackend: the keys
+// and values, the scripts that both use, the quarantine, and the check of a server.
 package redisnode

@@ -15,7 +15,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/test/replytest"
 )
 
@@ -78,7 +78,7 @@ func FuzzReply(f *testing.F) {
 		f.Add(seed, true)
 	}
 	f.Fuzz(func(t *testing.T, text string, failed bool) {
-		r := Reply{Value: replytest.Parse(t, text)}
+		r := redisconn.Reply{Value: replytest.Parse(t, text)}
 		if failed {
 			r.Err = errors.New("too few replicas")
 		}
@@ -90,7 +90,7 @@ func FuzzReply(f *testing.F) {
 			}
 		}
 
-		owned, err := r.Owned() // a refusal needs no confirmation by replicas
+		owned, err := Owned(r) // a refusal needs no confirmation by replicas
 		if replytest.WantShort(t, err); owned != (r.Value == int64(1) && !failed) || (err == nil) != (owned || r.Value == int64(0)) {
 			t.Errorf("Owned of %.200s (error %v) = %v, %v", text, r.Err, owned, err)
 		}
@@ -98,14 +98,14 @@ func FuzzReply(f *testing.F) {
 		n, err := r.Count()
 		check("Count", err, func() bool { return n >= 0 && r.Value == int64(n) })
 
-		v, err := r.Content("key")
+		v, err := Content(r, "key")
 		check("Content", err, func() bool {
 			stored, _ := r.Value.(string)
 			return r.Value == int64(0) && v == Value{} || v.Owner != "" && strings.HasPrefix(stored, "dl1 "+v.Owner+" ")
 		})
 
 		began := time.Now()
-		item, err := r.item()
+		item, err := parseItem(r)
 		check("item", err, func() bool {
 			want, _ := ParseValue(list[0].(string))
 			if ms := list[1].(int64); ms >= 0 && want.Owner != "" {
@@ -114,7 +114,7 @@ func FuzzReply(f *testing.F) {
 			return item == Item{Value: want}
 		})
 
-		keys, cursor, err := r.scanned()
+		keys, cursor, err := parseScan(r)
 		check("scanned", err, func() bool {
 			found := []any{}
 			for _, key := range keys {
@@ -186,57 +186,11 @@ func FuzzInfoOfUnfitServer(f *testing.F) {
 		for _, line := range []string{"role:slave", "redis_mode:sentinel", "server_mode:sentinel", "redis_version:6.0.9", "cluster_enabled:1"} {
 			field, err := parsePrimaryInfo(t.Context(), deadEnd{}, Layout{}, text+"\r\n"+line+"\r\n")
 			if err == nil {
-				_, err = field.check(deadEnd{})
+				_, err = field.Check(deadEnd{})
 			}
 			if replytest.WantShort(t, err); err == nil {
 				t.Errorf("a server with %s passes the check", line)
 			}
-		}
-	})
-}
-
-// An audit says "ok" only if the server has said so.
-func FuzzAudit(f *testing.F) {
-	f.Add(primaryInfo, "always", "10")
-	f.Add("aof_enabled:1\nmaxmemory_policy:allkeys-lru\nmin_slaves_good_slaves:1", "everysec", "-1")
-	f.Add("valkey_version:"+replytest.Long+"\nmaxmemory_policy:"+replytest.Long, replytest.Long, "9223372037")
-	f.Add("redis_version:5.0."+replytest.Long+"\nconnected_slaves:-1", "", "")
-	f.Fuzz(func(t *testing.T, text, fsync, number string) {
-		field, err := parseInfo(text)
-		replytest.WantShort(t, err)
-		s := &Server{info: field, config: map[string]string{"appendfsync": fsync, "min-replicas-to-write": number, "min-replicas-max-lag": number}}
-		said := map[string]bool{
-			"version":     strings.Contains(text, "_version:"),
-			"eviction":    strings.Contains(text, "maxmemory_policy:noeviction"),
-			"persistence": strings.Contains(text, "aof_enabled:1") && fsync == "always",
-		}
-		for _, finding := range Audit([]*Server{s}, 0, time.Minute) {
-			if replytest.WantShort(t, errors.New(finding.Text)); finding.Level == admin.OK && !said[finding.Topic] {
-				t.Errorf("%+v", finding)
-			}
-		}
-		if lag, known := s.Duration("min-replicas-max-lag", time.Second); known && strings.TrimLeft(fmt.Sprint(int64(lag/time.Second)), "0") != strings.TrimLeft(number, "0") {
-			t.Errorf("%q seconds were read as %v", number, lag)
-		}
-		if n, known := s.Replicas(); known && n < 0 {
-			t.Errorf("%d replicas", n)
-		}
-	})
-}
-
-// Only a primary with the claimed replication ID proves the grants of a pipeline.
-func FuzzWitness(f *testing.F) {
-	for _, seed := range []string{primaryInfo, "role:slave\r\nmaster_replid:8371b4fb\r\n", "role:master\r\nmaster_replid2:8371b4fb\r\n", "role:master\r\nmaster_replid:8371b4fb0\r\n", ""} {
-		f.Add(seed)
-	}
-	proof := regexp.MustCompile(`(?s)role:master.*master_replid:8371b4fb(\r|$)`)
-	f.Fuzz(func(t *testing.T, text string) {
-		var w Witness
-		if err := w.verify(new("8371b4fb"), Reply{Value: text}); err == nil && !proof.MatchString(text) || err != nil && text == primaryInfo {
-			t.Errorf("verify of %q: %v", text, err)
-		}
-		if w.verify(nil, Reply{Value: text}) == nil {
-			t.Errorf("%q proves an ID that nobody has claimed", text)
 		}
 	})
 }
@@ -251,7 +205,7 @@ func FuzzPasswordInError(f *testing.F) {
 			return fmt.Errorf("ERR unknown command 'auth', with args beginning with: '%s' ", password)
 		}
 		advise := func(err error) error { return Layout{}.advise(err, false, nil) }
-		for _, explain := range []func(error) error{Classify, advise} {
+		for _, explain := range []func(error) error{redisconn.Classify, advise} {
 			if got, want := explain(refusal(password)), explain(refusal("other")); got.Error() != want.Error() {
 				t.Errorf("the error depends on the password: %v", got)
 			}

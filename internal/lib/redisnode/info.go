@@ -8,16 +8,18 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisconn"
 )
 
-// info contains the fields of a reply to INFO.
-type info map[string]string
+// Info contains the fields of a reply to INFO.
+type Info map[string]string
 
-func parseInfo(text string) (info, error) {
+// ParseInfo reads a reply to INFO.
+func ParseInfo(text string) (Info, error) {
 	if !strings.Contains(text, ":") {
-		return nil, fmt.Errorf("INFO: %w", Unexpected(text))
+		return nil, fmt.Errorf("INFO: %w", redisconn.Unexpected(text))
 	}
-	field := make(info)
+	field := make(Info)
 	for line := range strings.Lines(text) {
 		k, v, _ := strings.Cut(strings.TrimSpace(line), ":")
 		field[k] = v
@@ -27,7 +29,7 @@ func parseInfo(text string) (info, error) {
 
 // readInfo asks a primary for INFO. The error for a replica is not permanent: during a failover,
 // the server may be about to be promoted, or the address about to point to another server.
-func readInfo(ctx context.Context, c redis.Cmdable, l Layout, sections ...string) (info, error) {
+func readInfo(ctx context.Context, c redis.Cmdable, l Layout, sections ...string) (Info, error) {
 	text, err := c.Info(ctx, sections...).Result()
 	if err != nil {
 		return nil, err
@@ -36,56 +38,54 @@ func readInfo(ctx context.Context, c redis.Cmdable, l Layout, sections ...string
 }
 
 // parsePrimaryInfo is readInfo for a reply that c has already given.
-func parsePrimaryInfo(ctx context.Context, c redis.Cmdable, l Layout, text string) (info, error) {
-	field, err := parseInfo(text)
+func parsePrimaryInfo(ctx context.Context, c redis.Cmdable, l Layout, text string) (Info, error) {
+	field, err := ParseInfo(text)
 	if field["role"] == "slave" {
-		c.Del(ctx, l.probe()) // go-redis gives up a connection to a replica only after a refused write
+		c.Del(ctx, l.Probe()) // go-redis gives up a connection to a replica only after a refused write
 		return nil, fmt.Errorf("the server is a replica of %.255s:%.10s: locks need the primary", field["master_host"], field["master_port"])
 	}
 	return field, err
 }
 
-func refusesInfo(err error) bool { return says(err, forbiddenTexts) || says(err, disabledTexts) }
-
-// History returns the replication ID of a primary, which names the history of its data. It changes
+// ReplicationID returns the replication ID of a primary, which names the history of its data. It changes
 // when the server starts or is promoted. It is empty if the server does not say.
-func History(ctx context.Context, c redis.Cmdable, l Layout) (string, error) {
+func ReplicationID(ctx context.Context, c redis.Cmdable, l Layout) (string, error) {
 	field, err := readInfo(ctx, c, l, "replication")
-	if refusesInfo(err) {
+	if redisconn.Refused(err) {
 		return "", nil
 	}
 	return field["master_replid"], err
 }
 
-// check returns an error if c cannot keep locks on the server.
-func (field info) check(c redis.UniversalClient) (r Report, err error) {
-	r.RunID, r.History, r.Standalone = field["run_id"], field["master_replid"], field["cluster_enabled"] != "1"
-	r.Single = field["cluster_enabled"] == "0" && r.RunID != "" && r.History != ""
+// Check returns an error if c cannot keep locks on the server.
+func (field Info) Check(c redis.UniversalClient) (r Report, err error) {
+	r.RunID, r.ReplicationID, r.Standalone = field["run_id"], field["master_replid"], field["cluster_enabled"] != "1"
+	r.Single = field["cluster_enabled"] == "0" && r.RunID != "" && r.ReplicationID != ""
 	r.HasReplicas = field["connected_slaves"] != "" && field["connected_slaves"] != "0"
 	if field["redis_mode"] == "sentinel" || field["server_mode"] == "sentinel" { // the second is Valkey's
-		return r, permanent("the server is a Sentinel: use a URL such as redis+sentinel://host/mymaster, or redis.NewFailoverClient")
+		return r, redisconn.Permanentf("the server is a Sentinel: use a URL such as redis+sentinel://host/mymaster, or redis.NewFailoverClient")
 	}
-	if err := field.checkVersion(); err != nil {
+	if err := field.CheckVersion(); err != nil {
 		return r, err
 	}
 	if cluster, _ := c.(*redis.ClusterClient); !r.Standalone && cluster == nil {
-		return r, permanent("the server is a node of a Redis Cluster: use a redis+cluster:// URL, or pass a *redis.ClusterClient, not a %T", c)
+		return r, redisconn.Permanentf("the server is a node of a Redis Cluster: use a redis+cluster:// URL, or pass a *redis.ClusterClient, not a %T", c)
 	}
-	if f := field.eviction(); f.Level == admin.Warning {
+	if f := field.Eviction(); f.Level == admin.Warning {
 		r.Warnings = append(r.Warnings, f.Text+"; set noeviction")
 	}
-	for _, f := range field.flaws() {
+	for _, f := range field.Flaws() {
 		r.Warnings = append(r.Warnings, f.Text+"; "+f.Fix)
 	}
 	return r, nil
 }
 
-// flaws returns a warning for each way in which the server differs from what locks assume.
-func (field info) flaws() (findings []admin.Finding) {
+// Flaws returns a warning for each way in which the server differs from what locks assume.
+func (field Info) Flaws() (findings []admin.Finding) {
 	warn := func(topic, text, fix string) {
 		findings = append(findings, admin.Finding{Topic: topic, Level: admin.Warning, Text: text, Fix: fix})
 	}
-	if field["min_slaves_good_slaves"] != "" && field.scriptsIgnoreMinReplicas() {
+	if field["min_slaves_good_slaves"] != "" && field.ScriptsIgnoreMinReplicas() {
 		warn("version", "before Redis 6.2.7, scripts ignore min-replicas-to-write, so that setting does not stop a primary that is cut off from granting locks", "update the server")
 	}
 	if field["garnet_version"] != "" {
@@ -100,17 +100,36 @@ func (field info) flaws() (findings []admin.Finding) {
 	return findings
 }
 
-func (field info) scriptsIgnoreMinReplicas() bool {
+// ScriptsIgnoreMinReplicas reports whether scripts can write in spite of min-replicas-to-write.
+func (field Info) ScriptsIgnoreMinReplicas() bool {
 	var patch int
 	_, err := fmt.Sscanf(field["redis_version"], "6.2.%d", &patch)
 	return err == nil && patch < 7
 }
 
-func (field info) checkVersion() error {
+// CheckVersion returns an error if the server is too old.
+func (field Info) CheckVersion() error {
 	var major, minor int
 	known, _ := fmt.Sscanf(field["redis_version"], "%d.%d", &major, &minor)
 	if known == 2 && (major < 6 || major == 6 && minor < 2) {
-		return permanent("the server is Redis %.40s: 6.2 or newer is needed", field["redis_version"])
+		return redisconn.Permanentf("the server is Redis %.40s: 6.2 or newer is needed", field["redis_version"])
 	}
 	return nil
+}
+
+// Eviction judges the maxmemory-policy.
+func (field Info) Eviction() admin.Finding {
+	const topic, fix = "eviction", "set `maxmemory-policy noeviction`"
+	switch policy := field["maxmemory_policy"]; {
+	case policy == "":
+		return admin.Unknown.Finding(topic, "the server does not say whether it evicts keys").
+			WithFix("as an administrator, check that `CONFIG GET maxmemory-policy` says noeviction")
+	case policy == "noeviction":
+		return admin.OK.Finding(topic, "maxmemory-policy is noeviction")
+	case field["maxmemory"] == "0":
+		return admin.Note.Finding(topic, "maxmemory-policy is %.40s, which is harmless only while there is no maxmemory", policy).WithFix(fix)
+	default:
+		return admin.Warning.Finding(topic, "maxmemory-policy is %.40s: when memory runs out, the server may evict held locks "+
+			"and the marks of Once, so that a lock gets two holders or a job runs again", policy).WithFix(fix)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 // A lock is a string, not a hash, list or stream. One command writes it with its expiry, so the key never
@@ -123,9 +124,18 @@ func (l Layout) Hints(name string) string { return l.key(name, "hints", "") }
 // Version returns the key that contains the backend and the wire version of the prefix.
 func (l Layout) Version() string { return l.Prefix + ":version" }
 
-// probe returns a key that only probe.lua uses, in the slot of the version key. It is also the
+// Lasting returns all keys that never expire.
+func (l Layout) Lasting() []string {
+	keys := []string{l.Version()}
+	for bucket := range Buckets {
+		keys = append(keys, l.keyIn(bucket, "clock", ""), l.Server(bucket))
+	}
+	return keys
+}
+
+// Probe returns a key that only probe.lua uses, in the slot of the version key. It is also the
 // name of a channel without subscribers.
-func (l Layout) probe() string { return l.Prefix + ":{" + l.Version() + "}:probe" }
+func (l Layout) Probe() string { return l.Prefix + ":{" + l.Version() + "}:probe" }
 
 // A Value is the content of a lock key:
 //
@@ -174,3 +184,8 @@ var errNoValue = errors.New("not a lock value")
 
 // ParseNumber decodes the number of a lock, which must fit into a fencing token.
 func ParseNumber(s string) (uint64, error) { return strconv.ParseUint(s, 10, 58) }
+
+// Conflict returns the error for a key that contains foreign data.
+func Conflict(key string) error {
+	return redisconn.Permanentf("key %.1024q holds data that distlock did not write; use another Prefix or remove the key", key)
+}

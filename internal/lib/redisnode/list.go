@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 // A Selection is the lock keys, or the done keys, of the names with a prefix. It remembers the names
@@ -26,11 +28,12 @@ func (l Layout) Marks(prefix string) *Selection {
 	return &Selection{l, "done:", prefix, make(map[[16]byte]struct{})}
 }
 
-var escapeGlob = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`).Replace
+// EscapeGlob returns a pattern for SCAN that matches only the given text.
+var EscapeGlob = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`).Replace
 
 // pattern matches all selected keys, and some others.
 func (s *Selection) pattern() string {
-	return escapeGlob(s.layout.Prefix) + ":{*}:" + s.kind + escapeGlob(s.prefix) + "*"
+	return EscapeGlob(s.layout.Prefix) + ":{*}:" + s.kind + EscapeGlob(s.prefix) + "*"
 }
 
 func (s *Selection) key(name string) string { return s.layout.key(name, s.kind, name) }
@@ -53,22 +56,22 @@ func (s *Selection) Names(keys []string) (names []string) {
 }
 
 var (
-	//go:embed list.lua
+	//go:embed lua/list.lua
 	listSource string
-	//go:embed forget.lua
+	//go:embed lua/forget.lua
 	forgetSource string
 
-	list = NewScript(listSource)
+	list = redisconn.NewScript(listSource)
 
 	// Forget removes a mark; see forget.lua.
-	Forget = NewScript(replicaSource + forgetSource)
+	Forget = redisconn.NewScript(replicaSource + forgetSource)
 )
 
 // Reads returns a call for each name that reads its key. Items reads the replies.
-func (s *Selection) Reads(names []string) []Call {
-	calls := make([]Call, len(names))
+func (s *Selection) Reads(names []string) []redisconn.Call {
+	calls := make([]redisconn.Call, len(names))
 	for i, name := range names {
-		calls[i] = Call{Script: list, Keys: []string{s.key(name)}}
+		calls[i] = redisconn.Call{Script: list, Keys: []string{s.key(name)}}
 	}
 	return calls
 }
@@ -80,37 +83,37 @@ type Item struct {
 }
 
 // Items reads the replies to the calls of Selection.Reads.
-func Items(replies []Reply) ([]Item, error) {
+func Items(replies []redisconn.Reply) ([]Item, error) {
 	items := make([]Item, len(replies))
 	for i, r := range replies {
 		var err error
-		if items[i], err = r.item(); err != nil {
+		if items[i], err = parseItem(r); err != nil {
 			return nil, err
 		}
 	}
 	return items, nil
 }
 
-func (r Reply) item() (Item, error) {
+func parseItem(r redisconn.Reply) (Item, error) {
 	if r.Err != nil {
-		if WrongType(r.Err) {
+		if redisconn.WrongType(r.Err) {
 			return Item{}, nil
 		}
 		return Item{}, r.Err
 	}
 	fields, _ := r.Value.([]any)
 	if len(fields) != 2 {
-		return Item{}, Unexpected(r.Value)
+		return Item{}, redisconn.Unexpected(r.Value)
 	}
 	text, isText := fields[0].(string)
 	ms, isNumber := fields[1].(int64)
 	if !isText || !isNumber {
-		return Item{}, Unexpected(r.Value)
+		return Item{}, redisconn.Unexpected(r.Value)
 	}
 	var item Item
 	if v, err := ParseValue(text); err == nil {
 		if item.Value = v; ms >= 0 {
-			item.Expires = time.Now().Add(TimeLeft(ms))
+			item.Expires = time.Now().Add(redisconn.TimeLeft(ms))
 		}
 	}
 	return item, nil

@@ -2,9 +2,6 @@ package redisnode
 
 import (
 	"context"
-	"errors"
-	"io"
-	"net"
 	"sync"
 	"time"
 )
@@ -54,11 +51,4 @@ func PrecheckContext(release context.Context) (context.Context, context.CancelFu
 		limit = min(limit, time.Until(end)/4)
 	}
 	return context.WithTimeout(release, limit)
-}
-
-// Disconnected reports whether err says that a connection was closed. Such a precheck must be
-// repeated before the release, since the pool may have more closed connections.
-func Disconnected(err error) bool {
-	op, ok := errors.AsType[*net.OpError](err)
-	return ok && op.Op != "dial" && !op.Timeout() || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }

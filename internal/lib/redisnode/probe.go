@@ -5,20 +5,23 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
+	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/redisconn"
 )
 
-//go:embed probe.lua
+//go:embed lua/probe.lua
 var probeSource string
 
-var probeScript = NewScript(probeSource)
+var probeScript = redisconn.NewScript(probeSource)
 
 // A Report is the result of Probe for a server that can be used.
 type Report struct {
-	Warnings []string // settings that endanger locks
-	RunID    string   // identifies the server process; empty if the server does not say
-	History  string   // see History; empty if the server does not say
+	Warnings      []string // settings that endanger locks
+	RunID         string   // identifies the server process; empty if the server does not say
+	ReplicationID string   // see ReplicationID; empty if the server does not say
 
 	HasReplicas bool
 
@@ -51,7 +54,7 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 	}
 	switch info, err := readInfo(ctx, primary, l); {
 	case err == nil:
-		if r, err = info.check(c); err != nil {
+		if r, err = info.Check(c); err != nil {
 			return r, err
 		}
 		if isCluster && r.Standalone {
@@ -59,19 +62,19 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 				return r, err
 			}
 		}
-	case refusesInfo(err):
+	case redisconn.Refused(err):
 		r.Warnings = []string{"the server refuses INFO, so its version, role and maxmemory-policy were not checked"}
 	default:
-		return r, Classify(err)
+		return r, redisconn.Classify(err)
 	}
 
 	write := wire
 	if l.Visitor {
 		write = ""
 	}
-	version, err := l.try(ctx, c, []string{l.Version(), l.probe()}, write, isCluster && !r.Standalone, more)
+	version, err := l.try(ctx, c, []string{l.Version(), l.Probe()}, write, isCluster && !r.Standalone, more)
 	if err == nil && version != wire && version != write {
-		err = permanent("prefix %q is in use by version %.100q, but this client has version %q; use another Prefix, or stop all clients and delete the key %q", l.Prefix, version, wire, l.Version())
+		err = redisconn.Permanentf("prefix %q is in use by version %.100q, but this client has version %q; use another Prefix, or stop all clients and delete the key %q", l.Prefix, version, wire, l.Version())
 	}
 	return r, err
 }
@@ -97,40 +100,54 @@ func ProbeShard(ctx context.Context, c *redis.ClusterClient, primary string, l L
 func (l Layout) try(ctx context.Context, c redis.UniversalClient, keys []string, wire string, sharded bool, more []string) (string, error) {
 	// Locks need both commands: EVALSHA, and EVAL because the server may forget scripts.
 	p := c.Pipeline()
-	args := []any{wire, PublishCommand(sharded)}
+	args := []any{wire, redisconn.PublishCommand(sharded)}
 	for _, command := range more {
 		args = append(args, command)
 	}
 	eval, evalSha := probeScript.Eval(ctx, p, keys, args...), probeScript.EvalSha(ctx, p, keys, args...)
-	exec(ctx, p)
-	reply := ReplyTo(eval)
+	redisconn.Exec(ctx, p)
+	reply := redisconn.ReplyTo(eval)
 	version, ok := reply.Value.(string)
-	err := cmp.Or(reply.Err, ReplyTo(evalSha).Err)
+	err := cmp.Or(reply.Err, redisconn.ReplyTo(evalSha).Err)
 	if failed, _ := reply.Value.([]any); len(failed) > 0 {
 		err = fmt.Errorf("the server refuses %v", failed)
 	}
 	switch _, isCluster := c.(*redis.ClusterClient); {
-	case WrongType(err):
+	case redisconn.WrongType(err):
 		return "", Conflict(keys[0])
 	case err != nil:
 		return "", l.advise(err, isCluster, more)
 	case !ok:
-		return "", Unexpected(reply.Value)
+		return "", redisconn.Unexpected(reply.Value)
 	}
 	return version, nil
 }
 
 // advise classifies an error of Probe, and says what to do if the server refuses a command.
 func (l Layout) advise(err error, cluster bool, more []string) error {
-	switch err = withoutArgs(err); {
-	case says(err, forbiddenTexts):
-		return permanent("%w; locks need a user with the ACL rules %s", err, l.Rules(cluster, more...))
-	case says(err, []string{"unknown command 'sentinel'", "unknown command `sentinel`"}):
-		return permanent("the server is no Sentinel; for a Redis server, use redis://")
-	case says(err, []string{"cluster support disabled"}):
+	switch err = redisconn.WithoutArgs(err); {
+	case redisconn.Forbidden(err):
+		return redisconn.Permanentf("%w; locks need a user with the ACL rules %s", err, l.Rules(cluster, more...))
+	case strings.Contains(err.Error(), "unknown command 'sentinel'"), strings.Contains(err.Error(), "unknown command `sentinel`"):
+		return redisconn.Permanentf("the server is no Sentinel; for a Redis server, use redis://")
+	case strings.Contains(err.Error(), "cluster support disabled"):
 		return errNoCluster
-	case says(err, disabledTexts):
-		return permanent("%w; locks need this command, but the server or its provider has disabled it: enable it, or use another server", err)
+	case redisconn.Disabled(err):
+		return redisconn.Permanentf("%w; locks need this command, but the server or its provider has disabled it: enable it, or use another server", err)
 	}
-	return Classify(err)
+	return redisconn.Classify(err)
 }
+
+// checkSlots returns an error unless c, whose server is in no Cluster, sends all slots to one primary.
+// Otherwise no server could tell a client that it has come to the wrong one.
+func checkSlots(ctx context.Context, c *redis.ClusterClient) error {
+	if load := c.Options().ClusterSlots; load != nil {
+		slots, err := load(ctx)
+		if err != nil || len(slots) == 1 && slots[0].Start == 0 && slots[0].End == 16383 {
+			return redisconn.Classify(err)
+		}
+	}
+	return errNoCluster
+}
+
+var errNoCluster = redisconn.Permanentf("the server is not in a Redis Cluster: use a redis:// URL, or pass a redis.Client")

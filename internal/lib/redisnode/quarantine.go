@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 // A quarantine goes by the server's replication ID. run_id would miss a promotion, and the uptime a flush
@@ -17,16 +18,16 @@ import (
 var (
 	// QuarantineSource defines a Lua function for the scripts that grant locks.
 	//
-	//go:embed quarantine.lua
+	//go:embed lua/quarantine.lua
 	QuarantineSource string
 	// TakeoverSource defines the Lua functions with which an old primary keeps expired locks closed.
 	//
-	//go:embed takeover.lua
+	//go:embed lua/takeover.lua
 	TakeoverSource string
-	//go:embed observe.lua
+	//go:embed lua/observe.lua
 	observeSource string
 
-	observeScript = NewScript(QuarantineSource + observeSource)
+	observeScript = redisconn.NewScript(QuarantineSource + observeSource)
 )
 
 // A Quarantine is the time for which a server that may have lost writes grants no locks. Zero
@@ -67,7 +68,7 @@ func (q Quarantine) Explain(err error) error {
 // probably nobody has the lock, so TryDo must not skip its work silently.
 type QuarantineError struct {
 	Left  time.Duration
-	Began bool // with this request; the caller should start a Beginner
+	Began bool // with this request; the caller should start a QuarantineStarter
 }
 
 func (e *QuarantineError) Error() string {
@@ -85,11 +86,11 @@ func ParseQuarantine(reply []any) *QuarantineError {
 	if !ok1 || !ok2 {
 		return nil
 	}
-	return &QuarantineError{Left: TimeLeft(left), Began: began == 1}
+	return &QuarantineError{Left: redisconn.TimeLeft(left), Began: began == 1}
 }
 
 // A Runner makes calls, and returns their replies in the same order.
-type Runner func(context.Context, ...Call) []Reply
+type Runner func(context.Context, ...redisconn.Call) []redisconn.Reply
 
 // Observe shows a server the record of one of its buckets. If a quarantine begins there, Observe
 // calls beginQuarantine. For a visitor, it does nothing.
@@ -97,24 +98,24 @@ func Observe(ctx context.Context, run Runner, l Layout, bucket int) error {
 	if l.Visitor {
 		return nil
 	}
-	began, err := run(ctx, Call{Script: observeScript, Keys: []string{l.Server(bucket)}})[0].Count()
+	began, err := run(ctx, redisconn.Call{Script: observeScript, Keys: []string{l.Server(bucket)}})[0].Count()
 	switch {
-	case WrongType(err):
+	case redisconn.WrongType(err):
 		return Conflict(l.Server(bucket))
-	case Permanent(err):
-		return permanent("Options.Quarantine needs INFO replication in scripts: %w", err)
+	case redisconn.Permanent(err):
+		return redisconn.Permanentf("Options.Quarantine needs INFO replication in scripts: %w", err)
 	case began > 0:
 		beginQuarantine(ctx, run, l)
 	}
 	return err
 }
 
-// A Beginner calls beginQuarantine in the background. After a restart, each of many concurrent calls
+// A QuarantineStarter calls beginQuarantine in the background. After a restart, each of many concurrent calls
 // may be the first in its bucket, so it runs only one at a time.
-type Beginner struct{ running atomic.Bool }
+type QuarantineStarter struct{ running atomic.Bool }
 
 // Start calls beginQuarantine in a goroutine from start, unless a call is running.
-func (b *Beginner) Start(start func(func()), run Runner, l Layout) {
+func (b *QuarantineStarter) Start(start func(func()), run Runner, l Layout) {
 	if b.running.CompareAndSwap(false, true) {
 		start(func() {
 			defer b.running.Store(false)
@@ -128,9 +129,9 @@ func (b *Beginner) Start(start func(func()), run Runner, l Layout) {
 // beginQuarantine begins the quarantine in all buckets that need one. Otherwise each would begin
 // with its next lock, which may be days later. That is safe, so errors do not matter.
 func beginQuarantine(ctx context.Context, run Runner, l Layout) {
-	calls := make([]Call, Buckets)
+	calls := make([]redisconn.Call, Buckets)
 	for b := range calls {
-		calls[b] = Call{Script: observeScript, Keys: []string{l.Server(b)}}
+		calls[b] = redisconn.Call{Script: observeScript, Keys: []string{l.Server(b)}}
 	}
 	run(ctx, calls...)
 }

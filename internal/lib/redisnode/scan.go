@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/redisconn"
 )
 
 // scanCount is about how many keys the server looks at for one SCAN.
@@ -95,16 +97,16 @@ func (s *Scan) checkBuckets(ctx context.Context, sh *shard) error {
 	for i, b := range sh.buckets {
 		cmds[i] = p.Do(ctx, "PTTL", s.layout.keyIn(b, "probe", ""))
 	}
-	exec(ctx, p)
+	redisconn.Exec(ctx, p)
 	for _, cmd := range cmds {
-		r := ReplyTo(cmd)
+		r := redisconn.ReplyTo(cmd)
 		switch _, ok := r.Value.(int64); {
 		case redis.HasErrorPrefix(r.Err, "MOVED"), redis.HasErrorPrefix(r.Err, "ASK"):
 			return fmt.Errorf("a slot has moved or is moving (%w); list again", r.Err)
 		case r.Err != nil:
 			return r.Err
 		case !ok:
-			return Unexpected(r.Value)
+			return redisconn.Unexpected(r.Value)
 		}
 	}
 	return nil
@@ -114,17 +116,17 @@ func (s *Scan) checkBuckets(ctx context.Context, sh *shard) error {
 func (s *Scan) scan(ctx context.Context, sh *shard) ([]string, error) {
 	p := sh.c.Pipeline()
 	scan, info := p.Do(ctx, "SCAN", sh.cursor, "MATCH", s.pattern, "COUNT", scanCount), p.Do(ctx, "INFO")
-	exec(ctx, p)
-	keys, cursor, err := ReplyTo(scan).scanned()
+	redisconn.Exec(ctx, p)
+	keys, cursor, err := parseScan(redisconn.ReplyTo(scan))
 	switch {
-	case says(err, forbiddenTexts):
-		return nil, permanent("%w; lists need a user with the ACL rule +scan", err)
-	case says(err, disabledTexts):
-		return nil, permanent("%w; lists need SCAN, but the server or its provider has disabled it", err)
+	case redisconn.Forbidden(err):
+		return nil, redisconn.Permanentf("%w; lists need a user with the ACL rule +scan", err)
+	case redisconn.Disabled(err):
+		return nil, redisconn.Permanentf("%w; lists need SCAN, but the server or its provider has disabled it", err)
 	case err != nil:
 		return nil, err
 	}
-	runID, err := s.identify(ctx, sh, ReplyTo(info))
+	runID, err := s.identify(ctx, sh, redisconn.ReplyTo(info))
 	if err != nil {
 		return nil, err
 	}
@@ -136,8 +138,8 @@ func (s *Scan) scan(ctx context.Context, sh *shard) ([]string, error) {
 }
 
 // identify returns the run_id in a primary's reply to INFO. It is empty if the server does not say.
-func (s *Scan) identify(ctx context.Context, sh *shard, r Reply) (string, error) {
-	if refusesInfo(r.Err) {
+func (s *Scan) identify(ctx context.Context, sh *shard, r redisconn.Reply) (string, error) {
+	if redisconn.Refused(r.Err) {
 		return "", nil
 	}
 	if r.Err != nil {
@@ -148,14 +150,14 @@ func (s *Scan) identify(ctx context.Context, sh *shard, r Reply) (string, error)
 	return field["run_id"], err
 }
 
-// scanned reads the reply to SCAN.
-func (r Reply) scanned() (keys []string, cursor string, err error) {
+// parseScan reads the reply to SCAN.
+func parseScan(r redisconn.Reply) (keys []string, cursor string, err error) {
 	if r.Err != nil {
 		return nil, "", r.Err
 	}
 	fields, _ := r.Value.([]any)
 	if len(fields) != 2 {
-		return nil, "", Unexpected(r.Value)
+		return nil, "", redisconn.Unexpected(r.Value)
 	}
 	cursor, _ = fields[0].(string)
 	found, ok := fields[1].([]any)
@@ -164,7 +166,7 @@ func (r Reply) scanned() (keys []string, cursor string, err error) {
 		keys, ok = append(keys, key), ok && isText
 	}
 	if cursor == "" || !ok {
-		return nil, "", Unexpected(r.Value)
+		return nil, "", redisconn.Unexpected(r.Value)
 	}
 	return keys, cursor, nil
 }

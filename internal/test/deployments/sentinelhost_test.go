@@ -15,7 +15,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/redisbackend"
 )
@@ -94,7 +94,7 @@ func TestURLTimeoutsWithSentinels(t *testing.T) {
 	set := testbed.RedisSentinel(t)
 	u, err := serverurl.Parse("redis+sentinel://" + strings.Join(set.Addrs(), ",") + "/" + set.MasterName() + "?dial_timeout=4s")
 	must(t, err)
-	c, err := redisnode.NewSentinelClient(u)
+	c, err := redisconn.NewSentinelClient(u)
 	must(t, err)
 	defer c.Close()
 	o, usual := c.Options(), admin(t, set.Primary(t)).Options()

@@ -76,7 +76,7 @@ var redis = []mutant{
 		}, {
 			file: "redisbackend/lock.go",
 			old:  `if errs[i] = confirmed(reply); errs[i] == nil {`,
-			new: `if errs[i] = confirmed(reply); errs[i] == nil || errors.Is(errs[i], redisnode.ErrUnexpected) {
+			new: `if errs[i] = confirmed(reply); errs[i] == nil || errors.Is(errs[i], redisconn.ErrUnexpected) {
 				errs[i] = nil`,
 		}},
 	},

@@ -11,7 +11,7 @@ import (
 // EndQuarantine lets the present quarantine of a server end at once, by dating its start back.
 func EndQuarantine(ctx context.Context, c redis.Cmdable, prefix string) error {
 	l := redisnode.Layout{Prefix: prefix}
-	history, err := redisnode.History(ctx, c, l)
+	history, err := redisnode.ReplicationID(ctx, c, l)
 	if err != nil {
 		return err
 	}

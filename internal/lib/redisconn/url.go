@@ -1,4 +1,4 @@
-package redisnode
+package redisconn
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package redisnode
+package redisconn
 
 import (
 	"context"
@@ -27,4 +27,13 @@ func Receive(ctx context.Context, ps *redis.PubSub, idle time.Duration) (msg any
 		}
 	}
 	return msg, err
+}
+
+// PublishCommand returns the command that publishes a release. The channels of a Cluster are
+// sharded.
+func PublishCommand(cluster bool) string {
+	if cluster {
+		return "SPUBLISH"
+	}
+	return "PUBLISH"
 }

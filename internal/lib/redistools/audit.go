@@ -1,4 +1,5 @@
-package redisnode
+// Package redistools audits and wipes Redis servers for distlock's tools. Locks do not need it.
+package redistools
 
 import (
 	"cmp"
@@ -10,12 +11,14 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // A Server is what one server tells an audit about itself.
 type Server struct {
 	addr        string
-	info        info              // empty if the server refuses INFO
+	info        redisnode.Info    // empty if the server refuses INFO
 	config      map[string]string // lacks what the server does not tell
 	clock       *clockReading     // nil if the server refuses TIME
 	noSubscribe bool
@@ -32,14 +35,14 @@ var auditedSettings = []string{
 }
 
 // Examine reads the state of a primary or a replica. A refused command is no error.
-func Examine(ctx context.Context, addr string, c redis.UniversalClient, l Layout) (*Server, error) {
+func Examine(ctx context.Context, addr string, c redis.UniversalClient, l redisnode.Layout) (*Server, error) {
 	s := &Server{addr: addr, config: map[string]string{}}
 	text, err := c.Info(ctx).Result()
 	if err == nil {
-		s.info, err = parseInfo(text)
+		s.info, err = redisnode.ParseInfo(text)
 	}
-	if err != nil && !refusesInfo(err) {
-		return nil, Classify(err)
+	if err != nil && !redisconn.Refused(err) {
+		return nil, redisconn.Classify(err)
 	}
 
 	p := c.Pipeline()
@@ -47,7 +50,7 @@ func Examine(ctx context.Context, addr string, c redis.UniversalClient, l Layout
 	for _, name := range auditedSettings {
 		replies = append(replies, p.ConfigGet(ctx, name))
 	}
-	exec(ctx, p)
+	redisconn.Exec(ctx, p)
 	for i, name := range auditedSettings {
 		s.config[name] = replies[i].Val()[name]
 	}
@@ -57,10 +60,10 @@ func Examine(ctx context.Context, addr string, c redis.UniversalClient, l Layout
 		s.clock = &clockReading{time.Until(now), now.Sub(sent)}
 	}
 
-	ps := c.Subscribe(ctx, l.probe())
+	ps := c.Subscribe(ctx, l.Probe())
 	defer ps.Close()
-	_, err = Receive(ctx, ps, 0)
-	s.noSubscribe = says(err, forbiddenTexts) || says(err, disabledTexts)
+	_, err = redisconn.Receive(ctx, ps, 0)
+	s.noSubscribe = redisconn.Refused(err)
 	return s, nil
 }
 
@@ -89,7 +92,7 @@ func (s *Server) NeededReplicas() (n int, known bool) {
 }
 
 // IgnoresNeededReplicas reports whether scripts can write although the server lacks its NeededReplicas.
-func (s *Server) IgnoresNeededReplicas() bool { return s.info.scriptsIgnoreMinReplicas() }
+func (s *Server) IgnoresNeededReplicas() bool { return s.info.ScriptsIgnoreMinReplicas() }
 
 // SyncDelay returns how long the server waits before it sends a replica a full copy of its data.
 func (s *Server) SyncDelay() (d time.Duration, known bool) {
@@ -107,15 +110,15 @@ func (s *Server) Duration(setting string, unit time.Duration) (d time.Duration, 
 
 // Audit judges what matters on every kind of deployment. q is the client's quarantine, and enough
 // is the one that fixes should propose.
-func Audit(servers []*Server, q Quarantine, enough time.Duration) []admin.Finding {
+func Audit(servers []*Server, q redisnode.Quarantine, enough time.Duration) []admin.Finding {
 	findings := admin.Merge(servers, func(s *Server) []admin.Finding {
-		findings := []admin.Finding{s.info.version(), s.info.eviction(), s.persistence(q, enough)}
-		findings = append(findings, s.info.flaws()...)
+		findings := []admin.Finding{version(s.info), s.info.Eviction(), s.persistence(q, enough)}
+		findings = append(findings, s.info.Flaws()...)
 		if _, known := s.Replicas(); !known {
 			findings = append(findings, admin.Unknown.Finding("replicas", "the server does not say whether it has any; a promoted one may lack locks").
 				WithFix("as an administrator, run `INFO replication`"))
 		}
-		if s.info.almostFull() {
+		if almostFull(s.info) {
 			findings = append(findings, admin.Warning.Finding("memory", "over 90 %% of maxmemory is in use; at the limit, the server refuses new locks").
 				WithFix("raise maxmemory, or remove data"))
 		}
@@ -131,7 +134,7 @@ func Audit(servers []*Server, q Quarantine, enough time.Duration) []admin.Findin
 	return findings
 }
 
-func (field info) version() admin.Finding {
+func version(field redisnode.Info) admin.Finding {
 	switch {
 	case field["valkey_version"] != "": // its redis_version is always 7.2.4
 		return admin.OK.Finding("version", "Valkey %.40s", field["valkey_version"])
@@ -139,30 +142,14 @@ func (field info) version() admin.Finding {
 		return admin.Unknown.Finding("version", "the server does not say; locks need Redis 6.2, or 7.0 in a Cluster").
 			WithFix("add the ACL rule `+info`, or run `INFO server` as an administrator")
 	}
-	if err := field.checkVersion(); err != nil {
+	if err := field.CheckVersion(); err != nil {
 		return admin.Failure.Finding("version", "%v", err).WithFix("update the server")
 	}
 	return admin.OK.Finding("version", "Redis %.40s", field["redis_version"])
 }
 
-func (field info) eviction() admin.Finding {
-	const topic, fix = "eviction", "set `maxmemory-policy noeviction`"
-	switch policy := field["maxmemory_policy"]; {
-	case policy == "":
-		return admin.Unknown.Finding(topic, "the server does not say whether it evicts keys").
-			WithFix("as an administrator, check that `CONFIG GET maxmemory-policy` says noeviction")
-	case policy == "noeviction":
-		return admin.OK.Finding(topic, "maxmemory-policy is noeviction")
-	case field["maxmemory"] == "0":
-		return admin.Note.Finding(topic, "maxmemory-policy is %.40s, which is harmless only while there is no maxmemory", policy).WithFix(fix)
-	default:
-		return admin.Warning.Finding(topic, "maxmemory-policy is %.40s: when memory runs out, the server may evict held locks "+
-			"and the marks of Once, so that a lock gets two holders or a job runs again", policy).WithFix(fix)
-	}
-}
-
 // almostFull reports whether a server that does not evict is close to its memory limit.
-func (field info) almostFull() bool {
+func almostFull(field redisnode.Info) bool {
 	number := func(name string) float64 {
 		n, _ := strconv.ParseFloat(field[name], 64)
 		return n
@@ -171,7 +158,7 @@ func (field info) almostFull() bool {
 	return field["maxmemory_policy"] == "noeviction" && limit > 0 && used > 0.9*limit
 }
 
-func (s *Server) persistence(q Quarantine, enough time.Duration) admin.Finding {
+func (s *Server) persistence(q redisnode.Quarantine, enough time.Duration) admin.Finding {
 	const topic = "persistence"
 	var cause, fix string
 	switch aof, fsync := s.info["aof_enabled"], s.config["appendfsync"]; {

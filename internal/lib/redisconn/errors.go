@@ -1,9 +1,11 @@
-package redisnode
+package redisconn
 
 import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"slices"
 	"strings"
 
@@ -49,6 +51,15 @@ func says(err error, texts []string) bool {
 	return err != nil && slices.ContainsFunc(texts, func(t string) bool { return strings.Contains(err.Error(), t) })
 }
 
+// Forbidden reports whether err says that the user lacks a permission.
+func Forbidden(err error) bool { return says(err, forbiddenTexts) }
+
+// Disabled reports whether err says that the server does not have a command.
+func Disabled(err error) bool { return says(err, disabledTexts) }
+
+// Refused reports whether a command is Forbidden or Disabled.
+func Refused(err error) bool { return Forbidden(err) || Disabled(err) }
+
 // Permanent reports whether err is permanent: retrying cannot fix it. Errors like READONLY,
 // LOADING and CLUSTERDOWN are not permanent, since they also occur during failovers and
 // restarts.
@@ -66,25 +77,26 @@ func Classify(err error) error {
 	if _, ok := errors.AsType[*driver.PermanentError](err); ok || !Permanent(err) {
 		return err
 	}
-	switch err = withoutArgs(err); {
+	switch err = WithoutArgs(err); {
 	case says(err, noPasswordTexts):
-		return permanent("the server needs a password: %w", err)
+		return Permanentf("the server needs a password: %w", err)
 	case says(err, certificateTexts):
-		return permanent("%w; check that the client has a certificate that the server accepts", err)
+		return Permanentf("%w; check that the client has a certificate that the server accepts", err)
 	}
 	return &driver.PermanentError{Err: err}
 }
 
-// withoutArgs removes the arguments that a server repeats for an unknown command. If that is AUTH,
+// WithoutArgs removes the arguments that a server repeats for an unknown command. If that is AUTH,
 // they include the password. So the result does not wrap err then.
-func withoutArgs(err error) error {
+func WithoutArgs(err error) error {
 	if text, _, found := strings.Cut(err.Error(), ", with args beginning with"); found {
 		return errors.New(text)
 	}
 	return err
 }
 
-func permanent(format string, args ...any) error {
+// Permanentf returns a driver.PermanentError.
+func Permanentf(format string, args ...any) error {
 	return &driver.PermanentError{Err: fmt.Errorf(format, args...)}
 }
 
@@ -100,7 +112,15 @@ func NotStarted(err error) bool {
 		redis.HasErrorPrefix(err, "NOPERM") && says(err, []string{" key"})
 }
 
-// Conflict returns the error for a key that contains foreign data.
-func Conflict(key string) error {
-	return permanent("key %.1024q holds data that distlock did not write; use another Prefix or remove the key", key)
+// Disconnected reports whether err says that a connection was closed. The pool may have more
+// closed connections then.
+func Disconnected(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op != "dial" && !op.Timeout() || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}
+
+// IsAnswer reports whether err is an error reply of the server.
+func IsAnswer(err error) bool {
+	_, ok := errors.AsType[redis.Error](err)
+	return ok
 }

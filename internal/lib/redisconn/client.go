@@ -1,4 +1,4 @@
-package redisnode
+package redisconn
 
 import (
 	"context"
@@ -41,17 +41,3 @@ func wrapsRing(c redis.UniversalClient) (ring bool) {
 	_ = c.Subscribe(context.Background()).Close()
 	return false
 }
-
-// checkSlots returns an error unless c, whose server is in no Cluster, sends all slots to one primary.
-// Otherwise no server could tell a client that it has come to the wrong one.
-func checkSlots(ctx context.Context, c *redis.ClusterClient) error {
-	if load := c.Options().ClusterSlots; load != nil {
-		slots, err := load(ctx)
-		if err != nil || len(slots) == 1 && slots[0].Start == 0 && slots[0].End == 16383 {
-			return Classify(err)
-		}
-	}
-	return errNoCluster
-}
-
-var errNoCluster = permanent("the server is not in a Redis Cluster: use a redis:// URL, or pass a redis.Client")

@@ -1,4 +1,4 @@
-package redisnode
+package redistools
 
 import (
 	"context"
@@ -8,6 +8,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redisnode"
 )
 
 // wipeBatch is the number of keys that one request of Wipe visits. Other clients wait meanwhile.
@@ -15,16 +17,12 @@ const wipeBatch = 1000
 
 // Wipe removes all keys of a prefix. It takes a round trip for each 1000 keys of the database. If the
 // server refuses SCAN, Wipe removes the keys that never expire, and returns admin.ErrRestExpires.
-func Wipe(ctx context.Context, c redis.UniversalClient, l Layout) error {
+func Wipe(ctx context.Context, c redis.UniversalClient, l redisnode.Layout) error {
 	err := wipeFound(ctx, c, l.Prefix+":")
-	if !says(err, forbiddenTexts) && !says(err, disabledTexts) {
+	if !redisconn.Refused(err) {
 		return err
 	}
-	keys := []string{l.Version()}
-	for bucket := range Buckets {
-		keys = append(keys, l.keyIn(bucket, "clock", ""), l.Server(bucket))
-	}
-	if err := deleteKeys(ctx, c, keys); err != nil {
+	if err := deleteKeys(ctx, c, l.Lasting()); err != nil {
 		return err
 	}
 	return admin.ErrRestExpires
@@ -32,7 +30,7 @@ func Wipe(ctx context.Context, c redis.UniversalClient, l Layout) error {
 
 // wipeFound searches each primary for the keys that begin with prefix, and deletes them.
 func wipeFound(ctx context.Context, c redis.UniversalClient, prefix string) error {
-	pattern := escapeGlob(prefix) + "*"
+	pattern := redisnode.EscapeGlob(prefix) + "*"
 	search := func(ctx context.Context, primary redis.Cmdable) error {
 		for cursor := uint64(0); ; {
 			keys, next, err := primary.Scan(ctx, cursor, pattern, wipeBatch).Result()

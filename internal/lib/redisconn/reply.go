@@ -1,4 +1,4 @@
-package redisnode
+package redisconn
 
 import (
 	"context"
@@ -25,20 +25,6 @@ var (
 
 // Unexpected returns an ErrUnexpected that shows the start of the reply.
 func Unexpected(reply any) error { return fmt.Errorf("%w %.100q", ErrUnexpected, fmt.Sprint(reply)) }
-
-// Owned reads the reply of a script that returns 1 if the owner had the lock, and 0 if not. A key
-// with foreign data of another type has no owner.
-func (r Reply) Owned() (bool, error) {
-	switch {
-	case r.Value == int64(0), WrongType(r.Err):
-		return false, nil
-	case r.Err != nil:
-		return false, r.Err
-	case r.Value == int64(1):
-		return true, nil
-	}
-	return false, Unexpected(r.Value)
-}
 
 // Count reads a reply that is a number of things.
 func (r Reply) Count() (int, error) {
@@ -71,10 +57,10 @@ func ReplyTo(cmd *redis.Cmd) Reply {
 	return Reply{Value: v}
 }
 
-// exec sends a pipeline. If it fails as a whole, exec gives the error to the commands that have
+// Exec sends a pipeline. If it fails as a whole, Exec gives the error to the commands that have
 // no reply. go-redis does not do that if a hook refuses the pipeline, or if the server refuses the
 // handshake.
-func exec(ctx context.Context, p redis.Pipeliner) {
+func Exec(ctx context.Context, p redis.Pipeliner) {
 	cmds, err := p.Exec(ctx)
 	if err == nil || slices.ContainsFunc(cmds, func(c redis.Cmder) bool { return errors.Is(err, c.Err()) }) {
 		return // the error of one command says nothing about the others

@@ -1,0 +1,88 @@
+package redistools
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/replytest"
+)
+
+func TestAudit(t *testing.T) {
+	t.Parallel()
+	at := func(low, high time.Duration) *Server { return &Server{clock: &clockReading{low, high}} }
+	for want, servers := range map[string][]*Server{
+		"version ok [] Valkey 8.1.1": {{info: redisnode.Info{"redis_version": "7.2.4", "valkey_version": "8.1.1"}}},
+		"version failure":            {{info: redisnode.Info{"redis_version": "6.0.9"}}},
+		"eviction note":              {{info: redisnode.Info{"maxmemory_policy": "allkeys-lru", "maxmemory": "0"}}},
+		"memory warning":             {{info: redisnode.Info{"maxmemory_policy": "noeviction", "maxmemory": "100", "used_memory": "91"}}},
+		"persistence unknown":        {{config: map[string]string{"appendfsync": "always"}}},
+		"persistence warning":        {{info: redisnode.Info{"aof_enabled": "1"}, config: map[string]string{"appendfsync": "always", "no-appendfsync-on-rewrite": "yes"}}},
+		"clocks warning":             {at(0, 0), at(2*time.Second, 2*time.Second)},
+		"clocks ok":                  {at(0, 0), at(0, 3*time.Second)}, // a slow reply
+		"clocks unknown":             {at(0, 0), {}},
+	} {
+		if got := fmt.Sprint(Audit(servers, 0, time.Minute)); !strings.Contains(got, want) {
+			t.Errorf("no %q in %s", want, got)
+		}
+	}
+}
+
+// Debian has none of the first three servers, so these are only the fields by which they differ.
+func TestFlaws(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		info redisnode.Info
+		want string // in the warning; empty for none
+	}{
+		{redisnode.Info{"redis_version": "6.2.6", "min_slaves_good_slaves": "2"}, "6.2.7"},
+		{redisnode.Info{"redis_version": "6.3.4", "role": "active-replica", "slave_read_only": "0"}, "KeyDB"},
+		{redisnode.Info{"redis_version": "7.4.3", "garnet_version": "1.0.50"}, "Garnet"},
+		{redisnode.Info{"redis_version": "7.0.15", "slave_read_only": "0"}, "replica-read-only"},
+		{redisnode.Info{"redis_version": "6.2.6"}, ""},
+		{redisnode.Info{"redis_version": "6.2.7", "min_slaves_good_slaves": "2"}, ""},
+		{redisnode.Info{"redis_version": "6.2.14", "min_slaves_good_slaves": "2"}, ""},
+	} {
+		report, err := test.info.Check(nil)
+		if err != nil || (len(report.Warnings) == 0) != (test.want == "") || !strings.Contains(fmt.Sprint(report.Warnings), test.want) {
+			t.Errorf("%v: the Client gets %q, %v; want %q", test.info, report.Warnings, err, test.want)
+		}
+		audit := fmt.Sprint(Audit([]*Server{{info: test.info}}, 0, time.Minute))
+		if strings.Contains(audit, "warning") != (test.want != "") || !strings.Contains(audit, test.want) {
+			t.Errorf("%v: the audit is %s; want %q", test.info, audit, test.want)
+		}
+	}
+}
+
+// An audit says "ok" only if the server has said so.
+func FuzzAudit(f *testing.F) {
+	f.Add("redis_version:7.0.15\r\nmaxmemory_policy:noeviction\r\naof_enabled:1\r\nconnected_slaves:0\r\n", "always", "10")
+	f.Add("aof_enabled:1\nmaxmemory_policy:allkeys-lru\nmin_slaves_good_slaves:1", "everysec", "-1")
+	f.Add("valkey_version:"+replytest.Long+"\nmaxmemory_policy:"+replytest.Long, replytest.Long, "9223372037")
+	f.Add("redis_version:5.0."+replytest.Long+"\nconnected_slaves:-1", "", "")
+	f.Fuzz(func(t *testing.T, text, fsync, number string) {
+		field, err := redisnode.ParseInfo(text)
+		replytest.WantShort(t, err)
+		s := &Server{info: field, config: map[string]string{"appendfsync": fsync, "min-replicas-to-write": number, "min-replicas-max-lag": number}}
+		said := map[string]bool{
+			"version":     strings.Contains(text, "_version:"),
+			"eviction":    strings.Contains(text, "maxmemory_policy:noeviction"),
+			"persistence": strings.Contains(text, "aof_enabled:1") && fsync == "always",
+		}
+		for _, finding := range Audit([]*Server{s}, 0, time.Minute) {
+			if replytest.WantShort(t, errors.New(finding.Text)); finding.Level == admin.OK && !said[finding.Topic] {
+				t.Errorf("%+v", finding)
+			}
+		}
+		if lag, known := s.Duration("min-replicas-max-lag", time.Second); known && strings.TrimLeft(fmt.Sprint(int64(lag/time.Second)), "0") != strings.TrimLeft(number, "0") {
+			t.Errorf("%q seconds were read as %v", number, lag)
+		}
+		if n, known := s.Replicas(); known && n < 0 {
+			t.Errorf("%d replicas", n)
+		}
+	})
+}
