@@ -23,8 +23,8 @@ func TestCheck(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if v := n.raw.Get(t.Context(), n.layout.Version()).Val(); v != wire {
-		t.Errorf("version key is %q, want %q", v, wire)
+	if v := n.raw.Get(t.Context(), n.layout.Version()).Val(); v != formatVersion {
+		t.Errorf("version key is %q, want %q", v, formatVersion)
 	}
 }
 
@@ -127,13 +127,13 @@ func TestMissingClientCertificate(t *testing.T) {
 }
 
 func TestOldServer(t *testing.T) {
-	f := newFakeServer(t, func(args []string) string {
+	f := redistest.NewFakeServer(t, func(args []string) string {
 		if args[0] == "INFO" {
-			return bulk("# Server\r\nredis_version:6.0.16\r\nrole:master\r\n")
+			return redistest.Bulk("# Server\r\nredis_version:6.0.16\r\nrole:master\r\n")
 		}
 		return "+OK\r\n"
 	})
-	wantCheckError(t, f.addr(), nil, "6.0.16", "6.2 or newer")
+	wantCheckError(t, f.Addr(), nil, "6.0.16", "6.2 or newer")
 }
 
 func TestClusterNeedsClusterClient(t *testing.T) {
@@ -177,7 +177,7 @@ func TestPassword(t *testing.T) {
 	wantCheckError(t, srv.Addr(), func(o *redis.Options) { o.Password = "wrong" }, "WRONGPASS")
 	c := redis.NewClient(&redis.Options{Addr: srv.Addr(), Password: "secret"})
 	defer c.Close()
-	d, err := newDriver(c, nil)
+	d, err := newBackend(c, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

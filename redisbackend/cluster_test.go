@@ -2,7 +2,6 @@ package redisbackend
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -16,11 +15,10 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/batch"
-	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/redisbackend/internal/conn"
 )
 
 // cluster is a Redis Cluster of three primaries.
@@ -67,7 +65,7 @@ func (k *cluster) open(prefix string) *node {
 
 func (k *cluster) openWith(c *redis.ClusterClient, prefix string) *node {
 	k.t.Helper()
-	d, err := newDriver(c, &Options{Prefix: prefix})
+	d, err := newBackend(c, &Options{Prefix: prefix})
 	if err != nil {
 		k.t.Fatal(err)
 	}
@@ -76,7 +74,7 @@ func (k *cluster) openWith(c *redis.ClusterClient, prefix string) *node {
 			k.t.Errorf("Close: %v", err)
 		}
 	})
-	return &node{redisDriver: d, t: k.t}
+	return &node{backend: d, t: k.t}
 }
 
 // slot returns the slot of a key and the index of its node.
@@ -119,11 +117,11 @@ func TestCluster(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	waiter.notifier.mu.Lock()
-	if n := len(waiter.notifier.conns); n != 3 {
-		t.Errorf("%d subscription connections, want one for each shard", n)
+	for i, l := range locks {
+		if n := waiter.conn.Primary(t.Context(), l.key()).PoolStats().PubSubStats.Active; n != 1 {
+			t.Errorf("%d subscription connections to shard %d, want one", n, i)
+		}
 	}
-	waiter.notifier.mu.Unlock()
 	for i, l := range locks {
 		if err := l.Release(t.Context()); err != nil {
 			t.Fatal(err)
@@ -253,9 +251,9 @@ func TestClusterSlotMoves(t *testing.T) {
 		other += "x"
 		_, node = k.slot(d.layout.Lock(other))
 	}
-	moving, bystander := d.lock(request(name)).newCall(acquireScript, ""), d.lock(request(other)).newCall(releaseScript, "")
-	if r := d.shards.sendShared(ctx, []redisconn.Call{moving.alone(), bystander.alone()}); r[0].Err == nil || r[1].Err != nil || bystander.sends.Count() != 1 {
-		t.Errorf("replies %v; the other call was sent %d times, want once", r, bystander.sends.Count())
+	moving, bystander := d.lock(request(name)).acquireCall(""), d.lock(request(other)).releaseCall()
+	if r := d.conn.SendBatch(ctx, []*conn.Call{moving, bystander}); r[0].Err == nil || r[1].Err != nil || bystander.Sends.Count() != 1 {
+		t.Errorf("replies %v; the other call was sent %d times, want once", r, bystander.Sends.Count())
 	}
 	k.do(from, "MIGRATE", host, port, d.layout.Clock(name), 0, 5000)
 	for _, i := range []int{to, from, 2} {
@@ -299,18 +297,18 @@ func TestRedirections(t *testing.T) {
 	var left atomic.Int64 // how many more requests the server redirects
 	var kind atomic.Value
 	kind.Store("MOVED")
-	var f *fakeServer
-	f = newFakeServer(t, func(args []string) string {
-		host, port, _ := net.SplitHostPort(f.addr())
+	var f *redistest.FakeServer
+	f = redistest.NewFakeServer(t, func(args []string) string {
+		host, port, _ := net.SplitHostPort(f.Addr())
 		switch args[0] {
 		case "CLUSTER":
-			return fmt.Sprintf("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n%s:%s\r\n", bulk(host), port)
+			return fmt.Sprintf("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n%s:%s\r\n", redistest.Bulk(host), port)
 		case "EVAL", "EVALSHA":
 			if left.Add(-1) >= 0 {
-				return fmt.Sprintf("-%s 1 %s\r\n", kind.Load(), f.addr())
+				return fmt.Sprintf("-%s 1 %s\r\n", kind.Load(), f.Addr())
 			}
 			if args[1] == acquireScript.Hash() {
-				return bulk("7")
+				return redistest.Bulk("7")
 			}
 			return ":1\r\n"
 		case "COMMAND":
@@ -318,10 +316,10 @@ func TestRedirections(t *testing.T) {
 		}
 		return "+OK\r\n"
 	})
-	c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{f.addr()}, MaxRedirects: 3,
+	c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{f.Addr()}, MaxRedirects: 3,
 		MinRetryBackoff: time.Millisecond, MaxRetryBackoff: 2 * time.Millisecond})
 	defer c.Close()
-	d, err := newDriver(c, nil)
+	d, err := newBackend(c, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -378,7 +376,6 @@ func TestCallsWithSilentShard(t *testing.T) {
 		t.Errorf("renewal on the healthy shard: %v", r[0])
 	}
 
-	d.callers.Add(fewCallers) // so all calls are shared
 	ctx, giveUp := context.WithCancel(t.Context())
 	var stuck, served sync.WaitGroup
 	for range 20 {
@@ -441,64 +438,4 @@ func TestSilentShardDoesNotLoseOtherLocks(t *testing.T) {
 		}
 		wg.Go(func() { t.Run(fmt.Sprintf("ContextTimeoutEnabled=%t", enabled), test) })
 	}
-}
-
-// A watchedContext calls look whenever somebody asks for its error.
-type watchedContext struct {
-	context.Context
-	look func()
-}
-
-func (c watchedContext) Err() error {
-	c.look()
-	return c.Context.Err()
-}
-
-// Two addresses of one server stand for the old and the new primary of a shard.
-func TestSharedCallsFollowNewPrimary(t *testing.T) {
-	srv := testbed.Redis(t)
-	start := func(t *testing.T) (d *node, old *faultproxy.Proxy, promote func()) {
-		old = srv.Proxy(t)
-		var primary atomic.Value
-		primary.Store(old.Addr())
-		c := redis.NewClusterClient(&redis.ClusterOptions{ReadTimeout: maxWait, ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
-			return []redis.ClusterSlot{{End: slots - 1, Nodes: []redis.ClusterNode{{Addr: primary.Load().(string)}}}}, nil
-		}})
-		t.Cleanup(func() { _ = c.Close() })
-		d = (&cluster{t: t}).openWith(c, "t-"+rand.Text())
-		d.callers.Add(fewCallers) // so all calls are shared
-		d.acquireAndRelease("warm up")
-		return d, old, func() { primary.Store(srv.Addr()) }
-	}
-	t.Run("before the call is queued", func(t *testing.T) {
-		d, _, promote := start(t)
-		old := d.shards.primary(t.Context(), "key")
-		ctx := watchedContext{t.Context(), sync.OnceFunc(func() { // Batcher.Do begins with Err
-			promote()
-			eventually(t, "go-redis knows the new primary", func() bool {
-				d.shards.reload()
-				return d.shards.primary(t.Context(), "key") != old
-			})
-			d.acquireAndRelease("other") // closes the queue of the old primary
-		})}
-		l := d.lock(request("n"))
-		if _, err := l.Acquire(ctx); err != nil || l.late || len(d.shards.shared) != 1 {
-			t.Errorf("Acquire: %v; late: %t; %d queues", err, l.late, len(d.shards.shared))
-		}
-		d.shards.close()
-		if err := l.Release(t.Context()); !errors.Is(err, batch.ErrClosed) {
-			t.Errorf("Release after Close: %v", err)
-		}
-	})
-	t.Run("while the request is in the network", func(t *testing.T) {
-		d, old, promote := start(t)
-		old.CutRequests()
-		promote()
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		l := d.lock(request("n"))
-		if _, err := l.Acquire(ctx); err != nil || !l.late {
-			t.Errorf("Acquire: %v; expects a late copy: %t", err, l.late)
-		}
-	})
 }

@@ -96,7 +96,7 @@ func (h *harness) OpenDriver(t testing.TB) driver.Driver {
 	t.Helper()
 	c := redis.NewClient(&redis.Options{Addr: h.srv.Addr(), ContextTimeoutEnabled: true})
 	t.Cleanup(func() { _ = c.Close() })
-	d, err := newDriver(c, &Options{Prefix: h.prefix})
+	d, err := newBackend(c, &Options{Prefix: h.prefix})
 	if err != nil {
 		t.Fatal(err)
 	}

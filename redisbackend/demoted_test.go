@@ -13,7 +13,7 @@ func TestOnlyPrimaryAnswers(t *testing.T) {
 	n := open(t, server.Addr(), nil, noRetries)
 	n.acquire(sharerOf(2))
 	n.acquire(sharerOf(2))
-	redistest.OnlyPrimaryAnswers(t, n.redisDriver, n.raw)
+	redistest.OnlyPrimaryAnswers(t, n.backend, n.raw)
 	_, err := n.lock(sharerOf(2)).Acquire(t.Context())
 	wantTransient(t, err)
 }

@@ -16,6 +16,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // neverRenewed is so long that no lock is renewed or expires during a test.
@@ -196,7 +197,7 @@ func TestRepairDuringRelease(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	held := n.acquire(request("n"))
 	repairing := false
-	n.c.AddHook(beforeCommand(func(cmd redis.Cmder) {
+	n.conn.Client.AddHook(hook(func(cmd redis.Cmder) {
 		if cmd.Args()[1] == releaseScript.Hash() && !repairing {
 			repairing = true
 			if err := n.repair(t.Context(), []int{redisnode.Bucket("n")}); err != nil {
@@ -205,21 +206,6 @@ func TestRepairDuringRelease(t *testing.T) {
 		}
 	}))
 	n.release(held)
-}
-
-// beforeCommand is a hook for commands outside of pipelines.
-type beforeCommand func(redis.Cmder)
-
-func (beforeCommand) DialHook(next redis.DialHook) redis.DialHook { return next }
-func (beforeCommand) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
-}
-
-func (f beforeCommand) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		f(cmd)
-		return next(ctx, cmd)
-	}
 }
 
 func TestLedgerIsBounded(t *testing.T) {
@@ -231,8 +217,8 @@ func TestLedgerIsBounded(t *testing.T) {
 		g.release(l)
 		g.renew(l) // a late reply
 	}
-	if len(g.held) != 0 || g.released.len != maxReleases {
-		t.Errorf("%d locks and %d releases, want 0 and %d", len(g.held), g.released.len, maxReleases)
+	if len(g.held) != 0 || len(g.released) != maxReleases {
+		t.Errorf("%d locks and %d releases, want 0 and %d", len(g.held), len(g.released), maxReleases)
 	}
 	eventually(t, "the releases have expired", func() bool { return len(g.buckets()) == 0 })
 }
@@ -254,7 +240,7 @@ func TestSubscriptionsFollowThePrimary(t *testing.T) {
 	n.acquireAndRelease("n")
 	name.set(servers[1].Addr())
 	eventually(t, "the client listens at the new primary", func() bool {
-		n.c.Ping(t.Context())
+		n.conn.Client.Ping(t.Context())
 		return n.raw.PubSubNumSub(t.Context(), n.inbox("n")).Val()[n.inbox("n")] == 1
 	})
 }
@@ -318,7 +304,7 @@ func TestFailedRepairPauses(t *testing.T) {
 	n := open(t, testbed.Redis(t, testbed.Own()).Addr(), nil, noRetries)
 	n.acquire(request("n"))
 	n.raw.ConfigSet(t.Context(), "min-replicas-to-write", "1")
-	s := &server{c: n.c}
+	s := &server{c: n.conn.Client}
 	n.monitor.look(s, n.ledger.buckets())
 	first := s.pause
 	s.retry = time.Now()
@@ -331,13 +317,13 @@ func TestFailedRepairPauses(t *testing.T) {
 // A primary that is cut off from the Cluster says CLUSTERDOWN, and never names its successor.
 func TestClusterDownLooksForPrimary(t *testing.T) {
 	var asked atomic.Int32
-	var f *fakeServer
-	f = newFakeServer(t, func(args []string) string {
-		host, port, _ := net.SplitHostPort(f.addr())
+	var f *redistest.FakeServer
+	f = redistest.NewFakeServer(t, func(args []string) string {
+		host, port, _ := net.SplitHostPort(f.Addr())
 		switch args[0] {
 		case "CLUSTER":
 			asked.Add(1)
-			return fmt.Sprintf("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n%s:%s\r\n", bulk(host), port)
+			return fmt.Sprintf("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n%s:%s\r\n", redistest.Bulk(host), port)
 		case "EVALSHA":
 			return "-CLUSTERDOWN The cluster is down\r\n"
 		case "COMMAND":
@@ -345,7 +331,7 @@ func TestClusterDownLooksForPrimary(t *testing.T) {
 		}
 		return "+OK\r\n"
 	})
-	c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{f.addr()}, MaxRedirects: -1})
+	c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{f.Addr()}, MaxRedirects: -1})
 	t.Cleanup(func() { _ = c.Close() })
 	wantTransient(t, (&cluster{t: t}).openWith(c, "c").lock(request("n")).Renew(t.Context()))
 	eventually(t, "the client asks for the slots again", func() bool { return asked.Load() > 1 })
@@ -364,7 +350,6 @@ func TestClusterPrimaryFails(t *testing.T) {
 				return (&cluster{t: t}).openWith(c, "c")
 			}
 			holder, rival := client(), client()
-			rival.callers.Add(fewCallers) // so its calls are shared
 			held := holder.acquire(request("n"))
 			rival.wantHeld(rival.lock(request("n")))
 			set.WaitReplicated(t)
@@ -379,10 +364,6 @@ func TestClusterPrimaryFails(t *testing.T) {
 				_, err := rival.lock(request("n")).Acquire(ctx)
 				return errors.Is(err, driver.ErrHeld)
 			})
-			rival.wantHeld(rival.lock(request("n")))
-			if n := len(rival.shards.shared); n != 1 {
-				t.Errorf("calls are gathered for %d primaries, want only the new one", n)
-			}
 		})
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/redisbackend/internal/conn"
 )
 
 // The holder's deadline is the time just before the call, plus the TTL. Even on a slow
@@ -315,7 +316,7 @@ func TestNoServer(t *testing.T) {
 
 func TestRedisClientClosed(t *testing.T) {
 	c := redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()})
-	d, err := newDriver(c, nil)
+	d, err := newBackend(c, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -342,150 +343,24 @@ func TestPrimaryDemotedWhileHeld(t *testing.T) {
 	}
 }
 
-// Two callers give up while go-redis connects. Their calls are then sent together with that of
-// another caller, but must do nothing: the first must not acquire the lock, and the second must
-// not release one, since the next release would report a loss.
+// go-redis may send a request after its caller has given up, for instance once it has a connection.
 func TestWithdrawnCallsDoNothing(t *testing.T) {
-	srv := testbed.Redis(t)
-	var dials atomic.Int32
-	reachable := make(chan struct{})
-	n := open(t, srv.Addr(), nil, func(o *redis.Options) {
-		o.Dialer = func(_ context.Context, network, addr string) (net.Conn, error) {
-			dials.Add(1)
-			<-reachable
-			return net.Dial(network, addr)
+	n := open(t, testbed.Redis(t).Addr(), nil)
+	n.acquireAndRelease("warm up")
+	held := n.acquire(request("held"))
+	for _, call := range []*conn.Call{n.lock(request("free")).acquireCall(""), held.releaseCall()} {
+		ctx, giveUp := context.WithCancel(t.Context())
+		giveUp()
+		wantTransient(t, n.conn.Send(ctx, call).Err)
+		if r := n.conn.Run(t.Context(), call.Call)[0]; r.Err != nil {
+			t.Fatal(r.Err)
 		}
-	})
-	n.acquires.Slow, n.acquires.Even = time.Hour, false
-	held := n.lock(open(t, srv.Addr(), &Options{Prefix: n.opt.Prefix}).acquire(request("held")).Request)
-	var others sync.WaitGroup
-	for i := range 4 { // as many as can be in flight
-		others.Go(func() { n.acquire(request(fmt.Sprint("first", i))) })
-		eventually(t, "the client connects", func() bool { return int(dials.Load()) > i })
 	}
-	ctx, giveUp := context.WithCancel(t.Context())
-	gaveUp := make(chan error)
-	go func() { _, err := n.lock(request("n")).Acquire(ctx); gaveUp <- err }()
-	go func() { gaveUp <- held.Release(ctx) }()
-	others.Go(func() { n.acquire(request("last")) })
-	eventually(t, "three calls wait", func() bool { return n.acquires.Waiting() == 3 })
-	reachable <- struct{}{} // one request ends, and the next carries the three calls
-	eventually(t, "the client connects again", func() bool { return dials.Load() > 4 })
-	giveUp()
-	wantTransient(t, <-gaveUp)
-	wantTransient(t, <-gaveUp)
-	close(reachable)
-	others.Wait()
-	if n.exists(n.layout.Lock("n")) {
+	if n.exists(n.layout.Lock("free")) {
 		t.Error("the lock was acquired")
 	}
 	if err := held.Release(t.Context()); err != nil {
 		t.Errorf("second release: %v", err)
-	}
-}
-
-// If there are few callers, each sends its request itself. If the server does not answer, they
-// must repeat the request in another way, and return soon after their context is canceled.
-func TestFewCallersWithSilentServer(t *testing.T) {
-	proxy := testbed.Redis(t).Proxy(t)
-	n := open(t, proxy.Addr(), nil, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
-	if err := n.acquire(request("warm up")).Release(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	acquire := func(ctx context.Context, name string) (*lock, <-chan error) {
-		l, done := n.lock(request(name)), make(chan error, 1)
-		go func() {
-			_, err := l.Acquire(ctx)
-			done <- err
-		}()
-		return l, done
-	}
-	n.took.Store(1)
-	proxy.Cut()
-	l, done := acquire(t.Context(), "a")
-	eventually(t, "the caller repeats its request", func() bool { return n.took.Load() == int64(patience) })
-	ctx, giveUp := context.WithCancel(t.Context())
-	_, gaveUp := acquire(ctx, "b")
-	giveUp()
-	wantTransient(t, <-gaveUp)
-	if n.took.Load() != int64(patience) {
-		t.Error("a caller that has given up makes the server look fast")
-	}
-	n.took.Store(1)
-	proxy.Heal()
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
-	if err := l.Release(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if !n.exists(n.layout.Dead("a", l.Owner)) {
-		t.Error("the release left no tombstone, so the first request could acquire the lock")
-	}
-
-	proxy.Cut()
-	ctx, giveUp = context.WithCancel(t.Context())
-	_, gaveUp = acquire(ctx, "c")
-	eventually(t, "the caller is waiting", func() bool { return n.callers.Load() == 1 })
-	giveUp()
-	select {
-	case err := <-gaveUp:
-		wantTransient(t, err)
-	case <-time.After(n.c.(*redis.Client).Options().ReadTimeout):
-		t.Error("Acquire did not return after its context was canceled")
-	}
-	proxy.Heal()
-}
-
-// A lost reply delays a caller that sends its request itself, but the call does not fail, even
-// if go-redis does not retry.
-func TestFewCallersWithLostReply(t *testing.T) {
-	proxy := testbed.Redis(t).Proxy(t)
-	n := open(t, proxy.Addr(), nil, noRetries, shortTimeout, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
-	n.acquire(request("warm up"))
-	n.took.Store(1)
-	proxy.SwallowReplies(1)
-	n.acquire(request("n"))
-}
-
-// With some settings, go-redis ignores the deadline of a context.
-func TestSettingsWithoutDeadline(t *testing.T) {
-	proxy := testbed.Redis(t).Proxy(t)
-	answer := make(chan struct{})
-	defer close(answer)
-	slow := false
-	for _, c := range []struct {
-		name     string
-		settings func(*redis.Options)
-		fault    func()
-	}{
-		{"no timeouts", func(o *redis.Options) { o.ReadTimeout, o.WriteTimeout = -2, -2 }, proxy.Cut},
-		{"slow credentials", func(o *redis.Options) {
-			o.CredentialsProvider = func() (string, string) {
-				if slow {
-					<-answer
-				}
-				return "", ""
-			}
-		}, func() { slow = true; proxy.Reset() }},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			defer proxy.Heal()
-			n := open(t, proxy.Addr(), nil, c.settings, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
-			n.acquire(request("warm up"))
-			n.took.Store(1)
-			c.fault()
-			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-			defer cancel()
-			done := make(chan error, 1)
-			go func() { _, err := n.lock(request("n")).Acquire(ctx); done <- err }()
-			select {
-			case err := <-done:
-				wantTransient(t, err)
-			case <-time.After(5 * time.Second):
-				t.Error("Acquire has not returned, although its context has ended")
-			}
-		})
 	}
 }
 
@@ -495,7 +370,7 @@ func TestHookReadsCommand(t *testing.T) {
 	n.acquire(request("warm up"))
 	ctx, giveUp := context.WithCancel(t.Context())
 	gaveUp := make(chan struct{})
-	n.c.AddHook(hook(func(cmd redis.Cmder) {
+	n.conn.Client.AddHook(hook(func(cmd redis.Cmder) {
 		giveUp()
 		for done := false; !done; {
 			_ = cmd.String()
@@ -573,7 +448,7 @@ func TestRandomFaults(t *testing.T) {
 		}
 	}
 	var wg sync.WaitGroup
-	for i := range 4 { // two clients share requests, and two send them directly
+	for i := range 4 { // two of the clients can send directly
 		proxy := srv.Proxy(t)
 		n := open(t, proxy.Addr(), o, shortTimeout, func(o *redis.Options) { o.ContextTimeoutEnabled = i%2 == 0 })
 		for range 2 {

@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/replytest"
 )
 
@@ -87,7 +85,7 @@ func fuzzStored(f *testing.F, o *Options, seeds []string, run func(t *testing.T,
 	}
 	shared := open(f, testbed.Redis(f).Addr(), o)
 	f.Fuzz(func(t *testing.T, stored string) {
-		n := &node{redisDriver: shared.redisDriver, raw: shared.raw, t: t}
+		n := &node{backend: shared.backend, raw: shared.raw, t: t}
 		l := n.layout
 		defer n.raw.Del(t.Context(), l.Lock("n"), l.Done("n"), l.Clock("n"), l.Queue("n"), l.Places("n"), l.Server(redisnode.Bucket("n")))
 		run(t, n, stored)
@@ -195,7 +193,7 @@ func FuzzStoredQuarantine(f *testing.F) {
 			t.Fatal(err)
 		}
 		n.set(n.layout.Server(redisnode.Bucket("n")), history+" "+stored)
-		_, _, err = parseAcquire(n.runUnconfirmed(t.Context(), n.lock(request("n")).newCall(acquireScript, "").alone())[0])
+		_, _, err = parseAcquire(n.conn.Run(t.Context(), n.lock(request("n")).acquireCall("").Call)[0])
 		since, notTime := strconv.ParseUint(stored, 10, 63)
 		_, refused := errors.AsType[*redisnode.QuarantineError](err)
 		age := time.Now().UnixMilli() - int64(since)
@@ -203,44 +201,6 @@ func FuzzStoredQuarantine(f *testing.F) {
 		case err == nil && (notTime != nil || age < time.Hour.Milliseconds()),
 			err != nil && (!refused || notTime == nil && age > 2*time.Hour.Milliseconds()):
 			t.Errorf("Acquire with the time %q in the record: %v", stored, err)
-		}
-	})
-}
-
-// The fake stands for a Sentinel, since a real one cannot be made to describe a replica oddly.
-func FuzzSentinelReplica(f *testing.F) {
-	f.Add("slave", "100", "30000")
-	f.Add("s_down,slave", "100", "5000")
-	f.Add("slave", "0", "9223372036855")
-	f.Add(replytest.Long, "", "-1")
-	var replicas atomic.Pointer[string]
-	sentinel := newFakeServer(f, func(args []string) string {
-		switch strings.ToLower(args[min(1, len(args)-1)]) {
-		case "sentinels":
-			return "*0\r\n"
-		case "get-master-addr-by-name":
-			return "*2\r\n" + bulk("127.0.0.1") + bulk("1")
-		case "replicas":
-			return *replicas.Load()
-		}
-		return "+OK\r\n"
-	})
-	u, err := serverurl.Parse("redis+sentinel://" + sentinel.addr() + "/primary")
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Fuzz(func(t *testing.T, flags, priority, downAfter string) {
-		replicas.Store(new("*1\r\n*6\r\n" + bulk("flags") + bulk(flags) + bulk("slave-priority") + bulk(priority) + bulk("down-after-milliseconds") + bulk(downAfter)))
-		v, err := (&redisDriver{sentinels: u}).askSentinel(t.Context(), sentinel.addr(), "primary")
-		if replytest.WantShort(t, err); err != nil {
-			if !errors.Is(err, redisconn.ErrUnexpected) {
-				t.Fatal(err)
-			}
-			return
-		}
-		up := !strings.Contains(","+flags+",", ",s_down,")
-		if !isDecimal(downAfter, uint64(v.downAfter.Milliseconds())) || v.promotable != (up && priority != "0") {
-			t.Errorf("%q, %q and %q were read as %#v", flags, priority, downAfter, v)
 		}
 	})
 }

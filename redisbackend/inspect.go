@@ -11,39 +11,39 @@ import (
 )
 
 // Inspect implements driver.Inspector.
-func (d *redisDriver) Inspect(ctx context.Context, name string) (driver.Info, error) {
-	holders, err := d.readHolders(ctx, name)
+func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error) {
+	holders, err := b.readHolders(ctx, name)
 	if err != nil {
 		return driver.Info{}, err
 	}
 	info := describe(holders, 0)
-	info.Waiters, err = d.runUnconfirmed(ctx, d.countWaiters(name))[0].Count()
+	info.Waiters, err = b.conn.Run(ctx, b.countWaiters(name))[0].Count()
 	return info, err
 }
 
 // countWaiters returns a call whose reply is the number of waiters.
-func (d *redisDriver) countWaiters(name string) redisconn.Call {
-	return redisconn.Call{Script: inspectScript, Keys: []string{d.layout.Places(name)}}
+func (b *backend) countWaiters(name string) redisconn.Call {
+	return redisconn.Call{Script: waitersScript, Keys: []string{b.layout.Places(name)}}
 }
 
 // Remove implements driver.Inspector. It releases the lock as its holder would.
-func (d *redisDriver) Remove(ctx context.Context, name string, number uint64) error {
-	holders, err := d.readHolders(ctx, name)
+func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
+	holders, err := b.readHolders(ctx, name)
 	for _, h := range holders {
 		if h.Number == number {
-			return d.lockOf(name, h.Owner, h.TTL).remove(ctx)
+			return b.lockOf(name, h.Owner, h.TTL).remove(ctx)
 		}
 	}
 	return cmp.Or(err, driver.ErrNotHeld)
 }
 
 // readHolders returns the holders of a lock, ordered by their numbers.
-func (d *redisDriver) readHolders(ctx context.Context, name string) ([]redisnode.Value, error) {
-	v, err := d.read(ctx, d.layout.Lock(name))
+func (b *backend) readHolders(ctx context.Context, name string) ([]redisnode.Value, error) {
+	v, err := b.read(ctx, b.layout.Lock(name))
 	if err != nil {
 		return nil, err
 	}
-	all, err := d.holders(ctx, []string{name}, []redisnode.Value{v})
+	all, err := b.holders(ctx, []string{name}, []redisnode.Value{v})
 	if err != nil {
 		return nil, err
 	}
@@ -52,13 +52,13 @@ func (d *redisDriver) readHolders(ctx context.Context, name string) ([]redisnode
 
 // lockOf returns a handle that can remove the lock or the place of an owner. Its tombstone lasts
 // for ttl at most.
-func (d *redisDriver) lockOf(name, owner string, ttl time.Duration) *lock {
-	l := d.NewLock(driver.Request{Name: name, Owner: owner, TTL: ttl}).(*lock)
+func (b *backend) lockOf(name, owner string, ttl time.Duration) *lock {
+	l := b.NewLock(driver.Request{Name: name, Owner: owner, TTL: ttl}).(*lock)
 	l.late = true // a request of the holder may still reach the server
 	return l
 }
 
 // read returns the Value in a key, or the zero Value if the key does not exist.
-func (d *redisDriver) read(ctx context.Context, key string) (redisnode.Value, error) {
-	return redisnode.Content(d.runUnconfirmed(ctx, redisnode.ReadCall(key))[0], key)
+func (b *backend) read(ctx context.Context, key string) (redisnode.Value, error) {
+	return redisnode.Content(b.conn.Run(ctx, redisnode.ReadCall(key))[0], key)
 }

@@ -1,6 +1,6 @@
 package redisbackend
 
-// wire is the version of the keys and values below. If a client finds another version under
+// formatVersion is the version of the keys and values below. If a client finds another version under
 // its prefix, it refuses to work. docs/wire.md describes the keys and values, with examples.
 //
 //	<prefix>:version             string   "redis 1"
@@ -18,4 +18,4 @@ package redisbackend
 //
 // b is the bucket of the name, one of 1024. The braces make b the hash tag, so all keys of
 // a lock are in the same slot of a Redis Cluster. redisnode.Layout returns the keys.
-const wire = "redis 1"
+const formatVersion = "redis 1"

@@ -20,8 +20,8 @@ func TestWireDocument(t *testing.T) {
 	}
 	_, section, _ := strings.Cut(string(doc), "\n## Redis\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	if !strings.Contains(section, "Wire version `"+wire+"`") {
-		t.Errorf("the section does not contain wire version %q", wire)
+	if !strings.Contains(section, "Wire version `"+formatVersion+"`") {
+		t.Errorf("the section does not contain wire version %q", formatVersion)
 	}
 	l := redisnode.Layout{Prefix: "distlock"}
 	keys, values := 0, 0

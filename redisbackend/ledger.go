@@ -13,7 +13,7 @@ import (
 type ledger struct {
 	mu       sync.Mutex
 	held     map[*lock]time.Duration // since origin: until when the server would keep the lock
-	released ring[release]
+	released []release               // oldest first
 	entries  [redisnode.Buckets]int32
 }
 
@@ -92,20 +92,25 @@ func (g *ledger) release(l *lock) {
 	copy(r.owner[:], l.Owner)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.released.len == maxReleases {
+	if len(g.released) == maxReleases {
 		g.dropRelease()
 	}
-	g.released.push(r)
+	g.released = append(g.released, r)
 	g.entries[r.bucket]++
 }
 
-func (g *ledger) dropRelease() { g.entries[g.released.pop().bucket]-- }
+func (g *ledger) dropRelease() {
+	g.entries[g.released[0].bucket]--
+	if g.released = g.released[1:]; len(g.released) == 0 {
+		g.released = nil // frees the memory
+	}
+}
 
 // buckets returns the buckets that have entries, in order. It first drops the releases that have expired.
 func (g *ledger) buckets() (buckets []int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for now := time.Since(origin); g.released.len > 0 && now > g.released.at(0).expires; {
+	for now := time.Since(origin); len(g.released) > 0 && now > g.released[0].expires; {
 		g.dropRelease()
 	}
 	for b, n := range g.entries {
@@ -133,8 +138,8 @@ func (g *ledger) snapshot(buckets []int) (held []lease, released []release) {
 			held = append(held, lease{l, until})
 		}
 	}
-	for i := range g.released.len {
-		if r := *g.released.at(i); wanted(r.name) && now < r.expires {
+	for _, r := range g.released {
+		if wanted(r.name) && now < r.expires {
 			released = append(released, r)
 		}
 	}

@@ -9,17 +9,17 @@ import (
 	"example.com/distlock/internal/lib/redisnode"
 )
 
-var _ driver.Lister = (*redisDriver)(nil)
+var _ driver.Lister = (*backend)(nil)
 
 // Locks implements driver.Lister.
-func (d *redisDriver) Locks(prefix string) driver.Pager[driver.Entry] {
-	keys := d.layout.Locks(prefix)
-	return pages(d, keys, func(ctx context.Context, names []string) (page []driver.Entry, err error) {
+func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
+	keys := b.layout.Locks(prefix)
+	return pages(b, keys, func(ctx context.Context, names []string) (page []driver.Entry, err error) {
 		calls := slices.Grow(keys.Reads(names), len(names))
 		for _, name := range names {
-			calls = append(calls, d.countWaiters(name))
+			calls = append(calls, b.countWaiters(name))
 		}
-		replies := d.runUnconfirmed(ctx, calls...)
+		replies := b.conn.Run(ctx, calls...)
 		items, err := redisnode.Items(replies[:len(names)])
 		if err != nil {
 			return nil, err
@@ -28,7 +28,7 @@ func (d *redisDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 		for i, item := range items {
 			values[i] = item.Value
 		}
-		holders, err := d.holders(ctx, names, values)
+		holders, err := b.holders(ctx, names, values)
 		if err != nil {
 			return nil, err
 		}
@@ -46,10 +46,10 @@ func (d *redisDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 }
 
 // Marks implements driver.Lister.
-func (d *redisDriver) Marks(prefix string) driver.Pager[driver.Mark] {
-	keys := d.layout.Marks(prefix)
-	return pages(d, keys, func(ctx context.Context, names []string) (page []driver.Mark, err error) {
-		marks, err := redisnode.Items(d.runUnconfirmed(ctx, keys.Reads(names)...))
+func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
+	keys := b.layout.Marks(prefix)
+	return pages(b, keys, func(ctx context.Context, names []string) (page []driver.Mark, err error) {
+		marks, err := redisnode.Items(b.conn.Run(ctx, keys.Reads(names)...))
 		for i, m := range marks {
 			if m.Owner != "" {
 				page = append(page, driver.Mark{Name: names[i], Metadata: m.Metadata, Expires: m.Expires})
@@ -60,14 +60,16 @@ func (d *redisDriver) Marks(prefix string) driver.Pager[driver.Mark] {
 }
 
 // pages returns a Pager that scans for some names, and passes them to read.
-func pages[T driver.Entry | driver.Mark](d *redisDriver, keys *redisnode.Selection, read func(context.Context, []string) ([]T, error)) driver.Pager[T] {
-	scan := keys.Scan(d.c)
+func pages[T driver.Entry | driver.Mark](b *backend, keys *redisnode.Selection, read func(context.Context, []string) ([]T, error)) driver.Pager[T] {
+	scan := keys.Scan(b.conn.Client)
 	return func(ctx context.Context) (page []T, more bool, err error) {
-		done := d.discovery.watch()
-		found, more, err := scan.Next(ctx)
-		done(err)
+		var found []string
+		err = b.conn.Do(func() (err error) {
+			found, more, err = scan.Next(ctx)
+			return err
+		})
 		if err != nil {
-			return nil, false, d.failure(err)
+			return nil, false, err
 		}
 		if names := keys.Names(found); len(names) > 0 {
 			page, err = read(ctx, names)
@@ -78,13 +80,13 @@ func pages[T driver.Entry | driver.Mark](d *redisDriver, keys *redisnode.Selecti
 
 // Forget implements driver.Lister. It runs its script even if it has read no mark, since only the
 // script notices that the server is a replica.
-func (d *redisDriver) Forget(ctx context.Context, name string) (bool, error) {
-	key := d.layout.Done(name)
-	mark, err := d.read(ctx, key)
+func (b *backend) Forget(ctx context.Context, name string) (bool, error) {
+	key := b.layout.Done(name)
+	mark, err := b.read(ctx, key)
 	if err != nil {
 		return false, err
 	}
-	r := d.run(ctx, d.opt.ReplicaAck, redisconn.Call{Script: redisnode.Forget, Keys: []string{key}, Args: []any{mark.Owner}})[0]
+	r := b.conn.RunConfirmed(ctx, redisconn.Call{Script: redisnode.Forget, Keys: []string{key}, Args: []any{mark.Owner}})[0]
 	if _, err := r.Count(); err != nil {
 		return false, err
 	}

@@ -26,7 +26,7 @@ const twoPages = 1200
 func (n *node) fill(count int) (names []string) {
 	n.t.Helper()
 	value := redisnode.Value{Owner: newOwner(), Number: 7, Since: time.Now(), TTL: time.Hour, Metadata: "host=web-7 pid=4711"}.String()
-	p := n.c.Pipeline()
+	p := n.conn.Client.Pipeline()
 	for i := range count {
 		names = append(names, fmt.Sprint("orders/", i))
 		if p.Set(n.t.Context(), n.layout.Lock(names[i]), value, time.Hour); p.Len() == 1000 || i == count-1 {
@@ -109,7 +109,7 @@ func TestListRejectsOddScans(t *testing.T) {
 	t.Parallel()
 	for _, junk := range []any{nil, "OK", []any{}, []any{"0"}, []any{"0", nil}, []any{nil, []any{}}, []any{"0", []any{nil}}} {
 		n := open(t, testbed.Redis(t).Addr(), nil)
-		n.c.AddHook(editScan(func([]any) any { return junk }))
+		n.conn.Client.AddHook(editScan(func([]any) any { return junk }))
 		if _, _, err := n.Locks("")(t.Context()); err == nil {
 			t.Errorf("no error after the reply %#v", junk)
 		}
@@ -122,7 +122,7 @@ func TestListPages(t *testing.T) {
 	n := open(t, srv.Addr(), nil)
 	names := n.fill(twoPages)
 	var earlier []any
-	n.c.AddHook(editScan(func(reply []any) any { // SCAN may repeat keys
+	n.conn.Client.AddHook(editScan(func(reply []any) any { // SCAN may repeat keys
 		earlier = append(earlier, reply[1].([]any)...)
 		return []any{reply[0], earlier}
 	}))
@@ -157,7 +157,7 @@ func TestLateForgetLeavesNewerMark(t *testing.T) {
 	t.Parallel()
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	n.mark("job")
-	if r := redisnode.Forget.Run(t.Context(), n.c, []string{n.layout.Done("job")}, "an-earlier-owner"); r.Err != nil {
+	if r := redisnode.Forget.Run(t.Context(), n.conn.Client, []string{n.layout.Done("job")}, "an-earlier-owner"); r.Err != nil {
 		t.Fatal(r.Err)
 	}
 	listtest.Want(t, n.Marks(""), "job")
@@ -207,7 +207,7 @@ func TestListThroughSentinel(t *testing.T) {
 		}}),
 	} {
 		defer c.Close()
-		d, err := newDriver(c, &n.opt)
+		d, err := newBackend(c, &n.opt)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,6 +16,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/redisbackend/internal/conn"
 )
 
 func marshalArgs(cmd redis.Cmder) {
@@ -94,8 +95,8 @@ func TestLossIsReportedAfterIdleTimeout(t *testing.T) {
 	for _, retries := range []int{-1, 3} {
 		n := open(t, proxy.Addr(), &direct.opt, hideSocket, func(o *redis.Options) { o.MaxRetries = retries })
 		loseReply := false // of the next release
-		n.c.AddHook(hook(func(cmd redis.Cmder) {
-			if loseReply && (cmd.Args()[1] == releaseScript.Hash() || cmd.Args()[1] == sharerReleaseScript.Hash()) {
+		n.conn.Client.AddHook(hook(func(cmd redis.Cmder) {
+			if loseReply && (cmd.Args()[1] == releaseScript.Hash() || cmd.Args()[1] == sharedReleaseScript.Hash()) {
 				loseReply = false
 				proxy.FailReplies(1)
 			}
@@ -133,11 +134,11 @@ func TestReleaseFollowsUnansweredPrecheck(t *testing.T) {
 }
 
 // extend.lua cannot make several calls.
-func TestPrechecksAreNotMerged(t *testing.T) {
+func TestRenewalsAreNotMerged(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
-	n.merger.single.Store(true)
+	n.conn.SetTopology(conn.Topology{Single: true})
 	held, free := n.acquire(request("held")), n.lock(request("free"))
-	r := n.merger.send(t.Context(), n.runUnconfirmed, []*call{held.newCall(precheckScript, ""), free.newCall(precheckScript, "")})
+	r := n.conn.SendBatch(t.Context(), []*conn.Call{{Call: held.extendCall(ttl)}, {Call: free.extendCall(ttl)}})
 	if confirmed(r[0]) != nil || !errors.Is(confirmed(r[1]), driver.ErrNotHeld) {
 		t.Errorf("replies are %v, want 1 and 0", r)
 	}

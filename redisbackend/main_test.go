@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 
 // node is a driver with helpers for tests.
 type node struct {
-	*redisDriver
+	*backend
 	raw      *redis.Client // sends commands directly to the server
 	t        testing.TB
 	warnings []string // warnings of check
@@ -71,7 +71,7 @@ func open(t testing.TB, addr string, o *Options, tweak ...func(*redis.Options)) 
 	if o.Prefix == "" {
 		o.Prefix = "t-" + rand.Text()
 	}
-	d, err := newDriver(c, o)
+	d, err := newBackend(c, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func open(t testing.TB, addr string, o *Options, tweak ...func(*redis.Options)) 
 		_ = c.Close()
 		_ = raw.Close()
 	})
-	return &node{redisDriver: d, raw: raw, t: t}
+	return &node{backend: d, raw: raw, t: t}
 }
 
 func noRetries(o *redis.Options) { o.MaxRetries = -1 }

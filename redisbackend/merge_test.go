@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,21 +17,20 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/redisbackend/internal/conn"
 )
 
 // together makes one call for each lock, in one request. It expects that each call counts as sent
 // once, since a second copy would leave a tombstone and hide a loss.
-func (n *node) together(script *redisconn.Script, locks []*lock) []redisconn.Reply {
+func (n *node) together(newCall func(*lock) *conn.Call, locks []*lock) []redisconn.Reply {
 	n.t.Helper()
-	var calls []*call
+	var calls []*conn.Call
 	for _, l := range locks {
-		calls = append(calls, l.newCall(script, ""))
+		calls = append(calls, newCall(l))
 	}
-	replies := n.merger.send(n.t.Context(), func(ctx context.Context, runs ...redisconn.Call) []redisconn.Reply {
-		return n.run(ctx, n.opt.ReplicaAck, runs...)
-	}, calls)
+	replies := n.conn.SendBatch(n.t.Context(), calls)
 	for i, r := range replies {
-		if count := calls[i].sends.Count(); count != 1 && r.Err == nil {
+		if count := calls[i].Sends.Count(); count != 1 && r.Err == nil {
 			n.t.Errorf("the call for %q counts as sent %d times", locks[i].Name, count)
 		}
 	}
@@ -41,7 +39,7 @@ func (n *node) together(script *redisconn.Script, locks []*lock) []redisconn.Rep
 
 func (n *node) acquireTogether(locks ...*lock) (errs []error) {
 	n.t.Helper()
-	for _, r := range n.together(acquireScript, locks) {
+	for _, r := range n.together(func(l *lock) *conn.Call { return l.acquireCall("") }, locks) {
 		_, _, err := parseAcquire(r)
 		errs = append(errs, err)
 	}
@@ -50,7 +48,7 @@ func (n *node) acquireTogether(locks ...*lock) (errs []error) {
 
 func (n *node) releaseTogether(locks ...*lock) (errs []error) {
 	n.t.Helper()
-	for _, r := range n.together(releaseScript, locks) {
+	for _, r := range n.together((*lock).releaseCall, locks) {
 		errs = append(errs, confirmed(r))
 	}
 	return errs
@@ -89,13 +87,13 @@ func wantErrors(t *testing.T, errs []error, texts ...string) {
 func TestMergedCallsShareScripts(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	names := []string{"n", sameBucket("n")}
-	for i := range maxMerged - 2 {
+	for i := range 30 {
 		names = append(names, fmt.Sprint(i))
 	}
 	locks := n.merging(names...)
 	n.acquireAndRelease("warm up")
 	var trips countHook
-	n.c.AddHook(&trips)
+	n.conn.Client.AddHook(&trips)
 	err := errors.Join(n.acquireTogether(locks...)...)
 	for _, l := range locks {
 		if v := n.value(l.Name); v.Owner != l.Owner || v.TTL != ttl || v.Metadata != l.Metadata {
@@ -143,7 +141,7 @@ func TestMergedCallWithForbiddenKey(t *testing.T) {
 	locks := n.merging("ours", "theirs", "ours too")
 	wantErrors(t, n.acquireTogether(locks...), "", "NOPERM", "")
 	var trips countHook
-	n.c.AddHook(&trips)
+	n.conn.Client.AddHook(&trips)
 	n.releaseTogether(locks...)
 	if trips.commands > 0 {
 		t.Error("calls were merged again right after a refusal")
@@ -176,7 +174,7 @@ func TestMergedCallsBehindShardingProxy(t *testing.T) {
 	other := redis.NewClient(&redis.Options{Addr: addr, DB: 1})
 	defer other.Close()
 	locks := append(n.merging("here"), n.locks("there")...)
-	n.c.AddHook(route(func(key string) *redis.Client {
+	n.conn.Client.AddHook(route(func(key string) *redis.Client {
 		if key == n.layout.Places("there") {
 			return other
 		}
@@ -211,10 +209,10 @@ func (r route) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipel
 func TestCallsToUnknownServerStayApart(t *testing.T) {
 	addr := testbed.Redis(t).Addr()
 	refusing, terse := open(t, addr, nil, newUser(t, addr, testbed.Name(t), "~*", "&*", "+@all", "-info")), open(t, addr, nil)
-	terse.c.AddHook(infoHook("# Proxy\r\nVersion:1.0.5\r\nredis_mode:proxy\r\n"))
+	terse.conn.Client.AddHook(infoHook("# Proxy\r\nVersion:1.0.5\r\nredis_mode:proxy\r\n"))
 	for _, n := range []*node{refusing, terse} {
 		locks := n.merging("a", "b")
-		n.c.AddHook(hook(func(cmd redis.Cmder) {
+		n.conn.Client.AddHook(hook(func(cmd redis.Cmder) {
 			if cmd.Name() == "evalsha" {
 				t.Error("the calls were merged")
 			}
@@ -247,20 +245,6 @@ func TestMergedCallsNeedReplicaAck(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), &Options{ReplicaAck: ReplicaAck{N: 1, Timeout: time.Millisecond}})
 	for _, err := range n.acquireTogether(n.merging("a", "b")...) {
 		wantTransient(t, err)
-	}
-}
-
-func TestSpoiledMergedReply(t *testing.T) {
-	n, one := open(t, testbed.Redis(t).Addr(), nil), int64(1)
-	locks := n.merging("a", "b")
-	calls := []*call{locks[0].newCall(releaseScript, ""), locks[1].newCall(releaseScript, "")}
-	for _, junk := range []any{nil, one, "alone", []any{one, one}, []any{"merged", one}, []any{"held", one, one}, []any{"merged", one, one, one}} {
-		replies := n.merger.send(t.Context(), func(context.Context, ...redisconn.Call) []redisconn.Reply {
-			return []redisconn.Reply{{Value: junk}}
-		}, calls)
-		if slices.ContainsFunc(replies, func(r redisconn.Reply) bool { return !errors.Is(confirmed(r), redisconn.ErrUnexpected) }) {
-			t.Errorf("%#v was read as %v", junk, replies)
-		}
 	}
 }
 
@@ -303,11 +287,11 @@ func TestRefusalsOfMergedCalls(t *testing.T) {
 		n := open(t, testbed.Redis(t).Addr(), nil)
 		locks := n.merging("a", "b")
 		n.acquireAndRelease("warm up")
-		n.c.AddHook(refuseMerged(func(send func() error) error { return cmp.Or[error](send(), text) }))
-		calls := []*call{locks[0].newCall(acquireScript, ""), locks[1].newCall(acquireScript, "")}
-		for i, r := range n.merger.send(t.Context(), n.runUnconfirmed, calls) {
-			if _, _, err := parseAcquire(r); err != nil || calls[i].sends.Count() != copies {
-				t.Errorf("%s: call %d: %v after %d copies, want %d", text, i, err, calls[i].sends.Count(), copies)
+		n.conn.Client.AddHook(refuseMerged(func(send func() error) error { return cmp.Or[error](send(), text) }))
+		calls := []*conn.Call{locks[0].acquireCall(""), locks[1].acquireCall("")}
+		for i, r := range n.conn.SendBatch(t.Context(), calls) {
+			if _, _, err := parseAcquire(r); err != nil || calls[i].Sends.Count() != copies {
+				t.Errorf("%s: call %d: %v after %d copies, want %d", text, i, err, calls[i].Sends.Count(), copies)
 			}
 		}
 	}
@@ -318,23 +302,20 @@ func TestRefusalsOfMergedCalls(t *testing.T) {
 func TestMergedCallsOnBusyServer(t *testing.T) {
 	addr, ctx := testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--lua-time-limit", "1")).Addr(), t.Context()
 	n := open(t, addr, nil, func(o *redis.Options) { o.DB = 1 })
-	n.merger.single.Store(true)
+	n.conn.SetTopology(conn.Topology{Single: true})
 	var script sync.WaitGroup
 	script.Go(func() { n.raw.Eval(ctx, "while true do end", nil) })
 	eventually(t, "the server is busy", func() bool { return redis.HasErrorPrefix(n.raw.Ping(ctx).Err(), "BUSY ") })
 	locks := n.locks("a", "b")
-	calls := []*call{locks[0].newCall(acquireScript, ""), locks[1].newCall(acquireScript, "")}
-	replies := n.merger.send(ctx, n.runUnconfirmed, calls)
+	calls := []*conn.Call{locks[0].acquireCall(""), locks[1].acquireCall("")}
+	replies := n.conn.SendBatch(ctx, calls)
 	n.raw.ScriptKill(ctx)
 	script.Wait()
 	for i, r := range replies {
 		wantTransient(t, r.Err)
-		if count := calls[i].sends.Count(); count != 0 || !redis.HasErrorPrefix(r.Err, "BUSY ") {
+		if count := calls[i].Sends.Count(); count != 0 || !redis.HasErrorPrefix(r.Err, "BUSY ") {
 			t.Errorf("call %d: %v after %d copies, want BUSY after none", i, r.Err, count)
 		}
-	}
-	if n.merger.pausedUntil.Load() != 0 {
-		t.Error("the calls were repeated alone")
 	}
 }
 
@@ -352,9 +333,9 @@ func TestMergedCallsFollowNewPrimary(t *testing.T) {
 	wantErrors(t, n.acquireTogether(n.locks("new", "buckets")...), "", "") // opens the connection for pipelines
 	n.raw.Do(t.Context(), "REPLICAOF", "127.0.0.1", "1")
 	primary.Store(next)
-	calls := []*call{locks[0].newCall(acquireScript, ""), locks[1].newCall(acquireScript, "")}
+	calls := []*conn.Call{locks[0].acquireCall(""), locks[1].acquireCall("")}
 	there := open(t, next, &n.opt)
-	for i, r := range n.merger.send(t.Context(), n.runUnconfirmed, calls) {
+	for i, r := range n.conn.SendBatch(t.Context(), calls) {
 		if number, _, err := parseAcquire(r); err != nil || there.value(locks[i].Name).Number != number {
 			t.Errorf("call %d: number %d, %v", i, number, err)
 		}

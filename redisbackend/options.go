@@ -10,6 +10,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redisbackend/internal/conn"
 )
 
 // The driver does not shorten the timeouts of the user's client. With a limit of 1 s for each reply,
@@ -70,15 +71,15 @@ const defaultPrefix = "distlock"
 //
 // If an argument is invalid, the error matches distlock.ErrInvalid.
 func New(c redis.UniversalClient, o *Options, opts ...distlock.Option) (*distlock.Client, error) {
-	d, err := newDriver(c, o)
+	b, err := newBackend(c, o)
 	if err != nil {
 		return nil, fmt.Errorf("%w: redisbackend: %w", distlock.ErrInvalid, err)
 	}
-	client, err := distlock.New(d, opts...)
-	return client, d.quarantine.Explain(err)
+	client, err := distlock.New(b, opts...)
+	return client, b.quarantine.Explain(err)
 }
 
-func newDriver(c redis.UniversalClient, o *Options) (*redisDriver, error) {
+func newBackend(c redis.UniversalClient, o *Options) (*backend, error) {
 	opt := Options{}
 	if o != nil {
 		opt = *o
@@ -103,17 +104,9 @@ func newDriver(c redis.UniversalClient, o *Options) (*redisDriver, error) {
 	if err := quarantine.Check(capabilities); err != nil {
 		return nil, err
 	}
-	d := &redisDriver{c: c, opt: opt, quarantine: quarantine, layout: layout, id: rand.Text(), warn: func(error) {}}
-	if cluster, ok := c.(*redis.ClusterClient); ok {
-		d.shards = newShards(cluster, layout)
-	}
-	d.discovery, d.notifier, d.monitor = newDiscovery(c), newNotifier(c, d.shards), newMonitor(d)
-	d.acquires = d.shareCalls(opt.ReplicaAck)
-	d.releases = d.acquires
-	if opt.ReplicaAck.N > 0 { // no replica needs to confirm a release
-		d.releases = d.shareCalls(ReplicaAck{})
-	}
-	return d, nil
+	b := &backend{conn: conn.New(c, conn.Ack(opt.ReplicaAck)), opt: opt, quarantine: quarantine, layout: layout, id: rand.Text(), warn: func(error) {}}
+	b.monitor = newMonitor(b)
+	return b, nil
 }
 
 func (a ReplicaAck) check(c redis.UniversalClient) error {

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
@@ -40,8 +42,8 @@ func (n *node) join(req driver.Request, age time.Duration) *lock {
 	n.t.Helper()
 	l, ctx, places := n.lock(req), n.t.Context(), n.layout.Places(req.Name)
 	n.wantQueued(l)
-	_, rest, _ := strings.Cut(n.c.HGet(ctx, places, l.Owner).Val(), " ")
-	if err := n.c.HSet(ctx, places, l.Owner, fmt.Sprint(time.Now().Add(-age).UnixMicro(), " ", rest)).Err(); err != nil {
+	_, rest, _ := strings.Cut(n.conn.Client.HGet(ctx, places, l.Owner).Val(), " ")
+	if err := n.conn.Client.HSet(ctx, places, l.Owner, fmt.Sprint(time.Now().Add(-age).UnixMicro(), " ", rest)).Err(); err != nil {
 		n.t.Fatal(err)
 	}
 	return l
@@ -142,10 +144,12 @@ func TestDeadWaiter(t *testing.T) {
 // messages arrive. They must be true.
 func TestWaiterListensOnReplica(t *testing.T) {
 	primary, replica := testbed.RedisPair(t)
-	n := open(t, primary.Addr(), nil)
-	n.notifier.c = open(t, replica.Addr(), nil).c
+	var name alias
+	name.set(replica.Addr())
+	n := open(t, primary.Addr(), nil, func(o *redis.Options) { o.Dialer = name.dial })
 	notified, stop := n.mustSubscribe("n")
 	defer stop()
+	name.set(primary.Addr())
 	holder, waiter := n.acquire(request("n")), n.join(request("n"), fresh)
 	n.release(holder)
 	wantNotification(t, notified, "through the replica")
@@ -154,7 +158,7 @@ func TestWaiterListensOnReplica(t *testing.T) {
 	} else if _, ok := waiter.Granted(); ok {
 		t.Error("two holders at once: the waiter believes in a grant, but the lock is free")
 	}
-	client, err := New(n.c, &n.opt)
+	client, err := New(n.conn.Client, &n.opt)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -287,7 +291,7 @@ func TestWaitersSurviveRestartWithoutData(t *testing.T) {
 	const waiters = 3
 	done := make(chan error, waiters)
 	for range waiters {
-		l, err := New(n.c, &n.opt)
+		l, err := New(n.conn.Client, &n.opt)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -2,6 +2,8 @@ package redisbackend
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -28,18 +30,18 @@ func TestReplicaAck(t *testing.T) {
 
 	replica.Link().Cut()
 	n.opt.ReplicaAck.Timeout = 50 * time.Millisecond
-	var unconfirmed *errUnconfirmed
+	n = open(t, n.String(), &n.opt)
 	err := n.renew(g)[0]
-	if !errors.As(err, &unconfirmed) {
-		t.Errorf("renewal without a replica: %v, want an errUnconfirmed", err)
+	if !unconfirmed(err) {
+		t.Errorf("renewal without a replica: %v, want too few confirmations", err)
 	}
 	m := n.lock(request("m"))
-	if _, err := m.Acquire(ctx); !errors.As(err, &unconfirmed) {
-		t.Errorf("acquire without a replica: %v, want an errUnconfirmed", err)
+	if _, err := m.Acquire(ctx); !unconfirmed(err) {
+		t.Errorf("acquire without a replica: %v, want too few confirmations", err)
 	}
 	// The primary already has the lock, but the replica still does not.
-	if _, err := m.Acquire(ctx); !errors.As(err, &unconfirmed) {
-		t.Errorf("repeated acquire without a replica: %v, want an errUnconfirmed", err)
+	if _, err := m.Acquire(ctx); !unconfirmed(err) {
+		t.Errorf("repeated acquire without a replica: %v, want too few confirmations", err)
 	}
 	n.wantHeld(n.lock(request("m"))) // a refusal needs no confirmation
 	if err := m.Release(ctx); err != nil {
@@ -53,21 +55,20 @@ func TestReplicaAck(t *testing.T) {
 	}
 	two := open(t, primary.Addr(), &Options{ReplicaAck: ReplicaAck{N: 2, Timeout: 50 * time.Millisecond}})
 	replica.Link().Heal()
-	if _, err := two.lock(request("n")).Acquire(ctx); !errors.As(err, &unconfirmed) {
-		t.Errorf("one replica, but N is 2: %v, want an errUnconfirmed", err)
+	if _, err := two.lock(request("n")).Acquire(ctx); !unconfirmed(err) {
+		t.Errorf("one replica, but N is 2: %v, want too few confirmations", err)
 	}
 }
 
 func TestUnconfirmedLockIsReleased(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), &Options{ReplicaAck: ReplicaAck{N: 1, Timeout: 50 * time.Millisecond}})
-	l, err := New(n.c, &n.opt)
+	l, err := New(n.conn.Client, &n.opt)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	var unconfirmed *errUnconfirmed
-	if _, err := l.TryLock(t.Context(), "n"); !errors.As(err, &unconfirmed) || errors.Is(err, distlock.ErrHeld) {
-		t.Errorf("TryLock without a replica: %v, want an errUnconfirmed", err)
+	if _, err := l.TryLock(t.Context(), "n"); !unconfirmed(err) || errors.Is(err, distlock.ErrHeld) {
+		t.Errorf("TryLock without a replica: %v, want too few confirmations", err)
 	}
 	eventually(t, "the lock is gone", func() bool { return !n.exists(n.layout.Lock("n")) })
 }
@@ -84,4 +85,8 @@ func TestReplicaAckWithoutWaitPermission(t *testing.T) {
 	if err := l.Release(t.Context()); err != nil {
 		t.Error(err)
 	}
+}
+
+func unconfirmed(err error) bool {
+	return strings.Contains(fmt.Sprint(err), "replicas confirmed")
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,7 +16,7 @@ import (
 
 func TestSpoiledReplies(t *testing.T) {
 	redistest.SpoilReplies(t, []string{testbed.Redis(t).Addr()}, func(clients []redis.UniversalClient, prefix string) (redistest.Driver, error) {
-		return newDriver(clients[0], &Options{Prefix: prefix})
+		return newBackend(clients[0], &Options{Prefix: prefix})
 	})
 }
 
@@ -29,29 +28,11 @@ func TestSpoiledMessageGrantsNothing(t *testing.T) {
 	}
 }
 
-func TestShortPubSubReplies(t *testing.T) {
-	for _, kind := range []string{"subscribe", "message"} {
-		t.Run(kind, func(t *testing.T) {
-			var short atomic.Int32
-			n := open(t, testbed.Redis(t).Addr(), nil, redistest.ShortenMessages(kind, &short))
-			released, stop := n.mustSubscribe("n")
-			defer stop()
-			short.Store(1)
-			n.notifier.listen(n.inbox("n")) // the server confirms the subscription again
-			eventually(t, "a reply was spoiled", func() bool { n.takeTurn("n"); return short.Load() < 0 })
-			for len(released) > 0 {
-				<-released
-			}
-			eventually(t, "notifications still arrive", func() bool { n.takeTurn("n"); return len(released) > 0 })
-		})
-	}
-}
-
 // The server has no replica, so no reply to WAIT confirms anything.
 func TestSpoiledReplicaAck(t *testing.T) {
 	for _, junk := range []any{nil, "", "1", int64(-1), true, []any{int64(1)}} {
 		n := open(t, testbed.Redis(t).Addr(), &Options{ReplicaAck: ReplicaAck{N: 1, Timeout: time.Millisecond}})
-		n.c.AddHook(spoiledWait{junk})
+		n.conn.Client.AddHook(spoiledWait{junk})
 		l := n.lock(request("n"))
 		_, err := l.Acquire(t.Context())
 		for call, err := range map[string]error{"Acquire": err, "Renew": l.Renew(t.Context()), "Mark": l.Mark(t.Context(), time.Minute)} {

@@ -23,14 +23,14 @@ func init() {
 }
 
 func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
-	d, err := driverFor(u)
+	b, err := driverFor(u)
 	if err != nil {
 		return nil, fmt.Errorf("%w: server URL: %w", distlock.ErrInvalid, err)
 	}
-	return d, nil
+	return b, nil
 }
 
-func driverFor(u *serverurl.URL) (_ *redisDriver, err error) {
+func driverFor(u *serverurl.URL) (_ *backend, err error) {
 	o := Options{Prefix: u.Prefix(defaultPrefix, ":")}
 	if o.Quarantine, err = u.Duration("quarantine"); err != nil {
 		return nil, err
@@ -45,17 +45,17 @@ func driverFor(u *serverurl.URL) (_ *redisDriver, err error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := newDriver(c, &o)
+	b, err := newBackend(c, &o)
 	if err != nil {
 		c.Close()
 		return nil, err
 	}
-	d.ownsClient, d.scoped, d.layout.Visitor = true, u.Scoped(), u.Visitor
+	b.ownsClient, b.scoped, b.layout.Visitor = true, u.Scoped(), u.Visitor
 	if u.Scheme.Name == "redis+sentinel" {
-		d.name = fmt.Sprintf("%.200q behind the Sentinels %s", u.Path, strings.Join(u.Hosts, ", "))
-		d.sentinels = u
+		b.conn.Name = fmt.Sprintf("%.200q behind the Sentinels %s", u.Path, strings.Join(u.Hosts, ", "))
+		b.sentinels = u
 	}
-	return d, nil
+	return b, nil
 }
 
 func clientFor(u *serverurl.URL) (redis.UniversalClient, error) {
@@ -71,4 +71,4 @@ func clientFor(u *serverurl.URL) (redis.UniversalClient, error) {
 }
 
 // Explain names the quarantine in an error of distlock.New that it has caused.
-func (d *redisDriver) Explain(err error) error { return d.quarantine.Explain(err) }
+func (b *backend) Explain(err error) error { return b.quarantine.Explain(err) }

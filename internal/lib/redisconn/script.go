@@ -2,10 +2,16 @@ package redisconn
 
 import (
 	"context"
+	_ "embed"
 	"errors"
 
 	"github.com/redis/go-redis/v9"
 )
+
+// ReplicaSource defines the Lua function onReplica, for scripts that can answer without a write.
+//
+//go:embed replica.lua
+var ReplicaSource string
 
 // A Script is a Lua script. Its text is sent only if the server does not know the script.
 type Script struct{ *redis.Script }
@@ -29,6 +35,9 @@ type Call struct {
 	Keys   []string
 	Args   []any
 }
+
+// A Runner makes calls, and returns their replies in the same order.
+type Runner func(context.Context, ...Call) []Reply
 
 // RunAll makes all calls in one pipeline. If the server does not know some of the scripts,
 // RunAll repeats their calls in a second pipeline, with the text of the scripts. If then is

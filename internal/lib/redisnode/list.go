@@ -64,7 +64,7 @@ var (
 	list = redisconn.NewScript(listSource)
 
 	// Forget removes a mark; see forget.lua.
-	Forget = redisconn.NewScript(replicaSource + forgetSource)
+	Forget = redisconn.NewScript(redisconn.ReplicaSource + forgetSource)
 )
 
 // Reads returns a call for each name that reads its key. Items reads the replies.

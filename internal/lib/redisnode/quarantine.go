@@ -89,12 +89,9 @@ func ParseQuarantine(reply []any) *QuarantineError {
 	return &QuarantineError{Left: redisconn.TimeLeft(left), Began: began == 1}
 }
 
-// A Runner makes calls, and returns their replies in the same order.
-type Runner func(context.Context, ...redisconn.Call) []redisconn.Reply
-
 // Observe shows a server the record of one of its buckets. If a quarantine begins there, Observe
 // calls beginQuarantine. For a visitor, it does nothing.
-func Observe(ctx context.Context, run Runner, l Layout, bucket int) error {
+func Observe(ctx context.Context, run redisconn.Runner, l Layout, bucket int) error {
 	if l.Visitor {
 		return nil
 	}
@@ -115,7 +112,7 @@ func Observe(ctx context.Context, run Runner, l Layout, bucket int) error {
 type QuarantineStarter struct{ running atomic.Bool }
 
 // Start calls beginQuarantine in a goroutine from start, unless a call is running.
-func (b *QuarantineStarter) Start(start func(func()), run Runner, l Layout) {
+func (b *QuarantineStarter) Start(start func(func()), run redisconn.Runner, l Layout) {
 	if b.running.CompareAndSwap(false, true) {
 		start(func() {
 			defer b.running.Store(false)
@@ -128,7 +125,7 @@ func (b *QuarantineStarter) Start(start func(func()), run Runner, l Layout) {
 
 // beginQuarantine begins the quarantine in all buckets that need one. Otherwise each would begin
 // with its next lock, which may be days later. That is safe, so errors do not matter.
-func beginQuarantine(ctx context.Context, run Runner, l Layout) {
+func beginQuarantine(ctx context.Context, run redisconn.Runner, l Layout) {
 	calls := make([]redisconn.Call, Buckets)
 	for b := range calls {
 		calls[b] = redisconn.Call{Script: observeScript, Keys: []string{l.Server(b)}}

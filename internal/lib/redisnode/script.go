@@ -10,21 +10,19 @@ import (
 )
 
 var (
-	//go:embed lua/replica.lua
-	replicaSource string
 	//go:embed lua/extend.lua
 	extendSource string
 	//go:embed lua/mark.lua
 	markSource string
 
 	// Extend renews a lock; see extend.lua.
-	Extend = redisconn.NewScript(replicaSource + TakeoverSource + extendSource)
+	Extend = redisconn.NewScript(redisconn.ReplicaSource + TakeoverSource + extendSource)
 	// Mark marks the name of a lock as done; see mark.lua.
-	Mark = redisconn.NewScript(replicaSource + markSource)
+	Mark = redisconn.NewScript(redisconn.ReplicaSource + markSource)
 
 	// read is a script, since a Cluster client may send a plain GET to a replica. It returns 0
 	// for a missing key, so that an empty reply does not look like one.
-	read = redisconn.NewScript(replicaSource + "return onReplica(KEYS[1]) or redis.call('GET', KEYS[1]) or 0")
+	read = redisconn.NewScript(redisconn.ReplicaSource + "return onReplica(KEYS[1]) or redis.call('GET', KEYS[1]) or 0")
 )
 
 // Read returns the content of a key that contains a Value, or the zero Value if the key does not

@@ -6,7 +6,7 @@ var redis = []mutant{
 		bug:  "An old primary grants a lock that has expired there.",
 		pkg:  "./redisbackend", test: "TestOldPrimary/expired_lock",
 		edits: []edit{{
-			file: "internal/lib/redisnode/takeover.lua",
+			file: "internal/lib/redisnode/lua/takeover.lua",
 			old:  `if replicas == 0 or behind then`,
 			new:  `if false then`,
 		}},
@@ -16,7 +16,7 @@ var redis = []mutant{
 		bug:  "A replica that is only listed counts as one that has acknowledged.",
 		pkg:  "./redisbackend", test: "TestTakeoverWaitsForSilentReplica",
 		edits: []edit{{
-			file: "internal/lib/redisnode/takeover.lua",
+			file: "internal/lib/redisnode/lua/takeover.lua",
 			old:  `replicas == 0 or behind`,
 			new:  `replicas == 0`,
 		}},
@@ -26,8 +26,8 @@ var redis = []mutant{
 		bug:  "An old primary gives away the place of a sharer that has expired there.",
 		pkg:  "./redisbackend", test: "TestOldPrimary/expired_sharer",
 		edits: []edit{{
-			file: "redisbackend/acquire.lua",
-			old:  `not (left and value) and leases and`,
+			file: "redisbackend/lua/shared_acquire.lua",
+			old:  `not (left and value) and`,
 			new:  `false and`,
 		}},
 	},
@@ -36,8 +36,8 @@ var redis = []mutant{
 		bug:  "On an old primary, a release gives an expired lock to a waiter.",
 		pkg:  "./redisbackend", test: "TestOldPrimary/a_release_serves_no_waiter",
 		edits: []edit{{
-			file: "redisbackend/release.lua",
-			old:  ` or takeover(leases, length - ttl, ms(), true)`,
+			file: "redisbackend/lua/guard.lua",
+			old:  ` or guard.takeover(ttl, true)`,
 			new:  ``,
 		}},
 	},
@@ -46,7 +46,7 @@ var redis = []mutant{
 		bug:  "A renewal does not extend the record of its lease.",
 		pkg:  "./redisbackend", test: "TestLeasesAreRecorded",
 		edits: []edit{{
-			file: "internal/lib/redisnode/extend.lua",
+			file: "internal/lib/redisnode/lua/extend.lua",
 			old:  `if time then`,
 			new:  `if false then`,
 		}},
@@ -56,8 +56,8 @@ var redis = []mutant{
 		bug:  "The refusal of a replica counts, so TryDo skips a free lock.",
 		pkg:  "./redisbackend", test: "TestOnlyPrimaryAnswers",
 		edits: []edit{{
-			file: "redisbackend/acquire.lua",
-			old:  `redis.call('ZREM', queue, '')`,
+			file: "redisbackend/lua/refuse.lua",
+			old:  `r.queue.requirePrimary()`,
 			new:  ``,
 		}},
 	},
@@ -66,11 +66,11 @@ var redis = []mutant{
 		bug:  "A pipeline whose error go-redis did not copy to its commands counts as a renewal.",
 		pkg:  "./redisbackend", test: "TestSpoiledReplies/renew",
 		edits: []edit{{
-			file: "internal/lib/redisnode/script.go",
-			old:  `exec(ctx, p)`,
+			file: "internal/lib/redisconn/script.go",
+			old:  `Exec(ctx, p)`,
 			new:  `_, _ = p.Exec(ctx)`,
 		}, {
-			file: "internal/lib/redisnode/reply.go",
+			file: "internal/lib/redisconn/reply.go",
 			old:  `case errors.Is(err, redis.Nil), err == nil && v == nil:`,
 			new:  `case errors.Is(err, redis.Nil):`,
 		}, {
@@ -85,7 +85,7 @@ var redis = []mutant{
 		bug:  "The release script does not compare the owner.",
 		pkg:  "./redisbackend", test: "TestRelease",
 		edits: []edit{{
-			file: "redisbackend/release.lua",
+			file: "redisbackend/lua/release.lua",
 			old:  `'^dl1 (%S+) ') == me`,
 			new:  `'^dl1 (%S+) ') ~= nil`,
 		}},
@@ -95,7 +95,7 @@ var redis = []mutant{
 		bug:  "The renewal script does not compare the owner.",
 		pkg:  "./redisbackend", test: "TestRenew",
 		edits: []edit{{
-			file: "internal/lib/redisnode/extend.lua",
+			file: "internal/lib/redisnode/lua/extend.lua",
 			old:  `if owner ~= ARGV[1] then`,
 			new:  `if not owner then`,
 		}},
@@ -105,7 +105,7 @@ var redis = []mutant{
 		bug:  "Acquire does not check for a tombstone.",
 		pkg:  "./redisbackend", test: "TestLateAcquireIsRefusedAfterRelease",
 		edits: []edit{{
-			file: "redisbackend/acquire.lua",
+			file: "redisbackend/lua/acquire.lua",
 			old:  ` or redis.call('GET', tombstone)`,
 			new:  ``,
 		}},
@@ -115,7 +115,7 @@ var redis = []mutant{
 		bug:  "A call that was withdrawn can still acquire the lock.",
 		pkg:  "./redisbackend", test: "TestWithdrawnCallsDoNothing",
 		edits: []edit{{
-			file: "redisbackend/acquire.lua",
+			file: "redisbackend/lua/acquire.lua",
 			old:  `late == 'withdrawn' or `,
 			new:  ``,
 		}},
@@ -125,9 +125,9 @@ var redis = []mutant{
 		bug:  "A grant for an earlier poll counts.",
 		pkg:  "./redisbackend", test: "TestGrantForEarlierPollIsIgnored",
 		edits: []edit{{
-			file: "redisbackend/lock.go",
-			old:  `if s.last.poll == poll {`,
-			new:  `if s.last.poll != "" && s.last.poll <= poll {`,
+			file: "redisbackend/wait.go",
+			old:  `m.poll == poll {`,
+			new:  `m.poll != "" && m.poll <= poll {`,
 		}},
 	},
 	{
@@ -135,8 +135,8 @@ var redis = []mutant{
 		bug:  "A grant counts although no replica has confirmed it.",
 		pkg:  "./redisbackend", test: "TestGrantNeedsReplicaAck",
 		edits: []edit{{
-			file: "redisbackend/lock.go",
-			old:  ` || l.d.opt.ReplicaAck.N > 0 ||`,
+			file: "redisbackend/wait.go",
+			old:  ` || l.b.opt.ReplicaAck.N > 0 ||`,
 			new:  ` ||`,
 		}},
 	},
@@ -146,8 +146,8 @@ var redis = []mutant{
 		pkg:  "./redisbackend", test: "TestLossIsReportedAfterUnsentRelease",
 		edits: []edit{{
 			file: "redisbackend/lock.go",
-			old:  `err != nil && sends.Count() > 0 && !refused`,
-			new:  `err != nil && !refused`,
+			old:  `unanswered && call.Sends.Count() > 0`,
+			new:  `unanswered`,
 		}},
 	},
 	{
@@ -155,7 +155,7 @@ var redis = []mutant{
 		bug:  "An argument that is marshaled but not sent counts as a copy, and so hides a loss.",
 		pkg:  "./redisbackend", test: "TestLossIsReportedIfOthersMarshal",
 		edits: []edit{{
-			file: "internal/lib/redisnode/script.go",
+			file: "internal/lib/redisconn/sends.go",
 			old:  `s.others.Add(1)`,
 			new:  `s.written.Add(1)`,
 		}},
@@ -175,7 +175,7 @@ var redis = []mutant{
 		bug:  "The number is the server's time even if an earlier number was larger.",
 		pkg:  "./redisbackend", test: "TestNumbersIncrease",
 		edits: []edit{{
-			file: "redisbackend/queue.lua",
+			file: "redisbackend/lua/token.lua",
 			old:  `if last >= tonumber(number) then`,
 			new:  `if false then`,
 		}},
@@ -185,7 +185,7 @@ var redis = []mutant{
 		bug:  "Behind a proxy, a merged call acquires a lock on a server that does not have its bucket.",
 		pkg:  "./redisbackend", test: "TestMergedCallsBehindShardingProxy",
 		edits: []edit{{
-			file: "redisbackend/acquire.lua",
+			file: "redisbackend/lua/acquire.lua",
 			old:  `if merged and not last then`,
 			new:  `if false then`,
 		}},
@@ -195,7 +195,7 @@ var redis = []mutant{
 		bug:  "Behind a proxy, a merged call believes a server that does not have its bucket.",
 		pkg:  "./redisbackend", test: "TestMergedCallsBehindShardingProxy",
 		edits: []edit{{
-			file: "redisbackend/release.lua",
+			file: "redisbackend/lua/release.lua",
 			old:  `elseif merged then`,
 			new:  `elseif false then`,
 		}},
@@ -203,9 +203,9 @@ var redis = []mutant{
 	{
 		name: "redis/merged-reply-unchecked",
 		bug:  "Any list of the right length counts as the reply to merged calls.",
-		pkg:  "./redisbackend", test: "TestSpoiledMergedReply",
+		pkg:  "./redisbackend/internal/conn", test: "TestSpoiledMergedReply",
 		edits: []edit{{
-			file: "redisbackend/merge.go",
+			file: "redisbackend/internal/conn/merge.go",
 			old:  ` && list[0] == "merged"`,
 			new:  ``,
 		}},
@@ -215,7 +215,7 @@ var redis = []mutant{
 		bug:  "A merged grant counts although no replica has confirmed it.",
 		pkg:  "./redisbackend", test: "TestMergedCallsNeedReplicaAck",
 		edits: []edit{{
-			file: "redisbackend/merge.go",
+			file: "redisbackend/internal/conn/merge.go",
 			old:  `Value: list[1+j], Err: r.Err}`,
 			new:  `Value: list[1+j]}`,
 		}},

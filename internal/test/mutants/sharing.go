@@ -56,7 +56,7 @@ var sharing = []mutant{
 		bug:  "The lock key expires with the first sharer.",
 		pkg:  "./redisbackend", test: "TestLockKeyLastsAsLongAsTheLastSharer",
 		edits: []edit{{
-			file: "redisbackend/sharers.lua",
+			file: "redisbackend/lua/sharers.lua",
 			old: `'-1', '-1', 'WITHSCORES')
     self`,
 			new: `'0', '0', 'WITHSCORES')
@@ -68,7 +68,7 @@ var sharing = []mutant{
 		bug:  "A sharer keeps its seat after its TTL.",
 		pkg:  "./redisbackend", test: "TestExpiredSharerLeavesItsSeat",
 		edits: []edit{{
-			file: "redisbackend/sharers.lua",
+			file: "redisbackend/lua/sharers.lua",
 			old:  `drop(sharer)`,
 			new:  ``,
 		}},
@@ -78,7 +78,7 @@ var sharing = []mutant{
 		bug:  "Sharers come back after their lock key was deleted.",
 		pkg:  "./redisbackend", test: "TestSharersGoWithTheLockKey",
 		edits: []edit{{
-			file: "redisbackend/sharers.lua",
+			file: "redisbackend/lua/sharers.lua",
 			old:  `if alone then`,
 			new:  `if false then`,
 		}},
@@ -88,9 +88,9 @@ var sharing = []mutant{
 		bug:  "A waiter that gives up passes on a lock that sharers hold.",
 		pkg:  "./redisbackend", test: "TestSharersAreNotified",
 		edits: []edit{{
-			file: "redisbackend/release.lua",
-			old:  `local number = free and age`,
-			new:  `local number = age`,
+			file: "redisbackend/lua/release.lua",
+			old:  `if free and first.age`,
+			new:  `if first.age`,
 		}},
 	},
 	{
@@ -98,7 +98,7 @@ var sharing = []mutant{
 		bug:  "Sharers expire early after a move to a server whose clock is ahead.",
 		pkg:  "./redisbackend", test: "TestSharersMoveToAnotherClock",
 		edits: []edit{{
-			file: "redisbackend/sharers.lua",
+			file: "redisbackend/lua/sharers.lua",
 			old:  `math.abs(skew) > 1`,
 			new:  `false`,
 		}},
@@ -108,8 +108,8 @@ var sharing = []mutant{
 		bug:  "A sharer enters during a quarantine.",
 		pkg:  "./redisbackend", test: "TestQuarantineKeepsSharersOut",
 		edits: []edit{{
-			file: "redisbackend/acquire.lua",
-			old:  `if not left and not refused then`,
+			file: "redisbackend/lua/shared_acquire.lua",
+			old:  `if not left and not refusal then`,
 			new:  `if not left then`,
 		}},
 	},
@@ -118,7 +118,7 @@ var sharing = []mutant{
 		bug:  "A full server refuses the renewal of a sharer.",
 		pkg:  "./redisbackend", test: "TestSharersOnAFullServer",
 		edits: []edit{{
-			file: "redisbackend/sharer_extend.lua",
+			file: "redisbackend/lua/shared_extend.lua",
 			old:  `redis.call('ZREM', expiries, '')`,
 			new:  ``,
 		}},
@@ -128,7 +128,7 @@ var sharing = []mutant{
 		bug:  "A sharer's release is not repeated after a failover.",
 		pkg:  "./redisbackend", test: "TestRepairOfSharers",
 		edits: []edit{{
-			file: "redisbackend/owners.lua",
+			file: "redisbackend/lua/owners.lua",
 			old:  `owners[#owners + 1] = sharer`,
 			new:  ``,
 		}},

@@ -11,7 +11,7 @@
 -- The script does not leave KEYS[2] behind. SET does nothing because of its option XX, and
 -- the further commands, which may create the key, run only if DEL works. SET comes first,
 -- since the server checks its memory limit only before the first write of a script.
-local failed = {}
+local failed, unpack = {}, table.unpack or unpack
 local function try(...)
   local reply = redis.pcall(...)
   if type(reply) == 'table' and reply.err then

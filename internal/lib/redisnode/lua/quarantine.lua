@@ -6,13 +6,11 @@
 -- length  of a quarantine in milliseconds
 -- now     the server's time in milliseconds
 -- begin   whether a quarantine may begin; if it does, the second result is true
--- id      optional: the server's replication ID, which the client proves afterwards
 --
 -- A server gets a new replication ID when it starts and when it is promoted. A flush removes the
 -- record. If the clock was set back, counting from now is safe, and ends sooner.
-local current -- the ID from INFO, which cannot change during a script
-local function quarantine(record, length, now, begin, id)
-  id = current or id
+local id -- from INFO; it cannot change during a script
+local function quarantine(record, length, now, begin)
   local seen = redis.call('GET', record) or ''
   local recorded = string.sub(seen, 1, 40)
   if id ~= recorded then
@@ -26,9 +24,8 @@ local function quarantine(record, length, now, begin, id)
       return tonumber(length)
     end
     id = string.sub(info, at + 1, at + 40)
-    current = id
   end
-  local since = id == recorded and tonumber(string.match(seen, '^ (%d+)$', 41))
+  local since = id == recorded and tonumber(string.match(seen, '^ (%d+)$', 41) or '')
   if since and since <= now then
     return math.max(since + length - now, 0)
   end

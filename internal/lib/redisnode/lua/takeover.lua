@@ -1,4 +1,4 @@
--- A part of the scripts that grant or renew locks. redisbackend/takeover.go gives the reason.
+-- A part of the scripts that grant or renew locks. redisbackend/quarantine.go gives the reason.
 --
 -- leases  sorted set: the owners that have not released the lock, by the time at which they expire
 -- length  of a quarantine

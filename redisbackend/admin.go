@@ -1,0 +1,45 @@
+package redisbackend
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redistools"
+	"example.com/distlock/redisbackend/internal/tools"
+)
+
+var (
+	_ admin.Auditor                      = (*backend)(nil)
+	_ admin.Wiper                        = (*backend)(nil)
+	_ admin.Raw[[]redis.UniversalClient] = (*backend)(nil)
+)
+
+// Audit implements admin.Auditor.
+func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
+	a := tools.Auditor{
+		Conn: b.conn, Sentinels: b.sentinels, Layout: b.layout,
+		Quarantine: b.quarantine, ReplicaAck: b.opt.ReplicaAck.N, Commands: queueCommands,
+	}
+	return a.Audit(ctx, ttl)
+}
+
+// Wipe implements admin.Wiper.
+func (b *backend) Wipe(ctx context.Context) error {
+	if !b.scoped {
+		return admin.ErrNoScope
+	}
+	err := redistools.Wipe(ctx, b.conn.Client, b.layout)
+	if errors.Is(err, admin.ErrRestExpires) {
+		return err
+	}
+	return b.conn.Failure(err)
+}
+
+// Raw implements admin.Raw. It returns a list, as Redlock does.
+func (b *backend) Raw() ([]redis.UniversalClient, string) {
+	return []redis.UniversalClient{b.conn.Client}, b.layout.Prefix + ":"
+}

@@ -1,0 +1,220 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisconn"
+)
+
+// shards sends calls through a ClusterClient, and follows its failovers. go-redis learns of a new
+// primary from the old one. If that is dead, go-redis goes on sending to it for a minute.
+type shards struct {
+	c          *redis.ClusterClient
+	requests   *batch.Batcher[[]redisconn.Call, []redisconn.Reply] // lets callers leave before go-redis returns
+	newBatcher func() *batcher
+	closed     context.Context
+	cancel     context.CancelFunc
+
+	mu       sync.Mutex
+	batchers map[*redis.Client]shardBatcher // for each primary, so that a silent one delays no other
+
+	reloading  sync.Mutex // guards lastReload
+	lastReload time.Time
+
+	standalone atomic.Bool // see Topology
+}
+
+// A shardBatcher gathers the calls to one primary.
+type shardBatcher struct {
+	*batcher
+	key string // one that the primary has had
+}
+
+const (
+	// overdue is how long a request may take before shards looks for a new primary. It is also the
+	// time between two such looks.
+	overdue = 200 * time.Millisecond
+
+	reloadTimeout = 5 * time.Second
+)
+
+var errNewPrimary = errors.New("the shard has a new primary")
+
+func newShards(c *redis.ClusterClient, newBatcher func() *batcher) *shards {
+	s := &shards{c: c, newBatcher: newBatcher, batchers: make(map[*redis.Client]shardBatcher)}
+	s.closed, s.cancel = context.WithCancel(context.Background())
+	s.requests = batch.New(math.MaxInt, 1, func(ctx context.Context, calls [][]redisconn.Call) [][]redisconn.Reply {
+		return [][]redisconn.Reply{redisconn.RunAll(ctx, c, calls[0], nil)}
+	})
+	return s
+}
+
+// sharded reports whether channels belong to slots, as they do in a Cluster. s may be nil.
+func (s *shards) sharded() bool { return s != nil && !s.standalone.Load() }
+
+// batch makes a call in one request with other calls to its shard.
+func (s *shards) batch(ctx context.Context, c *Call) redisconn.Reply {
+	for {
+		primary := s.primary(ctx, c.Keys[0])
+		switch r, _, err := s.batcherFor(ctx, primary, c.Keys[0]).Do(ctx, c); {
+		case err == nil:
+			return r
+		case !errors.Is(err, batch.ErrClosed) || s.closed.Err() != nil: // otherwise the primary has changed
+			return noAnswer(primary, err)
+		}
+	}
+}
+
+// leadScript changes nothing, and fails only on a replica.
+var leadScript = redisconn.NewScript(redisconn.ReplicaSource + "return onReplica(KEYS[1]) or 0")
+
+// sendBatch is send for the calls of several callers. go-redis repeats a whole pipeline if its first
+// command gets TRYAGAIN, as one with several keys does while its slot moves. The other calls would
+// then run twice. So a script with one key comes first.
+func (s *shards) sendBatch(ctx context.Context, calls []*Call) []redisconn.Reply {
+	if len(calls) == 1 {
+		return s.send(ctx, apart(calls))
+	}
+	lead := redisconn.Call{Script: leadScript, Keys: calls[0].Keys[:1]}
+	return s.send(ctx, slices.Insert(apart(calls), 0, lead))[1:]
+}
+
+// batcherFor returns the batcher for the primary that has key. When it sees a new primary, it closes
+// the batchers of former ones.
+func (s *shards) batcherFor(ctx context.Context, primary *redis.Client, key string) *batcher {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if b, ok := s.batchers[primary]; ok {
+		return b.batcher
+	}
+	for node, b := range s.batchers {
+		if primary != nil && s.primary(ctx, b.key) != node { // go-redis knows the slots, so it asks no server
+			b.Close()
+			delete(s.batchers, node)
+		}
+	}
+	b := s.newBatcher()
+	if s.batchers[primary] = (shardBatcher{b, key}); s.closed.Err() != nil {
+		b.Close()
+	}
+	return b
+}
+
+// run sends a separate request to each shard, so that a silent shard does not make the calls to the
+// others fail. It returns when ctx ends, at the latest.
+func (s *shards) run(ctx context.Context, calls []redisconn.Call) []redisconn.Reply {
+	if len(calls) == 1 {
+		return s.send(ctx, calls)
+	}
+	indexes := make(map[*redis.Client][]int) // of each primary's calls
+	for i, c := range calls {
+		primary := s.primary(ctx, c.Keys[0])
+		indexes[primary] = append(indexes[primary], i)
+	}
+	replies := make([]redisconn.Reply, len(calls))
+	var wg sync.WaitGroup
+	for _, indexes := range indexes {
+		wg.Go(func() {
+			some := make([]redisconn.Call, len(indexes))
+			for j, i := range indexes {
+				some[j] = calls[i]
+			}
+			for j, r := range s.send(ctx, some) {
+				replies[indexes[j]] = r
+			}
+		})
+	}
+	wg.Wait()
+	return replies
+}
+
+// send sends calls to one shard. If the shard gets a new primary before the reply has arrived, send
+// repeats the request there, as go-redis does after a lost connection.
+func (s *shards) send(ctx context.Context, calls []redisconn.Call) []redisconn.Reply {
+	for {
+		key := calls[0].Keys[0]
+		primary := s.primary(ctx, key)
+		same, stop := s.whilePrimary(ctx, key, primary)
+		replies, _, err := s.requests.Do(same, calls)
+		stop()
+		if err == nil {
+			return replies
+		}
+		if !errors.Is(context.Cause(same), errNewPrimary) {
+			return slices.Repeat([]redisconn.Reply{noAnswer(primary, err)}, len(calls))
+		}
+	}
+}
+
+// noAnswer returns the Reply for a caller that has stopped waiting. primary may be nil.
+func noAnswer(primary *redis.Client, err error) redisconn.Reply {
+	if primary != nil {
+		err = fmt.Errorf("no answer from %s: %w", primary.Options().Addr, err)
+	}
+	return redisconn.Reply{Err: err}
+}
+
+// whilePrimary returns a context that also ends when key gets another primary than old.
+func (s *shards) whilePrimary(ctx context.Context, key string, old *redis.Client) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	timer := time.AfterFunc(overdue, func() {
+		tick := time.NewTicker(overdue / 4)
+		defer tick.Stop()
+		for s.primary(ctx, key) == old {
+			s.reload()
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+				return
+			}
+		}
+		cancel(errNewPrimary)
+	})
+	return ctx, func() {
+		timer.Stop()
+		cancel(nil)
+	}
+}
+
+// primary returns the node to which go-redis sends the requests for key, or nil if it knows none.
+// Only the very first use of a ClusterClient asks a server.
+func (s *shards) primary(ctx context.Context, key string) *redis.Client {
+	node, _ := s.c.MasterForKey(ctx, key)
+	return node
+}
+
+// reload makes go-redis ask for the primaries, in the background. ReloadState is not enough: it
+// asks one random node at a time, so a silent node would hold it up for the whole ReadTimeout.
+func (s *shards) reload() {
+	s.reloading.Lock()
+	defer s.reloading.Unlock()
+	if time.Since(s.lastReload) < overdue || s.closed.Err() != nil {
+		return
+	}
+	s.lastReload = time.Now()
+	go func() {
+		ctx, cancel := context.WithTimeout(s.closed, reloadTimeout)
+		defer cancel()
+		_ = s.c.ForEachMaster(ctx, func(context.Context, *redis.Client) error { return nil })
+	}()
+}
+
+func (s *shards) close() {
+	s.cancel()
+	s.requests.Close()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, b := range s.batchers {
+		b.Close()
+	}
+}

@@ -1,0 +1,70 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/batch"
+)
+
+// A watchedContext calls look whenever somebody asks for its error.
+type watchedContext struct {
+	context.Context
+	look func()
+}
+
+func (c watchedContext) Err() error {
+	c.look()
+	return c.Context.Err()
+}
+
+// Two addresses of one server stand for the old and the new primary of a shard.
+func TestBatchesFollowNewPrimary(t *testing.T) {
+	srv := testbed.Redis(t)
+	start := func(t *testing.T) (c *Conn, old *faultproxy.Proxy, promote func()) {
+		old = srv.Proxy(t)
+		var primary atomic.Value
+		primary.Store(old.Addr())
+		client := redis.NewClusterClient(&redis.ClusterOptions{ReadTimeout: maxWait, ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+			return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{{Addr: primary.Load().(string)}}}}, nil
+		}})
+		c = open(t, client)
+		wantCopies(t.Context(), t, c, 1)
+		return c, old, func() { primary.Store(srv.Addr()) }
+	}
+	t.Run("before the call is queued", func(t *testing.T) {
+		c, _, promote := start(t)
+		old := c.shards.primary(t.Context(), "key")
+		ctx := watchedContext{t.Context(), sync.OnceFunc(func() { // Batcher.Do begins with Err
+			promote()
+			eventually(t, "go-redis knows the new primary", func() bool {
+				c.shards.reload()
+				return c.shards.primary(t.Context(), "key") != old
+			})
+			wantCopies(t.Context(), t, c, 1) // closes the batcher of the old primary
+		})}
+		if wantCopies(ctx, t, c, 1); len(c.shards.batchers) != 1 {
+			t.Errorf("%d batchers, want only that of the new primary", len(c.shards.batchers))
+		}
+		c.shards.close()
+		if _, err := send(t.Context(), c); !errors.Is(err, batch.ErrClosed) {
+			t.Errorf("Send after Close: %v", err)
+		}
+	})
+	t.Run("while the request is in the network", func(t *testing.T) {
+		c, old, promote := start(t)
+		old.CutRequests()
+		promote()
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		wantCopies(ctx, t, c, 2)
+	})
+}

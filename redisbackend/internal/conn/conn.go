@@ -1,0 +1,179 @@
+// Package conn owns the connection of redisbackend to a single server, to the primary behind Sentinels, or
+// to a Cluster. It batches calls, waits for replicas, follows failovers, keeps subscriptions alive, and
+// names the server in errors. It knows nothing of locks.
+package conn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/redisconn"
+)
+
+// A Conn runs scripts through a client of go-redis. Its errors name the server, and are a
+// driver.PermanentError if retrying cannot fix them.
+type Conn struct {
+	Client redis.UniversalClient
+	Name   string // of the server, if Client does not tell it; set it before the first call
+
+	ack        Ack
+	shards     *shards    // nil unless Client is a ClusterClient
+	discovery  *discovery // nil unless Client uses Sentinels
+	subscriber *subscriber
+	direct     direct
+	merger     merger
+	plain      *batcher    // not used with shards, which has one for each primary
+	confirmed  *batcher    // for the calls that replicas must confirm
+	asking     atomic.Bool // see AskReplicas
+}
+
+// An Ack says that N replicas must confirm a write within Timeout. With a ClusterClient, N must be 0.
+type Ack struct {
+	N       int
+	Timeout time.Duration
+}
+
+// New returns a Conn. It sends no request.
+func New(client redis.UniversalClient, ack Ack) *Conn {
+	c := &Conn{Client: client, ack: ack, discovery: newDiscovery(client)}
+	if cluster, ok := client.(*redis.ClusterClient); ok {
+		c.shards = newShards(cluster, c.newBatcher)
+	}
+	c.subscriber = newSubscriber(client, c.shards)
+	c.plain, c.confirmed = c.newBatcher(), c.newBatcher()
+	return c
+}
+
+// A Topology is what the server has said about itself.
+type Topology struct {
+	Standalone bool // it is not in a Cluster, even if the client is a ClusterClient
+	Single     bool // it has all keys, and so is no proxy for several servers
+}
+
+// SetTopology tells c what a check of the server has found.
+func (c *Conn) SetTopology(t Topology) {
+	if c.shards != nil {
+		c.shards.standalone.Store(t.Standalone)
+	}
+	c.merger.single.Store(t.Single)
+}
+
+// Sharded reports whether the servers are a Cluster.
+func (c *Conn) Sharded() bool { return c.shards.sharded() }
+
+// Routed reports whether the client chooses a primary for each key.
+func (c *Conn) Routed() bool { return c.shards != nil }
+
+// Primary returns the client for the primary that has key. It is nil unless c is Routed and knows one.
+func (c *Conn) Primary(ctx context.Context, key string) *redis.Client {
+	if c.shards == nil {
+		return nil
+	}
+	return c.shards.primary(ctx, key)
+}
+
+// Do runs request, which uses the Client itself. If that gets no reply, c looks for a new primary.
+func (c *Conn) Do(request func() error) error {
+	done := c.discovery.watch()
+	err := request()
+	done(err)
+	return c.Failure(err)
+}
+
+// Run makes calls in one round trip of their own.
+func (c *Conn) Run(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
+	return c.run(ctx, calls, nil)
+}
+
+// RunConfirmed is like Run, but also waits for the replicas. If too few confirm the writes, each Reply
+// has both a Value and an Err. That error is never permanent, since the caller may have to undo a write.
+func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
+	if c.ack.N == 0 {
+		return c.Run(ctx, calls...)
+	}
+	var waits []*redis.Cmd
+	replies := c.run(ctx, calls, func(p redis.Pipeliner) { // WAIT covers only the writes of its own connection
+		waits = append(waits, p.Do(ctx, "WAIT", c.ack.N, c.ack.Timeout.Milliseconds()))
+	})
+	var unconfirmed error
+	for _, wait := range waits {
+		n, err := redisconn.ReplyTo(wait).Count()
+		if err == nil && n < c.ack.N {
+			err = fmt.Errorf("%d of %d replicas confirmed the write within %v", n, c.ack.N, c.ack.Timeout)
+		}
+		unconfirmed = errors.Join(unconfirmed, err)
+	}
+	for i, r := range replies {
+		replies[i].Err = cmp.Or(r.Err, unconfirmed)
+	}
+	return replies
+}
+
+func (c *Conn) run(ctx context.Context, calls []redisconn.Call, then func(redis.Pipeliner)) (replies []redisconn.Reply) {
+	done := c.discovery.watch()
+	if c.shards != nil {
+		replies = c.shards.run(ctx, calls)
+	} else {
+		replies = redisconn.RunAll(ctx, c.Client, calls, then)
+	}
+	var failed error
+	for i, r := range replies {
+		failed, replies[i].Err = cmp.Or(r.Err, failed), c.Failure(r.Err)
+	}
+	done(failed)
+	return replies
+}
+
+// AskReplicas makes the replicas acknowledge at once, in the background. WAIT does that after a write on
+// its connection, so AskReplicas sets the expiry of key. It only saves time. So there is one request at
+// a time, and none again if the user may not call WAIT.
+func (c *Conn) AskReplicas(ctx context.Context, key string, expiry time.Duration) {
+	if !c.asking.CompareAndSwap(false, true) {
+		return
+	}
+	go func() {
+		client := c.Client
+		if primary := c.Primary(ctx, key); primary != nil {
+			client = primary
+		}
+		p := client.Pipeline()
+		p.PExpire(ctx, key, expiry)
+		p.Do(ctx, "WAIT", 1, 1)
+		_, err := p.Exec(ctx)
+		c.asking.Store(redis.HasErrorPrefix(err, "NOPERM"))
+	}()
+}
+
+// Pools changes when a client opens or closes a connection. go-redis does not report that, except to
+// hooks, which could never be removed from the user's client.
+type Pools [2]struct{ opened, open uint32 }
+
+// PoolsOf reads the statistics of a client. It sends no request.
+func PoolsOf(c redis.UniversalClient) (p Pools) {
+	s := c.PoolStats()
+	if s == nil {
+		return p
+	}
+	p[0].opened, p[0].open = s.Misses, s.TotalConns
+	if s := s.PipelineStats; s != nil {
+		p[1].opened, p[1].open = s.Misses, s.TotalConns
+	}
+	return p
+}
+
+// Close ends the goroutines of c. It leaves the Client open.
+func (c *Conn) Close() {
+	c.discovery.close()
+	c.subscriber.close()
+	if c.shards != nil {
+		c.shards.close()
+	}
+	c.plain.Close()
+	c.confirmed.Close()
+}

@@ -1,0 +1,85 @@
+package conn
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisconn"
+)
+
+// A Call is a run of a script that may share a request with those of other callers.
+type Call struct {
+	redisconn.Call
+	Sends     redisconn.Sends // counts the copies of the request, if Args has its address
+	Confirm   bool            // the replicas must confirm its writes; see RunConfirmed
+	Mergeable bool            // the script ends with MergeSource
+}
+
+// Send makes a call. If ctx ends first, Send returns soon. Copies of the request that go-redis sends
+// after Send has returned are withdrawn; see redisconn.Sends.
+func (c *Conn) Send(ctx context.Context, call *Call) redisconn.Reply {
+	defer call.Sends.Withdraw()
+	if c.shards != nil {
+		done := c.discovery.watch()
+		r := c.shards.batch(ctx, call)
+		done(r.Err)
+		r.Err = c.Failure(r.Err)
+		return r
+	}
+
+	alone := c.direct.callers.Add(1) == 1
+	defer c.direct.callers.Add(-1)
+	via := c.plain
+	if call.Confirm && c.ack.N > 0 {
+		via = c.confirmed
+	} else if alone {
+		if r, ok := c.direct.send(ctx, c.Client, call); ok {
+			r.Err = c.Failure(r.Err)
+			return r
+		}
+	}
+	began := time.Now()
+	r, _, err := via.Do(ctx, call)
+	if err != nil {
+		return redisconn.Reply{Err: c.Failure(err)}
+	}
+	c.direct.quick.Store(time.Since(began) < patience/10)
+	return r
+}
+
+// SendBatch makes the calls that Send has gathered for one server.
+func (c *Conn) SendBatch(ctx context.Context, calls []*Call) []redisconn.Reply {
+	switch {
+	case c.shards != nil:
+		return c.shards.sendBatch(ctx, calls)
+	case slices.ContainsFunc(calls, func(call *Call) bool { return call.Confirm }):
+		return c.merger.send(ctx, c.RunConfirmed, calls)
+	}
+	return c.merger.send(ctx, c.Run, calls)
+}
+
+// apart returns one run of a script for each call.
+func apart(calls []*Call) []redisconn.Call {
+	runs := make([]redisconn.Call, len(calls))
+	for i, call := range calls {
+		runs[i] = call.Call
+	}
+	return runs
+}
+
+type batcher = batch.Batcher[*Call, redisconn.Reply]
+
+// newBatcher returns a Batcher that lets callers share round trips: the calls that are made while
+// requests are in flight go together in the next one.
+//
+// go-redis can pipeline by itself, but that part of its API is experimental. More connections would not
+// help: each call would still cost the server two system calls to read and two to write, which is most of
+// its time.
+func (c *Conn) newBatcher() *batcher {
+	const requests, size = 4, 256 // with more requests in flight, each would carry fewer calls
+	b := batch.New(requests, size, c.SendBatch)
+	b.Even, b.Pooled = true, true
+	return b
+}

@@ -1,0 +1,180 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/redisconn"
+)
+
+// A discovery makes go-redis ask the Sentinels for the primary when a request gets no reply. A nil
+// discovery does nothing.
+//
+// go-redis listens to one Sentinel, and asks it only when it needs a new connection. That Sentinel often
+// shares the primary's host. If the host fails, go-redis hears of no switch, and tries its idle connections
+// one by one. Then it asks the same silent Sentinel again and again; see sentinelContext.
+type discovery struct {
+	ask         func(context.Context) error
+	dialTimeout time.Duration   // of the client
+	ctx         context.Context // canceled by close
+	cancel      context.CancelFunc
+	running     sync.Mutex
+}
+
+const (
+	discoverAfter   = 500 * time.Millisecond // without a reply to a request
+	sentinelTimeout = time.Second            // for the present Sentinel
+	choiceTimeout   = 2 * time.Second        // to choose another; go-redis also waits for the silent one
+	discoveryPause  = time.Second            // spares a primary that is only slow
+	hangTimeout     = 30 * time.Second       // beyond the limit of a try
+)
+
+// newDiscovery returns nil if c uses no Sentinels, or hides its options.
+func newDiscovery(c redis.UniversalClient) *discovery {
+	d := new(discovery)
+	switch c := c.(type) {
+	case interface{ Options() *redis.Options }:
+		if o := c.Options(); o.Addr == redisconn.FailoverAddr {
+			d.dialTimeout = o.DialTimeout
+			d.ask = func(ctx context.Context) error {
+				conn, err := o.Dialer(ctx, o.Network, o.Addr) // also closes the connections to a former primary
+				if err == nil {
+					conn.Close()
+				}
+				return err
+			}
+		}
+	case *redis.ClusterClient:
+		if load := c.Options().ClusterSlots; load != nil { // as from redis.NewFailoverClusterClient
+			d.dialTimeout = c.Options().DialTimeout
+			d.ask = func(ctx context.Context) error {
+				_, err := load(ctx)
+				return err
+			}
+		}
+	}
+	if d.ask == nil {
+		return nil
+	}
+	d.ctx, d.cancel = context.WithCancel(context.Background())
+	return d
+}
+
+// watch begins to watch a request. Call done with its result. If the caller has given up before the
+// reply, the discovery still takes place, since the next caller may be in the same hurry.
+func (d *discovery) watch() (done func(error)) {
+	if d == nil {
+		return func(error) {}
+	}
+	timer := time.AfterFunc(discoverAfter, d.run)
+	return func(err error) {
+		if err == nil || redisconn.IsAnswer(err) {
+			timer.Stop()
+		}
+	}
+}
+
+// run asks the Sentinels, unless another call is doing so or has just done it. It goes on until it succeeds:
+// after a failure, go-redis may listen to no Sentinel, and would miss a planned failover.
+func (d *discovery) run() {
+	if d.ctx.Err() != nil || !d.running.TryLock() {
+		return
+	}
+	defer d.running.Unlock()
+	for limit := choiceTimeout; ; limit = max(limit, d.dialTimeout) {
+		err := d.tryOrAbandon(limit)
+		if !task.Sleep(d.ctx, discoveryPause) || err == nil || redisconn.Permanent(err) {
+			return // the requests report their own errors
+		}
+	}
+}
+
+// tryOrAbandon is try, but does not wait for one that hangs. The TLS handshake of go-redis ignores its
+// context, and has no limit unless the user sets DialTimeout. So a frozen primary would prevent all later
+// discoveries. The goroutine ends with its connection.
+func (d *discovery) tryOrAbandon(limit time.Duration) error {
+	result := make(chan error, 1)
+	go func() { result <- d.try(limit) }()
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(limit + hangTimeout):
+		return context.DeadlineExceeded
+	}
+}
+
+// try asks the present Sentinel. If that fails, go-redis has limit to choose another one.
+func (d *discovery) try(limit time.Duration) error {
+	present := sentinelContext{parent: d.ctx}
+	defer present.stop()
+	if d.ask(&present) == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit) // the user's client needs one after close too
+	defer cancel()
+	return d.ask(ctx)
+}
+
+func (d *discovery) close() {
+	if d != nil {
+		d.cancel()
+	}
+}
+
+var errSentinelDropped = errors.New("the connection to a Sentinel was closed")
+
+// sentinelDropped reports whether err is the ErrClosed of a Sentinel that go-redis has left, and not that
+// of c. A dial that was asking this Sentinel returns it if its time runs out at that moment.
+func sentinelDropped(c redis.UniversalClient, err error) bool {
+	client, ok := c.(*redis.Client)
+	if !ok || !errors.Is(err, redis.ErrClosed) || client.Options().Addr != redisconn.FailoverAddr {
+		return false
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel() // so nothing is sent; a closed client says ErrClosed all the same
+	return errors.Is(client.Ping(ctx).Err(), context.Canceled)
+}
+
+// A sentinelContext makes go-redis leave a Sentinel that is silent for sentinelTimeout.
+//
+// go-redis keeps the Sentinel after a failed request if the context says DeadlineExceeded, and with the usual
+// timeouts the context of a dial always does. Without a deadline, its retries would take 40 s. So this
+// context has another error, against the rule of package context.
+//
+// Its time begins at its first use. Before that, go-redis may wait for a goroutine that is choosing a
+// Sentinel, and the chosen one is not to blame for the wait.
+type sentinelContext struct {
+	parent context.Context
+	begin  sync.Once
+	timed  context.Context
+	cancel context.CancelFunc
+}
+
+var errSilentSentinel = errors.New("no reply in time")
+
+func (c *sentinelContext) use() context.Context {
+	c.begin.Do(func() { c.timed, c.cancel = context.WithTimeout(c.parent, sentinelTimeout) })
+	return c.timed
+}
+
+func (c *sentinelContext) Deadline() (time.Time, bool) { return c.use().Deadline() }
+func (c *sentinelContext) Done() <-chan struct{}       { return c.use().Done() }
+func (c *sentinelContext) Value(key any) any           { return c.use().Value(key) }
+
+func (c *sentinelContext) Err() error {
+	err := c.use().Err()
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errSilentSentinel
+	}
+	return err
+}
+
+func (c *sentinelContext) stop() {
+	c.use()
+	c.cancel()
+}

@@ -1,0 +1,103 @@
+package tools
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redistools"
+)
+
+// examineCluster examines all primaries and replicas of a Cluster.
+func (a *Auditor) examineCluster(ctx context.Context, ttl time.Duration) (dep deployment) {
+	c := a.Conn.Client.(*redis.ClusterClient)
+	primaries, err1 := clusterNodes(ctx, c.ForEachMaster)
+	replicas, err2 := clusterNodes(ctx, c.ForEachSlave)
+	if err := cmp.Or(err1, err2); err != nil {
+		dep.add(admin.Failure.Unusable("servers", a.Conn.String(), err))
+		return dep
+	}
+	nodes := slices.Concat(primaries, replicas)
+	answers, errs := admin.AskAll(ctx, nodes, func(ctx context.Context, node *redis.Client) (*redistools.Server, error) {
+		addr := node.Options().Addr
+		s, err := redistools.Examine(ctx, addr, node, a.Layout)
+		if err == nil && slices.Contains(primaries, node) {
+			err = redisnode.ProbeShard(ctx, c, addr, a.Layout, a.Commands...)
+		}
+		return s, err
+	})
+	if cmp.Or(errs...) == nil {
+		dep.add(admin.OK.Finding("servers", "a Cluster of %d nodes, of which %d are primaries", len(nodes), len(primaries)))
+	}
+	var alone []string // primaries without a replica
+	for i, s := range answers {
+		switch addr, primary := nodes[i].Options().Addr, i < len(primaries); {
+		case errs[i] != nil && primary:
+			dep.add(admin.Failure.Unusable("servers", addr, errs[i]))
+		case errs[i] != nil:
+			dep.add(admin.Warning.Unusable("servers", addr, errs[i]))
+		default:
+			dep.servers = append(dep.servers, s)
+			if primary {
+				dep.primaries = append(dep.primaries, s)
+			}
+			n, known := s.Replicas()
+			if dep.replicas = max(dep.replicas, n); primary && known && n == 0 {
+				alone = append(alone, addr)
+			}
+		}
+	}
+	if len(alone) > 0 {
+		f := noReplica()
+		f.Servers = alone
+		dep.add(f)
+	}
+	// The primaries may refuse INFO, and the Cluster does not list a replica that is new.
+	if dep.replicas = max(dep.replicas, min(len(replicas), 1)); dep.replicas > 0 {
+		var obstacles []admin.Finding
+		if len(primaries) < 3 {
+			obstacles = append(obstacles, admin.Warning.Finding("failover", "the Cluster cannot replace a dead primary, since that takes the votes of a majority of the primaries").
+				WithFix("spread the slots over at least 3 primaries, or use Sentinel"))
+		}
+		a.auditFailover(&dep, ttl, dep.auditNodeTimeout(ttl), obstacles)
+	}
+	return dep
+}
+
+// nodeTimeout counts from the first ping without an answer. Nodes may wait half of it before they send one.
+var nodeTimeout = detector{setting: "cluster-node-timeout", command: "CONFIG SET", servers: "nodes", factor: 1.5}
+
+// auditNodeTimeout judges cluster-node-timeout, which is also the overlap.
+func (dep *deployment) auditNodeTimeout(ttl time.Duration) []admin.Finding {
+	check := "as an administrator, compare with `CONFIG GET " + nodeTimeout.setting + "`"
+	return admin.Merge(dep.servers, func(s *redistools.Server) []admin.Finding {
+		timeout, known := s.Duration(nodeTimeout.setting, time.Millisecond)
+		if !known {
+			dep.overlap, dep.checkOverlap = max(dep.overlap, time.Millisecond), check
+			return []admin.Finding{admin.Unknown.Finding("failover", "held locks outlast a failover only if %s is at most %v", nodeTimeout.setting, nodeTimeout.longest(ttl)).WithFix("%s", check)}
+		}
+		dep.overlap, dep.outage = max(dep.overlap, timeout), max(dep.outage, nodeTimeout.outage(timeout))
+		return []admin.Finding{nodeTimeout.audit(timeout, ttl)}
+	})
+}
+
+// clusterNodes returns the nodes that forEach visits, ordered by address.
+func clusterNodes(ctx context.Context, forEach func(context.Context, func(context.Context, *redis.Client) error) error) (nodes []*redis.Client, err error) {
+	ctx, cancel := context.WithTimeout(ctx, admin.AnswerTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	err = forEach(ctx, func(_ context.Context, node *redis.Client) error {
+		mu.Lock()
+		defer mu.Unlock()
+		nodes = append(nodes, node)
+		return nil
+	})
+	slices.SortFunc(nodes, func(a, b *redis.Client) int { return cmp.Compare(a.Options().Addr, b.Options().Addr) })
+	return nodes, err
+}

@@ -1,0 +1,92 @@
+package tools
+
+import (
+	"fmt"
+	"time"
+
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redistools"
+)
+
+// This file judges what an old primary does after the Sentinels have replaced it. docs/quarantine.md has
+// the conditions.
+
+// lagDelay is how long after min-replicas-max-lag a primary may still accept writes. It counts whole
+// seconds, and looks once a second.
+const lagDelay = 2 * time.Second
+
+// auditPartition judges whether a primary stops when it is cut off from the Sentinels, and adds the
+// time that this takes to the overlap.
+func (a *Auditor) auditPartition(dep *deployment, views []sentinelView) {
+	const topic = "partition"
+	stops := admin.OK.Finding(topic, "a primary that is cut off from all replicas stops granting locks; "+
+		"one that keeps a replica does not, so put each server in a zone of its own")
+	if a.ReplicaAck > 0 {
+		dep.add(stops)
+		return
+	}
+	goesOn := admin.Warning.Finding(topic, "a primary that is cut off goes on granting locks after it has been replaced, which no quarantine covers")
+	fix := "set `min-replicas-to-write 1` and `min-replicas-max-lag 2` on all servers; a primary without a replica then refuses all writes, not only locks"
+	if dep.fewestReplicas() < 2 {
+		fix = "first add a second replica, so that a failover leaves one; then " + fix
+	}
+	var longestLag time.Duration
+	dep.add(admin.Merge(dep.servers, func(s *redistools.Server) []admin.Finding {
+		switch needed, known := s.NeededReplicas(); {
+		case s.IgnoresNeededReplicas():
+			return []admin.Finding{goesOn.WithFix("update to Redis 6.2.7 or newer")}
+		case !known:
+			return []admin.Finding{admin.Unknown.Finding(topic, "the server does not say whether it stops when it is cut off").
+				WithFix("as an administrator, check that `CONFIG GET min-replicas-to-write` says at least 1")}
+		case needed == 0:
+			return []admin.Finding{goesOn.WithFix("%s", fix)}
+		}
+		lag, known := s.Duration("min-replicas-max-lag", time.Second)
+		if longestLag = max(longestLag, lag); !known {
+			dep.checkOverlap = fmt.Sprintf("as an administrator, compare with `CONFIG GET min-replicas-max-lag`, plus %v; "+
+				"clients of release a91e007 need that lag 3s below down-after-milliseconds", lagDelay)
+		}
+		return []admin.Finding{stops}
+	})...)
+	if dep.overlap = max(dep.overlap, longestLag+lagDelay); a.Quarantine > 0 && longestLag > 0 {
+		dep.add(admin.Merge(views, func(v sentinelView) []admin.Finding { return auditEarlierReleases(longestLag, v.downAfter) })...)
+	}
+}
+
+// auditEarlierReleases judges whether a primary stops before it is replaced. Only clients without
+// takeover.lua need that, and an audit cannot tell whether any are running.
+func auditEarlierReleases(lag, downAfter time.Duration) []admin.Finding {
+	const ping = time.Second // a Sentinel may count from its last ping before the failure
+	enough := (downAfter - ping - lagDelay).Truncate(time.Second)
+	if downAfter == 0 || lag <= enough {
+		return nil
+	}
+	f := admin.Note.Finding("upgrade", "min-replicas-max-lag is %v, so a primary that is cut off still accepts writes after it has been replaced; "+
+		"while clients of release a91e007 run, a lock can then get two holders", lag)
+	if enough < 2*time.Second { // a healthy replica has a lag of 1 s
+		return []admin.Finding{f.WithFix("upgrade them, or add `replica_ack=1` to the URL of all clients")}
+	}
+	return []admin.Finding{f.WithFix("upgrade them, or set `min-replicas-max-lag %d` on all servers", enough/time.Second)}
+}
+
+// auditStragglers finds replicas that would follow the old primary for a while after a failover by this
+// Sentinel. They would confirm that it is still the primary.
+func (dep *deployment) auditStragglers(v sentinelView, name string) []admin.Finding {
+	const topic, danger = "partition", "after a failover, the replicas that stay behind let the old primary grant locks that are held"
+	connected := 0
+	for _, s := range dep.primaries {
+		connected, _ = s.Replicas()
+	}
+	switch others := v.reachable - 1; {
+	case v.reachable < connected:
+		return []admin.Finding{admin.Warning.Finding(topic, "the Sentinel reaches only %d of the %d replicas; %s", v.reachable, connected, danger).
+			WithFix("let it reach all replicas, or remove them; it finds a new one within 10s")}
+	case others > 1 && v.parallel == 0:
+		return []admin.Finding{admin.Unknown.Finding(topic, "the Sentinel does not say whether it moves all replicas to a new primary at once").
+			WithFix("as an administrator, check that `SENTINEL MASTER %s` has a parallel-syncs of at least %d", name, others)}
+	case others > 1 && v.parallel < others:
+		return []admin.Finding{admin.Warning.Finding(topic, "the Sentinel moves only %d of the replicas at a time; %s", v.parallel, danger).
+			WithFix("run `SENTINEL SET %s parallel-syncs %d` on all Sentinels", name, others)}
+	}
+	return nil
+}

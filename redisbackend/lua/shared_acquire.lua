@@ -1,0 +1,42 @@
+-- Acquires a shared lock. After those for sharers.lua, the keys, arguments and replies are those of
+-- acquire.lua. The further reply "limit, n" says that others share the lock with this other limit.
+local records, expiries, publish = KEYS[1], KEYS[2], ARGV[1]
+local places, order, lock, clock, tombstone = KEYS[3], KEYS[4], KEYS[5], KEYS[6], KEYS[7]
+local me, ttl, late, metadata, waiter = ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
+local record, leases, length, unsubscribed = KEYS[8], KEYS[9], ARGV[7], ARGV[8]
+
+if late == 'withdrawn' or redis.call('GET', tombstone) then
+  return {'dead'}
+end
+local guard = record and Guard(record, leases, length)
+local sharers = Sharers{lock = lock, records = records, expiries = expiries, places = places, order = order, publish = publish}
+local value, agreed = sharers.value, sharers.agreed(me)
+if sharers.opened and not sharers.number(me) then -- the first sharer's own call will not know that it is the first
+  sharers.wake(true)
+end
+
+local left, refusal
+if agreed and agreed ~= limitOf(me) then
+  sharers.queue.leave(me)
+  refusal, waiter = {'limit', agreed}, ''
+elseif sharers.limit or not value then
+  left = not sharers.number(me) and sharers.wait(me)
+  refusal = guard and (guard.quarantine() or not (left and value) and guard.takeover(ttl, not value))
+  if not left and not refusal then
+    local number = sharers.enter(clock, me, ttl, metadata)
+    if number and guard then
+      guard.recordLease(me, ttl)
+    end
+    return number or {'conflict', clock}
+  end
+elseif string.find(value, '^dl1 %S+ %d+ %d+ %d+ ') then -- an exclusive holder
+  left = redis.call('PTTL', lock)
+else
+  return {'conflict', lock}
+end
+
+return refuse{
+  me = me, ttl = ttl, late = late, metadata = metadata, waiter = waiter, unsubscribed = unsubscribed,
+  lock = lock, tombstone = tombstone, queue = sharers.queue, guard = guard,
+  refusal = refusal, value = value, shared = sharers.limit ~= nil, left = left,
+}

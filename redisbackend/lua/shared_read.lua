@@ -1,0 +1,15 @@
+-- Reads the holders of a shared lock, and changes nothing. sharers.lua describes the keys.
+--
+-- reply  the number of holders, and the record of each; that is the lock key if the records are void
+local records, expiries, lock = KEYS[1], KEYS[2], KEYS[3]
+local value = redis.call('GET', lock)
+if not value or redis.call('HGET', records, string.match(value, '^dl1 (%S+) ') or '') ~= value then
+  return value and {1, value} or {0}
+end
+local live, last = {}, redis.call('ZRANGE', expiries, '-1', '-1', 'WITHSCORES')[2] or 0
+local time = last - redis.call('PTTL', lock) -- on the clock of the scores
+for _, owner in ipairs(redis.call('ZRANGE', expiries, string.format('%.0f', time), '+inf', 'BYSCORE')) do
+  live[#live + 1] = redis.call('HGET', records, owner) or nil
+end
+table.insert(live, 1, #live)
+return live

@@ -1,0 +1,24 @@
+-- Removes a sharer, or its place in the queue, and notifies the waiters that may enter then. After those
+-- for sharers.lua, the keys, arguments and reply are those of release.lua.
+local records, expiries, publish = KEYS[1], KEYS[2], ARGV[1]
+local places, order, lock, tombstone, leases = KEYS[3], KEYS[4], KEYS[5], KEYS[7], KEYS[9]
+local me, late = ARGV[2], ARGV[3]
+if late == 'withdrawn' then
+  return 0
+end
+Queue(places, order).leave(me) -- the first write must be one that a full server allows
+if leases then
+  redis.pcall('ZREM', leases, me)
+end
+local sharers = Sharers{lock = lock, records = records, expiries = expiries, places = places, order = order, publish = publish}
+local mine = sharers.number(me)
+if mine then
+  sharers.remove(me)
+end
+if late ~= '0' then
+  redis.call('SET', tombstone, '1', 'PX', late)
+end
+if not (mine and sharers.limit == unlimited) then -- only the last reader makes room
+  sharers.wake(true)
+end
+return mine and 1 or 0

@@ -1,0 +1,24 @@
+package redisbackend
+
+import (
+	"context"
+	"time"
+
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redisnode"
+)
+
+// Marked implements driver.Marker.
+func (l *lock) Marked(ctx context.Context) (bool, error) {
+	mark, err := l.b.read(ctx, l.b.layout.Done(l.Name))
+	return mark.Owner != "", err
+}
+
+// Mark implements driver.Marker.
+func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
+	return confirmed(l.b.conn.RunConfirmed(ctx, redisconn.Call{
+		Script: redisnode.Mark,
+		Keys:   []string{l.key(), l.b.layout.Done(l.Name)},
+		Args:   []any{l.Owner, keep.Milliseconds()},
+	})[0])
+}

@@ -1,0 +1,108 @@
+package redisbackend
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/share"
+)
+
+// A shared lock differs from an exclusive one in its owner, which ends with the limit, and in its
+// scripts. sharers.lua describes the algorithm.
+
+var _ driver.Sharer = (*backend)(nil)
+
+// NewSharedLock implements driver.Sharer.
+func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
+	r.Owner = share.Tag(r.Owner, limit)
+	return b.NewLock(r)
+}
+
+func (l *lock) limit() int   { return share.LimitOf(l.Owner) }
+func (l *lock) shared() bool { return l.limit() != share.Exclusive }
+
+// forSharers returns call with another script, and with the keys and the argument of sharers.lua.
+func (b *backend) forSharers(script *redisconn.Script, name string, call redisconn.Call) redisconn.Call {
+	call.Script = script
+	call.Keys = slices.Insert(call.Keys, 0, b.layout.Sharers(name), b.layout.Expiries(name))
+	call.Args = slices.Insert(call.Args, 0, any(redisconn.PublishCommand(b.conn.Sharded())))
+	return call
+}
+
+// Holders implements driver.Sharer.
+func (b *backend) Holders(ctx context.Context, name string) ([]driver.Info, error) {
+	holders, err := b.readHolders(ctx, name)
+	if len(holders) == 0 {
+		return nil, err
+	}
+	waiters, err := b.conn.Run(ctx, b.countWaiters(name))[0].Count()
+	infos := make([]driver.Info, len(holders))
+	for i := range holders {
+		infos[i] = describe(holders, i)
+		infos[i].Waiters = waiters
+	}
+	return infos, err
+}
+
+// holders returns the holders of each lock, ordered by their numbers. values has the contents of the lock keys.
+func (b *backend) holders(ctx context.Context, names []string, values []redisnode.Value) ([][]redisnode.Value, error) {
+	all := make([][]redisnode.Value, len(names))
+	var shared []int
+	var calls []redisconn.Call
+	for i, v := range values {
+		if v.Owner != "" {
+			all[i] = values[i : i+1]
+		}
+		if share.LimitOf(v.Owner) != share.Exclusive {
+			call := redisconn.Call{Keys: []string{b.layout.Lock(names[i])}}
+			shared, calls = append(shared, i), append(calls, b.forSharers(sharedReadScript, names[i], call))
+		}
+	}
+	if len(calls) == 0 {
+		return all, nil
+	}
+	for k, r := range b.conn.Run(ctx, calls...) {
+		if redisconn.WrongType(r.Err) { // the lock key is all there is
+			continue
+		}
+		var err error
+		if all[shared[k]], err = parseHolders(r); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+// parseHolders reads a reply of shared_read.lua.
+func parseHolders(r redisconn.Reply) (holders []redisnode.Value, _ error) {
+	list, _ := r.Value.([]any)
+	if len(list) == 0 || list[0] != int64(len(list)-1) {
+		return nil, cmp.Or(r.Err, redisconn.Unexpected(r.Value))
+	}
+	for _, record := range list[1:] {
+		text, _ := record.(string)
+		v, err := redisnode.ParseValue(text)
+		if err != nil {
+			return nil, redisconn.Unexpected(record)
+		}
+		holders = append(holders, v)
+	}
+	slices.SortFunc(holders, func(a, b redisnode.Value) int { return cmp.Compare(a.Number, b.Number) })
+	return holders, nil
+}
+
+// describe describes a lock by holder number i, if it has holders.
+func describe(holders []redisnode.Value, i int) driver.Info {
+	if len(holders) == 0 {
+		return driver.Info{}
+	}
+	info := holders[i].Info()
+	if limit := share.LimitOf(holders[0].Owner); limit != share.Exclusive {
+		info.Sharers, info.Limit = len(holders), limit
+	}
+	return info
+}
