@@ -39,7 +39,9 @@ type contestant struct {
 
 // A client has its own connections to the servers.
 type client struct {
-	mutex func(name string) (mutex, error) // called once for each goroutine
+	// mutex is called once for each goroutine before any of them runs. In a workload with new
+	// names, the goroutines call it again in each cycle.
+	mutex func(name string) (mutex, error)
 	close func() error
 }
 

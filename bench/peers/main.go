@@ -13,6 +13,9 @@
 // and ZooKeeper have three members that write to disk. On ZooKeeper with 512 names, each library first practises
 // for 15 s. docs/performance.md has the results of one run.
 //
+// "fleet" is how the replicas of a service lock orders or jobs: 16 clients, each with its own connections and two
+// goroutines, and a new name in each cycle. So a client has little to batch, and nothing to remember about a name.
+//
 // # What bounds each figure
 //
 // Redis with one goroutine: two round trips, whose system calls take half of the client's CPU time. distlock needs

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -89,6 +90,31 @@ func TestOverlapIsAnError(t *testing.T) {
 	_, err := runTurn(t.Context(), broken, goroutines, nil, time.Second, "")
 	if !errors.Is(err, exclusion.ErrTwoHolders) {
 		t.Error(err)
+	}
+}
+
+func TestFleetLocksEachNameOnce(t *testing.T) {
+	var locked sync.Map
+	once := contestant{name: "once", open: func([]string, workload) (*client, error) {
+		return &client{
+			mutex: func(name string) (mutex, error) {
+				return mutex{
+					lock: func(context.Context) error {
+						if _, again := locked.LoadOrStore(name, true); again {
+							return errors.New("locked again: " + name)
+						}
+						return nil
+					},
+					unlock: func(context.Context) error { time.Sleep(ms); return nil },
+				}, nil
+			},
+			close: func() error { return nil },
+		}, nil
+	}}
+	for range 2 {
+		if turn, err := runTurn(t.Context(), once, fleet, nil, 100*ms, ""); err != nil || turn.allocs < 1 {
+			t.Fatalf("%+v, %v", turn, err)
+		}
 	}
 }
 

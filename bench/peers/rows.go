@@ -19,6 +19,7 @@ type backend struct {
 // clients and the names evenly.
 type workload struct {
 	goroutines, clients, names int
+	newNames                   bool          // a goroutine locks a name only once, and then takes one that the server has never seen
 	handOff                    bool          // distlock uses WithHandOff
 	work                       time.Duration // a goroutine waits so long with the lock, and then without it
 	practice                   time.Duration // length of a first turn of each contestant, which does not count
@@ -35,6 +36,7 @@ var (
 	handOff    = workload{goroutines: 32, clients: 1, names: 1, handOff: true}
 	clients    = workload{goroutines: 8, clients: 8, names: 1}
 	working    = workload{goroutines: 8, clients: 8, names: 1, work: ms}
+	fleet      = workload{goroutines: 32, clients: 16, names: 32, newNames: true}
 	// Java compiles a server's code only after it has run for a while.
 	names512Warm = workload{goroutines: 512, clients: 1, names: 512, practice: 15 * time.Second}
 )
@@ -58,6 +60,9 @@ const ms = time.Millisecond
 
 var withWork = row{"1 name, 8 clients, 1 ms of work", working, goal{times: 1.0, lowestP99: true}}
 
+// fleetRow is the last row of its backend, since some libraries leave something behind for each name.
+func fleetRow(g goal) row { return row{"fleet", fleet, g} }
+
 var backends = []backend{
 	{
 		name:        "Redis",
@@ -71,6 +76,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5, p99: 5 * ms}},
 			{"1 name, 8 clients", clients, goal{times: 1.0, p99: 5 * ms}},
 			withWork,
+			fleetRow(goal{times: 0.9, than: "redislock"}),
 		},
 	},
 	{
@@ -79,7 +85,10 @@ var backends = []backend{
 			return bed.RedisCluster(ctx)
 		},
 		contestants: clusterContestants,
-		rows:        []row{{"512 names", names512, goal{times: 1.0, than: "rueidislock"}}},
+		rows: []row{
+			{"512 names", names512, goal{times: 1.0, than: "rueidislock"}},
+			fleetRow(goal{}),
+		},
 	},
 	{
 		name:        "Redlock",
@@ -93,6 +102,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{}},
 			{"1 name, 8 clients", clients, goal{times: 0.8, p99: 20 * ms}},
 			withWork,
+			fleetRow(goal{times: 1.0}),
 		},
 	},
 	{
@@ -109,6 +119,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 10}},
 			{"1 name, 8 clients", clients, goal{times: 8}},
 			withWork,
+			fleetRow(goal{times: 1.0, than: "concurrency"}),
 		},
 	},
 	{
@@ -133,6 +144,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5}},
 			{"1 name, 8 clients", clients, goal{times: 1.2}},
 			withWork,
+			fleetRow(goal{times: 1.0}),
 		},
 	},
 }

@@ -71,8 +71,9 @@ raw, best peer, distlock: calls of Lock and Unlock per second, also called cycle
 bare commands of the server, without renewal or waiting. best peer is the fastest other library.
 p99: 99th percentile of the time to lock. ratio: cycles/s of distlock divided by those of the other
 contestant in the same round. CPU: time per cycle of this process, and of all servers together. new
-holder: share of the cycles in which the lock passed to another goroutine. All values are medians of
-the rounds.
+holder: share of the cycles in which the lock passed to another goroutine. allocations: per cycle in
+this process; in a fleet, about five of them make the new name and its mutex. All values are medians
+of the rounds.
 
 `
 
@@ -84,17 +85,18 @@ that poll. The textbook claims 30 to 50 %%. p99 is %s with the queue, and %s wit
 // render returns the results as Markdown that is readable in a terminal.
 func render(results []result) string {
 	goals := [][]string{{"workload", "raw", "best peer", "distlock", "p99 peer", "p99", "ratio", "goal", "reached"}}
-	details := [][]string{{"workload", "contestant", "cycles/s", "p99", "client CPU", "server CPU", "ratio (smallest–largest)", "new holder"}}
+	details := [][]string{{"workload", "contestant", "cycles/s", "p99", "client CPU", "server CPU", "ratio (smallest–largest)", "new holder", "allocations"}}
 	price := ""
 	for _, r := range results {
 		goals = append(goals, r.summary())
 		own := r.fastest(isDistlock)
 		for _, s := range r.scores {
-			cells := []string{title(r.backend, r.row), s.contestant, "failed", none, none, none, none, none}
+			cells := []string{title(r.backend, r.row), s.contestant, "failed", none, none, none, none, none, none}
 			if s.err == nil {
 				cells[2], cells[3] = number(s.cycles()), short(s.p99())
 				cells[4] = short(s.time(func(t turn) time.Duration { return t.clientCPU }))
 				cells[5] = short(s.time(func(t turn) time.Duration { return t.serverCPU }))
+				cells[8] = number(median(s.all(func(t turn) float64 { return t.allocs })))
 			}
 			if s.err == nil && r.contended() {
 				cells[7] = fmt.Sprintf("%.0f %%", 100*median(s.all(func(t turn) float64 { return t.passed })))

@@ -2,12 +2,14 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
 	"runtime"
 	"runtime/pprof"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -25,6 +27,7 @@ type turn struct {
 	p99       time.Duration // 99th percentile of the time to lock
 	clientCPU time.Duration // CPU time of this process per cycle
 	serverCPU time.Duration // CPU time of all servers per cycle; 0 if unknown
+	allocs    float64       // heap allocations of this process per cycle
 }
 
 // The phases of a turn. Workers count only what happens in the phase measuring.
@@ -75,6 +78,9 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 			return turn{}, err
 		}
 		workers[i] = &worker{id: int32(i + 1), mutex: m, holders: &holders[i%w.names], last: &last[i%w.names], phase: &phase, work: w.work}
+		if w.newNames {
+			workers[i].mutex = newNames(clients[i%w.clients])
+		}
 	}
 
 	// The first cycle of each worker is slow: it opens connections and creates nodes.
@@ -86,12 +92,14 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 
 	sleep(ctx, warmup)
 	stopProfile, err := startProfile(profile)
+	allocs := allocations()
 	began, client, server := time.Now(), clientCPU(), testbed.ServerCPU(servers)
 	phase.Store(measuring)
 	sleep(ctx, d)
 	phase.Store(done)
 	elapsed := time.Since(began)
 	client, server = clientCPU()-client, testbed.ServerCPU(servers)-server
+	allocs = allocations() - allocs
 	if err := errors.Join(err, stopProfile(), <-finished); err != nil {
 		return turn{}, err
 	}
@@ -113,7 +121,25 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 		p99:       waits[len(waits)*99/100],
 		clientCPU: client / time.Duration(cycles),
 		serverCPU: server / time.Duration(cycles),
+		allocs:    float64(allocs) / float64(cycles),
 	}, nil
+}
+
+// newNames returns a mutex that locks a new name each time. The names have the same form for all
+// contestants, and no two turns share one.
+func newNames(c *client) mutex {
+	prefix, n := rand.Text()[:12], 0
+	var current mutex
+	return mutex{
+		lock: func(ctx context.Context) (err error) {
+			n++
+			if current, err = c.mutex(prefix + "-" + strconv.Itoa(n)); err != nil {
+				return err
+			}
+			return current.lock(ctx)
+		},
+		unlock: func(ctx context.Context) error { return current.unlock(ctx) },
+	}
 }
 
 // together calls f for all workers at the same time. It returns the first error, which also
@@ -216,6 +242,13 @@ func startProfile(file string) (stop func() error, err error) {
 		return f.Close, err
 	}
 	return func() error { pprof.StopCPUProfile(); return f.Close() }, nil
+}
+
+// allocations returns how many heap objects this process has allocated.
+func allocations() uint64 {
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return stats.Mallocs
 }
 
 // clientCPU returns the CPU time that this process has used.
