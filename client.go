@@ -35,6 +35,7 @@ type Client struct {
 	attempts      attempt.Source
 	cleanups      *cleanup.Set
 	outbox        outbox
+	logLimit      logLimit
 
 	closing  atomic.Bool
 	closed   chan struct{} // closed when Close is done
@@ -57,7 +58,7 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 	if _, err := c.cfg.ttlFor(cfg.lockConfig, c.caps); err != nil {
 		return nil, err
 	}
-	c.tasks, c.outbox.c = task.NewGroup(c.clock, d), c
+	c.tasks, c.outbox.c, c.logLimit.c = task.NewGroup(c.clock, d), c, c
 	c.check = serverCheck{check: d.Check, tasks: c.tasks}
 	c.throttle = throttle.New()
 	c.cleanups = cleanup.NewSet(c.clock, c.tasks, cfg.releaseTimeout, c.caps.Prompt)
@@ -102,6 +103,7 @@ func (c *Client) Close() error {
 }
 
 func (c *Client) shutDown() error {
+	defer c.logLimit.endPeriod()
 	c.tasks.BeginClose() // all leases are lost, and their holders are told
 	_, stopped, _ := c.cleanups.Pending()
 	end := stopped.Add(c.cfg.releaseTimeout)
