@@ -125,7 +125,9 @@ func (c *Client) shutDown() error {
 // unconfirmed returns an error that names the locks whose release the server has not
 // confirmed, or nil if there are none.
 func (c *Client) unconfirmed() error {
-	var firstTries []string // first, since a try that fails becomes a cleanup
+	// A release whose first try fails moves from its queue to the cleanups. Read the queues first, or
+	// one that moves just now would be missed.
+	var firstTries []string
 	c.queues.Each(func(name string, releasing bool) {
 		if releasing {
 			firstTries = append(firstTries, name)

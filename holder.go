@@ -253,7 +253,7 @@ const maxHandOffs = 1<<reservedBits - 1
 // it notices if the lease ends, or the Client is closed, before its goroutine runs.
 func (h *holder) handOff() bool {
 	return h.handOffTime > 0 && h.c.clock.Remaining(clock.Span{From: h.since, Length: h.handOffTime}) > 0 &&
-		h.handOffs < maxHandOffs && h.attempt.Lease().Sound() && h.queue.HandOff(h.attempt.TTL())
+		h.handOffs < maxHandOffs && h.attempt.Lease().CanHandOff() && h.queue.HandOff(h.attempt.TTL())
 }
 
 // follow makes h the next holder in a series of hand-offs.

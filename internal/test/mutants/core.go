@@ -140,7 +140,7 @@ var core = []mutant{
 		pkg:  ".", test: "TestNoHandOffOfEndangeredLock",
 		edits: []edit{{
 			file: "holder.go",
-			old:  ` && h.attempt.Lease().Sound()`,
+			old:  ` && h.attempt.Lease().CanHandOff()`,
 			new:  ``,
 		}},
 	},

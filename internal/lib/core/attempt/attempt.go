@@ -47,7 +47,7 @@ type Attempt struct {
 	limit   int
 	lock    driver.Lock
 	session *lease.Session // nil if the lock has a lease of its own
-	lease   *lease.Lease   // that one is nil until the server keeps a lock or a place in its queue
+	lease   *lease.Lease   // the session's; without a session, nil until the attempt is granted or queued
 	watch   *lease.Watch   // nil unless the lock is held with a fixed lease
 
 	next   step // nil when the attempt is over
@@ -64,7 +64,7 @@ type Attempt struct {
 	loss     *lease.Loss
 }
 
-// A step is what Ask does next. The first step is the way to wait: acquire, poll or enqueue.
+// A step is what Ask does next. New chooses the first one by how the driver waits: acquire, poll or enqueue.
 type step func(a *Attempt, wait *task.Request) error
 
 // New prepares an attempt, and opens a session for it if necessary. It fills in the Owner, Session and
@@ -144,7 +144,7 @@ func (a *Attempt) Ask(wait *task.Request) (asked bool, err error) {
 	return a.asked, err
 }
 
-// acquire is the way of TryLock, and of servers without a queue.
+// acquire asks for the lock without joining a queue. TryLock uses it, and so does Lock if the server has no queue.
 func (a *Attempt) acquire(wait *task.Request) error {
 	err := a.request(wait, driver.Lock.Acquire)
 	if errors.Is(err, driver.ErrHeld) {
@@ -153,8 +153,8 @@ func (a *Attempt) acquire(wait *task.Request) error {
 	return err
 }
 
-// poll is the way of a driver.Poller. If a notification has granted the lock, its lease counts from
-// the last poll. If that makes it too short, another poll gets the full TTL.
+// poll asks a driver.Poller for the lock, and keeps the place in its queue. If a notification has granted the
+// lock, its lease counts from the last poll. If that makes it too short, another poll gets the full TTL.
 func (a *Attempt) poll(wait *task.Request) error {
 	if number, ok := a.lock.(driver.Poller).Granted(); ok && a.fixed == 0 && time.Since(a.sent) < a.ttl/10 {
 		a.number = number
@@ -163,7 +163,7 @@ func (a *Attempt) poll(wait *task.Request) error {
 	return a.request(wait, func(l driver.Lock, ctx context.Context) (uint64, error) { return l.(driver.Poller).Poll(ctx) })
 }
 
-// enqueue is the way of a driver.Queuer. The place in the queue is renewed like a lock.
+// enqueue joins the queue of a driver.Queuer, or gets the lock if it is free. The place is renewed like a lock.
 func (a *Attempt) enqueue(wait *task.Request) error {
 	err := a.request(wait, func(l driver.Lock, ctx context.Context) (uint64, error) {
 		number, granted, err := l.(driver.Queuer).Enqueue(ctx)
@@ -251,7 +251,7 @@ func (a *Attempt) startLease() bool {
 	return true
 }
 
-// Hold makes holder the one who is told of renewals and of the loss. It fails if the lock is lost.
+// Hold reports renewals and the loss to holder from now on. It fails if the lock is lost.
 func (a *Attempt) Hold(holder lease.Listener) error {
 	if a.fixed > 0 && a.session == nil {
 		a.lease.Fix()

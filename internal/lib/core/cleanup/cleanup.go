@@ -54,7 +54,18 @@ type Lock struct {
 	Late        <-chan error // of a call of Handle that has not returned; nil if there is none
 }
 
-// A Cleanup is a release that the server has not confirmed at once.
+// A Cleanup is a release that the server has not confirmed at once. Its fields encode these states:
+//
+//	state     shown by        waits for                         next
+//	stopping  stopping        the time at, or HoldersStopped    due; ending, if the session is lost
+//	due       being in due    room for another request          trying, unless it is blocked or ending
+//	trying    trying          the reply                         done, pausing or blocked
+//	pausing   at alone        the time at                       due
+//	blocked   blocked         a call that has outlived its ctx  due or done
+//	ending    Session.ending  the end of the session            done
+//	done      done            nothing
+//
+// A Cleanup that is due after Session.gone is done without a request, since the lock has expired.
 type Cleanup struct {
 	set   *Set
 	lock  Lock

@@ -248,8 +248,8 @@ func (l *Lease) Failure() error {
 	return l.lastErr
 }
 
-// Sound reports whether l can take a new holder: its last renewal has succeeded, and it is not short.
-func (l *Lease) Sound() bool {
+// CanHandOff reports whether l can take a new holder: its last renewal has succeeded, and it is not short.
+func (l *Lease) CanHandOff() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.lastErr == nil && !l.short()

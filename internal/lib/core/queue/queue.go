@@ -28,14 +28,14 @@ type shard[H comparable] struct {
 
 var seed = maphash.MakeSeed()
 
-// A Queue is that of one name. Its exported methods are for the caller that has the turn.
+// A Queue orders the callers that want one name. Its exported methods are for the caller that has the turn.
 type Queue[H comparable] struct {
 	shard       *shard[H]
 	name        string
 	holder      H      // zero unless the lock is held in this Client
 	metadata    string // of the last known holder; "" if unknown
 	releasing   bool   // the holder has begun to release the lock
-	isSeat      bool   // see Seat
+	isSeat      bool   // the Queue belongs to a single caller; see shard.seat
 	sharers     uint8  // that have the turn together; 0 if it is for an exclusive lock
 	limit       int32  // of these sharers
 	*contention        // nil until somebody has to wait

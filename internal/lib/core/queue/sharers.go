@@ -46,8 +46,9 @@ func (q *Queue[H]) Seat() *Queue[H] {
 	return q.shard.seat(q.name)
 }
 
-// seat returns a Queue for one sharer, in which nobody ever waits. So the Table knows each holder and its
-// release, until Pass.
+// seat returns a private Queue for a caller that must not keep the others from the turn: a sharer that holds
+// the lock, or a caller that asks the server out of turn. The caller uses it like the name's Queue, and nobody
+// else can enter it. Until Pass, Table.Holder finds the holder there for a re-entry, and Table.Each its release.
 func (s *shard[H]) seat(name string) *Queue[H] {
 	q := &Queue[H]{shard: s, name: name, isSeat: true}
 	if s.seats == nil {
