@@ -102,12 +102,8 @@ func (r view) htmlSetup() string {
 }
 
 // htmlChart returns f's chart as markup. Package chart escapes all text.
-func htmlChart(f chartFigure) (template.HTML, error) {
-	svg, err := chart.SVG(f.Chart, "Chart: "+f.Title+". Its values follow in a table.")
-	return template.HTML(svg), err
+func htmlChart(f chartFigure) template.HTML {
+	return template.HTML(chart.SVG(f.Chart, "Chart: "+f.Title+". Its values follow in a table."))
 }
 
-func htmlSwatch(s chart.Style) (template.HTML, error) {
-	svg, err := s.Swatch()
-	return template.HTML(svg), err
-}
+func htmlSwatch(s chart.Style) template.HTML { return template.HTML(s.Swatch()) }

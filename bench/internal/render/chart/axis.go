@@ -2,11 +2,10 @@ package chart
 
 import (
 	"cmp"
+	"image"
 	"math"
 	"slices"
 	"unicode/utf8"
-
-	"github.com/go-analyze/charts/chartdraw"
 )
 
 // An Axis describes an axis. Its range follows from the values. A linear axis starts at 0.
@@ -24,12 +23,11 @@ func (a Axis) Shows(v float64) bool {
 	return !math.IsInf(v, 0) && (v > 0 || v == 0 && !a.Log)
 }
 
-// A scale maps values to positions. It replaces chartdraw.LogarithmicRange, which is
-// logarithmic only if it starts at 0.
+// A scale maps values to positions.
 type scale struct {
-	chartdraw.ContinuousRange // of the logarithms, if the axis is logarithmic
-
-	axis Axis // with ticks
+	axis     Axis    // with ticks
+	from, to float64 // logarithms, if the axis is logarithmic
+	length   int
 }
 
 // fit returns a scale of the given length that has room for values. room returns how much of
@@ -39,22 +37,21 @@ func (a Axis) fit(values []float64, length int, room func(label string) int) *sc
 	if len(values) == 0 {
 		values = []float64{1}
 	}
-	s := &scale{axis: a}
-	s.Domain = length
+	s := &scale{axis: a, length: length}
 	lo, hi := s.flatten(slices.Min(values)), s.flatten(slices.Max(values))
 	margin := cmp.Or((hi-lo)/20, 1) // keeps markers off the ends
 	var choices [][]float64
 	switch {
 	case len(a.Ticks) > 0:
-		s.Min, s.Max = lo-margin, hi+margin
+		s.from, s.to = lo-margin, hi+margin
 		return s
 	case a.Log:
 		margin = max(0.1, (1-(hi-lo))/2) // less than a power of ten would magnify noise
-		s.Min, s.Max = lo-margin, hi+margin
-		choices = logTicks(s.Min, s.Max)
+		s.from, s.to = lo-margin, hi+margin
+		choices = logTicks(s.from, s.to)
 	default:
-		s.Max = cmp.Or(hi*1.05, 1)
-		choices = linearTicks(s.Max)
+		s.to = cmp.Or(hi*1.05, 1)
+		choices = linearTicks(s.to)
 	}
 	for _, s.axis.Ticks = range choices {
 		if !s.crowded(room) {
@@ -70,10 +67,10 @@ func along(label string) int { return 15*utf8.RuneCountInString(label) + 12 }
 
 // crowded reports whether the labels of two ticks are too close.
 func (s *scale) crowded(room func(label string) int) bool {
-	ticks := s.GetTicks(nil)
+	ticks := s.axis.Ticks
 	for i := 1; i < len(ticks); i++ {
 		a, b := ticks[i-1], ticks[i]
-		if s.Translate(b.Value)-s.Translate(a.Value) < (room(a.Label)+room(b.Label))/2 {
+		if s.offset(b)-s.offset(a) < (room(s.axis.Format(a))+room(s.axis.Format(b)))/2 {
 			return true
 		}
 	}
@@ -121,37 +118,22 @@ func (s *scale) flatten(v float64) float64 {
 	return v
 }
 
-// Translate returns the distance of v from the start of the axis.
-func (s *scale) Translate(v float64) int {
-	if !s.axis.Shows(v) { // chartdraw asks for 0 on any axis
+// offset returns the distance of v from the start of the axis, or 0 if v has no place on it.
+func (s *scale) offset(v float64) int {
+	if !s.axis.Shows(v) {
 		return 0
 	}
-	return s.ContinuousRange.Translate(s.flatten(v))
+	return int(math.Ceil((s.flatten(v) - s.from) / (s.to - s.from) * float64(s.length)))
 }
 
-// GetTicks implements chartdraw.TicksProvider.
-func (s *scale) GetTicks(chartdraw.ValueFormatter) []chartdraw.Tick {
-	var ticks []chartdraw.Tick
+// drawHorizontal draws an x axis that starts at origin, with its labels and its name below it.
+func (s *scale) drawHorizontal(p *pen, origin image.Point) {
+	const tickLength, labelsBelow, nameBelow = 5, 24, 56
+	p.line("axis", origin, origin.Add(image.Pt(s.length, 0)))
 	for _, v := range s.axis.Ticks {
-		ticks = append(ticks, chartdraw.Tick{Value: v, Label: s.axis.Format(v)})
+		at := origin.Add(image.Pt(s.offset(v), 0))
+		p.line("axis", at, at.Add(image.Pt(0, tickLength)))
+		p.text("middle", s.axis.Format(v), at.Add(image.Pt(0, labelsBelow)))
 	}
-	return ticks
-}
-
-// horizontal returns an x axis with this scale.
-func (s *scale) horizontal() chartdraw.XAxis {
-	return chartdraw.XAxis{
-		Range: s, Style: chartdraw.Style{ClassName: "axis middle"},
-		Name: s.axis.Name, NameStyle: chartdraw.Style{ClassName: "name middle"},
-		GridMajorStyle: chartdraw.Hidden(), GridMinorStyle: chartdraw.Hidden(), // their lines cannot have a class
-	}
-}
-
-// vertical returns a y axis with this scale, without its name.
-func (s *scale) vertical() chartdraw.YAxis {
-	return chartdraw.YAxis{
-		Range: s, Style: chartdraw.Style{ClassName: "axis end y"},
-		Zero:           chartdraw.GridLine{Style: chartdraw.Hidden()},
-		GridMajorStyle: chartdraw.Hidden(), GridMinorStyle: chartdraw.Hidden(),
-	}
+	p.text("name middle", s.axis.Name, origin.Add(image.Pt(s.length/2, nameBelow)))
 }

@@ -13,12 +13,8 @@ import (
 func number(v float64) string { return fmt.Sprint(v) }
 
 // find draws c and returns the number that pattern captures at each match.
-func find(t *testing.T, c Chart, pattern string) []float64 {
-	t.Helper()
-	svg, err := SVG(c, "")
-	if err != nil {
-		t.Fatal(err)
-	}
+func find(c Chart, pattern string) []float64 {
+	svg := SVG(c, "")
 	var all []float64
 	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(svg, -1) {
 		v, _ := strconv.ParseFloat(m[1], 64)
@@ -33,8 +29,8 @@ func TestMarkersLieOnTheirGridLines(t *testing.T) {
 	lines := Lines{X: Axis{Format: number}, Y: axis, Series: []Series{{style, []Point{{X: 1, Y: 100}, {X: 2, Y: 1000}, {X: 3, Y: 10_000}}}}}
 	rows := Rows{X: axis, Groups: []Group{{Rows: []Row{{Style: style, Markers: axis.Ticks}}}}}
 	for name, tt := range map[string]struct{ markers, grid []float64 }{
-		"lines": {find(t, lines, `cy="(\d+)"`), find(t, lines, `(\d+)" class="grid"`)},
-		"rows":  {find(t, rows, `cx="(\d+)"`), find(t, rows, `(\d+) \d+" class="grid"`)},
+		"lines": {find(lines, `cy="(\d+)"`), find(lines, `(\d+)" class="grid"`)},
+		"rows":  {find(rows, `cx="(\d+)"`), find(rows, `(\d+) \d+" class="grid"`)},
 	} {
 		at := tt.markers
 		if len(at) != 3 || !slices.Equal(at, tt.grid) {
@@ -48,11 +44,20 @@ func TestMarkersLieOnTheirGridLines(t *testing.T) {
 
 func TestLineIsInterruptedWithoutAValue(t *testing.T) {
 	for _, missing := range []Point{{X: 3, Y: 1, Gap: true}, {X: 3, Y: 0}, {X: 3, Y: math.NaN()}, {X: 3, Y: math.Inf(1)}} {
-		svg, err := SVG(Lines{X: Axis{Format: number}, Y: Axis{Log: true, Format: number},
+		svg := SVG(Lines{X: Axis{Format: number}, Y: Axis{Log: true, Format: number},
 			Series: []Series{{Points: []Point{{X: 1, Y: 1}, {X: 2, Y: 1}, missing, {X: 4, Y: 1}, {X: 5, Y: 1}}}}}, "")
-		if lines, markers := strings.Count(svg, `class="line`), strings.Count(svg, `class="marker`); err != nil || lines != 2 || markers != 4 {
-			t.Errorf("%+v: %d lines, %d markers, error %v; want 2 lines and 4 markers", missing, lines, markers, err)
+		if lines, markers := strings.Count(svg, `class="line`), strings.Count(svg, `class="marker`); lines != 2 || markers != 4 {
+			t.Errorf("%+v: %d lines, %d markers; want 2 lines and 4 markers", missing, lines, markers)
 		}
+	}
+}
+
+func TestTextIsEscaped(t *testing.T) {
+	const text = `"><script>`
+	rows := []Row{{Label: text, Value: text, Markers: []float64{1}}}
+	axis := Axis{Name: text, Format: func(float64) string { return text }}
+	if svg := SVG(Rows{X: axis, Column: text, Groups: []Group{{Heading: text, Rows: rows}}}, text); strings.Contains(svg, "<script") {
+		t.Error(svg)
 	}
 }
 
@@ -64,7 +69,7 @@ func TestAxisHasRoomForItsValues(t *testing.T) {
 				t.Errorf("log %v, %v: ticks %v, want at least 2 that leave room for labels", log, values, s.axis.Ticks)
 			}
 			for _, v := range slices.Concat(values, s.axis.Ticks) {
-				if at := s.Translate(v); at < 0 || at > 410 {
+				if at := s.offset(v); at < 0 || at > 410 {
 					t.Errorf("log %v, %v: %v is at %d of 410", log, values, v, at)
 				}
 			}

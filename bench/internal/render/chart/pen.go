@@ -3,8 +3,7 @@ package chart
 import (
 	"fmt"
 	"image"
-
-	"github.com/go-analyze/charts/chartdraw"
+	"strings"
 )
 
 // A Color is a color of the palette of Okabe and Ito, which color-blind readers can tell apart.
@@ -57,39 +56,34 @@ func (s Style) class(shape string) string {
 const swatchWidth, swatchHeight = 64, 24
 
 // Swatch returns an svg element with a piece of a line and a marker, for a legend.
-func (s Style) Swatch() (string, error) {
-	elements, err := sketch(func(p pen) { p.swatch(s, image.Pt(0, swatchHeight/2)) })
+func (s Style) Swatch() string {
+	p := new(pen)
+	p.swatch(s, image.Pt(0, swatchHeight/2))
 	return fmt.Sprintf(`<svg class="chart swatch" viewBox="0 0 %d %d" aria-hidden="true">%s</svg>`,
-		swatchWidth, swatchHeight, elements), err
+		swatchWidth, swatchHeight, p)
 }
 
-// A pen draws shapes with CSS classes.
-type pen struct{ r chartdraw.Renderer }
+// A pen collects SVG elements with CSS classes.
+type pen struct{ strings.Builder }
 
-func (p pen) trace(class string, points []image.Point) {
-	p.r.ResetStyle()
-	p.r.SetClassName(class)
-	for i, at := range points {
-		if i == 0 {
-			p.r.MoveTo(at.X, at.Y)
-		} else {
-			p.r.LineTo(at.X, at.Y)
-		}
+// path returns the path data of a line through points.
+func path(points []image.Point) string {
+	var pairs []string
+	for _, at := range points {
+		pairs = append(pairs, fmt.Sprint(at.X, at.Y))
 	}
+	return "M " + strings.Join(pairs, " L ")
 }
 
-func (p pen) line(class string, points ...image.Point) {
-	p.trace(class, points)
-	p.r.Stroke()
+func (p *pen) line(class string, points ...image.Point) {
+	fmt.Fprintf(p, `<path d="%s" class="%s"/>`, path(points), class)
 }
 
-func (p pen) polygon(class string, corners ...image.Point) {
-	p.trace(class, corners)
-	p.r.Close()
-	p.r.Fill()
+func (p *pen) polygon(class string, corners ...image.Point) {
+	fmt.Fprintf(p, `<path d="%s Z" class="%s"/>`, path(corners), class)
 }
 
-func (p pen) marker(s Style, at image.Point) {
+func (p *pen) marker(s Style, at image.Point) {
 	var corners []image.Point
 	for _, c := range colors[s.Color].outline {
 		corners = append(corners, at.Add(c))
@@ -98,21 +92,21 @@ func (p pen) marker(s Style, at image.Point) {
 		p.polygon(s.class("marker"), corners...)
 		return
 	}
-	p.trace(s.class("marker"), nil)
-	p.r.Circle(7, at.X, at.Y)
-	p.r.Fill()
+	fmt.Fprintf(p, `<circle cx="%d" cy="%d" r="7" class="%s"/>`, at.X, at.Y, s.class("marker"))
 }
 
 // swatch draws a swatch whose line starts at left.
-func (p pen) swatch(s Style, left image.Point) {
+func (p *pen) swatch(s Style, left image.Point) {
 	p.line(s.class("line"), left, left.Add(image.Pt(swatchWidth, 0)))
 	if s != Dashed {
 		p.marker(s, left.Add(image.Pt(swatchWidth/2, 0)))
 	}
 }
 
-// text draws text that is vertically centered on at.
-func (p pen) text(class, text string, at image.Point) {
-	p.trace("label "+class, nil)
-	p.r.Text(text, at.X, at.Y)
+// text draws text that is vertically centered on at. The stylesheet aligns it there, since only the
+// browser knows the font.
+func (p *pen) text(class, text string, at image.Point) {
+	if text != "" {
+		fmt.Fprintf(p, `<text x="%d" y="%d" class="%s">%s</text>`, at.X, at.Y, class, escape(text))
+	}
 }

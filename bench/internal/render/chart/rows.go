@@ -3,8 +3,6 @@ package chart
 import (
 	"image"
 	"slices"
-
-	"github.com/go-analyze/charts/chartdraw"
 )
 
 // Rows is a chart with one horizontal axis, and a labeled row for each series.
@@ -81,43 +79,36 @@ func (g Group) height() int {
 	return (len(g.Rows)+1)*rowHeight + groupMargin
 }
 
-func (c Rows) draw() (string, int, error) {
+func (c Rows) draw(p *pen) int {
 	const top = rowHeight
 	height := top + axisHeight
 	for _, g := range c.Groups {
 		height += g.height()
 	}
 	x := c.X.fit(slices.Concat(c.values(), c.shared, []float64{c.Rule}), width-labelWidth-valueWidth, along)
-	elements, err := render(chartdraw.Chart{
-		Height:         height,
-		Background:     chartdraw.Style{Padding: chartdraw.Box{Top: top, Left: labelWidth, Right: valueWidth, Bottom: 10, IsSet: true}},
-		XAxis:          x.horizontal(),
-		YAxis:          chartdraw.YAxis{Style: chartdraw.Hidden(), Range: &chartdraw.ContinuousRange{Max: 1}},
-		YAxisSecondary: chartdraw.HideYAxis(),
-		Series: []chartdraw.Series{layer(func(p pen, area chartdraw.Box) {
-			vertical := func(class string, v float64) {
-				at := area.Left + x.Translate(v)
-				p.line(class, image.Pt(at, area.Top), image.Pt(at, area.Bottom))
-			}
-			for _, v := range x.axis.Ticks {
-				vertical("grid", v)
-			}
-			if c.Rule > 0 {
-				vertical("rule", c.Rule)
-			}
-			p.text("name end", c.Column, image.Pt(width, top/2))
-			y := area.Top
-			for _, g := range c.Groups {
-				g.draw(p, x, image.Pt(area.Left, y+rowHeight/2))
-				y += g.height()
-			}
-		})},
-	})
-	return elements, height, err
+	bottom := height - axisHeight
+	x.drawHorizontal(p, image.Pt(labelWidth, bottom))
+	vertical := func(class string, v float64) {
+		at := labelWidth + x.offset(v)
+		p.line(class, image.Pt(at, top), image.Pt(at, bottom))
+	}
+	for _, v := range x.axis.Ticks {
+		vertical("grid", v)
+	}
+	if c.Rule > 0 {
+		vertical("rule", c.Rule)
+	}
+	p.text("name end", c.Column, image.Pt(width, top/2))
+	y := top
+	for _, g := range c.Groups {
+		g.draw(p, x, image.Pt(labelWidth, y+rowHeight/2))
+		y += g.height()
+	}
+	return height
 }
 
 // draw draws g. origin is the start of the axis, at the height of g's first line.
-func (g Group) draw(p pen, x *scale, origin image.Point) {
+func (g Group) draw(p *pen, x *scale, origin image.Point) {
 	if g.Heading != "" && len(g.Rows) > 0 {
 		p.text("heading", g.Heading, image.Pt(0, origin.Y))
 		origin.Y += rowHeight
@@ -126,7 +117,7 @@ func (g Group) draw(p pen, x *scale, origin image.Point) {
 		upper, lower := g.Rows[0].Markers, g.Rows[1].Markers
 		for i := range min(len(upper), len(lower)) {
 			p.line(g.Rows[0].Style.class("whisker"),
-				origin.Add(image.Pt(x.Translate(upper[i]), 0)), origin.Add(image.Pt(x.Translate(lower[i]), rowHeight)))
+				origin.Add(image.Pt(x.offset(upper[i]), 0)), origin.Add(image.Pt(x.offset(lower[i]), rowHeight)))
 		}
 	}
 	for _, r := range g.Rows {
@@ -135,8 +126,8 @@ func (g Group) draw(p pen, x *scale, origin image.Point) {
 	}
 }
 
-func (r Row) draw(p pen, x *scale, origin image.Point) {
-	at := func(v float64) image.Point { return origin.Add(image.Pt(x.Translate(v), 0)) }
+func (r Row) draw(p *pen, x *scale, origin image.Point) {
+	at := func(v float64) image.Point { return origin.Add(image.Pt(x.offset(v), 0)) }
 	span := func(shape string, values []float64) {
 		if len(values) > 1 {
 			p.line(r.Style.class(shape), at(slices.Min(values)), at(slices.Max(values)))
@@ -145,7 +136,7 @@ func (r Row) draw(p pen, x *scale, origin image.Point) {
 	p.text("row", r.Label, image.Pt(0, origin.Y))
 	p.text("value end", r.Value, image.Pt(width, origin.Y))
 	if len(r.Markers) > 0 {
-		p.line("guide", origin, origin.Add(image.Pt(x.Domain, 0)))
+		p.line("guide", origin, origin.Add(image.Pt(x.length, 0)))
 	}
 	span("whisker", r.Thin)
 	span("band", r.Thick)

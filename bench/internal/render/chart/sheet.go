@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"image"
 	"io"
-	"strings"
 	"unicode/utf8"
 )
 
@@ -39,42 +38,31 @@ func (s Sheet) Write(w io.Writer) error {
 		legend         = top + linesHeight + 22
 		fullHeight     = legend + 70
 	)
-	var b strings.Builder
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" class="chart sheet" width="%d" height="%d" viewBox="0 0 %d %d" role="img">`+"\n",
+	p := new(pen)
+	fmt.Fprintf(p, `<svg xmlns="http://www.w3.org/2000/svg" class="chart sheet" width="%d" height="%d" viewBox="0 0 %d %d" role="img">`+"\n",
 		fullWidth/2, fullHeight/2, fullWidth, fullHeight)
-	fmt.Fprintf(&b, "<title>%s</title>\n<style>\n%s</style>\n", escape(s.Description), Stylesheet)
-	fmt.Fprintf(&b, `<rect class="paper" x="1" y="1" width="%d" height="%d" rx="12"/>`+"\n", fullWidth-2, fullHeight-2)
+	fmt.Fprintf(p, "<title>%s</title>\n<style>\n%s</style>\n", escape(s.Description), Stylesheet)
+	fmt.Fprintf(p, `<rect class="paper" x="1" y="1" width="%d" height="%d" rx="12"/>`+"\n", fullWidth-2, fullHeight-2)
 
-	left := func(panel int) int { return margin + panel*(width+gutter) }
 	for i, panel := range s.Panels {
+		left := margin + i*(width+gutter)
+		p.text("heading", panel.Title, image.Pt(left, top-18))
 		if panel.Chart.Empty() {
+			p.text("name middle", "not measured", image.Pt(left+width/2, top+linesHeight/2))
 			continue
 		}
-		elements, err := panel.Chart.drawWithHeight(linesHeight)
-		if err != nil {
-			return err
-		}
-		fmt.Fprintf(&b, `<g transform="translate(%d %d)">%s</g>`+"\n", left(i), top, elements)
+		fmt.Fprintf(p, `<g transform="translate(%d %d)">`, left, top)
+		panel.Chart.drawWithHeight(p, linesHeight)
+		fmt.Fprintln(p, "</g>")
 	}
-	labels, err := sketch(func(p pen) {
-		for i, panel := range s.Panels {
-			p.text("heading", panel.Title, image.Pt(left(i), top-18))
-			if panel.Chart.Empty() {
-				p.text("name middle", "not measured", image.Pt(left(i)+width/2, top+linesHeight/2))
-			}
-		}
-		at := image.Pt(margin, legend)
-		for _, key := range s.Legend {
-			p.swatch(key.Style, at)
-			at.X += swatchWidth + 10
-			p.text("row", key.Label, at)
-			at.X += 13*utf8.RuneCountInString(key.Label) + 32 // enough for a wide font
-		}
-		p.text("name", s.Footnote, image.Pt(margin, legend+38))
-	})
-	if err != nil {
-		return err
+	at := image.Pt(margin, legend)
+	for _, key := range s.Legend {
+		p.swatch(key.Style, at)
+		at.X += swatchWidth + 10
+		p.text("row", key.Label, at)
+		at.X += 13*utf8.RuneCountInString(key.Label) + 32 // enough for a wide font
 	}
-	_, err = io.WriteString(w, b.String()+labels+"\n</svg>\n")
+	p.text("name", s.Footnote, image.Pt(margin, legend+38))
+	_, err := io.WriteString(w, p.String()+"\n</svg>\n")
 	return err
 }
