@@ -17,6 +17,7 @@ import (
 	"github.com/redis/rueidis/rueidislock"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
@@ -71,7 +72,7 @@ func (u unfair) Lock(ctx context.Context, name string, opts ...distlock.LockOpti
 		if !errors.Is(err, distlock.ErrHeld) {
 			return lock, err
 		}
-		sleep(ctx, pollInterval)
+		task.Sleep(ctx, pollInterval)
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/pace"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A turn is the result of one contestant in one round.
@@ -90,12 +91,12 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	finished := make(chan error, 1)
 	go func() { finished <- together(ctx, workers, (*worker).loop) }()
 
-	sleep(ctx, warmup)
+	task.Sleep(ctx, warmup)
 	stopProfile, err := startProfile(profile)
 	allocs := allocations()
 	began, client, server := time.Now(), clientCPU(), testbed.ServerCPU(servers)
 	phase.Store(measuring)
-	sleep(ctx, d)
+	task.Sleep(ctx, d)
 	phase.Store(done)
 	elapsed := time.Since(began)
 	client, server = clientCPU()-client, testbed.ServerCPU(servers)-server
@@ -217,13 +218,6 @@ func (w *worker) cycle(ctx context.Context) error {
 func (w *worker) pause() {
 	if w.work > 0 {
 		pace.Until(time.Now().Add(w.work))
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }
 

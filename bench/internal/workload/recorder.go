@@ -25,8 +25,6 @@ func (r *recorder) add(d time.Duration) {
 	_ = r.h.RecordValue(int64(min(max(d, 1), longest)))
 }
 
-func (r *recorder) merge(o *recorder) { r.h.Merge(o.h) }
-
 func (r *recorder) quantiles() results.Quantiles {
 	if r.h.TotalCount() == 0 {
 		return results.Quantiles{}

@@ -7,13 +7,11 @@ import (
 )
 
 func TestRecorder(t *testing.T) {
-	a, b := newRecorder(), newRecorder()
-	for i := 1; i <= 500; i++ {
-		a.add(time.Duration(i) * time.Microsecond)
-		b.add(time.Duration(500+i) * time.Microsecond)
+	r := newRecorder()
+	for i := 1; i <= 1000; i++ {
+		r.add(time.Duration(i) * time.Microsecond)
 	}
-	a.merge(b)
-	q := a.quantiles()
+	q := r.quantiles()
 	near := func(got time.Duration, want float64) bool {
 		return math.Abs(float64(got)/float64(time.Microsecond)-want) <= want/1000+1
 	}
