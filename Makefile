@@ -33,7 +33,7 @@ SERVER_PACKAGES = $$($(GO) list -f '{{$$p := .ImportPath}}{{range .TestImports}}
 
 .PHONY: help
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # Each target installs only what it uses. Only one apt-get can run at a time.
 .NOTPARALLEL:
@@ -102,9 +102,23 @@ test-etcd-versions: cc $(GOTESTSUM) $(ETCD_VERSIONS:%=$(BIN)/etcd-%) ## Run the 
 	@failed=; for version in $(ETCD_VERSIONS); do \
 		echo "== etcd $$version"; \
 		DISTLOCK_TESTBED=processes DISTLOCK_ETCD_BINARY=$(BIN)/etcd-$$version \
-			$(RACE_TEST) "./etcdbackend ./fence/etcdfence" $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(RUN)') || failed+=" $$version"; \
+			$(RACE_TEST) "./etcdbackend/... ./fence/etcdfence" $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(RUN)') || failed+=" $$version"; \
 	done; \
 	if [[ -n $$failed ]]; then echo "red: etcd$$failed"; exit 1; fi
+
+# A program's build may choose newer versions of these than go.mod has.
+CLIENTS := github.com/redis/go-redis/v9 google.golang.org/grpc go.etcd.io/etcd/client/v3 github.com/go-zookeeper/zk
+CLIENT_PACKAGES := ./redisbackend/... ./redlockbackend/... ./etcdbackend/... ./zkbackend/... \
+	./fence/redisfence ./fence/etcdfence ./internal/lib/...
+NEWEST := $(CURDIR)/.cache/newest
+
+# With -mod=mod, go test adds the checksums that the new versions need to the copy of go.sum.
+.PHONY: test-newest-clients
+test-newest-clients: provider cc $(GOTESTSUM) ## Test the backends and fences with the newest client libraries, without changing go.mod (RUN=regexp selects tests)
+	@cp go.mod $(NEWEST).mod && cp go.sum $(NEWEST).sum
+	@$(GO) get -modfile=$(NEWEST).mod $(CLIENTS:%=%@upgrade)
+	@$(GO) list -modfile=$(NEWEST).mod -m $(CLIENTS)
+	@$(RACE_TEST) "$(CLIENT_PACKAGES)" -modfile=$(NEWEST).mod -mod=mod $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(value RUN)')
 
 # The Debian suite that has these versions of Redis and Valkey.
 SERVER_SUITE := trixie
