@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"example.com/distlock"
-	_ "example.com/distlock/cmd/distlock/internal/headstart"
 	"example.com/distlock/cmd/distlock/internal/supervise"
 	"example.com/distlock/internal/lib/serverurl"
 )

@@ -12,9 +12,6 @@ import (
 // A Runner runs one job. Here it can only kill the command itself, without a grace period.
 type Runner struct{ signals chan os.Signal }
 
-// Prepare does nothing.
-func Prepare() {}
-
 // Open returns a Runner.
 func Open(func(error)) (*Runner, error) {
 	r := &Runner{make(chan os.Signal, 8)}

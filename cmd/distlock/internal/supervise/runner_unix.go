@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"sync"
 	"syscall"
 	"time"
 )
@@ -21,11 +20,10 @@ type Runner struct {
 	link       link
 }
 
-// Prepare starts the Runner's processes ahead of Open. They end with the program.
-func Prepare() { _, _ = prepared() }
-
-var prepared = sync.OnceValues(func() (*Runner, error) {
-	r := &Runner{signals: make(chan os.Signal, signalBuffer)}
+// Open starts the processes of the program's Runner. Call it once, before acquiring the lease. warn
+// is told of a process that cannot be killed.
+func Open(warn func(error)) (*Runner, error) {
+	r := &Runner{warn: warn, signals: make(chan os.Signal, signalBuffer)}
 	var err error
 	if canTrackDescendants() {
 		r.witness = startWitness()
@@ -35,18 +33,8 @@ var prepared = sync.OnceValues(func() (*Runner, error) {
 	}
 	signal.Notify(r.signals, others()...)
 	r.witness.await()
+	signal.Notify(r.signals, Terminating()...)
 	return r, nil
-})
-
-// Open returns the program's Runner. Call it once, before acquiring the lease. warn is told of a
-// process that cannot be killed.
-func Open(warn func(error)) (*Runner, error) {
-	r, err := prepared()
-	if err == nil {
-		r.warn = warn
-		signal.Notify(r.signals, Terminating()...)
-	}
-	return r, err
 }
 
 // Close ends the Runner's processes, and the job if a panic has ended Run. It leaves the signals
