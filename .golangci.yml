@@ -74,6 +74,35 @@ linters:
             - example.com/distlock/fence/internal/claim$
             - example.com/distlock/fence/internal/sqlfence$
             - example.com/distlock/internal/lib/
+            - example.com/distlock/etcdbackend/internal/
+            - example.com/distlock/redisbackend/internal/
+            - example.com/distlock/redlockbackend/internal/
+            - example.com/distlock/zkbackend/internal/
+        conn:
+          list-mode: strict # a connection knows nothing of locks
+          files: ["${config-path}/*backend/internal/conn/**", "${config-path}/internal/lib/redisconn/**", "!$test"]
+          allow:
+            - $gostd
+            - example.com/distlock/driver$ # for PermanentError
+            - example.com/distlock/internal/lib/batch$
+            - example.com/distlock/internal/lib/core/task$
+            - example.com/distlock/internal/lib/redisconn$
+            - example.com/distlock/internal/lib/serverurl$
+            - github.com/go-zookeeper/zk$
+            - github.com/redis/go-redis/v9$
+            - go.etcd.io/etcd/
+            - go.uber.org/zap$
+            - google.golang.org/
+        algorithm:
+          list-mode: lax
+          files: ["${config-path}/*backend/*.go", "!${config-path}/*backend/admin.go", "!$test"]
+          deny:
+            - { pkg: example.com/distlock/etcdbackend/internal/tools, desc: "only admin.go uses the tools" }
+            - { pkg: example.com/distlock/redisbackend/internal/tools, desc: "only admin.go uses the tools" }
+            - { pkg: example.com/distlock/redlockbackend/internal/tools, desc: "only admin.go uses the tools" }
+            - { pkg: example.com/distlock/zkbackend/internal/tools, desc: "only admin.go uses the tools" }
+            - { pkg: example.com/distlock/internal/lib/admin, desc: "only admin.go uses the tools" }
+            - { pkg: example.com/distlock/internal/lib/redistools, desc: "only admin.go uses the tools" }
         lib:
           list-mode: strict
           files: ["${config-path}/internal/lib/**", "!${config-path}/internal/lib/memserver/**", "!$test"]
@@ -144,7 +173,6 @@ linters:
             - example.com/distlock/bench/internal/format$
             - example.com/distlock/bench/internal/render/chart$
             - example.com/distlock/bench/internal/results$
-            - github.com/go-analyze/charts/chartdraw$
         bench-workload:
           list-mode: lax
           files:

@@ -2,8 +2,8 @@
 // replicas and Sentinels, or in a Redis Cluster.
 //
 // [New] returns a distlock.Client. Acquiring, renewing and releasing a lock take one round
-// trip each. Waiters get the lock in order of arrival. With one or two callers, a call can return up to
-// 250 ms after its context was canceled.
+// trip each. Waiters get the lock in order of arrival. A call that has the Client to itself can return up
+// to 250 ms after its context was canceled.
 //
 // Importing the package lets distlock.Open use the schemes redis, redis+sentinel and redis+cluster.
 //
@@ -69,5 +69,5 @@
 // The fencing token is made from the server's clock, in units of 10 µs, or from the last
 // number + 1 if that is larger.
 //
-// docs/wire.md describes the keys and values.
+// docs/algorithms.md shows the steps, and docs/wire.md describes the keys and values.
 package redisbackend

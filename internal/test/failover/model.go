@@ -30,7 +30,7 @@ type version int
 const (
 	// released grants it at once, and keeps no record of leases.
 	released version = iota
-	// current first lets the replicas acknowledge a write; see redisbackend/takeover.go.
+	// current first lets the replicas acknowledge a write; see redisbackend/quarantine.go.
 	current
 	// byLag is the simpler alternative: it grants a lock if an acknowledgement has just arrived.
 	byLag
