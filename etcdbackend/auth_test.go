@@ -50,13 +50,13 @@ func TestPermanentErrors(t *testing.T) {
 	s, _, err := nobody.OpenSession(bounded(t), long)
 	if err == nil { // older servers grant leases to anybody
 		nobody.session = s.(*session)
-		err = attempt(t, nobody.lock("a"), false)
+		err = tryOnce(t, nobody.lock("a"), false)
 	}
 	wantPermanent(t, "no user: OpenSession and Acquire", err)
 	wantPermanent(t, "no permission: Check", weak.Check(bounded(t)))
 	weak.open(long)
-	wantPermanent(t, "no permission: Acquire", attempt(t, weak.lock("a"), false))
-	wantPermanent(t, "no permission: Enqueue", attempt(t, weak.lock("a"), true))
+	wantPermanent(t, "no permission: Acquire", tryOnce(t, weak.lock("a"), false))
+	wantPermanent(t, "no permission: Enqueue", tryOnce(t, weak.lock("a"), true))
 }
 
 // Permission for the prefix is enough. TestSpoiledReplies makes the remaining calls as the

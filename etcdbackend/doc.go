@@ -2,7 +2,7 @@
 //
 // [New] returns a distlock.Client for an etcd cluster. Waiters get a lock in the order in
 // which they joined its queue. Acquiring a free lock takes one request, and releasing it
-// another. If many goroutines use different locks at the same time, they share requests.
+// another. If many goroutines use different locks at the same time, their requests are batched.
 //
 // Importing the package lets distlock.Open use the scheme etcd.
 //
@@ -32,8 +32,8 @@
 // holder notices it at the next renewal. A waiter may get the lock before that. If the holder
 // cannot read its keys then, further renewals fail until it can.
 //
-// Each sharer that is not alone reads the whole queue, and again once a second while it waits. So its
-// cost grows with the number of holders. A sharer that is refused, as a TryLock or with ErrLimit, can be
+// Each contender for a shared lock reads the whole queue, and again once a second while it waits. So its
+// cost grows with the number of holders. One that is refused, as a TryLock or with ErrLimit, can be
 // in the queue for a moment. That can make another TryLock fail although there is room.
 //
 // # Servers
@@ -98,5 +98,5 @@
 // Client writes an abort key, which makes the late request fail. A lease has at most 64
 // abort keys, and they are deleted with it.
 //
-// docs/wire.md describes the keys and values.
+// lock.go has the recipe, and wait.go the waiting. docs/wire.md describes the keys and values.
 package etcdbackend

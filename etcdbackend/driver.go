@@ -1,48 +1,33 @@
 package etcdbackend
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/status"
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/etcdbackend/internal/conn"
 )
 
 // backend is the driver for one etcd cluster.
 type backend struct {
 	layout
 	cli        *clientv3.Client
-	ownsClient bool  // Close closes cli
-	scoped     bool  // Wipe is allowed
-	visitor    bool  // Check does not write the version
-	conn       *conn // for everything but watches
-	kv         clientv3.KV
-	leases     etcdserverpb.LeaseClient
-	keepalives *keepalives
-	revoker    *revoker
-	latency    atomic.Int64  // duration of the last answered request, a time.Duration; see retry
-	term       atomic.Uint64 // Raft term in the last reply to do or OpenSession; see grant
-	shared     *batch.Batcher[txn, txnReply]
-	callers    atomic.Int32 // running calls of share
+	ownsClient bool // Close closes cli
+	scoped     bool // Wipe is allowed
+	visitor    bool // Check does not write the version
+	conn       *conn.Conn
 
-	watchConn *conn
-	watcher   clientv3.Watcher
-	stream    atomic.Int64          // identifies the stream that new watches use; incremented when a watch fails
-	lastWatch atomic.Pointer[watch] // left open to keep its stream open; see stopLater
-
-	warn  func(error)
-	start func() // starts the background work and sends warnings, once
-	stop  context.CancelFunc
+	warn      func(error)
+	namespace string // of cli when New was called
+	started   sync.Once
 }
 
 var (
@@ -58,22 +43,7 @@ func newBackend(cli *clientv3.Client, o *Options) (*backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &backend{layout: l, cli: cli, conn: newConn(cli), watchConn: newConn(cli), warn: func(error) {}}
-	running, stop := context.WithCancel(context.Background())
-	b.kv = clientv3.NewKVFromKVClient(etcdserverpb.NewKVClient(b.conn), cli)
-	b.leases = etcdserverpb.NewLeaseClient(b.conn)
-	b.keepalives = newKeepalives(running, b.leases)
-	b.revoker = &revoker{ctx: running, revoke: b.revoke}
-	b.shared = batch.New(maxSharedInFlight, maxShared, b.sendShared)
-	b.watcher = clientv3.NewWatchFromWatchClient(etcdserverpb.NewWatchClient(b.watchConn), cli)
-	warning := namespaceWarning(cli.KV, l.prefix)
-	b.start, b.stop = sync.OnceFunc(func() {
-		go reconnect(running, cli)
-		if warning != nil {
-			b.warn(warning)
-		}
-	}), stop
-	return b, nil
+	return &backend{layout: l, cli: cli, conn: conn.New(cli, l.prefix), warn: func(error) {}, namespace: conn.Namespace(cli.KV)}, nil
 }
 
 var capabilities = driver.Capabilities{
@@ -101,19 +71,29 @@ var capabilities = driver.Capabilities{
 
 func (b *backend) Capabilities() driver.Capabilities { return capabilities }
 
+// String names the servers in the errors of package distlock.
+func (b *backend) String() string { return b.conn.String() }
+
 // OnWarning implements driver.Warner.
 func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 
 // Check checks the server's version and the layout version of the keys. If the cluster has
 // no layout version yet, Check writes it.
 func (b *backend) Check(ctx context.Context) error {
-	b.start()
-	if err := b.checkServerVersion(ctx); err != nil {
+	b.started.Do(func() {
+		go b.conn.StayConnected()
+		b.checkNamespace()
+	})
+	server, err := b.conn.Version(ctx)
+	if err != nil {
 		return err
+	}
+	if server.TooOld() {
+		return &driver.PermanentError{Err: fmt.Errorf("etcd server has version %.40s, but 3.5.13 or later is required", server)}
 	}
 	version, err := b.layoutVersion(ctx)
 	if err != nil {
-		return b.classify(ctx, err)
+		return err
 	}
 	if version != layoutVersion {
 		return &driver.PermanentError{Err: fmt.Errorf("etcd key %s has layout version %.40q, but this package supports only %q", b.version(), version, layoutVersion)}
@@ -124,78 +104,45 @@ func (b *backend) Check(ctx context.Context) error {
 // layoutVersion returns the value of the version key, and writes the key if it is missing. A full
 // server refuses that request even if the key exists, but operators need Inspect and Remove there.
 func (b *backend) layoutVersion(ctx context.Context) (string, error) {
-	read := clientv3.OpGet(b.version())
-	if b.visitor {
-		r, _, err := b.do(ctx, read)
-		if err != nil || len(r.Get().Kvs) == 0 {
+	key := b.version()
+	var full error
+	if !b.visitor {
+		r, _, err := b.conn.Txn(ctx, &pb.TxnRequest{
+			Compare: conn.Conds{conn.Absent(key)},
+			Success: conn.Ops{conn.OpPut(key, layoutVersion, clientv3.NoLease)},
+			Failure: conn.Ops{conn.OpGet(key)},
+		})
+		switch {
+		case conn.OutOfSpace(err):
+			full = err
+		case err != nil || r.Succeeded:
 			return layoutVersion, err
-		}
-		return string(r.Get().Kvs[0].Value), nil
-	}
-	r, _, err := b.do(ctx, clientv3.OpTxn(
-		[]clientv3.Cmp{clientv3.Compare(clientv3.CreateRevision(b.version()), "=", 0)},
-		[]clientv3.Op{clientv3.OpPut(b.version(), layoutVersion)},
-		[]clientv3.Op{read},
-	))
-	if outOfSpace(err) {
-		if r, _, err := b.do(ctx, read); err == nil && len(r.Get().Kvs) > 0 {
-			return string(r.Get().Kvs[0].Value), nil
+		case conn.FirstKey(r.Responses[0]) == nil:
+			return "", b.conn.Wrap(conn.ErrReply)
+		default:
+			return string(conn.FirstKey(r.Responses[0]).Value), nil
 		}
 	}
-	if err != nil {
-		return "", err
+	r, err := b.conn.Range(ctx, &pb.RangeRequest{Key: []byte(key)})
+	if err != nil || len(r.Kvs) == 0 {
+		return layoutVersion, cmp.Or(full, err)
 	}
-	if r.Txn().Succeeded {
-		return layoutVersion, nil
-	}
-	if kv := firstKey(r.Txn().Responses[0]); kv != nil {
-		return string(kv.Value), nil
-	}
-	return "", errReply
+	return string(r.Kvs[0].Value), nil
 }
 
-// checkServerVersion returns an error if the server is too old. Some servers tell their
-// version only to root. They are accepted, since that restriction is newer than 3.5.13.
-func (b *backend) checkServerVersion(ctx context.Context) error {
-	var st *etcdserverpb.StatusResponse
-	_, err := b.retry(ctx, func(ctx context.Context) (err error) {
-		st, err = etcdserverpb.NewMaintenanceClient(b.conn).Status(ctx, &etcdserverpb.StatusRequest{})
-		return err
-	})
-	switch {
-	case errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied),
-		status.Convert(err).Message() == "auth: permission denied": // the server's own error, if it was not converted for gRPC
-		return nil
-	case err != nil:
-		return b.classify(ctx, err)
-	case tooOld(st.Version):
-		return &driver.PermanentError{Err: fmt.Errorf("etcd server has version %.40s, but 3.5.13 or later is required", st.Version)}
+// checkNamespace warns if the prefix is outside the client's namespace. The backend bypasses that, so programs in
+// different namespaces share their locks and marks. It cannot begin to use the namespace: running processes would
+// no longer exclude new ones.
+func (b *backend) checkNamespace() {
+	if !strings.HasPrefix(b.prefix, b.namespace) {
+		b.warn(fmt.Errorf("the etcd client has the namespace %.200q, but locks and marks are outside it, under %q, and are shared with other namespaces: "+
+			"to separate them, set Options.Prefix to %.800q, in all processes at once", b.namespace, b.prefix, b.namespace+b.prefix))
 	}
-	return nil
-}
-
-// tooOld reports whether v is below 3.5.13. In older versions, a leader whose disk hangs
-// may renew leases that the next leader has revoked. A version that does not parse is
-// accepted.
-func tooOld(v string) bool {
-	var major, minor, patch int
-	if _, err := fmt.Sscanf(v, "%d.%d.%d", &major, &minor, &patch); err != nil {
-		return false
-	}
-	switch {
-	case major != 3:
-		return major < 3
-	case minor != 5:
-		return minor < 5
-	}
-	return patch < 13
 }
 
 // Close stops all streams, and the goroutines that send requests.
 func (b *backend) Close(context.Context) error {
-	b.stop()
-	b.shared.Close()
-	err := b.watcher.Close()
+	err := b.conn.Close()
 	if b.ownsClient {
 		b.cli.Close() // it returns context.Canceled if all is well
 	}

@@ -55,7 +55,7 @@ func TestPermanentErrorAfterLostReply(t *testing.T) {
 		return fault{kind: loseRequest, err: rpctypes.ErrGRPCPermissionDenied}
 	})
 	l := r.lock("a")
-	err := attempt(t, l, false)
+	err := tryOnce(t, l, false)
 	if _, ok := errors.AsType[*driver.PermanentError](err); ok || !errors.Is(err, rpctypes.ErrPermissionDenied) {
 		t.Errorf("Acquire: %v (%T), want an error that is not permanent", err, err)
 	}
@@ -67,11 +67,11 @@ func TestPermanentErrorAfterFailedCall(t *testing.T) {
 	r := newRig(t)
 	l := r.lock("a")
 	r.tap.onAcquire(fault{kind: loseReply})
-	if attempt(t, l, false) == nil {
+	if tryOnce(t, l, false) == nil {
 		t.Fatal("the attempt should have failed")
 	}
 	r.tap.onAcquire(fault{kind: loseRequest, err: rpctypes.ErrGRPCPermissionDenied})
-	err := attempt(t, l, false)
+	err := tryOnce(t, l, false)
 	if _, ok := errors.AsType[*driver.PermanentError](err); ok && len(r.entries("a")) > 0 {
 		t.Errorf("%v (%T), but the earlier call has left a key", err, err)
 	}
@@ -85,7 +85,7 @@ func TestEtcdClientClosed(t *testing.T) {
 	if _, err := r.Renew(ctx); err == nil || ctx.Err() != nil {
 		t.Errorf("Renew: %v, want an error at once", err)
 	}
-	err := attempt(t, r.lock("a"), false)
+	err := tryOnce(t, r.lock("a"), false)
 	if _, ok := errors.AsType[*driver.PermanentError](err); !ok || !strings.Contains(err.Error(), "client was closed") {
 		t.Errorf("Acquire: %v", err)
 	}
@@ -135,7 +135,7 @@ func TestErrorsShortenLongInputs(t *testing.T) {
 		"prefix":         prefix,
 		"layout version": r.Check(bounded(t)),
 		"server version": old.Check(bounded(t)),
-		"metadata":       attempt(t, l, false),
+		"metadata":       tryOnce(t, l, false),
 	} {
 		if err == nil || len(err.Error()) > 300 {
 			t.Errorf("%s: %.300v, want a short error", what, err)

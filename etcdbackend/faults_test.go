@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,7 +13,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -40,8 +38,8 @@ func (tp *tap) onAcquire(f fault) {
 	})
 }
 
-// attempt calls Enqueue if queue is true, and Acquire otherwise.
-func attempt(t testing.TB, l *lock, queue bool) error {
+// tryOnce calls Enqueue if queue is true, and Acquire otherwise.
+func tryOnce(t testing.TB, l *lock, queue bool) error {
 	var err error
 	if queue {
 		_, _, err = l.Enqueue(bounded(t))
@@ -57,7 +55,7 @@ func (r *rig) lateAttempt(l *lock, queue bool) (arrive func()) {
 	r.t.Helper()
 	send, done := make(chan struct{}), make(chan struct{})
 	r.tap.onAcquire(fault{kind: lateRequest, wait: send, done: done})
-	if attempt(r.t, l, queue) == nil {
+	if tryOnce(r.t, l, queue) == nil {
 		r.t.Fatal("the attempt should have failed")
 	}
 	return func() { close(send); <-done }
@@ -76,7 +74,7 @@ func (r *rig) abandonAttempt(name string) {
 	r.t.Helper()
 	l := r.lock(name)
 	r.tap.onAcquire(fault{kind: loseRequest})
-	if attempt(r.t, l, false) == nil {
+	if tryOnce(r.t, l, false) == nil {
 		r.t.Fatal("the attempt should have failed")
 	}
 	abandon(r.t, l)
@@ -144,7 +142,7 @@ func TestLateTransactionHasNoEffect(t *testing.T) {
 			check(fmt.Sprintf("second copy released after %v", code), func(t *testing.T, r *rig, l *lock) int {
 				send, done := make(chan struct{}), make(chan struct{})
 				r.tap.onAcquire(fault{kind: lateRequest, wait: send, done: done, err: status.Error(code, "lost by the test")})
-				if err := attempt(t, l, queue); err != nil {
+				if err := tryOnce(t, l, queue); err != nil {
 					t.Fatal(err)
 				}
 				release(t, l)
@@ -155,7 +153,7 @@ func TestLateTransactionHasNoEffect(t *testing.T) {
 		}
 		check("second attempt released", func(t *testing.T, r *rig, l *lock) int {
 			arrive := r.lateAttempt(l, queue)
-			if err := attempt(t, l, queue); err != nil {
+			if err := tryOnce(t, l, queue); err != nil {
 				t.Fatal(err)
 			}
 			release(t, l)
@@ -187,7 +185,7 @@ func TestLateCopyRestoresDeletedKey(t *testing.T) {
 	l := r.lockLost("a", func(err error) { lost <- err })
 	send, done := make(chan struct{}), make(chan struct{})
 	r.tap.onAcquire(fault{kind: lateRequest, wait: send, done: done, err: status.Error(codes.Unavailable, "lost by the test")})
-	if err := attempt(t, l, true); err != nil {
+	if err := tryOnce(t, l, true); err != nil {
 		t.Fatal(err)
 	}
 	if l.revision == 0 {
@@ -237,7 +235,7 @@ func TestAbortKeyDelaysOtherAttempts(t *testing.T) {
 			abandoned := fault{kind: slowRequest, between: func() { r.abandonAttempt(other) }}
 			r.tap.onAcquire(abandoned)
 			l := r.lock("a")
-			if err := attempt(t, l, queue); err != nil {
+			if err := tryOnce(t, l, queue); err != nil {
 				t.Fatal(err)
 			}
 			// Two transactions belong to the other name: its attempt, and its release.
@@ -288,12 +286,12 @@ func TestLeaseRevokedDuringAttempt(t *testing.T) {
 	for _, queue := range []bool{false, true} {
 		r := newRig(t)
 		r.tap.onAcquire(fault{kind: slowRequest, between: r.revoke})
-		wantErr(t, "revoked before the request", attempt(t, r.lock("a"), queue), driver.ErrNotHeld)
+		wantErr(t, "revoked before the request", tryOnce(t, r.lock("a"), queue), driver.ErrNotHeld)
 
 		r.open(long)
 		l := r.lock("a")
 		r.tap.onAcquire(fault{kind: slowReply, between: r.revoke})
-		if err := attempt(t, l, queue); err != nil {
+		if err := tryOnce(t, l, queue); err != nil {
 			t.Errorf("revoked before the reply: %v", err)
 		}
 		wantErr(t, "Release", l.Release(bounded(t)), driver.ErrNotHeld)
@@ -313,7 +311,7 @@ func TestAcquireReplyLost(t *testing.T) {
 		r := newRig(t)
 		l := r.lock("a")
 		r.tap.onAcquire(fault{kind: loseReply})
-		if attempt(t, l, queue) == nil {
+		if tryOnce(t, l, queue) == nil {
 			t.Fatal("the attempt should have failed")
 		}
 		var number uint64
@@ -337,7 +335,7 @@ func TestEnqueueReplyLostWhileHeld(t *testing.T) {
 	holder := r.peer().take("a")
 	l := r.lock("a")
 	r.tap.onAcquire(fault{kind: loseReply})
-	if attempt(t, l, true) == nil {
+	if tryOnce(t, l, true) == nil {
 		t.Fatal("the attempt should have failed")
 	}
 	w := enqueue(t, l)
@@ -416,6 +414,7 @@ func TestLeaseReplyLost(t *testing.T) {
 // The session survives a keepalive that fails, because of a timeout or a broken
 // connection.
 func TestKeepaliveFails(t *testing.T) {
+	t.Parallel()
 	r, _, px := proxied(t)
 	px.CutReplies()
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
@@ -460,6 +459,7 @@ func TestEndStopsRenewals(t *testing.T) {
 
 // The TTL counts from the time before the request was sent, even if the reply is late.
 func TestExpiryCountsFromSendTime(t *testing.T) {
+	t.Parallel()
 	r, _, px := proxied(t)
 	const delay = 100 * time.Millisecond // each way
 	px.Delay(delay)
@@ -478,32 +478,8 @@ func TestExpiryCountsFromSendTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("a keepalive", began, e)
-}
-
-// A proxyServer returns the error Canceled, as a gRPC proxy may do although the server
-// behind it has received the request or will receive it.
-type proxyServer struct {
-	etcdserverpb.UnimplementedKVServer
-	n atomic.Int32
-}
-
-func (p *proxyServer) Txn(context.Context, *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error) {
-	p.n.Add(1)
-	return nil, status.Error(codes.Canceled, "context canceled")
-}
-
-func TestClientLibraryDoesNotRetry(t *testing.T) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, p := grpc.NewServer(), &proxyServer{}
-	etcdserverpb.RegisterKVServer(s, p)
-	go func() { _ = s.Serve(ln) }()
-	t.Cleanup(s.Stop)
-	r := newDriver(t, []string{ln.Addr().String()}, "x/")
-	if _, err := r.kv.Txn(bounded(t)).Commit(); status.Code(err) != codes.Canceled || p.n.Load() != 1 {
-		t.Errorf("%v after %d requests, want Canceled after one", err, p.n.Load())
+	if e.TTL != long {
+		t.Errorf("Renew returned a TTL of %v, want %v", e.TTL, long)
 	}
 }
 

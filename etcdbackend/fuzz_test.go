@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/internal/lib/pathname"
 	"example.com/distlock/internal/test/listtest"
 )
@@ -87,44 +87,17 @@ func FuzzEntryKey(f *testing.F) {
 	f.Add("0000000000000001-", "", int64(-1), int64(1))
 	f.Fuzz(func(t *testing.T, name, otherName string, id, otherID int64) {
 		l, lease := layout{"distlock/"}, clientv3.LeaseID(id)
-		key := l.entry(name, lease) + "3"
-		if !l.isEntry(key, lease) || l.isEntry(key, clientv3.LeaseID(otherID)) != (id == otherID) {
+		key := entry(l.dir(name), lease) + "3"
+		if l.leaseOf(key) != lease || l.leaseOf(entry(l.dir(name), clientv3.LeaseID(otherID))) != clientv3.LeaseID(otherID) {
 			t.Errorf("%q is not the key of lease %x alone", key, id)
 		}
 		if strings.HasPrefix(key, l.dir(otherName)) != (name == otherName) {
 			t.Errorf("%q is not in the queue of %q alone", key, name)
 		}
 		for _, other := range []string{l.done(name), l.abort(lease, bucketOf(name)), l.version()} {
-			if l.isEntry(other, lease) {
+			if l.leaseOf(other) != clientv3.NoLease {
 				t.Errorf("%q has passed for a contender", other)
 			}
-		}
-	})
-}
-
-// Check and the audit agree about a version, and compare its parts as numbers.
-func FuzzVersion(f *testing.F) {
-	f.Add("-rc.1", uint8(3), uint8(5), uint8(13))
-	f.Add("3.5", uint8(3), uint8(5), uint8(12))
-	f.Add("unknown", uint8(3), uint8(10), uint8(0))
-	f.Add("3.4.0"+strings.Repeat("x", 5000), uint8(3), uint8(6), uint8(4))
-	threeNumbers := regexp.MustCompile(`\d\.[^.]*\d\.[^.]*\d`)
-	f.Fuzz(func(t *testing.T, text string, major, minor, patch uint8) {
-		below := func(than ...uint8) bool { return bytes.Compare([]byte{major, minor, patch}, than) < 0 }
-		want := admin.OK
-		switch {
-		case below(3, 5, 13):
-			want = admin.Failure
-		case below(3, 5, 23), !below(3, 6, 0) && below(3, 6, 5):
-			want = admin.Warning
-		}
-		v := fmt.Sprintf("%d.%d.%d-%s", major, minor, patch, text)
-		if got := auditVersion(v); got.Level != want || tooOld(v) != (want == admin.Failure) || tellsQuota(v) == below(3, 6, 0) {
-			t.Errorf("%q: %+v, want %s; too old: %t, tells its quota: %t", v, got, want, tooOld(v), tellsQuota(v))
-		}
-		got := auditVersion(text)
-		if tooOld(text) != (got.Level == admin.Failure) || got.Level != admin.Unknown && !threeNumbers.MatchString(text) || len(got.Text) > 300 {
-			t.Errorf("%q: %+v; too old: %t", text, got, tooOld(text))
 		}
 	})
 }
@@ -134,14 +107,18 @@ func FuzzVersion(f *testing.F) {
 // the numbers below copies. It has no lease if it ends with a question mark.
 func FuzzListOfLocks(f *testing.F) {
 	f.Add("job/7587890c5d1a7a02-3\njob/0\njob/README?\njob\njob-1/a\norders%2F42/a/b\n%2f/a\n/a\nfree/?", "", uint16(0))
-	f.Add("a/#\nb#/x\nb1/?\nc/x", "", uint16(pageSize+1))
+	f.Add("a/#\nb#/x\nb1/?\nc/x", "", uint16(conn.PageSize+1))
 	f.Add("a#/x\na\xff#\nb/x", "a", uint16(2500))
-	b := offline(f, nil)
+	var sorted []*mvccpb.KeyValue
+	b := offline(f, func(_ context.Context, _ string, req, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+		readRange(sorted, req.(*pb.RangeRequest), reply.(*pb.RangeResponse))
+		return nil
+	})
 	f.Fuzz(func(t *testing.T, text, prefix string, copies uint16) {
 		stored := map[string]*mvccpb.KeyValue{}
 		want := map[string]driver.Info{}
 		for line := range strings.SplitSeq(text, "\n") {
-			for i := 0; len(stored) < 6*pageSize && (i == 0 || i < int(copies) && strings.Contains(line, "#")); i++ {
+			for i := 0; len(stored) < 6*conn.PageSize && (i == 0 || i < int(copies) && strings.Contains(line, "#")); i++ {
 				key := strings.Replace(line, "#", fmt.Sprint(i), 1)
 				if stored[key] != nil {
 					continue
@@ -160,7 +137,7 @@ func FuzzListOfLocks(f *testing.F) {
 				}
 			}
 		}
-		b.kv = clientv3.NewKVFromKVClient(ranges{kvs: slices.SortedFunc(maps.Values(stored), func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) })}, nil)
+		sorted = slices.SortedFunc(maps.Values(stored), func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) })
 		for name, got := range listtest.Want(t, b.Locks(prefix), slices.Collect(maps.Keys(want))...) {
 			if got.Info != want[name] {
 				t.Errorf("%q: %+v, want %+v", name, got.Info, want[name])
@@ -169,22 +146,18 @@ func FuzzListOfLocks(f *testing.F) {
 	})
 }
 
-// ranges answers reads of ranges from keys in their order.
-type ranges struct {
-	pb.KVClient
-	kvs []*mvccpb.KeyValue
-}
-
-func (r ranges) Range(_ context.Context, req *pb.RangeRequest, _ ...grpc.CallOption) (*pb.RangeResponse, error) {
+// readRange answers req from keys that are sorted.
+func readRange(sorted []*mvccpb.KeyValue, req *pb.RangeRequest, r *pb.RangeResponse) {
 	index := func(key []byte) int {
-		i, _ := slices.BinarySearchFunc(r.kvs, key, func(kv *mvccpb.KeyValue, key []byte) int { return bytes.Compare(kv.Key, key) })
+		i, _ := slices.BinarySearchFunc(sorted, key, func(kv *mvccpb.KeyValue, key []byte) int { return bytes.Compare(kv.Key, key) })
 		return i
 	}
-	kvs := slices.Clone(r.kvs[index(req.Key):index(req.RangeEnd)])
+	kvs := slices.Clone(sorted[index(req.Key):index(req.RangeEnd)])
 	if req.SortTarget == pb.RangeRequest_CREATE {
 		slices.SortFunc(kvs, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	}
-	return &pb.RangeResponse{Kvs: kvs[:min(len(kvs), int(cmp.Or(req.Limit, math.MaxInt32)))], Count: int64(len(kvs))}, nil
+	r.Header, r.Count = &pb.ResponseHeader{Revision: 1}, int64(len(kvs))
+	r.Kvs = kvs[:min(len(kvs), int(cmp.Or(req.Limit, math.MaxInt32)))]
 }
 
 // A call succeeds only if the reply to its first request says so. Later requests fail.
@@ -228,6 +201,7 @@ func FuzzReply(f *testing.F) {
 			return errLost
 		}
 	})
+	b.conn.MinTimeout = time.Hour // no request is sent twice, even on a busy machine
 	f.Fuzz(func(t *testing.T, data []byte) {
 		reply, ctx := mem.BufferSlice{mem.SliceBuffer(data)}, t.Context()
 		txn, queue, grant := new(pb.TxnResponse), new(pb.RangeResponse), new(pb.LeaseGrantResponse)
@@ -252,7 +226,7 @@ func FuzzReply(f *testing.F) {
 			"a waiter is the first": func(l *lock) bool {
 				l.begin()
 				l.revision, l.predecessor = own.CreateRevision, rival
-				return l.findPredecessor(ctx, 0) != nil || l.predecessor != nil || txn.Succeeded && onlyOwn(0, 9) && onlyOwn(1, 9)
+				return l.findPredecessor(ctx) != nil || l.predecessor != nil || txn.Succeeded && onlyOwn(0, 9) && onlyOwn(1, 9)
 			},
 			"Release has deleted the key": func(l *lock) bool {
 				l.begin()
@@ -271,11 +245,10 @@ func FuzzReply(f *testing.F) {
 					(slices.ContainsFunc(queue.Kvs, holds) || info == driver.Info{} && len(contenders(queue.Kvs)) == 0)
 			},
 			"a lease is granted": func(*lock) bool {
-				got, err := b.grant(ctx, 30*time.Second)
-				return failed(err) || got.id != 0 && int64(got.id) == grant.ID && got.TTL >= 30*time.Second && int64(got.TTL/time.Second) == grant.TTL
+				got, err := b.conn.Grant(ctx, 30*time.Second)
+				return failed(err) || got.ID != 0 && int64(got.ID) == grant.ID && got.TTL >= 30*time.Second && int64(got.TTL/time.Second) == grant.TTL
 			},
 		} {
-			b.latency.Store(int64(time.Hour)) // no request is sent twice, even on a busy machine
 			replies <- reply
 			s := &session{b: b}
 			s.lease.Store(&lease{id: leaseID})
@@ -291,13 +264,11 @@ func failed(err error) bool {
 	return err != nil && !errors.Is(err, driver.ErrHeld) && !errors.Is(err, driver.ErrNotHeld) && len(err.Error()) < 500
 }
 
-// offline returns a driver that never connects. answer, unless it is nil, gets its requests.
+// offline returns a driver that never connects. answer gets its requests.
 func offline(t testing.TB, answer grpc.UnaryClientInterceptor) *backend {
 	t.Helper()
 	return newDriver(t, []string{"127.0.0.1:1"}, "distlock/", func(cfg *clientv3.Config) {
-		cfg.DialOptions = []grpc.DialOption{grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return nil, errNotConnected })}
-		if answer != nil {
-			cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(answer))
-		}
+		cfg.DialOptions = []grpc.DialOption{grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return nil, errLost })}
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(answer))
 	}).backend
 }

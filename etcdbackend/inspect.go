@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/internal/lib/share"
 )
 
@@ -22,6 +22,21 @@ func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error)
 		return driver.Info{}, err
 	}
 	return describe(queue), nil
+}
+
+// Holders implements driver.Sharer.
+func (b *backend) Holders(ctx context.Context, name string) (holders []driver.Info, _ error) {
+	queue, err := b.readQueue(ctx, name)
+	if err != nil || len(queue) == 0 {
+		return nil, err
+	}
+	info := describe(queue)
+	for _, kv := range queue[:len(queue)-info.Waiters] {
+		info.Number = uint64(kv.CreateRevision)
+		info.Requested, info.Metadata = parseValue(kv.Value)
+		holders = append(holders, info)
+	}
+	return holders, nil
 }
 
 // describe describes a lock from the keys of its contenders, oldest first. There must be at least one.
@@ -53,32 +68,22 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 		return driver.ErrNotHeld
 	}
 	key := string(holders[i].Key)
-	ops := []clientv3.Op{clientv3.OpDelete(key)}
-	if lease, ok := b.firstLease(name, key); ok {
-		ops = append(ops, clientv3.OpPut(b.abort(lease, bucketOf(name)), "", clientv3.WithLease(lease)))
+	ops := conn.Ops{conn.OpDelete(key)}
+	if lease := b.leaseOf(key); lease != clientv3.NoLease {
+		ops = append(ops, conn.OpPut(b.abort(lease, bucketOf(name)), "", lease))
 	}
-	same := clientv3.Compare(clientv3.CreateRevision(key), "=", holders[i].CreateRevision)
-	r, unanswered, err := b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{same}, ops, refusal(key)))
-	if outOfSpace(err) || errors.Is(err, rpctypes.ErrLeaseNotFound) {
+	same := conn.CreatedAt(key, holders[i].CreateRevision)
+	r, unanswered, err := b.conn.Txn(ctx, conn.If(same, ops...))
+	if conn.OutOfSpace(err) || errors.Is(err, driver.ErrNotHeld) {
 		earlier := unanswered
-		r, unanswered, err = b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{same}, ops[:1], refusal(key)))
+		r, unanswered, err = b.conn.Txn(ctx, conn.If(same, ops[0]))
 		unanswered = unanswered || earlier
 	}
-	if err = b.classify(ctx, err); err == nil && !r.Txn().Succeeded {
+	if err == nil && !r.Succeeded {
 		err = driver.ErrNotHeld
 	}
 	if unanswered && errors.Is(err, driver.ErrNotHeld) {
 		return nil // an earlier copy of this request may have deleted the key
 	}
 	return err
-}
-
-// readQueue returns the keys of all contenders, oldest first. It leaves out keys without a
-// lease.
-func (b *backend) readQueue(ctx context.Context, name string) ([]*mvccpb.KeyValue, error) {
-	r, _, err := b.do(ctx, getQueue(b.dir(name), clientv3.SortAscend))
-	if err != nil {
-		return nil, b.classify(ctx, err)
-	}
-	return contenders(r.Get().Kvs), nil
 }

@@ -42,7 +42,7 @@ func (r *rig) put(key, value string, opts ...clientv3.OpOption) {
 func TestInspect(t *testing.T) {
 	r := newRig(t)
 	p := r.peer()
-	for _, name := range []string{"a", "a/", "a/b", "a%2Fb", ".", "größer 7", "\x00\n"} {
+	for _, name := range []string{"a", "a/", "a/b", "a%2Fb", ".", "größer 7", "\x00\n", strings.Repeat("%", 512)} {
 		if info := r.inspect(name); info != (driver.Info{}) {
 			t.Errorf("%q is free, but Inspect returned %+v", name, info)
 		}
@@ -117,7 +117,7 @@ func TestRemovedKeyIsNotPutAgain(t *testing.T) {
 		l := r.labelled("a", "")
 		hold, done := make(chan struct{}), make(chan struct{})
 		r.tap.onAcquire(fault{kind: lateRequest, wait: hold, done: done, err: status.Error(codes.Unavailable, "lost by the test")})
-		if err := attempt(t, l, queue); err != nil {
+		if err := tryOnce(t, l, queue); err != nil {
 			t.Fatal(err)
 		}
 		if err := r.peer().Remove(bounded(t), "a", uint64(l.revision)); err != nil {

@@ -4,6 +4,9 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // A key is used again after its attempt has ended, unless a late request could delete it.
@@ -73,4 +76,31 @@ func TestForeignDataInOwnKey(t *testing.T) {
 		t.Errorf("the lock counts as lost: %v", err)
 	case <-time.After(10 * time.Millisecond):
 	}
+}
+
+// Attempts reuse the keys of earlier ones, since servers visit deleted keys until the next
+// compaction. But a key is not used again if a request for it may arrive late.
+func TestKeysAreReused(t *testing.T) {
+	r := newRig(t)
+	next := func() string {
+		l := r.take("a")
+		r.refused("a")
+		release(t, l)
+		return l.key
+	}
+	first := next()
+	if key := next(); key != first {
+		t.Errorf("the second attempt has the key %s, want %s", key, first)
+	}
+	l := r.take("a")
+	send, done := make(chan struct{}), make(chan struct{})
+	r.tap.once("Txn", fault{kind: lateRequest, wait: send, done: done, err: status.Error(codes.Unavailable, "lost by the test")})
+	release(t, l)
+	l = r.take("a")
+	close(send)
+	<-done
+	if keys := r.entries("a"); len(keys) != 1 {
+		t.Errorf("two holders at once: a late release has deleted the key of the next holder")
+	}
+	release(t, l)
 }

@@ -32,27 +32,22 @@ func (l layout) dir(name string) string {
 	return l.locks() + pathname.Escape(name) + "/"
 }
 
-// entry is the beginning of the keys of all attempts with a lease to acquire a lock. A
+// entry is the beginning of the keys that attempts with this lease put into dir. A
 // number follows. Concurrent attempts have different keys, even if they share a lease. If
 // two attempts shared a key, both could get the lock. That happens with concurrency.Mutex, which
 // has one key per session.
-func (l layout) entry(name string, lease clientv3.LeaseID) string {
-	return l.dir(name) + fmt.Sprintf("%016x-", lease)
-}
+func entry(dir string, lease clientv3.LeaseID) string { return fmt.Sprintf("%s%016x-", dir, lease) }
 
-// isEntry reports whether key is the key of an attempt with lease, for any lock.
-func (l layout) isEntry(key string, lease clientv3.LeaseID) bool {
+// leaseOf returns the lease with which an attempt has put key, or NoLease if key is not that of an attempt. The key
+// may have moved to another lease since.
+func (l layout) leaseOf(key string) clientv3.LeaseID {
 	rest, ok := strings.CutPrefix(key, l.locks())
-	return ok && strings.Contains(rest, fmt.Sprintf("/%016x-", lease))
-}
-
-// firstLease returns the lease with which an attempt for name has put key. The key may have moved to another
-// lease since. ok is false if key is not that of an attempt.
-func (l layout) firstLease(name, key string) (lease clientv3.LeaseID, ok bool) {
-	digits, _, _ := strings.Cut(strings.TrimPrefix(key, l.dir(name)), "-")
-	id, err := strconv.ParseInt(digits, 16, 64)
-	lease = clientv3.LeaseID(id)
-	return lease, err == nil && lease != clientv3.NoLease && strings.HasPrefix(key, l.entry(name, lease))
+	_, base, _ := strings.Cut(rest, "/")
+	var lease clientv3.LeaseID
+	if _, err := fmt.Sscanf(base, "%x", &lease); !ok || err != nil || !strings.HasPrefix(base, entry("", lease)) {
+		return clientv3.NoLease
+	}
+	return lease
 }
 
 // limitOf returns the limit of holders that a contender has asked for.
@@ -91,7 +86,7 @@ func parseValue(value []byte) (at time.Time, metadata string) {
 // abort is the abort key of a lease and a bucket of names. Writing it makes earlier
 // acquire transactions for these names fail; see lock.put.
 func (l layout) abort(lease clientv3.LeaseID, bucket int) string {
-	return l.prefix + fmt.Sprintf("abort/%016x/%d", lease, bucket)
+	return fmt.Sprintf("%sabort/%016x/%d", l.prefix, lease, bucket)
 }
 
 // done is the key that exists while the name is marked as done.

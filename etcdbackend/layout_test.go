@@ -40,7 +40,7 @@ func TestWireDocument(t *testing.T) {
 	for _, want := range []string{
 		"`" + l.version() + "` | none | `" + layoutVersion + "`",
 		fmt.Sprintf("a decimal number below %d", buckets),
-		"`" + l.entry("job", lease) + "3" + "`",
+		"`" + entry(l.dir("job"), lease) + "3" + "`",
 		"`" + l.abort(lease, bucketOf("job")) + "`",
 		"`" + l.done("") + "`*name*",
 		"`" + entryValue(time.Date(2026, 7, 14, 9, 26, 53, 589_000_000, time.UTC), "host=web-7 pid=4711") + "`",

@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/internal/lib/pathname"
 )
 
@@ -19,15 +19,16 @@ var _ driver.Lister = (*backend)(nil)
 // Locks implements driver.Lister. Each queue comes from one revision: if a page ends in a queue, Locks
 // reads that queue again.
 func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
-	s := b.newScan(b.locks(), prefix)
+	root := b.locks()
+	s := b.conn.Scan(root, pathname.Escape(prefix))
 	return func(ctx context.Context) (page []driver.Entry, more bool, err error) {
-		r, err := s.next(ctx)
+		r, err := s.Next(ctx)
 		if err != nil {
 			return nil, false, err
 		}
 		for kvs := r.Kvs; len(kvs) > 0; {
-			element, _, isDir := strings.Cut(string(kvs[0].Key[len(s.root):]), "/")
-			dir, n := []byte(s.root+element+"/"), 1
+			element, _, isDir := strings.Cut(string(kvs[0].Key[len(root):]), "/")
+			dir, n := []byte(root+element+"/"), 1
 			for isDir && n < len(kvs) && bytes.HasPrefix(kvs[n].Key, dir) {
 				n++
 			}
@@ -37,7 +38,7 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 			if !ok || !isDir {
 				continue
 			}
-			if len(kvs) == 0 && truncated(r) {
+			if len(kvs) == 0 && conn.Truncated(r) {
 				if queue, err = b.readQueue(ctx, name); err != nil {
 					return nil, false, err
 				}
@@ -47,20 +48,21 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 				page = append(page, driver.Entry{Name: name, Info: describe(queue)})
 			}
 		}
-		return page, s.more(), nil
+		return page, s.More(), nil
 	}
 }
 
 // Marks implements driver.Lister.
 func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
-	s := b.newScan(b.marks(), prefix)
+	root := b.marks()
+	s := b.conn.Scan(root, pathname.Escape(prefix))
 	return func(ctx context.Context) (page []driver.Mark, more bool, err error) {
-		r, err := s.next(ctx)
+		r, err := s.Next(ctx)
 		if err != nil {
 			return nil, false, err
 		}
 		for _, kv := range r.Kvs {
-			name, ok := pathname.Name(string(kv.Key[len(s.root):]))
+			name, ok := pathname.Name(string(kv.Key[len(root):]))
 			if !ok || overdue(kv.Value, r.Header.RaftTerm) {
 				continue
 			}
@@ -71,7 +73,7 @@ func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
 			_, m.Metadata = parseValue(value)
 			page = append(page, m)
 		}
-		return page, s.more(), nil
+		return page, s.More(), nil
 	}
 }
 
@@ -83,9 +85,8 @@ func (b *backend) Forget(ctx context.Context, name string) (bool, error) {
 	if mark == nil {
 		return false, err
 	}
-	same := clientv3.Compare(clientv3.ModRevision(key), "=", mark.ModRevision)
-	if _, _, err := b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{same}, []clientv3.Op{clientv3.OpDelete(key)}, refusal(key))); err != nil {
-		return false, b.classify(ctx, err)
+	if _, _, err := b.conn.Txn(ctx, conn.If(conn.ModifiedAt(key, mark.ModRevision), conn.OpDelete(key))); err != nil {
+		return false, err
 	}
 	return !overdue(mark.Value, term), nil
 }

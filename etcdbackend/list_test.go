@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/listtest"
 )
@@ -38,7 +39,7 @@ func (r *rig) hold(n int, name func(int) string) (names []string) {
 	var keys []string
 	for i := range n {
 		names = append(names, name(i))
-		keys = append(keys, r.entry(names[i], 0x7587890c5d1a7a02)+"0")
+		keys = append(keys, entry(r.dir(names[i]), 0x7587890c5d1a7a02)+"0")
 	}
 	r.putAll(keys...)
 	return names
@@ -70,8 +71,8 @@ func TestListSkipsForeignKeys(t *testing.T) {
 func TestListQueuesAcrossPages(t *testing.T) {
 	t.Parallel()
 	r := newDriver(t, testbed.Etcd(t, 1).Addrs(), rand.Text())
-	names := r.hold(pageSize-2, func(i int) string { return fmt.Sprint("a", i) })
-	for name, waiters := range map[string]int{"b": 4, "c": pageSize + 1, "d": 1} {
+	names := r.hold(conn.PageSize-2, func(i int) string { return fmt.Sprint("a", i) })
+	for name, waiters := range map[string]int{"b": 4, "c": conn.PageSize + 1, "d": 1} {
 		r.putAll(r.dir(name) + "z")
 		var keys []string
 		for i := range waiters {
@@ -93,13 +94,13 @@ func TestListSurvivesCompaction(t *testing.T) {
 	c, root := withAuth(t)
 	r := newDriver(t, c.Addrs(), "x/", as("u"))
 	var names, keys []string
-	for i := range pageSize + 2 {
+	for i := range conn.PageSize + 2 {
 		names = append(names, fmt.Sprintf("%04d", i))
 		keys = append(keys, r.done(names[i]))
 	}
 	newDriver(t, c.Addrs(), "x/", as("root")).putAll(keys...)
 	next := r.Marks("")
-	if page, more, err := next(bounded(t)); len(page) != pageSize || !more || err != nil {
+	if page, more, err := next(bounded(t)); len(page) != conn.PageSize || !more || err != nil {
 		t.Fatalf("first page: %d marks, %v, %v", len(page), more, err)
 	}
 	put, err := root.Put(bounded(t), "other", "")
@@ -109,7 +110,7 @@ func TestListSurvivesCompaction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	listtest.Want(t, next, names[pageSize:]...)
+	listtest.Want(t, next, names[conn.PageSize:]...)
 	listtest.Want(t, r.Locks(""))
 	if found, err := r.Forget(bounded(t), names[0]); !found || err != nil {
 		t.Errorf("Forget: %v, %v", found, err)
@@ -121,7 +122,7 @@ func TestListRejectsShortPage(t *testing.T) {
 	r := newRigOn(t, testbed.Etcd(t, 1).Addrs(), rand.Text(), editReplies(func(r *etcdserverpb.RangeResponse) { r.Kvs = nil }))
 	r.take("a")
 	_, err := listtest.Read(t.Context(), r.Locks(""))
-	wantErr(t, "Locks", err, errReply)
+	wantErr(t, "Locks", err, conn.ErrReply)
 }
 
 func TestLateForgetLeavesNewerMark(t *testing.T) {

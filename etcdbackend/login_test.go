@@ -87,7 +87,7 @@ func TestSlowLogin(t *testing.T) {
 		l := newRigOn(t, root.Endpoints(), "x/", as("root")).take("a")
 		w := r.queue("a")
 		eventually(t, soon, "the waiter has a watch", func() bool { return r.tap.counts()["send WatchRequest"] > 0 })
-		if n := logins.count.Load(); n > 2*maxLogins { // the session's stream for renewals may still be opening
+		if n := logins.count.Load(); n > 12 { // six for each stream; the session's stream for renewals may still be opening
 			t.Errorf("%d logins", n)
 		}
 		release(t, l)

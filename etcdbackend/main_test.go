@@ -39,6 +39,8 @@ const (
 	long  = 120 * time.Second // a TTL that does not expire during a test
 	short = 2 * time.Second
 	soon  = 15 * time.Second // timeout for steps that take milliseconds; much shorter than long
+
+	firstTimeout = 500 * time.Millisecond // after which a request is sent again
 )
 
 // A tap intercepts the requests of a client. It counts them, and can lose or delay them.
@@ -279,7 +281,9 @@ func (r *rig) open(ttl time.Duration) {
 // peer returns another rig with the same prefix, but a separate connection and session.
 func (r *rig) peer() *rig {
 	r.t.Helper()
-	return newRigOn(r.t, r.cli.Endpoints(), r.prefix)
+	p := newRigOn(r.t, r.cli.Endpoints(), r.prefix)
+	p.conn.PollInterval = r.conn.PollInterval
+	return p
 }
 
 // proxied returns a rig that connects through a proxy, and a peer that does not.
@@ -466,12 +470,10 @@ func (r *rig) revoke() {
 	}
 }
 
-// pollEvery sets the interval at which waiters poll. With a long interval, only the watch
-// can notify a waiter of a release. Tests that use pollEvery must not be parallel.
-func pollEvery(t testing.TB, d time.Duration) {
-	old := pollInterval
-	pollInterval = d
-	t.Cleanup(func() { pollInterval = old })
+// withoutPolls makes watches the only way in which the waiters of r and its later peers learn of a release.
+func (r *rig) withoutPolls() *rig {
+	r.conn.PollInterval = time.Hour
+	return r
 }
 
 func eventually(t testing.TB, within time.Duration, what string, ok func() bool) {

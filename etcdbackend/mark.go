@@ -6,37 +6,34 @@ import (
 	"fmt"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/etcdbackend/internal/conn"
 )
 
 var _ driver.Marker = (*lock)(nil)
 
 // Mark puts a key with a lease of its own.
 func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
-	lease, err := l.b.grant(ctx, keep+time.Second-1)
+	lease, err := l.b.conn.Grant(ctx, keep+time.Second-1)
 	if err != nil {
 		return err
 	}
-	value := markValue(time.Now(), l.req.Metadata, keep, lease.latest)
-	r, unanswered, err := l.b.do(ctx, clientv3.OpTxn(
-		[]clientv3.Cmp{clientv3.Compare(clientv3.CreateRevision(l.key), "=", l.revision)},
-		[]clientv3.Op{clientv3.OpPut(l.b.done(l.req.Name), value, clientv3.WithLease(lease.id))},
-		refusal(l.key),
-	))
-	if err == nil && !r.Txn().Succeeded {
+	put := conn.OpPut(l.b.done(l.req.Name), markValue(time.Now(), l.req.Metadata, keep, lease.MaxTerm), lease.ID)
+	r, unanswered, err := l.b.conn.Txn(ctx, conn.If(conn.CreatedAt(l.key, l.revision), put))
+	if err == nil && !r.Succeeded {
 		if !unanswered { // otherwise the lease may belong to a mark that others have seen
-			_ = l.b.revoke(ctx, lease.id)
+			_ = l.b.conn.Revoke(ctx, lease.ID)
 		}
 		return driver.ErrNotHeld
 	}
-	if errors.Is(err, rpctypes.ErrLeaseNotFound) { // not the lease of the lock
-		err = errors.New("the mark's lease ended before the mark was set")
+	if errors.Is(err, driver.ErrNotHeld) { // not the lease of the lock
+		return l.b.conn.Wrap(errors.New("the mark's lease ended before the mark was set"))
 	}
-	return l.b.classify(ctx, err)
+	return err
 }
 
 // Marked reads the mark. If there is none, a job is about to start. Marked then fails if the server
@@ -56,15 +53,14 @@ func (l *lock) Marked(ctx context.Context) (bool, error) {
 // transaction, because a read reports a missing key only by leaving it out.
 func (b *backend) readMark(ctx context.Context, name string) (mark *mvccpb.KeyValue, term uint64, err error) {
 	key := b.done(name)
-	missing := clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
-	r, _, err := b.do(ctx, clientv3.OpTxn([]clientv3.Cmp{missing}, nil, []clientv3.Op{clientv3.OpGet(key)}))
-	if err != nil || r.Txn().Succeeded {
-		return nil, 0, b.classify(ctx, err)
+	r, _, err := b.conn.Txn(ctx, &pb.TxnRequest{Compare: conn.Conds{conn.Absent(key)}, Failure: conn.Ops{conn.OpGet(key)}})
+	if err != nil || r.Succeeded {
+		return nil, 0, err
 	}
-	if mark = firstKey(r.Txn().Responses[0]); mark == nil {
-		return nil, 0, b.classify(ctx, errReply)
+	if mark = conn.FirstKey(r.Responses[0]); mark == nil {
+		return nil, 0, b.conn.Wrap(conn.ErrReply)
 	}
-	return mark, r.Txn().Header.RaftTerm, nil
+	return mark, r.Header.RaftTerm, nil
 }
 
 // overdue reports whether a mark exists only because a new leader has started its lease again. If
@@ -80,10 +76,10 @@ func overdue(value []byte, term uint64) bool {
 // checkCanMark sends a transaction that puts the mark in a branch that is never taken. The server
 // checks permissions and space for both branches.
 func (l *lock) checkCanMark(ctx context.Context) error {
-	put := clientv3.OpPut(l.b.done(l.req.Name), markValue(time.Now(), l.req.Metadata, 0, 0))
-	_, _, err := l.b.do(ctx, clientv3.OpTxn(nil, nil, []clientv3.Op{put}))
-	if outOfSpace(err) {
-		return &driver.PermanentError{Err: fmt.Errorf("job not started, since it could not be marked as done: %w", l.b.classify(ctx, err))}
+	put := conn.OpPut(l.b.done(l.req.Name), markValue(time.Now(), l.req.Metadata, 0, 0), clientv3.NoLease)
+	_, _, err := l.b.conn.Txn(ctx, &pb.TxnRequest{Failure: conn.Ops{put}})
+	if conn.OutOfSpace(err) {
+		return &driver.PermanentError{Err: fmt.Errorf("job not started, since it could not be marked as done: %w", err)}
 	}
-	return l.b.classify(ctx, err)
+	return err
 }

@@ -2,13 +2,11 @@ package etcdbackend
 
 import (
 	"context"
-	"math"
 	"slices"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
+
+	"example.com/distlock/etcdbackend/internal/conn"
 )
 
 // An orphan is a key whose attempt has ended. A restore from a snapshot brings such keys
@@ -26,15 +24,15 @@ func (s *session) sweep() {
 	if err != nil {
 		return
 	}
-	for batch := range slices.Chunk(keys, checkBatch) {
-		kvs, err := s.read(s.ctx, batch, clientv3.WithKeysOnly())
+	for batch := range slices.Chunk(keys, conn.MaxOps) {
+		kvs, err := s.b.conn.Read(s.ctx, conn.OpStat, batch)
 		if err != nil {
 			return
 		}
 		// An attempt reserves its key before it puts it. So if a key is not reserved after
 		// the read, the attempt that put it has ended.
 		kvs = slices.DeleteFunc(kvs, func(kv *mvccpb.KeyValue) bool { return kv == nil || s.keys.isReserved(string(kv.Key)) })
-		if len(kvs) > 0 && s.b.deleteOrphans(s.ctx, kvs) != nil {
+		if len(kvs) > 0 && s.b.deleteOrphans(s.ctx, kvs...) != nil {
 			return
 		}
 	}
@@ -44,35 +42,21 @@ func (s *session) sweep() {
 // reserved. Usually they have just been released.
 func (s *session) unreservedKeys() (keys []string, err error) {
 	current := s.lease.Load()
-	req := &etcdserverpb.LeaseTimeToLiveRequest{ID: int64(current.id), Keys: true}
-	var r *etcdserverpb.LeaseTimeToLiveResponse
-	_, err = s.b.retry(s.ctx, func(ctx context.Context) (err error) {
-		r, err = s.b.leases.LeaseTimeToLive(ctx, req, grpc.MaxCallRecvMsgSize(math.MaxInt32)) // the default is 4 MB
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	for _, k := range r.Keys {
+	keys, err = s.b.conn.LeaseKeys(s.ctx, current.id)
+	return slices.DeleteFunc(keys, func(key string) bool {
 		// A key that has moved is still named for its first lease.
-		for key, l := string(k), current; l != nil && !s.keys.isReserved(key); l = l.previous {
-			if s.b.isEntry(key, l.id) {
-				keys = append(keys, key)
-				break
-			}
-		}
-	}
-	return keys, nil
+		return s.keys.isReserved(key) || !current.includes(int64(s.b.leaseOf(key)))
+	}), err
 }
 
 // deleteOrphans deletes each key that still has its create revision. So a late copy of the
 // request does not harm an attempt that uses the key again.
-func (b *backend) deleteOrphans(ctx context.Context, orphans []*mvccpb.KeyValue) error {
-	var ops []clientv3.Op
+func (b *backend) deleteOrphans(ctx context.Context, orphans ...*mvccpb.KeyValue) error {
+	var ops conn.Ops
 	for _, kv := range orphans {
-		same := clientv3.Compare(clientv3.CreateRevision(string(kv.Key)), "=", kv.CreateRevision)
-		ops = append(ops, clientv3.OpTxn([]clientv3.Cmp{same}, []clientv3.Op{clientv3.OpDelete(string(kv.Key))}, nil))
+		key := string(kv.Key)
+		ops = append(ops, conn.OpTxn(conn.If(conn.CreatedAt(key, kv.CreateRevision), conn.OpDelete(key))))
 	}
-	_, err := b.doAll(ctx, ops)
+	_, err := b.conn.Do(ctx, ops...)
 	return err
 }

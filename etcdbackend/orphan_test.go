@@ -10,13 +10,14 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/etcdbackend/internal/conn"
 )
 
 // orphan ends the attempt l, but leaves its key at the server with its old revision. That is
 // the state after a release and a restore from an earlier snapshot. The testbed cannot
 // restore snapshots, since that needs etcdutl.
 func orphan(l *lock) *lock {
-	l.held.Delete(l)
+	l.session.held.Delete(l)
 	l.end()
 	return l
 }
@@ -48,7 +49,7 @@ func TestOrphanOfWaiterIsNotAdopted(t *testing.T) {
 	r := newRig(t)
 	r.peer().take("a")
 	l := r.lock("a")
-	if err := attempt(t, l, true); err != nil {
+	if err := tryOnce(t, l, true); err != nil {
 		t.Fatal(err)
 	}
 	orphan(l)
@@ -76,7 +77,7 @@ func TestRenewalDeletesOrphans(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{r.abort(r.leaseID(), bucketOf("a")), r.queue("awaited").key, foreign, r.take("held").key}
-	for i := range checkBatch + 1 {
+	for i := range conn.MaxOps + 1 {
 		orphan(r.take(fmt.Sprint(i)))
 	}
 	w := p.queue("0")

@@ -13,18 +13,21 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
+	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/outagetest"
 )
 
 // If the connection stops working without being closed, Wait goes on until its context
 // ends.
 func TestDeadConnectionWhileWaiting(t *testing.T) {
+	t.Parallel()
 	r, p, px := proxied(t)
 	holder := p.take("a")
 	l := r.lock("a")
-	if err := attempt(t, l, true); err != nil {
+	if err := tryOnce(t, l, true); err != nil {
 		t.Fatal(err)
 	}
 	px.Cut()
@@ -44,6 +47,7 @@ func TestDeadConnectionWhileWaiting(t *testing.T) {
 // The lease of a waiter expires while the waiter is disconnected. When the lock is
 // released, the waiter must not get it.
 func TestLeaseExpiresWhileWaiting(t *testing.T) {
+	t.Parallel()
 	for what, cut := range map[string]func(*faultproxy.Proxy){
 		"no replies":    func(px *faultproxy.Proxy) { px.Cut() },
 		"no connection": func(px *faultproxy.Proxy) { px.Refuse(); px.Reset() },
@@ -182,7 +186,7 @@ func TestMemberIsolated(t *testing.T) {
 	pinned := newRigOn(t, []string{follower.Addr()}, "test/")
 	pinned.take("pinned")
 	place := pinned.lock("pinned")
-	if err := attempt(t, place, true); err != nil {
+	if err := tryOnce(t, place, true); err != nil {
 		t.Fatal(err)
 	}
 	heal := c.Cut(t, follower)
@@ -324,4 +328,20 @@ func TestWaiterAfterLongOutage(t *testing.T) {
 	if d := time.Since(at); d > 6*time.Second { // the longest timeout is 5 s
 		t.Errorf("the waiter got the lock %v after the end of the outage", d)
 	}
+}
+
+func TestServersRefuseConnections(t *testing.T) {
+	t.Parallel()
+	outagetest.Run(t, func(t *testing.T, opts ...distlock.Option) (*distlock.Client, []*faultproxy.Proxy, *distlock.Client) {
+		server, prefix := testbed.Etcd(t, 1).Servers()[0], testbed.Name(t)
+		open := func(addr string, opts ...distlock.Option) *distlock.Client {
+			c, err := New(connect(t, []string{addr}, nil), &Options{Prefix: prefix}, opts...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c
+		}
+		p := server.Proxy(t)
+		return open(p.Addr(), opts...), []*faultproxy.Proxy{p}, open(server.Addr())
+	})
 }

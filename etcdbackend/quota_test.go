@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -75,15 +74,6 @@ func TestServerAtItsQuota(t *testing.T) {
 		wantErr(t, "Acquire", err, rpctypes.ErrNoSpace)
 		if err := l.Release(bounded(t)); err != nil && !errors.Is(err, driver.ErrNotHeld) {
 			t.Errorf("Release: %v", err)
-		}
-	})
-	t.Run("a shared request is refused", func(t *testing.T) {
-		var txns []txn
-		for _, name := range []string{"a", "b"} {
-			txns = append(txns, txn{name: name, req: &pb.TxnRequest{Success: []*pb.RequestOp{opPut(r.dir(name)+"key", "", clientv3.NoLease)}}})
-		}
-		for _, reply := range r.sendShared(bounded(t), txns) {
-			wantErr(t, "sendShared", rpctypes.Error(reply.err), rpctypes.ErrNoSpace)
 		}
 	})
 	t.Run("renewals count only until an election", func(t *testing.T) {

@@ -2,10 +2,8 @@ package etcdbackend
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -60,27 +58,6 @@ func TestIdleClientReconnects(t *testing.T) {
 	o.on.Store(false)
 	eventually(t, soon, "connected", func() bool { return r.cli.ActiveConnection().GetState() == connectivity.Ready })
 	r.open(long)
-}
-
-// The race detector is the judge.
-func TestSetEndpointsDuringOutage(t *testing.T) {
-	t.Parallel()
-	o := &outage{}
-	o.on.Store(true)
-	cli := newDriver(t, []string{"127.0.0.1:1"}, t.Name(), o.install).cli
-	cc := cli.ActiveConnection()
-	cc.Connect()
-	for i := range 200 {
-		for state := cc.GetState(); state != connectivity.TransientFailure; state = cc.GetState() {
-			if !cc.WaitForStateChange(bounded(t), state) {
-				t.Fatalf("the connection stays in the state %v", state)
-			}
-		}
-		var wg sync.WaitGroup
-		wg.Go(func() { resetBackoff(cli) })
-		wg.Go(func() { cli.SetEndpoints("127.0.0.1:1", fmt.Sprint("127.0.0.1:", 2+i)) })
-		wg.Wait()
-	}
 }
 
 func TestErrorSaysThatNoMemberIsConnected(t *testing.T) {

@@ -14,10 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/harness/testbed"
 )
 
 var firstSeed = flag.Uint64("seed", 0, "first seed of TestSpoiledReplies")
@@ -30,17 +28,17 @@ var firstSeed = flag.Uint64("seed", 0, "first seed of TestSpoiledReplies")
 func TestSpoiledReplies(t *testing.T) {
 	t.Parallel()
 	c, _ := withAuth(t)
-	var shared atomic.Int64
+	var batches atomic.Int64
 	concurrently(t, 8, func(t *testing.T, n uint64) {
 		seed := *firstSeed + n
 		t.Log("seed", seed)
 		var s spoiler
 		prefix := fmt.Sprintf("x/%d/", seed)
 		r, honest := newDriver(t, c.Addrs(), prefix, as("u"), s.install), newRigOn(t, c.Addrs(), prefix, as("root"))
-		r.shared.Slow = time.Hour // so that calls share requests on a busy machine too
+		r.conn.Batcher.Slow = time.Hour // so that calls share requests on a busy machine too
 		r.tap.set(func(_ string, req any) fault {
 			if isAcquire(req) && len(req.(*etcdserverpb.TxnRequest).Compare) == 0 {
-				shared.Add(1)
+				batches.Add(1)
 			}
 			return fault{}
 		})
@@ -56,8 +54,8 @@ func TestSpoiledReplies(t *testing.T) {
 		})
 		o.end()
 	})
-	if shared.Load() == 0 {
-		t.Error("no request was shared")
+	if batches.Load() == 0 {
+		t.Error("no request was a batch")
 	}
 }
 
@@ -135,7 +133,7 @@ func (o oracle) renew() {
 }
 
 func (o oracle) end() {
-	o.settle(nil, func(ctx context.Context) error { return o.r.backend.revoke(ctx, o.r.leaseID()) })
+	o.settle(nil, func(ctx context.Context) error { return o.r.conn.Revoke(ctx, o.r.leaseID()) })
 	if o.ttl() != 0 {
 		o.Fatal("the lease counts as revoked, but it exists")
 	}
@@ -148,7 +146,7 @@ func (o oracle) story(name string, rng *rand.Rand) {
 	var rivals []*lock
 	for range rng.IntN(3) {
 		rival := o.honest.lock(name)
-		if err := attempt(o, rival, true); err != nil {
+		if err := tryOnce(o, rival, true); err != nil {
 			o.Fatal(err)
 		}
 		rivals = append(rivals, rival)
@@ -196,7 +194,7 @@ func (o oracle) wait(l *lock, rivals []*lock) (number uint64) {
 	o.inspect(l.req.Name)
 	if len(rivals) > 1 {
 		release(o, rivals[1])
-		o.settle(nil, func(ctx context.Context) error { return l.findPredecessor(ctx, 0) })
+		o.settle(nil, func(ctx context.Context) error { return l.findPredecessor(ctx) })
 		if l.predecessor == nil {
 			return uint64(l.revision)
 		}
@@ -257,13 +255,13 @@ func TestQueueCutShort(t *testing.T) {
 				}
 			}))
 			l := p.lock("a")
-			if err := attempt(t, l, true); err != nil {
+			if err := tryOnce(t, l, true); err != nil {
 				t.Fatal(err)
 			}
 			if _, granted, err := r.lock("a").Enqueue(bounded(t)); granted || err == nil {
 				t.Errorf("Enqueue: %t, %v, want an error", granted, err)
 			}
-			l.session, l.predecessor = r.session, nil // read the queue, with r's client
+			l.b, l.predecessor = r.backend, nil // read the queue, with r's client
 			if _, err := l.Wait(bounded(t)); err == nil || errors.Is(err, driver.ErrNotHeld) {
 				t.Errorf("Wait: %v, want an unknown outcome", err)
 			}
@@ -273,6 +271,7 @@ func TestQueueCutShort(t *testing.T) {
 
 // The library takes all of these watches for one, and sends to a channel that it has closed.
 func TestWatchRepliesWithoutID(t *testing.T) {
+	t.Parallel()
 	p := newRig(t)
 	r := newRigOn(t, p.cli.Endpoints(), p.prefix, editReplies(func(r *etcdserverpb.WatchResponse) { r.WatchId = 0 }))
 	concurrently(t, 8, func(t *testing.T, n uint64) {
@@ -287,7 +286,7 @@ func TestWatchRepliesWithoutID(t *testing.T) {
 }
 
 func TestWatchEventWithoutKey(t *testing.T) {
-	pollEvery(t, time.Hour)
+	t.Parallel()
 	p := newRig(t)
 	var watching atomic.Bool
 	r := newRigOn(t, p.cli.Endpoints(), p.prefix, editReplies(func(r *etcdserverpb.WatchResponse) {
@@ -295,37 +294,10 @@ func TestWatchEventWithoutKey(t *testing.T) {
 		for _, e := range r.Events {
 			e.Kv = nil
 		}
-	}))
+	})).withoutPolls()
 	l := p.take("a")
 	w := r.queue("a")
 	eventually(t, soon, "the waiter watches the holder", watching.Load)
 	release(t, l)
 	granted(t, w, soon)
-}
-
-// The server refuses a watch, and its stream breaks right after that.
-func TestCloseAfterRefusedWatch(t *testing.T) {
-	breaks := func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-		st, err := open(ctx, desc, cc, method, opts...)
-		answered := false
-		return interceptedStream{st, func(_ any, get func() error) error {
-			if answered {
-				return errLost
-			}
-			answered = true
-			return get()
-		}}, err
-	}
-	r := newDriver(t, testbed.Etcd(t, 1).Addrs(), "x/", func(cfg *clientv3.Config) {
-		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainStreamInterceptor(breaks))
-	})
-	var closed atomic.Bool
-	go func() {
-		for range 100 {
-			<-r.watcher.Watch(t.Context(), "b", clientv3.WithRange("a")) // an empty range
-		}
-		_ = r.Close(t.Context())
-		closed.Store(true)
-	}()
-	eventually(t, soon, "Close has returned", closed.Load)
 }

@@ -16,9 +16,9 @@ var etcd = []mutant{
 		bug:  "Two attempts at one lock share a request.",
 		pkg:  "./etcdbackend", test: "TestAttemptsAtOneLockShareNoRequest",
 		edits: []edit{{
-			file: "etcdbackend/share.go",
-			old:  `if names[t.name] {`,
-			new:  `if false {`,
+			file: "etcdbackend/internal/conn/batch.go",
+			old:  ` && !groups[calls[n].group]`,
+			new:  ``,
 		}},
 	},
 	{
@@ -27,12 +27,8 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestLateTransactionHasNoEffect/Acquire/abandoned",
 		edits: []edit{{
 			file: "etcdbackend/lock.go",
-			old:  `append(slices.Clip(conds), unchanged)`,
-			new:  `conds`,
-		}, {
-			file: "etcdbackend/lock.go",
-			old:  `unchanged := `,
-			new:  `_ = `,
+			old:  `, conn.ModifiedAt(l.abortKey(), lastAbort)}`,
+			new:  `, conn.Absent(l.key)}`,
 		}},
 	},
 	{
@@ -40,9 +36,9 @@ var etcd = []mutant{
 		bug:  "An error is permanent although an earlier copy of the request may have been applied.",
 		pkg:  "./etcdbackend", test: "TestPermanentErrorAfterLostReply",
 		edits: []edit{{
-			file: "etcdbackend/lock.go",
-			old:  `if l.maybePut || l.revision != 0 {`,
-			new:  `if l.revision != 0 {`,
+			file: "etcdbackend/attempt.go",
+			old:  `case l.maybePut || l.revision != 0:`,
+			new:  `case l.revision != 0:`,
 		}},
 	},
 	{
@@ -50,7 +46,7 @@ var etcd = []mutant{
 		bug:  "A key is used again after a request without an answer.",
 		pkg:  "./etcdbackend", test: "TestKeysAreReused",
 		edits: []edit{{
-			file: "etcdbackend/lock.go",
+			file: "etcdbackend/attempt.go",
 			old:  `!l.maybePut && !l.maybeDeleted)`,
 			new:  `true)`,
 		}},
@@ -60,7 +56,7 @@ var etcd = []mutant{
 		bug:  "An attempt adopts a key that a restore has brought back, with its old token.",
 		pkg:  "./etcdbackend", test: "TestOrphanIsNotAdopted",
 		edits: []edit{{
-			file: "etcdbackend/lock.go",
+			file: "etcdbackend/attempt.go",
 			old:  `case l.owns(own), l.maybePut && own.CreateRevision > l.began:`,
 			new:  `case true:`,
 		}},
@@ -100,19 +96,19 @@ var etcd = []mutant{
 		bug:  "A waiter believes that it is first because its predecessor has left.",
 		pkg:  "./etcdbackend", test: "TestWaiterLeavesMiddleOfQueue",
 		edits: []edit{{
-			file: "etcdbackend/lock.go",
-			old:  `case l.owns(firstKey(r.Responses[1])):`,
-			new:  `case len(gone) > 0, l.owns(firstKey(r.Responses[1])):`,
+			file: "etcdbackend/wait.go",
+			old:  `case l.owns(conn.FirstKey(r.Responses[1])):`,
+			new:  `case l.predecessor != nil, l.owns(conn.FirstKey(r.Responses[1])):`,
 		}},
 	},
 	{
-		name: "etcd/lagging-member",
-		bug:  "A waiter trusts a member that does not know of the deletion yet.",
-		pkg:  "./etcdbackend", test: "TestMemberLagsBehind",
+		name: "etcd/deletion-before-watch",
+		bug:  "A waiter misses a release that comes before its watch has started.",
+		pkg:  "./etcdbackend", test: "TestPredecessorDeletedBeforeReply",
 		edits: []edit{{
-			file: "etcdbackend/lock.go",
-			old:  `if local && r.Header.Revision < revision {`,
-			new:  `if false {`,
+			file: "etcdbackend/wait.go",
+			old:  `func([]string) (gone bool, err error) {`,
+			new:  `func(deleted []string) (gone bool, err error) { if deleted == nil { return false, nil }`,
 		}},
 	},
 	{
@@ -130,9 +126,9 @@ var etcd = []mutant{
 		bug:  "Locks stay on a lease that a former leader may revoke.",
 		pkg:  "./etcdbackend", test: "TestLocksSurviveFormerLeader",
 		edits: []edit{{
-			file: "etcdbackend/lease.go",
-			old:  `r.Get().Header.RaftTerm != old.term`,
-			new:  `r.Get().Header.RaftTerm < old.term`,
+			file: "etcdbackend/failover.go",
+			old:  `r.Header.RaftTerm != old.term`,
+			new:  `r.Header.RaftTerm < old.term`,
 		}},
 	},
 	{
@@ -150,8 +146,8 @@ var etcd = []mutant{
 		bug:  "Replies without a term count as proof that the leader has not changed.",
 		pkg:  "./etcdbackend", test: "TestRepliesWithoutTerm",
 		edits: []edit{{
-			file: "etcdbackend/lease.go",
-			old:  `r.Get().Header.RaftTerm == 0`,
+			file: "etcdbackend/failover.go",
+			old:  `r.Header.RaftTerm == 0`,
 			new:  `false`,
 		}},
 	},
@@ -160,9 +156,9 @@ var etcd = []mutant{
 		bug:  "At the quota, renewals count although the locks stay on a lease that a former leader may revoke.",
 		pkg:  "./etcdbackend", test: "TestServerAtItsQuota",
 		edits: []edit{{
-			file: "etcdbackend/lease.go",
-			old:  `granted, err := s.b.grant(ctx, s.ttl)`,
-			new:  `granted, err := s.b.grant(ctx, s.ttl); if outOfSpace(err) { return nil }`,
+			file: "etcdbackend/failover.go",
+			old:  `granted, err := s.b.conn.Grant(ctx, s.ttl)`,
+			new:  `granted, err := s.b.conn.Grant(ctx, s.ttl); if conn.OutOfSpace(err) { return nil }`,
 		}},
 	},
 	{
@@ -170,9 +166,9 @@ var etcd = []mutant{
 		bug:  "A key that is put after the others have moved stays on the old lease.",
 		pkg:  "./etcdbackend", test: "TestKeyThatArrivesAfterTheMove",
 		edits: []edit{{
-			file: "etcdbackend/lease.go",
-			old:  `l.first == l.lease.Load()`,
-			new:  `l.first != nil`,
+			file: "etcdbackend/failover.go",
+			old:  `l.lease == l.session.lease.Load()`,
+			new:  `l.lease != nil`,
 		}},
 	},
 	{
@@ -180,9 +176,9 @@ var etcd = []mutant{
 		bug:  "A late copy of a move puts a key back on an old lease.",
 		pkg:  "./etcdbackend", test: "TestInterruptedMove",
 		edits: []edit{{
-			file: "etcdbackend/lease.go",
-			old:  `clientv3.Compare(clientv3.ModRevision(key), "=", kv.ModRevision)`,
-			new:  `clientv3.Compare(clientv3.CreateRevision(key), "=", kv.CreateRevision)`,
+			file: "etcdbackend/failover.go",
+			old:  `conn.ModifiedAt(key, kv.ModRevision)`,
+			new:  `conn.CreatedAt(key, kv.CreateRevision)`,
 		}},
 	},
 	{
@@ -190,8 +186,8 @@ var etcd = []mutant{
 		bug:  "An attempt takes the end of an old lease for the end of its session.",
 		pkg:  "./etcdbackend", test: "TestAttemptOutlivesItsLease",
 		edits: []edit{{
-			file: "etcdbackend/lock.go",
-			old:  `&& l.first != l.lease.Load()`,
+			file: "etcdbackend/failover.go",
+			old:  `&& l.lease != l.session.lease.Load()`,
 			new:  `&& false`,
 		}},
 	},
@@ -200,7 +196,7 @@ var etcd = []mutant{
 		bug:  "A lease counts as the new leader's if an election has come before the reply to its grant.",
 		pkg:  "./etcdbackend", test: "TestElectionDuringGrant",
 		edits: []edit{{
-			file: "etcdbackend/session.go",
+			file: "etcdbackend/internal/conn/lease.go",
 			old:  `min(cmp.Or(before, after), after)`,
 			new:  `max(before, after)`,
 		}},

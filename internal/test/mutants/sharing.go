@@ -168,7 +168,7 @@ var sharing = []mutant{
 		bug:  "A sharer does not notice that its key was deleted.",
 		pkg:  "./etcdbackend", test: "TestSharerWithoutItsKeyIsNotGranted",
 		edits: []edit{{
-			file: "etcdbackend/sharer.go",
+			file: "etcdbackend/shared.go",
 			old:  `return !keys[s.key]`,
 			new:  `return true`,
 		}},
@@ -178,8 +178,8 @@ var sharing = []mutant{
 		bug:  "An attempt gets the lock with a key whose deletion is on its way.",
 		pkg:  "./etcdbackend", test: "TestLateDeletionSparesTheRepeatedAttempt",
 		edits: []edit{{
-			file: "etcdbackend/lock.go",
-			old:  `if l.leaving {`,
+			file: "etcdbackend/attempt.go",
+			old:  `if l.phase == leaving {`,
 			new:  `if false {`,
 		}},
 	},
@@ -188,7 +188,7 @@ var sharing = []mutant{
 		bug:  "A sharer that is refused leaves its key in the queue.",
 		pkg:  "./etcdbackend", test: "TestRefusedSharerLeavesNoKey",
 		edits: []edit{{
-			file: "etcdbackend/sharer.go",
+			file: "etcdbackend/shared.go",
 			old:  `return 0, s.leave(ctx, held)`,
 			new:  `return 0, held`,
 		}},

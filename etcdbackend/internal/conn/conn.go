@@ -1,0 +1,141 @@
+// Package conn sends requests to an etcd cluster. It knows keys, leases and watches, but no locks.
+//
+// All requests of a [Conn] follow the same rules:
+//
+//   - A request is repeated until a member answers or the context ends, so it must be harmless if it arrives twice.
+//   - A reply has a header, and one complete result of the right type for each operation.
+//   - The error is driver.ErrNotHeld if a lease does not exist. Other errors name the servers, and are a
+//     driver.PermanentError if retrying cannot fix them.
+package conn
+
+import (
+	"context"
+	"errors"
+	"math"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"example.com/distlock/internal/lib/batch"
+)
+
+// A Conn uses the connection, the endpoints and the credentials of a clientv3.Client. Change its fields only
+// while no call is running.
+type Conn struct {
+	// MinTimeout is the least time that a member has to answer before a request is sent again. Default: 500 ms.
+	MinTimeout time.Duration
+	// PollInterval is how long Watch waits for an event before it calls check anyway. The member that serves the
+	// watch may have died without closing the connection. Default: 1 s.
+	PollInterval time.Duration
+	// Batcher gathers the calls of BatchTxn.
+	Batcher *batch.Batcher[call, result]
+
+	cli    *clientv3.Client
+	prefix string
+	open   context.Context // until Close
+	close  context.CancelFunc
+
+	transport  *transport
+	kv         pb.KVClient
+	leases     pb.LeaseClient
+	keepalives *keepalives
+	watcher    *watcher
+
+	latency atomic.Int64  // duration of the last answered request, a time.Duration; see Timeout
+	term    atomic.Uint64 // Raft term in a recent reply; see Grant
+
+	unrevoked sync.Map   // the set of lease IDs that RevokeLater works on
+	revoking  sync.Mutex // held for the one whose turn it is
+}
+
+// New returns a Conn for the keys that begin with prefix. It sends no request, and starts no goroutine.
+func New(cli *clientv3.Client, prefix string) *Conn {
+	c := &Conn{MinTimeout: firstTimeout, PollInterval: time.Second, cli: cli, prefix: prefix}
+	c.transport, c.watcher = newTransport(cli), newWatcher(cli)
+	c.open, c.close = context.WithCancel(context.Background())
+	c.kv, c.leases = pb.NewKVClient(c.transport), pb.NewLeaseClient(c.transport)
+	c.keepalives = newKeepalives(c.open, c.leases)
+	c.Batcher = batch.New(maxBatchesInFlight, MaxOps, c.sendBatch)
+	return c
+}
+
+// Close stops all streams and goroutines of c. It does not close the client.
+func (c *Conn) Close() error {
+	c.close()
+	c.Batcher.Close()
+	return c.watcher.Close()
+}
+
+// String returns the addresses of the servers.
+func (c *Conn) String() string { return strings.Join(c.cli.Endpoints(), ",") }
+
+// kvOptions make a request wait for a connection and accept any reply, as the client library does by
+// default. Its configured limits of size do not apply.
+var (
+	anySize   = grpc.MaxCallRecvMsgSize(math.MaxInt32)
+	kvOptions = []grpc.CallOption{grpc.WaitForReady(true), anySize}
+)
+
+// Range reads one key, or a range that has an end.
+func (c *Conn) Range(ctx context.Context, req *pb.RangeRequest) (r *pb.RangeResponse, err error) {
+	_, err = c.retry(ctx, func(ctx context.Context) (err error) {
+		r, err = c.kv.Range(ctx, req, kvOptions...)
+		return err
+	})
+	if err == nil {
+		c.term.Store(r.Header.RaftTerm)
+	}
+	return r, err
+}
+
+// Txn sends a transaction. unanswered reports that a copy of it got no answer. The server may have applied
+// that copy, or may still do so, even if err is nil.
+func (c *Conn) Txn(ctx context.Context, req *pb.TxnRequest) (r *pb.TxnResponse, unanswered bool, err error) {
+	unanswered, err = c.retry(ctx, func(ctx context.Context) (err error) {
+		r, err = c.kv.Txn(ctx, req, kvOptions...)
+		return err
+	})
+	if err == nil {
+		c.term.Store(r.Header.RaftTerm)
+	}
+	return r, unanswered, err
+}
+
+// MaxOps is the most operations that a transaction should have. By default, servers allow 128.
+const MaxOps = 100
+
+// Do sends ops that need not be atomic, and returns their results. It needs one transaction, unless
+// the server has a low --max-txn-ops.
+func (c *Conn) Do(ctx context.Context, ops ...*pb.RequestOp) ([]*pb.ResponseOp, error) {
+	r, _, err := c.Txn(ctx, &pb.TxnRequest{Success: ops})
+	half := len(ops) / 2
+	if half == 0 || !errors.Is(err, rpctypes.ErrTooManyOps) {
+		return r.GetResponses(), err
+	}
+	first, err := c.Do(ctx, ops[:half]...)
+	if err != nil {
+		return nil, err
+	}
+	second, err := c.Do(ctx, ops[half:]...)
+	return append(first, second...), err
+}
+
+// Read applies OpGet or OpStat to keys, and returns them in the same order. A key that does not exist is nil.
+func (c *Conn) Read(ctx context.Context, op func(key string) *pb.RequestOp, keys []string) (kvs []*mvccpb.KeyValue, err error) {
+	var ops Ops
+	for _, key := range keys {
+		ops = append(ops, op(key))
+	}
+	results, err := c.Do(ctx, ops...)
+	for _, result := range results {
+		kvs = append(kvs, FirstKey(result))
+	}
+	return kvs, err
+}

@@ -1,0 +1,105 @@
+package conn
+
+import (
+	"errors"
+	"fmt"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"example.com/distlock/driver"
+)
+
+var (
+	errWatchRefused = errors.New("etcd: the server has refused a watch")
+	errNotConnected = errors.New("not connected")
+	errUnreachable  = errors.New("no member can be reached")
+)
+
+// permanent lists errors that retrying cannot fix. Errors for an invalid or outdated auth
+// token are not in the list, since a login fixes them.
+var permanent = []error{
+	rpctypes.ErrUserEmpty,
+	rpctypes.ErrAuthFailed,
+	rpctypes.ErrAuthNotEnabled,
+	rpctypes.ErrPermissionDenied,
+	rpctypes.ErrPermissionNotGranted,
+	rpctypes.ErrRoleNotFound,
+	rpctypes.ErrRequestTooLarge,
+	rpctypes.ErrTooManyOps,
+	rpctypes.ErrLeaseTTLTooLarge,
+}
+
+// Wrap gives err, which is not nil, the form that all errors of c have.
+func (c *Conn) Wrap(err error) error {
+	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		return driver.ErrNotHeld
+	}
+	err = fmt.Errorf("etcd at %s: %w", c, err)
+	if c.cli.Ctx().Err() != nil {
+		return &driver.PermanentError{Err: fmt.Errorf("the client was closed: %w", err)}
+	}
+	if errors.Is(err, rpctypes.ErrPermissionDenied) {
+		err = fmt.Errorf("%w: the user needs read and write permission for the keys that begin with %q", err, c.prefix)
+	}
+	if errors.Is(err, rpctypes.ErrUserEmpty) {
+		err = fmt.Errorf("%w: the server demands a user and a password, or a client certificate", err)
+	}
+	if OutOfSpace(err) {
+		err = fmt.Errorf("%w: compact and defragment the cluster, then disarm its alarm", err)
+	}
+	for _, p := range permanent {
+		if errors.Is(err, p) {
+			return &driver.PermanentError{Err: err}
+		}
+	}
+	if status.Code(err) == codes.Unimplemented {
+		return &driver.PermanentError{Err: fmt.Errorf("not an etcd v3 server: %w", err)}
+	}
+	return err
+}
+
+// withReason adds reason to err. err says only that the context has ended, and reason is the
+// error of an earlier copy of the request.
+func withReason(err, reason error) error {
+	if reason == nil {
+		return err
+	}
+	return fmt.Errorf("%w; previous error: %v", err, reason) //nolint:errorlint // reason says nothing about the outcome
+}
+
+// refused reports whether err proves that the server has not applied the request.
+func refused(err error) bool {
+	if _, ok := errors.AsType[notSentError](err); ok {
+		return true
+	}
+	e, ok := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err))
+	if !ok {
+		return status.Code(err) == codes.ResourceExhausted // gRPC does not accept messages of this size
+	}
+	switch e.Code() {
+	case codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument,
+		codes.FailedPrecondition, codes.NotFound, codes.ResourceExhausted:
+		return !OutOfSpace(err)
+	}
+	return errors.Is(e, rpctypes.ErrNoLeader)
+}
+
+// OutOfSpace reports whether the server has run out of space. It may have applied the request
+// nevertheless.
+func OutOfSpace(err error) bool { return errors.Is(rpctypes.Error(err), rpctypes.ErrNoSpace) }
+
+// interrupted reports whether the outcome of a request that ended with err is unknown.
+func interrupted(err error) bool {
+	code := status.Code(err)
+	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		code = e.Code()
+	}
+	return code == codes.Unavailable || code == codes.Canceled || code == codes.DeadlineExceeded
+}
+
+// A notSentError is the error of a request that was not sent.
+type notSentError struct{ error }
+
+func (e notSentError) Unwrap() error { return e.error }

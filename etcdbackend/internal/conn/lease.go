@@ -1,0 +1,110 @@
+package conn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// A Lease is the result of Grant.
+type Lease struct {
+	ID clientv3.LeaseID
+	driver.Expiry
+
+	// The lease was granted in one of the Raft terms from MinTerm to MaxTerm. The reply alone does not tell
+	// in which: a server fills in the term when it sends the reply, which can be after an election.
+	MinTerm, MaxTerm uint64
+}
+
+// Grant requests a lease. Call Range or Txn once before, or MinTerm is only a guess.
+//
+// The server chooses the ID. So if two copies of the request arrive, there are two leases, and the unused one
+// expires. If Grant chose the ID, a late copy could restore the lease after its end.
+func (c *Conn) Grant(ctx context.Context, ttl time.Duration) (l Lease, err error) {
+	var r *pb.LeaseGrantResponse
+	before := c.term.Load()
+	_, err = c.retry(ctx, func(ctx context.Context) (err error) {
+		l.From = time.Now()
+		r, err = c.leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(ttl / time.Second)})
+		return err
+	})
+	if err != nil {
+		return Lease{}, err
+	}
+	after := r.Header.GetRaftTerm() // lower than before after a restore
+	c.term.Store(cmp.Or(after, before))
+	l.ID, l.TTL = clientv3.LeaseID(r.ID), time.Duration(r.TTL)*time.Second
+	l.MinTerm, l.MaxTerm = min(cmp.Or(before, after), after), after
+	return l, nil
+}
+
+// KeepAlive renews a lease once.
+func (c *Conn) KeepAlive(ctx context.Context, id clientv3.LeaseID) (driver.Expiry, error) {
+	var s stream
+	var sent time.Time
+	var seconds int64
+	_, err := c.retryPrepared(ctx, func() (err error) {
+		s, err = c.keepalives.take(ctx)
+		return err
+	}, func(ctx context.Context) (err error) {
+		sent = time.Now()
+		seconds, err = c.keepalives.send(ctx, s, id)
+		return err
+	})
+	if err != nil || seconds <= 0 {
+		return driver.Expiry{}, cmp.Or(err, driver.ErrNotHeld)
+	}
+	return driver.Expiry{From: sent, TTL: time.Duration(min(seconds, clientv3.MaxLeaseTTL)) * time.Second}, nil
+}
+
+// LeaseKeys returns the keys that are attached to a lease.
+func (c *Conn) LeaseKeys(ctx context.Context, id clientv3.LeaseID) (keys []string, err error) {
+	_, err = c.retry(ctx, func(ctx context.Context) error {
+		r, err := c.leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: int64(id), Keys: true}, anySize)
+		for _, key := range r.GetKeys() {
+			keys = append(keys, string(key))
+		}
+		return err
+	})
+	return keys, err
+}
+
+// Revoke ends a lease, which deletes its keys. It returns nil if the lease has ended before.
+func (c *Conn) Revoke(ctx context.Context, id clientv3.LeaseID) error {
+	_, err := c.retry(ctx, func(ctx context.Context) error {
+		_, err := c.leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: int64(id)})
+		return err
+	})
+	if errors.Is(err, driver.ErrNotHeld) {
+		return nil
+	}
+	return err
+}
+
+const revokePause = 500 * time.Millisecond
+
+// RevokeLater calls Revoke in the background until it succeeds or c is closed. Leases take turns, so many cause no
+// more requests during an outage than one.
+func (c *Conn) RevokeLater(id clientv3.LeaseID) {
+	if _, pending := c.unrevoked.LoadOrStore(id, nil); pending {
+		return
+	}
+	time.AfterFunc(revokePause, func() {
+		defer c.unrevoked.Delete(id)
+		c.revoking.Lock()
+		defer c.revoking.Unlock()
+		for {
+			// After a permanent error, the servers are up, so the lease expires.
+			if err := c.Revoke(c.open, id); err == nil || task.IsPermanent(err) || !task.Sleep(c.open, revokePause) {
+				return
+			}
+		}
+	})
+}

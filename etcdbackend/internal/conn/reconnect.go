@@ -1,0 +1,48 @@
+package conn
+
+import (
+	"context"
+	"math/rand/v2"
+	"reflect"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/connectivity"
+)
+
+// StayConnected makes the client try to connect about once a second while no member is connected. It returns
+// at Close. gRPC's own pauses grow to two minutes, and go on when the servers are back. The client belongs to the
+// user, and cannot be configured afterwards. A separate connection would not help, since logins use the user's.
+func (c *Conn) StayConnected() {
+	ctx, cc := c.open, c.cli.ActiveConnection()
+	for ctx.Err() == nil {
+		if state := cc.GetState(); state != connectivity.TransientFailure {
+			cc.WaitForStateChange(ctx, state)
+			continue
+		}
+		pause, cancel := context.WithTimeout(ctx, 3*time.Second/4+rand.N(time.Second/2))
+		if !cc.WaitForStateChange(pause, connectivity.TransientFailure) && ctx.Err() == nil {
+			resetBackoff(c.cli)
+		}
+		cancel()
+	}
+}
+
+// resetBackoff ends gRPC's pauses if no member is connected.
+//
+// ResetConnectBackoff reads the set of connections without a lock (gRPC 1.83 to 1.86), and would crash
+// while SetEndpoints changes it. Only the client's private mutex keeps SetEndpoints out. If a later
+// client lacks it, gRPC keeps its pauses, and TestIdleClientReconnects fails.
+func resetBackoff(cli *clientv3.Client) {
+	field := reflect.ValueOf(cli).Elem().FieldByName("epMu")
+	if !field.IsValid() || field.Type() != reflect.TypeFor[*sync.RWMutex]() || field.IsNil() {
+		return
+	}
+	endpoints := (*sync.RWMutex)(field.UnsafePointer())
+	endpoints.RLock()
+	defer endpoints.RUnlock()
+	if cc := cli.ActiveConnection(); cc.GetState() == connectivity.TransientFailure {
+		cc.ResetConnectBackoff()
+	}
+}

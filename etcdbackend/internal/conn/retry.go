@@ -1,0 +1,97 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/connectivity"
+
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// Retries are usually left to the core. But a Conn repeats requests within an attempt, since the
+// client never learns that one was lost.
+//
+// Timeouts that double from the start would be worse: one election in four takes longer than 1.5 s, and
+// the next copy would then be sent only after 3.5 s. With fixed timeouts, a slow cluster would have to
+// serve everything twice.
+
+// firstTimeout is how long a healthy member may take to answer a request or a login.
+const firstTimeout = 500 * time.Millisecond
+
+// maxRefusedTokens is how often retry logs in for one request.
+const maxRefusedTokens = 3
+
+// retry sends a request until a server answers it or ctx ends. send sends it once.
+//
+// Requests can get lost without an error: a follower may forward them to a leader that
+// has just died, or a member may stop responding. So after a timeout, retry sends the
+// request again, to the client's next endpoint. At first the timeout is half a second,
+// since an election takes one to two seconds. Later it grows. If the server is slow, the
+// first timeout is twice the duration of the last answered request.
+//
+// If the server refuses the client's token, retry waits for a login, which the timeout does not limit.
+func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (unanswered bool, err error) {
+	return c.retryPrepared(ctx, func() error { return nil }, send)
+}
+
+// retryPrepared is like retry, but calls prepare before each copy. The timeout begins after that.
+func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send func(context.Context) error) (unanswered bool, err error) {
+	var reason error // the last error that was not a timeout
+	start, timeout, logins := time.Now(), c.Timeout(), 0
+	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+		if c.cli.Ctx().Err() != nil {
+			return unanswered, c.Wrap(errNotConnected) // the client library would retry for seconds
+		}
+		if ctx.Err() != nil {
+			return unanswered, c.Wrap(withReason(ctx.Err(), reason))
+		}
+		err = prepare()
+		sent, timedOut := time.Now(), false
+		if err == nil {
+			once, cancel := context.WithTimeout(ctx, timeout)
+			err = clientv3.ContextError(once, send(once))
+			timedOut = once.Err() != nil
+			cancel()
+		}
+		if err == nil {
+			c.latency.Store(int64(time.Since(sent)))
+			return unanswered, nil
+		}
+		repeated := unanswered
+		unanswered = unanswered || !refused(err)
+		if c.transport.needsLogin(err) && logins < maxRefusedTokens {
+			reason = err
+			if err = c.keepalives.logIn(ctx, sent); err == nil {
+				logins++
+				continue
+			}
+		}
+		unreachable := c.transport.cc.GetState() == connectivity.TransientFailure
+		if timedOut && unreachable {
+			reason = errUnreachable
+		}
+		switch {
+		case ctx.Err() != nil:
+			if repeated { // every timeout may have been too short: start with a longer one next time
+				c.latency.Store(int64(min(timeout, time.Since(start)) * 3 / 4))
+			}
+			return unanswered, c.Wrap(withReason(clientv3.ContextError(ctx, err), reason))
+		case timedOut:
+			timeout = max(timeout, min(time.Since(start)/3, 5*time.Second))
+		case errors.Is(rpctypes.Error(err), rpctypes.ErrNoLeader), interrupted(err) && !unreachable:
+			reason = err
+		default: // the server has rejected the request, or no server can be reached
+			return unanswered, c.Wrap(rpctypes.Error(err))
+		}
+		task.Sleep(ctx, pause)
+	}
+}
+
+// Timeout is how long to wait for an answer before sending a request for the second time.
+func (c *Conn) Timeout() time.Duration {
+	return max(c.MinTimeout, 2*time.Duration(c.latency.Load()))
+}

@@ -1,0 +1,129 @@
+package conn
+
+import (
+	"context"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
+
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// watchPause is the time between the failure of a watch and the start of the next.
+const watchPause = 250 * time.Millisecond
+
+// A Check tells Watch whether the wait is over. deleted has the keys that the watch has just reported. If it is
+// empty, any key may have been deleted.
+type Check func(deleted []string) (done bool, err error)
+
+// Watch waits for deletions of key until check is done or fails, or ctx ends. It calls check when the watch has
+// started, after each event, and after each PollInterval without one. It replaces a watch that fails. So a check
+// that reads the keys misses no deletion.
+func (c *Conn) Watch(ctx context.Context, key string, check Check, opts ...clientv3.OpOption) error {
+	for ctx.Err() == nil {
+		w := c.watcher.start(ctx, c.Timeout(), key, opts...)
+		done, err := c.follow(ctx, w, check)
+		c.watcher.stopLater(w)
+		if done || err != nil {
+			return err
+		}
+	}
+	return c.Wrap(ctx.Err())
+}
+
+// follow calls check for the events of w. It returns false and no error if w has failed or ctx has ended.
+func (c *Conn) follow(ctx context.Context, w *watch, check Check) (done bool, err error) {
+	var deleted []string
+	for {
+		began := time.Now()
+		done, err := check(deleted)
+		late := time.Since(began) > c.Timeout()
+		if late { // a member does not answer, perhaps the one that serves w
+			c.watcher.retire(w.stream)
+		}
+		if done || err != nil || late || w.aborted {
+			return done, err
+		}
+		deleted = nil
+		select {
+		case r := <-w.events:
+			if len(r.Events) == 0 {
+				c.watcher.retire(w.stream)
+				task.Sleep(ctx, watchPause)
+				return false, nil
+			}
+			for _, e := range r.Events {
+				deleted = append(deleted, string(e.Kv.Key))
+			}
+		case <-time.After(c.PollInterval):
+		case <-ctx.Done():
+			return false, nil
+		}
+	}
+}
+
+// A watcher decides when the client library opens and closes its streams for watches.
+type watcher struct {
+	clientv3.Watcher
+	transport *transport
+	stream    atomic.Int64 // the number of the stream that new watches use
+
+	last atomic.Pointer[watch] // left open by stopLater
+	keep time.Duration         // for how long
+}
+
+type watch struct {
+	stream  int64
+	events  clientv3.WatchChan // closed if the watch has failed
+	stop    context.CancelFunc
+	aborted bool        // start has given up waiting for the server
+	end     *time.Timer // set by stopLater
+}
+
+func newWatcher(cli *clientv3.Client) *watcher {
+	t := newTransport(cli)
+	return &watcher{Watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(t), cli), transport: t, keep: 10 * time.Second}
+}
+
+// start returns when the server has confirmed the watch, or after the timeout. The watch begins at the current
+// revision, since the server serves watches from older revisions only every 100 ms.
+func (wr *watcher) start(ctx context.Context, timeout time.Duration, key string, opts ...clientv3.OpOption) *watch {
+	w := &watch{stream: wr.stream.Load()}
+	// The client library uses one stream for all watches with the same metadata.
+	md := metadata.Join(requireLeader, metadata.Pairs("distlock-stream", strconv.FormatInt(w.stream, 10)))
+	watchCtx := metadata.NewOutgoingContext(context.WithoutCancel(ctx), md)
+	watchCtx, w.stop = context.WithCancel(watchCtx) // the watch may outlive ctx; see stopLater
+	defer context.AfterFunc(ctx, w.stop)()
+	defer time.AfterFunc(timeout, func() { wr.retire(w.stream); w.stop() }).Stop()
+	w.events = wr.Watch(watchCtx, key, append(opts, clientv3.WithFilterPut(), clientv3.WithCreatedNotify())...)
+	select {
+	case <-w.events:
+	case <-watchCtx.Done():
+	}
+	w.aborted = watchCtx.Err() != nil
+	return w
+}
+
+// retire makes later watches use a new stream.
+func (wr *watcher) retire(stream int64) {
+	if wr.transport.opening.Load() == 0 { // otherwise the stream waits for a login, as a new one would
+		wr.stream.CompareAndSwap(stream, stream+1)
+	}
+}
+
+// stopLater leaves w open until stopLater is called for another watch. The client library closes a stream with its
+// last watch, and logs in again for the next. But it also keeps all events that nobody reads, so w ends after wr.keep.
+func (wr *watcher) stopLater(w *watch) {
+	if w.aborted {
+		return
+	}
+	w.end = time.AfterFunc(wr.keep, w.stop)
+	if last := wr.last.Swap(w); last != nil {
+		last.end.Stop()
+		last.stop()
+	}
+}

@@ -1,0 +1,384 @@
+package etcdbackend
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/metadata"
+
+	"example.com/distlock/driver"
+)
+
+// The watch notifies the next waiter, however the holder's key was removed.
+func TestWatchReportsEveryKindOfRemoval(t *testing.T) {
+	t.Parallel()
+	for what, remove := range map[string]func(h *rig, l *lock){
+		"delete": func(h *rig, l *lock) { h.remove(l.key) },
+		"guarded delete": func(h *rig, l *lock) {
+			resp, err := h.cli.Txn(t.Context()).If(clientv3.Compare(clientv3.CreateRevision(l.key), ">", 0)).Then(clientv3.OpDelete(l.key)).Commit()
+			if err != nil || !resp.Succeeded {
+				t.Fatal(resp, err)
+			}
+		},
+		"revoke": func(h *rig, _ *lock) { h.revoke() },
+		"expiry": func(*rig, *lock) {},
+	} {
+		t.Run(what, func(t *testing.T) {
+			r := newRig(t).withoutPolls()
+			h := r.peer()
+			if what == "expiry" {
+				h.open(short)
+			}
+			l := h.take("a")
+			w := r.queue("a")
+			if what != "expiry" {
+				waiting(t, w)
+			}
+			remove(h, l)
+			granted(t, w, soon)
+		})
+	}
+}
+
+// A release wakes only one of many waiters. So does a waiter that leaves the queue.
+func TestReleaseWakesOneWaiter(t *testing.T) {
+	t.Parallel()
+	r := newRig(t).withoutPolls()
+	p := r.peer()
+	l := r.take("a")
+	p.conn.MinTimeout = soon // no request is sent twice
+	const n = 100
+	var ws []waiter
+	for range n {
+		ws = append(ws, p.queue("a"))
+	}
+	reads := func() int { return p.tap.counts()["Txn"] }
+	watches := func() int { return p.tap.counts()["send WatchRequest"] }
+	eventually(t, soon, "all waiters watch their predecessors", func() bool { return watches() == n && reads() == 2*n })
+	waiting(t, ws[0])
+	p.tap.reset()
+	// One transaction leaves the queue, one finds the next waiter's new predecessor, and one follows the new watch.
+	ws[n/2].leave()
+	eventually(t, soon, "the next waiter has a new watch", func() bool { return reads() == 3 && watches() > 0 })
+	release(t, l)
+	granted(t, ws[0], soon)
+	time.Sleep(200 * time.Millisecond)
+	if n := reads(); n > 4 {
+		t.Errorf("two removals caused %d transactions, want 4", n)
+	}
+}
+
+// The client library closes a stream with its last watch. The stream stays open because
+// the driver leaves one watch open.
+func TestNextWaiterReusesStream(t *testing.T) {
+	r := newRig(t)
+	p := r.peer()
+	queue := func() waiter {
+		p.tap.reset()
+		w := p.queue("a")
+		eventually(t, soon, "the waiter watches its predecessor", func() bool { return p.tap.counts()["send WatchRequest"] > 0 })
+		return w
+	}
+	l := r.take("a")
+	for i := range 4 {
+		w := queue()
+		if i > 0 && p.tap.counts()["Watch"] > 0 {
+			t.Error("a waiter opened another stream")
+		}
+		release(t, l)
+		granted(t, w, soon)
+		release(t, w.lock)
+		l = r.take("a")
+	}
+}
+
+// Waiters share a stream even if their contexts contain different gRPC metadata, like the
+// contexts of requests to a gRPC server.
+func TestWaitersShareStream(t *testing.T) {
+	r := newRig(t)
+	r.peer().take("a")
+	r.tap.reset()
+	for i := range 5 {
+		ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(t.Context(), "request-id", string(rune('a'+i))))
+		defer cancel()
+		l := r.lock("a")
+		if _, _, err := l.Enqueue(ctx); err != nil {
+			t.Fatal(err)
+		}
+		go func() { _, _ = l.Wait(ctx) }()
+	}
+	time.Sleep(500 * time.Millisecond)
+	if n := r.tap.counts()["Watch"]; n > 1 {
+		t.Errorf("%d streams for 5 waiters of one client", n)
+	}
+}
+
+// A waiter is disconnected while the lock is released, and while the server compacts the
+// revision of the release. When the waiter is connected again, it gets the lock.
+func TestWatchInterrupted(t *testing.T) {
+	t.Parallel()
+	r, p, px := proxied(t)
+	r.withoutPolls()
+	l := p.take("a")
+	w := r.queue("a")
+	waiting(t, w)
+	px.Refuse()
+	px.Reset()
+	release(t, l)
+	resp, err := p.cli.Put(bounded(t), p.version(), layoutVersion)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := p.cli.Compact(bounded(t), resp.Header.Revision); err != nil {
+		t.Fatal(err)
+	}
+	px.Heal()
+	eventually(t, 2*soon, "the waiter gets the lock", func() bool {
+		select {
+		case res := <-w.result:
+			if res.err == nil {
+				return true
+			}
+			w = wait(t, w.lock) // as distlock does after an error
+		default:
+		}
+		return false
+	})
+}
+
+// The predecessor's key is deleted after the server has read it, and before the waiter
+// gets the reply.
+func TestPredecessorDeletedBeforeReply(t *testing.T) {
+	t.Parallel()
+	r := newRig(t).withoutPolls()
+	p := r.peer()
+	for _, enqueue := range []bool{true, false} {
+		holder, l := p.take("a"), r.lock("a")
+		if !enqueue {
+			if err := tryOnce(t, l, true); err != nil {
+				t.Fatal(err)
+			}
+		}
+		r.tap.once("Txn", fault{kind: slowReply, between: func() {
+			release(t, holder)
+			time.Sleep(50 * time.Millisecond) // so that the watch reports it first
+		}})
+		if enqueue {
+			if err := tryOnce(t, l, true); err != nil {
+				t.Fatal(err)
+			}
+		}
+		granted(t, wait(t, l), soon)
+		release(t, l)
+	}
+}
+
+// A waiter learns of a release, but cannot read the queue. It reads the queue again when Wait
+// is called again, without waiting for another change.
+func TestReadFailsAfterRelease(t *testing.T) {
+	t.Parallel()
+	r := newRig(t).withoutPolls()
+	l := r.peer().take("a")
+	w := r.queue("a")
+	waiting(t, w)
+	r.tap.once("Txn", fault{kind: loseRequest})
+	release(t, l)
+	if res := <-w.result; res.err == nil {
+		t.Fatal("Wait returned no error, although its request was lost")
+	}
+	granted(t, wait(t, w.lock), soon)
+}
+
+// If a watch reports nothing although all other requests work, the waiter still gets the
+// lock after some seconds.
+func TestSilentWatch(t *testing.T) {
+	t.Parallel()
+	for _, mute := range []silence{noEvents, noReplies} {
+		t.Run(string(mute), func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t)
+			l := r.peer().take("a")
+			r.tap.mute.Store(mute)
+			w := r.queue("a")
+			waiting(t, w)
+			release(t, l)
+			granted(t, w, soon)
+		})
+	}
+}
+
+// If a watch stream stops working, later waiters use a new one.
+func TestSilentStreamIsReplaced(t *testing.T) {
+	r := newRig(t)
+	p := r.peer()
+	handOver := func() time.Duration {
+		l := p.take("a")
+		w := r.queue("a")
+		time.Sleep(500 * time.Millisecond)
+		began := time.Now()
+		release(t, l)
+		granted(t, w, soon)
+		release(t, w.lock)
+		return time.Since(began)
+	}
+	t.Log("working stream:", handOver())
+	r.tap.mute.Store(noReplies)
+	t.Log("silent stream:", handOver())
+	r.tap.mute.Store(silence("")) // new streams work
+	for range 4 {
+		if d := handOver(); d > time.Second {
+			t.Errorf("new streams work, but the waiter got the lock only after %v", d)
+		}
+	}
+	t.Log(r.tap.counts())
+}
+
+// A late reply may mean that a member has stopped responding. The watch may depend on that
+// member, so the waiter opens another stream.
+func TestLateReplyReplacesWatch(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	p := r.peer()
+	l := r.take("a")
+	w := p.queue("a")
+	waiting(t, w)
+	p.tap.reset()
+	p.tap.once("Txn", fault{kind: slowRequest, between: func() { time.Sleep(firstTimeout * 3 / 2) }})
+	eventually(t, soon, "the waiter opens another stream", func() bool { return p.tap.counts()["Watch"] > 0 })
+	release(t, l)
+	granted(t, w, soon)
+}
+
+// The predecessor leaves the queue, and the same client joins it again with the same key,
+// but behind the waiter. A waiter without a working watch must not wait for that key.
+func TestPredecessorJoinsAgain(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	p := r.peer()
+	l := p.take("a")
+	r.tap.mute.Store(noEvents)
+	w := r.queue("a")
+	waiting(t, w)
+	release(t, l)
+	again := p.queue("a")
+	if again.key != l.key {
+		t.Errorf("the key %s is not that of the last attempt, %s", again.key, l.key)
+	}
+	granted(t, w, soon)
+	release(t, w.lock)
+	granted(t, again, soon)
+}
+
+// When a waiter gives up, the one behind it does not download the queue.
+func TestFindPredecessorInLongQueue(t *testing.T) {
+	p := newRig(t)
+	var keys atomic.Int64
+	r := newRigOn(t, p.cli.Endpoints(), p.prefix,
+		editReplies(func(r *etcdserverpb.RangeResponse) { keys.Add(int64(len(r.Kvs))) }),
+		editReplies(func(r *etcdserverpb.TxnResponse) {
+			for _, result := range r.Responses {
+				keys.Add(int64(len(result.GetResponseRange().GetKvs())))
+			}
+		}))
+	queue := make([]*lock, 20)
+	for i := range queue {
+		queue[i] = r.lock("a")
+		if err := tryOnce(t, queue[i], true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	release(t, queue[18])
+	keys.Store(0)
+	l := queue[19]
+	if err := l.findPredecessor(bounded(t)); err != nil || string(l.predecessor.GetKey()) != queue[17].key || keys.Load() > 3 {
+		t.Errorf("found %v and %v with %d keys, want %s with at most 3", l.predecessor, err, keys.Load(), queue[17].key)
+	}
+}
+
+// The server compacts the revision at which a watch began, and the watch has to resume. The waiter
+// keeps its place, and learns of the release from a new watch.
+func TestCompactionWhileWaiting(t *testing.T) {
+	t.Parallel()
+	r, p, px := proxied(t)
+	r.withoutPolls()
+	l := p.take("a")
+	w := r.queue("a")
+	waiting(t, w)
+	release(t, p.take("other"))
+	if _, err := p.cli.Compact(bounded(t), p.take("other").revision); err != nil {
+		t.Fatal(err)
+	}
+	r.tap.reset()
+	px.Reset()
+	eventually(t, soon, "the waiter reads the queue again", func() bool { return r.tap.counts()["Txn"] > 0 })
+	waiting(t, w)
+	release(t, l)
+	granted(t, w, soon)
+	release(t, w.lock)
+	p.take("a")
+}
+
+func TestReleaseWakesNoWaiterOfSimilarName(t *testing.T) {
+	t.Parallel()
+	r := newRig(t).withoutPolls()
+	p := r.peer()
+	l := r.take("job")
+	p.conn.MinTimeout = soon // no request is sent twice
+	w := p.queue("job")
+	eventually(t, soon, "the waiter has read the queue", func() bool { return p.tap.counts()["Txn"] == 2 })
+	waiting(t, w)
+	p.tap.reset()
+	for _, name := range []string{"job1", "job/1", "jo"} {
+		release(t, r.take(name))
+	}
+	waiting(t, w)
+	if n := p.tap.counts()["Txn"]; n > 0 {
+		t.Errorf("the waiter has read its queue %d times", n)
+	}
+	release(t, l)
+	granted(t, w, soon)
+}
+
+// If a waiter leaves the middle of the queue, the next one does not get the lock yet.
+func TestWaiterLeavesMiddleOfQueue(t *testing.T) {
+	r := newRig(t)
+	l := r.take("a")
+	middle := r.queue("a")
+	last := r.peer().queue("a")
+	waiting(t, last)
+	middle.leave()
+	waiting(t, last)
+	release(t, l)
+	granted(t, last, soon)
+}
+
+func TestWaiterKeyDeleted(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.take("a")
+	w := r.peer().queue("a")
+	waiting(t, w)
+	r.remove(w.key)
+	ended(t, w, soon, driver.ErrNotHeld)
+}
+
+// The leases of dead waiters expire at the same time. One after the other, they would take 40 s.
+func TestManyDeadWaiters(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	held, dead := r.take("a"), r.peer()
+	for range 20 {
+		eventually(t, soon, "a waiter has joined the queue", func() bool { // on a busy machine, the lease may expire first
+			dead.open(capabilities.MinTTL) // nobody renews it
+			_, _, err := dead.lockLost("a", func(error) {}).Enqueue(bounded(t))
+			return err == nil
+		})
+	}
+	live := r.peer().queue("a")
+	release(t, held)
+	granted(t, live, soon)
+}
