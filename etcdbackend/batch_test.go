@@ -3,7 +3,6 @@ package etcdbackend
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -17,11 +16,8 @@ import (
 	"example.com/distlock/driver"
 )
 
-// occupied is how many requests are in flight before calls wait.
-const occupied = 2
-
-// occupy keeps requests in flight, so that later calls wait and share the next request, to
-// which f applies. free ends these requests.
+// occupy keeps a request in flight, so that later calls wait and share the next request, to
+// which f applies. free ends the first request.
 func (r *rig) occupy(f fault) (free func()) {
 	r.t.Helper()
 	block := make(chan struct{})
@@ -38,16 +34,12 @@ func (r *rig) occupy(f fault) (free func()) {
 		return fault{kind: slowRequest, between: func() { <-block }}
 	})
 	var busy sync.WaitGroup
-	for i := range occupied {
-		busy.Go(func() { r.take(fmt.Sprint("busy", i)) })
-		eventually(r.t, soon, "a request is in flight", func() bool { return r.tap.counts()["Txn"] == i+1 })
-	}
+	busy.Go(func() { r.take("busy") })
+	eventually(r.t, soon, "a request is in flight", func() bool { return r.tap.counts()["Txn"] == 1 })
 	return func() {
 		unblock()
 		busy.Wait()
-		for i := range occupied {
-			r.remove(r.entries(fmt.Sprint("busy", i))[0])
-		}
+		r.remove(r.entries("busy")[0])
 	}
 }
 
@@ -97,7 +89,7 @@ func TestBatch(t *testing.T) {
 	r := newRig(t)
 	before := r.take("before")
 	ls := r.takeTogether(fault{})
-	if n, want := r.tap.counts()["Txn"], occupied+1; n != want {
+	if n, want := r.tap.counts()["Txn"], 2; n != want {
 		t.Errorf("%d transactions, want %d", n, want)
 	}
 	next := r.lock("b")

@@ -67,10 +67,8 @@ func (s *session) followLeader(ctx context.Context, old *lease) error {
 	if current.complete.Load() {
 		return nil
 	}
-	for batch := range slices.Chunk(s.keys.all(), conn.MaxOps) {
-		if _, err := s.move(ctx, batch); err != nil {
-			return err
-		}
+	if _, err := s.move(ctx, s.keys.all()); err != nil {
+		return err
 	}
 	current.complete.Store(true)
 	return nil
@@ -95,9 +93,6 @@ func (s *session) move(ctx context.Context, keys []string) ([]*mvccpb.KeyValue, 
 				unchanged := conn.ModifiedAt(key, kv.ModRevision) // a late copy does nothing
 				ops = append(ops, conn.OpTxn(conn.If(unchanged, conn.OpPut(key, string(kv.Value), to.id))))
 			}
-		}
-		if len(ops) == 0 {
-			return kvs, nil
 		}
 		results, err := s.b.conn.Do(ctx, ops...)
 		if err != nil {

@@ -20,33 +20,21 @@ func (s *session) sweep() {
 		return
 	}
 	defer s.sweeping.Store(false)
-	keys, err := s.unreservedKeys()
+	current := s.lease.Load()
+	keys, err := s.b.conn.LeaseKeys(s.ctx, current.id)
 	if err != nil {
 		return
 	}
-	for batch := range slices.Chunk(keys, conn.MaxOps) {
-		kvs, err := s.b.conn.Read(s.ctx, conn.OpStat, batch)
-		if err != nil {
-			return
-		}
-		// An attempt reserves its key before it puts it. So if a key is not reserved after
-		// the read, the attempt that put it has ended.
-		kvs = slices.DeleteFunc(kvs, func(kv *mvccpb.KeyValue) bool { return kv == nil || s.keys.isReserved(string(kv.Key)) })
-		if len(kvs) > 0 && s.b.deleteOrphans(s.ctx, kvs...) != nil {
-			return
-		}
+	// Most suspects have just been released. A key that has moved is still named for its first lease.
+	suspects := slices.DeleteFunc(keys, func(key string) bool { return s.keys.isReserved(key) || !current.includes(int64(s.b.leaseOf(key))) })
+	kvs, err := s.b.conn.Read(s.ctx, conn.OpStat, suspects)
+	if err != nil {
+		return
 	}
-}
-
-// unreservedKeys returns the lease's keys that are in a queue, but that no attempt has
-// reserved. Usually they have just been released.
-func (s *session) unreservedKeys() (keys []string, err error) {
-	current := s.lease.Load()
-	keys, err = s.b.conn.LeaseKeys(s.ctx, current.id)
-	return slices.DeleteFunc(keys, func(key string) bool {
-		// A key that has moved is still named for its first lease.
-		return s.keys.isReserved(key) || !current.includes(int64(s.b.leaseOf(key)))
-	}), err
+	// An attempt reserves its key before it puts it. So if a key is not reserved after
+	// the read, the attempt that put it has ended.
+	orphans := slices.DeleteFunc(kvs, func(kv *mvccpb.KeyValue) bool { return kv == nil || s.keys.isReserved(string(kv.Key)) })
+	_ = s.b.deleteOrphans(s.ctx, orphans...)
 }
 
 // deleteOrphans deletes each key that still has its create revision. So a late copy of the

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -104,25 +103,20 @@ func (s *session) ensureCheck(ctx context.Context) error {
 // tell holders sooner that an operator has deleted it.
 func (s *session) checkLocks(ctx context.Context) error {
 	var held []*lock
+	var keys []string
 	for l := range s.held.Range {
-		held = append(held, l.(*lock))
+		held, keys = append(held, l.(*lock)), append(keys, l.(*lock).key)
 	}
-	for batch := range slices.Chunk(held, conn.MaxOps) {
-		var keys []string
-		for _, l := range batch {
-			keys = append(keys, l.key)
+	kvs, err := s.b.conn.Read(ctx, conn.OpStat, keys)
+	if err != nil {
+		return err
+	}
+	for i, l := range held {
+		if kvs[i].GetCreateRevision() == l.revision {
+			continue
 		}
-		kvs, err := s.b.conn.Read(ctx, conn.OpStat, keys)
-		if err != nil {
-			return err
-		}
-		for i, l := range batch {
-			if kvs[i].GetCreateRevision() == l.revision {
-				continue
-			}
-			if _, held := s.held.LoadAndDelete(l); held {
-				l.req.Lost(errDeleted)
-			}
+		if _, stillHeld := s.held.LoadAndDelete(l); stillHeld {
+			l.req.Lost(errDeleted)
 		}
 	}
 	s.unchecked.Store(false)

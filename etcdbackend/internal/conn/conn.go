@@ -62,7 +62,8 @@ func New(cli *clientv3.Client, prefix string) *Conn {
 	c.open, c.close = context.WithCancel(context.Background())
 	c.kv, c.leases = pb.NewKVClient(c.transport), pb.NewLeaseClient(c.transport)
 	c.keepalives = newKeepalives(c.open, c.leases)
-	c.Batcher = batch.New(maxBatchesInFlight, MaxOps, c.sendBatch)
+	c.Batcher = batch.New(1, MaxOps, c.sendBatch)
+	c.Batcher.Slow = maxGather
 	return c
 }
 
@@ -108,23 +109,24 @@ func (c *Conn) Txn(ctx context.Context, req *pb.TxnRequest) (r *pb.TxnResponse, 
 	return r, unanswered, err
 }
 
-// MaxOps is the most operations that a transaction should have. By default, servers allow 128.
+// MaxOps is the most operations that a transaction has. By default, servers allow 128.
 const MaxOps = 100
 
-// Do sends ops that need not be atomic, and returns their results. It needs one transaction, unless
-// the server has a low --max-txn-ops.
-func (c *Conn) Do(ctx context.Context, ops ...*pb.RequestOp) ([]*pb.ResponseOp, error) {
-	r, _, err := c.Txn(ctx, &pb.TxnRequest{Success: ops})
-	half := len(ops) / 2
-	if half == 0 || !errors.Is(err, rpctypes.ErrTooManyOps) {
-		return r.GetResponses(), err
+// Do sends any number of ops that need not be atomic, and returns their results. It uses smaller transactions if the
+// server has a low --max-txn-ops.
+func (c *Conn) Do(ctx context.Context, ops ...*pb.RequestOp) (results []*pb.ResponseOp, _ error) {
+	for n := MaxOps; len(ops) > 0; {
+		n = min(n, len(ops))
+		switch r, _, err := c.Txn(ctx, &pb.TxnRequest{Success: ops[:n]}); {
+		case err == nil:
+			results, ops = append(results, r.Responses...), ops[n:]
+		case n > 1 && errors.Is(err, rpctypes.ErrTooManyOps):
+			n /= 2
+		default:
+			return nil, err
+		}
 	}
-	first, err := c.Do(ctx, ops[:half]...)
-	if err != nil {
-		return nil, err
-	}
-	second, err := c.Do(ctx, ops[half:]...)
-	return append(first, second...), err
+	return results, nil
 }
 
 // Read applies OpGet or OpStat to keys, and returns them in the same order. A key that does not exist is nil.

@@ -2,8 +2,10 @@ package conn
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // Retries, batches, logins and spoiled replies are tested in package etcdbackend, by their effect on locks.
@@ -142,5 +145,14 @@ func TestTooOld(t *testing.T) {
 		if Version(v).TooOld() != want {
 			t.Errorf("TooOld(%q) = %t", v, !want)
 		}
+	}
+}
+
+func TestDialSaysWhyItCannotLogIn(t *testing.T) {
+	t.Parallel()
+	refuse := func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused by the test") }
+	_, err := Dial(t.Context(), &serverurl.URL{Hosts: []string{"127.0.0.1:1"}, User: "u", Password: "pw", Dial: refuse})
+	if err == nil || !strings.Contains(err.Error(), "refused by the test") {
+		t.Errorf("%v: want the dialer's error in it", err)
 	}
 }

@@ -48,6 +48,7 @@ func TestFailedRenewalRetiresAllStreams(t *testing.T) {
 	}
 	broken, busy := take(), take()
 	broken.close()
+	_, _ = broken.Recv() // gRPC closes the stream in the background
 	if _, err := k.send(bounded(t), broken, lease); err == nil {
 		t.Fatal("renewed on a closed stream")
 	}
