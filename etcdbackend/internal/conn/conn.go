@@ -48,7 +48,7 @@ type Conn struct {
 	keepalives *keepalives
 	watcher    *watcher
 
-	latency atomic.Int64  // duration of the last answered request, a time.Duration; see Timeout
+	latency atomic.Int64  // duration of the last answered request, a time.Duration; see timeout
 	term    atomic.Uint64 // Raft term in a recent reply; see Grant
 
 	unrevoked sync.Map   // the set of lease IDs that RevokeLater works on

@@ -41,7 +41,7 @@ func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (una
 // retryPrepared is like retry, but calls prepare before each copy. The timeout begins after that.
 func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send func(context.Context) error) (unanswered bool, err error) {
 	var reason error // the last error that was not a timeout
-	start, timeout, logins := time.Now(), c.Timeout(), 0
+	start, timeout, logins := time.Now(), c.timeout(), 0
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
 		if c.cli.Ctx().Err() != nil {
 			return unanswered, c.Wrap(errNotConnected) // the client library would retry for seconds
@@ -91,7 +91,7 @@ func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send fun
 	}
 }
 
-// Timeout is how long to wait for an answer before sending a request for the second time.
-func (c *Conn) Timeout() time.Duration {
+// timeout is how long to wait for an answer before sending a request for the second time.
+func (c *Conn) timeout() time.Duration {
 	return max(c.MinTimeout, 2*time.Duration(c.latency.Load()))
 }

@@ -25,7 +25,7 @@ type Check func(deleted []string) (done bool, err error)
 // that reads the keys misses no deletion.
 func (c *Conn) Watch(ctx context.Context, key string, check Check, opts ...clientv3.OpOption) error {
 	for ctx.Err() == nil {
-		w := c.watcher.start(ctx, c.Timeout(), key, opts...)
+		w := c.watcher.start(ctx, c.timeout(), key, opts...)
 		done, err := c.follow(ctx, w, check)
 		c.watcher.stopLater(w)
 		if done || err != nil {
@@ -41,7 +41,7 @@ func (c *Conn) follow(ctx context.Context, w *watch, check Check) (done bool, er
 	for {
 		began := time.Now()
 		done, err := check(deleted)
-		late := time.Since(began) > c.Timeout()
+		late := time.Since(began) > c.timeout()
 		if late { // a member does not answer, perhaps the one that serves w
 			c.watcher.retire(w.stream)
 		}
