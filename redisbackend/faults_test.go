@@ -18,7 +18,6 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/redisbackend/internal/conn"
 )
 
 // The holder's deadline is the time just before the call, plus the TTL. Even on a slow
@@ -348,12 +347,22 @@ func TestWithdrawnCallsDoNothing(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	n.acquireAndRelease("warm up")
 	held := n.acquire(request("held"))
-	for _, call := range []*conn.Call{n.lock(request("free")).acquireCall(""), held.releaseCall()} {
+	stuck := make(chan redis.Cmder)
+	slow := open(t, n.String(), &n.opt)
+	slow.conn.Client.AddHook(hook(func(cmd redis.Cmder) {
+		stuck <- cmd
+		<-t.Context().Done()
+	}))
+	acquire := func(ctx context.Context) error { _, err := slow.lock(request("free")).Acquire(ctx); return err }
+	for _, call := range []func(context.Context) error{acquire, slow.lock(held.Request).Release} {
 		ctx, giveUp := context.WithCancel(t.Context())
+		gaveUp := make(chan error)
+		go func() { gaveUp <- call(ctx) }()
+		cmd := <-stuck
 		giveUp()
-		wantTransient(t, n.conn.Send(ctx, call).Err)
-		if r := n.conn.Run(t.Context(), call.Call)[0]; r.Err != nil {
-			t.Fatal(r.Err)
+		wantTransient(t, <-gaveUp)
+		if err := n.raw.Do(t.Context(), cmd.Args()...).Err(); err != nil {
+			t.Fatal(err)
 		}
 	}
 	if n.exists(n.layout.Lock("free")) {

@@ -1,7 +1,7 @@
 -- Acquires a lock if it is free and no other waiter is first. Redis runs one script at a time, so only one
 -- owner gets the lock, and its number is larger than those of all earlier owners.
 --
--- layout.go describes the keys. record, leases and length are given only with a quarantine.
+-- layout.go describes the keys. record and leases are given only with a quarantine.
 --
 -- me            the owner
 -- ttl           in milliseconds

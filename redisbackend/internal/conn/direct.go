@@ -12,8 +12,11 @@ import (
 	"example.com/distlock/internal/lib/redisconn"
 )
 
-// patience is how long a direct call waits, even if its caller's context is canceled meanwhile.
-const patience = 250 * time.Millisecond
+// A direct call does not watch its caller's context. These limits end it instead.
+const (
+	patience = 250 * time.Millisecond // for a reply
+	maxPause = 20 * time.Millisecond  // for all that go-redis can cancel: its pool, a dial, the pause before a retry
+)
 
 // direct makes the call of a lone caller in its own goroutine. A batcher uses other goroutines, since
 // go-redis does not return when a context is canceled. But switching to another goroutine and back
@@ -22,11 +25,10 @@ type direct struct {
 	callers atomic.Int32 // in Conn.Send; only one that has found no other may call send
 	quick   atomic.Bool  // the latest batched call was much faster than patience
 
-	// Calls that follow each other closely have one time limit, since a timer for each would double
-	// their allocations.
-	limit  context.Context
+	// Calls that follow each other closely have one context. One for each would take more than a third
+	// of their allocations.
+	limits context.Context
 	began  time.Time
-	cancel context.CancelFunc
 }
 
 // send makes a call. If it cannot, or gets no reply in time, it returns false, and a batcher must
@@ -40,15 +42,13 @@ func (d *direct) send(ctx context.Context, client redis.UniversalClient, call *C
 	if end, limited := ctx.Deadline(); limited && end.Sub(now) < patience {
 		return r, false
 	}
-	if now.Sub(d.began) > patience/10 {
-		if d.cancel != nil {
-			d.cancel()
-		}
-		d.began = now
-		d.limit, d.cancel = context.WithDeadline(context.Background(), now.Add(patience))
+	if now.Sub(d.began) > maxPause/2 {
+		limits, cancel := context.WithDeadline(context.Background(), now.Add(patience))
+		time.AfterFunc(maxPause, cancel)
+		d.limits, d.began = limits, now
 	}
-	r = call.Script.Run(withValues{d.limit, ctx}, client, call.Keys, call.Args...)
-	if e, ok := errors.AsType[net.Error](r.Err); ok && e.Timeout() {
+	r = call.Script.Run(withValues{d.limits, ctx}, client, call.Keys, call.Args...)
+	if e, ok := errors.AsType[net.Error](r.Err); ok && e.Timeout() || errors.Is(r.Err, context.Canceled) {
 		d.quick.Store(false)
 		return r, false
 	}

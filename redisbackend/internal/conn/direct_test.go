@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -60,6 +61,9 @@ func TestLoneCallerLeavesSilentServer(t *testing.T) {
 			if !errors.Is(err, context.Canceled) {
 				t.Errorf("%s: %v, want Canceled", name, err)
 			}
+			if !c.direct.began.IsZero() && c.direct.quick.Load() {
+				t.Errorf("%s: the server still looks quick after a direct call without a reply", name)
+			}
 		case <-time.After(maxWait):
 			t.Errorf("%s: Send has not returned, although its context has ended", name)
 		}
@@ -74,5 +78,45 @@ func TestCallerThatGivesUpLeavesServerSlow(t *testing.T) {
 	giveUp()
 	if _, err := send(ctx, c); err == nil || c.direct.quick.Load() {
 		t.Errorf("the error is %v; the server looks quick: %t", err, c.direct.quick.Load())
+	}
+}
+
+// A contextHook answers each command itself, with the error of the function.
+type contextHook func(context.Context) error
+
+func (contextHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (contextHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+func (h contextHook) ProcessHook(redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, _ redis.Cmder) error { return h(ctx) }
+}
+
+// The hook stands for a pool without a free connection, so that the test can use virtual time.
+func TestLoneCallerLeavesBusyPool(t *testing.T) {
+	type key struct{}
+	for _, test := range []struct {
+		timeout, want time.Duration
+		direct        bool
+	}{{time.Hour, maxPause, true}, {time.Millisecond, time.Millisecond, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			c := open(t, redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", ContextTimeoutEnabled: true}))
+			c.direct.quick.Store(true)
+			c.Client.AddHook(contextHook(func(ctx context.Context) error {
+				if hasValue := ctx.Value(key{}) != nil; hasValue != test.direct {
+					t.Errorf("timeout %v: the hook has the caller's value: %t", test.timeout, hasValue)
+				}
+				<-ctx.Done()
+				return ctx.Err()
+			}))
+			ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), key{}, 1), test.timeout)
+			time.AfterFunc(2*time.Millisecond, cancel)
+			began := time.Now()
+			if _, err := send(ctx, c); !errors.Is(err, ctx.Err()) || time.Since(began) != test.want {
+				t.Errorf("timeout %v: %v after %v, want the context's error after %v", test.timeout, err, time.Since(began), test.want)
+			}
+		})
 	}
 }
