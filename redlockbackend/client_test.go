@@ -18,7 +18,7 @@ func (r *testDriver) client(opts ...distlock.Option) *distlock.Client {
 	r.t.Helper()
 	var clients []redis.UniversalClient
 	for _, n := range r.nodes {
-		clients = append(clients, n.c)
+		clients = append(clients, n.Client)
 	}
 	c, err := New(clients, &r.opt, opts...)
 	if err != nil {
@@ -109,7 +109,7 @@ func TestWaiterSendsFewRequests(t *testing.T) {
 				t.Cleanup(func() { admin.ACLDelUser(context.Background(), user) })
 				r.occupy(i, "n")
 			}
-			r.nodes[0].c.AddHook(scriptHook(func(_ int, send func() error) error {
+			r.nodes[0].Client.AddHook(scriptHook(func(_ int, send func() error) error {
 				requests.Add(1)
 				return send()
 			}))

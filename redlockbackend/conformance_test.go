@@ -157,7 +157,7 @@ func (h *harness) OpenDriver(t testing.TB) driver.Driver {
 	t.Helper()
 	clients := newClients(addrs(h.servers))
 	t.Cleanup(func() { closeAll(clients) })
-	d, err := newDriver(clients, h.options())
+	d, err := newBackend(clients, h.options())
 	if err != nil {
 		t.Fatal(err)
 	}

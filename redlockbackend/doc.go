@@ -35,7 +35,7 @@
 // # Faults
 //
 // While a minority is down or slow, hot names get slower. An attempt that the majority refuses waits
-// for a slow node for 50 ms or Options.NodeTimeout, and longer only while leftover keys make that node
+// for a slow node for 50 ms or Options.NodeTimeout, and longer only while orphaned keys make that node
 // decisive. Keys that a crashed client has left on a minority cost a waiter at most one such pause, and
 // do not affect TryLock.
 //

@@ -3,13 +3,16 @@ package redlockbackend
 import (
 	"context"
 	"errors"
-	"sync"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 const (
@@ -33,13 +36,13 @@ var capabilities = driver.Capabilities{
 	Prompt:     true,
 }
 
-// redlockDriver implements driver.Driver and the optional interfaces that are listed below.
-type redlockDriver struct {
-	nodes         []*node
+// backend implements driver.Driver and the optional interfaces that are listed below.
+type backend struct {
+	group         *conn.Group
+	quorum, spare int                     // those of the group
 	owned         []redis.UniversalClient // Close closes them
 	scoped        bool                    // Wipe is allowed
-	quorum        int
-	id            string // names the driver's inboxes
+	id            string                  // names the driver's inboxes
 	layout        redisnode.Layout
 	opt           Options
 	quarantine    redisnode.Quarantine
@@ -47,119 +50,74 @@ type redlockDriver struct {
 	warn          func(error)
 	subscriptions subscriptions
 	prechecks     redisnode.Prechecks
-
-	mu       sync.Mutex
-	closed   bool
-	forced   bool // Remove has released a lock of another client
-	requests sync.WaitGroup
+	orphans       []orphans                     // by the index of the node
+	starters      []redisnode.QuarantineStarter // likewise
 }
 
 var (
-	_ driver.BatchRenewer = (*redlockDriver)(nil)
-	_ driver.Notifier     = (*redlockDriver)(nil)
-	_ driver.Warner       = (*redlockDriver)(nil)
-	_ driver.Inspector    = (*redlockDriver)(nil)
+	_ driver.BatchRenewer = (*backend)(nil)
+	_ driver.Notifier     = (*backend)(nil)
+	_ driver.Warner       = (*backend)(nil)
+	_ driver.Inspector    = (*backend)(nil)
 	_ driver.Poller       = (*lock)(nil)
 )
 
-// quorum returns the size of the smallest majority of n nodes. Any two majorities share a
-// node.
-func quorum(n int) int { return n/2 + 1 }
-
 // OnWarning implements driver.Warner.
-func (d *redlockDriver) OnWarning(warn func(error)) { d.warn = warn }
+func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 
-func (d *redlockDriver) Capabilities() driver.Capabilities { return d.quarantine.Limit(capabilities) }
+func (b *backend) Capabilities() driver.Capabilities { return b.quarantine.Limit(capabilities) }
 
 // Check succeeds if a majority of the nodes can be used. Nodes that fail the check are checked
 // again before their next request.
-func (d *redlockDriver) Check(ctx context.Context) error {
-	usable := 0
-	failed := ask(ctx, d, d.nodes, checkTimeout, func(context.Context, *node) (struct{}, error) {
-		return struct{}{}, nil // ask has checked the node
-	}, func(*node, struct{}) bool {
-		usable++
-		return false
+func (b *backend) Check(ctx context.Context) error {
+	round := conn.Ask(ctx, b.group, func(context.Context, *conn.Node) (bool, error) {
+		return true, nil // Ask has checked the node
 	})
-	for _, f := range failed {
-		if errors.Is(f, errSameServer) {
-			return &driver.PermanentError{Err: f}
+	round.Timeout = conn.CheckTimeout
+	usable := count(ctx, round, nil)
+	for _, f := range usable.failed {
+		if errors.Is(f.Err, conn.ErrSameServer) {
+			return &driver.PermanentError{Err: nodeError(f)}
 		}
 	}
-	if usable < d.quorum {
-		return d.noQuorum("check", usable, 0, failed)
+	if !b.won(usable) {
+		return b.noQuorum("check", usable)
 	}
-	for _, f := range failed {
-		d.warn(f)
+	for _, f := range usable.failed {
+		b.warn(nodeError(f))
 	}
 	return nil
 }
 
-// Close waits for requests that are still running, since the program may close its Redis
-// clients next. For example, a release continues on slow nodes after a majority has
-// confirmed it. Close waits for a second, or for NodeTimeout if that is longer.
-//
-// It does not wait for a node that has never passed the check, since that has got no lock from this
-// driver. Any other node may be slow rather than dead, and may still need a release.
-func (d *redlockDriver) Close(ctx context.Context) (err error) {
-	defer func() { err = errors.Join(err, closeClients(d.owned)) }()
-	d.subscriptions.clear()
-	for _, n := range d.nodes {
-		d.start(func() { d.unsubscribe(n) })
-		defer n.calls.Close()
-		defer n.abandon() // ends a check that no request waits for
+// probe fails if n cannot keep locks, and warns of settings that endanger them.
+func (b *backend) probe(ctx context.Context, n *conn.Node) (runID string, err error) {
+	report, err := redisnode.Probe(ctx, n.Client, b.layout, formatVersion)
+	if err == nil && b.quarantine > 0 {
+		err = redisnode.Observe(ctx, n.Run, b.layout, 0)
 	}
-	d.mu.Lock()
-	d.closed = true
-	for _, n := range d.nodes {
-		if n.runID.Load() == nil && !d.forced {
-			n.abandon()
-		}
+	if err != nil {
+		return "", err
 	}
-	d.mu.Unlock()
-	done := make(chan struct{})
-	go func() {
-		d.requests.Wait()
-		close(done)
-	}()
-	select {
-	case <-done:
-	case <-time.After(max(d.opt.NodeTimeout, time.Second)):
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	if report.HasReplicas || n.Addr == redisconn.FailoverAddr {
+		report.Warnings = append(report.Warnings, replicaWarning)
 	}
-	return nil
+	for _, w := range report.Warnings {
+		b.warn(fmt.Errorf("%s: %s", n.Name, w))
+	}
+	return report.RunID, nil
 }
 
-// begin makes Close wait until end is called.
-func (d *redlockDriver) begin() (end func()) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.closed { // a call that started before Close is still running
-		return func() {}
-	}
-	d.requests.Add(1)
-	return d.requests.Done
+// Close waits briefly for requests that are still running, such as a release on the slower nodes.
+func (b *backend) Close(ctx context.Context) error {
+	b.subscriptions.clear()
+	return errors.Join(b.group.Close(ctx), closeClients(b.owned))
 }
 
-// beginOn is begin for a request to n. Close stops waiting for it if it abandons n.
-func (d *redlockDriver) beginOn(n *node) (end func()) {
-	if n.runID.Load() != nil {
-		return d.begin()
+// String names the servers in the errors of package distlock.
+func (b *backend) String() string {
+	addrs := make([]string, len(b.group.Nodes))
+	for i, n := range b.group.Nodes {
+		addrs[i] = n.Addr
 	}
-	once := sync.OnceFunc(d.begin())
-	stop := context.AfterFunc(n.abandoned, once)
-	return func() {
-		stop()
-		once()
-	}
-}
-
-// start runs fn in a goroutine that Close waits for.
-func (d *redlockDriver) start(fn func()) {
-	end := d.begin()
-	go func() {
-		defer end()
-		fn()
-	}()
+	return strings.Join(addrs, ",")
 }

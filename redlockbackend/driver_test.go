@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,8 +15,10 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 func TestNewRefuses(t *testing.T) {
@@ -190,28 +193,15 @@ func TestCheckMissingPermission(t *testing.T) {
 	}
 }
 
-func TestQuorum(t *testing.T) {
-	for n, want := range []int{1, 1, 2, 2, 3, 3, 4, 4} {
-		if got := quorum(n); got != want {
-			t.Errorf("quorum(%d) = %d, want %d", n, got, want)
-		}
-	}
-	for n := 1; n < 100; n++ {
-		if 2*quorum(n) <= n || 2*(quorum(n)-1) > n {
-			t.Errorf("quorum(%d) = %d is not the smallest majority", n, quorum(n))
-		}
-	}
-}
-
 // A QuorumError is permanent only if a majority is impossible because of permanent errors.
 func TestPermanentQuorumError(t *testing.T) {
-	d := &redlockDriver{nodes: make([]*node, 5), quorum: 3}
+	d := &backend{group: &conn.Group{Nodes: make([]*conn.Node, 5)}, quorum: 3}
 	for i := range 6 {
-		var failed []NodeError
-		for j := range 5 {
-			failed = append(failed, NodeError{Index: j, Permanent: j < i, Err: errors.New("x")})
+		failed := slices.Repeat([]conn.Failure{{Node: new(conn.Node), Err: errors.New("x")}}, 5)
+		for j := range i {
+			failed[j].Err = redisconn.Permanentf("x")
 		}
-		if err := d.noQuorum("test", 0, 0, failed); permanent(err) != (i > 2) {
+		if err := d.noQuorum("test", tally{failed: failed}); permanent(err) != (i > 2) {
 			t.Errorf("%d of 5 nodes have a permanent error: permanent is %v", i, permanent(err))
 		}
 	}
@@ -220,5 +210,25 @@ func TestPermanentQuorumError(t *testing.T) {
 func TestDocumentedRules(t *testing.T) {
 	if got, want := strings.Join(redistest.DocumentedRules(t, "redlock"), " "), (redisnode.Layout{Prefix: defaultPrefix}).Rules(false); got != want {
 		t.Errorf("the manual has the rules\n%s\nand the error\n%s", got, want)
+	}
+}
+
+// A node that was down at the start is checked before its first request. That takes several round trips,
+// for which no single request may have time.
+func TestCheckOfNodeOutlastsItsCaller(t *testing.T) {
+	t.Parallel()
+	const roundTrip = 40 * time.Millisecond
+	servers := testbed.RedisNodes(t, 3)
+	through, p := addrs(servers), servers[0].Proxy(t)
+	through[0] = p.Addr()
+	p.Delay(roundTrip / 2)
+	d := open(t, servers, through, nil, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
+	eventually(t, "the node has passed the check", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), roundTrip*3/2)
+		defer cancel()
+		return d.nodes[0].Check(ctx) == nil
+	})
+	if n := p.Stats().Conns; n > 4 {
+		t.Errorf("the check has opened %d connections", n)
 	}
 }

@@ -95,14 +95,14 @@ func TestSilentNode(t *testing.T) {
 	if _, err := r.NewLock(request(name)).Acquire(t.Context()); err == nil {
 		t.Error("acquired the lock with one node of three")
 	}
-	eventually(t, "the node that refuses connections is silent", r.nodes[0].silent.Load)
-	if r.nodes[1].silent.Load() || r.nodes[2].silent.Load() {
+	eventually(t, "the node that refuses connections is silent", r.nodes[0].Silent)
+	if r.nodes[1].Silent() || r.nodes[2].Silent() {
 		t.Error("a node that answers counts as silent")
 	}
 	ps[0].Heal()
 	eventually(t, "the node is no longer silent", func() bool {
 		r.mustRelease(r.mustAcquire(request(name + "-2")))
-		return !r.nodes[0].silent.Load()
+		return !r.nodes[0].Silent()
 	})
 }
 
@@ -162,7 +162,7 @@ func TestSplitVoteDoesNotWaitForSilentNodes(t *testing.T) {
 	r.occupy(0, name)
 	for i := 3; i < 5; i++ {
 		ps[i].Cut()
-		r.nodes[i].silent.Store(true)
+		r.silence(i)
 	}
 	start := time.Now()
 	r.wantHeld(request(name))
@@ -184,7 +184,7 @@ func TestNoQuorum(t *testing.T) {
 			r := open(t, s, through, nil, noRetries) // on a busy machine, go-redis's retries outlast Check
 			err := r.check()
 			q := wantQuorum(t, err, false)
-			if len(q.Failed) != c.dead || q.Quorum != quorum(c.n) || q.Nodes != c.n {
+			if len(q.Failed) != c.dead || q.Quorum != c.n/2+1 || q.Nodes != c.n {
 				t.Errorf("%+v", q)
 			}
 			for _, f := range q.Failed {
@@ -451,7 +451,7 @@ func TestLateRequests(t *testing.T) {
 	name := testbed.Name(t)
 	// Load the scripts, or the late requests would only get NOSCRIPT.
 	r.mustRelease(r.mustAcquireOnAll(name + "-first"))
-	r.requests.Wait()
+	r.group.Wait()
 	for _, p := range ps[:3] {
 		p.CutRequests()
 	}
@@ -464,10 +464,10 @@ func TestLateRequests(t *testing.T) {
 	}
 	// Release would return after a majority, and on a busy machine another node can exceed the short timeout.
 	eventually(t, "all nodes have confirmed the release", func() bool {
-		had, not, _ := l.(*lock).release(t.Context(), func(int, int) bool { return false })
-		return had+not == len(ps)
+		had := count(t.Context(), l.(*lock).releaseRound(), nil)
+		return had.yes+had.no == len(ps)
 	})
-	r.requests.Wait() // now no request is in the network
+	r.group.Wait() // now no request is in the network
 	if n := r.countNodes(name, ""); n > 0 {
 		t.Errorf("%d nodes have the lock", n)
 	}
@@ -546,8 +546,7 @@ func TestReleaseWithSlowNodes(t *testing.T) {
 	if n := r.countNodes(name, ""); n != 2 {
 		t.Errorf("%d nodes have the lock, want the 2 whose requests are delayed", n)
 	}
-	rival := r.peer()
-	rival.opt.NodeTimeout = patientTimeout
+	rival := open(t, nil, r.addrs(), &Options{Prefix: r.opt.Prefix})
 	next := rival.mustAcquire(request(name))
 	for _, p := range ps[:2] {
 		p.Heal()
@@ -568,7 +567,7 @@ func TestReleaseWithUnreachableNodes(t *testing.T) {
 		p.Reset()
 	}
 	r.mustRelease(g)
-	r.requests.Wait()
+	r.group.Wait()
 	if n := r.countNodes(name, ""); n != 2 {
 		t.Errorf("%d nodes have the lock, want the 2 that cannot be reached", n)
 	}
@@ -710,7 +709,7 @@ func TestCloseWaitsForRemove(t *testing.T) {
 	name := testbed.Name(t)
 	g := r.peer().mustAcquireOnAll(name)
 	ps[0].Cut()
-	r.nodes[0].silent.Store(true)
+	r.silence(0)
 	if err := r.Remove(t.Context(), name, g.Number); err != nil {
 		t.Fatal(err)
 	}

@@ -17,39 +17,11 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
-
-func TestNumbersIncrease(t *testing.T) {
-	r := openNodes(t, 5)
-	name := testbed.Name(t)
-	var last uint64
-	for i := range 100 {
-		p := r
-		if i%10 == 9 {
-			p = r.peer()
-		}
-		var g heldLock
-		// Each release may still be running on a minority of the nodes. Several releases can
-		// block a majority in this way for a moment.
-		eventually(t, "the lock is granted", func() bool {
-			g.lock = p.lock(request(name))
-			var err error
-			g.Number, err = g.Acquire(t.Context())
-			if err != nil && !errors.Is(err, driver.ErrHeld) {
-				t.Fatal(err)
-			}
-			return err == nil
-		})
-		if g.Number <= last {
-			t.Fatalf("tokens out of order: %d after %d", g.Number, last)
-		}
-		last = g.Number
-		p.mustRelease(g)
-	}
-}
 
 // A wrong clock of a client or of one node makes a second round necessary. But the numbers
 // still follow the clocks of the majority.
@@ -205,7 +177,7 @@ type chaos struct {
 	grants   []grant
 	pause    sync.RWMutex // locked for writing to stop all clients
 	overlaps atomic.Int64 // grants while another client still held the lock
-	holders  atomic.Int64
+	holders  exclusion.Holders
 }
 
 type grant struct {
@@ -232,11 +204,11 @@ func (c *chaos) client(ctx context.Context, r *testDriver, skew time.Duration) {
 			c.mu.Lock()
 			c.grants = append(c.grants, grant{start, time.Now(), number})
 			c.mu.Unlock()
-			if c.holders.Add(1) > 1 {
+			if c.holders.Enter() != nil {
 				c.overlaps.Add(1)
 			}
 			nap(time.Duration(rng.IntN(8000)) * time.Microsecond)
-			c.holders.Add(-1)
+			c.holders.Leave()
 		}
 		if !errors.Is(err, driver.ErrHeld) {
 			_ = l.Release(c.t.Context()) // if it fails on a busy machine, the lock expires
@@ -261,7 +233,7 @@ func (c *chaos) run(d time.Duration, skews []time.Duration, disturb func(rng *ra
 		r := open(c.t, nil, addrs(c.servers), &Options{Prefix: c.prefix})
 		wg.Go(func() {
 			c.client(ctx, r, skew)
-			r.requests.Wait() // TestChaosFindsBugs changes the scripts after this
+			r.group.Wait() // TestChaosFindsBugs changes the scripts after this
 		})
 	}
 	wg.Go(func() {
@@ -372,22 +344,18 @@ func TestChaosDataLoss(t *testing.T) {
 // TestChaosFindsBugs puts bugs into the scripts. The numbers must then get out of order, or
 // the other tests prove nothing.
 func TestChaosFindsBugs(t *testing.T) {
-	for what, m := range map[string]struct {
-		script   **redisconn.Script
-		src      string
-		from, to string
-	}{
-		"nodes accept any number":       {&acquireScript, acquireSource, "number > counter and", "true and"},
-		"grant counts as accepted":      {&acquireScript, acquireSource, "accepted == ARGV[3] and 'accepted' or 'granted'", "'accepted'"},
-		"nodes do not store the number": {&acquireScript, acquireSource, "redis.call('SET', KEYS[2], ARGV[3])", ""},
+	for what, m := range map[string]struct{ from, to string }{
+		"nodes accept any number":       {"proposed > counter and", "true and"},
+		"grant counts as accepted":      {"return {'granted',", "return {'accepted',"},
+		"nodes do not store the number": {"redis.call('SET', clockKey, proposal)", ""},
 	} {
 		t.Run(what, func(t *testing.T) {
-			if strings.Count(m.src, m.from) != 1 {
+			if strings.Count(acquireSource, m.from) != 1 {
 				t.Fatalf("the script must contain %q exactly once", m.from)
 			}
-			good := *m.script
-			*m.script = redisconn.NewScript(strings.Replace(m.src, m.from, m.to, 1))
-			defer func() { *m.script = good }()
+			good := acquireScript
+			acquireScript = redisconn.NewScript(formatSource + queueSource + strings.Replace(acquireSource, m.from, m.to, 1))
+			defer func() { acquireScript = good }()
 			for range 60 { // one run is enough, unless the machine is very busy
 				c := newChaos(t)
 				c.run(500*time.Millisecond, skews, c.dropKey)

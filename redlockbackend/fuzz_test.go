@@ -11,8 +11,11 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/replytest"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 func FuzzVote(f *testing.F) {
@@ -25,7 +28,7 @@ func FuzzVote(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		reply := replytest.Parse(t, text)
-		v, err := parseVote(reply)
+		v, err := parseVote(redisconn.Reply{Value: reply})
 		if replytest.WantShort(t, err); err != nil {
 			if v != (vote{}) {
 				t.Errorf("%+v with the error %v", v, err)
@@ -93,7 +96,7 @@ func FuzzReleaseMessages(f *testing.F) {
 		s := &subscription{released: make(chan struct{}, 1), published: make(map[string]int)}
 		seen := make(map[string]int)
 		for text := range strings.SplitSeq(lines, "\n") {
-			n := new(node)
+			n := new(conn.Node)
 			s.onRelease(n, text, majority)
 			owner := strings.TrimSuffix(text, "*")
 			seen[owner]++
@@ -112,10 +115,10 @@ func fuzzStored(f *testing.F, seeds []string, run func(t *testing.T, r *testDriv
 	for _, seed := range seeds {
 		f.Add(seed)
 	}
-	shared := openNodes(f, 1)
-	shared.opt.NodeTimeout = ttl
+	s := testbed.RedisNodes(f, 1)
+	base := open(f, s, addrs(s), &Options{NodeTimeout: ttl})
 	f.Fuzz(func(t *testing.T, stored string) {
-		r := &testDriver{redlockDriver: shared.redlockDriver, raw: shared.raw, t: t}
+		r := &testDriver{backend: base.backend, nodes: base.nodes, raw: base.raw, t: t}
 		defer r.raw[0].Del(t.Context(), r.layout.Lock("n"), r.layout.Clock("n"))
 		run(t, r, stored)
 	})

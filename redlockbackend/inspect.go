@@ -9,25 +9,26 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/lease"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 // Inspect returns the holder on which a majority of the nodes agrees.
-func (d *redlockDriver) Inspect(ctx context.Context, name string) (driver.Info, error) {
-	v, err := d.holder(ctx, "inspect", name)
+func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error) {
+	v, err := b.holder(ctx, "inspect", name)
 	return v.Info(), err
 }
 
-var _ lease.Guesser = (*redlockDriver)(nil)
+var _ lease.Guesser = (*backend)(nil)
 
 // Candidates implements lease.Guesser.
-func (d *redlockDriver) Candidates(ctx context.Context, name string) ([]uint64, error) {
-	values, err := d.readMajority(ctx, "inspect", name)
-	return candidates(values, len(d.nodes), d.quorum), err
+func (b *backend) Candidates(ctx context.Context, name string) ([]uint64, error) {
+	values, err := b.readMajority(ctx, "inspect", name)
+	return candidates(values, len(b.group.Nodes), b.quorum), err
 }
 
 // Remove does the same as the holder's Release.
-func (d *redlockDriver) Remove(ctx context.Context, name string, number uint64) error {
-	v, err := d.holder(ctx, "force unlock", name)
+func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
+	v, err := b.holder(ctx, "force unlock", name)
 	if err != nil {
 		return err
 	}
@@ -37,53 +38,65 @@ func (d *redlockDriver) Remove(ctx context.Context, name string, number uint64) 
 	owner, text, _ := strings.Cut(v.Owner, ".")
 	try, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || owner == "" {
-		return redisnode.Conflict(d.layout.Lock(name))
+		return redisnode.Conflict(b.layout.Lock(name))
 	}
-	l := d.NewLock(driver.Request{Name: name, Owner: owner, TTL: v.TTL}).(*lock)
+	l := b.NewLock(driver.Request{Name: name, Owner: owner, TTL: v.TTL}).(*lock)
 	l.try = try
 	for i := range l.nodes {
 		l.nodes[i].unresolved = 1 // a request of the holder may still arrive
 	}
-	d.mu.Lock()
-	d.forced = true
-	d.mu.Unlock()
+	b.group.CloseWaitsForAll() // even a node that we have never reached may have this lock
 	return l.Release(ctx)
 }
 
 // holder returns the value of the lock key on a majority of the nodes, or the zero Value if
 // the lock is free. op names the operation in the error.
-func (d *redlockDriver) holder(ctx context.Context, op, name string) (redisnode.Value, error) {
-	values, err := d.readMajority(ctx, op, name)
-	return merge(values, len(d.nodes), d.quorum), err
+func (b *backend) holder(ctx context.Context, op, name string) (redisnode.Value, error) {
+	values, err := b.readMajority(ctx, op, name)
+	return merge(values, len(b.group.Nodes), b.quorum), err
 }
 
 // readMajority returns the values of the try that has a majority of the nodes, or none if the lock is free.
-func (d *redlockDriver) readMajority(ctx context.Context, op, name string) ([]redisnode.Value, error) {
-	has := make(map[string][]redisnode.Value) // by owner
-	var most []redisnode.Value                // those of the owner with the most nodes
-	answers, free := 0, 0
-	failed := decide(ctx, d, d.longTimeout(), func(ctx context.Context, n *node) (redisnode.Value, error) {
-		return redisnode.Read(ctx, n.c, d.layout.Lock(name))
-	}, func(_ *node, v redisnode.Value) {
-		if answers++; v.Owner == "" {
-			free++
-		} else if has[v.Owner] = append(has[v.Owner], v); len(has[v.Owner]) > len(most) {
-			most = has[v.Owner]
-		}
-	}, func() bool {
-		if len(most) >= d.quorum {
-			return len(candidates(most, len(d.nodes), d.quorum)) > 1
-		}
-		return len(most)+len(d.nodes)-answers >= d.quorum
+func (b *backend) readMajority(ctx context.Context, op, name string) ([]redisnode.Value, error) {
+	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (redisnode.Value, error) {
+		return redisnode.Read(ctx, n.Client, b.layout.Lock(name))
 	})
+	var held []redisnode.Item
+	free := 0
+	round.Undecided = func() bool {
+		most := mostCommon(held)
+		if len(most) >= b.quorum {
+			return len(candidates(most, len(b.group.Nodes), b.quorum)) > 1
+		}
+		return free+len(held)-len(most) <= b.spare
+	}
+	for _, v := range round.Answers(ctx) {
+		if v.Owner == "" {
+			free++
+		} else {
+			held = append(held, redisnode.Item{Value: v})
+		}
+	}
+	most := mostCommon(held)
 	switch {
-	case len(most) >= d.quorum:
+	case len(most) >= b.quorum:
 		return most, nil
-	case len(most)+len(failed) < d.quorum: // free, whatever the failed nodes have
+	case len(most)+len(round.Failed) < b.quorum: // free, whatever the failed nodes have
 		return nil, nil
 	}
 	agreed := max(len(most), free)
-	return nil, d.noQuorum(op, agreed, len(d.nodes)-len(failed)-agreed, failed)
+	return nil, b.noQuorum(op, tally{agreed, free + len(held) - agreed, round.Failed})
+}
+
+// mostCommon returns the values of the owner with the most nodes.
+func mostCommon(items []redisnode.Item) (most []redisnode.Value) {
+	has := make(map[string][]redisnode.Value)
+	for _, item := range items {
+		if has[item.Owner] = append(has[item.Owner], item.Value); len(has[item.Owner]) > len(most) {
+			most = has[item.Owner]
+		}
+	}
+	return most
 }
 
 // merge combines the values that a majority of n nodes has for one try. It returns the zero

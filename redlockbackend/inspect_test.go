@@ -10,6 +10,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 // merge returns the number that a majority of five nodes has accepted, even if some nodes of
@@ -94,13 +95,13 @@ func setNumbers(t *testing.T, r *testDriver, owner string, numbers ...uint64) {
 
 // The first majority agrees on the owner, but leaves the number open.
 func TestInspectWaitsForTheNumber(t *testing.T) {
-	r, ps := openProxied(t, 5, nil)
+	r, ps := openProxied(t, 5, nil, readTimeout(ttl))
 	r.warmUp()
 	setNumbers(t, r, "o.1", 9, 7, 7, 7, 9)
 	for i := 3; i < 5; i++ {
-		ps[i].Delay(20 * time.Millisecond)
-		r.nodes[i].silent.Store(true)
-		r.nodes[i].slow.Store(true)
+		ps[i].Delay(conn.SlowAnswer * 2 / 3) // each way
+		r.nodes[i].Run(t.Context(), redisnode.ReadCall(r.layout.Lock("n")))
+		r.silence(i)
 	}
 	if info, err := r.Inspect(t.Context(), "n"); err != nil || info.Number != 7 {
 		t.Errorf("Inspect: %+v, %v; want number 7", info, err)
@@ -111,7 +112,7 @@ func TestInspectWaitsForTheNumber(t *testing.T) {
 func TestFixedLeaseSurvivesOpenNumber(t *testing.T) {
 	r, ps := openProxied(t, 5, nil)
 	r.warmUp()
-	c, err := distlock.New(r.redlockDriver)
+	c, err := distlock.New(r.backend)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,7 +152,7 @@ func TestRemoveWithDeadNode(t *testing.T) {
 	if err := r.Remove(t.Context(), name, g.Number); err != nil {
 		t.Fatal(err)
 	}
-	r.requests.Wait()
+	r.group.Wait()
 	if err := g.Renew(t.Context()); !errors.Is(err, driver.ErrNotHeld) {
 		t.Errorf("renewal by the former holder: %v, want ErrNotHeld", err)
 	}
@@ -184,7 +185,7 @@ func TestLateRequestsAfterRemove(t *testing.T) {
 	if err := remover.Remove(t.Context(), name, g.Number); err != nil {
 		t.Fatal(err)
 	}
-	remover.requests.Wait()
+	remover.group.Wait()
 	for i, n := range r.nodes {
 		if reply, err := refill.Script.Run(t.Context(), r.raw[i], refill.Keys, refill.Args...).Count(); err != nil || reply != 0 {
 			t.Errorf("node %d answers a late refill with %v, %v", i+1, reply, err)

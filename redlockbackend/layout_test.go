@@ -20,8 +20,8 @@ func TestWireVectors(t *testing.T) {
 	}
 	_, section, _ := strings.Cut(string(doc), "\n## Redlock\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	if !strings.Contains(section, "Wire version `"+wire+"`") {
-		t.Errorf("the section does not mention wire version %q", wire)
+	if !strings.Contains(section, "Wire version `"+formatVersion+"`") {
+		t.Errorf("the section does not mention wire version %q", formatVersion)
 	}
 	l := redisnode.Layout{Prefix: defaultPrefix}
 	keys, values := 0, 0
@@ -44,7 +44,7 @@ func TestWireVectors(t *testing.T) {
 			values++
 			try := uint64(number(1))
 			v := redisnode.Value{
-				Owner:    wireOwner(f[0], try),
+				Owner:    storedOwner(f[0], try),
 				Number:   uint64(number(2)),
 				Since:    time.UnixMilli(number(3)),
 				TTL:      time.Duration(number(4)) * time.Millisecond,
@@ -135,5 +135,5 @@ func TestWrittenValues(t *testing.T) {
 
 // releaseMessage returns the message that release.lua publishes.
 func releaseMessage(owner string, try uint64, name string) string {
-	return wireOwner(owner, try) + " " + name
+	return storedOwner(owner, try) + " " + name
 }

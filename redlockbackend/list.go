@@ -8,16 +8,17 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
-var _ driver.Lister = (*redlockDriver)(nil)
+var _ driver.Lister = (*backend)(nil)
 
 // Locks lists the locks on which a majority of the nodes agrees.
 //
-// If a lock depends on nodes that have failed, it may be held, or be a leftover, or be changing hands.
+// If a lock depends on nodes that have failed, it may be held, or be an orphan, or be changing hands.
 // Such locks come last, and are inspected again. If one is still in doubt, that error ends the list.
-func (d *redlockDriver) Locks(prefix string) driver.Pager[driver.Entry] {
-	l := d.newListing(d.layout.Locks(prefix))
+func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
+	l := b.newListing(b.layout.Locks(prefix))
 	var doubtful []string
 	return func(ctx context.Context) (page []driver.Entry, more bool, err error) {
 		add := func(name string, v redisnode.Value) {
@@ -28,15 +29,15 @@ func (d *redlockDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 		if l.more() {
 			err = l.next(ctx, func(name string, items []redisnode.Item) {
 				switch most := mostCommon(items); {
-				case len(most) >= d.quorum:
-					add(name, merge(most, len(d.nodes), d.quorum))
-				case len(most)+len(l.failed) >= d.quorum:
+				case len(most) >= b.quorum:
+					add(name, merge(most, len(b.group.Nodes), b.quorum))
+				case len(most)+len(l.failed) >= b.quorum:
 					doubtful = append(doubtful, name)
 				}
 			})
 			return page, l.more() || len(doubtful) > 0, err
 		}
-		v, err := d.holder(ctx, "inspect", doubtful[0])
+		v, err := b.holder(ctx, "inspect", doubtful[0])
 		if err != nil {
 			return nil, false, fmt.Errorf("cannot tell whether %q is held: %w", doubtful[0], err)
 		}
@@ -46,23 +47,12 @@ func (d *redlockDriver) Locks(prefix string) driver.Pager[driver.Entry] {
 	}
 }
 
-// mostCommon returns the values of the owner with the most nodes.
-func mostCommon(items []redisnode.Item) (most []redisnode.Value) {
-	has := make(map[string][]redisnode.Value)
-	for _, item := range items {
-		if has[item.Owner] = append(has[item.Owner], item.Value); len(has[item.Owner]) > len(most) {
-			most = has[item.Owner]
-		}
-	}
-	return most
-}
-
 // Marks lists the marks that at least one node has, since that is enough for Marked.
-func (d *redlockDriver) Marks(prefix string) driver.Pager[driver.Mark] {
-	l := d.newListing(d.layout.Marks(prefix))
+func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
+	l := b.newListing(b.layout.Marks(prefix))
 	return func(ctx context.Context) (page []driver.Mark, more bool, err error) {
 		err = l.next(ctx, func(name string, items []redisnode.Item) {
-			last := slices.MaxFunc(items, func(a, b redisnode.Item) int { return a.Expires.Compare(b.Expires) })
+			last := slices.MaxFunc(items, func(x, y redisnode.Item) int { return x.Expires.Compare(y.Expires) })
 			page = append(page, driver.Mark{Name: name, Metadata: last.Metadata, Expires: last.Expires})
 		})
 		return page, l.more(), err
@@ -71,19 +61,21 @@ func (d *redlockDriver) Marks(prefix string) driver.Pager[driver.Mark] {
 
 // Forget removes the mark from the nodes that answer, but succeeds only if all do. A single node that
 // comes back with the mark would keep the job from running.
-func (d *redlockDriver) Forget(ctx context.Context, name string) (found bool, err error) {
-	key := d.layout.Done(name)
-	failed := askAll(ctx, d, d.nodes, func(ctx context.Context, n *node) (bool, error) {
-		mark, err := redisnode.Read(ctx, n.c, key)
+func (b *backend) Forget(ctx context.Context, name string) (found bool, err error) {
+	key := b.layout.Done(name)
+	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
+		mark, err := redisnode.Read(ctx, n.Client, key)
 		if err == nil && mark.Owner != "" {
-			_, err = redisnode.Forget.Run(ctx, n.c, []string{key}, mark.Owner).Count()
+			_, err = redisnode.Forget.Run(ctx, n.Client, []string{key}, mark.Owner).Count()
 		}
 		return mark.Owner != "", err
-	}, func(_ *node, had bool) { found = found || had })
-	if len(failed) > 0 {
-		return false, d.tooFew("forget the mark", len(d.nodes), len(d.nodes)-len(failed), 0, failed)
+	})
+	round.All = true
+	had := count(ctx, round, nil)
+	if len(had.failed) > 0 {
+		return false, b.tooFew("forget the mark", len(b.group.Nodes), tally{yes: had.yes + had.no, failed: had.failed})
 	}
-	return found, nil
+	return had.yes > 0, nil
 }
 
 // A listing scans all nodes at the same time, and reads each name that one of them has from all.
@@ -91,19 +83,19 @@ func (d *redlockDriver) Forget(ctx context.Context, name string) (found bool, er
 // It goes on without nodes that fail. A key that a majority has is on one of the others, as long as
 // they are a majority too.
 type listing struct {
-	d      *redlockDriver
+	b      *backend
 	keys   *redisnode.Selection
 	scans  []*redisnode.Scan // by the index of the node
-	live   []*node           // have not failed
-	open   []*node           // those of them whose scans are not finished
-	failed []NodeError
+	live   []*conn.Node      // have not failed
+	open   []*conn.Node      // those of them whose scans are not finished
+	failed []conn.Failure
 	names  []string // found, and not yet read
 }
 
-func (d *redlockDriver) newListing(keys *redisnode.Selection) *listing {
-	l := &listing{d: d, keys: keys, live: slices.Clone(d.nodes), open: slices.Clone(d.nodes)}
-	for _, n := range d.nodes {
-		l.scans = append(l.scans, keys.Scan(n.c))
+func (b *backend) newListing(keys *redisnode.Selection) *listing {
+	l := &listing{b: b, keys: keys, live: slices.Clone(b.group.Nodes), open: slices.Clone(b.group.Nodes)}
+	for _, n := range b.group.Nodes {
+		l.scans = append(l.scans, keys.Scan(n.Client))
 	}
 	return l
 }
@@ -120,16 +112,18 @@ func (l *listing) next(ctx context.Context, found func(name string, items []redi
 	names := l.names[:min(len(l.names), pageSize)]
 	l.names = l.names[len(names):]
 	calls, items := l.keys.Reads(names), make([][]redisnode.Item, len(names))
-	err := l.drop(askAll(ctx, l.d, l.live, func(ctx context.Context, n *node) ([]redisnode.Item, error) {
-		return redisnode.Items(redisconn.RunAll(ctx, n.c, calls, nil))
-	}, func(_ *node, ofNode []redisnode.Item) {
+	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) ([]redisnode.Item, error) {
+		return redisnode.Items(redisconn.RunAll(ctx, n.Client, calls, nil))
+	})
+	round.Nodes, round.All = l.live, true
+	for _, ofNode := range round.Answers(ctx) {
 		for i, item := range ofNode {
 			if item.Owner != "" {
 				items[i] = append(items[i], item)
 			}
 		}
-	}))
-	if err != nil {
+	}
+	if err := l.drop(round.Failed); err != nil {
 		return err
 	}
 	for i, name := range names {
@@ -145,26 +139,28 @@ func (l *listing) scan(ctx context.Context) error {
 		keys []string
 		more bool
 	}
-	asked := l.open
-	l.open = nil
-	return l.drop(askAll(ctx, l.d, asked, func(ctx context.Context, n *node) (p page, err error) {
-		p.keys, p.more, err = l.scans[n.index].Next(ctx)
+	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) (p page, err error) {
+		p.keys, p.more, err = l.scans[n.Index].Next(ctx)
 		return p, err
-	}, func(n *node, p page) {
+	})
+	round.Nodes, round.All = l.open, true
+	l.open = nil
+	for n, p := range round.Answers(ctx) {
 		if l.names = append(l.names, l.keys.Names(p.keys)...); p.more {
 			l.open = append(l.open, n)
 		}
-	}))
+	}
+	return l.drop(round.Failed)
 }
 
 // drop gives up the nodes that have failed. It returns an error if no majority is left.
-func (l *listing) drop(failed []NodeError) error {
+func (l *listing) drop(failed []conn.Failure) error {
 	for _, f := range failed {
-		same := func(n *node) bool { return n.index == f.Index }
+		same := func(n *conn.Node) bool { return n == f.Node }
 		l.live, l.open = slices.DeleteFunc(l.live, same), slices.DeleteFunc(l.open, same)
 	}
-	if l.failed = append(l.failed, failed...); len(l.live) < l.d.quorum {
-		return l.d.noQuorum("list", len(l.live), 0, l.failed)
+	if l.failed = append(l.failed, failed...); len(l.live) < l.b.quorum {
+		return l.b.noQuorum("list", tally{yes: len(l.live), failed: l.failed})
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func TestListNeedsMajorities(t *testing.T) {
 	r, ps := openProxied(t, 3, nil, readTimeout(5*time.Second))
 	r.plant(r.layout.Lock("all"), 7, 0, 1, 2)
 	r.plant(r.layout.Lock("majority"), 7, 1, 2)
-	r.plant(r.layout.Lock("leftover"), 7, 0)
+	r.plant(r.layout.Lock("orphan"), 7, 0)
 	r.plant(r.layout.Lock("no number"), 0, 0, 1, 2)
 	r.plant(r.layout.Done("one node"), 7, 2)
 	r.plant(r.layout.Done("all"), 7, 0, 1, 2)

@@ -5,16 +5,15 @@ import (
 	"fmt"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"pgregory.net/rapid"
-
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 func TestAcquireRelease(t *testing.T) {
@@ -150,7 +149,7 @@ func TestAcquireArrivesAfterRelease(t *testing.T) {
 	}
 	for _, n := range r.nodes {
 		eventually(t, "the node has a tombstone", func() bool { // Release waits only for a majority
-			return r.raw[n.index].Exists(t.Context(), r.layout.Dead(name, l.req.Owner)).Val() == 1
+			return r.raw[n.Index].Exists(t.Context(), r.layout.Dead(name, l.req.Owner)).Val() == 1
 		})
 		if v, err := l.acquireOn(n, try, uint64(time.Now().UnixMicro()/10)); err != nil || v.verdict != "dead" {
 			t.Errorf("a late request: %+v, %v", v, err)
@@ -234,79 +233,6 @@ func TestRenew(t *testing.T) {
 	}
 }
 
-// A node that has lost a lock gets it back after a majority has renewed the lock.
-func TestRefill(t *testing.T) {
-	r := openNodes(t, 5)
-	name := testbed.Name(t)
-	req := request(name)
-	g := r.mustAcquire(req)
-	eventually(t, "all nodes have the lock", func() bool { return r.countNodes(name, req.Owner) == 5 })
-	r.deleteKey(0, name)
-	if err := r.raw[0].Del(t.Context(), r.layout.Clock(name)).Err(); err != nil {
-		t.Fatal(err)
-	}
-	r.deleteKey(1, name)
-	r.occupy(1, name)
-	if err := g.Renew(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the node has the lock again", func() bool { return r.countNodes(name, req.Owner) == 4 })
-	if r.value(1, name).Owner != "a-rival.1" {
-		t.Error("a refill overwrote another owner's lock")
-	}
-	v := r.value(0, name)
-	if v.Number != g.Number || v.Metadata != req.Metadata || v.TTL != ttl {
-		t.Errorf("refilled value %+v", v)
-	}
-	if left := r.raw[0].PTTL(t.Context(), r.layout.Lock(name)).Val(); left > ttl-drift(ttl) || left < ttl/2 {
-		t.Errorf("refilled for %v of %v", left, ttl)
-	}
-	if n, _ := r.raw[0].Get(t.Context(), r.layout.Clock(name)).Uint64(); n < g.Number {
-		t.Errorf("the node's counter is %d, want at least the number of the lock, %d", n, g.Number)
-	}
-	// Of the nodes that have the lock, only the refilled one and another one remain. So no
-	// majority can renew the lock, and no node may get it back.
-	r.deleteKey(2, name)
-	r.deleteKey(3, name)
-	r.occupy(3, name)
-	if err := g.Renew(t.Context()); !errors.Is(err, driver.ErrNotHeld) {
-		t.Errorf("renewal by two nodes of five: %v", err)
-	}
-	if n := r.countNodes(name, req.Owner); n != 2 {
-		t.Errorf("%d nodes have the lock, want 2: a node got it back without a renewal by a majority", n)
-	}
-	if err := g.Release(t.Context()); !errors.Is(err, driver.ErrNotHeld) {
-		t.Error(err)
-	}
-}
-
-// A refill that arrives after the release does not bring the lock back.
-func TestRefillAfterRelease(t *testing.T) {
-	r := openNodes(t, 5)
-	name := testbed.Name(t)
-	l := r.mustAcquire(request(name)).lock
-	eventually(t, "all nodes have the lock", func() bool { return r.countNodes(name, "") == 5 })
-	r.deleteKey(4, name)
-	if !l.mayRefill(r.nodes[4]) {
-		t.Fatal("mayRefill returned false for a held lock")
-	}
-	late := l.refillCall(time.Now())
-	r.mustRelease(l)
-	if l.mayRefill(r.nodes[3]) {
-		t.Error("mayRefill returned true for a released lock")
-	}
-	eventually(t, "all nodes have answered", func() bool {
-		return r.countNodes(name, "") == 0 && r.raw[4].Exists(t.Context(), r.layout.Dead(name, l.req.Owner)).Val() == 1
-	})
-	n, err := late.Script.Run(t.Context(), r.raw[4], late.Keys, late.Args...).Count()
-	if err != nil || n != 0 {
-		t.Errorf("a late refill: %v, %v", n, err)
-	}
-	if n := r.countNodes(name, ""); n != 0 {
-		t.Errorf("%d nodes have the released lock", n)
-	}
-}
-
 // If acquiring a lock takes longer than its TTL, for example because the process was
 // suspended, Acquire fails and releases the lock, although all nodes have granted it.
 func TestAcquireTakesLongerThanTTL(t *testing.T) {
@@ -379,7 +305,7 @@ func TestInvalidReplies(t *testing.T) {
 		nil, "accepted", []any{}, []any{"accepted"}, []any{"accepted", "x"}, []any{"accepted", int64(5)}, []any{"yes", "5"},
 		[]any{"held", "5"}, []any{"held", "5", "7", "who", ""}, []any{"held", "5", int64(7), nil, ""}, []any{"held", "5", int64(7), "who"}, []any{"conflict", "key"},
 	} {
-		if v, err := parseVote(reply); err == nil {
+		if v, err := parseVote(redisconn.Reply{Value: reply}); err == nil {
 			t.Errorf("parseVote(%v) = %+v", reply, v)
 		}
 	}
@@ -403,7 +329,7 @@ func TestLeads(t *testing.T) {
 		{"a", map[string]int{"a": 2}, 3, false},                 // there is no other contender
 		{"a", map[string]int{"b": 1, "c": 1, "d": 1}, 3, false}, // a has no node
 	} {
-		b := ballot{granted: make([]*node, c.nodes[c.mine])}
+		b := ballot{granted: make([]*conn.Node, c.nodes[c.mine])}
 		for owner, n := range c.nodes {
 			if owner != c.mine {
 				for range n {
@@ -424,7 +350,7 @@ func TestNoLivelock(t *testing.T) {
 	name := testbed.Name(t)
 	first := openNodes(t, 5)
 	var wg sync.WaitGroup
-	var holders atomic.Int32
+	var holders exclusion.Holders
 	for range clients {
 		r := open(t, nil, addrs(servers), &Options{Prefix: first.opt.Prefix})
 		wg.Go(func() {
@@ -437,10 +363,10 @@ func TestNoLivelock(t *testing.T) {
 					continue
 				}
 				if err == nil {
-					if holders.Add(1) > 1 {
-						t.Error("two holders at once")
+					if err := holders.Enter(); err != nil {
+						t.Error(err)
 					}
-					holders.Add(-1)
+					holders.Leave()
 					done++
 				}
 				if relErr := l.Release(t.Context()); relErr != nil && err == nil {
@@ -452,7 +378,7 @@ func TestNoLivelock(t *testing.T) {
 	wg.Wait()
 }
 
-// After a refused attempt and a release, the next client gets the lock at once. No leftover
+// After a refused attempt and a release, the next client gets the lock at once. No late
 // requests get in its way.
 func TestReleasedLockIsFree(t *testing.T) {
 	a := openNodes(t, 5)
@@ -469,32 +395,15 @@ func TestReleasedLockIsFree(t *testing.T) {
 }
 
 func TestValidity(t *testing.T) {
-	for _, c := range []struct{ ttl, elapsed, beforeDrift, want time.Duration }{
-		{30 * time.Second, 64 * time.Millisecond, 29936 * time.Millisecond, 29634 * time.Millisecond},
+	for _, c := range []struct{ ttl, elapsed, want time.Duration }{
+		{30 * time.Second, 64 * time.Millisecond, 29634 * time.Millisecond},
 		// The drift is subtracted, not added.
-		{time.Second, 100 * time.Millisecond, 900 * time.Millisecond, 888 * time.Millisecond},
-		{time.Second, 988 * time.Millisecond, 12 * time.Millisecond, 0},
-		{time.Second, 2 * time.Second, -time.Second, -1012 * time.Millisecond},
+		{time.Second, 100 * time.Millisecond, 888 * time.Millisecond},
+		{time.Second, 988 * time.Millisecond, 0},
+		{time.Second, 2 * time.Second, -1012 * time.Millisecond},
 	} {
-		if got := c.ttl - c.elapsed; got != c.beforeDrift {
-			t.Errorf("ttl %v − elapsed %v = %v, want %v", c.ttl, c.elapsed, got, c.beforeDrift)
-		}
 		if got := validity(c.ttl, c.elapsed); got != c.want {
 			t.Errorf("validity(%v, %v) = %v, want %v", c.ttl, c.elapsed, got, c.want)
 		}
 	}
-}
-
-func TestValidityProperty(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		ttl := time.Duration(rapid.Int64Range(int64(minTTL), int64(maxTTL)).Draw(t, "ttl"))
-		elapsed := time.Duration(rapid.Int64Range(0, int64(2*maxTTL)).Draw(t, "elapsed"))
-		v := validity(ttl, elapsed)
-		if v+elapsed+drift(ttl) != ttl {
-			t.Fatalf("validity %v + elapsed %v + drift %v != ttl %v", v, elapsed, drift(ttl), ttl)
-		}
-		if v >= ttl-elapsed {
-			t.Fatalf("validity %v is not shorter than the rest of the TTL, %v", v, ttl-elapsed)
-		}
-	})
 }

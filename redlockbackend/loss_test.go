@@ -41,7 +41,7 @@ func TestLossIsReportedIfOthersMarshal(t *testing.T) {
 	h := r.mustAcquireOnAll(name)
 	for i, n := range r.nodes {
 		r.deleteKey(i, name)
-		n.c.AddHook(argHook(func(arg any) {
+		n.Client.AddHook(argHook(func(arg any) {
 			if m, ok := arg.(encoding.BinaryMarshaler); ok {
 				_, _ = m.MarshalBinary()
 			}
@@ -75,7 +75,7 @@ func TestLossIsReportedAfterIdleTimeout(t *testing.T) {
 					r.deleteKey(i, name)
 				}
 				var failed atomic.Bool
-				r.nodes[i].c.AddHook(argHook(func(arg any) {
+				r.nodes[i].Client.AddHook(argHook(func(arg any) {
 					if arg == releaseScript.Hash() && !failed.Swap(true) {
 						proxy.FailReplies(1)
 					}

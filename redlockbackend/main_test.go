@@ -17,11 +17,15 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 // patientTimeout is the default NodeTimeout in tests. It is so long that nodes on a busy
 // machine do not count as dead.
 const patientTimeout = time.Second
+
+// noNodeTimeout makes open leave the option unset.
+const noNodeTimeout = -1
 
 // ttl is so long that no lock expires during a test.
 const ttl = 30 * time.Second
@@ -55,9 +59,10 @@ func addrs(servers []*testbed.Server) []string {
 // testDriver is a driver with additional methods for tests. They fail the test if something
 // goes wrong.
 type testDriver struct {
-	*redlockDriver
-	raw []*redis.Client // direct connections to the servers, to read and change their data
-	t   testing.TB
+	*backend
+	nodes []*conn.Node
+	raw   []*redis.Client // direct connections to the servers, to read and change their data
+	t     testing.TB
 
 	warningsMu sync.Mutex // the driver may warn from any goroutine
 	warnings   []error
@@ -78,15 +83,18 @@ func open(t testing.TB, servers []*testbed.Server, through []string, o *Options,
 	if opt.Prefix == "" {
 		opt.Prefix = "t-" + rand.Text()
 	}
-	if opt.NodeTimeout == 0 {
+	switch opt.NodeTimeout {
+	case 0:
 		opt.NodeTimeout = patientTimeout
+	case noNodeTimeout:
+		opt.NodeTimeout = 0
 	}
 	clients := newClients(through, tweak...)
-	d, err := newDriver(clients, &opt)
+	d, err := newBackend(clients, &opt)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &testDriver{redlockDriver: d, t: t}
+	r := &testDriver{backend: d, nodes: d.group.Nodes, t: t}
 	d.OnWarning(func(err error) {
 		r.warningsMu.Lock()
 		defer r.warningsMu.Unlock()
@@ -116,14 +124,18 @@ func openNodes(t testing.TB, n int) *testDriver {
 	return open(t, s, addrs(s), nil)
 }
 
-// peer returns another driver with the same servers and prefix.
-func (r *testDriver) peer() *testDriver {
-	r.t.Helper()
-	var a []string
+// addrs returns the addresses of the servers, without proxies.
+func (r *testDriver) addrs() (a []string) {
 	for _, c := range r.raw {
 		a = append(a, c.Options().Addr)
 	}
-	p := open(r.t, nil, a, &Options{Prefix: r.opt.Prefix, NodeTimeout: r.opt.NodeTimeout})
+	return a
+}
+
+// peer returns another driver with the same servers and prefix.
+func (r *testDriver) peer() *testDriver {
+	r.t.Helper()
+	p := open(r.t, nil, r.addrs(), &Options{Prefix: r.opt.Prefix, NodeTimeout: r.opt.NodeTimeout})
 	p.raw = r.raw
 	return p
 }
@@ -154,8 +166,16 @@ func (r *testDriver) warmUp() {
 		if err := r.check(); err != nil {
 			r.t.Fatal(err)
 		}
-		return !slices.ContainsFunc(r.nodes, func(n *node) bool { return n.runID.Load() == nil })
+		return !slices.ContainsFunc(r.nodes, func(n *conn.Node) bool { return n.Check(r.t.Context()) != nil })
 	})
+}
+
+// silence lets a request to node i time out.
+func (r *testDriver) silence(i int) {
+	var finish func(bool, error)
+	round := conn.NewRound(r.group, func(_ *conn.Node, _ time.Time, done func(bool, error)) { finish = done })
+	round.Peek(r.t.Context(), r.nodes[i], 0)
+	finish(false, context.DeadlineExceeded)
 }
 
 // heldLock is a lock that was acquired.
@@ -314,33 +334,34 @@ func wantQuorum(t testing.TB, err error, isPermanent bool) *QuorumError {
 	return q
 }
 
-// await starts a request and waits for its result.
-func await[T any](start func(deadline time.Time, done func(T, error))) (T, error) {
-	result := make(chan answer[T], 1)
-	start(time.Now().Add(ttl), func(v T, err error) { result <- answer[T]{value: v, err: err} })
-	a := <-result
-	return a.value, a.err
+// await sends a request to n, and waits for its result.
+func await[T any](n *conn.Node, start conn.StartFunc[T]) (value T, err error) {
+	done := make(chan struct{})
+	start(n, time.Now().Add(ttl), func(v T, e error) {
+		value, err = v, e
+		close(done)
+	})
+	<-done
+	return value, err
 }
 
 // unansweredTry starts a try as if its requests were in the network.
 func (l *lock) unansweredTry() uint64 {
 	l.try++
-	for _, n := range l.d.nodes {
-		l.expect(n, l.try)
+	for _, n := range l.b.group.Nodes {
+		l.beginAcquire(n, l.try)
 	}
 	return l.try
 }
 
-func (l *lock) acquireOn(n *node, try, number uint64) (vote, error) {
-	return await(func(end time.Time, done func(vote, error)) {
-		l.startAcquire(n, end, try, l.acquireCall(try, number, manner{}), done)
-	})
+func (l *lock) acquireOn(n *conn.Node, try, number uint64) (vote, error) {
+	return await(n, l.acquireRequest(try, number, queueMode{}))
 }
 
-func (l *lock) acceptOn(n *node, try, number uint64) (vote, error) {
-	return await(func(end time.Time, done func(vote, error)) { l.startAccept(n, end, try, number, done) })
+func (l *lock) acceptOn(n *conn.Node, try, number uint64) (vote, error) {
+	return await(n, send(l.acceptCall(try, number), parseVote))
 }
 
-func (l *lock) releaseOn(n *node, try uint64) (bool, error) {
-	return await(func(end time.Time, done func(bool, error)) { l.startRelease(n, end, try, l.releaseCall(try), done) })
+func (l *lock) releaseOn(n *conn.Node, try uint64) (bool, error) {
+	return await(n, l.releaseRequest(try))
 }

@@ -6,6 +6,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 var _ driver.Marker = (*lock)(nil)
@@ -19,41 +20,29 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 	if released { // a slow node may still have the lock, and would accept the mark
 		return driver.ErrNotHeld
 	}
-	d, marked, refused := l.d, 0, 0
-	failed := decide(ctx, d, d.longTimeout(), func(ctx context.Context, n *node) (bool, error) {
-		return redisnode.Owned(redisnode.Mark.Run(ctx, n.c, []string{l.keys.lock, d.layout.Done(l.req.Name)},
-			wireOwner(l.req.Owner, l.try), keep.Milliseconds()))
-
-	}, func(_ *node, ok bool) {
-		if ok {
-			marked++
-		} else {
-			refused++
-		}
-	}, func() bool { return marked < d.quorum && refused <= len(d.nodes)-d.quorum })
-	switch {
-	case marked >= d.quorum:
-		return nil
-	case refused > len(d.nodes)-d.quorum:
-		return driver.ErrNotHeld
+	b, keys := l.b, []string{l.keys.lock, l.b.layout.Done(l.req.Name)}
+	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
+		return redisnode.Owned(redisnode.Mark.Run(ctx, n.Client, keys, storedOwner(l.req.Owner, l.try), keep.Milliseconds()))
+	})
+	var marked tally
+	round.Undecided = func() bool { return !b.decided(marked) }
+	for _, ok := range round.Answers(ctx) {
+		marked.add(ok)
 	}
-	return d.noQuorum("mark", marked, refused, failed)
+	marked.failed = round.Failed
+	return b.outcome("mark", marked)
 }
 
 // Marked asks a majority of the nodes. Each majority has a node that has accepted the mark. In
 // case that node has lost its data, Marked waits for the slower nodes, too.
 func (l *lock) Marked(ctx context.Context) (bool, error) {
-	d, marked, not := l.d, false, 0
-	failed := ask(ctx, d, d.nodes, d.longTimeout(), func(ctx context.Context, n *node) (redisnode.Value, error) {
-		return redisnode.Read(ctx, n.c, d.layout.Done(l.req.Name))
-	}, func(_ *node, mark redisnode.Value) bool {
-		if marked = mark.Owner != ""; !marked {
-			not++
-		}
-		return marked
+	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
+		mark, err := redisnode.Read(ctx, n.Client, l.b.layout.Done(l.req.Name))
+		return mark.Owner != "", err
 	})
-	if !marked && not < d.quorum {
-		return false, d.noQuorum("read the mark", 0, not, failed)
+	marked := count(ctx, round, func(t tally) bool { return t.yes > 0 })
+	if marked.yes == 0 && marked.no < l.b.quorum {
+		return false, l.b.noQuorum("read the mark", marked)
 	}
-	return marked, nil
+	return marked.yes > 0, nil
 }

@@ -51,7 +51,7 @@ func TestNoMarkAfterRelease(t *testing.T) {
 	l := r.mustAcquireOnAll(name)
 	v := r.value(0, name)
 	r.mustRelease(l)
-	r.requests.Wait()
+	r.group.Wait()
 	r.raw[0].Set(t.Context(), l.keys.lock, v.String(), ttl) // as if the release had not arrived yet
 	if err := l.Mark(t.Context(), time.Minute); err == nil || r.raw[0].Exists(t.Context(), r.layout.Done(name)).Val() != 0 {
 		t.Errorf("a former owner has marked the name (%v)", err)

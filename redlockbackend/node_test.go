@@ -6,7 +6,6 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -14,35 +13,6 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 )
-
-func TestSilentNodeGetsFewRenewals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var n node
-		admit := func() (func(), bool) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			return n.admitRenewal(ctx)
-		}
-		n.silent.Store(true)
-		var running []func()
-		for range 2 * maxProbes {
-			if done, ok := admit(); ok {
-				running = append(running, done)
-			}
-		}
-		if len(running) != maxProbes {
-			t.Fatalf("%d renewals were sent, want %d", len(running), maxProbes)
-		}
-		running[0]()
-		if _, ok := admit(); !ok {
-			t.Error("no renewal has replaced the one that has failed")
-		}
-		time.AfterFunc(time.Second, func() { n.silent.Store(false) })
-		if _, ok := admit(); !ok {
-			t.Error("a renewal went on waiting after the node had answered")
-		}
-	})
-}
 
 // Renew and Release of a former holder send one script to each node, so nothing can come between the
 // comparison of the owner and the change.
@@ -58,12 +28,12 @@ func TestFormerHolderChangesNothing(t *testing.T) {
 	r.peer().mustAcquire(req)
 
 	sent := make(commandLog, 100)
-	r.nodes[0].c.AddHook(sent)
+	r.nodes[0].Client.AddHook(sent)
 	for what, call := range map[string]func(context.Context) error{"Renew": former.Renew, "Release": former.Release} {
 		if err := call(ctx); !errors.Is(err, driver.ErrNotHeld) {
 			t.Errorf("%s: %v, want ErrNotHeld", what, err)
 		}
-		r.requests.Wait()
+		r.group.Wait()
 		if got := sent.take(); got != "evalsha" && got != "evalsha eval" {
 			t.Errorf("%s has sent %q, want one script", what, got)
 		}

@@ -17,7 +17,7 @@ func TestOnlyPrimaryAnswers(t *testing.T) {
 	s := testbed.RedisNodes(t, 3, testbed.Own())
 	r := open(t, s, addrs(s), nil, noRetries)
 	r.warmUp()
-	redistest.OnlyPrimaryAnswers(t, r.redlockDriver, r.raw...)
+	redistest.OnlyPrimaryAnswers(t, r.backend, r.raw...)
 }
 
 func TestWarnsOfNodeWithReplica(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 func TestSpoiledReplies(t *testing.T) {
 	t.Parallel()
 	redistest.SpoilReplies(t, addrs(testbed.RedisNodes(t, 3)), func(clients []redis.UniversalClient, prefix string) (redistest.Driver, error) {
-		return newDriver(clients, &Options{Prefix: prefix, NodeTimeout: ttl})
+		return newBackend(clients, &Options{Prefix: prefix, NodeTimeout: ttl})
 	})
 }
 
@@ -24,7 +24,7 @@ func TestSameServerWithSpoiledInfo(t *testing.T) {
 	s := testbed.Redis(t)
 	for _, hook := range []*spoiledInfo{{nth: 1}, {nth: 2}, {nth: 1, err: io.EOF}, {nth: 2, err: io.EOF}} {
 		r := open(t, nil, []string{s.Addr(), s.Proxy(t).Addr()}, nil)
-		r.nodes[1].c.AddHook(hook)
+		r.nodes[1].Client.AddHook(hook)
 		if r.check() == nil {
 			t.Errorf("Check succeeded after INFO number %d had no reply and the error %v", hook.nth, hook.err)
 		}

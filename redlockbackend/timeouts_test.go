@@ -28,8 +28,7 @@ func openWithDefaults(t *testing.T, far int) (*testDriver, []*faultproxy.Proxy) 
 		}
 		proxies, through = append(proxies, p), append(through, p.Addr())
 	}
-	r := open(t, servers, through, nil, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
-	r.opt.NodeTimeout = 0
+	r := open(t, servers, through, &Options{NodeTimeout: noNodeTimeout}, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
 	return r, proxies
 }
 
@@ -65,8 +64,8 @@ func TestDistantNodesDecide(t *testing.T) {
 	t.Parallel()
 	r, _ := openWithDefaults(t, 2)
 	r.warmUp()
-	r.occupy(0, "leftover")
-	r.useOnce("leftover")
+	r.occupy(0, "orphan")
+	r.useOnce("orphan")
 	r.raw[0].HSet(t.Context(), r.layout.Lock("error"), "foreign", "data")
 	r.useOnce("error")
 }
@@ -80,7 +79,7 @@ func TestDefaultsDoNotWaitForSilentMinority(t *testing.T) {
 	for _, p := range proxies[:2] {
 		p.Cut()
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), defaultMajorityTimeout*3/4)
+	ctx, cancel := context.WithTimeout(t.Context(), r.group.MajorityTimeout()*3/4)
 	defer cancel()
 	if _, err := r.lock(request("held")).Acquire(ctx); !errors.Is(err, driver.ErrHeld) {
 		t.Errorf("Acquire of a held lock: %v", err)

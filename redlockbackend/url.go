@@ -20,14 +20,14 @@ func init() {
 }
 
 func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
-	d, err := driverFor(u)
+	b, err := backendFor(u)
 	if err != nil {
 		return nil, fmt.Errorf("%w: server URL: %w", distlock.ErrInvalid, err)
 	}
-	return d, nil
+	return b, nil
 }
 
-func driverFor(u *serverurl.URL) (d *redlockDriver, err error) {
+func backendFor(u *serverurl.URL) (b *backend, err error) {
 	o := Options{Prefix: u.Prefix(defaultPrefix, ":")}
 	if o.Quarantine, err = u.Duration("quarantine"); err != nil {
 		return nil, err
@@ -51,10 +51,10 @@ func driverFor(u *serverurl.URL) (d *redlockDriver, err error) {
 		}
 		clients = append(clients, c)
 	}
-	if d, err = newDriver(clients, &o); err == nil {
-		d.owned, d.scoped, d.layout.Visitor = clients, u.Scoped(), u.Visitor
+	if b, err = newBackend(clients, &o); err == nil {
+		b.owned, b.scoped, b.layout.Visitor = clients, u.Scoped(), u.Visitor
 	}
-	return d, err
+	return b, err
 }
 
 func closeClients(clients []redis.UniversalClient) (err error) {
@@ -65,4 +65,4 @@ func closeClients(clients []redis.UniversalClient) (err error) {
 }
 
 // Explain names the quarantine in an error of distlock.New that it has caused.
-func (d *redlockDriver) Explain(err error) error { return d.quarantine.Explain(err) }
+func (b *backend) Explain(err error) error { return b.quarantine.Explain(err) }

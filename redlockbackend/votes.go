@@ -1,6 +1,7 @@
 package redlockbackend
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -8,7 +9,53 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
+
+// A tally counts the answers of the nodes to a question.
+type tally struct {
+	yes, no int
+	failed  []conn.Failure
+}
+
+func (t *tally) add(yes bool) {
+	if yes {
+		t.yes++
+	} else {
+		t.no++
+	}
+}
+
+// count runs a round until it ends, or until the optional function enough returns true.
+func count(ctx context.Context, round *conn.Round[bool], enough func(tally) bool) (t tally) {
+	for _, yes := range round.Answers(ctx) {
+		if t.add(yes); enough != nil && enough(t) {
+			break
+		}
+	}
+	t.failed = round.Failed
+	return t
+}
+
+// A question is won if a majority has said yes, and lost if none can do so any more.
+func (b *backend) won(t tally) bool     { return t.yes >= b.quorum }
+func (b *backend) lost(t tally) bool    { return t.no > b.spare }
+func (b *backend) decided(t tally) bool { return b.won(t) || b.lost(t) }
+
+func all(tallies []tally, are func(tally) bool) bool {
+	return !slices.ContainsFunc(tallies, func(t tally) bool { return !are(t) })
+}
+
+// outcome returns the error of an operation that a node refuses unless the owner has the lock there.
+func (b *backend) outcome(op string, t tally) error {
+	switch {
+	case b.won(t):
+		return nil
+	case b.lost(t):
+		return driver.ErrNotHeld
+	}
+	return b.noQuorum(op, t)
+}
 
 // vote is a node's reply to acquire.lua or accept.lua.
 type vote struct {
@@ -21,10 +68,13 @@ type vote struct {
 
 func (v vote) granted() bool { return v.verdict == "accepted" || v.verdict == "granted" }
 
-func parseVote(reply any) (vote, error) {
-	f, _ := reply.([]any)
+func parseVote(r redisconn.Reply) (vote, error) {
+	if r.Err != nil {
+		return vote{}, r.Err
+	}
+	f, _ := r.Value.([]any)
 	if len(f) < 2 {
-		return vote{}, redisconn.Unexpected(reply)
+		return vote{}, redisconn.Unexpected(r.Value)
 	}
 	if q := redisnode.ParseQuarantine(f); q != nil {
 		return vote{}, q
@@ -57,19 +107,25 @@ func parseVote(reply any) (vote, error) {
 			}
 		}
 	}
-	return vote{}, redisconn.Unexpected(reply)
+	return vote{}, redisconn.Unexpected(r.Value)
+}
+
+func parseAccepted(r redisconn.Reply) (bool, error) {
+	v, err := parseVote(r)
+	return v.verdict == "accepted", err
 }
 
 // ballot counts the votes of the first round.
 type ballot struct {
-	granted  []*node
+	granted  []*conn.Node
 	counters []uint64          // the counter of each node in granted
 	accepted int               // nodes that have also accepted the number
 	held     map[string][]vote // votes of the nodes where others have the lock, by owner
 	left     []time.Duration   // for each of these nodes: time until the lock expires
+	failed   []conn.Failure
 }
 
-func (b *ballot) add(n *node, v vote) {
+func (b *ballot) add(n *conn.Node, v vote) {
 	if v.granted() {
 		b.granted = append(b.granted, n)
 		b.counters = append(b.counters, v.counter)
@@ -86,14 +142,14 @@ func (b *ballot) add(n *node, v vote) {
 	}
 }
 
-// farAhead is 2 s, as in acquire.lua.
+// farAhead is 2 s, the tolerance of acquire.lua.
 const farAhead = 200_000
 
 // nextNumber returns the number for the second round, and the nodes that should accept it.
 // The number is the largest counter + 1. Counters that are more than 2 s ahead of the
 // majority are ignored. Otherwise one node with a wrong clock would move the counters of all
 // nodes.
-func (b *ballot) nextNumber(quorum int) (number uint64, voters []*node) {
+func (b *ballot) nextNumber(quorum int) (number uint64, voters []*conn.Node) {
 	sorted := slices.Sorted(slices.Values(b.counters))
 	limit := sorted[quorum-1] + farAhead
 	for _, c := range sorted {

@@ -6,8 +6,8 @@ var redlock = []mutant{
 		bug:  "The second round does not write its number back to the counters.",
 		pkg:  "./redlockbackend", test: "TestNodeVotes",
 		edits: []edit{{
-			file: "redlockbackend/accept.lua",
-			old:  `redis.call('SET', KEYS[2], ARGV[3])`,
+			file: "redlockbackend/lua/accept.lua",
+			old:  `redis.call('SET', clockKey, number)`,
 			new:  ``,
 		}},
 	},
@@ -16,9 +16,9 @@ var redlock = []mutant{
 		bug:  "The second round does not compare the owner.",
 		pkg:  "./redlockbackend", test: "TestNodeVotes",
 		edits: []edit{{
-			file: "redlockbackend/accept.lua",
-			old:  `if me ~= ARGV[1] .. '.' .. ARGV[2] then`,
-			new:  `if not me then`,
+			file: "redlockbackend/lua/accept.lua",
+			old:  `if holder ~= owner .. '.' .. try then`,
+			new:  `if not holder then`,
 		}},
 	},
 	{
@@ -27,8 +27,8 @@ var redlock = []mutant{
 		pkg:  "./redlockbackend", test: "TestAcquireWithRival",
 		edits: []edit{{
 			file: "redlockbackend/lock.go",
-			old:  `case b.accepted >= d.quorum:`,
-			new:  `case b.accepted >= d.quorum-1:`,
+			old:  `case votes.accepted >= b.quorum:`,
+			new:  `case votes.accepted >= b.quorum-1:`,
 		}},
 	},
 	{
@@ -36,9 +36,9 @@ var redlock = []mutant{
 		bug:  "Less than a majority of the nodes can renew a lock.",
 		pkg:  "./redlockbackend", test: "TestRenew",
 		edits: []edit{{
-			file: "redlockbackend/renew.go",
-			old:  `case c.has >= d.quorum:`,
-			new:  `case c.has >= d.quorum-1:`,
+			file: "redlockbackend/votes.go",
+			old:  `case b.won(t):`,
+			new:  `case t.yes >= b.quorum-1:`,
 		}},
 	},
 	{
@@ -46,7 +46,7 @@ var redlock = []mutant{
 		bug:  "A late refusal of the acquire counts although a renewal has given the lock to the node since.",
 		pkg:  "./redlockbackend", test: "TestLateRefusalAfterRefill",
 		edits: []edit{{
-			file: "redlockbackend/lock.go",
+			file: "redlockbackend/orphan.go",
 			old:  `s.unresolved--`,
 			new:  `s.unresolved = 0`,
 		}},
@@ -56,9 +56,9 @@ var redlock = []mutant{
 		bug:  "A release wakes only the first waiter, although a client without an inbox listens.",
 		pkg:  "./redlockbackend", test: "TestSubscriberWithoutInbox",
 		edits: []edit{{
-			file: "redlockbackend/release.lua",
-			old:  `not n[2] or n[2] > n[4]`,
-			new:  `not n[2]`,
+			file: "redlockbackend/lua/queue.lua",
+			old:  ` and counts[2] <= counts[4]`,
+			new:  ``,
 		}},
 	},
 	{
@@ -66,7 +66,7 @@ var redlock = []mutant{
 		bug:  "Each release wakes the same waiter, although it has not used its turn.",
 		pkg:  "./redlockbackend", test: "TestSilentWaiter",
 		edits: []edit{{
-			file: "redlockbackend/queue.lua",
+			file: "redlockbackend/lua/queue.lua",
 			old:  `ticket ~= '0' and `,
 			new:  ``,
 		}},
@@ -77,10 +77,8 @@ var redlock = []mutant{
 		pkg:  "./redlockbackend", test: "TestMarkSurvivesLossOfANode",
 		edits: []edit{{
 			file: "redlockbackend/mark.go",
-			old: `return marked
-	})`,
-			new: `return marked || not >= d.quorum
-	})`,
+			old:  `return t.yes > 0 }`,
+			new:  `return t.yes > 0 || t.no >= l.b.quorum }`,
 		}},
 	},
 	{
@@ -89,16 +87,8 @@ var redlock = []mutant{
 		pkg:  "./redlockbackend", test: "TestMarkReachesSlowerNodes",
 		edits: []edit{{
 			file: "redlockbackend/mark.go",
-			old:  `decide(ctx, d, d.longTimeout(),`,
-			new:  `ask(ctx, d, d.nodes, d.longTimeout(),`,
-		}, {
-			file: "redlockbackend/mark.go",
-			old:  `func(_ *node, ok bool) {`,
-			new:  `func(_ *node, ok bool) bool {`,
-		}, {
-			file: "redlockbackend/mark.go",
-			old:  `}, func() bool { return marked < d.quorum && refused <= len(d.nodes)-d.quorum })`,
-			new:  `return marked >= d.quorum })`,
+			old:  `marked.add(ok)`,
+			new:  `if marked.add(ok); b.won(marked) { break }`,
 		}},
 	},
 	{
@@ -107,8 +97,8 @@ var redlock = []mutant{
 		pkg:  "./redlockbackend", test: "TestLossIsReportedAfterIdleTimeout",
 		edits: []edit{{
 			file: "redlockbackend/lock.go",
-			old:  `case l.lost, not`,
-			new:  `case not`,
+			old:  `case l.lost, b.lost`,
+			new:  `case b.lost`,
 		}},
 	},
 	{

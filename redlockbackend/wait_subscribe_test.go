@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 func (r *testDriver) mustSubscribe(name string) <-chan struct{} {
@@ -72,7 +73,7 @@ func TestEveryReleaseNotifies(t *testing.T) {
 	for i := range 3000 {
 		owner := strconv.Itoa(i)
 		for n := range 3 {
-			s.onRelease(&node{}, owner, 3)
+			s.onRelease(new(conn.Node), owner, 3)
 			if got := len(s.released); got != n/2 {
 				t.Fatalf("release %d, published by %d nodes: %d notifications", i, n+1, got)
 			}
@@ -176,7 +177,7 @@ func TestUnsubscribe(t *testing.T) {
 	stops[0]()
 	released := r.mustSubscribe(name)
 	stops[1]()
-	r.requests.Wait()
+	r.group.Wait()
 	r.acquireAndRelease(name)
 	wantNotified(t, released)
 	stops[2]()
@@ -191,20 +192,20 @@ func TestAbandonedWaitsDuringOutageLeaveNoChannels(t *testing.T) {
 	s := testbed.RedisNodes(t, 3)
 	p := s[2].Proxy(t)
 	r := open(t, s, []string{s[0].Addr(), s[1].Addr(), p.Addr()}, nil, noRetries)
-	n, channel := r.nodes[2], r.layout.Hints("abandoned")
+	n := r.nodes[2]
 	channels := func() []string { return r.raw[2].PubSubChannels(t.Context(), r.layout.Prefix+":*").Val() }
 	r.mustSubscribe("kept")
-	if err := r.subscribe(t.Context(), n, "kept"); err != nil { // Subscribe waits only for a majority
+	if err := n.Subscribe(t.Context(), r.channels("kept")...); err != nil { // Subscribe waits only for a majority
 		t.Fatal(err)
 	}
 	p.Refuse()
 	p.Reset()
 	eventually(t, "the connection is gone", func() bool {
-		sub := new(subscription)
-		r.subscriptions.add(channel, sub)
-		err := r.subscribe(t.Context(), n, "abandoned")
-		r.subscriptions.remove(channel, sub)
-		r.unsubscribe(n)
+		remove := r.subscriptions.add(&subscription{name: "abandoned"})
+		err := n.Subscribe(t.Context(), r.channels("abandoned")...)
+		remove()
+		r.group.Unsubscribe()
+		r.group.Wait()
 		return err != nil
 	})
 	eventually(t, "the node has no subscription", func() bool { return len(channels()) == 0 })
@@ -212,5 +213,17 @@ func TestAbandonedWaitsDuringOutageLeaveNoChannels(t *testing.T) {
 	eventually(t, "the node has a subscription again", func() bool { return len(channels()) > 0 })
 	if got := channels(); len(got) != 3 {
 		t.Errorf("channels %q, want only those of the bucket with a waiter", got)
+	}
+}
+
+// Between two commands, a release would take the client for one without an inbox.
+func TestOneCommandSubscribes(t *testing.T) {
+	t.Parallel()
+	s := testbed.RedisNodes(t, 1, testbed.Own())
+	r := open(t, s, addrs(s), &Options{NodeTimeout: ttl})
+	r.mustSubscribe("n")
+	eventually(t, "all channels are subscribed", func() bool { return len(r.raw[0].PubSubChannels(t.Context(), "*").Val()) == 3 })
+	if stats := r.raw[0].Info(t.Context(), "commandstats").Val(); !strings.Contains(stats, "cmdstat_subscribe:calls=1,") {
+		t.Errorf("want one SUBSCRIBE in\n%s", stats)
 	}
 }

@@ -92,7 +92,7 @@ func (c contender) leave() {
 	if err := c.Release(c.r.t.Context()); err != nil && !errors.Is(err, driver.ErrNotHeld) {
 		c.r.t.Fatal(err)
 	}
-	c.r.requests.Wait()
+	c.r.group.Wait()
 }
 
 // wantWoken waits for a notification.
@@ -196,10 +196,10 @@ func TestSilentWaiter(t *testing.T) {
 // Such a waiter may have no subscription, or a broken one.
 func TestWaiterThatHearsNothingStopsYielding(t *testing.T) {
 	holder, waiters := lineUp(t, 2)
-	deaf := waiters[1]
-	deaf.r.subscription(deaf.req.Name, func(s *subscription) { s.gate.named = time.Now().Add(-gateLife) })
+	unsubscribed := waiters[1]
+	unsubscribed.r.subscription(unsubscribed.req.Name, func(s *subscription) { s.gate.named = time.Now().Add(-gateLife) })
 	holder.leave()
-	deaf.r.mustPoll(deaf.lock)
+	unsubscribed.r.mustPoll(unsubscribed.lock)
 }
 
 func TestDeadWaitersArePassedOver(t *testing.T) {

@@ -29,11 +29,7 @@ func (r *testDriver) publish(i int, name, owner string) {
 
 // subscription calls f with the subscription to name.
 func (r *testDriver) subscription(name string, f func(*subscription)) {
-	r.subscriptions.mu.Lock()
-	defer r.subscriptions.mu.Unlock()
-	for sub := range r.subscriptions.byChannel[r.layout.Hints(name)] {
-		f(sub)
-	}
+	r.subscriptions.visit(r.layout.Hints(name), name, f)
 }
 
 func (r *testDriver) hasGate(name string, i int) (has bool) {
@@ -46,7 +42,7 @@ func (r *testDriver) subscribeOnAll(name string) <-chan struct{} {
 	r.t.Helper()
 	released := r.mustSubscribe(name)
 	for _, n := range r.nodes {
-		eventually(r.t, "the node has a subscriber", func() bool { return r.subscribe(r.t.Context(), n, name) == nil })
+		eventually(r.t, "the node has a subscriber", func() bool { return n.Subscribe(r.t.Context(), r.channels(name)...) == nil })
 	}
 	return released
 }
@@ -65,8 +61,8 @@ func (r *testDriver) keepGate(name string) {
 	r.t.Helper()
 	eventually(r.t, "node 0 is the gate", func() bool { return r.hasGate(name, 0) })
 	r.subscription(name, func(s *subscription) { s.gate.named = time.Now().Add(ttl) })
-	r.requests.Wait()
-	r.nodes[0].silent.Store(false)
+	r.group.Wait()
+	eventually(r.t, "the gate answers", func() bool { return r.check() == nil && !r.nodes[0].Silent() })
 }
 
 // openPatient returns a driver on three nodes that waits for the gate even on a busy machine.
@@ -88,7 +84,7 @@ func TestGateIsAgreed(t *testing.T) {
 	a.occupy(0, name)
 	l := a.mustAcquire(request(name))
 	a.mustRelease(l)
-	eventually(t, "both have the holder's gate", func() bool { return a.hasGate(name, l.nextGate.index) && b.hasGate(name, 3-l.nextGate.index) })
+	eventually(t, "both have the holder's gate", func() bool { return a.hasGate(name, l.nextGate.Index) && b.hasGate(name, 3-l.nextGate.Index) })
 }
 
 // A waiter that passes the gate gets the lock on all nodes.
@@ -109,7 +105,7 @@ func TestGateMoves(t *testing.T) {
 			return
 		}
 		r.mustRelease(l)
-		r.requests.Wait()
+		r.group.Wait()
 	}
 	t.Error("40 holders in a row have kept the gate")
 }
@@ -124,14 +120,14 @@ func TestGateRefuses(t *testing.T) {
 	if left := r.wantRefused(l).Remaining; left <= 0 || left > ttl/4 {
 		t.Errorf("remaining %v, want at most the timeout of a round", left)
 	}
-	r.requests.Wait()
+	r.group.Wait()
 	for i, c := range r.raw {
 		if c.Exists(t.Context(), r.layout.Clock(name), r.layout.Lock(name)).Val() != 0 && i != 0 {
 			t.Errorf("node %d was asked", i+1)
 		}
 	}
 	r.mustPoll(l)
-	r.requests.Wait()
+	r.group.Wait()
 	r.mustRelease(l)
 	eventually(t, "the gate has moved", func() bool { return !r.hasGate(name, 0) })
 }
@@ -140,7 +136,7 @@ func TestGateRefuses(t *testing.T) {
 func TestOnlyWaitersAskGate(t *testing.T) {
 	for _, waits := range []bool{false, true} {
 		r, name := openPatient(t), testbed.Name(t)
-		c, err := distlock.New(r.redlockDriver)
+		c, err := distlock.New(r.backend)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -165,10 +161,10 @@ func TestGateAfterEarlierTry(t *testing.T) {
 	r, name := openPatient(t), testbed.Name(t)
 	r.subscribeWithGate(name)
 	l := r.mustPoll(r.lock(waiting(name)))
-	r.requests.Wait()
+	r.group.Wait()
 	r.occupy(0, name)
 	r.occupy(1, name)
-	r.subscription(name, func(s *subscription) { s.wake(wokenWithAll) })
+	r.subscription(name, func(s *subscription) { s.notify(wokenWithAll) })
 	if _, err := l.Poll(t.Context()); err == nil || strings.HasPrefix(r.value(2, name).Owner, l.req.Owner) {
 		t.Errorf("Poll: %v; the last node has %+v", err, r.value(2, name))
 	}
@@ -199,7 +195,7 @@ func TestSilentGateIsSkipped(t *testing.T) {
 	r, name := openPatient(t), testbed.Name(t)
 	r.subscribeWithGate(name)
 	r.occupy(0, name)
-	r.nodes[0].silent.Store(true)
+	r.silence(0)
 	r.mustPoll(r.lock(waiting(name)))
 }
 

@@ -1,12 +1,6 @@
 -- Second round: votes on a number that the client has computed from the counters of a
 -- majority.
 --
--- KEYS[1]  lock key
--- KEYS[2]  the bucket's clock: the largest number accepted in it
--- ARGV[1]  owner
--- ARGV[2]  try
--- ARGV[3]  number proposed
---
 -- Replies:
 --   accepted, counter   the number is the new counter
 --   behind, counter     the number is not larger than the counter
@@ -23,21 +17,22 @@
 --     the lock, and refuses.
 --
 -- The expiry of the lock does not change.
-local number = tonumber(ARGV[3])
-local counter = tonumber(string.match(redis.call('GET', KEYS[2]) or '0', '^%d+$'))
-if not counter or counter >= 2 ^ 53 then
-  return {'conflict', KEYS[2]}
+local lockKey, clockKey = KEYS[1], KEYS[2]
+local owner, try, number = ARGV[1], ARGV[2], ARGV[3]
+
+local counter = readCounter(clockKey)
+if not counter then
+  return {'conflict', clockKey}
 end
-local me, accepted, rest = string.match(redis.call('GET', KEYS[1]) or '', '^dl1 (%S+) (%d+) (.*)$')
-if me ~= ARGV[1] .. '.' .. ARGV[2] then
-  return {'lost', string.format('%.0f', counter)}
+local holder, accepted, since, ttl, metadata =
+  string.match(redis.call('GET', lockKey) or '', '^dl1 (%S+) (%d+) (%d+) (%d+) (.*)$')
+if holder ~= owner .. '.' .. try then
+  return {'lost', decimal(counter)}
+elseif accepted == number then
+  return {'accepted', number}
+elseif tonumber(number) <= counter then
+  return {'behind', decimal(counter)}
 end
-if accepted == ARGV[3] then
-  return {'accepted', ARGV[3]}
-end
-if number <= counter then
-  return {'behind', string.format('%.0f', counter)}
-end
-redis.call('SET', KEYS[2], ARGV[3])
-redis.call('SET', KEYS[1], table.concat({'dl1', me, ARGV[3], rest}, ' '), 'KEEPTTL')
-return {'accepted', ARGV[3]}
+redis.call('SET', clockKey, number)
+redis.call('SET', lockKey, lockValue(owner, try, number, since, ttl, metadata), 'KEEPTTL')
+return {'accepted', number}

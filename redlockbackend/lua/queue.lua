@@ -1,5 +1,4 @@
--- The first part of acquire.lua and release.lua: the queue of a lock's waiters on this node. See
--- queue.go.
+-- A part of acquire.lua and release.lua: the queue of a lock's waiters on this node. See wait.go.
 --
 -- The queue is a string, since the ACL rules for Redlock allow no other type. It has a line for
 -- each place, in the order of tickets and then of owners:
@@ -25,17 +24,11 @@ local function firstPlace(queue)
     local owner, ticket, client, expiry, second = string.match(queue, '^(%S+) (%d+) (%S+) (%d+)\n()')
     if not owner then
       return ''
-    elseif tonumber(expiry) > time[1] * 1000 + time[2] / 1000 then
+    elseif tonumber(expiry) > tonumber(time[1]) * 1000 + tonumber(time[2]) / 1000 then
       return queue, owner, ticket, client, expiry, second
     end
     queue = string.sub(queue, second)
   end
-end
-
--- isQueue reports whether value, the reply to GET key, begins and expires as a queue does.
-local function isQueue(key, value)
-  local left = type(value) == 'string' and string.find(value, '^%S+ %d+ %S+ %d+\n') and redis.call('PTTL', key)
-  return left and left >= 0 and left <= placeLife
 end
 
 -- readQueue returns the queue without the place of owner, and the position of that place or nil.
@@ -44,7 +37,9 @@ local function readQueue(key, owner)
   local queue = redis.pcall('GET', key)
   if not queue then
     return ''
-  elseif not isQueue(key, queue) then
+  end
+  local left = type(queue) == 'string' and string.find(queue, '^%S+ %d+ %S+ %d+\n') and redis.call('PTTL', key)
+  if not left or left < 0 or left > placeLife then -- it does not begin and expire as a queue does
     return nil
   end
   queue = firstPlace(queue)
@@ -59,26 +54,46 @@ local function writeQueue(key, queue)
   if queue == '' then
     redis.pcall('DEL', key)
   else
-    local last = string.find(queue, '\n', maxQueue, true) or -1
+    local last = #queue > maxQueue and string.find(queue, '\n', maxQueue, true) or -1
     redis.pcall('SET', key, string.sub(queue, 1, last), 'PX', placeLife)
   end
 end
 
--- insert returns queue with a place for owner, and its position.
-local function insert(queue, owner, ticket, client, now)
+-- waiterAhead returns the waiter at a position and the next position, if that waiter comes before owner.
+local function waiterAhead(queue, at, owner, ticket)
+  local waiter, theirs, after = string.match(queue, '^(%S+) (%d+) [^\n]*\n()', at)
+  if waiter and (tonumber(theirs) < ticket or tonumber(theirs) == ticket and waiter < owner) then
+    return waiter, after
+  end
+end
+
+-- joinQueue writes queue, a result of readQueue, with a place for owner.
+local function joinQueue(key, queue, owner, ticket, client, now)
+  if not queue then
+    return
+  end
   local low, high = 1, #queue + 1 -- a binary search; both are the start of a line
   while low < high do
     local at = (string.find(queue, '\n', math.floor((low + high) / 2), true) or high) + 1
     at = at < high and at or low
-    local o, t, after = string.match(queue, '^(%S+) (%d+) [^\n]*\n()', at)
-    if o and (tonumber(t) < tonumber(ticket) or t == ticket and o < owner) then
+    local ahead, after = waiterAhead(queue, at, owner, ticket)
+    if ahead then
       low = after
     else
       high = at
     end
   end
-  local place = string.format('%s %s %s %.0f\n', owner, ticket, client, now + placeLife)
-  return string.sub(queue, 1, low - 1) .. place .. string.sub(queue, low), low
+  if low <= maxQueue then
+    local place = string.format('%s %.0f %s %.0f\n', owner, ticket, client, now + placeLife)
+    writeQueue(key, string.sub(queue, 1, low - 1) .. place .. string.sub(queue, low))
+  end
+end
+
+-- allHaveInboxes reports whether each subscriber of hints is known to have an inbox. One without, such
+-- as a client of commit b419b02, knows nothing of the queue, and would starve behind it.
+local function allHaveInboxes(hints, inboxes)
+  local counts = redis.pcall('PUBSUB', 'NUMSUB', hints, inboxes)
+  return counts and counts[2] and counts[2] <= counts[4]
 end
 
 -- wakeFirst sends a message to the first waiter that listens, and returns the new queue. It removes
@@ -96,4 +111,3 @@ local function wakeFirst(queue, inboxes, name)
   end
   return wakeFirst(rest, inboxes, name)
 end
-

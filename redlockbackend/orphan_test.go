@@ -52,7 +52,7 @@ func openWithScripts(t *testing.T, n int) *testDriver {
 	eventually(t, "all nodes have answered", func() bool { return g.grants() == n })
 	r.mustRelease(g)
 	eventually(t, "all nodes have released the lock", func() bool { return r.countNodes(testbed.Name(t)+"-first", "") == 0 })
-	r.requests.Wait() // so that no later call shares a pipeline, which a scriptHook would not see
+	r.group.Wait() // so that no later call shares a pipeline, which a scriptHook would not see
 	return r
 }
 
@@ -94,7 +94,7 @@ func TestErrHeldLeavesNothing(t *testing.T) {
 	t.Run("context ends before the cleanup", func(t *testing.T) {
 		r, req := split(t)
 		ctx := &endingCtx{Context: t.Context()}
-		r.nodes[2].c.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
+		r.nodes[2].Client.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
 			err := send()
 			if keys == acquireKeys {
 				ctx.ending.Store(true)
@@ -110,7 +110,7 @@ func TestErrHeldLeavesNothing(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		returned := make(chan struct{})
-		r.nodes[2].c.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
+		r.nodes[2].Client.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
 			if keys == releaseKeys {
 				cancel()
 				<-returned
@@ -140,7 +140,7 @@ func TestCleanupAfterContextEnds(t *testing.T) {
 	sending.Add(len(r.nodes))
 	sent.Add(len(r.nodes))
 	for _, n := range r.nodes {
-		n.c.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
+		n.Client.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
 			if keys == acquireKeys {
 				sending.Done()
 				<-returned
@@ -204,7 +204,7 @@ func TestReleaseBeforeAllNodesHaveAnswered(t *testing.T) {
 			r.warmUp()
 			answer := make(chan struct{})
 			for _, n := range r.nodes[:2] {
-				n.c.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
+				n.Client.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
 					err := send()
 					if keys == acquireKeys && !redis.HasErrorPrefix(err, "NOSCRIPT") {
 						<-answer
@@ -242,7 +242,7 @@ func TestReleaseBeforeAllNodesHaveAnswered(t *testing.T) {
 func TestCloseWaitsForReleases(t *testing.T) {
 	r := openWithScripts(t, 3)
 	closing := make(chan struct{})
-	r.nodes[2].c.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
+	r.nodes[2].Client.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
 		if keys == releaseKeys {
 			<-closing
 		}
@@ -265,10 +265,10 @@ func TestCloseWaitsForReleases(t *testing.T) {
 func TestLateRefusalAfterRefill(t *testing.T) {
 	r := openNodes(t, 3)
 	r.warmUp()
-	r.requests.Wait()
+	r.group.Wait()
 	var seen atomic.Bool // a refill has as many keys as the acquire
 	refused, answer := make(chan struct{}), make(chan struct{})
-	r.nodes[2].c.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
+	r.nodes[2].Client.(*redis.Client).AddHook(scriptHook(func(keys int, send func() error) error {
 		err := send()
 		if keys == acquireKeys && !redis.HasErrorPrefix(err, "NOSCRIPT") && !seen.Swap(true) {
 			close(refused)
@@ -295,16 +295,16 @@ func TestLateRefusalAfterRefill(t *testing.T) {
 	eventually(t, "no node has the lock", func() bool { return r.countNodes(req.Name, "") == 0 })
 }
 
-// The room for leftovers is limited, so it is only for tries that may have reached the node.
-func TestUnsentAcquireIsNoLeftover(t *testing.T) {
+// The room for orphans is limited, so it is only for tries that may have reached the node.
+func TestUnsentAcquireIsNoOrphan(t *testing.T) {
 	s := testbed.RedisNodes(t, 3)
 	through := addrs(s)
 	through[2] = "127.0.0.1:1"
 	r := open(t, s, through, &Options{NodeTimeout: ttl}, noRetries)
 	r.mustRelease(r.mustAcquire(request(testbed.Name(t))))
-	r.requests.Wait()
-	if n := len(r.nodes[2].leftovers.tries); n != 0 {
-		t.Errorf("%d leftovers for a node that never had a connection", n)
+	r.group.Wait()
+	if n := len(r.orphans[2].tries); n != 0 {
+		t.Errorf("%d orphans for a node that never had a connection", n)
 	}
 }
 
@@ -315,7 +315,7 @@ func TestTryLockRetriesIfNobodyHasAMajority(t *testing.T) {
 	for i, owner := range []string{"a", "a", "b", "b"} {
 		r.raw[i].Set(t.Context(), r.layout.Lock(name), "dl1 "+owner+".1 0 0 1 ", ttl)
 	}
-	r.nodes[4].c.AddHook(scriptHook(func(keys int, send func() error) error {
+	r.nodes[4].Client.AddHook(scriptHook(func(keys int, send func() error) error {
 		if keys == releaseKeys { // the first try has failed
 			r.deleteKey(0, name)
 			r.deleteKey(1, name)

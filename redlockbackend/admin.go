@@ -1,0 +1,39 @@
+package redlockbackend
+
+import (
+	"context"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/redlockbackend/internal/tools"
+)
+
+var (
+	_ admin.Auditor                      = (*backend)(nil)
+	_ admin.Wiper                        = (*backend)(nil)
+	_ admin.Raw[[]redis.UniversalClient] = (*backend)(nil)
+)
+
+// replicaWarning lets a Client warn in the words of the audit.
+const replicaWarning = tools.ReplicaDanger + "; " + tools.ReplicaFix
+
+func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
+	return tools.Audit(ctx, b.group, b.layout, b.quarantine, ttl)
+}
+
+func (b *backend) Wipe(ctx context.Context) error {
+	if !b.scoped {
+		return admin.ErrNoScope
+	}
+	return tools.Wipe(ctx, b.group, b.layout)
+}
+
+// Raw returns a client for each node.
+func (b *backend) Raw() (clients []redis.UniversalClient, prefix string) {
+	for _, n := range b.group.Nodes {
+		clients = append(clients, n.Client)
+	}
+	return clients, b.layout.Prefix + ":"
+}

@@ -1,0 +1,41 @@
+package redlockbackend
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
+)
+
+// Nodes have no replicas that could take over. This file has what a node needs when it comes back without its data.
+
+// refill gives locks[i] back to the nodes in missing[i]. Otherwise a lock that is held for a long time could
+// lose its majority node by node. A majority must have extended these locks since the time renewed.
+func (b *backend) refill(ctx context.Context, renewed time.Time, locks []*lock, missing map[int][]*conn.Node) {
+	byNode := make(map[*conn.Node][]*lock)
+	for i, nodes := range missing {
+		for _, n := range nodes {
+			if locks[i].mayRefill(n) {
+				byNode[n] = append(byNode[n], locks[i])
+			}
+		}
+	}
+	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
+		_, err := runForEach(ctx, n, byNode[n], func(l *lock) redisconn.Call { return l.refillCall(renewed) })
+		return true, err
+	})
+	round.Nodes, round.Timeout = slices.Collect(maps.Keys(byNode)), b.group.MajorityTimeout()
+	count(ctx, round, nil) // the next renewal repeats what has failed
+}
+
+// spreadQuarantine begins the quarantine in all buckets of n, if err says that it has begun in one.
+func (b *backend) spreadQuarantine(n *conn.Node, err error) {
+	if q, ok := errors.AsType[*redisnode.QuarantineError](err); ok && q.Began {
+		b.starters[n.Index].Start(b.group.Go, n.Run, b.layout)
+	}
+}

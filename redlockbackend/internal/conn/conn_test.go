@@ -1,0 +1,110 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/redisconn"
+)
+
+func TestQuorum(t *testing.T) {
+	for n := 1; n < 100; n++ {
+		g := Group{Nodes: make([]*Node, n)}
+		if q := g.Quorum(); 2*q <= n || 2*(q-1) > n {
+			t.Errorf("%d is not the smallest majority of %d", q, n)
+		}
+	}
+}
+
+// echo is a hook in place of a server. It reports the size of each request, and answers each call with its key.
+type echo chan int
+
+func (echo) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (e echo) ProcessHook(redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error { return e.answer(ctx, []redis.Cmder{cmd}) }
+}
+
+func (e echo) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return e.answer
+}
+
+func (e echo) answer(_ context.Context, cmds []redis.Cmder) error {
+	e <- len(cmds)
+	for _, cmd := range cmds {
+		cmd.(*redis.Cmd).SetVal(cmd.Args()[3])
+	}
+	return nil
+}
+
+// Calls that are made while a node is busy go to it in one pipeline, and each gets its own reply.
+func TestBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, sizes := redis.NewClient(&redis.Options{Network: "unix", Addr: t.TempDir() + "/unused"}), make(echo)
+		defer c.Close()
+		c.AddHook(sizes)
+		g := New([]redis.UniversalClient{c}, Config{Probe: func(context.Context, *Node) (string, error) { return "", nil }})
+		defer g.Close(t.Context())
+		for i := range 41 {
+			call, end := redisconn.Call{Script: redisconn.NewScript(""), Keys: []string{strconv.Itoa(i)}}, g.Begin()
+			g.Nodes[0].Send(time.Now().Add(time.Minute), call, func(r redisconn.Reply) {
+				defer end()
+				if r.Value != call.Keys[0] {
+					t.Errorf("call %d got %+v", i, r)
+				}
+			})
+			synctest.Wait()
+		}
+		if first, second := <-sizes, <-sizes; first != 1 || second != 40 {
+			t.Errorf("requests of %d and %d calls, want 1 and 40", first, second)
+		}
+		g.Wait()
+	})
+}
+
+func TestSilentNodeGetsFewPipelines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var n Node
+		admit := func() (func(), bool) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			return n.admit(ctx)
+		}
+		n.silent.Store(true)
+		var running []func()
+		for range 2 * maxTrials {
+			if done, ok := admit(); ok {
+				running = append(running, done)
+			}
+		}
+		if len(running) != maxTrials {
+			t.Fatalf("%d pipelines were sent, want %d", len(running), maxTrials)
+		}
+		running[0]()
+		if _, ok := admit(); !ok {
+			t.Error("no pipeline has replaced the one that has failed")
+		}
+		time.AfterFunc(time.Second, func() { n.silent.Store(false) })
+		if _, ok := admit(); !ok {
+			t.Error("a pipeline went on waiting after the node had answered")
+		}
+	})
+}
+
+// Only the error of go-redis tells listen that the connection was closed on purpose.
+func TestListenEndsAfterClose(t *testing.T) {
+	c := redis.NewClient(&redis.Options{Network: "unix", Addr: t.TempDir() + "/unused"})
+	defer c.Close()
+	ps := c.Subscribe(t.Context())
+	_ = ps.Close()
+	if _, err := redisconn.Receive(t.Context(), ps, pingAfter); !errors.Is(err, redis.ErrClosed) {
+		t.Fatalf("Receive after Close: %v, want ErrClosed", err)
+	}
+	new(Node).listen(ps, nil)
+}

@@ -1,0 +1,135 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/redisconn"
+)
+
+// A Node is one of the servers.
+type Node struct {
+	Index  int    // in Group.Nodes
+	Name   string // "node 2 (127.0.0.1:6379)"
+	Addr   string // the same as Name if Client does not tell it
+	Client redis.UniversalClient
+
+	group    *Group
+	calls    *batch.Batcher[redisconn.Call, redisconn.Reply]
+	listener listener
+	silent   atomic.Bool  // see Silent
+	slow     atomic.Bool  // it has answered its latest pipeline, but late
+	trials   atomic.Int32 // calls of RunBulk in flight that were sent while it was silent
+
+	runID     atomic.Pointer[string] // nil until Check has succeeded
+	checking  *check                 // running or successful, or else nil; guarded by Group.mu
+	abandoned context.Context        // ends if Close does not wait for the node; then Check never succeeds
+	abandon   context.CancelFunc
+}
+
+func newNode(g *Group, i int, c redis.UniversalClient) *Node {
+	name := fmt.Sprintf("node %d", i+1)
+	n := &Node{Index: i, Name: name, Addr: name, Client: c, group: g}
+	n.abandoned, n.abandon = context.WithCancel(context.Background())
+	if o, ok := c.(interface{ Options() *redis.Options }); ok {
+		n.Addr = o.Options().Addr
+		n.Name += " (" + n.Addr + ")"
+	}
+	// With one request in flight, a node that lags behind the majority catches up in one round trip. A
+	// call waits behind it for at most Slow, unless many calls wait or many requests are unanswered.
+	n.calls = batch.New(1, 256, n.sendBatch)
+	n.calls.Slow = min(n.calls.Slow, g.MinorityTimeout(0)/10) // the wait to be sent is part of the timeout
+	n.calls.Pooled = true
+	return n
+}
+
+// Silent reports whether the node has failed to answer its previous request in time.
+func (n *Node) Silent() bool { return n.silent.Load() }
+
+// Send starts a call, and passes the reply to done, which must not block. Calls that are made at about the
+// same time go in one batch.
+func (n *Node) Send(deadline time.Time, c redisconn.Call, done func(redisconn.Reply)) {
+	if err := n.calls.Go(deadline, c, done); err != nil {
+		done(redisconn.Reply{Err: err})
+	}
+}
+
+func (n *Node) sendBatch(ctx context.Context, calls []redisconn.Call) (replies []redisconn.Reply) {
+	if err := n.Check(ctx); err != nil {
+		replies = slices.Repeat([]redisconn.Reply{{Err: err}}, len(calls))
+	} else {
+		replies = n.Run(ctx, calls...)
+	}
+	n.silent.Store(!answered(replies[len(replies)-1].Err))
+	return replies
+}
+
+// Run makes calls in one pipeline, and waits for the replies. It does not wait for Check, so Probe can use it.
+func (n *Node) Run(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
+	sent := time.Now()
+	replies := redisconn.RunAll(ctx, n.Client, calls, nil)
+	n.recordSpeed(sent, replies[0].Err)
+	return replies
+}
+
+// Each pipeline to a silent node costs a new connection. Many of them would take the CPU just when the
+// program must react to the outage. So only a few try the node, and the others wait for their success.
+const (
+	maxTrials  = 8
+	trialPause = 200 * time.Millisecond
+)
+
+// RunBulk is Run for background work that can come in masses. It asks for the calls when the node can take
+// them. It returns an error only if the node has answered none.
+func (n *Node) RunBulk(ctx context.Context, calls func() []redisconn.Call) ([]redisconn.Reply, error) {
+	done, ok := n.admit(ctx)
+	if !ok {
+		return nil, errNoAnswer
+	}
+	defer done()
+	replies := n.Run(ctx, calls()...)
+	if !slices.ContainsFunc(replies, func(r redisconn.Reply) bool { return answered(r.Err) }) {
+		return nil, replies[0].Err
+	}
+	return replies, nil
+}
+
+// admit returns false if ctx ends before n can take a pipeline. Call done after the pipeline.
+func (n *Node) admit(ctx context.Context) (done func(), ok bool) {
+	if n.Silent() {
+		if n.trials.Add(1) <= maxTrials {
+			return func() { n.trials.Add(-1) }, true
+		}
+		n.trials.Add(-1)
+	}
+	for n.Silent() {
+		if !task.Sleep(ctx, trialPause) {
+			return nil, false
+		}
+	}
+	return func() {}, true
+}
+
+func (n *Node) recordSpeed(sent time.Time, err error) {
+	n.slow.Store(answered(err) && time.Since(sent) > SlowAnswer)
+}
+
+// answered reports whether the result of a request shows that the server has answered.
+func answered(err error) bool { return err == nil || redisconn.IsAnswer(err) || task.IsPermanent(err) }
+
+var errNoAnswer = errors.New("no answer in time")
+
+// TimedOut reports whether err says that this package or go-redis has stopped waiting for a node.
+func TimedOut(err error) bool {
+	e, ok := errors.AsType[net.Error](err)
+	return ok && e.Timeout() || errors.Is(err, errNoAnswer) || errors.Is(err, redis.ErrPoolTimeout)
+}

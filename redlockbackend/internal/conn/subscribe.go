@@ -1,0 +1,102 @@
+package conn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/redisconn"
+)
+
+// A Subscriber receives the messages of all nodes. Its methods are called concurrently, and must not block.
+type Subscriber interface {
+	// Needs reports whether the subscription that begins with this channel is still in use.
+	Needs(channel string) bool
+	// OnMessage is called for each message that n publishes.
+	OnMessage(n *Node, channel, message string)
+	// OnSubscribed is called if a node confirms a channel after Subscribe has returned, and after each
+	// reconnection. Earlier messages may have been missed.
+	OnSubscribed(channel string)
+}
+
+const (
+	pingAfter      = 3 * time.Second        // without a message, so that TCP notices a connection that is gone
+	reconnectPause = 100 * time.Millisecond // between attempts to reach a node that is down
+)
+
+// A listener is the connection for all subscriptions on one node. It is open while there is at least one. If
+// the connection breaks, go-redis replaces it.
+type listener struct {
+	mu       sync.Mutex
+	ps       *redis.PubSub
+	channels map[string][]string // of each subscription, by its first channel
+}
+
+// Subscribe subscribes to all channels with one command, unless n has this subscription already.
+func (n *Node) Subscribe(ctx context.Context, channels ...string) error {
+	l, first := &n.listener, channels[0]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.channels[first] != nil, !n.group.config.Subscriber.Needs(first), ctx.Err() != nil:
+		return ctx.Err()
+	case l.ps != nil:
+		l.channels[first] = channels // even after an error, go-redis subscribes when it reconnects
+		return l.ps.Subscribe(ctx, channels...)
+	}
+	ps := n.Client.Subscribe(ctx, channels...)
+	msg, err := redisconn.Receive(ctx, ps, 0) // only this reports a refusal
+	if _, confirmed := msg.(*redis.Subscription); !confirmed {
+		_ = ps.Close()
+		return cmp.Or(err, redisconn.Unexpected(msg))
+	}
+	l.ps, l.channels = ps, map[string][]string{first: channels}
+	go n.listen(ps, n.group.config.Subscriber)
+	return nil
+}
+
+// listen passes the messages of ps to s until ps is closed.
+func (n *Node) listen(ps *redis.PubSub, s Subscriber) {
+	for failing := false; ; {
+		msg, err := redisconn.Receive(context.Background(), ps, pingAfter)
+		if errors.Is(err, redis.ErrClosed) {
+			return
+		}
+		if err != nil && failing {
+			time.Sleep(reconnectPause)
+		}
+		failing = err != nil
+		switch msg := msg.(type) {
+		case *redis.Message:
+			s.OnMessage(n, msg.Channel, msg.Payload)
+		case *redis.Subscription:
+			s.OnSubscribed(msg.Channel)
+		}
+	}
+}
+
+// Unsubscribe ends the subscriptions that the Subscriber no longer needs, in the background.
+func (g *Group) Unsubscribe() {
+	for _, n := range g.Nodes {
+		g.Go(func() { n.listener.prune(g.config.Subscriber) })
+	}
+}
+
+func (l *listener) prune(s Subscriber) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for first, channels := range l.channels {
+		if !s.Needs(first) {
+			delete(l.channels, first)
+			_ = l.ps.Unsubscribe(context.Background(), channels...)
+		}
+	}
+	if len(l.channels) == 0 && l.ps != nil {
+		_ = l.ps.Close()
+		l.ps = nil
+	}
+}

@@ -1,0 +1,63 @@
+// Package tools audits and wipes Redlock's nodes for distlock's tools.
+package tools
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redistools"
+	"example.com/distlock/redlockbackend/internal/conn"
+)
+
+// tokenWindow is how long a node that has lost its data may accept an old number: see acquire.lua.
+const tokenWindow = 4 * time.Second
+
+// A node that fails over has two votes while its old primary answers; see package internal/test/failover.
+const (
+	ReplicaDanger = "if a replica takes the place of its node, both can vote, each for another holder; no quarantine prevents that"
+	ReplicaFix    = "use servers without replicas"
+)
+
+// Audit judges the nodes for a client with this quarantine and TTL.
+func Audit(ctx context.Context, g *conn.Group, layout redisnode.Layout, quarantine redisnode.Quarantine, ttl time.Duration) []admin.Finding {
+	answers, errs := admin.AskAll(ctx, g.Nodes, func(ctx context.Context, n *conn.Node) (*redistools.Server, error) {
+		if err := n.Check(ctx); err != nil {
+			return nil, err
+		}
+		return redistools.Examine(ctx, n.Addr, n.Client, layout)
+	})
+	var servers []*redistools.Server
+	for i, s := range answers {
+		if errs[i] == nil {
+			servers = append(servers, s)
+		}
+	}
+
+	findings := []admin.Finding{admin.Majority("nodes", "nodes", len(g.Nodes))}
+	for i, err := range errs {
+		switch {
+		case errors.Is(err, conn.ErrSameServer):
+			findings = append(findings, admin.Failure.Unusable("nodes", g.Nodes[i].Addr, err).WithFix("list each server once"))
+		case err != nil && len(servers) < g.Quorum():
+			findings = append(findings, admin.Failure.Unusable("nodes", g.Nodes[i].Addr, err))
+		case err != nil:
+			findings = append(findings, admin.Warning.Unusable("nodes", g.Nodes[i].Addr, err))
+		}
+	}
+
+	enough := max(ttl, admin.Seconds(tokenWindow+redistools.ClockSpread(servers)))
+	findings = append(findings, redistools.Audit(servers, quarantine, enough)...)
+	if q := time.Duration(quarantine); q > 0 && q < enough {
+		findings = append(findings, admin.Warning.Finding("quarantine", "%v is too short to keep tokens in order when a node loses its data", q).
+			WithFix("put `quarantine=%v` in the URL of all clients", enough))
+	}
+	return append(findings, admin.Merge(servers, func(s *redistools.Server) []admin.Finding {
+		if n, _ := s.Replicas(); n == 0 {
+			return nil
+		}
+		return []admin.Finding{admin.Warning.Finding("replicas", ReplicaDanger).WithFix(ReplicaFix)}
+	})...)
+}

@@ -1,0 +1,141 @@
+package redlockbackend
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"slices"
+	"time"
+
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
+)
+
+var (
+	//go:embed lua/format.lua
+	formatSource string
+	//go:embed lua/queue.lua
+	queueSource string
+	//go:embed lua/acquire.lua
+	acquireSource string
+	//go:embed lua/accept.lua
+	acceptSource string
+	//go:embed lua/release.lua
+	releaseSource string
+	//go:embed lua/refill.lua
+	refillSource string
+
+	acquireScript = redisconn.NewScript(redisnode.QuarantineSource + formatSource + queueSource + acquireSource)
+	acceptScript  = redisconn.NewScript(formatSource + acceptSource)
+	releaseScript = redisconn.NewScript(queueSource + releaseSource)
+	refillScript  = redisconn.NewScript(formatSource + refillSource)
+)
+
+// acquireRequest returns the request of the first round.
+func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFunc[vote] {
+	client := ""
+	if mode.queues {
+		client = l.b.id
+	}
+	call := redisconn.Call{
+		Script: acquireScript,
+		Keys:   []string{l.keys.lock, l.keys.clock, l.keys.dead, l.keys.queue},
+		Args: []any{
+			l.req.Owner, try, proposal, l.req.TTL.Milliseconds(), l.req.Metadata,
+			client, l.waiter.ticket, mode.yields, l.b.quarantine.Milliseconds(),
+		},
+	}
+	if l.b.quarantine > 0 {
+		call.Keys = append(call.Keys, l.b.layout.Server(redisnode.Bucket(l.req.Name)))
+	}
+	return func(n *conn.Node, deadline time.Time, done func(vote, error)) {
+		sends := l.beginAcquire(n, try)
+		n.Send(deadline, withArgs(call, sends), func(r redisconn.Reply) {
+			if redisconn.WrongType(r.Err) {
+				r.Err = redisnode.Conflict(l.keys.lock)
+			}
+			v, err := parseVote(r)
+			l.b.spreadQuarantine(n, err)
+			answered := r.Err == nil && !errors.Is(err, redisconn.ErrUnexpected)
+			l.endAcquire(n, try, sends, answered, v.granted())
+			done(v, err)
+		})
+	}
+}
+
+// releaseRequest returns the request that removes a try. Its answer is whether the node had the lock, or
+// may have had it.
+func (l *lock) releaseRequest(try uint64) conn.StartFunc[bool] {
+	call := redisconn.Call{
+		Script: releaseScript,
+		Keys:   []string{l.keys.lock, l.keys.dead},
+		Args:   []any{l.req.Owner, try, l.req.Name, l.keys.hints},
+	}
+	return func(n *conn.Node, deadline time.Time, done func(bool, error)) {
+		rel := l.beginRelease(n, try)
+		call := withArgs(call, rel.sends, rel.gateSuffix)
+		if rel.leavesQueue || rel.wakesOne {
+			call = withArgs(call, l.b.inboxes(l.req.Name), rel.wakesOne)
+			call.Keys = []string{l.keys.lock, l.keys.dead, l.keys.queue}
+		}
+		if rel.needed {
+			n.Send(deadline, call, func(r redisconn.Reply) { done(l.endRelease(n, try, rel, r)) })
+			return
+		}
+		if rel.leavesQueue { // the reply says nothing about the lock, and the place expires anyway
+			end := l.b.group.Begin()
+			n.Send(deadline, call, func(redisconn.Reply) { end() })
+		}
+		done(rel.repeated, nil)
+	}
+}
+
+func (l *lock) acceptCall(try, number uint64) redisconn.Call {
+	return redisconn.Call{
+		Script: acceptScript,
+		Keys:   []string{l.keys.lock, l.keys.clock},
+		Args:   []any{l.req.Owner, try, number},
+	}
+}
+
+func (l *lock) extendCall(ttl time.Duration) redisconn.Call {
+	return redisconn.Call{
+		Script: redisnode.Extend,
+		Keys:   []string{l.keys.lock},
+		Args:   []any{storedOwner(l.req.Owner, l.try), ttl.Milliseconds()},
+	}
+}
+
+func (l *lock) refillCall(renewed time.Time) redisconn.Call {
+	left := max(validity(l.req.TTL, time.Since(renewed)), time.Millisecond)
+	return redisconn.Call{
+		Script: refillScript,
+		Keys:   []string{l.keys.lock, l.keys.clock, l.keys.dead},
+		Args:   []any{l.req.Owner, l.try, l.number, l.req.TTL.Milliseconds(), l.req.Metadata, left.Milliseconds()},
+	}
+}
+
+// withArgs returns a copy of call with the arguments that differ from node to node.
+func withArgs(call redisconn.Call, args ...any) redisconn.Call {
+	call.Args = slices.Concat(call.Args, args)
+	return call
+}
+
+// send returns a request that makes the same call on each node.
+func send[T any](call redisconn.Call, parse func(redisconn.Reply) (T, error)) conn.StartFunc[T] {
+	return func(n *conn.Node, deadline time.Time, done func(T, error)) {
+		n.Send(deadline, call, func(r redisconn.Reply) { done(parse(r)) })
+	}
+}
+
+// runForEach makes a call for each lock, all in one pipeline.
+func runForEach(ctx context.Context, n *conn.Node, locks []*lock, call func(*lock) redisconn.Call) ([]redisconn.Reply, error) {
+	return n.RunBulk(ctx, func() []redisconn.Call {
+		calls := make([]redisconn.Call, len(locks))
+		for i, l := range locks {
+			calls[i] = call(l)
+		}
+		return calls
+	})
+}

@@ -1,0 +1,295 @@
+package redlockbackend
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
+)
+
+// A node that refuses a waiter gives it a place in a queue (lua/queue.lua), and a release wakes only
+// the first waiter of each node. That waiter then acquires the lock like any other client. So the
+// queues only save requests: if they disagree or get lost, several waiters ask at once, or one
+// asks at its next poll. Each node has a queue, so a dead node loses no wake-up. With 8 clients, a lock
+// costs 11 requests and one message. Waking all waiters would cost 20 requests and 40 messages.
+//
+// Tickets keep the queues of all nodes in the same order. A ticket is the counter of the node that
+// first refused the waiter, so no client's clock has a say. Waiters that arrive while the counter
+// stands still get the same ticket, and their random owner IDs decide. For this reason, and since TryLock
+// ignores the queues, the driver does not claim FIFO. Timestamps as tickets would starve a client whose
+// clock is fast.
+
+// Poll is like Acquire, but the nodes that refuse the owner give it a place in their queues.
+func (l *lock) Poll(ctx context.Context) (uint64, error) {
+	woken, gate := notWoken, gate{}
+	l.b.subscriptions.visit(l.keys.hints, l.req.Name, func(s *subscription) {
+		woken, gate = s.woken, s.gate
+		s.woken, s.waiter = notWoken, l.req.Owner
+	})
+	w := &l.waiter
+	mode, rival := w.nextMode(woken, gate), w.rival
+	number, err := l.acquire(ctx, mode)
+	w.polls++
+	w.refused, w.stalled = errors.Is(err, driver.ErrHeld), w.rival == rival
+	if err == nil && gate.recent() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.gate = gate.node
+	}
+	return number, err
+}
+
+// Granted returns false, since only the owner can collect a majority.
+func (*lock) Granted() (uint64, bool) { return 0, false }
+
+// A queueMode says how an attempt treats other waiters. With the zero value, it ignores them.
+type queueMode struct {
+	queues bool       // a refusal gives the owner a place
+	yields bool       // a node leaves a free lock to a waiter that is ahead in its queue
+	gate   *conn.Node // if not nil, this node is asked first, and its refusal ends the attempt
+}
+
+// A wakeUp says how a release has woken a waiter.
+type wakeUp uint8
+
+const (
+	notWoken wakeUp = iota
+	wokenWithAll
+	wokenAlone
+)
+
+// A waiter is what an owner remembers from poll to poll.
+type waiter struct {
+	polls   int
+	refused bool   // the latest poll has returned a HeldError
+	ticket  uint64 // 0 until a node has refused the owner
+	rival   string // the owner for which it was last refused
+	stalled bool   // the last two polls had the same rival
+}
+
+// nextMode returns the mode of the next poll. Waiters usually yield: otherwise the last holder would take
+// the lock again.
+func (w *waiter) nextMode(woken wakeUp, g gate) queueMode {
+	if w.polls == 0 {
+		return queueMode{queues: true, yields: true, gate: g.node}
+	}
+	// A stalled waiter may be behind a dead one. And a waiter that has not heard of a gate lately may
+	// not hear of its turn either. Both would wait in vain if they yielded.
+	m := queueMode{queues: true, yields: woken != wokenAlone && !w.stalled && g.recent()}
+	if woken == wokenWithAll && w.refused { // otherwise a try may have left keys on other nodes
+		m.gate = g.node
+	}
+	return m
+}
+
+// refusedBy records the votes for a rival. The waiter keeps the lowest ticket, so that a node with a
+// fast clock cannot send it to the end of the queue.
+func (w *waiter) refusedBy(votes ...vote) {
+	for _, v := range votes {
+		if w.rival = v.holder; w.ticket == 0 || v.counter < w.ticket {
+			w.ticket = v.counter
+		}
+	}
+}
+
+// The first poll for a contended lock is almost always refused. So it goes to one node, the gate,
+// and the waiter takes a place only in that node's queue. If its turn does not come soon, it asks
+// all nodes, and takes a place on each.
+//
+// A holder that knows no recent gate, or one that has failed, wakes all waiters with its release.
+// It also chooses the next gate: a random node of its majority. The release message of that node
+// has a suffix. So all waiters learn of the same node, in whatever order they list the nodes. They
+// ask it first, and only the waiter that gets the lock there goes on.
+//
+// So the gate also moves away from a node that is dead, slow, or has an orphaned key. Sorting the nodes
+// would need names on which all clients agree. But addresses differ between clients, and run_id needs
+// INFO and changes with each restart. The fastest node would favor the clients in its zone.
+//
+// The gate only saves requests. A lock still needs a majority, which need not include the gate. TryLock
+// asks no gate, since one node cannot tell whether the lock is held.
+type gate struct {
+	node  *conn.Node // nil until a release has named one
+	named time.Time  // when that was
+}
+
+// gateSuffix follows the owner in the release message of the gate.
+const gateSuffix = "*"
+
+// gateLife is how long holders keep a gate. Then they name a new one, since the old one may have
+// become slow, or some waiters may have missed its message.
+const gateLife = time.Second
+
+func (g gate) recent() bool { return g.node != nil && time.Since(g.named) < gateLife }
+
+// askGate sends the request of a round to the gate, if there is one that answers. It returns a HeldError if
+// another owner was there first. Otherwise the caller goes on with the round.
+func (l *lock) askGate(ctx context.Context, round *conn.Round[vote], gate *conn.Node) *driver.HeldError {
+	if gate == nil || gate.Silent() {
+		return nil
+	}
+	soon := min(l.b.group.MinorityTimeout(0), l.timeout())
+	v, ok := round.Peek(ctx, gate, soon/4)
+	if !ok || v.verdict != "held" {
+		return nil
+	}
+	l.waiter.refusedBy(v)
+	// There will be no notification if that owner gets no majority, or if the gate fails.
+	return &driver.HeldError{Remaining: min(v.left, soon), Metadata: v.metadata}
+}
+
+// chooseGate picks the next gate from the first majority of the nodes that have granted the lock.
+func (l *lock) chooseGate(granted []*conn.Node) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.nextGate = granted[rand.N(l.b.quorum)]
+}
+
+// gateWorks reports whether the release can be expected to remove the lock from the gate. Otherwise
+// it would not wake the waiters that have their only place there. The mutex is held.
+func (l *lock) gateWorks() bool {
+	return l.gate != nil && !l.gate.Silent() && l.nodes[l.gate.Index].mayHave()
+}
+
+// Subscribe listens for releases of name on all nodes, and returns when a majority has the subscription.
+func (b *backend) Subscribe(ctx context.Context, name string) (<-chan struct{}, func(), error) {
+	s := &subscription{name: name, released: make(chan struct{}, 1), published: make(map[string]int)}
+	remove := b.subscriptions.add(s)
+	stop := sync.OnceFunc(func() {
+		remove()
+		b.group.Unsubscribe()
+	})
+	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
+		return true, n.Subscribe(ctx, b.channels(name)...)
+	})
+	if listening := count(ctx, round, b.won); !b.won(listening) {
+		stop()
+		return nil, nil, b.noQuorum("subscribe", listening)
+	}
+	return s.released, stop, nil
+}
+
+// subscriptions is the conn.Subscriber of a backend. It passes each message to the subscriptions of its name.
+type subscriptions struct {
+	layout redisnode.Layout
+	quorum int
+
+	mu        sync.Mutex                 // also guards each subscription
+	byChannel map[string][]*subscription // by the channel of hints, which all names in a bucket have in common
+}
+
+func (s *subscriptions) add(sub *subscription) (remove func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	hints := s.layout.Hints(sub.name)
+	s.byChannel[hints] = append(s.byChannel[hints], sub)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.byChannel[hints] = slices.DeleteFunc(s.byChannel[hints], func(o *subscription) bool { return o == sub })
+	}
+}
+
+func (s *subscriptions) clear() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.byChannel)
+}
+
+// visit calls f for each subscription to name. Only names that had a waiter in the last seconds have one.
+func (s *subscriptions) visit(hints, name string, f func(*subscription)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sub := range s.byChannel[hints] {
+		if sub.name == name {
+			f(sub)
+		}
+	}
+}
+
+func (s *subscriptions) Needs(channel string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.byChannel[channel]) > 0
+}
+
+func (s *subscriptions) OnMessage(n *conn.Node, channel, message string) {
+	owner, name, _ := strings.Cut(message, " ")
+	hints := s.layout.Hints(name)
+	s.visit(hints, name, func(sub *subscription) {
+		if channel == hints {
+			sub.onRelease(n, owner, s.quorum)
+		} else {
+			sub.onTurn(owner)
+		}
+	})
+}
+
+// OnSubscribed notifies waiters after a majority of confirmations, since they may have missed a release. If
+// other nodes are down, fewer new connections can be enough to miss one. Then the waiter's next poll finds it.
+func (s *subscriptions) OnSubscribed(channel string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sub := range s.byChannel[channel] {
+		if sub.confirmed++; sub.confirmed%s.quorum == 0 {
+			sub.notify(notWoken)
+		}
+	}
+}
+
+// A subscription is what a backend has heard of one name.
+type subscription struct {
+	name      string
+	released  chan struct{}
+	published map[string]int // number of nodes that have published a release, by owner
+	confirmed int            // confirmations from nodes, including those after reconnections
+	latest    string         // owner of the latest release that a majority has published
+	gate      gate
+	waiter    string // owner of the latest poll
+	woken     wakeUp // since that poll
+}
+
+// onRelease is called for each node that publishes the release of a lock by owner. It
+// notifies the waiter when a majority of the nodes has done so. Before that, an attempt would
+// fail, since the other nodes still have the lock.
+//
+// If the gate is later than the majority, it may have refused the waiter. So onRelease notifies
+// the waiter again.
+func (s *subscription) onRelease(n *conn.Node, owner string, quorum int) {
+	owner, isGate := strings.CutSuffix(owner, gateSuffix)
+	if n == s.gate.node && owner == s.latest {
+		s.notify(wokenWithAll)
+	}
+	if isGate {
+		s.gate = gate{n, time.Now()}
+	}
+	if s.published[owner]++; s.published[owner] == quorum {
+		clear(s.published) // older releases no longer matter
+		s.latest = owner
+		s.notify(wokenWithAll)
+	}
+}
+
+// onTurn is called for each node that wakes owner as the first in its queue. One node is enough,
+// since the owner may have no other place. If the release has not reached the other nodes yet, they
+// refuse the owner, and wake it again.
+func (s *subscription) onTurn(owner string) {
+	if owner == s.waiter {
+		clear(s.published) // older releases no longer matter
+		s.notify(wokenAlone)
+	}
+}
+
+func (s *subscription) notify(how wakeUp) {
+	s.woken = max(s.woken, how)
+	select {
+	case s.released <- struct{}{}:
+	default:
+	}
+}
