@@ -168,3 +168,19 @@ func TestRetriesOfDeadNodeDelayNothing(t *testing.T) {
 		}
 	}
 }
+
+// A node without memory refuses SET NX even if the key exists.
+func TestFullNodeNamesTheHolder(t *testing.T) {
+	t.Parallel()
+	s := testbed.RedisNodes(t, 1, testbed.Own())
+	r := open(t, s, addrs(s), &Options{NodeTimeout: ttl})
+	r.mustAcquire(request("held"))
+	if err := r.raw[0].ConfigSet(t.Context(), "maxmemory", "1").Err(); err != nil {
+		t.Fatal(err)
+	}
+	r.wantRefused(r.lock(waiting("held")))
+	_, err := r.lock(request("free")).Acquire(t.Context())
+	if q := wantQuorum(t, err, false); !strings.Contains(q.Error(), "OOM") {
+		t.Errorf("Acquire of a free lock: %v", err)
+	}
+}

@@ -22,6 +22,9 @@ func TestQuorum(t *testing.T) {
 	}
 }
 
+// neverDialed is an IP address, since redis.NewClient resolves host names.
+const neverDialed = "127.0.0.1:0"
+
 // echo is a hook in place of a server. It reports the size of each request, and answers each call with its key.
 type echo chan int
 
@@ -46,7 +49,7 @@ func (e echo) answer(_ context.Context, cmds []redis.Cmder) error {
 // Calls that are made while a node is busy go to it in one pipeline, and each gets its own reply.
 func TestBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, sizes := redis.NewClient(&redis.Options{Network: "unix", Addr: t.TempDir() + "/unused"}), make(echo)
+		c, sizes := redis.NewClient(&redis.Options{Addr: neverDialed}), make(echo)
 		defer c.Close()
 		c.AddHook(sizes)
 		g := New([]redis.UniversalClient{c}, Config{Probe: func(context.Context, *Node) (string, error) { return "", nil }})
@@ -99,7 +102,7 @@ func TestSilentNodeGetsFewPipelines(t *testing.T) {
 
 // Only the error of go-redis tells listen that the connection was closed on purpose.
 func TestListenEndsAfterClose(t *testing.T) {
-	c := redis.NewClient(&redis.Options{Network: "unix", Addr: t.TempDir() + "/unused"})
+	c := redis.NewClient(&redis.Options{Addr: neverDialed})
 	defer c.Close()
 	ps := c.Subscribe(t.Context())
 	_ = ps.Close()
