@@ -90,7 +90,10 @@ func (m *monitor) run() {
 func (m *monitor) lookAround() {
 	buckets := make(map[*redis.Client][]int)
 	for _, bucket := range m.b.ledger.buckets() {
-		primary := m.b.conn.Primary(m.ctx, m.b.layout.Server(bucket))
+		var primary *redis.Client
+		if m.b.conn.Routed() {
+			primary = m.b.conn.Primary(m.ctx, m.b.layout.Server(bucket))
+		}
 		buckets[primary] = append(buckets[primary], bucket)
 	}
 	maps.DeleteFunc(m.servers, func(primary *redis.Client, _ *server) bool { return primary != nil && buckets[primary] == nil })
