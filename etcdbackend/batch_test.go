@@ -1,8 +1,10 @@
 package etcdbackend
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/etcdbackend/internal/conn"
 )
 
 // occupy keeps a request in flight, so that later calls wait and share the next request, to
@@ -102,6 +105,23 @@ func TestBatch(t *testing.T) {
 		t.Errorf("tokens out of order: %d, %d, %d", before.revision, l.revision, number)
 	}
 	r.free([]*lock{ls[2], next})
+}
+
+// If full batches took turns, a burst of calls to a distant server would time out before it is sent.
+func TestFullBatchDoesNotWait(t *testing.T) {
+	r := newRig(t)
+	defer r.occupy(fault{})()
+	ctx, cancel := context.WithTimeout(t.Context(), soon/2) // ends before that of the unanswered request
+	defer cancel()
+	var wg sync.WaitGroup
+	errs := make([]error, conn.MaxOps)
+	for i := range errs {
+		wg.Go(func() { _, errs[i] = r.lock(fmt.Sprint(i)).Acquire(ctx) })
+	}
+	wg.Wait()
+	if n, err := r.tap.counts()["Txn"], cmp.Or(errs...); n != 2 || err != nil {
+		t.Errorf("%d transactions and the error %v, want the unanswered one and one batch", n, err)
+	}
 }
 
 // The server checks the conditions of a batch before it applies any of its

@@ -64,6 +64,7 @@ func New(cli *clientv3.Client, prefix string) *Conn {
 	c.keepalives = newKeepalives(c.open, c.leases)
 	c.Batcher = batch.New(1, MaxOps, c.sendBatch)
 	c.Batcher.Slow = maxGather
+	c.Batcher.MaxWaiting = MaxOps - 1 // a full batch gains nothing by waiting
 	return c
 }
 
