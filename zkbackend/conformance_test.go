@@ -17,6 +17,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/guarantees"
 )
 
 // The conformance suite starts the test binary again as a worker process. These environment
@@ -138,7 +139,7 @@ func (h *harness) TTL() time.Duration { return 4 * time.Second }
 // recorder knows.
 func (h *harness) Expire(t testing.TB, name string) {
 	t.Helper()
-	c := admin(t, h.server.Addr())
+	c := operator(t, h.server.Addr())
 	dir := layout{h.root}.lock(name)
 	children, _, err := c.Children(dir)
 	if err != nil {
@@ -165,7 +166,7 @@ func (h *harness) Expire(t testing.TB, name string) {
 	defer h.mu.Unlock()
 	for _, c := range h.clients {
 		c.driver.mu.Lock()
-		i := slices.IndexFunc(c.driver.sessions, func(s *session) bool { return s.id == st.EphemeralOwner })
+		i := slices.IndexFunc(c.driver.sessions, func(s *session) bool { return s.ID() == st.EphemeralOwner })
 		c.driver.mu.Unlock()
 		if i >= 0 {
 			expire(t, c.driver.sessions[i], h.server.Addr())
@@ -219,4 +220,9 @@ func TestConformanceAcrossRestarts(t *testing.T) {
 	conformance.RunRestarts(t, capabilities, func(t *testing.T) conformance.Harness {
 		return &restartHarness{newHarness(t, testbed.ZooKeeper(t, 1, testbed.Own()))}
 	})
+}
+
+func TestGuarantees(t *testing.T) {
+	h := newHarness(t, testbed.ZooKeeper(t, 1))
+	guarantees.Check(t, h, &restartHarness{h})
 }

@@ -84,12 +84,12 @@
 // this is enough for 25,000 names of 20 letters, or 10,000 names of 140. Each byte other than an
 // ASCII letter, a digit, "_" and "-" counts as three. For more locks, use several Clients. The
 // limit assumes that the servers' jute.maxbuffer has not been lowered. Below 128 KB, they may also
-// refuse the requests that several locks share.
+// refuse batches of requests for several locks.
 //
 // A call that is refused, as a TryLock or with ErrLimit, is in the queue for a moment. That can make
 // another TryLock fail although the lock is free or has room.
 //
-// Each sharer that is not alone reads the whole queue, so its cost grows with the number of holders.
+// A reader or semaphore holder that is not alone lists the whole queue, so its cost grows with the holders.
 // A waiter for a semaphore watches as many nodes as the limit, and reads the queue when one of them goes.
 //
 // ZooKeeper runs out of sequence numbers after 2³¹ attempts on a lock that is always in use.
@@ -113,8 +113,8 @@
 // sequential node in the directory of the lock. The contender with the oldest
 // node holds the lock. Each of the others watches the node before its own, so a release
 // wakes one waiter. The fencing token is made of the czxid of the holder's node, which is
-// the ID of the transaction that created it. Concurrent calls for different locks share
-// transactions, so different locks can have the same token.
+// the ID of the transaction that created it. Concurrent calls for different locks are batched
+// into one transaction, so different locks can have the same token.
 //
 // The node of a shared lock has the limit in its name. Its owner holds the lock if all older nodes have
 // the same limit, and are fewer than that.

@@ -2,13 +2,13 @@ package zkbackend
 
 import (
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // The driver must send the credentials on each connection. If they are wrong, Check must
@@ -27,7 +27,7 @@ func TestCredentials(t *testing.T) {
 	} {
 		b := newTestBackend(t, &Options{Root: root, Auth: auth}, addr)
 		start := time.Now()
-		if err := b.Check(soon(t)); !isPermanent(err) {
+		if err := b.Check(soon(t)); !task.IsPermanent(err) {
 			t.Errorf("%s: Check: %v", name, err)
 		}
 		if time.Since(start) > 5*time.Second {
@@ -40,11 +40,11 @@ func TestCredentials(t *testing.T) {
 // The driver has no permission to create the root.
 func TestNoPermissionToCreateRoot(t *testing.T) {
 	addr, root := single(t), testRoot(t)
-	c := admin(t, addr)
+	c := operator(t, addr)
 	if _, err := c.Create(root, nil, zk.FlagPersistent, zk.WorldACL(zk.PermRead)); err != nil {
 		t.Fatal(err)
 	}
-	if err := newTestBackend(t, &Options{Root: root + "/mine"}, addr).Check(soon(t)); !isPermanent(err) || !mentions(err, "permission", root+"/mine") {
+	if err := newTestBackend(t, &Options{Root: root + "/mine"}, addr).Check(soon(t)); !task.IsPermanent(err) || !mentions(err, "permission", root+"/mine") {
 		t.Errorf("Check: %v", err)
 	}
 	if _, err := c.SetACL(root, zk.WorldACL(zk.PermAll), -1); err == nil {
@@ -55,13 +55,13 @@ func TestNoPermissionToCreateRoot(t *testing.T) {
 // The driver may create nodes in a lock's directory, but may not write to the directory.
 func TestNoPermissionToWriteToDirectory(t *testing.T) {
 	addr, root := single(t), testRoot(t)
-	s, c := newSession(t, root, addr), admin(t, addr)
+	s, c := newSession(t, root, addr), operator(t, addr)
 	mustAcquire(t, s, "other") // creates the directory of all locks
-	dir := s.backend.layout.lock("a")
+	dir := s.tree.lock("a")
 	if _, err := c.Create(dir, nil, zk.FlagPersistent, zk.WorldACL(zk.PermAll&^zk.PermWrite)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.newLock("a").Acquire(soon(t)); !isPermanent(err) || !mentions(err, "permission", dir) {
+	if _, err := s.newLock("a").Acquire(soon(t)); !task.IsPermanent(err) || !mentions(err, "permission", dir) {
 		t.Errorf("Acquire: %v", err)
 	}
 	mustBeEmpty(t, c, s, "a")
@@ -71,27 +71,17 @@ func TestNoPermissionToWriteToDirectory(t *testing.T) {
 // must not change anything under the root.
 func TestOtherLayoutVersion(t *testing.T) {
 	addr, root := single(t), testRoot(t)
-	c := admin(t, addr)
+	c := operator(t, addr)
 	for _, path := range []string{root, root + "/version"} {
 		if _, err := c.Create(path, []byte("2"), zk.FlagPersistent, zk.WorldACL(zk.PermAll)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := newTestBackend(t, &Options{Root: root}, addr).Check(soon(t)); !isPermanent(err) || !mentions(err, root+"/version", `"2"`) {
+	if err := newTestBackend(t, &Options{Root: root}, addr).Check(soon(t)); !task.IsPermanent(err) || !mentions(err, root+"/version", `"2"`) {
 		t.Errorf("Check: %v", err)
 	}
 	if children, _, err := c.Children(root); err != nil || len(children) != 1 {
 		t.Errorf("children of the root: %q, %v", children, err)
-	}
-}
-
-// An old server replies to the request for a container node with the error code -6. There
-// is no old server for this test, so it creates the error in the way of the client
-// library.
-func TestOldServerError(t *testing.T) {
-	err := classify(fmt.Errorf("unknown error: %v", zk.ErrCode(-6)), "/distlock/locks")
-	if !isPermanent(err) || !mentions(err, "3.5") {
-		t.Error(err)
 	}
 }
 
@@ -100,7 +90,7 @@ func TestNoServer(t *testing.T) {
 	p.Refuse()
 	b := newTestBackend(t, &Options{Root: testRoot(t)}, p.Addr())
 	start := time.Now()
-	if _, _, err := b.OpenSession(soon(t), longTTL); !mentions(err, "zookeeper", p.Addr()) || isPermanent(err) || errors.Is(err, driver.ErrNotHeld) {
+	if _, _, err := b.OpenSession(soon(t), longTTL); !mentions(err, "zookeeper", p.Addr()) || task.IsPermanent(err) || errors.Is(err, driver.ErrNotHeld) {
 		t.Errorf("OpenSession: %v", err)
 	}
 	if took := time.Since(start); took > 3*time.Second {
@@ -112,6 +102,7 @@ func TestNoServer(t *testing.T) {
 
 // Close must end all waits and stop the session even if the server cannot be reached.
 func TestCloseWithUnreachableServer(t *testing.T) {
+	t.Parallel()
 	for _, how := range []string{"no replies", "connections refused"} {
 		t.Run(how, func(t *testing.T) {
 			p, _ := proxied(t)
@@ -134,9 +125,7 @@ func TestCloseWithUnreachableServer(t *testing.T) {
 			if took := time.Since(start); took > 4*time.Second {
 				t.Errorf("Close took %v", took)
 			}
-			select {
-			case <-s.done:
-			default:
+			if s.Context().Err() == nil {
 				t.Error("the session still runs after Close")
 			}
 			for _, w := range waits {

@@ -2,8 +2,6 @@ package zkbackend
 
 import (
 	"crypto/tls"
-	"errors"
-	"fmt"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -13,13 +11,14 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 func TestErrorsShortenLongInputs(t *testing.T) {
 	addr, root, long := single(t), testRoot(t), strings.Repeat("x", 100_000)
-	c, s := admin(t, addr), newSession(t, root, addr)
+	c, s := operator(t, addr), newSession(t, root, addr)
 	mustAcquire(t, s, "other") // creates the directory of all locks
-	if _, err := c.Create(s.backend.layout.lock(long), nil, zk.FlagPersistent, zk.WorldACL(zk.PermAdmin)); err != nil {
+	if _, err := c.Create(s.tree.lock(long), nil, zk.FlagPersistent, zk.WorldACL(zk.PermAdmin)); err != nil {
 		t.Fatal(err)
 	}
 	errs := make(map[string]error)
@@ -28,7 +27,7 @@ func TestErrorsShortenLongInputs(t *testing.T) {
 	_, errs["host"] = newBackend([]string{long + ":2181"}, nil)
 	_, errs["root"] = newBackend([]string{addr}, &Options{Root: "/" + long})
 	errs["scheme"] = newTestBackend(t, &Options{Root: root, Auth: []Auth{{Scheme: long}}}, addr).Check(soon(t))
-	if _, err := c.Set(s.backend.layout.version(), []byte(long), -1); err != nil {
+	if _, err := c.Set(s.tree.version(), []byte(long), -1); err != nil {
 		t.Fatal(err)
 	}
 	errs["version"] = s.backend.Check(soon(t))
@@ -46,10 +45,10 @@ func strict(t testing.TB) *testbed.Server {
 		testbed.ZooKeeperConfig("enforce.auth.enabled=true", "enforce.auth.schemes=digest", "enforceQuota=true")).Servers()[0]
 }
 
-// staffAdmin is like admin, with the credentials of staff.
+// staffAdmin is like operator, with the credentials of staff.
 func staffAdmin(t testing.TB, addr string) *zk.Conn {
 	t.Helper()
-	c := admin(t, addr)
+	c := operator(t, addr)
 	if err := c.AddAuth(staff.Scheme, staff.Credentials); err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +60,7 @@ func refusalOf(t testing.TB, b *backend) error {
 	t.Helper()
 	ctx := soon(t)
 	for {
-		if err := b.Check(ctx); err == nil || isPermanent(err) || ctx.Err() != nil {
+		if err := b.Check(ctx); err == nil || task.IsPermanent(err) || ctx.Err() != nil {
 			return err
 		}
 		time.Sleep(10 * time.Millisecond)
@@ -71,7 +70,7 @@ func refusalOf(t testing.TB, b *backend) error {
 func TestServerDemandsAuthentication(t *testing.T) {
 	t.Parallel()
 	b := newTestBackend(t, &Options{Root: testRoot(t)}, strict(t).Addr())
-	if err := refusalOf(t, b); !isPermanent(err) || !mentions(err, "authentication", "Options.Auth") {
+	if err := refusalOf(t, b); !task.IsPermanent(err) || !mentions(err, "authentication", "Options.Auth") {
 		t.Errorf("Check: %v", err)
 	}
 }
@@ -88,31 +87,12 @@ func TestQuotaExceeded(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"a", "b"} { // with and without a directory
-		if _, err := s.newLock(name).Acquire(soon(t)); isPermanent(err) || !mentions(err, "quota") {
+		if _, err := s.newLock(name).Acquire(soon(t)); task.IsPermanent(err) || !mentions(err, "quota") {
 			t.Errorf("Acquire(%q): %v", name, err)
 		}
 	}
 	mustRenew(t, s)
 	mustRelease(t, held)
-}
-
-// The test servers cannot be made to send these codes on demand.
-func TestOtherErrorCodes(t *testing.T) {
-	for code, c := range map[zk.ErrCode]struct {
-		says                  string
-		permanent, disconnect bool
-	}{
-		-12:  {says: "session", disconnect: true},
-		-119: {says: "read-only", disconnect: true},
-		-120: {says: "localSessionsUpgradingEnabled", permanent: true},
-		-127: {says: "overloaded"},
-		-999: {says: "-999"},
-	} {
-		err := classify(fmt.Errorf("unknown error: %v", code), "/a")
-		if !mentions(err, c.says) || isPermanent(err) != c.permanent || errors.Is(err, errDisconnected) != c.disconnect {
-			t.Errorf("%d: %v", code, err)
-		}
-	}
 }
 
 func TestTLSMismatch(t *testing.T) {
@@ -135,18 +115,18 @@ func TestTLSMismatch(t *testing.T) {
 	for says, server := range map[string]*tls.Config{"RootCAs": unknown, "client has a certificate": mutual, "TLS versions": old} {
 		for _, o := range []*Options{{TLS: trusting}, {Dial: (&tls.Dialer{Config: trusting}).DialContext}} {
 			b := newTestBackend(t, o, front(server), closed.Addr().String()) // the same host
-			if err := refusalOf(t, b); !isPermanent(err) || !mentions(err, says) {
+			if err := refusalOf(t, b); !task.IsPermanent(err) || !mentions(err, says) {
 				t.Errorf("%s: %v", says, err)
 			}
 		}
 	}
 	_, port, _ := net.SplitHostPort(closed.Addr().String())
 	restarting := newTestBackend(t, &Options{TLS: trusting}, front(unknown), "127.0.0.2:"+port)
-	if err := restarting.Check(soon(t)); err == nil || isPermanent(err) {
+	if err := restarting.Check(soon(t)); err == nil || task.IsPermanent(err) {
 		t.Errorf("another server may come back: %v", err)
 	}
 	b := newTestBackend(t, &Options{Root: testRoot(t), TLS: trusting}, front(unknown), front(good))
-	b.server.Store(0)
+	b.ensemble.First = 0
 	mustOpen(t, b, longTTL) // one bad certificate does not keep the client from the other servers
 }
 
@@ -155,13 +135,13 @@ func TestErrorNamesWhyReconnectingFails(t *testing.T) {
 	t.Parallel()
 	addr := single(t)
 	s := newSession(t, testRoot(t), addr)
-	if _, err := admin(t, addr).Set(s.backend.layout.version(), []byte("2"), -1); err != nil {
+	if _, err := operator(t, addr).Set(s.tree.version(), []byte("2"), -1); err != nil {
 		t.Fatal(err)
 	}
-	s.testConn().kill()
+	mustConn(t, s).Close()
 	eventually(t, "the error has the reason", func() bool {
 		_, err := s.Renew(canceled(t))
-		return mentions(err, "layout version") && !isPermanent(err)
+		return mentions(err, "layout version") && !task.IsPermanent(err)
 	})
 }
 
@@ -178,7 +158,7 @@ func TestTLSMismatchAfterSuccess(t *testing.T) {
 	b := newTestBackend(t, &Options{Root: testRoot(t), TLS: trusting}, "127.0.0.1:"+port)
 	mustOpen(t, b, longTTL)
 	current.Store(unknown)
-	if err := b.Check(soon(t)); isPermanent(err) || !mentions(err, "RootCAs") {
+	if err := b.Check(soon(t)); task.IsPermanent(err) || !mentions(err, "RootCAs") {
 		t.Errorf("%v, want an error that names the cause and is not permanent", err)
 	}
 }

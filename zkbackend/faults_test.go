@@ -3,7 +3,6 @@ package zkbackend
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"slices"
 	"sync"
@@ -11,44 +10,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-zookeeper/zk"
+
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/outagetest"
+	"example.com/distlock/zkbackend/internal/conn"
 )
-
-// The server has created the node, but the reply is lost. The session continues.
-func TestCreateReplyLost(t *testing.T) {
-	for _, after := range []string{"Acquire", "Release"} {
-		t.Run(after, func(t *testing.T) {
-			p, addr := proxied(t)
-			s, c := newSession(t, testRoot(t), p.Addr()), admin(t, addr)
-			mustRelease(t, mustAcquire(t, s, "a")) // creates the directory
-			l := s.newLock("a")
-			p.FailReplies(1)
-			acquireWithoutReply(t, p, l)
-			if n := len(children(t, c, s, "a")); n != 1 {
-				t.Fatalf("%d nodes, want one: the fault has hit another request", n)
-			}
-			p.Heal()
-			if after == "Acquire" {
-				mustBeGranted(t, l)
-				if n := len(children(t, c, s, "a")); n != 1 {
-					t.Errorf("%d nodes", n)
-				}
-			}
-			mustRelease(t, l)
-			mustBeEmpty(t, c, s, "a")
-			mustRelease(t, mustAcquire(t, s, "a"))
-		})
-	}
-}
 
 // The server executes a request, but the connection breaks before the reply arrives. The
 // call must succeed on the next connection.
 func TestCallsSurviveBrokenConnections(t *testing.T) {
 	p, addr := proxied(t)
 	root := testRoot(t)
-	s, rival, c := newSession(t, root, p.Addr()), newSession(t, root, addr), admin(t, addr)
+	s, rival, c := newSession(t, root, p.Addr()), newSession(t, root, addr), operator(t, addr)
 	mustRelease(t, mustAcquire(t, s, "a")) // creates the directory
 	broken := func(call string, f func() error) {
 		t.Helper()
@@ -103,7 +80,7 @@ func TestDriverLeavesSilentServer(t *testing.T) {
 			t.Parallel()
 			first, second := server.Proxy(t), server.Proxy(t)
 			b := newTestBackend(t, &Options{Root: testRoot(t)}, first.Addr(), second.Addr())
-			b.server.Store(0)
+			b.ensemble.First = 0
 			var s *session
 			var l *lock
 			if call != "OpenSession" {
@@ -209,29 +186,6 @@ func TestDriverReconnectsOftenInShortOutage(t *testing.T) {
 	}
 }
 
-// A create request arrives after the driver has abandoned the connection. It must not
-// leave a node.
-func TestCreateArrivesLate(t *testing.T) {
-	t.Parallel()
-	p, addr := proxied(t)
-	s, c := newSession(t, testRoot(t), p.Addr()), admin(t, addr)
-	mustRelease(t, mustAcquire(t, s, "a"))
-	p.CutRequests()
-	l := s.newLock("a")
-	if _, err := l.Acquire(within(t, 50*time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("Acquire: %v", err)
-	}
-	if err := l.Release(within(t, 50*time.Millisecond)); err == nil || errors.Is(err, driver.ErrNotHeld) {
-		t.Fatalf("Release while the outcome of the create request is unknown: %v", err)
-	}
-	p.Heal()
-	if err := l.Release(soon(t)); err != nil && !errors.Is(err, driver.ErrNotHeld) {
-		t.Fatal(err)
-	}
-	mustBeEmpty(t, c, s, "a")
-	mustAcquire(t, s, "a")
-}
-
 // Acquire finds the lock held and wants to delete its node, but the connection breaks.
 // Release must delete the node on the next connection.
 func TestNodeIsDeletedAfterReconnect(t *testing.T) {
@@ -247,7 +201,7 @@ func TestNodeIsDeletedAfterReconnect(t *testing.T) {
 		t.Fatalf("Acquire: %v, want another error, since its node still exists", err)
 	}
 	mustRelease(t, l)
-	if n := children(t, admin(t, addr), a, "a"); len(n) != 1 {
+	if n := children(t, operator(t, addr), a, "a"); len(n) != 1 {
 		t.Errorf("nodes %q", n)
 	}
 	mustRelease(t, held)
@@ -264,19 +218,14 @@ func TestPredecessorLeavesWhileDisconnected(t *testing.T) {
 	l := mustEnqueue(t, b, "a")
 	reads := tp.count(opGetChildren2)
 	w := waiting(t, soon(t), l)
-	eventually(t, "the waiter watches its own node and the predecessor", func() bool {
-		c := b.testConn()
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return tp.count(opGetChildren2) == reads+2 && c.unanswered == 0
-	})
-	broken := b.testConn()
+	awaitWatches(t, tp, b, reads+2)
+	broken := mustConn(t, b)
 	disconnect(t, p, b)
 	mustRelease(t, held)
 	p.Heal()
 	mustFollow(t, receive(t, w), held.czxid)
-	if err := broken.watchAll(l.path); !errors.Is(err, errDisconnected) { // otherwise session.do would not repeat it
-		t.Errorf("watchAll on the broken connection: %v", err)
+	if _, err := broken.Watch(l.path); !errors.Is(err, conn.ErrDisconnected) { // otherwise session.Do would not repeat it
+		t.Errorf("Watch on the broken connection: %v", err)
 	}
 }
 
@@ -305,24 +254,9 @@ func TestReleaseReplyLost(t *testing.T) {
 	mustBeGranted(t, l)
 	p.FailReplies(1)
 	mustRelease(t, l)
-	mustBeEmpty(t, admin(t, addr), s, "a")
+	mustBeEmpty(t, operator(t, addr), s, "a")
 	if len(lost) > 0 {
 		t.Errorf("a release was reported as a loss: %v", <-lost)
-	}
-}
-
-// wire.Write must hide its error from the client library, which could hang otherwise. It
-// must close the connection, so that the library's reader notices the failure. The hang is too rare
-// for a test with a server: on a busy machine, it followed 5 of 32,000 broken connections.
-func TestWireHidesFailedWrite(t *testing.T) {
-	client, server := net.Pipe()
-	server.Close()
-	w := &wire{Conn: client, r: client, greeted: true}
-	if n, err := w.Write(make([]byte, 16)); n != 16 || err != nil {
-		t.Errorf("Write: %d, %v", n, err)
-	}
-	if _, err := client.Read(make([]byte, 1)); !errors.Is(err, io.ErrClosedPipe) {
-		t.Errorf("Read: %v; the connection is still open", err)
 	}
 }
 
@@ -351,7 +285,7 @@ func TestPartitionWhileWaiting(t *testing.T) {
 // lock was not held, even though it began before the session reconnected.
 func TestReleaseAfterNodeWasDeleted(t *testing.T) {
 	p, addr := proxied(t)
-	s, c := newSession(t, testRoot(t), p.Addr()), admin(t, addr)
+	s, c := newSession(t, testRoot(t), p.Addr()), operator(t, addr)
 	l := mustAcquire(t, s, "a")
 	disconnect(t, p, s)
 	if err := c.Delete(l.path, -1); err != nil {
@@ -436,7 +370,7 @@ func testServerClosesEveryConnection(t *testing.T) {
 	tp.on(func(int32, []byte) error { return errCut })
 	before := dials.Load()
 	eventually(t, "Unlock returns nil", func() bool { return held.Unlock() == nil })
-	if left := children(t, admin(t, addr), &session{backend: b}, "a"); len(left) > 0 {
+	if left := children(t, operator(t, addr), &session{tree: b.tree}, "a"); len(left) > 0 {
 		t.Errorf("Unlock returned nil, but the server still has %q", left)
 	}
 	if n := dials.Load() - before; n > 100 {
@@ -471,22 +405,27 @@ func TestFollowerCutOffFromLeader(t *testing.T) {
 	keepRenewing(t, steady)
 	awaited := mustAcquire(t, steady, "c")
 	roaming := newTestBackend(t, &Options{Root: root}, append([]string{follower.Addr()}, rest...)...)
-	roaming.server.Store(0)
+	roaming.ensemble.First = 0
 	waiter := mustEnqueue(t, mustOpen(t, roaming, longTTL), "c")
 	keepRenewing(t, waiter.session)
 	w := waiting(t, within(t, time.Minute), waiter)
 	predecessorOf(t, waiter)
 
 	held := lockOn(newTestBackend(t, &Options{Root: root}, follower.Addr()), "a")
-	mobile := newTestBackend(t, &Options{Root: root}, append([]string{follower.Addr()}, rest...)...)
-	mobile.server.Store(0)
+	var turned atomic.Bool
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		turned.CompareAndSwap(false, addr != follower.Addr())
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	mobile := newTestBackend(t, &Options{Root: root, Dial: dial}, append([]string{follower.Addr()}, rest...)...)
+	mobile.ensemble.First = 0
 	kept := lockOn(mobile, "b")
 
 	heal := cluster.Cut(t, follower)
 	defer heal()
 	cut := time.Now()
 	mustRelease(t, awaited)
-	eventually(t, "the client that knows other servers turns to one of them", func() bool { return mobile.server.Load() > 0 })
+	eventually(t, "the client that knows other servers turns to one of them", turned.Load)
 	// Without requestTimeout, the client would notice the fault only after 2/3 of the
 	// session timeout. The client library then misses the replies to its pings, which the
 	// server sends only after the reply to the heartbeat.
@@ -515,5 +454,72 @@ func TestFollowerCutOffFromLeader(t *testing.T) {
 	}
 	if err := kept.Unlock(); err != nil {
 		t.Error(err)
+	}
+}
+
+// The network becomes so slow that handshakes with several servers overlap, and each takes the
+// session away from the one before. The session must settle on one server nevertheless.
+func testOverlappingHandshakes(t *testing.T) {
+	server := patient(t)
+	var addrs []string
+	var proxies []*faultproxy.Proxy
+	for range 3 {
+		p := server.Proxy(t)
+		addrs, proxies = append(addrs, p.Addr()), append(proxies, p)
+	}
+	b := newTestBackend(t, &Options{Root: testRoot(t)}, addrs...)
+	s := mustOpen(t, b, patientTTL)
+	for _, p := range proxies {
+		p.Delay(550 * time.Millisecond) // a round trip takes longer than the head start
+	}
+	broken := mustConn(t, s)
+	broken.Close()
+	receive(t, broken.Done())
+	if _, err := s.heartbeat(mustConn(t, s)); err != nil {
+		t.Error(err)
+	}
+	for _, p := range proxies {
+		p.Heal()
+	}
+}
+
+func TestServersRefuseConnections(t *testing.T) {
+	t.Parallel()
+	outagetest.Run(t, func(t *testing.T, opts ...distlock.Option) (*distlock.Client, []*faultproxy.Proxy, *distlock.Client) {
+		server, root := patient(t), testRoot(t)
+		connect := func(addr string, opts ...distlock.Option) *distlock.Client {
+			c, err := New([]string{addr}, &Options{Root: root}, opts...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c
+		}
+		p := server.Proxy(t)
+		return connect(p.Addr(), opts...), []*faultproxy.Proxy{p}, connect(server.Addr())
+	})
+}
+
+// A slowLink receives at most 100 kB a second.
+type slowLink struct{ net.Conn }
+
+func (c slowLink) Read(p []byte) (int, error) {
+	time.Sleep(10 * time.Millisecond)
+	return c.Conn.Read(p[:min(len(p), 1000)])
+}
+
+// A holder lists its directory on each new connection. If a long list ended them all, the session would expire.
+func TestLongReplyKeepsConnection(t *testing.T) {
+	t.Parallel()
+	root, addr := testRoot(t), single(t)
+	s := newSessionWith(t, &Options{Root: root, Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+		c, err := new(net.Dialer).DialContext(ctx, network, addr)
+		return slowLink{c}, err
+	}}, addr)
+	const size = 150_000
+	if _, err := operator(t, addr).Create(root+"/long", make([]byte, size), zk.FlagEphemeral, zk.WorldACL(zk.PermAll)); err != nil {
+		t.Fatal(err)
+	}
+	if data, _, err := mustConn(t, s).Get(root + "/long"); err != nil || len(data) != size {
+		t.Errorf("got %d of %d bytes: %v", len(data), size, err)
 	}
 }

@@ -19,13 +19,12 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	tools "example.com/distlock/internal/lib/admin"
+	"example.com/distlock/driver"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
 // The targets in this file need no server. They use fakes, since a real one never sends most of
 // their inputs.
-
-const codeNoNode, codeNodeExists = -101, -110
 
 // A name is a contender's if and only if a client and the server could have made it.
 func FuzzNodeName(f *testing.F) {
@@ -107,7 +106,7 @@ func FuzzQueueOrder(f *testing.F) {
 			name := string(request[4+len("/dir/") : len(request)-1])
 			return dataReply("", zk.Stat{Czxid: int64(slices.Index(arrivals, name) + 1), Mzxid: 1})
 		})
-		queue, err := c.queue("/dir")
+		queue, err := readQueue(c, "/dir")
 		if err != nil || !slices.EqualFunc(queue, arrivals, func(n node, name string) bool { return n.name == name }) {
 			t.Errorf("the queue is %+v (%v), want %q", queue, err, arrivals)
 		}
@@ -140,41 +139,42 @@ func FuzzReply(f *testing.F) {
 			next, replies = replies[0], replies[1:]
 			return next
 		})
+		tree := newTree(Options{Root: defaultRoot})
 		var want []byte // the reply that has the result, if there is only one
 		var err error
 		switch request % 7 {
 		case 0:
-			var path string
-			var dir *zk.Stat
-			if path, dir, err = c.enqueue("/dir", nodePrefix("me"), nil); err == nil {
-				n, _ := parseNode(strings.TrimPrefix(path, "/dir/"))
-				if n.owner != "me" || dir.Mzxid <= 0 || dir.NumChildren <= 0 || !bytes.Contains(reply, []byte(path)) || !bytes.Contains(reply, statBytes(*dir)) {
-					t.Errorf("joined the queue with %q and %+v", path, dir)
+			l := &lock{session: &session{tree: tree}, dir: "/dir", request: driver.Request{Owner: "me"}}
+			if _, err = l.create(c); err == nil {
+				var dir zk.Stat
+				binary.Decode(reply[len(reply)-len(endOfResults)-statSize:], binary.BigEndian, &dir)
+				if l.node().owner != "me" || l.czxid != dir.Mzxid || dir.Mzxid <= 0 || dir.NumChildren <= 0 || !bytes.Contains(reply, []byte(l.path)) {
+					t.Errorf("joined the queue with %q and %+v", l.path, dir)
 				}
 			}
 		case 1:
-			err = c.mark("/dir/lock.me.0000000007", "/dir/job.1", nil)
+			err = tree.createMark(c, "/dir/lock.me.0000000007", "/dir/job.1", nil)
 			if err == nil && !bytes.Contains(reply, []byte("/dir/job.1")) && !bytes.Contains(reply, int32s(codeNodeExists)) {
 				t.Error("marked without a confirmation")
 			}
 		case 2:
 			var data []byte
-			var stat *zk.Stat
-			if data, stat, err = c.get("/dir"); err == nil && (stat.Czxid <= 0 || !bytes.HasSuffix(reply, append(data, statBytes(*stat)...))) {
+			var stat zk.Stat
+			if data, stat, err = c.Get("/dir"); err == nil && (stat.Czxid <= 0 || !bytes.HasSuffix(reply, append(data, statBytes(stat)...))) {
 				t.Errorf("read %q and %+v", data, stat)
 			}
 		case 3:
 			var names []string
-			if names, err = c.children("/dir"); err == nil && !bytes.Equal(reply, int32s(codeNoNode)) {
+			if names, err = c.Children("/dir"); err == nil && !bytes.Equal(reply, int32s(codeNoNode)) {
 				want = childrenReply(names...)
 				want = append(want[:len(want)-statSize], reply[max(len(reply)-statSize, 0):]...)
 			}
 		case 4:
-			err, want = c.set("/dir"), success(reply[max(len(reply)-statSize, 0):])
+			err, want = c.Apply(conn.Touch("/dir")), success(reply[max(len(reply)-statSize, 0):])
 		case 5:
-			err, want = c.delete("/dir"), success()
+			err, want = c.Apply(conn.Delete("/dir")), success()
 		case 6:
-			err, want = c.checkVersion(), success(withLength([]byte(layoutVersion)), reply[max(len(reply)-statSize, 0):])
+			err, want = tree.checkVersion(c), success(withLength([]byte(layoutVersion)), reply[max(len(reply)-statSize, 0):])
 		}
 		if err == nil && want != nil && !bytes.Equal(reply, want) {
 			t.Errorf("the reply %x has passed for %x", reply, want)
@@ -185,134 +185,19 @@ func FuzzReply(f *testing.F) {
 	})
 }
 
-// A wire passes on whole packets, unchanged, and each request has at most one reply. Whatever
-// length a packet claims, the wire needs memory only for the bytes that arrive.
-func FuzzFrames(f *testing.F) {
-	frame := func(xid int32, body ...[]byte) []byte {
-		return withLength(slices.Concat(int32s(xid, 0, 0), slices.Concat(body...)))
-	}
-	deleted := frame(notificationXid, success(int32s(int32(zk.EventNodeDeleted), 3), withLength([]byte("/dir"))))
-	f.Add(slices.Concat(frame(1, success()), frame(pingXid, success()), deleted, frame(2, childrenReply("a"))), false)
-	f.Add(slices.Concat(frame(2, int32s(-102)), frame(1, success()), frame(1, success())), false)
-	f.Add(frame(2, childrenReply()), false)
-	f.Add(frame(endXid, success()), true)
-	f.Add(frame(endXid, int32s(-112)), true)
-	f.Add(int32s(-1, 1), false)
-	f.Add(int32s(0), false)
-	f.Fuzz(func(t *testing.T, stream []byte, ending bool) {
-		w := &wire{r: bytes.NewReader(stream), progress: func() {}, pending: []requestHeader{{1, opDelete}, {2, opGetChildren2}, {3, opGetACL}, {4, opCreateContainer}}}
-		w.ending.Store(ending)
-		passed, _ := io.ReadAll(w)
-		if !bytes.HasPrefix(stream, passed) || w.packet.Cap() > 4*len(stream)+4096 {
-			t.Fatalf("passed on %x, with a buffer of %d bytes", passed, w.packet.Cap())
-		}
-		next, ended := []int32{1, 2, 3, 4}, false
-		for len(passed) > 0 {
-			size := int(binary.BigEndian.Uint32(passed))
-			if size < headerSize || size > len(passed)-4 {
-				t.Fatalf("passed on the incomplete packet %x", passed)
-			}
-			xid, code := int32(binary.BigEndian.Uint32(passed[4:])), binary.BigEndian.Uint32(passed[headerSize:])
-			switch i := slices.Index(next, xid); {
-			case i == 0, i > 0 && code != 0:
-				next = slices.Delete(next, i, i+1)
-			case xid == endXid && ending && code == 0:
-				ended = true
-			case xid != pingXid && xid != notificationXid:
-				t.Fatalf("passed on a reply to request %d, while %d are unanswered", xid, next)
-			}
-			passed = passed[4+size:]
-		}
-		if w.ended.Load() && !ended {
-			t.Error("the session counts as ended without a confirmation")
-		}
-	})
-}
-
-// A handshake gives the session that was asked for, or says that it has expired, or fails.
-func FuzzHandshake(f *testing.F) {
-	granted := slices.Concat(int32s(37, 0, 4000, 0, 7, 16), []byte("0123456789abcdef\x00"))
-	f.Add(granted, int64(0))
-	f.Add(slices.Concat(granted, int32s(16, endXid, 0, 0, 0)), int64(7))
-	f.Add(slices.Concat(granted, int32s(16, authXid, 0, 0, 0, 16, endXid, 0, 0, -112)), int64(7))
-	f.Add(granted, int64(8))
-	f.Add(slices.Concat(int32s(36, 0, 0, 0, 0, 16), make([]byte, 16)), int64(7))
-	f.Add([]byte("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"), int64(0))
-	f.Fuzz(func(t *testing.T, stream []byte, id int64) {
-		s := &session{backend: new(backend), id: id}
-		tcp := replay{r: bytes.NewReader(stream)}
-		r, err := s.greet(tcp)
-		rest := stream[len(stream)-tcp.r.Len():]
-		if err == nil {
-			fields, _ := binary.Append(nil, binary.BigEndian, r)
-			expired := r.Session == 0 && r.Timeout == 0 && id != 0
-			open := r.Session != 0 && r.Timeout > 0 && r.Passwd != [16]byte{} && (id == 0 || id == r.Session)
-			if !expired && !open || !bytes.HasPrefix(stream[4:], fields[4:]) || len(stream) != 4+int(binary.BigEndian.Uint32(stream))+len(rest) {
-				t.Errorf("asked for session %x, and accepted %+v with %d bytes left", id, r, len(rest))
-			}
-		}
-		confirmed := slices.ContainsFunc(slices.Collect(slices.Chunk(rest, 4+headerSize)), func(p []byte) bool {
-			return len(p) == 4+headerSize && bytes.HasPrefix(p, int32s(headerSize, endXid)) && bytes.HasSuffix(p, success())
-		})
-		if _, endErr := s.greetAndEnd(replay{r: bytes.NewReader(stream)}); endErr == nil && (err != nil || r.Session != 0 && !confirmed) {
-			t.Error("the session counts as ended without a confirmation")
-		}
-	})
-}
-
-// An audit takes no setting from a line that is cut short, and repeats little of a reply.
-func FuzzFourLetterWords(f *testing.F) {
-	f.Add("Zookeeper version: 3.9.3-c26634f, built on 2024-10-17 23:21 UTC\nMode: leader\n",
-		"tickTime=2000\nmaxClientCnxns=60\nsyncLimit=5\nmembership: \nserver.1=a:2888:3888:participant\nserver.2=b:2888:3888:observer\n")
-	f.Add("srvr is not executed because it is not in the whitelist.\n", "tickTime=2000\nsyncLimit=1")
-	f.Add("Zookeeper version: "+strings.Repeat("9", 5000)+"\n", "tickTime=1048575\nsyncLimit=1048575\n")
-	f.Add("Mode: follower\n", "tickTime=9223372036854\nsyncLimit=-1\nmaxClientCnxns=-1\n")
-	f.Fuzz(func(t *testing.T, srvr, conf string) {
-		audit := func(srvr, conf string) []tools.Finding {
-			ask := func(reply, separator string) map[string]string {
-				b := &backend{opts: Options{Dial: func(context.Context, string, string) (net.Conn, error) {
-					return replay{r: bytes.NewReader([]byte(reply))}, nil
-				}}}
-				return b.command(t.Context(), address{}, "word", separator)
-			}
-			m := &member{granted: 30 * time.Second, srvr: ask(srvr, ": "), conf: ask(conf, "=")}
-			return slices.Concat([]tools.Finding{m.version()}, m.settings(m.granted), auditEnsemble([]*member{m}, 0))
-		}
-		wholeLines := func(s string) string { return s[:strings.LastIndexByte(s, '\n')+1] }
-		findings := audit(srvr, conf)
-		if want := audit(wholeLines(srvr), wholeLines(conf)); fmt.Sprint(findings) != fmt.Sprint(want) {
-			t.Errorf("findings %v, but %v without the incomplete lines", findings, want)
-		}
-		for _, finding := range findings {
-			negative := finding.Topic != "version" && strings.Contains(finding.Text+finding.Fix, " -")
-			guessed := finding.Topic == "failover" && finding.Level == tools.OK && !(strings.Contains(conf, "syncLimit=") && strings.Contains(conf, "tickTime="))
-			if negative || guessed || len(finding.Text)+len(finding.Fix) > 500 {
-				t.Errorf("%+v", finding)
-			}
-		}
-	})
-}
-
-// A replay is a network connection that ignores what is written to it.
-type replay struct {
-	net.Conn
-	r *bytes.Reader
-}
-
-func (c replay) Read(p []byte) (int, error)  { return c.r.Read(p) }
-func (c replay) Write(p []byte) (int, error) { return len(p), nil }
-func (c replay) Close() error                { return nil }
-
 // fakeConnection returns a connection to a server in memory. answer gets a request without its
 // header. It returns the reply from the error code on, or nil to close the connection.
-func fakeConnection(t *testing.T, answer func(op int32, request []byte) []byte) *connection {
+func fakeConnection(t *testing.T, answer func(op int32, request []byte) []byte) *conn.Conn {
 	t.Helper()
 	const ttl = time.Hour // no pings
-	b := makeBackend(nil, Options{Root: "/distlock"})
-	b.slowDown(ttl)
 	client, server := net.Pipe()
-	b.running.Go(func() {
+	e := conn.NewEnsemble(conn.Config{Servers: []string{"a:1"}, Dial: func(context.Context, string, string) (net.Conn, error) { return client, nil }})
+	t.Cleanup(func() { client.Close(); e.Close() })
+	e.ExpectLatency(ttl)
+	e.Go(func() {
 		defer server.Close()
+		io.CopyN(io.Discard, server, 48) // the connect request
+		server.Write(withLength(append(int32s(0, int32(ttl.Milliseconds()), 0, 1, 16), "0123456789abcdef"...)))
 		for {
 			var header struct{ Size, Xid, Op int32 }
 			if binary.Read(server, binary.BigEndian, &header) != nil {
@@ -327,17 +212,17 @@ func fakeConnection(t *testing.T, answer func(op int32, request []byte) []byte) 
 			server.Write(withLength(append(int32s(header.Xid, 0, 0), reply...)))
 		}
 	})
-	s := &session{backend: b}
-	c, err := s.newConnection(greeting{tcp: client, response: connectResponse{Length: 36, Timeout: int32(ttl.Milliseconds()), Session: 1, PasswdSize: 16}})
-	if err != nil {
+	s := new(session)
+	s.Session = e.NewSession(ttl, noSetUp{s})
+	if err := s.Open(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		c.kill()
-		b.Close(t.Context())
-	})
-	return c
+	return mustConn(t, s)
 }
+
+type noSetUp struct{ conn.Handler }
+
+func (noSetUp) SetUp(*conn.Conn) error { return nil }
 
 func success(body ...[]byte) []byte { return append(int32s(0), slices.Concat(body...)...) }
 

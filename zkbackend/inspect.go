@@ -11,14 +11,15 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
 var _ driver.Inspector = (*backend)(nil)
 
 // Inspect reads the first node of the queue.
 func (b *backend) Inspect(ctx context.Context, name string) (info driver.Info, err error) {
-	err = b.inspect(ctx, func(c *connection) error {
-		holders, err := c.holders(b.layout.lock(name), 1)
+	err = b.inspect(ctx, func(c *conn.Conn) error {
+		holders, err := readHolders(c, b.tree.lock(name), 1)
 		if len(holders) > 0 {
 			info = holders[0].Info
 		}
@@ -29,8 +30,8 @@ func (b *backend) Inspect(ctx context.Context, name string) (info driver.Info, e
 
 // Holders implements driver.Sharer.
 func (b *backend) Holders(ctx context.Context, name string) (infos []driver.Info, err error) {
-	err = b.inspect(ctx, func(c *connection) error {
-		holders, err := c.holders(b.layout.lock(name), share.Unlimited)
+	err = b.inspect(ctx, func(c *conn.Conn) error {
+		holders, err := readHolders(c, b.tree.lock(name), share.Unlimited)
 		for _, h := range holders {
 			infos = append(infos, h.Info)
 		}
@@ -44,15 +45,15 @@ func (b *backend) Holders(ctx context.Context, name string) (infos []driver.Info
 func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
 	maybeDeleted := false       // an unanswered request may have deleted the node
 	result := driver.ErrNotHeld // unless the root is in use
-	err := b.inspect(ctx, func(c *connection) error {
+	err := b.inspect(ctx, func(c *conn.Conn) error {
 		result = nil
-		holders, err := c.holders(b.layout.lock(name), share.Unlimited)
+		holders, err := readHolders(c, b.tree.lock(name), share.Unlimited)
 		if err != nil {
 			return err
 		}
 		if i := slices.IndexFunc(holders, func(h holder) bool { return h.Number == number }); i >= 0 {
-			err := c.delete(holders[i].path)
-			maybeDeleted = maybeDeleted || errors.Is(err, errDisconnected)
+			err := c.Apply(conn.Delete(holders[i].path))
+			maybeDeleted = maybeDeleted || errors.Is(err, conn.ErrDisconnected)
 			if !errors.Is(err, zk.ErrNoNode) {
 				return err
 			}
@@ -71,15 +72,15 @@ type holder struct {
 	driver.Info
 }
 
-// holders returns up to n holders of a lock, the oldest first, or none if the lock is free.
+// readHolders returns up to n holders of a lock, the oldest first, or none if the lock is free.
 //
 // It lists the nodes, and then reads those of the holders. If they have been deleted in between,
 // the next ones hold the lock. If all have been deleted, there may be new ones, so it lists them again.
-func (c *connection) holders(dir string, n int) (holders []holder, err error) {
+func readHolders(c *conn.Conn, dir string, n int) (holders []holder, err error) {
 	var nodes []node
 	for len(holders) == 0 {
 		if len(nodes) == 0 {
-			if nodes, err = c.queue(dir); err != nil || len(nodes) == 0 {
+			if nodes, err = readQueue(c, dir); err != nil || len(nodes) == 0 {
 				return nil, err
 			}
 		}
@@ -87,9 +88,9 @@ func (c *connection) holders(dir string, n int) (holders []holder, err error) {
 		var all driver.Info
 		share.Describe(&all, limits)
 		holders = make([]holder, min(n, share.Holders(limits)))
-		err = forNodes(len(holders), func(i int) error {
+		err = conn.ForNodes(len(holders), func(i int) error {
 			h := holder{dir + "/" + nodes[i].name, all}
-			data, stat, err := c.get(h.path)
+			data, stat, err := c.Get(h.path)
 			if err == nil {
 				h.Number, h.Metadata, h.Requested = uint64(stat.Czxid), string(data), time.UnixMilli(stat.Ctime)
 				holders[i] = h

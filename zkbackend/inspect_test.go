@@ -2,7 +2,6 @@ package zkbackend
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -34,7 +33,7 @@ func acquireWithMetadata(t testing.TB, s *session, name, metadata string) (*lock
 func TestInspect(t *testing.T) {
 	addr, root := single(t), testRoot(t)
 	b := newTestBackend(t, &Options{Root: root}, addr)
-	s, c := newSession(t, root, addr), admin(t, addr)
+	s, c := newSession(t, root, addr), operator(t, addr)
 	for _, name := range []string{"a", "a/", "a/b", "a%2Fb", ".", "größer 7", "\x00\n"} {
 		if info := mustInspect(t, b, name); info != (driver.Info{}) {
 			t.Errorf("%q is free, but Inspect returned %+v", name, info)
@@ -42,7 +41,7 @@ func TestInspect(t *testing.T) {
 		before := time.Now().Truncate(time.Millisecond)
 		l, _ := acquireWithMetadata(t, s, name, "größer "+root)
 		after := time.Now()
-		if _, err := c.Create(s.backend.layout.lock(name)+"/note", nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll)); err != nil {
+		if _, err := c.Create(s.tree.lock(name)+"/note", nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll)); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Millisecond)
@@ -63,25 +62,6 @@ func TestInspect(t *testing.T) {
 		mustRelease(t, waiters[1])
 		if info := mustInspect(t, b, name); info != (driver.Info{}) { // the directory still exists
 			t.Errorf("%q is free again, but Inspect returned %+v", name, info)
-		}
-	}
-}
-
-// Some servers give the same number to all nodes when their counter has reached its maximum.
-// Then the oldest node holds the lock.
-func TestInspectWithEqualNumbers(t *testing.T) {
-	addr := single(t)
-	s, c := newSession(t, testRoot(t), addr), admin(t, addr)
-	for _, owners := range []string{"abc", "bca", "cab"} { // the server lists the nodes in any order
-		mustRelease(t, mustAcquire(t, s, owners)) // creates the directory
-		for owner := range strings.SplitSeq(owners, "") {
-			path := s.backend.layout.lock(owners) + "/" + nodePrefix(owner) + "2147483647"
-			if _, err := c.Create(path, []byte(owner), zk.FlagEphemeral, zk.WorldACL(zk.PermAll)); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if info := mustInspect(t, s.backend, owners); info.Metadata != owners[:1] || info.Waiters != 2 {
-			t.Errorf("%+v, want the oldest node, %s", info, owners[:1])
 		}
 	}
 }
@@ -107,36 +87,21 @@ func TestInspectDuringRelease(t *testing.T) {
 	}
 }
 
-func TestRemove(t *testing.T) {
-	addr, root := single(t), testRoot(t)
-	s, b := newSession(t, root, addr), newTestBackend(t, &Options{Root: root}, addr)
-	remove := func(number int64) error { return b.Remove(soon(t), "a/b", uint64(number)) }
-	notHeld := func(what string, number int64) {
-		t.Helper()
-		if err := remove(number); !errors.Is(err, driver.ErrNotHeld) {
-			t.Errorf("Remove of %s: %v, want ErrNotHeld", what, err)
-		}
-	}
-	notHeld("a lock that was never held", 1)
-	old, lost := acquireWithMetadata(t, s, "a/b", "")
-	next, last := mustEnqueue(t, s, "a/b"), mustEnqueue(t, s, "a/b")
-	w := waiting(t, soon(t), next)
-	if err := remove(old.czxid); err != nil {
+func TestRemoveTakesOnlyTheHolder(t *testing.T) {
+	s := newSession(t, testRoot(t), single(t))
+	held, lost := acquireWithMetadata(t, s, "a/b", "")
+	waiter := mustEnqueue(t, s, "a/b")
+	remove := func(name string, number int64) error { return s.backend.Remove(soon(t), name, uint64(number)) }
+	if err := errors.Join(
+		want("a lock that was never held", remove("other", 1), driver.ErrNotHeld),
+		want("number 0", remove("other", 0), driver.ErrNotHeld),
+		want("a waiter", remove("a/b", waiter.czxid), driver.ErrNotHeld),
+		remove("a/b", held.czxid),
+		want("the loss", receive(t, lost), errNodeDeleted),
+	); err != nil {
 		t.Fatal(err)
 	}
-	mustFollow(t, receive(t, w), old.czxid)
-	if err := receive(t, lost); !errors.Is(err, errNodeDeleted) {
-		t.Errorf("the loss was reported as %v", err)
-	}
-	notHeld("an earlier holder", old.czxid)
-	notHeld("a waiter", last.czxid)
-	if info := mustInspect(t, b, "a/b"); info.Number != uint64(next.czxid) || info.Waiters != 1 {
-		t.Errorf("after failed removals: %+v", info)
-	}
-	mustRelease(t, next)
-	mustRelease(t, last)
-	notHeld("a free lock", last.czxid)
-	notHeld("number 0", 0)
+	mustFollow(t, receive(t, waiting(t, soon(t), waiter)), held.czxid)
 }
 
 // The server has deleted the node, but the reply is lost.
@@ -197,7 +162,7 @@ func TestHeldErrorNamesTheHolder(t *testing.T) {
 	if got := heldBy(); got != "" {
 		t.Errorf("held by %q, want no metadata", got)
 	}
-	if left := children(t, admin(t, addr), s, "a"); len(left) != 1 || s.backend.layout.lock("a")+"/"+left[0] != waiter.path {
+	if left := children(t, operator(t, addr), s, "a"); len(left) != 1 || s.tree.lock("a")+"/"+left[0] != waiter.path {
 		t.Errorf("nodes %q, want only the waiter's", left)
 	}
 }

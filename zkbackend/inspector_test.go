@@ -8,6 +8,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
 func TestInspectsShareOneSession(t *testing.T) {
@@ -54,7 +57,7 @@ func TestIdleInspectorEndsItsSession(t *testing.T) {
 	for range 2 {
 		mustInspect(t, b, "a")
 		eventually(t, "no connection is open", func() bool { return p.Stats().Open == 0 })
-		b.running.Wait()
+		receive(t, b.inspector.latest.session.Context().Done())
 	}
 }
 
@@ -65,9 +68,9 @@ func TestInspectAfterSessionHasExpired(t *testing.T) {
 	held := mustAcquire(t, mustOpen(t, newTestBackend(t, &Options{Root: root}, addr), longTTL), "a")
 	b := newTestBackend(t, &Options{Root: root, Dial: p.dial}, addr)
 	mustInspect(t, b, "a")
-	old := b.inspector.session
+	old := b.inspector.latest.session
 	p.once(opSetData, func() error { expire(t, old, addr); return errCut })
-	if info := mustInspect(t, b, "a"); info.Number != uint64(held.czxid) || b.inspector.session == old {
+	if info := mustInspect(t, b, "a"); info.Number != uint64(held.czxid) || b.inspector.latest.session == old {
 		t.Errorf("%+v, want number %d from a new session", info, held.czxid)
 	}
 }
@@ -76,18 +79,17 @@ func TestInspectAfterSessionHasExpired(t *testing.T) {
 func TestInspectsShareFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := makeBackend([]string{"a:1"}, Options{Root: "/a", Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		b := newTestBackend(t, &Options{Root: "/a", Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
-		}})
-		defer b.Close(t.Context())
+		}}, "a:1")
 		began := time.Now()
 		var wg sync.WaitGroup
 		for range 5 {
 			wg.Go(func() {
 				time.Sleep(time.Millisecond)
 				const bothTries = time.Second + 2*time.Second
-				if _, err := b.Inspect(t.Context(), "a"); !errors.Is(err, errNoReply) || time.Since(began).Round(time.Second) != bothTries {
+				if _, err := b.Inspect(t.Context(), "a"); !errors.Is(err, conn.ErrNoReply) || time.Since(began).Round(time.Second) != bothTries {
 					t.Errorf("after %v: %v", time.Since(began), err)
 				}
 			})
@@ -96,13 +98,26 @@ func TestInspectsShareFailure(t *testing.T) {
 	})
 }
 
+func TestInspectorPausesAfterFailure(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBackend(t, &Options{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, errCut }}, "a:1")
+		began := time.Now()
+		for i := range 5 {
+			if _, err := b.Inspect(t.Context(), "a"); !errors.Is(err, errCut) || time.Since(began) != time.Duration(i)*openingGap {
+				t.Errorf("call %d, after %v: %v", i, time.Since(began), err)
+			}
+		}
+	})
+}
+
 func TestLongInspectKeepsItsSession(t *testing.T) {
 	t.Parallel()
 	b := newTestBackend(t, &Options{Root: testRoot(t)}, single(t))
 	b.inspector.maxIdle = 50 * time.Millisecond
-	err := b.inspect(soon(t), func(c *connection) error {
+	err := b.inspect(soon(t), func(*conn.Conn) error {
 		select {
-		case <-c.session.ctx.Done():
+		case <-b.inspector.latest.session.Context().Done():
 			return errors.New("the session has ended during the call")
 		case <-time.After(5 * b.inspector.maxIdle):
 			return nil
@@ -111,4 +126,19 @@ func TestLongInspectKeepsItsSession(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
+}
+
+// Each call has enough time for its requests, but not to connect.
+func TestInspectorSessionOutlastsItsCaller(t *testing.T) {
+	t.Parallel()
+	const wait = 300 * time.Millisecond
+	slowDial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		task.Sleep(ctx, 2*wait)
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
+	b := newTestBackend(t, &Options{Root: testRoot(t), Dial: slowDial}, single(t))
+	eventually(t, "Inspect succeeds", func() bool {
+		_, err := b.Inspect(within(t, wait), "a")
+		return err == nil
+	})
 }

@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"example.com/distlock/internal/lib/pathname"
 	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
 // layoutVersion is the data of the version node. docs/wire.md describes the layout.
@@ -76,11 +78,11 @@ func parseNode(name string) (n node, ok bool) {
 	if err != nil || owner == "" {
 		return node{}, false
 	}
-	seq, err := strconv.ParseInt(digits, 10, 32)
-	if err != nil || digits != fmt.Sprintf("%010d", seq) {
+	seq, ok := conn.ParseSequence(digits)
+	if !ok {
 		return node{}, false
 	}
-	return node{name: name, owner: owner, seq: int32(seq)}, true
+	return node{name: name, owner: owner, seq: seq}, true
 }
 
 // parseNodes returns the contenders among the children of a directory.
@@ -92,6 +94,20 @@ func parseNodes(children []string) []node {
 		}
 	}
 	return nodes
+}
+
+// markName returns the name of a mark's node. An escaped name contains no dot.
+func markName(name string, expires time.Time) string {
+	return pathname.Escape(name) + "." + strconv.FormatInt(expires.UnixMilli(), 10)
+}
+
+// parseMark parses the name of a node. ok is false if it is not a mark. Such nodes belong to other
+// programs and are ignored.
+func parseMark(node string) (name string, expires time.Time, ok bool) {
+	escaped, ms, _ := strings.Cut(node, ".")
+	name, ok = pathname.Name(escaped)
+	n, err := strconv.ParseUint(ms, 10, 63)
+	return name, time.UnixMilli(int64(n)), ok && err == nil
 }
 
 // checkRoot returns the rule that a root path breaks, or "" if the path is valid.

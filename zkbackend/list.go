@@ -5,15 +5,15 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
 var _ driver.Lister = (*backend)(nil)
 
-// pageSize is how many locks or marks a page reads. A lock takes two requests, so with forNodes a
+// pageSize is how many locks or marks a page reads. A lock takes two requests, so with conn.ForNodes a
 // page takes 16 round trips.
 const pageSize = 512
 
@@ -25,7 +25,7 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 	return func(ctx context.Context) (page []driver.Entry, more bool, err error) {
 		if !listed {
 			listed = true
-			dirs, err := b.readDir(ctx, b.layout.locks())
+			dirs, err := b.readDir(ctx, b.tree.locks())
 			for _, dir := range dirs {
 				if name, ok := pathname.Name(dir); ok && strings.HasPrefix(name, prefix) {
 					names = append(names, name)
@@ -33,8 +33,8 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 			}
 			return nil, len(names) > 0, err
 		}
-		page, err = readEach(ctx, b, take(&names, pageSize), func(c *connection, name string) ([]driver.Entry, error) {
-			holders, err := c.holders(b.layout.lock(name), 1)
+		page, err = readEach(ctx, b, take(&names, pageSize), func(c *conn.Conn, name string) ([]driver.Entry, error) {
+			holders, err := readHolders(c, b.tree.lock(name), 1)
 			if len(holders) == 0 {
 				return nil, err
 			}
@@ -54,15 +54,15 @@ func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
 		switch {
 		case !listed:
 			listed = true
-			dirs, err = b.readDir(ctx, b.layout.done())
+			dirs, err = b.readDir(ctx, b.tree.done())
 			dirs = slices.DeleteFunc(dirs, func(dir string) bool { return strings.Trim(dir, "0123456789") != "" })
 		case len(marks) == 0:
-			marks, err = readEach(ctx, b, take(&dirs, pageSize/8), func(c *connection, dir string) ([]markNode, error) {
-				return c.liveMarks(b.layout.done()+"/"+dir, prefix)
+			marks, err = readEach(ctx, b, take(&dirs, pageSize/8), func(c *conn.Conn, dir string) ([]markNode, error) {
+				return b.liveMarks(c, b.tree.done()+"/"+dir, prefix)
 			})
 		default:
-			page, err = readEach(ctx, b, take(&marks, pageSize), func(c *connection, m markNode) ([]driver.Mark, error) {
-				metadata, _, err := c.get(m.path)
+			page, err = readEach(ctx, b, take(&marks, pageSize), func(c *conn.Conn, m markNode) ([]driver.Mark, error) {
+				metadata, _, err := c.Get(m.path)
 				if err != nil {
 					return nil, err
 				}
@@ -75,40 +75,21 @@ func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
 
 // Forget deletes all nodes of the name. A later mark has another path, so a late request does no harm.
 func (b *backend) Forget(ctx context.Context, name string) (found bool, err error) {
-	err = b.inspect(ctx, func(c *connection) error {
-		marks, err := c.markNodes(b.layout.marks(name))
+	err = b.inspect(ctx, func(c *conn.Conn) error {
+		marks, err := b.tree.markNodes(c, b.tree.marks(name))
 		if err != nil {
 			return err
 		}
 		marks = slices.DeleteFunc(marks, func(m markNode) bool { return m.name != name })
 		found = found || slices.ContainsFunc(marks, markNode.live) // an unanswered request may have deleted it
-		return forNodes(len(marks), func(i int) error { return c.delete(marks[i].path) })
+		return conn.ForNodes(len(marks), func(i int) error { return c.Apply(conn.Delete(marks[i].path)) })
 	})
 	return found && err == nil, err
 }
 
-// A markNode is one of the nodes that mark a name.
-type markNode struct {
-	name, path string
-	expires    time.Time
-}
-
-func (m markNode) live() bool { return time.Now().Before(m.expires) }
-
-// markNodes returns the marks that belong in a directory, even if they have expired.
-func (c *connection) markNodes(dir string) (marks []markNode, err error) {
-	nodes, err := c.children(dir)
-	for _, node := range nodes {
-		if name, expires, ok := parseMark(node); ok && c.session.backend.layout.marks(name) == dir {
-			marks = append(marks, markNode{name, dir + "/" + node, expires})
-		}
-	}
-	return marks, err
-}
-
 // liveMarks returns the mark that expires last, for each marked name that begins with prefix.
-func (c *connection) liveMarks(dir, prefix string) ([]markNode, error) {
-	marks, err := c.markNodes(dir)
+func (b *backend) liveMarks(c *conn.Conn, dir, prefix string) ([]markNode, error) {
+	marks, err := b.tree.markNodes(c, dir)
 	marks = slices.DeleteFunc(marks, func(m markNode) bool { return !m.live() || !strings.HasPrefix(m.name, prefix) })
 	slices.SortFunc(marks, func(a, b markNode) int { return cmp.Or(cmp.Compare(a.name, b.name), b.expires.Compare(a.expires)) })
 	return slices.CompactFunc(marks, func(a, b markNode) bool { return a.name == b.name }), err
@@ -116,8 +97,8 @@ func (c *connection) liveMarks(dir, prefix string) ([]markNode, error) {
 
 // readDir returns the names of the nodes in a directory.
 func (b *backend) readDir(ctx context.Context, dir string) (children []string, err error) {
-	err = b.inspect(ctx, func(c *connection) error {
-		children, err = c.children(dir)
+	err = b.inspect(ctx, func(c *conn.Conn) error {
+		children, err = c.Children(dir)
 		return err
 	})
 	return children, err
@@ -125,10 +106,10 @@ func (b *backend) readDir(ctx context.Context, dir string) (children []string, e
 
 // readEach calls read for several items at the same time, and joins the results. It is no error if a
 // node no longer exists.
-func readEach[In, Out any](ctx context.Context, b *backend, items []In, read func(*connection, In) ([]Out, error)) ([]Out, error) {
+func readEach[In, Out any](ctx context.Context, b *backend, items []In, read func(*conn.Conn, In) ([]Out, error)) ([]Out, error) {
 	results := make([][]Out, len(items))
-	err := b.inspect(ctx, func(c *connection) error {
-		return forNodes(len(items), func(i int) (err error) {
+	err := b.inspect(ctx, func(c *conn.Conn) error {
+		return conn.ForNodes(len(items), func(i int) (err error) {
 			results[i], err = read(c, items[i])
 			return err
 		})

@@ -43,7 +43,7 @@ func TestListSkipsForeignNodes(t *testing.T) {
 	t.Parallel()
 	addr, root := single(t), testRoot(t)+`[a]\*`
 	s := newSession(t, root, addr)
-	b, l := s.backend, s.backend.layout
+	b, l := s.backend, s.tree.layout
 	listtest.Want(t, b.Locks(""))
 	listtest.Want(t, b.Marks(""))
 	for name, s := range map[string]*session{"job": s, "nested": newSession(t, root+"/check-1", addr)} {
@@ -52,7 +52,7 @@ func TestListSkipsForeignNodes(t *testing.T) {
 		}
 	}
 	later := time.Now().Add(time.Hour)
-	createAll(t, admin(t, addr),
+	createAll(t, operator(t, addr),
 		l.lock("empty"), l.lock("curator"), l.lock("curator")+"/lock-0000000000",
 		l.locks()+"/a.b", l.locks()+"/a.b/"+nodePrefix("owner")+"0000000000",
 		l.done()+"/foreign", l.marks("job")+"/foreign", l.marks("job")+"/"+markName("in the wrong directory", later))
@@ -63,11 +63,11 @@ func TestListSkipsForeignNodes(t *testing.T) {
 func TestSeveralMarksOfAName(t *testing.T) {
 	t.Parallel()
 	addr := single(t)
-	b, c := newSession(t, testRoot(t), addr).backend, admin(t, addr)
+	b, c := newSession(t, testRoot(t), addr).backend, operator(t, addr)
 	const one, two = "job-88", "job-146" // their marks are in the same directory
-	dir, now := b.layout.marks(one), time.UnixMilli(time.Now().UnixMilli())
+	dir, now := b.tree.marks(one), time.UnixMilli(time.Now().UnixMilli())
 	mark := func(name string, left time.Duration) string { return dir + "/" + markName(name, now.Add(left)) }
-	createAll(t, c, b.layout.done(), dir, mark(one, -time.Hour), mark(one, time.Hour), mark(one, 2*time.Hour), mark(two, -time.Hour))
+	createAll(t, c, b.tree.done(), dir, mark(one, -time.Hour), mark(one, time.Hour), mark(one, 2*time.Hour), mark(two, -time.Hour))
 	if got := listtest.Want(t, b.Marks(""), one)[one]; !got.Expires.Equal(now.Add(2 * time.Hour)) {
 		t.Errorf("%+v, want the mark that expires last", got)
 	}
@@ -83,8 +83,8 @@ func TestSeveralMarksOfAName(t *testing.T) {
 func TestListPages(t *testing.T) {
 	t.Parallel()
 	addr, tp := single(t), new(tap)
-	b, c := newTestBackend(t, &Options{Root: testRoot(t), Dial: tp.dial}, addr), admin(t, addr)
-	names := hold(t, c, b.layout, pageSize+1)
+	b, c := newTestBackend(t, &Options{Root: testRoot(t), Dial: tp.dial}, addr), operator(t, addr)
+	names := hold(t, c, b.tree.layout, pageSize+1)
 	next := b.Locks("")
 	if _, more, err := next(soon(t)); !more || err != nil {
 		t.Fatalf("first page: %v, %v", more, err)
@@ -92,13 +92,13 @@ func TestListPages(t *testing.T) {
 	tp.once(opGetData, func() error { return errors.New("lost by the test") })
 	listtest.Want(t, next, names...)
 
-	paths := []string{b.layout.done()}
+	paths := []string{b.tree.done()}
 	names = names[:pageSize/4]
 	for _, name := range names {
-		if dir := b.layout.marks(name); !slices.Contains(paths, dir) {
+		if dir := b.tree.marks(name); !slices.Contains(paths, dir) {
 			paths = append(paths, dir)
 		}
-		paths = append(paths, b.layout.marks(name)+"/"+markName(name, time.Now().Add(time.Hour)))
+		paths = append(paths, b.tree.marks(name)+"/"+markName(name, time.Now().Add(time.Hour)))
 	}
 	createAll(t, c, paths...)
 	listtest.Want(t, b.Marks(""), names...)
@@ -110,7 +110,7 @@ func BenchmarkList(b *testing.B) {
 		b.Run(fmt.Sprint("locks=", locks), func(b *testing.B) {
 			addr := testbed.ZooKeeper(b, 1, testbed.Own(), testbed.Direct()).Addrs()[0]
 			d := newTestBackend(b, &Options{Root: "/distlock"}, addr)
-			hold(b, admin(b, addr), d.layout, locks)
+			hold(b, operator(b, addr), d.tree.layout, locks)
 			listtest.Benchmark(b, d, locks)
 		})
 	}

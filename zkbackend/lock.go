@@ -2,50 +2,71 @@ package zkbackend
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
-	"fmt"
-	"math"
-	"slices"
 	"sync"
-	"time"
 
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/zkbackend/internal/conn"
 )
+
+// This file is ZooKeeper's recipe for locks:
+//
+//  1. Create an ephemeral sequential node in the lock's directory (create). The ID of that transaction
+//     is the number in the fencing token.
+//  2. If there are no older nodes, hold the lock (grant).
+//  3. Otherwise watch the node before this one, and look again when it is deleted (wait.go).
+//  4. The node lives as long as its session, which heartbeats renew (session.go).
+//  5. To release the lock, or to leave the queue, delete the node (Release).
+//
+// Readers and semaphores take the same steps. Package share says which older nodes they wait for.
 
 var _ driver.Queuer = (*lock)(nil)
 
-// A lock is one attempt to acquire a lock: one node in the directory of the lock. The
-// package documentation describes the algorithm.
+var errNodeDeleted = errors.New("zookeeper: somebody else deleted the lock's node")
+
+// A lock is one attempt to acquire a lock: one node in the directory of the lock.
+//
+// Three fields say what the server has:
+//
+//	path  maybeCreated  maybeDeleted
+//	""    false         any           no node
+//	any   true          any           unknown, until findNode has looked
+//	set   false         false         the node
+//	set   false         true          a node whose deletion may still arrive; it must not hold the lock
+//
+// Three more say how far that node has come:
+//
+//	mayHold  granted  gone
+//	false    false    false  it waits
+//	true     false    false  it is its turn, but the caller has not been told
+//	true     true     false  it holds the lock
+//	any      false    true   it has lost its place in the queue
+//	true     true     true   it has lost the lock, and Request.Lost has been called
 type lock struct {
 	session *session
 	request driver.Request
 	limit   int // see package share; it is also part of the name of the node
 	dir     string
-	wake    chan struct{} // tells Wait to check the state again
 
 	// Acquire, Enqueue, Wait and Release use these fields. Only one of them runs at a time.
-	owner    string // in the name of the latest node that was requested; see nextOwner
-	path     string // of the node; "" if there is none, or if it is unknown
-	unsure   bool   // an unanswered request may have created a node or an empty directory
-	deleted  bool   // a request with an unknown outcome may have deleted the node
-	czxid    int64  // of the node
-	holder   string // path of the first node in the queue when findPlace read it
-	negative string // path of an older node that, by its number, comes after this one; see giveWay
-	seen     memory // of findPlace
-	size     int    // this attempt's part of session.size
+	owner        string // in the name of the latest node that was requested; see nextOwner
+	path         string // of the node
+	czxid        int64  // the ID of the transaction that created the node
+	maybeCreated bool   // a request with an unknown outcome may have created a node or an empty directory
+	maybeDeleted bool   // a request with an unknown outcome may have deleted the node
+	size         int    // this attempt's part of session.size
 
 	// Guarded by session.mu.
-	first        bool     // the node may hold the lock, and that remains so
-	predecessors []string // paths of the nodes of which at least one must go before that; nil if unknown
-	second       bool     // the lock is exclusive, and its predecessor is the only node before this one
-	watching     []string // paths under which session.waiters may have this lock
-	gone         bool     // somebody else has deleted the node, or the server hides it
-	granted      bool
-	held         string // path of the node when it was granted
+	mayHold  bool
+	granted  bool
+	gone     bool   // somebody else has deleted the node, or the server hides it
+	heldPath string // path of the node when it was granted, for Mark
+
+	waiter
 }
 
 // NewLock implements driver.Driver.
@@ -54,7 +75,10 @@ func (b *backend) NewLock(r driver.Request) driver.Lock { return b.NewSharedLock
 // NewSharedLock implements driver.Sharer.
 func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
 	r.Owner = share.Tag(r.Owner, limit)
-	return &lock{session: r.Session.(*session), request: r, limit: limit, dir: b.layout.lock(r.Name), wake: make(chan struct{}, 1)}
+	return &lock{
+		session: r.Session.(*session), request: r, limit: limit, dir: b.tree.lock(r.Name),
+		waiter: waiter{wake: make(chan struct{}, 1)},
+	}
 }
 
 // Acquire joins the queue, and leaves it again if somebody else holds the lock. It reads
@@ -67,8 +91,8 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 	held := &driver.HeldError{}
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if c, err := l.session.connection(ctx); err == nil {
-			data, _, _ := c.get(l.holder) // after an error the metadata is unknown
+		if c, err := l.session.Conn(ctx); err == nil {
+			data, _, _ := c.Get(l.holder) // after an error the metadata is unknown
 			held.Metadata = string(data)
 		}
 	})
@@ -85,10 +109,10 @@ func (l *lock) Enqueue(ctx context.Context) (number uint64, granted bool, err er
 	if err := l.reserve(); err != nil {
 		return 0, false, err
 	}
-	err = l.session.do(ctx, l.join)
-	if isPermanent(err) {
-		if left := l.Release(ctx); left != nil && !isPermanent(left) && !errors.Is(left, driver.ErrNotHeld) {
-			err = left
+	err = l.session.Do(ctx, l.join)
+	if task.IsPermanent(err) { // distlock does not call Release after such an error
+		if releaseErr := l.Release(ctx); releaseErr != nil && !task.IsPermanent(releaseErr) && !errors.Is(releaseErr, driver.ErrNotHeld) {
+			err = releaseErr
 		} else if l.path == "" {
 			l.unreserve() // even if Release was not allowed to look for the node
 		}
@@ -99,106 +123,27 @@ func (l *lock) Enqueue(ctx context.Context) (number uint64, granted bool, err er
 	return l.grant()
 }
 
-// Wait watches only the predecessors, so that a release of an exclusive lock wakes one waiter, or the
-// sharers behind it.
-func (l *lock) Wait(ctx context.Context) (uint64, error) {
-	for {
-		number, granted, err := l.grant()
-		if err == nil && !granted {
-			err = l.session.do(ctx, l.watchPredecessors)
-		}
-		if errors.Is(err, errNodeDeleted) {
-			err = fmt.Errorf("%w: %w", driver.ErrNotHeld, err)
-		}
-		if granted || err != nil {
-			return number, err
-		}
-		var stuck <-chan time.Time
-		if l.negative != "" {
-			stuck = time.After(renumberTime)
-		}
-		select {
-		case <-stuck:
-			return 0, l.giveWay(ctx)
-		case <-l.wake:
-		case <-l.session.ctx.Done():
-		case <-ctx.Done():
-		}
+// join creates the node, unless an earlier call has done so. It lists the queue only if there are other nodes.
+func (l *lock) join(c *conn.Conn) error {
+	recovered, err := l.settle(c)
+	if err != nil {
+		return err
 	}
-}
-
-// Renew is never called, since distlock renews the session instead.
-func (l *lock) Renew(context.Context) error { return errors.ErrUnsupported }
-
-// Release deletes the node.
-func (l *lock) Release(ctx context.Context) error {
-	defer func() {
-		if l.path == "" && !l.unsure {
-			l.unreserve()
-		}
-	}()
-	l.session.untrack(l)
-	if l.path == "" && !l.unsure {
-		return driver.ErrNotHeld
-	}
-	err := l.session.do(ctx, l.delete)
-	if l.deleted && errors.Is(err, driver.ErrNotHeld) {
-		return nil
-	}
-	return err
-}
-
-// grant grants the lock if the node may hold it.
-func (l *lock) grant() (number uint64, granted bool, err error) {
-	s := l.session
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case s.ctx.Err() != nil:
-		return 0, false, context.Cause(s.ctx)
-	case l.gone:
-		return 0, false, errNodeDeleted
-	case l.first && !l.granted:
-		l.granted, l.held = true, l.path
-		s.watchLater(l.path)
-	}
-	return uint64(l.czxid), l.first, nil
-}
-
-// join creates the node unless it exists already. If it is the only node in the directory, it
-// is the first in the queue. Otherwise join lists the queue.
-//
-// If an earlier call has failed to leave the queue, its deletion may still arrive, as the creation
-// of a stray does. So that node must never hold the lock, and join replaces it.
-func (l *lock) join(c *connection) (err error) {
-	if l.deleted && l.path != "" {
-		if err := l.delete(c); err != nil && !errors.Is(err, driver.ErrNotHeld) {
-			return err
-		}
-	}
-	if l.unsure {
-		if err := l.find(c); err != nil {
-			return err
-		}
-	}
-	alone, recovered := false, l.unsure && l.path != ""
+	alone := false
 	if l.path == "" {
-		l.unsure, l.owner = true, l.nextOwner()
-		path, dir, err := c.enqueue(l.dir, nodePrefix(l.owner), []byte(l.request.Metadata))
-		if err != nil {
+		if alone, err = l.create(c); err != nil {
 			return err
 		}
-		l.path, l.czxid, alone = path, dir.Mzxid, dir.NumChildren == 1
 	}
-	if l.node().justWrapped() {
+	if l.node().justWrapped() { // after 2³¹ attempts; see sequence.go
 		if alone, err = l.renumber(c); err != nil {
 			return err
 		}
 	}
-	l.unsure, l.deleted = false, false
+	l.maybeCreated, l.maybeDeleted = false, false
 	l.session.track(l, alone)
-	if recovered { // session.setUp did not know the node
-		go c.pollListed([]string{l.path})
+	if recovered { // session.SetUp did not know the node
+		go l.session.pollListed(c, []string{l.path})
 	}
 	if alone {
 		return nil
@@ -213,261 +158,100 @@ func (l *lock) join(c *connection) (err error) {
 	return err
 }
 
-// nextOwner returns the owner ID for a new node. Each node of an attempt has a different one,
-// since the server may repeat a number. Watches and late requests rely on a path that never
-// returns once it is deleted.
-func (l *lock) nextOwner() string {
-	if l.owner == "" {
-		return l.request.Owner
-	}
-	return share.Tag(rand.Text()[:22], l.limit) // as long as Request.Owner
-}
-
-// node returns the node at l.path.
-func (l *lock) node() node {
-	n, _ := parseNode(l.path[len(l.dir)+1:])
-	return n
-}
-
-// find looks for the node that an unanswered request may have created. That request was
-// sent on an earlier connection. If it has created a node, then c's server knows it, since
-// session.setUp has made this server catch up with the leader. If not, it rarely can do so
-// later; see stray.
-func (l *lock) find(c *connection) error {
-	nodes, err := c.list(l.dir)
-	if err != nil {
-		return err
-	}
-	l.path = ""
-	for _, n := range nodes {
-		if n.owner != l.owner {
-			continue
-		}
-		path := l.dir + "/" + n.name
-		switch stat, err := c.watch(path); {
-		case errors.Is(err, zk.ErrNoNode):
-		case err != nil:
-			return err
-		case stat.EphemeralOwner == l.session.id: // ignore nodes of other sessions
-			l.path, l.czxid = path, stat.Czxid
-		}
-	}
-	if l.path == "" {
-		return l.session.expectStray(c, l.dir, l.owner)
-	}
-	return nil
-}
-
-// findPlace finds out which nodes precede this one in the queue. If this node no longer
-// exists, findPlace returns errNodeDeleted.
-func (l *lock) findPlace(c *connection) error {
-	nodes, err := c.queue(l.dir)
-	if err != nil {
-		return err
-	}
-	own := l.node()
-	place := placeOf(own, nodes)
-	if place < 0 {
-		l.session.nodeDeleted(l.path)
-		return errNodeDeleted
-	}
-	if nodes, err = l.seen.addHidden(c, l.dir, nodes[:place]); err != nil {
-		return err
-	}
-	place = len(nodes)
-	nodes = append(nodes, own)
-	ahead := limitsOf(nodes[:place])
-	if err := share.Check(l.limit, ahead...); err != nil {
-		return err
-	}
-	l.holder, l.negative = l.dir+"/"+nodes[0].name, ""
-	var predecessors []string
-	from, to := share.Blockers(l.limit, ahead)
-	for _, n := range nodes[from:to] {
-		predecessors = append(predecessors, l.dir+"/"+n.name)
-	}
-	for _, n := range nodes[:place] {
-		if n.seq < 0 && own.seq == math.MaxInt32 && from < to {
-			l.negative = l.dir + "/" + n.name
-			predecessors = []string{l.negative}
-		}
-	}
-
-	l.session.mu.Lock()
-	defer l.session.mu.Unlock()
-	l.first, l.second, l.predecessors = from == to, place == 1 && l.limit == share.Exclusive, predecessors
-	if l.first {
-		l.seen = memory{}
-		l.stopWaiting()
-	}
-	return nil
-}
-
-// watchPredecessors watches the predecessors that have no watch yet. If they are unknown, it
-// finds them instead and wakes Wait, which then calls watchPredecessors again.
+// create writes the node, and reports whether it is the only one in the directory.
 //
-// It also watches l's own node. Otherwise Wait could grant the lock although this node is gone.
-//
-// A waiter reads the queue after its predecessor has left. It could watch the node two places ahead, and
-// read while the lock is still held. But that costs another read and another event, and pays only for
-// long holds: against zk.Lock, it gave 1.04 with work in the lock, but 0.75 to 0.85 without.
-func (l *lock) watchPredecessors(c *connection) error {
+// The same transaction writes to the directory, only to get the directory's stat in the reply. For the
+// server, that costs much less than the plain recipe's second request, which lists the directory.
+func (l *lock) create(c *conn.Conn) (alone bool, err error) {
+	l.maybeCreated, l.owner = true, l.nextOwner()
+	create := conn.Create(l.dir+"/"+nodePrefix(l.owner), []byte(l.request.Metadata), l.session.tree.acl, zk.FlagEphemeralSequential)
+	results, err := l.session.tree.createContender(c, create, conn.TouchParent(l.dir))
+	if err != nil {
+		return false, err
+	}
+	return l.adopt(results), nil
+}
+
+// adopt takes the node from a transaction whose last two operations have created it and touched the directory.
+// The directory's Mzxid is the ID of that transaction, and its NumChildren counts the nodes right after it.
+// A batch has only one change for each directory, so no two contenders get the same token.
+func (l *lock) adopt(results []conn.Result) (alone bool) {
+	path, dir := results[len(results)-2].Path, results[len(results)-1].Stat
+	l.path, l.czxid = path, dir.Mzxid
+	return dir.NumChildren == 1
+}
+
+// grant grants the lock if the node may hold it, and returns the number for its fencing token.
+func (l *lock) grant() (number uint64, granted bool, err error) {
 	s := l.session
 	s.mu.Lock()
-	known, paths := l.predecessors != nil, []string{l.path}
-	for _, path := range l.predecessors {
-		if !slices.Contains(s.waiters[path], l) {
-			s.waiters[path] = append(s.waiters[path], l)
-			l.watching, paths = append(l.watching, path), append(paths, path)
+	defer s.mu.Unlock()
+	switch {
+	case s.Context().Err() != nil:
+		return 0, false, context.Cause(s.Context())
+	case l.gone:
+		return 0, false, errNodeDeleted
+	case l.mayHold && !l.granted:
+		l.granted, l.heldPath = true, l.path
+		s.watchLater(l.path)
+	}
+	return uint64(l.czxid), l.mayHold, nil
+}
+
+// Renew is never called, since distlock renews the session instead.
+func (l *lock) Renew(context.Context) error { return errors.ErrUnsupported }
+
+// Release deletes the node.
+func (l *lock) Release(ctx context.Context) error {
+	defer func() {
+		if l.path == "" && !l.maybeCreated {
+			l.unreserve()
 		}
+	}()
+	l.session.untrack(l)
+	if l.path == "" && !l.maybeCreated {
+		return driver.ErrNotHeld
 	}
-	s.mu.Unlock()
-	if !known {
-		l.wakeUp()
-		return l.findPlace(c)
-	}
-	err := c.watchAll(paths...)
-	if err != nil { // l's node may be gone, so the predecessor's deletion must not grant the lock
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		l.first, l.second = false, false
-		l.stopWaiting()
+	err := l.session.Do(ctx, l.delete)
+	if l.maybeDeleted && errors.Is(err, driver.ErrNotHeld) {
+		return nil
 	}
 	return err
-}
-
-// stopWaiting removes l from the waiters of its session. The caller holds session.mu.
-func (l *lock) stopWaiting() {
-	waiters := l.session.waiters
-	for _, path := range l.watching {
-		if waiters[path] = slices.DeleteFunc(waiters[path], func(w *lock) bool { return w == l }); len(waiters[path]) == 0 {
-			delete(waiters, path)
-		}
-	}
-	l.watching = nil
-}
-
-func (l *lock) wakeUp() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
 }
 
 // delete deletes the node. If there is no node, delete tries to delete the directory, since
 // ZooKeeper never removes a container that has had no children. The server refuses this if
 // the directory has had a node. If another contender is about to create a node there, it
 // creates the directory again.
-func (l *lock) delete(c *connection) error {
-	if l.unsure {
-		if err := l.find(c); err != nil {
+func (l *lock) delete(c *conn.Conn) error {
+	if l.maybeCreated {
+		if err := l.findNode(c); err != nil {
 			return err
 		}
 	}
 	if l.path == "" {
-		if err := c.deleteUnused(l.dir); errors.Is(err, errDisconnected) {
+		if err := c.Apply(conn.DeleteUntouched(l.dir)); errors.Is(err, conn.ErrDisconnected) {
 			return err
 		}
-		l.unsure = false
+		l.maybeCreated = false
 		return driver.ErrNotHeld
 	}
-	err := c.dequeue(l.dir, l.path)
+	_, err := c.Batch(l.dir, conn.Delete(l.path))
 	switch {
 	case errors.Is(err, zk.ErrNoNode):
 		err = driver.ErrNotHeld
 	case err != nil:
-		l.deleted = l.deleted || !isPermanent(err)
+		l.maybeDeleted = l.maybeDeleted || !task.IsPermanent(err)
 		return err
 	case l.node().exhausted():
-		_ = c.delete(l.dir) // succeeds if it is empty; the next directory has a new counter
+		_ = c.Apply(conn.Delete(l.dir)) // succeeds if it is empty; the next directory has a new counter
 	}
-	l.path, l.unsure = "", false
+	l.path, l.maybeCreated = "", false
 	return err
 }
 
-// track registers l, so that nodeDeleted can report the deletion of its node to it.
-func (s *session) track(l *lock, first bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.nodes[l.path] = l
-	l.first, l.gone = first, false
-}
-
-// untrack undoes track, and removes l from the waiters.
-func (s *session) untrack(l *lock) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.nodes[l.path] == l {
-		delete(s.nodes, l.path)
-	}
-	l.stopWaiting()
-	l.first, l.granted = false, false
-}
-
-// nodeDeleted is called when a watched node has been deleted. It wakes the waiters behind
-// the node, and tells the node's owner that the node is lost. The client library calls it
-// before it delivers any reply that the server has sent after the notification.
-func (s *session) nodeDeleted(path string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, l := range s.waiters[path] {
-		l.first, l.predecessors = l.second, nil
-		l.wakeUp()
-	}
-	delete(s.waiters, path)
-	s.loseNode(path, errNodeDeleted)
-}
-
-// loseNode takes the lock or the place from the node's owner, if that is in this session. The caller holds s.mu.
-func (s *session) loseNode(path string, why error) {
-	if l := s.nodes[path]; l != nil {
-		delete(s.nodes, path)
-		l.gone = true
-		l.wakeUp()
-		if l.granted {
-			l.request.Lost(why)
-		}
-	}
-}
-
-// lose ends the session and tells its holders that their locks are lost.
-func (s *session) lose(why error) {
-	s.end(why)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, l := range s.nodes {
-		if l.granted {
-			l.request.Lost(why)
-		}
-	}
-}
-
-// watchDelay is how long a lock is held, at least, before its node is watched. A watch costs
-// a request and an event, which short locks need not pay for.
-const watchDelay = 100 * time.Millisecond
-
-// watchLater makes watchNodes watch a node. The caller holds s.mu.
-func (s *session) watchLater(path string) {
-	if len(s.granted) == 0 && len(s.grantedBefore) == 0 {
-		time.AfterFunc(watchDelay, s.watchNodes)
-	}
-	s.granted = append(s.granted, path)
-}
-
-// watchNodes watches the nodes of the locks that were granted before the last call and that
-// are still held. It runs every watchDelay while there are new locks.
-func (s *session) watchNodes() {
-	s.mu.Lock()
-	held := slices.DeleteFunc(s.grantedBefore, func(path string) bool { return s.nodes[path] == nil })
-	s.grantedBefore, s.granted = s.granted, nil
-	if len(s.grantedBefore) > 0 && s.ctx.Err() == nil {
-		time.AfterFunc(watchDelay, s.watchNodes)
-	}
-	s.mu.Unlock()
-	if len(held) == 0 {
-		return
-	}
-	if c, err := s.connection(s.ctx); err == nil { // fails only if the session ends
-		c.watchOwn(held)
-	}
+// node returns the node at l.path.
+func (l *lock) node() node {
+	n, _ := parseNode(l.path[len(l.dir)+1:])
+	return n
 }

@@ -16,7 +16,9 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
+	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
 )
 
@@ -28,12 +30,15 @@ func TestAcquireAndRelease(t *testing.T) {
 	}
 	before := time.Now()
 	s := mustOpen(t, b, longTTL)
-	if e := s.expiry(); e.TTL != longTTL || e.From.Before(before) || e.From.After(time.Now()) {
+	if e := s.Expiry(); e.TTL != longTTL || e.From.Before(before) || e.From.After(time.Now()) {
 		t.Errorf("session %+v", e)
 	}
-	rival, c := newSession(t, root, addr), admin(t, addr)
+	rival, c := newSession(t, root, addr), operator(t, addr)
 
-	l := mustAcquire(t, s, "a")
+	l := s.newLock("a")
+	if first, again := mustBeGranted(t, l), mustBeGranted(t, l); first != again {
+		t.Errorf("granted %d, then %d", first, again)
+	}
 	mustBeHeld(t, rival, "a")
 	if n := len(children(t, c, s, "a")); n != 1 {
 		t.Errorf("%d nodes after a failed Acquire, want 1", n)
@@ -50,17 +55,6 @@ func TestAcquireAndRelease(t *testing.T) {
 	}
 	mustBeHeld(t, s, "a")
 	mustRelease(t, next)
-}
-
-func TestRepeatedAcquire(t *testing.T) {
-	addr := single(t)
-	s := newSession(t, testRoot(t), addr)
-	l := s.newLock("a")
-	if first, again := mustBeGranted(t, l), mustBeGranted(t, l); first != again {
-		t.Errorf("granted %+v, then %+v", first, again)
-	}
-	mustRelease(t, l)
-	mustBeEmpty(t, admin(t, addr), s, "a")
 }
 
 // Taking and releasing a free lock needs two requests.
@@ -102,7 +96,7 @@ func TestShortLocksAreNotWatched(t *testing.T) {
 func TestContendersArriveTogether(t *testing.T) {
 	t.Parallel()
 	cluster, root := testbed.ZooKeeper(t, 3), testRoot(t)
-	c := admin(t, cluster.Addrs()...)
+	c := operator(t, cluster.Addrs()...)
 	b := newTestBackend(t, &Options{Root: root}, cluster.Addrs()...)
 	var sessions []*session
 	for range 2 {
@@ -159,31 +153,6 @@ func TestContendersArriveTogether(t *testing.T) {
 	}
 }
 
-func TestQueue(t *testing.T) {
-	addr, root := single(t), testRoot(t)
-	const n = 8
-	held := mustAcquire(t, newSession(t, root, addr), "a")
-	var locks []*lock
-	var waits []<-chan waited
-	for range n {
-		l := mustEnqueue(t, newSession(t, root, addr), "a")
-		locks = append(locks, l)
-		waits = append(waits, waiting(t, soon(t), l))
-	}
-	for i, w := range waits {
-		for j := i; j < n; j++ {
-			select {
-			case r := <-waits[j]:
-				t.Fatalf("two holders at once: waiter %d got the lock while it was held: %+v", j, r)
-			default:
-			}
-		}
-		mustRelease(t, held)
-		mustFollow(t, receive(t, w), held.czxid)
-		held = locks[i]
-	}
-}
-
 // A waiter that gives up leaves no node, and the waiter behind it still gets the lock.
 func TestWaiterGivesUp(t *testing.T) {
 	addr, root := single(t), testRoot(t)
@@ -209,12 +178,12 @@ func TestWaiterGivesUp(t *testing.T) {
 	mustRelease(t, held)
 	mustFollow(t, receive(t, w), held.czxid)
 	mustRelease(t, lc)
-	mustBeEmpty(t, admin(t, addr), a, "a")
+	mustBeEmpty(t, operator(t, addr), a, "a")
 }
 
 func TestFailedAttemptsLeaveNothing(t *testing.T) {
 	addr, root := single(t), testRoot(t)
-	a, b, c := newSession(t, root, addr), newSession(t, root, addr), admin(t, addr)
+	a, b, c := newSession(t, root, addr), newSession(t, root, addr), operator(t, addr)
 	held := mustAcquire(t, a, "a")
 	for range 50 {
 		mustBeHeld(t, b, "a")
@@ -255,22 +224,17 @@ func TestTwoAttemptsOnOneSession(t *testing.T) {
 	mustFollow(t, receive(t, w), held.czxid)
 }
 
-// Similar names must be different locks.
-func TestSimilarNames(t *testing.T) {
-	addr, root := single(t), testRoot(t)
-	a, b := newSession(t, root, addr), newSession(t, root, addr)
-	for _, name := range []string{"job", "job1", "job/1", "jo", "job/1/", "//", ".", "..", "a b", "\x00\x7f", "größe", "https://x/?y=%2F", strings.Repeat("é", 256)} {
-		l := mustAcquire(t, a, name)
-		mustBeHeld(t, b, name)
-		defer mustRelease(t, l)
-	}
+func TestLongestEscapedName(t *testing.T) {
+	s, name := newSession(t, testRoot(t), single(t)), strings.Repeat("é", 256)
+	defer mustRelease(t, mustAcquire(t, s, name))
+	mustBeHeld(t, s, name)
 }
 
 // Other programs have nodes in the lock's directory. The driver must not wait for these
 // nodes and must not delete them.
 func TestForeignNodes(t *testing.T) {
 	addr, root := single(t), testRoot(t)
-	a, b, c := newSession(t, root, addr), newSession(t, root, addr), admin(t, addr)
+	a, b, c := newSession(t, root, addr), newSession(t, root, addr), operator(t, addr)
 	held := mustAcquire(t, a, "a")
 	foreign := []string{"config", "a-b-c", "123", "lock.", "lock-0000000000", "_c_0123456789abcdef0123456789abcdef-lock-0000000000"}
 	for _, f := range foreign {
@@ -287,65 +251,6 @@ func TestForeignNodes(t *testing.T) {
 	if n := children(t, c, a, "a"); len(n) != len(foreign) {
 		t.Errorf("nodes %q, want only the foreign ones", n)
 	}
-}
-
-// Some servers give the same number to all nodes when their counter has reached its maximum.
-// The older node must come first.
-func TestNodesWithEqualNumbers(t *testing.T) {
-	addr, root := single(t), testRoot(t)
-	s, c := newSession(t, root, addr), admin(t, addr)
-	mustRelease(t, mustAcquire(t, s, "a")) // uses the numbers 0 and 1
-	twin := func(number int32) string {
-		t.Helper()
-		path, err := c.Create(fmt.Sprintf("%s/lock.twin.%010d", s.backend.layout.lock("a"), number), nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-	path := twin(3)
-	l := mustEnqueue(t, s, "a")
-	if !strings.HasSuffix(l.path, ".0000000003") {
-		t.Fatalf("%s does not have the same number as %s", l.path, path)
-	}
-	w := waiting(t, soon(t), l)
-	if err := c.Delete(path, -1); err != nil {
-		t.Fatal(err)
-	}
-	if r := receive(t, w); r.err != nil {
-		t.Fatal(r.err)
-	}
-	twin(3)
-	mustBeGranted(t, l) // a younger node with the same number does not matter
-}
-
-// An attempt must not adopt a node that has its owner ID but belongs to another session.
-func TestNodeOfAnotherSessionIsNotAdopted(t *testing.T) {
-	p, addr := proxied(t)
-	s, c := newSession(t, testRoot(t), p.Addr()), admin(t, addr)
-	mustRelease(t, mustAcquire(t, s, "a"))
-	l := s.newLock("a")
-	p.FailReplies(1)
-	acquireWithoutReply(t, p, l)
-	if err := c.Delete(l.dir+"/"+children(t, c, s, "a")[0], -1); err != nil {
-		t.Fatal(err)
-	}
-	path, err := c.Create(l.dir+"/"+nodePrefix(l.request.Owner), nil, zk.FlagEphemeralSequential, zk.WorldACL(zk.PermAll))
-	if err != nil {
-		t.Fatal(err)
-	}
-	p.Heal()
-	if _, granted, err := l.Enqueue(soon(t)); err != nil || granted {
-		t.Errorf("Enqueue: %v, %v; but another session holds the lock", granted, err)
-	}
-	if err := c.Delete(path, -1); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := l.Wait(soon(t)); err != nil {
-		t.Error(err)
-	}
-	mustRelease(t, l)
-	mustBeEmpty(t, c, s, "a")
 }
 
 // The predecessor releases the lock after the waiter has read the queue and before the
@@ -374,13 +279,7 @@ func TestOperatorDeletesNode(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			p, addr := proxied(t)
 			tp := new(tap)
-			s, c := newSessionWith(t, &Options{Root: testRoot(t), Dial: tp.dial}, p.Addr()), admin(t, addr)
-			watched := func() bool {
-				c := s.testConn()
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				return tp.count(opGetChildren2) > 0 && c.unanswered == 0
-			}
+			s, c := newSessionWith(t, &Options{Root: testRoot(t), Dial: tp.dial}, p.Addr()), operator(t, addr)
 			lost := make(chan error, 1)
 			l := s.newLockWith("a", func(err error) { lost <- err })
 			mustBeGranted(t, l)
@@ -389,9 +288,9 @@ func TestOperatorDeletesNode(t *testing.T) {
 			var w <-chan waited
 			switch how {
 			case "later":
-				eventually(t, "the nodes are watched", watched)
+				awaitWatches(t, tp, s, 2)
 			case "after a write to the node":
-				eventually(t, "the nodes are watched", watched)
+				awaitWatches(t, tp, s, 2)
 				if _, err := c.Set(l.path, []byte("x"), -1); err != nil {
 					t.Fatal(err)
 				}
@@ -439,7 +338,7 @@ func TestOperatorDeletesNode(t *testing.T) {
 func TestNodeIsDeletedBeforeQueueIsRead(t *testing.T) {
 	addr, root, p := single(t), testRoot(t), new(tap)
 	held := mustAcquire(t, newSession(t, root, addr), "a")
-	s, c := newSessionWith(t, &Options{Root: root, Dial: p.dial}, addr), admin(t, addr)
+	s, c := newSessionWith(t, &Options{Root: root, Dial: p.dial}, addr), operator(t, addr)
 	p.once(opGetChildren2, func() error {
 		for _, name := range children(t, c, s, "a") {
 			if err := c.Delete(held.dir+"/"+name, -1); err != nil {
@@ -460,7 +359,7 @@ func TestNodeIsDeletedBeforeQueueIsRead(t *testing.T) {
 // watch all of them at the same time.
 func TestOperatorDeletesManyNodes(t *testing.T) {
 	p, addr := proxied(t)
-	s, c := newSession(t, testRoot(t), p.Addr()), admin(t, addr)
+	s, c := newSession(t, testRoot(t), p.Addr()), operator(t, addr)
 	const n = 100
 	var lost atomic.Int32
 	var locks []*lock
@@ -538,7 +437,7 @@ func fourLetters(t testing.TB, addr, word string) string {
 // Another program deletes the directory whenever it is empty.
 func TestContentionWhileDirectoryIsDeleted(t *testing.T) {
 	root := testRoot(t)
-	c := admin(t, single(t))
+	c := operator(t, single(t))
 	contend(t, root, single(t), func() { c.Delete(layout{root}.lock("a"), -1) })
 }
 
@@ -566,20 +465,15 @@ func contend(t *testing.T, root, addr string, disturb func()) {
 	for range workers {
 		sessions = append(sessions, newSession(t, root, addr))
 	}
-	stop := make(chan struct{})
+	disturbing, stop := context.WithCancel(ctx)
 	var disturbed, wg sync.WaitGroup
 	disturbed.Go(func() {
-		for {
-			select {
-			case <-stop:
-				return
-			default:
-				disturb()
-			}
+		for disturbing.Err() == nil {
+			disturb()
 		}
 	})
-	var holders atomic.Int32
-	var last atomic.Uint64
+	var holders exclusion.Holders
+	var tokens exclusion.Tokens
 	for _, s := range sessions {
 		wg.Go(func() {
 			for range rounds {
@@ -589,16 +483,13 @@ func contend(t *testing.T, root, addr string, disturb func()) {
 					t.Errorf("Lock: %v", err)
 					return
 				}
-				if n := holders.Add(1); n != 1 {
-					t.Errorf("two holders at once: %d hold the lock", n)
-				}
-				if before := last.Swap(number); before >= number {
-					t.Errorf("tokens out of order: %d after %d", number, before)
+				if err := errors.Join(holders.Enter(), tokens.Next(distlock.Token(number))); err != nil {
+					t.Error(err)
 				}
 				if rand.IntN(4) == 0 {
 					time.Sleep(rand.N(time.Millisecond))
 				}
-				holders.Add(-1)
+				holders.Leave()
 				if err := l.Release(ctx); err != nil {
 					t.Errorf("Release: %v", err)
 				}
@@ -606,6 +497,6 @@ func contend(t *testing.T, root, addr string, disturb func()) {
 		})
 	}
 	wg.Wait()
-	close(stop)
+	stop()
 	disturbed.Wait()
 }

@@ -20,6 +20,8 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
 // The test servers grant session timeouts from minTTL, which is two ticks of 500 ms, to
@@ -59,7 +61,7 @@ func mustOpen(t testing.TB, b *backend, ttl time.Duration) *session {
 	t.Helper()
 	ctx := soon(t)
 	s, e, err := b.OpenSession(ctx, ttl)
-	for err != nil && !isPermanent(err) && ctx.Err() == nil { // on a busy machine, the server may be slow
+	for err != nil && !task.IsPermanent(err) && ctx.Err() == nil { // on a busy machine, the server may be slow
 		s, e, err = b.OpenSession(ctx, ttl)
 	}
 	if err != nil {
@@ -78,7 +80,7 @@ func testRoot(t testing.TB) string { return "/" + testbed.Name(t) }
 func (s *session) newLock(name string) *lock { return s.newLockWith(name, func(error) {}) }
 
 func (s *session) newLockWith(name string, lost func(error)) *lock {
-	return s.backend.NewLock(driver.Request{Name: name, Owner: rand.Text()[:22], TTL: s.ttl, Session: s, Lost: lost}).(*lock)
+	return s.backend.NewLock(driver.Request{Name: name, Owner: rand.Text()[:22], TTL: s.Expiry().TTL, Session: s, Lost: lost}).(*lock)
 }
 
 // within returns a context that ends after d.
@@ -208,15 +210,12 @@ func keepRenewing(t testing.TB, s *session) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		every := s.ttl / time.Duration(capabilities.RenewalsPerTTL)
+		every := s.Expiry().TTL / time.Duration(capabilities.RenewalsPerTTL)
 		for ctx.Err() == nil {
 			rctx, stop := context.WithTimeout(ctx, every)
 			_, _ = s.Renew(rctx)
 			stop()
-			select {
-			case <-ctx.Done():
-			case <-time.After(every):
-			}
+			task.Sleep(ctx, every)
 		}
 	})
 	t.Cleanup(func() { cancel(); wg.Wait() })
@@ -248,18 +247,31 @@ func disconnect(t testing.TB, p *faultproxy.Proxy, s *session) {
 	t.Helper()
 	p.Refuse()
 	p.Reset()
-	eventually(t, "the connection is down", s.testConn().isDown)
+	eventually(t, "the connection is down", func() bool { return !s.Connected() })
 }
 
-// testConn returns the session's latest connection.
-func (s *session) testConn() *connection {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.conn
+func mustConn(t testing.TB, s *session) *conn.Conn {
+	t.Helper()
+	c, err := s.Conn(within(t, time.Minute))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
 }
 
-// admin returns a connection for the test itself. It does not use the driver.
-func admin(t testing.TB, addrs ...string) *zk.Conn {
+// awaitWatches waits until the server has answered n requests that list or watch a node.
+func awaitWatches(t testing.TB, p *tap, s *session, n int) {
+	t.Helper()
+	eventually(t, "the nodes are watched", func() bool { return p.count(opGetChildren2) >= n })
+	mustRenew(t, s) // replies keep their order
+}
+
+type noLog struct{}
+
+func (noLog) Printf(string, ...any) {}
+
+// operator returns a connection for the test itself. It does not use the driver.
+func operator(t testing.TB, addrs ...string) *zk.Conn {
 	t.Helper()
 	c, _, err := zk.Connect(addrs, 5*time.Second, zk.WithLogger(noLog{}), zk.WithLogInfo(false))
 	if err != nil {
@@ -272,7 +284,7 @@ func admin(t testing.TB, addrs ...string) *zk.Conn {
 // children returns the names of all nodes in a lock's directory.
 func children(t testing.TB, c *zk.Conn, s *session, name string) []string {
 	t.Helper()
-	dir := s.backend.layout.lock(name)
+	dir := s.tree.lock(name)
 	if _, err := c.Sync(dir); err != nil {
 		t.Fatal(err)
 	}
@@ -296,28 +308,8 @@ func mustBeEmpty(t testing.TB, c *zk.Conn, s *session, name string) {
 // session again in between, so expire may need several attempts.
 func expire(t testing.TB, s *session, addr string) {
 	t.Helper()
-	b := newTestBackend(t, &Options{Root: s.backend.opts.Root}, addr)
-	copied := &session{backend: b, ctx: b.ctx, id: s.id, passwd: s.passwd, ttl: s.ttl}
-	for ctx := soon(t); ; {
-		c, err := copied.dialOnce(ctx, address{hostPort: addr})
-		switch {
-		case err == nil:
-			c.endSession()
-		case errors.Is(err, driver.ErrNotHeld):
-			return // the server has confirmed that the session no longer exists
-		case ctx.Err() != nil:
-			t.Fatalf("ending the session: %v", err)
-		}
-	}
-}
-
-// dialOnce resumes the session on another connection.
-func (s *session) dialOnce(ctx context.Context, addr address) (*connection, error) {
-	g, err := s.dial(ctx, addr, s.greet)
-	if err != nil {
-		return nil, err
-	}
-	return s.newConnection(g)
+	e := newTestBackend(t, nil, addr).ensemble
+	eventually(t, "the server confirms the end of the session", func() bool { return e.Expire(soon(t), s.Session) == nil })
 }
 
 // eventually polls until ok returns true.
@@ -405,6 +397,16 @@ func (p *tap) once(op int32, f func() error) {
 	})
 }
 
+// opOf returns the operation of a request. A transaction that only deletes one node counts as opDelete.
+func opOf(packet []byte) int32 {
+	field := func(offset int) int32 { return int32(binary.BigEndian.Uint32(packet[offset:])) }
+	const withoutPath = 38 // bytes of such a transaction
+	if field(8) == opMulti && field(12) == opDelete && len(packet) == withoutPath+int(field(21)) {
+		return opDelete
+	}
+	return field(8)
+}
+
 type tapped struct {
 	net.Conn
 	tap      *tap
@@ -417,7 +419,7 @@ func (c *tapped) Write(p []byte) (int, error) {
 		c.greeted = true
 		return c.Conn.Write(p)
 	}
-	op := int32(binary.BigEndian.Uint32(p[8:]))
+	op := opOf(p)
 	c.tap.mu.Lock()
 	before := c.tap.before
 	if c.tap.sent == nil {

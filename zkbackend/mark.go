@@ -3,14 +3,14 @@ package zkbackend
 import (
 	"context"
 	"errors"
-	"strconv"
-	"strings"
+	"path"
+	"slices"
 	"time"
 
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
 // A mark is a persistent node. Its name contains the time when it expires, by the clock of
@@ -22,20 +22,20 @@ var _ driver.Marker = (*lock)(nil)
 // Mark creates the mark in a transaction that also checks that the lock's node exists. Then it
 // deletes some expired marks in the same directory. With all of them, it could take too long.
 func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
-	dir := l.session.backend.layout.marks(l.request.Name)
+	dir := l.session.tree.marks(l.request.Name)
 	mark := markName(l.request.Name, time.Now().Add(keep))
 	l.session.mu.Lock()
-	lock := l.held
+	lock := l.heldPath
 	l.session.mu.Unlock()
-	return l.session.do(ctx, func(c *connection) error {
-		if err := c.mark(lock, dir+"/"+mark, []byte(l.request.Metadata)); err != nil {
+	return l.session.Do(ctx, func(c *conn.Conn) error {
+		if err := l.session.tree.createMark(c, lock, dir+"/"+mark, []byte(l.request.Metadata)); err != nil {
 			return err
 		}
-		marks, _ := c.children(dir) // if this fails, the next Mark deletes them
+		marks, _ := c.Children(dir) // if this fails, the next Mark deletes them
 		deleted := 0
 		for _, m := range marks {
 			if _, expires, ok := parseMark(m); ok && time.Now().After(expires) && deleted < 10 {
-				_ = c.delete(dir + "/" + m)
+				_ = c.Apply(conn.Delete(dir + "/" + m))
 				deleted++
 			}
 		}
@@ -46,55 +46,52 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 // Marked lists the directory, since there may be several marks of a name. The server knows all
 // marks of earlier owners: the session has seen that they no longer have the lock.
 func (l *lock) Marked(ctx context.Context) (done bool, err error) {
-	err = l.session.do(ctx, func(c *connection) error {
-		marks, err := c.children(l.session.backend.layout.marks(l.request.Name))
-		for _, m := range marks {
-			name, expires, ok := parseMark(m)
-			done = done || ok && name == l.request.Name && time.Now().Before(expires)
-		}
+	err = l.session.Do(ctx, func(c *conn.Conn) error {
+		marks, err := l.session.tree.markNodes(c, l.session.tree.marks(l.request.Name))
+		done = slices.ContainsFunc(marks, func(m markNode) bool { return m.name == l.request.Name && m.live() })
 		return err
 	})
 	return done, err
 }
 
-// markName returns the name of the node. An escaped name contains no dot.
-func markName(name string, expires time.Time) string {
-	return pathname.Escape(name) + "." + strconv.FormatInt(expires.UnixMilli(), 10)
+// A markNode is one of the nodes that mark a name.
+type markNode struct {
+	name, path string
+	expires    time.Time
 }
 
-// parseMark parses the name of a node. ok is false if it is not a mark. Such nodes belong to other
-// programs and are ignored.
-func parseMark(node string) (name string, expires time.Time, ok bool) {
-	escaped, ms, _ := strings.Cut(node, ".")
-	name, ok = pathname.Name(escaped)
-	n, err := strconv.ParseUint(ms, 10, 63)
-	return name, time.UnixMilli(int64(n)), ok && err == nil
-}
+func (m markNode) live() bool { return time.Now().Before(m.expires) }
 
-// mark creates the node path if the node lock exists. Otherwise it returns ErrNotHeld.
-func (c *connection) mark(lock, path string, metadata []byte) error {
-	create := &zk.CreateRequest{Path: path, Data: metadata, Acl: c.session.backend.opts.ACL}
-	ops := append([]any{&zk.CheckVersionRequest{Path: lock, Version: -1}}, replayable(path, create)...)
-	for {
-		c.begin()
-		results, err := c.zk.Multi(ops...)
-		switch {
-		case len(results) == len(ops) && results[0].Error == nil && errors.Is(results[1].Error, zk.ErrNodeExists):
-			err = nil // an earlier request has created it
-		case err == nil && (len(results) != len(ops) || results[len(ops)-1].String != path):
-			err = errInvalidReply
+// markNodes returns the marks that belong in a directory, even if they have expired.
+func (t *tree) markNodes(c *conn.Conn, dir string) (marks []markNode, err error) {
+	nodes, err := c.Children(dir)
+	for _, node := range nodes {
+		if name, expires, ok := parseMark(node); ok && t.marks(name) == dir {
+			marks = append(marks, markNode{name, dir + "/" + node, expires})
 		}
-		if err = c.finish(path, err); !errors.Is(err, zk.ErrNoNode) {
+	}
+	return marks, err
+}
+
+// createMark creates the node mark if the node lock exists. Otherwise it returns ErrNotHeld.
+func (t *tree) createMark(c *conn.Conn, lock, mark string, metadata []byte) error {
+	ops := append([]conn.Op{conn.Exists(lock)}, replayable(mark, conn.Create(mark, metadata, t.acl, zk.FlagPersistent))...)
+	for {
+		_, err := c.Transact(mark, ops...)
+		if failed, ok := errors.AsType[*conn.OpError](err); ok && failed.Index == 1 && errors.Is(err, zk.ErrNodeExists) {
+			return nil // the lock's node exists, and an earlier request has created the mark
+		}
+		if !errors.Is(err, zk.ErrNoNode) {
 			return err
 		}
 		// Either the lock's node or the directory does not exist.
-		if _, _, err = c.get(lock); errors.Is(err, zk.ErrNoNode) {
+		if _, _, err = c.Get(lock); errors.Is(err, zk.ErrNoNode) {
 			return driver.ErrNotHeld
 		}
 		if err == nil {
-			err = c.create(path[:strings.LastIndexByte(path, '/')], nil, zk.FlagContainer)
+			err = t.ensureDir(c, path.Dir(mark))
 		}
-		if err != nil && !errors.Is(err, zk.ErrNodeExists) {
+		if err != nil {
 			return err
 		}
 	}

@@ -15,14 +15,15 @@ import (
 // ZooKeeper does not delete marks by itself, so each Mark deletes the expired ones that it
 // finds.
 func TestMarkDeletesExpiredMarks(t *testing.T) {
+	t.Parallel()
 	addr := single(t)
-	s, c := newSession(t, testRoot(t), addr), admin(t, addr)
+	s, c := newSession(t, testRoot(t), addr), operator(t, addr)
 	const one, two = "job-88", "job-146" // their marks are in the same directory
 	first := mustAcquire(t, s, one)
 	if err := first.Mark(soon(t), time.Second); err != nil {
 		t.Fatal(err)
 	}
-	dir := s.backend.layout.marks(one)
+	dir := s.tree.marks(one)
 	if _, err := c.Create(dir+"/foreign", nil, zk.FlagPersistent, zk.WorldACL(zk.PermAll)); err != nil {
 		t.Fatal(err)
 	}
@@ -46,10 +47,10 @@ func TestMarkDeletesExpiredMarks(t *testing.T) {
 func TestForeignNodesAreNoMarks(t *testing.T) {
 	t.Parallel()
 	addr := single(t)
-	s, c := newSession(t, testRoot(t), addr), admin(t, addr)
-	dir := s.backend.layout.marks("a")
+	s, c := newSession(t, testRoot(t), addr), operator(t, addr)
+	dir := s.tree.marks("a")
 	foreign := []string{dir + "/my notes.1", dir + "/.1", dir + "/a.-1", dir + "/a.+9999999999999"}
-	createAll(t, c, append([]string{s.backend.layout.done(), dir}, foreign...)...)
+	createAll(t, c, append([]string{s.tree.done(), dir}, foreign...)...)
 	l := mustAcquire(t, s, "a")
 	if done, err := l.Marked(soon(t)); done || err != nil {
 		t.Errorf("Marked: %v, %v", done, err)
@@ -67,13 +68,13 @@ func TestForeignNodesAreNoMarks(t *testing.T) {
 // Many expired marks must not delay a new one: its caller would take it for a network error.
 func TestMarkDeletesFewMarks(t *testing.T) {
 	addr, tp := single(t), new(tap)
-	s, c := newSessionWith(t, &Options{Root: testRoot(t), Dial: tp.dial}, addr), admin(t, addr)
+	s, c := newSessionWith(t, &Options{Root: testRoot(t), Dial: tp.dial}, addr), operator(t, addr)
 	l := mustAcquire(t, s, "a")
 	if err := l.Mark(soon(t), time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 50 {
-		if _, err := c.Create(fmt.Sprintf("%s/b%d.1000", s.backend.layout.marks("a"), i), nil, zk.FlagPersistent, zk.WorldACL(zk.PermAll)); err != nil {
+		if _, err := c.Create(fmt.Sprintf("%s/b%d.1000", s.tree.marks("a"), i), nil, zk.FlagPersistent, zk.WorldACL(zk.PermAll)); err != nil {
 			t.Fatal(err)
 		}
 	}

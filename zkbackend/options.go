@@ -5,12 +5,18 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"math/rand/v2"
 	"net"
+	"slices"
+	"strconv"
 	"strings"
+	"time"
+	"unicode"
 
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
 // Options configures the backend. A nil *Options and zero fields mean the defaults.
@@ -85,14 +91,73 @@ func newBackend(list []string, opts *Options) (*backend, error) {
 		o.Root = chroot + strings.TrimSuffix(o.Root, "/")
 	}
 	if rule := checkRoot(o.Root); rule != "" {
-		return nil, invalid(fmt.Sprintf("Options.Root %q", shorten(o.Root)), rule)
+		return nil, invalid(fmt.Sprintf("Options.Root %q", conn.Shorten(o.Root)), rule)
+	}
+	config := conn.Config{Servers: servers, First: uint32(rand.Int32()), Dial: o.Dial, TLS: o.TLS}
+	if o.Dial == nil { // the user's Dial gets the names, since it may check a certificate against them
+		config.Dial, config.Resolver = new(net.Dialer).DialContext, net.DefaultResolver
 	}
 	for i, a := range o.Auth {
 		if a.Scheme == "" {
 			return nil, invalid(fmt.Sprintf("Options.Auth[%d].Scheme", i), "must not be empty")
 		}
+		config.Auth = append(config.Auth, conn.Auth(a))
 	}
-	return makeBackend(servers, o), nil
+	return &backend{ensemble: conn.NewEnsemble(config), tree: newTree(o), inspector: inspector{maxIdle: 10 * time.Second}}, nil
+}
+
+// parseServers returns a "host:port" for each server, and the chroot, which may be "". The
+// documentation of New describes the syntax.
+func parseServers(list []string) (servers []string, chroot string, err error) {
+	for i, element := range list {
+		field := fmt.Sprintf("servers[%d] %q", i, conn.Shorten(element))
+		if strings.Contains(element, "@") {
+			field = fmt.Sprintf("servers[%d] (not shown, since it may contain a password: use Options.Auth)", i)
+		}
+		for entry := range strings.SplitSeq(element, ",") {
+			if entry = strings.TrimSpace(entry); entry == "" {
+				continue
+			}
+			server, path, _ := strings.Cut(entry, "/")
+			server, rule := withPort(strings.TrimSpace(server))
+			path = strings.TrimSuffix("/"+path, "/")
+			switch {
+			case strings.Contains(entry, "://"):
+				return nil, "", invalid(field, "must not begin with a scheme")
+			case rule != "":
+				return nil, "", invalid(field, rule)
+			case slices.Contains(servers, server):
+				return nil, "", invalid(field, "must not list a server twice")
+			case chroot != "" && path != chroot:
+				return nil, "", invalid(field, fmt.Sprintf("must have the chroot %q of the server before it", conn.Shorten(chroot)))
+			case path != "" && checkRoot(path) != "":
+				return nil, "", invalid("the chroot in "+field, checkRoot(path))
+			}
+			servers, chroot = append(servers, server), path
+		}
+	}
+	if len(servers) == 0 {
+		return nil, "", invalid("servers", "must name at least one server")
+	}
+	return servers, chroot, nil
+}
+
+// withPort returns server as "host:port", or the rule that it breaks.
+func withPort(server string) (hostPort, rule string) {
+	if len(server) > 512 { // far more than DNS allows; the errors of Dial would repeat it
+		return "", "must have at most 512 bytes for each server"
+	}
+	if !strings.Contains(server, ":") || strings.HasSuffix(server, "]") {
+		server += ":2181"
+	}
+	host, port, err := net.SplitHostPort(server)
+	if err != nil || host == "" || strings.ContainsFunc(host, unicode.IsSpace) {
+		return "", "must be host or host:port, with commas between servers and brackets around an IPv6 address"
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return "", "must have a port from 1 to 65535"
+	}
+	return server, ""
 }
 
 func invalid(field, rule string) error {

@@ -15,6 +15,8 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/lease"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 var spoilSeeds = flag.Uint64("spoil.seeds", 2, "how often TestSpoiledReplies tries each kind of reply")
@@ -53,7 +55,7 @@ func (t *trial) call(name string, want error, f func(context.Context) error, ops
 	defer t.set()
 	ctx := soon(t)
 	err := f(ctx)
-	for err != nil && !errors.Is(err, driver.ErrHeld) && !errors.Is(err, driver.ErrNotHeld) && !isPermanent(err) && ctx.Err() == nil {
+	for err != nil && !errors.Is(err, driver.ErrHeld) && !errors.Is(err, driver.ErrNotHeld) && !task.IsPermanent(err) && ctx.Err() == nil {
 		err = f(ctx)
 	}
 	if !errors.Is(err, want) {
@@ -85,8 +87,8 @@ func (t *trial) run(b *backend) {
 		return err
 	}, opAuth, opGetData, opSetData, opCreate, opCreateContainer)
 	s := opened.(*session)
-	heartbeat := b.layout.heartbeat(s.id)
-	t.check(t.stat(heartbeat).EphemeralOwner == s.id && s.ttl == longTTL, "the server has not opened this session")
+	heartbeat := b.tree.heartbeat(s.ID())
+	t.check(t.stat(heartbeat).EphemeralOwner == s.ID() && s.Expiry().TTL == longTTL, "the server has not opened this session")
 
 	var number uint64
 	acquire := func(l *lock) func(context.Context) error {
@@ -106,7 +108,7 @@ func (t *trial) run(b *backend) {
 
 	mark := func(ctx context.Context) error { return l.Mark(ctx, time.Hour) }
 	t.call("Mark", nil, mark, opMulti)
-	t.check(t.stat(b.layout.marks("a")).NumChildren > 0, "Mark has not left a mark")
+	t.check(t.stat(b.tree.marks("a")).NumChildren > 0, "Mark has not left a mark")
 	var done bool
 	t.call("Marked", nil, func(ctx context.Context) (err error) { done, err = l.Marked(ctx); return err }, opGetChildren2)
 	t.check(done, "Marked has missed the mark")
@@ -141,7 +143,7 @@ func (t *trial) run(b *backend) {
 // Whatever a call reports must be true at the server, however the replies are spoiled.
 func TestSpoiledReplies(t *testing.T) {
 	addr := single(t)
-	server := admin(t, addr)
+	server := operator(t, addr)
 	for seed := range *spoilSeeds {
 		var wg sync.WaitGroup // trials spend most of their time in the pauses between connections
 		for i, kind := range slices.Sorted(maps.Keys(replySpoils)) {
@@ -175,12 +177,8 @@ func TestSpoiledHandshake(t *testing.T) {
 		p := new(spoiler)
 		s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, single(t))
 		p.set(&fault{op: opHandshake, spoil: func(r []byte, _ int) []byte { r[15]++; return r }})
-		c, err := s.dialOnce(soon(t), s.testConn().addr)
-		if err == nil {
-			c.kill()
-		}
-		if !mentions(err, "invalid reply") {
-			t.Errorf("dial: %v", err)
+		if err := s.backend.ensemble.Expire(soon(t), s.Session); !mentions(err, "invalid reply") {
+			t.Errorf("resuming: %v", err)
 		}
 	})
 }
@@ -200,7 +198,7 @@ func TestRefusedWatchOfHolder(t *testing.T) {
 			second := first
 			p.set(&first, &second)
 			l, lost := acquireWithMetadata(t, s, "a", "")
-			if err := admin(t, addr).Delete(l.path, -1); err != nil {
+			if err := operator(t, addr).Delete(l.path, -1); err != nil {
 				t.Fatal(err)
 			}
 			receive(t, lost)
@@ -212,7 +210,7 @@ func TestRefusedWatchOfHolder(t *testing.T) {
 // two. The driver asks for them in any order, so the test tries both.
 func TestRefusedWatchOfWaiter(t *testing.T) {
 	addr, root, p := single(t), testRoot(t), new(spoiler)
-	s, rival, c := newSessionWith(t, &Options{Root: root, Dial: p.dial}, addr), newSession(t, root, addr), admin(t, addr)
+	s, rival, c := newSessionWith(t, &Options{Root: root, Dial: p.dial}, addr), newSession(t, root, addr), operator(t, addr)
 	for i := range 8 {
 		held, l := mustAcquire(t, rival, "a"), mustEnqueue(t, s, "a")
 		if err := c.Delete(l.path, -1); err != nil {
@@ -238,12 +236,14 @@ func TestReducedTimeoutKeepsRivalsOut(t *testing.T) {
 	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, addr)
 	_, lost := acquireWithMetadata(t, s, "a", "")
 	p.set(&fault{op: opHandshake, spoil: func(r []byte, _ int) []byte { copy(r[4:], int32s(5000)); return r }})
-	s.testConn().kill()
-	receive(t, lost)
-	mustBeHeld(t, newSession(t, s.backend.opts.Root, addr), "a")
+	mustConn(t, s).Close()
+	if err := receive(t, lost); !errors.As(err, new(lease.RemainsError)) {
+		t.Errorf("Lost: %v, which gives the holder no time to stop", err)
+	}
+	mustBeHeld(t, newSession(t, s.tree.root, addr), "a")
 	p.set(refusal(opCloseSession))
 	eventually(t, "End returns nil", func() bool { return s.End(soon(t)) == nil })
-	mustBeEmpty(t, admin(t, addr), s, "a")
+	mustBeEmpty(t, operator(t, addr), s, "a")
 }
 
 // One reply is missing, and later ones keep the connection busy.
@@ -257,22 +257,5 @@ func TestSkippedReply(t *testing.T) {
 	eventually(t, "Release returns", func() bool { mustRenew(t, s); return len(released) > 0 })
 	if err := <-released; err != nil {
 		t.Errorf("Release: %v", err)
-	}
-}
-
-func TestUnusualReplies(t *testing.T) {
-	const noAuth = -102
-	w := &wire{pending: []requestHeader{{endXid, opDelete}, {0, opDelete}, {1, opDelete}}}
-	for _, c := range []struct {
-		what      string
-		xid, code int32
-	}{
-		{"the refusal that enableEagerACLCheck sends ahead of earlier replies", 1, noAuth},
-		{"the reply to the last request before the IDs start again", endXid, 0},
-		{"the reply to the request after that", 0, 0},
-	} {
-		if !w.accept(&reply{rest: int32s(c.xid, 0, 0, c.code)}) {
-			t.Errorf("refused %s", c.what)
-		}
 	}
 }

@@ -3,37 +3,30 @@ package zkbackend
 import (
 	"context"
 	"errors"
-	"fmt"
-	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/go-zookeeper/zk"
+
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/lease"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
-// A session is one ZooKeeper session. It outlives its connections.
+// A session is a ZooKeeper session with the locks that it carries.
 type session struct {
+	*conn.Session
 	backend *backend
-	ctx     context.Context // canceled when the session ends; the cause is the reason
-	end     context.CancelCauseFunc
-	done    chan struct{} // closed when run has returned
-	ended   bool          // the server has ended the session; valid once done is closed
+	tree    *tree
+	pollers atomic.Int64 // running calls of pollListed
 
-	// Set by the first connection.
-	id     int64
-	passwd [16]byte
-	ttl    time.Duration // the session timeout that the server has granted
-
-	mu       sync.Mutex
-	conn     *connection        // the latest connection
-	replaced chan struct{}      // closed when conn is replaced
-	refusal  error              // why the last attempt to replace conn has failed
-	from     time.Time          // the leader extended the session at this time or later; see type proof
-	nodes    map[string]*lock   // this session's locks, by the path of their node
-	waiters  map[string][]*lock // this session's waiting locks, by the paths of their predecessors
-	size     int                // of the paths of all nodes that may exist; see maxSessionSize
-	strays   []stray
+	mu      sync.Mutex
+	nodes   map[string]*lock   // this session's locks, by the path of their node
+	waiters map[string][]*lock // this session's waiting locks, by the paths of their predecessors
+	size    int                // of the paths of all nodes that may exist; see maxSessionSize
+	orphans []orphan
 
 	// Paths of the nodes of granted locks, for watchNodes.
 	granted, grantedBefore []string
@@ -41,37 +34,24 @@ type session struct {
 
 // OpenSession implements driver.SessionDriver.
 func (b *backend) OpenSession(ctx context.Context, ttl time.Duration) (driver.Session, driver.Expiry, error) {
-	s, expiry, err := b.openSession(ctx, ttl)
-	if err != nil {
-		return nil, expiry, err // not a nil *session
-	}
-	return s, expiry, nil
-}
-
-func (b *backend) openSession(ctx context.Context, ttl time.Duration) (*session, driver.Expiry, error) {
-	s := &session{
-		backend: b, ttl: ttl, done: make(chan struct{}), replaced: make(chan struct{}),
-		nodes: make(map[string]*lock), waiters: make(map[string][]*lock),
-	}
-	s.ctx, s.end = context.WithCancelCause(b.ctx)
-	c, err := s.connectFirst(ctx)
-	if err != nil {
-		s.end(err)
+	s := b.newSession(b.ensemble, ttl)
+	if err := s.Open(ctx); err != nil {
 		return nil, driver.Expiry{}, err
 	}
-	b.hasConnected.Store(true)
-	s.replaceConnection(c)
-	expiry := s.expiry()
-	b.running.Go(s.run)
-	return s, expiry, nil
+	return s, s.Expiry(), nil
 }
 
-// Renew sends a heartbeat. If another heartbeat would complete a proof, Renew sends it at
-// once. The error of this second heartbeat does not matter, since the first has renewed the
-// session. Type proof explains why the expiry counts from an earlier heartbeat. With the second
-// heartbeat, a proof is at most about half a session timeout old.
+func (b *backend) newSession(e *conn.Ensemble, ttl time.Duration) *session {
+	s := &session{backend: b, tree: b.tree, nodes: make(map[string]*lock), waiters: make(map[string][]*lock)}
+	s.Session = e.NewSession(ttl, s)
+	return s
+}
+
+// Renew sends a heartbeat. It takes three to prove that the leader has extended the session; see
+// internal/conn/heartbeat.go. If another one would complete a proof, Renew sends it at once, so that a proof
+// is at most about half a session timeout old. Its error does not matter, since the first has renewed the session.
 func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
-	err := s.do(ctx, func(c *connection) error {
+	err := s.Do(ctx, func(c *conn.Conn) error {
 		again, err := s.heartbeat(c)
 		if err == nil && again {
 			_, _ = s.heartbeat(c)
@@ -81,164 +61,154 @@ func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 	if err != nil {
 		return driver.Expiry{}, err
 	}
-	return s.expiry(), nil
+	return s.Expiry(), nil
 }
 
-func (s *session) expiry() driver.Expiry {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return driver.Expiry{From: s.from, TTL: s.ttl}
-}
-
-// do runs f on the session's connection. If the connection breaks, do runs f again on the
-// next one. So f must be safe to repeat after a lost reply. For that, the name of each node contains an
-// ID that its attempt has chosen, and setUp makes the new server catch up before it gets other requests.
-func (s *session) do(ctx context.Context, f func(*connection) error) error {
-	for {
-		c, err := s.connection(ctx)
-		if err != nil {
-			return err
-		}
-		if err := f(c); !errors.Is(err, errDisconnected) {
-			return err
-		}
-	}
-}
-
-// connection returns the session's connection. While the session is disconnected,
-// connection waits.
-func (s *session) connection(ctx context.Context) (*connection, error) {
-	for {
-		s.mu.Lock()
-		c, replaced, refusal := s.conn, s.replaced, s.refusal
-		s.mu.Unlock()
-		switch down := c.isDown(); {
-		case s.ctx.Err() != nil:
-			return nil, context.Cause(s.ctx)
-		case ctx.Err() != nil && down && refusal != nil:
-			// Only its text: a permanent error would claim that no request has had an effect.
-			return nil, fmt.Errorf("%w: %w (%s)", c.explain(errDisconnected), context.Cause(ctx), refusal.Error())
-		case ctx.Err() != nil && down:
-			return nil, fmt.Errorf("%w: %w", c.explain(errDisconnected), context.Cause(ctx))
-		case ctx.Err() != nil:
-			return nil, context.Cause(ctx)
-		case !down:
-			return c, nil
-		}
-		select {
-		case <-replaced:
-		case <-s.ctx.Done():
-		case <-ctx.Done():
-		}
-	}
-}
-
-func (s *session) connected() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.ctx.Err() == nil && !s.conn.isDown()
-}
-
-// run keeps the session connected. When s.ctx ends, run asks the server to end the session.
-func (s *session) run() {
-	defer close(s.done)
-	outage := time.Now()
-	for {
-		select {
-		case <-s.conn.down:
-		case <-s.ctx.Done():
-			s.ended = s.conn.endSession()
-			return
-		}
-		s.backend.nextServer(s.conn.server)
-		// A server may close every connection at the first request. So a connection ends
-		// the outage only if it has lasted for a second.
-		if time.Since(s.conn.sent) > time.Second {
-			outage = time.Now()
-		}
-		for s.conn.isDown() {
-			if !s.pause(s.ctx, outage) {
-				return
-			}
-			c, err := s.connect(s.ctx, outage)
-			switch {
-			case err == nil:
-				s.replaceConnection(c)
-			case errors.Is(err, driver.ErrNotHeld):
-				s.ended = !errors.Is(err, errTimeoutReduced)
-				s.lose(err)
-				return
-			default:
-				s.mu.Lock()
-				s.refusal = err
-				s.mu.Unlock()
-			}
-		}
-	}
-}
-
-// setUp prepares a new connection. The heartbeat makes the server catch up with the
-// leader, so that the server knows the effects of all earlier requests. Then setUp
-// watches the nodes of all locks again. If a node was deleted during the outage, its lock
-// is reported as lost before the session is renewed. Renewals do not wait for the search for hidden nodes.
-func (s *session) setUp(c *connection) error {
-	if err := c.authenticate(); err != nil {
-		return err
-	}
-	if err := c.checkVersion(); err != nil {
-		return err
-	}
-	if _, err := s.heartbeat(c); err != nil {
-		return err
-	}
-	if err := s.deleteStrays(c); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	paths := slices.Collect(maps.Keys(s.nodes))
-	s.mu.Unlock()
-	if len(paths) > 0 {
-		s.backend.running.Go(func() { c.pollListed(paths) })
-	}
-	c.watchOwn(paths) // if c has broken, no heartbeat succeeds on it, and the next connection repeats all this
-	return nil
-}
-
-// replaceConnection makes c the session's connection. It wakes all waiters, which then find
-// their predecessors again and watch them on c.
-func (s *session) replaceConnection(c *connection) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.conn, s.refusal = c, nil
-	close(s.replaced)
-	s.replaced = make(chan struct{})
-	for _, waiters := range s.waiters {
-		for _, l := range waiters {
-			l.predecessors, l.watching = nil, nil
-			l.wakeUp()
-		}
-	}
-	clear(s.waiters)
-	for _, l := range s.nodes {
-		l.predecessors = nil // even if it does not wait yet, since its node may be hidden now
-	}
-}
-
-// heartbeat writes to the session's heartbeat node and adds the write to the proof. It
-// reports whether another heartbeat, sent at once, would complete a proof.
-func (s *session) heartbeat(c *connection) (again bool, err error) {
-	sent, err := c.writeHeartbeat()
+// heartbeat writes a heartbeat, and reports whether another one would complete a proof.
+func (s *session) heartbeat(c *conn.Conn) (again bool, err error) {
+	sent, err := s.writeHeartbeat(c)
 	if err != nil {
 		return false, err
 	}
-	confirmed := time.Now()
-	s.backend.latency.Store(int64(confirmed.Sub(sent)))
-	s.backend.timeouts.Store(0)
+	return c.RecordHeartbeat(sent), nil
+}
+
+// writeHeartbeat writes to the session's heartbeat node, and returns the send time.
+func (s *session) writeHeartbeat(c *conn.Conn) (sent time.Time, err error) {
+	path := s.tree.heartbeat(s.ID())
+	sent = time.Now()
+	if err = c.Apply(conn.Touch(path)); errors.Is(err, zk.ErrNoNode) {
+		sent = time.Now()
+		err = s.tree.create(c, path, nil, zk.FlagEphemeral)
+	}
+	return sent, err
+}
+
+// track registers l, so that NodeDeleted can report the deletion of its node to it.
+func (s *session) track(l *lock, first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	again = c.proof.add(sent, confirmed)
-	if c.proof.from.After(s.from) {
-		s.from = c.proof.from
+	s.nodes[l.path] = l
+	l.mayHold, l.gone = first, false
+}
+
+// untrack undoes track, and removes l from the waiters.
+func (s *session) untrack(l *lock) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.nodes[l.path] == l {
+		delete(s.nodes, l.path)
 	}
-	return again, nil
+	l.stopWaiting()
+	l.mayHold, l.granted = false, false
+}
+
+// loseNode takes the lock or the place from the node's owner, if that is in this session. The caller holds s.mu.
+func (s *session) loseNode(path string, why error) {
+	if l := s.nodes[path]; l != nil {
+		delete(s.nodes, path)
+		l.gone = true
+		l.wakeUp()
+		if l.granted {
+			l.request.Lost(why)
+		}
+	}
+}
+
+// Lost implements conn.Handler. It tells the holders that their locks are lost.
+func (s *session) Lost(why error) {
+	if errors.Is(why, conn.ErrTimeoutReduced) {
+		why = lease.RemainsError{Err: why} // distlock calls End when the holders have stopped
+	}
+	s.Stop(why) // so that no further lock is granted
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, l := range s.nodes {
+		if l.granted {
+			l.request.Lost(why)
+		}
+	}
+}
+
+// watchDelay is how long a lock is held, at least, before its node is watched. A watch costs
+// a request and an event, which short locks need not pay for.
+const watchDelay = 100 * time.Millisecond
+
+// watchLater makes watchNodes watch a node. The caller holds s.mu.
+func (s *session) watchLater(path string) {
+	if len(s.granted) == 0 && len(s.grantedBefore) == 0 {
+		time.AfterFunc(watchDelay, s.watchNodes)
+	}
+	s.granted = append(s.granted, path)
+}
+
+// watchNodes watches the nodes of the locks that were granted before the last call and that
+// are still held. It runs every watchDelay while there are new locks.
+func (s *session) watchNodes() {
+	s.mu.Lock()
+	held := slices.DeleteFunc(s.grantedBefore, func(path string) bool { return s.nodes[path] == nil })
+	s.grantedBefore, s.granted = s.granted, nil
+	if len(s.grantedBefore) > 0 && s.Context().Err() == nil {
+		time.AfterFunc(watchDelay, s.watchNodes)
+	}
+	s.mu.Unlock()
+	if len(held) == 0 {
+		return
+	}
+	if c, err := s.Conn(s.Context()); err == nil { // fails only if the session ends
+		s.watchOwn(c, held)
+	}
+}
+
+// watchOwn watches nodes of the session. The session must not be renewed while one of them
+// may be gone unnoticed. So an error closes the connection, and session.SetUp tries again.
+func (s *session) watchOwn(c *conn.Conn, paths []string) {
+	err := conn.ForNodes(len(paths), func(i int) error {
+		_, err := c.Watch(paths[i])
+		if errors.Is(err, zk.ErrNoAuth) { // the node exists, and another connection would not help
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.watchLater(paths[i])
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		c.Close()
+	}
+}
+
+// maxSessionSize limits the total size of the paths of a session's nodes, in bytes. ZooKeeper
+// ends a session with one transaction that lists them all. By default, servers cannot read a
+// transaction of more than 2 MiB, but the leader writes it nevertheless. Then it loses its
+// followers, and cannot start again from its own log. See ZOOKEEPER-4306.
+//
+// ZooKeeper 3.8 fails in this way with 2.2 MB. Deleting the nodes before Close would not be enough, since
+// a session also ends after a crash.
+const maxSessionSize = 2_000_000
+
+// reserve adds l's node to the size of the session, unless an earlier call has done so.
+func (l *lock) reserve() error {
+	if l.size > 0 {
+		return nil
+	}
+	const extra = 4 + 1 + 11 // the length of the path, a slash, and the longest sequence number
+	size := len(l.dir) + len(nodePrefix(l.request.Owner)) + extra
+	s := l.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.size+size > maxSessionSize {
+		return conn.Permanent("too many locks: their paths would exceed %d bytes; use shorter names or several Clients", maxSessionSize)
+	}
+	s.size += size
+	l.size = size
+	return nil
+}
+
+// unreserve undoes reserve. It is called when l has no node.
+func (l *lock) unreserve() {
+	l.session.mu.Lock()
+	defer l.session.mu.Unlock()
+	l.session.size -= l.size
+	l.size = 0
 }

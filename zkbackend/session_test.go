@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -14,12 +15,13 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 func TestNegotiatedTimeout(t *testing.T) {
 	b := newTestBackend(t, &Options{Root: testRoot(t)}, single(t))
 	for requested, want := range map[time.Duration]time.Duration{100 * time.Millisecond: minTTL, 3 * time.Second: 3 * time.Second, time.Hour: longTTL} {
-		if e := mustOpen(t, b, requested).expiry(); e.TTL != want {
+		if e := mustOpen(t, b, requested).Expiry(); e.TTL != want {
 			t.Errorf("requested %v, got %v, want %v", requested, e.TTL, want)
 		}
 	}
@@ -46,7 +48,7 @@ func TestTimeoutShortenedOnReconnect(t *testing.T) {
 	if err := s.End(soon(t)); err != nil {
 		t.Errorf("End: %v", err)
 	}
-	mustBeEmpty(t, admin(t, addr), s, "a")
+	mustBeEmpty(t, operator(t, addr), s, "a")
 }
 
 func TestHeartbeatsExtendTheExpiry(t *testing.T) {
@@ -54,23 +56,23 @@ func TestHeartbeatsExtendTheExpiry(t *testing.T) {
 	const ttl = 3 * time.Second
 	s := mustOpen(t, newTestBackend(t, &Options{Root: testRoot(t)}, addr), ttl)
 	// A single heartbeat proves nothing, and neither do two that are close together.
-	began, first := time.Now(), s.expiry().From
+	began, first := time.Now(), s.Expiry().From
 	for i := range 2 {
 		if e := mustRenew(t, s); time.Since(began) < ttl/4 && !e.From.Equal(first) {
 			t.Errorf("heartbeat %d moved From by %v", i, e.From.Sub(first))
 		}
 	}
 	// Acquiring a lock does not extend the session.
-	before := s.expiry()
+	before := s.Expiry()
 	mustAcquire(t, s, "a")
-	if e := s.expiry(); e != before {
+	if e := s.Expiry(); e != before {
 		t.Errorf("Acquire moved From by %v", e.From.Sub(before.From))
 	}
 	eventually(t, "heartbeats move From", func() bool { return mustRenew(t, s).From.After(first) })
-	c := admin(t, addr)
-	path := s.backend.layout.heartbeat(s.id)
+	c := operator(t, addr)
+	path := s.tree.heartbeat(s.ID())
 	_, st, err := c.Exists(path)
-	if err != nil || st.EphemeralOwner != s.id {
+	if err != nil || st.EphemeralOwner != s.ID() {
 		t.Errorf("%s: %+v %v", path, st, err)
 	}
 	if err := c.Delete(path, -1); err != nil { // the next heartbeat creates the node again
@@ -113,16 +115,16 @@ func testExpiryCountsFromSendTime(t *testing.T) {
 		return p.dial(ctx, network, addr)
 	}}, px.Addr())
 	s := mustOpen(t, b, longTTL)
-	opened := s.expiry().From
+	opened := s.Expiry().From
 	check("connecting", opened, opConnect)
 	eventually(t, "heartbeats move From", func() bool {
 		time.Sleep(2 * delay) // so that no request is sent close to the time of a reply
-		if _, err := s.heartbeat(s.testConn()); err != nil {
+		if _, err := s.heartbeat(mustConn(t, s)); err != nil {
 			t.Fatal(err)
 		}
-		return s.expiry().From.After(opened)
+		return s.Expiry().From.After(opened)
 	})
-	check("a heartbeat", s.expiry().From, opSetData)
+	check("a heartbeat", s.Expiry().From, opSetData)
 }
 
 // Replies are slow. Renew must succeed once a heartbeat is confirmed, and must not go on
@@ -141,7 +143,7 @@ func TestEnd(t *testing.T) {
 	for _, reachable := range []bool{true, false} {
 		t.Run(fmt.Sprintf("reachable=%t", reachable), func(t *testing.T) {
 			p, addr := proxied(t)
-			s, c := newSession(t, testRoot(t), p.Addr()), admin(t, addr)
+			s, c := newSession(t, testRoot(t), p.Addr()), operator(t, addr)
 			mustAcquire(t, s, "a")
 			w := waiting(t, soon(t), mustEnqueue(t, s, "a"))
 			if !reachable {
@@ -166,7 +168,7 @@ func TestEndWhileDisconnected(t *testing.T) {
 	for _, expired := range []bool{false, true} {
 		t.Run(fmt.Sprintf("expired=%t", expired), func(t *testing.T) {
 			p, addr := proxied(t)
-			s, c := newSession(t, testRoot(t), p.Addr()), admin(t, addr)
+			s, c := newSession(t, testRoot(t), p.Addr()), operator(t, addr)
 			mustAcquire(t, s, "a")
 			p.Refuse()
 			p.Reset()
@@ -195,8 +197,7 @@ func TestEndWithoutReplies(t *testing.T) {
 	s := mustOpen(t, newTestBackend(t, &Options{Root: testRoot(t), Auth: []Auth{staff}}, p.Addr()), patientTTL)
 	mustAcquire(t, s, "a")
 	disconnect(t, p, s)
-	s.end(errEnded)
-	receive(t, s.done)
+	_ = s.End(soon(t)) // fails, but the session no longer reconnects
 	p.Heal()
 	p.CutReplies()
 	c := staffAdmin(t, server.Addr())
@@ -221,7 +222,7 @@ func TestSessionEndsWhileWaiting(t *testing.T) {
 	if err := l.Release(soon(t)); !errors.Is(err, driver.ErrNotHeld) {
 		t.Errorf("Release: %v", err)
 	}
-	eventually(t, "the driver knows that the session has ended", func() bool { return b.ctx.Err() != nil })
+	eventually(t, "the driver knows that the session has ended", func() bool { return b.Context().Err() != nil })
 	if _, _, err := b.newLock("a").Enqueue(soon(t)); !errors.Is(err, driver.ErrNotHeld) {
 		t.Errorf("Enqueue on a session that has ended: %v", err)
 	}
@@ -273,5 +274,61 @@ func TestLossIsReportedWhenSessionEnds(t *testing.T) {
 	mustRelease(t, l)
 	if len(lost) > 0 {
 		t.Error("the loss was reported twice")
+	}
+}
+
+// The names are longer than a Client allows, so that four locks fill the session.
+func TestSessionSizeIsLimited(t *testing.T) {
+	addr := single(t)
+	s := newSession(t, testRoot(t), addr)
+	keepRenewing(t, s)
+	name := func(letter string) string { return strings.Repeat(letter, 450_000) }
+	for _, letter := range []string{"a", "b", "c"} { // the request for a first node would be too large
+		if err := s.tree.create(mustConn(t, s), s.tree.lock(name(letter)), nil, zk.FlagContainer); err != nil {
+			t.Fatal(err)
+		}
+	}
+	mustBeFull := func() {
+		t.Helper()
+		l := s.newLock(name("d"))
+		_, err := l.Acquire(soon(t))
+		if err == nil {
+			mustRelease(t, l) // the end of the session would damage the server
+		}
+		if !task.IsPermanent(err) || !mentions(err, "too many locks") {
+			t.Fatalf("Acquire on a full session: %.200v", err)
+		}
+	}
+
+	a := mustAcquire(t, s, name("a"))
+	mustBeGranted(t, a)         // a repeated attempt counts once
+	mustBeHeld(t, s, name("a")) // a failed attempt no longer counts
+	mustEnqueue(t, s, name("a"))
+	mustEnqueue(t, s, name("a"))
+	mustAcquire(t, s, name("b"))
+	mustBeFull()
+	mustBeEmpty(t, operator(t, addr), s, name("d"))
+
+	if a.Release(canceled(t)) == nil {
+		t.Fatal("Release succeeded without a request")
+	}
+	mustBeFull()
+	mustRelease(t, a)
+	mustAcquire(t, s, name("c"))
+}
+
+func TestForbiddenLockDoesNotFillSession(t *testing.T) {
+	addr := single(t)
+	s := newSession(t, testRoot(t), addr)
+	mustAcquire(t, s, "other") // creates the directory of all locks
+	if _, err := operator(t, addr).Create(s.tree.lock("a"), nil, zk.FlagPersistent, zk.WorldACL(zk.PermAdmin)); err != nil {
+		t.Fatal(err)
+	}
+	before := s.size
+	if _, err := s.newLock("a").Acquire(soon(t)); !task.IsPermanent(err) {
+		t.Fatalf("Acquire: %v", err)
+	}
+	if s.size != before {
+		t.Errorf("the session has grown from %d to %d bytes", before, s.size)
 	}
 }

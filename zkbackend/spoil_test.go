@@ -11,14 +11,40 @@ import (
 	"sync/atomic"
 )
 
+// The tests have their own copy of the protocol's numbers.
 const (
+	opCloseSession    = -11
+	opError           = -1
+	opCreate          = 1
+	opDelete          = 2
+	opGetData         = 4
+	opSetData         = 5
+	opGetChildren2    = 12
+	opCheck           = 13
+	opMulti           = 14
+	opCreateContainer = 19
+	opAuth            = 100
+
 	opDial      = -100 // not an operation of the protocol
 	opHandshake = -101 // likewise
 
 	headerSize = 16 // of a reply: request ID, transaction ID, error code
+	statSize   = 68
 
 	codeSystemError = -1
+	codeNoNode      = -101
+	codeNodeExists  = -110
+	codeThrottled   = -127
 )
+
+func withLength(b []byte) []byte { return append(int32s(int32(len(b))), b...) }
+
+func int32s(values ...int32) (b []byte) {
+	for _, v := range values {
+		b = binary.BigEndian.AppendUint32(b, uint32(v))
+	}
+	return b
+}
 
 // A spoil changes a reply, which comes without its length. Nil breaks the connection. n
 // selects a variant. No spoil makes a reply that is valid but untrue: no client could tell.
@@ -123,7 +149,7 @@ type spoiled struct {
 }
 
 func (c *spoiled) Write(p []byte) (int, error) {
-	xid, op := binary.BigEndian.Uint32(p[4:]), int32(binary.BigEndian.Uint32(p[8:]))
+	xid, op := binary.BigEndian.Uint32(p[4:]), opOf(p)
 	if xid == 0 {
 		op = opHandshake
 	}

@@ -35,13 +35,12 @@ func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.scoped, b.visitor = u.Scoped(), u.Visitor
+	b.tree.visitor = u.Visitor
 	if u.Dial != nil { // unlike Options.Dial, it leaves the lookup of names to b
-		b.opts.Dial = u.Dial
+		b.ensemble.Dial = u.Dial
 	}
-	if b.scoped {
-		b.shareAbove = strings.TrimSuffix(b.shareAbove, "/"+u.Scope)
-		return &expirer{backend: b}, nil
+	if u.Scoped() {
+		return newScoped(b, u.Scope), nil
 	}
 	return b, nil
 }

@@ -15,7 +15,7 @@ import (
 // The server removes the empty directory of the sessions, so a visitor may have to create it.
 func TestVisitorKeepsRootOpen(t *testing.T) {
 	t.Parallel()
-	c, root := admin(t, single(t)), testRoot(t)
+	c, root := operator(t, single(t)), testRoot(t)
 	for _, node := range [][2]string{{root, ""}, {layout{root}.version(), layoutVersion}} {
 		if _, err := c.Create(node[0], []byte(node[1]), zk.FlagPersistent, zk.WorldACL(zk.PermAll)); err != nil {
 			t.Fatal(err)
@@ -41,7 +41,7 @@ func TestVisitorKeepsRootOpen(t *testing.T) {
 // The user's Root is a parent of the scope, but must not be shared as its own parents are.
 func TestScopeKeepsRootPrivate(t *testing.T) {
 	t.Parallel()
-	c, chroot := admin(t, single(t)), testRoot(t)
+	c, chroot := operator(t, single(t)), testRoot(t)
 	admintest.Fill(t, "zookeeper://app:password@"+single(t)+chroot, "run", time.Hour)
 	if _, _, err := c.Children(chroot); err != nil {
 		t.Errorf("listing the chroot: %v", err)

@@ -138,7 +138,7 @@ var sharing = []mutant{
 		bug:  "A waiter watches only one of the holders.",
 		pkg:  "./zkbackend", test: "TestSharerWatchesAsManyNodesAsItsLimit",
 		edits: []edit{{
-			file: "zkbackend/lock.go",
+			file: "zkbackend/wait.go",
 			old:  `range nodes[from:to]`,
 			new:  `range nodes[from:min(from+1, to)]`,
 		}},
@@ -158,8 +158,8 @@ var sharing = []mutant{
 		bug:  "An attempt gets the lock with a node whose deletion is on its way.",
 		pkg:  "./zkbackend", test: "TestLateDeletionSparesTheRepeatedAttempt",
 		edits: []edit{{
-			file: "zkbackend/lock.go",
-			old:  `if l.deleted && l.path != "" {`,
+			file: "zkbackend/orphan.go",
+			old:  `if l.maybeDeleted && l.path != "" {`,
 			new:  `if false {`,
 		}},
 	},

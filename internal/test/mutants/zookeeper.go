@@ -6,23 +6,23 @@ var zookeeper = []mutant{
 		bug:  "Nodes are ordered by their sequence numbers although the directory's counter is exhausted.",
 		pkg:  "./zkbackend", test: "TestQueueAtEndOfCounter",
 		edits: []edit{{ // an exhausted directory is not deleted
-			file: "zkbackend/counter.go",
+			file: "zkbackend/sequence.go",
 			old:  `return n.seq < 0 || n.seq == math.MaxInt32`,
 			new:  `return false`,
 		}, { // a negative number is not replaced
-			file: "zkbackend/counter.go",
+			file: "zkbackend/sequence.go",
 			old:  `return n.seq < math.MinInt32/2`,
 			new:  `return false`,
 		}, { // the numbers wrap around, and the czxid decides only among equal ones
-			file: "zkbackend/counter.go",
+			file: "zkbackend/sequence.go",
 			old:  `n.seq < o.seq`,
 			new:  `n.seq-o.seq < 0`,
 		}, {
-			file: "zkbackend/counter.go",
+			file: "zkbackend/sequence.go",
 			old:  `cmp.Compare(a.seq, b.seq)`,
 			new:  `int(a.seq - b.seq)`,
 		}, {
-			file: "zkbackend/counter.go",
+			file: "zkbackend/sequence.go",
 			old:  `cmp.Compare(a.czxid, b.czxid)`,
 			new:  `cmp.Or(int(a.seq-b.seq), cmp.Compare(a.czxid, b.czxid))`,
 		}},
@@ -32,17 +32,17 @@ var zookeeper = []mutant{
 		bug:  "The driver takes over a node of another session.",
 		pkg:  "./zkbackend", test: "TestNodeOfAnotherSessionIsNotAdopted",
 		edits: []edit{{
-			file: "zkbackend/lock.go",
-			old:  `case stat.EphemeralOwner == l.session.id:`,
+			file: "zkbackend/orphan.go",
+			old:  `case stat.EphemeralOwner == l.session.ID():`,
 			new:  `default:`,
 		}},
 	},
 	{
 		name: "zookeeper/two-heartbeats",
 		bug:  "Two heartbeats count as a proof that the leader has extended the session.",
-		pkg:  "./zkbackend", test: "TestProofIsNeverLaterThanTheLeadersExtension",
+		pkg:  "./zkbackend/internal/conn", test: "TestProofIsNeverLaterThanTheLeadersExtension",
 		edits: []edit{{
-			file: "zkbackend/proof.go",
+			file: "zkbackend/internal/conn/heartbeat.go",
 			old:  `h.first = e.sent`,
 			new:  `p.advance(e.sent)`,
 		}},
@@ -52,15 +52,15 @@ var zookeeper = []mutant{
 		bug:  "A session counts as ended although no server has confirmed it.",
 		pkg:  "./zkbackend", test: "TestEnd",
 		edits: []edit{{
-			file: "zkbackend/end.go",
-			old:  `return c.wire.ended.Load()`,
+			file: "zkbackend/internal/conn/conn.go",
+			old:  `return c.checked.ended.Load()`,
 			new:  `return true`,
 		}},
 	},
 	{
 		name: "zookeeper/two-nodes",
 		bug:  "A client takes the lock although there are two nodes in the directory.",
-		pkg:  "./zkbackend", test: "TestQueue",
+		pkg:  "./zkbackend", test: "TestConformance/fairness/arrival-order",
 		edits: []edit{{
 			file: "zkbackend/lock.go",
 			old:  `dir.NumChildren == 1`,
@@ -70,19 +70,19 @@ var zookeeper = []mutant{
 	{
 		name: "zookeeper/one-lock-twice",
 		bug:  "Two attempts at one lock share a transaction, and get the same token.",
-		pkg:  "./zkbackend", test: "TestSharedTransaction/one_lock_twice",
+		pkg:  "./zkbackend", test: "TestBatch/one_lock_twice",
 		edits: []edit{{
-			file: "zkbackend/share.go",
-			old:  `if !dirs[ch.dir] {`,
+			file: "zkbackend/internal/conn/batch.go",
+			old:  `if !dirs[ch.Dir] {`,
 			new:  `if true {`,
 		}},
 	},
 	{
 		name: "zookeeper/error-of-another-lock",
-		bug:  "The error of a shared transaction counts as the answer for each lock.",
-		pkg:  "./zkbackend", test: "TestSharedReplySpoiled",
+		bug:  "The error of a batch counts as the answer for each lock.",
+		pkg:  "./zkbackend", test: "TestBatchReplySpoiled",
 		edits: []edit{{
-			file: "zkbackend/share.go",
+			file: "zkbackend/internal/conn/batch.go",
 			old:  `case err == nil, len(chosen) == 1,`,
 			new:  `case true, len(chosen) == 1,`,
 		}},
@@ -93,8 +93,8 @@ var zookeeper = []mutant{
 		pkg:  "./zkbackend", test: "TestAcquireAndRelease",
 		edits: []edit{{
 			file: "zkbackend/lock.go",
-			old:  `path, dir.Mzxid,`,
-			new:  `path, dir.Czxid,`,
+			old:  `path, dir.Mzxid`,
+			new:  `path, dir.Czxid`,
 		}},
 	},
 	{
@@ -112,9 +112,9 @@ var zookeeper = []mutant{
 		bug:  "A waiter's node is not watched.",
 		pkg:  "./zkbackend", test: "TestOperatorDeletesNode/before_Wait,_with_its_predecessor",
 		edits: []edit{{
-			file: "zkbackend/lock.go",
-			old:  `c.watchAll(paths...)`,
-			new:  `c.watchAll(paths[1:]...)`,
+			file: "zkbackend/wait.go",
+			old:  `nil, []string{l.path}`,
+			new:  `nil, []string{}`,
 		}},
 	},
 	{
@@ -122,8 +122,8 @@ var zookeeper = []mutant{
 		bug:  "A client takes the lock although its node was deleted before it listed the queue.",
 		pkg:  "./zkbackend", test: "TestNodeIsDeletedBeforeQueueIsRead",
 		edits: []edit{{
-			file: "zkbackend/lock.go",
-			old: `l.session.nodeDeleted(l.path)
+			file: "zkbackend/wait.go",
+			old: `l.session.NodeDeleted(l.path)
 		return errNodeDeleted`,
 			new: `nodes, place = append(nodes, own), len(nodes)`,
 		}},
@@ -133,9 +133,9 @@ var zookeeper = []mutant{
 		bug:  "After a reconnect, only as many nodes are watched as requests are sent at the same time.",
 		pkg:  "./zkbackend", test: "TestOperatorDeletesManyNodes",
 		edits: []edit{{
-			file: "zkbackend/session.go",
-			old:  `c.watchOwn(paths)`,
-			new:  `c.watchOwn(paths[:min(len(paths), 64)])`,
+			file: "zkbackend/failover.go",
+			old:  `s.watchOwn(c, paths)`,
+			new:  `s.watchOwn(c, paths[:min(len(paths), 64)])`,
 		}},
 	},
 	{
@@ -143,9 +143,9 @@ var zookeeper = []mutant{
 		bug:  "A server that replays its log can hide the first node of a directory.",
 		pkg:  "./zkbackend", test: "TestFirstNodeAndMarkAreReplayable",
 		edits: []edit{{
-			file: "zkbackend/connection.go",
-			old:  `append(replayable(create.Path+firstNumber, create), write)`,
-			new:  `[]any{create, write}`,
+			file: "zkbackend/tree.go",
+			old:  `append(replayable(create.Path+firstNumber, create), touchDir)`,
+			new:  `[]conn.Op{create, touchDir}`,
 		}},
 	},
 	{
@@ -153,7 +153,7 @@ var zookeeper = []mutant{
 		bug:  "A holder keeps its lock although the server no longer lists its node.",
 		pkg:  "./zkbackend", test: "TestHiddenNode/exclusive",
 		edits: []edit{{
-			file: "zkbackend/hidden.go",
+			file: "zkbackend/failover.go",
 			old:  `!found {`,
 			new:  `!found && false {`,
 		}},
@@ -163,7 +163,7 @@ var zookeeper = []mutant{
 		bug:  "A holder is not told if a new leader removes its directory after the reconnect.",
 		pkg:  "./zkbackend", test: "TestNodeUnlistedLater",
 		edits: []edit{{
-			file: "zkbackend/hidden.go",
+			file: "zkbackend/failover.go",
 			old:  `time.After(pollPause +`,
 			new:  `time.After(time.Hour +`,
 		}},
@@ -173,8 +173,8 @@ var zookeeper = []mutant{
 		bug:  "A waiter passes a node that exists, but is no longer listed.",
 		pkg:  "./zkbackend", test: "TestHiddenNode",
 		edits: []edit{{
-			file: "zkbackend/hidden.go",
-			old:  `if m.listedBy != c {`,
+			file: "zkbackend/failover.go",
+			old:  `if seen.listedBy != c {`,
 			new:  `if false {`,
 		}},
 	},
@@ -183,9 +183,9 @@ var zookeeper = []mutant{
 		bug:  "A session with a reduced timeout is ended before its holders have stopped.",
 		pkg:  "./zkbackend", test: "TestReducedTimeoutKeepsRivalsOut",
 		edits: []edit{{
-			file: "zkbackend/dial.go",
-			old:  `if ttl < s.ttl {`,
-			new:  `if ttl < s.ttl && c.start(tcp, r) == nil && c.endSession() {`,
+			file: "zkbackend/internal/conn/connect.go",
+			old:  `case ttl < s.ttl:`,
+			new:  `case ttl < s.ttl && func() bool { c, err := newConn(s, g); return err == nil && c.endSession() }():`,
 		}},
 	},
 }

@@ -1,0 +1,98 @@
+package zkbackend
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/zkbackend/internal/conn"
+	"example.com/distlock/zkbackend/internal/tools"
+)
+
+var (
+	_ admin.Auditor      = (*backend)(nil)
+	_ admin.Raw[Options] = (*backend)(nil)
+	_ admin.Wiper        = (*backend)(nil)
+	_ admin.Expirer      = (*scoped)(nil)
+)
+
+// Audit implements admin.Auditor.
+func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
+	return tools.Auditor{
+		Ensemble: b.ensemble, TTL: ttl, NodeOf: b.tree.heartbeat,
+		NewSession: func(e *conn.Ensemble) *conn.Session { return b.newSession(e, ttl).Session },
+	}.Audit(ctx)
+}
+
+// Raw implements admin.Raw. Only sessions have connections, so it returns the options, with their defaults.
+func (b *backend) Raw() (Options, string) {
+	o := Options{Root: b.tree.root, ACL: b.tree.acl, TLS: b.ensemble.TLS, Dial: b.ensemble.Dial}
+	for _, a := range b.ensemble.Auth {
+		o.Auth = append(o.Auth, Auth(a))
+	}
+	return o, o.Root + "/"
+}
+
+// Wipe implements admin.Wiper. Only a scope may be wiped.
+func (*backend) Wipe(context.Context) error { return admin.ErrNoScope }
+
+// scoped is the driver of a scope. It remembers its sessions, since ending one takes its password.
+type scoped struct {
+	*backend
+	sessions sync.Map // the keys are the open *sessions
+}
+
+func newScoped(b *backend, scope string) *scoped {
+	b.tree.openAbove = strings.TrimSuffix(b.tree.openAbove, "/"+scope) // the user's Root stays private
+	b.tree.parentNote = []byte(tools.MadeForScope)
+	return &scoped{backend: b}
+}
+
+// Wipe implements admin.Wiper.
+func (b *scoped) Wipe(ctx context.Context) error {
+	return tools.Wipe(ctx, b.newSession(b.ensemble, locklessTTL).Session, b.tree.root)
+}
+
+// OpenSession implements driver.SessionDriver.
+func (b *scoped) OpenSession(ctx context.Context, ttl time.Duration) (driver.Session, driver.Expiry, error) {
+	opened, expiry, err := b.backend.OpenSession(ctx, ttl)
+	if s, ok := opened.(*session); ok {
+		b.sessions.Store(s, nil)
+		context.AfterFunc(s.Context(), func() { b.sessions.Delete(s) })
+	}
+	return opened, expiry, err
+}
+
+// Expire implements admin.Expirer. It resumes the session on a second connection, and ends it there.
+func (b *scoped) Expire(ctx context.Context, name string) (ended bool, err error) {
+	for key := range b.sessions.Range {
+		s := key.(*session)
+		for s.holds(name) { // the session may take its connection back before the request arrives
+			err := b.ensemble.Expire(ctx, s.Session)
+			if err == nil {
+				return true, nil
+			}
+			if !task.Sleep(ctx, 25*time.Millisecond) {
+				return false, err
+			}
+			ended = true // if the loop ends, only the reply was lost
+		}
+	}
+	return ended, nil
+}
+
+// holds reports whether the session is open and has the lock called name.
+func (s *session) holds(name string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, l := range s.nodes {
+		if l.granted && l.request.Name == name {
+			return s.Context().Err() == nil
+		}
+	}
+	return false
+}

@@ -1,0 +1,49 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// The leader freezes. The followers are silent too, until they give up on it. Then they close
+// connections until they have elected a new leader. By then the timeouts are long, so the
+// session must not wait for its handshake with the old leader before it asks the others again.
+func TestFrozenLeaderDelaysNoOtherServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var frozen, elected atomic.Bool
+		s := openFake(t, func(ctx context.Context, _, addr string) (net.Conn, error) {
+			switch {
+			case frozen.Load() && addr == "leader:1":
+				elected.Store(true) // the election ends at the worst moment
+				if <-ctx.Done(); errors.Is(ctx.Err(), context.DeadlineExceeded) {
+					t.Error("the session has waited until its handshake with the frozen leader timed out")
+				}
+				return nil, ctx.Err()
+			case frozen.Load() && !elected.Load():
+				return nil, io.EOF
+			}
+			return fakeServer(func(c net.Conn) { io.Copy(io.Discard, c) }), nil
+		}, "leader:1", "follower:1")
+		s.ensemble.timeouts.Store(100) // as after some rounds of silence
+		frozen.Store(true)
+		s.conn.Close()
+		synctest.Wait()
+		if _, err := s.Conn(t.Context()); err != nil || !elected.Load() {
+			t.Errorf("the session has not reconnected after the election: %v", err)
+		}
+	})
+}
+
+// Pauses grow with an outage, but must not use up the time in which the session can be saved.
+func TestPausesShrinkBeforeExpiry(t *testing.T) {
+	s := &Session{ttl: 30 * time.Second, from: time.Now().Add(-26 * time.Second)}
+	if d := s.pauseAfter(11 * time.Second); d > 250*time.Millisecond {
+		t.Errorf("with 4 s left, the pause is %v", d)
+	}
+}

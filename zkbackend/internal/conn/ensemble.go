@@ -1,0 +1,173 @@
+package conn
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Config says how to reach the servers. It must not change once a session has been opened.
+type Config struct {
+	Servers  []string      // each a valid "host:port"
+	First    uint32        // index of the address to try first, modulo their number
+	Resolver *net.Resolver // nil if Dial resolves names
+	Dial     func(ctx context.Context, network, address string) (net.Conn, error)
+	TLS      *tls.Config // nil for plain connections
+	Auth     []Auth
+}
+
+// Auth is one credential.
+type Auth struct {
+	Scheme      string
+	Credentials []byte
+}
+
+// An Ensemble is a group of servers. Its sessions share what they learn about them.
+type Ensemble struct {
+	Config
+	ctx          context.Context
+	cancel       context.CancelCauseFunc
+	running      sync.WaitGroup
+	server       atomic.Uint32 // the address to try next, counted from First
+	hasConnected atomic.Bool   // a session has been opened, so the TLS settings were right once
+
+	// The timeouts follow from these.
+	latency   atomic.Int64  // a time.Duration: of the last heartbeat, or of a slower handshake after it
+	timeouts  atomic.Uint32 // requests that have timed out since that heartbeat
+	addresses atomic.Uint32 // how many the last lookup has found
+}
+
+// NewEnsemble returns an Ensemble without connecting to it.
+func NewEnsemble(config Config) *Ensemble {
+	e := &Ensemble{Config: config}
+	e.ctx, e.cancel = context.WithCancelCause(context.Background())
+	return e
+}
+
+// Context returns a context that Close cancels.
+func (e *Ensemble) Context() context.Context { return e.ctx }
+
+// Go runs f in a goroutine that Close waits for.
+func (e *Ensemble) Go(f func()) { e.running.Go(f) }
+
+// Close ends the sessions that are still open. If their server does not answer, Close gives
+// up after a second, or after the timeout of a request if a session is reconnecting.
+func (e *Ensemble) Close() {
+	e.cancel(ErrEnded)
+	e.running.Wait()
+}
+
+// An Address is a place where a server may listen.
+type Address struct {
+	Host     string // as the user has listed it; the server's certificate must match it
+	HostPort string // for Dial
+}
+
+func (a Address) String() string {
+	if host, _, _ := net.SplitHostPort(a.HostPort); host != a.Host {
+		return a.Host + " at " + a.HostPort
+	}
+	return a.HostPort
+}
+
+// LookUp returns the current addresses of all servers, for a session with the timeout ttl. A dialer that gets a
+// name takes the first address that accepts a connection, and a frozen server still does that.
+//
+// Nothing is cached, since an old address may now belong to another ensemble. If a lookup
+// fails, the name stays in the list, and the dialer tries again and reports the error.
+func (e *Ensemble) LookUp(ctx context.Context, ttl time.Duration) []Address {
+	ctx, cancel := context.WithTimeout(ctx, e.headStart(ttl))
+	defer cancel()
+	found := make([][]Address, len(e.Servers))
+	var wg sync.WaitGroup
+	for i, server := range e.Servers {
+		host, port, _ := net.SplitHostPort(server)
+		found[i] = []Address{{host, server}}
+		if _, err := netip.ParseAddr(host); err == nil || e.Resolver == nil {
+			continue
+		}
+		wg.Go(func() {
+			ips, err := e.Resolver.LookupHost(ctx, host)
+			if err != nil || len(ips) == 0 {
+				return
+			}
+			slices.Sort(ips) // name servers shuffle them, but Ensemble.server needs a fixed order
+			found[i] = nil
+			for _, ip := range ips {
+				found[i] = append(found[i], Address{host, net.JoinHostPort(ip, port)})
+			}
+		})
+	}
+	wg.Wait()
+	// The addresses of one name may belong to one machine, so the next server is another name's.
+	var all []Address
+	for i := range len(slices.MaxFunc(found, func(a, b []Address) int { return len(a) - len(b) })) {
+		for _, addrs := range found {
+			if i < len(addrs) {
+				all = append(all, addrs[i])
+			}
+		}
+	}
+	e.addresses.Store(uint32(len(all)))
+	return all
+}
+
+// DialAddress returns a network connection to a server, with TLS if that is configured.
+func (e *Ensemble) DialAddress(ctx context.Context, addr Address) (net.Conn, error) {
+	tcp, err := e.Dial(ctx, "tcp", addr.HostPort)
+	if err != nil || e.TLS == nil {
+		return tcp, err
+	}
+	config := e.TLS.Clone()
+	config.ServerName = cmp.Or(config.ServerName, addr.Host)
+	secure := tls.Client(tcp, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		tcp.Close()
+		if errors.Is(err, io.EOF) {
+			err = errors.New("server closed the connection during the TLS handshake; this may not be its secureClientPort")
+		}
+		return nil, err
+	}
+	return secure, nil
+}
+
+// nextServer selects the server after this one, unless another goroutine has already done so.
+func (e *Ensemble) nextServer(server uint32) { e.server.CompareAndSwap(server, server+1) }
+
+// headStart returns how long a server may be silent before a session asks the next one too.
+// This is one second, or an eighth of the session timeout if that is less: then there is time
+// to save the session at another server. Slow servers get twice as long as the last reply took.
+func (e *Ensemble) headStart(ttl time.Duration) time.Duration {
+	return min(max(maxTimeout(ttl)/8, 2*time.Duration(e.latency.Load())), maxTimeout(ttl))
+}
+
+// requestTimeout returns how long a session waits for the reply to a request before it gives
+// up the connection. It doubles each time all servers have failed to reply. A server can fall silent
+// without closing the connection, but with a fixed timeout a slow ensemble could never be used.
+func (e *Ensemble) requestTimeout(ttl time.Duration) time.Duration {
+	rounds := min(e.timeouts.Load()/max(e.addresses.Load(), 1), 3)
+	return min(e.headStart(ttl)<<rounds, maxTimeout(ttl))
+}
+
+// handshakeTimeout lets a handshake go on while the other servers have their head starts.
+func (e *Ensemble) handshakeTimeout(ttl time.Duration) time.Duration {
+	return min(e.requestTimeout(ttl)*time.Duration(max(e.addresses.Load(), 1)), maxTimeout(ttl))
+}
+
+func maxTimeout(ttl time.Duration) time.Duration {
+	return min(max(ttl, 1600*time.Millisecond), 8*time.Second)
+}
+
+// ExpectLatency makes the timeouts allow for replies that take this long. A quick handshake says nothing
+// about the servers' disks, so only a heartbeat lowers them again.
+func (e *Ensemble) ExpectLatency(d time.Duration) {
+	e.latency.Store(max(e.latency.Load(), int64(d)))
+}

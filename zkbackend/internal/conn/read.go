@@ -1,0 +1,71 @@
+package conn
+
+import (
+	"cmp"
+	"errors"
+	"sync"
+
+	"github.com/go-zookeeper/zk"
+)
+
+// Get returns the data of a node.
+func (c *Conn) Get(path string) ([]byte, zk.Stat, error) {
+	c.begin()
+	data, stat, err := c.zk.Get(path)
+	if err := c.finish(path, err); err != nil {
+		return nil, zk.Stat{}, err
+	}
+	return data, *stat, nil
+}
+
+// ACL returns the ACL of a node.
+func (c *Conn) ACL(path string) ([]zk.ACL, error) {
+	c.begin()
+	acl, _, err := c.zk.GetACL(path)
+	return acl, c.finish(path, err)
+}
+
+// Children returns the names of the nodes in a directory, or none if there is no directory.
+func (c *Conn) Children(dir string) ([]string, error) {
+	c.begin()
+	names, _, err := c.zk.Children(dir)
+	if err = c.finish(dir, err); errors.Is(err, zk.ErrNoNode) {
+		err = nil
+	}
+	return names, err
+}
+
+// Watch makes c call Handler.NodeDeleted when an ephemeral node is deleted, or at once if it does not exist.
+// The watch is on the node's children. It can have none, so no other change uses the watch up.
+func (c *Conn) Watch(path string) (zk.Stat, error) {
+	c.checked.addWatching(path, 1) // checkedConn.Write adds the watch to the request
+	defer c.checked.addWatching(path, -1)
+	c.begin()
+	_, stat, err := c.zk.Children(path)
+	if err = c.finish(path, err); err == nil {
+		return *stat, nil
+	}
+	if errors.Is(err, zk.ErrNoNode) {
+		c.session.handler.NodeDeleted(path)
+	}
+	return zk.Stat{}, err
+}
+
+// ForNodes sends a request for each of n nodes, up to 64 at the same time. It is no error if
+// a node no longer exists.
+func ForNodes(n int, request func(i int) error) error {
+	const parallel = 64
+	var wg sync.WaitGroup
+	errs := make([]error, n)
+	for first := range min(parallel, n) {
+		wg.Go(func() {
+			for i := first; i < n; i += parallel {
+				if err := request(i); !errors.Is(err, zk.ErrNoNode) {
+					errs[i] = err
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return cmp.Or(errs...)
+}

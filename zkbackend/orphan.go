@@ -1,0 +1,120 @@
+package zkbackend
+
+import (
+	"crypto/rand"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/zkbackend/internal/conn"
+)
+
+// This file deals with requests whose outcome is unknown. The name of each node has an ID that its attempt
+// has chosen, so the attempt can find the node after a lost reply.
+
+// settle resolves what earlier calls have left open. Afterwards l has a usable node, or none.
+// It reports whether it has recovered the node of an unanswered request.
+//
+// If a call has failed to leave the queue, its deletion may still arrive, as the creation of an orphan
+// does. So settle deletes that node.
+func (l *lock) settle(c *conn.Conn) (recovered bool, err error) {
+	if l.maybeDeleted && l.path != "" {
+		if err := l.delete(c); err != nil && !errors.Is(err, driver.ErrNotHeld) {
+			return false, err
+		}
+	}
+	if !l.maybeCreated {
+		return false, nil
+	}
+	err = l.findNode(c)
+	return l.path != "", err
+}
+
+// findNode looks for the node that an unanswered request may have created. That request was
+// sent on an earlier connection. If it has created a node, then c's server knows it, since
+// session.SetUp has made this server catch up with the leader. If not, it can still do so
+// in one rare case; see type orphan.
+func (l *lock) findNode(c *conn.Conn) error {
+	nodes, err := contenders(c, l.dir)
+	if err != nil {
+		return err
+	}
+	l.path = ""
+	for _, n := range nodes {
+		if n.owner != l.owner {
+			continue
+		}
+		path := l.dir + "/" + n.name
+		switch stat, err := c.Watch(path); {
+		case errors.Is(err, zk.ErrNoNode):
+		case err != nil:
+			return err
+		case stat.EphemeralOwner == l.session.ID(): // ignore nodes of other sessions
+			l.path, l.czxid = path, stat.Czxid
+		}
+	}
+	if l.path == "" {
+		return l.session.expectOrphan(c, l.dir, l.owner)
+	}
+	return nil
+}
+
+// nextOwner returns the owner ID for a new node. Each node of an attempt has a different one,
+// since the server may repeat a number. Watches and late requests rely on a path that never
+// returns once it is deleted.
+func (l *lock) nextOwner() string {
+	if l.owner == "" {
+		return l.request.Owner
+	}
+	return share.Tag(rand.Text()[:22], l.limit) // as long as Request.Owner
+}
+
+// An orphan is a node that an unanswered request may still create, although its attempt has found
+// none and has gone on. It would block its lock for as long as the session lives.
+//
+// The leader refuses a request unless the session is at the server that has forwarded it. But if
+// that server's link to the leader has stalled, an abandoned handshake can move the session back
+// there, and overtake the request. The session then has to reconnect, and looks for its orphans.
+type orphan struct {
+	dir, owner string
+	since      time.Time
+}
+
+// orphanTime is far longer than syncLimit ticks, after which the leader drops a stalled link.
+const orphanTime = 5 * time.Minute
+
+// expectOrphan notes that c has not shown the node of owner in dir. It fails if c has ended, since
+// the next connection may have looked for orphans already.
+func (s *session) expectOrphan(c *conn.Conn, dir, owner string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := c.Err(); err != nil {
+		return err
+	}
+	s.orphans = append(s.orphans, orphan{dir, owner, time.Now()})
+	return nil
+}
+
+// deleteOrphans deletes the orphans that have appeared. c's server has caught up with the leader.
+func (s *session) deleteOrphans(c *conn.Conn) error {
+	s.mu.Lock()
+	s.orphans = slices.DeleteFunc(s.orphans, func(o orphan) bool { return time.Since(o.since) > orphanTime })
+	orphans := slices.Clone(s.orphans)
+	s.mu.Unlock()
+	return conn.ForNodes(len(orphans), func(i int) error {
+		nodes, err := contenders(c, orphans[i].dir)
+		for _, n := range nodes {
+			if n.owner == orphans[i].owner {
+				err = errors.Join(err, c.Apply(conn.Delete(orphans[i].dir+"/"+n.name)))
+			}
+		}
+		if errors.Is(err, conn.ErrDisconnected) {
+			return err
+		}
+		return nil // a refusal must not cost the session its locks
+	})
+}
