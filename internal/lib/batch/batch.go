@@ -25,9 +25,6 @@ const unwatched = 10 * time.Millisecond
 // could pile up behind a silent server.
 const maxWaiting = 1 << 14
 
-// maxIdle is how many goroutines wait for calls. Others end.
-const maxIdle = 8
-
 // Limits of a Pooled Batcher.
 const (
 	fewRequests = 8 // fit into the smallest default pool of go-redis
@@ -43,9 +40,9 @@ type Batcher[C, R any] struct {
 	// could use another one. Default: 10 ms. Set it before the first call of Do.
 	Slow time.Duration
 
-	// Even holds a request back until it has half as many calls as are in flight. Otherwise
-	// callers that come one after another each get a request, and the rest must share one. A request
-	// costs as much as several calls. Set Even before the first call of Do.
+	// Even holds a request back while others are in flight, until it has at least two calls, and about half
+	// as many as they. Otherwise callers that come one after another each get a request, and the rest must
+	// share one. A request costs as much as several calls. Set Even before the first call of Do.
 	Even bool
 
 	// Pooled says that each request occupies a connection of a pool. If more than a few requests are
@@ -70,8 +67,6 @@ type Batcher[C, R any] struct {
 	inFlight int              // requests, without slow ones
 	carried  int              // calls in these requests
 	coming   bool             // a goroutine is about to take the waiting calls
-	idle     int              // goroutines that wait for wake
-	wake     chan struct{}    // starts the next request
 	closed   bool
 }
 
@@ -94,7 +89,7 @@ func (b *Batcher[C, R]) finish(r *request[C, R]) (counted bool) {
 // context is a little later than that of all callers, those that have left included, since some libraries respect only
 // deadlines. The context has no values.
 func New[C, R any](maxInFlight, size int, send func(context.Context, []C) []R) *Batcher[C, R] {
-	return &Batcher[C, R]{Slow: 10 * time.Millisecond, MaxWaiting: maxWaiting, send: send, maxInFlight: maxInFlight, size: size, wake: make(chan struct{}, maxIdle)}
+	return &Batcher[C, R]{Slow: 10 * time.Millisecond, MaxWaiting: maxWaiting, send: send, maxInFlight: maxInFlight, size: size}
 }
 
 // Do sends c and waits for the reply. If ctx ends first, Do returns its error: at the deadline, or
@@ -180,46 +175,25 @@ func (b *Batcher[C, R]) leave(r *request[C, R], i int) (sent bool) {
 
 // canSend reports whether calls wait, and another request may start. The mutex is held.
 func (b *Batcher[C, R]) canSend() bool {
-	enough := b.waiting > 0 && (!b.Even || 2*b.waiting >= b.carried)
+	enough := b.waiting > 0 && (!b.Even || 2*b.waiting > b.carried+1)
 	return enough && b.inFlight < b.maxInFlight || b.waiting > b.MaxWaiting
 }
 
 // next starts a request if there are waiting calls that nobody is about to take, and not too
 // many requests in flight. The mutex is held.
 func (b *Batcher[C, R]) next() {
-	switch {
-	case b.coming || !b.canSend():
-		return
-	case b.idle > 0:
-		b.idle--
-		b.wake <- struct{}{} // a goroutine is waiting for it
-	default:
+	if !b.coming && b.canSend() {
+		b.coming = true
 		go b.run()
 	}
-	b.coming = true
 }
 
-// run sends requests until there are no waiting calls or too many requests in flight. Then it
-// waits for the next ones: a new goroutine for each request would be slower, since its stack
-// would have to grow each time.
+// run sends requests until there are no waiting calls or too many requests in flight.
 func (b *Batcher[C, R]) run() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for {
-		b.coming = false
-		for b.canSend() {
-			b.sendNext()
-		}
-		if b.closed || b.idle == maxIdle {
-			return
-		}
-		b.idle++
-		b.mu.Unlock()
-		_, ok := <-b.wake
-		b.mu.Lock()
-		if !ok { // closed
-			return
-		}
+	for b.coming = false; b.canSend(); {
+		b.sendNext()
 	}
 }
 
@@ -272,14 +246,10 @@ func (b *Batcher[C, R]) slowAfter(r *request[C, R]) time.Duration {
 	return min(b.Slow<<min(b.running-fewRequests, 16), maxSlow)
 }
 
-// Close makes later calls fail with ErrClosed. Earlier calls are still sent. The goroutines
-// of b end when the last request has returned.
+// Close makes later calls fail with ErrClosed. Earlier calls are still sent. A Batcher has
+// goroutines only during requests, so it needs no Close to free them.
 func (b *Batcher[C, R]) Close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.closed {
-		b.closed = true
-		b.idle = 0
-		close(b.wake)
-	}
+	b.closed = true
 }

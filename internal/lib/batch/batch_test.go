@@ -99,7 +99,7 @@ func TestEven(t *testing.T) {
 	run(t, 10, 10, func(t *testing.T, s *server, b *Batcher[string, string]) {
 		b.Even = true
 		do(t, b, "a", "b", "c", "d", "e", "f", "g", "h", "i").Wait()
-		s.want(t, "[a]", "[b]", "[c]", "[d e]", "[f g h]", "[i]")
+		s.want(t, "[a]", "[b c]", "[d e f]", "[g h i]")
 	})
 }
 

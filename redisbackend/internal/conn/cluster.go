@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -64,15 +65,12 @@ func (s *shards) sharded() bool { return s != nil && !s.standalone.Load() }
 
 // batch makes a call in one request with other calls to its shard.
 func (s *shards) batch(ctx context.Context, c *Call) redisconn.Reply {
-	for {
-		primary := s.primary(ctx, c.Keys[0])
-		switch r, _, err := s.batcherFor(ctx, primary, c.Keys[0]).Do(ctx, c); {
-		case err == nil:
-			return r
-		case !errors.Is(err, batch.ErrClosed) || s.closed.Err() != nil: // otherwise the primary has changed
-			return noAnswer(primary, err)
-		}
+	primary := s.primary(ctx, c.Keys[0])
+	r, _, err := s.batcherFor(ctx, primary, c.Keys[0]).Do(ctx, c)
+	if err != nil {
+		return noAnswer(primary, err)
 	}
+	return r
 }
 
 // leadScript changes nothing, and fails only on a replica.
@@ -89,25 +87,18 @@ func (s *shards) sendBatch(ctx context.Context, calls []*Call) []redisconn.Reply
 	return s.send(ctx, slices.Insert(apart(calls), 0, lead))[1:]
 }
 
-// batcherFor returns the batcher for the primary that has key. When it sees a new primary, it closes
+// batcherFor returns the batcher for the primary that has key. When it sees a new primary, it forgets
 // the batchers of former ones.
 func (s *shards) batcherFor(ctx context.Context, primary *redis.Client, key string) *batcher {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if b, ok := s.batchers[primary]; ok {
-		return b.batcher
-	}
-	for node, b := range s.batchers {
-		if primary != nil && s.primary(ctx, b.key) != node { // go-redis knows the slots, so it asks no server
-			b.Close()
-			delete(s.batchers, node)
+	if _, ok := s.batchers[primary]; !ok {
+		if primary != nil { // so go-redis knows the slots, and asks no server
+			maps.DeleteFunc(s.batchers, func(node *redis.Client, b shardBatcher) bool { return s.primary(ctx, b.key) != node })
 		}
+		s.batchers[primary] = shardBatcher{s.newBatcher(), key}
 	}
-	b := s.newBatcher()
-	if s.batchers[primary] = (shardBatcher{b, key}); s.closed.Err() != nil {
-		b.Close()
-	}
-	return b
+	return s.batchers[primary].batcher
 }
 
 // run sends a separate request to each shard, so that a silent shard does not make the calls to the
@@ -212,9 +203,4 @@ func (s *shards) reload() {
 func (s *shards) close() {
 	s.cancel()
 	s.requests.Close()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, b := range s.batchers {
-		b.Close()
-	}
 }

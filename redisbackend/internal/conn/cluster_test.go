@@ -49,7 +49,7 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 				c.shards.reload()
 				return c.shards.primary(t.Context(), "key") != old
 			})
-			wantCopies(t.Context(), t, c, 1) // closes the batcher of the old primary
+			wantCopies(t.Context(), t, c, 1) // drops the batcher of the old primary
 		})}
 		if wantCopies(ctx, t, c, 1); len(c.shards.batchers) != 1 {
 			t.Errorf("%d batchers, want only that of the new primary", len(c.shards.batchers))
