@@ -83,7 +83,7 @@ linters:
           files: ["${config-path}/*backend/internal/conn/**", "${config-path}/internal/lib/redisconn/**", "!$test"]
           allow:
             - $gostd
-            - example.com/distlock/driver$ # for PermanentError
+            - example.com/distlock/driver$ # for its errors
             - example.com/distlock/internal/lib/batch$
             - example.com/distlock/internal/lib/core/task$
             - example.com/distlock/internal/lib/redisconn$

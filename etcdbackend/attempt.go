@@ -30,7 +30,7 @@ type attempt struct {
 	key   string
 	lease *lease // the session's lease when the attempt began; it puts the key, and names key and abort key
 
-	began       int64            // a revision before the attempt; it has put no key that is this old
+	began       int64            // keys created at or before this revision belong to earlier attempts
 	revision    int64            // create revision of key
 	predecessor *mvccpb.KeyValue // the key before key in the queue; nil if there is none or it is unknown
 

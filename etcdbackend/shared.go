@@ -60,7 +60,7 @@ func (s *sharedLock) Enqueue(ctx context.Context) (uint64, bool, error) {
 	case r != nil:
 		s.ahead, err = s.aheadIn(contenders(r.Kvs))
 	default: // an earlier request has put the key
-		s.ahead, err = s.readAhead(ctx)
+		s.ahead, err = s.readPredecessors(ctx)
 	}
 	switch {
 	case errors.Is(err, driver.ErrNotHeld): // which here would mean that the session has ended
@@ -83,7 +83,7 @@ func (s *sharedLock) Wait(ctx context.Context) (uint64, error) {
 		if len(deleted) > 0 && s.forget(deleted) && !s.mayEnter() {
 			return false, nil
 		}
-		if s.ahead, err = s.readAhead(ctx); err != nil {
+		if s.ahead, err = s.readPredecessors(ctx); err != nil {
 			return false, err
 		}
 		if s.mayEnter() {

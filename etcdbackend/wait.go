@@ -97,7 +97,7 @@ func (l *lock) searchQueue(ctx context.Context) error {
 	}
 	ahead := contenders(r.Kvs)
 	if len(ahead) == 0 {
-		if ahead, err = l.readAhead(ctx); err != nil {
+		if ahead, err = l.readPredecessors(ctx); err != nil {
 			return err
 		}
 	}
@@ -107,8 +107,8 @@ func (l *lock) searchQueue(ctx context.Context) error {
 	return nil
 }
 
-// readAhead returns all contenders before this one, oldest first.
-func (l *lock) readAhead(ctx context.Context) ([]*mvccpb.KeyValue, error) {
+// readPredecessors returns all contenders before this one, oldest first.
+func (l *lock) readPredecessors(ctx context.Context) ([]*mvccpb.KeyValue, error) {
 	queue, err := l.b.readQueue(ctx, l.req.Name)
 	if err != nil {
 		return nil, err

@@ -13,13 +13,14 @@ import (
 	"example.com/distlock/redisbackend/internal/conn"
 )
 
-// The recipe. Each step is one script, which compares the owner before it changes anything.
+// The recipe. Each step is one script, which compares the owner before it changes anything. Steps 1 and 4
+// are in lua/lock.lua.
 //
-//  1. Acquire: lua/acquire.lua writes the lock with SET NX PX, if no waiter is first. The number for the
-//     fencing token comes from the server's clock, and never falls; see lua/token.lua.
+//  1. Acquire: write the lock with SET NX PX, if no waiter is first. The number for the fencing token is the
+//     server's time, or the last number + 1 if that is larger.
 //  2. Wait: a refused owner joins a queue, and a message wakes it; see wait.go.
-//  3. Renew: extend.lua in package redisnode sets the expiry again.
-//  4. Release: lua/release.lua deletes the key, and wakes the first waiter.
+//  3. Renew: set the expiry again.
+//  4. Release: delete the key, and wake the first waiter.
 //
 // If a reply is lost, its request may still arrive. The owner's next request then leaves a tombstone, which
 // keeps the late one from acquiring the lock.
@@ -29,12 +30,12 @@ type lock struct {
 	b *backend
 	driver.Request
 
-	polls    int  // calls of Poll
-	waiting  bool // the owner has polled, and knows of no grant
-	late     bool // a request of an earlier Acquire or Poll may still reach the server
-	released bool // a request of Release whose reply was lost may have removed the lock
-	lost     bool // a precheck has not found the lock
-	pace     pace
+	polls         int  // calls of Poll
+	waiting       bool // the owner has polled, and knows of no grant
+	late          bool // a request of an earlier Acquire or Poll may still reach the server
+	maybeReleased bool // a request of Release whose reply was lost may have removed the lock
+	lost          bool // a precheck has not found the lock
+	pace          pace
 
 	acquired time.Duration // since origin; 0 if the owner knows of no grant
 }
@@ -54,7 +55,7 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 	return number, err
 }
 
-// acquire runs acquire.lua. waiter describes the place in the queue, or is empty if the owner
+// acquire runs acquire in lock.lua. waiter describes the place in the queue, or is empty if the owner
 // does not wait. The error is ErrNotHeld if the owner has a tombstone.
 //
 // go-redis may repeat the request after a lost reply. If the server then refuses the user's
@@ -102,7 +103,7 @@ func (l *lock) Renew(ctx context.Context) error { return l.b.RenewAll(ctx, []dri
 // RenewAll implements driver.BatchRenewer.
 func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 	if end, ok := ctx.Deadline(); ok && b.conn.Routed() {
-		// Stop waiting for a silent shard in time to return the results of the others.
+		// Stop waiting for an unresponsive shard in time to return the results of the others.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, end.Add(-time.Until(end)/4))
 		defer cancel()
@@ -138,7 +139,7 @@ func (l *lock) Release(ctx context.Context) error {
 // precheck asks whether the owner still has the lock; see redisnode.Prechecks. Unless it returns an
 // error, the release must follow.
 func (l *lock) precheck(ctx context.Context) error {
-	if l.acquired == 0 || l.released || l.lost || !l.b.prechecks.Admit(time.Since(origin)-l.acquired) {
+	if l.acquired == 0 || l.maybeReleased || l.lost || !l.b.prechecks.Admit(time.Since(origin)-l.acquired) {
 		return nil
 	}
 	ctx, cancel := redisnode.PrecheckContext(ctx)
@@ -151,16 +152,16 @@ func (l *lock) precheck(ctx context.Context) error {
 	return nil
 }
 
-// remove runs release.lua.
+// remove runs release in lock.lua.
 func (l *lock) remove(ctx context.Context) error {
 	call := l.releaseCall()
 	removed, err := redisnode.Owned(l.b.conn.Send(ctx, call))
 	unanswered := err != nil && !redisconn.IsAnswer(err)
-	l.released = l.released || call.Sends.Count() > 1 || unanswered && call.Sends.Count() > 0
+	l.maybeReleased = l.maybeReleased || call.Sends.Count() > 1 || unanswered && call.Sends.Count() > 0
 	switch {
 	case err != nil:
 		return err
-	case removed, l.released && !l.lost, l.waiting:
+	case removed, l.maybeReleased && !l.lost, l.waiting:
 		return nil
 	}
 	return driver.ErrNotHeld

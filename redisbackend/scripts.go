@@ -31,20 +31,20 @@ func lua(names ...string) string {
 }
 
 var (
-	library = redisnode.QuarantineSource + redisnode.TakeoverSource + lua("token.lua", "guard.lua", "queue.lua")
+	library = redisnode.QuarantineSource + redisnode.TakeoverSource + lua("time.lua", "guard.lua", "queue.lua", "refuse.lua", "lock.lua")
 
-	acquireScript = redisconn.NewScript(library + lua("refuse.lua", "acquire.lua") + conn.MergeSource)
-	releaseScript = redisconn.NewScript(library + lua("release.lua") + conn.MergeSource)
+	acquireScript = conn.Mergeable(library, "acquire")
+	releaseScript = conn.Mergeable(library, "release")
 	waitersScript = redisconn.NewScript(library + lua("waiters.lua"))
 	ownersScript  = redisconn.NewScript(lua("owners.lua"))
 
-	sharedAcquireScript = redisconn.NewScript(library + lua("sharers.lua", "refuse.lua", "shared_acquire.lua"))
+	sharedAcquireScript = redisconn.NewScript(library + lua("sharers.lua", "shared_acquire.lua"))
 	sharedReleaseScript = redisconn.NewScript(library + lua("sharers.lua", "shared_release.lua"))
 	sharedExtendScript  = redisconn.NewScript(library + lua("sharers.lua", "shared_extend.lua"))
 	sharedReadScript    = redisconn.NewScript(lua("shared_read.lua"))
 )
 
-// newCall returns a call with the keys of acquire.lua and release.lua, and no arguments yet.
+// newCall returns a call with the keys of lock.lua, and no arguments yet.
 func (l *lock) newCall(script *redisconn.Script) *conn.Call {
 	c := new(struct { // one allocation
 		conn.Call
@@ -101,7 +101,7 @@ type limitError int64
 
 func (limitError) Error() string { return driver.ErrLimit.Error() }
 
-// parseAcquire reads a reply of acquire.lua. ahead is -1 unless the reply has it.
+// parseAcquire reads a reply of acquire in lock.lua. ahead is -1 unless the reply has it.
 func parseAcquire(r redisconn.Reply) (number uint64, ahead int64, err error) {
 	text, _ := r.Value.(string)
 	list, _ := r.Value.([]any)

@@ -15,7 +15,7 @@ import (
 // How a waiter gets the lock:
 //
 //  1. Poll puts the owner into the queue, a sorted set. The core then calls Subscribe, and polls again.
-//  2. The holder's release.lua gives the lock to the first waiter, and publishes that in its client's inbox.
+//  2. The holder's release gives the lock to the first waiter, and publishes that in its client's inbox.
 //  3. The message wakes the waiter, and Granted takes the number from it. If it has none, the waiter polls.
 //  4. Messages can get lost, and an expiry sends none. So a waiter also polls at each heartbeat, and when
 //     the lock would expire.
@@ -24,7 +24,7 @@ import (
 // but one would ask in vain, which is slower than taking turns. An option would double the cases to test,
 // and clients without the queue would starve behind those with it.
 //
-// A release grants the lock only to a waiter that is almost surely alive; see release.lua. On a
+// A release grants the lock only to a waiter that is almost surely alive; see lock.lua. On a
 // hot name that is every waiter, so a cycle takes two requests. The alternatives are worse:
 //
 //   - Always grant. Then each waiter that has died in the last 3 s costs a TTL.
@@ -75,7 +75,7 @@ func (l *lock) Granted() (number uint64, ok bool) {
 	return number, !l.waiting
 }
 
-// A message tells a waiter that its turn has come. release.lua sends it.
+// A message tells a waiter that its turn has come. A release sends it.
 type message struct {
 	poll   string // the waiter's last poll: "<owner>.<count>"
 	number uint64 // of the lock; 0 if the waiter must ask for it

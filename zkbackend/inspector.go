@@ -79,7 +79,7 @@ func (b *backend) inspect(ctx context.Context, f func(*conn.Conn) error) error {
 
 // openInspector returns the latest opening, and reports whether it is still in progress. It replaces a session
 // that is disconnected, so that the caller learns at once why no server can be used. An opening runs in the
-// background, since it may take longer than any caller waits. It fails when each server has.
+// background, since it may take longer than any caller waits. It fails once every server has failed.
 func (b *backend) openInspector() (o *opening, isNew bool) {
 	i := &b.inspector
 	i.mu.Lock()

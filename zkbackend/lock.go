@@ -17,7 +17,7 @@ import (
 //
 //  1. Create an ephemeral sequential node in the lock's directory (create). The ID of that transaction
 //     is the number in the fencing token.
-//  2. If there are no older nodes, hold the lock (grant).
+//  2. If there are no older nodes (join), hold the lock (grant).
 //  3. Otherwise watch the node before this one, and look again when it is deleted (wait.go).
 //  4. The node lives as long as its session, which heartbeats renew (session.go).
 //  5. To release the lock, or to leave the queue, delete the node (Release).

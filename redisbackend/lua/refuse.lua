@@ -1,5 +1,5 @@
 -- refuse answers an owner that does not get the lock. A waiter joins the queue, or keeps its place there.
--- The fields of r have the names that they have in acquire.lua, and also:
+-- The fields of r have the names that they have in lock.lua, and also:
 --
 -- value    of the lock key, if it exists
 -- shared   true if that is the record of a sharer, which has recorded its lease

@@ -1,5 +1,5 @@
 -- Acquires a shared lock. After those for sharers.lua, the keys, arguments and replies are those of
--- acquire.lua. The further reply "limit, n" says that others share the lock with this other limit.
+-- acquire in lock.lua. The further reply "limit, n" says that others share the lock with this other limit.
 local records, expiries, publish = KEYS[1], KEYS[2], ARGV[1]
 local places, order, lock, clock, tombstone = KEYS[3], KEYS[4], KEYS[5], KEYS[6], KEYS[7]
 local me, ttl, late, metadata, waiter = ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]

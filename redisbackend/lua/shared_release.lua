@@ -1,5 +1,5 @@
 -- Removes a sharer, or its place in the queue, and notifies the waiters that may enter then. After those
--- for sharers.lua, the keys, arguments and reply are those of release.lua.
+-- for sharers.lua, the keys, arguments and reply are those of release in lock.lua.
 local records, expiries, publish = KEYS[1], KEYS[2], ARGV[1]
 local places, order, lock, tombstone, leases = KEYS[3], KEYS[4], KEYS[5], KEYS[7], KEYS[9]
 local me, late = ARGV[2], ARGV[3]

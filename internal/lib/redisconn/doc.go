@@ -1,3 +1,3 @@
 // Package redisconn runs scripts through go-redis, for redisbackend and redlockbackend. It makes clients
-// from URLs, counts the copies of a request, and classifies errors. It knows nothing of locks.
+// from URLs, counts the copies of a request, and classifies errors. It knows no keys or values.
 package redisconn

@@ -16,7 +16,7 @@ import (
 // The script receives the lifetime of a tombstone in milliseconds. A tombstone is a key that
 // makes copies that arrive later ineffective. The lifetime is 0 if no other copy can arrive.
 type Sends struct {
-	TTL    time.Duration // of the lock
+	TTL    time.Duration // of what the request writes
 	Before bool          // a request of an earlier call may still reach the server
 
 	written   atomic.Int32 // calls of MarshalBinary that write to a connection

@@ -85,7 +85,7 @@ var redis = []mutant{
 		bug:  "The release script does not compare the owner.",
 		pkg:  "./redisbackend", test: "TestRelease",
 		edits: []edit{{
-			file: "redisbackend/lua/release.lua",
+			file: "redisbackend/lua/lock.lua",
 			old:  `'^dl1 (%S+) ') == me`,
 			new:  `'^dl1 (%S+) ') ~= nil`,
 		}},
@@ -105,7 +105,7 @@ var redis = []mutant{
 		bug:  "Acquire does not check for a tombstone.",
 		pkg:  "./redisbackend", test: "TestLateAcquireIsRefusedAfterRelease",
 		edits: []edit{{
-			file: "redisbackend/lua/acquire.lua",
+			file: "redisbackend/lua/lock.lua",
 			old:  ` or redis.call('GET', tombstone)`,
 			new:  ``,
 		}},
@@ -115,7 +115,7 @@ var redis = []mutant{
 		bug:  "A call that was withdrawn can still acquire the lock.",
 		pkg:  "./redisbackend", test: "TestWithdrawnCallsDoNothing",
 		edits: []edit{{
-			file: "redisbackend/lua/acquire.lua",
+			file: "redisbackend/lua/lock.lua",
 			old:  `late == 'withdrawn' or `,
 			new:  ``,
 		}},
@@ -166,8 +166,8 @@ var redis = []mutant{
 		pkg:  "./redisbackend", test: "TestLossIsReportedAfterIdleTimeout",
 		edits: []edit{{
 			file: "redisbackend/lock.go",
-			old:  `l.released && !l.lost,`,
-			new:  `l.released,`,
+			old:  `l.maybeReleased && !l.lost,`,
+			new:  `l.maybeReleased,`,
 		}},
 	},
 	{
@@ -175,7 +175,7 @@ var redis = []mutant{
 		bug:  "The number is the server's time even if an earlier number was larger.",
 		pkg:  "./redisbackend", test: "TestNumbersIncrease",
 		edits: []edit{{
-			file: "redisbackend/lua/token.lua",
+			file: "redisbackend/lua/lock.lua",
 			old:  `if last >= tonumber(number) then`,
 			new:  `if false then`,
 		}},
@@ -185,7 +185,7 @@ var redis = []mutant{
 		bug:  "Behind a proxy, a merged call acquires a lock on a server that does not have its bucket.",
 		pkg:  "./redisbackend", test: "TestMergedCallsBehindShardingProxy",
 		edits: []edit{{
-			file: "redisbackend/lua/acquire.lua",
+			file: "redisbackend/lua/lock.lua",
 			old:  `if merged and not last then`,
 			new:  `if false then`,
 		}},
@@ -195,7 +195,7 @@ var redis = []mutant{
 		bug:  "Behind a proxy, a merged call believes a server that does not have its bucket.",
 		pkg:  "./redisbackend", test: "TestMergedCallsBehindShardingProxy",
 		edits: []edit{{
-			file: "redisbackend/lua/release.lua",
+			file: "redisbackend/lua/lock.lua",
 			old:  `elseif merged then`,
 			new:  `elseif false then`,
 		}},

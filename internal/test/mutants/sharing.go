@@ -88,7 +88,7 @@ var sharing = []mutant{
 		bug:  "A waiter that gives up passes on a lock that sharers hold.",
 		pkg:  "./redisbackend", test: "TestSharersAreNotified",
 		edits: []edit{{
-			file: "redisbackend/lua/release.lua",
+			file: "redisbackend/lua/lock.lua",
 			old:  `if free and first.age`,
 			new:  `if first.age`,
 		}},

@@ -13,12 +13,15 @@ import (
 	"example.com/distlock/internal/lib/redisconn"
 )
 
-// MergeSource is the last part of a Mergeable script. The part before it defines the Lua function
-// call(KEYS, ARGV, merged). A proxy may choose the server by the first key only. So if merged is true,
-// the function must return nil unless it finds proof that its keys belong on this server.
-//
 //go:embed merge.lua
-var MergeSource string
+var mergeSource string
+
+// Mergeable returns a script that calls function(KEYS, ARGV, merged) of source. A proxy may choose the
+// server by the first key only. So if merged is true, the function must return nil unless it finds proof
+// that its keys belong on this server.
+func Mergeable(source, function string) *redisconn.Script {
+	return redisconn.NewScript(source + "local call = " + function + "\n" + mergeSource)
+}
 
 // A merger turns the calls of a request into few runs of their scripts; see merge.lua. For both
 // client and server, starting a script costs about as much as the work for one call.

@@ -1,4 +1,4 @@
--- The last part of a script from MergeSource. It makes one call, or several that merge.go has merged.
+-- The last part of a script from Mergeable. It makes one call, or several that merge.go has merged.
 --
 -- KEYS   those of each call in turn
 -- ARGV   those of a single call; for several, "merged calls", their number, and those of each in turn

@@ -14,7 +14,7 @@ type Call struct {
 	redisconn.Call
 	Sends     redisconn.Sends // counts the copies of the request, if Args has its address
 	Confirm   bool            // the replicas must confirm its writes; see RunConfirmed
-	Mergeable bool            // the script ends with MergeSource
+	Mergeable bool            // the script is from Mergeable
 }
 
 // Send makes a call. If ctx ends first, Send returns soon. Copies of the request that go-redis sends
