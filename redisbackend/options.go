@@ -1,6 +1,7 @@
 package redisbackend
 
 import (
+	"cmp"
 	"crypto/rand"
 	"fmt"
 	"time"
@@ -84,12 +85,8 @@ func newBackend(c redis.UniversalClient, o *Options) (*backend, error) {
 	if o != nil {
 		opt = *o
 	}
-	if opt.Prefix == "" {
-		opt.Prefix = defaultPrefix
-	}
-	if opt.ReplicaAck.Timeout == 0 {
-		opt.ReplicaAck.Timeout = 500 * time.Millisecond
-	}
+	opt.Prefix = cmp.Or(opt.Prefix, defaultPrefix)
+	opt.ReplicaAck.Timeout = cmp.Or(opt.ReplicaAck.Timeout, 500*time.Millisecond)
 	layout := redisnode.Layout{Prefix: opt.Prefix}
 	if err := redisconn.CheckClient(c); err != nil {
 		return nil, fmt.Errorf("client %w", err)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"embed"
 	"strconv"
-	"strings"
 	"time"
 
 	"example.com/distlock/driver"
@@ -16,21 +15,9 @@ import (
 //go:embed lua
 var luaFiles embed.FS
 
-// lua joins files of the folder lua. A later one uses the functions of earlier ones. They keep to what
-// Lua 5.1, Lua 5.4 and gopher-lua agree on, since servers that stand in for Redis have these.
-func lua(names ...string) string {
-	var source strings.Builder
-	for _, name := range names {
-		text, err := luaFiles.ReadFile("lua/" + name)
-		if err != nil {
-			panic(err)
-		}
-		source.Write(text)
-	}
-	return source.String()
-}
-
+// The scripts keep to what Lua 5.1, Lua 5.4 and gopher-lua agree on, since servers that stand in for Redis have these.
 var (
+	lua     = redisconn.LuaReader(luaFiles)
 	library = redisnode.QuarantineSource + redisnode.TakeoverSource + lua("time.lua", "guard.lua", "queue.lua", "refuse.lua", "lock.lua")
 
 	acquireScript = conn.Mergeable(library, "acquire")

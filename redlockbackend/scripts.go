@@ -2,7 +2,7 @@ package redlockbackend
 
 import (
 	"context"
-	_ "embed"
+	"embed"
 	"errors"
 	"slices"
 	"time"
@@ -12,24 +12,19 @@ import (
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 
+//go:embed lua
+var luaFiles embed.FS
+
 var (
-	//go:embed lua/format.lua
-	formatSource string
-	//go:embed lua/queue.lua
-	queueSource string
-	//go:embed lua/acquire.lua
-	acquireSource string
-	//go:embed lua/accept.lua
-	acceptSource string
-	//go:embed lua/release.lua
-	releaseSource string
-	//go:embed lua/refill.lua
-	refillSource string
+	lua           = redisconn.LuaReader(luaFiles)
+	formatSource  = lua("format.lua")
+	queueSource   = lua("queue.lua")
+	acquireSource = lua("acquire.lua")
 
 	acquireScript = redisconn.NewScript(redisnode.QuarantineSource + formatSource + queueSource + acquireSource)
-	acceptScript  = redisconn.NewScript(formatSource + acceptSource)
-	releaseScript = redisconn.NewScript(queueSource + releaseSource)
-	refillScript  = redisconn.NewScript(formatSource + refillSource)
+	acceptScript  = redisconn.NewScript(formatSource + lua("accept.lua"))
+	releaseScript = redisconn.NewScript(queueSource + lua("release.lua"))
+	refillScript  = redisconn.NewScript(formatSource + lua("refill.lua"))
 )
 
 // acquireRequest returns the request of the first round.

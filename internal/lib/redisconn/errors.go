@@ -119,6 +119,12 @@ func Disconnected(err error) bool {
 	return ok && op.Op != "dial" && !op.Timeout() || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
+// TimedOut reports whether err is a timeout of the network or of a context.
+func TimedOut(err error) bool {
+	e, ok := errors.AsType[net.Error](err)
+	return ok && e.Timeout()
+}
+
 // IsAnswer reports whether err is an error reply of the server.
 func IsAnswer(err error) bool {
 	_, ok := errors.AsType[redis.Error](err)

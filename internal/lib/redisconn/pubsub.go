@@ -2,9 +2,7 @@ package redisconn
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"net"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -21,7 +19,7 @@ func Receive(ctx context.Context, ps *redis.PubSub, idle time.Duration) (msg any
 		}
 	}()
 	msg, err = ps.ReceiveTimeout(ctx, idle)
-	if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() && idle > 0 {
+	if TimedOut(err) && idle > 0 {
 		if err = ps.Ping(ctx); err == nil {
 			return ps.ReceiveTimeout(ctx, idle)
 		}

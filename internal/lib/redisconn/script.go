@@ -2,8 +2,9 @@ package redisconn
 
 import (
 	"context"
-	_ "embed"
+	"embed"
 	"errors"
+	"strings"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -12,6 +13,21 @@ import (
 //
 //go:embed replica.lua
 var ReplicaSource string
+
+// LuaReader returns a function that joins files of the folder lua. A later one uses the functions of earlier ones.
+func LuaReader(files embed.FS) func(names ...string) string {
+	return func(names ...string) string {
+		var source strings.Builder
+		for _, name := range names {
+			text, err := files.ReadFile("lua/" + name)
+			if err != nil {
+				panic(err)
+			}
+			source.Write(text)
+		}
+		return source.String()
+	}
+}
 
 // A Script is a Lua script. Its text is sent only if the server does not know the script.
 type Script struct{ *redis.Script }

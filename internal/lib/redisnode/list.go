@@ -2,7 +2,6 @@ package redisnode
 
 import (
 	"crypto/sha256"
-	_ "embed"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -55,17 +54,7 @@ func (s *Selection) Names(keys []string) (names []string) {
 	return names
 }
 
-var (
-	//go:embed lua/list.lua
-	listSource string
-	//go:embed lua/forget.lua
-	forgetSource string
-
-	list = redisconn.NewScript(listSource)
-
-	// Forget removes a mark; see forget.lua.
-	Forget = redisconn.NewScript(redisconn.ReplicaSource + forgetSource)
-)
+var list = redisconn.NewScript(lua("list.lua"))
 
 // Reads returns a call for each name that reads its key. Items reads the replies.
 func (s *Selection) Reads(names []string) []redisconn.Call {

@@ -3,7 +3,6 @@ package redisnode
 import (
 	"cmp"
 	"context"
-	_ "embed"
 	"fmt"
 	"strings"
 
@@ -12,10 +11,7 @@ import (
 	"example.com/distlock/internal/lib/redisconn"
 )
 
-//go:embed lua/probe.lua
-var probeSource string
-
-var probeScript = redisconn.NewScript(probeSource)
+var probeScript = redisconn.NewScript(lua("probe.lua"))
 
 // A Report is the result of Probe for a server that can be used.
 type Report struct {

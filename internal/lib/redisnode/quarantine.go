@@ -2,7 +2,6 @@ package redisnode
 
 import (
 	"context"
-	_ "embed"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -17,17 +16,11 @@ import (
 
 var (
 	// QuarantineSource defines a Lua function for the scripts that grant locks.
-	//
-	//go:embed lua/quarantine.lua
-	QuarantineSource string
+	QuarantineSource = lua("quarantine.lua")
 	// TakeoverSource defines the Lua functions with which an old primary keeps expired locks closed.
-	//
-	//go:embed lua/takeover.lua
-	TakeoverSource string
-	//go:embed lua/observe.lua
-	observeSource string
+	TakeoverSource = lua("takeover.lua")
 
-	observeScript = redisconn.NewScript(QuarantineSource + observeSource)
+	observeScript = redisconn.NewScript(QuarantineSource + lua("observe.lua"))
 )
 
 // A Quarantine is the time for which a server that may have lost writes grants no locks. Zero

@@ -2,23 +2,25 @@ package redisnode
 
 import (
 	"context"
-	_ "embed"
+	"embed"
 
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/redisconn"
 )
 
-var (
-	//go:embed lua/extend.lua
-	extendSource string
-	//go:embed lua/mark.lua
-	markSource string
+//go:embed lua
+var luaFiles embed.FS
 
-	// Extend renews a lock; see extend.lua.
-	Extend = redisconn.NewScript(redisconn.ReplicaSource + TakeoverSource + extendSource)
-	// Mark marks the name of a lock as done; see mark.lua.
-	Mark = redisconn.NewScript(redisconn.ReplicaSource + markSource)
+var (
+	lua = redisconn.LuaReader(luaFiles)
+
+	// Extend renews a lock.
+	Extend = redisconn.NewScript(redisconn.ReplicaSource + TakeoverSource + lua("extend.lua"))
+	// Mark marks the name of a lock as done.
+	Mark = redisconn.NewScript(redisconn.ReplicaSource + lua("mark.lua"))
+	// Forget removes a mark.
+	Forget = redisconn.NewScript(redisconn.ReplicaSource + lua("forget.lua"))
 
 	// read is a script, since a Cluster client may send a plain GET to a replica. It returns 0
 	// for a missing key, so that an empty reply does not look like one.

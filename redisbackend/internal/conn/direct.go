@@ -3,7 +3,6 @@ package conn
 import (
 	"context"
 	"errors"
-	"net"
 	"sync/atomic"
 	"time"
 
@@ -48,7 +47,7 @@ func (d *direct) send(ctx context.Context, client redis.UniversalClient, call *C
 		d.limits, d.began = limits, now
 	}
 	r = call.Script.Run(withValues{d.limits, ctx}, client, call.Keys, call.Args...)
-	if e, ok := errors.AsType[net.Error](r.Err); ok && e.Timeout() || errors.Is(r.Err, context.Canceled) {
+	if redisconn.TimedOut(r.Err) || errors.Is(r.Err, context.Canceled) {
 		d.quick.Store(false)
 		return r, false
 	}

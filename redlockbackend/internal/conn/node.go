@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -130,6 +129,5 @@ var errNoAnswer = errors.New("no answer in time")
 
 // TimedOut reports whether err says that this package or go-redis has stopped waiting for a node.
 func TimedOut(err error) bool {
-	e, ok := errors.AsType[net.Error](err)
-	return ok && e.Timeout() || errors.Is(err, errNoAnswer) || errors.Is(err, redis.ErrPoolTimeout)
+	return redisconn.TimedOut(err) || errors.Is(err, errNoAnswer) || errors.Is(err, redis.ErrPoolTimeout)
 }

@@ -29,7 +29,8 @@ const (
 )
 
 // A listener is the connection for all subscriptions on one node. It is open while there is at least one. If
-// the connection breaks, go-redis replaces it.
+// the connection breaks, go-redis replaces it. redisbackend cannot rely on that in a Cluster, and so has
+// its own subscriber.
 type listener struct {
 	mu       sync.Mutex
 	ps       *redis.PubSub
