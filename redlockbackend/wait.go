@@ -14,9 +14,15 @@ import (
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 
-// A node that refuses a waiter gives it a place in a queue (lua/queue.lua), and a release wakes only
-// the first waiter of each node. That waiter then acquires the lock like any other client. So the
-// queues only save requests: if they disagree or get lost, several waiters ask at once, or one
+// How a waiter gets the lock:
+//
+//  1. Each node that refuses its Poll gives it a place in a queue. The core then calls Subscribe.
+//  2. At a release, each node publishes a message. At first that wakes all waiters (onRelease), and names a
+//     gate: the one node that they should ask first.
+//  3. While there is a gate, each node wakes only the first waiter in its queue (onTurn).
+//  4. A woken waiter acquires the lock like any other client.
+//
+// So the queues only save requests: if they disagree or get lost, several waiters ask at once, or one
 // asks at its next poll. Each node has a queue, so a dead node loses no wake-up. With 8 clients, a lock
 // costs 11 requests and one message. Waking all waiters would cost 20 requests and 40 messages.
 //

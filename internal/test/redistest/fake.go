@@ -2,6 +2,7 @@ package redistest
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -62,7 +63,7 @@ func (f *FakeServer) serve(c net.Conn) {
 	number := func(kind byte) (int, error) {
 		line, err := r.ReadString('\n')
 		if err != nil || line[0] != kind {
-			return 0, fmt.Errorf("bad request %q (%v)", line, err)
+			return 0, errors.Join(fmt.Errorf("bad request %q", line), err)
 		}
 		return strconv.Atoi(strings.TrimSpace(line[1:]))
 	}
