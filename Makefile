@@ -174,8 +174,10 @@ model: ## Explore the model of a Redis failover with all combinations of its set
 	$(GO) test -count=1 -timeout 0 -v ./internal/test/failover -run '^TestConditions$$' -all
 
 .PHONY: transfers
-transfers: servers ## Move money between accounts with DoAll, from eight processes on each backend (RUN=regexp selects backends)
-	@$(DEPLOYMENTS_TEST) -timeout 0 -run '^TestTransfers$$' $(ARGS) -transfers 10000 -rows '$(value RUN)'
+transfers: servers cc ## Run the conformance cases of DoAll, with its transfers between accounts (RUN=regexp selects backends)
+	@backends=$$(printf '%s\n' redis redlock zookeeper etcd | grep -E -e '$(value RUN)') || \
+		{ echo 'no backend matches RUN; there are redis, redlock, zookeeper and etcd' >&2; exit 2; }; \
+	DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $$(printf './%sbackend ' $${backends/zookeeper/zk}) $(RACE_FLAGS) -count=1 -run '^TestConformance$$/^all$$' $(ARGS)
 
 .PHONY: test-run
 test-run: servers cc ## Test each way to end a job of distlock run on all backends, and build for other systems

@@ -16,8 +16,4 @@
 // that of old primaries.
 //
 // `make torture` runs package torture on the rows. The files torture*_test.go have the faults of their servers.
-//
-// In `make transfers`, eight processes make 10,000 transfers between ten files that only DoAll protects. The sum
-// must be kept, and no call may wait for 45 s. Two more runs show that the checks can fail: without locks the
-// balances must be wrong, and with nested calls of Do the processes must deadlock.
 package deployments

@@ -22,7 +22,7 @@ import (
 var (
 	tortureTime    = flag.Duration("torture", 0, "how long TestTorture runs on each backend")
 	tortureSeed    = flag.Uint64("seed", 0, "chooses the faults of TestTorture; 0 means a new seed")
-	tortureRowsRE  = flag.String("rows", "", "selects the deployments of TestTorture and TestTransfers, by a regular expression")
+	tortureRowsRE  = flag.String("rows", "", "selects the deployments of TestTorture, by a regular expression")
 	tortureResults = flag.String("results", filepath.Join(os.TempDir(), "distlock-torture"), "where a failed TestTorture keeps its history")
 )
 
