@@ -3,23 +3,17 @@ package etcdbackend
 import (
 	"crypto/rand"
 	"errors"
-	"fmt"
-	"os"
 	"os/exec"
-	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 func TestConformance(t *testing.T) {
@@ -43,12 +37,10 @@ func TestConformanceAcrossRestarts(t *testing.T) {
 
 // A harness runs conformance cases on an etcd cluster, with a unique prefix.
 type harness struct {
+	backendtest.Network
 	cluster *testbed.Cluster
 	layout  layout
 	admin   *clientv3.Client
-
-	mu      sync.Mutex
-	proxies map[*distlock.Client][]*faultproxy.Proxy
 }
 
 var (
@@ -65,7 +57,6 @@ func newHarness(t testing.TB, c *testbed.Cluster) *harness {
 		cluster: c,
 		layout:  layout{"c-" + rand.Text() + "/"},
 		admin:   connect(t, c.Addrs(), nil),
-		proxies: map[*distlock.Client][]*faultproxy.Proxy{},
 	}
 }
 
@@ -73,19 +64,12 @@ func newHarness(t testing.TB, c *testbed.Cluster) *harness {
 // Partition and Delay use these proxies.
 func (h *harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
-	var ps []*faultproxy.Proxy
-	var through []string
-	for _, s := range h.cluster.Servers() {
-		p := s.Proxy(t)
-		ps, through = append(ps, p), append(through, p.Addr())
-	}
+	ps, through := backendtest.Proxies(t, h.cluster.Servers())
 	l, err := New(connect(t, through, nil), &Options{Prefix: h.layout.prefix}, opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.proxies[l] = ps
+	h.Add(l, ps...)
 	return l
 }
 
@@ -115,53 +99,8 @@ func (h *harness) Expire(t testing.TB, name string) {
 	}
 }
 
-func (h *harness) Partition(t testing.TB, l *distlock.Client) (heal func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	ps := h.proxies[l]
-	for _, p := range ps {
-		p.Cut()
-	}
-	return func() {
-		for _, p := range ps {
-			p.Heal()
-		}
-	}
-}
-
-// Delay delays requests and replies by d each.
-func (h *harness) Delay(t testing.TB, l *distlock.Client, d time.Duration) (stop func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	ps := h.proxies[l]
-	for _, p := range ps {
-		p.Delay(d)
-	}
-	return func() {
-		for _, p := range ps {
-			p.Heal()
-		}
-	}
-}
-
-const workerEnv = "DISTLOCK_ETCD_WORKER"
-
 func (h *harness) Worker(t testing.TB) *exec.Cmd {
-	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%s %s", workerEnv, strings.Join(h.cluster.Addrs(), ","), h.layout.prefix))
-	return cmd
-}
-
-// worker is the main function of the process that Worker starts.
-func worker(env string) {
-	addrs, prefix, _ := strings.Cut(env, " ")
-	conformance.WorkerMain(func(opts ...distlock.Option) (*distlock.Client, error) {
-		cli, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(addrs, ","), Logger: zap.NewNop()})
-		if err != nil {
-			return nil, err
-		}
-		return New(cli, &Options{Prefix: prefix}, opts...)
-	})
+	return backendtest.Worker(t, h.layout.prefix, h.cluster.Addrs()...)
 }
 
 type restartHarness struct{ *harness }

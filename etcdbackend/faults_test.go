@@ -16,7 +16,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/exclusion"
 )
 
 // isAcquire reports whether req contains a transaction of lock.put.
@@ -488,8 +490,9 @@ func TestExpiryCountsFromSendTime(t *testing.T) {
 // grow from holder to holder, and no key may be left.
 func TestRandomFaults(t *testing.T) {
 	r := newRig(t)
-	var holders, violations, grants, abandons atomic.Int64
-	var last atomic.Uint64
+	var grants, abandons atomic.Int64
+	var holders exclusion.Holders
+	var tokens exclusion.Tokens
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 	defer cancel()
 	// releaseWithRetry calls Release until it succeeds. ErrNotHeld is an error if l was
@@ -508,12 +511,12 @@ func TestRandomFaults(t *testing.T) {
 		t.Error("Release: no success in 100 attempts")
 	}
 	hold := func(l *lock, number uint64) {
-		if holders.Add(1) != 1 || last.Swap(number) >= number {
-			violations.Add(1)
+		if err := errors.Join(holders.Enter(), tokens.Next(distlock.Token(number))); err != nil {
+			t.Error(err)
 		}
 		grants.Add(1)
 		time.Sleep(time.Duration(rand.IntN(300)) * time.Microsecond)
-		holders.Add(-1)
+		holders.Leave()
 		releaseWithRetry(l, true)
 	}
 	contend := func(b *rig) {
@@ -599,9 +602,6 @@ func TestRandomFaults(t *testing.T) {
 		b.tap.late.Wait()
 	}
 	t.Logf("%d grants, %d abandoned", grants.Load(), abandons.Load())
-	if v := violations.Load(); v > 0 {
-		t.Errorf("two holders at once or tokens out of order: %d times", v)
-	}
 	if grants.Load() == 0 || abandons.Load() == 0 {
 		t.Errorf("%d grants and %d abandoned attempts, want some of both", grants.Load(), abandons.Load())
 	}

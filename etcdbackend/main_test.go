@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"runtime"
 	"strings"
 	"sync"
@@ -22,17 +21,22 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/expect"
 )
 
 func TestMain(m *testing.M) {
-	if env := os.Getenv(workerEnv); env != "" {
-		worker(env)
-		return
-	}
-	testbed.Main(m)
+	backendtest.Main(m, func(addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
+		cli, err := clientv3.New(clientv3.Config{Endpoints: addrs, Logger: zap.NewNop()})
+		if err != nil {
+			return nil, err
+		}
+		return New(cli, &Options{Prefix: prefix}, opts...)
+	})
 }
 
 const (
@@ -478,11 +482,7 @@ func (r *rig) withoutPolls() *rig {
 
 func eventually(t testing.TB, within time.Duration, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(within); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("condition not met within %v: %s", within, what)
-		}
-	}
+	expect.Within(within, 10*time.Millisecond)(t, what, ok)
 }
 
 func wantErr(t testing.TB, what string, err, want error) {

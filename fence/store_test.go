@@ -17,6 +17,7 @@ import (
 	"example.com/distlock/fence/internal/claim"
 	"example.com/distlock/fence/internal/fencetest"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/redisbackend"
 )
 
@@ -192,9 +193,4 @@ func wantError(t *testing.T, err error, text string) {
 	}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = expect.NoError

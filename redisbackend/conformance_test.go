@@ -2,10 +2,7 @@ package redisbackend
 
 import (
 	"crypto/rand"
-	"fmt"
-	"os"
 	"os/exec"
-	"sync"
 	"testing"
 	"time"
 
@@ -14,9 +11,9 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -29,19 +26,16 @@ func TestConformance(t *testing.T) {
 func TestConformanceAcrossRestarts(t *testing.T) {
 	t.Parallel()
 	conformance.RunRestarts(t, capabilities, func(t *testing.T) conformance.Harness {
-		srv := testbed.Redis(t, testbed.Own())
-		return &restartHarness{newHarness(t, srv), srv}
+		return &restartHarness{newHarness(t, testbed.Redis(t, testbed.Own()))}
 	})
 }
 
 // A harness runs conformance cases on a Redis server, with a unique prefix.
 type harness struct {
+	backendtest.Network
 	srv    *testbed.Server
 	prefix string
 	admin  *redis.Client
-
-	mu      sync.Mutex
-	proxies map[*distlock.Client]*faultproxy.Proxy
 }
 
 var (
@@ -56,10 +50,9 @@ var (
 
 func newHarness(t testing.TB, srv *testbed.Server) *harness {
 	h := &harness{
-		srv:     srv,
-		prefix:  "c-" + rand.Text(),
-		admin:   redis.NewClient(&redis.Options{Addr: srv.Addr()}),
-		proxies: make(map[*distlock.Client]*faultproxy.Proxy),
+		srv:    srv,
+		prefix: "c-" + rand.Text(),
+		admin:  redis.NewClient(&redis.Options{Addr: srv.Addr()}),
 	}
 	t.Cleanup(func() { _ = h.admin.Close() })
 	return h
@@ -76,9 +69,7 @@ func (h *harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Cli
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.proxies[l] = proxy
+	h.Add(l, proxy)
 	return l
 }
 
@@ -112,33 +103,11 @@ func (h *harness) Expire(t testing.TB, name string) {
 	}
 }
 
-func (h *harness) Partition(t testing.TB, l *distlock.Client) (heal func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	p := h.proxies[l]
-	p.Cut()
-	return p.Heal
-}
-
-// Delay delays the data in both directions.
-func (h *harness) Delay(t testing.TB, l *distlock.Client, d time.Duration) (stop func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	p := h.proxies[l]
-	p.Delay(d)
-	return p.Heal
-}
-
 func (h *harness) Worker(t testing.TB) *exec.Cmd {
-	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%s %s", workerEnv, h.srv.Addr(), h.prefix))
-	return cmd
+	return backendtest.Worker(t, h.prefix, h.srv.Addr())
 }
 
-type restartHarness struct {
-	*harness
-	srv *testbed.Server
-}
+type restartHarness struct{ *harness }
 
 func (h *restartHarness) Restart(t testing.TB) { h.srv.Restart(t, true) }
 

@@ -17,7 +17,9 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // The holder's deadline is the time just before the call, plus the TTL. Even on a slow
@@ -395,20 +397,9 @@ func TestHookReadsCommand(t *testing.T) {
 	wantTransient(t, err)
 }
 
-// A hook is called before each command.
-type hook func(redis.Cmder)
-
-func (h hook) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (h hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		h(cmd)
-		return next(ctx, cmd)
-	}
-}
-
-func (h hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
+// hook returns a hook that calls visit before each command outside a pipeline.
+func hook(visit func(redis.Cmder)) redis.Hook {
+	return redistest.Hook{Command: redistest.BeforeEach(visit).Command}
 }
 
 // Several clients compete for a lock. Their connections break, and requests and replies get
@@ -417,8 +408,9 @@ func (h hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessP
 func TestRandomFaults(t *testing.T) {
 	srv, o := testbed.Redis(t), &Options{Prefix: "t-" + rand.Text()}
 	end := time.Now().Add(4 * time.Second)
-	var holders, grants, failures atomic.Int64
-	var last atomic.Uint64
+	var grants, failures atomic.Int64
+	var holders exclusion.Holders
+	var tokens exclusion.Tokens
 	release := func(l *lock, granted bool) {
 		for {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -443,12 +435,12 @@ func TestRandomFaults(t *testing.T) {
 			cancel()
 			switch {
 			case err == nil:
-				if holders.Add(1) != 1 || last.Swap(number) >= number {
-					t.Error("two holders at once or tokens out of order")
+				if err := errors.Join(holders.Enter(), tokens.Next(distlock.Token(number))); err != nil {
+					t.Error(err)
 				}
 				grants.Add(1)
 				time.Sleep(mrand.N(300 * time.Microsecond))
-				holders.Add(-1)
+				holders.Leave()
 				release(l, true)
 			case !errors.Is(err, driver.ErrHeld):
 				failures.Add(1)

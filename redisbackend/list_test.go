@@ -89,20 +89,15 @@ func TestListSkipsForeignKeys(t *testing.T) {
 	}
 }
 
-// editScan is a hook that changes the replies to SCAN.
-type editScan func(reply []any) any
-
-func (editScan) DialHook(next redis.DialHook) redis.DialHook          { return next }
-func (editScan) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
-
-func (edit editScan) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		err := next(ctx, cmds)
+// editScan returns a hook that changes the replies to SCAN.
+func editScan(edit func(reply []any) any) redis.Hook {
+	return redistest.Hook{Pipeline: func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+		err := send()
 		if cmd, ok := cmds[0].(*redis.Cmd); ok && cmd.Name() == "scan" && err == nil {
 			cmd.SetVal(edit(cmd.Val().([]any)))
 		}
 		return err
-	}
+	}}
 }
 
 func TestListRejectsOddScans(t *testing.T) {

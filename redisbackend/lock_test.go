@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"reflect"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/redistest"
 )
 
 func TestOptionsAreChecked(t *testing.T) {
@@ -354,23 +354,6 @@ func TestServerKeepsTTL(t *testing.T) {
 	}
 }
 
-func TestInvalidTTLs(t *testing.T) {
-	n := open(t, testbed.Redis(t).Addr(), nil)
-	l, err := New(n.conn.Client, &n.opt)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	for _, d := range []time.Duration{0, -1, capabilities.MinTTL - 1, capabilities.MaxTTL + 1, math.MaxInt64} {
-		if _, err := l.TryLock(t.Context(), "n", distlock.WithTTL(d)); !errors.Is(err, distlock.ErrInvalid) {
-			t.Errorf("TTL %v: %v, want ErrInvalid", d, err)
-		}
-	}
-	if n.exists(n.layout.Lock("n")) {
-		t.Error("an invalid TTL left a key")
-	}
-}
-
 func TestNumbersIncrease(t *testing.T) {
 	srv := testbed.Redis(t, testbed.Own())
 	n := open(t, srv.Addr(), nil)
@@ -460,23 +443,22 @@ func TestRoundTrips(t *testing.T) {
 	warm := n.acquire(request("warm up")) // opens connections and sends scripts
 	n.renew(warm, warm)
 	_ = warm.Release(t.Context())
-	var trips countHook
-	n.conn.Client.AddHook(&trips)
+	var trips roundTrips
+	n.conn.Client.AddHook(trips.hook())
 	a, b := n.acquire(request("a")), n.acquire(request("b"))
 	n.renew(a, b)
 	_ = a.Release(t.Context())
 	_ = b.Release(t.Context())
-	if want := (countHook{commands: 4, pipelines: 1}); !reflect.DeepEqual(trips, want) {
+	if want := (roundTrips{commands: 4, pipelines: 1}); !reflect.DeepEqual(trips, want) {
 		t.Errorf("%+v, want %+v", trips, want)
 	}
 }
 
-type countHook struct{ commands, pipelines int }
+type roundTrips struct{ commands, pipelines int }
 
-func (h *countHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-func (h *countHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error { h.commands++; return next(ctx, cmd) }
-}
-func (h *countHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error { h.pipelines++; return next(ctx, cmds) }
+func (r *roundTrips) hook() redis.Hook {
+	return redistest.Hook{
+		Command:  func(_ context.Context, _ redis.Cmder, send func() error) error { r.commands++; return send() },
+		Pipeline: func(_ context.Context, _ []redis.Cmder, send func() error) error { r.pipelines++; return send() },
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"os"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,31 +12,16 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
-	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/expect"
 )
 
-// If the environment variable workerEnv is set, the test binary runs as a worker process of
-// the conformance suite. The value is the server's address, a space, and the prefix.
-const workerEnv = "DISTLOCK_REDIS_WORKER"
-
 func TestMain(m *testing.M) {
-	if where := os.Getenv(workerEnv); where != "" {
-		var addr, prefix string
-		if _, err := fmt.Sscan(where, &addr, &prefix); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(2)
-		}
-		c := redis.NewClient(&redis.Options{Addr: addr})
-		conformance.WorkerMain(func(opts ...distlock.Option) (*distlock.Client, error) {
-			return New(c, &Options{Prefix: prefix}, opts...)
-		})
-		_ = c.Close()
-		return
-	}
-	testbed.Main(m)
+	backendtest.Main(m, func(addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
+		return New(redis.NewClient(&redis.Options{Addr: addrs[0]}), &Options{Prefix: prefix}, opts...)
+	})
 }
 
 // node is a driver with helpers for tests.
@@ -201,13 +185,4 @@ func wantTransient(t testing.TB, err error) {
 
 const maxWait = 30 * time.Second
 
-func eventually(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(maxWait); !cond(); <-tick.C {
-		if time.Now().After(end) {
-			t.Fatalf("timeout after %v while waiting until %s", maxWait, what)
-		}
-	}
-}
+var eventually = expect.Within(maxWait, 5*time.Millisecond)

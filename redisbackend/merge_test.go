@@ -17,6 +17,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend/internal/conn"
 )
 
@@ -92,8 +93,8 @@ func TestMergedCallsShareScripts(t *testing.T) {
 	}
 	locks := n.merging(names...)
 	n.acquireAndRelease("warm up")
-	var trips countHook
-	n.conn.Client.AddHook(&trips)
+	var trips roundTrips
+	n.conn.Client.AddHook(trips.hook())
 	err := errors.Join(n.acquireTogether(locks...)...)
 	for _, l := range locks {
 		if v := n.value(l.Name); v.Owner != l.Owner || v.TTL != ttl || v.Metadata != l.Metadata {
@@ -106,7 +107,7 @@ func TestMergedCallsShareScripts(t *testing.T) {
 	if err := errors.Join(err, errors.Join(n.releaseTogether(locks...)...)); err != nil {
 		t.Error(err)
 	}
-	if left := n.raw.Keys(t.Context(), n.opt.Prefix+"*:lock:*").Val(); len(left) > 0 || trips != (countHook{commands: 2}) {
+	if left := n.raw.Keys(t.Context(), n.opt.Prefix+"*:lock:*").Val(); len(left) > 0 || trips != (roundTrips{commands: 2}) {
 		t.Errorf("%+v, want two commands; the locks %q are left", trips, left)
 	}
 }
@@ -140,8 +141,8 @@ func TestMergedCallWithForbiddenKey(t *testing.T) {
 	n := open(t, addr, nil, newUser(t, addr, testbed.Name(t), "~*:version", "~*:probe", "~*:clock", "~*:dead:*", "~*:ours*", "&*", "+@all"))
 	locks := n.merging("ours", "theirs", "ours too")
 	wantErrors(t, n.acquireTogether(locks...), "", "NOPERM", "")
-	var trips countHook
-	n.conn.Client.AddHook(&trips)
+	var trips roundTrips
+	n.conn.Client.AddHook(trips.hook())
 	n.releaseTogether(locks...)
 	if trips.commands > 0 {
 		t.Error("calls were merged again right after a refusal")
@@ -187,22 +188,17 @@ func TestMergedCallsBehindShardingProxy(t *testing.T) {
 	wantErrors(t, n.releaseTogether(locks[0], rival.lock), "", "")
 }
 
-// A route is a hook that sends each script to the client for its first key.
-type route func(key string) *redis.Client
-
-func (route) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (r route) ProcessHook(redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error { return r(cmd.Args()[3].(string)).Process(ctx, cmd) }
-}
-
-func (r route) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) (err error) {
+// route returns a hook that sends each script to the client for its first key.
+func route(to func(key string) *redis.Client) redis.Hook {
+	forward := func(ctx context.Context, cmd redis.Cmder, _ func() error) error {
+		return to(cmd.Args()[3].(string)).Process(ctx, cmd)
+	}
+	return redistest.Hook{Command: forward, Pipeline: func(ctx context.Context, cmds []redis.Cmder, _ func() error) (err error) {
 		for _, cmd := range cmds {
-			err = errors.Join(err, r.ProcessHook(nil)(ctx, cmd))
+			err = errors.Join(err, forward(ctx, cmd, nil))
 		}
 		return err
-	}
+	}}
 }
 
 // A server that refuses INFO may be a proxy. So may one whose INFO lacks some fields, as that of Predixy does.
@@ -221,23 +217,15 @@ func TestCallsToUnknownServerStayApart(t *testing.T) {
 	}
 }
 
-// An infoHook answers INFO itself.
-type infoHook string
-
-func (infoHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (text infoHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
+// infoHook returns a hook that answers INFO itself.
+func infoHook(text string) redis.Hook {
+	return redistest.Hook{Command: func(_ context.Context, cmd redis.Cmder, send func() error) error {
 		if info, ok := cmd.(*redis.StringCmd); ok && cmd.Name() == "info" {
-			info.SetVal(string(text))
+			info.SetVal(text)
 			return nil
 		}
-		return next(ctx, cmd)
-	}
-}
-
-func (infoHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
+		return send()
+	}}
 }
 
 // The server has no replica.
@@ -248,22 +236,14 @@ func TestMergedCallsNeedReplicaAck(t *testing.T) {
 	}
 }
 
-// refuseMerged is a hook that stands for a proxy. It answers merged calls with the error of refuse.
-type refuseMerged func(send func() error) error
-
-func (refuseMerged) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (refuse refuseMerged) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
+// refuseMerged returns a hook that stands for a proxy. It answers merged calls with the error of refuse.
+func refuseMerged(refuse func(send func() error) error) redis.Hook {
+	return redistest.Hook{Command: func(_ context.Context, cmd redis.Cmder, send func() error) error {
 		if cmd.Name() != "evalsha" || cmd.Args()[2].(int) <= 6 {
-			return next(ctx, cmd)
+			return send()
 		}
-		return refuse(func() error { return next(ctx, cmd) })
-	}
-}
-
-func (refuseMerged) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
+		return refuse(send)
+	}}
 }
 
 type errorReply string

@@ -32,7 +32,7 @@ func TestSpoiledMessageGrantsNothing(t *testing.T) {
 func TestSpoiledReplicaAck(t *testing.T) {
 	for _, junk := range []any{nil, "", "1", int64(-1), true, []any{int64(1)}} {
 		n := open(t, testbed.Redis(t).Addr(), &Options{ReplicaAck: ReplicaAck{N: 1, Timeout: time.Millisecond}})
-		n.conn.Client.AddHook(spoiledWait{junk})
+		n.conn.Client.AddHook(spoiledWait(junk))
 		l := n.lock(request("n"))
 		_, err := l.Acquire(t.Context())
 		for call, err := range map[string]error{"Acquire": err, "Renew": l.Renew(t.Context()), "Mark": l.Mark(t.Context(), time.Minute)} {
@@ -43,18 +43,13 @@ func TestSpoiledReplicaAck(t *testing.T) {
 	}
 }
 
-// spoiledWait is a hook that replaces the reply to WAIT.
-type spoiledWait struct{ reply any }
-
-func (spoiledWait) DialHook(next redis.DialHook) redis.DialHook          { return next }
-func (spoiledWait) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
-
-func (h spoiledWait) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		err := next(ctx, cmds)
+// spoiledWait returns a hook that replaces the reply to WAIT.
+func spoiledWait(reply any) redis.Hook {
+	return redistest.Hook{Pipeline: func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+		err := send()
 		if last := cmds[len(cmds)-1]; strings.EqualFold(last.Name(), "wait") {
-			last.(*redis.Cmd).SetVal(h.reply)
+			last.(*redis.Cmd).SetVal(reply)
 		}
 		return err
-	}
+	}}
 }

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/redistest"
 )
 
 func (n *node) mustSubscribe(name string) (released <-chan struct{}, stop func()) {
@@ -296,7 +297,6 @@ func TestReleaseWakesNoWaiterOfSimilarName(t *testing.T) {
 	}
 }
 
-// A busy machine only lowers the number of requests.
 func TestWaiterSendsFewRequests(t *testing.T) {
 	t.Parallel()
 	addr := testbed.Redis(t).Addr()
@@ -315,16 +315,7 @@ func TestWaiterSendsFewRequests(t *testing.T) {
 					polls.Add(1)
 				}
 			}))
-			waiter := newClient(t, c, &n.opt)
-			eventually(t, "the waiter has polled", func() bool {
-				if _, err := waiter.Lock(t.Context(), "n", distlock.WithWait(time.Second)); !errors.Is(err, context.DeadlineExceeded) {
-					t.Fatalf("Lock: %v, want DeadlineExceeded", err)
-				}
-				return polls.Load() > 0
-			})
-			if got := polls.Load(); got > limit {
-				t.Errorf("%d polls in a second, want at most %d", got, limit)
-			}
+			redistest.WaiterSendsFewRequests(t, newClient(t, c, &n.opt), &polls, limit, maxWait)
 		})
 	}
 }

@@ -2,7 +2,6 @@ package redlockbackend
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // client returns a Client with the connections and the options of r.
@@ -28,45 +28,10 @@ func (r *testDriver) client(opts ...distlock.Option) *distlock.Client {
 	return c
 }
 
-// Each lock has its own TTL at the nodes from the start, to the millisecond.
 func TestNodesGetTTLOfEachCall(t *testing.T) {
 	t.Parallel()
 	r := openNodes(t, 2) // both are needed for a majority, so neither lags behind
-	c, rival := r.client(distlock.WithTTL(ttl)), r.client()
-	for _, step := range []struct {
-		opts []distlock.LockOption
-		want time.Duration
-	}{
-		{[]distlock.LockOption{distlock.WithTTL(maxTTL)}, maxTTL},
-		{nil, ttl},
-		{[]distlock.LockOption{distlock.WithFixedLease(750 * time.Millisecond)}, 750 * time.Millisecond},
-	} {
-		began := time.Now()
-		lk, err := c.Lock(t.Context(), "n", step.opts...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		check := func(when string) {
-			for _, node := range r.raw {
-				left := max(node.PTTL(t.Context(), r.layout.Lock("n")).Val(), 0)
-				if left > step.want || left < step.want-time.Since(began)-2*time.Millisecond {
-					t.Errorf("%s, the key expires in %v, want %v", when, left, step.want)
-				}
-			}
-		}
-		check("after Lock")
-		if theirs, err := rival.TryLock(t.Context(), "n"); err == nil {
-			if lk.Err() == nil {
-				t.Fatalf("two holders at once with a TTL of %v", step.want)
-			}
-			_ = theirs.Unlock()
-		}
-		if renewed := time.Now(); lk.Renew(t.Context()) == nil { // a busy machine may outlast the short lease
-			began = renewed
-			check("after Renew")
-		}
-		_ = lk.Unlock()
-	}
+	redistest.TTLOfEachCall(t, r.client, r.layout, maxTTL, r.raw...)
 }
 
 func TestWaitLongerThanTTL(t *testing.T) {
@@ -92,7 +57,6 @@ func TestWaitLongerThanTTL(t *testing.T) {
 	}
 }
 
-// A busy machine only lowers the number of requests.
 func TestWaiterSendsFewRequests(t *testing.T) {
 	t.Parallel()
 	s := testbed.RedisNodes(t, 3)
@@ -113,38 +77,13 @@ func TestWaiterSendsFewRequests(t *testing.T) {
 				requests.Add(1)
 				return send()
 			}))
-			waiter := r.client()
-			eventually(t, "the waiter has polled", func() bool {
-				if _, err := waiter.Lock(t.Context(), "n", distlock.WithWait(time.Second)); !errors.Is(err, context.DeadlineExceeded) {
-					t.Fatalf("Lock: %v, want DeadlineExceeded", err)
-				}
-				return requests.Load() > 0
-			})
-			if got := requests.Load(); got > limit {
-				t.Errorf("%d requests to a node in a second, want at most %d", got, limit)
-			}
+			redistest.WaiterSendsFewRequests(t, r.client(), &requests, limit, 10*time.Second)
 		})
 	}
 }
 
 func TestLockLeavesDataUnderItsNameAlone(t *testing.T) {
 	t.Parallel()
-	r, ctx := openNodes(t, 2), t.Context()
-	text, hash := testbed.Name(t), testbed.Name(t)
-	for _, node := range r.raw {
-		if err := errors.Join(node.Set(ctx, text, "data", 0).Err(), node.HSet(ctx, hash, "a", "b").Err()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, name := range []string{text, hash} {
-		before := r.raw[0].Dump(ctx, name).Val()
-		if err := distlock.Do(ctx, r.client(), name, func(ctx context.Context, lk *distlock.Lock) error { return lk.Renew(ctx) }); err != nil {
-			t.Error(err)
-		}
-		for i, node := range r.raw {
-			if node.Dump(ctx, name).Val() != before || node.PTTL(ctx, name).Val() != -1 {
-				t.Errorf("key %q was changed on node %d", name, i+1)
-			}
-		}
-	}
+	r := openNodes(t, 2)
+	redistest.LockLeavesDataAlone(t, r.client(), r.raw...)
 }

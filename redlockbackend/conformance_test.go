@@ -2,10 +2,7 @@ package redlockbackend
 
 import (
 	"crypto/rand"
-	"fmt"
-	"os"
 	"os/exec"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -18,33 +15,14 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )
 
-// workerEnv is set in worker processes of the conformance suite. The value is
-// "address,address,… prefix".
-const workerEnv = "DISTLOCK_REDLOCK_WORKER"
-
 func TestMain(m *testing.M) {
-	if where := os.Getenv(workerEnv); where != "" {
-		work(where)
-		return
-	}
-	testbed.Main(m)
-}
-
-// work runs a worker process. where is the value of workerEnv.
-func work(where string) {
-	var addrs, prefix string
-	if _, err := fmt.Sscan(where, &addrs, &prefix); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(2)
-	}
-	clients := newClients(strings.Split(addrs, ","))
-	conformance.WorkerMain(func(opts ...distlock.Option) (*distlock.Client, error) {
-		return New(clients, &Options{Prefix: prefix, NodeTimeout: patientTimeout}, opts...)
+	backendtest.Main(m, func(addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
+		return New(newClients(addrs), &Options{Prefix: prefix, NodeTimeout: patientTimeout}, opts...)
 	})
-	closeAll(clients)
 }
 
 func TestConformance(t *testing.T) {
@@ -82,13 +60,11 @@ func TestConformanceWithDeadNodes(t *testing.T) {
 
 // harness implements conformance.Harness. Its clients use the same servers and prefix.
 type harness struct {
+	backendtest.Network
 	servers []*testbed.Server
 	prefix  string
 	admin   []redis.UniversalClient
 	disturb func([]*faultproxy.Proxy) // if not nil, called with the proxies of each new client
-
-	mu      sync.Mutex
-	proxies map[*distlock.Client][]*faultproxy.Proxy
 }
 
 var (
@@ -107,7 +83,6 @@ func newHarness(t testing.TB, servers []*testbed.Server) *harness {
 		servers: servers,
 		prefix:  "c-" + rand.Text(),
 		admin:   newClients(addrs(servers)),
-		proxies: make(map[*distlock.Client][]*faultproxy.Proxy),
 	}
 	t.Cleanup(func() { closeAll(h.admin) })
 	return h
@@ -122,12 +97,7 @@ func (h *harness) options() *Options {
 // requests without an answer.
 func (h *harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
-	var ps []*faultproxy.Proxy
-	var through []string
-	for _, s := range h.servers {
-		p := s.Proxy(t)
-		ps, through = append(ps, p), append(through, p.Addr())
-	}
+	ps, through := backendtest.Proxies(t, h.servers)
 	if h.disturb != nil {
 		h.disturb(ps)
 	}
@@ -137,9 +107,7 @@ func (h *harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Cli
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.proxies[l] = ps
+	h.Add(l, ps...)
 	return l
 }
 
@@ -186,39 +154,8 @@ func (h *harness) Expire(t testing.TB, name string) {
 	}
 }
 
-func (h *harness) Partition(t testing.TB, l *distlock.Client) (heal func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	ps := h.proxies[l]
-	for _, p := range ps {
-		p.Cut()
-	}
-	return func() {
-		for _, p := range ps {
-			p.Heal()
-		}
-	}
-}
-
-// Delay delays both requests and replies.
-func (h *harness) Delay(t testing.TB, l *distlock.Client, d time.Duration) (stop func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	ps := h.proxies[l]
-	for _, p := range ps {
-		p.Delay(d)
-	}
-	return func() {
-		for _, p := range ps {
-			p.Heal()
-		}
-	}
-}
-
 func (h *harness) Worker(t testing.TB) *exec.Cmd {
-	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%s %s", workerEnv, strings.Join(addrs(h.servers), ","), h.prefix))
-	return cmd
+	return backendtest.Worker(t, h.prefix, addrs(h.servers)...)
 }
 
 type restartHarness struct{ *harness }

@@ -17,19 +17,14 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // openProxied returns a driver that connects to each of n servers through a proxy.
 func openProxied(t testing.TB, n int, o *Options, tweak ...func(*redis.Options)) (*testDriver, []*faultproxy.Proxy) {
 	t.Helper()
 	s := testbed.RedisNodes(t, n)
-	var ps []*faultproxy.Proxy
-	var through []string
-	for _, srv := range s {
-		p := srv.Proxy(t)
-		ps = append(ps, p)
-		through = append(through, p.Addr())
-	}
+	ps, through := backendtest.Proxies(t, s)
 	r := open(t, s, through, o, append([]func(*redis.Options){shortTimeouts, noRetries}, tweak...)...)
 	t.Cleanup(func() { // so that Close does not wait for nodes
 		for _, p := range ps {
@@ -408,12 +403,7 @@ func TestErrHeldAfterFailedCleanup(t *testing.T) {
 // lock of the first copy, and must succeed nevertheless.
 func TestLibraryRetries(t *testing.T) {
 	s := testbed.RedisNodes(t, 3)
-	var through []string
-	var ps []*faultproxy.Proxy
-	for _, srv := range s {
-		p := srv.Proxy(t)
-		ps, through = append(ps, p), append(through, p.Addr())
-	}
+	ps, through := backendtest.Proxies(t, s)
 	r := open(t, s, through, nil) // openProxied would disable retries
 	name := testbed.Name(t)
 	r.mustRelease(r.mustAcquire(request(name))) // loads the scripts

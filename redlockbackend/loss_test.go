@@ -13,27 +13,16 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 )
 
-// An argHook is called with each argument of a command, before that is sent.
-type argHook func(arg any)
-
-func (h argHook) visit(cmds ...redis.Cmder) {
-	for _, cmd := range cmds {
+// argHook returns a hook that calls visit with each argument of a command, before that is sent.
+func argHook(visit func(arg any)) redis.Hook {
+	return redistest.BeforeEach(func(cmd redis.Cmder) {
 		for _, arg := range cmd.Args() {
-			h(arg)
+			visit(arg)
 		}
-	}
-}
-
-func (h argHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (h argHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error { h.visit(cmd); return next(ctx, cmd) }
-}
-
-func (h argHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error { h.visit(cmds...); return next(ctx, cmds) }
+	})
 }
 
 func TestLossIsReportedIfOthersMarshal(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 
@@ -300,21 +301,7 @@ func (r *testDriver) deleteKey(i int, name string) {
 	}
 }
 
-// eventually polls until cond is true. what describes the condition.
-func eventually(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	end := time.NewTimer(10 * time.Second)
-	defer end.Stop()
-	for !cond() {
-		select {
-		case <-tick.C:
-		case <-end.C:
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
+var eventually = expect.Within(10*time.Second, 2*time.Millisecond)
 
 func permanent(err error) bool {
 	var p *driver.PermanentError

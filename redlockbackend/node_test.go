@@ -12,6 +12,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // Renew and Release of a former holder send one script to each node, so nothing can come between the
@@ -28,7 +29,7 @@ func TestFormerHolderChangesNothing(t *testing.T) {
 	r.peer().mustAcquire(req)
 
 	sent := make(commandLog, 100)
-	r.nodes[0].Client.AddHook(sent)
+	r.nodes[0].Client.AddHook(redistest.BeforeEach(func(cmd redis.Cmder) { sent <- cmd.Name() }))
 	for what, call := range map[string]func(context.Context) error{"Renew": former.Renew, "Release": former.Release} {
 		if err := call(ctx); !errors.Is(err, driver.ErrNotHeld) {
 			t.Errorf("%s: %v, want ErrNotHeld", what, err)
@@ -49,26 +50,8 @@ func TestFormerHolderChangesNothing(t *testing.T) {
 	}
 }
 
-// A commandLog is a hook that receives the names of all commands.
+// A commandLog receives the names of all commands.
 type commandLog chan string
-
-func (l commandLog) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (l commandLog) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		l <- cmd.Name()
-		return next(ctx, cmd)
-	}
-}
-
-func (l commandLog) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		for _, cmd := range cmds {
-			l <- cmd.Name()
-		}
-		return next(ctx, cmds)
-	}
-}
 
 func (l commandLog) take() string {
 	var names []string

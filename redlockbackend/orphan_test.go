@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,34 +13,24 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 )
 
-// scriptHook is called for each script that a client is about to send, and calls send to send
-// it. The number of keys tells which script it is.
-type scriptHook func(keys int, send func() error) error
+// scriptHook returns a hook that calls h for each script that a client is about to send. The number
+// of keys tells which script it is.
+func scriptHook(h func(keys int, send func() error) error) redis.Hook {
+	return redistest.Hook{Command: func(_ context.Context, cmd redis.Cmder, send func() error) error {
+		if cmd.Name() == "evalsha" || cmd.Name() == "eval" {
+			return h(cmd.Args()[2].(int), send)
+		}
+		return send()
+	}}
+}
 
 const (
 	acquireKeys = 4
 	releaseKeys = 2
 )
-
-func (h scriptHook) DialHook(next redis.DialHook) redis.DialHook {
-	return func(ctx context.Context, network, addr string) (net.Conn, error) { return next(ctx, network, addr) }
-}
-
-func (h scriptHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		send := func() error { return next(ctx, cmd) }
-		if args := cmd.Args(); cmd.Name() == "evalsha" || cmd.Name() == "eval" {
-			return h(args[2].(int), send)
-		}
-		return send()
-	}
-}
-
-func (h scriptHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
-}
 
 // openWithScripts returns a driver on n nodes that have already loaded its scripts.
 func openWithScripts(t *testing.T, n int) *testDriver {

@@ -6,6 +6,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/outagetest"
 )
 
@@ -22,12 +23,7 @@ func TestServersRefuseConnections(t *testing.T) {
 			}
 			return c
 		}
-		var proxies []*faultproxy.Proxy
-		var through []string
-		for _, s := range servers {
-			p := s.Proxy(t)
-			proxies, through = append(proxies, p), append(through, p.Addr())
-		}
+		proxies, through := backendtest.Proxies(t, servers)
 		return connect(through, opts...), proxies, connect(addrs(servers))
 	})
 }

@@ -24,7 +24,7 @@ func TestSameServerWithSpoiledInfo(t *testing.T) {
 	s := testbed.Redis(t)
 	for _, hook := range []*spoiledInfo{{nth: 1}, {nth: 2}, {nth: 1, err: io.EOF}, {nth: 2, err: io.EOF}} {
 		r := open(t, nil, []string{s.Addr(), s.Proxy(t).Addr()}, nil)
-		r.nodes[1].Client.AddHook(hook)
+		r.nodes[1].Client.AddHook(redistest.Hook{Command: hook.command})
 		if r.check() == nil {
 			t.Errorf("Check succeeded after INFO number %d had no reply and the error %v", hook.nth, hook.err)
 		}
@@ -38,19 +38,11 @@ type spoiledInfo struct {
 	seen atomic.Int32
 }
 
-func (*spoiledInfo) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (*spoiledInfo) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
-}
-
-func (h *spoiledInfo) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		if cmd.Name() == "info" && h.seen.Add(1) == h.nth {
-			return h.err
-		}
-		return next(ctx, cmd)
+func (h *spoiledInfo) command(_ context.Context, cmd redis.Cmder, send func() error) error {
+	if cmd.Name() == "info" && h.seen.Add(1) == h.nth {
+		return h.err
 	}
+	return send()
 }
 
 func TestShortPubSubReplies(t *testing.T) {

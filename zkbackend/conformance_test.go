@@ -3,7 +3,6 @@ package zkbackend
 import (
 	"context"
 	"errors"
-	"os"
 	"os/exec"
 	"slices"
 	"sync"
@@ -15,40 +14,25 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/guarantees"
 )
 
-// The conformance suite starts the test binary again as a worker process. These environment
-// variables tell the worker which server and which root to use.
-const (
-	workerAddr = "DISTLOCK_ZK_WORKER_ADDR"
-	workerRoot = "DISTLOCK_ZK_WORKER_ROOT"
-)
-
 func TestMain(m *testing.M) {
-	if addr := os.Getenv(workerAddr); addr != "" {
-		conformance.WorkerMain(func(opts ...distlock.Option) (*distlock.Client, error) {
-			return New([]string{addr}, &Options{Root: os.Getenv(workerRoot)}, opts...)
-		})
-		return
-	}
-	testbed.Main(m)
+	backendtest.Main(m, func(addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
+		return New(addrs, &Options{Root: prefix}, opts...)
+	})
 }
 
 // A harness gives each case a separate root. Each Client connects through a separate proxy.
 type harness struct {
+	backendtest.Network
 	server *testbed.Server
 	root   string
 
 	mu      sync.Mutex
-	clients map[*distlock.Client]client
-}
-
-type client struct {
-	driver *recorder
-	proxy  *faultproxy.Proxy
+	drivers []*recorder
 }
 
 // A recorder is a driver that remembers its sessions.
@@ -80,10 +64,7 @@ var (
 )
 
 func newHarness(t testing.TB, c *testbed.Cluster) *harness {
-	return &harness{
-		server: c.Servers()[0], root: testRoot(t),
-		clients: make(map[*distlock.Client]client),
-	}
+	return &harness{server: c.Servers()[0], root: testRoot(t)}
 }
 
 func (h *harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {
@@ -100,7 +81,8 @@ func (h *harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Cli
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.clients[c] = client{d, p}
+	h.drivers = append(h.drivers, d)
+	h.Add(c, p)
 	return c
 }
 
@@ -164,45 +146,20 @@ func (h *harness) Expire(t testing.TB, name string) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, c := range h.clients {
-		c.driver.mu.Lock()
-		i := slices.IndexFunc(c.driver.sessions, func(s *session) bool { return s.ID() == st.EphemeralOwner })
-		c.driver.mu.Unlock()
+	for _, d := range h.drivers {
+		d.mu.Lock()
+		i := slices.IndexFunc(d.sessions, func(s *session) bool { return s.ID() == st.EphemeralOwner })
+		d.mu.Unlock()
 		if i >= 0 {
-			expire(t, c.driver.sessions[i], h.server.Addr())
+			expire(t, d.sessions[i], h.server.Addr())
 			return
 		}
 	}
 	t.Fatalf("no Client has session %x", uint64(st.EphemeralOwner))
 }
 
-func (h *harness) Partition(t testing.TB, c *distlock.Client) func() {
-	t.Helper()
-	h.mu.Lock()
-	p := h.clients[c].proxy
-	h.mu.Unlock()
-	p.Cut()
-	return p.Heal
-}
-
-// Delay delays requests and replies.
-func (h *harness) Delay(t testing.TB, c *distlock.Client, d time.Duration) (stop func()) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	p := h.clients[c].proxy
-	p.Delay(d)
-	return p.Heal
-}
-
 func (h *harness) Worker(t testing.TB) *exec.Cmd {
-	t.Helper()
-	exe, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.Command(exe)
-	cmd.Env = append(os.Environ(), workerAddr+"="+h.server.Addr(), workerRoot+"="+h.root)
-	return cmd
+	return backendtest.Worker(t, h.root, h.server.Addr())
 }
 
 type restartHarness struct{ *harness }

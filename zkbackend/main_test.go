@@ -21,6 +21,7 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
@@ -312,18 +313,7 @@ func expire(t testing.TB, s *session, addr string) {
 	eventually(t, "the server confirms the end of the session", func() bool { return e.Expire(soon(t), s.Session) == nil })
 }
 
-// eventually polls until ok returns true.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	const timeout = 45 * time.Second // an election may need several rounds on a busy machine
-	deadline := time.Now().Add(timeout)
-	for !ok() {
-		if time.Now().After(deadline) {
-			t.Fatalf("this did not happen within %v: %s", timeout, what)
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-}
+var eventually = expect.Within(45*time.Second, 5*time.Millisecond) // an election may need several rounds on a busy machine
 
 // single returns the address of a single server.
 func single(t testing.TB) string { t.Helper(); return testbed.ZooKeeper(t, 1).Addrs()[0] }

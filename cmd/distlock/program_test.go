@@ -17,6 +17,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
 // asProgram makes the test binary behave as the program.
@@ -146,14 +147,7 @@ func together[C any](t *testing.T, cases []C, name func(C) string, test func(*te
 	wg.Wait()
 }
 
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !holds(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("timed out waiting until " + what)
-		}
-	}
-}
+var eventually = expect.Within(30*time.Second, 10*time.Millisecond)
 
 func writeFile(t *testing.T, dir, name, text string) string {
 	path := filepath.Join(dir, name)

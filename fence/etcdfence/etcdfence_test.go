@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/fence/internal/claim"
 	"example.com/distlock/fence/internal/fencetest"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }
@@ -134,9 +135,4 @@ func TestForeignValue(t *testing.T) {
 	}
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = expect.NoError

@@ -16,6 +16,7 @@ import (
 	"example.com/distlock/fence/internal/fencetest"
 	"example.com/distlock/fence/redisfence"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend"
 )
@@ -187,9 +188,4 @@ func TestForeignValue(t *testing.T) {
 	}
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = expect.NoError

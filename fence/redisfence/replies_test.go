@@ -10,6 +10,7 @@ import (
 
 	"example.com/distlock/fence/internal/fencetest"
 	"example.com/distlock/fence/redisfence"
+	"example.com/distlock/internal/test/redistest"
 )
 
 func TestSpoiledReplies(t *testing.T) {
@@ -27,7 +28,7 @@ func TestSpoiledReplies(t *testing.T) {
 		}
 		c := redis.NewClient(o)
 		defer c.Close()
-		c.AddHook(hook)
+		c.AddHook(redistest.Hook{Command: hook.command, Pipeline: hook.pipeline})
 		err := c.Watch(ctx, func(tx *redis.Tx) error {
 			err := f.Claim(ctx, tx, name, fencetest.Ours.Token)
 			_, write := tx.TxPipelined(ctx, func(p redis.Pipeliner) error { return p.Incr(ctx, s.balance).Err() })
@@ -43,54 +44,48 @@ func TestSpoiledReplies(t *testing.T) {
 	})
 }
 
-// A spoiler is a redis.Hook that spoils one step of a claim or of the handshake.
+// A spoiler spoils one step of a claim or of the handshake.
 type spoiler struct {
 	t       *rapid.T
 	step    string
 	spoiled bool
 }
 
-func (s *spoiler) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (s *spoiler) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		if s.step != "pipeline" || s.spoiled {
-			return next(ctx, cmds)
-		}
-		s.spoiled = true
-		return fencetest.ErrInjected // the commands get no error
+func (s *spoiler) pipeline(_ context.Context, _ []redis.Cmder, send func() error) error {
+	if s.step != "pipeline" || s.spoiled {
+		return send()
 	}
+	s.spoiled = true
+	return fencetest.ErrInjected // the commands get no error
 }
 
-func (s *spoiler) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		if s.step == "eval" && cmd.Name() == "evalsha" {
-			return redis.ErrNoScript
-		}
-		if s.step != cmd.Name() {
-			return next(ctx, cmd)
-		}
-		s.spoiled = true
-		if rapid.Bool().Draw(s.t, "sent") {
-			_ = next(ctx, cmd)
-		}
-		if s.step == "hello" { // go-redis can do without its reply
-			return fencetest.ErrInjected
-		}
-		if err := rapid.SampledFrom([]error{nil, nil, fencetest.ErrInjected, redis.Nil}).Draw(s.t, "error"); err != nil {
-			return err
-		}
-		switch cmd := cmd.(type) {
-		case *redis.Cmd:
-			cmd.SetVal(rapid.SampledFrom([]any{nil, "", "1", int64(0), int64(2), []any{}}).Draw(s.t, "reply"))
-		case *redis.StatusCmd:
-			cmd.SetVal(rapid.SampledFrom([]string{"", "O", "QUEUED"}).Draw(s.t, "reply"))
-		case *redis.StringCmd:
-			ours := fencetest.Ours.String()
-			cmd.SetVal(rapid.SampledFrom([]string{fencetest.Earlier.String(), "", "OK", ours[:len(ours)-1], ours + "0"}).Draw(s.t, "reply"))
-		}
-		return nil
+func (s *spoiler) command(_ context.Context, cmd redis.Cmder, send func() error) error {
+	if s.step == "eval" && cmd.Name() == "evalsha" {
+		return redis.ErrNoScript
 	}
+	if s.step != cmd.Name() {
+		return send()
+	}
+	s.spoiled = true
+	if rapid.Bool().Draw(s.t, "sent") {
+		_ = send()
+	}
+	if s.step == "hello" { // go-redis can do without its reply
+		return fencetest.ErrInjected
+	}
+	if err := rapid.SampledFrom([]error{nil, nil, fencetest.ErrInjected, redis.Nil}).Draw(s.t, "error"); err != nil {
+		return err
+	}
+	switch cmd := cmd.(type) {
+	case *redis.Cmd:
+		cmd.SetVal(rapid.SampledFrom([]any{nil, "", "1", int64(0), int64(2), []any{}}).Draw(s.t, "reply"))
+	case *redis.StatusCmd:
+		cmd.SetVal(rapid.SampledFrom([]string{"", "O", "QUEUED"}).Draw(s.t, "reply"))
+	case *redis.StringCmd:
+		ours := fencetest.Ours.String()
+		cmd.SetVal(rapid.SampledFrom([]string{fencetest.Earlier.String(), "", "OK", ours[:len(ours)-1], ours + "0"}).Draw(s.t, "reply"))
+	}
+	return nil
 }
 
 // A new connection would not watch the claim, so go-redis must not repeat the write on one.

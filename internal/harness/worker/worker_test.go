@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"example.com/distlock/internal/test/expect"
 )
 
 // TestMain also plays the workers that a shell script cannot.
@@ -49,12 +51,7 @@ func TestMain(m *testing.M) {
 
 func shell(script string) *exec.Cmd { return exec.Command("/bin/sh", "-c", script) }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = expect.NoError
 
 func start[In, Out any](t *testing.T, cmd *exec.Cmd, codec Codec[In, Out]) *Process[In, Out] {
 	t.Helper()

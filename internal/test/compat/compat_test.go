@@ -26,6 +26,7 @@ import (
 	"testing"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
 // releases has the commits that the working tree must be compatible with, oldest first.
@@ -134,9 +135,4 @@ func run(t *testing.T, dir, program string, args ...string) (stdout, stderr stri
 	return out.String(), errOut.String()
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = expect.NoError

@@ -15,11 +15,12 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend"
 	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // etcdHarness runs conformance cases on a deployment of etcdbackend.
 type etcdHarness struct {
-	network
+	backendtest.Network
 	d      etcdDeployment
 	prefix string
 }
@@ -58,7 +59,7 @@ func (h *etcdHarness) newClient(t testing.TB, u user, opts []distlock.Option) *d
 	}
 	c, err := etcdbackend.New(connectEtcd(t, config), &etcdbackend.Options{Prefix: h.prefix}, opts...)
 	must(t, err)
-	h.add(c, r)
+	h.Add(c, r.proxies()...)
 	return c
 }
 

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
 func TestMain(m *testing.M) {
@@ -23,12 +24,7 @@ func TestMain(m *testing.M) {
 		goleak.IgnoreAnyFunction(goRedis+"(*channel).initMsgChan.func1"), goleak.IgnoreAnyFunction(goRedis+"(*channel).initHealthCheck.func1"))
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = expect.NoError
 
 // patience limits each wait. It is longer than the default TTL, so that a test can tell a client
 // that needs a TTL from one that never recovers.

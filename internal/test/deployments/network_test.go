@@ -3,11 +3,10 @@
 package deployments
 
 import (
-	"sync"
+	"maps"
+	"slices"
 	"testing"
-	"time"
 
-	"example.com/distlock"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 )
@@ -23,40 +22,4 @@ func newRoutes(t testing.TB, servers []*testbed.Server) routes {
 	return r
 }
 
-// network makes a harness a Partitioner and a Delayer. The zero value has no Clients.
-type network struct {
-	mu     sync.Mutex
-	routes map[*distlock.Client]routes
-}
-
-func (n *network) add(c *distlock.Client, r routes) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.routes == nil {
-		n.routes = make(map[*distlock.Client]routes)
-	}
-	n.routes[c] = r
-}
-
-func (n *network) Partition(_ testing.TB, c *distlock.Client) (heal func()) {
-	return n.disturb(c, (*faultproxy.Proxy).Cut)
-}
-
-// Delay delays both requests and replies.
-func (n *network) Delay(_ testing.TB, c *distlock.Client, d time.Duration) (stop func()) {
-	return n.disturb(c, func(p *faultproxy.Proxy) { p.Delay(d) })
-}
-
-func (n *network) disturb(c *distlock.Client, fault func(*faultproxy.Proxy)) (heal func()) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	r := n.routes[c]
-	for _, p := range r {
-		fault(p)
-	}
-	return func() {
-		for _, p := range r {
-			p.Heal()
-		}
-	}
-}
+func (r routes) proxies() []*faultproxy.Proxy { return slices.Collect(maps.Values(r)) }

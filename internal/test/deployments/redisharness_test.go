@@ -19,12 +19,13 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // redisHarness runs conformance cases on a deployment of redisbackend or redlockbackend. It is no
 // DriverOpener, since the backends do not export their drivers.
 type redisHarness struct {
-	network
+	backendtest.Network
 	d         redisDeployment
 	prefix    string
 	caps      driver.Capabilities
@@ -59,7 +60,7 @@ func (h *redisHarness) NewClient(t testing.TB, opts ...distlock.Option) *distloc
 	o.ReadTimeout, o.Dialer = time.Second, r.redisDialer(o.TLSConfig)
 	c, err := h.d.newClient(t, o, h.prefix, opts)
 	must(t, err)
-	h.add(c, r)
+	h.Add(c, r.proxies()...)
 	return c
 }
 

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/zkbackend"
 )
 
@@ -31,7 +32,7 @@ type directZooKeeperHarness struct {
 // has no list of users.
 type zooKeeperHarness struct {
 	directZooKeeperHarness
-	network
+	backendtest.Network
 	sessions zooKeeperSessions
 }
 
@@ -79,7 +80,7 @@ func (h *zooKeeperHarness) NewClient(t testing.TB, opts ...distlock.Option) *dis
 	}
 	c, err := zkbackend.New(h.d.servers, &zkbackend.Options{Root: h.root, Auth: h.d.auth, Dial: dial}, opts...)
 	must(t, err)
-	h.add(c, r)
+	h.Add(c, r.proxies()...)
 	return c
 }
 

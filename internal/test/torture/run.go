@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/test/expect"
 )
 
 // A Target is a deployment whose servers are running.
@@ -286,9 +287,4 @@ func (r *run) conclude(t *testing.T) {
 	t.Logf("%s\nthe history, the timeline and the logs are in %s", title, r.Dir)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = expect.NoError

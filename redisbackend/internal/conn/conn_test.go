@@ -9,6 +9,7 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/test/expect"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }
@@ -41,14 +42,7 @@ func wantCopies(ctx context.Context, t *testing.T, c *Conn, want int) {
 	}
 }
 
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for end := time.Now().Add(maxWait); !cond(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timeout while waiting until %s", what)
-		}
-	}
-}
+var eventually = expect.Within(maxWait, 5*time.Millisecond)
 
 func TestPoolsShowNewConnections(t *testing.T) {
 	t.Parallel()

@@ -12,6 +12,7 @@ import (
 
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // openDirect returns a Conn whose next call is direct, if the options allow that.
@@ -81,19 +82,6 @@ func TestCallerThatGivesUpLeavesServerSlow(t *testing.T) {
 	}
 }
 
-// A contextHook answers each command itself, with the error of the function.
-type contextHook func(context.Context) error
-
-func (contextHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (contextHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
-}
-
-func (h contextHook) ProcessHook(redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, _ redis.Cmder) error { return h(ctx) }
-}
-
 // The hook stands for a pool without a free connection, so that the test can use virtual time.
 func TestLoneCallerLeavesBusyPool(t *testing.T) {
 	type key struct{}
@@ -104,13 +92,13 @@ func TestLoneCallerLeavesBusyPool(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := open(t, redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", ContextTimeoutEnabled: true}))
 			c.direct.quick.Store(true)
-			c.Client.AddHook(contextHook(func(ctx context.Context) error {
+			c.Client.AddHook(redistest.Hook{Command: func(ctx context.Context, _ redis.Cmder, _ func() error) error {
 				if hasValue := ctx.Value(key{}) != nil; hasValue != test.direct {
 					t.Errorf("timeout %v: the hook has the caller's value: %t", test.timeout, hasValue)
 				}
 				<-ctx.Done()
 				return ctx.Err()
-			}))
+			}})
 			ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), key{}, 1), test.timeout)
 			time.AfterFunc(2*time.Millisecond, cancel)
 			began := time.Now()

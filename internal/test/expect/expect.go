@@ -1,0 +1,27 @@
+// Package expect has the two assertions that the tests of many packages need.
+package expect
+
+import (
+	"testing"
+	"time"
+)
+
+// NoError ends the test if err is not nil.
+func NoError(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Within returns a function that polls until ok returns true, and ends the test if that takes longer than limit.
+func Within(limit, pause time.Duration) func(t testing.TB, what string, ok func() bool) {
+	return func(t testing.TB, what string, ok func() bool) {
+		t.Helper()
+		for end := time.Now().Add(limit); !ok(); time.Sleep(pause) {
+			if time.Now().After(end) {
+				t.Fatalf("timed out after %v while waiting until %s", limit, what)
+			}
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package redistest
+
+import (
+	"context"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// A Hook makes a redis.Hook of functions, which call send to pass the request on. Either may be nil.
+type Hook struct {
+	Command  func(ctx context.Context, cmd redis.Cmder, send func() error) error
+	Pipeline func(ctx context.Context, cmds []redis.Cmder, send func() error) error
+}
+
+// DialHook implements redis.Hook.
+func (Hook) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+// ProcessHook implements redis.Hook.
+func (h Hook) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return wrap(h.Command, next) }
+
+// ProcessPipelineHook implements redis.Hook.
+func (h Hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return wrap(h.Pipeline, next)
+}
+
+func wrap[R any](hook func(context.Context, R, func() error) error, next func(context.Context, R) error) func(context.Context, R) error {
+	if hook == nil {
+		return next
+	}
+	return func(ctx context.Context, request R) error {
+		return hook(ctx, request, func() error { return next(ctx, request) })
+	}
+}
+
+// BeforeEach returns a hook that calls visit before each command is sent, alone or in a pipeline.
+func BeforeEach(visit func(redis.Cmder)) Hook {
+	return Hook{
+		Command: func(_ context.Context, cmd redis.Cmder, send func() error) error { visit(cmd); return send() },
+		Pipeline: func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+			for _, cmd := range cmds {
+				visit(cmd)
+			}
+			return send()
+		},
+	}
+}
