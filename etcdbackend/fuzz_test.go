@@ -226,7 +226,7 @@ func FuzzReply(f *testing.F) {
 			"a waiter is the first": func(l *lock) bool {
 				l.begin()
 				l.revision, l.predecessor = own.CreateRevision, rival
-				return l.findPredecessor(ctx) != nil || l.predecessor != nil || txn.Succeeded && onlyOwn(0, 9) && onlyOwn(1, 9)
+				return l.findPredecessor(ctx, 0) != nil || l.predecessor != nil || txn.Succeeded && onlyOwn(0, 9) && onlyOwn(1, 9)
 			},
 			"Release has deleted the key": func(l *lock) bool {
 				l.begin()

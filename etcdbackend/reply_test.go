@@ -194,7 +194,7 @@ func (o oracle) wait(l *lock, rivals []*lock) (number uint64) {
 	o.inspect(l.req.Name)
 	if len(rivals) > 1 {
 		release(o, rivals[1])
-		o.settle(nil, func(ctx context.Context) error { return l.findPredecessor(ctx) })
+		o.settle(nil, func(ctx context.Context) error { return l.findPredecessor(ctx, 0) })
 		if l.predecessor == nil {
 			return uint64(l.revision)
 		}

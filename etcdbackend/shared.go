@@ -79,7 +79,7 @@ func (s *sharedLock) Enqueue(ctx context.Context) (uint64, bool, error) {
 // Wait watches all deletions in the queue. It reads the queue when they seem to have made room, or when
 // the watch is silent. Only a read grants the lock.
 func (s *sharedLock) Wait(ctx context.Context) (uint64, error) {
-	err := s.b.conn.Watch(ctx, s.dir, func(deleted []string) (enter bool, err error) {
+	err := s.b.conn.Watch(ctx, s.dir, func(deleted []string, _ int64) (enter bool, err error) {
 		if len(deleted) > 0 && s.forget(deleted) && !s.mayEnter() {
 			return false, nil
 		}

@@ -13,7 +13,7 @@ import (
 
 // A waiter for an exclusive lock watches only its predecessor. Watching all deletions in the queue would
 // save the read after each release, but would wake all waiters. These are hand-overs per second on two
-// cores:
+// cores, with reads through the leader:
 //
 //	clients with a connection each     2     8    64
 //	watch the predecessor            840   730   620
@@ -47,12 +47,12 @@ func (l *lock) Enqueue(ctx context.Context) (uint64, bool, error) {
 // read grants the lock, since the predecessor may have been a waiter that gave up.
 func (l *lock) Wait(ctx context.Context) (_ uint64, err error) {
 	if l.predecessor == nil { // Enqueue could not tell
-		err = l.findPredecessor(ctx)
+		err = l.findPredecessor(ctx, 0)
 	}
 	for err == nil && l.predecessor != nil {
 		watched := string(l.predecessor.Key)
-		err = l.b.conn.Watch(ctx, watched, func([]string) (gone bool, err error) {
-			err = l.findPredecessor(ctx)
+		err = l.b.conn.Watch(ctx, watched, func(_ []string, revision int64) (gone bool, err error) {
+			err = l.findPredecessor(ctx, revision)
 			return string(l.predecessor.GetKey()) != watched, err
 		})
 	}
@@ -66,8 +66,14 @@ func (l *lock) Wait(ctx context.Context) (_ uint64, err error) {
 //
 // While the last known predecessor exists, the server need not sort the queue. Otherwise it returns the first key,
 // which is usually this contender's.
-func (l *lock) findPredecessor(ctx context.Context) error {
+//
+// Any member may answer from its own data, if they have this contender's key and are not older than revision. Whoever
+// was first then is still first. That saves the hand-over a round among the members. If revision is 0, the member asks
+// the leader.
+func (l *lock) findPredecessor(ctx context.Context, revision int64) error {
+	local := revision > 0
 	own, first := conn.OpGet(l.key), conn.OpRange(conn.Oldest(l.dir, 1))
+	own.GetRequestRange().Serializable, first.GetRequestRange().Serializable = local, local
 	txn := &pb.TxnRequest{Success: conn.Ops{own, first}, Failure: conn.Ops{own}}
 	if l.predecessor != nil {
 		txn.Compare = conn.Conds{conn.Gone(l.predecessor)}
@@ -75,6 +81,8 @@ func (l *lock) findPredecessor(ctx context.Context) error {
 	switch r, _, err := l.b.conn.Txn(ctx, txn); {
 	case err != nil:
 		return err
+	case local && r.Header.Revision < max(revision, l.revision):
+		return l.findPredecessor(ctx, 0)
 	case !l.owns(conn.FirstKey(r.Responses[0])):
 		return driver.ErrNotHeld
 	case !r.Succeeded:

@@ -2,6 +2,7 @@ package etcdbackend
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -294,7 +295,7 @@ func TestFindPredecessorInLongQueue(t *testing.T) {
 	release(t, queue[18])
 	keys.Store(0)
 	l := queue[19]
-	if err := l.findPredecessor(bounded(t)); err != nil || string(l.predecessor.GetKey()) != queue[17].key || keys.Load() > 3 {
+	if err := l.findPredecessor(bounded(t), 0); err != nil || string(l.predecessor.GetKey()) != queue[17].key || keys.Load() > 3 {
 		t.Errorf("found %v and %v with %d keys, want %s with at most 3", l.predecessor, err, keys.Load(), queue[17].key)
 	}
 }
@@ -381,4 +382,47 @@ func TestManyDeadWaiters(t *testing.T) {
 	live := r.peer().queue("a")
 	release(t, held)
 	granted(t, live, soon)
+}
+
+// After a release, the next waiter asks any member, not the leader.
+func TestHandOverNeedsNoQuorumRead(t *testing.T) {
+	r := newRig(t).withoutPolls()
+	p := r.peer()
+	l := r.take("a")
+	ws := []waiter{p.queue("a"), p.queue("a")}
+	eventually(t, soon, "both waiters watch their predecessors", func() bool { return p.tap.counts()["send WatchRequest"] == 2 })
+	waiting(t, ws[0])
+	p.tap.set(func(_ string, req any) fault {
+		if tx, ok := req.(*etcdserverpb.TxnRequest); ok {
+			for _, op := range slices.Concat(tx.Success, tx.Failure) {
+				if read := op.GetRequestRange(); read != nil && !read.Serializable {
+					t.Errorf("quorum read: %v", tx)
+				}
+			}
+		}
+		return fault{}
+	})
+	release(t, l)
+	for _, w := range ws {
+		granted(t, w, soon)
+		release(t, w.lock)
+	}
+}
+
+// A member that lags behind may not know yet who has joined or left the queue. Then the
+// waiter asks the leader.
+func TestMemberLagsBehind(t *testing.T) {
+	r := newRig(t)
+	l := r.take("a")
+	w := r.lock("a")
+	if err := tryOnce(t, w, true); err != nil {
+		t.Fatal(err)
+	}
+	r.tap.reset()
+	if err := w.findPredecessor(bounded(t), w.revision+1000); err != nil || string(w.predecessor.Key) != l.key {
+		t.Errorf("predecessor %v, %v", w.predecessor, err)
+	}
+	if n := r.tap.counts()["Txn"]; n != 2 {
+		t.Errorf("%d reads, want 2: one of any member, and one by quorum", n)
+	}
 }

@@ -17,8 +17,8 @@ import (
 const watchPause = 250 * time.Millisecond
 
 // A Check tells Watch whether the wait is over. deleted has the keys that the watch has just reported. If it is
-// empty, any key may have been deleted.
-type Check func(deleted []string) (done bool, err error)
+// empty, any key may have been deleted. The watch reports all deletions after revision, which is 0 if unknown.
+type Check func(deleted []string, revision int64) (done bool, err error)
 
 // Watch waits for deletions of key until check is done or fails, or ctx ends. It calls check when the watch has
 // started, after each event, and after each PollInterval without one. It replaces a watch that fails. So a check
@@ -38,9 +38,9 @@ func (c *Conn) Watch(ctx context.Context, key string, check Check, opts ...clien
 // follow calls check for the events of w. It returns false and no error if w has failed or ctx has ended.
 func (c *Conn) follow(ctx context.Context, w *watch, check Check) (done bool, err error) {
 	var deleted []string
-	for {
+	for revision := w.began; ; {
 		began := time.Now()
-		done, err := check(deleted)
+		done, err := check(deleted, revision)
 		late := time.Since(began) > c.timeout()
 		if late { // a member does not answer, perhaps the one that serves w
 			c.watcher.retire(w.stream)
@@ -48,7 +48,7 @@ func (c *Conn) follow(ctx context.Context, w *watch, check Check) (done bool, er
 		if done || err != nil || late || w.aborted {
 			return done, err
 		}
-		deleted = nil
+		deleted, revision = nil, 0
 		select {
 		case r := <-w.events:
 			if len(r.Events) == 0 {
@@ -57,7 +57,7 @@ func (c *Conn) follow(ctx context.Context, w *watch, check Check) (done bool, er
 				return false, nil
 			}
 			for _, e := range r.Events {
-				deleted = append(deleted, string(e.Kv.Key))
+				deleted, revision = append(deleted, string(e.Kv.Key)), e.Kv.ModRevision
 			}
 		case <-time.After(c.PollInterval):
 		case <-ctx.Done():
@@ -78,6 +78,7 @@ type watcher struct {
 
 type watch struct {
 	stream  int64
+	began   int64              // the revision; 0 unless the server has confirmed the watch
 	events  clientv3.WatchChan // closed if the watch has failed
 	stop    context.CancelFunc
 	aborted bool        // start has given up waiting for the server
@@ -101,7 +102,10 @@ func (wr *watcher) start(ctx context.Context, timeout time.Duration, key string,
 	defer time.AfterFunc(timeout, func() { wr.retire(w.stream); w.stop() }).Stop()
 	w.events = wr.Watch(watchCtx, key, append(opts, clientv3.WithFilterPut(), clientv3.WithCreatedNotify())...)
 	select {
-	case <-w.events:
+	case r := <-w.events:
+		if r.Created {
+			w.began = r.Header.Revision
+		}
 	case <-watchCtx.Done():
 	}
 	w.aborted = watchCtx.Err() != nil

@@ -107,8 +107,18 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestPredecessorDeletedBeforeReply",
 		edits: []edit{{
 			file: "etcdbackend/wait.go",
-			old:  `func([]string) (gone bool, err error) {`,
-			new:  `func(deleted []string) (gone bool, err error) { if deleted == nil { return false, nil }`,
+			old:  `func(_ []string, revision int64) (gone bool, err error) {`,
+			new:  `func(deleted []string, revision int64) (gone bool, err error) { if deleted == nil { return false, nil }`,
+		}},
+	},
+	{
+		name: "etcd/lagging-member",
+		bug:  "A waiter trusts a member that does not know of the deletion yet.",
+		pkg:  "./etcdbackend", test: "TestMemberLagsBehind",
+		edits: []edit{{
+			file: "etcdbackend/wait.go",
+			old:  `case local && r.Header.Revision < max(revision, l.revision):`,
+			new:  `case false:`,
 		}},
 	},
 	{
