@@ -93,16 +93,19 @@ func (g *ledger) release(l *lock) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.released) == maxReleases {
-		g.dropRelease()
+		g.dropReleases(maxReleases / 8) // several, since the others must move
 	}
 	g.released = append(g.released, r)
 	g.entries[r.bucket]++
 }
 
-func (g *ledger) dropRelease() {
-	g.entries[g.released[0].bucket]--
-	if g.released = g.released[1:]; len(g.released) == 0 {
-		g.released = nil // frees the memory
+// dropReleases drops the n oldest releases. It reuses their memory, unless no others are left.
+func (g *ledger) dropReleases(n int) {
+	for _, r := range g.released[:n] {
+		g.entries[r.bucket]--
+	}
+	if g.released = slices.Delete(g.released, 0, n); len(g.released) == 0 {
+		g.released = nil
 	}
 }
 
@@ -110,9 +113,11 @@ func (g *ledger) dropRelease() {
 func (g *ledger) buckets() (buckets []int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for now := time.Since(origin); len(g.released) > 0 && now > g.released[0].expires; {
-		g.dropRelease()
+	expired := 0
+	for now := time.Since(origin); expired < len(g.released) && now > g.released[expired].expires; {
+		expired++
 	}
+	g.dropReleases(expired)
 	for b, n := range g.entries {
 		if n > 0 {
 			buckets = append(buckets, b)
