@@ -1,7 +1,6 @@
 package etcdbackend
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,11 +15,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/etcdbackend/internal/conn"
 )
 
-// occupy keeps a request in flight, so that later calls wait and share the next request, to
-// which f applies. free ends the first request.
+// occupied is how many requests are in flight before calls wait.
+const occupied = 2
+
+// occupy keeps requests in flight, so that later calls wait and share the next request, to
+// which f applies. free ends these requests.
 func (r *rig) occupy(f fault) (free func()) {
 	r.t.Helper()
 	block := make(chan struct{})
@@ -37,12 +38,16 @@ func (r *rig) occupy(f fault) (free func()) {
 		return fault{kind: slowRequest, between: func() { <-block }}
 	})
 	var busy sync.WaitGroup
-	busy.Go(func() { r.take("busy") })
-	eventually(r.t, soon, "a request is in flight", func() bool { return r.tap.counts()["Txn"] == 1 })
+	for i := range occupied {
+		busy.Go(func() { r.take(fmt.Sprint("busy", i)) })
+		eventually(r.t, soon, "a request is in flight", func() bool { return r.tap.counts()["Txn"] == i+1 })
+	}
 	return func() {
 		unblock()
 		busy.Wait()
-		r.remove(r.entries("busy")[0])
+		for i := range occupied {
+			r.remove(r.entries(fmt.Sprint("busy", i))[0])
+		}
 	}
 }
 
@@ -92,7 +97,7 @@ func TestBatch(t *testing.T) {
 	r := newRig(t)
 	before := r.take("before")
 	ls := r.takeTogether(fault{})
-	if n, want := r.tap.counts()["Txn"], 2; n != want {
+	if n, want := r.tap.counts()["Txn"], occupied+1; n != want {
 		t.Errorf("%d transactions, want %d", n, want)
 	}
 	next := r.lock("b")
@@ -105,23 +110,6 @@ func TestBatch(t *testing.T) {
 		t.Errorf("tokens out of order: %d, %d, %d", before.revision, l.revision, number)
 	}
 	r.free([]*lock{ls[2], next})
-}
-
-// If full batches took turns, a burst of calls to a distant server would time out before it is sent.
-func TestFullBatchDoesNotWait(t *testing.T) {
-	r := newRig(t)
-	defer r.occupy(fault{})()
-	ctx, cancel := context.WithTimeout(t.Context(), soon/2) // ends before that of the unanswered request
-	defer cancel()
-	var wg sync.WaitGroup
-	errs := make([]error, conn.MaxOps)
-	for i := range errs {
-		wg.Go(func() { _, errs[i] = r.lock(fmt.Sprint(i)).Acquire(ctx) })
-	}
-	wg.Wait()
-	if n, err := r.tap.counts()["Txn"], cmp.Or(errs...); n != 2 || err != nil {
-		t.Errorf("%d transactions and the error %v, want the unanswered one and one batch", n, err)
-	}
 }
 
 // The server checks the conditions of a batch before it applies any of its

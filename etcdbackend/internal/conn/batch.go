@@ -4,15 +4,13 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// maxGather is how long calls gather while the previous batch is unanswered. One batch at a time brings even two
-// callers into step, so that they need half the requests. The price is a wait of up to a round trip.
-const maxGather = 50 * time.Millisecond
+// maxBatchesInFlight is how many batches may be unanswered before calls gather for the next.
+const maxBatchesInFlight = 2
 
 // A call is one transaction in a batch.
 type call struct {

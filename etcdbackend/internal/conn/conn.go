@@ -62,9 +62,7 @@ func New(cli *clientv3.Client, prefix string) *Conn {
 	c.open, c.close = context.WithCancel(context.Background())
 	c.kv, c.leases = pb.NewKVClient(c.transport), pb.NewLeaseClient(c.transport)
 	c.keepalives = newKeepalives(c.open, c.leases)
-	c.Batcher = batch.New(1, MaxOps, c.sendBatch)
-	c.Batcher.Slow = maxGather
-	c.Batcher.MaxWaiting = MaxOps - 1 // a full batch gains nothing by waiting
+	c.Batcher = batch.New(maxBatchesInFlight, MaxOps, c.sendBatch)
 	return c
 }
 

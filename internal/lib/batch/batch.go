@@ -21,8 +21,8 @@ const grace = 100 * time.Millisecond
 // replies come sooner, and watching a context costs more than the rest of a call.
 const unwatched = 10 * time.Millisecond
 
-// maxWaiting is the default of MaxWaiting. Callers of Go do not wait, so without a limit their calls
-// could pile up behind a silent server.
+// maxWaiting is how many calls may wait. With more, a request starts however many are in flight.
+// Callers of Go do not wait, so their calls could otherwise pile up behind a silent server.
 const maxWaiting = 1 << 14
 
 // Limits of a Pooled Batcher.
@@ -50,10 +50,6 @@ type Batcher[C, R any] struct {
 	// queue at the pool, where each gets its turn just before its deadline, times out, and so breaks the
 	// connection. That goes on when the server is back. Set Pooled before the first call of Do.
 	Pooled bool
-
-	// MaxWaiting is how many calls may wait. With more, a request starts however many are in flight.
-	// Default: 16,384. Set it before the first call of Do.
-	MaxWaiting int
 
 	send        func(context.Context, []C) []R
 	maxInFlight int
@@ -89,7 +85,7 @@ func (b *Batcher[C, R]) finish(r *request[C, R]) (counted bool) {
 // context is a little later than that of all callers, those that have left included, since some libraries respect only
 // deadlines. The context has no values.
 func New[C, R any](maxInFlight, size int, send func(context.Context, []C) []R) *Batcher[C, R] {
-	return &Batcher[C, R]{Slow: 10 * time.Millisecond, MaxWaiting: maxWaiting, send: send, maxInFlight: maxInFlight, size: size}
+	return &Batcher[C, R]{Slow: 10 * time.Millisecond, send: send, maxInFlight: maxInFlight, size: size}
 }
 
 // Do sends c and waits for the reply. If ctx ends first, Do returns its error: at the deadline, or
@@ -176,7 +172,7 @@ func (b *Batcher[C, R]) leave(r *request[C, R], i int) (sent bool) {
 // canSend reports whether calls wait, and another request may start. The mutex is held.
 func (b *Batcher[C, R]) canSend() bool {
 	enough := b.waiting > 0 && (!b.Even || 2*b.waiting > b.carried+1)
-	return enough && b.inFlight < b.maxInFlight || b.waiting > b.MaxWaiting
+	return enough && b.inFlight < b.maxInFlight || b.waiting > maxWaiting
 }
 
 // next starts a request if there are waiting calls that nobody is about to take, and not too
