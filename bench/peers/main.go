@@ -19,12 +19,14 @@
 // # What bounds each figure
 //
 // Redis with one goroutine: two round trips, whose system calls take half of the client's CPU time. distlock needs
-// 11 µs more of the server than redislock, for the token, the queue and the tombstone, and 23 µs more of the client.
-// The same scripts reached 0.96 without the rest of distlock. About 7 µs go to the contexts that let a call end in
-// time; with one context for many calls, a canceled call would go on for up to 250 ms.
+// 10 µs more of the server than redislock, for the token, the queue and the tombstone, and 15 µs more of the client.
+// Scripts with only the bare commands for these would save the server 5 µs.
 //
-// Redis with many names: the server's one thread, at 10 to 11 µs for a cycle or 15 µs in a Cluster, and the
-// client's 13 to 19 µs. With 8 clients on one name, a cycle takes two requests and a message. With hand-off, 32
+// Redis in a fleet: the client's CPU. Its two callers share requests, which saves system calls, but costs goroutine
+// switches and timers. If each sends its own requests, the rate is the same.
+//
+// Redis with many names: the server's one thread, at 10 to 12 µs for a cycle or 16 µs in a Cluster, and the
+// client's 14 to 21 µs. With 8 clients on one name, a cycle takes two requests and a message. With hand-off, 32
 // holders share one cycle at the server.
 //
 // Redlock: ten round trips, for which the nodes need a third more CPU time than with redsync. With 8 clients on one
