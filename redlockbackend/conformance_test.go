@@ -140,18 +140,7 @@ func (h *harness) Capabilities() driver.Capabilities { return capabilities }
 func (h *harness) Expire(t testing.TB, name string) {
 	t.Helper()
 	key := redisnode.Layout{Prefix: h.prefix}.Lock(name)
-	// While the loop deletes the keys, a renewal may give the lock back to the first nodes.
-	// So repeat the loop until it finds no key.
-	for removed := int64(1); removed > 0; {
-		removed = 0
-		for _, c := range h.admin {
-			n, err := c.Del(t.Context(), key).Result()
-			if err != nil {
-				t.Fatal(err)
-			}
-			removed += n
-		}
-	}
+	redistest.ExpireOnNodes(t, h.admin, key)
 }
 
 func (h *harness) Worker(t testing.TB) *exec.Cmd {

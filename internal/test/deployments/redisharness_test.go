@@ -20,6 +20,7 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // redisHarness runs conformance cases on a deployment of redisbackend or redlockbackend. It is no
@@ -68,7 +69,7 @@ func (h *redisHarness) NewRevocableClient(t testing.TB, opts ...distlock.Option)
 	t.Helper()
 	o := h.d.clientOptions()
 	o.Username, o.Password = rand.Text(), rand.Text()
-	var admins []*redis.Client
+	var admins []redis.UniversalClient
 	for _, s := range h.d.servers {
 		a := admin(t, s)
 		must(t, a.ACLSetUser(t.Context(), o.Username, "on", ">"+o.Password, "~*", "&*", "+@all").Err())
@@ -86,19 +87,14 @@ func (h *redisHarness) NewRevocableClient(t testing.TB, opts ...distlock.Option)
 func (h *redisHarness) Expire(t testing.TB, name string) {
 	t.Helper()
 	key := h.d.key(h.prefix, name)
-	var admins []*redis.Client
+	var admins []redis.UniversalClient
 	for _, s := range h.primaries(t, key) {
 		admins = append(admins, admin(t, s))
 	}
-	// On Redlock, a renewal may give the lock back to the first nodes while it is deleted from
-	// the last ones.
-	for again := true; again; {
-		again = false
-		for _, a := range admins {
-			n, err := a.Del(t.Context(), key).Result()
-			must(t, err)
-			again = again || n > 0 && len(admins) > 1
-		}
+	if len(admins) > 1 {
+		redistest.ExpireOnNodes(t, admins, key)
+	} else {
+		must(t, admins[0].Del(t.Context(), key).Err())
 	}
 }
 
