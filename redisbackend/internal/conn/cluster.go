@@ -2,10 +2,8 @@ package conn
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,10 +19,9 @@ import (
 // primary from the old one. If that is dead, go-redis goes on sending to it for a minute.
 type shards struct {
 	c          *redis.ClusterClient
-	requests   *batch.Batcher[[]redisconn.Call, []redisconn.Reply] // lets callers leave before go-redis returns
 	newBatcher func() *batcher
 	closed     context.Context
-	cancel     context.CancelFunc
+	close      context.CancelFunc
 
 	mu       sync.Mutex
 	batchers map[*redis.Client]shardBatcher // for each primary, so that a silent one delays no other
@@ -49,14 +46,9 @@ const (
 	reloadTimeout = 5 * time.Second
 )
 
-var errNewPrimary = errors.New("the shard has a new primary")
-
 func newShards(c *redis.ClusterClient, newBatcher func() *batcher) *shards {
 	s := &shards{c: c, newBatcher: newBatcher, batchers: make(map[*redis.Client]shardBatcher)}
-	s.closed, s.cancel = context.WithCancel(context.Background())
-	s.requests = batch.New(math.MaxInt, 1, func(ctx context.Context, calls [][]redisconn.Call) [][]redisconn.Reply {
-		return [][]redisconn.Reply{redisconn.RunAll(ctx, c, calls[0], nil)}
-	})
+	s.closed, s.close = context.WithCancel(context.Background())
 	return s
 }
 
@@ -133,16 +125,34 @@ func (s *shards) run(ctx context.Context, calls []redisconn.Call) []redisconn.Re
 // repeats the request there, as go-redis does after a lost connection.
 func (s *shards) send(ctx context.Context, calls []redisconn.Call) []redisconn.Reply {
 	for {
-		key := calls[0].Keys[0]
-		primary := s.primary(ctx, key)
-		same, stop := s.whilePrimary(ctx, key, primary)
-		replies, _, err := s.requests.Do(same, calls)
-		stop()
-		if err == nil {
+		if replies, ok := s.try(ctx, calls); ok {
 			return replies
 		}
-		if !errors.Is(context.Cause(same), errNewPrimary) {
-			return slices.Repeat([]redisconn.Reply{noAnswer(primary, err)}, len(calls))
+	}
+}
+
+// try sends calls to the present primary of their shard. It returns false if that is replaced before it answers.
+func (s *shards) try(ctx context.Context, calls []redisconn.Call) (_ []redisconn.Reply, ok bool) {
+	if s.closed.Err() != nil {
+		return slices.Repeat([]redisconn.Reply{{Err: batch.ErrClosed}}, len(calls)), true
+	}
+	key := calls[0].Keys[0]
+	primary := s.primary(ctx, key)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answered := make(chan []redisconn.Reply, 1)
+	go func() { answered <- redisconn.RunAll(ctx, s.c, calls, nil) }() // go-redis does not return when ctx is canceled
+	for pause := overdue; ; pause = overdue / 4 {
+		select {
+		case replies := <-answered:
+			return replies, true
+		case <-ctx.Done():
+			return slices.Repeat([]redisconn.Reply{noAnswer(primary, ctx.Err())}, len(calls)), true
+		case <-time.After(pause):
+			if s.primary(ctx, key) != primary {
+				return nil, false
+			}
+			s.reload()
 		}
 	}
 }
@@ -153,28 +163,6 @@ func noAnswer(primary *redis.Client, err error) redisconn.Reply {
 		err = fmt.Errorf("no answer from %s: %w", primary.Options().Addr, err)
 	}
 	return redisconn.Reply{Err: err}
-}
-
-// whilePrimary returns a context that also ends when key gets another primary than old.
-func (s *shards) whilePrimary(ctx context.Context, key string, old *redis.Client) (_ context.Context, stop func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	timer := time.AfterFunc(overdue, func() {
-		tick := time.NewTicker(overdue / 4)
-		defer tick.Stop()
-		for s.primary(ctx, key) == old {
-			s.reload()
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
-				return
-			}
-		}
-		cancel(errNewPrimary)
-	})
-	return ctx, func() {
-		timer.Stop()
-		cancel(nil)
-	}
 }
 
 // primary returns the node to which go-redis sends the requests for key, or nil if it knows none.
@@ -198,9 +186,4 @@ func (s *shards) reload() {
 		defer cancel()
 		_ = s.c.ForEachMaster(ctx, func(context.Context, *redis.Client) error { return nil })
 	}()
-}
-
-func (s *shards) close() {
-	s.cancel()
-	s.requests.Close()
 }
