@@ -41,8 +41,9 @@ func (l *lock) Poll(ctx context.Context) (uint64, error) {
 	if l.polls++; l.polls > 1 {
 		l.b.ledger.forget(l) // distlock does not use a grant that has come too late
 	}
-	life := 3 * heartbeat(l.TTL).Milliseconds()
-	number, err := l.acquire(ctx, strconv.FormatInt(life, 10)+" "+strconv.Itoa(l.polls)+" "+l.b.id)
+	var digits [4]byte // saves an allocation
+	life := strconv.AppendInt(digits[:0], 3*heartbeat(l.TTL).Milliseconds(), 10)
+	number, err := l.acquire(ctx, string(life)+" "+strconv.Itoa(l.polls)+" "+l.b.id)
 	l.waiting = err != nil
 	if held, ok := errors.AsType[*driver.HeldError](err); ok {
 		pause := l.pace.pause(l.TTL)

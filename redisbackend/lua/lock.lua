@@ -105,7 +105,7 @@ end
 -- me       the owner
 -- late     lifetime of a tombstone in milliseconds; 0 if no other request of the owner can arrive later;
 --          "withdrawn" if the client does not wait for the reply
--- publish  PUBLISH, or SPUBLISH in a Cluster
+-- sharded  1 in a Cluster, whose channels have their own commands
 -- length   only with a quarantine: its milliseconds
 --
 -- reply  1  released
@@ -113,7 +113,7 @@ end
 --           contains a string that is not a lock
 local function release(KEYS, ARGV, merged)
   local places, order, lock, clock, tombstone = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
-  local me, late, publish = ARGV[1], ARGV[2], ARGV[3]
+  local me, late, sharded = ARGV[1], ARGV[2], ARGV[3] == '1'
   local record, leases, length = KEYS[6], KEYS[7], ARGV[4]
 
   if late == 'withdrawn' then
@@ -151,7 +151,7 @@ local function release(KEYS, ARGV, merged)
   -- place expires, and not for a TTL. The reply to PUBLISH would not tell who listens: it leaves out
   -- the subscribers on replicas.
   local inbox = queue.message(first)
-  local listeners = redis.pcall('PUBSUB', publish == 'PUBLISH' and 'NUMSUB' or 'SHARDNUMSUB', inbox)[2] or 0
+  local listeners = redis.pcall('PUBSUB', sharded and 'SHARDNUMSUB' or 'NUMSUB', inbox)[2] or 0
   local guard = record and Guard(record, leases, length)
   local number, grant
   if free and first.age < 100 and listeners > 0 and (not guard or guard.allowsHandOver(first.ttl)) then
@@ -164,6 +164,7 @@ local function release(KEYS, ARGV, merged)
       guard.recordLease(first.owner, first.ttl)
     end
   end
-  redis.pcall(publish, queue.message(first, number)) -- last, since a message cannot be taken back
+  -- The message comes last, since it cannot be taken back.
+  redis.pcall(sharded and 'SPUBLISH' or 'PUBLISH', queue.message(first, number))
   return mine and 1 or 0
 end
