@@ -21,30 +21,25 @@ func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error)
 	if err != nil || len(queue) == 0 {
 		return driver.Info{}, err
 	}
-	return describe(queue), nil
+	return holdersOf(queue)[0], nil
 }
 
 // Holders implements driver.Sharer.
-func (b *backend) Holders(ctx context.Context, name string) (holders []driver.Info, _ error) {
+func (b *backend) Holders(ctx context.Context, name string) ([]driver.Info, error) {
 	queue, err := b.readQueue(ctx, name)
-	if err != nil || len(queue) == 0 {
-		return nil, err
-	}
-	info := describe(queue)
+	return holdersOf(queue), err
+}
+
+// holdersOf describes the contenders at the front of queue that hold the lock. Only an empty queue has none.
+func holdersOf(queue []*mvccpb.KeyValue) (holders []driver.Info) {
+	var info driver.Info
+	share.Describe(&info, limitsOf(queue))
 	for _, kv := range queue[:len(queue)-info.Waiters] {
 		info.Number = uint64(kv.CreateRevision)
 		info.Requested, info.Metadata = parseValue(kv.Value)
 		holders = append(holders, info)
 	}
-	return holders, nil
-}
-
-// describe describes a lock from the keys of its contenders, oldest first. There must be at least one.
-func describe(queue []*mvccpb.KeyValue) driver.Info {
-	requested, metadata := parseValue(queue[0].Value)
-	info := driver.Info{Number: uint64(queue[0].CreateRevision), Metadata: metadata, Requested: requested}
-	share.Describe(&info, limitsOf(queue))
-	return info
+	return holders
 }
 
 // Remove reads the queue, and deletes the holder's key whose create revision is number. A
@@ -62,17 +57,16 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 	if err != nil {
 		return err
 	}
-	holders := queue[:share.Holders(limitsOf(queue))]
-	i := slices.IndexFunc(holders, func(kv *mvccpb.KeyValue) bool { return uint64(kv.CreateRevision) == number })
+	i := slices.IndexFunc(holdersOf(queue), func(holder driver.Info) bool { return holder.Number == number })
 	if i < 0 {
 		return driver.ErrNotHeld
 	}
-	key := string(holders[i].Key)
+	key := string(queue[i].Key)
 	ops := conn.Ops{conn.OpDelete(key)}
 	if lease := b.leaseOf(key); lease != clientv3.NoLease {
 		ops = append(ops, conn.OpPut(b.abort(lease, bucketOf(name)), "", lease))
 	}
-	same := conn.CreatedAt(key, holders[i].CreateRevision)
+	same := conn.CreatedAt(key, queue[i].CreateRevision)
 	r, unanswered, err := b.conn.Txn(ctx, conn.If(same, ops...))
 	if conn.OutOfSpace(err) || errors.Is(err, driver.ErrNotHeld) {
 		earlier := unanswered

@@ -50,15 +50,11 @@ func (l layout) leaseOf(key string) clientv3.LeaseID {
 	return lease
 }
 
-// limitOf returns the limit of holders that a contender has asked for.
-func limitOf(kv *mvccpb.KeyValue) int {
-	return share.LimitOf(string(kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]))
-}
-
+// limitsOf returns the limit of holders that each contender has asked for.
 func limitsOf(queue []*mvccpb.KeyValue) []int {
 	limits := make([]int, len(queue))
 	for i, kv := range queue {
-		limits[i] = limitOf(kv)
+		limits[i] = share.LimitOf(string(kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]))
 	}
 	return limits
 }

@@ -45,7 +45,7 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 			}
 			if len(queue) > 0 {
 				slices.SortFunc(queue, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
-				page = append(page, driver.Entry{Name: name, Info: describe(queue)})
+				page = append(page, driver.Entry{Name: name, Info: holdersOf(queue)[0]})
 			}
 		}
 		return page, s.More(), nil
