@@ -107,20 +107,14 @@ func (b *backend) layoutVersion(ctx context.Context) (string, error) {
 	key := b.version()
 	var full error
 	if !b.visitor {
-		r, _, err := b.conn.Txn(ctx, &pb.TxnRequest{
-			Compare: conn.Conds{conn.Absent(key)},
-			Success: conn.Ops{conn.OpPut(key, layoutVersion, clientv3.NoLease)},
-			Failure: conn.Ops{conn.OpGet(key)},
-		})
+		kv, _, err := b.conn.Get(ctx, key, conn.OpPut(key, layoutVersion, clientv3.NoLease))
 		switch {
 		case conn.OutOfSpace(err):
 			full = err
-		case err != nil || r.Succeeded:
+		case err != nil || kv == nil:
 			return layoutVersion, err
-		case conn.FirstKey(r.Responses[0]) == nil:
-			return "", b.conn.Wrap(conn.ErrReply)
 		default:
-			return string(conn.FirstKey(r.Responses[0]).Value), nil
+			return string(kv.Value), nil
 		}
 	}
 	r, err := b.conn.Range(ctx, &pb.RangeRequest{Key: []byte(key)})

@@ -81,7 +81,7 @@ func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
 // It puts nothing, so a full server accepts it. The mark's lease is left to expire.
 func (b *backend) Forget(ctx context.Context, name string) (bool, error) {
 	key := b.done(name)
-	mark, term, err := b.readMark(ctx, name)
+	mark, term, err := b.conn.Get(ctx, key)
 	if mark == nil {
 		return false, err
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
@@ -39,7 +38,7 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 // Marked reads the mark. If there is none, a job is about to start. Marked then fails if the server
 // would refuse the job's mark, since every waiter would run the job in turn.
 func (l *lock) Marked(ctx context.Context) (bool, error) {
-	mark, term, err := l.b.readMark(ctx, l.req.Name)
+	mark, term, err := l.b.conn.Get(ctx, l.b.done(l.req.Name))
 	if err != nil {
 		return false, err
 	}
@@ -47,20 +46,6 @@ func (l *lock) Marked(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 	return false, l.checkCanMark(ctx)
-}
-
-// readMark returns the key of a mark, or nil, and the Raft term. It asks through the leader. It uses a
-// transaction, because a read reports a missing key only by leaving it out.
-func (b *backend) readMark(ctx context.Context, name string) (mark *mvccpb.KeyValue, term uint64, err error) {
-	key := b.done(name)
-	r, _, err := b.conn.Txn(ctx, &pb.TxnRequest{Compare: conn.Conds{conn.Absent(key)}, Failure: conn.Ops{conn.OpGet(key)}})
-	if err != nil || r.Succeeded {
-		return nil, 0, err
-	}
-	if mark = conn.FirstKey(r.Responses[0]); mark == nil {
-		return nil, 0, b.conn.Wrap(conn.ErrReply)
-	}
-	return mark, r.Header.RaftTerm, nil
 }
 
 // overdue reports whether a mark exists only because a new leader has started its lease again. If

@@ -108,6 +108,19 @@ func (c *Conn) Txn(ctx context.Context, req *pb.TxnRequest) (r *pb.TxnResponse, 
 	return r, unanswered, err
 }
 
+// Get returns a key and the Raft term. If the key does not exist, Get applies ifAbsent and returns nil. It asks
+// through the leader. It uses a transaction, because a read reports a missing key only by leaving it out.
+func (c *Conn) Get(ctx context.Context, key string, ifAbsent ...*pb.RequestOp) (kv *mvccpb.KeyValue, term uint64, err error) {
+	r, _, err := c.Txn(ctx, &pb.TxnRequest{Compare: Conds{Absent(key)}, Success: ifAbsent, Failure: Ops{OpGet(key)}})
+	if err != nil || r.Succeeded {
+		return nil, 0, err
+	}
+	if kv = FirstKey(r.Responses[0]); kv == nil {
+		return nil, 0, c.Wrap(ErrReply)
+	}
+	return kv, r.Header.RaftTerm, nil
+}
+
 // MaxOps is the most operations that a transaction has. By default, servers allow 128.
 const MaxOps = 100
 
