@@ -159,8 +159,8 @@ func FuzzReply(f *testing.F) {
 			}
 		case 2:
 			var data []byte
-			var stat zk.Stat
-			if data, stat, err = c.Get("/dir"); err == nil && (stat.Czxid <= 0 || !bytes.HasSuffix(reply, append(data, statBytes(stat)...))) {
+			var stat *zk.Stat
+			if data, stat, err = c.Get("/dir"); err == nil && (stat.Czxid <= 0 || !bytes.HasSuffix(reply, append(data, statBytes(*stat)...))) {
 				t.Errorf("read %q and %+v", data, stat)
 			}
 		case 3:

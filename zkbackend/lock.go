@@ -175,8 +175,8 @@ func (l *lock) create(c *conn.Conn) (alone bool, err error) {
 // adopt takes the node from a transaction whose last two operations have created it and touched the directory.
 // The directory's Mzxid is the ID of that transaction, and its NumChildren counts the nodes right after it.
 // A batch has only one change for each directory, so no two contenders get the same token.
-func (l *lock) adopt(results []conn.Result) (alone bool) {
-	path, dir := results[len(results)-2].Path, results[len(results)-1].Stat
+func (l *lock) adopt(results []zk.MultiResponse) (alone bool) {
+	path, dir := results[len(results)-2].String, results[len(results)-1].Stat
 	l.path, l.czxid = path, dir.Mzxid
 	return dir.NumChildren == 1
 }

@@ -42,7 +42,7 @@ const batchPause = 200 * time.Millisecond
 
 // createContender sends a transaction that ends with create and touchDir. It creates the directory if
 // that is missing.
-func (t *tree) createContender(c *conn.Conn, create, touchDir conn.Op) ([]conn.Result, error) {
+func (t *tree) createContender(c *conn.Conn, create, touchDir conn.Op) ([]zk.MultiResponse, error) {
 	dir, ops := touchDir.Path, []conn.Op{create, touchDir}
 	for {
 		send := c.Batch

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/go-zookeeper/zk"
 )
 
 // Limits of batches. A server closes the connection if a request is larger than its
@@ -23,14 +25,14 @@ type Change struct {
 
 // An outcome is the reply to a Change.
 type outcome struct {
-	results []Result // one for each operation
+	results []zk.MultiResponse // one for each operation
 	err     error
 }
 
 // Batch is like Transact. But while requests are in flight, it gathers changes of different directories,
 // and then sends them as one transaction. That is much cheaper for the servers, which agree on each
 // transaction and log it separately. Two changes of one directory never get the same transaction ID.
-func (c *Conn) Batch(dir string, ops ...Op) ([]Result, error) {
+func (c *Conn) Batch(dir string, ops ...Op) ([]zk.MultiResponse, error) {
 	o, _, err := c.Batcher.Do(context.Background(), Change{dir, ops})
 	switch {
 	case err != nil: // the Batcher was closed with the connection

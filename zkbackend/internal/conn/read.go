@@ -9,13 +9,10 @@ import (
 )
 
 // Get returns the data of a node.
-func (c *Conn) Get(path string) ([]byte, zk.Stat, error) {
+func (c *Conn) Get(path string) ([]byte, *zk.Stat, error) {
 	c.begin()
 	data, stat, err := c.zk.Get(path)
-	if err := c.finish(path, err); err != nil {
-		return nil, zk.Stat{}, err
-	}
-	return data, *stat, nil
+	return data, stat, c.finish(path, err)
 }
 
 // ACL returns the ACL of a node.
@@ -37,18 +34,15 @@ func (c *Conn) Children(dir string) ([]string, error) {
 
 // Watch makes c call Handler.NodeDeleted when an ephemeral node is deleted, or at once if it does not exist.
 // The watch is on the node's children. It can have none, so no other change uses the watch up.
-func (c *Conn) Watch(path string) (zk.Stat, error) {
+func (c *Conn) Watch(path string) (*zk.Stat, error) {
 	c.checked.addWatching(path, 1) // checkedConn.Write adds the watch to the request
 	defer c.checked.addWatching(path, -1)
 	c.begin()
 	_, stat, err := c.zk.Children(path)
-	if err = c.finish(path, err); err == nil {
-		return *stat, nil
-	}
-	if errors.Is(err, zk.ErrNoNode) {
+	if err = c.finish(path, err); errors.Is(err, zk.ErrNoNode) {
 		c.session.handler.NodeDeleted(path)
 	}
-	return zk.Stat{}, err
+	return stat, err
 }
 
 // ForNodes sends a request for each of n nodes, up to 64 at the same time. It is no error if

@@ -45,12 +45,6 @@ func DeleteUntouched(path string) Op { return Op{kind: opDelete, Path: path, ver
 // Exists makes a transaction fail unless a node exists.
 func Exists(path string) Op { return Op{kind: opCheck, Path: path, version: anyVersion} }
 
-// A Result is the server's confirmation of an Op.
-type Result struct {
-	Path string   // of a created node, with its sequence number
-	Stat *zk.Stat // of a touched node
-}
-
 // An OpError says which Op has made a transaction fail. The server has applied none.
 type OpError struct {
 	Index int
@@ -82,8 +76,9 @@ func (c *Conn) Apply(op Op) (err error) {
 	return c.finish(op.Path, err)
 }
 
-// Transact applies all ops or none, and returns a Result for each. Errors name subject.
-func (c *Conn) Transact(subject string, ops ...Op) ([]Result, error) {
+// Transact applies all ops or none, and returns a result for each. Its String is the path of a created
+// node, with its sequence number, and its Stat is that of a touched node. Errors name subject.
+func (c *Conn) Transact(subject string, ops ...Op) ([]zk.MultiResponse, error) {
 	requests := make([]any, len(ops))
 	for i, op := range ops {
 		requests[i] = op.request()
@@ -99,11 +94,7 @@ func (c *Conn) Transact(subject string, ops ...Op) ([]Result, error) {
 	if err := c.finish(subject, err); err != nil {
 		return nil, err
 	}
-	results := make([]Result, len(ops))
-	for i, r := range responses {
-		results[i] = Result{r.String, r.Stat}
-	}
-	return results, nil
+	return responses, nil
 }
 
 // request returns op as an argument of zk.Conn.Multi.
