@@ -129,10 +129,8 @@ func checkRoot(root string) string {
 		case ".", "..":
 			return "must not contain the element . or .."
 		}
-		for _, r := range e {
-			if r <= ' ' || r > '~' {
-				return "must contain only printable ASCII characters and no spaces"
-			}
+		if strings.ContainsFunc(e, func(r rune) bool { return r <= ' ' || r > '~' }) {
+			return "must contain only printable ASCII characters and no spaces"
 		}
 	}
 	return ""

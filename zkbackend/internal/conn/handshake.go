@@ -169,9 +169,7 @@ func authPacket(a Auth) []byte {
 
 func withLength(b []byte) []byte { return append(int32s(int32(len(b))), b...) }
 
-func int32s(values ...int32) (b []byte) {
-	for _, v := range values {
-		b = binary.BigEndian.AppendUint32(b, uint32(v))
-	}
+func int32s(values ...int32) []byte {
+	b, _ := binary.Append(nil, binary.BigEndian, values) // cannot fail, since their size is fixed
 	return b
 }

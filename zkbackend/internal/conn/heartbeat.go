@@ -1,6 +1,9 @@
 package conn
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // RecordHeartbeat notes that a write, sent on c at the given time, has just been confirmed. That may move
 // the session's Expiry. It reports whether another heartbeat, sent at once, would move it further.
@@ -91,11 +94,7 @@ func (p *proof) add(sent, confirmed time.Time) (again bool) {
 			h.first = e.sent // e is the first, h is the second
 		}
 	}
-	old := 0
-	for old < len(p.heartbeats) && sent.Sub(p.heartbeats[old].sent) > p.maxAge {
-		old++
-	}
-	p.heartbeats = p.heartbeats[old:]
+	p.heartbeats = slices.DeleteFunc(p.heartbeats, func(e heartbeat) bool { return sent.Sub(e.sent) > p.maxAge })
 	if n := len(p.heartbeats); n == 0 || sent.Sub(p.heartbeats[n-1].sent) >= p.minSpacing {
 		p.heartbeats = append(p.heartbeats, h)
 		return h.first.After(p.from)
