@@ -105,34 +105,21 @@ func (l *lock) send(ctx context.Context, txn *pb.TxnRequest) (r *pb.TxnResponse,
 	return l.b.conn.BatchTxn(ctx, l.dir, txn)
 }
 
-// reasons reads what can make the server refuse a put: the key, the abort key and the first key of the queue.
-func (l *lock) reasons() conn.Ops {
-	return conn.Ops{conn.OpGet(l.key), conn.OpGet(l.abortKey()), conn.OpRange(conn.Oldest(l.dir, 1))}
-}
-
-// putRefused handles a put whose conditions were not met. found has the results of l.reasons if the put has required
-// a free lock, and is empty otherwise. Unless the put must be sent again, err is its result.
+// putRefused handles a put whose conditions were not met. found has a read for each condition: the key, the abort key,
+// and the first key of the queue if the lock had to be free. Unless the put must be sent again, err is its result.
 func (l *lock) putRefused(ctx context.Context, found []*pb.ResponseOp, lastAbort int64) (again bool, err error) {
-	queuing := len(found) == 0
-	if queuing {
-		r, _, err := l.send(ctx, &pb.TxnRequest{Success: l.reasons()})
-		if err != nil {
-			return false, l.putFailed(err)
-		}
-		found = r.Responses
-	}
-	own, abort, first := conn.FirstKey(found[0]), conn.FirstKey(found[1]), conn.FirstKey(found[2])
+	own, abort := conn.FirstKey(found[0]), conn.FirstKey(found[1])
 	switch {
 	case own != nil:
 		return l.keyExists(ctx, own)
-	case abort.GetModRevision() != lastAbort, queuing: // another attempt has written the abort key
+	case abort.GetModRevision() != lastAbort: // another attempt has written the abort key
 		l.abortRevision().Store(abort.GetModRevision())
 		return true, nil
-	case first == nil: // then all conditions were met
+	case len(found) == 2 || conn.FirstKey(found[2]) == nil: // then all conditions were met
 		return false, l.putFailed(l.b.conn.Wrap(conn.ErrReply))
 	}
 	held := &driver.HeldError{}
-	if first.Lease != 0 {
+	if first := conn.FirstKey(found[2]); first.Lease != 0 {
 		_, held.Metadata = parseValue(first.Value)
 	}
 	if l.maybePut { // an earlier request could still acquire the lock

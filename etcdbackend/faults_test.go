@@ -241,10 +241,9 @@ func TestAbortKeyDelaysOtherAttempts(t *testing.T) {
 				t.Fatal(err)
 			}
 			// Two transactions belong to the other name: its attempt, and its release.
-			// Enqueue also needs one to find out why it failed.
 			want := 3
 			if bucketOf(other) == bucketOf("a") {
-				want += map[bool]int{false: 1, true: 2}[queue]
+				want++
 			}
 			if n := r.tap.counts()["Txn"]; n != want {
 				t.Errorf("attempt at %s abandoned, queue: %t: %d transactions, want %d", other, queue, n, want)

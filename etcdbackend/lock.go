@@ -58,9 +58,11 @@ func (l *lock) put(ctx context.Context, free *pb.Compare, read *pb.RangeRequest)
 		txn := &pb.TxnRequest{
 			Compare: conn.Conds{conn.Absent(l.key), conn.ModifiedAt(l.abortKey(), lastAbort)},
 			Success: conn.Ops{conn.OpPut(l.key, entryValue(time.Now(), l.req.Metadata), l.lease.id)},
+			Failure: conn.Ops{conn.OpGet(l.key), conn.OpGet(l.abortKey())},
 		}
-		if free != nil { // a refusal is likely, so ask for its reason at once
-			txn.Compare, txn.Failure = append(txn.Compare, free), l.reasons()
+		if free != nil {
+			txn.Compare = append(txn.Compare, free)
+			txn.Failure = append(txn.Failure, conn.OpRange(conn.Oldest(l.dir, 1)))
 		}
 		if read != nil {
 			txn.Success = append(txn.Success, conn.OpRange(read))
