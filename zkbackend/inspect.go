@@ -1,7 +1,6 @@
 package zkbackend
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -43,27 +42,24 @@ func (b *backend) Holders(ctx context.Context, name string) (infos []driver.Info
 // Remove deletes the holder's node. A path is never used twice, so a late delete request
 // does no harm.
 func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
-	maybeDeleted := false       // an unanswered request may have deleted the node
-	result := driver.ErrNotHeld // unless the root is in use
+	deleted := false // or an unanswered request may have deleted the node
 	err := b.inspect(ctx, func(c *conn.Conn) error {
-		result = nil
 		holders, err := readHolders(c, b.tree.lock(name), share.Unlimited)
-		if err != nil {
+		i := slices.IndexFunc(holders, func(h holder) bool { return h.Number == number })
+		if err != nil || i < 0 {
 			return err
 		}
-		if i := slices.IndexFunc(holders, func(h holder) bool { return h.Number == number }); i >= 0 {
-			err := c.Apply(conn.Delete(holders[i].path))
-			maybeDeleted = maybeDeleted || errors.Is(err, conn.ErrDisconnected)
-			if !errors.Is(err, zk.ErrNoNode) {
-				return err
-			}
-		}
-		if maybeDeleted {
+		err = c.Apply(conn.Delete(holders[i].path))
+		if errors.Is(err, zk.ErrNoNode) {
 			return nil
 		}
-		return driver.ErrNotHeld
+		deleted = deleted || err == nil || errors.Is(err, conn.ErrDisconnected)
+		return err
 	})
-	return cmp.Or(err, result)
+	if err == nil && !deleted {
+		return driver.ErrNotHeld
+	}
+	return err
 }
 
 // A holder is a node that holds a lock.
