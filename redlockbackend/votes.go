@@ -152,13 +152,9 @@ const farAhead = 200_000
 func (b *ballot) nextNumber(quorum int) (number uint64, voters []*conn.Node) {
 	sorted := slices.Sorted(slices.Values(b.counters))
 	limit := sorted[quorum-1] + farAhead
-	for _, c := range sorted {
-		if c <= limit {
-			number = c + 1
-		}
-	}
 	for i, n := range b.granted {
-		if b.counters[i] < number {
+		if counter := b.counters[i]; counter <= limit {
+			number = max(number, counter+1)
 			voters = append(voters, n)
 		}
 	}
@@ -187,7 +183,7 @@ func (b *ballot) strongestRival() (strongest []vote) {
 // TryLocks should succeed.
 func (b *ballot) leads(owner string, quorum int) bool {
 	mine := len(b.granted)
-	if mine == 0 || len(b.held) == 0 || mine+len(b.left) < quorum || len(b.strongestRival()) >= quorum {
+	if mine+len(b.left) < quorum {
 		return false
 	}
 	for other, votes := range b.held {
