@@ -39,6 +39,15 @@ type deployment struct {
 
 func (dep *deployment) add(f ...admin.Finding) { dep.findings = append(dep.findings, f...) }
 
+func (dep *deployment) addServer(s *redistools.Server, primary bool) {
+	dep.servers = append(dep.servers, s)
+	if primary {
+		dep.primaries = append(dep.primaries, s)
+	}
+	n, _ := s.Replicas()
+	dep.replicas = max(dep.replicas, n)
+}
+
 // enough returns the quarantine that fixes propose.
 func (dep *deployment) enough(ttl time.Duration) time.Duration {
 	if dep.replicas == 0 {
@@ -83,8 +92,7 @@ func (a *Auditor) examineServer(ctx context.Context) (dep deployment) {
 		dep.add(admin.Failure.Unusable("servers", a.Conn.String(), err))
 		return dep
 	}
-	dep.servers, dep.primaries = []*redistools.Server{s}, []*redistools.Server{s}
-	dep.replicas, _ = s.Replicas()
+	dep.addServer(s, true)
 	dep.checkOverlap = "ask whoever promotes the replicas how long an old primary may go on answering"
 	return dep
 }

@@ -43,12 +43,8 @@ func (a *Auditor) examineCluster(ctx context.Context, ttl time.Duration) (dep de
 		case errs[i] != nil:
 			dep.add(admin.Warning.Unusable("servers", addr, errs[i]))
 		default:
-			dep.servers = append(dep.servers, s)
-			if primary {
-				dep.primaries = append(dep.primaries, s)
-			}
-			n, known := s.Replicas()
-			if dep.replicas = max(dep.replicas, n); primary && known && n == 0 {
+			dep.addServer(s, primary)
+			if n, known := s.Replicas(); primary && known && n == 0 {
 				alone = append(alone, addr)
 			}
 		}

@@ -184,11 +184,7 @@ func (a *Auditor) examineWatched(ctx context.Context, dep *deployment, v sentine
 	for i, s := range servers {
 		switch {
 		case errs[i] == nil:
-			n, _ := s.Replicas()
-			dep.servers, dep.replicas = append(dep.servers, s), max(dep.replicas, n)
-			if i == 0 {
-				dep.primaries = append(dep.primaries, s)
-			}
+			dep.addServer(s, i == 0)
 		case i == 0:
 			dep.add(admin.Failure.Unusable("servers", addrs[i], errs[i]))
 		default:
