@@ -195,7 +195,8 @@ func oddNames() []string {
 		"a/b", "a//b", "/a/b", "a/b/", "a\\b", "a_b", "a__b", "a-b", "a.b", "a:b", "a::b", "/", "//",
 		"a%2Fb", "a%2fb", "a%252Fb", "%", "%%", "a%", "=2F", "~2F",
 		".", "..", "...", "../a", "./a", "~", "*", "?", "[a]", "^a$",
-		"{a}b", "{b}a", "{}a", "{a", "a}", "{{a}}",
+		"{a}b", "{b}a", "{}a", "{a", "a}", "{{a}}", "{1}",
+		"a:", ":a", "lock:a", "dead:a", "clock", "hints", // like parts of Redis keys
 		"\x00", "a\x00", "a\x00b", "\x01", "\t", "\n", "a\r\nb", "\x7f",
 		"\u00fc", "u\u0308", "\u00dc", "ß", "ss", // composed, decomposed, upper case
 		"锁", "🔒", "\u202ea", "\ufeffa", "\u200ba", string(utf8.MaxRune), "\uffff",

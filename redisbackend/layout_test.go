@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -89,19 +88,5 @@ func TestOneSlotPerLock(t *testing.T) {
 				t.Errorf("name %q: hash tag of key %q is not %s", name, key, tag)
 			}
 		}
-	}
-}
-
-func TestNamesAreIndependent(t *testing.T) {
-	n := open(t, testbed.Redis(t).Addr(), nil)
-	seen := make(map[string]bool)
-	for _, name := range []string{"a", "A", "a:", ":a", "a:b", "a/b", "a b", "a\x00", "a\x00b", "lock:a", "clock", "hints",
-		"dead:a", "é", "e\u0301", strings.Repeat("x", 512), "{1}", "a\r\n"} {
-		n.acquire(request(name))
-		seen[n.layout.Lock(name)] = true
-	}
-	keys, err := n.raw.Keys(t.Context(), n.opt.Prefix+":*:lock:*").Result()
-	if err != nil || len(keys) != len(seen) {
-		t.Errorf("%d lock keys for %d names (%v)", len(keys), len(seen), err)
 	}
 }
