@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/redis/go-redis/v9"
+
 	"example.com/distlock/internal/harness/faultproxy"
 )
 
@@ -191,22 +193,24 @@ func redisListenArgs(m tlsMode, dir string, port int) []string {
 func redisReady(ctx context.Context, addr string) error { return redisLogin{}.ready(ctx, addr) }
 
 func (l redisLogin) ready(ctx context.Context, addr string) error {
-	reply, err := l.send(ctx, addr, "PING")
+	ping := redis.NewStringCmd(ctx, "PING")
+	err := l.process(ctx, addr, ping)
 	switch {
 	case needsPassword(err):
 		return nil
-	case err == nil && reply.text != "PONG":
-		return fmt.Errorf("PING was answered with %q", reply.text)
+	case err == nil && ping.Val() != "PONG":
+		return fmt.Errorf("PING was answered with %q", ping.Val())
 	}
 	return err
 }
 
 func (l redisLogin) replicaInSync(ctx context.Context, addr string) error {
-	reply, err := l.send(ctx, addr, "INFO", "replication")
+	info := redis.NewStringCmd(ctx, "INFO", "replication")
+	err := l.process(ctx, addr, info)
 	switch {
 	case needsPassword(err):
 		return nil // the test has set a password with RedisArgs, so the state cannot be checked
-	case err == nil && reply.fields()["master_link_status"] != "up":
+	case err == nil && infoFields(info.Val())["master_link_status"] != "up":
 		return errors.New("the replica is not in sync")
 	}
 	return err
@@ -220,7 +224,7 @@ func (s *Server) RedisVersion(t testing.TB) string {
 	t.Helper()
 	reply, err := s.send(t.Context(), "INFO", "server")
 	check(t, err)
-	info := reply.fields()
+	info := infoFields(reply)
 	// Valkey also reports the version of Redis with which it is compatible.
 	if version, ok := info["valkey_version"]; ok {
 		return "Valkey " + version

@@ -1,16 +1,14 @@
 package testbed
 
 import (
-	"bufio"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
-	"io"
 	"net"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 )
 
 // redisLogin is what a client needs to connect to a Redis server or a Sentinel.
@@ -22,15 +20,15 @@ type redisLogin struct {
 // commandTimeout keeps a paused server from blocking a wait that has other servers to ask.
 const commandTimeout = 2 * time.Second
 
-// send runs one command on a new connection. The pool of a client library would back off from
-// a server that was dead, and so report its return late.
-func (l redisLogin) send(ctx context.Context, addr string, command ...string) (redisReply, error) {
+// process runs one command with a new client. An old one would back off from a server that was
+// dead, and so report its return late.
+func (l redisLogin) process(ctx context.Context, addr string, cmd redis.Cmder) error {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	var d net.Dialer
-	tcp, err := d.DialContext(ctx, "tcp", addr)
+	tcp, err := d.DialContext(ctx, "tcp", addr) // go-redis would log each failed dial
 	if err != nil {
-		return redisReply{}, err
+		return err
 	}
 	defer tcp.Close()
 	defer context.AfterFunc(ctx, func() { _ = tcp.SetDeadline(time.Now()) })()
@@ -38,56 +36,49 @@ func (l redisLogin) send(ctx context.Context, addr string, command ...string) (r
 	if l.tls != noTLS {
 		conn = tls.Client(tcp, l.tls.clientConfig())
 	}
-	in := bufio.NewReader(conn)
-	run := func(words ...string) (redisReply, error) {
-		request := fmt.Appendf(nil, "*%d\r\n", len(words))
-		for _, w := range words {
-			request = fmt.Appendf(request, "$%d\r\n%s\r\n", len(w), w)
-		}
-		if _, err := conn.Write(request); err != nil {
-			return redisReply{}, err
-		}
-		return readRedisReply(in)
-	}
-	if l.password != "" {
-		if _, err := run("AUTH", l.password); err != nil {
-			return redisReply{}, err
-		}
-	}
-	return run(command...)
+	client := redis.NewClient(&redis.Options{
+		Addr:                  addr,
+		Dialer:                func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+		Password:              l.password,
+		Protocol:              2,
+		MaxRetries:            -1,
+		DisableIdentity:       true,
+		ContextTimeoutEnabled: true,
+	})
+	defer client.Close()
+	return client.Process(ctx, cmd)
 }
 
-// send runs one command on a Redis server or a Sentinel.
-func (s *Server) send(ctx context.Context, command ...string) (redisReply, error) {
-	reply, err := s.login.send(ctx, s.addr, command...)
-	if err != nil {
-		err = fmt.Errorf("%s at %s: %w", strings.Join(command, " "), s.addr, err)
+// process runs one command on a Redis server or a Sentinel.
+func (s *Server) process(ctx context.Context, cmd redis.Cmder) error {
+	if err := s.login.process(ctx, s.addr, cmd); err != nil {
+		return fmt.Errorf("%s at %s: %w", commandText(cmd.Args()), s.addr, err)
 	}
-	return reply, err
+	return nil
+}
+
+// send runs a command whose reply is a string or a number.
+func (s *Server) send(ctx context.Context, command ...any) (string, error) {
+	cmd := redis.NewStringCmd(ctx, command...)
+	err := s.process(ctx, cmd)
+	return cmd.Val(), err
 }
 
 // order runs a command whose reply must start with OK.
-func (s *Server) order(ctx context.Context, command ...string) error {
+func (s *Server) order(ctx context.Context, command ...any) error {
 	reply, err := s.send(ctx, command...)
-	if err == nil && !strings.HasPrefix(reply.text, "OK") {
-		err = fmt.Errorf("%s at %s was answered with %q", strings.Join(command, " "), s.addr, reply.text)
+	if err == nil && !strings.HasPrefix(reply, "OK") {
+		err = fmt.Errorf("%s at %s was answered with %q", commandText(command), s.addr, reply)
 	}
 	return err
 }
 
-// redisReply is a string, a number or an array.
-type redisReply struct {
-	text  string
-	items []redisReply
-}
+func commandText(command []any) string { return strings.TrimSpace(fmt.Sprintln(command...)) }
 
-// fields returns the names and values in an array of pairs, or in a text like that of INFO.
-func (r redisReply) fields() map[string]string {
+// infoFields returns the names and values in a text like that of INFO.
+func infoFields(text string) map[string]string {
 	fields := make(map[string]string)
-	for i := 0; i+1 < len(r.items); i += 2 {
-		fields[r.items[i].text] = r.items[i+1].text
-	}
-	for line := range strings.Lines(r.text) {
+	for line := range strings.Lines(text) {
 		if name, value, ok := strings.Cut(strings.TrimSpace(line), ":"); ok {
 			fields[name] = value
 		}
@@ -95,47 +86,4 @@ func (r redisReply) fields() map[string]string {
 	return fields
 }
 
-// redisError is an error reply.
-type redisError string
-
-func (e redisError) Error() string { return string(e) }
-
-func needsPassword(err error) bool {
-	reply, ok := errors.AsType[redisError](err)
-	return ok && strings.HasPrefix(string(reply), "NOAUTH")
-}
-
-func readRedisReply(in *bufio.Reader) (redisReply, error) {
-	line, err := in.ReadString('\n')
-	if err != nil {
-		return redisReply{}, err
-	}
-	first, rest := line[0], strings.TrimSpace(line[1:])
-	n, err := strconv.Atoi(rest)
-	switch {
-	case first == '+' || first == ':':
-		return redisReply{text: rest}, nil
-	case first == '-':
-		return redisReply{}, redisError(rest)
-	case first != '$' && first != '*' || err != nil:
-		return redisReply{}, fmt.Errorf("unexpected reply %q", line)
-	case n < 0: // nil
-		return redisReply{}, nil
-	case first == '$':
-		var text strings.Builder
-		if _, err := io.CopyN(&text, in, int64(n)); err != nil {
-			return redisReply{}, err
-		}
-		_, err := in.Discard(len("\r\n"))
-		return redisReply{text: text.String()}, err
-	}
-	var array redisReply
-	for range n {
-		item, err := readRedisReply(in)
-		if err != nil {
-			return redisReply{}, err
-		}
-		array.items = append(array.items, item)
-	}
-	return array, nil
-}
+func needsPassword(err error) bool { return redis.HasErrorPrefix(err, "NOAUTH") }

@@ -44,7 +44,7 @@ func (s *Server) StopReplication(t testing.TB) {
 			return err
 		}
 		reply, err := s.send(ctx, "CLIENT", "KILL", "USER", replicationUser)
-		if err == nil && reply.text == "0" {
+		if err == nil && reply == "0" {
 			err = fmt.Errorf("testbed: stop replication: the server at %s has no replicas", s.addr)
 		}
 		return err
@@ -79,7 +79,7 @@ type replicationState map[string]string
 
 func (s *Server) replication(ctx context.Context) (replicationState, error) {
 	reply, err := s.send(ctx, "INFO", "replication")
-	return reply.fields(), err
+	return infoFields(reply), err
 }
 
 func (r replicationState) isPrimary() bool { return r["role"] == "master" }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 )
 
 const (
@@ -136,14 +138,14 @@ func (s *SentinelSet) primary(ctx context.Context) (*Server, error) {
 		if sentinel.inst.exited(ctx) {
 			continue
 		}
-		reply, err := sentinel.send(ctx, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", masterName)
-		if err != nil {
+		hostPort := redis.NewStringSliceCmd(ctx, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", masterName)
+		if err := sentinel.process(ctx, hostPort); err != nil && !errors.Is(err, redis.Nil) {
 			return nil, err
 		}
-		if len(reply.items) != 2 {
+		if len(hostPort.Val()) != 2 {
 			return nil, fmt.Errorf("the Sentinel at %s names no primary", sentinel.addr)
 		}
-		named = append(named, net.JoinHostPort(reply.items[0].text, reply.items[1].text))
+		named = append(named, net.JoinHostPort(hostPort.Val()[0], hostPort.Val()[1]))
 	}
 	named = slices.Compact(named)
 	for _, server := range s.servers {
@@ -219,8 +221,8 @@ func demote(ctx context.Context, s, primary *Server) error {
 	if err != nil || state.follows(primary) {
 		return err
 	}
-	for _, command := range [][]string{
-		{"REPLICAOF", "127.0.0.1", strconv.Itoa(primary.spec.port)},
+	for _, command := range [][]any{
+		{"REPLICAOF", "127.0.0.1", primary.spec.port},
 		{"CONFIG", "REWRITE"},
 		{"CLIENT", "KILL", "TYPE", "normal"},
 		{"CLIENT", "KILL", "TYPE", "pubsub"},
@@ -240,22 +242,22 @@ func demote(ctx context.Context, s, primary *Server) error {
 func (s *SentinelSet) settled(ctx context.Context, demoted bool) error {
 	for _, sentinel := range s.sentinels {
 		for _, want := range []struct {
-			query, flags string
-			count        int
+			command []any
+			flags   string
+			count   int
 		}{
-			{"MASTERS", "master", 1},
-			{"REPLICAS " + masterName, "slave", sentinelServers - 1},
-			{"SENTINELS " + masterName, "sentinel", sentinelCount - 1},
+			{[]any{"SENTINEL", "MASTERS"}, "master", 1},
+			{[]any{"SENTINEL", "REPLICAS", masterName}, "slave", sentinelServers - 1},
+			{[]any{"SENTINEL", "SENTINELS", masterName}, "sentinel", sentinelCount - 1},
 		} {
-			reply, err := sentinel.send(ctx, strings.Fields("SENTINEL "+want.query)...)
-			if err != nil {
+			peers := redis.NewMapStringStringSliceCmd(ctx, want.command...)
+			if err := sentinel.process(ctx, peers); err != nil {
 				return err
 			}
-			if len(reply.items) != want.count {
-				return fmt.Errorf("the Sentinel at %s lists %d for %s, not %d", sentinel.addr, len(reply.items), want.query, want.count)
+			if len(peers.Val()) != want.count {
+				return fmt.Errorf("the Sentinel at %s lists %d for %s, not %d", sentinel.addr, len(peers.Val()), commandText(want.command[1:]), want.count)
 			}
-			for _, item := range reply.items {
-				peer := item.fields()
+			for _, peer := range peers.Val() {
 				// Another Sentinel's verdict on the old primary lingers for five seconds, to no effect.
 				flags := strings.TrimSuffix(peer["flags"], ",master_down")
 				// The run ID comes from INFO. A Sentinel promotes no replica that has not answered INFO.

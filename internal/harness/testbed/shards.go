@@ -71,16 +71,16 @@ func (b *Bed) redisCluster(ctx context.Context, replicasPerPrimary int, o option
 // form assigns the slots, introduces the servers to each other, and attaches the replicas.
 func (c *ShardSet) form(ctx context.Context, busPorts []int) error {
 	for i, s := range c.servers {
-		if err := s.order(ctx, "CLUSTER", "SET-CONFIG-EPOCH", strconv.Itoa(i+1)); err != nil {
+		if err := s.order(ctx, "CLUSTER", "SET-CONFIG-EPOCH", i+1); err != nil {
 			return err
 		}
 		if i < shardCount {
-			if err := s.order(ctx, "CLUSTER", "ADDSLOTSRANGE", strconv.Itoa(firstSlot(i)), strconv.Itoa(firstSlot(i+1)-1)); err != nil {
+			if err := s.order(ctx, "CLUSTER", "ADDSLOTSRANGE", firstSlot(i), firstSlot(i+1)-1); err != nil {
 				return err
 			}
 		}
 		for j, other := range c.servers[:i] {
-			if err := s.order(ctx, "CLUSTER", "MEET", "127.0.0.1", strconv.Itoa(other.spec.port), strconv.Itoa(busPorts[j])); err != nil {
+			if err := s.order(ctx, "CLUSTER", "MEET", "127.0.0.1", other.spec.port, busPorts[j]); err != nil {
 				return err
 			}
 		}
@@ -90,7 +90,7 @@ func (c *ShardSet) form(ctx context.Context, busPorts []int) error {
 		if err != nil {
 			return err
 		}
-		err = poll(ctx, "a replica to meet its primary", func() error { return replica.order(ctx, "CLUSTER", "REPLICATE", id.text) })
+		err = poll(ctx, "a replica to meet its primary", func() error { return replica.order(ctx, "CLUSTER", "REPLICATE", id) })
 		if err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (c *ShardSet) Primary(t testing.TB, key string) *Server {
 		if err != nil {
 			return nil, err
 		}
-		slot, err := strconv.Atoi(reply.text)
+		slot, err := strconv.Atoi(reply)
 		if err != nil {
 			return nil, err
 		}
@@ -285,14 +285,14 @@ func (s *Server) clusterView(ctx context.Context) ([]clusterNode, error) {
 	if err != nil {
 		return nil, err
 	}
-	if state := reply.fields()["cluster_state"]; state != "ok" {
+	if state := infoFields(reply)["cluster_state"]; state != "ok" {
 		return nil, fmt.Errorf("%s is in the state %q", s.addr, state)
 	}
 	if reply, err = s.send(ctx, "CLUSTER", "NODES"); err != nil {
 		return nil, err
 	}
 	var view []clusterNode
-	for line := range strings.Lines(reply.text) {
+	for line := range strings.Lines(reply) {
 		words := strings.Fields(line)
 		if len(words) < 8 {
 			return nil, fmt.Errorf("CLUSTER NODES at %s has the line %q", s.addr, line)
