@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,8 +16,8 @@ import (
 type Cluster struct {
 	servers  []*Server
 	leads    func(ctx context.Context, addr string) (bool, error)
-	cut      func(*Server) (heal func(), err error) // nil for external servers
-	links    []*faultproxy.Proxy                    // each message between members passes exactly one
+	cut      func(member int) (heal func()) // nil for external servers
+	links    []*faultproxy.Proxy            // each message between members passes exactly one
 	cuttable bool
 }
 
@@ -53,7 +54,7 @@ func (c *Cluster) Leader(t testing.TB) *Server {
 // old, so a paused server does not delay the answer.
 func (c *Cluster) NextLeader(t testing.TB, old *Server) *Server {
 	t.Helper()
-	others := Cluster{servers: slices.DeleteFunc(c.Servers(), func(s *Server) bool { return s == old }), leads: c.leads}
+	others := Cluster{servers: without(c.servers, old), leads: c.leads}
 	return others.Leader(t)
 }
 
@@ -139,21 +140,16 @@ func (c *Cluster) FindLeader(ctx context.Context) (*Server, error) {
 
 // Isolate is Cut without a testing.TB.
 func (c *Cluster) Isolate(s *Server) (heal func(), err error) {
-	if c.cut == nil {
+	member := slices.Index(c.servers, s)
+	switch {
+	case c.cut == nil:
 		return nil, fmt.Errorf("testbed: cut: external servers cannot be controlled: %w", errors.ErrUnsupported)
-	}
-	if s.shared {
+	case s.shared:
 		return nil, errors.New("testbed: cut: the servers are shared with other tests; use the option testbed.Own()")
+	case len(c.links) == 0:
+		return nil, errNotCuttable
+	case member < 0:
+		return nil, errNotMember
 	}
-	undo, err := c.cut(s)
-	if err != nil {
-		return nil, err
-	}
-	done := false
-	return func() {
-		if !done {
-			done = true
-			undo()
-		}
-	}, nil
+	return sync.OnceFunc(c.cut(member)), nil
 }

@@ -51,26 +51,15 @@ func (b *Bed) etcd(ctx context.Context, n int, o options) (*group, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.cluster = &Cluster{servers: g.servers, leads: probe.leads, links: e.links, cuttable: o.cut}
+	g.cluster = &Cluster{servers: g.servers, leads: probe.leads, cut: e.cut, links: e.links, cuttable: o.cut}
 	if e.links != nil {
-		ids := make([]string, n)
-		for i, s := range g.servers {
+		for _, s := range g.servers {
 			status, err := probe.status(ctx, s.addr)
 			if err != nil {
 				return nil, errors.Join(err, g.close())
 			}
-			ids[i] = status.ID
+			e.ids = append(e.ids, status.ID)
 		}
-		g.cluster.cut = func(s *Server) (func(), error) {
-			for i, one := range g.servers {
-				if one == s {
-					return e.cut(i, ids), nil
-				}
-			}
-			return nil, errNotMember
-		}
-	} else {
-		g.cluster.cut = func(*Server) (func(), error) { return nil, errNotCuttable }
 	}
 	return g, nil
 }
@@ -82,6 +71,7 @@ type etcdCluster struct {
 	o            options
 	client, peer []int
 	links        []*faultproxy.Proxy // nil if the members are connected directly
+	ids          []string            // of the members, as etcdSender returns them; nil without links
 
 	mu   sync.Mutex
 	cuts int
@@ -116,7 +106,7 @@ func etcdSender(_ bool, data []byte) ([]byte, string) {
 // cut isolates a member in both directions. It also cuts connections whose sender is not
 // known yet. That does not disturb the other members: before its first message with the
 // header, a connection carries only liveness probes.
-func (e *etcdCluster) cut(member int, ids []string) (heal func()) {
+func (e *etcdCluster) cut(member int) (heal func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.cuts++
@@ -125,7 +115,7 @@ func (e *etcdCluster) cut(member int, ids []string) (heal func()) {
 			p.Cut()
 			continue
 		}
-		p.CutTag(ids[member])
+		p.CutTag(e.ids[member])
 		p.CutTag("")
 	}
 	return func() {
@@ -137,7 +127,7 @@ func (e *etcdCluster) cut(member int, ids []string) (heal func()) {
 				p.Uncut()
 				continue
 			}
-			p.HealTag(ids[member])
+			p.HealTag(e.ids[member])
 			if e.cuts == 0 {
 				p.HealTag("")
 			}

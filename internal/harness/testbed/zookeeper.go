@@ -43,7 +43,6 @@ func (b *Bed) zooKeeper(ctx context.Context, n int, o options) (*group, error) {
 		g.cluster = &Cluster{servers: g.servers, leads: zooKeeperProbe{}.leads}
 		return g, nil
 	}
-	var cuts func(*Server) (func(), error)
 	var ens *zkEnsemble
 	g, err := b.start(ctx, 3*n, func(ports []int) (servers []*Server, links []io.Closer, err error) {
 		ens = &zkEnsemble{n: n, o: o, client: ports[:n], quorum: ports[n : 2*n], election: ports[2*n:]}
@@ -53,23 +52,12 @@ func (b *Bed) zooKeeper(ctx context.Context, n int, o options) (*group, error) {
 		for i := range n {
 			servers = append(servers, b.zooKeeperServer(ens, i))
 		}
-		cuts = func(s *Server) (func(), error) {
-			if ens.pairs == nil {
-				return nil, errNotCuttable
-			}
-			for i, one := range servers {
-				if one == s {
-					return ens.cut(i), nil
-				}
-			}
-			return nil, errNotMember
-		}
 		return servers, links, err
 	})
 	if err != nil {
 		return nil, err
 	}
-	g.cluster = &Cluster{servers: g.servers, leads: zooKeeperProbe{o.zkTLS}.leads, cut: cuts, cuttable: o.cut}
+	g.cluster = &Cluster{servers: g.servers, leads: zooKeeperProbe{o.zkTLS}.leads, cut: ens.cut, cuttable: o.cut}
 	for _, p := range ens.pairs {
 		g.cluster.links = append(g.cluster.links, p.quorum, p.election)
 	}
