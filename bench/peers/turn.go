@@ -50,10 +50,6 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	ctx, cancel := context.WithTimeout(ctx, d+timeout)
 	defer cancel()
 
-	var addrs []string
-	for _, s := range servers {
-		addrs = append(addrs, s.Addr())
-	}
 	var clients []*client
 	closeAll := sync.OnceFunc(func() {
 		for _, c := range clients {
@@ -62,7 +58,7 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	})
 	defer closeAll()
 	for range w.clients {
-		cl, err := c.open(addrs, w)
+		cl, err := c.open(testbed.Addrs(servers), w)
 		if err != nil {
 			return turn{}, err
 		}

@@ -54,10 +54,7 @@ func (s *Servers) Start(ctx context.Context, backend string, opts ...testbed.Opt
 	durability := "in memory, no persistence"
 	switch backend {
 	case "redis":
-		var one *testbed.Server
-		if one, err = s.Bed.Redis(ctx); err == nil {
-			list = []*testbed.Server{one}
-		}
+		list, err = s.Bed.RedisNodes(ctx, 1)
 	case "redlock":
 		list, err = s.Bed.RedisNodes(ctx, 5)
 	case "zookeeper":
@@ -88,11 +85,7 @@ func (s *Servers) Start(ctx context.Context, backend string, opts ...testbed.Opt
 
 // Of returns the target for servers of the testbed.
 func Of(backend string, list []*testbed.Server) (*Target, error) {
-	var addrs []string
-	for _, server := range list {
-		addrs = append(addrs, server.Addr())
-	}
-	u, err := serverurl.Parse(backend + "://" + strings.Join(addrs, ","))
+	u, err := serverurl.Parse(backend + "://" + strings.Join(testbed.Addrs(list), ","))
 	if err != nil {
 		return nil, err
 	}

@@ -30,9 +30,10 @@ var (
 func (c *Cluster) Servers() []*Server { return slices.Clone(c.servers) }
 
 // Addrs returns the members' host:port addresses for clients.
-func (c *Cluster) Addrs() []string { return addrsOf(c.servers) }
+func (c *Cluster) Addrs() []string { return Addrs(c.servers) }
 
-func addrsOf(servers []*Server) []string {
+// Addrs returns the host:port addresses of servers.
+func Addrs(servers []*Server) []string {
 	addrs := make([]string, len(servers))
 	for i, s := range servers {
 		addrs[i] = s.addr

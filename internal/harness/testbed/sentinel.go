@@ -106,7 +106,7 @@ func withConfigFile(s *Server, lines []string) *Server {
 func (s *SentinelSet) MasterName() string { return masterName }
 
 // Addrs returns the host:port addresses of the Sentinels.
-func (s *SentinelSet) Addrs() []string { return addrsOf(s.sentinels) }
+func (s *SentinelSet) Addrs() []string { return Addrs(s.sentinels) }
 
 // Sentinels returns the Sentinels.
 func (s *SentinelSet) Sentinels() []*Server { return slices.Clone(s.sentinels) }

@@ -101,7 +101,7 @@ func (c *ShardSet) form(ctx context.Context, busPorts []int) error {
 func firstSlot(shard int) int { return hashSlots * shard / shardCount }
 
 // Addrs returns the host:port addresses of Servers.
-func (c *ShardSet) Addrs() []string { return addrsOf(c.servers) }
+func (c *ShardSet) Addrs() []string { return Addrs(c.servers) }
 
 // Servers returns all servers. The first three start as the primaries of the first, second and
 // last third of the slots. Their replicas follow in the same order.

@@ -114,7 +114,7 @@ func favor(f torture.Fault, faults []torture.Fault) []torture.Fault {
 func freezeServers(kind, lane string, victims func(*torture.Step) []*testbed.Server) torture.Fault {
 	return torture.Fault{Kind: kind, Lane: lane, Cause: func(s *torture.Step) {
 		servers := victims(s)
-		s.Describe("%v", addrs(servers))
+		s.Describe("%v", testbed.Addrs(servers))
 		for _, server := range servers {
 			server.Pause(s.T)
 			defer server.Resume(s.T)
@@ -129,13 +129,6 @@ func restartServer(s *torture.Step, server *testbed.Server, keepData bool) {
 	server.Kill(s.T)
 	s.Wait()
 	server.Restart(s.T, keepData)
-}
-
-func addrs(servers []*testbed.Server) (list []string) {
-	for _, s := range servers {
-		list = append(list, s.Addr())
-	}
-	return list
 }
 
 // insist repeats a command until it succeeds. Other faults may have taken its server away.

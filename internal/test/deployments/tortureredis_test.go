@@ -54,7 +54,7 @@ func (d redisDeployment) newTarget(t *testing.T, faults ...torture.Fault) tortur
 			d.restore(s, func(ctx context.Context, c *redis.Client) error { return c.ConfigSet(ctx, "maxmemory", "0").Err() })
 		}})
 	target := torture.Target{
-		URL: d.url(t), Servers: addrs(slices.Concat(d.servers, d.sentinels)), TTL: d.ttl(),
+		URL: d.url(t), Servers: testbed.Addrs(slices.Concat(d.servers, d.sentinels)), TTL: d.ttl(),
 		Faults: faults, Recovery: d.quarantine(), Leftovers: d.leftovers,
 	}
 	for _, password := range ownPasswords[:torture.Workers] {
@@ -184,7 +184,7 @@ func (d redisDeployment) independentTarget(t *testing.T) torture.Target {
 		}
 		faults = append(faults, torture.Fault{Kind: zoneCut, Lane: "zones", Cause: func(s *torture.Step) {
 			nodes := torture.Some(s.Rand, d.servers)
-			defer s.Split(addrs(nodes[:min(len(nodes), len(d.servers)/2)]))()
+			defer s.Split(testbed.Addrs(nodes[:min(len(nodes), len(d.servers)/2)]))()
 			s.Wait()
 		}})
 	}

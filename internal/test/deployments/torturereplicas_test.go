@@ -101,7 +101,7 @@ func (d replicaFaults) cutZone() torture.Fault {
 		if d.sentinels != nil && s.Rand.IntN(2) == 0 {
 			zone = append(zone, torture.Pick(s.Rand, d.sentinels))
 		}
-		healServers, healWorkers := d.set.Cut(s.T, zone...), s.Split(addrs(zone))
+		healServers, healWorkers := d.set.Cut(s.T, zone...), s.Split(testbed.Addrs(zone))
 		s.Wait()
 		healServers()
 		healWorkers()
