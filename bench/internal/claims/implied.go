@@ -288,7 +288,6 @@ func priceOfFairness(queue, polls results.Load) results.Cell {
 	for i := range min(len(queue.Rates), len(polls.Rates)) {
 		ratios = append(ratios, queue.Rates[i]/polls.Rates[i])
 	}
-	slices.Sort(ratios)
 	less := 100 * (1 - results.Median(ratios))
 	c := results.Cell{Figure: fmt.Sprintf("%.0f %% less", less)}
 	if less < 0 {

@@ -99,7 +99,7 @@ func (r view) crashFigure() chartFigure {
 		ttls = append(ttls, v.TTL)
 		rows = append(rows, chartSampleRow(r.chartStyle(res), name, v.Samples, v.TTL))
 		f.Values = append(f.Values, chartValues{name, []string{
-			format.Duration(slices.Min(v.Samples)), format.Duration(chartMedian(v.Samples)), format.Duration(slices.Max(v.Samples)), format.Duration(v.TTL)}})
+			format.Duration(slices.Min(v.Samples)), format.Duration(v.Median()), format.Duration(slices.Max(v.Samples)), format.Duration(v.TTL)}})
 	}
 	f.Chart = chartAgainstTTL("time since the kill", ttls, []chart.Group{{Rows: rows}})
 	return f
@@ -149,7 +149,7 @@ func whyNoFault[T any](r *results.Result, o results.Outcome[T], violations []str
 }
 
 func chartSampleRow(style chart.Style, label string, times []time.Duration, ttl time.Duration) chart.Row {
-	return chart.Row{Style: style, Label: label, Value: format.Duration(chartMedian(times)), Markers: chartTimes(ttl, times...)}
+	return chart.Row{Style: style, Label: label, Value: format.Duration(results.Median(times)), Markers: chartTimes(ttl, times...)}
 }
 
 // chartAgainstTTL returns a chart for multiples of the TTL.
@@ -165,8 +165,4 @@ func chartAgainstTTL(name string, ttls []time.Duration, groups []chart.Group) ch
 		return fmt.Sprintf("%.3g", v)
 	}
 	return chart.Rows{X: chart.Axis{Name: name, Format: label}, Rule: 1, Column: "median", Groups: groups}
-}
-
-func chartMedian(times []time.Duration) time.Duration {
-	return slices.Sorted(slices.Values(times))[len(times)/2]
 }

@@ -20,7 +20,7 @@ type Crash struct {
 }
 
 // Median returns the median of the samples.
-func (c Crash) Median() time.Duration { return c.Samples[len(c.Samples)/2] }
+func (c Crash) Median() time.Duration { return Median(c.Samples) }
 
 // OfTTL returns the median as a fraction of the TTL.
 func (c Crash) OfTTL() float64 { return float64(c.Median()) / float64(c.TTL) }
@@ -73,5 +73,7 @@ type Loss struct {
 	Violations                  []string
 }
 
-// Median returns the middle one of values in ascending order.
-func Median[T ~int64 | float64](sorted []T) T { return sorted[len(sorted)/2] }
+// Median returns the middle one of values by size, or the greater of the two in the middle.
+func Median[T ~int64 | float64](values []T) T {
+	return slices.Sorted(slices.Values(values))[len(values)/2]
+}

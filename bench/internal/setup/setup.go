@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"runtime"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"time"
 
@@ -75,8 +74,7 @@ func FsyncTime(dir string) (time.Duration, error) {
 		}
 		times = append(times, time.Since(start))
 	}
-	slices.Sort(times)
-	return times[len(times)/2], nil
+	return results.Median(times), nil
 }
 
 func cpuModel() string {

@@ -11,6 +11,7 @@ import (
 
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A load is one round of a closed loop: each contender locks, unlocks and starts over, so it
@@ -149,14 +150,8 @@ func (l load) count() int64 {
 
 // Sleep waits for d. If ctx ends earlier, it returns the cause.
 func Sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	task.Sleep(ctx, d)
+	return context.Cause(ctx)
 }
 
 // Numbered returns n names that start with prefix.

@@ -49,13 +49,8 @@ func (r *runner) watchQuota(ctx context.Context, s *subject, run func(context.Co
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer stop()
-		for err == nil {
-			select {
-			case <-ctx.Done():
-				return
-			case <-time.After(quotaInterval):
-				err = r.checkQuota(ctx, s, members)
-			}
+		for err == nil && Sleep(ctx, quotaInterval) == nil {
+			err = r.checkQuota(ctx, s, members)
 		}
 	})
 	run(ctx, s)
