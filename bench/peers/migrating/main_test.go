@@ -16,6 +16,7 @@ import (
 	"example.com/distlock"
 	_ "example.com/distlock/etcdbackend"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 	_ "example.com/distlock/redisbackend"
 	_ "example.com/distlock/zkbackend"
 )
@@ -32,21 +33,10 @@ func patient(t *testing.T) context.Context {
 	return ctx
 }
 
-func eventually(t *testing.T, what string, happened func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !happened(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("gave up waiting until %s", what)
-		}
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var (
+	must       = expect.NoError
+	eventually = expect.Within(patience, 2*time.Millisecond)
+)
 
 func redisURL(t *testing.T) string { return "redis://" + testbed.Redis(t).Addr() }
 func etcdURL(t *testing.T) string  { return "etcd://" + testbed.Etcd(t, 1).Addrs()[0] }
