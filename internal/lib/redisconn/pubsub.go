@@ -27,7 +27,7 @@ func Receive(ctx context.Context, ps *redis.PubSub, idle time.Duration) (msg any
 	return msg, err
 }
 
-// PublishCommand returns the command that publishes a release. The channels of a Cluster are
+// PublishCommand returns the command that publishes a message. The channels of a Cluster are
 // sharded.
 func PublishCommand(cluster bool) string {
 	if cluster {

@@ -30,45 +30,19 @@ func LuaReader(files embed.FS) func(names ...string) string {
 }
 
 // A Script is a Lua script. Its text is sent only if the server does not know the script.
-type Script struct {
-	*redis.Script
-	byHash, byText []any // the first words of its two commands; go-redis would allocate them for each call
-}
+type Script struct{ *redis.Script }
 
 // NewScript returns a script with this text. It sends no request.
-func NewScript(src string) *Script {
-	s := redis.NewScript(src)
-	return &Script{Script: s, byHash: []any{"evalsha", s.Hash()}, byText: []any{"eval", src}}
-}
-
-// A Sender is a client or a pipeline of go-redis.
-type Sender interface {
-	Process(context.Context, redis.Cmder) error
-}
+func NewScript(src string) *Script { return &Script{redis.NewScript(src)} }
 
 // Run is like redis.Script.Run, but also corrects the count of a Sends in args.
-func (s *Script) Run(ctx context.Context, c Sender, keys []string, args ...any) Reply {
-	r := ReplyTo(send(ctx, c, s.byHash, keys, args))
+func (s *Script) Run(ctx context.Context, c redis.Scripter, keys []string, args ...any) Reply {
+	r := ReplyTo(s.EvalSha(ctx, c, keys, args...))
 	if unknown(r.Err) {
 		forgetSend(args)
-		r = ReplyTo(send(ctx, c, s.byText, keys, args))
+		r = ReplyTo(s.Eval(ctx, c, keys, args...))
 	}
 	return r
-}
-
-// send passes one of the two commands of a script to c.
-func send(ctx context.Context, c Sender, script []any, keys []string, args []any) *redis.Cmd {
-	const firstKey = 3
-	words := append(make([]any, 0, firstKey+len(keys)+len(args)), script[0], script[1], len(keys))
-	for _, key := range keys {
-		words = append(words, key)
-	}
-	cmd := redis.NewCmd(ctx, append(words, args...)...)
-	if len(keys) > 0 {
-		cmd.SetFirstKeyPos(firstKey) // a ClusterClient chooses the shard by it
-	}
-	_ = c.Process(ctx, cmd) // cmd has the error
-	return cmd
 }
 
 // A Call is one run of a script.
@@ -84,7 +58,7 @@ type Runner func(context.Context, ...Call) []Reply
 // RunAll makes all calls in one pipeline. If the server does not know some of the scripts,
 // RunAll repeats their calls in a second pipeline, with the text of the scripts. If then is
 // not nil, it can append commands to each pipeline.
-func RunAll(ctx context.Context, c redis.UniversalClient, calls []Call, then func(redis.Pipeliner)) []Reply {
+func RunAll(ctx context.Context, c redis.Cmdable, calls []Call, then func(redis.Pipeliner)) []Reply {
 	if len(calls) == 1 && then == nil { // go-redis opens extra connections for pipelines
 		return []Reply{calls[0].Script.Run(ctx, c, calls[0].Keys, calls[0].Args...)}
 	}
@@ -96,13 +70,13 @@ func RunAll(ctx context.Context, c redis.UniversalClient, calls []Call, then fun
 		Exec(ctx, p)
 	}
 	for i, call := range calls {
-		cmds[i] = send(ctx, p, call.Script.byHash, call.Keys, call.Args)
+		cmds[i] = call.Script.EvalSha(ctx, p, call.Keys, call.Args...)
 	}
 	exec()
 	for i, call := range calls {
 		if unknown(cmds[i].Err()) {
 			forgetSend(call.Args)
-			cmds[i] = send(ctx, p, call.Script.byText, call.Keys, call.Args)
+			cmds[i] = call.Script.Eval(ctx, p, call.Keys, call.Args...)
 		}
 	}
 	if p.Len() > 0 {

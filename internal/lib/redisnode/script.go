@@ -4,6 +4,8 @@ import (
 	"context"
 	"embed"
 
+	"github.com/redis/go-redis/v9"
+
 	"example.com/distlock/internal/lib/redisconn"
 )
 
@@ -27,7 +29,7 @@ var (
 
 // Read returns the content of a key that contains a Value, or the zero Value if the key does not
 // exist.
-func Read(ctx context.Context, c redisconn.Sender, key string) (Value, error) {
+func Read(ctx context.Context, c redis.Scripter, key string) (Value, error) {
 	return Content(read.Run(ctx, c, []string{key}), key)
 }
 
