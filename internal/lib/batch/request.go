@@ -56,12 +56,17 @@ func (r *request[C, R]) seal() (ctx context.Context) {
 	for _, i := range slices.Backward(r.withdrawn) {
 		r.calls = slices.Delete(r.calls, i, i+1)
 	}
-	if r.unlimited {
-		ctx, r.cancel = context.WithCancel(context.Background())
-	} else {
-		ctx, r.cancel = context.WithDeadline(context.Background(), r.deadline.Add(grace))
-	}
+	ctx, r.cancel = RequestContext(r.deadline, !r.unlimited)
 	return ctx
+}
+
+// RequestContext returns a context for a request whose callers wait until deadline, if limited is true.
+// It lasts a little longer, and has no values.
+func RequestContext(deadline time.Time, limited bool) (context.Context, context.CancelFunc) {
+	if limited {
+		return context.WithDeadline(context.Background(), deadline.Add(grace))
+	}
+	return context.WithCancel(context.Background())
 }
 
 // answer passes the replies to the callers.

@@ -1,6 +1,7 @@
 package conn
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -21,7 +22,7 @@ type shards struct {
 	c          *redis.ClusterClient
 	newBatcher func() *batcher
 	closed     context.Context
-	close      context.CancelFunc
+	cancel     context.CancelCauseFunc
 
 	mu       sync.Mutex
 	batchers map[*redis.Client]shardBatcher // for each primary, so that a silent one delays no other
@@ -48,7 +49,7 @@ const (
 
 func newShards(c *redis.ClusterClient, newBatcher func() *batcher) *shards {
 	s := &shards{c: c, newBatcher: newBatcher, batchers: make(map[*redis.Client]shardBatcher)}
-	s.closed, s.close = context.WithCancel(context.Background())
+	s.closed, s.cancel = context.WithCancelCause(context.Background())
 	return s
 }
 
@@ -133,21 +134,24 @@ func (s *shards) send(ctx context.Context, calls []redisconn.Call) []redisconn.R
 
 // try sends calls to the present primary of their shard. It returns false if that is replaced before it answers.
 func (s *shards) try(ctx context.Context, calls []redisconn.Call) (_ []redisconn.Reply, ok bool) {
-	if s.closed.Err() != nil {
-		return slices.Repeat([]redisconn.Reply{{Err: batch.ErrClosed}}, len(calls)), true
-	}
 	key := calls[0].Keys[0]
 	primary := s.primary(ctx, key)
-	ctx, cancel := context.WithCancel(ctx)
+	unanswered := func(err error) []redisconn.Reply {
+		return slices.Repeat([]redisconn.Reply{noAnswer(primary, err)}, len(calls))
+	}
+	if err := cmp.Or(ctx.Err(), context.Cause(s.closed)); err != nil {
+		return unanswered(err), true
+	}
+	request, cancel := batch.RequestContext(ctx.Deadline())
 	defer cancel()
 	answered := make(chan []redisconn.Reply, 1)
-	go func() { answered <- redisconn.RunAll(ctx, s.c, calls, nil) }() // go-redis does not return when ctx is canceled
+	go func() { answered <- redisconn.RunAll(request, s.c, calls, nil) }() // go-redis does not return at a cancellation
 	for pause := overdue; ; pause = overdue / 4 {
 		select {
 		case replies := <-answered:
 			return replies, true
 		case <-ctx.Done():
-			return slices.Repeat([]redisconn.Reply{noAnswer(primary, ctx.Err())}, len(calls)), true
+			return unanswered(ctx.Err()), true
 		case <-time.After(pause):
 			if s.primary(ctx, key) != primary {
 				return nil, false
@@ -187,3 +191,5 @@ func (s *shards) reload() {
 		_ = s.c.ForEachMaster(ctx, func(context.Context, *redis.Client) error { return nil })
 	}()
 }
+
+func (s *shards) close() { s.cancel(batch.ErrClosed) }

@@ -3,9 +3,11 @@ package conn
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -13,6 +15,8 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // A watchedContext calls look whenever somebody asks for its error.
@@ -66,5 +70,29 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		wantCopies(ctx, t, c, 2)
+	})
+}
+
+// The error of go-redis would not say which shard is silent, so the caller must leave before it gives up.
+func TestRequestToShardOutlastsCaller(t *testing.T) {
+	const addr = "127.0.0.1:1" // the hook keeps requests from it
+	synctest.Test(t, func(t *testing.T) {
+		c := open(t, redis.NewClusterClient(&redis.ClusterOptions{ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+			return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{{Addr: addr}}}}, nil
+		}}))
+		end := time.Now().Add(overdue / 2)
+		c.Client.AddHook(redistest.Hook{Command: func(ctx context.Context, _ redis.Cmder, _ func() error) error {
+			if deadline, _ := ctx.Deadline(); !deadline.After(end) {
+				t.Errorf("the request ends at %v, want after %v", deadline, end)
+			}
+			<-ctx.Done()
+			return ctx.Err()
+		}})
+		ctx, cancel := context.WithDeadline(t.Context(), end)
+		defer cancel()
+		err := c.shards.run(ctx, []redisconn.Call{{Script: leadScript, Keys: []string{"key"}}})[0].Err
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "no answer from") {
+			t.Errorf("got %v, want a timeout that names the primary", err)
+		}
 	})
 }
