@@ -31,7 +31,7 @@ func (l redisLogin) process(ctx context.Context, addr string, cmd redis.Cmder) e
 		return err
 	}
 	defer tcp.Close()
-	defer context.AfterFunc(ctx, func() { _ = tcp.SetDeadline(time.Now()) })()
+	defer context.AfterFunc(ctx, func() { _ = tcp.Close() })()
 	conn := tcp
 	if l.tls != noTLS {
 		conn = tls.Client(tcp, l.tls.clientConfig())
