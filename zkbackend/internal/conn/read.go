@@ -12,7 +12,10 @@ import (
 func (c *Conn) Get(path string) ([]byte, *zk.Stat, error) {
 	c.begin()
 	data, stat, err := c.zk.Get(path)
-	return data, stat, c.finish(path, err)
+	if err := c.finish(path, err); err != nil {
+		return nil, nil, err
+	}
+	return data, stat, nil
 }
 
 // ACL returns the ACL of a node.
