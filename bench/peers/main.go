@@ -23,15 +23,17 @@
 // Scripts with only the bare commands for these would save the server 5 µs.
 //
 // Redis in a fleet: the client's CPU. Its two callers share requests, which saves system calls, but costs goroutine
-// switches and timers. If each sends its own requests, the rate is the same.
+// switches and timers. If each sends its own requests, the rate is the same. Holders yield their core here, as real
+// work would, so their releases often miss a shared request. Without that pause, the ratio is 0.95.
 //
 // Redis with many names: the server's one thread, at 10 to 12 µs for a cycle or 16 µs in a Cluster, and the
 // client's 14 to 21 µs. With 8 clients on one name, a cycle takes two requests and a message. With hand-off, 32
 // holders share one cycle at the server.
 //
-// Redlock: ten round trips, for which the nodes need a third more CPU time than with redsync. With 8 clients on one
-// name, a cycle takes eleven requests and a message. A waiter that is not woken within 50 ms queues on all nodes, so
-// with 64 clients it takes about 22 requests, and with 200 two cores make only 85 cycles/s.
+// Redlock: ten round trips, for which the nodes need a third more CPU time than with redsync. Goroutines that wait
+// for the next request, instead of a new one for each, would gain a tenth. With 8 clients on one name, a cycle takes
+// eleven requests and a message. A waiter that is not woken within 50 ms queues on all nodes, so with 64 clients it
+// takes about 22 requests, and with 200 two cores make only 85 cycles/s.
 //
 // etcd and ZooKeeper with 8 clients on one name: a write to a majority, its event, and a read, one after the other.
 // The read proves that the waiter is first, and takes 30 % of the time. Even without it, which is unsafe, the ratios
