@@ -20,20 +20,13 @@ func addresses(t *testing.T, kind string) []string {
 	case "redis":
 		return []string{testbed.Redis(t).Addr()}
 	case "redlock":
-		return addrsOf(testbed.RedisNodes(t, 3))
+		return testbed.Addrs(testbed.RedisNodes(t, 3))
 	case "zookeeper":
 		return testbed.ZooKeeper(t, 1).Addrs()
 	case "etcd":
 		return testbed.Etcd(t, 1).Addrs()
 	}
 	return []string{filepath.Join(t.TempDir(), "db")}
-}
-
-func addrsOf(servers []*testbed.Server) (addrs []string) {
-	for _, s := range servers {
-		addrs = append(addrs, s.Addr())
-	}
-	return addrs
 }
 
 func serverURL(scheme string, addrs ...string) string {

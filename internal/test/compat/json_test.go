@@ -18,7 +18,7 @@ import (
 
 // testJSON lets both versions print the same locks, marks and servers. bench -json is left to testReport.
 func testJSON(t *testing.T, released, current version) {
-	addrs := addrsOf(testbed.RedisNodes(t, 3, testbed.Own()))
+	addrs := testbed.Addrs(testbed.RedisNodes(t, 3, testbed.Own()))
 	url := serverURL("redis", addrs[0])
 	holder, waiter := released.open(t, url), released.open(t, url)
 	holder.ask("lock %q", "exclusive")

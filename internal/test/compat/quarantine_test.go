@@ -25,7 +25,7 @@ func testQuarantines(t *testing.T, released, current version) {
 			wg.Go(func() {
 				t.Run(backend+"/"+first.name+" begins", func(t *testing.T) {
 					servers := testbed.RedisNodes(t, nodes, testbed.Own())
-					url := fmt.Sprintf("%s?quarantine=%v&ttl=%[2]v", serverURL(backend, addrsOf(servers)...), quarantine)
+					url := fmt.Sprintf("%s?quarantine=%v&ttl=%[2]v", serverURL(backend, testbed.Addrs(servers)...), quarantine)
 					a, b := first.open(t, url), second.open(t, url)
 					t.Log("on new servers")
 					checkQuarantine(t, a, b, nodes, time.Now())
