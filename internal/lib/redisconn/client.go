@@ -3,6 +3,7 @@ package redisconn
 import (
 	"context"
 	"errors"
+	"reflect"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -36,8 +37,13 @@ var errRing = errors.New("must not be a Ring: when a server does not answer, a R
 
 // wrapsRing reports whether c passes its calls to a Ring. A wrapper hides the type, but only a
 // Ring refuses a subscription without channels. The other clients do not even connect for one.
+//
+// Up to go-redis 9.23 the refusal is a panic. Later it is an error in a private field. The methods that
+// return this error would make the other clients connect.
 func wrapsRing(c redis.UniversalClient) (ring bool) {
-	defer func() { ring = recover() == "at least one channel is required" }()
-	_ = c.Subscribe(context.Background()).Close()
-	return false
+	defer func() { ring = recover() == "at least one channel is required" || ring }()
+	ps := c.Subscribe(context.Background())
+	defer ps.Close()
+	refusal := reflect.ValueOf(ps).Elem().FieldByName("stickyErr")
+	return refusal.IsValid() && !refusal.IsZero()
 }
