@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -115,10 +116,15 @@ func NewClusterClient(u *serverurl.URL) (*redis.ClusterClient, error) {
 	return redis.NewClusterClient(o), nil
 }
 
+var errPoolSize = errors.New("pool_size must be from 0 to 65536, and no other number of connections may be larger")
+
 // serverOptions returns the options for any one server of u.
 func serverOptions(u *serverurl.URL, db string) (*redis.Options, error) {
 	if db = strings.Trim(db, "/"); strings.Trim(db, "+-0123456789") != "" {
 		return nil, errors.New("invalid database number: the path must end with a number, such as /0, or with nothing")
+	}
+	if negative(u.Param("pool_size")) {
+		return nil, errPoolSize
 	}
 	o, err := redis.ParseURL(forGoRedis(u, db, ServerParams))
 	if err != nil {
@@ -126,8 +132,8 @@ func serverOptions(u *serverurl.URL, db string) (*redis.Options, error) {
 	}
 	// go-redis would panic, or allocate whatever it is told to.
 	switch {
-	case o.PoolSize < 0, max(o.PoolSize, o.MinIdleConns, o.MaxConcurrentDials, o.PipelinePoolSize) > 1<<16:
-		return nil, errors.New("pool_size must be from 0 to 65536, and no other number of connections may be larger")
+	case max(o.PoolSize, o.MinIdleConns, o.MaxConcurrentDials, o.PipelinePoolSize) > 1<<16:
+		return nil, errPoolSize
 	case max(o.PipelineReadBufferSize, o.PipelineWriteBufferSize) > 1<<24:
 		return nil, errors.New("the size of a buffer must be at most 16777216")
 	}
@@ -165,11 +171,22 @@ func forGoRedis(u *serverurl.URL, db string, params []string) string {
 			query.Set(name, strings.ToLower(value))
 		}
 	}
+	if negative(db) { // go-redis 9.23 reads that as database 0, and 9.24 refuses it
+		db = "0"
+	}
+	if negative(query.Get("db")) {
+		query.Set("db", "0")
+	}
 	scheme := "redis"
 	if u.TLS != nil {
 		scheme = "rediss"
 	}
 	return scheme + "://localhost/" + db + "?" + query.Encode()
+}
+
+func negative(number string) bool {
+	n, err := strconv.Atoi(number)
+	return err == nil && n < 0
 }
 
 type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
