@@ -345,7 +345,7 @@ func TestClusterPrimaryFails(t *testing.T) {
 			t.Parallel()
 			set := testbed.RedisCluster(t, 1, testbed.DetectionTime(time.Second))
 			client := func() *node {
-				c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: set.Addrs(), ReadTimeout: time.Hour})
+				c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: set.Addrs(), ReadTimeout: time.Hour, ContextTimeoutEnabled: true})
 				t.Cleanup(func() { _ = c.Close() })
 				return (&cluster{t: t}).openWith(c, "c")
 			}

@@ -44,7 +44,8 @@ const (
 	// time between two such looks.
 	overdue = 200 * time.Millisecond
 
-	reloadTimeout = 5 * time.Second
+	// reloadTimeout is short, since go-redis 9.24 lets all looks wait for one that has asked a silent node.
+	reloadTimeout = 2 * time.Second
 )
 
 func newShards(c *redis.ClusterClient, newBatcher func() *batcher) *shards {
