@@ -159,6 +159,20 @@ func TestSharersAreNotified(t *testing.T) {
 	}
 }
 
+// A writer that gives up wakes the next one, which would take a number in that message for a grant.
+func TestNoGrantBesideSharers(t *testing.T) {
+	n := open(t, testbed.Redis(t).Addr(), nil)
+	n.acquire(sharerOf(share.Unlimited))
+	first := n.join(request("n"), fresh)
+	next, notified := n.joinFromPeer(share.Exclusive, fresh)
+	n.release(first)
+	wantNotification(t, notified, "that the first writer has given up")
+	if number, ok := next.Granted(); ok {
+		t.Fatalf("a writer was granted number %d while a reader holds the lock", number)
+	}
+	n.wantQueued(next)
+}
+
 // A release has granted the lock to the first reader, but another one polls before it does.
 func TestReadersAreNotifiedWhoeverPollsFirst(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)

@@ -86,7 +86,7 @@ var sharing = []mutant{
 	{
 		name: "sharing/redis-grant-beside-sharers",
 		bug:  "A waiter that gives up passes on a lock that sharers hold.",
-		pkg:  "./redisbackend", test: "TestSharersAreNotified",
+		pkg:  "./redisbackend", test: "TestNoGrantBesideSharers",
 		edits: []edit{{
 			file: "redisbackend/lua/lock.lua",
 			old:  `if free and first.age`,
