@@ -68,7 +68,8 @@ func checkLostUpdates(t *testing.T, url string, connect func([]string) (*store, 
 		return w, nil
 	}
 	n, err := count(ctx, url, together, addrs, workers, increments, true, io.Discard)
-	if err != nil || n < increments || n > workers*increments-(workers-1) {
+	// A late write can set the number back to 1, just before another worker reads it for the last write.
+	if err != nil || n < 2 || n > workers*increments-(workers-1) {
 		t.Errorf("without the lock: %d, %v", n, err)
 	}
 }
