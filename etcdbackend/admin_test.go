@@ -5,9 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/conformance"
+	"example.com/distlock/etcdbackend/internal/tools"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/admintest"
 )
@@ -66,6 +68,19 @@ func TestWipeRevokesLeases(t *testing.T) {
 	if r, err := cli.Get(ctx, prefix, clientv3.WithPrefix()); err != nil || r.Count != 1 {
 		t.Errorf("keys: %v, %v, want only the one outside", r, err)
 	}
+}
+
+// A former leader lists no keys for a lease that its successor has granted.
+func TestWipeSparesUnknownLease(t *testing.T) {
+	t.Parallel()
+	r := newRigOn(t, testbed.Etcd(t, 1).Addrs(), testbed.Name(t),
+		editReplies(func(r *etcdserverpb.LeaseTimeToLiveResponse) { r.TTL, r.Keys = -1, nil }))
+	r.take("inside")
+	outside := r.take("outside")
+	if err := tools.Wipe(bounded(t), r.conn, r.dir("inside")); err != nil || len(r.entries("inside")) > 0 {
+		t.Errorf("Wipe has left the key, or has failed: %v", err)
+	}
+	r.checkHolds(outside)
 }
 
 func TestRunURLLeavesNothing(t *testing.T) {

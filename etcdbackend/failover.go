@@ -3,7 +3,6 @@ package etcdbackend
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync/atomic"
 
@@ -31,9 +30,9 @@ import (
 
 // A lease is one of the leases that a session has had.
 type lease struct {
-	id       clientv3.LeaseID
-	term     uint64 // of the leader that has granted it, or an earlier one
-	previous *lease // nil for the first
+	id               clientv3.LeaseID
+	minTerm, maxTerm uint64 // see conn.Lease
+	previous         *lease // nil for the first
 
 	aborts   [buckets]atomic.Int64 // last known revisions of the abort keys; 0 if a key does not exist
 	complete atomic.Bool           // the keys of previous leases have moved here
@@ -45,21 +44,17 @@ var errLeaseReplaced = errors.New("etcd: the lease of this attempt has ended aft
 // session's keys to a new lease, which lasts longer than that renewal. After an error, the next call
 // goes on with the move.
 func (s *session) followLeader(ctx context.Context, old *lease) error {
-	// A renewal does not pass through the log, so its reply can have an outdated term. A read cannot.
-	r, err := s.b.conn.Range(ctx, &pb.RangeRequest{Key: []byte(s.b.version()), KeysOnly: true})
+	term, err := s.b.conn.Term(ctx)
 	if err != nil {
 		return err
 	}
-	if r.Header.RaftTerm == 0 {
-		return s.b.conn.Wrap(fmt.Errorf("%w: it has no Raft term", conn.ErrReply))
-	}
 	current := old
-	if r.Header.RaftTerm != old.term {
+	if term != old.minTerm {
 		granted, err := s.b.conn.Grant(ctx, s.ttl)
 		if err != nil {
 			return err
 		}
-		current = &lease{id: granted.ID, term: granted.MinTerm, previous: old}
+		current = &lease{id: granted.ID, minTerm: granted.MinTerm, maxTerm: granted.MaxTerm, previous: old}
 		if !s.lease.CompareAndSwap(old, current) {
 			return s.b.conn.Wrap(errors.New("an earlier renewal is still running"))
 		}

@@ -1,6 +1,7 @@
 package etcdbackend
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -40,10 +41,35 @@ func TestLocksSurviveFormerLeader(t *testing.T) {
 	granted(t, waiter, soon)
 }
 
+// A leader that is cut off stays in office for a second or two, and does not know the leases that its successor
+// grants. The pause only keeps it from stepping down before the election. etcd 3.5.13 does not answer then.
+func TestFormerLeaderDeniesLease(t *testing.T) {
+	t.Parallel()
+	c := testbed.Etcd(t, 3, testbed.Own())
+	former := c.Leader(t)
+	former.Pause(t)
+	c.Cut(t, former)
+	r := newRigOn(t, []string{c.NextLeader(t, former).Addr()}, "x/")
+	held, lease := r.take("a"), r.lease.Load()
+
+	former.Resume(t)
+	stale := newDriver(t, []string{former.Addr()}, r.prefix).conn
+	eventually(t, soon, "the former leader steps down", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), firstTimeout/2)
+		defer cancel()
+		if _, err := stale.KeepAlive(ctx, lease.id, lease.maxTerm); errors.Is(err, driver.ErrNotHeld) {
+			t.Fatal("KeepAlive reports the end of a lease that exists")
+		}
+		leads, err := c.Leads(bounded(t), former)
+		return err == nil && !leads
+	})
+	r.checkHolds(held)
+}
+
 // The following tests use a single server, and pretend that its term has changed.
 
 func (r *rig) pretendElection() (old clientv3.LeaseID) {
-	r.lease.Load().term++
+	r.lease.Load().minTerm++
 	return r.leaseID()
 }
 
@@ -312,5 +338,33 @@ func TestSessionAfterUnnoticedElection(t *testing.T) {
 	r.tap.once("LeaseGrant", fault{kind: loseRequest, err: rpctypes.ErrGRPCNoSpace})
 	if _, err := r.Renew(bounded(t)); err != nil {
 		t.Errorf("Renew: %v", err)
+	}
+}
+
+func TestWhoMayDenyLease(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		grant, denial, current uint64 // terms; a current term of 0 makes the read fail
+		ended                  bool
+	}{
+		"the leader that has granted it":  {grant: 5, denial: 5, ended: true},
+		"a later leader":                  {grant: 5, denial: 6, ended: true},
+		"a member that has just started":  {grant: 5, denial: 0, current: 5},
+		"the leader after a restore":      {grant: 5, denial: 2, current: 2, ended: true},
+		"a former leader":                 {grant: 5, denial: 4, current: 5},
+		"a former leader, and none other": {grant: 5, denial: 4},
+	} {
+		r := newRigOn(t, testbed.Etcd(t, 1).Addrs(), "test-"+rand.Text()+"/",
+			editReplies(func(r *etcdserverpb.LeaseGrantResponse) { r.Header.RaftTerm = tc.grant }),
+			editReplies(func(r *etcdserverpb.LeaseKeepAliveResponse) { r.Header.RaftTerm, r.TTL = tc.denial, 0 }),
+			editReplies(func(r *etcdserverpb.RangeResponse) { r.Header.RaftTerm = tc.current }))
+		for range 2 {
+			if _, err := r.Renew(bounded(t)); err == nil || errors.Is(err, driver.ErrNotHeld) != tc.ended {
+				t.Errorf("%s: Renew: %v, want ErrNotHeld: %t", name, err, tc.ended)
+			}
+		}
+		if !tc.ended && r.tap.counts()["LeaseKeepAlive"] < 2 {
+			t.Errorf("%s: the second renewal has used the same stream, and so the same member", name)
+		}
 	}
 }

@@ -40,7 +40,7 @@ func (b *backend) OpenSession(ctx context.Context, ttl time.Duration) (driver.Se
 	if err != nil {
 		return nil, driver.Expiry{}, err
 	}
-	s, first := &session{b: b, ttl: granted.TTL}, &lease{id: granted.ID, term: granted.MinTerm}
+	s, first := &session{b: b, ttl: granted.TTL}, &lease{id: granted.ID, minTerm: granted.MinTerm, maxTerm: granted.MaxTerm}
 	first.complete.Store(true)
 	s.lease.Store(first)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -53,7 +53,7 @@ func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)() // End stops the retries
 	renewed := s.lease.Load()
-	expiry, err := s.b.conn.KeepAlive(ctx, renewed.id)
+	expiry, err := s.b.conn.KeepAlive(ctx, renewed.id, renewed.maxTerm)
 	if err != nil {
 		return driver.Expiry{}, err
 	}

@@ -11,6 +11,7 @@ package conn
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"strings"
 	"sync"
@@ -93,6 +94,19 @@ func (c *Conn) Range(ctx context.Context, req *pb.RangeRequest) (r *pb.RangeResp
 		c.term.Store(r.Header.RaftTerm)
 	}
 	return r, err
+}
+
+// Term returns the current Raft term. It reads a key, since a majority confirms the leader for that. The reply to a
+// renewal can have an outdated term.
+func (c *Conn) Term(ctx context.Context) (uint64, error) {
+	r, err := c.Range(ctx, &pb.RangeRequest{Key: []byte(c.prefix), KeysOnly: true})
+	if err != nil {
+		return 0, err
+	}
+	if r.Header.RaftTerm == 0 {
+		return 0, c.Wrap(fmt.Errorf("%w: it has no Raft term", ErrReply))
+	}
+	return r.Header.RaftTerm, nil
 }
 
 // Txn sends a transaction. unanswered reports that a copy of it got no answer. The server may have applied

@@ -55,34 +55,34 @@ func newKeepalives(ctx context.Context, leases pb.LeaseClient) *keepalives {
 	return &keepalives{leases: leases, ctx: clientv3.WithRequireLeader(ctx), idle: make(chan stream, maxIdleStreams)}
 }
 
-// send renews a lease once, on a stream from take. It returns the TTL in seconds, which is not
-// positive if the lease has ended.
-func (k *keepalives) send(ctx context.Context, s stream, lease clientv3.LeaseID) (ttl int64, err error) {
+// send renews a lease once, on a stream from take. The TTL in the reply is not positive if the
+// member has not found the lease.
+func (k *keepalives) send(ctx context.Context, s stream, lease clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
 	stop := context.AfterFunc(ctx, s.close)
-	ttl, err = s.renew(int64(lease))
+	r, err := s.renew(int64(lease))
 	if stop() && err == nil {
 		s.used = true
 		k.put(s)
-		return ttl, nil
+		return r, nil
 	}
 	s.close()
 	k.retire()
 	if s.used && (errors.Is(err, io.EOF) || status.Code(err) == codes.Internal) { // load balancers end idle streams
 		err = status.Error(codes.Unavailable, err.Error())
 	}
-	return ttl, err
+	return r, err
 }
 
-func (s stream) renew(lease int64) (ttl int64, err error) {
+func (s stream) renew(lease int64) (*pb.LeaseKeepAliveResponse, error) {
 	// If Send returns io.EOF, Recv returns the actual error.
 	if err := s.Send(&pb.LeaseKeepAliveRequest{ID: lease}); err != nil && !errors.Is(err, io.EOF) {
-		return 0, err
+		return nil, err
 	}
 	r, err := s.Recv()
 	if err == nil && r.ID != lease {
 		err = ErrReply
 	}
-	return r.GetTTL(), err
+	return r, err
 }
 
 // take returns an idle stream, or else the next that is opened or becomes idle.

@@ -27,7 +27,7 @@ func TestRenewAfterStreamWasEnded(t *testing.T) {
 		c.MinTimeout = time.Hour // a renewal that succeeds just at its timeout closes its stream
 		lease := grant(t, c)
 		for range 2 {
-			if _, err := c.KeepAlive(bounded(t), lease); err != nil || len(c.keepalives.idle) == 0 {
+			if _, err := c.KeepAlive(bounded(t), lease, 0); err != nil || len(c.keepalives.idle) == 0 {
 				t.Errorf("streams end with %v: %v, and %d are idle", end, err, len(c.keepalives.idle))
 			}
 		}
@@ -52,8 +52,8 @@ func TestFailedRenewalRetiresAllStreams(t *testing.T) {
 	if _, err := k.send(bounded(t), broken, lease); err == nil {
 		t.Fatal("renewed on a closed stream")
 	}
-	if ttl, err := k.send(bounded(t), busy, lease); ttl <= 0 || err != nil {
-		t.Fatalf("renewal on the other stream: %d, %v", ttl, err)
+	if r, err := k.send(bounded(t), busy, lease); r.GetTTL() <= 0 || err != nil {
+		t.Fatalf("renewal on the other stream: %v, %v", r, err)
 	}
 	if busy.Context().Err() == nil {
 		t.Error("the other stream is still open")

@@ -45,26 +45,51 @@ func (c *Conn) Grant(ctx context.Context, ttl time.Duration) (l Lease, err error
 	return l, nil
 }
 
-// KeepAlive renews a lease once.
-func (c *Conn) KeepAlive(ctx context.Context, id clientv3.LeaseID) (driver.Expiry, error) {
+// KeepAlive renews a lease once. maxTerm is its MaxTerm.
+func (c *Conn) KeepAlive(ctx context.Context, id clientv3.LeaseID, maxTerm uint64) (driver.Expiry, error) {
 	var s stream
 	var sent time.Time
-	var seconds int64
+	var r *pb.LeaseKeepAliveResponse
 	_, err := c.retryPrepared(ctx, func() (err error) {
 		s, err = c.keepalives.take(ctx)
 		return err
 	}, func(ctx context.Context) (err error) {
 		sent = time.Now()
-		seconds, err = c.keepalives.send(ctx, s, id)
+		r, err = c.keepalives.send(ctx, s, id)
 		return err
 	})
-	if err != nil || seconds <= 0 {
-		return driver.Expiry{}, cmp.Or(err, driver.ErrNotHeld)
+	if err != nil {
+		return driver.Expiry{}, err
 	}
-	return driver.Expiry{From: sent, TTL: time.Duration(min(seconds, clientv3.MaxLeaseTTL)) * time.Second}, nil
+	if r.TTL <= 0 {
+		return driver.Expiry{}, c.leaseNotFound(ctx, r.Header.GetRaftTerm(), maxTerm)
+	}
+	return driver.Expiry{From: sent, TTL: time.Duration(min(r.TTL, clientv3.MaxLeaseTTL)) * time.Second}, nil
 }
 
-// LeaseKeys returns the keys that are attached to a lease.
+var errFormerLeader = errors.New("a former leader has answered the renewal")
+
+// leaseNotFound returns the error for a renewal whose lease a member has not found in the given term.
+//
+// A leader that is cut off answers renewals until it steps down, and does not know the leases of its successor.
+// So an answer from a term before the grant counts only if that term is the current one, as after a restore.
+func (c *Conn) leaseNotFound(ctx context.Context, term, maxTerm uint64) error {
+	if term >= maxTerm {
+		return driver.ErrNotHeld
+	}
+	c.keepalives.retire() // so that the next renewal can reach another member
+	current, err := c.Term(ctx)
+	if err != nil {
+		return err
+	}
+	if term < current {
+		return c.Wrap(errFormerLeader)
+	}
+	return driver.ErrNotHeld
+}
+
+// LeaseKeys returns the keys that are attached to a lease, or none if the member does not know the lease.
+// A former leader may answer.
 func (c *Conn) LeaseKeys(ctx context.Context, id clientv3.LeaseID) (keys []string, err error) {
 	_, err = c.retry(ctx, func(ctx context.Context) error {
 		r, err := c.leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: int64(id), Keys: true}, anySize)

@@ -43,7 +43,8 @@ func revokeIfInside(ctx context.Context, c *conn.Conn, lease clientv3.LeaseID, p
 	if errors.Is(err, driver.ErrNotHeld) {
 		return nil
 	}
-	if err != nil || slices.ContainsFunc(keys, func(key string) bool { return !strings.HasPrefix(key, prefix) }) {
+	// The lease had a key a moment ago. If it has none, the member may not know it.
+	if err != nil || len(keys) == 0 || slices.ContainsFunc(keys, func(key string) bool { return !strings.HasPrefix(key, prefix) }) {
 		return err
 	}
 	return c.Revoke(ctx, lease)

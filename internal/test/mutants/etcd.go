@@ -137,8 +137,8 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestLocksSurviveFormerLeader",
 		edits: []edit{{
 			file: "etcdbackend/failover.go",
-			old:  `r.Header.RaftTerm != old.term`,
-			new:  `r.Header.RaftTerm < old.term`,
+			old:  `term != old.minTerm`,
+			new:  `term < old.minTerm`,
 		}},
 	},
 	{
@@ -156,9 +156,19 @@ var etcd = []mutant{
 		bug:  "Replies without a term count as proof that the leader has not changed.",
 		pkg:  "./etcdbackend", test: "TestRepliesWithoutTerm",
 		edits: []edit{{
-			file: "etcdbackend/failover.go",
+			file: "etcdbackend/internal/conn/conn.go",
 			old:  `r.Header.RaftTerm == 0`,
 			new:  `false`,
+		}},
+	},
+	{
+		name: "etcd/former-leader-ends-session",
+		bug:  "A session ends because a former leader does not know its lease.",
+		pkg:  "./etcdbackend", test: "TestWhoMayDenyLease",
+		edits: []edit{{
+			file: "etcdbackend/internal/conn/lease.go",
+			old:  `term >= maxTerm`,
+			new:  `true`,
 		}},
 	},
 	{
