@@ -9,12 +9,14 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/task"
 )
 
@@ -331,4 +333,31 @@ func TestForbiddenLockDoesNotFillSession(t *testing.T) {
 	if s.size != before {
 		t.Errorf("the session has grown from %d to %d bytes", before, s.size)
 	}
+}
+
+// A leader that wakes up answers handshakes before it steps down, and does not know the sessions of its successor.
+func TestFormerLeaderDeniesSession(t *testing.T) {
+	t.Parallel()
+	ensemble := testbed.ZooKeeper(t, 3, testbed.Own())
+	former := ensemble.Leader(t)
+	former.Pause(t)
+	var wake atomic.Bool
+	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+		tcp, err := new(net.Dialer).DialContext(ctx, network, addr)
+		if addr == former.Addr() && wake.Swap(false) {
+			if err := former.Fault().Resume(t.Context()); err != nil {
+				t.Error(err)
+			}
+		}
+		return tcp, err
+	}}, ensemble.NextLeader(t, former).Addr(), former.Addr())
+	l := mustAcquire(t, s, "a")
+	wake.Store(true)
+	c, err := s.Conn(soon(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Close() // the session goes to the other address
+	mustRenew(t, s)
+	mustRelease(t, l)
 }

@@ -39,12 +39,15 @@ func (noHandler) NodeDeleted(string) {}
 func (noHandler) Lost(error)         {}
 
 // fakeServer returns a connection to a server that grants the session, and then runs serve.
-func fakeServer(serve func(net.Conn)) net.Conn {
+func fakeServer(serve func(net.Conn)) net.Conn { return answering(granted, serve) }
+
+// answering is like fakeServer with any response to the handshake.
+func answering(response []byte, serve func(net.Conn)) net.Conn {
 	client, server := net.Pipe()
 	go func() {
 		defer server.Close()
 		readPacket(server)
-		server.Write(granted)
+		server.Write(response)
 		serve(server)
 	}()
 	return client

@@ -26,7 +26,7 @@ func (s *Session) connect(ctx context.Context, outage time.Time) (c *Conn, err e
 		if g, err = e.reach(ctx, s, addrs, outage, s.greet); err != nil {
 			return nil, err
 		}
-		if g.overtaken && g.response.Session != 0 && s.id != 0 {
+		if g.overtaken && s.id != 0 {
 			// Ask this server again. Its head start now suffices, so no other one is asked. Otherwise
 			// handshakes on a slow network could displace each other for ever.
 			g.tcp.Close()
@@ -52,13 +52,10 @@ func (s *Session) connect(ctx context.Context, outage time.Time) (c *Conn, err e
 	return nil, err
 }
 
-// adopt makes a Conn of g if the server has granted the session. Otherwise it closes g's network connection.
+// adopt makes a Conn of g if its timeout suffices. Otherwise it closes g's network connection.
 func (s *Session) adopt(g greeting) (*Conn, error) {
 	r := g.response
 	switch ttl := time.Duration(r.Timeout) * time.Millisecond; {
-	case r.Session == 0:
-		g.tcp.Close()
-		return nil, errExpired
 	case s.id == 0:
 		s.id, s.passwd, s.ttl = r.Session, r.Passwd, ttl
 	case ttl < s.ttl:
@@ -82,8 +79,9 @@ func (s *Session) setUp(c *Conn) error {
 	return s.handler.SetUp(c)
 }
 
-// reach returns the first handshake that a server answers, or an error once each server has
-// failed.
+// reach returns the first handshake in which a server grants the session, or an error once each server has
+// failed. The error is errExpired if a majority denies the session, or if some do and the others fail. One
+// denial is no proof, since a former leader does not know the sessions of its successor.
 //
 // It begins with Ensemble.server, and adds the next server when the last one has failed or has
 // had its head start. From then on each server is retried independently. A slow server needs
@@ -117,13 +115,13 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 				}
 				return
 			}
-			if err == nil || task.IsPermanent(err) || !s.pause(ctx, outage) {
+			if err == nil || errors.Is(err, errExpired) || task.IsPermanent(err) || !s.pause(ctx, outage) {
 				return
 			}
 		}
 	}
 
-	first := e.server.Load()
+	first, denials := e.server.Load(), 0
 	var failures []failure // of the servers that were added; err is nil during the first attempt
 	pending := func(f failure) bool { return f.err == nil }
 	next := time.NewTimer(0)
@@ -149,7 +147,12 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 			}
 			i := int(r.server - first)
 			failures[i].err = r.err
+			if errors.Is(r.err, errExpired) {
+				denials++
+			}
 			switch {
+			case denials > len(addrs)/2:
+				return greeting{}, errExpired
 			case len(failures) < len(addrs):
 				if i == len(failures)-1 {
 					next.Reset(0)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -38,6 +39,44 @@ func TestFrozenLeaderDelaysNoOtherServer(t *testing.T) {
 			t.Errorf("the session has not reconnected after the election: %v", err)
 		}
 	})
+}
+
+// A former leader and its followers deny the sessions of its successor.
+func TestWhoMayDenySession(t *testing.T) {
+	for servers, want := range map[string]error{
+		"denies:1":                                 errExpired,
+		"denies:1 grants:2 grants:3":               nil,
+		"denies:1 silent:2 grants:3":               nil,
+		"denies:1 denies:2 down:3 down:4 grants:5": nil,
+		"denies:1 denies:2 unasked:3":              errExpired,
+		"down:1 denies:2 silent:3":                 errExpired,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			e := NewEnsemble(Config{Servers: strings.Fields(servers), Dial: func(ctx context.Context, _, addr string) (net.Conn, error) {
+				switch kind, _, _ := strings.Cut(addr, ":"); kind {
+				case "grants":
+					return answering(granted, func(net.Conn) {}), nil
+				case "denies":
+					return answering(denied, func(net.Conn) {}), nil
+				case "silent":
+					<-ctx.Done()
+				case "unasked":
+					t.Errorf("%s: the answers of a majority were not enough", servers)
+				}
+				return nil, io.EOF
+			}})
+			defer e.Close()
+			s := e.NewSession(time.Minute, noHandler{})
+			s.id = 7
+			c, err := s.connect(t.Context(), time.Now())
+			if err == nil {
+				c.Close()
+			}
+			if !errors.Is(err, want) {
+				t.Errorf("%s: %v, want %v", servers, err, want)
+			}
+		})
+	}
 }
 
 // Pauses grow with an outage, but must not use up the time in which the session can be saved.

@@ -46,7 +46,7 @@ func (r connectResponse) answers(req connectRequest) bool {
 // A handshake sends the connect request on a new network connection, and reads the response.
 type handshake func(net.Conn) (connectResponse, error)
 
-// A greeting is a handshake that a server has answered.
+// A greeting is a handshake in which a server has granted the session.
 type greeting struct {
 	tcp      net.Conn
 	addr     Address
@@ -59,7 +59,7 @@ type greeting struct {
 	overtaken bool // a later handshake may move the session to another server
 }
 
-// dial connects to a server and does the handshake.
+// dial connects to a server and does the handshake. It returns errExpired if the server denies the session.
 func (e *Ensemble) dial(ctx context.Context, addr Address, ttl time.Duration, h handshake) (g greeting, err error) {
 	timeout := e.handshakeTimeout(ttl)
 	try, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w within %v", ErrNoReply, timeout))
@@ -70,6 +70,10 @@ func (e *Ensemble) dial(ctx context.Context, addr Address, ttl time.Duration, h 
 		stop := context.AfterFunc(try, func() { tcp.Close() })
 		g.tcp, g.sent = tcp, time.Now()
 		if g.response, err = h(tcp); stop() && err == nil {
+			if g.response.Session == 0 {
+				tcp.Close()
+				return greeting{}, errExpired
+			}
 			return g, nil
 		}
 		tcp.Close()

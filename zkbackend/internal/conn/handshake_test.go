@@ -11,13 +11,16 @@ import (
 // granted is the response that opens session 7 with a timeout of a minute.
 var granted = slices.Concat(int32s(37, 0, 60_000, 0, 7, 16), []byte("0123456789abcdef\x00"))
 
+// denied is the response for a session that the server does not have.
+var denied = slices.Concat(int32s(36, 0, 0, 0, 0, 16), make([]byte, 16))
+
 // A handshake gives the session that was asked for, or says that it has expired, or fails.
 func FuzzHandshake(f *testing.F) {
 	f.Add(granted, int64(0))
 	f.Add(slices.Concat(granted, int32s(16, endXid, 0, 0, 0)), int64(7))
 	f.Add(slices.Concat(granted, int32s(16, authXid, 0, 0, 0, 16, endXid, 0, 0, -112)), int64(7))
 	f.Add(granted, int64(8))
-	f.Add(slices.Concat(int32s(36, 0, 0, 0, 0, 16), make([]byte, 16)), int64(7))
+	f.Add(denied, int64(7))
 	f.Add([]byte("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"), int64(0))
 	f.Fuzz(func(t *testing.T, stream []byte, id int64) {
 		s := &Session{ensemble: new(Ensemble), id: id}

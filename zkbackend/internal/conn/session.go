@@ -204,6 +204,9 @@ func (s *Session) End(ctx context.Context) error {
 // Expire ends s on a new connection. If s is still running, it finds that it has expired.
 func (e *Ensemble) Expire(ctx context.Context, s *Session) error {
 	g, err := e.reach(ctx, s, e.LookUp(ctx, s.ttl), time.Now(), s.greetAndEnd)
+	if errors.Is(err, errExpired) {
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("session %x was not ended, and expires after %v: %w", uint64(s.id), s.ttl, err)
 	}
