@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/pprof"
 	"strings"
 	"sync"
 	"testing"
@@ -36,6 +37,7 @@ func TestMembackend(t *testing.T) {
 							return // the release timeout leaves Close no time for that
 						}
 						t.Errorf("driver contract: %s", violation)
+						_ = pprof.Lookup("goroutine").WriteTo(t.Output(), 1) // what the Client is waiting for
 					}))
 				})
 			})
