@@ -25,7 +25,7 @@ func together(t *testing.T, s *session, p *tap, calls ...func() error) error {
 	unblock := sync.OnceFunc(func() { close(block) })
 	defer unblock()
 	s.backend.ensemble.ExpectLatency(longTTL)
-	s.tree.missedDir.Store(nil)
+	expectDirs(s, false)
 	c.Batcher.Slow = time.Hour // so that the blocked requests count as in flight
 	p.on(func(int32, []byte) error { <-block; return nil })
 	var wg sync.WaitGroup
@@ -71,13 +71,7 @@ func leaves(t *testing.T, l *lock, target error) func() error {
 func TestBatch(t *testing.T) {
 	addr, p := single(t), new(tap)
 	s, c := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, addr), operator(t, addr)
-	keep := func(name string) { // the server removes an empty directory
-		t.Helper()
-		if err := s.tree.create(mustConn(t, s), s.tree.lock(name), nil, zk.FlagPersistent); err != nil && !errors.Is(err, zk.ErrNodeExists) {
-			t.Fatal(err)
-		}
-	}
-	attempt := func(name string) *lock { t.Helper(); keep(name); return s.newLock(name) }
+	attempt := func(name string) *lock { t.Helper(); keepDir(t, s, name); return s.newLock(name) }
 	run := func(t *testing.T, calls ...func() error) {
 		t.Helper()
 		if err := together(t, s, p, calls...); err != nil {
@@ -135,18 +129,15 @@ func TestBatch(t *testing.T) {
 			check(t, after)
 		}
 	})
-	t.Run("after a new name", func(t *testing.T) {
-		s.tree.missedDir.Store(nil)
-		mustRelease(t, mustAcquire(t, s, "new"))
-		if s.tree.missedDir.Swap(new(time.Now().Add(time.Hour))) == nil {
-			t.Error("the missing directory was not recorded")
+	t.Run("new names", func(t *testing.T) {
+		a, b, second := s.newLock("new a"), s.newLock("new b"), s.newLock("new a")
+		guessNew := func(call func() error) func() error { return func() error { expectDirs(s, true); return call() } }
+		run(t, guessNew(joins(t, a, true)), joins(t, b, true), joins(t, second, false))
+		if a.czxid != b.czxid {
+			t.Errorf("the nodes were created in the transactions %d and %d, want one", a.czxid, b.czxid)
 		}
-		c := mustConn(t, s)
-		defer func() { c.Close(); <-c.Done() }()
-		c.Batcher.Close() // so a creation fails unless it goes alone
-		if _, err := attempt("alone").create(c); err != nil {
-			t.Error(err)
-		}
+		check(t, a, second)
+		check(t, b)
 	})
 	t.Run("too large", func(t *testing.T) {
 		var locks []*lock
@@ -195,7 +186,7 @@ func TestBatchReplySpoiled(t *testing.T) {
 		},
 	} {
 		for _, ignored := range []bool{false, true} {
-			mustRelease(t, mustAcquire(t, s, "b")) // creates the directory
+			createDir(t, s, "b")
 			a, b := mustAcquire(t, s, "a"), s.newLock("b")
 			hits := sp.hits.Load()
 			sp.set(&fault{op: opMulti, ignored: ignored, spoil: spoil})

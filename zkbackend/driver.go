@@ -9,12 +9,14 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/lease"
+	"example.com/distlock/internal/lib/rollback"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
 var (
 	_ driver.SessionDriver = (*backend)(nil)
 	_ driver.Sharer        = (*backend)(nil)
+	_ driver.Warner        = (*backend)(nil)
 	_ lease.Announcer      = (*backend)(nil)
 )
 
@@ -23,6 +25,9 @@ type backend struct {
 	ensemble  *conn.Ensemble
 	tree      *tree
 	inspector inspector
+	sweeper   sweeper
+	numbers   rollback.Detector
+	warn      func(error)
 }
 
 // capabilities lacks Prompt, since a request cannot be canceled.
@@ -34,6 +39,9 @@ var capabilities = driver.Capabilities{
 
 // Capabilities implements driver.Driver.
 func (b *backend) Capabilities() driver.Capabilities { return capabilities }
+
+// OnWarning implements driver.Warner.
+func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 
 // AnnouncesLosses implements lease.Announcer, since holders watch their nodes. Inspecting a fixed lease
 // as well would cost a second session, and a write each time.

@@ -31,10 +31,12 @@ func (s *session) SetUp(c *conn.Conn) error {
 	s.mu.Lock()
 	paths := slices.Collect(maps.Keys(s.nodes))
 	s.mu.Unlock()
+	if err := c.WatchAll(paths); err != nil {
+		return err
+	}
 	if len(paths) > 0 {
 		s.backend.ensemble.Go(func() { s.pollListed(c, paths) })
 	}
-	s.watchOwn(c, paths) // if c has broken, no heartbeat succeeds on it, and the next connection repeats all this
 	s.wakeWaiters()
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
 // The testbed's usual ZooKeeper hides no nodes, so these tests change its replies. TestZooKeeperReplay
@@ -77,7 +78,7 @@ func TestHiddenNode(t *testing.T) {
 			}
 			mustRelease(t, between)
 			for range 2 {
-				if err := s.Do(soon(t), last.findPlace); err != nil {
+				if err := s.Do(soon(t), func(c *conn.Conn) error { return last.findPlace(c, c.List) }); err != nil {
 					t.Fatal(err)
 				}
 				if _, granted, _ := last.grant(); granted {
@@ -210,25 +211,6 @@ func TestFirstNodeAndMarkAreReplayable(t *testing.T) {
 		t.Fatal(err)
 	}
 	check(s.tree.marks("a"))
-}
-
-// Operators can tell the servers to keep directories. Then clients must keep them too.
-func TestFailedAttemptKeepsUsedDirectory(t *testing.T) {
-	t.Parallel()
-	addr := single(t)
-	s, c := newSession(t, testRoot(t), addr), operator(t, addr)
-	l := s.newLock("a")
-	if err := s.tree.create(mustConn(t, s), l.dir, nil, zk.FlagPersistent); err != nil {
-		t.Fatal(err)
-	}
-	mustRelease(t, mustAcquire(t, s, "a"))
-	l.maybeCreated = true // as after a request that was lost
-	if err := l.Release(soon(t)); !errors.Is(err, driver.ErrNotHeld) {
-		t.Fatal(err)
-	}
-	if exists, _, err := c.Exists(l.dir); !exists {
-		t.Errorf("the directory is gone: %v", err)
-	}
 }
 
 // The session does not know this node yet when it reconnects.

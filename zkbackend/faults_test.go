@@ -26,7 +26,7 @@ func TestCallsSurviveBrokenConnections(t *testing.T) {
 	p, addr := proxied(t)
 	root := testRoot(t)
 	s, rival, c := newSession(t, root, p.Addr()), newSession(t, root, addr), operator(t, addr)
-	mustRelease(t, mustAcquire(t, s, "a")) // creates the directory
+	createDir(t, s, "a")
 	broken := func(call string, f func() error) {
 		t.Helper()
 		lost := p.Stats().Lost

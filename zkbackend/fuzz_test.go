@@ -106,7 +106,7 @@ func FuzzQueueOrder(f *testing.F) {
 			name := string(request[4+len("/dir/") : len(request)-1])
 			return dataReply("", zk.Stat{Czxid: int64(slices.Index(arrivals, name) + 1), Mzxid: 1})
 		})
-		queue, err := readQueue(c, "/dir")
+		queue, _, err := readQueue(c, c.List, "/dir")
 		if err != nil || !slices.EqualFunc(queue, arrivals, func(n node, name string) bool { return n.name == name }) {
 			t.Errorf("the queue is %+v (%v), want %q", queue, err, arrivals)
 		}
@@ -126,6 +126,8 @@ func FuzzReply(f *testing.F) {
 		success(statBytes(stat)),
 		success(),
 		dataReply(layoutVersion, stat),
+		success(result(opCreate2, append(withLength([]byte("/dir")), statBytes(stat)...)...), result(opCreate, withLength([]byte("/dir/lock.me."+firstNumber))...),
+			result(opDelete), created, result(opSetData, statBytes(stat)...), endOfResults),
 	} {
 		f.Add(uint8(request), reply)
 		f.Add(uint8(request), reply[:len(reply)-1])
@@ -142,9 +144,12 @@ func FuzzReply(f *testing.F) {
 		tree := newTree(Options{Root: defaultRoot})
 		var want []byte // the reply that has the result, if there is only one
 		var err error
-		switch request % 7 {
+		switch request % 8 {
+		case 7:
+			tree.dirs.lastMissing.Store(true)
+			fallthrough
 		case 0:
-			l := &lock{session: &session{tree: tree}, dir: "/dir", request: driver.Request{Owner: "me"}}
+			l := &lock{session: &session{tree: tree, backend: &backend{sweeper: sweeper{sweepRules: sweepRules{oneIn: math.MaxInt}}}}, dir: "/dir", request: driver.Request{Owner: "me"}}
 			if _, err = l.create(c); err == nil {
 				var dir zk.Stat
 				binary.Decode(reply[len(reply)-len(endOfResults)-statSize:], binary.BigEndian, &dir)

@@ -76,7 +76,7 @@ func readHolders(c *conn.Conn, dir string, n int) (holders []holder, err error) 
 	var nodes []node
 	for len(holders) == 0 {
 		if len(nodes) == 0 {
-			if nodes, err = readQueue(c, dir); err != nil || len(nodes) == 0 {
+			if nodes, _, err = readQueue(c, c.List, dir); err != nil || len(nodes) == 0 {
 				return nil, err
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
 	"github.com/go-zookeeper/zk"
 
@@ -56,7 +57,7 @@ type lock struct {
 	owner        string // in the name of the latest node that was requested; see nextOwner
 	path         string // of the node
 	czxid        int64  // the ID of the transaction that created the node
-	maybeCreated bool   // a request with an unknown outcome may have created a node or an empty directory
+	maybeCreated bool   // a request with an unknown outcome may have created a node
 	maybeDeleted bool   // a request with an unknown outcome may have deleted the node
 	size         int    // this attempt's part of session.size
 
@@ -77,7 +78,7 @@ func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
 	r.Owner = share.Tag(r.Owner, limit)
 	return &lock{
 		session: r.Session.(*session), request: r, limit: limit, dir: b.tree.lock(r.Name),
-		waiter: waiter{wake: make(chan struct{}, 1)},
+		waiter: waiter{wake: make(chan struct{}, 1), stride: share.NewStride()},
 	}
 }
 
@@ -148,7 +149,7 @@ func (l *lock) join(c *conn.Conn) error {
 	if alone {
 		return nil
 	}
-	err = l.findPlace(c)
+	err = l.findPlace(c, c.List)
 	if errors.Is(err, errNodeDeleted) {
 		l.session.untrack(l)
 		if err := l.delete(c); err != nil && !errors.Is(err, driver.ErrNotHeld) { // the node may only be hidden
@@ -165,9 +166,18 @@ func (l *lock) join(c *conn.Conn) error {
 func (l *lock) create(c *conn.Conn) (alone bool, err error) {
 	l.maybeCreated, l.owner = true, l.nextOwner()
 	create := conn.Create(l.dir+"/"+nodePrefix(l.owner), []byte(l.request.Metadata), l.session.tree.acl, zk.FlagEphemeralSequential)
+	b := l.session.backend
+	before := b.numbers.Highest()
 	results, err := l.session.tree.createContender(c, create, conn.TouchParent(l.dir))
 	if err != nil {
 		return false, err
+	}
+	dir := results[len(results)-1].Stat
+	if err := b.numbers.Record(before, dir.Mzxid); err != nil {
+		b.warn(err)
+	}
+	if dir.Czxid == dir.Mzxid {
+		b.dirCreated(c, time.UnixMilli(dir.Mtime))
 	}
 	return l.adopt(results), nil
 }
@@ -219,10 +229,7 @@ func (l *lock) Release(ctx context.Context) error {
 	return err
 }
 
-// delete deletes the node. If there is no node, delete tries to delete the directory, since
-// ZooKeeper never removes a container that has had no children. The server refuses this if
-// the directory has had a node. If another contender is about to create a node there, it
-// creates the directory again.
+// delete deletes the node. Its directory stays; see sweep.go.
 func (l *lock) delete(c *conn.Conn) error {
 	if l.maybeCreated {
 		if err := l.findNode(c); err != nil {
@@ -230,9 +237,6 @@ func (l *lock) delete(c *conn.Conn) error {
 		}
 	}
 	if l.path == "" {
-		if err := c.Apply(conn.DeleteUntouched(l.dir)); errors.Is(err, conn.ErrDisconnected) {
-			return err
-		}
 		l.maybeCreated = false
 		return driver.ErrNotHeld
 	}

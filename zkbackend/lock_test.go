@@ -61,7 +61,7 @@ func TestAcquireAndRelease(t *testing.T) {
 func TestRequestsOfFreeLock(t *testing.T) {
 	p := new(tap)
 	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, single(t))
-	mustRelease(t, mustAcquire(t, s, "a")) // creates the directory
+	createDir(t, s, "a")
 	var requests []int32
 	p.on(func(op int32, _ []byte) error { requests = append(requests, op); return nil })
 	mustRelease(t, mustAcquire(t, s, "a"))
@@ -349,20 +349,23 @@ func TestNodeIsDeletedBeforeQueueIsRead(t *testing.T) {
 	mustRelease(t, l)
 }
 
-// After a reconnect, the driver must notice which of the nodes are gone, even if it cannot
-// watch all of them at the same time.
+// After a reconnect, the driver must notice which of the nodes are gone, and watch the others. That
+// takes a few requests, which are sent together.
 func TestOperatorDeletesManyNodes(t *testing.T) {
 	p, addr := proxied(t)
-	s, c := newSession(t, testRoot(t), p.Addr()), operator(t, addr)
+	tp := new(tap)
+	s, c := newSessionWith(t, &Options{Root: testRoot(t), Dial: tp.dial}, p.Addr()), operator(t, addr)
 	const n = 100
 	var lost atomic.Int32
 	var locks []*lock
 	for i := range n {
-		l := s.newLockWith(fmt.Sprint(i), func(error) { lost.Add(1) })
+		l := s.newLockWith(fmt.Sprint(i, strings.Repeat("/", 250)), func(error) { lost.Add(1) })
 		mustBeGranted(t, l)
 		forbidList(t, c, l.dir) // so that only the watch can report the loss
 		locks = append(locks, l)
 	}
+	eventually(t, "the new nodes are watched", func() bool { return tp.count(opGetChildren2) >= n })
+	mustRenew(t, s)
 	disconnect(t, p, s)
 	for _, l := range locks[1:] {
 		if err := c.Delete(l.path, -1); err != nil {
@@ -374,7 +377,13 @@ func TestOperatorDeletesManyNodes(t *testing.T) {
 	if got := lost.Load(); got != n-1 {
 		t.Errorf("the driver reported %d losses before Renew succeeded, want %d", got, n-1)
 	}
-	mustRelease(t, locks[0])
+	if sent := tp.count(opSetWatches); sent != 2 {
+		t.Errorf("%d requests for the watches, want 2", sent)
+	}
+	if err := c.Delete(locks[0].path, -1); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the last lock is lost", func() bool { return lost.Load() == n })
 }
 
 // A waiter that sees no change must send only two read requests, and must leave no watch.

@@ -103,7 +103,10 @@ func newBackend(list []string, opts *Options) (*backend, error) {
 		}
 		config.Auth = append(config.Auth, conn.Auth(a))
 	}
-	return &backend{ensemble: conn.NewEnsemble(config), tree: newTree(o), inspector: inspector{maxIdle: 10 * time.Second}}, nil
+	return &backend{
+		ensemble: conn.NewEnsemble(config), tree: newTree(o), inspector: inspector{maxIdle: 10 * time.Second},
+		sweeper: sweeper{sweepRules: defaultSweepRules}, warn: func(error) {},
+	}, nil
 }
 
 // parseServers returns a "host:port" for each server, and the chroot, which may be "". The

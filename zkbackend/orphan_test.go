@@ -38,7 +38,7 @@ func TestCreateReplyLost(t *testing.T) {
 		t.Run(after, func(t *testing.T) {
 			p, addr := proxied(t)
 			s, c := newSession(t, testRoot(t), p.Addr()), operator(t, addr)
-			mustRelease(t, mustAcquire(t, s, "a")) // creates the directory
+			createDir(t, s, "a")
 			l := s.newLock("a")
 			p.FailReplies(1)
 			acquireWithoutReply(t, p, l)
@@ -65,7 +65,7 @@ func TestCreateArrivesLate(t *testing.T) {
 	t.Parallel()
 	p, addr := proxied(t)
 	s, c := newSession(t, testRoot(t), p.Addr()), operator(t, addr)
-	mustRelease(t, mustAcquire(t, s, "a"))
+	createDir(t, s, "a")
 	p.CutRequests()
 	l := s.newLock("a")
 	if _, err := l.Acquire(within(t, 50*time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
@@ -86,7 +86,7 @@ func TestCreateArrivesLate(t *testing.T) {
 func TestNodeOfAnotherSessionIsNotAdopted(t *testing.T) {
 	p, addr := proxied(t)
 	s, c := newSession(t, testRoot(t), p.Addr()), operator(t, addr)
-	mustRelease(t, mustAcquire(t, s, "a"))
+	createDir(t, s, "a")
 	l := s.newLock("a")
 	p.FailReplies(1)
 	acquireWithoutReply(t, p, l)

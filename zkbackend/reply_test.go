@@ -48,7 +48,7 @@ func (t *trial) call(name string, want error, f func(context.Context) error, ops
 	case 0:
 		t.set(first, &fault{op: opHandshake, spoil: handshakeSpoils[handshake], variant: pick(1000)})
 	case 1:
-		t.set(first, reply(opDial, opAuth, opGetData, opSetData, opGetChildren2))
+		t.set(first, reply(opDial, opAuth, opGetData, opSetData, opGetChildren2, opSetWatches))
 	default:
 		t.set(first)
 	}
@@ -204,6 +204,32 @@ func TestRefusedWatchOfHolder(t *testing.T) {
 			receive(t, lost)
 		})
 	}
+}
+
+// Nor may a session be renewed unless the server has confirmed the watches of its new connection.
+func TestRefusedWatchesAfterReconnect(t *testing.T) {
+	addr, p := single(t), new(spoiler)
+	s, c := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, addr), operator(t, addr)
+	l, lost := acquireWithMetadata(t, s, "a", "")
+	forbidList(t, c, l.dir) // so that only the watch can report the loss
+	eventually(t, "the node is watched", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return len(s.granted)+len(s.grantedBefore) == 0
+	})
+	for _, f := range []*fault{refusal(opSetWatches), {op: opSetWatches, spoil: func([]byte, int) []byte { return int32s(-2, 0, 0, 0) }}} { // the reply to a ping
+		before, hits := mustConn(t, s), p.hits.Load()
+		p.set(f, &fault{op: opSetWatches, spoil: func(r []byte, _ int) []byte { return r }})
+		before.Close()
+		<-before.Done()
+		if mustRenew(t, s); p.hits.Load()-hits != 2 {
+			t.Errorf("the session was renewed after %d requests for its watches, want 2", p.hits.Load()-hits)
+		}
+	}
+	if err := c.Delete(l.path, -1); err != nil {
+		t.Fatal(err)
+	}
+	receive(t, lost)
 }
 
 // The nodes of a waiter and its predecessor are gone, but the server confirms only one of the

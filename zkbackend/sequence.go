@@ -40,6 +40,15 @@ func (n node) before(o node) bool { return !n.exhausted() && !o.exhausted() && n
 // server may give the maximum to a younger node.
 func (n node) justWrapped() bool { return n.seq < math.MinInt32/2 }
 
+// departures returns how many nodes have left a directory between two stats, or math.MaxInt if its counter is
+// exhausted. Cversion counts the nodes that have come plus those that have gone, and may wrap around.
+func departures(before, now *zk.Stat) int {
+	if uint32(now.Cversion+now.NumChildren)/2 == math.MaxInt32 {
+		return math.MaxInt
+	}
+	return int(uint32(now.Cversion-before.Cversion-(now.NumChildren-before.NumChildren)) / 2)
+}
+
 func byNumber(a, b node) int { return cmp.Compare(a.seq, b.seq) }
 
 // contenders returns the contenders' nodes in a lock's directory, or none if there is no directory.
@@ -48,20 +57,27 @@ func contenders(c *conn.Conn, dir string) ([]node, error) {
 	return parseNodes(children), err
 }
 
-// readQueue returns the contenders' nodes in a lock's directory, the oldest first. It reads the
-// nodes only if their numbers do not tell the order.
-func readQueue(c *conn.Conn, dir string) ([]node, error) {
-	nodes, err := contenders(c, dir)
-	if err != nil {
-		return nil, err
+// A lister is conn.Conn.List or conn.Conn.WatchList.
+type lister func(dir string) ([]string, *zk.Stat, error)
+
+// readQueue returns the contenders' nodes in a lock's directory, the oldest first, and the directory's stat.
+// If there is no directory, it returns neither. It reads the nodes only if their numbers do not tell the order.
+func readQueue(c *conn.Conn, list lister, dir string) ([]node, *zk.Stat, error) {
+	names, dirStat, err := list(dir)
+	if errors.Is(err, zk.ErrNoNode) {
+		return nil, nil, nil
 	}
+	if err != nil {
+		return nil, nil, err
+	}
+	nodes := parseNodes(names)
 	slices.SortFunc(nodes, byNumber)
 	ordered := true
 	for i := 1; i < len(nodes); i++ {
 		ordered = ordered && nodes[i-1].before(nodes[i])
 	}
 	if ordered {
-		return nodes, nil
+		return nodes, dirStat, nil
 	}
 	err = conn.ForNodes(len(nodes), func(i int) error {
 		_, stat, err := c.Get(dir + "/" + nodes[i].name)
@@ -71,14 +87,14 @@ func readQueue(c *conn.Conn, dir string) ([]node, error) {
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	nodes = slices.DeleteFunc(nodes, func(n node) bool { return n.czxid == 0 }) // deleted in between
 	if len(nodes) == 0 {
-		return readQueue(c, dir) // there may be new ones
+		return readQueue(c, list, dir) // there may be new ones
 	}
 	slices.SortFunc(nodes, func(a, b node) int { return cmp.Compare(a.czxid, b.czxid) })
-	return nodes, nil
+	return nodes, dirStat, nil
 }
 
 // renumber replaces l's node, whose number has just wrapped, by one with the maximum. Otherwise

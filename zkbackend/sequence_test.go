@@ -276,7 +276,7 @@ func TestInspectWithEqualNumbers(t *testing.T) {
 	addr := single(t)
 	s, c := newSession(t, testRoot(t), addr), operator(t, addr)
 	for _, owners := range []string{"abc", "bca", "cab"} { // the server lists the nodes in any order
-		mustRelease(t, mustAcquire(t, s, owners)) // creates the directory
+		createDir(t, s, owners)
 		for owner := range strings.SplitSeq(owners, "") {
 			path := s.tree.lock(owners) + "/" + nodePrefix(owner) + "2147483647"
 			if _, err := c.Create(path, []byte(owner), zk.FlagEphemeral, zk.WorldACL(zk.PermAll)); err != nil {

@@ -24,7 +24,7 @@ type session struct {
 
 	mu      sync.Mutex
 	nodes   map[string]*lock   // this session's locks, by the path of their node
-	waiters map[string][]*lock // this session's waiting locks, by the paths of their predecessors
+	waiters map[string][]*lock // this session's waiting locks, by the paths that they watch
 	size    int                // of the paths of all nodes that may exist; see maxSessionSize
 	orphans []orphan
 

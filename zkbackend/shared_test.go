@@ -1,10 +1,13 @@
 package zkbackend
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
+	"math"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"github.com/go-zookeeper/zk"
@@ -29,45 +32,135 @@ func joinShared(t *testing.T, s *session, limit int, want bool) *lock {
 	return l
 }
 
-// mustWatch waits until l watches these locks and no others.
-func mustWatch(t *testing.T, l *lock, others ...*lock) {
+// mustWatch waits until l watches this path.
+func mustWatch(t *testing.T, l *lock, path string) {
 	t.Helper()
-	eventually(t, "the waiter watches its predecessors", func() bool {
-		l.session.mu.Lock()
-		defer l.session.mu.Unlock()
-		watched := 0
-		for path, waiters := range l.session.waiters {
-			if slices.Contains(waiters, l) {
-				if watched++; !slices.ContainsFunc(others, func(o *lock) bool { return o.path == path }) {
-					return false
-				}
-			}
-		}
-		return watched == len(others)
-	})
+	eventually(t, "the waiter watches "+path, func() bool { return predecessorOf(t, l) == path })
 }
 
-func TestSharerWatchesAsManyNodesAsItsLimit(t *testing.T) {
+// semaphoreQueue returns the holders of a full semaphore, and the waiters behind them.
+func semaphoreQueue(t *testing.T, s *session, limit, waiting int) (holders, waiters []*lock) {
+	t.Helper()
+	for range limit {
+		holders = append(holders, joinShared(t, s, limit, true))
+	}
+	for range waiting {
+		l := newSharer(s, limit)
+		l.stride = 1
+		if _, granted, err := l.Enqueue(soon(t)); granted || err != nil {
+			t.Fatalf("Enqueue: %v, %v", granted, err)
+		}
+		waiters = append(waiters, l)
+	}
+	return holders, waiters
+}
+
+// Whichever holder leaves, the first waiter enters, and its announcement makes the next one watch the holders.
+func TestReleaseWakesFewOfManySharers(t *testing.T) {
+	t.Parallel()
+	p := new(tap)
+	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, patient(t).Addr())
+	holders, waiters := semaphoreQueue(t, s, 20, 20)
+	var waits []<-chan waited
+	for i, l := range waiters {
+		if waits = append(waits, waiting(t, t.Context(), l)); i > 0 {
+			mustWatch(t, l, waiters[i-1].path)
+		}
+	}
+	mustWatch(t, waiters[0], waiters[0].dir)
+	var lists atomic.Int32
+	p.on(func(op int32, packet []byte) error {
+		if op == opGetChildren2 && bytes.Contains(packet, withLength([]byte(holders[0].dir))) {
+			lists.Add(1)
+		}
+		return nil
+	})
+	order := []int{19, 0, 7, 8, 18}
+	for i, h := range order {
+		mustRelease(t, holders[h])
+		mustFollow(t, receive(t, waits[i]), holders[h].czxid)
+		mustWatch(t, waiters[i+1], holders[h].dir)
+	}
+	if n := int(lists.Load()); n > 4*len(order) {
+		t.Errorf("%d releases caused %d reads of the queue", len(order), n)
+	}
+	if slices.ContainsFunc(waits, func(w <-chan waited) bool { return len(w) > 0 }) {
+		t.Error("too many holders at once")
+	}
+}
+
+// The first waiter never calls Wait, so it announces nothing, like one that has crashed or an older client.
+func TestSilentWaiterDoesNotHoldUpSemaphore(t *testing.T) {
+	t.Parallel()
+	p := new(tap)
+	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, patient(t).Addr())
+	holders, waiters := semaphoreQueue(t, s, 2, 2)
+	lists, reads := p.count(opGetChildren2), p.count(opGetData)
+	w := waiting(t, soon(t), waiters[1])
+	mustRelease(t, holders[1])
+	eventually(t, "the waiter has watched the silent one, and has checked for room", func() bool { return p.count(opGetData) >= reads+2 })
+	mustRenew(t, s)
+	if n := p.count(opGetChildren2) - lists; n > 3 || len(w) > 0 { // the watches on its own node and the holders'
+		t.Fatalf("without room: %d lists, and granted is %t", n, len(w) > 0)
+	}
+	mustRelease(t, holders[0])
+	mustFollow(t, receive(t, w), holders[0].czxid)
+}
+
+// The announcement comes between a waiter's list and its watch. It keeps the holder's metadata.
+func TestAnnouncementBeforeWatch(t *testing.T) {
+	t.Parallel()
+	addr := single(t)
+	s, c := newSession(t, testRoot(t), addr), operator(t, addr)
+	holders, _ := semaphoreQueue(t, s, 2, 0)
+	first := newSharer(s, 2)
+	first.request.Metadata = "host 7"
+	if _, granted, err := first.Enqueue(soon(t)); granted || err != nil {
+		t.Fatalf("Enqueue: %v, %v", granted, err)
+	}
+	second := joinShared(t, s, 2, false)
+	mustRelease(t, holders[0])
+	mustFollow(t, receive(t, waiting(t, soon(t), first)), holders[0].czxid)
+	eventually(t, "the announcement has arrived", func() bool {
+		data, stat, err := c.Get(first.path)
+		return err == nil && stat.Version == 1 && string(data) == "host 7"
+	})
+	waiting(t, t.Context(), second)
+	mustWatch(t, second, second.dir)
+}
+
+func TestSharersWaitAcrossReconnect(t *testing.T) {
 	t.Parallel()
 	p, addr := proxied(t)
 	root := testRoot(t)
 	a, b := newSession(t, root, addr), newSession(t, root, p.Addr())
-	oldest, holder := joinShared(t, a, 2, true), joinShared(t, a, 2, true)
+	holders, _ := semaphoreQueue(t, a, 2, 0)
 	first, second := joinShared(t, b, 2, false), joinShared(t, b, 2, false)
 	firstWait, secondWait := waiting(t, soon(t), first), waiting(t, soon(t), second)
-	mustWatch(t, first, oldest, holder)
-	mustWatch(t, second, holder, first)
+	mustWatch(t, first, first.dir)
+	mustWatch(t, second, first.path)
 
 	disconnect(t, p, b)
-	mustRelease(t, holder)
+	mustRelease(t, holders[1])
 	p.Heal()
-	mustFollow(t, receive(t, firstWait), holder.czxid)
-	mustWatch(t, first)
-	mustWatch(t, second, oldest, first)
-
-	mustRelease(t, oldest)
+	mustFollow(t, receive(t, firstWait), holders[1].czxid)
+	mustWatch(t, second, second.dir)
+	mustRelease(t, holders[0])
 	mustFollow(t, receive(t, secondWait), first.czxid)
-	mustWatch(t, second)
+}
+
+func TestDepartures(t *testing.T) {
+	stat := func(created, children int32) *zk.Stat {
+		return &zk.Stat{Cversion: 2*created - children, NumChildren: children}
+	}
+	for _, created := range []int32{10, 1<<30 - 2, math.MaxInt32 - 6} { // the second makes Cversion wrap around
+		if n := departures(stat(created, 4), stat(created+5, 6)); n != 3 {
+			t.Errorf("after %d nodes: %d departures, want 3", created, n)
+		}
+	}
+	if n := departures(stat(math.MaxInt32, 4), stat(math.MaxInt32, 4)); n != math.MaxInt {
+		t.Errorf("with an exhausted counter: %d departures", n)
+	}
 }
 
 func TestReadersOfOneSessionWatchTheWriter(t *testing.T) {
@@ -78,7 +171,7 @@ func TestReadersOfOneSessionWatchTheWriter(t *testing.T) {
 	for range 3 {
 		l := joinShared(t, s, share.Unlimited, false)
 		waits = append(waits, waiting(t, soon(t), l))
-		mustWatch(t, l, writer)
+		mustWatch(t, l, writer.path)
 	}
 	mustRelease(t, writer)
 	for _, w := range waits {

@@ -22,8 +22,10 @@ const (
 	opGetChildren2    = 12
 	opCheck           = 13
 	opMulti           = 14
+	opCreate2         = 15
 	opCreateContainer = 19
 	opAuth            = 100
+	opSetWatches      = 101
 
 	opDial      = -100 // not an operation of the protocol
 	opHandshake = -101 // likewise

@@ -20,8 +20,7 @@ type tree struct {
 	openAbove  string // the Root whose parents are open to other programs, or ""; see aclFor
 	visitor    bool   // see errUnused
 	parentNote []byte // the data of a new root and its parents; see Wipe
-
-	missedDir atomic.Pointer[time.Time] // when a lock last had no directory
+	dirs       dirGuess
 }
 
 func newTree(o Options) *tree {
@@ -36,27 +35,63 @@ func newTree(o Options) *tree {
 	return t
 }
 
-// batchPause is how long creations are not batched after a lock has had no directory. If many names
-// are new, nearly every batch would fail, and only cost its callers a round trip.
-const batchPause = 200 * time.Millisecond
-
-// createContender sends a transaction that ends with create and touchDir. It creates the directory if
-// that is missing.
+// createContender sends a transaction that ends with create and touchDir. If the directory is missing, the
+// transaction begins by creating it. So no directory is ever left unused, which ZooKeeper would not remove.
 func (t *tree) createContender(c *conn.Conn, create, touchDir conn.Op) ([]zk.MultiResponse, error) {
-	dir, ops := touchDir.Path, []conn.Op{create, touchDir}
-	for {
-		send := c.Batch
-		if last := t.missedDir.Load(); last != nil && time.Since(*last) < batchPause {
-			send = c.Transact
+	dir := touchDir.Path
+	missing, err := t.dirs.isMissing(c, dir)
+	if err != nil {
+		return nil, err
+	}
+	for guessed := true; ; guessed = false {
+		ops := []conn.Op{create, touchDir}
+		if missing {
+			createDir := conn.Create(dir, nil, t.acl, zk.FlagContainer)
+			ops = slices.Concat([]conn.Op{createDir}, replayable(create.Path+firstNumber, create), []conn.Op{touchDir})
 		}
-		if results, err := send(dir, ops...); !errors.Is(err, zk.ErrNoNode) {
-			return results, err
-		}
-		t.missedDir.Store(new(time.Now()))
-		if err := t.ensureDir(c, dir); err != nil {
+		results, err := c.Batch(dir, ops...)
+		switch {
+		case err == nil:
+			t.dirs.record(missing)
+			return results, nil
+		case missing && errors.Is(err, zk.ErrNoNode):
+			if err := t.ensureDir(c, t.locks()); err != nil {
+				return nil, err
+			}
+		case missing && errors.Is(err, zk.ErrNodeExists), missing && guessed && errors.Is(err, zk.ErrNoAuth):
+			missing = false
+		case errors.Is(err, zk.ErrNoNode):
+			missing = true
+		default:
 			return nil, err
 		}
-		ops = append(replayable(create.Path+firstNumber, create), touchDir)
+	}
+}
+
+// A dirGuess predicts whether a lock needs a new directory: it does if the last one did. A wrong guess
+// fails a whole batch. So while locks of both kinds arrive, each reads its directory first.
+type dirGuess struct {
+	lastMissing atomic.Bool
+	changed     atomic.Pointer[time.Time] // when lastMissing last did
+}
+
+// mixedFor is how long a dirGuess reads directories after lastMissing has changed.
+const mixedFor = 200 * time.Millisecond
+
+func (g *dirGuess) isMissing(c *conn.Conn, dir string) (bool, error) {
+	if changed := g.changed.Load(); changed == nil || time.Since(*changed) > mixedFor {
+		return g.lastMissing.Load(), nil
+	}
+	_, _, err := c.Get(dir)
+	if errors.Is(err, conn.ErrDisconnected) {
+		return false, err
+	}
+	return errors.Is(err, zk.ErrNoNode), nil
+}
+
+func (g *dirGuess) record(missing bool) {
+	if g.lastMissing.Swap(missing) != missing {
+		g.changed.Store(new(time.Now()))
 	}
 }
 

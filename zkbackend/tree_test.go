@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"sync"
-	"sync/atomic"
+	"math"
 	"testing"
 	"time"
 
@@ -16,173 +14,86 @@ import (
 	"example.com/distlock/internal/lib/core/task"
 )
 
-// leakedDirs returns the directories that never had a child. The server never removes them.
-func leakedDirs(t testing.TB, c *zk.Conn, l layout) (dirs []string) {
-	t.Helper()
-	if _, err := c.Sync(l.locks()); err != nil {
-		t.Fatal(err)
-	}
-	children, _, err := c.Children(l.locks())
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range children {
-		exists, st, err := c.Exists(l.locks() + "/" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if exists && st.Cversion == 0 {
-			dirs = append(dirs, name)
-		}
-	}
-	return dirs
-}
-
-// abandonWithDir makes an attempt that fails after it has created the directory and
-// before it has created its node.
-func abandonWithDir(t testing.TB, p *tap, l *lock) {
-	t.Helper()
-	ctx, cancel := context.WithCancel(soon(t))
-	defer cancel()
-	var dir atomic.Bool
-	p.on(func(op int32, _ []byte) error {
-		if op == opCreateContainer {
-			dir.Store(true)
-		}
-		if op == opMulti && dir.Load() {
-			p.on(nil)
-			cancel()
-			return errCut
-		}
-		return nil
-	})
-	if _, err := l.Acquire(ctx); !errors.Is(err, context.Canceled) {
-		t.Fatalf("Acquire: %v", err)
-	}
-}
-
-// The attempts fail after they have created the directory, and before they have created a
-// node in it.
+// The server never removes a directory that has had no node.
 func TestFailedAttemptLeavesNoDirectory(t *testing.T) {
-	check := func(t *testing.T, s *session, c *zk.Conn) {
-		t.Helper()
-		if left := leakedDirs(t, c, s.tree.layout); len(left) > 0 {
-			t.Errorf("the server never removes %d directories, such as %q", len(left), left[0])
-		}
+	t.Parallel()
+	addr, root := single(t), testRoot(t)
+	mustAcquire(t, newSession(t, root, addr), "other") // creates the directory of all locks
+	s := newSessionWith(t, &Options{Root: root, ACL: zk.WorldACL(zk.PermAll &^ zk.PermCreate)}, addr)
+	if _, err := s.newLock("a").Acquire(soon(t)); !task.IsPermanent(err) {
+		t.Errorf("Acquire: %v", err)
 	}
-	t.Run("before the node is created", func(t *testing.T) {
-		p, addr := new(tap), single(t)
-		s, c := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, addr), operator(t, addr)
-		for i := range 5 {
-			l := s.newLock(fmt.Sprint("order-", i))
-			abandonWithDir(t, p, l)
-			if left := leakedDirs(t, c, s.tree.layout); len(left) != 1 {
-				t.Fatalf("directories %q, want one: the fault has hit another request", left)
-			}
-			if err := l.Release(soon(t)); !errors.Is(err, driver.ErrNotHeld) {
-				t.Fatal(err)
-			}
-		}
-		check(t, s, c)
-	})
-	t.Run("the reply to the creation of the directory is lost", func(t *testing.T) {
-		px, addr := proxied(t)
-		p, c := new(tap), operator(t, addr)
-		s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, px.Addr())
-		mustRelease(t, mustAcquire(t, s, "other")) // creates the directory of all locks
-		l := s.newLock("order")
-		p.once(opCreateContainer, func() error { px.FailReplies(1); return nil })
-		acquireWithoutReply(t, px, l)
-		px.Heal()
-		if left := leakedDirs(t, c, s.tree.layout); len(left) != 1 {
-			t.Fatalf("directories %q, want one: the fault has hit another request", left)
-		}
-		if err := l.Release(soon(t)); !errors.Is(err, driver.ErrNotHeld) {
-			t.Fatal(err)
-		}
-		check(t, s, c)
-	})
-	t.Run("the server refuses to create the node", func(t *testing.T) {
-		addr, root := single(t), testRoot(t)
-		c := operator(t, addr)
-		mustAcquire(t, newSession(t, root, addr), "other") // creates the directory of all locks
-		s := newSessionWith(t, &Options{Root: root, ACL: zk.WorldACL(zk.PermAll &^ zk.PermCreate)}, addr)
-		if _, err := s.newLock("a").Acquire(soon(t)); !task.IsPermanent(err) {
-			t.Errorf("Acquire: %v", err)
-		}
-		check(t, s, c)
-	})
+	if exists, _, err := operator(t, addr).Exists(s.tree.lock("a")); exists || err != nil {
+		t.Errorf("the directory exists: %t, %v", exists, err)
+	}
 }
 
-// An abandoned attempt removes its directory while a rival uses the same directory.
-func TestRemovedDirectoryDoesNotDisturbRival(t *testing.T) {
-	addr, root := single(t), testRoot(t)
-	pa, pb := new(tap), new(tap)
-	a := newSessionWith(t, &Options{Root: root, Dial: pa.dial}, addr)
-	b := newSessionWith(t, &Options{Root: root, Dial: pb.dial}, addr)
-	c := operator(t, addr)
-	mustAcquire(t, a, "keep")
-	mustAcquire(t, b, "keep too")
+// expectDirs makes s guess that directories are missing, or that they exist.
+func expectDirs(s *session, missing bool) {
+	s.tree.dirs.lastMissing.Store(missing)
+	s.tree.dirs.changed.Store(nil)
+}
 
-	t.Run("before the rival creates its node", func(t *testing.T) {
-		l := a.newLock("a")
-		abandonWithDir(t, pa, l)
-		creates := pb.count(opMulti)
-		pb.once(opMulti, func() error { return want("Release", l.Release(soon(t)), driver.ErrNotHeld) })
-		held := mustAcquire(t, b, "a")
-		if n := pb.count(opMulti) - creates; n != 2 {
-			t.Errorf("%d create requests, want 2: the directory was not removed before the first", n)
+// createDir creates a lock's directory, so that the first request of the next attempt creates its node.
+func createDir(t *testing.T, s *session, name string) {
+	t.Helper()
+	mustRelease(t, mustAcquire(t, s, name))
+	expectDirs(s, false)
+}
+
+func TestRequestsForNewAndUsedNames(t *testing.T) {
+	t.Parallel()
+	p := new(tap)
+	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, patient(t).Addr())
+	keepDir(t, s, "used")
+	names := 0
+	cost := func(isNew bool) (transactions, reads int) {
+		name := "used"
+		if names++; isNew {
+			name = fmt.Sprint("new", names)
 		}
-		mustBeHeld(t, a, "a")
-		mustRelease(t, held)
-	})
-	t.Run("after the rival has created its node", func(t *testing.T) {
-		l := a.newLock("b")
-		abandonWithDir(t, pa, l)
-		held := mustAcquire(t, b, "b")
-		if err := l.Release(soon(t)); !errors.Is(err, driver.ErrNotHeld) {
-			t.Fatal(err)
+		transactions, reads = p.count(opMulti), p.count(opGetData)
+		mustRelease(t, mustAcquire(t, s, name))
+		return p.count(opMulti) - transactions, p.count(opGetData) - reads
+	}
+	s.backend.sweeper.oneIn = math.MaxInt // or it would read too
+	for _, isNew := range []bool{true, false} {
+		expectDirs(s, isNew)
+		if transactions, reads := cost(isNew); transactions != 1 || reads != 0 {
+			t.Errorf("new: %t, like the last name: %d transactions and %d reads", isNew, transactions, reads)
 		}
-		if n := children(t, c, b, "b"); len(n) != 1 {
-			t.Fatalf("nodes %q", n)
+		if transactions, _ := cost(!isNew); transactions != 2 || s.tree.dirs.changed.Load() == nil {
+			t.Errorf("new: %t, unlike the last name: %d transactions, or the change was not recorded", !isNew, transactions)
 		}
-		mustBeHeld(t, a, "b")
-		mustRelease(t, held)
-	})
-	t.Run("at random moments", func(t *testing.T) {
-		pb.on(nil)
-		for i := range 20 {
-			name := fmt.Sprint("c", i)
-			var wg sync.WaitGroup
-			wg.Go(func() {
-				l := a.newLock(name)
-				ctx, cancel := context.WithCancel(t.Context())
-				defer cancel()
-				left := rand.IntN(5)
-				pa.on(func(int32, []byte) error {
-					if left--; left == 0 {
-						cancel()
-						return errCut
-					}
-					return nil
-				})
-				_, _ = l.Acquire(ctx)
-				pa.on(nil)
-				if err := l.Release(soon(t)); err != nil && !errors.Is(err, driver.ErrNotHeld) {
-					t.Error(err)
-				}
-			})
-			l := b.newLock(name)
-			if _, err := enqueueAndWait(soon(t), l); err != nil {
-				t.Fatal(err)
-			}
-			mustRelease(t, l)
-			wg.Wait()
+		s.tree.dirs.changed.Store(new(time.Now().Add(time.Hour)))
+		if transactions, reads := cost(isNew); transactions != 1 || reads != 1 {
+			t.Errorf("new: %t, among mixed names: %d transactions and %d reads", isNew, transactions, reads)
 		}
-		if left := leakedDirs(t, c, a.tree.layout); len(left) > 0 {
-			t.Errorf("the server never removes the directories %q", left)
-		}
-	})
+	}
+}
+
+// keepDir creates a lock's directory so that the server does not remove it.
+func keepDir(t *testing.T, s *session, name string) {
+	t.Helper()
+	if err := s.tree.create(mustConn(t, s), s.tree.lock(name), nil, zk.FlagPersistent); err != nil && !errors.Is(err, zk.ErrNodeExists) {
+		t.Fatal(err)
+	}
+}
+
+// The server checks the permission first, so its refusal does not show that the directory exists.
+func TestUsedNameNeedsNoPermissionForNewOnes(t *testing.T) {
+	t.Parallel()
+	addr := single(t)
+	s := newSession(t, testRoot(t), addr)
+	keepDir(t, s, "used")
+	if _, err := operator(t, addr).SetACL(s.tree.locks(), zk.WorldACL(zk.PermRead), -1); err != nil {
+		t.Fatal(err)
+	}
+	expectDirs(s, true)
+	mustAcquire(t, s, "used")
+	if _, err := s.newLock("new").Acquire(soon(t)); !errors.Is(err, zk.ErrNoAuth) {
+		t.Errorf("Acquire of a new name: %v", err)
+	}
 }
 
 // An attempt whose context has ended sends no request, so Release needs no request either.
@@ -204,32 +115,6 @@ func TestCanceledAttemptSendsNoRequest(t *testing.T) {
 	}
 	if n := p.count(opMulti) - before; n > 0 {
 		t.Errorf("%d create requests, want none", n)
-	}
-}
-
-// The calls of Lock are canceled at random moments.
-func TestCanceledLockLeavesNoDirectory(t *testing.T) {
-	b := newTestBackend(t, &Options{Root: testRoot(t)}, single(t))
-	client := newClient(t, b, longTTL)
-	keep, err := client.Lock(soon(t), "keep")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range 400 {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(rand.IntN(2500))*time.Microsecond)
-		l, err := client.Lock(ctx, fmt.Sprint("order-", i))
-		cancel()
-		if err == nil {
-			if err := l.Unlock(); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	// Close would end the session under the attempts that are still running.
-	c := operator(t, b.ensemble.Servers...)
-	eventually(t, "the canceled calls remove their empty directories", func() bool { return len(leakedDirs(t, c, b.tree.layout)) == 0 })
-	if err := keep.Unlock(); err != nil {
-		t.Fatal(err)
 	}
 }
 

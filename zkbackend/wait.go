@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-zookeeper/zk"
+
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/share"
 	"example.com/distlock/zkbackend/internal/conn"
@@ -15,26 +17,30 @@ import (
 
 // A waiter is the part of a lock that knows its place in the queue.
 type waiter struct {
-	wake chan struct{} // tells Wait to check the state again
+	wake   chan struct{} // tells Wait to check the state again
+	stride int           // see share.Await
 
 	// Set by findPlace.
-	holder   string // path of the first node in the queue
-	negative string // path of an older node that, by its number, comes after this one; see giveWay
+	cue      share.Cue
+	holder   string   // path of the first node in the queue
+	negative string   // path of an older node that, by its number, comes after this one; see giveWay
+	listed   *zk.Stat // of the directory
+	surplus  int      // at least so many nodes of that list must go before a semaphore has room
 	seen     seenNodes
 
 	// Guarded by session.mu.
-	predecessors []string // paths of the nodes of which at least one must go first; nil if unknown
-	nextInLine   bool     // the lock is exclusive, and its predecessor is the only node before it
-	watching     []string // paths under which session.waiters may have this lock
+	awaited    string // path of the node that the cue is about, or of the directory; "" if the cue has come
+	nextInLine bool   // the lock is exclusive, and the awaited node is the only one before it
+	watching   string // path under which session.waiters has this lock, or ""
 }
 
-// Wait watches only the predecessors, so that a release of an exclusive lock wakes one waiter, or the
-// readers behind it.
+// Wait watches only for the cue that package share gives. So a release wakes one waiter, the readers
+// behind a writer, or a few waiters for a semaphore.
 func (l *lock) Wait(ctx context.Context) (uint64, error) {
-	for {
+	for step := l.watchForCue; ; {
 		number, granted, err := l.grant()
 		if err == nil && !granted {
-			err = l.session.Do(ctx, l.watchPredecessors)
+			err = l.session.Do(ctx, step)
 		}
 		if errors.Is(err, errNodeDeleted) {
 			err = fmt.Errorf("%w: %w", driver.ErrNotHeld, err)
@@ -42,13 +48,18 @@ func (l *lock) Wait(ctx context.Context) (uint64, error) {
 		if granted || err != nil {
 			return number, err
 		}
-		var stuck <-chan time.Time
+		var stuck, overdue <-chan time.Time
 		if l.negative != "" {
 			stuck = time.After(renumberTime)
+		} else if l.cue == share.Enters {
+			overdue = time.After(share.Patience)
 		}
+		step = l.watchForCue
 		select {
 		case <-stuck:
 			return 0, l.giveWay(ctx)
+		case <-overdue:
+			step = l.checkForRoom
 		case <-l.wake:
 		case <-l.session.Context().Done():
 		case <-ctx.Done():
@@ -56,78 +67,90 @@ func (l *lock) Wait(ctx context.Context) (uint64, error) {
 	}
 }
 
-// findPlace finds out which nodes precede this one in the queue. If this node no longer
-// exists, findPlace returns errNodeDeleted.
-func (l *lock) findPlace(c *conn.Conn) error {
-	nodes, err := readQueue(c, l.dir)
+// findPlace finds out which nodes precede this one in the queue, and what to wait for. If this node no
+// longer exists, findPlace returns errNodeDeleted.
+func (l *lock) findPlace(c *conn.Conn, list lister) error {
+	queue, dirStat, err := readQueue(c, list, l.dir)
 	if err != nil {
 		return err
 	}
 	own := l.node()
-	place := placeOf(own, nodes)
+	place := placeOf(own, queue)
 	if place < 0 {
 		l.session.NodeDeleted(l.path)
 		return errNodeDeleted
 	}
-	if nodes, err = l.seen.addHidden(c, l.dir, nodes[:place]); err != nil {
+	ahead, err := l.seen.addHidden(c, l.dir, queue[:place])
+	if err != nil {
 		return err
 	}
-	place = len(nodes)
-	nodes = append(nodes, own)
-	ahead := limitsOf(nodes[:place])
-	if err := share.Check(l.limit, ahead...); err != nil {
+	limits := limitsOf(ahead)
+	if err := share.Check(l.limit, limits...); err != nil {
 		return err
 	}
-	l.holder, l.negative = l.dir+"/"+nodes[0].name, ""
-	var predecessors []string
-	from, to := share.Blockers(l.limit, ahead)
-	for _, n := range nodes[from:to] {
-		predecessors = append(predecessors, l.dir+"/"+n.name)
-	}
-	for _, n := range nodes[:place] {
-		if n.seq < 0 && own.seq == math.MaxInt32 && from < to {
-			l.negative = l.dir + "/" + n.name
-			predecessors = []string{l.negative}
+	cue, owner := share.Await(l.limit, limits, l.stride)
+	l.cue, l.negative, l.listed, l.surplus = cue, "", dirStat, len(ahead)-l.limit+1
+	if cue == share.None {
+		if share.Announces(l.limit, len(queue)-place-1) {
+			announcement := conn.Write(l.path, []byte(l.request.Metadata))
+			go func() { _ = c.Apply(announcement) }() // if this fails, checkForRoom lets the others in
 		}
+		l.seen = seenNodes{}
+		l.await("", false)
+		return nil
 	}
 
-	l.session.mu.Lock()
-	defer l.session.mu.Unlock()
-	l.mayHold, l.nextInLine, l.predecessors = from == to, place == 1 && l.limit == share.Exclusive, predecessors
-	if l.mayHold {
-		l.seen = seenNodes{}
-		l.stopWaiting()
+	l.holder = l.dir + "/" + ahead[0].name
+	awaited := l.dir
+	if cue != share.AnyLeaves {
+		awaited += "/" + ahead[owner].name
 	}
+	for _, n := range ahead {
+		if n.seq < 0 && own.seq == math.MaxInt32 {
+			l.cue, l.negative = share.Leaves, l.dir+"/"+n.name
+			awaited = l.negative
+		}
+	}
+	l.await(awaited, len(ahead) == 1 && l.limit == share.Exclusive)
 	return nil
 }
 
-// watchPredecessors watches the predecessors that have no watch yet. If they are unknown, it
-// finds them instead and wakes Wait, which then calls watchPredecessors again.
-//
-// It also watches l's own node. Otherwise Wait could grant the lock although this node is gone.
+// await records what l waits for. If path is "", it may hold the lock.
+func (l *lock) await(path string, nextInLine bool) {
+	l.session.mu.Lock()
+	defer l.session.mu.Unlock()
+	l.mayHold, l.awaited, l.nextInLine = path == "", path, nextInLine
+	if l.watching != path {
+		l.stopWaiting()
+	}
+}
+
+// watchForCue sets the watch for l's cue, unless that is set. If the cue has come, it finds the next
+// one instead and wakes Wait, which then calls watchForCue again.
 //
 // Unless it is next in line, a waiter reads the queue after its predecessor has left. It could read earlier
 // by watching the node two places ahead. But that costs another read and another event, which slows short
 // locks more than it helps long ones.
-func (l *lock) watchPredecessors(c *conn.Conn) error {
+func (l *lock) watchForCue(c *conn.Conn) (err error) {
 	s := l.session
 	s.mu.Lock()
-	known, paths := l.predecessors != nil, []string{l.path}
-	for _, path := range l.predecessors {
-		if !slices.Contains(s.waiters[path], l) {
-			s.waiters[path] = append(s.waiters[path], l)
-			l.watching, paths = append(l.watching, path), append(paths, path)
-		}
+	path, isSet := l.awaited, l.watching != ""
+	if path != "" && !isSet {
+		s.waiters[path], l.watching = append(s.waiters[path], l), path
 	}
 	s.mu.Unlock()
-	if !known {
+	switch {
+	case path == "":
 		l.wakeUp()
-		return l.findPlace(c)
+		return l.findPlace(c, c.List)
+	case isSet:
+		return nil
+	case l.cue == share.AnyLeaves:
+		l.wakeUp()
+		err = l.findPlace(c, c.WatchList)
+	default:
+		err = l.watchNode(c, path)
 	}
-	err := conn.ForNodes(len(paths), func(i int) error {
-		_, err := c.Watch(paths[i])
-		return err
-	})
 	if err != nil { // l's node may be gone, so the predecessor's deletion must not grant the lock
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -137,44 +160,94 @@ func (l *lock) watchPredecessors(c *conn.Conn) error {
 	return err
 }
 
+// watchNode watches the awaited node. It also watches l's own. Otherwise Wait could grant the lock although
+// this node is gone.
+func (l *lock) watchNode(c *conn.Conn, awaited string) error {
+	paths := []string{l.path, awaited}
+	return conn.ForNodes(len(paths), func(i int) error {
+		if paths[i] == l.path || l.cue == share.Leaves {
+			_, err := c.Watch(paths[i])
+			return err
+		}
+		stat, err := c.WatchData(awaited)
+		if err == nil && stat.Version > 0 { // its owner has just entered
+			l.cueHasCome()
+		}
+		return err
+	})
+}
+
+// checkForRoom stands in for an announcement that may never come. It reads only the directory's
+// stat, so its cost does not depend on the length of the queue.
+func (l *lock) checkForRoom(c *conn.Conn) error {
+	_, stat, err := c.Get(l.dir)
+	if errors.Is(err, zk.ErrNoNode) || err == nil && departures(l.listed, stat) >= l.surplus {
+		l.cueHasCome()
+		return nil
+	}
+	return err
+}
+
+// cueHasCome makes Wait read the queue. The watch stays.
+func (l *lock) cueHasCome() {
+	l.session.mu.Lock()
+	defer l.session.mu.Unlock()
+	l.awaited = ""
+	l.wakeUp()
+}
+
 // NodeDeleted implements conn.Handler. It wakes the waiters behind the node, and tells the node's owner
 // that it is lost.
 func (s *session) NodeDeleted(path string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, l := range s.waiters[path] {
-		l.mayHold, l.predecessors = l.nextInLine, nil
-		l.wakeUp()
+		l.mayHold = l.nextInLine
 	}
-	delete(s.waiters, path)
+	s.wakeWaitersOf(path)
 	s.loseNode(path, errNodeDeleted)
 }
 
-// wakeWaiters makes all waiters find their predecessors again, and watch them on the next connection.
+// NodeChanged implements conn.Handler.
+func (s *session) NodeChanged(path string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wakeWaitersOf(path)
+}
+
+// wakeWaitersOf wakes the waiters whose watch on path is gone. The caller holds s.mu.
+func (s *session) wakeWaitersOf(path string) {
+	for _, l := range s.waiters[path] {
+		if l.watching = ""; path != l.dir { // the request that watches the directory also reads the queue
+			l.awaited = ""
+		}
+		l.wakeUp()
+	}
+	delete(s.waiters, path)
+}
+
+// wakeWaiters makes all waiters find their places again, and set their watches on the next connection.
 func (s *session) wakeWaiters() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, waiters := range s.waiters {
-		for _, l := range waiters {
-			l.predecessors, l.watching = nil, nil
-			l.wakeUp()
-		}
+	for path := range s.waiters {
+		s.wakeWaitersOf(path)
 	}
-	clear(s.waiters)
 	for _, l := range s.nodes {
-		l.predecessors = nil // even if it does not wait yet, since its node may be hidden now
+		l.awaited = "" // even if it does not wait yet, since its node may be hidden now
 	}
 }
 
 // stopWaiting removes l from the waiters of its session. The caller holds session.mu.
 func (l *lock) stopWaiting() {
-	waiters := l.session.waiters
-	for _, path := range l.watching {
-		if waiters[path] = slices.DeleteFunc(waiters[path], func(w *lock) bool { return w == l }); len(waiters[path]) == 0 {
-			delete(waiters, path)
-		}
+	waiters, path := l.session.waiters, l.watching
+	if path == "" {
+		return
 	}
-	l.watching = nil
+	if waiters[path] = slices.DeleteFunc(waiters[path], func(w *lock) bool { return w == l }); len(waiters[path]) == 0 {
+		delete(waiters, path)
+	}
+	l.watching = ""
 }
 
 func (l *lock) wakeUp() {

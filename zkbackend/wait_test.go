@@ -18,10 +18,7 @@ func predecessorOf(t *testing.T, l *lock) (path string) {
 	eventually(t, "the waiter watches a node", func() bool {
 		l.session.mu.Lock()
 		defer l.session.mu.Unlock()
-		if len(l.predecessors) != 1 {
-			return false
-		}
-		path = l.predecessors[0]
+		path = l.awaited
 		return slices.Contains(l.session.waiters[path], l)
 	})
 	return path
@@ -67,7 +64,7 @@ func TestReleaseWakesNoWaiterOfSimilarName(t *testing.T) {
 	a, b := newSession(t, root, addr), newSession(t, root, addr)
 	mustAcquire(t, a, "job")
 	l := mustEnqueue(t, b, "job")
-	if err := b.Do(soon(t), l.watchPredecessors); err != nil { // as Wait does, which would empty l.wake
+	if err := b.Do(soon(t), l.watchForCue); err != nil { // as Wait does, which would empty l.wake
 		t.Fatal(err)
 	}
 	for _, name := range []string{"job1", "job/1", "jo"} {

@@ -16,6 +16,7 @@ const (
 	notificationXid = -1
 	pingXid         = -2
 	authXid         = -4            // greetAndEnd's credentials
+	watchesXid      = -8            // Conn.WatchAll
 	endXid          = math.MaxInt32 // the request to end the session
 )
 
@@ -29,14 +30,21 @@ type checkedConn struct {
 	ended   atomic.Bool  // the server has confirmed the end of the session
 	invalid atomic.Bool  // the server has sent an invalid reply
 
-	progress func() // called when a part of a long reply has arrived
+	unconfirmed atomic.Int32 // requests of Conn.WatchAll without a reply
+	progress    func()       // called when such a reply, or a part of a long one, has arrived
 
 	mu       sync.Mutex
 	pending  []requestHeader // unanswered requests, oldest first
-	watching map[string]int  // running calls of Conn.Watch, by path
+	watching map[read]int    // running calls of Conn.watch
 }
 
 type requestHeader struct{ xid, op int32 }
+
+// A read is a request for the data or the children of a node.
+type read struct {
+	op   int32
+	path string
+}
 
 // Read passes on only valid packets. An invalid one ends the connection, so it has the
 // effect of a lost reply.
@@ -80,6 +88,9 @@ func (c *checkedConn) accept(r *reply) bool {
 		return code == 0 && r.answers(opNotification)
 	case xid == pingXid:
 		return r.complete()
+	case xid == watchesXid:
+		c.progress()
+		return code == 0 && r.complete() && c.unconfirmed.Add(-1) >= 0
 	case xid == endXid && c.ending.Load():
 		c.ended.Store(code == 0 && r.complete())
 		return c.ended.Load()
@@ -101,11 +112,10 @@ func (c *checkedConn) accept(r *reply) bool {
 // Write sends a packet. It drops the zk.Conn's connect request, since the handshake is
 // over.
 //
-// If a request asks for the children of a node in c.watching, Write adds a watch to it.
-// zk.Conn.ChildrenW would add the watch as well, but has two flaws. It keeps a channel
-// for each watch until the watch fires, even if nobody waits for it any more. And it has a
-// data race: a new zk.Conn goes through its watches and reads lastZxid while the first
-// replies arrive.
+// If a request is in c.watching, Write adds a watch to it. The zk.Conn's own watches have
+// two flaws. It keeps a channel for each until the watch fires, even if nobody waits for it
+// any more. And they have a data race: a new zk.Conn goes through its watches and reads
+// lastZxid while the first replies arrive.
 //
 // If sending fails, Write closes the connection and reports success. Then only the
 // zk.Conn's reader learns that the connection has ended. If its writer learned it too, a
@@ -123,7 +133,7 @@ func (c *checkedConn) Write(p []byte) (int, error) {
 	case h.op != opPing:
 		c.mu.Lock()
 		c.pending = append(c.pending, h)
-		if last := len(p) - 1; h.op == opGetChildren2 && c.watching[string(p[16:last])] > 0 {
+		if last := len(p) - 1; (h.op == opGetChildren2 || h.op == opGetData) && c.watching[read{h.op, string(p[16:last])}] > 0 {
 			packet = slices.Clone(p)
 			packet[last] = 1 // the field after the path: watch
 		}
@@ -135,11 +145,11 @@ func (c *checkedConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// addWatching adds n to the number of calls that are setting a watch on path.
-func (c *checkedConn) addWatching(path string, n int) {
+// addWatching adds n to the number of calls that are setting a watch with r.
+func (c *checkedConn) addWatching(r read, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.watching[path] += n; c.watching[path] == 0 {
-		delete(c.watching, path)
+	if c.watching[r] += n; c.watching[r] == 0 {
+		delete(c.watching, r)
 	}
 }

@@ -41,7 +41,7 @@ func newConn(s *Session, g greeting) (*Conn, error) {
 		c.Close()
 	})
 	c.timeout.Stop() // count starts it with the first request
-	c.checked = &checkedConn{Conn: g.tcp, r: bufio.NewReader(g.tcp), progress: func() { c.count(0) }, watching: make(map[string]int)}
+	c.checked = &checkedConn{Conn: g.tcp, r: bufio.NewReader(g.tcp), progress: func() { c.count(0) }, watching: make(map[read]int)}
 	_ = binary.Write(&c.checked.packet, binary.BigEndian, g.response) // cannot fail, since its size is fixed
 
 	client, events, err := zk.Connect([]string{"127.0.0.1:1"}, s.ttl, // the address is not used
@@ -68,6 +68,8 @@ func (c *Conn) event(ev zk.Event) {
 	switch {
 	case ev.Type == zk.EventNodeDeleted:
 		c.session.handler.NodeDeleted(ev.Path)
+	case ev.Type == zk.EventNodeDataChanged, ev.Type == zk.EventNodeChildrenChanged:
+		c.session.handler.NodeChanged(ev.Path)
 	case ev.Type != zk.EventSession || ev.State != zk.StateDisconnected:
 	case c.Err() == nil:
 		close(c.down)

@@ -36,6 +36,7 @@ type noHandler struct{}
 
 func (noHandler) SetUp(*Conn) error  { return nil }
 func (noHandler) NodeDeleted(string) {}
+func (noHandler) NodeChanged(string) {}
 func (noHandler) Lost(error)         {}
 
 // fakeServer returns a connection to a server that grants the session, and then runs serve.

@@ -27,25 +27,18 @@ func (c *Conn) ACL(path string) ([]zk.ACL, error) {
 
 // Children returns the names of the nodes in a directory, or none if there is no directory.
 func (c *Conn) Children(dir string) ([]string, error) {
-	c.begin()
-	names, _, err := c.zk.Children(dir)
-	if err = c.finish(dir, err); errors.Is(err, zk.ErrNoNode) {
+	names, _, err := c.List(dir)
+	if errors.Is(err, zk.ErrNoNode) {
 		err = nil
 	}
 	return names, err
 }
 
-// Watch makes c call Handler.NodeDeleted when an ephemeral node is deleted, or at once if it does not exist.
-// The watch is on the node's children. It can have none, so no other change uses the watch up.
-func (c *Conn) Watch(path string) (*zk.Stat, error) {
-	c.checked.addWatching(path, 1) // checkedConn.Write adds the watch to the request
-	defer c.checked.addWatching(path, -1)
+// List returns the names of the nodes in a directory, and its stat.
+func (c *Conn) List(dir string) ([]string, *zk.Stat, error) {
 	c.begin()
-	_, stat, err := c.zk.Children(path)
-	if err = c.finish(path, err); errors.Is(err, zk.ErrNoNode) {
-		c.session.handler.NodeDeleted(path)
-	}
-	return stat, err
+	names, stat, err := c.zk.Children(dir)
+	return names, stat, c.finish(dir, err)
 }
 
 // ForNodes sends a request for each of n nodes, up to 64 at the same time. It is no error if

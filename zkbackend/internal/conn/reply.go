@@ -23,8 +23,10 @@ const (
 	opGetChildren2    = 12
 	opCheck           = 13
 	opMulti           = 14
+	opCreate2         = 15 // the result of a transaction for a new container
 	opCreateContainer = 19
 	opAuth            = 100
+	opSetWatches      = 101
 )
 
 const statSize = 68 // bytes
@@ -80,6 +82,7 @@ func (r *reply) answers(op int32) bool {
 func (r *reply) results() {
 	applied, failed, explained := false, false, false
 	for !r.bad {
+		result := r.rest
 		op, last, code := r.int32(), r.uint(1) != 0, r.int32()
 		if last {
 			break
@@ -89,6 +92,8 @@ func (r *reply) results() {
 		switch op {
 		case opCreate:
 			r.name()
+		case opCreate2:
+			r.createdWithStat(result)
 		case opSetData:
 			r.stat()
 		case opError:
@@ -99,6 +104,17 @@ func (r *reply) results() {
 		}
 	}
 	r.require(failed == explained && (!failed || !applied))
+}
+
+// createdWithStat reads the rest of a result that has a path and a stat. Package zk cannot decode that. So it
+// becomes a result of opCreate, whose path ends with the bytes of the stat.
+func (r *reply) createdWithStat(result []byte) {
+	path := r.rest
+	r.name()
+	if r.stat(); !r.bad {
+		binary.BigEndian.PutUint32(result, opCreate)
+		binary.BigEndian.PutUint32(path, binary.BigEndian.Uint32(path)+statSize)
+	}
 }
 
 func (r *reply) stat() zk.Stat {

@@ -20,6 +20,9 @@ type Handler interface {
 	// notification wait until it returns.
 	NodeDeleted(path string)
 
+	// NodeChanged reports any other event of a watch, which is then used up.
+	NodeChanged(path string)
+
 	// Lost reports that the session cannot be resumed. why matches driver.ErrNotHeld. The session then
 	// stops with that cause, unless Lost has called Stop.
 	Lost(why error)

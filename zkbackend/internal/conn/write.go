@@ -23,13 +23,18 @@ type Op struct {
 
 const anyVersion = -1
 
-// Create creates a node. A container cannot be part of a transaction.
+// Create creates a node.
 func Create(path string, data []byte, acl []zk.ACL, flags int32) Op {
 	return Op{kind: opCreate, Path: path, data: data, ACL: acl, Flags: flags}
 }
 
+// Write replaces the data of a node.
+func Write(path string, data []byte) Op {
+	return Op{kind: opSetData, Path: path, data: data, version: anyVersion}
+}
+
 // Touch writes to a node, and leaves it without data.
-func Touch(path string) Op { return Op{kind: opSetData, Path: path, version: anyVersion} }
+func Touch(path string) Op { return Write(path, nil) }
 
 // TouchParent is Touch for a directory in which the same transaction has created a node.
 func TouchParent(dir string) Op {
@@ -39,11 +44,14 @@ func TouchParent(dir string) Op {
 // Delete deletes a node that has no children.
 func Delete(path string) Op { return Op{kind: opDelete, Path: path, version: anyVersion} }
 
-// DeleteUntouched is like Delete, but fails if the node has been written to.
-func DeleteUntouched(path string) Op { return Op{kind: opDelete, Path: path, version: 0} }
-
 // Exists makes a transaction fail unless a node exists.
 func Exists(path string) Op { return Op{kind: opCheck, Path: path, version: anyVersion} }
+
+// IfUnchanged makes op fail if its node has been written to since it had this stat.
+func (op Op) IfUnchanged(stat *zk.Stat) Op {
+	op.version = stat.Version
+	return op
+}
 
 // An OpError says which Op has made a transaction fail. The server has applied none.
 type OpError struct {
@@ -64,7 +72,7 @@ func (c *Conn) Apply(op Op) (err error) {
 	case op.kind == opCreate:
 		r.String, err = c.zk.Create(op.Path, op.data, op.Flags, op.ACL)
 	case op.kind == opSetData:
-		r.Stat, err = c.zk.Set(op.Path, nil, op.version)
+		r.Stat, err = c.zk.Set(op.Path, op.data, op.version)
 	case op.kind == opDelete:
 		err = c.zk.Delete(op.Path, op.version)
 	default: // Exists needs a transaction
@@ -103,7 +111,7 @@ func (op Op) request() any {
 	case opCreate:
 		return &zk.CreateRequest{Path: op.Path, Data: op.data, Acl: op.ACL, Flags: op.Flags}
 	case opSetData:
-		return &zk.SetDataRequest{Path: op.Path, Version: op.version}
+		return &zk.SetDataRequest{Path: op.Path, Data: op.data, Version: op.version}
 	case opDelete:
 		return &zk.DeleteRequest{Path: op.Path, Version: op.version}
 	}
@@ -117,6 +125,8 @@ func (op Op) confirmedBy(r zk.MultiResponse) bool {
 		digits, ok := strings.CutPrefix(r.String, op.Path)
 		_, numbered := ParseSequence(digits)
 		return ok && numbered
+	case op.Flags == zk.FlagContainer && len(r.String) == len(op.Path)+statSize: // see reply.createdWithStat
+		return strings.HasPrefix(r.String, op.Path)
 	case op.kind == opCreate:
 		return r.String == op.Path
 	case op.kind == opSetData:

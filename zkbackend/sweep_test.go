@@ -1,0 +1,138 @@
+package zkbackend
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// useDir locks a name once. Its directory is persistent, so that only a sweep removes it.
+func useDir(t *testing.T, s *session, name string) {
+	t.Helper()
+	keepDir(t, s, name)
+	mustRelease(t, mustAcquire(t, s, name))
+}
+
+func dirsOf(t *testing.T, c *zk.Conn, s *session) []string {
+	t.Helper()
+	dirs, _, err := c.Children(s.tree.locks())
+	if err != nil {
+		t.Fatal(err)
+	}
+	slices.Sort(dirs)
+	return dirs
+}
+
+func TestSweepRemovesOnlyIdleDirectories(t *testing.T) {
+	t.Parallel()
+	addr, p := patient(t).Addr(), new(tap)
+	s, c := newSession(t, testRoot(t), addr), operator(t, addr)
+	for _, name := range []string{"idle", "idle/2", "used-since", "released-since", "held", "used-during"} {
+		useDir(t, s, name)
+	}
+	keepDir(t, s, "never-used")
+	long := mustAcquire(t, s, "released-since")
+	mustAcquire(t, s, "held")
+	last, err := c.Set(s.tree.locks(), nil, -1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	useDir(t, s, "used-since")
+	mustRelease(t, long)
+
+	useDuring := sync.OnceFunc(func() { useDir(t, s, "used-during") })
+	p.on(func(op int32, _ []byte) error {
+		if op == opDelete || op == opMulti {
+			useDuring()
+		}
+		return nil
+	})
+	if err := newTestBackend(t, &Options{Root: s.tree.root, Dial: p.dial}, addr).sweep(soon(t), last.Mzxid); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := dirsOf(t, c, s), []string{"held", "never-used", "released-since", "used-during", "used-since"}; !slices.Equal(got, want) {
+		t.Errorf("the sweep has left %q, want %q", got, want)
+	}
+}
+
+func TestWhenSweepIsDue(t *testing.T) {
+	t.Parallel()
+	addr, p := single(t), new(tap)
+	s, c := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, addr), operator(t, addr)
+	useDir(t, s, "a")
+	useDir(t, s, "b")
+	locks := s.tree.locks()
+	check := func(when string, backlog int32, later time.Duration, want bool) {
+		t.Helper()
+		_, before, err := c.Get(locks)
+		if err != nil {
+			t.Fatal(err)
+		}
+		rules := sweepRules{backlog: backlog, idle: defaultSweepRules.idle}
+		last, due := rules.takeTurn(mustConn(t, s), locks, time.UnixMilli(before.Mtime).Add(later))
+		if due != want || due && last != before.Mzxid {
+			t.Errorf("%s: due is %t, with the transaction %d for %d", when, due, last, before.Mzxid)
+		}
+	}
+	check("with few directories", 2, time.Hour, false)
+	check("too soon", 1, time.Minute-time.Millisecond, false)
+	check("after a minute", 1, time.Minute, true)
+	check("after a leader with a fast clock", 1, -time.Hour, true)
+	p.once(opSetData, func() error { _, err := c.Set(locks, nil, -1); return err })
+	check("after another client was quicker", 1, time.Hour, false)
+	if _, err := c.SetACL(locks, zk.WorldACL(zk.PermCreate|zk.PermRead|zk.PermAdmin), -1); err != nil {
+		t.Fatal(err)
+	}
+	check("with the ACL of docs/zookeeper.md", 1, time.Hour, false)
+	mustAcquire(t, s, "c")
+}
+
+// The parent's counter is exhausted on the way, as after 25 days with 1,000 new names a second.
+func TestNewNamesStartSweeps(t *testing.T) {
+	t.Parallel()
+	const root = "/sweep"
+	addr := testbed.ZooKeeper(t, 1, testbed.ZooKeeperCounters(map[string]int32{root + "/locks": math.MaxInt32 - 3})).Addrs()[0]
+	gone, c := newSession(t, root, addr), operator(t, addr)
+	for i := range 5 {
+		useDir(t, gone, fmt.Sprint("old", i))
+	}
+	s := newSession(t, root, addr)
+	s.backend.sweeper.sweepRules = sweepRules{oneIn: 1, idle: 20 * time.Millisecond}
+	names := 0
+	eventually(t, "the directories of another client are gone", func() bool {
+		names++
+		held := mustAcquire(t, s, fmt.Sprint("recent", names))
+		mustBeHeld(t, gone, held.request.Name)
+		mustRelease(t, held)
+		return !slices.ContainsFunc(dirsOf(t, c, s), func(dir string) bool { return dir < "recent" })
+	})
+}
+
+func TestSweepThatFailsWarns(t *testing.T) {
+	t.Parallel()
+	addr, warnings := single(t), make(chan error, 1000)
+	s := newSession(t, testRoot(t), addr)
+	useDir(t, s, "old")
+	if _, err := operator(t, addr).SetACL(s.tree.locks(), zk.WorldACL(zk.PermAll&^zk.PermDelete), -1); err != nil {
+		t.Fatal(err)
+	}
+	s.backend.OnWarning(func(err error) { warnings <- err })
+	s.backend.sweeper.sweepRules = sweepRules{oneIn: 1}
+	names := 0
+	eventually(t, "there is a warning", func() bool {
+		names++
+		mustAcquire(t, s, fmt.Sprint("new", names))
+		return len(warnings) > 0
+	})
+	if err := <-warnings; !errors.Is(err, zk.ErrNoAuth) {
+		t.Errorf("warning: %v", err)
+	}
+}
