@@ -80,8 +80,7 @@ func (s *Session) setUp(c *Conn) error {
 }
 
 // reach returns the first handshake in which a server grants the session, or an error once each server has
-// failed. The error is errExpired if a majority denies the session, or if some do and the others fail. One
-// denial is no proof, since a former leader does not know the sessions of its successor.
+// failed. It returns errExpired as soon as one server has denied the session.
 //
 // It begins with Ensemble.server, and adds the next server when the last one has failed or has
 // had its head start. From then on each server is retried independently. A slow server needs
@@ -122,7 +121,6 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 	}
 
 	first := e.server.Load()
-	var denials []Address
 	var failures []failure // of the servers that were added; err is nil during the first attempt
 	pending := func(f failure) bool { return f.err == nil }
 	next := time.NewTimer(0)
@@ -148,12 +146,9 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 			}
 			i := int(r.server - first)
 			failures[i].err = r.err
-			if errors.Is(r.err, errExpired) {
-				denials = append(denials, failures[i].addr)
-			}
 			switch {
-			case countServers(denials) > countServers(addrs)/2:
-				return greeting{}, errExpired
+			case errors.Is(r.err, errExpired):
+				return greeting{}, r.err
 			case len(failures) < len(addrs):
 				if i == len(failures)-1 {
 					next.Reset(0)

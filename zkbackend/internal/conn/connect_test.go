@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -41,31 +42,35 @@ func TestFrozenLeaderDelaysNoOtherServer(t *testing.T) {
 	})
 }
 
-// A former leader and its followers deny the sessions of its successor. In the table, a host's name says what it does.
+// A former leader and its followers deny the sessions of its successor, and open no new ones. In the table, a
+// host's name says what it does.
 func TestWhoMayDenySession(t *testing.T) {
 	for servers, want := range map[string]error{
 		"denies:1":                                 errExpired,
-		"denies:1 grants:2 grants:3":               nil,
-		"denies:1 silent:2 grants:3":               nil,
-		"denies:1 denies:2 down:3 down:4 grants:5": nil,
-		"denies:1 denies:2 unasked:3":              errExpired,
-		"down:1 denies:2 silent:3":                 errExpired,
-
-		// A port stands for a server, which may also have an IPv6 address.
-		"denies:1 [denies:v6]:1 grants:2":                                          nil,
-		"denies:1 denies:2 unasked:3 [unasked:v6]:1 [unasked:v6]:2 [unasked:v6]:3": errExpired,
+		"denies:1 unasked:2 unasked:3":             errExpired,
+		"down:1 former:2 silent:3 denies:4":        errExpired,
+		"former:1 silent:2 grants:3":               nil,
+		"former:1 former:2 down:3 down:4 grants:5": nil,
+		"former:1":               io.EOF,
+		"former:1 down:2 down:3": io.EOF,
 	} {
 		synctest.Test(t, func(t *testing.T) {
+			var dials sync.Map // the addresses that have denied the session, and are next asked for a new one
 			e := NewEnsemble(Config{Dial: func(ctx context.Context, _, addr string) (net.Conn, error) {
-				switch kind, _, _ := strings.Cut(strings.TrimPrefix(addr, "["), ":"); kind {
-				case "grants":
+				kind, _, _ := strings.Cut(addr, ":")
+				_, asksForNew := dials.LoadAndDelete(addr)
+				switch {
+				case kind == "grants":
 					return answering(granted, func(net.Conn) {}), nil
-				case "denies":
+				case kind == "denies" && asksForNew:
+					return answering(granted, func(c net.Conn) { readPacket(c); c.Write(frame(endXid, codeOK)) }), nil
+				case kind == "denies", kind == "former" && !asksForNew:
+					dials.Store(addr, nil)
 					return answering(denied, func(net.Conn) {}), nil
-				case "silent":
+				case kind == "silent":
 					<-ctx.Done()
-				case "unasked":
-					t.Errorf("%s: the answers of a majority were not enough", servers)
+				case kind == "unasked":
+					t.Errorf("%s: one confirmed denial was not enough", servers)
 				}
 				return nil, io.EOF
 			}})

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -77,24 +76,6 @@ func (a Address) String() string {
 		return a.Host + " at " + a.HostPort
 	}
 	return a.HostPort
-}
-
-// countServers returns how many servers have these addresses. It takes the IPv4 and the IPv6 addresses of a name
-// for those of the same servers.
-func countServers(addrs []Address) (n int) {
-	type name struct{ host, port string }
-	ipv4, ipv6 := map[name]int{}, map[name]int{}
-	for _, a := range addrs {
-		ip, port, _ := net.SplitHostPort(a.HostPort)
-		own, other, listed := ipv4, ipv6, name{a.Host, port}
-		if strings.Contains(ip, ":") {
-			own, other = ipv6, ipv4
-		}
-		if own[listed]++; own[listed] > other[listed] {
-			n++
-		}
-	}
-	return n
 }
 
 // LookUp returns the current addresses of all servers, for a session with the timeout ttl. A dialer that gets a

@@ -114,8 +114,6 @@ func mostTelling(failures []failure) error {
 	rank := func(f failure) int {
 		op, ok := errors.AsType[*net.OpError](f.err)
 		switch {
-		case errors.Is(f.err, errExpired):
-			return 4
 		case task.IsPermanent(f.err):
 			return 1
 		case !ok || op.Op != "dial":

@@ -59,7 +59,7 @@ type greeting struct {
 	overtaken bool // a later handshake may move the session to another server
 }
 
-// dial connects to a server and does the handshake. It returns errExpired if the server denies the session.
+// dial connects to a server and does the handshake. It returns errExpired if the session has ended.
 func (e *Ensemble) dial(ctx context.Context, addr Address, ttl time.Duration, h handshake) (g greeting, err error) {
 	timeout := e.handshakeTimeout(ttl)
 	try, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w within %v", ErrNoReply, timeout))
@@ -72,7 +72,7 @@ func (e *Ensemble) dial(ctx context.Context, addr Address, ttl time.Duration, h 
 		if g.response, err = h(tcp); stop() && err == nil {
 			if g.response.Session == 0 {
 				tcp.Close()
-				return greeting{}, errExpired
+				return greeting{}, e.confirmDenial(ctx, addr, ttl)
 			}
 			return g, nil
 		}
@@ -89,6 +89,18 @@ func (e *Ensemble) dial(ctx context.Context, addr Address, ttl time.Duration, h 
 		err = p.Err // a certificate is being replaced, or will be
 	}
 	return greeting{}, err
+}
+
+// confirmDenial returns errExpired if the server that has denied a session can open another one. A former leader
+// denies the sessions of its successor, but has no quorum for a new one.
+func (e *Ensemble) confirmDenial(ctx context.Context, addr Address, ttl time.Duration) error {
+	probe := &Session{ensemble: e, ttl: ttl}
+	g, err := e.dial(ctx, addr, ttl, probe.greetAndEnd)
+	if err != nil {
+		return fmt.Errorf("%w (it denies the session, but may be a former leader)", err)
+	}
+	g.tcp.Close()
+	return errExpired
 }
 
 // greet is the handshake that opens the session, or resumes it if it is already open.
@@ -122,7 +134,7 @@ func readResponse(tcp net.Conn, req connectRequest) (r connectResponse, err erro
 	return r, err
 }
 
-// greetAndEnd is a handshake that resumes the session and ends it. It succeeds if the server
+// greetAndEnd is like greet, but then ends the session. It succeeds if the server
 // confirms that the session is gone.
 //
 // The connect request extends the session even if its response is lost. So the request to end
