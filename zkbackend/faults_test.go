@@ -514,3 +514,23 @@ func TestLongReplyKeepsConnection(t *testing.T) {
 		t.Errorf("got %d of %d bytes: %v", len(data), size, err)
 	}
 }
+
+func TestServerWithoutItsDataCausesWarning(t *testing.T) {
+	t.Parallel()
+	server, warnings := testbed.ZooKeeper(t, 1, testbed.Own()).Servers()[0], make(chan error, 10)
+	b := newTestBackend(t, &Options{Root: testRoot(t)}, server.Addr())
+	b.OnWarning(func(err error) { warnings <- err })
+	s := mustOpen(t, b, longTTL)
+	for range 20 {
+		mustRelease(t, mustAcquire(t, s, "a"))
+	}
+	_, lost := acquireWithMetadata(t, s, "a", "")
+	server.Restart(t, false)
+	receive(t, lost)
+	s = mustOpen(t, b, longTTL)
+	mustAcquire(t, s, "a")
+	mustAcquire(t, s, "b")
+	if n := len(warnings); n != 1 || !mentions(<-warnings, "Generation") {
+		t.Errorf("%d warnings, want one that names the remedy", n)
+	}
+}
