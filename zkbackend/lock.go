@@ -78,7 +78,7 @@ func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
 	r.Owner = share.Tag(r.Owner, limit)
 	return &lock{
 		session: r.Session.(*session), request: r, limit: limit, dir: b.tree.lock(r.Name),
-		waiter: waiter{wake: make(chan struct{}, 1), stride: share.NewStride()},
+		waiter: waiter{wake: make(chan struct{}, 1)},
 	}
 }
 

@@ -45,12 +45,7 @@ func semaphoreQueue(t *testing.T, s *session, limit, waiting int) (holders, wait
 		holders = append(holders, joinShared(t, s, limit, true))
 	}
 	for range waiting {
-		l := newSharer(s, limit)
-		l.stride = 1
-		if _, granted, err := l.Enqueue(soon(t)); granted || err != nil {
-			t.Fatalf("Enqueue: %v, %v", granted, err)
-		}
-		waiters = append(waiters, l)
+		waiters = append(waiters, joinShared(t, s, limit, false))
 	}
 	return holders, waiters
 }
@@ -62,10 +57,9 @@ func TestReleaseWakesFewOfManySharers(t *testing.T) {
 	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, patient(t).Addr())
 	holders, waiters := semaphoreQueue(t, s, 20, 20)
 	var waits []<-chan waited
-	for i, l := range waiters {
-		if waits = append(waits, waiting(t, t.Context(), l)); i > 0 {
-			mustWatch(t, l, waiters[i-1].path)
-		}
+	for _, l := range waiters {
+		waits = append(waits, waiting(t, t.Context(), l))
+		predecessorOf(t, l)
 	}
 	mustWatch(t, waiters[0], waiters[0].dir)
 	var lists atomic.Int32
@@ -81,7 +75,7 @@ func TestReleaseWakesFewOfManySharers(t *testing.T) {
 		mustFollow(t, receive(t, waits[i]), holders[h].czxid)
 		mustWatch(t, waiters[i+1], holders[h].dir)
 	}
-	if n := int(lists.Load()); n > 4*len(order) {
+	if n := int(lists.Load()); n > 6*len(order) { // a waiter that is now the first reads twice
 		t.Errorf("%d releases caused %d reads of the queue", len(order), n)
 	}
 	if slices.ContainsFunc(waits, func(w <-chan waited) bool { return len(w) > 0 }) {

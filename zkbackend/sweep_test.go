@@ -1,6 +1,7 @@
 package zkbackend
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"math"
@@ -49,8 +50,8 @@ func TestSweepRemovesOnlyIdleDirectories(t *testing.T) {
 	mustRelease(t, long)
 
 	useDuring := sync.OnceFunc(func() { useDir(t, s, "used-during") })
-	p.on(func(op int32, _ []byte) error {
-		if op == opDelete || op == opMulti {
+	p.on(func(op int32, packet []byte) error {
+		if op != opGetData && bytes.Contains(packet, []byte("used-during")) {
 			useDuring()
 		}
 		return nil

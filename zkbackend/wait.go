@@ -17,8 +17,7 @@ import (
 
 // A waiter is the part of a lock that knows its place in the queue.
 type waiter struct {
-	wake   chan struct{} // tells Wait to check the state again
-	stride int           // see share.Await
+	wake chan struct{} // tells Wait to check the state again
 
 	// Set by findPlace.
 	cue      share.Cue
@@ -88,7 +87,7 @@ func (l *lock) findPlace(c *conn.Conn, list lister) error {
 	if err := share.Check(l.limit, limits...); err != nil {
 		return err
 	}
-	cue, owner := share.Await(l.limit, limits, l.stride)
+	cue, owner := share.Await(l.limit, limits)
 	l.cue, l.negative, l.listed, l.surplus = cue, "", dirStat, len(ahead)-l.limit+1
 	if cue == share.None {
 		if share.Announces(l.limit, len(queue)-place-1) {

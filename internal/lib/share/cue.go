@@ -1,17 +1,13 @@
 package share
 
-import (
-	"math/bits"
-	"math/rand/v2"
-	"time"
-)
+import "time"
 
 // This file says what a waiter watches, on a server that has a watch for each owner.
 //
 // Any holder of a semaphore may leave first, but only the first waiter watches them all. Each other waiter
-// watches one waiter ahead of it, who announces its entry by a write. Most watch the one just ahead. But
-// every second one looks two places ahead or more, every fourth one four, and so on, as in a skip list. So
-// an entry wakes two waiters on average, and if many places become free, the news spreads in a few steps.
+// watches one waiter ahead of it, who announces its entry by a write. If that were always the one just ahead,
+// free places would be filled one at a time. So a waiter looks 1, 4, 16 or more places ahead: as far as there
+// are waiters, and at most as far as the limit. With a limit of 50, it wakes four times on its way to the lock.
 //
 // A cue only tells a waiter when to read the queue. It never grants the lock.
 
@@ -30,12 +26,9 @@ const (
 // have crashed, or be a client that announces nothing.
 const Patience = time.Second
 
-// NewStride returns how far a new waiter looks ahead: 1 in half of all calls, 2 in a quarter, and so on.
-func NewStride() int { return 1 << bits.TrailingZeros16(uint16(rand.Uint32())) }
-
 // Await returns the cue of a waiter, and the index in ahead of the owner that it is about. ahead has
-// the limits of those before the waiter, oldest first. stride is the waiter's result of NewStride.
-func Await(limit int, ahead []int, stride int) (cue Cue, owner int) {
+// the limits of those before the waiter, oldest first.
+func Await(limit int, ahead []int) (cue Cue, owner int) {
 	alike := 0 // owners with this limit, just ahead of the waiter
 	for alike < len(ahead) && ahead[len(ahead)-1-alike] == limit {
 		alike++
@@ -50,10 +43,11 @@ func Await(limit int, ahead []int, stride int) (cue Cue, owner int) {
 	case alike == limit:
 		return AnyLeaves, 0
 	}
-	for stride > alike-limit {
-		stride /= 2
+	places := 1
+	for 4*places <= min(alike-limit, limit) {
+		places *= 4
 	}
-	return Enters, len(ahead) - stride
+	return Enters, len(ahead) - places
 }
 
 // Announces reports whether an owner with this limit announces its entry. behind counts the younger owners

@@ -10,7 +10,8 @@
 //     field that a command prints with -json.
 //   - On each backend, the versions refuse and wait for each other's locks, with growing tokens. So they do
 //     with sharers and DoAll, and each skips a job that the other has done.
-//   - Sharers of both versions hold a lock together, and count against the same limit.
+//   - Sharers of both versions hold a lock together, and count against the same limit. Neither holds up the other.
+//   - On ZooKeeper, both work while empty directories vanish.
 //   - On Redis and Redlock, a quarantine that one version has begun ends at the same time for both.
 //   - On SQLite, Redis and etcd, each refuses a claim that is earlier than the other's.
 //

@@ -3,12 +3,19 @@
 package compat
 
 import (
+	"context"
 	"fmt"
+	"io"
+	"log"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
@@ -52,6 +59,9 @@ func testLocks(t *testing.T, released, current version) {
 			bothWays(t, a, b, checkExclusion)
 			bothWays(t, a, b, checkMark)
 			checkTurns(t, a, b)
+			if backend == "zookeeper" {
+				checkVanishingDirs(t, addrs, a, b)
+			}
 			checkDoAll(t, a, b)
 			if !released.first {
 				checkDoAll(t, b, a)
@@ -74,6 +84,8 @@ func testLocks(t *testing.T, released, current version) {
 			checkSharing(t, start(current), a, b, a2)
 			checkLimit(t, a, b, a2)
 			checkLimit(t, b, a, b2)
+			checkMixedWaiters(t, [2]*process{b, a}, a2, b2)
+			checkMixedWaiters(t, [2]*process{b, a}, b2, a2)
 		})
 	}
 }
@@ -151,6 +163,33 @@ func checkTurns(t *testing.T, a, b *process) {
 		if i > 0 && token(t, lines[i]) <= token(t, lines[i-1]) {
 			t.Fatalf("tokens out of order: %s after %s", lines[i], lines[i-1])
 		}
+	}
+}
+
+// checkVanishingDirs checks that both versions cope with sweeps. It removes empty directories at once,
+// and not after a minute.
+func checkVanishingDirs(t *testing.T, addrs []string, a, b *process) {
+	c, _, err := zk.Connect(addrs, patience, zk.WithLogger(log.New(io.Discard, "", 0)))
+	must(t, err)
+	defer c.Close()
+	var removed atomic.Int32
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	wg.Go(func() {
+		for ctx.Err() == nil {
+			dirs, _, _ := c.Children("/distlock/locks")
+			for _, dir := range dirs {
+				if c.Delete("/distlock/locks/"+dir, -1) == nil {
+					removed.Add(1)
+				}
+			}
+		}
+	})
+	for removed.Load() < 50 {
+		bothWays(t, a, b, checkExclusion)
+		checkTurns(t, a, b)
 	}
 }
 

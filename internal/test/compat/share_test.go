@@ -158,6 +158,28 @@ func checkLimit(t *testing.T, first, second, third *process) {
 	third.expect("ok", "unlock %q", name)
 }
 
+// checkMixedWaiters checks that a waiter for a semaphore enters while the one before it, of the other
+// version, still holds the lock. Released versions neither announce their entry nor wait for that.
+func checkMixedWaiters(t *testing.T, holders [2]*process, waiters ...*process) {
+	name := testbed.Name(t)
+	for _, p := range holders {
+		p.expect("ok", "limit 2")
+		p.ask("lock %q", name)
+	}
+	for i, p := range waiters {
+		p.expect("ok", "limit 2")
+		enqueue(t, p, name, holders[0], i+1)
+	}
+	for i, p := range waiters {
+		p.expectSilence()
+		holders[i].expect("ok", "unlock %q", name)
+		token(t, p.read())
+	}
+	for _, p := range waiters {
+		p.expect("ok", "unlock %q", name)
+	}
+}
+
 // checkFirstOperator checks what Inspect and ForceUnlock of the first release make of sharers.
 func checkFirstOperator(t *testing.T, backend string, operator *process, sharers []*process) {
 	name, others := testbed.Name(t), len(sharers)-1

@@ -134,13 +134,13 @@ var sharing = []mutant{
 		}},
 	},
 	{
-		name: "sharing/zookeeper-one-predecessor",
-		bug:  "A waiter watches only one of the holders.",
-		pkg:  "./zkbackend", test: "TestSharerWatchesAsManyNodesAsItsLimit",
+		name: "sharing/zookeeper-silent-waiter",
+		bug:  "A waiter that has crashed holds up a semaphore that has room.",
+		pkg:  "./zkbackend", test: "TestSilentWaiterDoesNotHoldUpSemaphore",
 		edits: []edit{{
 			file: "zkbackend/wait.go",
-			old:  `range nodes[from:to]`,
-			new:  `range nodes[from:min(from+1, to)]`,
+			old:  `>= l.surplus`,
+			new:  `> l.surplus`,
 		}},
 	},
 	{

@@ -113,8 +113,8 @@ var zookeeper = []mutant{
 		pkg:  "./zkbackend", test: "TestOperatorDeletesNode/before_Wait,_with_its_predecessor",
 		edits: []edit{{
 			file: "zkbackend/wait.go",
-			old:  `nil, []string{l.path}`,
-			new:  `nil, []string{}`,
+			old:  `[]string{l.path, awaited}`,
+			new:  `[]string{awaited}`,
 		}},
 	},
 	{
@@ -125,17 +125,47 @@ var zookeeper = []mutant{
 			file: "zkbackend/wait.go",
 			old: `l.session.NodeDeleted(l.path)
 		return errNodeDeleted`,
-			new: `nodes, place = append(nodes, own), len(nodes)`,
+			new: `place = len(queue)`,
 		}},
 	},
 	{
 		name: "zookeeper/not-watched-after-reconnect",
-		bug:  "After a reconnect, only as many nodes are watched as requests are sent at the same time.",
+		bug:  "After a reconnect, only as many nodes are watched as fit into one request.",
 		pkg:  "./zkbackend", test: "TestOperatorDeletesManyNodes",
 		edits: []edit{{
-			file: "zkbackend/failover.go",
-			old:  `s.watchOwn(c, paths)`,
-			new:  `s.watchOwn(c, paths[:min(len(paths), 64)])`,
+			file: "zkbackend/internal/conn/watch.go",
+			old:  `, paths[n:]`,
+			new:  `, nil`,
+		}},
+	},
+	{
+		name: "zookeeper/watches-not-confirmed",
+		bug:  "After a reconnect, a session is renewed although the server has not confirmed its watches.",
+		pkg:  "./zkbackend", test: "TestRefusedWatchesAfterReconnect",
+		edits: []edit{{
+			file: "zkbackend/internal/conn/watch.go",
+			old:  `c.checked.unconfirmed.Load() != 0`,
+			new:  `false`,
+		}},
+	},
+	{
+		name: "zookeeper/swept-too-soon",
+		bug:  "A sweep removes a directory that has just become empty, so that a server can hide its next nodes.",
+		pkg:  "./zkbackend", test: "TestSweepRemovesOnlyIdleDirectories",
+		edits: []edit{{
+			file: "zkbackend/sweep.go",
+			old:  `stat.Pzxid > idleSince`,
+			new:  `stat.Mzxid > idleSince`,
+		}},
+	},
+	{
+		name: "zookeeper/swept-after-use",
+		bug:  "A sweep removes a directory that was used after the sweep had read it.",
+		pkg:  "./zkbackend", test: "TestSweepRemovesOnlyIdleDirectories",
+		edits: []edit{{
+			file: "zkbackend/sweep.go",
+			old:  `conn.Delete(dir).IfUnchanged(stat)`,
+			new:  `conn.Delete(dir)`,
 		}},
 	},
 	{
@@ -144,8 +174,8 @@ var zookeeper = []mutant{
 		pkg:  "./zkbackend", test: "TestFirstNodeAndMarkAreReplayable",
 		edits: []edit{{
 			file: "zkbackend/tree.go",
-			old:  `append(replayable(create.Path+firstNumber, create), touchDir)`,
-			new:  `[]conn.Op{create, touchDir}`,
+			old:  `replayable(create.Path+firstNumber, create)`,
+			new:  `[]conn.Op{create}`,
 		}},
 	},
 	{
