@@ -51,12 +51,8 @@
 //   - The client is not connected to an observer that follows a follower (observerMasterPort).
 //   - All servers have the same minSessionTimeout and maxSessionTimeout. If the Client sees
 //     that a server has shortened the timeout, it gives up the session and its locks.
-//   - From 3.8.5 and 3.9.4 on, the servers are set to keep empty directories. Otherwise a restart can
-//     hide a holder's node. docs/zookeeper.md#hidden-nodes has the setting, and the Client's guards.
-//
-// An ensemble removes at most 10,000 unused lock directories a minute. If you use new names
-// faster than that, such as one for each order, raise the Java system property
-// znode.container.maxPerMinute of the servers. Otherwise the directories fill their memory.
+//   - From 3.8.5 and 3.9.4 on, the ensemble is set to keep empty directories. Otherwise a restart can
+//     hide a holder's node. docs/zookeeper.md#hidden-nodes has the settings, and the Client's guards.
 //
 // # Permissions
 //
@@ -90,7 +86,7 @@
 // another TryLock fail although the lock is free or has room.
 //
 // A reader or semaphore holder that is not alone lists the whole queue, so its cost grows with the holders.
-// A waiter for a semaphore watches as many nodes as the limit, and reads the queue when one of them goes.
+// A waiter for a semaphore that is not the first in line sends a small request every second.
 //
 // ZooKeeper runs out of sequence numbers after 2³¹ attempts on a lock that is always in use.
 // The lock still works, but until its queue is empty once, each attempt reads all nodes in the
@@ -98,9 +94,9 @@
 // docs/wire.md#exhausted-counters has the limits with older clients and servers.
 //
 // If you set up an ensemble again without its data, fencing tokens start again as well.
-// Stores that remember larger tokens then refuse the new ones.
+// Stores that remember larger tokens then refuse the new ones. A Client that sees the tokens fall logs a warning.
 //
-// Inspect, Watch, ForceUnlock and lists share a second session, which ends 10 s after the last call.
+// Inspect, Watch, ForceUnlock, lists and sweeps share a second session, which ends 10 s after the last call.
 // Each call costs one write, which makes the server catch up with the leader. Info.Requested is
 // the time on the server's clock.
 //
@@ -117,7 +113,8 @@
 // into one transaction, so different locks can have the same token.
 //
 // The node of a shared lock has the limit in its name. Its owner holds the lock if all older nodes have
-// the same limit, and are fewer than that.
+// the same limit, and are fewer than that. Only the first waiter for a semaphore watches the holders, so a
+// release wakes a few waiters.
 //
 // If the lock is free, the reply to the first request says that there are no other nodes.
 // So Lock and Unlock take one round trip each.
@@ -128,7 +125,6 @@
 // only from writes that a quorum has confirmed.
 //
 // The directory of a lock is a container node, which ZooKeeper removes some time after its last child.
-// Its parent, "locks", is persistent, unless an older client has created it; see docs/zookeeper.md#older-roots.
-// If a process crashes, or closes its Client, after it has created a directory and before
-// it has created a node in it, the empty directory remains until the name is locked again.
+// If names come faster than it can do that, Clients help; see docs/zookeeper.md#a-name-for-each-order.
+// The parent, "locks", is persistent, unless an older client has created it; see docs/zookeeper.md#older-roots.
 package zkbackend

@@ -182,7 +182,7 @@ func TestZooKeeperReplayThenElection(t *testing.T) {
 	}
 }
 
-// With the setting that docs/zookeeper.md gives, not even a later node is hidden.
+// With the settings that docs/zookeeper.md gives, not even a later node is hidden.
 func TestZooKeeperReplayWithKeptDirectories(t *testing.T) {
 	b := newReplayBed(t, 3, "2147483647")
 	b.snapshot()() // other versions skip the test before the long wait

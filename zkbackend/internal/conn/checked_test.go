@@ -86,7 +86,7 @@ func TestFailedWriteIsHidden(t *testing.T) {
 	}
 }
 
-// After the handshake, the server gets exactly the callers' requests. Only that of Watch has a watch.
+// After the handshake, the server gets exactly the callers' requests. Only those that should set a watch do.
 func TestPacketsOfWatchAndChildren(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var got [][]byte
@@ -96,7 +96,12 @@ func TestPacketsOfWatchAndChildren(t *testing.T) {
 		})
 		c.Watch("/a")
 		c.Children("/a")
-		want := [][]byte{append(int32s(1, opGetChildren2, 2), "/a\x01"...), append(int32s(2, opGetChildren2, 2), "/a\x00"...)}
+		c.WatchData("/a")
+		c.Get("/a")
+		want := [][]byte{
+			append(int32s(1, opGetChildren2, 2), "/a\x01"...), append(int32s(2, opGetChildren2, 2), "/a\x00"...),
+			append(int32s(3, opGetData, 2), "/a\x01"...), append(int32s(4, opGetData, 2), "/a\x00"...),
+		}
 		if !slices.EqualFunc(got, want, bytes.Equal) || len(c.checked.watching) > 0 {
 			t.Errorf("sent %x, want %x; still watching %v", got, want, c.checked.watching)
 		}
