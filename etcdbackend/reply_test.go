@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/share"
 )
 
 var firstSeed = flag.Uint64("seed", 0, "first seed of TestSpoiledReplies")
@@ -52,6 +53,7 @@ func TestSpoiledReplies(t *testing.T) {
 		concurrently(t, 10, func(t *testing.T, n uint64) {
 			oracle{t, r, honest}.story(fmt.Sprint(n), rand.New(rand.NewPCG(seed, n+1)))
 		})
+		o.share([]int{2, share.Unlimited}[n%2])
 		o.end()
 	})
 	if batches.Load() == 0 {
@@ -211,6 +213,30 @@ func (o oracle) wait(l *lock, rivals []*lock) (number uint64) {
 		o.Fatalf("two holders at once: Wait has returned, but the queue is %v", queue)
 	}
 	return number
+}
+
+// share queues a sharer between two writers and another sharer. The writers leave, the holder last.
+func (o oracle) share(limit int) {
+	holder, next, s := o.honest.take("a"), o.honest.lock("a"), o.r.sharer(limit)
+	if err := tryOnce(o, next, true); err != nil {
+		o.Fatal(err)
+	}
+	var enter bool
+	o.settle(nil, func(ctx context.Context) (err error) { _, enter, err = s.Enqueue(ctx); return err })
+	o.honest.joinShared(limit)
+	for _, writer := range []*lock{next, holder} {
+		for _, woken := range []bool{false, true, false} {
+			if !enter {
+				o.settle(nil, func(ctx context.Context) (err error) { enter, err = s.check(ctx, woken); return err })
+			}
+		}
+		if enter {
+			o.Fatalf("two holders at once: a sharer may enter, but the queue is %v", o.stored(s.dir))
+		}
+		release(o, writer)
+	}
+	o.settle(nil, func(ctx context.Context) (err error) { _, err = s.Wait(ctx); return err })
+	o.settle(nil, s.Release)
 }
 
 func (o oracle) inspect(name string) {

@@ -1,10 +1,10 @@
 package etcdbackend
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -15,17 +15,24 @@ import (
 )
 
 // A sharedLock is a reader, or a contender for a semaphore. Its key is put and deleted like that
-// of an exclusive lock. But it needs the whole queue to know whether it may enter.
+// of an exclusive lock. But it needs all contenders ahead to know whether it may enter. Package share says
+// what it watches while it waits.
 type sharedLock struct {
 	*lock
-	ahead []*mvccpb.KeyValue // the contenders before this one
+	stride int // see share.NewStride
+
+	// These are from the last read that has shown the key in the queue.
+	ahead  []*mvccpb.KeyValue // the contenders before this one
+	behind int                // the number of keys after this one
+	cue    share.Cue
+	about  *mvccpb.KeyValue // the owner that the cues Leaves and Enters are about
 }
 
 var _ driver.Sharer = (*backend)(nil)
 
 // NewSharedLock implements driver.Sharer.
 func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
-	return &sharedLock{lock: b.newLock(r, limit)}
+	return &sharedLock{lock: b.newLock(r, limit), stride: share.NewStride()}
 }
 
 // Acquire joins the queue, and leaves it again if it may not enter. No condition of a transaction can
@@ -40,8 +47,9 @@ func (s *sharedLock) Acquire(ctx context.Context) (uint64, error) {
 		if len(queue) > 0 {
 			_, held.Metadata = parseValue(queue[0].Value)
 		}
-		if s.ahead = queue; !s.mayEnter() {
-			return 0, cmp.Or[error](s.checkLimit(), held)
+		limits := limitsOf(queue)
+		if cue, _ := share.Await(s.limit, limits, s.stride); cue != share.None {
+			return 0, cmp.Or[error](share.Check(s.limit, limits...), held)
 		}
 	}
 	number, granted, err := s.Enqueue(ctx)
@@ -58,17 +66,18 @@ func (s *sharedLock) Enqueue(ctx context.Context) (uint64, bool, error) {
 	case err != nil:
 		return 0, false, err
 	case r != nil:
-		s.ahead, err = s.aheadIn(contenders(r.Kvs))
+		queue := contenders(r.Kvs)
+		err = s.place(queue, len(queue))
 	default: // an earlier request has put the key
-		s.ahead, err = s.readPredecessors(ctx)
+		err = s.readWholeQueue(ctx)
 	}
 	switch {
 	case errors.Is(err, driver.ErrNotHeld): // which here would mean that the session has ended
 		return 0, false, errors.New("etcd: the key of this attempt is missing in the queue")
 	case err != nil:
 		return 0, false, notPermanent(err)
-	case s.mayEnter():
-		return s.grant(), true, nil
+	case s.cue == share.None:
+		return s.enter(), true, nil
 	}
 	if err := s.checkLimit(); err != nil {
 		return 0, false, s.leave(ctx, err)
@@ -76,40 +85,144 @@ func (s *sharedLock) Enqueue(ctx context.Context) (uint64, bool, error) {
 	return 0, false, nil
 }
 
-// Wait watches all deletions in the queue. It reads the queue when they seem to have made room, or when
-// the watch is silent. Only a read grants the lock.
+// Wait watches what the cue is about, until a read shows that s may enter.
 func (s *sharedLock) Wait(ctx context.Context) (uint64, error) {
-	err := s.b.conn.Watch(ctx, s.dir, func(deleted []string, _ int64) (enter bool, err error) {
-		if len(deleted) > 0 && s.forget(deleted) && !s.mayEnter() {
-			return false, nil
+	for enter := false; !enter; {
+		watched, opts := s.watched()
+		err := s.b.conn.Watch(ctx, watched, func(woken bool, _ int64) (done bool, err error) {
+			enter, err = s.check(ctx, woken)
+			next, _ := s.watched()
+			return enter || next != watched, err
+		}, opts...)
+		if err != nil {
+			return 0, err
 		}
-		if s.ahead, err = s.readPredecessors(ctx); err != nil {
+	}
+	return s.enter(), nil
+}
+
+// watched returns the key and the options of a watch for the cue.
+func (s *sharedLock) watched() (string, []clientv3.OpOption) {
+	switch s.cue {
+	case share.Enters:
+		return string(s.about.Key), nil
+	case share.Leaves:
+		return string(s.about.Key), []clientv3.OpOption{clientv3.WithFilterPut()}
+	default:
+		return s.dir, []clientv3.OpOption{clientv3.WithFilterPut(), clientv3.WithPrefix()}
+	}
+}
+
+// check reports whether s may enter. It reads the queue only if questions about single keys do not tell, since
+// the server visits all keys of the queue for that, however few it returns.
+func (s *sharedLock) check(ctx context.Context, woken bool) (enter bool, err error) {
+	if !woken && s.cue != share.None {
+		if blocked, err := s.b.conn.Met(ctx, s.stillBlocked()...); blocked || err != nil {
 			return false, err
 		}
-		if s.mayEnter() {
-			return true, nil
+	}
+	if s.limit == share.Unlimited {
+		if enter, err := s.b.conn.Met(ctx, s.onlyReadersAhead()...); enter || err != nil {
+			return enter, err
 		}
-		return false, s.checkLimit()
-	}, clientv3.WithPrefix())
+	}
+	if err := s.readPlace(ctx, woken); err != nil {
+		return false, err
+	}
+	if s.cue == share.None {
+		return true, nil
+	}
+	return false, s.checkLimit()
+}
+
+// stillBlocked returns the conditions under which s is in the queue, has missed no cue, and may not enter.
+//
+// One contender with another limit keeps s out, and so do as many as the limit with the same. These are checked even
+// if the cue is Enters, since that owner may never announce its entry.
+func (s *sharedLock) stillBlocked() conn.Conds {
+	conds := conn.Conds{conn.CreatedAt(s.key, s.revision)}
+	if s.cue == share.Leaves {
+		return append(conds, conn.CreatedAt(string(s.about.Key), s.about.CreateRevision))
+	}
+	if s.cue == share.Enters {
+		conds = append(conds, conn.ModifiedAt(string(s.about.Key), s.about.ModRevision))
+	}
+	for _, kv := range s.ahead[len(s.ahead)-s.limit:] {
+		conds = append(conds, conn.CreatedAt(string(kv.Key), kv.CreateRevision))
+	}
+	return conds
+}
+
+// onlyReadersAhead returns the conditions under which a reader may enter. Nobody joins a queue at the front, so only
+// those in s.ahead can keep it out. The last condition is that s is still in the queue after they have left.
+func (s *sharedLock) onlyReadersAhead() (conds conn.Conds) {
+	for i, limit := range limitsOf(s.ahead) {
+		if limit != share.Unlimited {
+			conds = append(conds, conn.Gone(s.ahead[i]))
+		}
+	}
+	return append(conds, conn.CreatedAt(s.key, s.revision))
+}
+
+// readPlace reads the queue as far as s's key, and calls place.
+//
+// It first asks for the part in which it expects the key, and for no values. Such a reply may lack the leases, so it
+// counts only if all keys ahead are known to be contenders.
+func (s *sharedLock) readPlace(ctx context.Context, woken bool) error {
+	ahead := int64(len(s.ahead))
+	if woken && s.cue == share.Enters {
+		ahead = min(ahead, int64(s.limit)+int64(s.stride))
+	}
+	front := conn.Oldest(s.dir, ahead+1)
+	front.KeysOnly = true
+	r, err := s.b.conn.Range(ctx, front)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	return s.grant(), nil
+	if ahead, err := s.aheadIn(r.Kvs); err == nil && s.knows(ahead) {
+		return s.place(r.Kvs, int(r.Count))
+	}
+	return s.readWholeQueue(ctx)
 }
 
-// forget removes deleted keys from s.ahead. It returns false if s's own key is among them.
-func (s *sharedLock) forget(deleted []string) bool {
-	keys := make(map[string]bool, len(deleted))
-	for _, key := range deleted {
-		keys[key] = true
+// knows reports whether all of keys, which are in the order of the queue, are in s.ahead.
+func (s *sharedLock) knows(keys []*mvccpb.KeyValue) bool {
+	for _, kv := range s.ahead {
+		if len(keys) > 0 && keys[0].CreateRevision == kv.CreateRevision && bytes.Equal(keys[0].Key, kv.Key) {
+			keys = keys[1:]
+		}
 	}
-	s.ahead = slices.DeleteFunc(s.ahead, func(kv *mvccpb.KeyValue) bool { return keys[string(kv.Key)] })
-	return !keys[s.key]
+	return len(keys) == 0
 }
 
-func (s *sharedLock) mayEnter() bool {
-	from, to := share.Blockers(s.limit, limitsOf(s.ahead))
-	return from == to
+func (s *sharedLock) readWholeQueue(ctx context.Context) error {
+	queue, err := s.b.readQueue(ctx, s.req.Name)
+	if err != nil {
+		return err
+	}
+	return s.place(queue, len(queue))
+}
+
+// place records where s is in a queue of this length, which begins with front. It returns ErrNotHeld if s is
+// not in front.
+func (s *sharedLock) place(front []*mvccpb.KeyValue, length int) error {
+	ahead, err := s.aheadIn(front)
+	if err != nil {
+		return err
+	}
+	cue, owner := share.Await(s.limit, limitsOf(ahead), s.stride)
+	s.ahead, s.behind, s.cue, s.about = ahead, length-len(ahead)-1, cue, front[owner]
+	return nil
+}
+
+// enter grants the lock, and announces that by writing the key again. The write changes only the key's modification
+// revision and version. If it fails or comes late, those behind find out for themselves.
+func (s *sharedLock) enter() uint64 {
+	if share.Announces(s.limit, s.behind) {
+		announce := conn.If(conn.CreatedAt(s.key, s.revision), conn.OpTouch(s.key)) // a later attempt may have the key
+		go func() { _, _, _ = s.b.conn.Txn(s.session.ctx, announce) }()
+	}
+	return s.grant()
 }
 
 // checkLimit returns ErrLimit if the contenders ahead share the lock with another limit.

@@ -4,10 +4,14 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/share"
 )
 
@@ -25,15 +29,27 @@ func (r *rig) takeShared(limit int) *lock {
 	return s.lock
 }
 
-// queueShared returns a sharer that waits, after it has read the queue for the first time.
-func (r *rig) queueShared(limit int) waiter {
+// joinShared returns a sharer that is in the queue, but does not wait yet. It will watch the one just ahead.
+func (r *rig) joinShared(limit int) *sharedLock {
 	r.t.Helper()
 	s := r.sharer(limit)
+	s.stride = 1
 	if _, granted, err := s.Enqueue(bounded(r.t)); granted || err != nil {
 		r.t.Fatalf("Enqueue: %v, %v", granted, err)
 	}
+	return s
+}
+
+// waitShared calls s.Wait in the background. It returns when the server has answered the next read of r.
+func (r *rig) waitShared(s *sharedLock) waiter {
 	read := make(chan struct{})
-	r.tap.once("Range", fault{kind: slowReply, between: func() { close(read) }})
+	r.tap.set(func(_ string, req any) fault {
+		if isAnnouncement(req) {
+			return fault{}
+		}
+		r.tap.hook = nil
+		return fault{kind: slowReply, between: func() { close(read) }}
+	})
 	ctx, cancel := context.WithCancel(r.t.Context())
 	w, done := waiter{s.lock, r.t, cancel, make(chan result, 1)}, make(chan struct{})
 	go func() {
@@ -46,38 +62,99 @@ func (r *rig) queueShared(limit int) waiter {
 	return w
 }
 
-func TestSharerReadsTheQueueOnlyAtItsTurn(t *testing.T) {
-	t.Parallel()
-	r := newRig(t).withoutPolls()
-	holders := []*lock{r.takeShared(2), r.takeShared(2)}
-	first, second, p := r.queueShared(2), r.queueShared(2), r.peer()
-	last := p.queueShared(2)
-	p.tap.reset()
-	release(t, holders[1])
-	granted(t, first, soon)
-	release(t, first.lock)
-	granted(t, second, soon)
-	waiting(t, last)
-	release(t, holders[0])
-	granted(t, last, soon)
-	if n := p.tap.counts()["Range"]; n != 1 {
-		t.Errorf("the last waiter has read the queue %d times after three releases, want once", n)
-	}
+func (r *rig) queueShared(limit int) waiter {
+	r.t.Helper()
+	return r.waitShared(r.joinShared(limit))
+}
+
+func (r *rig) withQuickPolls() *rig {
+	r.conn.PollInterval = 10 * time.Millisecond
+	return r
+}
+
+func isAnnouncement(req any) bool {
+	txn, _ := req.(*pb.TxnRequest)
+	return slices.ContainsFunc(txn.GetSuccess(), func(op *pb.RequestOp) bool { return op.GetRequestPut().GetIgnoreValue() })
 }
 
 func TestSharerWithoutItsKeyIsNotGranted(t *testing.T) {
 	t.Parallel()
+	for _, limit := range []int{2, share.Unlimited} {
+		r := newRig(t).withoutPolls()
+		writer, w := r.take("a"), r.queueShared(limit)
+		r.remove(w.key)
+		release(t, writer)
+		ended(t, w, soon, driver.ErrNotHeld)
+
+		r = newRig(t).withQuickPolls()
+		r.take("a")
+		w = r.queueShared(limit)
+		r.remove(w.key)
+		ended(t, w, soon, driver.ErrNotHeld)
+	}
+}
+
+// The writer that a reader watches gives up, but an earlier one still holds the lock.
+func TestReaderWaitsForAllWriters(t *testing.T) {
+	t.Parallel()
 	r := newRig(t).withoutPolls()
-	r.take("a")
+	holder, next := r.take("a"), r.peer().queue("a")
 	w := r.queueShared(share.Unlimited)
-	r.remove(w.key)
-	ended(t, w, soon, driver.ErrNotHeld)
+	next.leave()
+	waiting(t, w)
+	release(t, holder)
+	granted(t, w, soon)
+}
+
+// A sharer that could not read the queue still knows who is ahead when Wait is called again.
+func TestSharerWaitsAgainAfterError(t *testing.T) {
+	t.Parallel()
+	r := newRig(t).withoutPolls()
+	p := r.peer()
+	holder, next := p.take("a"), p.queue("a")
+	s := r.joinShared(share.Unlimited)
+	w := r.waitShared(s)
+	r.tap.once("Range", fault{kind: loseRequest})
+	next.leave()
+	ended(t, w, soon, errLost)
+	w = r.waitShared(s)
+	waiting(t, w)
+	release(t, holder)
+	granted(t, w, soon)
+}
+
+// A read without values may not show that a key has no lease.
+func TestSharerIgnoresKeyWithoutLease(t *testing.T) {
+	t.Parallel()
+	r := newRig(t).withoutPolls()
+	if _, err := r.cli.Put(bounded(t), r.dir("a")+"note", ""); err != nil {
+		t.Fatal(err)
+	}
+	holders := []*lock{r.takeShared(2), r.takeShared(2)}
+	s := r.joinShared(2)
+	release(t, holders[0])
+	granted(t, r.waitShared(s), soon)
+}
+
+// A waiter for a semaphore asks about more keys than one transaction may have.
+func TestLimitAboveServersLimit(t *testing.T) {
+	t.Parallel()
+	const limit = 9
+	r := newRigOn(t, testbed.Etcd(t, 1, testbed.Own(), testbed.EtcdArgs("--max-txn-ops=4")).Addrs(), "x/").withQuickPolls()
+	r.tap.mute.Store(noEvents)
+	var last *lock
+	for range limit {
+		last = r.takeShared(limit)
+	}
+	w := r.queueShared(limit)
+	waiting(t, w)
+	release(t, last)
+	granted(t, w, soon)
 }
 
 func TestSharerWithSilentWatch(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
-	r.conn.PollInterval = 20 * time.Millisecond
+	r := newRig(t).withQuickPolls()
 	r.tap.mute.Store(noEvents)
 	holder, w := r.take("a"), r.queueShared(share.Unlimited)
 	release(t, holder)

@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
@@ -51,10 +52,10 @@ func (l *lock) Wait(ctx context.Context) (_ uint64, err error) {
 	}
 	for err == nil && l.predecessor != nil {
 		watched := string(l.predecessor.Key)
-		err = l.b.conn.Watch(ctx, watched, func(_ []string, revision int64) (gone bool, err error) {
+		err = l.b.conn.Watch(ctx, watched, func(_ bool, revision int64) (gone bool, err error) {
 			err = l.findPredecessor(ctx, revision)
 			return string(l.predecessor.GetKey()) != watched, err
-		})
+		}, clientv3.WithFilterPut())
 	}
 	if err != nil {
 		return 0, err

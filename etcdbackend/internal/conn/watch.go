@@ -16,13 +16,13 @@ import (
 // watchPause is the time between the failure of a watch and the start of the next.
 const watchPause = 250 * time.Millisecond
 
-// A Check tells Watch whether the wait is over. deleted has the keys that the watch has just reported. If it is
-// empty, any key may have been deleted. The watch reports all deletions after revision, which is 0 if unknown.
-type Check func(deleted []string, revision int64) (done bool, err error)
+// A Check tells Watch whether the wait is over. woken is true if the watch has just reported an event. Otherwise
+// it may have missed one. The watch reports all events after revision, which is 0 if unknown.
+type Check func(woken bool, revision int64) (done bool, err error)
 
-// Watch waits for deletions of key until check is done or fails, or ctx ends. It calls check when the watch has
+// Watch waits for events of key until check is done or fails, or ctx ends. It calls check when the watch has
 // started, after each event, and after each PollInterval without one. It replaces a watch that fails. So a check
-// that reads the keys misses no deletion.
+// that reads the keys misses no change.
 func (c *Conn) Watch(ctx context.Context, key string, check Check, opts ...clientv3.OpOption) error {
 	for ctx.Err() == nil {
 		w := c.watcher.start(ctx, c.timeout(), key, opts...)
@@ -37,10 +37,9 @@ func (c *Conn) Watch(ctx context.Context, key string, check Check, opts ...clien
 
 // follow calls check for the events of w. It returns false and no error if w has failed or ctx has ended.
 func (c *Conn) follow(ctx context.Context, w *watch, check Check) (done bool, err error) {
-	var deleted []string
-	for revision := w.began; ; {
+	for woken, revision := false, w.began; ; {
 		began := time.Now()
-		done, err := check(deleted, revision)
+		done, err := check(woken, revision)
 		late := time.Since(began) > c.timeout()
 		if late { // a member does not answer, perhaps the one that serves w
 			c.watcher.retire(w.stream)
@@ -48,7 +47,6 @@ func (c *Conn) follow(ctx context.Context, w *watch, check Check) (done bool, er
 		if done || err != nil || late || w.aborted {
 			return done, err
 		}
-		deleted, revision = nil, 0
 		select {
 		case r := <-w.events:
 			if len(r.Events) == 0 {
@@ -56,10 +54,9 @@ func (c *Conn) follow(ctx context.Context, w *watch, check Check) (done bool, er
 				task.Sleep(ctx, watchPause)
 				return false, nil
 			}
-			for _, e := range r.Events {
-				deleted, revision = append(deleted, string(e.Kv.Key)), e.Kv.ModRevision
-			}
+			woken, revision = true, r.Events[len(r.Events)-1].Kv.ModRevision
 		case <-time.After(c.PollInterval):
+			woken, revision = false, 0
 		case <-ctx.Done():
 			return false, nil
 		}
@@ -78,6 +75,7 @@ type watcher struct {
 
 type watch struct {
 	stream  int64
+	prefix  bool               // the watch is for all keys with a prefix
 	began   int64              // the revision; 0 unless the server has confirmed the watch
 	events  clientv3.WatchChan // closed if the watch has failed
 	stop    context.CancelFunc
@@ -93,14 +91,14 @@ func newWatcher(cli *clientv3.Client) *watcher {
 // start returns when the server has confirmed the watch, or after the timeout. The watch begins at the current
 // revision, since the server serves watches from older revisions only every 100 ms.
 func (wr *watcher) start(ctx context.Context, timeout time.Duration, key string, opts ...clientv3.OpOption) *watch {
-	w := &watch{stream: wr.stream.Load()}
+	w := &watch{stream: wr.stream.Load(), prefix: clientv3.IsOptsWithPrefix(opts)}
 	// The client library uses one stream for all watches with the same metadata.
 	md := metadata.Join(requireLeader, metadata.Pairs("distlock-stream", strconv.FormatInt(w.stream, 10)))
 	watchCtx := metadata.NewOutgoingContext(context.WithoutCancel(ctx), md)
 	watchCtx, w.stop = context.WithCancel(watchCtx) // the watch may outlive ctx; see stopLater
 	defer context.AfterFunc(ctx, w.stop)()
 	defer time.AfterFunc(timeout, func() { wr.retire(w.stream); w.stop() }).Stop()
-	w.events = wr.Watch(watchCtx, key, append(opts, clientv3.WithFilterPut(), clientv3.WithCreatedNotify())...)
+	w.events = wr.Watch(watchCtx, key, append(opts, clientv3.WithCreatedNotify())...)
 	select {
 	case r := <-w.events:
 		if r.Created {
@@ -121,11 +119,17 @@ func (wr *watcher) retire(stream int64) {
 
 // stopLater leaves w open until stopLater is called for another watch. The client library closes a stream with its
 // last watch, and logs in again for the next. But it also keeps all events that nobody reads, so w ends after wr.keep.
+//
+// A watch for a prefix does not replace an open one. Otherwise all recent waiters would get each event of a queue.
 func (wr *watcher) stopLater(w *watch) {
 	if w.aborted {
 		return
 	}
-	w.end = time.AfterFunc(wr.keep, w.stop)
+	if last := wr.last.Load(); w.prefix && last != nil && last.stream == w.stream {
+		w.stop()
+		return
+	}
+	w.end = time.AfterFunc(wr.keep, func() { wr.last.CompareAndSwap(w, nil); w.stop() })
 	if last := wr.last.Swap(w); last != nil {
 		last.end.Stop()
 		last.stop()

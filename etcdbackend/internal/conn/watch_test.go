@@ -38,3 +38,19 @@ func TestLastWatchEnds(t *testing.T) {
 		t.Error("the watch is still open")
 	}
 }
+
+// A watch for a prefix gets the events of a whole queue, so it stays open only if no other watch does.
+func TestPrefixWatchIsKeptOnlyIfNeeded(t *testing.T) {
+	wr := online(t).watcher
+	keeps := func(opts ...clientv3.OpOption) bool {
+		w := wr.start(t.Context(), time.Minute, t.Name(), opts...)
+		wr.stopLater(w)
+		return wr.last.Load() == w
+	}
+	if !keeps(clientv3.WithPrefix()) || !keeps() {
+		t.Error("the first watch, or one for a single key, was not kept")
+	}
+	if keeps(clientv3.WithPrefix()) {
+		t.Error("a watch for a prefix has replaced one for a single key")
+	}
+}

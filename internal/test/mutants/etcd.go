@@ -107,8 +107,8 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestPredecessorDeletedBeforeReply",
 		edits: []edit{{
 			file: "etcdbackend/wait.go",
-			old:  `func(_ []string, revision int64) (gone bool, err error) {`,
-			new:  `func(deleted []string, revision int64) (gone bool, err error) { if deleted == nil { return false, nil }`,
+			old:  `func(_ bool, revision int64) (gone bool, err error) {`,
+			new:  `func(woken bool, revision int64) (gone bool, err error) { if !woken { return false, nil }`,
 		}},
 	},
 	{

@@ -169,8 +169,38 @@ var sharing = []mutant{
 		pkg:  "./etcdbackend", test: "TestSharerWithoutItsKeyIsNotGranted",
 		edits: []edit{{
 			file: "etcdbackend/shared.go",
-			old:  `return !keys[s.key]`,
-			new:  `return true`,
+			old:  `return append(conds, conn.CreatedAt(s.key, s.revision))`,
+			new:  `return conds`,
+		}},
+	},
+	{
+		name: "sharing/etcd-earlier-writer",
+		bug:  "A reader enters when the writer that it watches has left, although an earlier one holds the lock.",
+		pkg:  "./etcdbackend", test: "TestReaderWaitsForAllWriters",
+		edits: []edit{{
+			file: "etcdbackend/shared.go",
+			old:  `conn.Gone(s.ahead[i])`,
+			new:  `conn.Gone(s.ahead[max(i, len(s.ahead)-1)])`,
+		}},
+	},
+	{
+		name: "sharing/etcd-error-empties-queue",
+		bug:  "After a failed read, a reader believes that nobody is ahead.",
+		pkg:  "./etcdbackend", test: "TestSharerWaitsAgainAfterError",
+		edits: []edit{{
+			file: "etcdbackend/shared.go",
+			old:  `if err := s.readPlace(ctx, woken); err != nil {`,
+			new:  `if err := s.readPlace(ctx, woken); err != nil { s.ahead = nil`,
+		}},
+	},
+	{
+		name: "sharing/etcd-announcement-drops-lease",
+		bug:  "A holder's announcement takes its key off the lease, so that others no longer count it.",
+		pkg:  "./etcdbackend", test: "TestAnnouncementKeepsTheKey",
+		edits: []edit{{
+			file: "etcdbackend/internal/conn/cond.go",
+			old:  `, IgnoreLease: true`,
+			new:  ``,
 		}},
 	},
 	{
