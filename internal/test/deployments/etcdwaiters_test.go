@@ -1,0 +1,233 @@
+//go:build deployments
+
+package deployments
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/stats"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// Readers that wait behind an idle writer cost little, and none costs more because the others are there.
+func TestEtcdWaitingReaders(t *testing.T) {
+	const few, many, maxRate, maxRatio = 100, 1_000, 500_000, 12
+	rates := map[int]float64{}
+	for _, n := range []int{few, many} {
+		t.Run(fmt.Sprint(n), func(t *testing.T) { rates[n] = measureReaders(t, n) })
+	}
+	if rates[many] > maxRate {
+		t.Errorf("%d readers cost %.0f bytes/s, want at most %d", many, rates[many], maxRate)
+	}
+	if ratio := rates[many] / rates[few]; rates[few] > 0 && ratio > maxRatio {
+		t.Errorf("%d readers cost %.1f times as much as %d, want at most %d times", many, ratio, few, maxRatio)
+	}
+}
+
+// measureReaders returns the bytes per second that n waiting readers cost, with 25 on each Client.
+func measureReaders(t *testing.T, n int) float64 {
+	q := newMeteredQueue(t)
+	writer, err := q.observer.Lock(t.Context(), q.name)
+	must(t, err)
+	for range n / 25 {
+		c := q.client()
+		for range 25 {
+			q.join(c, distlock.Shared())
+		}
+		q.awaitWaiters(q.joined)
+	}
+	rate := q.idleRate(n)
+
+	q.reset()
+	must(t, writer.Unlock())
+	for range n {
+		q.nextHolder()
+	}
+	t.Logf("the writer leaves: %s for each reader", q.per(n))
+	return rate
+}
+
+// A release of a semaphore wakes a few waiters, however many there are.
+func TestEtcdWaitingForSemaphore(t *testing.T) {
+	const clients, grants, maxEvents = 100, 200, 10
+	for _, limit := range []int{5, 50} {
+		t.Run(fmt.Sprint(limit), func(t *testing.T) {
+			q, waiters := newMeteredQueue(t), clients-limit
+			var holders []queueHolder
+			for i := range clients {
+				q.join(q.client(), distlock.WithLimit(limit))
+				if i < limit {
+					holders = append(holders, q.nextHolder())
+				}
+			}
+			q.awaitWaiters(waiters)
+			q.idleRate(waiters)
+
+			// A random holder leaves and joins the queue again, 40 times a second at most.
+			pace := time.NewTicker(25 * time.Millisecond)
+			defer pace.Stop()
+			for i := -clients; i < grants; i++ {
+				if i == 0 { // each Client has waited before
+					q.reset()
+				}
+				<-pace.C
+				h := &holders[rand.N(limit)]
+				must(t, h.lock.Unlock())
+				q.join(h.client, distlock.WithLimit(limit))
+				*h = q.nextHolder()
+				q.awaitWaiters(waiters)
+			}
+			t.Logf("a grant: %s", q.per(grants))
+			if events := q.events.Load() / grants; events > maxEvents {
+				t.Errorf("a grant causes %d watch events, want at most %d", events, maxEvents)
+			}
+		})
+	}
+}
+
+// A meteredQueue is one lock on a server with default settings. It counts the traffic of its contenders.
+type meteredQueue struct {
+	etcdMeter
+	t        *testing.T
+	name     string
+	addrs    []string
+	observer *distlock.Client // its traffic does not count
+	joined   int
+	calls    sync.WaitGroup
+	granted  chan queueHolder
+}
+
+type queueHolder struct {
+	client *distlock.Client
+	lock   *distlock.Lock
+	err    error
+}
+
+func newMeteredQueue(t *testing.T) *meteredQueue {
+	q := &meteredQueue{t: t, name: "catalog", addrs: testbed.Etcd(t, 1, testbed.Own()).Addrs(), granted: make(chan queueHolder)}
+	q.observer = openEtcd(t, clientv3.Config{Endpoints: q.addrs})
+	t.Cleanup(q.calls.Wait)
+	return q
+}
+
+func (q *meteredQueue) client() *distlock.Client {
+	opts := []grpc.DialOption{grpc.WithStatsHandler(&q.etcdMeter), grpc.WithContextDialer(q.dial)}
+	return openEtcd(q.t, clientv3.Config{Endpoints: q.addrs, DialOptions: opts})
+}
+
+// join calls Lock in the background. nextHolder returns the result.
+func (q *meteredQueue) join(c *distlock.Client, how distlock.LockOption) {
+	q.joined++
+	q.calls.Go(func() {
+		lock, err := c.Lock(q.t.Context(), q.name, how)
+		select {
+		case q.granted <- queueHolder{c, lock, err}:
+		case <-q.t.Context().Done():
+		}
+	})
+}
+
+func (q *meteredQueue) nextHolder() (h queueHolder) {
+	q.t.Helper()
+	select {
+	case h = <-q.granted:
+		must(q.t, h.err)
+	case <-time.After(patience):
+		q.t.Fatalf("no waiter has got the lock within %v", patience)
+	}
+	return h
+}
+
+func (q *meteredQueue) awaitWaiters(n int) {
+	q.t.Helper()
+	eventually(q.t, fmt.Sprint(n, " waiters are in the queue"), func() bool {
+		info, err := q.observer.Inspect(q.t.Context(), q.name)
+		return err == nil && info.Waiters == n
+	})
+}
+
+// idleRate returns the bytes per second while nothing happens. Each waiter should send a request a second. If a busy
+// machine makes them slower, the result is the rate that they would have on an idle one.
+func (q *meteredQueue) idleRate(waiters int) float64 {
+	measure := func(rounds int) (seconds float64) {
+		began := time.Now()
+		q.reset()
+		for round := 1; round <= rounds; round++ {
+			eventually(q.t, "the waiters check their places", func() bool { return q.requests.Load() >= int64(round*waiters) })
+		}
+		return min(time.Since(began).Seconds(), float64(rounds))
+	}
+	measure(3) // the last waiters start their watches
+	seconds := measure(10)
+	rate := float64(q.bytes.Load()) / seconds
+	q.t.Logf("%d idle waiters: %.0f requests/s, %.0f bytes/s", waiters, float64(q.requests.Load())/seconds, rate)
+	return rate
+}
+
+// An etcdMeter counts the messages that clients send, the watch events that they get, and the bytes on their
+// connections in both directions.
+type etcdMeter struct{ requests, events, bytes atomic.Int64 }
+
+func (m *etcdMeter) reset() {
+	m.requests.Store(0)
+	m.events.Store(0)
+	m.bytes.Store(0)
+}
+
+// per describes the counts, divided by n.
+func (m *etcdMeter) per(n int) string {
+	each := func(count *atomic.Int64) float64 { return float64(count.Load()) / float64(n) }
+	return fmt.Sprintf("%.1f requests, %.1f watch events, %.0f bytes", each(&m.requests), each(&m.events), each(&m.bytes))
+}
+
+func (*etcdMeter) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
+func (*etcdMeter) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+func (*etcdMeter) HandleConn(context.Context, stats.ConnStats)                       {}
+
+func (m *etcdMeter) HandleRPC(_ context.Context, s stats.RPCStats) {
+	switch s := s.(type) {
+	case *stats.OutPayload:
+		m.requests.Add(1)
+	case *stats.InPayload:
+		if r, ok := s.Payload.(*pb.WatchResponse); ok {
+			m.events.Add(int64(len(r.Events)))
+		}
+	}
+}
+
+func (m *etcdMeter) dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	return meteredConn{c, &m.bytes}, nil
+}
+
+type meteredConn struct {
+	net.Conn
+	bytes *atomic.Int64
+}
+
+func (c meteredConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.bytes.Add(int64(n))
+	return n, err
+}
+
+func (c meteredConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	c.bytes.Add(int64(n))
+	return n, err
+}
