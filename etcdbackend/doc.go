@@ -32,9 +32,13 @@
 // holder notices it at the next renewal. A waiter may get the lock before that. If the holder
 // cannot read its keys then, further renewals fail until it can.
 //
-// Each contender for a shared lock reads the whole queue, and again once a second while it waits. So its
-// cost grows with the number of holders. One that is refused, as a TryLock or with ErrLimit, can be
-// in the queue for a moment. That can make another TryLock fail although there is room.
+// Each contender for a shared lock reads the whole queue when it joins, so that cost grows with the number of
+// holders and waiters. One that is refused, as a TryLock or with ErrLimit, can be in the queue for a moment.
+// That can make another TryLock fail although there is room.
+//
+// A waiter checks its place once a second. That cost does not depend on the length of the queue, but for a
+// semaphore it grows with the limit. A waiter for a semaphore may get a free place about a second late if
+// one ahead of it has crashed or runs an earlier release, or if the cluster is at its quota.
 //
 // # Servers
 //
@@ -91,12 +95,15 @@
 // lock puts a key into the directory of the lock. The key with the lowest create revision
 // holds the lock, and the fencing token is made from that revision. Every other contender
 // watches the key before its own. Keys without a lease are ignored, since nobody would
-// ever delete them. The key of a shared lock ends with its limit, and its owner watches the
-// whole directory.
+// ever delete them.
+//
+// The key of a shared lock ends with its limit. A reader watches the last writer ahead of it. Of a semaphore's
+// waiters, only the first watches the whole directory. Each other one watches a waiter ahead, who writes its
+// key again when it gets the lock.
 //
 // An abandoned attempt leaves nothing in the queue, even if its request arrives late: the
 // Client writes an abort key, which makes the late request fail. A lease has at most 64
 // abort keys, and they are deleted with it.
 //
-// lock.go has the recipe, and wait.go the waiting. docs/wire.md describes the keys and values.
+// lock.go has the recipe, and wait.go and shared.go the waiting. docs/wire.md describes the keys and values.
 package etcdbackend
