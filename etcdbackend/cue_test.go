@@ -159,13 +159,8 @@ func TestAnnouncementsReachAllSharers(t *testing.T) {
 		p.takeShared(limit)
 	}
 	var ws []waiter
-	for _, stride := range []int{1, 4, 1, 2, 64, 1, 2, 4, 1} {
-		s := r.sharer(limit)
-		s.stride = stride
-		if _, granted, err := s.Enqueue(bounded(t)); granted || err != nil {
-			t.Fatalf("Enqueue: %v, %v", granted, err)
-		}
-		ws = append(ws, r.waitShared(s))
+	for range limit + 1 {
+		ws = append(ws, r.queueShared(limit))
 	}
 	p.revoke()
 	for _, w := range ws[:limit] {

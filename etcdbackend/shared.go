@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -19,7 +20,6 @@ import (
 // what it watches while it waits.
 type sharedLock struct {
 	*lock
-	stride int // see share.NewStride
 
 	// These are from the last read that has shown the key in the queue.
 	ahead  []*mvccpb.KeyValue // the contenders before this one
@@ -32,7 +32,7 @@ var _ driver.Sharer = (*backend)(nil)
 
 // NewSharedLock implements driver.Sharer.
 func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
-	return &sharedLock{lock: b.newLock(r, limit), stride: share.NewStride()}
+	return &sharedLock{lock: b.newLock(r, limit)}
 }
 
 // Acquire joins the queue, and leaves it again if it may not enter. No condition of a transaction can
@@ -48,7 +48,7 @@ func (s *sharedLock) Acquire(ctx context.Context) (uint64, error) {
 			_, held.Metadata = parseValue(queue[0].Value)
 		}
 		limits := limitsOf(queue)
-		if cue, _ := share.Await(s.limit, limits, s.stride); cue != share.None {
+		if cue, _ := share.Await(s.limit, limits); cue != share.None {
 			return 0, cmp.Or[error](share.Check(s.limit, limits...), held)
 		}
 	}
@@ -169,11 +169,11 @@ func (s *sharedLock) onlyReadersAhead() (conds conn.Conds) {
 // It first asks for the part in which it expects the key, and for no values. Such a reply may lack the leases, so it
 // counts only if all keys ahead are known to be contenders.
 func (s *sharedLock) readPlace(ctx context.Context, woken bool) error {
-	ahead := int64(len(s.ahead))
-	if woken && s.cue == share.Enters {
-		ahead = min(ahead, int64(s.limit)+int64(s.stride))
+	ahead := len(s.ahead)
+	if woken && s.cue == share.Enters { // fewer than the limit are left before that owner
+		ahead -= max(slices.Index(s.ahead, s.about)-s.limit, 0)
 	}
-	front := conn.Oldest(s.dir, ahead+1)
+	front := conn.Oldest(s.dir, int64(ahead)+1)
 	front.KeysOnly = true
 	r, err := s.b.conn.Range(ctx, front)
 	if err != nil {
@@ -210,7 +210,7 @@ func (s *sharedLock) place(front []*mvccpb.KeyValue, length int) error {
 	if err != nil {
 		return err
 	}
-	cue, owner := share.Await(s.limit, limitsOf(ahead), s.stride)
+	cue, owner := share.Await(s.limit, limitsOf(ahead))
 	s.ahead, s.behind, s.cue, s.about = ahead, length-len(ahead)-1, cue, front[owner]
 	return nil
 }

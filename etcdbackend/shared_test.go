@@ -29,11 +29,10 @@ func (r *rig) takeShared(limit int) *lock {
 	return s.lock
 }
 
-// joinShared returns a sharer that is in the queue, but does not wait yet. It will watch the one just ahead.
+// joinShared returns a sharer that is in the queue, but does not wait yet.
 func (r *rig) joinShared(limit int) *sharedLock {
 	r.t.Helper()
 	s := r.sharer(limit)
-	s.stride = 1
 	if _, granted, err := s.Enqueue(bounded(r.t)); granted || err != nil {
 		r.t.Fatalf("Enqueue: %v, %v", granted, err)
 	}

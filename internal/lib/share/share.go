@@ -22,20 +22,6 @@ const (
 	Unlimited = math.MaxInt32
 )
 
-// Blockers returns the owners, ahead[from:to], of which at least one must leave before an owner with this
-// limit may enter. There are none if it may enter now. ahead has the limits of those before it, oldest first.
-func Blockers(limit int, ahead []int) (from, to int) {
-	for i, other := range slices.Backward(ahead) {
-		if other != limit {
-			return i, i + 1
-		}
-		if len(ahead)-i == limit {
-			return i, len(ahead)
-		}
-	}
-	return 0, 0
-}
-
 // Holders returns how many owners at the front of a queue may enter.
 func Holders(queue []int) (n int) {
 	for n < len(queue) && queue[n] == queue[0] && n < queue[0] {

@@ -1,7 +1,6 @@
 package share
 
 import (
-	"math/rand/v2"
 	"slices"
 	"testing"
 )
@@ -9,28 +8,6 @@ import (
 // mayEnter is the rule as the package comment states it.
 func mayEnter(limit int, ahead []int) bool {
 	return len(ahead) < limit && !slices.ContainsFunc(ahead, func(other int) bool { return other != limit })
-}
-
-// A waiter that watches only its blockers must not miss its turn, whoever else leaves.
-func TestBlockersAndHoldersFollowTheRule(t *testing.T) {
-	r := rand.New(rand.NewPCG(1, 2))
-	limits := []int{Exclusive, 2, 3, 3, 3, 3, 3, Unlimited, Unlimited}
-	for range 20_000 {
-		queue := make([]int, 1+r.IntN(7))
-		for i := range queue {
-			queue[i] = limits[r.IntN(len(limits))]
-		}
-		for i, limit := range queue {
-			from, to := Blockers(limit, queue[:i])
-			want := mayEnter(limit, queue[:i])
-			if (from == to) != want || (i < Holders(queue)) != want {
-				t.Fatalf("owner %d of %v: blockers %d to %d, %d holders; may enter: %v", i, queue, from, to, Holders(queue), want)
-			}
-			if !want && mayEnter(limit, queue[from:to]) {
-				t.Fatalf("owner %d of %v may enter while all its blockers, %d to %d, are still there", i, queue, from, to)
-			}
-		}
-	}
 }
 
 func TestLimitOf(t *testing.T) {

@@ -4,11 +4,11 @@ var sharing = []mutant{
 	{
 		name: "sharing/last-of-a-full-queue",
 		bug:  "A semaphore admits one holder too many.",
-		pkg:  "./internal/lib/share", test: "TestBlockersAndHoldersFollowTheRule",
+		pkg:  "./internal/lib/share", test: "TestCuesFollowTheRule",
 		edits: []edit{{
-			file: "internal/lib/share/share.go",
-			old:  `len(ahead)-i == limit`,
-			new:  `len(ahead)-i > limit`,
+			file: "internal/lib/share/cue.go",
+			old:  `alike < limit && alike ==`,
+			new:  `alike <= limit && alike ==`,
 		}},
 	},
 	{
