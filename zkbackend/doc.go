@@ -57,7 +57,7 @@
 // # Permissions
 //
 // The Client needs permission to read, write, create and delete under Options.Root, and to
-// create Root if it does not exist. It does not support SASL.
+// create Root if it does not exist. Servers may not report the deletion of a node that it cannot read. It does not support SASL.
 //
 // With Options.Auth, the nodes that a Client creates are private, which locks out clients
 // without the same credentials. docs/zookeeper.md says how to introduce them in a running fleet.
@@ -86,11 +86,12 @@
 // another TryLock fail although the lock is free or has room.
 //
 // A reader or semaphore holder that is not alone lists the whole queue, so its cost grows with the holders.
-// A waiter for a semaphore that is not the first in line sends a small request every second.
+// A waiter for a semaphore that is not the first in line reads the directory's counters every second.
+// It lists the queue too if enough nodes have left, including those of refused calls.
 //
 // ZooKeeper runs out of sequence numbers after 2³¹ attempts on a lock that is always in use.
 // The lock still works, but until its queue is empty once, each attempt reads all nodes in the
-// queue, and a contender that stalls while it joins can cost later waiters their places.
+// queue, a semaphore's waiters do so every second, and a contender that stalls while it joins can cost later waiters their places.
 // docs/wire.md#exhausted-counters has the limits with older clients and servers.
 //
 // If you set up an ensemble again without its data, fencing tokens start again as well.

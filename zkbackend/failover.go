@@ -93,6 +93,11 @@ func (s *session) pollListed(c *conn.Conn, paths []string) {
 			if err == nil {
 				s.loseUnlisted(dirs[i], byDir[dirs[i]], listed)
 			}
+			if errors.Is(err, zk.ErrNoAuth) { // then the server may also withhold the events of the nodes
+				for _, path := range byDir[dirs[i]] {
+					_, _ = c.Watch(path) // reports a node that is gone
+				}
+			}
 			nodes.Add(int64(max(len(listed), 1)))
 			return err
 		})

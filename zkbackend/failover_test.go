@@ -181,6 +181,36 @@ func TestHolderThatCannotListKeepsItsLock(t *testing.T) {
 	}
 }
 
+// Servers send no event for a node that the session may not read.
+func TestUnreadableNodeIsDeletedAfterReconnect(t *testing.T) {
+	t.Parallel()
+	addr := single(t)
+	s, c := newSession(t, testRoot(t), addr), operator(t, addr)
+	l, lost := acquireWithMetadata(t, s, "a", "")
+	awaitOwnWatches(t, s)
+	forbidList(t, c, l.dir)
+	forbidList(t, c, l.path)
+	before := mustConn(t, s)
+	before.Close()
+	<-before.Done()
+	mustRenew(t, s)
+	if err := c.Delete(l.path, -1); err != nil {
+		t.Fatal(err)
+	}
+	receive(t, lost)
+}
+
+// awaitOwnWatches waits until s has asked for the watches of its new locks.
+func awaitOwnWatches(t *testing.T, s *session) {
+	t.Helper()
+	eventually(t, "the nodes are watched", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return len(s.granted)+len(s.grantedBefore) == 0
+	})
+	mustRenew(t, s)
+}
+
 // A node survives a replay if the transaction that creates it also deletes its path.
 func TestFirstNodeAndMarkAreReplayable(t *testing.T) {
 	t.Parallel()

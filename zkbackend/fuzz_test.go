@@ -149,7 +149,7 @@ func FuzzReply(f *testing.F) {
 			tree.dirs.lastMissing.Store(true)
 			fallthrough
 		case 0:
-			l := &lock{session: &session{tree: tree, backend: &backend{sweeper: sweeper{sweepRules: sweepRules{oneIn: math.MaxInt}}}}, dir: "/dir", request: driver.Request{Owner: "me"}}
+			l := &lock{session: &session{tree: tree, backend: &backend{sweeper: sweeper{sweepRules: sweepRules{every: 2}}}}, dir: "/dir", request: driver.Request{Owner: "me"}}
 			if _, err = l.create(c); err == nil {
 				var dir zk.Stat
 				binary.Decode(reply[len(reply)-len(endOfResults)-statSize:], binary.BigEndian, &dir)

@@ -1,6 +1,7 @@
 package zkbackend
 
 import (
+	"encoding/binary"
 	"errors"
 	"testing"
 	"time"
@@ -129,7 +130,11 @@ func TestRemoveSessionExpires(t *testing.T) {
 	p.once(opDelete, func() error {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.hello = func(response []byte) { clear(response[8:20]) } // timeout and session ID 0: the session has expired
+		p.hello = func(response []byte) {
+			if int64(binary.BigEndian.Uint64(response[12:])) == b.inspector.latest.session.ID() {
+				clear(response[8:20]) // timeout and session ID 0: the session has expired
+			}
+		}
 		return errCut
 	})
 	if err := b.Remove(soon(t), "a", uint64(l.czxid)); !errors.Is(err, zk.ErrSessionExpired) || errors.Is(err, driver.ErrNotHeld) {

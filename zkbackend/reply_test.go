@@ -212,11 +212,7 @@ func TestRefusedWatchesAfterReconnect(t *testing.T) {
 	s, c := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, addr), operator(t, addr)
 	l, lost := acquireWithMetadata(t, s, "a", "")
 	forbidList(t, c, l.dir) // so that only the watch can report the loss
-	eventually(t, "the node is watched", func() bool {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return len(s.granted)+len(s.grantedBefore) == 0
-	})
+	awaitOwnWatches(t, s)
 	for _, f := range []*fault{refusal(opSetWatches), {op: opSetWatches, spoil: func([]byte, int) []byte { return int32s(-2, 0, 0, 0) }}} { // the reply to a ping
 		before, hits := mustConn(t, s), p.hits.Load()
 		p.set(f, &fault{op: opSetWatches, spoil: func(r []byte, _ int) []byte { return r }})

@@ -336,9 +336,10 @@ func TestForbiddenLockDoesNotFillSession(t *testing.T) {
 }
 
 // A leader that wakes up answers handshakes before it steps down, and does not know the sessions of its successor.
+// With local sessions, it even opens new ones.
 func TestFormerLeaderDeniesSession(t *testing.T) {
 	t.Parallel()
-	ensemble := testbed.ZooKeeper(t, 3, testbed.Own())
+	ensemble := testbed.ZooKeeper(t, 3, testbed.Own(), testbed.ZooKeeperConfig("localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"))
 	former := ensemble.Leader(t)
 	former.Pause(t)
 	var wake atomic.Bool

@@ -19,8 +19,7 @@ import (
 // empty ones once a minute, and remove at most 10,000 a minute.
 //
 // A directory that returns soon after its removal can hide a node; see failover.go. So Release leaves it, and
-// a sweep removes it only after it has been empty for a minute. Servers that keep up would have removed it by
-// then, so a sweep adds no removal to theirs.
+// a sweep removes it only after it has been empty for a minute.
 //
 // Clients that create directories take turns. A sweep begins with a write to the parent of all directories,
 // which succeeds for one client, at least a minute after the last. A directory is idle if its list has
@@ -28,23 +27,24 @@ import (
 
 // sweepRules say when to sweep. Only tests change them.
 type sweepRules struct {
-	oneIn   int           // after so many new directories, on average, a client looks whether a sweep is due
+	every   int64         // after so many new directories, a client looks whether a sweep is due
 	backlog int32         // no sweep is due unless there are more directories
 	idle    time.Duration // between two sweeps
 }
 
-var defaultSweepRules = sweepRules{oneIn: 128, backlog: 10_000, idle: time.Minute}
+var defaultSweepRules = sweepRules{every: 128, backlog: 10_000, idle: time.Minute}
 
 // A sweeper is a backend's part in the sweeps.
 type sweeper struct {
 	sweepRules
+	created atomic.Int64 // directories; a client with few may end before it could finish a sweep
 	running atomic.Bool
 }
 
 // dirCreated starts a sweep in the background if one is due. now is the time on the leader's clock.
 func (b *backend) dirCreated(c *conn.Conn, now time.Time) {
 	s := &b.sweeper
-	if rand.N(s.oneIn) != 0 || !s.running.CompareAndSwap(false, true) {
+	if s.created.Add(1)%s.every != 0 || !s.running.CompareAndSwap(false, true) {
 		return
 	}
 	b.ensemble.Go(func() {

@@ -106,7 +106,7 @@ func TestNewNamesStartSweeps(t *testing.T) {
 		useDir(t, gone, fmt.Sprint("old", i))
 	}
 	s := newSession(t, root, addr)
-	s.backend.sweeper.sweepRules = sweepRules{oneIn: 1, idle: 20 * time.Millisecond}
+	s.backend.sweeper.sweepRules = sweepRules{every: 1, idle: 20 * time.Millisecond}
 	names := 0
 	eventually(t, "the directories of another client are gone", func() bool {
 		names++
@@ -126,7 +126,7 @@ func TestSweepThatFailsWarns(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.backend.OnWarning(func(err error) { warnings <- err })
-	s.backend.sweeper.sweepRules = sweepRules{oneIn: 1}
+	s.backend.sweeper.sweepRules = sweepRules{every: 1}
 	names := 0
 	eventually(t, "there is a warning", func() bool {
 		names++

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"testing"
 	"time"
 
@@ -56,7 +55,6 @@ func TestRequestsForNewAndUsedNames(t *testing.T) {
 		mustRelease(t, mustAcquire(t, s, name))
 		return p.count(opMulti) - transactions, p.count(opGetData) - reads
 	}
-	s.backend.sweeper.oneIn = math.MaxInt // or it would read too
 	for _, isNew := range []bool{true, false} {
 		expectDirs(s, isNew)
 		if transactions, reads := cost(isNew); transactions != 1 || reads != 0 {

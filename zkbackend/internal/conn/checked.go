@@ -17,6 +17,7 @@ const (
 	pingXid         = -2
 	authXid         = -4            // greetAndEnd's credentials
 	watchesXid      = -8            // Conn.WatchAll
+	emptyXid        = endXid - 1    // greetAndEnd's empty transaction
 	endXid          = math.MaxInt32 // the request to end the session
 )
 

@@ -63,7 +63,7 @@ func TestWhoMayDenySession(t *testing.T) {
 				case kind == "grants":
 					return answering(granted, func(net.Conn) {}), nil
 				case kind == "denies" && asksForNew:
-					return answering(granted, func(c net.Conn) { readPacket(c); c.Write(frame(endXid, codeOK)) }), nil
+					return answering(granted, func(c net.Conn) { readPacket(c); readPacket(c); c.Write(frame(endXid, codeOK)) }), nil
 				case kind == "denies", kind == "former" && !asksForNew:
 					dials.Store(addr, nil)
 					return answering(denied, func(net.Conn) {}), nil

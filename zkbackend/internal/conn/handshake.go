@@ -91,8 +91,8 @@ func (e *Ensemble) dial(ctx context.Context, addr Address, ttl time.Duration, h 
 	return greeting{}, err
 }
 
-// confirmDenial returns errExpired if the server that has denied a session can open another one. A former leader
-// denies the sessions of its successor, but has no quorum for a new one.
+// confirmDenial returns errExpired if the server that has denied a session can open, use and end another one.
+// A former leader denies the sessions of its successor, but has no quorum for that.
 func (e *Ensemble) confirmDenial(ctx context.Context, addr Address, ttl time.Duration) error {
 	probe := &Session{ensemble: e, ttl: ttl}
 	g, err := e.dial(ctx, addr, ttl, probe.greetAndEnd)
@@ -149,6 +149,9 @@ func (s *Session) greetAndEnd(tcp net.Conn) (connectResponse, error) {
 		for _, a := range s.ensemble.Auth { // the server may demand them for any request
 			_, _ = tcp.Write(authPacket(a))
 		}
+		if s.id == 0 { // a new session may be local, and then only a transaction needs a quorum
+			_, _ = tcp.Write(emptyTransactionPacket())
+		}
 		_, _ = tcp.Write(endPacket())
 	})
 	defer time.AfterFunc(s.ensemble.headStart(s.ttl)/2, end).Stop()
@@ -166,6 +169,8 @@ func (s *Session) greetAndEnd(tcp net.Conn) (connectResponse, error) {
 		switch err := binary.Read(tcp, binary.BigEndian, &reply); {
 		case err != nil:
 			return r, err
+		case reply.Xid == emptyXid && reply.Code == 0 && reply.Length == 16+int32(len(endOfList)):
+			_, _ = io.CopyN(io.Discard, tcp, int64(len(endOfList))) // if this fails, so does the next read
 		case reply.Length != 16 || reply.Xid != authXid && reply.Xid != endXid:
 			return r, errInvalidReply
 		case reply.Code != 0:
@@ -177,6 +182,13 @@ func (s *Session) greetAndEnd(tcp net.Conn) (connectResponse, error) {
 }
 
 func endPacket() []byte { return withLength(int32s(endXid, opCloseSession)) }
+
+// endOfList ends the operations of a transaction, and its results.
+var endOfList = slices.Concat(int32s(-1), []byte{1}, int32s(-1))
+
+func emptyTransactionPacket() []byte {
+	return withLength(append(int32s(emptyXid, opMulti), endOfList...))
+}
 
 func authPacket(a Auth) []byte {
 	const kind = 0 // servers ignore it
