@@ -3,19 +3,11 @@
 package deployments
 
 import (
-	"context"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/stats"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
@@ -38,7 +30,7 @@ func TestEtcdWaitingReaders(t *testing.T) {
 
 // measureReaders returns the bytes per second that n waiting readers cost, with 25 on each Client.
 func measureReaders(t *testing.T, n int) float64 {
-	q := newMeteredQueue(t)
+	q := etcdQueue(t)
 	writer, err := q.observer.Lock(t.Context(), q.name)
 	must(t, err)
 	for range n / 25 {
@@ -59,12 +51,15 @@ func measureReaders(t *testing.T, n int) float64 {
 	return rate
 }
 
+func TestEtcdWaitingForSemaphore(t *testing.T)      { testSemaphore(t, etcdQueue) }
+func TestZooKeeperWaitingForSemaphore(t *testing.T) { testSemaphore(t, zooKeeperQueue) }
+
 // A release of a semaphore wakes a few waiters, however many there are.
-func TestEtcdWaitingForSemaphore(t *testing.T) {
+func testSemaphore(t *testing.T, newQueue func(*testing.T) *meteredQueue) {
 	const clients, grants, maxEvents = 100, 200, 10
 	for _, limit := range []int{5, 50} {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
-			q, waiters := newMeteredQueue(t), clients-limit
+			q, waiters := newQueue(t), clients-limit
 			var holders []queueHolder
 			for i := range clients {
 				q.join(q.client(), distlock.WithLimit(limit))
@@ -99,11 +94,11 @@ func TestEtcdWaitingForSemaphore(t *testing.T) {
 
 // A meteredQueue is one lock on a server with default settings. It counts the traffic of its contenders.
 type meteredQueue struct {
-	etcdMeter
+	meter
 	t        *testing.T
 	name     string
-	addrs    []string
-	observer *distlock.Client // its traffic does not count
+	client   func() *distlock.Client // opens another
+	observer *distlock.Client        // its traffic does not count
 	joined   int
 	calls    sync.WaitGroup
 	granted  chan queueHolder
@@ -115,16 +110,20 @@ type queueHolder struct {
 	err    error
 }
 
-func newMeteredQueue(t *testing.T) *meteredQueue {
-	q := &meteredQueue{t: t, name: "catalog", addrs: testbed.Etcd(t, 1, testbed.Own()).Addrs(), granted: make(chan queueHolder)}
-	q.observer = openEtcd(t, clientv3.Config{Endpoints: q.addrs})
-	t.Cleanup(q.calls.Wait)
-	return q
+func etcdQueue(t *testing.T) *meteredQueue {
+	return newMeteredQueue(t, testbed.Etcd(t, 1, testbed.Own()), (*meter).etcd)
 }
 
-func (q *meteredQueue) client() *distlock.Client {
-	opts := []grpc.DialOption{grpc.WithStatsHandler(&q.etcdMeter), grpc.WithContextDialer(q.dial)}
-	return openEtcd(q.t, clientv3.Config{Endpoints: q.addrs, DialOptions: opts})
+func zooKeeperQueue(t *testing.T) *meteredQueue {
+	oneHost := testbed.ZooKeeperConfig("maxClientCnxns=0") // all clients have the same address
+	return newMeteredQueue(t, testbed.ZooKeeper(t, 1, testbed.Own(), testbed.ZooKeeperSample(), oneHost), (*meter).zooKeeper)
+}
+
+func newMeteredQueue(t *testing.T, server *testbed.Cluster, open func(*meter, *testing.T, []string) *distlock.Client) *meteredQueue {
+	q := &meteredQueue{t: t, name: "catalog", observer: open(new(meter), t, server.Addrs()), granted: make(chan queueHolder)}
+	q.client = func() *distlock.Client { return open(&q.meter, t, server.Addrs()) }
+	t.Cleanup(q.calls.Wait)
+	return q
 }
 
 // join calls Lock in the background. nextHolder returns the result.
@@ -174,60 +173,4 @@ func (q *meteredQueue) idleRate(waiters int) float64 {
 	rate := float64(q.bytes.Load()) / seconds
 	q.t.Logf("%d idle waiters: %.0f requests/s, %.0f bytes/s", waiters, float64(q.requests.Load())/seconds, rate)
 	return rate
-}
-
-// An etcdMeter counts the messages that clients send, the watch events that they get, and the bytes on their
-// connections in both directions.
-type etcdMeter struct{ requests, events, bytes atomic.Int64 }
-
-func (m *etcdMeter) reset() {
-	m.requests.Store(0)
-	m.events.Store(0)
-	m.bytes.Store(0)
-}
-
-// per describes the counts, divided by n.
-func (m *etcdMeter) per(n int) string {
-	each := func(count *atomic.Int64) float64 { return float64(count.Load()) / float64(n) }
-	return fmt.Sprintf("%.1f requests, %.1f watch events, %.0f bytes", each(&m.requests), each(&m.events), each(&m.bytes))
-}
-
-func (*etcdMeter) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
-func (*etcdMeter) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
-func (*etcdMeter) HandleConn(context.Context, stats.ConnStats)                       {}
-
-func (m *etcdMeter) HandleRPC(_ context.Context, s stats.RPCStats) {
-	switch s := s.(type) {
-	case *stats.OutPayload:
-		m.requests.Add(1)
-	case *stats.InPayload:
-		if r, ok := s.Payload.(*pb.WatchResponse); ok {
-			m.events.Add(int64(len(r.Events)))
-		}
-	}
-}
-
-func (m *etcdMeter) dial(ctx context.Context, addr string) (net.Conn, error) {
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-	if err != nil {
-		return nil, err
-	}
-	return meteredConn{c, &m.bytes}, nil
-}
-
-type meteredConn struct {
-	net.Conn
-	bytes *atomic.Int64
-}
-
-func (c meteredConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	c.bytes.Add(int64(n))
-	return n, err
-}
-
-func (c meteredConn) Write(p []byte) (int, error) {
-	n, err := c.Conn.Write(p)
-	c.bytes.Add(int64(n))
-	return n, err
 }
