@@ -7,13 +7,12 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // maxTrials limits how often a case runs. The last trial is never spoiled.
 const maxTrials = 5
-
-// maxRequest is the longest time that a Client gives a request for a lock.
-const maxRequest = 5 * time.Second
 
 // A trial is one run of a case. A failure that is reported to it fails the test.
 //
@@ -61,9 +60,9 @@ func (t *trial) tolerate(tolerance, span time.Duration) {
 }
 
 // dependOn says that the case needs locks with this TTL to last, and their requests to succeed. A long TTL does not
-// make it bear longer stalls: no request has more time than maxRequest, and the server may grant a shorter TTL.
+// make it bear longer stalls: no request has more time than task.MaxCall, and the server may grant a shorter TTL.
 func (t *trial) dependOn(ttl time.Duration) {
-	ttl = min(ttl, maxRequest)
+	ttl = min(ttl, task.MaxCall)
 	t.tolerate(ttl/4, ttl)
 }
 

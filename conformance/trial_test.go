@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock/internal/lib/core/task"
+
 	"example.com/distlock"
 )
 
@@ -57,7 +59,7 @@ func TestTrials(t *testing.T) {
 		}, 1, true},
 		{"stall that is long for a request", func(e *env, trial int) {
 			if e.locker(); trial == 1 {
-				blockMeters(maxRequest / 3)
+				blockMeters(task.MaxCall / 3)
 				e.unlessStalled().Error("timed out")
 			}
 		}, 2, false},
