@@ -33,6 +33,7 @@ type options struct {
 	zkOnePort  bool
 	zkTLS      tlsMode
 	zkSnapshot string
+	zkCheck    time.Duration
 }
 
 // Own asks for servers that no other test uses. The test may pause, kill, restart and
@@ -71,6 +72,9 @@ func OwnClock() Option { return func(o *options) { o.ownClock = true } }
 
 // Tick sets ZooKeeper's tickTime. Session timeouts are 2 to 20 ticks. Default: 500 ms.
 func Tick(d time.Duration) Option { return func(o *options) { o.tick = d } }
+
+// ContainerCheck sets how often ZooKeeper removes empty containers. Default: once a minute.
+func ContainerCheck(d time.Duration) Option { return func(o *options) { o.zkCheck = d } }
 
 // ZooKeeperConfig adds lines to zoo.cfg, such as "syncLimit=5". They override the testbed's own.
 func ZooKeeperConfig(lines ...string) Option {

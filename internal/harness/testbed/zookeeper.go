@@ -201,6 +201,9 @@ func (b *Bed) zooKeeperServer(e *zkEnsemble, i int) *Server {
 	if !e.o.durable || e.o.quickJIT {
 		jvm += " -XX:TieredStopAtLevel=1" // starts faster, but reaches a lower peak performance
 	}
+	if e.o.zkCheck > 0 {
+		jvm += fmt.Sprintf(" -Dznode.container.checkIntervalMs=%d", e.o.zkCheck.Milliseconds())
+	}
 	s := &spec{
 		kind:     kindZooKeeper,
 		name:     fmt.Sprintf("zookeeper-%d", b.serial()),
