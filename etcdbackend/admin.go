@@ -2,16 +2,21 @@ package etcdbackend
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/etcdbackend/internal/tools"
 	"example.com/distlock/internal/lib/admin"
 )
 
 var (
 	_ admin.Auditor               = (*backend)(nil)
+	_ admin.Counter               = (*backend)(nil)
 	_ admin.Wiper                 = (*backend)(nil)
 	_ admin.Expirer               = (*backend)(nil)
 	_ admin.Raw[*clientv3.Client] = (*backend)(nil)
@@ -20,6 +25,31 @@ var (
 // Audit implements admin.Auditor.
 func (b *backend) Audit(ctx context.Context, _ time.Duration) []admin.Finding {
 	return tools.Audit(ctx, b.cli, b.conn, b.version())
+}
+
+// Count implements admin.Counter. It sees neither leases without keys, which have no prefix, nor old revisions,
+// which stay until the operator compacts them.
+func (b *backend) Count(ctx context.Context) (n admin.Count, err error) {
+	// With KeysOnly, the reply may lack the leases.
+	r, err := b.conn.Range(ctx, &pb.RangeRequest{Key: []byte(b.prefix), RangeEnd: conn.EndOf(b.prefix)})
+	if err != nil {
+		return n, err
+	}
+	for _, kv := range r.Kvs {
+		key := string(kv.Key)
+		if fixed := b.isAbort(key) && kv.Lease != 0; !fixed && !strings.HasPrefix(key, b.marks()) {
+			n.Keys++
+		}
+	}
+	return n, nil
+}
+
+// isAbort reports whether key is the abort key of a bucket.
+func (b *backend) isAbort(key string) bool {
+	var lease clientv3.LeaseID
+	var bucket int
+	_, err := fmt.Sscanf(strings.TrimPrefix(key, b.prefix), "abort/%x/%d", &lease, &bucket)
+	return err == nil && bucket < buckets && key == b.abort(lease, bucket)
 }
 
 // Wipe implements admin.Wiper.

@@ -14,6 +14,7 @@ import (
 
 var (
 	_ admin.Auditor                      = (*backend)(nil)
+	_ admin.Counter                      = (*backend)(nil)
 	_ admin.Wiper                        = (*backend)(nil)
 	_ admin.Raw[[]redis.UniversalClient] = (*backend)(nil)
 )
@@ -25,6 +26,12 @@ func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding 
 		Quarantine: b.quarantine, ReplicaAck: b.opt.ReplicaAck.N, Commands: queueCommands,
 	}
 	return a.Audit(ctx, ttl)
+}
+
+// Count implements admin.Counter.
+func (b *backend) Count(ctx context.Context) (admin.Count, error) {
+	n, err := redistools.Count(ctx, b.conn.Client, b.layout)
+	return admin.Count{Keys: n}, b.conn.Failure(err)
 }
 
 // Wipe implements admin.Wiper.

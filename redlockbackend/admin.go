@@ -12,6 +12,7 @@ import (
 
 var (
 	_ admin.Auditor                      = (*backend)(nil)
+	_ admin.Counter                      = (*backend)(nil)
 	_ admin.Wiper                        = (*backend)(nil)
 	_ admin.Raw[[]redis.UniversalClient] = (*backend)(nil)
 )
@@ -21,6 +22,11 @@ const replicaWarning = tools.ReplicaDanger + "; " + tools.ReplicaFix
 
 func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
 	return tools.Audit(ctx, b.group, b.layout, b.quarantine, ttl)
+}
+
+func (b *backend) Count(ctx context.Context) (admin.Count, error) {
+	n, err := tools.Count(ctx, b.group, b.layout)
+	return admin.Count{Keys: n}, err
 }
 
 func (b *backend) Wipe(ctx context.Context) error {

@@ -16,6 +16,7 @@ import (
 var (
 	_ admin.Auditor      = (*backend)(nil)
 	_ admin.Raw[Options] = (*backend)(nil)
+	_ admin.Counter      = (*backend)(nil)
 	_ admin.Wiper        = (*backend)(nil)
 	_ admin.Expirer      = (*scoped)(nil)
 )
@@ -26,6 +27,15 @@ func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding 
 		Ensemble: b.ensemble, TTL: ttl, NodeOf: b.tree.heartbeat,
 		NewSession: func(e *conn.Ensemble) *conn.Session { return b.newSession(e, ttl).Session },
 	}.Audit(ctx)
+}
+
+// Count implements admin.Counter.
+func (b *backend) Count(ctx context.Context) (n admin.Count, err error) {
+	err = b.inspect(ctx, func(c *conn.Conn) error {
+		n, err = tools.Count(c, b.tree.root, b.tree.done(), b.tree.locks())
+		return err
+	})
+	return n, err
 }
 
 // Raw implements admin.Raw. Only sessions have connections, so it returns the options, with their defaults.

@@ -1,4 +1,4 @@
-// Package redistools audits and wipes Redis servers for distlock's tools. Locks do not need it.
+// Package redistools audits Redis servers, and counts and wipes keys, for distlock's tools. Locks do not need it.
 package redistools
 
 import (

@@ -12,13 +12,13 @@ import (
 	"example.com/distlock/internal/lib/redisnode"
 )
 
-// wipeBatch is the number of keys that one request of Wipe visits. Other clients wait meanwhile.
+// wipeBatch is the number of keys that one request of Wipe or Count visits. Other clients wait meanwhile.
 const wipeBatch = 1000
 
 // Wipe removes all keys of a prefix. It takes a round trip for each 1000 keys of the database. If the
 // server refuses SCAN, Wipe removes the keys that never expire, and returns admin.ErrRestExpires.
 func Wipe(ctx context.Context, c redis.UniversalClient, l redisnode.Layout) error {
-	err := wipeFound(ctx, c, l.Prefix+":")
+	err := search(ctx, c, l.Prefix+":", func(keys []string) error { return deleteKeys(ctx, c, keys) })
 	if !redisconn.Refused(err) {
 		return err
 	}
@@ -28,10 +28,10 @@ func Wipe(ctx context.Context, c redis.UniversalClient, l redisnode.Layout) erro
 	return admin.ErrRestExpires
 }
 
-// wipeFound searches each primary for the keys that begin with prefix, and deletes them.
-func wipeFound(ctx context.Context, c redis.UniversalClient, prefix string) error {
+// search passes the keys that begin with prefix to found, some at a time. It searches all primaries at once.
+func search(ctx context.Context, c redis.UniversalClient, prefix string, found func(keys []string) error) error {
 	pattern := redisnode.EscapeGlob(prefix) + "*"
-	search := func(ctx context.Context, primary redis.Cmdable) error {
+	scan := func(ctx context.Context, primary redis.Cmdable) error {
 		for cursor := uint64(0); ; {
 			keys, next, err := primary.Scan(ctx, cursor, pattern, wipeBatch).Result()
 			if err != nil {
@@ -39,16 +39,16 @@ func wipeFound(ctx context.Context, c redis.UniversalClient, prefix string) erro
 			}
 			// A proxy may ignore the pattern.
 			keys = slices.DeleteFunc(keys, func(key string) bool { return !strings.HasPrefix(key, prefix) })
-			if err := deleteKeys(ctx, c, keys); err != nil || next == 0 {
+			if err := found(keys); err != nil || next == 0 {
 				return err
 			}
 			cursor = next
 		}
 	}
 	if cluster, ok := c.(*redis.ClusterClient); ok {
-		return cluster.ForEachMaster(ctx, func(ctx context.Context, primary *redis.Client) error { return search(ctx, primary) })
+		return cluster.ForEachMaster(ctx, func(ctx context.Context, primary *redis.Client) error { return scan(ctx, primary) })
 	}
-	return search(ctx, c)
+	return scan(ctx, c)
 }
 
 // deleteKeys deletes keys in one pipeline.

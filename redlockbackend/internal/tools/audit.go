@@ -1,4 +1,4 @@
-// Package tools audits and wipes Redlock's nodes for distlock's tools.
+// Package tools audits Redlock's nodes, and counts and wipes their keys, for distlock's tools.
 package tools
 
 import (
