@@ -43,6 +43,8 @@
 //   - [Revoker]: a request that the server has refused does not count as a success.
 //   - [Restarter]: locks, waiters and tokens survive a restart of the server.
 //   - [Spawner]: locks work between processes, even if one of them is killed.
+//   - [Counter]: names that are no longer used leave nothing at the server. If keys are left,
+//     the case waits for 90 s before it fails.
 //
 // Run logs which cases it did not run, and why. Use go test -v to see this log.
 //
@@ -151,6 +153,12 @@ type (
 	// a SysProcAttr.
 	Spawner interface{ Worker(t testing.TB) *exec.Cmd }
 
+	// Counter returns how many keys, nodes or rows the backend stores for this Harness. It must
+	// count all under the prefix, not only those of locks that it knows, and at least one for each
+	// held lock. It may leave out marks, what has expired, and a fixed set of keys, such as a counter
+	// for each of 1024 buckets.
+	Counter interface{ Count(t testing.TB) int }
+
 	// TTLer returns the TTL for cases that wait until a lock expires. Default: 1 s, or
 	// Capabilities.MinTTL if that is longer.
 	TTLer interface{ TTL() time.Duration }
@@ -169,7 +177,7 @@ type Case struct {
 // Cases returns all cases.
 func Cases() []Case {
 	return slices.Concat(
-		mutualExclusion(), waiting(), fairness(), withManyLocks(loss()), fencing(), names(),
+		mutualExclusion(), waiting(), fairness(), withManyLocks(loss()), fencing(), growth(), names(),
 		ttl(), reentry(), sharing(), doAll(), errorsArea(), inspection(), once(), listing(), lead(), underLoad(), closing(),
 		driverArea(), capabilities(),
 	)
@@ -409,6 +417,7 @@ var (
 	revokes    = implements[Revoker]("Revoker")
 	restarts   = implements[Restarter]("Restarter")
 	spawns     = implements[Spawner]("Spawner")
+	counts     = implements[Counter]("Counter")
 	pauses     = need{what: "Spawner on a system that can pause processes", implemented: func(h Harness) bool {
 		return worker.CanFreeze && spawns.implemented(h)
 	}}

@@ -203,6 +203,8 @@ func (m *memory) OpenDriver(testing.TB) driver.Driver {
 	return d
 }
 
+func (m *memory) Count(testing.TB) int { return m.store.Count() }
+
 func (m *memory) Capabilities() driver.Capabilities {
 	return m.open(memserver.NewStore(), "").Capabilities()
 }

@@ -73,6 +73,9 @@ var planted = slices.Concat([]plantedFault{
 			return l.Lock.Acquire(ctx)
 		}
 	})},
+	{"a waiter that gives up leaves a key in its session", "names/bounded-growth", brokenDriver(sessions, func(d driver.Driver) driver.Driver {
+		return leaky{claims(func(c *driver.Capabilities) { c.Sharing = false })(d).(driver.SessionDriver)}
+	})},
 	{"TTL is halved", "ttl/lasts", broken(func(f *faults) {
 		f.request = func(r *driver.Request) { r.TTL /= 2 }
 	})},
@@ -583,6 +586,27 @@ func (l *staysQueuedLock) Release(ctx context.Context) error {
 		return nil
 	}
 	return l.Queuer.Release(ctx)
+}
+
+// leaky leaves a key for each waiter that gives up. The key is not under the lock's name, and goes with the session.
+type leaky struct{ driver.SessionDriver }
+
+func (d leaky) NewLock(r driver.Request) driver.Lock {
+	stray := d.SessionDriver.NewLock(driver.Request{Name: r.Owner, Owner: "stray", TTL: r.TTL, Session: r.Session})
+	return leakyLock{d.SessionDriver.NewLock(r).(driver.Queuer), stray}
+}
+
+type leakyLock struct {
+	driver.Queuer
+	stray driver.Lock
+}
+
+func (l leakyLock) Wait(ctx context.Context) (uint64, error) {
+	number, err := l.Queuer.Wait(ctx)
+	if err != nil {
+		_, _ = l.stray.Acquire(context.WithoutCancel(ctx))
+	}
+	return number, err
 }
 
 // noNotifications never notifies subscribers.

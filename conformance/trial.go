@@ -52,6 +52,15 @@ func (t *trial) end() (again bool) {
 	return t.spoiled && !t.Failed()
 }
 
+// endIfFailed ends the case if it has failed or must run again. Fatal ends only the goroutine that calls it.
+func (t *trial) endIfFailed() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.spoiled || t.Failed() {
+		runtime.Goexit()
+	}
+}
+
 // tolerate adds a limit for unlessStalled.
 func (t *trial) tolerate(tolerance, span time.Duration) {
 	t.mu.Lock()

@@ -18,9 +18,12 @@ import (
 // inside this process. RunURL leaves out the cases that restart a server, change credentials or start
 // a process. On ZooKeeper and etcd it runs fewer cases at once, and needs about 30 connections.
 //
-// On Redis, the URL's prefix may have at most 46 bytes, and the cleanup and each list walk through all keys. If a
-// list is refused or takes over 2 s, the cases that list do not run. On an overloaded machine, cases can fail
-// although the server is right.
+// On Redis, the URL's prefix may have at most 46 bytes, and the cleanup and each list or count walk through all keys.
+// If a list is refused or takes over 2 s, the cases that list or count do not run. On an overloaded machine, cases
+// can fail although the server is right.
+//
+// On ZooKeeper, one case waits until the server removes empty directories, which it does once a minute by default.
+// If only these are left after 90 s, the case passes, and the log says that the server keeps them.
 //
 // At the end RunURL removes all that it has written, also after a failure, and before go test's
 // -timeout would end the process. Leases without keys, and some keys on a Redis that does not allow

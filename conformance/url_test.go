@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/admin"
@@ -108,6 +109,45 @@ func TestRunStopsWithItsServer(t *testing.T) {
 	report, err := r.runCases(t.Context(), r.cases...)
 	if !errors.Is(err, net.ErrClosed) || report.Failed > usualWorkers.waiting+usualWorkers.busy {
 		t.Errorf("%d cases failed; %v", report.Failed, err)
+	}
+}
+
+// A growing driver has more keys at each count.
+type growing struct {
+	driver.Driver
+	count *admin.Count
+	step  admin.Count
+}
+
+func (g growing) Capabilities() driver.Capabilities {
+	c := g.Driver.Capabilities()
+	c.Inspect, c.List, c.Sharing = false, false, false // the wrapper hides their methods
+	return c
+}
+
+func (g growing) Count(context.Context) (admin.Count, error) {
+	g.count.Keys += g.step.Keys
+	g.count.EmptyDirs += g.step.EmptyDirs
+	return *g.count, nil
+}
+
+// A server that keeps empty directories gets a note. They excuse no other keys. The test is not parallel,
+// since all trials share a stall meter, which must run in virtual time here.
+func TestKeptDirectories(t *testing.T) {
+	for step, failed := range map[admin.Count]int{{Keys: 50, EmptyDirs: 50}: 0, {Keys: 50, EmptyDirs: 49}: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			r, count := newPlantedRun(t), &admin.Count{Keys: 2}
+			open := r.url.Scheme.Open
+			r.caps.Sharing = false
+			r.url.Scheme.Open = func(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
+				d, err := open(ctx, u)
+				return growing{d, count, step}, err
+			}
+			report, err := r.runCases(t.Context(), growth()...)
+			if err != nil || report.Failed != failed || !strings.Contains(strings.Join(report.Notes, "\n"), "set to keep them") {
+				t.Errorf("%+v: %+v, %v; want %d failures and a note", step, report, err, failed)
+			}
+		})
 	}
 }
 

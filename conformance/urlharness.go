@@ -3,6 +3,7 @@ package conformance
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"sync"
 	"testing"
@@ -20,6 +21,9 @@ type urlHarness struct {
 	url  *serverurl.URL
 	caps driver.Capabilities
 	ttl  time.Duration
+	note func(string) // for the user
+
+	counted admin.Count // the last result; one goroutine counts
 
 	mu      sync.Mutex
 	clients map[*distlock.Client]urlClient
@@ -36,13 +40,15 @@ type networkHarness struct{ *urlHarness }
 var (
 	_ DriverOpener = (*urlHarness)(nil)
 	_ Expirer      = (*urlHarness)(nil)
+	_ Counter      = (*urlHarness)(nil)
+	_ dirKeeper    = (*urlHarness)(nil)
 	_ TTLer        = (*urlHarness)(nil)
 	_ Partitioner  = networkHarness{}
 	_ Delayer      = networkHarness{}
 )
 
 func (r *urlRun) harness(u *serverurl.URL) Harness {
-	h := &urlHarness{url: u, caps: r.caps, ttl: r.ttl, clients: map[*distlock.Client]urlClient{}}
+	h := &urlHarness{url: u, caps: r.caps, ttl: r.ttl, note: r.addLateNote, clients: map[*distlock.Client]urlClient{}}
 	if u.Scheme.Port == "" {
 		return h
 	}
@@ -125,6 +131,28 @@ func (h *urlHarness) endSession(ctx context.Context, name string) (err error) {
 		err = errors.Join(err, failure) // the case may have closed this Client
 	}
 	return err
+}
+
+func (h *urlHarness) Count(t testing.TB) int {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	defer cancel()
+	if err := persist(ctx, func() (err error) {
+		h.counted, err = admin.CountAndClose(ctx, h.OpenDriver(t))
+		return err
+	}); err != nil {
+		t.Fatalf("counting keys: %v", err)
+	}
+	return h.counted.Keys
+}
+
+// excuseEmptyDirs does not blame the server, since docs/zookeeper.md asks for this setting on some versions.
+func (h *urlHarness) excuseEmptyDirs(waited time.Duration) int {
+	if n := h.counted.EmptyDirs; n > 0 {
+		h.note(fmt.Sprintf("ZooKeeper has not removed the empty directories of %d names within %v, so it is set to keep them, or is behind; "+
+			"docs/zookeeper.md#hidden-nodes says what that costs", n, waited))
+	}
+	return h.counted.EmptyDirs
 }
 
 func (h networkHarness) proxy(l *distlock.Client) *faultproxy.Proxy {

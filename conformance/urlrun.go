@@ -20,12 +20,13 @@ type urlRun struct {
 	url     *serverurl.URL // its Scope contains those of the cases
 	caps    driver.Capabilities
 	ttl     time.Duration
-	listErr error // why the cases cannot list locks
+	listErr error // why the cases cannot list locks or count keys
 	cases   []Case
 	notes   []string
 
-	mu     sync.Mutex
-	scopes []*serverurl.URL // those that are in use
+	mu        sync.Mutex
+	scopes    []*serverurl.URL // those that are in use
+	lateNotes []string         // from the cases
 }
 
 const (
@@ -55,6 +56,12 @@ func newURLRun(ctx context.Context, u *serverurl.URL, areas []string) (*urlRun, 
 
 func (r *urlRun) notef(format string, args ...any) {
 	r.notes = append(r.notes, fmt.Sprintf(format, args...))
+}
+
+func (r *urlRun) addLateNote(note string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lateNotes = append(r.lateNotes, note)
 }
 
 // newScope returns the URL with a scope that nobody has used. All have the same length, so a prefix
@@ -144,7 +151,7 @@ func (r *urlRun) choose(areas []string) {
 			foreign++
 		case len(c.Missing(h)) > 0:
 			unsupported++
-		case r.listErr != nil && c.has(lists.what):
+		case r.listErr != nil && (c.has(lists.what) || c.has(counts.what)):
 			unlisted++
 		default:
 			r.cases = append(r.cases, c)
@@ -158,7 +165,7 @@ func (r *urlRun) choose(areas []string) {
 		r.notef("not run: %d that need more than a URL, such as a restart, other credentials or a second process", unsupported)
 	}
 	if unlisted > 0 {
-		r.notef("not run: %d that list locks, which is not allowed or slow here: %v", unlisted, r.listErr)
+		r.notef("not run: %d that list locks or keys, which is not allowed or slow here: %v", unlisted, r.listErr)
 	}
 }
 
@@ -186,6 +193,9 @@ func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Ha
 			stop(fmt.Errorf("%s no longer works: %w", r.url, err))
 		}
 	})
+	r.mu.Lock()
+	notes = r.lateNotes
+	r.mu.Unlock()
 	if stalled := meter.worst(r.ttl); failed.Load() && stalled > r.ttl/2 {
 		notes = append(notes, fmt.Sprintf("this process was stalled for %v within one TTL, so cases may have failed because its machine is overloaded",
 			stalled.Round(time.Millisecond)))

@@ -26,6 +26,20 @@ func TestConformanceOnCluster(t *testing.T) {
 		"exclusion", "fairness", "fencing", "loss")
 }
 
+func TestCount(t *testing.T) {
+	t.Parallel()
+	h := newHarness(t, testbed.Etcd(t, 1))
+	lease, err := h.admin.Grant(t.Context(), 3600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	put := func(key string) error {
+		_, err := h.admin.Put(t.Context(), key, "", clientv3.WithLease(lease.ID))
+		return err
+	}
+	backendtest.CountsOnlyStrays(t, h, put, h.layout.abort(lease.ID, buckets), h.layout.abort(lease.ID, buckets-1), h.layout.done("job"))
+}
+
 // TestConformanceAcrossRestarts runs the cases that restart the server. Each case has its
 // own server.
 func TestConformanceAcrossRestarts(t *testing.T) {
@@ -48,6 +62,7 @@ var (
 	_ conformance.Expirer      = (*harness)(nil)
 	_ conformance.Partitioner  = (*harness)(nil)
 	_ conformance.Delayer      = (*harness)(nil)
+	_ conformance.Counter      = (*harness)(nil)
 	_ conformance.Spawner      = (*harness)(nil)
 	_ conformance.Restarter    = (*restartHarness)(nil)
 )
@@ -98,6 +113,8 @@ func (h *harness) Expire(t testing.TB, name string) {
 		t.Fatal(err)
 	}
 }
+
+func (h *harness) Count(t testing.TB) int { return backendtest.Count(t, h.OpenDriver(t)) }
 
 func (h *harness) Worker(t testing.TB) *exec.Cmd {
 	return backendtest.Worker(t, h.layout.prefix, h.cluster.Addrs()...)

@@ -13,12 +13,21 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/admintest"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )
 
 func TestConformance(t *testing.T) {
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.Redis(t)) })
+}
+
+func TestCount(t *testing.T) {
+	t.Parallel()
+	h := newHarness(t, testbed.Redis(t))
+	l := redisnode.Layout{Prefix: h.prefix}
+	put := func(key string) error { return h.admin.Set(t.Context(), key, "", time.Hour).Err() }
+	backendtest.CountsOnlyStrays(t, h, put, l.Dead("job", "owner"), l.Done("job"), l.Clock("job"), h.prefix+"2:other")
 }
 
 // TestConformanceAcrossRestarts runs the cases that restart the server. Each case has its
@@ -44,6 +53,7 @@ var (
 	_ conformance.Partitioner  = (*harness)(nil)
 	_ conformance.Delayer      = (*harness)(nil)
 	_ conformance.Revoker      = (*harness)(nil)
+	_ conformance.Counter      = (*harness)(nil)
 	_ conformance.Spawner      = (*harness)(nil)
 	_ conformance.Restarter    = (*restartHarness)(nil)
 )
@@ -103,6 +113,8 @@ func (h *harness) Expire(t testing.TB, name string) {
 	}
 }
 
+func (h *harness) Count(t testing.TB) int { return backendtest.Count(t, h.OpenDriver(t)) }
+
 func (h *harness) Worker(t testing.TB) *exec.Cmd {
 	return backendtest.Worker(t, h.prefix, h.srv.Addr())
 }
@@ -135,6 +147,10 @@ func (h *clusterHarness) NewClient(t testing.TB, opts ...distlock.Option) *distl
 }
 
 func (h *clusterHarness) Capabilities() driver.Capabilities { return capabilities }
+
+func (h *clusterHarness) Count(t testing.TB) int {
+	return backendtest.Count(t, admintest.Open(t, "redis+cluster://"+h.k.addrs[0]+"?prefix="+h.prefix, ""))
+}
 
 func (h *clusterHarness) Expire(t testing.TB, name string) {
 	t.Helper()

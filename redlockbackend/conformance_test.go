@@ -29,6 +29,14 @@ func TestConformance(t *testing.T) {
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.RedisNodes(t, 5)) })
 }
 
+func TestCount(t *testing.T) {
+	t.Parallel()
+	h := newHarness(t, testbed.RedisNodes(t, 5))
+	l := redisnode.Layout{Prefix: h.prefix}
+	putOnOneNode := func(key string) error { return h.admin[3].Set(t.Context(), key, "", time.Hour).Err() }
+	backendtest.CountsOnlyStrays(t, h, putOnOneNode, h.prefix+":stray", l.Done("job"), l.Clock("job"))
+}
+
 // TestConformanceAcrossRestarts runs the cases that restart the servers. Each case has
 // separate servers.
 func TestConformanceAcrossRestarts(t *testing.T) {
@@ -73,6 +81,7 @@ var (
 	_ conformance.Partitioner  = (*harness)(nil)
 	_ conformance.Delayer      = (*harness)(nil)
 	_ conformance.Revoker      = (*harness)(nil)
+	_ conformance.Counter      = (*harness)(nil)
 	_ conformance.Spawner      = (*harness)(nil)
 	_ conformance.TTLer        = (*harness)(nil)
 	_ conformance.Restarter    = (*restartHarness)(nil)
@@ -142,6 +151,8 @@ func (h *harness) Expire(t testing.TB, name string) {
 	key := redisnode.Layout{Prefix: h.prefix}.Lock(name)
 	redistest.ExpireOnNodes(t, h.admin, key)
 }
+
+func (h *harness) Count(t testing.TB) int { return backendtest.Count(t, h.OpenDriver(t)) }
 
 func (h *harness) Worker(t testing.TB) *exec.Cmd {
 	return backendtest.Worker(t, h.prefix, testbed.Addrs(h.servers)...)

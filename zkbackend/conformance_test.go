@@ -58,6 +58,7 @@ var (
 	_ conformance.Partitioner  = (*harness)(nil)
 	_ conformance.Delayer      = (*harness)(nil)
 	_ conformance.Revoker      = (*harness)(nil)
+	_ conformance.Counter      = (*harness)(nil)
 	_ conformance.Spawner      = (*harness)(nil)
 	_ conformance.TTLer        = (*harness)(nil)
 	_ conformance.Restarter    = (*restartHarness)(nil)
@@ -158,6 +159,8 @@ func (h *harness) Expire(t testing.TB, name string) {
 	t.Fatalf("no Client has session %x", uint64(st.EphemeralOwner))
 }
 
+func (h *harness) Count(t testing.TB) int { return backendtest.Count(t, h.OpenDriver(t)) }
+
 func (h *harness) Worker(t testing.TB) *exec.Cmd {
 	return backendtest.Worker(t, h.root, h.server.Addr())
 }
@@ -167,7 +170,20 @@ type restartHarness struct{ *harness }
 func (h *restartHarness) Restart(t testing.TB) { h.server.Restart(t, true) }
 
 func TestConformance(t *testing.T) {
-	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.ZooKeeper(t, 1)) })
+	conformance.Run(t, func(t *testing.T) conformance.Harness {
+		return newHarness(t, testbed.ZooKeeper(t, 1, testbed.ContainerCheck(time.Second)))
+	})
+}
+
+func TestCount(t *testing.T) {
+	t.Parallel()
+	h := newHarness(t, testbed.ZooKeeper(t, 1))
+	c, l := operator(t, h.server.Addr()), layout{h.root}
+	put := func(node string) error {
+		_, err := c.Create(node, nil, zk.FlagPersistent, zk.WorldACL(zk.PermAll))
+		return err
+	}
+	backendtest.CountsOnlyStrays(t, h, put, h.root+"/stray", l.done(), l.marks("job"))
 }
 
 // TestConformanceAcrossRestarts runs the cases that restart the server. Each case gets a

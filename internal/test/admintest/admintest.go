@@ -58,7 +58,7 @@ func Wipes(t *testing.T, url string, keys func() []string) {
 // Fill does a job in a scope, which leaves a mark for the time keep.
 func Fill(t *testing.T, url, scope string, keep time.Duration) {
 	t.Helper()
-	client, err := distlock.New(open(t, url, scope))
+	client, err := distlock.New(Open(t, url, scope))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,12 +71,13 @@ func Fill(t *testing.T, url, scope string, keep time.Duration) {
 // Wipe wipes a scope.
 func Wipe(t *testing.T, url, scope string) error {
 	t.Helper()
-	d := open(t, url, scope)
+	d := Open(t, url, scope)
 	defer func() { _ = d.Close(t.Context()) }()
 	return d.(admin.Wiper).Wipe(t.Context())
 }
 
-func open(t *testing.T, url, scope string) (d driver.Driver) {
+// Open returns the driver of a URL, in a scope unless that is empty. The caller must close it.
+func Open(t testing.TB, url, scope string) (d driver.Driver) {
 	t.Helper()
 	u, err := serverurl.Parse(url)
 	if err == nil {

@@ -11,8 +11,10 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/conformance"
+	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/test/expect"
 )
 
@@ -38,6 +40,27 @@ func Worker(t testing.TB, prefix string, addrs ...string) *exec.Cmd {
 	cmd := exec.Command(exe)
 	cmd.Env = append(os.Environ(), workerEnv+"="+strings.Join(addrs, ",")+" "+prefix)
 	return cmd
+}
+
+// Count implements conformance.Counter with a driver, which it closes.
+func Count(t testing.TB, d driver.Driver) int {
+	t.Helper()
+	n, err := admin.CountAndClose(t.Context(), d)
+	expect.NoError(t, err)
+	return n.Keys
+}
+
+// CountsOnlyStrays checks that h counts a key that belongs to no lock, but none of the uncounted ones. put
+// writes a key.
+func CountsOnlyStrays(t *testing.T, h conformance.Counter, put func(key string) error, stray string, uncounted ...string) {
+	t.Helper()
+	before := h.Count(t)
+	for _, key := range append(uncounted, stray) {
+		expect.NoError(t, put(key))
+	}
+	if after := h.Count(t); after != before+1 {
+		t.Errorf("the count has gone from %d to %d, want one more", before, after)
+	}
 }
 
 // Proxies starts a proxy for each server, and also returns the addresses of the proxies.
