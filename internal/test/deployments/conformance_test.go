@@ -19,7 +19,7 @@ func TestConformance(t *testing.T) {
 		// The cases keep the machine busy, and that must not cause a failover.
 		// Dozens of Clients with the shortest TTL also log in to etcd more often than two cores can
 		// check passwords at the default cost.
-		d := r.start(t, testbed.DetectionTime(6*time.Second), testbed.EtcdArgs("--bcrypt-cost=4"))
+		d := r.start(t, testbed.DetectionTime(6*time.Second), testbed.EtcdArgs("--bcrypt-cost=4"), testbed.ContainerCheck(time.Second))
 		// If no lock works at all, the cases would take minutes to say so.
 		_, err := timeLock(t.Context(), d.open(t), "trial")
 		must(t, err)

@@ -1,0 +1,28 @@
+//go:build deployments
+
+package deployments
+
+import (
+	"net/url"
+	"testing"
+
+	"example.com/distlock/conformance"
+	"example.com/distlock/internal/test/admintest"
+	"example.com/distlock/internal/test/backendtest"
+)
+
+var (
+	_ conformance.Counter = (*redisHarness)(nil)
+	_ conformance.Counter = (*etcdHarness)(nil)
+	_ conformance.Counter = directZooKeeperHarness{}
+)
+
+func (h *redisHarness) Count(t testing.TB) int          { return countAt(t, h.d.url(t), h.prefix) }
+func (h *etcdHarness) Count(t testing.TB) int           { return countAt(t, h.d.url(t), h.prefix) }
+func (h directZooKeeperHarness) Count(t testing.TB) int { return countAt(t, h.d.url(t), h.root) }
+
+// countAt counts the keys under a prefix. Only a URL leads to the driver of a backend.
+func countAt(t testing.TB, server, prefix string) int {
+	t.Helper()
+	return backendtest.Count(t, admintest.Open(t, server+"&prefix="+url.QueryEscape(prefix), ""))
+}
