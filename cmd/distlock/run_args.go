@@ -71,7 +71,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	durationVar(flags, &a.once, "once", 0, "run the command once for each name, on the first machine that succeeds. The others\nwait for it, and then remember for this `time` that the work is done")
 	durationVar(flags, &a.ttl, "ttl", defaultTTL, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
 	durationVar(flags, &a.maxTime, "max-time", 0, "stop the command after this `time`")
-	durationVar(flags, &a.grace, "grace", 0, "`time` between SIGTERM and SIGKILL when the command is stopped. If the lock is\nlost, at most a sixth of -ttl (default: a sixth of -ttl)")
+	durationVar(flags, &a.grace, "grace", 0, "`time` between SIGTERM and SIGKILL when the command is stopped. If the lock is\nlost, at most a sixth of -ttl. With less, the command survives longer outages of\nthe lock server (default: a sixth of -ttl)")
 	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0)", func(text string) error {
 		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
 		if err != nil {
@@ -184,9 +184,19 @@ func (a *runArgs) sharing() distlock.LockOption {
 	return distlock.WithLimit(max(a.limit, 1))
 }
 
-// overrun returns how long the command may go on after a loss. It is half of the safety margin, in
-// which nobody else gets the lock. The other half is a reserve for a busy machine.
-func (a *runArgs) overrun() time.Duration { return a.margin() / 2 }
+// overrun returns how long the command may go on after a loss.
+func (a *runArgs) overrun() time.Duration {
+	if a.hasGrace {
+		return min(a.grace, a.ttl/6)
+	}
+	return a.ttl / 6
+}
 
-// margin returns the largest safety margin that a Client allows.
-func (a *runArgs) margin() time.Duration { return a.ttl / 3 }
+// margin returns the safety margin, in which nobody else gets the lock. After the overrun, it has as much
+// again to kill the command on a busy machine. However short the overrun, that reserve covers killTime and
+// a clock drift of 1 %, unless the margin would exceed the largest that a Client allows.
+func (a *runArgs) margin() time.Duration {
+	const killTime = 3 * time.Second
+	reserve := max(a.overrun(), killTime+a.ttl/100)
+	return min(a.overrun()+reserve, a.ttl/3)
+}

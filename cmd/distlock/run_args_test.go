@@ -87,3 +87,42 @@ func TestRunMistakes(t *testing.T) {
 		}
 	}
 }
+
+func TestRunMargin(t *testing.T) {
+	const ms = time.Millisecond
+	times := func(flags string) (ttl, overrun, margin time.Duration) {
+		a, err := parseRunArgs(env{stderr: io.Discard}, strings.Fields(flags+" job -- x"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return a.ttl, a.overrun(), a.margin()
+	}
+	for flags, want := range map[string]struct{ overrun, margin time.Duration }{
+		"":                    {5000 * ms, 10000 * ms},
+		"-grace 5s":           {5000 * ms, 10000 * ms},
+		"-grace 1h":           {5000 * ms, 10000 * ms},
+		"-ttl 6m":             {time.Minute, 2 * time.Minute},
+		"-ttl 6m -grace 10s":  {10000 * ms, 20000 * ms},
+		"-ttl 40s -grace 1s":  {1000 * ms, 4400 * ms}, // docs/zookeeper.md allows 6 s for a frozen leader
+		"-ttl 40s -grace 0":   {0, 3400 * ms},
+		"-ttl 1h -grace 20s":  {20000 * ms, 59000 * ms},
+		"-ttl 3s -grace 0":    {0, 1000 * ms},
+		"-ttl 3s -grace 0.25": {250 * ms, 1000 * ms},
+	} {
+		if _, overrun, margin := times(flags); overrun != want.overrun || margin != want.margin {
+			t.Errorf("%q: SIGKILL after %v of a margin of %v, want %v of %v", flags, overrun, margin, want.overrun, want.margin)
+		}
+	}
+
+	// Whatever the flags, a Client accepts the margin, and time is left to kill the job if the clocks drift by 1 %.
+	durations := []string{"1s", "7s", "9s", "20s", "40s", "10m", "1d", "15000w"}
+	for _, ttl := range durations {
+		for _, grace := range append(durations, "0", "1ms") {
+			flags := "-ttl " + ttl + " -grace " + grace
+			ttl, overrun, margin := times(flags)
+			if left := margin - overrun - ttl/100; margin > ttl/3 || left < min(3*time.Second, ttl/7) {
+				t.Errorf("%q: a margin of %v leaves %v to kill the job", flags, margin, left)
+			}
+		}
+	}
+}

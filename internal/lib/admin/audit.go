@@ -126,7 +126,7 @@ func Majority(topic, noun string, n int) Finding {
 // Seconds rounds d up to whole seconds, for a setting that a fix proposes.
 func Seconds(d time.Duration) time.Duration { return (d + time.Second - 1).Truncate(time.Second) }
 
-// ForJobs returns a remark if ttl is too short for distlock run, whose safety margin is a third of the TTL.
+// ForJobs returns a remark if ttl is too short for distlock run, whose default safety margin is a third of the TTL.
 // needed is the TTL with which other holders outlast the outage.
 func ForJobs(ttl, needed time.Duration) string {
 	if ttl >= 3*needed {
