@@ -141,7 +141,7 @@ test-deployments: servers cc $(DEPLOYED) ## Test Redis, etcd and ZooKeeper as pe
 	@$(DEPLOYMENTS_TEST) -race -timeout 60m $(if $(RUN),-run='$(RUN)') $(ARGS)
 ifndef RUN
 	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_ETCD_3_6=$(ETCD_3_6) \
-		$(GO) test -tags deployments -race -count=1 -run '^TestCheckDeployed' ./cmd/distlock
+		$(GO) test -tags deployments -race -count=1 -run '^Test(Check|Run)Deployed' ./cmd/distlock
 endif
 
 # $(call want,VARIABLE,regexp,what) checks a variable that may be empty. go test would answer a bad
