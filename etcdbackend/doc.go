@@ -15,7 +15,8 @@
 //
 // Fencing tokens grow from holder to holder as long as the cluster keeps its data. If you
 // restore the cluster from a backup, use the options --bump-revision and --mark-compacted
-// of etcdutl snapshot restore. Otherwise tokens may start again at lower numbers.
+// of etcdutl snapshot restore. Otherwise tokens may start again at lower numbers. A Client
+// that sees this logs a warning.
 // A restore also brings back locks that were released after the backup. The Client that held
 // such a lock deletes it at its next renewal. If that Client is gone, the lock expires. Holders of
 // newer locks learn of their loss at the next renewal, and an Unlock before that may return nil.

@@ -14,6 +14,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
+	"example.com/distlock/internal/lib/rollback"
 )
 
 // backend is the driver for one etcd cluster.
@@ -26,6 +27,7 @@ type backend struct {
 	conn       *conn.Conn
 
 	warn      func(error)
+	numbers   rollback.Detector
 	namespace string // of cli when New was called
 	started   sync.Once
 }

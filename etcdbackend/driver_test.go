@@ -118,3 +118,22 @@ func TestNamespaceWarning(t *testing.T) {
 		})
 	}
 }
+
+func TestServerWithoutItsDataCausesWarning(t *testing.T) {
+	t.Parallel()
+	server := testbed.Etcd(t, 1, testbed.Own()).Servers()[0]
+	r := newRigOn(t, []string{server.Addr()}, testbed.Name(t)+"/")
+	var warnings []error
+	r.b.OnWarning(func(err error) { warnings = append(warnings, err) })
+	for range 10 {
+		release(t, r.take("a"))
+	}
+	server.Restart(t, false)
+	eventually(t, soon, "the client has reconnected", func() bool { return r.Check(bounded(t)) == nil })
+	r.open(long)
+	r.take("a")
+	r.take("b")
+	if len(warnings) != 1 || !strings.Contains(warnings[0].Error(), "Generation") {
+		t.Errorf("warnings %q, want one that names the remedy", warnings)
+	}
+}

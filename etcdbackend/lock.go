@@ -67,6 +67,7 @@ func (l *lock) put(ctx context.Context, free *pb.Compare, read *pb.RangeRequest)
 		if read != nil {
 			txn.Success = append(txn.Success, conn.OpRange(read))
 		}
+		before := l.b.numbers.Highest()
 		r, unanswered, err := l.send(ctx, txn)
 		l.maybePut = l.maybePut || unanswered
 		if err != nil {
@@ -75,6 +76,9 @@ func (l *lock) put(ctx context.Context, free *pb.Compare, read *pb.RangeRequest)
 		l.session.keys.observe(r.Header.Revision)
 		if r.Succeeded {
 			l.revision = r.Header.Revision
+			if err := l.b.numbers.Record(before, l.revision); err != nil {
+				l.b.warn(err)
+			}
 			return r.Responses[len(r.Responses)-1].GetResponseRange(), l.catchUp(ctx)
 		}
 		if again, err := l.putRefused(ctx, r.Responses, lastAbort); !again {
