@@ -164,6 +164,10 @@ torture: servers cc $(DEPLOYED) ## Check the promises under random faults (DURAT
 torture-smoke: servers cc ## Run one short round of the torture test on each backend
 	@$(TORTURE) -parallel 4 -torture 10s -seed 1 -rows 'redis-durable|redlock-quarantine|partitions'
 
+.PHONY: growth
+growth: servers ## Lock 1,000 new names a second on ZooKeeper for ten minutes, kill clients, and count the nodes
+	@$(DEPLOYMENTS_TEST) -timeout 20m -v -run '^TestZooKeeperGrowth$$' -growth 10m $(ARGS)
+
 .PHONY: simulate
 simulate: ## Simulate services under load and in outages, in virtual time, with each kind of driver (SEEDS=30)
 	@$(call want,SEEDS,$(SEED_RE),a whole number)
