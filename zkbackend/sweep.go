@@ -11,7 +11,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
@@ -73,8 +73,11 @@ func (r sweepRules) takeTurn(c *conn.Conn, locks string, now time.Time) (last in
 	return stat.Mzxid, c.Apply(conn.Touch(locks).IfUnchanged(stat)) == nil
 }
 
-// listTime limits the attempts to list all directories, which are expensive for the server.
-const listTime = 10 * time.Second
+const (
+	listTime  = 10 * time.Second // for the attempts to list all directories, which are expensive for the server
+	sweepPage = 2048             // directories that a sweep reads before it deletes
+	sweepTxn  = 64               // deletions in a transaction
+)
 
 // sweep removes the directories that have been empty since the transaction idleSince. It uses the
 // inspector's session, so that the long list delays no heartbeat.
@@ -87,14 +90,17 @@ func (b *backend) sweep(ctx context.Context, idleSince int64) error {
 	}
 	// If this sweep is slow, the next one overlaps it. In different orders, they share the work.
 	rand.Shuffle(len(dirs), func(i, j int) { dirs[i], dirs[j] = dirs[j], dirs[i] })
-	for page := range slices.Chunk(dirs, pageSize) {
-		err := b.inspect(ctx, func(c *conn.Conn) error {
-			return conn.ForNodes(len(page), func(i int) error {
-				if _, ours := pathname.Name(page[i]); !ours {
-					return nil
-				}
-				return removeIdle(c, b.tree.locks()+"/"+page[i], idleSince)
-			})
+	for page := range slices.Chunk(dirs, sweepPage) {
+		// A read waits for the session's earlier writes. So mixing the two would be several times slower.
+		deletions, err := readEach(ctx, b, page, func(c *conn.Conn, dir string) ([]conn.Op, error) {
+			return b.tree.deletionIfIdle(c, dir, idleSince)
+		})
+		if err != nil {
+			return err
+		}
+		txns := slices.Collect(slices.Chunk(deletions, sweepTxn))
+		err = b.inspect(ctx, func(c *conn.Conn) error {
+			return conn.ForNodes(len(txns), func(i int) error { return deleteUnused(c, txns[i]) })
 		})
 		if err != nil {
 			return err
@@ -103,23 +109,33 @@ func (b *backend) sweep(ctx context.Context, idleSince int64) error {
 	return nil
 }
 
-// removeIdle removes a directory that has been empty since the transaction idleSince. Each contender
-// writes to its directory, so the deletion fails if one has come in between.
-func removeIdle(c *conn.Conn, dir string, idleSince int64) error {
+// deletionIfIdle returns the deletion of a lock's directory if that has been empty since the transaction idleSince.
+// Each contender writes to its directory, so the deletion fails if one comes first.
+func (t *tree) deletionIfIdle(c *conn.Conn, escapedName string, idleSince int64) ([]conn.Op, error) {
+	dir := t.locks() + "/" + escapedName
 	data, stat, err := c.Get(dir)
 	switch {
 	case errors.Is(err, zk.ErrNoAuth):
-		return nil
+		return nil, nil
 	case err != nil:
-		return err
+		return nil, err
 	case stat.NumChildren > 0 || stat.Pzxid > idleSince:
-		return nil
-	case stat.Version == 0 || len(data) > 0: // it has never been a lock's
-		return nil
+		return nil, nil
+	case stat.Version == 0 || len(data) > 0: // it is not a lock's
+		return nil, nil
 	}
-	_, err = c.Batch(dir, conn.Delete(dir).IfUnchanged(stat))
-	if errors.Is(err, zk.ErrBadVersion) || errors.Is(err, zk.ErrNotEmpty) {
-		return nil
+	return []conn.Op{conn.Delete(dir).IfUnchanged(stat)}, nil
+}
+
+// deleteUnused applies the deletions, except those of directories that are gone or in use by now.
+func deleteUnused(c *conn.Conn, deletions []conn.Op) error {
+	for len(deletions) > 0 {
+		_, err := c.Transact(deletions[0].Path, deletions...)
+		failed, ok := errors.AsType[*conn.OpError](err)
+		if !ok || task.IsPermanent(err) {
+			return err
+		}
+		deletions = slices.Concat(deletions[:failed.Index], deletions[failed.Index+1:])
 	}
-	return err
+	return nil
 }

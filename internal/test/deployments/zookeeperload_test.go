@@ -22,7 +22,7 @@ import (
 	"example.com/distlock/zkbackend"
 )
 
-var growthTime = flag.Duration("growth", 0, "how long TestZooKeeperGrowth runs; it needs six minutes or more")
+var growthTime = flag.Duration("growth", 0, "how long TestZooKeeperGrowth runs; it needs five minutes or more")
 
 func doNothing(context.Context, *distlock.Lock) error { return nil }
 
@@ -48,6 +48,7 @@ func TestZooKeeperGrowth(t *testing.T) {
 		t.Skip("make growth runs this test")
 	}
 	const rate, busyNames, killEvery = 1_000, 100, 20
+	t.Setenv("_JAVA_OPTIONS", "-Xmx1000m") // the default of zkServer.sh, instead of the testbed's small heap
 	addrs := testbed.ZooKeeper(t, members, testbed.Own(), testbed.Direct(), testbed.ZooKeeperSample()).Addrs()
 	observer, _, err := zk.Connect(addrs, defaultTTL, zk.WithLogger(log.New(io.Discard, "", 0)))
 	must(t, err)
