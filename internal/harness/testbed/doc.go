@@ -1,7 +1,7 @@
 // Package testbed starts real servers for tests, benchmarks and examples. It supports Redis
 // (one server, several independent ones, a primary with a replica, Sentinel or Cluster),
 // ZooKeeper and etcd (one server or a cluster). It can pause, stop, kill, restart and
-// isolate servers, and set their clocks.
+// isolate servers, set their clocks, and put a [Balancer] in front of them.
 //
 // # Providers
 //

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# install-deps.sh servers|redis|postgres|mariadb|cc|browser|debootstrap installs these programs
+# install-deps.sh servers|redis|postgres|mariadb|haproxy|cc|browser|debootstrap installs these programs
 # if they are missing, on Debian and Ubuntu. The servers are Redis and ZooKeeper. On other systems
-# it prints what to install. It does not start or stop services.
+# it prints what to install. It leaves the services that were installed before alone.
 set -euo pipefail
 
 say() { printf 'deps: %s\n' "$*"; }
@@ -47,6 +47,9 @@ mariadb)
 		fi
 	fi
 	;;
+haproxy)
+	PATH=$PATH:/usr/sbin command -v haproxy >/dev/null || need haproxy
+	;;
 cc)
 	cc=$(go env CC)
 	if ! command -v "${cc%% *}" >/dev/null || ! printf '#include <stdlib.h>\nint main(void){return 0;}\n' | $cc -x c -o /dev/null - 2>/dev/null; then
@@ -55,7 +58,7 @@ cc)
 	fi
 	;;
 *)
-	say "want servers, redis, postgres, mariadb, cc, browser or debootstrap" >&2
+	say "want servers, redis, postgres, mariadb, haproxy, cc, browser or debootstrap" >&2
 	exit 2
 	;;
 esac
@@ -73,6 +76,7 @@ if ! command -v apt-get >/dev/null; then
 	  postgresql            PostgreSQL 9.5 or newer, with initdb in PATH (macOS: brew install postgresql)
 	  mariadb-server-core   MariaDB 10.5 or newer, with mariadbd in PATH (macOS: brew install mariadb)
 	  gcc, libc6-dev        a C compiler for the race detector (macOS: xcode-select --install)
+	  haproxy               only needed for the tests of deployments
 	  chromium              only needed for the tests of the demo's page
 	  debootstrap           only needed to build the container images
 	TEXT
@@ -106,4 +110,9 @@ install() {
 # If the installation fails, the package lists may be old or missing: update them and try
 # again.
 install || { $sudo apt-get update >"$log" 2>&1 && install; } || { tail -n 20 "$log" >&2; exit 1; }
+if [[ " ${packages[*]} " == *" haproxy "* ]]; then
+	# The package starts a service, now and at each boot. The tests start their own HAProxy.
+	$sudo /usr/sbin/update-rc.d haproxy disable
+	$sudo /usr/sbin/service haproxy stop >/dev/null
+fi
 say "done"

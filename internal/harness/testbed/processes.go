@@ -79,6 +79,8 @@ func (p *processes) program(ctx context.Context, s *spec) ([]string, error) {
 			return nil, err
 		}
 		return []string{path}, nil
+	case kindHAProxy:
+		return findHAProxy()
 	}
 	return nil, fmt.Errorf("testbed: unknown kind of server %q", s.kind)
 }

@@ -13,8 +13,10 @@ const (
 	kindRedis     kind = "redis"
 	kindZooKeeper kind = "zookeeper"
 	kindEtcd      kind = "etcd"
+	kindHAProxy   kind = "haproxy"
 )
 
+// kinds have container images.
 var kinds = []kind{kindRedis, kindZooKeeper, kindEtcd}
 
 // spec describes how to start one server, for all providers.
