@@ -87,7 +87,8 @@ func (c *Cluster) restart(ctx context.Context, prepare func(context.Context, *Se
 
 // Cut isolates a member from the other members, but not from its clients. Nothing passes
 // between the members in either direction, but their connections stay open. heal ends the
-// cut. A second call of heal does nothing.
+// cut. A second call of heal does nothing. As an exception, an etcd follower can forward renewals
+// until its election timeout.
 func (c *Cluster) Cut(t testing.TB, s *Server) (heal func()) {
 	t.Helper()
 	heal, err := c.Isolate(s)

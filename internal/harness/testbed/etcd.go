@@ -90,7 +90,13 @@ func (e *etcdCluster) connect() (links []io.Closer, err error) {
 }
 
 // etcdSender returns the ID of the member that sent data, if data contains the header.
+//
+// A follower forwards renewals to the leader without it. They get a tag that is never cut, or only the leader could
+// renew leases during a cut. The isolated member stops forwarding them when it misses its leader.
 func etcdSender(_ bool, data []byte) ([]byte, string) {
+	if bytes.HasPrefix(data, []byte("POST /leases")) {
+		return data, "lease"
+	}
 	const header = "\r\nX-Server-From: "
 	_, rest, ok := bytes.Cut(data, []byte(header))
 	if !ok {
