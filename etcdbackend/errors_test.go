@@ -142,3 +142,24 @@ func TestErrorsShortenLongInputs(t *testing.T) {
 		}
 	}
 }
+
+// A real cluster gives these errors only for a moment. TestEtcdLeaderHandsOver in internal/test/deployments meets the first.
+func TestErrorsOfChangingCluster(t *testing.T) {
+	r := newRig(t)
+	r.conn.MinTimeout = soon // no other request is sent twice
+	for err, mayBeApplied := range map[error]bool{
+		status.Error(codes.Unknown, "raft proposal dropped"): false,
+		status.Error(codes.Unknown, "not a primary lessor"):  false,
+		status.Error(codes.Unknown, "raft: stopped"):         true,
+		rpctypes.ErrGRPCNotSupportedForLearner:               false,
+		rpctypes.ErrGRPCNoLeader:                             false,
+		rpctypes.ErrGRPCLeaderChanged:                        true,
+	} {
+		r.tap.once("Txn", fault{kind: loseRequest, err: err})
+		l := r.lock("a")
+		if _, got := l.Acquire(bounded(t)); got != nil || l.maybePut != mayBeApplied {
+			t.Fatalf("after %q, Acquire returns %v, and expects a late request: %t", err, got, l.maybePut)
+		}
+		release(t, l)
+	}
+}

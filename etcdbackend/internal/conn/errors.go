@@ -74,6 +74,9 @@ func refused(err error) bool {
 	if _, ok := errors.AsType[notSentError](err); ok {
 		return true
 	}
+	if declined(err) {
+		return true
+	}
 	e, ok := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err))
 	if !ok {
 		return status.Code(err) == codes.ResourceExhausted // gRPC does not accept messages of this size
@@ -83,7 +86,20 @@ func refused(err error) bool {
 		codes.FailedPrecondition, codes.NotFound, codes.ResourceExhausted:
 		return !OutOfSpace(err)
 	}
-	return errors.Is(e, rpctypes.ErrNoLeader)
+	return false
+}
+
+// declined reports whether a member has refused a request because of its present role in the cluster. The request
+// has had no effect, and can succeed later or at another member. Some of these errors reach the client only as text.
+func declined(err error) bool {
+	switch rpctypes.ErrorDesc(err) {
+	case rpctypes.ErrorDesc(rpctypes.ErrGRPCNoLeader),
+		rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner),
+		"raft proposal dropped", // before it was logged or forwarded, as by a leader that hands over
+		"not a primary lessor":  // a leader could not confirm its office for a renewal
+		return true
+	}
+	return false
 }
 
 // OutOfSpace reports whether the server has run out of space. It may have applied the request
@@ -96,7 +112,8 @@ func interrupted(err error) bool {
 	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		code = e.Code()
 	}
-	return code == codes.Unavailable || code == codes.Canceled || code == codes.DeadlineExceeded
+	return code == codes.Unavailable || code == codes.Canceled || code == codes.DeadlineExceeded ||
+		rpctypes.ErrorDesc(err) == "raft: stopped" // the member shuts down, and may have logged the request
 }
 
 // A notSentError is the error of a request that was not sent.

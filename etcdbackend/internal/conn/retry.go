@@ -2,7 +2,6 @@ package conn
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -82,7 +81,7 @@ func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send fun
 			return unanswered, c.Wrap(withReason(clientv3.ContextError(ctx, err), reason))
 		case timedOut:
 			timeout = max(timeout, min(time.Since(start)/3, 5*time.Second))
-		case errors.Is(rpctypes.Error(err), rpctypes.ErrNoLeader), interrupted(err) && !unreachable:
+		case declined(err), interrupted(err) && !unreachable:
 			reason = err
 		default: // the server has rejected the request, or no server can be reached
 			return unanswered, c.Wrap(rpctypes.Error(err))
