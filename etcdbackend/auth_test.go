@@ -17,7 +17,15 @@ import (
 // write all keys under "x/".
 func withAuth(t *testing.T, opts ...testbed.Option) (c *testbed.Cluster, root *clientv3.Client) {
 	t.Helper()
-	c = testbed.Etcd(t, 1, append(opts, testbed.Own(), testbed.EtcdArgs("--bcrypt-cost=4"))...) // makes logins quick
+	c = testbed.Etcd(t, 1, append(opts, testbed.Own(), quickLogins)...)
+	enableAuth(t, c)
+	return c, connect(t, c.Addrs(), nil, as("root"))
+}
+
+var quickLogins = testbed.EtcdArgs("--bcrypt-cost=4")
+
+func enableAuth(t *testing.T, c *testbed.Cluster) {
+	t.Helper()
 	plain := connect(t, c.Addrs(), nil)
 	ctx := t.Context()
 	must := func(_ any, err error) {
@@ -34,7 +42,6 @@ func withAuth(t *testing.T, opts ...testbed.Option) (c *testbed.Cluster, root *c
 	must(plain.RoleGrantPermission(ctx, "locks", "x/", clientv3.GetPrefixRangeEnd("x/"), clientv3.PermissionType(clientv3.PermReadWrite)))
 	must(plain.UserGrantRole(ctx, "u", "locks"))
 	must(plain.AuthEnable(ctx))
-	return c, connect(t, c.Addrs(), nil, as("root"))
 }
 
 // as makes a client log in as user.

@@ -35,6 +35,9 @@ type Conn struct {
 	// PollInterval is how long Watch waits for an event before it calls check anyway. The member that serves the
 	// watch may have died without closing the connection. Default: 1 s.
 	PollInterval time.Duration
+	// ReturnInterval is how often a Conn that has left the client's connection checks whether that works again.
+	// Default: 1 min.
+	ReturnInterval time.Duration
 	// Batcher gathers the calls of BatchTxn.
 	Batcher *batch.Batcher[call, result]
 
@@ -58,8 +61,9 @@ type Conn struct {
 
 // New returns a Conn for the keys that begin with prefix. It sends no request, and starts no goroutine.
 func New(cli *clientv3.Client, prefix string) *Conn {
-	c := &Conn{MinTimeout: firstTimeout, PollInterval: time.Second, cli: cli, prefix: prefix}
+	c := &Conn{MinTimeout: firstTimeout, PollInterval: time.Second, ReturnInterval: time.Minute, cli: cli, prefix: prefix}
 	c.transport, c.watcher = newTransport(cli), newWatcher(cli)
+	c.watcher.transport.route = c.transport.route
 	c.open, c.close = context.WithCancel(context.Background())
 	c.kv, c.leases = pb.NewKVClient(c.transport), pb.NewLeaseClient(c.transport)
 	c.keepalives = newKeepalives(c.open, c.leases)
@@ -67,7 +71,7 @@ func New(cli *clientv3.Client, prefix string) *Conn {
 	return c
 }
 
-// Close stops all streams and goroutines of c. It does not close the client.
+// Close stops all streams, goroutines and connections of c. It does not close the client.
 func (c *Conn) Close() error {
 	c.close()
 	c.Batcher.Close()
@@ -99,7 +103,7 @@ func (c *Conn) Range(ctx context.Context, req *pb.RangeRequest) (r *pb.RangeResp
 // Term returns the current Raft term. It reads a key, since a majority confirms the leader for that. The reply to a
 // renewal can have an outdated term.
 func (c *Conn) Term(ctx context.Context) (uint64, error) {
-	r, err := c.Range(ctx, &pb.RangeRequest{Key: []byte(c.prefix), KeysOnly: true})
+	r, err := c.Range(ctx, c.termRequest())
 	if err != nil {
 		return 0, err
 	}
@@ -107,6 +111,10 @@ func (c *Conn) Term(ctx context.Context) (uint64, error) {
 		return 0, c.Wrap(fmt.Errorf("%w: it has no Raft term", ErrReply))
 	}
 	return r.Header.RaftTerm, nil
+}
+
+func (c *Conn) termRequest() *pb.RangeRequest {
+	return &pb.RangeRequest{Key: []byte(c.prefix), KeysOnly: true}
 }
 
 // Txn sends a transaction. unanswered reports that a copy of it got no answer. The server may have applied

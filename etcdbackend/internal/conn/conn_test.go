@@ -132,6 +132,11 @@ func TestSetEndpointsDuringOutage(t *testing.T) {
 		}
 		var wg sync.WaitGroup
 		wg.Go(func() { resetBackoff(cli) })
+		wg.Go(func() {
+			if cc, err := dialEndpoint(cli, "127.0.0.1:1"); err == nil {
+				cc.Close()
+			}
+		})
 		wg.Go(func() { cli.SetEndpoints("127.0.0.1:1", fmt.Sprint("127.0.0.1:", 2+i)) })
 		wg.Wait()
 	}

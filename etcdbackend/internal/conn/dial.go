@@ -2,7 +2,6 @@ package conn
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -14,25 +13,55 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/internal/lib/serverurl"
 )
 
-// loginTimeout limits the login for which clientv3.New waits.
-const loginTimeout = 4 * time.Second
+const (
+	// loginTimeout limits the login for which clientv3.New waits.
+	loginTimeout = 4 * time.Second
+	// loginHeadStart is long, since each further login adds to the load when a fleet starts.
+	loginHeadStart = 1500 * time.Millisecond
+)
 
 // Dial returns a client with the settings that docs/etcd.md recommends.
+//
+// A login gets no answer from a member that is frozen or cut off. So after each loginHeadStart, Dial lets
+// another client try on new connections. The first result counts.
 func Dial(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) {
+	ctx, cancel := context.WithTimeout(ctx, loginTimeout)
+	defer cancel()
+	type result struct {
+		cli *clientv3.Client
+		err error
+	}
+	first := make(chan result, 1)
+	var done atomic.Bool
+	for {
+		go func() {
+			if cli, err := newClient(ctx, u); !done.Swap(true) {
+				first <- result{cli, err}
+			} else if err == nil {
+				cli.Close()
+			}
+		}()
+		select {
+		case r := <-first:
+			return r.cli, r.err
+		case <-time.After(loginHeadStart):
+		}
+	}
+}
+
+func newClient(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) {
 	// The client keeps its context, so ctx may end it only during the login.
 	lifetime, cancel := context.WithCancel(context.Background())
 	keep := context.AfterFunc(ctx, cancel)
 
 	// After a timeout the library drops gRPC's error, which says why it has no connection.
 	var loginErr atomic.Pointer[string]
-	options := []grpc.DialOption{limitHandshake(u.TLS), grpc.WithChainUnaryInterceptor(
+	options := []grpc.DialOption{grpc.WithChainUnaryInterceptor(
 		func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			err := invoke(ctx, method, req, reply, cc, opts...)
 			if err != nil && method == pb.Auth_Authenticate_FullMethodName {
@@ -59,9 +88,8 @@ func Dial(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) {
 		Username:             u.User,
 		Password:             u.Password,
 		TLS:                  u.TLS,
-		DialTimeout:          loginTimeout,
 		DialKeepAliveTime:    5 * time.Second,
-		DialKeepAliveTimeout: silenceLimit,
+		DialKeepAliveTimeout: 5 * time.Second,
 		DialOptions:          options,
 		Logger:               zap.NewNop(),
 	})
@@ -80,33 +108,6 @@ func Dial(ctx context.Context, u *serverurl.URL) (*clientv3.Client, error) {
 		return nil, fmt.Errorf("no answer to the login: %w: %s", err, *cause)
 	}
 	return nil, fmt.Errorf("no answer to the login: %w", err)
-}
-
-// silenceLimit is how long a server may take to answer a ping or a handshake.
-const silenceLimit = 5 * time.Second
-
-// limitHandshake gives up a connection that is accepted and then stays silent, as when a load balancer
-// has chosen a frozen member. config is nil without TLS.
-//
-// gRPC would wait for 20 s, which is most of the default TTL. Its MinConnectTimeout cannot be lowered
-// instead: that includes the name lookup, which takes 5 s for each query to a dead name server.
-func limitHandshake(config *tls.Config) grpc.DialOption {
-	inner := insecure.NewCredentials()
-	if config != nil {
-		inner = credentials.NewTLS(config)
-	}
-	return grpc.WithTransportCredentials(limitedHandshake{inner})
-}
-
-type limitedHandshake struct {
-	credentials.TransportCredentials
-}
-
-// ClientHandshake relies on gRPC to cancel ctx when the server's first HTTP/2 frame has arrived.
-func (h limitedHandshake) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	giveUp := time.AfterFunc(silenceLimit, func() { conn.Close() })
-	context.AfterFunc(ctx, func() { giveUp.Stop() })
-	return h.TransportCredentials.ClientHandshake(ctx, authority, conn)
 }
 
 // reportSent returns the options with which gRPC calls sent for each request, and for each message on

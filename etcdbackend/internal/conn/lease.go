@@ -51,6 +51,8 @@ func (c *Conn) KeepAlive(ctx context.Context, id clientv3.LeaseID, maxTerm uint6
 	var sent time.Time
 	var r *pb.LeaseKeepAliveResponse
 	_, err := c.retryPrepared(ctx, func() (err error) {
+		// A new stream has no timeout, since its login may be slow. A read shows whether the route is to blame.
+		defer time.AfterFunc(c.MinTimeout/2, func() { _, _ = c.Term(ctx) }).Stop()
 		s, err = c.keepalives.take(ctx)
 		return err
 	}, func(ctx context.Context) (err error) {

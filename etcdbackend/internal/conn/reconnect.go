@@ -13,7 +13,7 @@ import (
 
 // StayConnected makes the client try to connect about once a second while no member is connected. It returns
 // at Close. gRPC's own pauses grow to two minutes, and go on when the servers are back. The client belongs to the
-// user, and cannot be configured afterwards. A separate connection would not help, since logins use the user's.
+// user, and cannot be configured afterwards.
 func (c *Conn) StayConnected() {
 	ctx, cc := c.open, c.cli.ActiveConnection()
 	for ctx.Err() == nil {
@@ -32,9 +32,18 @@ func (c *Conn) StayConnected() {
 // resetBackoff ends gRPC's pauses if no member is connected.
 //
 // ResetConnectBackoff reads the set of connections without a lock (gRPC 1.83 to 1.86), and would crash
-// while SetEndpoints changes it. Only the client's private mutex keeps SetEndpoints out. If a later
-// client lacks it, gRPC keeps its pauses, and TestIdleClientReconnects fails.
+// while SetEndpoints changes it.
 func resetBackoff(cli *clientv3.Client) {
+	withFixedEndpoints(cli, func() {
+		if cc := cli.ActiveConnection(); cc.GetState() == connectivity.TransientFailure {
+			cc.ResetConnectBackoff()
+		}
+	})
+}
+
+// withFixedEndpoints calls f while it keeps SetEndpoints out, which only the client's private mutex can do. If a later
+// client lacks that, f is not called, and TestIdleClientReconnects fails.
+func withFixedEndpoints(cli *clientv3.Client, f func()) {
 	field := reflect.ValueOf(cli).Elem().FieldByName("epMu")
 	if !field.IsValid() || field.Type() != reflect.TypeFor[*sync.RWMutex]() || field.IsNil() {
 		return
@@ -42,7 +51,5 @@ func resetBackoff(cli *clientv3.Client) {
 	endpoints := (*sync.RWMutex)(field.UnsafePointer())
 	endpoints.RLock()
 	defer endpoints.RUnlock()
-	if cc := cli.ActiveConnection(); cc.GetState() == connectivity.TransientFailure {
-		cc.ResetConnectBackoff()
-	}
+	f()
 }

@@ -6,7 +6,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/connectivity"
 
 	"example.com/distlock/internal/lib/core/task"
 )
@@ -28,7 +27,7 @@ const maxRefusedTokens = 3
 //
 // Requests can get lost without an error: a follower may forward them to a leader that
 // has just died, or a member may stop responding. So after a timeout, retry sends the
-// request again, to the client's next endpoint. At first the timeout is half a second,
+// request again, and searches for a better route. At first the timeout is half a second,
 // since an election takes one to two seconds. Later it grows. If the server is slow, the
 // first timeout is twice the duration of the last answered request.
 //
@@ -49,7 +48,8 @@ func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send fun
 			return unanswered, c.Wrap(withReason(ctx.Err(), reason))
 		}
 		err = prepare()
-		sent, timedOut := time.Now(), false
+		route := c.transport.route.Load()
+		sent, answers, timedOut := time.Now(), route.answers.Load(), false
 		if err == nil {
 			once, cancel := context.WithTimeout(ctx, timeout)
 			err = clientv3.ContextError(once, send(once))
@@ -69,9 +69,13 @@ func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send fun
 				continue
 			}
 		}
-		unreachable := c.transport.cc.GetState() == connectivity.TransientFailure
+		unreachable := c.unreachable()
 		if timedOut && unreachable {
 			reason = errUnreachable
+		}
+		unserved := timedOut || declined(err) || interrupted(err)
+		if unserved && (unreachable || time.Since(start) >= c.MinTimeout/2) { // callers may not wait for a whole timeout
+			c.search(route, answers)
 		}
 		switch {
 		case ctx.Err() != nil:

@@ -16,15 +16,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A transport is the client's gRPC connection. It checks replies, and leaves retries to its caller.
+// A transport sends requests on the current route. It checks replies, and leaves retries to its caller.
 type transport struct {
-	cc       *grpc.ClientConn
-	password bool         // the library logs in: for each stream, and when the server refuses its token
-	opening  atomic.Int32 // number of running calls of NewStream
+	route    *atomic.Pointer[route] // shared by the transports of a Conn
+	password bool                   // the library logs in: for each stream, and when the server refuses its token
+	opening  atomic.Int32           // number of running calls of NewStream
 }
 
 func newTransport(cli *clientv3.Client) *transport {
-	return &transport{cc: cli.ActiveConnection(), password: cli.Username != "" && cli.Password != ""}
+	t := &transport{route: new(atomic.Pointer[route]), password: cli.Username != "" && cli.Password != ""}
+	t.route.Store(newRoute(cli.ActiveConnection()))
+	return t
 }
 
 // requireLeader replaces the caller's metadata, which are meant for other servers. etcd would take a token in them
@@ -41,10 +43,14 @@ var requireLeader = metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.M
 //   - It would log in within the timeout of the request, once for each request. retry logs in
 //     instead.
 func (t *transport) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
-	ctx, cancel := context.WithCancel(metadata.NewOutgoingContext(ctx, requireLeader))
+	return t.invoke(ctx, t.route.Load(), method, args, reply, opts...)
+}
+
+func (t *transport) invoke(ctx context.Context, r *route, method string, args, reply any, opts ...grpc.CallOption) error {
+	ctx, cancel := r.bind(metadata.NewOutgoingContext(ctx, requireLeader))
 	defer cancel()
 	var tokenErr atomic.Pointer[error]
-	err := t.cc.Invoke(ctx, method, args, reply, append(slices.Clip(opts), grpc.OnFinish(func(err error) {
+	err := r.cc.Invoke(ctx, method, args, reply, append(slices.Clip(opts), grpc.OnFinish(func(err error) {
 		if t.needsLogin(err) {
 			tokenErr.Store(new(err))
 			cancel()
@@ -55,7 +61,9 @@ func (t *transport) Invoke(ctx context.Context, method string, args, reply any, 
 	switch {
 	case err == nil && !answers(args, reply):
 		return ErrReply
-	case err != nil && tokenErr.Load() != nil:
+	case err == nil:
+		r.answers.Add(1)
+	case tokenErr.Load() != nil:
 		return *tokenErr.Load()
 	}
 	return err
@@ -74,28 +82,36 @@ func (t *transport) needsLogin(err error) bool {
 func (t *transport) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	t.opening.Add(1)
 	defer t.opening.Add(-1)
-	s, err := t.openFirst(ctx, func(ctx context.Context, onEnd grpc.CallOption) (grpc.ClientStream, error) {
-		return t.cc.NewStream(ctx, desc, method, append(slices.Clip(opts), onEnd)...)
+	r := t.route.Load()
+	s, err := t.openFirst(ctx, r, func(ctx context.Context, onEnd grpc.CallOption) (grpc.ClientStream, error) {
+		return r.cc.NewStream(ctx, desc, method, append(slices.Clip(opts), onEnd)...)
 	})
-	if err != nil {
-		return nil, err
+	switch {
+	case err == nil:
+		return checkedStream{s, make(map[int64]bool)}, nil
+	case r.ctx.Err() != nil:
+		return nil, errRouteReplaced
 	}
-	return checkedStream{s, make(map[int64]bool)}, nil
+	return nil, err
 }
 
 // maxLogins is how often openFirst calls open: within 31.5 s.
 const maxLogins = 6
 
-var errNoLogin = status.Error(codes.Unavailable, "no answer to the login")
+var (
+	errNoLogin       = status.Error(codes.Unavailable, "no answer to the login")
+	errRouteReplaced = status.Error(codes.Unavailable, "the connection was replaced")
+)
 
 // openFirst calls open, and returns the first result.
 //
 // A login without an answer may be lost, like any request. But it may also be slow, since the
 // server computes a bcrypt hash for each. So openFirst calls open again without canceling the
 // earlier calls. Its pauses double, so that it adds little to the work of a busy server.
-func (t *transport) openFirst(ctx context.Context, open func(ctx context.Context, onEnd grpc.CallOption) (grpc.ClientStream, error)) (grpc.ClientStream, error) {
+func (t *transport) openFirst(ctx context.Context, r *route, open func(ctx context.Context, onEnd grpc.CallOption) (grpc.ClientStream, error)) (grpc.ClientStream, error) {
 	if !t.password {
-		return open(ctx, grpc.EmptyCallOption{})
+		ctx, cancel := r.bind(ctx)
+		return open(ctx, grpc.OnFinish(func(error) { cancel() }))
 	}
 	type result struct {
 		stream grpc.ClientStream
@@ -107,8 +123,8 @@ func (t *transport) openFirst(ctx context.Context, open func(ctx context.Context
 	defer stop()
 	for n := range maxLogins {
 		// Without a connection, logins would pile up, and reach the server together when it is back.
-		if n == 0 || t.cc.GetState() == connectivity.Ready {
-			ctx, cancel := context.WithCancel(ctx)
+		if n == 0 || r.cc.GetState() == connectivity.Ready {
+			ctx, cancel := r.bind(ctx)
 			keep := context.AfterFunc(running, cancel)
 			go func() {
 				s, err := open(ctx, grpc.OnFinish(func(error) { cancel() }))
@@ -116,11 +132,11 @@ func (t *transport) openFirst(ctx context.Context, open func(ctx context.Context
 			}()
 		}
 		select {
-		case r := <-results:
-			if r.err == nil {
-				r.keep()
+		case first := <-results:
+			if first.err == nil {
+				first.keep()
 			}
-			return r.stream, r.err
+			return first.stream, first.err
 		case <-time.After(firstTimeout << n):
 		}
 	}

@@ -212,6 +212,16 @@ var etcd = []mutant{
 		}},
 	},
 	{
+		name: "etcd/stays-with-member",
+		bug:  "Behind one address, renewals stay with a member that has no leader.",
+		pkg:  "./etcdbackend", test: "TestOneAddressLeadsToMemberWithoutLeader",
+		edits: []edit{{
+			file: "etcdbackend/internal/conn/retry.go",
+			old:  `c.search(route, answers)`,
+			new:  `_ = answers`,
+		}},
+	},
+	{
 		name: "etcd/term-of-reply",
 		bug:  "A lease counts as the new leader's if an election has come before the reply to its grant.",
 		pkg:  "./etcdbackend", test: "TestElectionDuringGrant",

@@ -1,0 +1,124 @@
+package etcdbackend
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// balance makes a client's connections go to these addresses, one each, and all later ones to the last. It
+// stands for a load balancer whose choices the test needs to know. internal/test/deployments has a real one.
+func balance(addrs ...string) func(*clientv3.Config) {
+	var dialed atomic.Int32
+	return func(cfg *clientv3.Config) {
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", addrs[min(int(dialed.Add(1)), len(addrs))-1])
+		}))
+	}
+}
+
+// The member accepts connections and answers pings, so gRPC would stay with it for ever. Logins must leave it too.
+func TestOneAddressLeadsToMemberWithoutLeader(t *testing.T) {
+	t.Parallel()
+	c := testbed.Etcd(t, 3, testbed.Own(), quickLogins)
+	enableAuth(t, c)
+	leader := c.Leader(t)
+	lone := slices.DeleteFunc(c.Servers(), func(s *testbed.Server) bool { return s == leader })[0]
+	r := newDriver(t, []string{lone.Addr()}, "x/", as("u"), balance(lone.Addr(), lone.Addr(), leader.Addr()))
+	r.open(long)
+	held := r.take("held")
+
+	heal := c.Cut(t, lone)
+	defer heal()
+	if _, err := r.Renew(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
+	r.checkHolds(held)
+	r.take("new")
+}
+
+// The client has other users. They keep its connection, and the driver returns to it.
+func TestOneAddressFallsSilent(t *testing.T) {
+	t.Parallel()
+	c, root := withAuth(t)
+	first, later := c.Servers()[0].Proxy(t), c.Servers()[0].Proxy(t)
+	r := newDriver(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), later.Addr())).withoutPolls()
+	r.conn.ReturnInterval = firstTimeout / 5
+	r.open(long)
+	ahead := newRigOn(t, c.Addrs(), "x/", as("u")).take("awaited")
+	w := r.queue("awaited")
+	waiting(t, w)
+	events := r.cli.Watch(bounded(t), "x/theirs", clientv3.WithCreatedNotify())
+	<-events
+
+	first.Cut()
+	if _, err := r.Renew(bounded(t)); err != nil { // it begins with a login, which has no timeout
+		t.Fatal(err)
+	}
+	release(t, ahead)
+	granted(t, w, soon)
+	later.Reset()
+	r.take("a")
+
+	first.Heal()
+	eventually(t, soon, "the driver closes its connection", func() bool { return later.Stats().Open == 0 })
+	r.take("b")
+	if _, err := root.Put(bounded(t), "x/theirs", ""); err != nil {
+		t.Fatal(err)
+	}
+	if e := <-events; len(e.Events) != 1 || first.Stats().Conns != 1 {
+		t.Errorf("another user's watch returns %+v after %d connections; want the event, and one", e, first.Stats().Conns)
+	}
+}
+
+// A program's first connection may already be a bad one.
+func TestOpenLogsInOnAnotherConnection(t *testing.T) {
+	t.Parallel()
+	c, _ := withAuth(t)
+	px := c.Servers()[0].Proxy(t)
+	px.SwallowReplies(1)
+	client, err := distlock.Open(bounded(t), "etcd://u:pw@"+px.Addr()+"?prefix=x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	client.Close()
+	eventually(t, soon, "all connections are closed", func() bool { return px.Stats().Open == 0 })
+}
+
+// gRPC would give the silent member every other request. TestEtcdShortTTLWithFrozenLeader in
+// internal/test/deployments shows what that costs.
+func TestSilentMemberIsAvoided(t *testing.T) {
+	t.Parallel()
+	p := newRig(t)
+	silent := proxy(t, p.cli.Endpoints()[0])
+	var timeouts atomic.Int32
+	r := newRigOn(t, append(p.cli.Endpoints(), silent.Addr()), p.prefix, func(cfg *clientv3.Config) {
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			began := time.Now()
+			err := invoke(ctx, method, req, reply, cc, opts...)
+			if err != nil && time.Since(began) > firstTimeout/2 {
+				timeouts.Add(1)
+			}
+			return err
+		}))
+	})
+	eventually(t, soon, "both members are connected", func() bool { return silent.Stats().Conns > 0 })
+	release(t, r.take("a"))
+	silent.Cut()
+	const requests = 20
+	for range requests / 2 {
+		release(t, r.take("a"))
+	}
+	if n := timeouts.Load(); n > requests/4 {
+		t.Errorf("%d requests have timed out; want one, or a few on a busy machine", n)
+	}
+}
