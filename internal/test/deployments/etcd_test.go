@@ -23,6 +23,8 @@ type etcdSetup struct {
 	login   etcdLogin
 	args    []string
 
+	balanced bool // clients know only the address of a load balancer
+
 	// history is what has happened to the cluster before the tests begin. It may be nil.
 	history func(etcdDeployment, testing.TB)
 }
@@ -43,7 +45,10 @@ func (s etcdSetup) start(t *testing.T, more ...testbed.Option) etcdDeployment {
 	if s.login == byCertificate {
 		opts = append(opts, testbed.EtcdMutualTLS())
 	}
-	d := etcdDeployment{quorum: quorum{capabilities(t, "etcd"), testbed.Etcd(t, members, quorumOptions(opts, more)...)}, login: s.login}
+	if s.balanced {
+		opts = append(opts, testbed.Zones())
+	}
+	d := etcdDeployment{quorum: quorum{caps: capabilities(t, "etcd"), cluster: testbed.Etcd(t, members, quorumOptions(opts, more)...)}, login: s.login}
 	if s.login != anonymous {
 		d.enableAuth(t)
 	}
@@ -51,12 +56,15 @@ func (s etcdSetup) start(t *testing.T, more ...testbed.Option) etcdDeployment {
 	if s.history != nil {
 		s.history(d, t)
 	}
+	if s.balanced {
+		d.addBalancer(t)
+	}
 	return d
 }
 
 // config returns the settings that the documentation recommends.
 func (d etcdDeployment) config(u user) clientv3.Config {
-	config := clientv3.Config{Endpoints: d.cluster.Addrs(), DialKeepAliveTime: 5 * time.Second, DialKeepAliveTimeout: 5 * time.Second}
+	config := clientv3.Config{Endpoints: testbed.Addrs(d.entrances()), DialKeepAliveTime: 5 * time.Second, DialKeepAliveTimeout: 5 * time.Second}
 	switch d.login {
 	case byPassword:
 		config.Username, config.Password = u.name, u.password
@@ -95,7 +103,7 @@ func (d etcdDeployment) url(t testing.TB) string {
 	if d.login == byPassword {
 		login = appUser
 	}
-	return address{scheme: "etcd", hosts: d.cluster.Addrs()}.url(t, login, d.cluster.Servers()[0])
+	return address{scheme: "etcd", hosts: testbed.Addrs(d.entrances())}.url(t, login, d.cluster.Servers()[0])
 }
 
 func (d etcdDeployment) version(t testing.TB) string {
@@ -108,5 +116,5 @@ func (d etcdDeployment) failovers() []failover {
 	// A request waits half a second for each member that does not answer. A waiter on such a member
 	// notices a release two seconds late.
 	l := limits{firstCall: 3 * time.Second, hotPause: 5 * time.Second, handOver: 4 * time.Second}
-	return []failover{d.rollingRestart(l), d.freeze("frozen-leader", l, d.cluster.Leader)}
+	return append([]failover{d.rollingRestart(l), d.freeze("frozen-leader", l, d.cluster.Leader)}, d.balancerFaults(l)...)
 }

@@ -53,7 +53,7 @@ func (h *etcdHarness) NewClient(t testing.TB, opts ...distlock.Option) *distlock
 // newClient connects each Client through its own proxies.
 func (h *etcdHarness) newClient(t testing.TB, u user, opts []distlock.Option) *distlock.Client {
 	t.Helper()
-	r, config := newRoutes(t, h.d.cluster.Servers()), h.d.config(u)
+	r, config := newRoutes(t, h.d.entrances()), h.d.config(u)
 	for i, addr := range config.Endpoints {
 		config.Endpoints[i] = r[addr].Addr()
 	}

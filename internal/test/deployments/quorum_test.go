@@ -18,6 +18,10 @@ import (
 type quorum struct {
 	caps    driver.Capabilities
 	cluster *testbed.Cluster
+
+	// These are nil unless clients come through a load balancer.
+	balancer *testbed.Server
+	behind   routes // from the balancer to the members
 }
 
 const members = 3
@@ -25,6 +29,24 @@ const members = 3
 // quorumOptions adds what all members need. They sync to disk, as they do by default.
 func quorumOptions(opts ...[]testbed.Option) []testbed.Option {
 	return append([]testbed.Option{testbed.Own(), testbed.Direct(), testbed.Durable()}, slices.Concat(opts...)...)
+}
+
+// addBalancer puts the members behind one address. For balancerFaults, they need the option testbed.Zones.
+func (q *quorum) addBalancer(t testing.TB) {
+	q.behind = newRoutes(t, q.cluster.Servers())
+	var addrs []string
+	for _, addr := range q.cluster.Addrs() {
+		addrs = append(addrs, q.behind[addr].Addr())
+	}
+	q.balancer = testbed.Balancer(t, addrs)
+}
+
+// entrances returns the servers to which clients connect.
+func (q quorum) entrances() []*testbed.Server {
+	if q.balancer != nil {
+		return []*testbed.Server{q.balancer}
+	}
+	return q.cluster.Servers()
 }
 
 // neighbor returns base, since each member has all locks.
@@ -70,18 +92,46 @@ func (q quorum) rollingRestart(l limits) failover {
 
 // freeze pauses the member that victim returns, as if its machine hung. Its connections stay open.
 func (q quorum) freeze(name string, l limits, victim func(testing.TB) *testbed.Server) failover {
+	return q.disturb(name, l, victim, func(t testing.TB, s *testbed.Server) func() {
+		s.Pause(t)
+		return func() { s.Resume(t) }
+	})
+}
+
+// balancerFaults returns the further ways in which a member becomes useless, and still gets its share of the
+// balancer's connections.
+func (q quorum) balancerFaults(l limits) []failover {
+	if q.balancer == nil {
+		return nil
+	}
+	return []failover{
+		q.disturb("cut-off-leader", l, q.cluster.Leader, q.cluster.Cut),
+		q.disturb("silent-follower", l, q.follower, func(_ testing.TB, s *testbed.Server) func() {
+			q.behind[s.Addr()].Cut()
+			return q.behind[s.Addr()].Heal
+		}),
+	}
+}
+
+func (q quorum) follower(t testing.TB) *testbed.Server {
+	servers := q.cluster.Servers()
+	return servers[(slices.Index(servers, q.cluster.Leader(t))+1)%members]
+}
+
+// disturb applies a fault to the member that victim returns, until the Clients have recovered.
+func (q quorum) disturb(name string, l limits, victim func(testing.TB) *testbed.Server, fault func(testing.TB, *testbed.Server) (undo func())) failover {
 	renewals := max(3, q.caps.RenewalsPerTTL)
 	return failover{
 		name: name, limits: l, load: load{exclusive: true, holders: 16, spread: defaultTTL / time.Duration(renewals)},
 		begin: func(t testing.TB, _ string) progress {
 			s := victim(t)
-			s.Pause(t)
-			thaw := sync.OnceFunc(func() {
-				s.Resume(t)
+			undo := fault(t, s)
+			rejoin := sync.OnceFunc(func() {
+				undo()
 				q.waitFollows(t, s)
 			})
-			t.Cleanup(thaw)
-			return progress{promoted: func() { q.cluster.NextLeader(t, s) }, rejoined: thaw}
+			t.Cleanup(rejoin)
+			return progress{promoted: func() { q.cluster.NextLeader(t, s) }, rejoined: rejoin}
 		},
 	}
 }

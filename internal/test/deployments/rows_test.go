@@ -19,11 +19,13 @@ var rows = []row{
 	{"redlock-mixed", redlock(installedRedis, redis8, valkey, redis8, valkey)},
 
 	// These rows take longest, so they start before those of etcd.
+	{"zookeeper-balancer", zooKeeper(zooKeeperSetup{balanced: true})},
 	{"zookeeper-one-name", zooKeeper(zooKeeperSetup{oneName: true})},
 	{"zookeeper-plain", zooKeeper(zooKeeperSetup{})},
 	{"zookeeper-digest-tls", zooKeeper(zooKeeperSetup{secure: true})},
 	{"zookeeper-chroot", zooKeeper(zooKeeperSetup{chroot: zooKeeperChroot})},
 
+	{"etcd-balancer", etcd(etcdSetup{program: newestEtcd, login: byPassword, balanced: true, args: []string{"--bcrypt-cost=4"}})},
 	{"etcd-3.5", etcd(etcdSetup{program: etcd35})},
 	{"etcd-3.6", etcd(etcdSetup{program: etcd36})},
 	{"etcd-newest", etcd(etcdSetup{program: newestEtcd})},

@@ -20,6 +20,8 @@ type zooKeeperSetup struct {
 	secure  bool   // the servers accept only TLS, and only clients with a digest
 	oneName bool   // clients know only a DNS name, which has the addresses of all members
 	chroot  string // clients have one connection string, which ends with this path
+
+	balanced bool // clients know only the address of a load balancer
 }
 
 // zooKeeperDeployment is zkbackend on three members with the settings of zoo_sample.cfg.
@@ -42,8 +44,14 @@ func zooKeeper(setup zooKeeperSetup) func(*testing.T, ...testbed.Option) deploym
 		if setup.oneName {
 			opts = append(opts, testbed.ZooKeeperOnePort())
 		}
-		d.quorum = quorum{capabilities(t, "zookeeper"), testbed.ZooKeeper(t, members, quorumOptions(opts, more)...)}
-		d.servers = d.cluster.Addrs()
+		if setup.balanced {
+			opts = append(opts, testbed.Zones())
+		}
+		d.quorum = quorum{caps: capabilities(t, "zookeeper"), cluster: testbed.ZooKeeper(t, members, quorumOptions(opts, more)...)}
+		if setup.balanced {
+			d.addBalancer(t)
+		}
+		d.servers = testbed.Addrs(d.entrances())
 		if setup.oneName {
 			d.servers = []string{publish(t, d.servers)}
 		}
@@ -88,5 +96,5 @@ func (d zooKeeperDeployment) failovers() []failover {
 		// A dialer always tries this address first, and a frozen server still accepts connections.
 		all = append(all, d.freeze("frozen-first-address", frozen, func(testing.TB) *testbed.Server { return d.cluster.Servers()[0] }))
 	}
-	return all
+	return append(all, d.balancerFaults(frozen)...)
 }

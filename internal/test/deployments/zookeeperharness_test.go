@@ -66,7 +66,7 @@ func (h directZooKeeperHarness) NewClient(t testing.TB, opts ...distlock.Option)
 // NewClient connects each Client through its own proxies.
 func (h *zooKeeperHarness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
-	r := newRoutes(t, h.d.cluster.Servers())
+	r := newRoutes(t, h.d.entrances())
 	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		proxy, ok := r[addr]
 		if !ok {
