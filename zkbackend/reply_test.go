@@ -166,7 +166,8 @@ func TestSpoiledHandshake(t *testing.T) {
 	for name, spoil := range spoils {
 		t.Run(name, func(t *testing.T) {
 			p := new(spoiler)
-			p.set(&fault{op: opHandshake, spoil: spoil})
+			try := fault{op: opHandshake, spoil: spoil}
+			p.set(new(try), new(try), new(try)) // a single address gets three
 			b := newTestBackend(t, &Options{Root: testRoot(t), Dial: p.dial}, single(t))
 			if err := b.Check(soon(t)); err == nil || errors.Is(err, driver.ErrNotHeld) {
 				t.Errorf("Check: %v", err)

@@ -23,14 +23,14 @@ func (s *Session) connect(ctx context.Context, outage time.Time) (c *Conn, err e
 	addrs := e.LookUp(ctx, s.ttl)
 	for left := len(addrs); left > 0; left-- {
 		var g greeting
-		if g, err = e.reach(ctx, s, addrs, outage, s.greet); err != nil {
+		if g, err = e.reach(ctx, s, e.withSpares(addrs), outage, s.greet); err != nil {
 			return nil, err
 		}
 		if g.overtaken && s.id != 0 {
 			// Ask this server again. Its head start now suffices, so no other one is asked. Otherwise
 			// handshakes on a slow network could displace each other for ever.
 			g.tcp.Close()
-			if g, err = e.reach(ctx, s, addrs, outage, s.greet); err != nil {
+			if g, err = e.reach(ctx, s, e.withSpares(addrs), outage, s.greet); err != nil {
 				return nil, err
 			}
 		}

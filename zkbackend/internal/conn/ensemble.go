@@ -69,6 +69,7 @@ func (e *Ensemble) Close() {
 type Address struct {
 	Host     string // as the user has listed it; the server's certificate must match it
 	HostPort string // for Dial
+	spare    bool   // see withSpares
 }
 
 func (a Address) String() string {
@@ -90,7 +91,7 @@ func (e *Ensemble) LookUp(ctx context.Context, ttl time.Duration) []Address {
 	var wg sync.WaitGroup
 	for i, server := range e.Servers {
 		host, port, _ := net.SplitHostPort(server)
-		found[i] = []Address{{host, server}}
+		found[i] = []Address{{Host: host, HostPort: server}}
 		if _, err := netip.ParseAddr(host); err == nil || e.Resolver == nil {
 			continue
 		}
@@ -102,7 +103,7 @@ func (e *Ensemble) LookUp(ctx context.Context, ttl time.Duration) []Address {
 			slices.Sort(ips) // name servers shuffle them, but Ensemble.server needs a fixed order
 			found[i] = nil
 			for _, ip := range ips {
-				found[i] = append(found[i], Address{host, net.JoinHostPort(ip, port)})
+				found[i] = append(found[i], Address{Host: host, HostPort: net.JoinHostPort(ip, port)})
 			}
 		})
 	}
@@ -118,6 +119,19 @@ func (e *Ensemble) LookUp(ctx context.Context, ttl time.Duration) []Address {
 	}
 	e.addresses.Store(uint32(len(all)))
 	return all
+}
+
+// withSpares makes three addresses of a single one. It may be a load balancer, at which each connection can reach
+// another server. Only the address that is tried next gets the time that a slow server needs. With that time, the two
+// spare ones would soon also wait for a frozen leader.
+func (e *Ensemble) withSpares(addrs []Address) []Address {
+	if len(addrs) > 1 {
+		return addrs
+	}
+	addrs = slices.Repeat(addrs, 3)
+	next := (e.First + e.server.Load()) % 3
+	addrs[(next+1)%3].spare, addrs[(next+2)%3].spare = true, true
+	return addrs
 }
 
 // DialAddress returns a network connection to a server, with TLS if that is configured.
@@ -158,7 +172,10 @@ func (e *Ensemble) requestTimeout(ttl time.Duration) time.Duration {
 }
 
 // handshakeTimeout lets a handshake go on while the other servers have their head starts.
-func (e *Ensemble) handshakeTimeout(ttl time.Duration) time.Duration {
+func (e *Ensemble) handshakeTimeout(addr Address, ttl time.Duration) time.Duration {
+	if addr.spare {
+		return e.headStart(ttl)
+	}
 	return min(e.requestTimeout(ttl)*time.Duration(max(e.addresses.Load(), 1)), maxTimeout(ttl))
 }
 

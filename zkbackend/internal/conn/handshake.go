@@ -61,7 +61,7 @@ type greeting struct {
 
 // dial connects to a server and does the handshake. It returns errExpired if the session has ended.
 func (e *Ensemble) dial(ctx context.Context, addr Address, ttl time.Duration, h handshake) (g greeting, err error) {
-	timeout := e.handshakeTimeout(ttl)
+	timeout := e.handshakeTimeout(addr, ttl)
 	try, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w within %v", ErrNoReply, timeout))
 	defer cancel()
 	g.addr, g.dialed = addr, time.Now()

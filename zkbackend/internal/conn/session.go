@@ -58,13 +58,13 @@ func (e *Ensemble) NewSession(ttl time.Duration, h Handler) *Session {
 
 // Open connects the session, and keeps it connected until it stops.
 //
-// If there is only one address, and it falls silent, it gets a second try with the doubled timeout.
-// Otherwise a pause of one second, as for a slow disk, would fail a program's first call.
+// If there is only one address, and it falls silent after the handshake, it gets a second try with the doubled
+// timeout. Otherwise a pause of one second, as for a slow disk, would fail a program's first call.
 func (s *Session) Open(ctx context.Context) error {
 	e, began := s.ensemble, time.Now()
 	wasSilent := e.timeouts.Load() > 0
 	c, err := s.connect(ctx, began)
-	if err != nil && ctx.Err() == nil && !wasSilent && e.timeouts.Load() > 0 && e.addresses.Load() == 1 {
+	if errors.Is(err, ErrDisconnected) && ctx.Err() == nil && !wasSilent && e.timeouts.Load() > 0 && e.addresses.Load() == 1 {
 		c, err = s.connect(ctx, began)
 	}
 	if err != nil {
