@@ -60,11 +60,15 @@
 //
 // # Outages
 //
-// If a member does not answer a request within half a second, the request is sent to the
-// next member. The timeout is longer if the cluster is slow. When the leader dies, the
-// other members need one to two election timeouts, of a second by default, to elect a new
-// one. Half a second later, locks usually work again. If the member that serves a waiter
-// stops responding, the waiter notices a release about two seconds late.
+// If a member does not answer a request within half a second, the request is sent again. The
+// timeout is longer if the cluster is slow. If a member is silent or has no leader, the Client also
+// connects to all endpoints again, and uses the first new connection that reaches a leader. That
+// works behind a load balancer too, and does not affect other users of the clientv3.Client.
+//
+// When the leader dies, the other members need one to two election timeouts, of a second by default,
+// to elect a new one. Half a second later, locks usually work again. A planned change of the leader
+// fails no call. If the member that serves a waiter stops responding, the waiter notices a release
+// about two seconds late.
 //
 // While no member can be reached, the Client makes the connection of its clientv3.Client
 // try again about once a second. By itself, gRPC would pause for up to two minutes. If the network
