@@ -21,7 +21,10 @@ func TestEtcdShortTTLWithFrozenLeader(t *testing.T) {
 	const clients, locks, ttl = 12, 250, 5 * time.Second
 	d := etcdSetup{program: newestEtcd}.start(t)
 	var sessions holders // one lock of each
+	spread := time.NewTicker(ttl / 3 / clients) // so that the fault meets each at another point between two renewals
+	defer spread.Stop()
 	for i := range clients {
+		<-spread.C
 		c := d.open(t, distlock.WithTTL(ttl))
 		all, errs := make(holders, locks), make([]error, locks)
 		var wg sync.WaitGroup
@@ -52,8 +55,8 @@ func TestEtcdShortTTLWithFrozenLeader(t *testing.T) {
 	election := time.Since(began)
 	n := lost()
 	t.Logf("the election has taken %v, and %d of %d Clients have lost their locks", election, n, clients)
-	// A split vote can outlast the TTL.
-	if n > 0 && election < ttl/2 {
+	// This is the rule of docs/choosing.md. A split vote can take longer than it allows.
+	if n > 0 && (election+time.Second)*3/2 < ttl {
 		t.Error("want no loss")
 	}
 }
