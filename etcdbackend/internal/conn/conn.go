@@ -62,8 +62,9 @@ type Conn struct {
 // New returns a Conn for the keys that begin with prefix. It sends no request, and starts no goroutine.
 func New(cli *clientv3.Client, prefix string) *Conn {
 	c := &Conn{MinTimeout: firstTimeout, PollInterval: time.Second, ReturnInterval: time.Minute, cli: cli, prefix: prefix}
-	c.transport, c.watcher = newTransport(cli), newWatcher(cli)
-	c.watcher.transport.route = c.transport.route
+	current := new(atomic.Pointer[route])
+	current.Store(newRoute(cli.ActiveConnection()))
+	c.transport, c.watcher = newTransport(cli, current), newWatcher(cli, newTransport(cli, current))
 	c.open, c.close = context.WithCancel(context.Background())
 	c.kv, c.leases = pb.NewKVClient(c.transport), pb.NewLeaseClient(c.transport)
 	c.keepalives = newKeepalives(c.open, c.leases)

@@ -23,10 +23,8 @@ type transport struct {
 	opening  atomic.Int32           // number of running calls of NewStream
 }
 
-func newTransport(cli *clientv3.Client) *transport {
-	t := &transport{route: new(atomic.Pointer[route]), password: cli.Username != "" && cli.Password != ""}
-	t.route.Store(newRoute(cli.ActiveConnection()))
-	return t
+func newTransport(cli *clientv3.Client, current *atomic.Pointer[route]) *transport {
+	return &transport{route: current, password: cli.Username != "" && cli.Password != ""}
 }
 
 // requireLeader replaces the caller's metadata, which are meant for other servers. etcd would take a token in them

@@ -83,8 +83,7 @@ type watch struct {
 	end     *time.Timer // set by stopLater
 }
 
-func newWatcher(cli *clientv3.Client) *watcher {
-	t := newTransport(cli)
+func newWatcher(cli *clientv3.Client, t *transport) *watcher {
 	return &watcher{Watcher: clientv3.NewWatchFromWatchClient(pb.NewWatchClient(t), cli), transport: t, keep: 10 * time.Second}
 }
 
