@@ -252,7 +252,7 @@ func TestWatchdogSurvivesAnOutageShorterThanTheTTL(t *testing.T) {
 		for range 5 {
 			f := e.inject(memserver.Fault{Op: memserver.Renew, Times: -1, Kind: memserver.FailBefore})
 			<-f.Reached()
-			time.Sleep(ttl * 45 / 100)
+			time.Sleep(time.Until(lk.ValidUntil()) - ttl/50)
 			f.Remove()
 			e.neverLost(lk, ttl)
 		}

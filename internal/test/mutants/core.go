@@ -77,8 +77,8 @@ var core = []mutant{
 		pkg:  ".", test: "TestWatchdogSurvivesTransientErrors",
 		edits: []edit{{
 			file: "internal/lib/core/lease/keeper.go",
-			old:  `l.plan(time.Now().Add(l.k.retryPause(l.ttl)))`,
-			new:  ``,
+			old:  `l.plan(time.Now().Add(pause))`,
+			new:  `_ = pause`,
 		}},
 	},
 	{

@@ -159,7 +159,9 @@ func (l *Lease) renewed(sent time.Time, e driver.Expiry, err error) (alive bool)
 		l.extend(e)
 		l.plan(l.k.renewalAt(sent, l.ttl))
 	default:
-		l.plan(time.Now().Add(l.k.retryPause(l.ttl)))
+		// The pauses shrink toward the deadline. Otherwise the last one could outlast both the outage and the lease.
+		pause := min(l.k.retryPause(l.ttl), max(l.k.clock.Remaining(l.valid)/2, l.ttl/100))
+		l.plan(time.Now().Add(pause))
 	}
 	l.renewing = false
 	if len(l.waiters) > 0 {
