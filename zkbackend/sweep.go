@@ -74,9 +74,10 @@ func (r sweepRules) takeTurn(c *conn.Conn, locks string, now time.Time) (last in
 }
 
 const (
-	listTime  = 10 * time.Second // for the attempts to list all directories, which are expensive for the server
-	sweepPage = 2048             // directories that a sweep reads before it deletes
-	sweepTxn  = 64               // deletions in a transaction
+	listTime   = 10 * time.Second // for the attempts to list all directories, which are expensive for the server
+	sweepPage  = 4096             // directories that a sweep reads before it deletes
+	sweepReads = 256              // at the same time; a server takes 1,000 requests of all clients
+	sweepTxn   = 64               // deletions in a transaction
 )
 
 // sweep removes the directories that have been empty since the transaction idleSince. It uses the
@@ -91,28 +92,31 @@ func (b *backend) sweep(ctx context.Context, idleSince int64) error {
 	// If this sweep is slow, the next one overlaps it. In different orders, they share the work.
 	rand.Shuffle(len(dirs), func(i, j int) { dirs[i], dirs[j] = dirs[j], dirs[i] })
 	for page := range slices.Chunk(dirs, sweepPage) {
-		// A read waits for the session's earlier writes. So mixing the two would be several times slower.
-		deletions, err := readEach(ctx, b, page, func(c *conn.Conn, dir string) ([]conn.Op, error) {
-			return b.tree.deletionIfIdle(c, dir, idleSince)
-		})
-		if err != nil {
-			return err
-		}
-		txns := slices.Collect(slices.Chunk(deletions, sweepTxn))
-		err = b.inspect(ctx, func(c *conn.Conn) error {
-			return conn.ForNodes(len(txns), func(i int) error { return deleteUnused(c, txns[i]) })
-		})
-		if err != nil {
+		if err := b.inspect(ctx, func(c *conn.Conn) error { return b.tree.removeIdle(c, page, idleSince) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// removeIdle reads all dirs before it deletes any. A read waits for the session's earlier writes, so mixing
+// the two would be several times slower.
+func (t *tree) removeIdle(c *conn.Conn, dirs []string, idleSince int64) error {
+	deletions := make([][]conn.Op, len(dirs))
+	err := conn.InParallel(sweepReads, len(dirs), func(i int) (err error) {
+		deletions[i], err = deletionIfIdle(c, t.locks()+"/"+dirs[i], idleSince)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	txns := slices.Collect(slices.Chunk(slices.Concat(deletions...), sweepTxn))
+	return conn.ForNodes(len(txns), func(i int) error { return deleteUnused(c, txns[i]) })
+}
+
 // deletionIfIdle returns the deletion of a lock's directory if that has been empty since the transaction idleSince.
 // Each contender writes to its directory, so the deletion fails if one comes first.
-func (t *tree) deletionIfIdle(c *conn.Conn, escapedName string, idleSince int64) ([]conn.Op, error) {
-	dir := t.locks() + "/" + escapedName
+func deletionIfIdle(c *conn.Conn, dir string, idleSince int64) ([]conn.Op, error) {
 	data, stat, err := c.Get(dir)
 	switch {
 	case errors.Is(err, zk.ErrNoAuth):

@@ -111,8 +111,8 @@ func TestZooKeeperGrowth(t *testing.T) {
 	if n := int(orders.Load()); n < seconds*rate*9/10 {
 		t.Errorf("only %d names were locked", n)
 	}
-	// A sweep leaves one minute's names. It may be killed, and so may the next.
-	if most := slices.Max(dirs); most > 4*60*rate {
+	// A sweep leaves one minute's names, and another minute's come before the next. One sweep may be killed.
+	if most := slices.Max(dirs); most > 3*60*rate {
 		t.Errorf("there were %d directories", most)
 	}
 }

@@ -43,8 +43,10 @@ func (c *Conn) List(dir string) ([]string, *zk.Stat, error) {
 
 // ForNodes sends a request for each of n nodes, up to 64 at the same time. It is no error if
 // a node no longer exists.
-func ForNodes(n int, request func(i int) error) error {
-	const parallel = 64
+func ForNodes(n int, request func(i int) error) error { return InParallel(64, n, request) }
+
+// InParallel is like ForNodes, with another limit.
+func InParallel(parallel, n int, request func(i int) error) error {
 	var wg sync.WaitGroup
 	errs := make([]error, n)
 	for first := range min(parallel, n) {
