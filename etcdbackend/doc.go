@@ -100,7 +100,7 @@
 // lock puts a key into the directory of the lock. The key with the lowest create revision
 // holds the lock, and the fencing token is made from that revision. Every other contender
 // watches the key before its own. Keys without a lease are ignored, since nobody would
-// ever delete them.
+// ever delete them. But if somebody takes the lease off a key, those who already wait for it go on waiting.
 //
 // The key of a shared lock ends with its limit. A reader watches the last writer ahead of it. Of a semaphore's
 // waiters, only the first watches the whole directory. Each other one watches a waiter ahead, who writes its

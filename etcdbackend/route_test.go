@@ -8,11 +8,14 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // balance makes a client's connections go to these addresses, one each, and all later ones to the last. It
@@ -77,6 +80,36 @@ func TestOneAddressFallsSilent(t *testing.T) {
 	}
 	if e := <-events; len(e.Events) != 1 || first.Stats().Conns != 1 {
 		t.Errorf("another user's watch returns %+v after %d connections; want the event, and one", e, first.Stats().Conns)
+	}
+}
+
+// A new route cancels the login on the old one. That must not count against the new one, whose own login takes a while.
+func TestCanceledLoginCausesNoFurtherSearch(t *testing.T) {
+	t.Parallel()
+	c, _ := withAuth(t)
+	first, later := c.Servers()[0].Proxy(t), c.Servers()[0].Proxy(t)
+	r := newRigOn(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), later.Addr()), func(cfg *clientv3.Config) {
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			if method == pb.Auth_Authenticate_FullMethodName {
+				task.Sleep(ctx, firstTimeout/2)
+			}
+			return invoke(ctx, method, req, reply, cc, opts...)
+		}))
+	})
+	first.Cut()
+	defer first.Heal()
+	if _, err := r.Renew(bounded(t)); err != nil || later.Stats().Conns > 3 {
+		t.Errorf("Renew: %v, after %d new connections", err, later.Stats().Conns)
+	}
+}
+
+// Behind a load balancer, the audit's own connection may be the only one that has reached a bad member.
+func TestAuditOfOneAddress(t *testing.T) {
+	t.Parallel()
+	good := testbed.Etcd(t, 1).Addrs()[0]
+	r := newRigOn(t, []string{good}, testbed.Name(t)+"/", balance(good, "127.0.0.1:1"))
+	if findings := r.Audit(bounded(t), long); len(findings) != 1 || findings[0].Level != admin.Warning {
+		t.Errorf("findings %+v, want one warning", findings)
 	}
 }
 

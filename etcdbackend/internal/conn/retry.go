@@ -47,8 +47,8 @@ func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send fun
 		if ctx.Err() != nil {
 			return unanswered, c.Wrap(withReason(ctx.Err(), reason))
 		}
+		route := c.transport.route.Load() // before prepare, which fails if the route is replaced
 		err = prepare()
-		route := c.transport.route.Load()
 		sent, answers, timedOut := time.Now(), route.answers.Load(), false
 		if err == nil {
 			once, cancel := context.WithTimeout(ctx, timeout)

@@ -26,9 +26,9 @@ import (
 const (
 	// searchPause is the least time between two searches that find nothing, for each endpoint.
 	searchPause = time.Second
-	// searchOverlap is how much longer than that a search lasts, for slow name lookups and handshakes.
+	// searchOverlap is how much longer than that a search waits for an answer, for slow name lookups and handshakes.
 	searchOverlap = 5 * time.Second
-	// probePause is the time between two requests to a member without a leader.
+	// probePause is the least time between two requests to a member without a leader.
 	probePause = 50 * time.Millisecond
 	// minStay is how long a new route is kept if it answers at all. In an overloaded cluster, each change
 	// would otherwise lead to the next.
@@ -73,24 +73,38 @@ func (c *Conn) unreachable() bool {
 // search looks for a replacement for r in the background. A request has failed on r, and was sent when r had
 // this number of answers.
 func (c *Conn) search(r *route, answers int64) {
-	if r.answers.Load() > answers && time.Since(r.began) < minStay || r.ctx.Err() != nil || r.searching.Swap(true) {
+	if r.ctx.Err() != nil || r.searching.Swap(true) {
 		return
 	}
-	endpoints := c.cli.Endpoints()
-	pause := time.Duration(len(endpoints)) * searchPause
-	time.AfterFunc(pause, func() { r.searching.Store(false) })
-	for _, endpoint := range endpoints {
-		// The others get a head start. A member may answer reads, and yet be unable to forward renewals.
-		var delay time.Duration
-		if endpoint == r.endpoint && len(endpoints) > 1 {
-			delay = firstTimeout
+	go func() {
+		defer r.searching.Store(false)
+		if c.isKept(r, answers) {
+			return
 		}
-		time.AfterFunc(delay, func() { c.detour(r, endpoint, pause+searchOverlap) })
-	}
+		endpoints := c.cli.Endpoints()
+		pause := time.Duration(len(endpoints)) * searchPause
+		for _, endpoint := range endpoints {
+			// The others get a head start. A member may answer reads, and yet be unable to forward renewals.
+			var delay time.Duration
+			if endpoint == r.endpoint && len(endpoints) > 1 {
+				delay = firstTimeout
+			}
+			time.AfterFunc(delay, func() { c.detour(r, endpoint, pause) })
+		}
+		task.Sleep(c.open, pause)
+	}()
 }
 
-// detour connects to endpoint. If that reaches a leader within the limit, and before any other, it replaces old.
-func (c *Conn) detour(old *route, endpoint string, limit time.Duration) {
+// isKept reports whether r is younger than minStay, and has more answers by now or answers a read.
+func (c *Conn) isKept(r *route, answers int64) bool {
+	ctx, cancel := context.WithTimeout(c.open, c.timeout())
+	defer cancel()
+	return time.Since(r.began) < minStay && (r.answers.Load() > answers || c.reachesLeader(ctx, r))
+}
+
+// detour connects to endpoint. If that reaches a leader before any other, it replaces old. It asks again until the
+// next search may begin, after pause.
+func (c *Conn) detour(old *route, endpoint string, pause time.Duration) {
 	open, cancel := context.WithCancel(c.open)
 	defer cancel()
 	defer context.AfterFunc(c.cli.Ctx(), cancel)()
@@ -103,9 +117,9 @@ func (c *Conn) detour(old *route, endpoint string, limit time.Duration) {
 	r := newRoute(cc)
 	trial, stop := old.bind(open)
 	defer stop()
-	defer time.AfterFunc(limit, stop).Stop()
-	for !c.reachesLeader(trial, r) {
-		if !task.Sleep(trial, probePause) {
+	defer time.AfterFunc(pause+searchOverlap, stop).Stop()
+	for began := time.Now(); !c.reachesLeader(trial, r); {
+		if time.Since(began) > pause || !task.Sleep(trial, max(probePause, time.Since(began)/8)) {
 			return
 		}
 	}
@@ -163,8 +177,9 @@ func dialEndpoint(cli *clientv3.Client, endpoint string) (*grpc.ClientConn, erro
 	if own.ActiveConnection() == nil {
 		return nil, errors.ErrUnsupported
 	}
-	// The client takes the scheme of its first endpoint for all. Dial would take this one's, and might leave out TLS.
-	if all := own.Endpoints(); len(all) == 0 || scheme(all[0]) != scheme(endpoint) {
+	// The client takes the scheme of its first configured endpoint for all. Dial would take this one's, and might
+	// leave out TLS.
+	if first, ok := firstConfigured(own); !ok || scheme(first) != scheme(endpoint) {
 		return nil, errors.ErrUnsupported
 	}
 	cc, err := own.Dial(endpoint)
@@ -174,8 +189,18 @@ func dialEndpoint(cli *clientv3.Client, endpoint string) (*grpc.ClientConn, erro
 	return cc, err
 }
 
+// firstConfigured returns the first endpoint of the client's private Config, which SetEndpoints does not change.
+func firstConfigured(cli *clientv3.Client) (endpoint string, ok bool) {
+	config := reflect.ValueOf(cli).Elem().FieldByName("cfg")
+	if !config.IsValid() || config.Type() != reflect.TypeFor[clientv3.Config]() || config.FieldByName("Endpoints").Len() == 0 {
+		return "", false
+	}
+	return config.FieldByName("Endpoints").Index(0).String(), true
+}
+
 func scheme(endpoint string) string {
-	if s, _, ok := strings.Cut(endpoint, "://"); ok {
+	s, rest, _ := strings.Cut(endpoint, ":")
+	if s == "unix" || s == "unixs" || strings.HasPrefix(rest, "//") {
 		return s
 	}
 	return ""

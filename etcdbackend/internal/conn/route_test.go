@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 	"google.golang.org/grpc/connectivity"
 
 	"example.com/distlock/internal/harness/testbed"
@@ -12,21 +14,27 @@ import (
 // A change of the route fails all requests, so an overloaded cluster must not cause one after the other.
 func TestSlowRouteIsKept(t *testing.T) {
 	for name, tc := range map[string]struct {
-		age              time.Duration
-		answers, replace bool
+		age                       time.Duration
+		answered, silent, replace bool
 	}{
-		"new and slow":   {answers: true},
-		"new and silent": {replace: true},
-		"old and slow":   {age: minStay, answers: true, replace: true},
+		"new, and has answered others": {answered: true, silent: true},
+		"new, and answers a read":      {},
+		"new and silent":               {silent: true, replace: true},
+		"old":                          {age: minStay, answered: true, replace: true},
 	} {
-		c := online(t)
+		px := testbed.Etcd(t, 1).Servers()[0].Proxy(t)
+		c := open(t, px.Addr())
 		r := c.transport.route.Load()
 		r.began = time.Now().Add(-tc.age)
-		if tc.answers && !c.reachesLeader(bounded(t), r) {
+		if tc.answered && !c.reachesLeader(bounded(t), r) {
 			t.Fatal("no answer")
 		}
-		if c.search(r, 0); r.searching.Load() != tc.replace {
-			t.Errorf("%s: searching: %t", name, !tc.replace)
+		if c.MinTimeout = minStay; tc.silent {
+			c.MinTimeout = time.Millisecond
+			px.Cut()
+		}
+		if c.isKept(r, 0) == tc.replace {
+			t.Errorf("%s: kept: %t", name, tc.replace)
 		}
 	}
 }
@@ -71,11 +79,20 @@ func TestClosingEndsDetour(t *testing.T) {
 	}
 }
 
+// A client has chosen the credentials of all connections by its first endpoint, when it was made.
 func TestDetourKeepsTLS(t *testing.T) {
-	cli := offline(t).cli
-	cli.SetEndpoints("https://127.0.0.1:1", "127.0.0.1:2")
-	if cc, err := dialEndpoint(cli, "127.0.0.1:2"); err == nil {
-		cc.Close()
-		t.Error("the connection has no TLS, although the client uses it for all endpoints")
+	for first, later := range map[string]string{
+		"https://127.0.0.1:1": "127.0.0.1:2", "127.0.0.1:1": "http://127.0.0.1:2", "unixs:none": "unix:none",
+	} {
+		cli, err := clientv3.New(clientv3.Config{Endpoints: []string{first}, Logger: zap.NewNop()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		cli.SetEndpoints(later)
+		if cc, err := dialEndpoint(cli, later); err == nil {
+			cc.Close()
+			t.Errorf("the connection to %s may lack the TLS of %s", later, first)
+		}
+		cli.Close()
 	}
 }

@@ -40,7 +40,8 @@ func Audit(ctx context.Context, cli *clientv3.Client, c *conn.Conn, key string) 
 	})
 	up := slices.DeleteFunc(endpoints, func(e *endpoint) bool { return e == nil })
 	level := admin.Warning
-	if len(up) == 0 {
+	balanced := len(up) == 0 && len(addrs) == 1 && reachesLeader(ctx, c)
+	if len(up) == 0 && !balanced {
 		level = admin.Failure
 	}
 	var down []admin.Finding
@@ -48,6 +49,9 @@ func Audit(ctx context.Context, cli *clientv3.Client, c *conn.Conn, key string) 
 		if err != nil {
 			down = append(down, level.Unusable("members", addrs[i], errors.New(status.Convert(err).Message())))
 		}
+	}
+	if balanced {
+		down[0].Fix = "another connection to it works, so check the members behind it, and then run the check again"
 	}
 	if len(up) == 0 {
 		return down
@@ -61,6 +65,14 @@ func Audit(ctx context.Context, cli *clientv3.Client, c *conn.Conn, key string) 
 		auditMembers(up, len(down)), down,
 		[]admin.Finding{auditAlarms(up[0].alarms), auditSize(up), auditHistory(ctx, c, key, up[0].header.Revision)},
 	)
+}
+
+// reachesLeader reports whether c finds a member that works, as it may behind a load balancer.
+func reachesLeader(ctx context.Context, c *conn.Conn) bool {
+	ctx, cancel := context.WithTimeout(ctx, admin.AnswerTimeout)
+	defer cancel()
+	_, err := c.Term(ctx)
+	return err == nil
 }
 
 // examine asks one endpoint. It returns an error unless the member is part of a majority.
