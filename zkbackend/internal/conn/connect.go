@@ -23,7 +23,11 @@ func (s *Session) connect(ctx context.Context, outage time.Time) (c *Conn, err e
 	addrs := e.LookUp(ctx, s.ttl)
 	for left := len(addrs); left > 0; left-- {
 		var g greeting
+		began := time.Now()
 		if g, err = e.reach(ctx, s, e.withSpares(addrs), outage, s.greet); err != nil {
+			if len(addrs) == 1 && s.id != 0 && time.Since(began) >= e.headStart(s.ttl) {
+				e.measure(addrs[0], s.ttl)
+			}
 			return nil, err
 		}
 		if g.overtaken && s.id != 0 {

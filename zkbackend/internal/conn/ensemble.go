@@ -37,6 +37,7 @@ type Ensemble struct {
 	cancel       context.CancelCauseFunc
 	running      sync.WaitGroup
 	server       atomic.Uint32 // the address to try next, counted from First
+	measuring    atomic.Bool   // see measure
 	hasConnected atomic.Bool   // a session has been opened, so the TLS settings were right once
 
 	// The timeouts follow from these.
@@ -132,6 +133,20 @@ func (e *Ensemble) withSpares(addrs []Address) []Address {
 	next := (e.First + e.server.Load()) % 3
 	addrs[(next+1)%3].spare, addrs[(next+2)%3].spare = true, true
 	return addrs
+}
+
+// measure learns in the background how slow the server at a single address is. A server closes a session's earlier
+// connection when a handshake arrives. So if it needs more than the head start, the spare handshakes let none succeed.
+func (e *Ensemble) measure(addr Address, ttl time.Duration) {
+	if e.measuring.Swap(true) {
+		return
+	}
+	e.Go(func() {
+		defer e.measuring.Store(false)
+		if began := time.Now(); e.probe(e.ctx, addr, ttl) == nil {
+			e.ExpectLatency(time.Since(began))
+		}
+	})
 }
 
 // DialAddress returns a network connection to a server, with TLS if that is configured.

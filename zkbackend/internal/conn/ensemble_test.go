@@ -2,8 +2,10 @@ package conn
 
 import (
 	"context"
+	"encoding/binary"
 	"io"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -33,6 +35,50 @@ func TestFrozenLeaderBehindOneAddress(t *testing.T) {
 			if _, err := s.Conn(t.Context()); err != nil || time.Since(elected) > 2500*time.Millisecond {
 				t.Errorf("%v after an election of %v, Conn returns %v", time.Since(elected), election, err)
 			}
+		})
+	}
+}
+
+// A server closes a session's earlier connection when a handshake arrives. So if it is slower than the head start,
+// the spare handshakes displace the one that it is about to answer.
+func TestSlowServerAtOneAddress(t *testing.T) {
+	for _, delay := range []time.Duration{1500 * time.Millisecond, 3 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			var slow atomic.Bool
+			var latest atomic.Pointer[net.Conn]
+			s := openFake(t, func(context.Context, string, string) (net.Conn, error) {
+				client, server := net.Pipe()
+				go func() {
+					defer server.Close()
+					var req connectRequest
+					if binary.Read(server, binary.BigEndian, &req); req.Session != 0 {
+						if earlier := latest.Swap(&server); earlier != nil {
+							(*earlier).Close()
+						}
+					}
+					if slow.Load() {
+						time.Sleep(delay)
+					}
+					server.Write(granted)
+					for p, err := readPacket(server); err == nil; p, err = readPacket(server) {
+						if slices.Equal(withLength(p), endPacket()) {
+							server.Write(frame(endXid, codeOK))
+							return
+						}
+					}
+				}()
+				return client, nil
+			}, "a:1")
+			slow.Store(true)
+			s.conn.Close()
+			synctest.Wait()
+			ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
+			defer cancel()
+			if _, err := s.Conn(ctx); err != nil {
+				t.Errorf("with handshakes of %v: %v", delay, err)
+			}
+			s.ensemble.Close()
+			time.Sleep(delay) // for the fake's last handshake
 		})
 	}
 }

@@ -91,16 +91,22 @@ func (e *Ensemble) dial(ctx context.Context, addr Address, ttl time.Duration, h 
 	return greeting{}, err
 }
 
-// confirmDenial returns errExpired if the server that has denied a session can open, use and end another one.
-// A former leader denies the sessions of its successor, but has no quorum for that.
+// confirmDenial returns errExpired if the server that has denied a session passes a probe. A former leader
+// denies the sessions of its successor, but has no quorum for that.
 func (e *Ensemble) confirmDenial(ctx context.Context, addr Address, ttl time.Duration) error {
-	probe := &Session{ensemble: e, ttl: ttl}
-	g, err := e.dial(ctx, addr, ttl, probe.greetAndEnd)
-	if err != nil {
+	if err := e.probe(ctx, addr, ttl); err != nil {
 		return fmt.Errorf("%w (it denies the session, but may be a former leader)", err)
 	}
-	g.tcp.Close()
 	return errExpired
+}
+
+// probe opens, uses and ends a new session.
+func (e *Ensemble) probe(ctx context.Context, addr Address, ttl time.Duration) error {
+	g, err := e.dial(ctx, addr, ttl, (&Session{ensemble: e, ttl: ttl}).greetAndEnd)
+	if err == nil {
+		g.tcp.Close()
+	}
+	return err
 }
 
 // greet is the handshake that opens the session, or resumes it if it is already open.
