@@ -71,7 +71,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	durationVar(flags, &a.once, "once", 0, "run the command once for each name, on the first machine that succeeds. The others\nwait for it, and then remember for this `time` that the work is done")
 	durationVar(flags, &a.ttl, "ttl", defaultTTL, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
 	durationVar(flags, &a.maxTime, "max-time", 0, "stop the command after this `time`")
-	durationVar(flags, &a.grace, "grace", 0, "`time` between SIGTERM and SIGKILL when the command is stopped. If the lock is\nlost, at most a sixth of -ttl. With less, the command survives longer outages of\nthe lock server (default: a sixth of -ttl)")
+	durationVar(flags, &a.grace, "grace", 0, "`time` between SIGTERM and SIGKILL when the command is stopped. If the lock is\nlost, at most a sixth of -ttl. With less, the command survives longer outages of\nthe lock server. 0 kills it at once (default: a sixth of -ttl)")
 	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0)", func(text string) error {
 		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
 		if err != nil {

@@ -3,9 +3,12 @@
 package rollback
 
 import (
-	"fmt"
+	"errors"
 	"sync"
 )
+
+var errFallen = errors.New("new tokens are smaller than earlier ones, so the server has lost data or was restored: " +
+	"deploy your fences with a larger Generation; see docs/fencing.md#generations")
 
 // A Detector compares the numbers of a driver's writes. It misses a counter that has caught up again.
 type Detector struct {
@@ -30,6 +33,5 @@ func (d *Detector) Record(before, number int64) error {
 		return nil
 	}
 	d.highest = number
-	return fmt.Errorf("the server's counter has fallen from %d to %d, as after a loss of data or a restore, so new tokens are smaller than earlier ones: "+
-		"deploy your fences with a larger Generation; see docs/fencing.md#generations", before, number)
+	return errFallen
 }
