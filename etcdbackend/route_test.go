@@ -88,6 +88,7 @@ func TestCanceledLoginCausesNoFurtherSearch(t *testing.T) {
 	t.Parallel()
 	c, _ := withAuth(t)
 	first, later := c.Servers()[0].Proxy(t), c.Servers()[0].Proxy(t)
+	later.Delay(40 * time.Millisecond) // so that a further search would end during the next login
 	r := newRigOn(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), later.Addr()), func(cfg *clientv3.Config) {
 		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			if method == pb.Auth_Authenticate_FullMethodName {

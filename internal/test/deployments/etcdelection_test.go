@@ -20,7 +20,7 @@ import (
 func TestEtcdShortTTLWithFrozenLeader(t *testing.T) {
 	const clients, locks, ttl = 12, 250, 5 * time.Second
 	d := etcdSetup{program: newestEtcd}.start(t)
-	var sessions holders // one lock of each
+	var sessions holders                        // one lock of each
 	spread := time.NewTicker(ttl / 3 / clients) // so that the fault meets each at another point between two renewals
 	defer spread.Stop()
 	for i := range clients {
