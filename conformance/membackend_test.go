@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"runtime/pprof"
 	"strings"
 	"sync"
@@ -34,9 +35,9 @@ func TestMembackend(t *testing.T) {
 				conformance.Run(t, func(t *testing.T) conformance.Harness {
 					stalled := conformance.MeterStalls(t)
 					return newMemory(b, memserver.Strict(func(violation string) {
-						// By default, Close gives up on a session after 4 s. A stall can take most of that time.
-						noTime := strings.HasSuffix(t.Name(), "/short-release-timeout") || stalled(5*time.Second) > 3*time.Second
-						if noTime && strings.Contains(violation, "Close before End") {
+						// Close gives up on a session after four fifths of the release timeout. A stall can take most of that.
+						timeout := releaseTimeoutIn(t)
+						if strings.Contains(violation, "Close before End") && stalled(timeout) >= timeout*3/5 {
 							return
 						}
 						t.Errorf("driver contract: %s", violation)
@@ -46,6 +47,21 @@ func TestMembackend(t *testing.T) {
 			})
 		})
 	}
+}
+
+// releaseTimeoutIn returns the shortest release timeout of the Clients in the case that t runs.
+func releaseTimeoutIn(t *testing.T) time.Duration {
+	switch path.Base(t.Name()) {
+	case "short-release-timeout":
+		return 0
+	case "late-release-is-harmless", "own-late-release-is-harmless":
+		return 200 * time.Millisecond
+	case "out-of-reach", "unlock-out-of-reach", "release-in-background":
+		return 300 * time.Millisecond
+	case "credentials-revoked":
+		return time.Second
+	}
+	return 5 * time.Second
 }
 
 // kind describes a kind of backend.
