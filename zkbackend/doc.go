@@ -57,7 +57,8 @@
 // # Permissions
 //
 // The Client needs permission to read, write, create and delete under Options.Root, and to
-// create Root if it does not exist. Servers may not report the deletion of a node that it cannot read. It does not support SASL.
+// create Root if it does not exist. It does not support SASL. If a holder may no longer read its
+// node, it may not learn that the node is deleted.
 //
 // With Options.Auth, the nodes that a Client creates are private, which locks out clients
 // without the same credentials. docs/zookeeper.md says how to introduce them in a running fleet.
@@ -90,8 +91,9 @@
 // It lists the queue too if enough nodes have left, including those of refused calls.
 //
 // ZooKeeper runs out of sequence numbers after 2³¹ attempts on a lock that is always in use.
-// The lock still works, but until its queue is empty once, each attempt reads all nodes in the
-// queue, a semaphore's waiters do so every second, and a contender that stalls while it joins can cost later waiters their places.
+// The lock still works. But until its queue is empty once, each attempt reads all nodes in the
+// queue, and a semaphore's waiters do so every second. A contender that stalls while it joins can
+// then cost later waiters their places.
 // docs/wire.md#exhausted-counters has the limits with older clients and servers.
 //
 // If you set up an ensemble again without its data, fencing tokens start again as well.
@@ -118,7 +120,7 @@
 // release wakes a few waiters.
 //
 // If the lock is free, the reply to the first request says that there are no other nodes.
-// So Lock and Unlock take one round trip each.
+// So Lock and Unlock take one round trip each. Lock takes two while new and used names alternate.
 //
 // A server that is cut off from the leader still answers pings and reads, for seconds after
 // the leader has ended the session and somebody else has got the lock. So the Client writes

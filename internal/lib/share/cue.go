@@ -5,7 +5,7 @@ import "time"
 // This file says what a waiter watches, on a server that has a watch for each owner.
 //
 // Any holder of a semaphore may leave first, but only the first waiter watches them all. Each other waiter
-// watches one waiter ahead of it, who announces its entry by a write. If that were always the one just ahead,
+// watches one waiter ahead of it, which announces its entry by a write. If that were always the one just ahead,
 // free places would be filled one at a time. So a waiter looks 1, 4, 16 or more places ahead: as far as there
 // are waiters, and at most as far as the limit. With a limit of 50, it wakes four times on its way to the lock.
 //

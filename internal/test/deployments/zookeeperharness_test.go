@@ -118,6 +118,14 @@ func (h *zooKeeperHarness) Expire(t testing.TB, name string) {
 	})
 }
 
+// connectZooKeeper returns a plain connection, which the caller must close.
+func connectZooKeeper(t testing.TB, addrs ...string) *zk.Conn {
+	t.Helper()
+	conn, _, err := zk.Connect(addrs, defaultTTL, zk.WithLogger(log.New(io.Discard, "", 0)))
+	must(t, err)
+	return conn
+}
+
 // admin returns a connection with the identity of the Clients.
 func (d zooKeeperDeployment) admin(t testing.TB) *zk.Conn {
 	t.Helper()

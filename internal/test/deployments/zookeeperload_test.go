@@ -6,15 +6,11 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"io"
-	"log"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/faultproxy"
@@ -42,7 +38,7 @@ func newKillableClient(t *testing.T, addrs []string) *killableClient {
 
 // Four Clients lock 1,000 new names a second on default servers. Every 20 s, one of them is killed and replaced.
 // Beside that, 100 names are locked every second. A directory of these that is removed returns at once, which
-// is how servers come to hide nodes. Default servers can do that once a minute, and sweeps must add nothing.
+// is how servers come to hide nodes. Sweeps must not cause that.
 func TestZooKeeperGrowth(t *testing.T) {
 	if *growthTime == 0 {
 		t.Skip("make growth runs this test")
@@ -50,8 +46,7 @@ func TestZooKeeperGrowth(t *testing.T) {
 	const rate, busyNames, killEvery = 1_000, 100, 20
 	t.Setenv("_JAVA_OPTIONS", "-Xmx1000m") // the default of zkServer.sh, instead of the testbed's small heap
 	addrs := testbed.ZooKeeper(t, members, testbed.Own(), testbed.Direct(), testbed.ZooKeeperSample()).Addrs()
-	observer, _, err := zk.Connect(addrs, defaultTTL, zk.WithLogger(log.New(io.Discard, "", 0)))
-	must(t, err)
+	observer := connectZooKeeper(t, addrs...)
 	defer observer.Close()
 	var clients [4]*killableClient
 	for i := range clients {
@@ -105,8 +100,8 @@ func TestZooKeeperGrowth(t *testing.T) {
 
 	perMinute := float64(returns) / busyNames / growthTime.Minutes()
 	t.Logf("a busy name's directory has returned %.2f times a minute", perMinute)
-	if perMinute > 1 {
-		t.Error("that is more often than the servers alone can cause")
+	if perMinute > 0.3 { // the servers need at least six minutes for one minute's names
+		t.Error("sweeps remove the directories of busy names")
 	}
 	if n := int(orders.Load()); n < seconds*rate*9/10 {
 		t.Errorf("only %d names were locked", n)

@@ -5,8 +5,6 @@ package deployments
 import (
 	"context"
 	"errors"
-	"io"
-	"log"
 	"strings"
 	"testing"
 	"time"
@@ -55,8 +53,7 @@ func (b replayBed) lock(c *distlock.Client, name string, opts ...distlock.LockOp
 
 // raw calls f with a new connection to the damaged member.
 func (b replayBed) raw(f func(*zk.Conn)) {
-	c, _, err := zk.Connect([]string{b.damaged.Addr()}, defaultTTL, zk.WithLogger(log.New(io.Discard, "", 0)))
-	must(b, err)
+	c := connectZooKeeper(b, b.damaged.Addr())
 	defer c.Close()
 	f(c)
 }

@@ -122,9 +122,9 @@ func (e *Ensemble) LookUp(ctx context.Context, ttl time.Duration) []Address {
 	return all
 }
 
-// withSpares makes three addresses of a single one. It may be a load balancer, at which each connection can reach
-// another server. Only the address that is tried next gets the time that a slow server needs. With that time, the two
-// spare ones would soon also wait for a frozen leader.
+// withSpares lists a single address three times, since it may be a load balancer that gives each connection to
+// another server. Only the copy that is tried first gets a long timeout. The two spares give up soon, so that
+// a frozen leader cannot hold up all three.
 func (e *Ensemble) withSpares(addrs []Address) []Address {
 	if len(addrs) > 1 {
 		return addrs
