@@ -166,8 +166,7 @@ func TestSpoiledHandshake(t *testing.T) {
 	for name, spoil := range spoils {
 		t.Run(name, func(t *testing.T) {
 			p := new(spoiler)
-			try := fault{op: opHandshake, spoil: spoil}
-			p.set(new(try), new(try), new(try)) // a single address gets three
+			p.set(&fault{op: opHandshake, always: true, spoil: spoil})
 			b := newTestBackend(t, &Options{Root: testRoot(t), Dial: p.dial}, single(t))
 			if err := b.Check(soon(t)); err == nil || errors.Is(err, driver.ErrNotHeld) {
 				t.Errorf("Check: %v", err)
@@ -258,7 +257,7 @@ func TestReducedTimeoutKeepsRivalsOut(t *testing.T) {
 	addr, p := single(t), new(spoiler)
 	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, addr)
 	_, lost := acquireWithMetadata(t, s, "a", "")
-	p.set(&fault{op: opHandshake, spoil: func(r []byte, _ int) []byte { copy(r[4:], int32s(5000)); return r }})
+	p.set(&fault{op: opHandshake, always: true, spoil: func(r []byte, _ int) []byte { copy(r[4:], int32s(5000)); return r }})
 	mustConn(t, s).Close()
 	if err := receive(t, lost); !errors.As(err, new(lease.RemainsError)) {
 		t.Errorf("Lost: %v, which gives the holder no time to stop", err)

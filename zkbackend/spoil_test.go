@@ -99,6 +99,7 @@ var handshakeSpoils = map[string]spoil{
 type fault struct {
 	op      int32
 	skip    int  // number of requests of this operation that pass first
+	always  bool // it also spoils the replies to all later requests of this operation
 	ignored bool // the request has no effect at the server
 	spoil   spoil
 	variant int
@@ -123,7 +124,7 @@ func (s *spoiler) next(op int32) *fault {
 	defer s.mu.Unlock()
 	for _, f := range s.faults {
 		if f.op == op {
-			if f.skip--; f.skip == -1 {
+			if f.skip--; f.skip == -1 || f.skip < 0 && f.always {
 				s.hits.Add(1)
 				return f
 			}
