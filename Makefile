@@ -155,7 +155,7 @@ SEED_RE := [0-9]{1,18}
 TORTURE = $(DEPLOYMENTS_TEST) -timeout 0 -run '^TestTorture$$' -results '$(CURDIR)/torture-results'
 
 .PHONY: torture
-torture: servers cc $(DEPLOYED) ## Check the promises under random faults (DURATION=10m for each backend, SEED=n, RUN=regexp selects deployments; needs Debian)
+torture: servers haproxy cc $(DEPLOYED) ## Check the promises under random faults (DURATION=10m for each backend, SEED=n, RUN=regexp selects deployments; needs Debian)
 	@$(call want,DURATION,$(DURATION_RE),a time such as 90s or 10m)
 	@$(call want,SEED,$(SEED_RE),a whole number of at most 18 digits)
 	@$(TORTURE) $(ARGS) -torture $(call duration,DURATION,10m) -seed $$((10#0$(strip $(SEED)))) -rows '$(value RUN)'

@@ -71,9 +71,6 @@ func TestTorture(t *testing.T) {
 		if r.name == "sentinel-routed" {
 			continue // workers know only a URL, and no URL asks for routing
 		}
-		if strings.HasSuffix(r.name, "-balancer") {
-			continue // the faults of the network need a link from each worker to each server
-		}
 		if names = append(names, r.name); selected.MatchString(r.name) {
 			backend := strings.NewReplacer("sentinel", "redis", "cluster", "redis").Replace(strings.Split(r.name, "-")[0])
 			byBackend[backend] = append(byBackend[backend], r)

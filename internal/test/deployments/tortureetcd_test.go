@@ -42,7 +42,7 @@ func (d etcdDeployment) target(t *testing.T) torture.Target {
 		faults = append(faults, torture.Fault{Kind: "password changed", Lane: "servers", Cause: d.changePassword})
 	}
 	// A new leader starts all leases again.
-	return torture.Target{URL: d.url(t), Servers: d.cluster.Addrs(), TTL: ttl, Faults: faults, Recovery: ttl, Leftovers: d.leftovers}
+	return torture.Target{URL: d.url(t), Servers: testbed.Addrs(d.entrances()), TTL: ttl, Faults: faults, Recovery: ttl, Leftovers: d.leftovers}
 }
 
 // faultsWhileFull returns the faults of the members, each of which hits a cluster at its quota.

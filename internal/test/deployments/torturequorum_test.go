@@ -46,8 +46,9 @@ func (q quorum) memberFaults() []torture.Fault {
 			s.Wait()
 			must(s.T, q.cluster.Delay(0))
 		}},
-		q.cutZone(victim),
-		q.cutZone(func(s *torture.Step) *testbed.Server { return q.cluster.Leader(s.T) }),
+	}
+	if q.balancer == nil { // otherwise no worker has a link to a member
+		faults = append(faults, q.cutZone(victim), q.cutZone(func(s *torture.Step) *testbed.Server { return q.cluster.Leader(s.T) }))
 	}
 	for i, f := range faults {
 		faults[i] = q.recovering(f)

@@ -44,7 +44,7 @@ func lockDirectory(chroot, name string) string {
 
 func (d zooKeeperDeployment) target(t *testing.T) torture.Target {
 	target := torture.Target{
-		URL: d.url(t), Servers: d.cluster.Addrs(), TTL: 4 * time.Second, Faults: d.memberFaults(),
+		URL: d.url(t), Servers: testbed.Addrs(d.entrances()), TTL: 4 * time.Second, Faults: d.memberFaults(),
 		Recovery: 2 * time.Second, // sessions end at a tick
 		Age:      d.describeAge, Leftovers: d.leftovers,
 	}
