@@ -35,10 +35,14 @@ type Ensemble struct {
 	Config
 	ctx          context.Context
 	cancel       context.CancelCauseFunc
-	running      sync.WaitGroup
 	server       atomic.Uint32 // the address to try next, counted from First
 	measuring    atomic.Bool   // see measure
 	hasConnected atomic.Bool   // a session has been opened, so the TLS settings were right once
+
+	// A late call may start a goroutine while Close waits, which a sync.WaitGroup forbids.
+	mu      sync.Mutex
+	running int       // goroutines of Go
+	idle    sync.Cond // signals that running is 0
 
 	// The timeouts follow from these.
 	latency   atomic.Int64  // a time.Duration: of the last heartbeat, or of a slower handshake after it
@@ -49,6 +53,7 @@ type Ensemble struct {
 // NewEnsemble returns an Ensemble without connecting to it.
 func NewEnsemble(config Config) *Ensemble {
 	e := &Ensemble{Config: config}
+	e.idle.L = &e.mu
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	return e
 }
@@ -56,14 +61,32 @@ func NewEnsemble(config Config) *Ensemble {
 // Context returns a context that Close cancels.
 func (e *Ensemble) Context() context.Context { return e.ctx }
 
-// Go runs f in a goroutine that Close waits for.
-func (e *Ensemble) Go(f func()) { e.running.Go(f) }
+// Go runs f in a goroutine that Close waits for. It may be called during Close.
+func (e *Ensemble) Go(f func()) {
+	e.addRunning(1)
+	go func() {
+		defer e.addRunning(-1)
+		f()
+	}()
+}
+
+func (e *Ensemble) addRunning(n int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.running += n; e.running == 0 {
+		e.idle.Broadcast()
+	}
+}
 
 // Close ends the sessions that are still open. If their server does not answer, Close gives
 // up after a second, or after the timeout of a request if a session is reconnecting.
 func (e *Ensemble) Close() {
 	e.cancel(ErrEnded)
-	e.running.Wait()
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for e.running > 0 {
+		e.idle.Wait()
+	}
 }
 
 // An Address is a place where a server may listen.

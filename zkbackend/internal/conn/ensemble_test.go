@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -94,4 +95,23 @@ func TestOpenTriesOneAddressAgain(t *testing.T) {
 			return fakeServer(func(c net.Conn) { io.Copy(io.Discard, c) }), nil
 		}, "balancer:1")
 	})
+}
+
+// A Client closes its driver without waiting for calls that are late, and these may still start goroutines.
+func TestGoDuringClose(t *testing.T) {
+	for range 20_000 {
+		e, late := NewEnsemble(Config{}), make(chan struct{})
+		var ended atomic.Bool
+		e.Go(func() { <-e.Context().Done(); ended.Store(true) })
+		go func() {
+			for !ended.Load() {
+				runtime.Gosched()
+			}
+			e.Go(func() { close(late) })
+		}()
+		if e.Close(); !ended.Load() {
+			t.Fatal("Close has not waited")
+		}
+		<-late
+	}
 }
