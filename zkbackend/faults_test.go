@@ -118,6 +118,7 @@ func TestBadNetwork(t *testing.T) {
 		"RenewWithSlowReplies":        testRenewWithSlowReplies,
 		"ServerClosesEveryConnection": testServerClosesEveryConnection,
 		"SlowServer":                  testSlowServer,
+		"SweepGivesUp":                testSweepGivesUp,
 	} {
 		wg.Go(func() { t.Run(name, test) })
 	}

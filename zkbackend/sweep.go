@@ -75,6 +75,7 @@ func (r sweepRules) takeTurn(c *conn.Conn, locks string, now time.Time) (last in
 
 const (
 	listTime   = 10 * time.Second // for the attempts to list all directories, which are expensive for the server
+	pageTime   = 10 * time.Second // for the attempts at one page; an attempt that has begun runs to its end
 	sweepPage  = 4096             // directories that a sweep reads before it deletes
 	sweepReads = 256              // at the same time; a server takes 1,000 requests of all clients
 	sweepTxn   = 64               // deletions in a transaction
@@ -92,7 +93,10 @@ func (b *backend) sweep(ctx context.Context, idleSince int64) error {
 	// If this sweep is slow, the next one overlaps it. In different orders, they share the work.
 	rand.Shuffle(len(dirs), func(i, j int) { dirs[i], dirs[j] = dirs[j], dirs[i] })
 	for page := range slices.Chunk(dirs, sweepPage) {
-		if err := b.inspect(ctx, func(c *conn.Conn) error { return b.tree.removeIdle(c, page, idleSince) }); err != nil {
+		pageCtx, cancel := context.WithTimeout(ctx, pageTime)
+		err := b.inspect(pageCtx, func(c *conn.Conn) error { return b.tree.removeIdle(c, page, idleSince) })
+		cancel()
+		if err != nil {
 			return err
 		}
 	}

@@ -137,3 +137,23 @@ func TestSweepThatFailsWarns(t *testing.T) {
 		t.Errorf("warning: %v", err)
 	}
 }
+
+// A server closes the connection if a request exceeds its jute.maxbuffer. A sweep must not repeat that for ever.
+func testSweepGivesUp(t *testing.T) {
+	addr, p := patient(t).Addr(), new(tap)
+	s := newSession(t, testRoot(t), addr)
+	useDir(t, s, "old")
+	p.on(func(op int32, _ []byte) error {
+		if op == opDelete {
+			return errCut
+		}
+		return nil
+	})
+	b, ctx := newTestBackend(t, &Options{Root: s.tree.root, Dial: p.dial}, addr), within(t, time.Minute)
+	eventually(t, "a sweep has tried to delete", func() bool { // on a busy machine, it may fail before
+		if err := b.sweep(ctx, math.MaxInt64); err == nil || ctx.Err() != nil {
+			t.Fatalf("after %d deletions, the sweep returns %v", p.count(opDelete), err)
+		}
+		return p.count(opDelete) > 0
+	})
+}
