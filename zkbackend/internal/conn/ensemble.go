@@ -160,7 +160,9 @@ func (e *Ensemble) withSpares(addrs []Address) []Address {
 
 // measure learns in the background how slow the server at a single address is. A server closes a session's earlier
 // connection when a handshake arrives. So if it needs more than the head start, the spare handshakes let none succeed.
+// Nor do they time out, so measure counts all three as if they had. Otherwise its probe would give up too soon.
 func (e *Ensemble) measure(addr Address, ttl time.Duration) {
+	e.timeouts.Add(3)
 	if e.measuring.Swap(true) {
 		return
 	}

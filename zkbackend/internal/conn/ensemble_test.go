@@ -43,7 +43,8 @@ func TestFrozenLeaderBehindOneAddress(t *testing.T) {
 // A server closes a session's earlier connection when a handshake arrives. So if it is slower than the head start,
 // the spare handshakes displace the one that it is about to answer.
 func TestSlowServerAtOneAddress(t *testing.T) {
-	for _, delay := range []time.Duration{1500 * time.Millisecond, 3 * time.Second} {
+	const runs = 20 // since the pauses are random
+	for _, delay := range slices.Repeat([]time.Duration{1500 * time.Millisecond, 3 * time.Second}, runs) {
 		synctest.Test(t, func(t *testing.T) {
 			var slow atomic.Bool
 			var latest atomic.Pointer[net.Conn]
