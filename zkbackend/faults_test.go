@@ -113,7 +113,8 @@ func TestBadNetwork(t *testing.T) {
 	var wg sync.WaitGroup
 	for name, test := range map[string]func(*testing.T){
 		"ExpiryCountsFromSendTime":    testExpiryCountsFromSendTime,
-		"OverlappingHandshakes":       testOverlappingHandshakes,
+		"OverlappingHandshakes":       func(t *testing.T) { testOverlappingHandshakes(t, 3) },
+		"OverlappingSpareHandshakes":  func(t *testing.T) { testOverlappingHandshakes(t, 1) },
 		"OnlyServerStalls":            testOnlyServerStalls,
 		"RenewWithSlowReplies":        testRenewWithSlowReplies,
 		"ServerClosesEveryConnection": testServerClosesEveryConnection,
@@ -181,7 +182,8 @@ func TestDriverReconnectsOftenInShortOutage(t *testing.T) {
 	time.Sleep(longTTL / 4) // the age of the session must not affect the pauses
 	disconnect(t, p, s)
 	before, began := p.Stats().Conns, time.Now()
-	eventually(t, "the driver has tried to connect a dozen times", func() bool { return p.Stats().Conns >= before+12 })
+	const perAttempt = 3 // or more, since a single address is tried on three connections
+	eventually(t, "the driver has tried to connect a dozen times", func() bool { return p.Stats().Conns >= before+12*perAttempt })
 	if took := time.Since(began); took > longTTL/4 {
 		t.Errorf("a dozen attempts to connect took %v", took)
 	}
@@ -459,12 +461,13 @@ func TestFollowerCutOffFromLeader(t *testing.T) {
 }
 
 // The network becomes so slow that handshakes with several servers overlap, and each takes the
-// session away from the one before. The session must settle on one server nevertheless.
-func testOverlappingHandshakes(t *testing.T) {
+// session away from the one before. The session must settle on one server nevertheless. The same
+// goes for the three connections to a single address.
+func testOverlappingHandshakes(t *testing.T, addresses int) {
 	server := patient(t)
 	var addrs []string
 	var proxies []*faultproxy.Proxy
-	for range 3 {
+	for range addresses {
 		p := server.Proxy(t)
 		addrs, proxies = append(addrs, p.Addr()), append(proxies, p)
 	}
