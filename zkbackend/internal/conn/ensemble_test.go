@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -42,7 +43,8 @@ func TestFrozenLeaderBehindOneAddress(t *testing.T) {
 // A server closes a session's earlier connection when a handshake arrives. So if it is slower than the head start,
 // the spare handshakes displace the one that it is about to answer.
 func TestSlowServerAtOneAddress(t *testing.T) {
-	for _, delay := range []time.Duration{1500 * time.Millisecond, 3 * time.Second} {
+	const runs = 20 // since the pauses are random
+	for _, delay := range slices.Repeat([]time.Duration{1500 * time.Millisecond, 3 * time.Second}, runs) {
 		synctest.Test(t, func(t *testing.T) {
 			var slow atomic.Bool
 			var latest atomic.Pointer[net.Conn]
@@ -94,4 +96,23 @@ func TestOpenTriesOneAddressAgain(t *testing.T) {
 			return fakeServer(func(c net.Conn) { io.Copy(io.Discard, c) }), nil
 		}, "balancer:1")
 	})
+}
+
+// A Client closes its driver without waiting for calls that are late, and these may still start goroutines.
+func TestGoDuringClose(t *testing.T) {
+	for range 20_000 {
+		e, late := NewEnsemble(Config{}), make(chan struct{})
+		var ended atomic.Bool
+		e.Go(func() { <-e.Context().Done(); ended.Store(true) })
+		go func() {
+			for !ended.Load() {
+				runtime.Gosched()
+			}
+			e.Go(func() { close(late) })
+		}()
+		if e.Close(); !ended.Load() {
+			t.Fatal("Close has not waited")
+		}
+		<-late
+	}
 }
