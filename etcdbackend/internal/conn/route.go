@@ -179,7 +179,11 @@ func dialEndpoint(cli *clientv3.Client, endpoint string) (*grpc.ClientConn, erro
 	}
 	// The client takes the scheme of its first configured endpoint for all. Dial would take this one's, and might
 	// leave out TLS.
-	if first, ok := firstConfigured(own); !ok || scheme(first) != scheme(endpoint) {
+	first, ok := firstConfigured(own)
+	if ok {
+		endpoint, ok = withScheme(endpoint, scheme(first))
+	}
+	if !ok {
 		return nil, errors.ErrUnsupported
 	}
 	cc, err := own.Dial(endpoint)
@@ -196,6 +200,21 @@ func firstConfigured(cli *clientv3.Client) (endpoint string, ok bool) {
 		return "", false
 	}
 	return config.FieldByName("Endpoints").Index(0).String(), true
+}
+
+// withScheme returns an endpoint with the same address and the scheme s, which may be empty. It changes only
+// endpoints of TCP.
+func withScheme(endpoint, s string) (_ string, ok bool) {
+	prefixes := map[string]string{"": "", "http": "http://", "https": "https://"}
+	from, fromTCP := prefixes[scheme(endpoint)]
+	to, toTCP := prefixes[s]
+	if !fromTCP || !toTCP {
+		return endpoint, scheme(endpoint) == s
+	}
+	if from != "" {
+		endpoint, _, _ = strings.Cut(strings.TrimPrefix(endpoint, from), "/") // the client ignores a path
+	}
+	return to + endpoint, true
 }
 
 func scheme(endpoint string) string {

@@ -1,11 +1,16 @@
 package conn
 
 import (
+	"context"
+	"crypto/tls"
+	"net"
+	"sync"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
 	"example.com/distlock/internal/harness/testbed"
@@ -79,20 +84,67 @@ func TestClosingEndsDetour(t *testing.T) {
 	}
 }
 
-// A client has chosen the credentials of all connections by its first endpoint, when it was made.
+// A client has chosen the credentials of all connections by its first endpoint, when it was made. Later endpoints
+// may have another scheme: those from Sync always have one.
 func TestDetourKeepsTLS(t *testing.T) {
-	for first, later := range map[string]string{
-		"https://127.0.0.1:1": "127.0.0.1:2", "127.0.0.1:1": "http://127.0.0.1:2", "unixs:none": "unix:none",
-	} {
-		cli, err := clientv3.New(clientv3.Config{Endpoints: []string{first}, Logger: zap.NewNop()})
-		if err != nil {
-			t.Fatal(err)
+	for _, config := range []*tls.Config{nil, {}} {
+		for _, first := range []string{"127.0.0.1:1", "http://127.0.0.1:1", "https://127.0.0.1:1"} {
+			for _, later := range []string{"127.0.0.1:2", "http://127.0.0.1:2", "https://127.0.0.1:2", "http://127.0.0.1:2/"} {
+				cli, greetings := greeter(t, first, later, config)
+				cli.ActiveConnection().Connect()
+				want := <-greetings
+				cli.Close()
+
+				cli, greetings = greeter(t, first, later, config)
+				cc, err := dialEndpoint(cli, later)
+				if err != nil {
+					t.Errorf("%s after %s: %v", later, first, err)
+					continue
+				}
+				cc.Connect()
+				if got := <-greetings; got != want {
+					t.Errorf("%s after %s, Config.TLS %t: %+v, want %+v", later, first, config != nil, got, want)
+				}
+				cc.Close()
+			}
 		}
-		cli.SetEndpoints(later)
+	}
+	for first, later := range map[string]string{"unixs:none": "unix:none", "https://127.0.0.1:1": "unix:none", "unixs:other": "127.0.0.1:2"} {
+		cli, _ := greeter(t, first, later, nil)
 		if cc, err := dialEndpoint(cli, later); err == nil {
 			cc.Close()
 			t.Errorf("the connection to %s may lack the TLS of %s", later, first)
 		}
-		cli.Close()
 	}
+}
+
+// A greeting is how a connection begins.
+type greeting struct {
+	addr string
+	tls  bool
+}
+
+// greeter returns a client whose endpoint has changed from first to later, and the greeting of its first connection.
+func greeter(t *testing.T, first, later string, config *tls.Config) (*clientv3.Client, <-chan greeting) {
+	t.Helper()
+	greetings := make(chan greeting, 1)
+	var once sync.Once
+	dial := grpc.WithContextDialer(func(_ context.Context, addr string) (net.Conn, error) {
+		client, server := net.Pipe()
+		go func() {
+			defer server.Close()
+			const tlsHandshake = 22
+			var b [1]byte
+			_, _ = server.Read(b[:])
+			once.Do(func() { greetings <- greeting{addr, b[0] == tlsHandshake} })
+		}()
+		return client, nil
+	})
+	cli, err := clientv3.New(clientv3.Config{Endpoints: []string{first}, TLS: config, DialOptions: []grpc.DialOption{dial}, Logger: zap.NewNop()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { cli.Close() })
+	cli.SetEndpoints(later)
+	return cli, greetings
 }
