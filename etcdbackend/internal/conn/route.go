@@ -174,7 +174,7 @@ func (c *Conn) reachesLeader(ctx context.Context, r *route) bool {
 func dialEndpoint(cli *clientv3.Client, endpoint string) (*grpc.ClientConn, error) {
 	own := new(clientv3.Client)
 	withFixedEndpoints(cli, func() { reflect.ValueOf(own).Elem().Set(reflect.ValueOf(cli).Elem()) })
-	if own.ActiveConnection() == nil {
+	if own.ActiveConnection() == nil || len(own.Endpoints()) == 0 { // Dial would panic
 		return nil, errors.ErrUnsupported
 	}
 	// The client takes the scheme of its first configured endpoint for all. Dial would take this one's, and might

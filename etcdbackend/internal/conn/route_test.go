@@ -84,6 +84,16 @@ func TestClosingEndsDetour(t *testing.T) {
 	}
 }
 
+// A program's discovery of members may find none while a search is running.
+func TestDetourWithoutEndpoints(t *testing.T) {
+	cli := offline(t).cli
+	endpoint := cli.Endpoints()[0]
+	cli.SetEndpoints()
+	if cc, err := dialEndpoint(cli, endpoint); err == nil {
+		cc.Close()
+	}
+}
+
 // A client has chosen the credentials of all connections by its first endpoint, when it was made. Later endpoints
 // may have another scheme: those from Sync always have one.
 func TestDetourKeepsTLS(t *testing.T) {
