@@ -105,6 +105,9 @@ func (c *Conn) isKept(r *route, answers int64) bool {
 // detour connects to endpoint. If that reaches a leader before any other, it replaces old. It asks again until the
 // next search may begin, after pause.
 func (c *Conn) detour(old *route, endpoint string, pause time.Duration) {
+	if c.open.Err() != nil || c.cli.Ctx().Err() != nil || old.ctx.Err() != nil {
+		return // even a canceled request makes gRPC connect
+	}
 	open, cancel := context.WithCancel(c.open)
 	defer cancel()
 	defer context.AfterFunc(c.cli.Ctx(), cancel)()

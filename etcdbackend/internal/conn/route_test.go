@@ -84,6 +84,22 @@ func TestClosingEndsDetour(t *testing.T) {
 	}
 }
 
+// A search may begin its last detour long after the first.
+func TestLateDetourSendsNothing(t *testing.T) {
+	for name, end := range map[string]func(*Conn){
+		"Conn":   func(c *Conn) { c.Close() },
+		"client": func(c *Conn) { c.cli.Close() },
+		"route":  func(c *Conn) { c.transport.route.Load().end() },
+	} {
+		c := offline(t, grpc.WithChainUnaryInterceptor(func(context.Context, string, any, any, *grpc.ClientConn, grpc.UnaryInvoker, ...grpc.CallOption) error {
+			t.Errorf("a request was sent after the end of the %s", name)
+			return errNotConnected
+		}))
+		end(c)
+		c.detour(c.transport.route.Load(), c.cli.Endpoints()[0], 0)
+	}
+}
+
 // A program's discovery of members may find none while a search is running.
 func TestDetourWithoutEndpoints(t *testing.T) {
 	cli := offline(t).cli
