@@ -121,7 +121,8 @@ func (c *Conn) detour(old *route, endpoint string, pause time.Duration) {
 	trial, stop := old.bind(open)
 	defer stop()
 	defer time.AfterFunc(pause+searchOverlap, stop).Stop()
-	for began := time.Now(); !c.reachesLeader(trial, r); {
+	// The first answer can come before gRPC reports the state Ready, without which stay would return at once.
+	for began := time.Now(); !c.reachesLeader(trial, r) || cc.GetState() != connectivity.Ready; {
 		if time.Since(began) > pause || !task.Sleep(trial, max(probePause, time.Since(began)/8)) {
 			return
 		}

@@ -5,9 +5,11 @@ import (
 	"crypto/tls"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -97,6 +99,24 @@ func TestLateDetourSendsNothing(t *testing.T) {
 		}))
 		end(c)
 		c.detour(c.transport.route.Load(), c.cli.Endpoints()[0], 0)
+	}
+}
+
+// gRPC lets requests use a connection before it reports it as ready. The interceptor stands for an answer in between.
+func TestDetourWaitsUntilItIsReady(t *testing.T) {
+	var answered atomic.Bool
+	c := offline(t, grpc.WithChainUnaryInterceptor(func(_ context.Context, _ string, _, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+		reply.(*pb.RangeResponse).Header = &pb.ResponseHeader{Revision: 1}
+		answered.Store(true)
+		return nil
+	}))
+	r := c.transport.route.Load()
+	c.detour(r, c.cli.Endpoints()[0], 0)
+	if !answered.Load() {
+		t.Fatal("no request was sent")
+	}
+	if r.ctx.Err() != nil {
+		t.Error("the route was replaced by one that counts as broken")
 	}
 }
 
