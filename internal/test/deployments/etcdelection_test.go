@@ -13,6 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // After an election, a renewal needs about ten requests to move a full session to a new lease. A frozen leader
@@ -44,21 +46,50 @@ func TestEtcdShortTTLWithFrozenLeader(t *testing.T) {
 		})
 		return len(slices.DeleteFunc(slices.Clone(sessions), func(l *distlock.Lock) bool { return l.Err() == nil }))
 	}
+	old := d.cluster.Leader(t)
+	stop := d.meterOutage(t, old) // from now on, since a late renewal leaves less time for the election
 	if n := lost(); n > 0 {
 		t.Fatalf("%d of %d Clients have lost their locks without a fault", n, clients)
 	}
 
-	old := d.cluster.Leader(t)
 	old.Pause(t)
 	began := time.Now()
 	d.cluster.NextLeader(t, old)
 	election := time.Since(began)
-	n := lost()
-	t.Logf("the election has taken %v, and %d of %d Clients have lost their locks", election, n, clients)
-	// This is the rule of docs/choosing.md. A split vote can take longer than it allows.
-	if n > 0 && (election+time.Second)*3/2 < ttl {
+	n, outage := lost(), stop()
+	t.Logf("the election has taken %v and all outages %v, and %d of %d Clients have lost their locks", election, outage, n, clients)
+	// This is the rule of docs/choosing.md. A split vote or a busy machine can take longer than it allows.
+	const margin = ttl/100 + 2*time.Millisecond
+	if n > 0 && (outage+time.Second+margin)*3/2 < ttl {
 		t.Error("want no loss")
 	}
+}
+
+// meterOutage keeps writing to the members other than old. stop returns the sum of the long gaps between the answers.
+// Besides an election, those include a second one, a slow disk, and stalls of the members or of this process.
+func (d etcdDeployment) meterOutage(t *testing.T, old *testbed.Server) (stop func() time.Duration) {
+	const pause, long = 20 * time.Millisecond, 100 * time.Millisecond
+	others := slices.DeleteFunc(d.cluster.Addrs(), func(addr string) bool { return addr == old.Addr() })
+	cli := connectEtcd(t, clientv3.Config{Endpoints: others})
+	running, cancel := context.WithCancel(t.Context())
+	total := make(chan time.Duration, 1)
+	go func() {
+		var sum time.Duration
+		for last, more := time.Now(), true; more; {
+			ctx, cancel := context.WithTimeout(running, long) // a write that was forwarded to old is lost
+			_, err := cli.Put(ctx, "meter", "")
+			cancel()
+			if more = running.Err() == nil; err == nil || !more {
+				if gap := time.Since(last); gap > long {
+					sum += gap
+				}
+				last = time.Now()
+			}
+			task.Sleep(running, pause)
+		}
+		total <- sum
+	}()
+	return func() time.Duration { cancel(); return <-total }
 }
 
 // A leader refuses writes while it hands over, as it does before each graceful restart.
