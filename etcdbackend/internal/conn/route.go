@@ -105,6 +105,9 @@ func (c *Conn) isKept(r *route, answers int64) bool {
 // detour connects to endpoint. If that reaches a leader before any other, it replaces old. It asks again until the
 // next search may begin, after pause.
 func (c *Conn) detour(old *route, endpoint string, pause time.Duration) {
+	if c.open.Err() != nil || c.cli.Ctx().Err() != nil || old.ctx.Err() != nil {
+		return // even a canceled request makes gRPC connect
+	}
 	open, cancel := context.WithCancel(c.open)
 	defer cancel()
 	defer context.AfterFunc(c.cli.Ctx(), cancel)()
@@ -118,7 +121,8 @@ func (c *Conn) detour(old *route, endpoint string, pause time.Duration) {
 	trial, stop := old.bind(open)
 	defer stop()
 	defer time.AfterFunc(pause+searchOverlap, stop).Stop()
-	for began := time.Now(); !c.reachesLeader(trial, r); {
+	// The first answer can come before gRPC reports the state Ready, without which stay would return at once.
+	for began := time.Now(); !c.reachesLeader(trial, r) || cc.GetState() != connectivity.Ready; {
 		if time.Since(began) > pause || !task.Sleep(trial, max(probePause, time.Since(began)/8)) {
 			return
 		}
@@ -174,12 +178,16 @@ func (c *Conn) reachesLeader(ctx context.Context, r *route) bool {
 func dialEndpoint(cli *clientv3.Client, endpoint string) (*grpc.ClientConn, error) {
 	own := new(clientv3.Client)
 	withFixedEndpoints(cli, func() { reflect.ValueOf(own).Elem().Set(reflect.ValueOf(cli).Elem()) })
-	if own.ActiveConnection() == nil {
+	if own.ActiveConnection() == nil || len(own.Endpoints()) == 0 { // Dial would panic
 		return nil, errors.ErrUnsupported
 	}
 	// The client takes the scheme of its first configured endpoint for all. Dial would take this one's, and might
 	// leave out TLS.
-	if first, ok := firstConfigured(own); !ok || scheme(first) != scheme(endpoint) {
+	first, ok := firstConfigured(own)
+	if ok {
+		endpoint, ok = withScheme(endpoint, scheme(first))
+	}
+	if !ok {
 		return nil, errors.ErrUnsupported
 	}
 	cc, err := own.Dial(endpoint)
@@ -196,6 +204,21 @@ func firstConfigured(cli *clientv3.Client) (endpoint string, ok bool) {
 		return "", false
 	}
 	return config.FieldByName("Endpoints").Index(0).String(), true
+}
+
+// withScheme returns an endpoint with the same address and the scheme s, which may be empty. It changes only
+// endpoints of TCP.
+func withScheme(endpoint, s string) (_ string, ok bool) {
+	prefixes := map[string]string{"": "", "http": "http://", "https": "https://"}
+	from, fromTCP := prefixes[scheme(endpoint)]
+	to, toTCP := prefixes[s]
+	if !fromTCP || !toTCP {
+		return endpoint, scheme(endpoint) == s
+	}
+	if from != "" {
+		endpoint, _, _ = strings.Cut(strings.TrimPrefix(endpoint, from), "/") // the client ignores a path
+	}
+	return to + endpoint, true
 }
 
 func scheme(endpoint string) string {
