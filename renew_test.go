@@ -259,6 +259,20 @@ func TestWatchdogSurvivesAnOutageShorterThanTheTTL(t *testing.T) {
 	})
 }
 
+// A request that vanishes uses up its whole timeout. docs/choosing.md has the factor for such an outage.
+func TestWatchdogSurvivesRequestsThatVanish(t *testing.T) {
+	each(t, func(e *env) {
+		lk := e.lock(e.locker("a"), "n")
+		for range 20 { // since the pauses are random
+			f := e.inject(memserver.Fault{Op: memserver.Renew, Times: -1, Kind: memserver.HangRequest})
+			<-f.Reached()
+			time.Sleep(ttl * 10 / 17)
+			f.Remove()
+			e.neverLost(lk, ttl)
+		}
+	})
+}
+
 func TestLossNamesTheLastRenewalError(t *testing.T) {
 	each(t, func(e *env) {
 		boom := errors.New("boom")
