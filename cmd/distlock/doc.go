@@ -21,7 +21,8 @@
 //     service.
 //
 // If the command has succeeded, but its mark or its release is refused, distlock says so and exits with
-// 0. With -once and no -wait, a run gives up with 125 if the server is down for two TTLs and a few seconds.
+// 0. If the server is down then, distlock keeps trying to release the lock for up to 10 s. With -once and
+// no -wait, a run gives up with 125 if the server is down for two TTLs and a few seconds.
 //
 // ps shows helpers beside the command: run-supervisor, and two small shells. Package supervise says what
 // they do.
