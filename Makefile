@@ -229,8 +229,17 @@ mutants: provider postgres mariadb ## Put known bugs into the code, and check th
 bench: provider ## Measure all backends and print the comparison (ARGS=-help lists the flags)
 	@$(GO) run ./cmd/distlock bench $(ARGS)
 
+.PHONY: bench-quick
+bench-quick: provider ## Print a rough comparison in about a minute (ARGS adds flags)
+	@$(GO) run ./cmd/distlock bench -short -duration 300ms -warmup 1s -workloads fleet,alone,reentry,crash,recovery,failover,restart $(ARGS)
+
+.PHONY: committed
+committed:
+	@changes=$$(git status --short) && [[ -z $$changes ]] || \
+		{ printf 'published figures must come from a commit; commit or stash these changes:\n%s\n' "$$changes" >&2; exit 1; }
+
 .PHONY: readme
-readme: provider ## Run the comparison, and write its figures into the README and the docs
+readme: committed provider ## Run the comparison on a clean commit, and write its figures into the README and the docs
 	@$(GO) run ./cmd/distlock bench -out bench-results
 	@$(GO) test ./bench -count=1 -run '^TestPublished$$' -publish "$(CURDIR)/bench-results/report.json"
 

@@ -24,28 +24,40 @@ import (
 func BenchmarkLock(b *testing.B) {
 	for _, backend := range Backends {
 		b.Run("backend="+backend, func(b *testing.B) {
-			s := target.InMemory()
-			if backend != "memory" {
-				s = targettest.Serve(b, backend)
-			}
-			warmUp := sync.OnceValues(func() (results.Warmup, error) {
-				cfg, _ := Config{}.withDefaults()
-				return workload.WarmUp(b.Context(), s, workload.Config(cfg))
-			})
+			h := serve(b, backend)
 			conformance.Bench(b, func(b testing.TB) conformance.Harness {
-				if w, err := warmUp(); err != nil {
-					b.Fatal(err)
-				} else if !w.Steady {
-					b.Logf("the rate was not steady after %.0f s", w.Seconds)
-				}
-				return harness{s}
+				h.warmUp(b)
+				return h
 			})
 		})
 	}
 }
 
 // harness connects the conformance suite to a target.
-type harness struct{ s *target.Target }
+type harness struct {
+	s      *target.Target
+	warmed func() (results.Warmup, error)
+}
+
+func serve(b *testing.B, backend string) harness {
+	s := target.InMemory()
+	if backend != "memory" {
+		s = targettest.Serve(b, backend)
+	}
+	return harness{s, sync.OnceValues(func() (results.Warmup, error) {
+		cfg, _ := Config{}.withDefaults()
+		return workload.WarmUp(b.Context(), s, workload.Config(cfg))
+	})}
+}
+
+// warmUp warms up the servers once, and only if a benchmark needs them.
+func (h harness) warmUp(t testing.TB) {
+	if w, err := h.warmed(); err != nil {
+		t.Fatal(err)
+	} else if !w.Steady {
+		t.Logf("the rate was not steady after %.0f s", w.Seconds)
+	}
+}
 
 func (h harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()

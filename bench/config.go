@@ -25,15 +25,17 @@ var Workloads = []struct{ Name, Does string }{
 	{"alone", "free locks: one caller in a loop, and calls at a fixed rate"},
 	{"many", "64 goroutines share one client; each uses its own lock"},
 	{"callers", "like many, with 8 and 256 goroutines, and with reads instead of locks"},
-	{"hot", "8 clients compete for one lock"},
+	{"hot", "8 clients compete for one lock, and hold it for 1 ms or not at all"},
 	{"local", "8 goroutines share one client and compete for one lock"},
 	{"distance", "calls at a fixed rate, with 1 and 5 ms added to each round trip"},
 	{"reentry", "a holder calls Lock again for its own lock"},
 	{"recovery", "kill a server, then pause one; the leader if there is one"},
 	{"crash", "kill the process that holds a lock"},
 	{"partition", "cut a holder off from the servers"},
-	{"failover", "kill a Redis primary and promote a replica that lags"},
+	{"failover", "kill a Redis primary and promote a replica that lags, with and without a quarantine"},
 	{"loss", "kill a minority of the servers, then the majority"},
+	{"fleet", "32 clients with 2 goroutines each use a new lock every time; on Redis also with fsync"},
+	{"restart", "restart a Redlock node without its data, with and without a quarantine"},
 }
 
 const maxColumns = 7 // the charts have no more colors
@@ -45,7 +47,7 @@ type Config struct {
 	Duration  time.Duration // measured time of each main load, over all rounds; the others take half of it; default 3 s
 	Warmup    time.Duration // longest time to wait for a steady rate, for each backend; default 20 × Duration
 	TTL       time.Duration // TTL of the locks, except where CrashTTL applies; default 10 s
-	CrashTTL  time.Duration // TTL of the locks in the workloads crash, partition and failover; default 3 s
+	CrashTTL  time.Duration // TTL of the locks in the workloads crash, partition, failover and restart; default 3 s
 	Crashes   int           // holders to kill and to cut off, for each backend; default 5
 	Provider  string        // auto, containers, processes or external servers; default $DISTLOCK_TESTBED, or auto
 
@@ -144,5 +146,5 @@ func (cfg Config) conflict() error {
 }
 
 func killsServers(workload string) bool {
-	return workload == "recovery" || workload == "failover" || workload == "loss"
+	return workload == "recovery" || workload == "failover" || workload == "restart" || workload == "loss"
 }

@@ -39,7 +39,7 @@ func TestReportsHaveTheSameFields(t *testing.T) {
 
 func TestVerdictsAreTheSame(t *testing.T) {
 	for public, internal := range map[Verdict]results.Verdict{
-		Reproduced: results.Reproduced, Borderline: results.Borderline, Differs: results.Differs,
+		Reproduced: results.Reproduced, Borderline: results.Borderline, Differs: results.Differs, DependsOnLoad: results.DependsOnLoad,
 		NotComparable: results.NotComparable, NotMeasured: results.NotMeasured, Violated: results.Violated,
 	} {
 		if string(public) != string(internal) {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock/bench/internal/claims"
 	"example.com/distlock/bench/internal/format"
 	"example.com/distlock/bench/internal/render"
 	"example.com/distlock/bench/internal/results"
@@ -28,12 +29,15 @@ func TestPublished(t *testing.T) {
 	}
 	report := readReport(t, source)
 	r := report.internal()
+	if rev := r.Setup.Revision; rev == "" || strings.Contains(rev, "+") {
+		t.Fatalf("%s was measured on revision %q; commit all changes, and measure again", source, rev)
+	}
 	files := map[string]string{
 		"../docs/comparison.json": written(t, report.WriteJSON),
 		"../docs/comparison.md":   written(t, report.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). [Package bench](../bench/doc.go) has the method.\n",
 		"../docs/comparison.svg":  written(t, func(w io.Writer) error { return render.ReadmeChart(w, r) }),
 	}
-	for _, name := range []string{"../README.md", "../docs/choosing.md", "../docs/capacity.md"} {
+	for _, name := range []string{"../README.md", "../docs/capacity.md"} {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -86,21 +90,14 @@ type publishedRow struct {
 	figure func(*results.Result) string
 }
 
-var (
-	manyNames  = publishedRow{"cycles/s, many names", func(r *results.Result) string { return format.Rate(results.Peak(r.ByCallers()).Value) }}
-	oneName    = publishedRow{"cycles/s, 8 clients on one name", func(r *results.Result) string { return format.Rate(r.Hot.Value) }}
-	timeToLock = publishedRow{"time to lock, with 0 / 1 / 5 ms added to a round trip", func(r *results.Result) string { return format.Medians(r.Latency) }}
-	twoHolders = publishedRow{"two holders when a server dies", func(r *results.Result) string {
-		if f := r.Failover.Value; r.Failover.Ran {
-			return fmt.Sprintf("for %s after a failover", format.Duration(results.Median(f.Following)))
-		}
-		if r.Killed.Value.Lost > 0 {
-			return "unknown"
-		}
-		return "no"
-	}}
-	afterCrash = publishedRow{"lock free after its holder's crash", func(r *results.Result) string { return format.Duration(r.Crash.Value.Median()) }}
-)
+// onScreen returns the figures of a line of the summary.
+func onScreen(dimension, label string) func(*results.Result) string {
+	return func(r *results.Result) string {
+		rows := claims.Summary(&results.Report{Results: []*results.Result{r}})
+		lines := rows[slices.IndexFunc(rows, func(row claims.SummaryRow) bool { return row.Dimension == dimension })].Lines
+		return lines[slices.IndexFunc(lines, func(l claims.SummaryLine) bool { return l.Label == label })].Cells[0]
+	}
+}
 
 // region is the round trip between two regions that docs/capacity.md calculates with.
 const region = 70 * time.Millisecond
@@ -115,20 +112,16 @@ func acrossRegions(r *results.Result) time.Duration {
 }
 
 var publishedTables = map[string][]publishedRow{
-	"summary": {manyNames, oneName, timeToLock, afterCrash, twoHolders},
-	"safety": {
-		twoHolders,
-		{"holder that is cut off is told before a rival gets in, at the closest cut, by", func(r *results.Result) string { return format.Duration(-slices.Max(r.Partition.Value.Overlaps())) }},
-		{"longest call after a server is killed", func(r *results.Result) string {
-			k := r.Killed.Value
-			if longest := format.Duration(slices.Max(slices.Concat(k.Renewal, k.Release, k.Handoff, k.Lock))); r.Servers > 1 {
-				return longest
-			}
-			return "until it is back"
-		}},
-		afterCrash,
+	"summary": {
+		{"writes to disk", onScreen("performance", "writes to disk")},
+		{"locks/s in a fleet: 32 Clients, a new name for each lock", onScreen("performance", "fleet, new names")},
+		{"the same, if every server uses fsync", onScreen("performance", "fleet with fsync")},
+		{"locks/s in one busy Client, which reuses up to 256 names", onScreen("performance", "one busy client")},
+		{"locks/s of 8 Clients on one name, held for 1 ms", func(r *results.Result) string { return format.Rate(r.Work.Value) }},
+		{"longest wait after a holder's crash", onScreen("client crash", "distlock")},
+		{"longest time with two holders when a server fails", onScreen("CAP tendency", "by default")},
+		{"the same, with a [quarantine](docs/quarantine.md)", onScreen("CAP tendency", "with quarantine")},
 	},
-	"speed": {manyNames, oneName, timeToLock, {"CPU time of all servers for a cycle", func(r *results.Result) string { return format.Duration(results.Peak(r.ByCallers()).Value.ServerCPU()) }}},
 	"regions": {
 		{"round trips of Lock, measured", func(r *results.Result) string { return fmt.Sprintf("%.1f", roundTrips(r)) }},
 		{"time to lock at 70 ms, calculated", func(r *results.Result) string { return format.Duration(acrossRegions(r)) }},
@@ -150,11 +143,9 @@ func publishedTable(r *results.Report, name string) string {
 	for _, row := range publishedTables[name] {
 		line(row)
 	}
-	switch s := r.Setup; name {
-	case "summary":
-		fmt.Fprintf(&b, "\nA cycle is one Lock and one Unlock. Clients and servers ran on one machine, the servers as %s.\nThey shared %d cores (%s). The TTL in the last two rows is %v.\n", s.Provider, s.Cores, s.CPU, s.CrashTTL)
-	case "safety":
-		fmt.Fprintf(&b, "\nThe TTL is %v, and %v in the third row.\n", s.CrashTTL, s.TTL)
+	if s := r.Setup; name == "summary" {
+		fmt.Fprintf(&b, "\nEach lock is taken and released. Clients and servers, the latter as %s, shared %d cores (%s), and an fsync took %s.\n", s.Provider, s.Cores, s.CPU, format.Duration(s.Fsync))
+		fmt.Fprintf(&b, "In the last three rows the TTL is %v. There Redis fails over, a Redlock node restarts empty, and the others lose their leader.\n", s.CrashTTL)
 	}
 	return b.String()
 }

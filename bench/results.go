@@ -45,6 +45,13 @@ type Result struct {
 	Failover  Outcome[Failover]  `json:"failover"` // only for Redis
 
 	Plain Plain `json:"plain"`
+
+	Fleet       Outcome[Load]     `json:"fleet"`            // many clients with two callers each, and a new name for each cycle
+	FleetFsync  Outcome[Load]     `json:"fleet_fsync"`      // like Fleet, with appendfsync always; only for Redis and Redlock
+	Work        Outcome[Load]     `json:"hot_work"`         // like Hot, but each holder keeps the lock for 1 ms
+	WorkPolling Outcome[Load]     `json:"hot_work_polling"` // like Work, but waiters poll with TryLock
+	Restart     Outcome[Failover] `json:"restart"`          // only for Redlock
+	Quarantined Outcome[Failover] `json:"quarantined"`      // like Failover or Restart, for clients with a quarantine
 }
 
 // An Outcome is the result of a workload, or the reason why there is none.
@@ -64,6 +71,8 @@ type Plain struct {
 	Most    Outcome[Load] `json:"most_names"`
 	Hot     Outcome[Load] `json:"hot_name"`
 	Latency Latencies     `json:"latency"`
+	Fleet   Outcome[Load] `json:"fleet"`
+	Work    Outcome[Load] `json:"hot_work"`
 }
 
 // Code is the size of a backend in lines of code, without blank lines, comments and tests.
@@ -178,6 +187,9 @@ type Partition struct {
 // its replica when it died. The lists say for how long each lock had two holders, in ascending
 // order: from the grant to a rival by the promoted replica until the first holder got the loss
 // signal.
+//
+// In Result.Restart, the holders have three of Redlock's five nodes, and one of those restarts without its
+// data. Following holders then reach all nodes, and stranded ones still only those three.
 type Failover struct {
 	TTL       time.Duration   `json:"ttl_ns"`
 	Following []time.Duration `json:"following_ns"` // holders that connect to the new primary

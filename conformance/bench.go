@@ -1,7 +1,9 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,7 +26,8 @@ import (
 // acquire and release a lock.
 //
 // The benchmarks are called clients=N/keys=N[/lockers=1], in the format of benchstat. With
-// lockers=1, the clients are goroutines that share one [distlock.Client].
+// lockers=M, the clients are goroutines that share M [distlock.Client] values. keys=new is a fleet that
+// takes a new name in each cycle. With work=1ms, each holder keeps the lock for that time.
 //
 // A benchmark fails if a lock has two holders at once or, with Fencing, if a token is not
 // larger than the one before.
@@ -33,9 +36,11 @@ func Bench(b *testing.B, newHarness func(testing.TB) Harness) {
 	for _, l := range []load{
 		{clients: 1, keys: 1},
 		{clients: 8, keys: 8},
-		{clients: 64, keys: 64, local: true},
+		{clients: 64, keys: 64, lockers: 1},
 		{clients: 8, keys: 1},
-		{clients: 8, keys: 1, local: true},
+		{clients: 8, keys: 1, lockers: 1},
+		{clients: 64, keys: newKeys, lockers: 32},
+		{clients: 8, keys: 1, work: time.Millisecond},
 	} {
 		b.Run(l.String(), func(b *testing.B) { l.bench(b, newHarness(b)) })
 	}
@@ -44,40 +49,41 @@ func Bench(b *testing.B, newHarness func(testing.TB) Harness) {
 // load is a workload. Each client acquires and releases one of the locks, again and again.
 type load struct {
 	clients int
-	keys    int  // number of locks
-	local   bool // the clients are goroutines that share one distlock.Client
+	keys    int           // number of locks, or newKeys
+	lockers int           // number of distlock.Clients that the clients share; default: one each
+	work    time.Duration // between Lock and Unlock
 }
+
+// newKeys makes a load use each lock only once.
+const newKeys = 0
 
 func (l load) String() string {
 	s := fmt.Sprintf("clients=%d/keys=%d", l.clients, l.keys)
-	if l.local {
-		s += "/lockers=1"
+	if l.keys == newKeys {
+		s = fmt.Sprintf("clients=%d/keys=new", l.clients)
+	}
+	if l.lockers > 0 {
+		s += fmt.Sprint("/lockers=", l.lockers)
+	}
+	if l.work > 0 {
+		s += fmt.Sprint("/work=", l.work)
 	}
 	return s
 }
 
 func (l load) bench(b *testing.B, h Harness) {
 	b.Helper()
-	lockers := make([]*distlock.Client, l.clients)
+	lockers := make([]*distlock.Client, cmp.Or(l.lockers, l.clients))
 	for i := range lockers {
-		if i > 0 && l.local {
-			lockers[i] = lockers[0]
-			continue
-		}
-		lk := h.NewClient(b)
-		lockers[i] = lk
-		b.Cleanup(func() { _ = lk.Close() }) // all locks have been released
-	}
-	names := make([]string, l.keys)
-	for i := range names {
-		names[i] = "bench/" + l.String() + "/" + strconv.Itoa(i)
+		lockers[i] = h.NewClient(b)
+		b.Cleanup(func() { _ = lockers[i].Close() }) // all locks have been released
 	}
 	// Warm up: open connections and sessions, and load scripts.
-	if _, err := cycles(b.Context(), lockers, names, 2*l.clients, h.Capabilities().Fencing); err != nil {
+	if _, err := l.cycles(b.Context(), lockers, 2*l.clients, h.Capabilities().Fencing); err != nil {
 		b.Fatal(err)
 	}
 	b.ResetTimer()
-	times, err := cycles(b.Context(), lockers, names, b.N, h.Capabilities().Fencing)
+	times, err := l.cycles(b.Context(), lockers, b.N, h.Capabilities().Fencing)
 	b.StopTimer()
 	if err != nil {
 		b.Fatal(err)
@@ -90,24 +96,34 @@ func (l load) bench(b *testing.B, h Harness) {
 
 // cycles acquires and releases locks n times in total. It returns the duration of each
 // cycle.
-func cycles(ctx context.Context, lockers []*distlock.Client, names []string, n int, fencing bool) ([]time.Duration, error) {
+func (l load) cycles(ctx context.Context, lockers []*distlock.Client, n int, fencing bool) ([]time.Duration, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	holders, tokens := make([]exclusion.Holders, len(names)), make([]exclusion.Tokens, len(names))
-	times := make([][]time.Duration, len(lockers))
+	prefix := "bench/" + l.String() + "/"
+	if l.keys == newKeys {
+		prefix += rand.Text()[:8] + "-"
+	}
+	keys := cmp.Or(l.keys, l.clients) // with newKeys, each client has checks of its own
+	holders, tokens := make([]exclusion.Holders, keys), make([]exclusion.Tokens, keys)
+	times := make([][]time.Duration, l.clients)
 	var left atomic.Int64
 	left.Store(int64(n))
 	var wg sync.WaitGroup
-	for i, l := range lockers {
-		key := i % len(names)
+	for i := range l.clients {
+		key := i % keys
+		name := prefix + strconv.Itoa(key)
 		wg.Go(func() {
-			for left.Add(-1) >= 0 {
+			for cycle := left.Add(-1); cycle >= 0; cycle = left.Add(-1) {
+				if l.keys == newKeys {
+					name = prefix + strconv.FormatInt(cycle, 10)
+				}
 				start := time.Now()
-				lk, err := l.Lock(ctx, names[key])
+				lk, err := lockers[i%len(lockers)].Lock(ctx, name)
 				if err == nil {
-					if err = holders[key].Enter(); err == nil && fencing {
+					if err = holders[key].Enter(); err == nil && fencing && l.keys != newKeys {
 						err = tokens[key].Next(lk.Token())
 					}
+					time.Sleep(l.work)
 					holders[key].Leave()
 					err = errors.Join(err, lk.Unlock())
 				}

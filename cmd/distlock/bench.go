@@ -25,11 +25,11 @@ func runBench(ctx context.Context, env env, args []string) error {
 	flags := flag.NewFlagSet("distlock bench", flag.ContinueOnError)
 	flags.Usage = func() {
 		fmt.Fprint(flags.Output(), "distlock bench starts servers for each backend, measures locks on them, and prints a\n"+
-			"comparison. It takes five to six minutes. The servers run in containers if Docker works, and\n"+
+			"comparison. It takes about five minutes. The servers run in containers if Docker works, and\n"+
 			"otherwise as local processes, which needs redis-server, ZooKeeper and Go.\n\n"+
 			"With -server, it measures your own servers instead, and leaves out the workloads that kill\n"+
-			"servers: recovery, failover and loss. It loads them as heavily as it can. It writes under a new\n"+
-			"prefix inside the URL's, and removes that in the end.\n\n"+
+			"servers: recovery, failover, restart and loss. It loads them as heavily as it can. It writes under\n"+
+			"a new prefix inside the URL's, and removes that in the end.\n\n"+
 			"The exit code is 1 after a violation or a failed measurement, 2 for a wrong flag, and 130 after\n"+
 			"Ctrl-C. The reports are also written after 1 and 130. After Ctrl-C, those of the previous\n"+
 			"run are kept as earlier.*.\n\n")
@@ -51,7 +51,7 @@ func runBench(ctx context.Context, env env, args []string) error {
 	flags.DurationVar(&cfg.Duration, "duration", 3*time.Second, "measured `time` of each main load, over three rounds; the other loads take half of it")
 	flags.DurationVar(&cfg.Warmup, "warmup", 0, "longest `time` to wait for a steady rate, for each backend (default 20 times -duration)")
 	flags.DurationVar(&cfg.TTL, "ttl", 10*time.Second, "TTL of the locks, except where -crash-ttl applies")
-	flags.DurationVar(&cfg.CrashTTL, "crash-ttl", 3*time.Second, "TTL of the locks in the workloads crash, partition and failover")
+	flags.DurationVar(&cfg.CrashTTL, "crash-ttl", 3*time.Second, "TTL of the locks in the workloads crash, partition, failover and restart")
 	flags.IntVar(&cfg.Crashes, "crashes", 5, "`number` of holders to kill and to cut off, for each backend")
 	flags.StringVar(&cfg.Provider, "provider", "", "how to run the servers: auto, containers, processes or external\n(default $DISTLOCK_TESTBED, or auto). Set the host:port of external servers in\n"+
 		"DISTLOCK_TESTBED_REDIS, DISTLOCK_TESTBED_ZOOKEEPER and DISTLOCK_TESTBED_ETCD, or use -server")

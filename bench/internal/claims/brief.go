@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"example.com/distlock/bench/internal/format"
 	"example.com/distlock/bench/internal/results"
@@ -12,7 +13,7 @@ import (
 // A SummaryRow is one of the textbook's rows in short.
 type SummaryRow struct {
 	Dimension, How string
-	Lines          []SummaryLine // the claims, the figures and the verdicts
+	Lines          []SummaryLine // the figures, and then the claims with their verdicts
 }
 
 // A SummaryLine has a cell for each backend. A cell is empty if there is nothing to say.
@@ -21,34 +22,46 @@ type SummaryLine struct {
 	Cells []string
 }
 
+// Legend explains the rows of Summary.
+var Legend = []string{
+	"textbook: ✓ holds, ✗ is wrong, ≈ borderline, ↕ depends on the load, ? not judged. ±: spread.",
+	"without distlock: the lock of the server's own manual, by which the textbook is judged.",
+}
+
 // Summary judges the results of r, and returns the rows of the textbook's table in short.
 func Summary(r *results.Report) (rows []SummaryRow) {
-	all := newComparison(r.Results, r.Setup.Cores)
 	for i, row := range Compare(r.Results, r.Setup.Cores)[:len(briefs)] {
 		out := SummaryRow{Dimension: row.Dimension, How: briefs[i].how}
-		if r.Given() {
-			out.How = cmp.Or(briefsGiven[row.Dimension], out.How)
-		}
-		line := func(label string, cell func(int, *results.Result) string) {
-			l := SummaryLine{Label: label}
-			for j, res := range r.Results {
-				l.Cells = append(l.Cells, cell(j, res))
-			}
-			out.Lines = append(out.Lines, l)
-		}
-		line("claim", func(_ int, res *results.Result) string { return briefs[i].claims[res.Backend] })
 		for _, l := range briefs[i].lines {
-			line(l.label, func(_ int, res *results.Result) string { return l.figure(res, all) })
+			line := SummaryLine{Label: l.label}
+			for _, res := range r.Results {
+				line.Cells = append(line.Cells, l.figure(res))
+			}
+			out.Lines = append(out.Lines, line)
 		}
-		line("verdict", func(j int, _ *results.Result) string { return briefVerdict(row.Cells[j], row) })
+		line := SummaryLine{Label: "textbook"}
+		for _, c := range row.Cells {
+			line.Cells = append(line.Cells, judgedClaim(briefs[i].claims[c.Backend], c.Verdict))
+		}
+		out.Lines = append(out.Lines, line)
 		rows = append(rows, out)
 	}
 	return rows
 }
 
-// A brief is one of the textbook's rows, with cells that fit into 21 columns.
+func judgedClaim(claim string, v results.Verdict) string {
+	switch {
+	case v == results.Violated:
+		return string(v)
+	case claim == "":
+		return "no claim"
+	}
+	return cmp.Or(marks[v], "?") + " " + claim
+}
+
+// A brief is one of the textbook's rows, with labels of up to 17 columns and cells of up to 19.
 type brief struct {
-	how    string
+	how    string // has the unit, and says which way is better
 	claims map[string]string
 	lines  []briefLine
 }
@@ -56,110 +69,92 @@ type brief struct {
 // A briefLine is a line of figures. figure returns "" if there is no valid result.
 type briefLine struct {
 	label  string
-	figure func(*results.Result, *comparison) string
+	figure func(*results.Result) string
 }
+
+const withoutLibrary = "without distlock"
 
 // briefs has an entry for each of textbookRows.
 var briefs = []brief{
 	{
-		"Redis fails over to a replica that lags; the others lose their majority",
-		map[string]string{"redis": "AP", "zookeeper": "CP", "etcd": "CP (Raft)"},
-		[]briefLine{{"measured", func(r *results.Result, _ *comparison) string {
-			switch {
-			case r.Failover.Ran && len(r.Failover.Value.Violations) == 0:
-				return "2 holders for " + format.Duration(results.Median(r.Failover.Value.Following))
-			case r.Backend == "redis" || !r.Loss.Ran || len(r.Loss.Value.Violations) > 0:
-				return ""
-			case r.Loss.Value.Granted:
-				return "grants locks"
+		"longest time with two holders of one lock when a server fails (lower is better)",
+		map[string]string{"redis": "stays available", "zookeeper": "stays exclusive", "etcd": "stays exclusive"},
+		[]briefLine{{"by default", twoHolders}, {"with quarantine", func(r *results.Result) string {
+			if !results.OnRedis(r.Backend) && twoHolders(r) == none {
+				return "not needed"
 			}
-			return "grants no lock"
+			return worstOverlap(r.Quarantined)
 		}}},
 	},
 	{
-		fmt.Sprintf("most cycles of Lock and Unlock per second, up to %d callers with a name each", results.MostContenders),
-		map[string]string{"redis": "100k+ QPS, 10 × ZK", "zookeeper": "low: 10k QPS", "etcd": "medium"},
+		"locks taken and released per second (higher is better)",
+		map[string]string{"redis": "10 × ZooKeeper", "zookeeper": "1/10 of Redis", "etcd": "in between"},
 		[]briefLine{
-			{"recipe", func(r *results.Result, _ *comparison) string {
-				return ifValid(results.Peak(r.Plain.ByCallers()), format.Rate)
+			{"writes to disk", func(r *results.Result) string {
+				return map[string]string{results.InMemory: "nothing", results.OnDisk: "every lock (fsync)"}[r.Durability]
 			}},
-			{"  in QPS", func(r *results.Result, all *comparison) string {
-				return ifValid(results.Peak(r.Plain.ByCallers()), func(l results.Load) string {
-					if ratio := all.redisOverZooKeeper(); r.Backend == "redis" && ratio > 0 {
-						return fmt.Sprintf("%s, %s × ZK", format.Count(l.QPS()), factor(ratio))
-					}
-					return format.Count(l.QPS())
-				})
+			{"fleet, new names", func(r *results.Result) string { return ifValid(r.Fleet, format.Rate) }},
+			{withoutLibrary, func(r *results.Result) string { return ifValid(r.Plain.Fleet, format.Rate) }},
+			{"fleet with fsync", func(r *results.Result) string {
+				if r.Durability == results.OnDisk {
+					return ifValid(r.Fleet, format.Rate)
+				}
+				return ifValid(r.FleetFsync, format.Rate)
 			}},
-			{"  limit", func(r *results.Result, all *comparison) string {
-				return ifValid(results.Peak(r.Plain.ByCallers()), func(l results.Load) string { return bound(l.Cores, r.Backend, all.cores) })
-			}},
-			{"distlock", func(r *results.Result, _ *comparison) string {
-				return ifValid(results.Peak(r.ByCallers()), format.Rate)
-			}},
+			{"one busy client", func(r *results.Result) string { return ifValid(results.Peak(r.ByCallers()), format.Rate) }},
 		},
 	},
 	{
-		"median with 0 / 1 / 5 ms added to each round trip; the verdict is for 2 ms",
+		"median time to lock, with 0 / 1 / 5 ms added per round trip (lower is better)",
 		map[string]string{"redis": "1–3 ms", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
-		[]briefLine{
-			{"recipe", func(r *results.Result, _ *comparison) string { return format.Medians(r.Plain.Latency) }},
-			{"distlock", func(r *results.Result, _ *comparison) string { return format.Medians(r.Latency) }},
-		},
+		[]briefLine{{"distlock", func(r *results.Result) string { return format.Medians(r.Latency) }}},
 	},
 	{
-		"time from kill -9 of the holder until a waiter has the lock",
-		map[string]string{"redis": "by TTL expiry", "zookeeper": "released at once", "etcd": "lease heartbeat"},
-		[]briefLine{{"measured", func(r *results.Result, _ *comparison) string {
-			if c := r.Crash.Value; r.Crash.Ran && len(c.Violations) == 0 {
-				return fmt.Sprintf("%s, %.2f × TTL", format.Duration(c.Median()), c.OfTTL())
+		"longest wait for a lock whose holder was killed (lower is better)",
+		map[string]string{"redis": "waits for the TTL", "zookeeper": "no wait", "etcd": "waits for the TTL"},
+		[]briefLine{{"distlock", func(r *results.Result) string {
+			if wait := crashWait(r); wait > 0 {
+				return ofTTL(wait, r.Crash.Value.TTL)
 			}
 			return ""
 		}}},
 	},
 	{
-		"the holder locks again",
-		map[string]string{"redis": "do it yourself", "zookeeper": "do it yourself", "etcd": "do it yourself"},
-		[]briefLine{{"distlock", func(r *results.Result, _ *comparison) string {
-			switch re := r.Reentry.Value; {
+		"whether a holder can take its own lock again",
+		map[string]string{"redis": "client must count", "zookeeper": "client must count", "etcd": "client must count"},
+		[]briefLine{{"distlock", func(r *results.Result) string {
+			switch {
 			case !r.Reentry.Ran:
 				return ""
-			case !re.Counted:
-				return "not supported"
-			default:
-				return fmt.Sprintf("counts, %d requests", re.Requests)
+			case !r.Reentry.Value.Counted:
+				return "no"
 			}
+			return "yes, it counts"
 		}}},
 	},
 	{
-		fmt.Sprintf("grants out of turn, %d clients on one name", results.HotContenders),
-		map[string]string{"redis": "none by default", "zookeeper": "FIFO by design", "etcd": "possible with watch"},
+		fmt.Sprintf("locks granted out of turn, when %d clients compete for one name (lower is fairer)", results.HotContenders),
+		map[string]string{"redis": "no order", "zookeeper": "in order", "etcd": "in order"},
 		[]briefLine{
-			{"recipe", func(r *results.Result, _ *comparison) string { return ifValid(r.Plain.Hot, outOfTurn) }},
-			{"distlock", func(r *results.Result, _ *comparison) string { return ifValid(r.Hot, outOfTurn) }},
+			{"distlock", func(r *results.Result) string { return ifValid(r.Contended(), outOfTurn) }},
+			{withoutLibrary, func(r *results.Result) string { return ifValid(r.Plain.Contended(), outOfTurn) }},
 		},
 	},
 	{
-		"requests per cycle, for a free / a contended lock",
-		map[string]string{"redis": "simple: one command", "zookeeper": "medium: needs Curator", "etcd": "medium"},
-		[]briefLine{{"recipe", func(r *results.Result, _ *comparison) string { return requestsPerCycle(r.Plain.Alone, r.Plain.Hot) }}},
+		"requests to take and release a free / a contended lock (fewer is simpler)",
+		map[string]string{"redis": "simple", "zookeeper": "medium", "etcd": "medium"},
+		[]briefLine{{withoutLibrary, func(r *results.Result) string { return requestsPerCycle(r.Plain.Alone, r.Plain.Contended()) }}},
 	},
 	{
-		"cannot be measured",
-		map[string]string{"redis": "high concurrency", "zookeeper": "strong consistency", "etcd": "leader election"},
-		[]briefLine{{"advice", func(r *results.Result, _ *comparison) string { return briefUses[r.Backend] }}},
+		"not measured. A paused holder can write late on each, so check its fencing token",
+		map[string]string{"redis": "high concurrency", "zookeeper": "finance, config", "etcd": "leader election"},
+		[]briefLine{{"our advice", func(r *results.Result) string { return briefUses[r.Backend] }}},
 	},
-}
-
-// briefsGiven replaces some descriptions for the servers of Config.Servers.
-var briefsGiven = map[string]string{
-	"CAP tendency":    "needs servers that may be killed",
-	"acquire latency": "median with 0 / 1 / 5 ms added to each round trip of the client",
 }
 
 var briefUses = map[string]string{
-	"memory": "tests", "redis": "avoid double work", "redlock": "same, with redundancy",
-	"zookeeper": "if 2 holders do harm", "etcd": "if 2 holders do harm",
+	"memory": "tests", "redis": "repeatable work", "redlock": "same, no downtime",
+	"zookeeper": "money, unique work", "etcd": "money, unique work",
 }
 
 func ifValid(o results.Outcome[results.Load], figure func(results.Load) string) string {
@@ -171,16 +166,34 @@ func ifValid(o results.Outcome[results.Load], figure func(results.Load) string) 
 
 func outOfTurn(l results.Load) string { return format.Percent(l.OutOfTurn) }
 
-var verdictMarks = map[results.Verdict]string{results.Reproduced: "✓ ", results.Borderline: "≈ ", results.Differs: "✗ "}
+// none is the figure for a fault in which no lock had two holders.
+const none = "none"
 
-func briefVerdict(c results.Cell, row results.Row) string {
-	switch {
-	case c.Claim == "" && !slices.Contains([]results.Verdict{results.NotMeasured, results.Violated}, c.Verdict):
-		return "no claim"
-	case row.Dimension == "performance" && c.Backend != "etcd" && verdictMarks[c.Verdict] != "":
-		return verdictMarks[c.Verdict] + "ratio " + string(c.Verdict)
-	case c.Direction != "":
-		return verdictMarks[c.Verdict] + string(c.Verdict) + ": " + c.Direction
+// twoHolders returns the longest time with two holders after a server has failed, or "" if that is unknown.
+func twoHolders(r *results.Result) string {
+	if results.OnRedis(r.Backend) {
+		return worstOverlap(r.Forgotten())
 	}
-	return verdictMarks[c.Verdict] + string(c.Verdict)
+	if k := r.Killed; !k.Ran || k.Value.Lost > 0 || len(k.Value.Violations) > 0 {
+		return ""
+	}
+	return none
+}
+
+func worstOverlap(o results.Outcome[results.Failover]) string {
+	switch {
+	case !o.Ran || len(o.Value.Violations) > 0:
+		return ""
+	case o.Value.Worst() == 0:
+		return none
+	}
+	return ofTTL(o.Value.Worst(), o.Value.TTL)
+}
+
+// crashWait returns the longest wait for the lock of a killed holder, or 0 if that is unknown.
+func crashWait(r *results.Result) time.Duration {
+	if c := r.Crash; c.Ran && len(c.Value.Samples) > 0 && len(c.Value.Violations) == 0 {
+		return slices.Max(c.Value.Samples)
+	}
+	return 0
 }

@@ -1,10 +1,11 @@
 // Package claims judges results by the claims of a textbook chapter about locks on Redis, ZooKeeper
-// and etcd. [Compare] makes the rows of the comparison, and [Summary] the short form of those that
-// are in the textbook's table.
+// and etcd. [Compare] makes the rows of the comparison, [Summary] the short form of those that
+// are in the textbook's table, and [Answers] the sentences with which a report begins.
 package claims
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"example.com/distlock/bench/internal/format"
@@ -19,16 +20,16 @@ const Chapter = `Claims of "Chapter 11: Distributed locks, with the Redlock deba
 var textbookRows = []dimension{
 	{
 		name:   "CAP tendency",
-		how:    "Redis: the primary dies while its replica lags, and the replica is promoted; the others: a minority of the servers is killed, then one more. Can clients still acquire locks?",
+		how:    "whether clients still get locks when servers fail (AP), or exclusion comes first (CP). Redis: the primary dies while its replica lags, and the replica is promoted; the others: a minority of the servers is killed, then one more",
 		claims: map[string]string{"redis": "AP", "zookeeper": "CP", "etcd": "CP (Raft)"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if r.Backend == "redis" {
-				return ofFailover(r, func(f results.Failover) results.Cell {
-					if results.Median(f.Following) == 0 {
+				return ofFailover(r, r.Failover, func(f results.Failover) results.Cell {
+					if f.Worst() == 0 {
 						return results.Cell{Figure: "failover: one holder", Verdict: results.Differs, Reason: "the new primary granted no lock that was still held"}
 					}
-					return results.Cell{Figure: "failover: locks granted, two holders for " + format.Duration(results.Median(f.Following)),
-						Verdict: results.Reproduced, Reason: "the promoted replica granted locks that it did not know to be held: availability over consistency"}
+					return results.Cell{Figure: "failover: locks granted, even those that were held",
+						Verdict: results.Reproduced, Reason: "the promoted replica did not know the locks that it granted again: availability over consistency"}
 				})
 			}
 			return ofLoss(r, func(l results.Loss) results.Cell {
@@ -45,29 +46,23 @@ var textbookRows = []dimension{
 		},
 	},
 	{
-		name:   "performance",
-		how:    fmt.Sprintf("the highest rate of 1, %d, %d and %d goroutines that share one client and use one lock each; a cycle is one Lock and one Unlock, and counts as two queries; ± is half the range of the rounds", results.FewContenders, results.ManyContenders, results.MostContenders),
-		claims: map[string]string{"redis": "100k+ QPS, ten times ZooKeeper", "zookeeper": "low: each write needs a majority (10k QPS)", "etcd": "medium"},
+		name: "performance",
+		how: fmt.Sprintf("cycles of Lock and Unlock per second (higher is better) in a fleet: %d clients with their own connections, %d callers in all, and a new name for each cycle; a cycle counts as two queries; ± is half the range of the rounds. The verdicts also cover one busy client, and judge only ratios: the textbook's 100k+ QPS for Redis and 10k for ZooKeeper are from unknown machines",
+			results.FleetClients, results.ManyContenders),
+		claims: map[string]string{"redis": "ten times ZooKeeper", "zookeeper": "low, a tenth of Redis: each write needs a majority", "etcd": "medium"},
 		cell: func(r *results.Result, all *comparison) results.Cell {
-			figure := func(l results.Load) string {
-				s := format.Count(l.CyclesPerSecond) + " cycles/s" + format.Spread(l.Rates)
-				s += fmt.Sprintf(", %s QPS, %d callers", format.Count(l.QPS()), l.Contenders)
-				if limit := bound(l.Cores, r.Backend, all.cores); limit != "" {
-					s += ", bound by " + limit
-				}
-				return s
-			}
-			c := ofBoth(r, results.Peak(r.Plain.ByCallers()), results.Peak(r.ByCallers()), figure, func(l results.Load) results.Cell { return all.judgeThroughput(r, l) })
-			if _, ok := qpsClaims[r.Backend]; ok && c.Figure != "" && all.redisOverZooKeeper() > 0 {
-				c.Figure += fmt.Sprintf("\nthe verdict is only on the ratio: Redis has %s times the rate of ZooKeeper", factor(all.redisOverZooKeeper()))
+			plain, library := headline(r)
+			c := ofBoth(r, plain, library, all.throughput(r), func(results.Load) results.Cell { return all.judgeThroughput(r) })
+			if c.Figure != "" && c.Verdict != results.Violated && r.Servers > 0 {
+				c.Figure += "\nserver: " + r.Durability
 			}
 			return c
 		},
 	},
 	{
 		name:     "acquire latency",
-		how:      "median time to acquire a free lock in an open loop, on loopback and with 1 and 5 ms added to each round trip, also between the servers; the verdict is for 2 ms",
-		howGiven: "median time to acquire a free lock in an open loop, as the network is, and with 1 and 5 ms added to each round trip between client and servers",
+		how:      "median time to acquire a free lock (lower is better) in an open loop, on loopback and with 1 and 5 ms added to each round trip, also between the servers; the verdict is for 2 ms",
+		howGiven: "median time to acquire a free lock (lower is better) in an open loop, as the network is, and with 1 and 5 ms added to each round trip between client and servers",
 		claims:   map[string]string{"redis": "1–3 ms (elsewhere: 1 ms)", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return outcome(r, r.Latency.Direct, nil, func(results.Latency) results.Cell {
@@ -79,15 +74,16 @@ var textbookRows = []dimension{
 	},
 	{
 		name: "client crash",
-		how:  "time from kill -9 of the process that holds the lock until a waiter gets the lock: median, range, and the median as a multiple of the TTL",
+		how:  "time from kill -9 of the process that holds the lock until a waiter gets the lock (lower is better): median, range, and the longest as a share of the TTL",
 		claims: map[string]string{"redis": "by TTL expiry (coarse)", "zookeeper": "heartbeat lost, released at once (elsewhere: seconds)",
 			"etcd": "lease heartbeat"},
+		instead: map[string]string{"zookeeper": "ZooKeeper does not free a crashed holder's lock at once"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if r.Backend == "memory" {
 				return results.Cell{Verdict: results.NotComparable, Reason: "the locks vanish with the process"}
 			}
 			return outcome(r, r.Crash, func(c results.Crash) []string { return c.Violations }, func(c results.Crash) results.Cell {
-				cell := results.Cell{Figure: fmt.Sprintf("%s, %.2f × TTL", format.MedianAndRange(c.Samples), c.OfTTL())}
+				cell := results.Cell{Figure: format.MedianAndRange(c.Samples) + ", at worst " + ofTTL(slices.Max(c.Samples), c.TTL)}
 				atOnce := c.OfTTL() < 0.1
 				expiry := c.OfTTL() >= 0.5 && c.OfTTL() <= 1.5
 				switch {
@@ -119,7 +115,7 @@ var textbookRows = []dimension{
 				}
 				switch {
 				case !re.Counted:
-					c.Verdict, c.Reason = results.Reproduced, "the second Lock returned another token, or its Unlock released the lock too early"
+					c.Verdict, c.Reason = results.Differs, "counting in the client failed: the second Lock returned another token, or its Unlock released the lock too early"
 				case re.Requests > 0:
 					c.Verdict, c.Reason = results.Differs, "re-entry sent requests, so the servers take part in it"
 				case r.Backend == "zookeeper":
@@ -133,23 +129,20 @@ var textbookRows = []dimension{
 	},
 	{
 		name: "fairness",
-		how: fmt.Sprintf("%d clients compete for one lock; out of turn = share of grants to a client that has had the lock once already while another one waits (up to %s counts as first come, first served); Jain = Jain's fairness index, 1 if all clients got the lock equally often",
-			results.HotContenders, format.Percent(fifoTolerance)),
+		how: fmt.Sprintf("%s; out of turn = share of grants to a client that has had the lock once already while another one waits (lower is fairer; up to %s counts as first come, first served); Jain = Jain's fairness index, 1 if all clients got the lock equally often",
+			competition, format.Percent(fifoTolerance)),
 		claims: map[string]string{"redis": "none by default; FIFO in Redisson", "zookeeper": "FIFO by design", "etcd": "possible with watch"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			figure := func(l results.Load) string {
 				return fmt.Sprintf("%s out of turn, Jain %.3f, longest wait %s", format.Percent(l.OutOfTurn), l.Jain, format.Duration(l.Acquire.Max))
 			}
-			return ofBoth(r, r.Plain.Hot, r.Hot, figure, func(l results.Load) results.Cell {
+			return ofBoth(r, r.Plain.Contended(), r.Contended(), figure, func(l results.Load) results.Cell {
 				fifo := l.OutOfTurn <= fifoTolerance
-				c := results.Cell{Verdict: results.Differs, Reason: "with the plain recipe, the first request after a release wins"}
+				c := results.Cell{Verdict: verdictOn(fifo == (r.Backend != "redis"), near(l.OutOfTurn, fifoTolerance)), Reason: "with the plain recipe, the first request after a release wins"}
 				if fifo {
 					c.Reason = "with the plain recipe, clients get the lock in order of arrival"
 				}
-				if fifo == (r.Backend != "redis") {
-					c.Verdict = results.Reproduced
-				}
-				if r.Backend == "redis" && r.Hot.Value.OutOfTurn <= fifoTolerance {
+				if r.Backend == "redis" && r.Contended().Value.OutOfTurn <= fifoTolerance {
 					c.Reason += "; distlock keeps a queue, as Redisson does"
 				}
 				return c
@@ -158,20 +151,20 @@ var textbookRows = []dimension{
 	},
 	{
 		name:   "complexity",
-		how:    "requests per cycle for a free lock and for one that must be waited for; lines of code of distlock's backend, without tests, comments and code that all backends share",
+		how:    "requests per cycle (fewer is simpler) for a free lock and for one that must be waited for; lines of code of distlock's backend, without tests, comments and code that all backends share",
 		claims: map[string]string{"redis": "simple (one command)", "zookeeper": "medium (needs Curator)", "etcd": "medium"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return ofLoad(r, r.Alone, func(results.Load) results.Cell {
-				library := requestsPerCycle(r.Alone, r.Hot)
+				library := requestsPerCycle(r.Alone, r.Contended())
 				if r.Code.Own > 0 {
 					library += ", " + format.Thousands(r.Lines()) + " lines"
 				}
-				judged := r.Plain.Hot
+				judged := r.Plain.Contended()
 				if r.Backend == "redis" { // its waiters only repeat the one command, the more often the slower the holder
 					judged = r.Plain.Alone
 				}
 				c := ofLoad(r, judged, func(l results.Load) results.Cell { return judgeComplexity(r.Backend, l.RequestsPerCycle) })
-				c.Figure = both(requestsPerCycle(r.Plain.Alone, r.Plain.Hot), library)
+				c.Figure = both(requestsPerCycle(r.Plain.Alone, r.Plain.Contended()), library)
 				return c
 			})
 		},
@@ -193,11 +186,15 @@ func Split(rows []results.Row) (textbook, more []results.Row) {
 	return rows[:n], rows[n:]
 }
 
-// The claims of the textbook that are numbers.
-var (
-	qpsClaims     = map[string]span{"redis": {100_000, infinity}, "zookeeper": {10_000, 10_000}}
-	latencyClaims = map[string]span{"redis": {1, 3}, "zookeeper": {10, 50}, "etcd": {5, 20}} // ms
-)
+var latencyClaims = map[string]span{"redis": {1, 3}, "zookeeper": {10, 50}, "etcd": {5, 20}} // ms
+
+// competition describes the load of the rows about one contended lock.
+var competition = fmt.Sprintf("%d clients compete for one lock, and hold it for %v", results.HotContenders, results.Work)
+
+// ofTTL formats d as a share of ttl.
+func ofTTL(d, ttl time.Duration) string {
+	return fmt.Sprintf("%.0f %% of the TTL", 100*float64(d)/float64(ttl))
+}
 
 // fifoTolerance is the largest share of grants out of turn with which a lock still counts as
 // first come, first served. A few look so on every backend: a wait starts when Lock is called, and
@@ -210,36 +207,6 @@ var uses = map[string]string{
 	"redlock":   "like Redis, but a server may fail",
 	"zookeeper": "locks that must survive the loss of a server",
 	"etcd":      "locks that must survive the loss of a server",
-}
-
-// redisOverZooKeeper returns the ratio of the plain recipes' rates, or 0.
-func (c *comparison) redisOverZooKeeper() float64 {
-	if c.speed("zookeeper") == 0 {
-		return 0
-	}
-	return c.speed("redis") / c.speed("zookeeper")
-}
-
-// judgeThroughput judges the ratio of the claimed rates. The rates themselves say more about the
-// machine than about the servers, and the textbook does not name its machines.
-func (c *comparison) judgeThroughput(r *results.Result, l results.Load) results.Cell {
-	claim, ok := qpsClaims[r.Backend]
-	ratio := c.redisOverZooKeeper()
-	switch {
-	case r.Given():
-		return unknownMachines
-	case r.Backend == "etcd":
-		return c.middle(r)
-	case !ok:
-		return results.Cell{}
-	case ratio == 0:
-		return results.Cell{Verdict: results.NotComparable, Reason: "needs Redis and ZooKeeper in the same run"}
-	}
-	claimed := qpsClaims["redis"].Lo / qpsClaims["zookeeper"].Lo
-	verdict, _ := span{claimed, infinity}.judge(ratio)
-	_, how := claim.judge(l.QPS())
-	return results.Cell{Verdict: verdict, Reason: fmt.Sprintf("the claimed rates have a ratio of %.0f or more; %s QPS itself is %s, on %d cores that clients and servers share",
-		claimed, format.Count(l.QPS()), how, c.cores)}
 }
 
 // judgeLatency judges the claim at a round trip of 2 ms. The textbook does not name its network, but
@@ -273,9 +240,9 @@ func requestsPerCycle(free, contended results.Outcome[results.Load]) string {
 		return ""
 	}
 	if !results.Valid(contended) {
-		return fmt.Sprintf("%.1f requests", free.Value.RequestsPerCycle)
+		return fmt.Sprintf("%.1f", free.Value.RequestsPerCycle)
 	}
-	return fmt.Sprintf("%.1f / %.1f requests", free.Value.RequestsPerCycle, contended.Value.RequestsPerCycle)
+	return fmt.Sprintf("%.1f / %.1f", free.Value.RequestsPerCycle, contended.Value.RequestsPerCycle)
 }
 
 // judgeComplexity calls a recipe simple if a cycle is little more than one request to
@@ -293,29 +260,4 @@ func judgeComplexity(backend string, requestsPerCycle float64) results.Cell {
 		c.Verdict = results.Reproduced
 	}
 	return c
-}
-
-// bound names what limits a load on a machine with the given number of cores. It returns "" if
-// the measurements do not tell.
-func bound(c results.Cores, backend string, cores int) string {
-	const full = 0.75 // a resource that is this busy has a queue
-	used := c.Client + c.Servers
-	saturated := c.Idle <= (1-full)*float64(cores)
-	switch {
-	case c.Client == 0:
-		return ""
-	case c.Client >= full*float64(cores):
-		return "client CPU"
-	case c.Servers == 0:
-		return ""
-	case saturated && used < float64(cores)/2:
-		return "other processes"
-	case saturated && c.Client > c.Servers:
-		return "client CPU"
-	case saturated, results.OnRedis(backend) && c.Busiest >= full: // Redis runs commands on one core
-		return "server CPU"
-	case !results.OnRedis(backend) && c.Disk >= c.Idle/3:
-		return "disk"
-	}
-	return "round trips"
 }

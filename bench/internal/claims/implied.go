@@ -16,21 +16,43 @@ import (
 // needs to choose a lock.
 var impliedRows = []dimension{
 	{
+		name: "performance with fsync",
+		how:  "distlock's cycles/s in the fleet if the servers sync each write to disk before they reply; on Redis, that is appendfsync always",
+		cell: func(r *results.Result, all *comparison) results.Cell {
+			switch {
+			case r.Durability == results.OnDisk:
+				return results.Cell{Figure: "as in the row performance"}
+			case r.Given() || r.Backend == "memory":
+				return results.Cell{Verdict: results.NotComparable, Reason: "the run cannot change the settings of these servers"}
+			}
+			return ofLoad(r, r.FleetFsync, func(l results.Load) results.Cell { return results.Cell{Figure: all.throughput(r)(l)} })
+		},
+	},
+	{
+		name: "one busy client",
+		how: fmt.Sprintf("the highest cycles/s of 1, %d, %d and %d goroutines that share one client and reuse one name each; distlock sends their requests in batches, which a fleet cannot",
+			results.FewContenders, results.ManyContenders, results.MostContenders),
+		cell: func(r *results.Result, all *comparison) results.Cell {
+			return ofBoth(r, results.Peak(r.Plain.ByCallers()), results.Peak(r.ByCallers()), all.throughput(r), nil)
+		},
+	},
+	{
 		name:   "speed ranking",
-		how:    "rank among Redis, etcd and ZooKeeper, by the cycles/s of the plain recipes in the row performance",
+		how:    "rank among Redis, etcd and ZooKeeper, by the cycles/s of the plain recipes in the fleet / in one busy client",
 		claims: map[string]string{"redis": "first", "etcd": "second", "zookeeper": "third"},
 		cell: func(r *results.Result, all *comparison) results.Cell {
 			if !slices.Contains(claimed, r.Backend) {
 				return results.Cell{Verdict: results.NotComparable, Reason: "the textbook ranks only Redis, etcd and ZooKeeper"}
 			}
-			return ofLoad(r, results.Peak(r.Plain.ByCallers()), func(l results.Load) results.Cell { return all.rank(r) })
+			return all.rank(r)
 		},
 	},
 	{
 		name: "cost",
-		how:  "cores in use in the row performance, and how many were idle while a process waited for the disk; CPU time of all servers and requests for each cycle; distlock lets concurrent calls share a request on etcd",
+		how:  "cores in use in the row performance, and how many were idle while a process waited for the disk; CPU time of all servers and requests for each cycle",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
-			return ofBoth(r, results.Peak(r.Plain.ByCallers()), results.Peak(r.ByCallers()), func(l results.Load) string {
+			plain, library := headline(r)
+			return ofBoth(r, plain, library, func(l results.Load) string {
 				c := l.Cores
 				switch {
 				case c.Client == 0:
@@ -45,7 +67,7 @@ var impliedRows = []dimension{
 	},
 	{
 		name: "callers",
-		how:  fmt.Sprintf("cycles/s of 1, %d, %d and %d goroutines with one lock each", results.FewContenders, results.ManyContenders, results.MostContenders),
+		how:  fmt.Sprintf("cycles/s of 1, %d, %d and %d goroutines of one client, with one lock each", results.FewContenders, results.ManyContenders, results.MostContenders),
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return ofLoad(r, r.Most, func(results.Load) results.Cell {
 				return results.Cell{Figure: both(sweep(r.Plain.ByCallers()), sweep(r.ByCallers()))}
@@ -73,82 +95,66 @@ var impliedRows = []dimension{
 	},
 	{
 		name: "contended lock",
-		how:  fmt.Sprintf("%d clients compete for one lock; a waiter of etcd's plain recipe watches from a past revision, which the server serves only every 100 ms", results.HotContenders),
+		how:  competition + "; a waiter of etcd's plain recipe watches from a past revision, which the server serves only every 100 ms",
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			return ofBoth(r, r.Plain.Contended(), r.Contended(), contended, nil)
+		},
+	},
+	{
+		name: "contended lock, no work",
+		how:  "as above, but each holder releases the lock at once; a plain recipe without a queue then mostly takes it again itself",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return ofBoth(r, r.Plain.Hot, r.Hot, contended, nil)
 		},
 	},
 	{
 		name: "contended lock, one client",
-		how:  fmt.Sprintf("%d goroutines of one client compete for one lock; the client queues them and lets one at a time ask the server", results.HotContenders),
+		how:  fmt.Sprintf("%d goroutines of one client compete for one lock, and release it at once; the client queues them and lets one at a time ask the server", results.HotContenders),
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return ofLoad(r, r.Local, func(l results.Load) results.Cell { return results.Cell{Figure: contended(l)} })
 		},
 	},
 	{
 		name: "hand-off",
-		how:  fmt.Sprintf("%d clients compete for one lock; time from the call of Unlock until the next holder's Lock returns", results.HotContenders),
+		how:  competition + "; time from the call of Unlock until the next holder's Lock returns",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
-			return ofLoad(r, r.Hot, func(l results.Load) results.Cell {
+			return ofLoad(r, r.Contended(), func(l results.Load) results.Cell {
 				return results.Cell{Figure: fmt.Sprintf("p50 %s, p99 %s", format.Duration(l.Handoff.P50), format.Duration(l.Handoff.P99))}
 			})
 		},
 	},
 	{
-		name:   "price of fairness",
-		how:    fmt.Sprintf("%d clients compete for one lock: cycles/s of distlock with its queue, against distlock with waiters that call TryLock every %v; median of the rounds", results.HotContenders, results.PollInterval),
-		claims: map[string]string{"redis": "30–50 % less throughput"},
+		name:    "price of fairness",
+		how:     fmt.Sprintf("%s: cycles/s of distlock with its queue, against distlock with waiters that call TryLock every %v; median of the rounds", competition, results.PollInterval),
+		claims:  map[string]string{"redis": "30–50 % less throughput"},
+		instead: map[string]string{"redis": "a queue on Redis does not cost 30 to 50 % of the rate"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if r.Backend == "redlock" || r.Backend == "memory" {
 				return results.Cell{Verdict: results.NotComparable, Reason: "the backend promises no order of waiters"}
 			}
-			return ofLoad(r, r.Hot, func(queue results.Load) results.Cell {
-				return ofLoad(r, r.Polling, func(polls results.Load) results.Cell { return priceOfFairness(queue, polls) })
+			return ofLoad(r, r.Contended(), func(queue results.Load) results.Cell {
+				return ofLoad(r, r.WorkPolling.Or(r.Polling), func(polls results.Load) results.Cell { return priceOfFairness(queue, polls) })
 			})
 		},
 	},
 	{
-		name:   "wake-up cost",
-		how:    fmt.Sprintf("%d clients compete for one lock; distlock's requests per cycle, including renewals and heartbeats", results.HotContenders),
-		claims: map[string]string{"redis": "polling or pub/sub, costs more than a watch", "zookeeper": "watch, costs less than Redis"},
+		name:    "wake-up cost",
+		how:     competition + "; distlock's requests per cycle, including renewals and heartbeats",
+		claims:  map[string]string{"redis": "pub/sub costs more than a watch", "zookeeper": "a watch costs less than Redis' pub/sub"},
+		instead: map[string]string{"zookeeper": "waiting on ZooKeeper is not cheaper than on Redis", "redis": "waiting on ZooKeeper is not cheaper than on Redis"},
 		cell: func(r *results.Result, all *comparison) results.Cell {
-			return ofLoad(r, r.Hot, func(l results.Load) results.Cell {
-				if l.RequestsPerCycle == 0 {
-					return results.Cell{Verdict: results.NotMeasured, Reason: "requests were not counted"}
-				}
-				c := results.Cell{Figure: fmt.Sprintf("%.1f requests/cycle", l.RequestsPerCycle)}
-				redis, zk := all.results["redis"], all.results["zookeeper"]
-				switch r.Backend { // it may not be the first of its backend
-				case "redis":
-					redis = r
-				case "zookeeper":
-					zk = r
-				}
-				if redis == nil || zk == nil || redis.Hot.Value.RequestsPerCycle == 0 || zk.Hot.Value.RequestsPerCycle == 0 {
-					c.Verdict, c.Reason = results.NotMeasured, "needs Redis and ZooKeeper in the same run"
-					return c
-				}
-				a, b := redis.Hot.Value.RequestsPerCycle, zk.Hot.Value.RequestsPerCycle
-				c.Reason = fmt.Sprintf("requests per cycle with %d clients: Redis with pub/sub %.1f, ZooKeeper %.1f", results.HotContenders, a, b)
-				switch {
-				case math.Abs(a-b) <= edge*b:
-					c.Verdict = results.Borderline
-				case b < a:
-					c.Verdict = results.Reproduced
-				default:
-					c.Verdict = results.Differs
-				}
-				return c
-			})
+			return ofLoad(r, r.Contended(), func(l results.Load) results.Cell { return all.wakeUpCost(r, l) })
 		},
 	},
 	{
-		name:   "double hold",
-		how:    "time for which a lock has two holders after its server was killed; Redis: after a failover to a replica that lags, until the first holder gets the loss signal",
-		claims: map[string]string{"redis": "rare, and lasts milliseconds"},
+		name: "double hold",
+		how: "longest time for which a lock has two holders after a server fails (lower is better), until the first holder gets the loss signal. Redis fails over to a replica that lags. " +
+			"On Redlock, holders reach only three nodes, and one of those restarts empty. On ZooKeeper and etcd, the leader is killed. A quarantine is an option of distlock: a server that may have lost locks grants none for a TTL. How often such failures happen is not measured",
+		claims:  map[string]string{"redis": "lasts milliseconds"},
+		instead: map[string]string{"redis": "two holders on Redis last longer than milliseconds"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
-			if r.Backend == "redis" {
-				return ofFailover(r, doubleHold)
+			if results.OnRedis(r.Backend) {
+				return ofFailover(r, r.Forgotten(), func(f results.Failover) results.Cell { return doubleHold(f, r.Quarantined) })
 			}
 			return ofRecovery(r, r.Killed, func(rec results.Recovery) results.Cell {
 				if rec.Lost > 0 {
@@ -160,14 +166,15 @@ var impliedRows = []dimension{
 	},
 	{
 		name: "partition",
-		how:  "the holder is cut off from all servers: time at which it gets the loss signal minus time at which a rival gets the lock; below zero, they do not overlap",
+		how:  "the holder is cut off from all servers: time at which it gets the loss signal minus time at which a rival gets the lock; below zero, they do not overlap, and lower is safer",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if r.Backend == "memory" {
 				return noServer
 			}
 			return outcome(r, r.Partition, func(p results.Partition) []string { return p.Violations }, func(p results.Partition) results.Cell {
 				overlaps := p.Overlaps()
-				return results.Cell{Figure: fmt.Sprintf("%s, at worst %s, %d cuts, TTL %v", signed(results.Median(overlaps)), signed(slices.Max(overlaps)), len(overlaps), p.TTL)}
+				worst := slices.Max(overlaps)
+				return results.Cell{Figure: fmt.Sprintf("at worst %s, %s; median %s of %d cuts", signed(worst), ofTTL(worst.Abs(), p.TTL), signed(results.Median(overlaps)), len(overlaps))}
 			})
 		},
 	},
@@ -207,14 +214,14 @@ var impliedRows = []dimension{
 	},
 	{
 		name: "fencing token",
-		how:  "source of the token's number; whether tokens grow was checked at every grant of this run",
+		how:  "source of the token's number, and the grants for which clients competed; at each, the token had to grow",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
-			grants := r.Grants()
+			grants := r.ContendedGrants()
 			if vs := r.Violations(); len(vs) > 0 {
 				return results.Cell{Figure: "see violations", Verdict: results.Violated, Reason: vs[0]}
 			}
 			if grants == 0 {
-				return results.Cell{Verdict: results.NotMeasured, Reason: cmp.Or(r.Failure, r.Missing, "no lock was granted in this run")}
+				return results.Cell{Verdict: results.NotMeasured, Reason: cmp.Or(r.Failure, r.Missing, "no clients competed for a lock in this run")}
 			}
 			return results.Cell{Figure: fmt.Sprintf("%s; growing over %s grants", numbers[r.Backend], format.Count(float64(grants)))}
 		},
@@ -294,25 +301,45 @@ func priceOfFairness(queue, polls results.Load) results.Cell {
 		c.Figure = fmt.Sprintf("%.0f %% more", -less)
 	}
 	c.Figure += fmt.Sprintf("; wait p99 %s instead of %s", format.Duration(queue.Acquire.P99), format.Duration(polls.Acquire.P99))
-	c.Verdict, c.Reason = results.Differs, "the queue costs less than claimed: a release passes the lock on, so a turn needs no further request"
+	const noise = 5 // percentage points
+	c.Verdict, c.Reason = verdictOn(less >= 30 && less <= 50, math.Abs(less-30) < noise || math.Abs(less-50) < noise), "the queue costs what is claimed"
 	switch {
 	case less > 50:
 		c.Reason = "the queue costs more than claimed"
-	case less >= 30:
-		c.Verdict, c.Reason = results.Reproduced, "the queue costs what is claimed"
+	case less < 30:
+		c.Reason = "the queue costs less than claimed: a release passes the lock on, so a turn needs no further request"
 	}
 	return c
 }
 
+// wakeUpCost judges the claim that a waiter costs less on ZooKeeper than on Redis. l is a load of r.
+func (c *comparison) wakeUpCost(r *results.Result, l results.Load) results.Cell {
+	if l.RequestsPerCycle == 0 {
+		return results.Cell{Verdict: results.NotMeasured, Reason: "requests were not counted"}
+	}
+	requests := map[string]float64{}
+	for backend, res := range c.results {
+		if results.Valid(res.Contended()) {
+			requests[backend] = res.Contended().Value.RequestsPerCycle
+		}
+	}
+	requests[r.Backend] = l.RequestsPerCycle // r may not be the first of its backend
+	cell := results.Cell{Figure: fmt.Sprintf("%.1f requests/cycle", l.RequestsPerCycle), Verdict: results.NotMeasured, Reason: "needs Redis and ZooKeeper in the same run"}
+	if redis, zk := requests["redis"], requests["zookeeper"]; redis > 0 && zk > 0 {
+		cell.Verdict = verdictOn(zk < redis, near(redis, zk))
+		cell.Reason = fmt.Sprintf("requests per cycle: Redis with pub/sub %.1f, ZooKeeper %.1f. The textbook says the same of polling, whose cost grows with the wait: one request for each %v", redis, zk, results.PollInterval)
+	}
+	return cell
+}
+
 // doubleHold takes "milliseconds" to mean less than a tenth of a second.
-func doubleHold(f results.Failover) results.Cell {
+func doubleHold(f results.Failover, quarantined results.Outcome[results.Failover]) results.Cell {
 	const limit = 100 * time.Millisecond
-	typical := results.Median(f.Following)
 	return results.Cell{
-		Figure: fmt.Sprintf("%s with a TTL of %v; %s if the holder cannot reach the new primary",
-			format.MedianAndRange(f.Following), f.TTL, format.Duration(results.Median(f.Stranded))),
-		Verdict: verdictOn(typical < limit, near(float64(typical), float64(limit))),
-		Reason:  "it lasts until the holder's next renewal, up to a third of the TTL, or else until its deadline; a failover that takes longer leaves less of that time",
+		Figure: fmt.Sprintf("%s, %s; %s if the holder reaches all servers afterwards\nwith a quarantine: %s",
+			format.Duration(f.Worst()), ofTTL(f.Worst(), f.TTL), format.Duration(slices.Max(f.Following)), cmp.Or(worstOverlap(quarantined), "no result")),
+		Verdict: verdictOn(f.Worst() < limit, near(float64(f.Worst()), float64(limit))),
+		Reason:  "it lasts until the holder's next renewal, up to a third of the TTL, or until its deadline if it cannot reach the new primary; a failover that takes longer leaves less of that time",
 	}
 }
 

@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
-	"example.com/distlock/bench/internal/format"
 	"example.com/distlock/bench/internal/results"
 )
 
-// claimed lists the backends that the textbook compares, in its order.
-var claimed = []string{"redis", "zookeeper", "etcd"}
+// claimed lists the backends that the textbook compares, the fastest first.
+var claimed = []string{"redis", "etcd", "zookeeper"}
 
 // NoClaim is the reason of a cell about which the textbook says nothing.
 const NoClaim = "the textbook makes no claim here"
@@ -21,8 +19,11 @@ type dimension struct {
 	name, how string
 	howGiven  string // replaces how for the servers of Config.Servers
 	claims    map[string]string
+	instead   map[string]string                               // says what was found, if the claim about a backend does not hold
 	cell      func(*results.Result, *comparison) results.Cell // Compare sets Claim and Backend
 }
+
+var dimensions = slices.Concat(textbookRows, impliedRows)
 
 // A comparison contains the results of all backends, for cells that compare them.
 type comparison struct {
@@ -42,7 +43,7 @@ func newComparison(columns []*results.Result, cores int) *comparison {
 func Compare(columns []*results.Result, cores int) []results.Row {
 	all := newComparison(columns, cores)
 	var rows []results.Row
-	for _, d := range slices.Concat(textbookRows, impliedRows) {
+	for _, d := range dimensions {
 		row := results.Row{Dimension: d.name, How: d.how}
 		for _, r := range columns {
 			if r.Given() {
@@ -50,7 +51,7 @@ func Compare(columns []*results.Result, cores int) []results.Row {
 			}
 			c := d.cell(r, all)
 			c.Backend, c.Claim = r.Backend, d.claims[r.Backend]
-			if c.Claim == "" && (c.Verdict == "" || c.Verdict == results.Reproduced || c.Verdict == results.Differs || c.Verdict == results.Borderline) {
+			if c.Claim == "" && (c.Verdict == "" || marks[c.Verdict] != "") {
 				c.Verdict, c.Direction, c.Reason = results.NotComparable, "", NoClaim
 			}
 			row.Claimed = row.Claimed || c.Claim != ""
@@ -139,64 +140,6 @@ func ofRecovery(r *results.Result, o results.Outcome[results.Recovery], cell fun
 	return outcome(r, o, func(rec results.Recovery) []string { return rec.Violations }, cell)
 }
 
-func ofFailover(r *results.Result, cell func(results.Failover) results.Cell) results.Cell {
-	return outcome(r, r.Failover, func(f results.Failover) []string { return f.Violations }, cell)
-}
-
-// speed returns the highest cycles/s of a backend's plain recipe. It returns 0 if there is
-// none that can be compared.
-func (c *comparison) speed(backend string) float64 {
-	if r := c.results[backend]; r != nil && !r.Given() && results.Valid(results.Peak(r.Plain.ByCallers())) {
-		return results.Peak(r.Plain.ByCallers()).Value.CyclesPerSecond
-	}
-	return 0
-}
-
-// middle judges the claim that r lies between Redis and ZooKeeper.
-func (c *comparison) middle(r *results.Result) (cell results.Cell) {
-	redis, zk := c.speed("redis"), c.speed("zookeeper")
-	if redis == 0 || zk == 0 {
-		cell.Verdict, cell.Reason = results.NotComparable, "needs Redis and ZooKeeper in the same run"
-		return cell
-	}
-	cell.Verdict, cell.Reason = results.Differs, "not between the other two: "
-	switch v := c.speed(r.Backend); {
-	case near(v, zk) || near(v, redis):
-		cell.Verdict, cell.Reason = results.Borderline, "too close to one of the other two: "
-	case v > min(redis, zk) && v < max(redis, zk):
-		cell.Verdict, cell.Reason = results.Reproduced, "between the other two: "
-	}
-	cell.Reason += fmt.Sprintf("Redis %s, etcd %s, ZooKeeper %s cycles/s with the plain recipes", format.Count(redis), format.Count(c.speed(r.Backend)), format.Count(zk))
-	return cell
-}
-
-// rank compares r's rank among Redis, etcd and ZooKeeper with the claimed rank.
-func (c *comparison) rank(r *results.Result) results.Cell {
-	if r.Given() {
-		return unknownMachines
-	}
-	want := []string{"redis", "etcd", "zookeeper"}
-	order := slices.Clone(want)
-	speed := c.speed
-	for _, b := range want {
-		if speed(b) == 0 {
-			return results.Cell{Verdict: results.NotMeasured, Reason: "needs Redis, etcd and ZooKeeper in the same run"}
-		}
-	}
-	slices.SortStableFunc(order, func(a, b string) int { return cmp.Compare(speed(b), speed(a)) })
-	at := slices.Index(order, r.Backend)
-	cell := results.Cell{Figure: []string{"first", "second", "third"}[at], Verdict: results.Differs}
-	if want[at] == r.Backend {
-		cell.Verdict = results.Reproduced
-	}
-	for _, b := range want {
-		if b != r.Backend && near(speed(r.Backend), speed(b)) {
-			cell.Verdict = results.Borderline
-		}
-	}
-	for i, b := range order {
-		order[i] = fmt.Sprintf("%s %s", results.Title(b), format.Count(speed(b)))
-	}
-	cell.Reason = strings.Join(order, " > ") + " cycles/s"
-	return cell
+func ofFailover(r *results.Result, o results.Outcome[results.Failover], cell func(results.Failover) results.Cell) results.Cell {
+	return outcome(r, o, func(f results.Failover) []string { return f.Violations }, cell)
 }

@@ -3,6 +3,7 @@ package claims
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"example.com/distlock/bench/internal/results"
 )
@@ -81,4 +82,16 @@ func verdictOn(holds, borderline bool) results.Verdict {
 		return results.Reproduced
 	}
 	return results.Differs
+}
+
+// marks has the verdicts that judge a claim, and their signs.
+var marks = map[results.Verdict]string{results.Reproduced: "✓", results.Differs: "✗", results.Borderline: "≈", results.DependsOnLoad: "↕"}
+
+// overall returns the verdict on a claim that was judged under several loads.
+func overall(verdicts ...results.Verdict) results.Verdict {
+	holds := slices.Contains(verdicts, results.Reproduced)
+	if holds && slices.Contains(verdicts, results.Differs) {
+		return results.DependsOnLoad
+	}
+	return verdictOn(holds, slices.Contains(verdicts, results.Borderline))
 }

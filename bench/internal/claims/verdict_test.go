@@ -36,119 +36,142 @@ func TestJudge(t *testing.T) {
 			t.Errorf("%v judged by %v: %s, %s; want %s, %s", c.v, c.claim, got, how, c.want, c.how)
 		}
 	}
-}
-
-// withMany returns a Result that contains only a throughput.
-func withMany(backend string, cyclesPerSecond float64) *results.Result {
-	r := &results.Result{Backend: backend}
-	r.Plain.Many.Set(results.Load{CyclesPerSecond: cyclesPerSecond, RequestsPerCycle: 2}, nil)
-	r.Many.Set(results.Load{CyclesPerSecond: 1e6 - cyclesPerSecond}, nil) // must not decide
-	return r
-}
-
-func TestSpeedRanking(t *testing.T) {
-	for _, c := range []struct {
-		redis, etcd, zookeeper float64
-		backend, figure        string
-		want                   results.Verdict
-	}{
-		{9000, 1000, 300, "redis", "first", results.Reproduced},
-		{9000, 1000, 300, "etcd", "second", results.Reproduced},
-		{9000, 1000, 300, "zookeeper", "third", results.Reproduced},
-		{9000, 300, 1000, "etcd", "third", results.Differs},
-		{9000, 300, 1000, "zookeeper", "second", results.Differs},
-		{9000, 1000, 900, "etcd", "second", results.Borderline}, // within 20 %
-		{0, 1000, 900, "etcd", "", results.NotMeasured},
-	} {
-		rows := Compare([]*results.Result{withMany("redis", c.redis), withMany("etcd", c.etcd), withMany("zookeeper", c.zookeeper)}, 2)
-		if got := resultstest.CellOf(t, rows, "speed ranking", c.backend); got.Verdict != c.want || got.Figure != c.figure {
-			t.Errorf("%+v: %s, %q", c, got.Verdict, got.Figure)
+	for v, want := range map[float64]string{0.1: faster, 2: "", 30: slower} {
+		if got, _ := (span{1, 3}).latency(v); got.Direction != want {
+			t.Errorf("%v ms: %+v", v, got)
 		}
 	}
-	rows := Compare([]*results.Result{withMany("redis", 9000), withMany("etcd", 1000), withMany("zookeeper", 300)}, 2)
-	if got := resultstest.CellOf(t, rows, "performance", "etcd"); got.Verdict != results.Reproduced {
-		t.Errorf("etcd between Redis and ZooKeeper: %s, %s", got.Verdict, got.Reason)
+}
+
+// backends has the results of a run by their backend.
+type backends struct{ redis, redlock, zk, etcd *results.Result }
+
+const ms = time.Millisecond
+
+// agreeing returns a report that confirms every claim. Only the plain recipes do so: distlock's rates must not decide.
+func agreeing() (*results.Report, backends) {
+	r := resultstest.Full()
+	b := backends{r.Results[0], r.Results[1], r.Results[2], r.Results[3]}
+	for res, rate := range map[*results.Result]float64{b.redis: 9000, b.etcd: 1000, b.zk: 300} {
+		res.Plain.Fleet.Value.CyclesPerSecond = rate
+		setBusy(res, rate)
+		res.Plain.Work.Value.RequestsPerCycle = 5
 	}
-	rows = Compare([]*results.Result{withMany("redis", 9000), withMany("etcd", 100), withMany("zookeeper", 300)}, 2)
-	if got := resultstest.CellOf(t, rows, "performance", "etcd"); got.Verdict != results.Differs {
-		t.Errorf("etcd slowest: %s, %s", got.Verdict, got.Reason)
+	setLatency(b.zk, 3*ms, 90*ms) // only the time at 2 ms is in the range
+	setLatency(b.etcd, 6*ms, 18*ms)
+	b.zk.Crash.Value.Samples = []time.Duration{20 * ms}
+	b.redis.Plain.Work.Value.OutOfTurn = 0.9
+	b.redis.Work.Value.Rates, b.redis.Work.Value.RequestsPerCycle = []float64{5400}, 9
+	b.redis.WorkPolling.Value.Rates = []float64{9000}
+	b.redis.Failover.Value = results.Failover{TTL: 3e9, Following: []time.Duration{ms}, Stranded: []time.Duration{5 * ms}}
+	return r, b
+}
+
+func setBusy(r *results.Result, rate float64) {
+	for _, o := range []*results.Outcome[results.Load]{&r.Plain.Alone, &r.Plain.Few, &r.Plain.Many, &r.Plain.Most} {
+		o.Value.CyclesPerSecond = rate
 	}
 }
 
-func TestCrashVerdicts(t *testing.T) {
-	const ttl = 3 * time.Second
+func setRate(r *results.Result, rate float64) {
+	r.Plain.Fleet.Value.CyclesPerSecond = rate
+	setBusy(r, rate)
+}
+
+func setLatency(r *results.Result, near, far time.Duration) {
+	r.Plain.Latency.Near.Value.Acquire.P50, r.Plain.Latency.Far.Value.Acquire.P50 = near, far
+}
+
+// Each verdict that a run can confirm must have a case in which it differs.
+func TestVerdicts(t *testing.T) {
+	const all = "redis zookeeper etcd"
+	type change = func(*results.Result, backends)
+	canDiffer := map[string]bool{}
 	for _, c := range []struct {
-		backend string
-		took    time.Duration
+		row, of string // of lists backends; each is passed to change, and judged afterwards
 		want    results.Verdict
+		change  change
 	}{
-		{"redis", 2500 * time.Millisecond, results.Reproduced},
-		{"redis", 100 * time.Millisecond, results.Differs},
-		{"zookeeper", 3200 * time.Millisecond, results.Differs},
-		{"zookeeper", 20 * time.Millisecond, results.Reproduced},
-		{"etcd", 3 * time.Second, results.Reproduced},
-		{"redlock", 2500 * time.Millisecond, results.NotComparable}, // the textbook does not cover Redlock
+		{"CAP tendency", "redis", results.Differs, func(r *results.Result, _ backends) { r.Failover.Value = r.Quarantined.Value }},
+		{"CAP tendency", "zookeeper etcd", results.Differs, func(r *results.Result, _ backends) { r.Loss.Value.Granted = true }},
+		{"performance", "redis zookeeper", results.Differs, func(_ *results.Result, b backends) { setRate(b.zk, 4000) }},
+		{"performance", "redis zookeeper", results.Borderline, func(_ *results.Result, b backends) { setRate(b.zk, 1800) }},
+		{"performance", "redis zookeeper", results.DependsOnLoad, func(_ *results.Result, b backends) { setBusy(b.zk, 4000) }},
+		{"performance", "etcd", results.Differs, func(r *results.Result, _ backends) { setRate(r, 100) }},
+		{"performance", "etcd", results.DependsOnLoad, func(r *results.Result, _ backends) { r.Plain.Fleet.Value.CyclesPerSecond = 100 }},
+		{"performance", "redis", results.NotMeasured, func(r *results.Result, _ backends) {
+			r.Plain.Fleet = results.Outcome[results.Load]{Failure: "no reply"}
+		}},
+		{"speed ranking", all, results.Differs, func(_ *results.Result, b backends) { setRate(b.redis, 100) }},
+		{"speed ranking", "zookeeper etcd", results.Borderline, func(_ *results.Result, b backends) { setRate(b.zk, 900) }},
+		{"speed ranking", "zookeeper etcd", results.DependsOnLoad, func(_ *results.Result, b backends) { setBusy(b.zk, 2000) }},
+		{"acquire latency", all, results.Differs, func(r *results.Result, _ backends) { setLatency(r, 200*ms, 300*ms) }},
+		{"acquire latency", "zookeeper", results.Differs, func(r *results.Result, _ backends) { setLatency(r, ms, 9*ms) }},
+		{"client crash", "redis etcd", results.Differs, func(r *results.Result, _ backends) { r.Crash.Value.Samples = []time.Duration{100 * ms} }},
+		{"client crash", "zookeeper", results.Differs, func(r *results.Result, _ backends) { r.Crash.Value.Samples = []time.Duration{3200 * ms} }},
+		{"re-entry", all, results.Differs, func(r *results.Result, _ backends) { r.Reentry.Value.Counted = false }},
+		{"re-entry", all, results.Differs, func(r *results.Result, _ backends) { r.Reentry.Value.Requests = 2 }},
+		{"fairness", all, results.Differs, func(r *results.Result, _ backends) { r.Plain.Work.Value.OutOfTurn = 0.9 - r.Plain.Work.Value.OutOfTurn }},
+		{"complexity", "redis", results.Differs, func(r *results.Result, _ backends) { r.Plain.Alone.Value.RequestsPerCycle = 4 }},
+		{"complexity", "zookeeper etcd", results.Differs, func(r *results.Result, _ backends) { r.Plain.Work.Value.RequestsPerCycle = 2 }},
+		{"write limit", "zookeeper", results.Differs, func(r *results.Result, _ backends) { r.Reads.Value.CyclesPerSecond = 300 }},
+		{"price of fairness", "redis", results.Differs, func(r *results.Result, _ backends) { r.Work.Value.Rates = []float64{9000} }},
+		{"wake-up cost", "redis zookeeper", results.Differs, func(_ *results.Result, b backends) { b.zk.Work.Value.RequestsPerCycle = 20 }},
+		{"double hold", "redis", results.Differs, func(r *results.Result, _ backends) { r.Failover.Value.Stranded = []time.Duration{ms, ms, 2550 * ms} }},
 	} {
-		r := &results.Result{Backend: c.backend}
-		r.Crash.Set(results.Crash{TTL: ttl, Samples: []time.Duration{c.took}}, nil)
-		if got := resultstest.CellOf(t, Compare([]*results.Result{r}, 2), "client crash", c.backend); got.Verdict != c.want {
-			t.Errorf("%s after %v: %s (%s), want %s", c.backend, c.took, got.Verdict, got.Reason, c.want)
+		for backend := range strings.FieldsSeq(c.of) {
+			r, b := agreeing()
+			c.change(map[string]*results.Result{"redis": b.redis, "zookeeper": b.zk, "etcd": b.etcd}[backend], b)
+			if got := resultstest.CellOf(t, Compare(r.Results, 2), c.row, backend); got.Verdict != c.want {
+				t.Errorf("%s of %s: want %s, got %+v", c.row, backend, c.want, got)
+			}
+			canDiffer[c.row+backend] = canDiffer[c.row+backend] || c.want == results.Differs
 		}
 	}
-}
-
-func TestFairnessVerdicts(t *testing.T) {
-	for _, c := range []struct {
-		backend   string
-		outOfTurn float64
-		want      results.Verdict
-	}{
-		{"redis", 0, results.Differs}, {"redis", 0.9, results.Reproduced},
-		{"zookeeper", 0, results.Reproduced}, {"zookeeper", 0.3, results.Differs},
-		{"etcd", 0.004, results.Reproduced}, {"etcd", 0.2, results.Differs},
-	} {
-		r := &results.Result{Backend: c.backend}
-		r.Plain.Hot.Set(results.Load{OutOfTurn: c.outOfTurn}, nil)
-		r.Hot.Set(results.Load{}, nil)
-		if got := resultstest.CellOf(t, Compare([]*results.Result{r}, 2), "fairness", c.backend); got.Verdict != c.want {
-			t.Errorf("%s, out of turn %v: %s, want %s", c.backend, c.outOfTurn, got.Verdict, c.want)
-		}
-	}
-}
-
-func TestThroughputIsJudgedByRatio(t *testing.T) {
-	for _, c := range []struct {
-		redis, zookeeper float64
-		want             results.Verdict
-	}{{5000, 200, results.Reproduced}, {90_000, 18_000, results.Borderline}, {90_000, 40_000, results.Differs}} {
-		rows := Compare([]*results.Result{withMany("redis", c.redis), withMany("zookeeper", c.zookeeper)}, 2)
-		for _, b := range []string{"redis", "zookeeper"} {
-			if got := resultstest.CellOf(t, rows, "performance", b); got.Verdict != c.want {
-				t.Errorf("%+v, %s: %+v", c, b, got)
+	r, _ := agreeing()
+	for _, row := range Compare(r.Results, 2) {
+		for _, c := range row.Cells {
+			if c.Verdict != results.NotComparable && (c.Verdict != results.Reproduced || !canDiffer[row.Dimension+c.Backend]) {
+				t.Errorf("%s must be reproduced, and have a case in which it differs: %+v", row.Dimension, c)
 			}
 		}
 	}
 }
 
-func TestLatencyVerdicts(t *testing.T) {
-	const ms = time.Millisecond
-	for _, c := range []struct {
-		near, far time.Duration // the claim is 10 to 50 ms
-		want      results.Verdict
-		direction string
-	}{
-		{6 * ms, 25 * ms, results.Reproduced, ""},
-		{3 * ms, 90 * ms, results.Reproduced, ""},
-		{1 * ms, 9 * ms, results.Differs, faster},
-		{2 * ms, 3 * ms, results.Differs, faster},
-		{200 * ms, 300 * ms, results.Differs, slower},
+func TestNoVerdictWithoutResults(t *testing.T) {
+	r := &results.Report{Results: []*results.Result{{Backend: "redis"}, {Backend: "redlock"}, {Backend: "zookeeper"}, {Backend: "etcd"}}}
+	r.Table = Compare(r.Results, 2)
+	for _, row := range r.Table {
+		for _, c := range row.Cells {
+			if marks[c.Verdict] != "" {
+				t.Errorf("%s: %+v", row.Dimension, c)
+			}
+		}
+	}
+	if got := Answers(r); len(got) > 0 {
+		t.Errorf("%q", got)
+	}
+}
+
+func TestAnswers(t *testing.T) {
+	for want, change := range map[string]func(*results.Report, backends){
+		"Redis is fastest: 9,000 locks/s (9,000 with fsync); the next has 4,500.": func(*results.Report, backends) {},
+		"etcd is fastest: 20,000 locks/s;":                                        func(_ *results.Report, b backends) { b.etcd.Fleet.Value.CyclesPerSecond = 20_000 },
+		"Redis and etcd are about equally fast":                                   func(_ *results.Report, b backends) { b.etcd.Fleet.Value.CyclesPerSecond = 8000 },
+		"blocks its lock for up to 7.00 s":                                        func(_ *results.Report, b backends) { b.etcd.Crash.Value.Samples = []time.Duration{1e9, 2e9, 7e9} },
+		"no lock had two holders on ZooKeeper and etcd.":                          func(_ *results.Report, b backends) { b.redlock.Restart.Ran = false },
+		"no lock had two holders on etcd.":                                        func(_ *results.Report, b backends) { b.zk.Killed.Value.Lost = 1 },
+		"restarted empty, locks had two holders for up to 2.50 s. The option":     func(*results.Report, backends) {},
+		"two holders for up to 2.50 s.\n":                                         func(_ *results.Report, b backends) { b.redlock.Quarantined.Ran = false },
+		"No claim of the textbook":                                                func(*results.Report, backends) {},
+		"The textbook is wrong: ZooKeeper does not free":                          func(_ *results.Report, b backends) { b.zk.Crash = b.etcd.Crash },
+		"Draw no conclusions":                                                     func(r *results.Report, _ backends) { r.Violations = []string{"two holders"} },
 	} {
-		r := &results.Result{Backend: "zookeeper"}
-		r.Latency.Direct.Set(results.Latency{}, nil)
-		r.Plain.Latency.Near.Set(results.Latency{Acquire: results.Quantiles{P50: c.near}}, nil)
-		r.Plain.Latency.Far.Set(results.Latency{Acquire: results.Quantiles{P50: c.far}}, nil)
-		if got := resultstest.CellOf(t, Compare([]*results.Result{r}, 2), "acquire latency", "zookeeper"); got.Verdict != c.want || got.Direction != c.direction {
-			t.Errorf("%+v: %+v", c, got)
+		r, b := agreeing()
+		change(r, b)
+		r.Table = Compare(r.Results, 2)
+		if got := strings.Join(Answers(r), "\n"); !strings.Contains(got, want) {
+			t.Errorf("want %q in\n%s", want, got)
 		}
 	}
 }
@@ -162,6 +185,7 @@ func TestPriceOfFairness(t *testing.T) {
 	}{
 		{[]float64{85, 160, 10}, "20 % less", results.Differs}, // one bad round does not decide
 		{[]float64{60, 120, 60}, "40 % less", results.Reproduced},
+		{[]float64{72, 144, 72}, "28 % less", results.Borderline},
 		{[]float64{20, 40, 20}, "80 % less", results.Differs},
 		{[]float64{150, 300, 150}, "50 % more", results.Differs},
 	} {

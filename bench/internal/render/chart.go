@@ -108,9 +108,9 @@ type chartLock struct {
 // chartLocksOf returns the locks of a backend.
 func (r view) chartLocksOf(res *results.Result) []chartLock {
 	color := r.chartStyle(res).Color
-	locks := []chartLock{{res, color, false, [...]results.Outcome[results.Load]{res.Alone, res.Few, res.Many, res.Most}, res.Hot, res.Latency}}
+	locks := []chartLock{{res, color, false, [...]results.Outcome[results.Load]{res.Alone, res.Few, res.Many, res.Most}, res.Contended(), res.Latency}}
 	if p := res.Plain; res.Backend != "memory" {
-		locks = append(locks, chartLock{res, color, true, [...]results.Outcome[results.Load]{p.Alone, p.Few, p.Many, p.Most}, p.Hot, p.Latency})
+		locks = append(locks, chartLock{res, color, true, [...]results.Outcome[results.Load]{p.Alone, p.Few, p.Many, p.Most}, p.Contended(), p.Latency})
 	}
 	return locks
 }

@@ -7,10 +7,10 @@ import (
 	"example.com/distlock/bench/internal/results"
 )
 
-// ReadmeChart writes an SVG file with the throughput and the time to lock.
+// ReadmeChart writes an SVG file with the throughput of a fleet and the time to lock.
 func ReadmeChart(w io.Writer, report *results.Report) error {
 	r := view{report}
-	left, rates := r.throughputFigure()
+	left := r.fleetFigure()
 	right, times := r.roundTripFigure()
 	footnote := "Solid: distlock. Dashed: the lock of the server's documentation."
 	if len(left.Missing)+len(right.Missing) > 0 {
@@ -18,8 +18,8 @@ func ReadmeChart(w io.Writer, report *results.Report) error {
 	}
 	return chart.Sheet{
 		Description: left.Title + ". " + right.Title + ".",
-		Panels:      [2]chart.Panel{{Title: left.Title, Chart: rates}, {Title: right.Title, Chart: times}},
-		Legend:      r.chartKeys(rates, times),
+		Panels:      [2]chart.Panel{{Title: left.Title, Chart: left.Chart}, {Title: right.Title, Chart: times}},
+		Legend:      r.chartKeys(times),
 		Footnote:    footnote,
 	}.Write(w)
 }

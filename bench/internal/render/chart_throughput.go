@@ -6,13 +6,45 @@ import (
 
 	"example.com/distlock/bench/internal/format"
 	"example.com/distlock/bench/internal/render/chart"
+	"example.com/distlock/bench/internal/results"
 )
 
-// throughputFigure shows cycles per second against the number of callers.
+// fleetFigure shows the cycles per second of a fleet.
+func (r view) fleetFigure() chartFigure {
+	f := chartFigure{
+		Title:   "Throughput of a fleet",
+		Caption: "Higher is better. Many clients take a new name in each cycle. With fsync, the servers write each lock to disk.",
+		Columns: []string{"cycles per second"},
+	}
+	var group chart.Group
+	add := func(res *results.Result, fsync bool, o results.Outcome[results.Load]) {
+		label := res.Column()
+		if fsync {
+			label += ", fsync"
+		}
+		if why := whyNotDrawn(res, o, o.Value.Violations); why != "" {
+			f.omit(label, why)
+			return
+		}
+		rate := o.Value.CyclesPerSecond
+		group.Rows = append(group.Rows, chart.Row{Style: r.chartStyle(res), Label: label, Stack: []float64{rate}, Value: format.Count(rate)})
+		f.Values = append(f.Values, chartValues{label, []string{format.Rate(o.Value)}})
+	}
+	for _, res := range r.Results {
+		add(res, res.Durability == results.OnDisk, res.Fleet)
+		if res.Durability == results.InMemory {
+			add(res, true, res.FleetFsync)
+		}
+	}
+	f.Chart = chart.Rows{X: chart.Axis{Name: "cycles per second", Format: chartCount}, Groups: []chart.Group{group}}
+	return f
+}
+
+// throughputFigure shows the cycles per second of one client against the number of its callers.
 func (r view) throughputFigure() (chartFigure, chart.Lines) {
 	f := chartFigure{
-		Title:   "Throughput against callers",
-		Caption: "Higher is better; a line that flattens gains nothing from more callers, and whiskers span the slowest and the fastest round.",
+		Title:   "Throughput of one client",
+		Caption: "Higher is better. Solid lines are distlock, dashed ones the plain recipe. A line that flattens gains nothing from more callers, and whiskers span the slowest and the fastest round.",
 	}
 	c := chart.Lines{
 		X: chart.Axis{Name: "callers, each with its own lock (log scale)", Log: true, Format: format.Count},

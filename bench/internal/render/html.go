@@ -47,12 +47,12 @@ type htmlPage struct {
 	Style   template.CSS
 	Setup   string
 	Problem error
+	Answers []string
 
 	Textbook, More htmlTable
 
-	Throughput                  chartFigure
-	Latency, Recovery, Fairness []chartFigure
-	ThroughputKeys, LatencyKeys []chart.Key
+	Throughput, Latency, Recovery, Fairness []chartFigure
+	ThroughputKeys, LatencyKeys             []chart.Key
 
 	Method, Closing []string
 }
@@ -67,11 +67,12 @@ func (r view) htmlPage() htmlPage {
 		Style:   template.CSS(chart.Stylesheet + htmlStylesheet),
 		Setup:   r.htmlSetup(),
 		Problem: r.Err(),
+		Answers: claims.Answers(r.Report),
 
 		Textbook: r.newHTMLTable(textbook),
 		More:     r.newHTMLTable(more),
 
-		Throughput:     throughput,
+		Throughput:     []chartFigure{r.fleetFigure(), throughput},
 		ThroughputKeys: r.chartKeys(rates),
 		Latency:        []chartFigure{percentiles, roundTrips},
 		LatencyKeys:    r.chartKeys(tails, medians),

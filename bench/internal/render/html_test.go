@@ -38,7 +38,7 @@ func chartedReport(backends ...string) *results.Report {
 			return results.Latencies{Direct: at(0), Near: at(time.Millisecond), Far: at(5 * time.Millisecond)}
 		}
 		res.Alone, res.Few, res.Many, res.Most, res.Hot = load(1, 4000), load(8, 4000), load(64, 4000), load(256, 4000), load(8, 1000)
-		res.Latency = latencies(1)
+		res.Latency, res.Fleet = latencies(1), load(64, 1000)
 		if backend != "memory" {
 			res.Plain = results.Plain{Alone: load(1, 5000), Few: load(8, 5000), Many: load(64, 5000), Most: load(256, 5000), Hot: load(8, 900), Latency: latencies(2)}
 			res.Plain.Hot.Value.Shares, res.Plain.Hot.Value.OutOfTurn = []int64{0, 0, 1, 2, 2, 5, 10, 20}, 0.9
@@ -106,17 +106,17 @@ func wantInOrder(t *testing.T, page string, parts ...string) {
 func TestHTMLOfCompleteReport(t *testing.T) {
 	r := chartedReport("redis", "redlock", "zookeeper", "etcd")
 	page, readme := writePages(t, r)
-	wantInOrder(t, page, "<title>Claims of", "<h1>Claims of", "some CPU", "row one", "row eight",
+	wantInOrder(t, page, "<title>Claims of", "<h1>Claims of", "some CPU", "Redis is fastest", "row one", "row eight",
 		`id="throughput"`, `id="latency"`, `id="recovery"`, `id="fairness"`, "row nine", `id="method"`, `id="checks"`)
-	if n := strings.Count(page, `role="img"`); n != 9 {
-		t.Errorf("%d charts, want 9", n)
+	if n := strings.Count(page, `role="img"`); n != 10 {
+		t.Errorf("%d charts, want 10", n)
 	}
 	for _, unwanted := range []string{"Not drawn", `class="problem"`, `class="verdict`} {
 		if strings.Contains(page, unwanted) {
 			t.Errorf("the page contains %q", unwanted)
 		}
 	}
-	wantInOrder(t, readme, "Throughput against callers", "Redis", "etcd", "plain recipe")
+	wantInOrder(t, readme, "Throughput of a fleet", "8,000", "Redis", "etcd", "plain recipe")
 	if len(readme) > 25_000 {
 		t.Errorf("the README's chart has %d bytes", len(readme))
 	}
@@ -162,10 +162,10 @@ func TestHTMLOfPartialReports(t *testing.T) {
 	}{
 		"empty":         {&results.Report{Interrupted: true}, 0, "problem: interrupted"},
 		"no servers":    {&results.Report{Results: []*results.Result{{Backend: "etcd", Failure: "did not start"}}}, 0, "etcd; etcd, plain – did not start"},
-		"memory":        {chartedReport("memory"), 5, "in memory – it has no servers"},
-		"five backends": {chartedReport("memory", "redis", "redlock", "zookeeper", "etcd"), 9, "in memory"},
+		"memory":        {chartedReport("memory"), 6, "in memory – it has no servers"},
+		"five backends": {chartedReport("memory", "redis", "redlock", "zookeeper", "etcd"), 10, "in memory"},
 		"zeros":         {zeros, 1, "Redis (1 caller) – " + chartZero},
-		"stalled round": {stalled, 9, "32,000"},
+		"stalled round": {stalled, 10, "32,000"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			page, _ := writePages(t, tt.report)
@@ -180,7 +180,7 @@ func TestHTMLOfPartialReports(t *testing.T) {
 func TestChartsLeaveOutViolations(t *testing.T) {
 	r := chartedReport("redis")
 	res, bad := r.Results[0], []string{"two holders"}
-	for _, o := range []*results.Outcome[results.Load]{&res.Alone, &res.Few, &res.Many, &res.Most, &res.Hot} {
+	for _, o := range []*results.Outcome[results.Load]{&res.Alone, &res.Few, &res.Many, &res.Most, &res.Hot, &res.Fleet} {
 		o.Value.Violations = bad
 	}
 	res.Killed.Value.Violations, res.Silent.Value.Violations, res.Crash.Value.Violations, res.Partition.Value.Violations = bad, bad, bad, bad
@@ -189,8 +189,8 @@ func TestChartsLeaveOutViolations(t *testing.T) {
 	if strings.Contains(page, `role="img"`) || strings.Contains(page, "32,000") || strings.Contains(readme, `class="marker`) {
 		t.Error("an invalid result is shown")
 	}
-	if n := strings.Count(page, "violation: two holders"); n != 7 {
-		t.Errorf("%d figures name the violation, want 7", n)
+	if n := strings.Count(page, "violation: two holders"); n != 8 {
+		t.Errorf("%d figures name the violation, want 8", n)
 	}
 }
 

@@ -15,6 +15,9 @@ func Markdown(w io.Writer, report *results.Report) error {
 	r := view{report}
 	var b strings.Builder
 	b.WriteString("# " + claims.Chapter + "\n\n")
+	for _, line := range claims.Answers(report) {
+		fmt.Fprintf(&b, "%s\n\n", escape(line))
+	}
 	for _, line := range r.intro() {
 		fmt.Fprintf(&b, "- %s\n", escape(line))
 	}

@@ -22,7 +22,7 @@ func (r view) intro() []string {
 	var (
 		cores    = "shared by servers and clients"
 		redis    = "one or five Redis"
-		faults   = "crashes, partitions and the failover"
+		faults   = "crashes, partitions and double holds"
 		distance = "on a second cluster whose ZooKeeper uses only the JVM's quick compiler and has a short warm-up"
 	)
 	if r.Given() {
@@ -54,7 +54,7 @@ func (r view) intro() []string {
 		"plain recipe: the lock of the server's documentation without distlock (SET NX on "+redis+", zk.Lock, etcd's concurrency.Mutex); the claims of the textbook's table are judged by it",
 		"latency at a distance is measured through proxies, "+distance,
 		"claims: the chapter compares locks on Redis, ZooKeeper and etcd; its table has no column for Redlock",
-		"verdicts: reproduced = the claim holds, ratios of rates and latencies within a factor of two; borderline = within 20 % of that limit; differs = the claim does not hold; not comparable = no claim, or one that this set-up cannot test")
+		"verdicts: reproduced = the claim holds, ratios of rates and latencies within a factor of two; borderline = within 20 % of that limit; differs = the claim does not hold; depends on the load = it holds for a fleet or for one busy client, but not for both; not comparable = no claim, or one that this set-up cannot test")
 }
 
 // introOf describes r's servers.
@@ -106,10 +106,10 @@ func (r view) remarks() (lines []string) {
 			lines = append(lines, fmt.Sprintf("%s allowed a TTL of %v instead of %v for crashes and partitions.", res.Column(), ttl, r.Setup.CrashTTL))
 		}
 		lines = append(lines, remarksOn(res)...)
-		grants += res.Grants()
+		grants += res.ContendedGrants()
 	}
 	if len(r.Violations) == 0 && grants > 0 {
-		lines = append(lines, fmt.Sprintf("No violation: mutual exclusion and token order were checked at each of %s grants.", format.Thousands(int(grants))))
+		lines = append(lines, fmt.Sprintf("While all servers ran, none of %s contended grants had two holders or a token out of order.", format.Thousands(int(grants))))
 	}
 	return lines
 }

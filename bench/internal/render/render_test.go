@@ -40,7 +40,7 @@ func TestTerminal(t *testing.T) {
 
 func TestMarkdown(t *testing.T) {
 	r := full()
-	r.Results[0].Hot.Set(results.Load{}, errors.New("a | b\nc"))
+	r.Results[0].Work.Set(results.Load{}, errors.New("a | b\nc"))
 	r.Table, r.Failures = nil, nil
 	finish(r)
 	out := resultstest.Written(t, Markdown, r)
@@ -77,6 +77,11 @@ func TestSummaryFitsOneScreen(t *testing.T) {
 		for line := range strings.Lines(out) {
 			if n := utf8.RuneCountInString(line) - 1; n > 100 {
 				t.Errorf("%d columns: %s", n, line)
+			}
+		}
+		for _, answer := range claims.Answers(r) {
+			if before, _, _ := strings.Cut(out, "CAP tendency"); !strings.Contains(strings.Join(strings.Fields(before), " "), answer) {
+				t.Errorf("the screen does not begin with %q:\n%s", answer, out)
 			}
 		}
 		textbook, _ := claims.Split(r.Table)

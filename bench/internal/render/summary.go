@@ -4,70 +4,97 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"math"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"example.com/distlock/bench/internal/claims"
+	"example.com/distlock/bench/internal/format"
 	"example.com/distlock/bench/internal/results"
 )
 
 // summaryHeight leaves two lines of a screen of 45 for the messages of the command.
 const summaryHeight = 43
 
-// Summary writes the eight rows of the textbook's table with claims, results and verdicts. For up
-// to four backends without Config.Servers, it needs at most 43 lines of 100 columns.
+// Summary writes the main findings, and the eight rows of the textbook's table with claims, results and
+// verdicts. For up to four backends without Config.Servers, it needs at most 43 lines of 100 columns.
 // [Terminal] writes all rows.
 func Summary(w io.Writer, report *results.Report) error {
 	r := view{report}
-	const labelWidth = 12
-	column := r.columnWidth(labelWidth)
-	var b strings.Builder
-	line := func(label string, cell func(i int, res *results.Result) string) {
-		cells := [][]string{{"  " + label}}
-		for i, res := range r.Results {
-			cells = append(cells, wrap(cmp.Or(cell(i, res), "–"), column-1, true))
-		}
-		writeCells(&b, labelWidth, column, cells)
-	}
-	s := r.Setup
-	b.WriteString(claims.Chapter + "\n")
-	if date := s.Date.Format(time.DateOnly); r.Given() {
-		b.WriteString(clip(fmt.Sprintf("%s, took %v, clients on %d cores of %s", date, s.Took, s.Cores, s.CPU), terminalWidth) + "\n")
-		for _, res := range r.Results {
-			b.WriteString(clip(res.Column()+": "+res.URL, terminalWidth) + "\n")
-		}
-		line("", func(_ int, res *results.Result) string { return res.Column() })
-	} else {
-		b.WriteString(clip(fmt.Sprintf("%s, took %v, servers: %s, %d shared cores of %s", date, s.Took, s.Provider, s.Cores, s.CPU), terminalWidth) + "\n")
-		line("", func(_ int, res *results.Result) string { return clip(heading(res), column-1) })
-	}
-
-	for _, row := range claims.Summary(report) {
-		b.WriteString(rule(row.Dimension + ": " + row.How))
-		for _, l := range row.Lines {
-			line(l.Label, func(i int, _ *results.Result) string { return l.Cells[i] })
-		}
-	}
+	head, table := r.summaryHead(), r.summaryTable()
 
 	// What went wrong comes first, and may take several lines: its cause is at its end.
 	var footer []string
-	for _, text := range r.closing() {
+	for _, text := range slices.Concat(r.problems(), claims.Legend, r.remarks()) {
 		footer = append(footer, wrap(text, terminalWidth, false)...)
 	}
-	room := max(3, summaryHeight-strings.Count(b.String(), "\n"))
-	if r.Given() { // the list of URLs may have taken the room
-		room = max(room, len(footer)+1)
+	const leastFooter = 3
+	room := summaryHeight - strings.Count(head+table, "\n")
+	if r.Given() || len(r.Results) > 4 { // the URLs or the narrow columns have taken the room
+		room = math.MaxInt
 	}
-	if len(footer) < room {
-		footer = append(footer, "recipe: the server's documented lock, without distlock; verdicts judge it. ±: spread of 3 rounds.")
-	} else if len(footer) > room {
+	var answers strings.Builder
+	for _, text := range claims.Answers(report) {
+		if lines := len(wrap(text, terminalWidth-2, false)); room-lines >= leastFooter {
+			hang(&answers, "", text)
+			room -= lines
+		}
+	}
+	if room = max(room, 1); len(footer) > room {
 		const more = " … -full has more."
 		footer = append(footer[:room-1], strings.TrimSuffix(clip(footer[room-1], terminalWidth-len(more)), "…")+more)
 	}
-	b.WriteString(strings.Join(footer, "\n") + "\n")
-	_, err := io.WriteString(w, b.String())
+	_, err := io.WriteString(w, head+answers.String()+table+strings.Join(footer, "\n")+"\n")
 	return err
+}
+
+// summaryHead returns the title and the set-up.
+func (r view) summaryHead() string {
+	s := r.Setup
+	machine := fmt.Sprintf("servers: %s, %d shared cores of %s", s.Provider, s.Cores, s.CPU)
+	if r.Given() {
+		machine = fmt.Sprintf("clients on %d cores of %s", s.Cores, s.CPU)
+	} else if s.Fsync > 0 {
+		machine = "fsync takes " + format.Duration(s.Fsync) + ", " + machine
+	}
+	head := claims.Chapter + "\n" + clip(fmt.Sprintf("%s, took %v, %s", s.Date.Format(time.DateOnly), s.Took, machine), terminalWidth) + "\n"
+	for _, res := range r.Results {
+		if res.Given() {
+			head += clip(res.Column()+": "+res.URL, terminalWidth) + "\n"
+		}
+	}
+	return head
+}
+
+func (r view) summaryTable() string {
+	const labelWidth = 20
+	column := r.columnWidth(labelWidth)
+	var b strings.Builder
+	line := func(label string, texts []string) {
+		cells := [][]string{{"  " + label}}
+		for _, text := range texts {
+			cells = append(cells, wrap(cmp.Or(text, "–"), column-1, true))
+		}
+		writeCells(&b, labelWidth, column, cells)
+	}
+	var headings []string
+	for _, res := range r.Results {
+		if res.Given() {
+			headings = append(headings, res.Column())
+		} else {
+			headings = append(headings, clip(heading(res), column-1))
+		}
+	}
+	line("", headings)
+	for _, row := range claims.Summary(r.Report) {
+		b.WriteString(rule(row.Dimension + ": " + row.How))
+		for _, l := range row.Lines {
+			line(l.Label, l.Cells)
+		}
+	}
+	return b.String()
 }
 
 // heading names the backend, and its servers if they have started.

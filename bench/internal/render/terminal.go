@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -19,7 +20,7 @@ func Terminal(w io.Writer, report *results.Report) error {
 	column := r.columnWidth(0)
 	var b strings.Builder
 	b.WriteString(claims.Chapter + "\n\n")
-	for _, line := range r.intro() {
+	for _, line := range slices.Concat(claims.Answers(report), r.intro()) {
 		hang(&b, "", line)
 	}
 	b.WriteByte('\n')

@@ -44,15 +44,20 @@ func (p Partition) Overlaps() []time.Duration {
 	return overlaps
 }
 
-// Failover reports what happened to locks that a Redis primary granted and had not copied to
-// its replica when it died. The lists say for how long each lock had two holders, in ascending
-// order: from the grant to a rival by the promoted replica until the first holder got the loss
-// signal.
+// Failover reports for how long locks had two holders after a Redis server forgot them.
 type Failover struct {
 	TTL                 time.Duration
 	Following, Stranded []time.Duration
 	Violations          []string
 }
+
+// Worst returns the longest time with two holders.
+func (f Failover) Worst() time.Duration {
+	return slices.Max(slices.Concat(f.Following, f.Stranded, []time.Duration{0}))
+}
+
+// Forgotten returns the outcome of the fault in which a backend on Redis forgets locks.
+func (r *Result) Forgotten() Outcome[Failover] { return r.Failover.Or(r.Restart) }
 
 // Recovery reports how long calls took after one server failed. Each list has one time
 // per client, in ascending order, counted from the failure. Calls that returned an error

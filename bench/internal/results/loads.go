@@ -33,6 +33,12 @@ func (r *Result) ByCallers() []Outcome[Load] { return []Outcome[Load]{r.Alone, r
 // ByCallers returns the loads in which each caller has a name of its own.
 func (p Plain) ByCallers() []Outcome[Load] { return []Outcome[Load]{p.Alone, p.Few, p.Many, p.Most} }
 
+// Contended returns the load of clients that compete for one lock. Older reports have it only without work.
+func (r *Result) Contended() Outcome[Load] { return r.Work.Or(r.Hot) }
+
+// Contended is like [Result.Contended].
+func (p Plain) Contended() Outcome[Load] { return p.Work.Or(p.Hot) }
+
 // Valid reports whether a load has figures that may be shown.
 func Valid(o Outcome[Load]) bool { return o.Ran && len(o.Value.Violations) == 0 }
 

@@ -18,6 +18,13 @@ const (
 	HotContenders  = 8
 )
 
+// FleetClients is the number of clients in a fleet. A default ZooKeeper allows 60 connections from one address.
+const FleetClients = 32
+
+// Work is the time for which a holder keeps a contended lock. Without any, it would take the lock again
+// before a rival has been woken.
+const Work = time.Millisecond
+
 // PollInterval is the time between two attempts of a waiter that has no queue.
 const PollInterval = 10 * time.Millisecond
 
@@ -42,42 +49,53 @@ const (
 	WithLibrary Recipe = iota // as users of distlock do
 	WithPlain                 // as the documentation of the server describes
 	WithPolling               // with distlock, but without its queue
+	WithFsync                 // with distlock, on Redis servers that sync each write to disk
 	WithReads                 // not at all: a cycle is one read
 )
+
+// NewNames is the ClosedLoop.Names of a load that takes a new name in each cycle.
+const NewNames = 0
 
 // A ClosedLoop is a load that a run measures.
 type ClosedLoop struct {
 	Workload, Name             string
 	Recipe                     Recipe
 	Contenders, Lockers, Names int
-	Main                       bool // takes Config.Duration, and not half of it
+	Work                       time.Duration // between Lock and Unlock
+	Main                       bool          // takes Config.Duration, and not half of it
 	Outcome                    func(*Result) *Outcome[Load]
 }
 
 // ClosedLoops lists all closed loops in the order in which they run.
 var ClosedLoops = []ClosedLoop{
-	{"alone", "uncontended lock", WithLibrary, 1, 1, 1, true, func(r *Result) *Outcome[Load] { return &r.Alone }},
-	{"alone", "uncontended lock, plain recipe", WithPlain, 1, 1, 1, false, func(r *Result) *Outcome[Load] { return &r.Plain.Alone }},
-	{"callers", "8 locks", WithLibrary, FewContenders, 1, FewContenders, false, func(r *Result) *Outcome[Load] { return &r.Few }},
-	{"callers", "8 locks, plain recipe", WithPlain, FewContenders, 1, FewContenders, false, func(r *Result) *Outcome[Load] { return &r.Plain.Few }},
-	{"many", "many locks", WithLibrary, ManyContenders, 1, ManyContenders, true, func(r *Result) *Outcome[Load] { return &r.Many }},
-	{"many", "many locks, plain recipe", WithPlain, ManyContenders, 1, ManyContenders, false, func(r *Result) *Outcome[Load] { return &r.Plain.Many }},
-	{"callers", "256 locks", WithLibrary, MostContenders, 1, MostContenders, true, func(r *Result) *Outcome[Load] { return &r.Most }},
-	{"callers", "256 locks, plain recipe", WithPlain, MostContenders, 1, MostContenders, true, func(r *Result) *Outcome[Load] { return &r.Plain.Most }},
-	{"callers", "reads", WithReads, ManyContenders, 1, ManyContenders, false, func(r *Result) *Outcome[Load] { return &r.Reads }},
-	{"hot", "contended lock", WithLibrary, HotContenders, HotContenders, 1, true, func(r *Result) *Outcome[Load] { return &r.Hot }},
-	{"hot", "contended lock, polling", WithPolling, HotContenders, HotContenders, 1, false, func(r *Result) *Outcome[Load] { return &r.Polling }},
-	{"hot", "contended lock, plain recipe", WithPlain, HotContenders, HotContenders, 1, false, func(r *Result) *Outcome[Load] { return &r.Plain.Hot }},
-	{"local", "contended lock, one client", WithLibrary, HotContenders, 1, 1, true, func(r *Result) *Outcome[Load] { return &r.Local }},
+	{"alone", "uncontended lock", WithLibrary, 1, 1, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Alone }},
+	{"alone", "uncontended lock, plain recipe", WithPlain, 1, 1, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Plain.Alone }},
+	{"callers", "8 locks", WithLibrary, FewContenders, 1, FewContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Few }},
+	{"callers", "8 locks, plain recipe", WithPlain, FewContenders, 1, FewContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Plain.Few }},
+	{"many", "many locks", WithLibrary, ManyContenders, 1, ManyContenders, 0, true, func(r *Result) *Outcome[Load] { return &r.Many }},
+	{"many", "many locks, plain recipe", WithPlain, ManyContenders, 1, ManyContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Plain.Many }},
+	{"callers", "256 locks", WithLibrary, MostContenders, 1, MostContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Most }},
+	{"callers", "256 locks, plain recipe", WithPlain, MostContenders, 1, MostContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Plain.Most }},
+	{"callers", "reads", WithReads, ManyContenders, 1, ManyContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Reads }},
+	{"fleet", "fleet", WithLibrary, ManyContenders, FleetClients, NewNames, 0, true, func(r *Result) *Outcome[Load] { return &r.Fleet }},
+	{"fleet", "fleet, plain recipe", WithPlain, ManyContenders, FleetClients, NewNames, 0, true, func(r *Result) *Outcome[Load] { return &r.Plain.Fleet }},
+	{"fleet", "fleet, appendfsync always", WithFsync, ManyContenders, FleetClients, NewNames, 0, false, func(r *Result) *Outcome[Load] { return &r.FleetFsync }},
+	{"hot", "contended lock", WithLibrary, HotContenders, HotContenders, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Hot }},
+	{"hot", "contended lock, polling", WithPolling, HotContenders, HotContenders, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Polling }},
+	{"hot", "contended lock, plain recipe", WithPlain, HotContenders, HotContenders, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Plain.Hot }},
+	{"hot", "contended work", WithLibrary, HotContenders, HotContenders, 1, Work, false, func(r *Result) *Outcome[Load] { return &r.Work }},
+	{"hot", "contended work, polling", WithPolling, HotContenders, HotContenders, 1, Work, false, func(r *Result) *Outcome[Load] { return &r.WorkPolling }},
+	{"hot", "contended work, plain recipe", WithPlain, HotContenders, HotContenders, 1, Work, false, func(r *Result) *Outcome[Load] { return &r.Plain.Work }},
+	{"local", "contended lock, one client", WithLibrary, HotContenders, 1, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Local }},
 }
 
 // Applies reports whether l can run on a backend.
 func (l ClosedLoop) Applies(r *Result) bool {
-	switch out := l.Outcome(r); {
-	case out == &r.Polling:
-		return r.Backend != "redlock" && r.Backend != "memory" // Redlock does not claim FIFO
+	switch {
+	case l.Recipe == WithFsync:
+		return OnRedis(r.Backend) && !r.Given()
 	case r.Backend == "memory": // it has no plain recipe
-		return out == &r.Alone || out == &r.Few || out == &r.Many || out == &r.Most || out == &r.Hot || out == &r.Local
+		return l.Recipe == WithLibrary
 	}
-	return true
+	return l.Recipe != WithPolling || r.Backend != "redlock" // Redlock does not claim FIFO
 }

@@ -27,6 +27,14 @@ func (o *Outcome[T]) Set(v T, err error) {
 	}
 }
 
+// Or returns o, or else other if the run has not attempted o's workload.
+func (o Outcome[T]) Or(other Outcome[T]) Outcome[T] {
+	if o.Ran || o.Failure != "" || o.Skipped != "" {
+		return o
+	}
+	return other
+}
+
 // Result contains all results of one backend.
 type Result struct {
 	Backend                   string
@@ -49,7 +57,16 @@ type Result struct {
 	Partition                 Outcome[Partition]
 	Failover                  Outcome[Failover]
 	Plain                     Plain
+	Fleet, FleetFsync         Outcome[Load]
+	Work, WorkPolling         Outcome[Load]
+	Restart, Quarantined      Outcome[Failover]
 }
+
+// Values of Result.Durability.
+const (
+	InMemory = "in memory, no persistence"
+	OnDisk   = "each write synced to disk before the reply"
+)
 
 // Given reports whether the servers are from Config.Servers, so that little is known about them.
 func (r *Result) Given() bool { return r.URL != "" }
@@ -65,6 +82,7 @@ func (r *Result) Label() string { return cmp.Or(r.Title, r.Backend) }
 type Plain struct {
 	Alone, Few, Many, Most, Hot Outcome[Load]
 	Latency                     Latencies
+	Fleet, Work                 Outcome[Load]
 }
 
 // Latencies contains the results of open loops, by the time that was added to each round trip.
@@ -94,6 +112,8 @@ func (r *Result) checks() []check {
 		check{"client crash", r.Crash.Failure, r.Crash.Value.Violations},
 		check{"partition", r.Partition.Failure, r.Partition.Value.Violations},
 		check{"failover", r.Failover.Failure, r.Failover.Value.Violations},
+		check{"restart", r.Restart.Failure, r.Restart.Value.Violations},
+		check{"quarantine", r.Quarantined.Failure, r.Quarantined.Value.Violations},
 		check{"server killed", r.Killed.Failure, r.Killed.Value.Violations},
 		check{"server paused", r.Silent.Failure, r.Silent.Value.Violations},
 		check{"loss of the majority", r.Loss.Failure, r.Loss.Value.Violations})
@@ -122,10 +142,10 @@ func (r *Result) Failures() (all []string) {
 	return all
 }
 
-// Grants returns the number of distlock's grants that were checked in the closed loops. It does
-// not include the warm-up, which was checked too.
-func (r *Result) Grants() (n int64) {
-	for _, o := range []Outcome[Load]{r.Alone, r.Few, r.Many, r.Most, r.Hot, r.Polling, r.Local} {
+// ContendedGrants returns the number of distlock's grants for which several clients competed. The other
+// grants are checked too, but even a broken server would pass.
+func (r *Result) ContendedGrants() (n int64) {
+	for _, o := range []Outcome[Load]{r.Hot, r.Polling, r.Work, r.WorkPolling} {
 		n += o.Value.Cycles
 	}
 	return n

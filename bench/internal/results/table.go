@@ -19,10 +19,11 @@ type Verdict string
 
 // The verdicts.
 const (
-	Reproduced    Verdict = "reproduced"     // the claim holds; if it is a number, within a factor of two
-	Borderline    Verdict = "borderline"     // the next run may confirm or refute the claim
-	Differs       Verdict = "differs"        // the claim does not hold in this run
-	NotComparable Verdict = "not comparable" // there is no claim, or this set-up cannot test it
-	NotMeasured   Verdict = "not measured"   // there is no result; Reason says why
-	Violated      Verdict = "VIOLATION"      // two clients held a lock at once, or a token did not grow: the results are invalid
+	Reproduced    Verdict = "reproduced"          // the claim holds; if it is a number, within a factor of two
+	Borderline    Verdict = "borderline"          // the next run may confirm or refute the claim
+	Differs       Verdict = "differs"             // the claim does not hold in this run
+	DependsOnLoad Verdict = "depends on the load" // the claim holds under one load, and not under another
+	NotComparable Verdict = "not comparable"      // there is no claim, or this set-up cannot test it
+	NotMeasured   Verdict = "not measured"        // there is no result; Reason says why
+	Violated      Verdict = "VIOLATION"           // two clients held a lock at once, or a token did not grow: the results are invalid
 )

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -36,9 +37,8 @@ func (s *Servers) Close() error {
 	return s.Bed.Close()
 }
 
-// Start starts the servers of one backend. Redis runs without persistence, as it often
-// does. ZooKeeper and etcd write to disk before they reply, since their guarantees depend
-// on it.
+// Start starts the servers of one backend. Unless opts say otherwise, Redis runs without persistence, as
+// it often does. ZooKeeper and etcd write to disk before they reply, since their guarantees depend on it.
 func (s *Servers) Start(ctx context.Context, backend string, opts ...testbed.Option) (t *Target, err error) {
 	if backend == "memory" {
 		return InMemory(), nil
@@ -51,18 +51,16 @@ func (s *Servers) Start(ctx context.Context, backend string, opts ...testbed.Opt
 	}
 	var list []*testbed.Server
 	var cluster *testbed.Cluster
-	durability := "in memory, no persistence"
+	durability := results.InMemory
 	switch backend {
 	case "redis":
-		list, err = s.Bed.RedisNodes(ctx, 1)
+		list, err = s.Bed.RedisNodes(ctx, 1, opts...)
 	case "redlock":
-		list, err = s.Bed.RedisNodes(ctx, 5)
+		list, err = s.Bed.RedisNodes(ctx, 5, opts...)
 	case "zookeeper":
 		cluster, err = s.Bed.ZooKeeper(ctx, 3, slices.Concat(opts, s.ZooKeeper, []testbed.Option{testbed.Durable()})...)
-		durability = "each write synced to disk before the reply"
 	case "etcd":
 		cluster, err = s.Bed.Etcd(ctx, 3, append(slices.Clip(opts), testbed.Durable())...)
-		durability = "each write synced to disk before the reply"
 	default:
 		err = fmt.Errorf("unknown backend %q", backend)
 	}
@@ -70,7 +68,7 @@ func (s *Servers) Start(ctx context.Context, backend string, opts ...testbed.Opt
 		return nil, err
 	}
 	if cluster != nil {
-		list = cluster.Servers()
+		list, durability = cluster.Servers(), results.OnDisk
 	}
 	if t, err = Of(backend, list); err != nil {
 		return nil, err

@@ -33,6 +33,13 @@ func newChecker(contenders int) *checker {
 	return &checker{previous: none, latest: slices.Clone(none), waiting: slices.Clone(none)}
 }
 
+// forget prepares c for another name, whose tokens need not follow those of the last one.
+func (c *checker) forget() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.leases = exclusion.Leases{}
+}
+
 // startWait must be called before Lock.
 func (c *checker) startWait(contender int) {
 	c.mu.Lock()

@@ -3,6 +3,7 @@ package workload
 import (
 	"context"
 	"errors"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -28,6 +29,7 @@ type contender struct {
 	seat      int // its index among the contenders for name
 	lock      lockFunc
 	name      string
+	newNames  bool // name is only a prefix
 	checker   *checker
 	timeout   time.Duration
 	clock     *window
@@ -50,11 +52,16 @@ type sample struct {
 // loop locks and unlocks until ctx ends or a call fails.
 func (c *contender) loop(ctx context.Context) error {
 	defer c.flush()
-	for ctx.Err() == nil {
+	for n := 0; ctx.Err() == nil; n++ {
+		name := c.name
+		if c.newNames {
+			name += "-" + strconv.Itoa(n)
+			c.checker.forget()
+		}
 		c.checker.startWait(c.seat)
 		called := time.Now()
 		lockCtx, cancel := context.WithTimeout(ctx, c.timeout)
-		lk, err := c.lock(lockCtx, c.name)
+		lk, err := c.lock(lockCtx, name)
 		cancel()
 		granted := time.Now()
 		if err != nil {

@@ -40,6 +40,7 @@ func subjectsFor(urls []string) (subjects []*subject, err error) {
 		s.Target, s.res.Title, s.res.URL = t, results.Title(u.Scheme.Name), shown(u)
 		why := errExternal.Error()
 		s.res.Killed.Skipped, s.res.Silent.Skipped, s.res.Failover.Skipped, s.res.Loss.Skipped = why, why, why, why
+		s.res.Restart.Skipped, s.res.Quarantined.Skipped = why, why
 		columns[s.res.Title]++
 		subjects = append(subjects, s)
 	}

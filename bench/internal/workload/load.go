@@ -22,6 +22,7 @@ type load struct {
 	contenders int
 	lockers    []lockFunc        // contender i uses lockers[i%len]
 	names      []string          // contender i uses names[i%len]
+	newNames   bool              // the names are only prefixes, and no name is used twice
 	warmup     time.Duration     // time before the measurement
 	duration   time.Duration     // time of the measurement
 	opTimeout  time.Duration     // limit of each Lock and each Unlock
@@ -63,7 +64,7 @@ func (l load) round(ctx context.Context, t *tally) error {
 	for i := range contenders {
 		c := &contender{
 			seat: i / len(l.names), lock: l.lockers[i%len(l.lockers)],
-			name: l.names[i%len(l.names)], checker: checkers[i%len(l.names)],
+			name: l.names[i%len(l.names)], checker: checkers[i%len(l.names)], newNames: l.newNames,
 			timeout: l.opTimeout, clock: clock, whileHeld: whileHeld, tally: t,
 		}
 		contenders[i] = c

@@ -29,7 +29,8 @@ type locker struct {
 type recipe func(ctx context.Context, t *target.Target, ttl time.Duration) (locker, error)
 
 var recipes = map[results.Recipe]recipe{
-	results.WithLibrary: library, results.WithPlain: plain, results.WithPolling: polling, results.WithReads: reading,
+	results.WithLibrary: library, results.WithFsync: library,
+	results.WithPlain: plain, results.WithPolling: polling, results.WithReads: reading,
 }
 
 // library takes locks as users of distlock do.

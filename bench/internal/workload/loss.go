@@ -16,7 +16,7 @@ const (
 	refusalWait   = 3 * time.Second  // time limit for Lock after the majority was killed
 )
 
-var errExternal = errors.New("external servers cannot be killed or paused")
+var errExternal = errors.New("external servers cannot be killed, paused or configured")
 
 // loss kills servers and does not restart them: t cannot be used afterwards.
 func loss(ctx context.Context, t *target.Target, ttl time.Duration) (res results.Loss, err error) {

@@ -18,11 +18,11 @@ type job struct {
 }
 
 // expected says how long some jobs take on a small machine. Only the progress uses it.
-var expected = map[string]struct{ start, warmup, recovery time.Duration }{
-	"redis":     {time.Second, 4 * time.Second, time.Second},
-	"redlock":   {time.Second, 4 * time.Second, time.Second},
-	"zookeeper": {6 * time.Second, 40 * time.Second, 8 * time.Second},
-	"etcd":      {4 * time.Second, 7 * time.Second, 5 * time.Second},
+var expected = map[string]struct{ start, warmup time.Duration }{
+	"redis":     {time.Second, 4 * time.Second},
+	"redlock":   {time.Second, 4 * time.Second},
+	"zookeeper": {6 * time.Second, 40 * time.Second},
+	"etcd":      {4 * time.Second, 7 * time.Second},
 }
 
 // plan adds a Result for each backend to the report, and returns the jobs that fill them.
@@ -79,28 +79,13 @@ func (r *runner) plan() (jobs []job) {
 			measure(ctx, r, s, &s.res.Crash, func() (results.Crash, error) { return crashes(ctx, s.Target, cfg.Hold, cfg.CrashTTL, cfg.Crashes) })
 		})
 	}
-	if cfg.runs("partition") || cfg.runs("failover") {
-		what := "cut holders off"
-		if cfg.runs("failover") {
-			what += ", and let Redis fail over"
-		}
-		together(what, time.Duration(waves)*2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
-			var wg sync.WaitGroup
-			defer wg.Wait()
-			if cfg.runs("failover") && s.res.Backend == "redis" && s.res.Failure == "" {
-				wg.Go(func() { r.failover(ctx, s) })
-			}
-			if cfg.runs("partition") {
-				measure(ctx, r, s, &s.res.Partition, func() (results.Partition, error) { return partitions(ctx, s.Target, cfg.CrashTTL, cfg.Crashes) })
-			}
+	if cfg.runs("partition") {
+		together("cut holders off", time.Duration(waves)*2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
+			measure(ctx, r, s, &s.res.Partition, func() (results.Partition, error) { return partitions(ctx, s.Target, cfg.CrashTTL, cfg.Crashes) })
 		})
 	}
-	if cfg.runs("recovery") { // after the loads, because a restarted server is cold
-		inTurn("kill a server, then pause one", func(s *subject) time.Duration { return 2 * expected[s.res.Backend].recovery },
-			func(ctx context.Context, s *subject) {
-				measure(ctx, r, s, &s.res.Killed, func() (results.Recovery, error) { return recovery(ctx, s.Target, cfg.TTL, false) })
-				measure(ctx, r, s, &s.res.Silent, func() (results.Recovery, error) { return recovery(ctx, s.Target, cfg.TTL, true) })
-			})
+	if cfg.runs("recovery") || cfg.runs("failover") || cfg.runs("restart") { // after the loads, because a restarted server is cold
+		together("kill, pause and restart servers", 5*time.Second+3*cfg.CrashTTL, r.serverFaults)
 	}
 	if cfg.runs("loss") { // last, because it does not restart the servers
 		together("kill the majority of the servers", refusalWait+3*time.Second, r.loss)
@@ -108,21 +93,40 @@ func (r *runner) plan() (jobs []job) {
 	return jobs
 }
 
-// failover has servers of its own, so it does not depend on those of s.
-func (r *runner) failover(ctx context.Context, s *subject) {
-	out := &s.res.Failover
-	if s.Fault == nil {
-		out.Skipped = errExternal.Error()
-		return
+// serverFaults runs the faults after which all servers are back.
+func (r *runner) serverFaults(ctx context.Context, s *subject) {
+	if r.cfg.runs("recovery") {
+		measure(ctx, r, s, &s.res.Killed, func() (results.Recovery, error) { return recovery(ctx, s.Target, r.cfg.TTL, false) })
+		measure(ctx, r, s, &s.res.Silent, func() (results.Recovery, error) { return recovery(ctx, s.Target, r.cfg.TTL, true) })
 	}
-	var res results.Failover
-	primary, replica, err := r.servers.Bed.RedisPair(ctx)
-	if err == nil {
-		res, err = failover(ctx, primary, replica, r.cfg.CrashTTL, r.cfg.Crashes)
+	switch {
+	case s.res.Backend == "redis" && r.cfg.runs("failover"):
+		r.measureAmnesia(ctx, s, &s.res.Failover, func() (amnesia, error) {
+			primary, replica, err := r.servers.Bed.RedisPair(ctx)
+			if err != nil {
+				return amnesia{}, err
+			}
+			return failover(primary, replica)
+		})
+	case s.res.Backend == "redlock" && r.cfg.runs("restart"):
+		r.measureAmnesia(ctx, s, &s.res.Restart, func() (amnesia, error) { return emptyRestart(s.Target), nil })
 	}
-	if ctx.Err() == nil {
-		out.Set(res, err)
-	}
+}
+
+func (r *runner) measureAmnesia(ctx context.Context, s *subject, out *results.Outcome[results.Failover], prepare func() (amnesia, error)) {
+	var quarantined results.Failover
+	measure(ctx, r, s, out, func() (res results.Failover, err error) {
+		if s.Fault == nil {
+			return res, errExternal
+		}
+		a, err := prepare()
+		if err == nil {
+			res, quarantined, err = a.run(ctx, r.cfg.CrashTTL, r.cfg.Crashes)
+		}
+		return res, err
+	})
+	s.res.Quarantined = *out
+	s.res.Quarantined.Value = quarantined
 }
 
 // loss cannot use measure: in the end, the servers do not respond.

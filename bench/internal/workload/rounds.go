@@ -3,6 +3,7 @@ package workload
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"time"
 
@@ -43,10 +44,14 @@ func (r *runner) round(ctx context.Context, s *subject, round int) {
 			continue
 		}
 		measure(ctx, r, s, out, func() (results.Load, error) {
+			t, err := r.serversFor(ctx, s, l)
+			if err != nil {
+				return results.Load{}, err
+			}
 			if s.tallies[out] == nil {
 				s.tallies[out] = newTally()
 			}
-			err := r.closedRound(ctx, s.Target, l, r.perRound(l.Main), round, s.tallies[out])
+			err = r.closedRound(ctx, t, l, r.perRound(l.Main), round, s.tallies[out])
 			return s.tallies[out].result(), err
 		})
 	}
@@ -54,6 +59,19 @@ func (r *runner) round(ctx context.Context, s *subject, round int) {
 		o := openLoop{rate: openRate(s.res.Warmup.Value, directRate), duration: r.perRound(true)}
 		r.openRounds(ctx, s, s.Target, o, round, func(l *results.Latencies) *results.Outcome[results.Latency] { return &l.Direct })
 	}
+}
+
+// serversFor returns the servers on which l runs. It starts those with fsync when they are first needed.
+func (r *runner) serversFor(ctx context.Context, s *subject, l results.ClosedLoop) (_ *target.Target, err error) {
+	switch {
+	case l.Recipe != results.WithFsync:
+		return s.Target, nil
+	case s.Fault == nil:
+		return nil, errExternal
+	case s.fsync == nil:
+		s.fsync, err = r.servers.Start(ctx, s.Backend, testbed.Durable())
+	}
+	return s.fsync, err
 }
 
 // dropUnfinished withdraws the figures that lack a round, after a failure or an interrupt.
@@ -78,11 +96,23 @@ func (r *runner) closedRound(ctx context.Context, t *target.Target, l results.Cl
 		return err
 	}
 	defer closeAll()
-	return load{
+	return r.load(t, l, lockers, d).round(ctx, sum)
+}
+
+// load returns one round of l.
+func (r *runner) load(t *target.Target, l results.ClosedLoop, lockers []lockFunc, d time.Duration) load {
+	loop := load{
 		contenders: l.Contenders, lockers: lockers, names: Numbered("bench", l.Names),
 		warmup: min(d/20, time.Second), duration: d, opTimeout: r.callLimit,
 		requests: t.Requests, servers: t.Servers,
-	}.round(ctx, sum)
+	}
+	if l.Names == results.NewNames {
+		loop.names, loop.newNames = Numbered(rand.Text()[:8], l.Contenders), true
+	}
+	if l.Work > 0 {
+		loop.whileHeld = func() { time.Sleep(l.Work) }
+	}
+	return loop
 }
 
 func (r *runner) open(ctx context.Context, t *target.Target, with recipe, n, round int) ([]lockFunc, func(), error) {

@@ -124,7 +124,8 @@ func (r *runner) Write(p []byte) (int, error) {
 // A subject is a backend, its servers and its results.
 type subject struct {
 	*target.Target
-	res *results.Result
+	res   *results.Result
+	fsync *target.Target // other servers of a backend on Redis, with appendfsync always
 
 	tallies   map[*results.Outcome[results.Load]]*tally      // of the closed loops
 	latencies map[*results.Outcome[results.Latency]][]timing // of the open loops

@@ -12,6 +12,7 @@ type tally struct {
 	load              results.Load // the fields that are sums or lists
 	requests, counted int64        // requests and cycles of the rounds in which requests were counted
 	cores             []results.Cores
+	contended         bool // contenders wait for each other
 
 	mu                           sync.Mutex
 	acquire, release, handoff    *recorder
@@ -49,6 +50,7 @@ func (t *tally) addRound(l load, m measurement, contenders []*contender) {
 	sum := &t.load
 	if sum.Shares == nil {
 		sum.Contenders, sum.Lockers, sum.Names = l.contenders, len(l.lockers), len(l.names)
+		t.contended = l.contenders > len(l.names)
 		sum.Shares = make([]int64, l.contenders)
 	}
 	var cycles int64
@@ -61,7 +63,9 @@ func (t *tally) addRound(l load, m measurement, contenders []*contender) {
 			sum.Open = c.open.Error()
 		}
 	}
-	sum.Cycles += cycles
+	if sum.Cycles += cycles; l.newNames {
+		sum.Names = int(sum.Cycles)
+	}
 	sum.Seconds += m.elapsed.Seconds()
 	sum.Rates = append(sum.Rates, float64(cycles)/m.elapsed.Seconds())
 	t.cores = append(t.cores, m.cores)
@@ -85,7 +89,7 @@ func (t *tally) result() results.Load {
 	if t.grants > 0 {
 		l.Overtaken, l.OutOfTurn = float64(t.overtaken)/float64(t.grants), float64(t.outOfTurn)/float64(t.grants)
 	}
-	if l.Contenders > l.Names { // otherwise nobody waits for a lock
+	if t.contended {
 		l.Handoff = t.handoff.quantiles()
 	}
 	return l

@@ -105,15 +105,55 @@ func TestPartition(t *testing.T) {
 	}
 }
 
-func TestFailover(t *testing.T) {
+func TestAmnesia(t *testing.T) {
 	t.Parallel()
-	primary, replica := testbed.RedisPair(t, testbed.Own())
-	got, err := failover(t.Context(), primary, replica, 4*time.Second, 2)
-	if err != nil || len(got.Violations) > 0 || len(got.Following) != 2 || len(got.Stranded) != 2 {
-		t.Fatalf("%+v, %v", got, err)
+	for name, fault := range map[string]func(*testing.T) (amnesia, error){
+		"failover": func(t *testing.T) (amnesia, error) { return failover(testbed.RedisPair(t, testbed.Own())) },
+		"restart": func(t *testing.T) (amnesia, error) {
+			return emptyRestart(targettest.Serve(t, "redlock", testbed.Own())), nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a, err := fault(t)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got, quarantined, err := a.run(t.Context(), 4*time.Second, 2)
+			if err != nil || len(got.Violations) > 0 || len(got.Following) != 2 || len(got.Stranded) != 2 {
+				t.Fatalf("%+v, %v", got, err)
+			}
+			if got.Worst() == 0 || slices.Min(got.Following) >= slices.Max(got.Stranded) {
+				t.Errorf("want a double hold, and a shorter one for a holder that follows: %+v", got)
+			}
+			if len(quarantined.Stranded) != 2 || quarantined.Worst() > 0 || len(quarantined.Violations) > 0 {
+				t.Errorf("with a quarantine: %+v", quarantined)
+			}
+		})
 	}
-	if slices.Max(got.Stranded) <= got.TTL/3 || slices.Min(got.Following) >= slices.Max(got.Stranded) {
-		t.Errorf("want a double hold beyond the next renewal, and a shorter one for a holder that follows: %+v", got)
+}
+
+// No name of a fleet may come up again, not even in another round.
+func TestFleetTakesNewNames(t *testing.T) {
+	t.Parallel()
+	on := target.InMemory()
+	r, _ := quick(t, on)
+	var used sync.Map
+	fleet := results.ClosedLoop{Contenders: 4, Lockers: 2, Names: results.NewNames}
+	lock := func(_ context.Context, name string) (hold, error) {
+		if _, again := used.LoadOrStore(name, true); again {
+			return nil, errors.New("used again: " + name)
+		}
+		return &plainHold{func() error { return nil }}, nil
+	}
+	sum := newTally()
+	for range 2 {
+		if err := r.load(on, fleet, []lockFunc{lock}, 10*time.Millisecond).round(t.Context(), sum); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := sum.result(); int64(got.Names) != got.Cycles || got.Handoff.Count > 0 {
+		t.Errorf("%+v", got)
 	}
 }
 

@@ -5,8 +5,11 @@ package compat
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -69,8 +72,17 @@ func find(pattern, text string) (found []string) {
 
 func testReport(t *testing.T, released, current version) {
 	before, _ := run(t, ".", released.file("worker"), "report")
-	if err := json.Unmarshal([]byte(before), new(bench.Report)); err != nil {
-		t.Errorf("the released report.json does not open: %v", err)
+	reports := [][]byte{[]byte(before)}
+	if !released.first {
+		measured, err := os.ReadFile(filepath.Join(released.source, "docs/comparison.json"))
+		must(t, err)
+		reports = append(reports, measured)
+	}
+	for _, data := range reports {
+		r, w := new(bench.Report), io.Discard
+		if err := errors.Join(json.Unmarshal(data, r), r.WriteSummary(w), r.WriteTerminal(w), r.WriteMarkdown(w), r.WriteHTML(w)); err != nil {
+			t.Errorf("the released report.json does not open: %v", err)
+		}
 	}
 	// Unmarshal skips the fields that it does not know.
 	after, _ := run(t, ".", current.file("worker"), "report")

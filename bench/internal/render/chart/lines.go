@@ -36,13 +36,9 @@ func (l Lines) Empty() bool {
 	return !slices.ContainsFunc(l.Series, func(s Series) bool { return slices.ContainsFunc(s.Points, l.shows) })
 }
 
-func (l Lines) draw(p *pen) int {
-	const height = 580
-	l.drawWithHeight(p, height)
-	return height
-}
+const linesHeight = 470
 
-func (l Lines) drawWithHeight(p *pen, height int) {
+func (l Lines) draw(p *pen) int {
 	const top, left, right = 54, 116, 12
 	var xs, ys []float64
 	for _, s := range l.Series {
@@ -50,8 +46,8 @@ func (l Lines) drawWithHeight(p *pen, height int) {
 			xs, ys = append(xs, point.X), append(append(ys, point.Y), point.Spread...)
 		}
 	}
-	x, y := l.X.fit(xs, width-left-right, along), l.Y.fit(ys, height-top-axisHeight, across)
-	origin := image.Pt(left, height-axisHeight)
+	x, y := l.X.fit(xs, width-left-right, along), l.Y.fit(ys, linesHeight-top-axisHeight, across)
+	origin := image.Pt(left, linesHeight-axisHeight)
 	at := func(vx, vy float64) image.Point { return origin.Add(image.Pt(x.offset(vx), -y.offset(vy))) }
 
 	x.drawHorizontal(p, origin)
@@ -73,6 +69,7 @@ func (l Lines) drawWithHeight(p *pen, height int) {
 			}
 		}
 	}
+	return linesHeight
 }
 
 // drawLine draws the parts of s between its gaps, and its whiskers.

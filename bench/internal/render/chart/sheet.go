@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-// A Sheet is an SVG file with two line charts side by side, and a legend below them.
+// A Sheet is an SVG file with two charts side by side, and a legend below them.
 type Sheet struct {
 	Description string // for screen readers
 	Panels      [2]Panel
@@ -18,7 +18,7 @@ type Sheet struct {
 // A Panel is a chart with a title.
 type Panel struct {
 	Title string
-	Chart Lines
+	Chart Chart
 }
 
 // A Key is an entry of a legend.
@@ -32,7 +32,6 @@ type Key struct {
 func (s Sheet) Write(w io.Writer) error {
 	const (
 		margin, gutter = 24, 32
-		linesHeight    = 470
 		top            = 54
 		fullWidth      = 2*margin + 2*width + gutter
 		legend         = top + linesHeight + 22
@@ -52,7 +51,7 @@ func (s Sheet) Write(w io.Writer) error {
 			continue
 		}
 		fmt.Fprintf(p, `<g transform="translate(%d %d)">`, left, top)
-		panel.Chart.drawWithHeight(p, linesHeight)
+		panel.Chart.draw(p)
 		fmt.Fprintln(p, "</g>")
 	}
 	at := image.Pt(margin, legend)

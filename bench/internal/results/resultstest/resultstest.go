@@ -15,11 +15,11 @@ import (
 func Full() *results.Report {
 	r := &results.Report{Setup: results.Setup{Date: time.Now(), CPU: "some CPU", Cores: 2, Go: runtime.Version()}}
 	for i, b := range []string{"redis", "redlock", "zookeeper", "etcd"} {
-		res := &results.Result{Backend: b, Servers: 3, Version: "v1", Durability: "on disk", Loopback: true, Code: results.Code{Own: 900 + i, Lua: 100}}
+		res := &results.Result{Backend: b, Servers: 3, Version: "v1", Durability: results.OnDisk, Loopback: true, Code: results.Code{Own: 900 + i, Lua: 100}}
 		q := results.Quantiles{Count: 1, P50: 1e6, P90: 2e6, P99: 3e6, P999: 4e6, Max: 5e6}
 		for _, l := range results.ClosedLoops {
 			if rate := 9000 / float64(i+1); l.Applies(res) {
-				l.Outcome(res).Set(results.Load{Contenders: l.Contenders, Cycles: 1000, CyclesPerSecond: rate, Rates: []float64{0.9 * rate, rate, 1.1 * rate},
+				l.Outcome(res).Set(results.Load{Contenders: l.Contenders, Lockers: l.Lockers, Cycles: 1000, CyclesPerSecond: rate, Rates: []float64{0.9 * rate, rate, 1.1 * rate},
 					RequestsPerCycle: 2, Jain: 1, Acquire: q, Handoff: q, Cores: results.Cores{Client: 0.5, Servers: 1.4, Busiest: 0.6}}, nil)
 			}
 		}
@@ -28,8 +28,10 @@ func Full() *results.Report {
 		res.Plain.Latency = res.Latency
 		res.Warmup.Set(results.Warmup{Seconds: 4, Rates: []float64{9000}, Steady: true}, nil)
 		res.Partition.Set(results.Partition{TTL: 3e9, Told: []time.Duration{2e9}, Rival: []time.Duration{21e8}}, nil)
-		if b == "redis" {
-			res.Failover.Set(results.Failover{TTL: 3e9, Following: []time.Duration{5e8}, Stranded: []time.Duration{25e8}}, nil)
+		if forgotten := map[string]*results.Outcome[results.Failover]{"redis": &res.Failover, "redlock": &res.Restart}[b]; forgotten != nil {
+			res.Durability = results.InMemory
+			forgotten.Set(results.Failover{TTL: 3e9, Following: []time.Duration{5e8}, Stranded: []time.Duration{25e8}}, nil)
+			res.Quarantined.Set(results.Failover{TTL: 3e9, Following: []time.Duration{0}, Stranded: []time.Duration{0}}, nil)
 		}
 		res.Crash.Set(results.Crash{TTL: 3 * time.Second, Samples: []time.Duration{2e9, 25e8, 3e9}}, nil)
 		res.Reentry.Set(results.Reentry{Counted: true, Refused: true}, nil)

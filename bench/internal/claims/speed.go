@@ -1,0 +1,130 @@
+package claims
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"example.com/distlock/bench/internal/format"
+	"example.com/distlock/bench/internal/results"
+)
+
+// headline returns the fleet, or one busy client if the run had no fleet.
+func headline(r *results.Result) (plain, library results.Outcome[results.Load]) {
+	return r.Plain.Fleet.Or(results.Peak(r.Plain.ByCallers())), r.Fleet.Or(results.Peak(r.ByCallers()))
+}
+
+// throughput returns a function that describes a load of r.
+func (c *comparison) throughput(r *results.Result) func(results.Load) string {
+	return func(l results.Load) string {
+		s := fmt.Sprintf("%s cycles/s%s, %s QPS, %d callers in ", format.Count(l.CyclesPerSecond), format.Spread(l.Rates), format.Count(l.QPS()), l.Contenders)
+		if l.Lockers > 1 {
+			s += fmt.Sprint(l.Lockers, " clients")
+		} else {
+			s += "one client"
+		}
+		if limit := bound(l.Cores, r.Backend, c.cores); limit != "" {
+			s += ", bound by " + limit
+		}
+		return s
+	}
+}
+
+// speedLoads are the loads of the plain recipes by which claims on speed are judged.
+var speedLoads = []struct {
+	name string
+	of   func(results.Plain) results.Outcome[results.Load]
+}{
+	{"fleet", func(p results.Plain) results.Outcome[results.Load] { return p.Fleet }},
+	{"one busy client", func(p results.Plain) results.Outcome[results.Load] { return results.Peak(p.ByCallers()) }},
+}
+
+// rates has the cycles per second of each backend under one load.
+type rates map[string]float64
+
+// byLoad judges a claim about r under each of speedLoads that has a figure for all of backends. judge
+// returns a verdict and what it has found.
+func (c *comparison) byLoad(r *results.Result, backends []string, judge func(rates) (results.Verdict, string)) results.Cell {
+	if r.Given() {
+		return unknownMachines
+	}
+	var verdicts []results.Verdict
+	var findings []string
+	for _, load := range speedLoads {
+		measured := rates{}
+		for _, b := range backends {
+			if res := c.results[b]; res != nil && results.Valid(load.of(res.Plain)) {
+				measured[b] = load.of(res.Plain).Value.CyclesPerSecond
+			}
+		}
+		if len(measured) == len(backends) {
+			verdict, found := judge(measured)
+			verdicts, findings = append(verdicts, verdict), append(findings, load.name+": "+found)
+		}
+	}
+	if len(verdicts) == 0 {
+		return results.Cell{Verdict: results.NotMeasured, Reason: "needs the backends " + list(backends) + " in the same run"}
+	}
+	return results.Cell{Verdict: overall(verdicts...), Reason: "with the plain recipes, " + strings.Join(findings, "; ")}
+}
+
+// judgeThroughput judges the ratio of the claimed rates. The rates themselves say more about the
+// machine than about the servers, and the textbook does not name its machines.
+func (c *comparison) judgeThroughput(r *results.Result) results.Cell {
+	switch r.Backend {
+	case "redis", "zookeeper":
+		return c.byLoad(r, []string{"redis", "zookeeper"}, func(of rates) (results.Verdict, string) {
+			ratio := of["redis"] / of["zookeeper"]
+			verdict, _ := span{10, infinity}.judge(ratio)
+			return verdict, fmt.Sprintf("Redis has %s times the rate of ZooKeeper", factor(ratio))
+		})
+	case "etcd":
+		return c.rank(r)
+	}
+	return results.Cell{}
+}
+
+// rank compares r's rank among Redis, etcd and ZooKeeper with the claimed one.
+func (c *comparison) rank(r *results.Result) results.Cell {
+	var ranks []string
+	cell := c.byLoad(r, claimed, func(of rates) (results.Verdict, string) {
+		order := slices.SortedStableFunc(slices.Values(claimed), func(a, b string) int { return cmp.Compare(of[b], of[a]) })
+		at := slices.Index(order, r.Backend)
+		ranks = append(ranks, []string{"first", "second", "third"}[at])
+		tie := slices.ContainsFunc(order, func(b string) bool {
+			return b != r.Backend && near(max(of[b], of[r.Backend]), min(of[b], of[r.Backend]))
+		})
+		for i, b := range order {
+			order[i] = results.Title(b) + " " + format.Count(of[b])
+		}
+		return verdictOn(claimed[at] == r.Backend, tie), strings.Join(order, " > ") + " cycles/s"
+	})
+	cell.Figure = strings.Join(slices.Compact(ranks), " / ")
+	return cell
+}
+
+// bound names what limits a load on a machine with the given number of cores. It returns "" if
+// the measurements do not tell.
+func bound(c results.Cores, backend string, cores int) string {
+	const full = 0.75 // a resource that is this busy has a queue
+	used := c.Client + c.Servers
+	saturated := c.Idle <= (1-full)*float64(cores)
+	switch {
+	case c.Client == 0:
+		return ""
+	case c.Client >= full*float64(cores):
+		return "client CPU"
+	case c.Servers == 0:
+		return ""
+	case saturated && used < float64(cores)/2:
+		return "other processes"
+	case saturated && c.Client > c.Servers:
+		return "client CPU"
+	case saturated, results.OnRedis(backend) && c.Busiest >= full: // Redis runs commands on one core
+		return "server CPU"
+	case !results.OnRedis(backend) && c.Disk >= c.Idle/3:
+		return "disk"
+	}
+	return "round trips"
+}
