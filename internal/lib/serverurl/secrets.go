@@ -1,6 +1,7 @@
 package serverurl
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -32,11 +33,15 @@ func (u *URL) CurrentTLS() *tls.Config {
 
 // Secure does the TLS handshake on a new connection to address, if u has TLS. If that fails, it closes tcp.
 func (u *URL) Secure(ctx context.Context, tcp net.Conn, address string) (net.Conn, error) {
-	config := u.CurrentTLS()
+	host, _, _ := net.SplitHostPort(address)
+	return Handshake(ctx, tcp, u.CurrentTLS(), host)
+}
+
+// Handshake is like [URL.Secure], with a config that it may change. If config is nil, it returns tcp.
+func Handshake(ctx context.Context, tcp net.Conn, config *tls.Config, host string) (net.Conn, error) {
 	if config == nil {
 		return tcp, nil
 	}
-	host, _, _ := net.SplitHostPort(address)
 	config.ServerName = cmp.Or(config.ServerName, host)
 	conn := tls.Client(tcp, config)
 	if err := conn.HandshakeContext(ctx); err != nil {
@@ -68,15 +73,22 @@ func (u *URL) readAuthorities() (err error) {
 	if u.Param("ca_file") == "" {
 		return nil
 	}
-	if u.secrets.authorities, err = readFiles(u, parseAuthorities, "ca_file"); err == nil {
+	parse := func(texts ...[]byte) (*x509.CertPool, error) {
+		// The missing part may have the authority in use. At the start, there are no better contents.
+		if u.secrets.authorities != nil && bytes.LastIndex(texts[0], []byte("-----BEGIN")) > bytes.LastIndex(texts[0], []byte("-----END")) {
+			return nil, errors.New("the file ends in the middle of a certificate")
+		}
+		return parseAuthorities(texts[0])
+	}
+	if u.secrets.authorities, err = readFiles(u, parse, "ca_file"); err == nil {
 		u.TLS.RootCAs = u.secrets.authorities.value
 	}
 	return err
 }
 
-func parseAuthorities(texts ...[]byte) (*x509.CertPool, error) {
+func parseAuthorities(text []byte) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(texts[0]) {
+	if !pool.AppendCertsFromPEM(text) {
 		return nil, errors.New("the file has no certificate in PEM format")
 	}
 	return pool, nil

@@ -115,6 +115,8 @@ func testCertificateFilesChange(t *testing.T) {
 	writeFile(t, "ca", next.PEM())
 	writeFile(t, "key", nextKey)
 	want(next, nextCert)
+	writeFile(t, "ca", old.PEM()+next.PEM()[:100])
+	want(next, nextCert, "ca_file: the file ends in the middle of a certificate")
 }
 
 func TestReceivedFilesStay(t *testing.T) {

@@ -1,7 +1,6 @@
 package conn
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // Config says how to reach the servers. It must not change once a session has been opened.
@@ -166,20 +166,11 @@ func (e *Ensemble) DialAddress(ctx context.Context, addr Address) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	config := e.TLS()
-	if config == nil {
-		return tcp, nil
+	conn, err := serverurl.Handshake(ctx, tcp, e.TLS(), addr.Host)
+	if errors.Is(err, io.EOF) {
+		err = errors.New("server closed the connection during the TLS handshake; this may not be its secureClientPort")
 	}
-	config.ServerName = cmp.Or(config.ServerName, addr.Host)
-	secure := tls.Client(tcp, config)
-	if err := secure.HandshakeContext(ctx); err != nil {
-		tcp.Close()
-		if errors.Is(err, io.EOF) {
-			err = errors.New("server closed the connection during the TLS handshake; this may not be its secureClientPort")
-		}
-		return nil, err
-	}
-	return secure, nil
+	return conn, err
 }
 
 // nextServer selects the server after this one, unless another goroutine has already done so.
