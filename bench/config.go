@@ -44,7 +44,7 @@ const maxColumns = 7 // the charts have no more colors
 type Config struct {
 	Backends  []string      // names of backends; default: Default
 	Workloads []string      // names of workloads; default: all
-	Duration  time.Duration // measured time of each main load, over all rounds; the others take half of it; default 3 s
+	Duration  time.Duration // measured time of each main load, over all rounds; the others take half of it or less; default 3 s
 	Warmup    time.Duration // longest time to wait for a steady rate, for each backend; default 20 × Duration
 	TTL       time.Duration // TTL of the locks, except where CrashTTL applies; default 10 s
 	CrashTTL  time.Duration // TTL of the locks in the workloads crash, partition, failover and restart; default 3 s

@@ -8,6 +8,7 @@
 //
 // During each closed loop, the benchmark checks that no client acquires a lock while another holds
 // it, and that tokens grow from holder to holder. A violation invalidates the results of that cell.
+// Only the grants for which several clients competed count as evidence.
 // A workload ends when a call fails or does not return in time. The cell then shows the failure and
 // no results.
 //
@@ -20,7 +21,8 @@
 // the recipes have no renewal and no loss signal.
 //
 // The textbook names neither its machines nor its network. So its rates for Redis and ZooKeeper are judged
-// by their ratio. Its 1 to 3 ms for Redis are one round trip, so latencies are judged at a round trip of
+// by their ratio, for a fleet, one busy client and a single caller. If these disagree, the verdict is "depends on
+// the load". Its 1 to 3 ms for Redis are one round trip, so latencies are judged at a round trip of
 // 2 ms, interpolated between the two measured ones.
 //
 // # Method
@@ -33,11 +35,12 @@
 // another member in each round, so its spread includes the difference between leader and follower.
 //
 // Throughput comes from closed loops: each caller locks, unlocks and starts over. Percentiles have three
-// significant digits. If a round ends during a wait, the time waited so far counts.
+// significant digits. If a round ends during a wait, the time waited so far counts. The fleet's new names
+// leave directories on ZooKeeper. Their removal comes later, and is not part of its rate.
 //
 // Latency comes from open loops: six clients make 300 calls a second, or a quarter of the backend's throughput
 // if that is less. A call is timed from its intended start, so a stall counts for each call that it holds up.
-// Waking the idle client and servers is part of the time. A default run has 900 calls, so raise the duration
+// Waking the idle client and servers is part of the time. A default run has 450 calls, so raise the duration
 // before you cite a p99.
 //
 // For distance, proxies delay all data by half the added round trip, and add some time of their own: between
@@ -54,8 +57,12 @@
 // Holders are killed or cut off at moments that are spread over the renewal interval, at most ten at a time,
 // while a rival waits for each lock. For recovery, a server is killed or paused while clients hold, wait for and
 // release locks. The benchmark's ZooKeeper replaces a paused leader five times as fast as one with the usual
-// settings. The failover promotes a replica whose replication was held back. That is the worst case: it shows how
-// long a double hold lasts, and not how often one happens.
+// settings.
+//
+// The failover promotes a Redis replica whose replication was held back. The restart empties a Redlock node while
+// the holders have only a bare majority. These are the worst cases: they show how long a double hold lasts, and not
+// how often one happens. The time that the fault itself takes shortens the double hold. Each fault also hits
+// clients with a quarantine of one TTL, for which two holders are a violation.
 //
 // A server that fails by itself costs its backend each figure that lacks a round. The other backends go on.
 //

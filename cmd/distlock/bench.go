@@ -48,7 +48,7 @@ func runBench(ctx context.Context, env env, args []string) error {
 		fmt.Fprintf(&workloads, "\n%-9s %s", w.Name, w.Does)
 	}
 	flags.Func("workloads", "`list` of workloads (default all), from"+workloads.String(), list(&cfg.Workloads))
-	flags.DurationVar(&cfg.Duration, "duration", 3*time.Second, "measured `time` of each main load, over three rounds; the other loads take half of it")
+	flags.DurationVar(&cfg.Duration, "duration", 3*time.Second, "measured `time` of each main load, over three rounds; the other loads take half of it or less")
 	flags.DurationVar(&cfg.Warmup, "warmup", 0, "longest `time` to wait for a steady rate, for each backend (default 20 times -duration)")
 	flags.DurationVar(&cfg.TTL, "ttl", 10*time.Second, "TTL of the locks, except where -crash-ttl applies")
 	flags.DurationVar(&cfg.CrashTTL, "crash-ttl", 3*time.Second, "TTL of the locks in the workloads crash, partition, failover and restart")

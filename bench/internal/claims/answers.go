@@ -44,7 +44,7 @@ func fastest(columns []*results.Result) string {
 	case near(rate(first), rate(others[0])):
 		return fmt.Sprintf("%s, %s are about equally fast, with up to %s.", fleet, columnList(where(columns, func(r *results.Result) bool { return near(rate(first), rate(r)) })), figure)
 	}
-	return fmt.Sprintf("%s, %s is fastest: %s; the next has %s.", fleet, first.Column(), figure, format.Count(rate(others[0])))
+	return fmt.Sprintf("%s, %s is fastest, with %s.", fleet, first.Column(), figure)
 }
 
 func afterCrash(columns []*results.Result) string {
@@ -86,7 +86,7 @@ func notExclusive(columns []*results.Result) string {
 	return s
 }
 
-// errata names the first claims that do not hold, and counts the others.
+// errata names the first claims that do not hold.
 func errata(rows []results.Row) string {
 	var wrong []string
 	judged := false
@@ -97,7 +97,7 @@ func errata(rows []results.Row) string {
 		}
 		for _, c := range row.Cells {
 			judged = judged || marks[c.Verdict] != ""
-			found := cmp.Or(instead[c.Backend], fmt.Sprintf("the row %q differs", row.Dimension))
+			found := cmp.Or(instead[c.Backend], row.Dimension+" is not as claimed")
 			if c.Verdict == results.Differs && !slices.Contains(wrong, found) {
 				wrong = append(wrong, found)
 			}
@@ -109,10 +109,12 @@ func errata(rows []results.Row) string {
 		return ""
 	case len(wrong) == 0:
 		return "No claim of the textbook that this run could judge is wrong."
-	case len(wrong) > named:
-		return fmt.Sprintf("The textbook is wrong on %d points (the full report has all): %s.", len(wrong), strings.Join(wrong[:named], "; "))
 	}
-	return fmt.Sprintf("The textbook is wrong: %s.", strings.Join(wrong, "; "))
+	s := "Contrary to the textbook, " + strings.Join(wrong[:min(named, len(wrong))], ", and ") + "."
+	if len(wrong) > named {
+		s += " The full table refutes more of its claims."
+	}
+	return s
 }
 
 func columnList(columns []*results.Result) string {

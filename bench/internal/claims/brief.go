@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/distlock/bench/internal/format"
@@ -143,7 +144,9 @@ var briefs = []brief{
 	{
 		"requests to take and release a free / a contended lock (fewer is simpler)",
 		map[string]string{"redis": "simple", "zookeeper": "medium", "etcd": "medium"},
-		[]briefLine{{withoutLibrary, func(r *results.Result) string { return requestsPerCycle(r.Plain.Alone, r.Plain.Contended()) }}},
+		[]briefLine{{withoutLibrary, func(r *results.Result) string {
+			return strings.TrimSuffix(requestsPerCycle(r.Plain.Alone, r.Plain.Contended()), " requests")
+		}}},
 	},
 	{
 		"not measured. A paused holder can write late on each, so check its fencing token",

@@ -47,7 +47,7 @@ var textbookRows = []dimension{
 	},
 	{
 		name: "performance",
-		how: fmt.Sprintf("cycles of Lock and Unlock per second (higher is better) in a fleet: %d clients with their own connections, %d callers in all, and a new name for each cycle; a cycle counts as two queries; ± is half the range of the rounds. The verdicts also cover one busy client, and judge only ratios: the textbook's 100k+ QPS for Redis and 10k for ZooKeeper are from unknown machines",
+		how: fmt.Sprintf("cycles of Lock and Unlock per second (higher is better) in a fleet: %d clients with their own connections, %d callers in all, and a new name for each cycle; a cycle counts as two queries; ± is half the range of the rounds. The verdicts also cover one busy client and a single caller, and judge only ratios: the textbook's 100k+ QPS for Redis and 10k for ZooKeeper are from unknown machines",
 			results.FleetClients, results.ManyContenders),
 		claims: map[string]string{"redis": "ten times ZooKeeper", "zookeeper": "low, a tenth of Redis: each write needs a majority", "etcd": "medium"},
 		cell: func(r *results.Result, all *comparison) results.Cell {
@@ -240,9 +240,9 @@ func requestsPerCycle(free, contended results.Outcome[results.Load]) string {
 		return ""
 	}
 	if !results.Valid(contended) {
-		return fmt.Sprintf("%.1f", free.Value.RequestsPerCycle)
+		return fmt.Sprintf("%.1f requests", free.Value.RequestsPerCycle)
 	}
-	return fmt.Sprintf("%.1f / %.1f", free.Value.RequestsPerCycle, contended.Value.RequestsPerCycle)
+	return fmt.Sprintf("%.1f / %.1f requests", free.Value.RequestsPerCycle, contended.Value.RequestsPerCycle)
 }
 
 // judgeComplexity calls a recipe simple if a cycle is little more than one request to

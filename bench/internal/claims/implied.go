@@ -38,7 +38,7 @@ var impliedRows = []dimension{
 	},
 	{
 		name:   "speed ranking",
-		how:    "rank among Redis, etcd and ZooKeeper, by the cycles/s of the plain recipes in the fleet / in one busy client",
+		how:    "rank among Redis, etcd and ZooKeeper, by the cycles/s of the plain recipes in the fleet / in one busy client / with a single caller",
 		claims: map[string]string{"redis": "first", "etcd": "second", "zookeeper": "third"},
 		cell: func(r *results.Result, all *comparison) results.Cell {
 			if !slices.Contains(claimed, r.Backend) {

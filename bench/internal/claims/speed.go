@@ -38,6 +38,7 @@ var speedLoads = []struct {
 }{
 	{"fleet", func(p results.Plain) results.Outcome[results.Load] { return p.Fleet }},
 	{"one busy client", func(p results.Plain) results.Outcome[results.Load] { return results.Peak(p.ByCallers()) }},
+	{"a single caller", func(p results.Plain) results.Outcome[results.Load] { return p.Alone }},
 }
 
 // rates has the cycles per second of each backend under one load.
@@ -100,7 +101,7 @@ func (c *comparison) rank(r *results.Result) results.Cell {
 		}
 		return verdictOn(claimed[at] == r.Backend, tie), strings.Join(order, " > ") + " cycles/s"
 	})
-	cell.Figure = strings.Join(slices.Compact(ranks), " / ")
+	cell.Figure = strings.Join(ranks, " / ")
 	return cell
 }
 

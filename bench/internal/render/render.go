@@ -50,11 +50,11 @@ func (r view) intro() []string {
 		lines = append(lines, "client libraries: "+strings.Join(clients, ", "))
 	}
 	return append(lines,
-		fmt.Sprintf("each main load is measured for %v and each other one for %v, in %d rounds; the TTL of locks is %v, and %v for %s", s.Duration, s.Duration/2, results.Rounds, s.TTL, s.CrashTTL, faults),
+		fmt.Sprintf("each main load is measured for %v and each other one for half of that or less, in %d rounds; the TTL of locks is %v, and %v for %s", s.Duration, results.Rounds, s.TTL, s.CrashTTL, faults),
 		"plain recipe: the lock of the server's documentation without distlock (SET NX on "+redis+", zk.Lock, etcd's concurrency.Mutex); the claims of the textbook's table are judged by it",
 		"latency at a distance is measured through proxies, "+distance,
 		"claims: the chapter compares locks on Redis, ZooKeeper and etcd; its table has no column for Redlock",
-		"verdicts: reproduced = the claim holds, ratios of rates and latencies within a factor of two; borderline = within 20 % of that limit; differs = the claim does not hold; depends on the load = it holds for a fleet or for one busy client, but not for both; not comparable = no claim, or one that this set-up cannot test")
+		"verdicts: reproduced = the claim holds, ratios of rates and latencies within a factor of two; borderline = within 20 % of that limit; differs = the claim does not hold; depends on the load = it holds under one load, and not under another; not comparable = no claim, or one that this set-up cannot test")
 }
 
 // introOf describes r's servers.

@@ -53,6 +53,16 @@ const (
 	WithReads                 // not at all: a cycle is one read
 )
 
+// A Share is the part of Config.Duration for which a load is measured.
+type Share float64
+
+// The shares. The less a reader's choice rests on a load, the smaller its share.
+const (
+	Whole   Share = 1
+	Half    Share = 0.5
+	Quarter Share = 0.25
+)
+
 // NewNames is the ClosedLoop.Names of a load that takes a new name in each cycle.
 const NewNames = 0
 
@@ -62,31 +72,31 @@ type ClosedLoop struct {
 	Recipe                     Recipe
 	Contenders, Lockers, Names int
 	Work                       time.Duration // between Lock and Unlock
-	Main                       bool          // takes Config.Duration, and not half of it
+	Share                      Share
 	Outcome                    func(*Result) *Outcome[Load]
 }
 
 // ClosedLoops lists all closed loops in the order in which they run.
 var ClosedLoops = []ClosedLoop{
-	{"alone", "uncontended lock", WithLibrary, 1, 1, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Alone }},
-	{"alone", "uncontended lock, plain recipe", WithPlain, 1, 1, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Plain.Alone }},
-	{"callers", "8 locks", WithLibrary, FewContenders, 1, FewContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Few }},
-	{"callers", "8 locks, plain recipe", WithPlain, FewContenders, 1, FewContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Plain.Few }},
-	{"many", "many locks", WithLibrary, ManyContenders, 1, ManyContenders, 0, true, func(r *Result) *Outcome[Load] { return &r.Many }},
-	{"many", "many locks, plain recipe", WithPlain, ManyContenders, 1, ManyContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Plain.Many }},
-	{"callers", "256 locks", WithLibrary, MostContenders, 1, MostContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Most }},
-	{"callers", "256 locks, plain recipe", WithPlain, MostContenders, 1, MostContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Plain.Most }},
-	{"callers", "reads", WithReads, ManyContenders, 1, ManyContenders, 0, false, func(r *Result) *Outcome[Load] { return &r.Reads }},
-	{"fleet", "fleet", WithLibrary, ManyContenders, FleetClients, NewNames, 0, true, func(r *Result) *Outcome[Load] { return &r.Fleet }},
-	{"fleet", "fleet, plain recipe", WithPlain, ManyContenders, FleetClients, NewNames, 0, true, func(r *Result) *Outcome[Load] { return &r.Plain.Fleet }},
-	{"fleet", "fleet, appendfsync always", WithFsync, ManyContenders, FleetClients, NewNames, 0, false, func(r *Result) *Outcome[Load] { return &r.FleetFsync }},
-	{"hot", "contended lock", WithLibrary, HotContenders, HotContenders, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Hot }},
-	{"hot", "contended lock, polling", WithPolling, HotContenders, HotContenders, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Polling }},
-	{"hot", "contended lock, plain recipe", WithPlain, HotContenders, HotContenders, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Plain.Hot }},
-	{"hot", "contended work", WithLibrary, HotContenders, HotContenders, 1, Work, false, func(r *Result) *Outcome[Load] { return &r.Work }},
-	{"hot", "contended work, polling", WithPolling, HotContenders, HotContenders, 1, Work, false, func(r *Result) *Outcome[Load] { return &r.WorkPolling }},
-	{"hot", "contended work, plain recipe", WithPlain, HotContenders, HotContenders, 1, Work, false, func(r *Result) *Outcome[Load] { return &r.Plain.Work }},
-	{"local", "contended lock, one client", WithLibrary, HotContenders, 1, 1, 0, false, func(r *Result) *Outcome[Load] { return &r.Local }},
+	{"alone", "uncontended lock", WithLibrary, 1, 1, 1, 0, Half, func(r *Result) *Outcome[Load] { return &r.Alone }},
+	{"alone", "uncontended lock, plain recipe", WithPlain, 1, 1, 1, 0, Half, func(r *Result) *Outcome[Load] { return &r.Plain.Alone }},
+	{"callers", "8 locks", WithLibrary, FewContenders, 1, FewContenders, 0, Quarter, func(r *Result) *Outcome[Load] { return &r.Few }},
+	{"callers", "8 locks, plain recipe", WithPlain, FewContenders, 1, FewContenders, 0, Quarter, func(r *Result) *Outcome[Load] { return &r.Plain.Few }},
+	{"many", "many locks", WithLibrary, ManyContenders, 1, ManyContenders, 0, Whole, func(r *Result) *Outcome[Load] { return &r.Many }},
+	{"many", "many locks, plain recipe", WithPlain, ManyContenders, 1, ManyContenders, 0, Half, func(r *Result) *Outcome[Load] { return &r.Plain.Many }},
+	{"callers", "256 locks", WithLibrary, MostContenders, 1, MostContenders, 0, Half, func(r *Result) *Outcome[Load] { return &r.Most }},
+	{"callers", "256 locks, plain recipe", WithPlain, MostContenders, 1, MostContenders, 0, Half, func(r *Result) *Outcome[Load] { return &r.Plain.Most }},
+	{"callers", "reads", WithReads, ManyContenders, 1, ManyContenders, 0, Quarter, func(r *Result) *Outcome[Load] { return &r.Reads }},
+	{"fleet", "fleet", WithLibrary, ManyContenders, FleetClients, NewNames, 0, Whole, func(r *Result) *Outcome[Load] { return &r.Fleet }},
+	{"fleet", "fleet, plain recipe", WithPlain, ManyContenders, FleetClients, NewNames, 0, Half, func(r *Result) *Outcome[Load] { return &r.Plain.Fleet }},
+	{"fleet", "fleet, appendfsync always", WithFsync, ManyContenders, FleetClients, NewNames, 0, Half, func(r *Result) *Outcome[Load] { return &r.FleetFsync }},
+	{"hot", "contended lock", WithLibrary, HotContenders, HotContenders, 1, 0, Quarter, func(r *Result) *Outcome[Load] { return &r.Hot }},
+	{"hot", "contended lock, polling", WithPolling, HotContenders, HotContenders, 1, 0, Quarter, func(r *Result) *Outcome[Load] { return &r.Polling }},
+	{"hot", "contended lock, plain recipe", WithPlain, HotContenders, HotContenders, 1, 0, Quarter, func(r *Result) *Outcome[Load] { return &r.Plain.Hot }},
+	{"hot", "contended work", WithLibrary, HotContenders, HotContenders, 1, Work, Half, func(r *Result) *Outcome[Load] { return &r.Work }},
+	{"hot", "contended work, polling", WithPolling, HotContenders, HotContenders, 1, Work, Half, func(r *Result) *Outcome[Load] { return &r.WorkPolling }},
+	{"hot", "contended work, plain recipe", WithPlain, HotContenders, HotContenders, 1, Work, Half, func(r *Result) *Outcome[Load] { return &r.Plain.Work }},
+	{"local", "contended lock, one client", WithLibrary, HotContenders, 1, 1, 0, Quarter, func(r *Result) *Outcome[Load] { return &r.Local }},
 }
 
 // Applies reports whether l can run on a backend.

@@ -18,11 +18,11 @@ type job struct {
 }
 
 // expected says how long some jobs take on a small machine. Only the progress uses it.
-var expected = map[string]struct{ start, warmup time.Duration }{
-	"redis":     {time.Second, 4 * time.Second},
-	"redlock":   {time.Second, 4 * time.Second},
-	"zookeeper": {6 * time.Second, 40 * time.Second},
-	"etcd":      {4 * time.Second, 7 * time.Second},
+var expected = map[string]struct{ start, warmup, recovery time.Duration }{
+	"redis":     {time.Second, 4 * time.Second, time.Second},
+	"redlock":   {time.Second, 4 * time.Second, time.Second},
+	"zookeeper": {6 * time.Second, 40 * time.Second, 8 * time.Second},
+	"etcd":      {4 * time.Second, 7 * time.Second, 5 * time.Second},
 }
 
 // plan adds a Result for each backend to the report, and returns the jobs that fill them.
@@ -84,21 +84,21 @@ func (r *runner) plan() (jobs []job) {
 			measure(ctx, r, s, &s.res.Partition, func() (results.Partition, error) { return partitions(ctx, s.Target, cfg.CrashTTL, cfg.Crashes) })
 		})
 	}
-	if cfg.runs("recovery") || cfg.runs("failover") || cfg.runs("restart") { // after the loads, because a restarted server is cold
-		together("kill, pause and restart servers", 5*time.Second+3*cfg.CrashTTL, r.serverFaults)
+	if cfg.runs("recovery") { // after the loads, because a restarted server is cold
+		inTurn("kill a server, then pause one", func(s *subject) time.Duration { return 2 * expected[s.res.Backend].recovery },
+			func(ctx context.Context, s *subject) {
+				measure(ctx, r, s, &s.res.Killed, func() (results.Recovery, error) { return recovery(ctx, s.Target, cfg.TTL, false) })
+				measure(ctx, r, s, &s.res.Silent, func() (results.Recovery, error) { return recovery(ctx, s.Target, cfg.TTL, true) })
+			})
 	}
-	if cfg.runs("loss") { // last, because it does not restart the servers
-		together("kill the majority of the servers", refusalWait+3*time.Second, r.loss)
+	if cfg.runs("failover") || cfg.runs("restart") || cfg.runs("loss") {
+		together("let servers lose their locks or their majority", 3*cfg.CrashTTL+refusalWait, r.lastFaults)
 	}
 	return jobs
 }
 
-// serverFaults runs the faults after which all servers are back.
-func (r *runner) serverFaults(ctx context.Context, s *subject) {
-	if r.cfg.runs("recovery") {
-		measure(ctx, r, s, &s.res.Killed, func() (results.Recovery, error) { return recovery(ctx, s.Target, r.cfg.TTL, false) })
-		measure(ctx, r, s, &s.res.Silent, func() (results.Recovery, error) { return recovery(ctx, s.Target, r.cfg.TTL, true) })
-	}
+// lastFaults runs the faults that mostly wait. loss is the last, because it does not restart the servers.
+func (r *runner) lastFaults(ctx context.Context, s *subject) {
 	switch {
 	case s.res.Backend == "redis" && r.cfg.runs("failover"):
 		r.measureAmnesia(ctx, s, &s.res.Failover, func() (amnesia, error) {
@@ -110,6 +110,9 @@ func (r *runner) serverFaults(ctx context.Context, s *subject) {
 		})
 	case s.res.Backend == "redlock" && r.cfg.runs("restart"):
 		r.measureAmnesia(ctx, s, &s.res.Restart, func() (amnesia, error) { return emptyRestart(s.Target), nil })
+	}
+	if r.cfg.runs("loss") {
+		r.loss(ctx, s)
 	}
 }
 

@@ -14,11 +14,8 @@ import (
 )
 
 // perRound returns the measured time of one round.
-func (r *runner) perRound(main bool) time.Duration {
-	if main {
-		return r.cfg.Duration / results.Rounds
-	}
-	return r.cfg.Duration / results.Rounds / 2
+func (r *runner) perRound(share results.Share) time.Duration {
+	return time.Duration(float64(r.cfg.Duration) * float64(share) / results.Rounds)
 }
 
 const settle = 100 * time.Millisecond // expected time to open and close the connections of a round
@@ -26,11 +23,11 @@ const settle = 100 * time.Millisecond // expected time to open and close the con
 func (r *runner) roundTime(s *subject) (sum time.Duration) {
 	for _, l := range results.ClosedLoops {
 		if r.cfg.runs(l.Workload) && l.Applies(s.res) {
-			sum += r.perRound(l.Main) + settle
+			sum += r.perRound(l.Share) + settle
 		}
 	}
 	if r.cfg.runs("alone") {
-		sum += 2 * (r.perRound(true) + settle)
+		sum += 2 * (r.perRound(results.Half) + settle)
 	}
 	return sum
 }
@@ -51,12 +48,12 @@ func (r *runner) round(ctx context.Context, s *subject, round int) {
 			if s.tallies[out] == nil {
 				s.tallies[out] = newTally()
 			}
-			err = r.closedRound(ctx, t, l, r.perRound(l.Main), round, s.tallies[out])
+			err = r.closedRound(ctx, t, l, r.perRound(l.Share), round, s.tallies[out])
 			return s.tallies[out].result(), err
 		})
 	}
 	if r.cfg.runs("alone") {
-		o := openLoop{rate: openRate(s.res.Warmup.Value, directRate), duration: r.perRound(true)}
+		o := openLoop{rate: openRate(s.res.Warmup.Value, directRate), duration: r.perRound(results.Half)}
 		r.openRounds(ctx, s, s.Target, o, round, func(l *results.Latencies) *results.Outcome[results.Latency] { return &l.Direct })
 	}
 }
@@ -168,7 +165,7 @@ var distances = []struct {
 }
 
 func (r *runner) distanceTime(s *subject) time.Duration {
-	d := 2 * time.Duration(len(distances)*results.Rounds) * (r.perRound(false) + settle)
+	d := 2 * time.Duration(len(distances)*results.Rounds) * (r.perRound(results.Half) + settle)
 	if !results.OnRedis(s.res.Backend) && !s.res.Given() {
 		d += expected[s.res.Backend].start + min(r.cfg.Warmup, 3*time.Second)
 	}
@@ -207,7 +204,7 @@ func (r *runner) atDistances(ctx context.Context, s *subject) error {
 		}()
 	}
 	if second || !s.res.Warmup.Ran {
-		limit := r.perRound(true)
+		limit := r.perRound(results.Whole)
 		if s.Backend == "zookeeper" {
 			limit = 2 * r.cfg.Duration
 		}
@@ -220,7 +217,7 @@ func (r *runner) atDistances(ctx context.Context, s *subject) error {
 	via, links := t.BehindProxies()
 	defer links.Close()
 	via.DelaysMembers = second
-	o := openLoop{rate: openRate(warm, distantRate), duration: r.perRound(false)}
+	o := openLoop{rate: openRate(warm, distantRate), duration: r.perRound(results.Half)}
 	for round := range results.Rounds {
 		for _, d := range distances {
 			links.Set(func(p *faultproxy.Proxy) { p.Delay(d.added / 2) })

@@ -22,7 +22,7 @@ func (r *runner) warmUp(ctx context.Context, t *target.Target, limit time.Durati
 	if t.Backend == "memory" {
 		tried = tried[:1]
 	}
-	each := min(r.perRound(false), time.Second/2)
+	each := min(r.perRound(results.Half), time.Second/2)
 	if results.OnRedis(t.Backend) { // a trial has thousands of cycles anyway
 		each /= 2
 	}
