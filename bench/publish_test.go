@@ -144,8 +144,8 @@ func publishedTable(r *results.Report, name string) string {
 		line(row)
 	}
 	if s := r.Setup; name == "summary" {
-		fmt.Fprintf(&b, "\nEach lock is taken and released. Clients and servers, the latter as %s, shared %d cores (%s), and an fsync took %s.\n", s.Provider, s.Cores, s.CPU, format.Duration(s.Fsync))
-		fmt.Fprintf(&b, "In the last three rows the TTL is %v. There Redis fails over, a Redlock node restarts empty, and the others lose their leader.\n", s.CrashTTL)
+		fmt.Fprintf(&b, "\nThe rates count locks that were taken and released. The servers ran as %s, and shared %d cores (%s) with the clients.\nAn fsync took %s. ", s.Provider, s.Cores, s.CPU, format.Duration(s.Fsync))
+		fmt.Fprintf(&b, "The TTL in the last three rows is %v. In the last two, Redis fails over, a Redlock node restarts empty, and\nthe others lose their leader.\n", s.CrashTTL)
 	}
 	return b.String()
 }

@@ -112,7 +112,7 @@ func errata(rows []results.Row) string {
 	}
 	s := "Contrary to the textbook, " + strings.Join(wrong[:min(named, len(wrong))], ", and ") + "."
 	if len(wrong) > named {
-		s += " The full table refutes more of its claims."
+		s += " It is wrong on other points too."
 	}
 	return s
 }

@@ -25,8 +25,8 @@ type SummaryLine struct {
 
 // Legend explains the rows of Summary.
 var Legend = []string{
-	"textbook: ✓ holds, ✗ is wrong, ≈ borderline, ↕ depends on the load, ? not judged. ±: spread.",
-	"without distlock: the lock of the server's own manual, by which the textbook is judged.",
+	"Claims: ✓ holds (figures within 2 ×), ✗ wrong, ≈ borderline, ↕ depends on the load, ? not judged.",
+	"They are judged without distlock, by the server's documented lock. A busy client batches calls.",
 }
 
 // Summary judges the results of r, and returns the rows of the textbook's table in short.
@@ -40,7 +40,10 @@ func Summary(r *results.Report) (rows []SummaryRow) {
 			}
 			out.Lines = append(out.Lines, line)
 		}
-		line := SummaryLine{Label: "textbook"}
+		line := SummaryLine{Label: "textbook claims"}
+		if row.Dimension == "acquire latency" {
+			line.Label = "textbook, at 2 ms"
+		}
 		for _, c := range row.Cells {
 			line.Cells = append(line.Cells, judgedClaim(briefs[i].claims[c.Backend], c.Verdict))
 		}
@@ -81,15 +84,19 @@ var briefs = []brief{
 		"longest time with two holders of one lock when a server fails (lower is better)",
 		map[string]string{"redis": "stays available", "zookeeper": "stays exclusive", "etcd": "stays exclusive"},
 		[]briefLine{{"by default", twoHolders}, {"with quarantine", func(r *results.Result) string {
-			if !results.OnRedis(r.Backend) && twoHolders(r) == none {
+			switch overlap := worstOverlap(r.Quarantined); {
+			case overlap == none:
+				return "none, but a pause"
+			case !results.OnRedis(r.Backend) && twoHolders(r) == none:
 				return "not needed"
+			default:
+				return overlap
 			}
-			return worstOverlap(r.Quarantined)
 		}}},
 	},
 	{
 		"locks taken and released per second (higher is better)",
-		map[string]string{"redis": "10 × ZooKeeper", "zookeeper": "1/10 of Redis", "etcd": "in between"},
+		map[string]string{"redis": "≥ 10 × ZooKeeper", "zookeeper": "≤ 1/10 of Redis", "etcd": "in between"},
 		[]briefLine{
 			{"writes to disk", func(r *results.Result) string {
 				return map[string]string{results.InMemory: "nothing", results.OnDisk: "every lock (fsync)"}[r.Durability]
@@ -112,7 +119,7 @@ var briefs = []brief{
 	},
 	{
 		"longest wait for a lock whose holder was killed (lower is better)",
-		map[string]string{"redis": "waits for the TTL", "zookeeper": "no wait", "etcd": "waits for the TTL"},
+		map[string]string{"redis": "waits for the TTL", "zookeeper": "free at once", "etcd": "waits for the TTL"},
 		[]briefLine{{"distlock", func(r *results.Result) string {
 			if wait := crashWait(r); wait > 0 {
 				return ofTTL(wait, r.Crash.Value.TTL)
@@ -130,7 +137,7 @@ var briefs = []brief{
 			case !r.Reentry.Value.Counted:
 				return "no"
 			}
-			return "yes, it counts"
+			return "yes"
 		}}},
 	},
 	{
@@ -149,15 +156,15 @@ var briefs = []brief{
 		}}},
 	},
 	{
-		"not measured. A paused holder can write late on each, so check its fencing token",
+		"advice, not measured. On each, a paused holder can write late: see docs/fencing.md",
 		map[string]string{"redis": "high concurrency", "zookeeper": "finance, config", "etcd": "leader election"},
-		[]briefLine{{"our advice", func(r *results.Result) string { return briefUses[r.Backend] }}},
+		[]briefLine{{"take it for work", func(r *results.Result) string { return briefUses[r.Backend] }}},
 	},
 }
 
 var briefUses = map[string]string{
-	"memory": "tests", "redis": "repeatable work", "redlock": "same, no downtime",
-	"zookeeper": "money, unique work", "etcd": "money, unique work",
+	"memory": "in tests", "redis": "that may run twice", "redlock": "as Redis, redundant",
+	"zookeeper": "that must run once", "etcd": "that must run once",
 }
 
 func ifValid(o results.Outcome[results.Load], figure func(results.Load) string) string {

@@ -74,7 +74,7 @@ var textbookRows = []dimension{
 	},
 	{
 		name: "client crash",
-		how:  "time from kill -9 of the process that holds the lock until a waiter gets the lock (lower is better): median, range, and the longest as a share of the TTL",
+		how:  "time from kill -9 of the process that holds the lock until a waiter gets the lock (lower is better)",
 		claims: map[string]string{"redis": "by TTL expiry (coarse)", "zookeeper": "heartbeat lost, released at once (elsewhere: seconds)",
 			"etcd": "lease heartbeat"},
 		instead: map[string]string{"zookeeper": "ZooKeeper does not free a crashed holder's lock at once"},
@@ -83,7 +83,7 @@ var textbookRows = []dimension{
 				return results.Cell{Verdict: results.NotComparable, Reason: "the locks vanish with the process"}
 			}
 			return outcome(r, r.Crash, func(c results.Crash) []string { return c.Violations }, func(c results.Crash) results.Cell {
-				cell := results.Cell{Figure: format.MedianAndRange(c.Samples) + ", at worst " + ofTTL(slices.Max(c.Samples), c.TTL)}
+				cell := results.Cell{Figure: "at worst " + ofTTL(slices.Max(c.Samples), c.TTL) + "; median " + format.Duration(c.Median())}
 				atOnce := c.OfTTL() < 0.1
 				expiry := c.OfTTL() >= 0.5 && c.OfTTL() <= 1.5
 				switch {
@@ -189,11 +189,11 @@ func Split(rows []results.Row) (textbook, more []results.Row) {
 var latencyClaims = map[string]span{"redis": {1, 3}, "zookeeper": {10, 50}, "etcd": {5, 20}} // ms
 
 // competition describes the load of the rows about one contended lock.
-var competition = fmt.Sprintf("%d clients compete for one lock, and hold it for %v", results.HotContenders, results.Work)
+var competition = fmt.Sprintf("%d clients compete for one lock, and hold it for %d ms", results.HotContenders, results.Work.Milliseconds())
 
-// ofTTL formats d as a share of ttl.
+// ofTTL formats d, also as a share of ttl.
 func ofTTL(d, ttl time.Duration) string {
-	return fmt.Sprintf("%.0f %% of the TTL", 100*float64(d)/float64(ttl))
+	return fmt.Sprintf("%s, %.2f × TTL", format.Duration(d), float64(d)/float64(ttl))
 }
 
 // fifoTolerance is the largest share of grants out of turn with which a lock still counts as

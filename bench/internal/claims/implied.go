@@ -16,6 +16,24 @@ import (
 // needs to choose a lock.
 var impliedRows = []dimension{
 	{
+		name: "double hold",
+		how: "longest time for which a lock has two holders after a server fails (lower is better), until the first holder gets the loss signal. Redis fails over to a replica that lags. " +
+			"On Redlock, holders reach only three nodes, and one of those restarts empty. On ZooKeeper and etcd, the leader is killed. A quarantine is an option of distlock: a server that may have lost locks grants none for a TTL. How often such failures happen is not measured",
+		claims:  map[string]string{"redis": "lasts milliseconds"},
+		instead: map[string]string{"redis": "two holders on Redis last longer than milliseconds"},
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			if results.OnRedis(r.Backend) {
+				return ofFailover(r, r.Forgotten(), func(f results.Failover) results.Cell { return doubleHold(f, r.Quarantined) })
+			}
+			return ofRecovery(r, r.Killed, func(rec results.Recovery) results.Cell {
+				if rec.Lost > 0 {
+					return results.Cell{Figure: fmt.Sprintf("unknown: %d of %d locks were lost", rec.Lost, results.RecoveryClients)}
+				}
+				return results.Cell{Figure: fmt.Sprintf("none: all %d locks were kept", results.RecoveryClients)}
+			})
+		},
+	},
+	{
 		name: "performance with fsync",
 		how:  "distlock's cycles/s in the fleet if the servers sync each write to disk before they reply; on Redis, that is appendfsync always",
 		cell: func(r *results.Result, all *comparison) results.Cell {
@@ -147,24 +165,6 @@ var impliedRows = []dimension{
 		},
 	},
 	{
-		name: "double hold",
-		how: "longest time for which a lock has two holders after a server fails (lower is better), until the first holder gets the loss signal. Redis fails over to a replica that lags. " +
-			"On Redlock, holders reach only three nodes, and one of those restarts empty. On ZooKeeper and etcd, the leader is killed. A quarantine is an option of distlock: a server that may have lost locks grants none for a TTL. How often such failures happen is not measured",
-		claims:  map[string]string{"redis": "lasts milliseconds"},
-		instead: map[string]string{"redis": "two holders on Redis last longer than milliseconds"},
-		cell: func(r *results.Result, _ *comparison) results.Cell {
-			if results.OnRedis(r.Backend) {
-				return ofFailover(r, r.Forgotten(), func(f results.Failover) results.Cell { return doubleHold(f, r.Quarantined) })
-			}
-			return ofRecovery(r, r.Killed, func(rec results.Recovery) results.Cell {
-				if rec.Lost > 0 {
-					return results.Cell{Figure: fmt.Sprintf("unknown: %d of %d locks were lost", rec.Lost, results.RecoveryClients)}
-				}
-				return results.Cell{Figure: fmt.Sprintf("none: all %d locks were kept", results.RecoveryClients)}
-			})
-		},
-	},
-	{
 		name: "partition",
 		how:  "the holder is cut off from all servers: time at which it gets the loss signal minus time at which a rival gets the lock; below zero, they do not overlap, and lower is safer",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
@@ -174,7 +174,7 @@ var impliedRows = []dimension{
 			return outcome(r, r.Partition, func(p results.Partition) []string { return p.Violations }, func(p results.Partition) results.Cell {
 				overlaps := p.Overlaps()
 				worst := slices.Max(overlaps)
-				return results.Cell{Figure: fmt.Sprintf("at worst %s, %s; median %s of %d cuts", signed(worst), ofTTL(worst.Abs(), p.TTL), signed(results.Median(overlaps)), len(overlaps))}
+				return results.Cell{Figure: fmt.Sprintf("at worst %s, %.2f × TTL; median %s of %d cuts", signed(worst), worst.Abs().Seconds()/p.TTL.Seconds(), signed(results.Median(overlaps)), len(overlaps))}
 			})
 		},
 	},
@@ -336,8 +336,8 @@ func (c *comparison) wakeUpCost(r *results.Result, l results.Load) results.Cell 
 func doubleHold(f results.Failover, quarantined results.Outcome[results.Failover]) results.Cell {
 	const limit = 100 * time.Millisecond
 	return results.Cell{
-		Figure: fmt.Sprintf("%s, %s; %s if the holder reaches all servers afterwards\nwith a quarantine: %s",
-			format.Duration(f.Worst()), ofTTL(f.Worst(), f.TTL), format.Duration(slices.Max(f.Following)), cmp.Or(worstOverlap(quarantined), "no result")),
+		Figure: fmt.Sprintf("%s; %s if the holder reaches all servers afterwards\nwith a quarantine: %s",
+			ofTTL(f.Worst(), f.TTL), format.Duration(slices.Max(f.Following)), cmp.Or(worstOverlap(quarantined), "no result")),
 		Verdict: verdictOn(f.Worst() < limit, near(float64(f.Worst()), float64(limit))),
 		Reason:  "it lasts until the holder's next renewal, up to a third of the TTL, or until its deadline if it cannot reach the new primary; a failover that takes longer leaves less of that time",
 	}

@@ -73,14 +73,6 @@ func Spread[T ~int64 | float64](values []T) string {
 // Rate formats the throughput of a load with the spread of its rounds.
 func Rate(l results.Load) string { return Count(l.CyclesPerSecond) + Spread(l.Rates) }
 
-// MedianAndRange formats durations in ascending order.
-func MedianAndRange(sorted []time.Duration) string {
-	if len(sorted) == 1 {
-		return Duration(sorted[0])
-	}
-	return fmt.Sprintf("%s (%s to %s)", Duration(results.Median(sorted)), Duration(sorted[0]), Duration(sorted[len(sorted)-1]))
-}
-
 // millis formats a duration in milliseconds with two significant digits, without the unit.
 func millis(d time.Duration) string {
 	switch ms := float64(d) / float64(time.Millisecond); {

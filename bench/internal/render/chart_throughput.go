@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 
@@ -13,30 +14,31 @@ import (
 func (r view) fleetFigure() chartFigure {
 	f := chartFigure{
 		Title:   "Throughput of a fleet",
-		Caption: "Higher is better. Many clients take a new name in each cycle. With fsync, the servers write each lock to disk.",
+		Caption: "Higher is better. Many clients take a new name in each cycle.",
 		Columns: []string{"cycles per second"},
 	}
-	var group chart.Group
-	add := func(res *results.Result, fsync bool, o results.Outcome[results.Load]) {
-		label := res.Column()
-		if fsync {
-			label += ", fsync"
-		}
+	groups := map[string]*chart.Group{
+		results.InMemory: {Heading: "nothing written to disk"}, results.OnDisk: {Heading: "each lock synced to disk (fsync)"}, "": {},
+	}
+	add := func(res *results.Result, durability, name string, o results.Outcome[results.Load]) {
 		if why := whyNotDrawn(res, o, o.Value.Violations); why != "" {
-			f.omit(label, why)
+			f.omit(name, why)
 			return
 		}
-		rate := o.Value.CyclesPerSecond
-		group.Rows = append(group.Rows, chart.Row{Style: r.chartStyle(res), Label: label, Stack: []float64{rate}, Value: format.Count(rate)})
-		f.Values = append(f.Values, chartValues{label, []string{format.Rate(o.Value)}})
+		g, rate := cmp.Or(groups[durability], groups[""]), o.Value.CyclesPerSecond
+		g.Rows = append(g.Rows, chart.Row{Style: r.chartStyle(res), Label: res.Column(), Stack: []float64{rate}, Value: format.Count(rate)})
+		f.Values = append(f.Values, chartValues{name, []string{format.Rate(o.Value)}})
 	}
 	for _, res := range r.Results {
-		add(res, res.Durability == results.OnDisk, res.Fleet)
+		add(res, res.Durability, res.Column(), res.Fleet)
 		if res.Durability == results.InMemory {
-			add(res, true, res.FleetFsync)
+			add(res, results.OnDisk, res.Column()+" with fsync", res.FleetFsync)
 		}
 	}
-	f.Chart = chart.Rows{X: chart.Axis{Name: "cycles per second", Format: chartCount}, Groups: []chart.Group{group}}
+	f.Chart = chart.Rows{
+		X:      chart.Axis{Name: "cycles per second", Format: chartCount},
+		Groups: []chart.Group{*groups[""], *groups[results.InMemory], *groups[results.OnDisk]},
+	}
 	return f
 }
 

@@ -59,13 +59,13 @@ func (r view) summaryHead() string {
 	} else if s.Fsync > 0 {
 		machine = "fsync takes " + format.Duration(s.Fsync) + ", " + machine
 	}
-	head := claims.Chapter + "\n" + clip(fmt.Sprintf("%s, took %v, %s", s.Date.Format(time.DateOnly), s.Took, machine), terminalWidth) + "\n"
+	lines := []string{claims.Chapter, clip(fmt.Sprintf("%s, took %v, %s", s.Date.Format(time.DateOnly), s.Took, machine), terminalWidth)}
 	for _, res := range r.Results {
 		if res.Given() {
-			head += clip(res.Column()+": "+res.URL, terminalWidth) + "\n"
+			lines = append(lines, clip(res.Column()+": "+res.URL, terminalWidth))
 		}
 	}
-	return head
+	return strings.Join(lines, "\n") + "\n"
 }
 
 func (r view) summaryTable() string {
