@@ -112,7 +112,7 @@ func errata(rows []results.Row) string {
 	}
 	s := "Contrary to the textbook, " + strings.Join(wrong[:min(named, len(wrong))], ", and ") + "."
 	if len(wrong) > named {
-		s += " It is wrong on other points too."
+		s += " The full report shows more errors."
 	}
 	return s
 }

@@ -158,13 +158,13 @@ var briefs = []brief{
 	{
 		"advice, not measured. On each, a paused holder can write late: see docs/fencing.md",
 		map[string]string{"redis": "high concurrency", "zookeeper": "finance, config", "etcd": "leader election"},
-		[]briefLine{{"take it for work", func(r *results.Result) string { return briefUses[r.Backend] }}},
+		[]briefLine{{"use if 2 holders", func(r *results.Result) string { return briefUses[r.Backend] }}},
 	},
 }
 
 var briefUses = map[string]string{
-	"memory": "in tests", "redis": "that may run twice", "redlock": "as Redis, redundant",
-	"zookeeper": "that must run once", "etcd": "that must run once",
+	"memory": "(only for tests)", "redis": "only repeat work", "redlock": "only repeat work",
+	"zookeeper": "would do harm", "etcd": "would do harm",
 }
 
 func ifValid(o results.Outcome[results.Load], figure func(results.Load) string) string {
