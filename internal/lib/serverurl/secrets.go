@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"net"
 	"strings"
@@ -75,7 +76,7 @@ func (u *URL) readAuthorities() (err error) {
 	}
 	parse := func(texts ...[]byte) (*x509.CertPool, error) {
 		// The missing part may have the authority in use. At the start, there are no better contents.
-		if u.secrets.authorities != nil && bytes.LastIndex(texts[0], []byte("-----BEGIN")) > bytes.LastIndex(texts[0], []byte("-----END")) {
+		if u.secrets.authorities != nil && endsWithinPEM(texts[0]) {
 			return nil, errors.New("the file ends in the middle of a certificate")
 		}
 		return parseAuthorities(texts[0])
@@ -84,6 +85,14 @@ func (u *URL) readAuthorities() (err error) {
 		u.TLS.RootCAs = u.secrets.authorities.value
 	}
 	return err
+}
+
+// endsWithinPEM reports whether the last block of text is incomplete, be it only in its first or last line.
+func endsWithinPEM(text []byte) bool {
+	begin := []byte("-----BEGIN")
+	_, rest := pem.Decode(text[max(0, bytes.LastIndex(text, begin)):])
+	lastLine := rest[bytes.LastIndexByte(rest, '\n')+1:]
+	return bytes.HasPrefix(rest, begin) || len(lastLine) > 0 && bytes.HasPrefix(begin, lastLine)
 }
 
 func parseAuthorities(text []byte) (*x509.CertPool, error) {

@@ -117,6 +117,12 @@ func testCertificateFilesChange(t *testing.T) {
 	want(next, nextCert)
 	writeFile(t, "ca", old.PEM()+next.PEM()[:100])
 	want(next, nextCert, "ca_file: the file ends in the middle of a certificate")
+	for _, written := range []int{1, len("-----BEGI"), len(next.PEM()) - len("-\n")} {
+		writeFile(t, "ca", old.PEM()+next.PEM()[:written])
+		want(next, nextCert)
+	}
+	writeFile(t, "ca", old.PEM()+"# a comment\n")
+	want(old, nextCert)
 }
 
 func TestReceivedFilesStay(t *testing.T) {
