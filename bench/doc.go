@@ -35,8 +35,11 @@
 // another member in each round, so its spread includes the difference between leader and follower.
 //
 // Throughput comes from closed loops: each caller locks, unlocks and starts over. Percentiles have three
-// significant digits. If a round ends during a wait, the time waited so far counts. The fleet's new names
-// leave directories on ZooKeeper. Their removal comes later, and is not part of its rate.
+// significant digits. If a round ends during a wait, the time waited so far counts.
+//
+// On ZooKeeper, each new name of the fleet costs a directory, which the warm-up does not practice. zk.Lock needs
+// eight requests for that instead of three, and its directories stay. The servers remove those of distlock once a
+// minute, during whichever load is running then. Clients help only above 10,000, which takes a longer duration.
 //
 // Latency comes from open loops: six clients make 300 calls a second, or a quarter of the backend's throughput
 // if that is less. A call is timed from its intended start, so a stall counts for each call that it holds up.
@@ -61,8 +64,9 @@
 //
 // The failover promotes a Redis replica whose replication was held back. The restart empties a Redlock node while
 // the holders have only a bare majority. These are the worst cases: they show how long a double hold lasts, and not
-// how often one happens. The time that the fault itself takes shortens the double hold. Each fault also hits
-// clients with a quarantine of one TTL, for which two holders are a violation.
+// how often one happens. The time that the fault itself takes shortens the double hold, and if it leaves almost
+// none, there is no result. Each fault also hits clients with a quarantine of one TTL, for which two holders are
+// a violation.
 //
 // A server that fails by itself costs its backend each figure that lacks a round. The other backends go on.
 //

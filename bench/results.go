@@ -95,7 +95,7 @@ type Warmup struct {
 type Load struct {
 	Contenders      int     `json:"contenders"`
 	Lockers         int     `json:"lockers"`
-	Names           int     `json:"names"`
+	Names           int     `json:"names"` // in a fleet, one for each cycle
 	Seconds         float64 `json:"seconds"`
 	Cycles          int64   `json:"cycles"`
 	CyclesPerSecond float64 `json:"cycles_per_second"`

@@ -29,6 +29,9 @@ type amnesia struct {
 	route func(addr string, follows bool) string
 }
 
+// errSlowFault says why a fault has no result. It is no failure: a busy machine can cause it.
+var errSlowFault = errors.New("the fault took so long that the locks had almost expired; raise -crash-ttl")
+
 // failover holds back the replication, kills the primary and promotes the replica at once.
 func failover(primary, replica *testbed.Server) (amnesia, error) {
 	t, err := target.Of("redis", []*testbed.Server{primary})
@@ -110,10 +113,12 @@ func (a amnesia) run(ctx context.Context, ttl time.Duration, n int) (open, quara
 		_ = Sleep(ctx, phase(ttl, 1, 2*n))
 	}
 
+	began := time.Now()
 	if err := a.strike(ctx); err != nil {
 		return open, quarantined, err
 	}
 	struck.Store(true)
+	slow := time.Since(began) > ttl/2
 	var mu sync.Mutex
 	err = target.AllAtOnce(len(contests), func(i int) error {
 		c := contests[i]
@@ -134,6 +139,9 @@ func (a amnesia) run(ctx context.Context, ttl time.Duration, n int) (open, quara
 		}
 		return nil
 	})
+	if err == nil && slow && open.Worst() < ttl/6 && len(open.Violations)+len(quarantined.Violations) == 0 {
+		err = errSlowFault // otherwise the servers would look safe
+	}
 	return open, quarantined, err
 }
 

@@ -36,26 +36,31 @@ func (r *runner) roundTime(s *subject) (sum time.Duration) {
 // outcome of a load is that of its rounds so far.
 func (r *runner) round(ctx context.Context, s *subject, round int) {
 	for _, l := range results.ClosedLoops {
-		out := l.Outcome(s.res)
-		if !r.cfg.runs(l.Workload) || !l.Applies(s.res) || out.Failure != "" {
-			continue
+		if out := l.Outcome(s.res); r.cfg.runs(l.Workload) && l.Applies(s.res) && out.Failure == "" {
+			measure(ctx, r, s, out, func() (results.Load, error) { return r.addRound(ctx, s, l, round) })
 		}
-		measure(ctx, r, s, out, func() (results.Load, error) {
-			t, err := r.serversFor(ctx, s, l)
-			if err != nil {
-				return results.Load{}, err
-			}
-			if s.tallies[out] == nil {
-				s.tallies[out] = newTally()
-			}
-			err = r.closedRound(ctx, t, l, r.perRound(l.Share), round, s.tallies[out])
-			return s.tallies[out].result(), err
-		})
 	}
 	if r.cfg.runs("alone") {
 		o := openLoop{rate: openRate(s.res.Warmup.Value, directRate), duration: r.perRound(results.Half)}
 		r.openRounds(ctx, s, s.Target, o, round, func(l *results.Latencies) *results.Outcome[results.Latency] { return &l.Direct })
 	}
+}
+
+// addRound runs one round of l, and returns the result of its rounds so far.
+func (r *runner) addRound(ctx context.Context, s *subject, l results.ClosedLoop, round int) (results.Load, error) {
+	t, err := r.serversFor(ctx, s, l)
+	if err != nil {
+		return results.Load{}, err
+	}
+	out := l.Outcome(s.res)
+	if s.tallies[out] == nil {
+		s.tallies[out] = newTally()
+	}
+	err = r.closedRound(ctx, t, l, r.perRound(l.Share), round, s.tallies[out])
+	if err == nil && t != s.Target { // measure checks only the servers of s
+		err = t.Reachable(ctx)
+	}
+	return s.tallies[out].result(), err
 }
 
 // serversFor returns the servers on which l runs. It starts those with fsync when they are first needed.
@@ -113,7 +118,8 @@ func (r *runner) load(t *target.Target, l results.ClosedLoop, lockers []lockFunc
 }
 
 func (r *runner) open(ctx context.Context, t *target.Target, with recipe, n, round int) ([]lockFunc, func(), error) {
-	ctx, cancel := context.WithTimeout(ctx, r.callLimit)
+	// The lockers log in one after the other, and on etcd each login costs a bcrypt hash.
+	ctx, cancel := context.WithTimeout(ctx, r.callLimit*time.Duration(max(1, n/results.HotContenders)))
 	defer cancel()
 	return with.open(ctx, t, t.Limit(r.cfg.TTL), n, round)
 }

@@ -213,7 +213,7 @@ func measure[T any](ctx context.Context, r *runner, s *subject, out *results.Out
 	}
 	value, err := workload()
 	switch {
-	case errors.Is(err, errExternal), errors.Is(err, results.ErrOnlyServer):
+	case errors.Is(err, errExternal), errors.Is(err, results.ErrOnlyServer), errors.Is(err, errSlowFault):
 		out.Skipped = err.Error()
 		return
 	case ctx.Err() != nil && err != nil:

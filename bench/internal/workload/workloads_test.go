@@ -133,6 +133,55 @@ func TestAmnesia(t *testing.T) {
 	}
 }
 
+// If the locks expire before the fault is over, no server can grant them twice. That is no sign of safety.
+func TestAmnesiaThatOutlastsTheLocks(t *testing.T) {
+	t.Parallel()
+	const ttl = time.Second
+	a, err := failover(testbed.RedisPair(t, testbed.Own()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	strike := a.strike
+	a.strike = func(ctx context.Context) error { return errors.Join(strike(ctx), Sleep(ctx, ttl)) }
+	r, s := quick(t, targettest.Serve(t, "redis"))
+	r.cfg.CrashTTL, r.cfg.Crashes = ttl, 1
+	r.measureAmnesia(t.Context(), s, &s.res.Failover, func() (amnesia, error) { return a, nil })
+	if s.res.Failover.Skipped == "" || s.res.Quarantined.Skipped == "" {
+		t.Errorf("want no results: %+v, %+v", s.res.Failover, s.res.Quarantined)
+	}
+}
+
+func TestFleetWithFsync(t *testing.T) {
+	t.Parallel()
+	r, s := quick(t, targettest.Serve(t, "redlock"))
+	r.servers = &target.Servers{Log: t.Output()}
+	defer r.servers.Close()
+	l := results.ClosedLoop{Recipe: results.WithFsync, Contenders: 1, Lockers: 1, Outcome: func(r *results.Result) *results.Outcome[results.Load] { return &r.FleetFsync }}
+	on, err := r.serversFor(t.Context(), s, l)
+	if err != nil {
+		t.Fatal(err)
+	} else if on.Fault == nil {
+		t.Skip(errExternal)
+	}
+	nodes, err := target.OpenRaw[target.RedisNodes](t.Context(), on)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nodes.Close()
+	for _, n := range nodes.Client {
+		if got, err := n.ConfigGet(t.Context(), "append*").Result(); got["appendonly"] != "yes" || got["appendfsync"] != "always" {
+			t.Errorf("%v, %v", got, err)
+		}
+	}
+	// Redlock goes on without a node, but its rate is not that of five.
+	if err := on.Servers[0].Fault().Kill(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.addRound(t.Context(), s, l, 0); err == nil || !strings.Contains(err.Error(), "server 1 of 5") {
+		t.Errorf("with a dead node: %v", err)
+	}
+}
+
 // No name of a fleet may come up again, not even in another round.
 func TestFleetTakesNewNames(t *testing.T) {
 	t.Parallel()
