@@ -64,9 +64,9 @@
 //
 // The failover promotes a Redis replica whose replication was held back. The restart empties a Redlock node while
 // the holders have only a bare majority. These are the worst cases: they show how long a double hold lasts, and not
-// how often one happens. The time that the fault itself takes shortens the double hold, and if it leaves almost
-// none, there is no result. Each fault also hits clients with a quarantine of one TTL, for which two holders are
-// a violation.
+// how often one happens. The time that the fault itself takes shortens the double hold. If that is more than
+// half the TTL, there is no result. Each fault also hits clients with a quarantine of one TTL, for which two
+// holders are a violation.
 //
 // A server that fails by itself costs its backend each figure that lacks a round. The other backends go on.
 //

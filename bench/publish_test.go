@@ -144,8 +144,9 @@ func publishedTable(r *results.Report, name string) string {
 		line(row)
 	}
 	if s := r.Setup; name == "summary" {
-		fmt.Fprintf(&b, "\nThe rates count locks that were taken and released. The servers ran as %s, and shared %d cores (%s) with the clients.\nAn fsync took %s. ", s.Provider, s.Cores, s.CPU, format.Duration(s.Fsync))
-		fmt.Fprintf(&b, "The TTL in the last three rows is %v. In the last two, Redis fails over, a Redlock node restarts empty, and\nthe others lose their leader.\n", s.CrashTTL)
+		fmt.Fprintf(&b, "\nA rate counts cycles of Lock and Unlock, and ± is the spread of three rounds. The servers ran as %s, and shared %d cores\n", s.Provider, s.Cores)
+		fmt.Fprintf(&b, "(%s) with the clients. An fsync took %s. In the last two rows, Redis fails over and a Redlock node restarts empty,\n", s.CPU, format.Duration(s.Fsync))
+		fmt.Fprintf(&b, "while holders cannot reach all servers. ZooKeeper and etcd lose their leader. The TTL is %v, and %v for that loss.\n", s.CrashTTL, s.TTL)
 	}
 	return b.String()
 }

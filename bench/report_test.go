@@ -75,6 +75,19 @@ func TestJSONRoundTrip(t *testing.T) {
 	}
 }
 
+// Anybody can make a Report, and its lists may be empty.
+func TestEmptyResultsAreWritten(t *testing.T) {
+	var r Report
+	if err := json.Unmarshal([]byte(`{"results": [{"backend": "redis", "crash": {}, "partition": {}, "failover": {}, "server_killed": {}, "fleet": {}}]}`), &r); err != nil {
+		t.Fatal(err)
+	}
+	for name, write := range writers(&r) {
+		if written(t, write) == "" {
+			t.Errorf("%s is empty", name)
+		}
+	}
+}
+
 func TestFirstLineNamesChapter(t *testing.T) {
 	for name, write := range writers(full()) {
 		_, text, _ := strings.Cut(written(t, write), map[string]string{"JSON": "{\n", "HTML": "<h1>"}[name])

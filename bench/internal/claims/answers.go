@@ -32,19 +32,27 @@ func fastest(columns []*results.Result) string {
 	}
 	rate := func(r *results.Result) float64 { return r.Fleet.Value.CyclesPerSecond }
 	slices.SortStableFunc(columns, func(a, b *results.Result) int { return cmp.Compare(rate(b), rate(a)) })
-	first, others := columns[0], columns[1:]
+	first := columns[0]
+	leading := where(columns, func(r *results.Result) bool {
+		return near(rate(first), rate(r)) || overlap(first.Fleet.Value.Rates, r.Fleet.Value.Rates)
+	})
 	figure := format.Count(rate(first)) + " locks/s"
 	if results.Valid(first.FleetFsync) {
 		figure += fmt.Sprintf(" (%s with fsync)", format.Count(first.FleetFsync.Value.CyclesPerSecond))
 	}
 	fleet := fmt.Sprintf("For a fleet of %d clients", first.Fleet.Value.Lockers)
 	switch {
-	case len(others) == 0:
-		return fmt.Sprintf("%s, %s grants %s.", fleet, first.Column(), figure)
-	case near(rate(first), rate(others[0])):
-		return fmt.Sprintf("%s, %s are about equally fast, with up to %s.", fleet, columnList(where(columns, func(r *results.Result) bool { return near(rate(first), rate(r)) })), figure)
+	case len(columns) == 1:
+		return fmt.Sprintf("%s, the rate is %s.", fleet, figure)
+	case len(leading) > 1:
+		return fmt.Sprintf("%s, %s are about equally fast, with up to %s.", fleet, columnList(leading), figure)
 	}
 	return fmt.Sprintf("%s, %s is fastest, with %s.", fleet, first.Column(), figure)
+}
+
+// overlap reports whether a round of the slower load was as fast as one of the faster load.
+func overlap(faster, slower []float64) bool {
+	return len(faster) > 0 && len(slower) > 0 && slices.Max(slower) >= slices.Min(faster)
 }
 
 func afterCrash(columns []*results.Result) string {
@@ -81,40 +89,41 @@ func notExclusive(columns []*results.Result) string {
 	}
 	s := fmt.Sprintf("When %s, locks had two holders for up to %s.", strings.Join(faults, " or "), format.Duration(worst.Worst()))
 	if guarded {
-		s += " The option quarantine prevented that: such a server then grants no locks for a TTL."
+		s += " The quarantine option prevented that: such a server then grants no locks for a TTL."
 	}
 	return s
 }
 
-// errata names the first claims that do not hold.
+// errata says what was found instead of the first claims that do not hold.
 func errata(rows []results.Row) string {
-	var wrong []string
+	var found, others []string
 	judged := false
 	for _, row := range rows {
-		var instead map[string]string
-		if i := slices.IndexFunc(dimensions, func(d dimension) bool { return d.name == row.Dimension }); i >= 0 {
-			instead = dimensions[i].instead
-		}
+		i := slices.IndexFunc(dimensions, func(d dimension) bool { return d.name == row.Dimension })
 		for _, c := range row.Cells {
 			judged = judged || marks[c.Verdict] != ""
-			found := cmp.Or(instead[c.Backend], row.Dimension+" is not as claimed")
-			if c.Verdict == results.Differs && !slices.Contains(wrong, found) {
-				wrong = append(wrong, found)
+			switch {
+			case c.Verdict != results.Differs:
+			case i >= 0 && dimensions[i].instead[c.Backend] != "":
+				found = append(found, dimensions[i].instead[c.Backend])
+			default:
+				others = append(others, row.Dimension)
 			}
 		}
 	}
+	found, others = slices.Compact(found), slices.Compact(others)
 	const named = 2 // these fit into two lines
 	switch {
 	case !judged:
 		return ""
-	case len(wrong) == 0:
-		return "No claim of the textbook that this run could judge is wrong."
+	case len(found)+len(others) == 0:
+		return "This run refutes no claim of the textbook outright."
+	case len(found) == 0:
+		return "The textbook is wrong in these rows of the full report: " + list(others) + "."
+	case len(found) > named || len(others) > 0:
+		return "Contrary to the textbook, " + strings.Join(found[:min(named, len(found))], ", and ") + ". The full report shows more errors."
 	}
-	s := "Contrary to the textbook, " + strings.Join(wrong[:min(named, len(wrong))], ", and ") + "."
-	if len(wrong) > named {
-		s += " The full report shows more errors."
-	}
-	return s
+	return "Contrary to the textbook, " + strings.Join(found, ", and ") + "."
 }
 
 func columnList(columns []*results.Result) string {

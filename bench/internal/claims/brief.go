@@ -3,7 +3,6 @@ package claims
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -202,8 +201,8 @@ func worstOverlap(o results.Outcome[results.Failover]) string {
 
 // crashWait returns the longest wait for the lock of a killed holder, or 0 if that is unknown.
 func crashWait(r *results.Result) time.Duration {
-	if c := r.Crash; c.Ran && len(c.Value.Samples) > 0 && len(c.Value.Violations) == 0 {
-		return slices.Max(c.Value.Samples)
+	if c := r.Crash; c.Ran && len(c.Value.Violations) == 0 {
+		return results.Longest(c.Value.Samples)
 	}
 	return 0
 }

@@ -5,7 +5,6 @@ package claims
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"example.com/distlock/bench/internal/format"
@@ -47,9 +46,9 @@ var textbookRows = []dimension{
 	},
 	{
 		name: "performance",
-		how: fmt.Sprintf("cycles of Lock and Unlock per second (higher is better) in a fleet: %d clients with their own connections, %d callers in all, and a new name for each cycle; a cycle counts as two queries; ± is half the range of the rounds. The verdicts also cover one busy client and a single caller, and judge only ratios: the textbook's 100k+ QPS for Redis and 10k for ZooKeeper are from unknown machines",
+		how: fmt.Sprintf("cycles of Lock and Unlock per second (higher is better) in a fleet: %d clients with their own connections, %d callers in all, and a new name for each cycle; a cycle counts as two queries; ± is half the range of the rounds. The verdicts also cover one busy client and a single caller, and judge only ratios: the textbook's 100k+ QPS for Redis and 10k for ZooKeeper are from unknown machines. On a new name, zk.Lock needs more requests than on a used one, and distlock does not",
 			results.FleetClients, results.ManyContenders),
-		claims: map[string]string{"redis": "ten times ZooKeeper", "zookeeper": "low, a tenth of Redis: each write needs a majority", "etcd": "medium"},
+		claims: map[string]string{"redis": "at least ten times ZooKeeper", "zookeeper": "low, at most a tenth of Redis: each write needs a majority", "etcd": "medium"},
 		cell: func(r *results.Result, all *comparison) results.Cell {
 			plain, library := headline(r)
 			c := ofBoth(r, plain, library, all.throughput(r), func(results.Load) results.Cell { return all.judgeThroughput(r) })
@@ -83,7 +82,7 @@ var textbookRows = []dimension{
 				return results.Cell{Verdict: results.NotComparable, Reason: "the locks vanish with the process"}
 			}
 			return outcome(r, r.Crash, func(c results.Crash) []string { return c.Violations }, func(c results.Crash) results.Cell {
-				cell := results.Cell{Figure: "at worst " + ofTTL(slices.Max(c.Samples), c.TTL) + "; median " + format.Duration(c.Median())}
+				cell := results.Cell{Figure: "at worst " + ofTTL(results.Longest(c.Samples), c.TTL) + "; median " + format.Duration(c.Median())}
 				atOnce := c.OfTTL() < 0.1
 				expiry := c.OfTTL() >= 0.5 && c.OfTTL() <= 1.5
 				switch {
@@ -240,7 +239,7 @@ func requestsPerCycle(free, contended results.Outcome[results.Load]) string {
 		return ""
 	}
 	if !results.Valid(contended) {
-		return fmt.Sprintf("%.1f requests", free.Value.RequestsPerCycle)
+		return fmt.Sprintf("%.1f / – requests", free.Value.RequestsPerCycle)
 	}
 	return fmt.Sprintf("%.1f / %.1f requests", free.Value.RequestsPerCycle, contended.Value.RequestsPerCycle)
 }

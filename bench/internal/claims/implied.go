@@ -18,7 +18,7 @@ var impliedRows = []dimension{
 	{
 		name: "double hold",
 		how: "longest time for which a lock has two holders after a server fails (lower is better), until the first holder gets the loss signal. Redis fails over to a replica that lags. " +
-			"On Redlock, holders reach only three nodes, and one of those restarts empty. On ZooKeeper and etcd, the leader is killed. A quarantine is an option of distlock: a server that may have lost locks grants none for a TTL. How often such failures happen is not measured",
+			"On Redlock, holders reach only three nodes, and one of those restarts empty. On ZooKeeper and etcd, it is the row server killed. The time that the failover or restart takes comes off the result, so a quicker one leaves almost a TTL. A quarantine is an option of distlock: a server that may have lost locks grants none for a TTL. How often such failures happen is not measured",
 		claims:  map[string]string{"redis": "lasts milliseconds"},
 		instead: map[string]string{"redis": "two holders on Redis last longer than milliseconds"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
@@ -48,7 +48,7 @@ var impliedRows = []dimension{
 	},
 	{
 		name: "one busy client",
-		how: fmt.Sprintf("the highest cycles/s of 1, %d, %d and %d goroutines that share one client and reuse one name each; distlock sends their requests in batches, which a fleet cannot",
+		how: fmt.Sprintf("the highest cycles/s of 1, %d, %d and %d goroutines that share one client and reuse one name each; distlock sends their requests in batches, which a fleet hardly can",
 			results.FewContenders, results.ManyContenders, results.MostContenders),
 		cell: func(r *results.Result, all *comparison) results.Cell {
 			return ofBoth(r, results.Peak(r.Plain.ByCallers()), results.Peak(r.ByCallers()), all.throughput(r), nil)
@@ -151,7 +151,11 @@ var impliedRows = []dimension{
 				return results.Cell{Verdict: results.NotComparable, Reason: "the backend promises no order of waiters"}
 			}
 			return ofLoad(r, r.Contended(), func(queue results.Load) results.Cell {
-				return ofLoad(r, r.WorkPolling.Or(r.Polling), func(polls results.Load) results.Cell { return priceOfFairness(queue, polls) })
+				polling := r.Polling
+				if r.Work.Ran {
+					polling = r.WorkPolling
+				}
+				return ofLoad(r, polling, func(polls results.Load) results.Cell { return priceOfFairness(queue, polls) })
 			})
 		},
 	},
@@ -173,7 +177,7 @@ var impliedRows = []dimension{
 			}
 			return outcome(r, r.Partition, func(p results.Partition) []string { return p.Violations }, func(p results.Partition) results.Cell {
 				overlaps := p.Overlaps()
-				worst := slices.Max(overlaps)
+				worst := results.Longest(overlaps)
 				return results.Cell{Figure: fmt.Sprintf("at worst %s, %.2f × TTL; median %s of %d cuts", signed(worst), worst.Abs().Seconds()/p.TTL.Seconds(), signed(results.Median(overlaps)), len(overlaps))}
 			})
 		},
@@ -337,7 +341,7 @@ func doubleHold(f results.Failover, quarantined results.Outcome[results.Failover
 	const limit = 100 * time.Millisecond
 	return results.Cell{
 		Figure: fmt.Sprintf("%s; %s if the holder reaches all servers afterwards\nwith a quarantine: %s",
-			ofTTL(f.Worst(), f.TTL), format.Duration(slices.Max(f.Following)), cmp.Or(worstOverlap(quarantined), "no result")),
+			ofTTL(f.Worst(), f.TTL), format.Duration(results.Longest(f.Following)), cmp.Or(worstOverlap(quarantined), "no result")),
 		Verdict: verdictOn(f.Worst() < limit, near(float64(f.Worst()), float64(limit))),
 		Reason:  "it lasts until the holder's next renewal, up to a third of the TTL, or until its deadline if it cannot reach the new primary; a failover that takes longer leaves less of that time",
 	}
@@ -349,7 +353,7 @@ func recoveryTimes(rec results.Recovery) results.Cell {
 		held = fmt.Sprintf("%d of %d locks lost, holders notified after", rec.Lost, results.RecoveryClients)
 	}
 	return results.Cell{Figure: fmt.Sprintf("%s %s, release %s, hand-off %s, new lock %s", held,
-		format.Duration(slices.Max(rec.Renewal)), format.Duration(slices.Max(rec.Release)), format.Duration(slices.Max(rec.Handoff)), format.Duration(slices.Max(rec.Lock)))}
+		format.Duration(results.Longest(rec.Renewal)), format.Duration(results.Longest(rec.Release)), format.Duration(results.Longest(rec.Handoff)), format.Duration(results.Longest(rec.Lock)))}
 }
 
 func signed(d time.Duration) string {

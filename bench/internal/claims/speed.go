@@ -12,7 +12,10 @@ import (
 
 // headline returns the fleet, or one busy client if the run had no fleet.
 func headline(r *results.Result) (plain, library results.Outcome[results.Load]) {
-	return r.Plain.Fleet.Or(results.Peak(r.Plain.ByCallers())), r.Fleet.Or(results.Peak(r.ByCallers()))
+	if r.Fleet.Ran {
+		return r.Plain.Fleet, r.Fleet
+	}
+	return results.Peak(r.Plain.ByCallers()), r.Fleet.Or(results.Peak(r.ByCallers()))
 }
 
 // throughput returns a function that describes a load of r.

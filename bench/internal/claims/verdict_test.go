@@ -155,17 +155,19 @@ func TestNoVerdictWithoutResults(t *testing.T) {
 
 func TestAnswers(t *testing.T) {
 	for want, change := range map[string]func(*results.Report, backends){
-		"Redis is fastest, with 9,000 locks/s (9,000 with fsync).":            func(*results.Report, backends) {},
-		"etcd is fastest, with 20,000 locks/s.":                               func(_ *results.Report, b backends) { b.etcd.Fleet.Value.CyclesPerSecond = 20_000 },
-		"Redis and etcd are about equally fast":                               func(_ *results.Report, b backends) { b.etcd.Fleet.Value.CyclesPerSecond = 8000 },
-		"blocks its lock for up to 7.00 s":                                    func(_ *results.Report, b backends) { b.etcd.Crash.Value.Samples = []time.Duration{1e9, 2e9, 7e9} },
-		"no lock had two holders on ZooKeeper and etcd.":                      func(_ *results.Report, b backends) { b.redlock.Restart.Ran = false },
-		"no lock had two holders on etcd.":                                    func(_ *results.Report, b backends) { b.zk.Killed.Value.Lost = 1 },
-		"restarted empty, locks had two holders for up to 2.50 s. The option": func(*results.Report, backends) {},
-		"two holders for up to 2.50 s.\n":                                     func(_ *results.Report, b backends) { b.redlock.Quarantined.Ran = false },
-		"No claim of the textbook":                                            func(*results.Report, backends) {},
-		"Contrary to the textbook, ZooKeeper does not free":                   func(_ *results.Report, b backends) { b.zk.Crash = b.etcd.Crash },
-		"Draw no conclusions":                                                 func(r *results.Report, _ backends) { r.Violations = []string{"two holders"} },
+		"Redis is fastest, with 9,000 locks/s (9,000 with fsync).":                func(*results.Report, backends) {},
+		"etcd is fastest, with 20,000 locks/s.":                                   func(_ *results.Report, b backends) { b.etcd.Fleet.Value = results.Load{CyclesPerSecond: 20_000} },
+		"Redis and etcd are about equally fast":                                   func(_ *results.Report, b backends) { b.etcd.Fleet.Value.CyclesPerSecond = 8000 },
+		"Redis and Redlock are about equally fast":                                func(_ *results.Report, b backends) { b.redlock.Fleet.Value.Rates[2] = 8500 },
+		"rows of the full report: write limit.":                                   func(_ *results.Report, b backends) { b.zk.Reads.Value.CyclesPerSecond = 300 },
+		"blocks its lock for up to 7.00 s":                                        func(_ *results.Report, b backends) { b.etcd.Crash.Value.Samples = []time.Duration{1e9, 2e9, 7e9} },
+		"no lock had two holders on ZooKeeper and etcd.":                          func(_ *results.Report, b backends) { b.redlock.Restart.Ran = false },
+		"no lock had two holders on etcd.":                                        func(_ *results.Report, b backends) { b.zk.Killed.Value.Lost = 1 },
+		"restarted empty, locks had two holders for up to 2.50 s. The quarantine": func(*results.Report, backends) {},
+		"two holders for up to 2.50 s.\n":                                         func(_ *results.Report, b backends) { b.redlock.Quarantined.Ran = false },
+		"refutes no claim":                                                        func(*results.Report, backends) {},
+		"Contrary to the textbook, ZooKeeper does not free":                       func(_ *results.Report, b backends) { b.zk.Crash = b.etcd.Crash },
+		"Draw no conclusions":                                                     func(r *results.Report, _ backends) { r.Violations = []string{"two holders"} },
 	} {
 		r, b := agreeing()
 		change(r, b)

@@ -22,7 +22,7 @@ func (r view) intro() []string {
 	var (
 		cores    = "shared by servers and clients"
 		redis    = "one or five Redis"
-		faults   = "crashes, partitions and double holds"
+		faults   = "crashes, partitions, the failover and the restart"
 		distance = "on a second cluster whose ZooKeeper uses only the JVM's quick compiler and has a short warm-up"
 	)
 	if r.Given() {

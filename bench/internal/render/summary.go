@@ -59,7 +59,11 @@ func (r view) summaryHead() string {
 	} else if s.Fsync > 0 {
 		machine = "fsync takes " + format.Duration(s.Fsync) + ", " + machine
 	}
-	lines := []string{claims.Chapter, clip(fmt.Sprintf("%s, took %v, %s", s.Date.Format(time.DateOnly), s.Took, machine), terminalWidth)}
+	took := "took"
+	if s.Duration <= time.Second { // as with -short
+		took = "rough run of"
+	}
+	lines := []string{claims.Chapter, clip(fmt.Sprintf("%s, %s %v, %s", s.Date.Format(time.DateOnly), took, s.Took, machine), terminalWidth)}
 	for _, res := range r.Results {
 		if res.Given() {
 			lines = append(lines, clip(res.Column()+": "+res.URL, terminalWidth))

@@ -53,7 +53,7 @@ type Failover struct {
 
 // Worst returns the longest time with two holders.
 func (f Failover) Worst() time.Duration {
-	return slices.Max(slices.Concat(f.Following, f.Stranded, []time.Duration{0}))
+	return Longest(slices.Concat(f.Following, f.Stranded))
 }
 
 // Forgotten returns the outcome of the fault in which a backend on Redis forgets locks.
@@ -78,7 +78,19 @@ type Loss struct {
 	Violations                  []string
 }
 
-// Median returns the middle one of values by size, or the greater of the two in the middle.
+// Longest returns the greatest of times, or 0 if there are none.
+func Longest(times []time.Duration) time.Duration {
+	if len(times) == 0 {
+		return 0
+	}
+	return slices.Max(times)
+}
+
+// Median returns the middle one of values by size, or the greater of the two in the middle. It returns
+// 0 if there are none.
 func Median[T ~int64 | float64](values []T) T {
+	if len(values) == 0 {
+		return 0
+	}
 	return slices.Sorted(slices.Values(values))[len(values)/2]
 }

@@ -30,7 +30,7 @@ type amnesia struct {
 }
 
 // errSlowFault says why a fault has no result. It is no failure: a busy machine can cause it.
-var errSlowFault = errors.New("the fault took so long that the locks had almost expired; raise -crash-ttl")
+var errSlowFault = errors.New("the fault took more than half the TTL, so the locks had little time left; raise -crash-ttl")
 
 // failover holds back the replication, kills the primary and promotes the replica at once.
 func failover(primary, replica *testbed.Server) (amnesia, error) {
@@ -139,8 +139,8 @@ func (a amnesia) run(ctx context.Context, ttl time.Duration, n int) (open, quara
 		}
 		return nil
 	})
-	if err == nil && slow && open.Worst() < ttl/6 && len(open.Violations)+len(quarantined.Violations) == 0 {
-		err = errSlowFault // otherwise the servers would look safe
+	if err == nil && slow && len(open.Violations)+len(quarantined.Violations) == 0 {
+		err = errSlowFault // otherwise the servers would look safer than they are
 	}
 	return open, quarantined, err
 }

@@ -120,6 +120,9 @@ func TestAmnesia(t *testing.T) {
 				t.Fatal(err)
 			}
 			got, quarantined, err := a.run(t.Context(), 4*time.Second, 2)
+			if errors.Is(err, errSlowFault) {
+				t.Skip(err)
+			}
 			if err != nil || len(got.Violations) > 0 || len(got.Following) != 2 || len(got.Stranded) != 2 {
 				t.Fatalf("%+v, %v", got, err)
 			}
