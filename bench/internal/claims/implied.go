@@ -143,20 +143,27 @@ var impliedRows = []dimension{
 	},
 	{
 		name:    "price of fairness",
-		how:     fmt.Sprintf("%s: cycles/s of distlock with its queue, against distlock with waiters that call TryLock every %v; median of the rounds", competition, results.PollInterval),
+		how:     fmt.Sprintf("%s: cycles/s of distlock with its queue, against distlock with waiters that call TryLock every %v; median of the rounds. The verdict is for the load with work: the less work, the higher the price", competition, results.PollInterval),
 		claims:  map[string]string{"redis": "30–50 % less throughput"},
 		instead: map[string]string{"redis": "a queue on Redis does not cost 30 to 50 % of the rate"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if r.Backend == "redlock" || r.Backend == "memory" {
 				return results.Cell{Verdict: results.NotComparable, Reason: "the backend promises no order of waiters"}
 			}
-			return ofLoad(r, r.Contended(), func(queue results.Load) results.Cell {
-				polling := r.Polling
-				if r.Work.Ran {
-					polling = r.WorkPolling
-				}
-				return ofLoad(r, polling, func(polls results.Load) results.Cell { return priceOfFairness(queue, polls) })
-			})
+			price := func(queue, polling results.Outcome[results.Load]) results.Cell {
+				return ofLoad(r, queue, func(queue results.Load) results.Cell {
+					return ofLoad(r, polling, func(polls results.Load) results.Cell { return priceOfFairness(queue, polls) })
+				})
+			}
+			idle := price(r.Hot, r.Polling)
+			if !r.Work.Ran {
+				return idle
+			}
+			c := price(r.Work, r.WorkPolling)
+			if marks[c.Verdict] != "" && marks[idle.Verdict] != "" {
+				c.Figure += "\nwithout work: " + idle.Figure
+			}
+			return c
 		},
 	},
 	{
