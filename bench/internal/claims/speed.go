@@ -70,6 +70,11 @@ func (c *comparison) byLoad(r *results.Result, backends []string, judge func(rat
 	if len(verdicts) == 0 {
 		return results.Cell{Verdict: results.NotMeasured, Reason: "needs the backends " + list(backends) + " in the same run"}
 	}
+	for _, b := range backends {
+		if w := c.results[b].Warmup; w.Ran && !w.Value.Steady {
+			verdicts, findings = append(verdicts, results.Borderline), append(findings, results.Title(b)+" was not warmed up")
+		}
+	}
 	return results.Cell{Verdict: overall(verdicts...), Reason: "with the plain recipes, " + strings.Join(findings, "; ")}
 }
 

@@ -102,6 +102,7 @@ func TestVerdicts(t *testing.T) {
 		{"performance", "redis", results.NotMeasured, func(r *results.Result, _ backends) {
 			r.Plain.Fleet = results.Outcome[results.Load]{Failure: "no reply"}
 		}},
+		{"performance", all, results.Borderline, func(_ *results.Result, b backends) { b.zk.Warmup.Value.Steady = false }},
 		{"speed ranking", all, results.Differs, func(_ *results.Result, b backends) { setRate(b.redis, 100) }},
 		{"speed ranking", "zookeeper etcd", results.Borderline, func(_ *results.Result, b backends) { setRate(b.zk, 900) }},
 		{"speed ranking", "zookeeper etcd", results.DependsOnLoad, func(_ *results.Result, b backends) { setBusy(b.zk, 2000) }},
