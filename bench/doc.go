@@ -8,9 +8,8 @@
 //
 // During each closed loop, the benchmark checks that no client acquires a lock while another holds
 // it, and that tokens grow from holder to holder. A violation invalidates the results of that cell.
-// Only the grants for which several clients competed count as evidence.
-// A workload ends when a call fails or does not return in time. The cell then shows the failure and
-// no results.
+// Only the grants for which several clients competed count as evidence. A workload ends when a call
+// fails or does not return in time. The cell then shows the failure and no results.
 //
 // # Server and library
 //
@@ -37,9 +36,9 @@
 // Throughput comes from closed loops: each caller locks, unlocks and starts over. Percentiles have three
 // significant digits. If a round ends during a wait, the time waited so far counts.
 //
-// On ZooKeeper, each new name of the fleet costs a directory, which the warm-up does not practice. zk.Lock needs
-// eight requests for that instead of three, and its directories stay. The servers remove those of distlock once a
-// minute, during whichever load is running then. Clients help only above 10,000, which takes a longer duration.
+// On ZooKeeper, each new name of the fleet creates a directory. The warm-up reuses its names, so the fleet's first
+// round may be slower. zk.Lock needs eight requests for a new name instead of three, and leaves its directories
+// behind. The servers remove those of distlock once a minute, which may slow down the load that is running then.
 //
 // Latency comes from open loops: six clients make 300 calls a second, or a quarter of the backend's throughput
 // if that is less. A call is timed from its intended start, so a stall counts for each call that it holds up.

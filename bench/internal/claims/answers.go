@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"example.com/distlock/bench/internal/format"
 	"example.com/distlock/bench/internal/results"
@@ -78,16 +79,14 @@ func notExclusive(columns []*results.Result) string {
 		return ""
 	}
 	var faults []string
-	var worst results.Failover
+	var worst time.Duration
 	guarded := true
 	for _, r := range columns {
 		faults = append(faults, map[string]string{"redis": "Redis failed over", "redlock": "a Redlock node restarted empty"}[r.Backend])
-		if f := r.Forgotten().Value; f.Worst() > worst.Worst() {
-			worst = f
-		}
+		worst = max(worst, r.Forgotten().Value.Worst())
 		guarded = guarded && worstOverlap(r.Quarantined) == none
 	}
-	s := fmt.Sprintf("When %s, locks had two holders for up to %s.", strings.Join(faults, " or "), format.Duration(worst.Worst()))
+	s := fmt.Sprintf("When %s, locks had two holders for up to %s.", strings.Join(faults, " or "), format.Duration(worst))
 	if guarded {
 		s += " The quarantine option prevented that: such a server then grants no locks for a TTL."
 	}
@@ -121,7 +120,7 @@ func errata(rows []results.Row) string {
 	case len(found) == 0:
 		return "The textbook is wrong in these rows of the full report: " + list(others) + "."
 	case len(found) > named || len(others) > 0:
-		return "Contrary to the textbook, " + strings.Join(found[:min(named, len(found))], ", and ") + ". The full report shows more errors."
+		return "Contrary to the textbook, " + strings.Join(found[:min(named, len(found))], ", and ") + ". It is wrong in more rows of the full report."
 	}
 	return "Contrary to the textbook, " + strings.Join(found, ", and ") + "."
 }

@@ -21,8 +21,7 @@ const (
 // FleetClients is the number of clients in a fleet. A default ZooKeeper allows 60 connections from one address.
 const FleetClients = 32
 
-// Work is the time for which a holder keeps a contended lock. Without any, it would take the lock again
-// before a rival has been woken.
+// Work is the time for which a holder keeps a contended lock. The cost of waiting depends on it.
 const Work = time.Millisecond
 
 // PollInterval is the time between two attempts of a waiter that has no queue.
