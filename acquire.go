@@ -1,6 +1,7 @@
 package distlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,11 +86,13 @@ func (a *acquisition) run(opts []LockOption) (*Lock, error) {
 	case c.tasks.Closing():
 		return nil, ErrClosed // replaces the errors that Close has caused
 	case !errors.Is(err, errGaveUp):
-		return nil, err
-	case a.ctx.Err() != nil:
-		return nil, newWaitError(contextError(a.ctx), a.heldErr, a.lastErr)
+		return nil, classify(err)
 	}
-	return nil, newWaitError(a.wait.Err(), a.heldErr, a.lastErr)
+	lastErr := cmp.Or(a.lastErr, a.witness.Err()) // a wait in the server's queue may not notice an outage
+	if a.ctx.Err() != nil {
+		return nil, newWaitError(contextError(a.ctx), a.heldErr, lastErr)
+	}
+	return nil, newWaitError(a.wait.Err(), a.heldErr, lastErr)
 }
 
 // tellQueue lets the callers that wait for the turn learn from err, with which the call has failed.
@@ -133,7 +136,7 @@ func (a *acquisition) prepare(opts []LockOption) (err error) {
 	}
 	if a.cfg.shared() {
 		if a.cfg.standby {
-			return invalid("Shared or WithLimit", "is not for Once and Lead, which need the lock alone")
+			return invalid("Shared or WithLimit", "is not for Once, Repeat and Lead, which need the lock alone")
 		}
 		if _, ok := a.c.d.(driver.Sharer); !ok {
 			return fmt.Errorf("%w: a lock with several holders (Shared, WithLimit)", ErrUnsupported)

@@ -55,6 +55,7 @@ func DoAll(ctx context.Context, l Locker, names []string, fn func(ctx context.Co
 	defer work.cancel(ErrReleased)
 	for _, lock := range held {
 		work.add(lock)
+		lock.beginScope()
 	}
 	if err = fn(work, locks); err != nil && ctx.Err() != nil {
 		held.wasted()

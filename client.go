@@ -85,6 +85,32 @@ func (c *Client) TryLock(ctx context.Context, name string, opts ...LockOption) (
 	return c.acquire(ctx, "trylock", name, opts)
 }
 
+// Ping returns nil if the server answers, and accepts the Client's credentials. Use it in a readiness
+// probe, or to find a wrong URL at the start of a program. The error matches ErrUnavailable if the server
+// cannot be reached, or if a cluster has no majority. Ping does not retry, and takes at most 5 s.
+//
+// Ping reads a lock, and takes none. So it does not notice a server that is full or in quarantine. Of a
+// Redis Cluster, it asks one shard.
+func (c *Client) Ping(ctx context.Context) error {
+	_, err := inspect(ctx, c, "ping", "", nil, func(ctx context.Context, d driver.Driver) (none struct{}, err error) {
+		switch d := d.(type) {
+		case pinger:
+			err = d.Ping(ctx)
+		case driver.Inspector:
+			_, err = d.Inspect(ctx, "ping")
+		default:
+			err = d.Check(ctx)
+		}
+		return none, err
+	})
+	return err
+}
+
+// A pinger is a driver whose Inspect needs fewer servers than a lock does.
+type pinger interface {
+	Ping(context.Context) error
+}
+
 // Close ends the Client. Holders lose their locks with ReasonClosed. Calls that wait for a
 // lock return ErrClosed, and so do later ones.
 //
@@ -117,7 +143,7 @@ func (c *Client) shutDown() error {
 	defer cancel()
 	_, err := c.tasks.Call(ctx, c.d.Close)
 	if err = errors.Join(unconfirmed, err); err != nil {
-		return &Error{Op: "close", Backend: c.caps.Backend, Err: err}
+		return &Error{Op: "close", Backend: c.caps.Backend, Err: classify(err)}
 	}
 	return nil
 }

@@ -52,6 +52,9 @@ type loss struct {
 	LostError
 	refused  bool // Err is the result of a renewal
 	reported bool // by the call of the user that has noticed it; guarded by the holder's mutex
+
+	overrun clock.Timer // guarded by the holder's mutex
+	checkAt time.Time   // of that timer
 }
 
 // limits end a lock although its lease lives. A Span without length is no limit.
@@ -190,6 +193,9 @@ func (h *holder) cleanUp() {
 
 	h.mu.Lock()
 	reported := h.loss.reported
+	if !h.first.unlocked || len(h.others) > 0 {
+		(*overrun)(h).checkIn(max(grace, firstOverrun))
+	}
 	h.mu.Unlock()
 	if !reported {
 		h.posting.Lock()

@@ -119,7 +119,7 @@ func inspect[D driver.Driver, T any](ctx context.Context, c *Client, op, name st
 		case request.Err() != nil:
 			return none, newWaitError(request.Err(), err)
 		}
-		return none, err
+		return none, classify(err)
 	}()
 	if err != nil {
 		if c.tasks.Closing() {

@@ -18,7 +18,8 @@ import (
 //		return schedule(ctx, lock.Token()) // until ctx ends
 //	})
 //
-// fn's context ends when ctx ends or the leadership is lost. Lead waits until fn has returned:
+// fn's context ends when ctx ends or the leadership is lost. If fn goes on after a loss, the Client
+// reports [EventOverrun] again and again. Lead waits until fn has returned:
 //
 //   - If ctx has ended, Lead hands over to the next leader at once, and returns.
 //   - If the leadership was lost, or fn has failed, Lead pauses and then stands for election
@@ -36,16 +37,13 @@ func Lead(ctx context.Context, l Locker, name string, fn func(ctx context.Contex
 	if fn == nil {
 		return errNoFunc(name)
 	}
-	cfg, err := new(config).forCall(opts)
-	if err == nil && cfg.wait > 0 {
-		err = invalid("WithWait", "is not for Lead, which stands by until its context ends")
-	}
+	opts, err := standbyOptions("Lead", opts)
 	if err != nil {
 		return &Error{Op: "lock", Name: name, Err: err}
 	}
 	const minPause, maxPause = time.Second, 30 * time.Second
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
-		lock, err := l.Lock(ctx, name, append(slices.Clip(opts), standby())...)
+		lock, err := l.Lock(ctx, name, opts...)
 		switch {
 		case ctx.Err() != nil && isContextError(err):
 			return nil
@@ -57,8 +55,8 @@ func Lead(ctx context.Context, l Locker, name string, fn func(ctx context.Contex
 		err = lock.run(ctx, func(ctx context.Context, lock *Lock) error {
 			failed = lock.work(ctx, func(ctx context.Context, lock *Lock) error {
 				err := fn(ctx, lock)
-				if ctx.Err() != nil && (isContextError(err) || errors.Is(err, context.Cause(ctx))) {
-					return nil // fn has stopped because it had to
+				if interrupted(ctx, err) {
+					return nil
 				}
 				return err
 			}, EventStopped)
@@ -77,6 +75,20 @@ func Lead(ctx context.Context, l Locker, name string, fn func(ctx context.Contex
 			return nil
 		}
 	}
+}
+
+// standbyOptions returns the options for Lock of a function that stands by until its context ends.
+func standbyOptions(function string, opts []LockOption) ([]LockOption, error) {
+	cfg, err := new(config).forCall(opts)
+	if err == nil && cfg.wait > 0 {
+		err = invalid("WithWait", "is not for %s, which stands by until its context ends", function)
+	}
+	return append(slices.Clip(opts), standby()), err
+}
+
+// interrupted reports whether err says only that a function has stopped because ctx has ended.
+func interrupted(ctx context.Context, err error) bool {
+	return ctx.Err() != nil && (isContextError(err) || errors.Is(err, context.Cause(ctx)))
 }
 
 // sleep waits for d, the end of ctx, or the Close of l's Client. It returns false if ctx has ended.

@@ -1,6 +1,7 @@
 package distlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,8 @@ import (
 type Lock struct {
 	h    *holder
 	lost atomic.Pointer[chan struct{}] // nil until somebody asks for it, or the lock is lost
+
+	scoped atomic.Bool // Do or the like calls Unlock when the work has returned; see overrun
 
 	// Guarded by the holder's mutex.
 	contexts map[any]*workContext // those that Context has returned, by parent, until they end
@@ -162,12 +165,12 @@ func (l *Lock) Renew(ctx context.Context) error {
 		return ErrNotHeld
 	}
 	h, before := l.h, time.Now()
-	err := l.Err()
+	err := cmp.Or(l.Err(), contextError(ctx))
 	if err == nil {
 		call, cancel := context.WithCancel(ctx)
 		defer cancel()
-		if err = h.attempt.Lease().Renew(l.Context(call)); err != nil && ctx.Err() != nil {
-			err = contextError(ctx)
+		if err = classify(h.attempt.Lease().Renew(l.Context(call))); err != nil && ctx.Err() != nil {
+			err = newWaitError(contextError(ctx))
 		}
 	}
 	h.lock()
@@ -285,6 +288,9 @@ func (l *Lock) wasted() {
 		l.h.c.queues.Wasted(l.Name(), l.h.waited+time.Since(l.h.since))
 	}
 }
+
+// closed reports whether l's Client is closed.
+func (l *Lock) closed() bool { return !l.isZero() && l.h.c.tasks.Closing() }
 
 // isZero reports whether l is nil or the zero Lock.
 func (l *Lock) isZero() bool { return l == nil || l.h == nil }

@@ -31,6 +31,10 @@ func logged(ev Event) (slog.Level, string) {
 	switch {
 	case ev.Kind == EventLost, ev.Kind == EventWarning, ev.Kind == EventFailed && !isRoutine(ev.Err):
 		return slog.LevelWarn, ev.Kind.String()
+	case ev.Kind == EventOverrun:
+		return slog.LevelError, "work goes on without its lock"
+	case ev.Kind == EventSkipped:
+		return slog.LevelWarn, "period skipped"
 	case ev.Kind == EventWaiting && ev.Err != nil:
 		return slog.LevelWarn, "waiting for the server"
 	case ev.Kind == EventRenewed && ev.Err != nil:
@@ -87,11 +91,11 @@ func (c *Client) log(ctx context.Context, ev Event) {
 	logger.LogAttrs(ctx, level, "distlock: "+msg, attrs...)
 }
 
-// repeatsInOutage reports whether the warning ev is a failed attempt, renewal or release. An outage
-// causes these for every lock, again and again. The news of a lost lock is not one of them.
+// repeatsInOutage reports whether the warning ev is a failed attempt, renewal or release, or an overrun. An
+// outage can cause these for every lock, again and again. The news of a lost lock is not one of them.
 func repeatsInOutage(ev Event) bool {
 	switch ev.Kind {
-	case EventWaiting, EventFailed, EventRenewed:
+	case EventWaiting, EventFailed, EventRenewed, EventOverrun:
 		return true
 	case EventReleased:
 		return !errors.Is(ev.Err, ErrNotHeld)

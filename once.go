@@ -16,10 +16,9 @@ import (
 // server marks the name as done, and keeps the mark for the time keep. Until then, every call
 // of Once for this name returns false and nil without calling fn.
 //
-// To run a job once per period, put the period into the name. Choose keep longer than the last
-// caller can be late:
+// Choose keep longer than the last caller can be late. For a job that runs once per period, use [Repeat].
 //
-//	ran, err := distlock.Once(ctx, client, "invoices/2026-12-17", 48*time.Hour, sendInvoices)
+//	ran, err := distlock.Once(ctx, client, "invoices/batch-7", 48*time.Hour, sendInvoices)
 //
 // fn must return an error if it stops early, such as that of its context. Then the name is not
 // marked, and the next caller runs fn again.
@@ -56,10 +55,7 @@ func Once(ctx context.Context, l Locker, name string, keep time.Duration, fn fun
 				return err
 			}
 			late := ctx.Err() != nil // only fn knows whether it has stopped early
-			_, err := mark(context.WithoutCancel(ctx), lock, func(m driver.Marker, ctx context.Context) (bool, error) {
-				return true, m.Mark(ctx, keep)
-			})
-			if err != nil {
+			if err := setMark(context.WithoutCancel(ctx), lock, keep); err != nil {
 				return fmt.Errorf("not marked as done: %w", err)
 			}
 			if late {
@@ -75,6 +71,11 @@ var errDoneLate = errors.New("the job returned nil after its context had ended, 
 
 // maxKeep is a limit that all servers allow.
 const maxKeep = 100 * 365 * 24 * time.Hour
+
+func setMark(ctx context.Context, lock *Lock, keep time.Duration) error {
+	_, err := mark(ctx, lock, func(m driver.Marker, ctx context.Context) (bool, error) { return true, m.Mark(ctx, keep) })
+	return err
+}
 
 // mark calls f, a method of lock's driver.Marker. It retries after network errors until ctx
 // ends or the lock is lost, but not longer than a TTL.
@@ -117,9 +118,9 @@ func mark(ctx context.Context, lock *Lock, f func(driver.Marker, context.Context
 	case lock.Err() != nil:
 		return false, lock.Err()
 	case held.Err() != nil:
-		err = contextError(held)
+		return false, h.wrap("once", newWaitError(contextError(held), reason))
 	case reason != nil && isContextError(err):
 		err = fmt.Errorf("%w; previous error: %w", err, reason)
 	}
-	return false, h.wrap("once", err)
+	return false, h.wrap("once", classify(err))
 }

@@ -27,8 +27,11 @@ func openURL(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 	cli, err := conn.Dial(ctx, u)
 	if err != nil {
 		err = fmt.Errorf("etcd at %s: %w", strings.Join(u.Hosts, ","), err)
-		if errors.Is(err, rpctypes.ErrAuthFailed) {
+		switch {
+		case errors.Is(err, rpctypes.ErrAuthFailed):
 			err = &driver.PermanentError{Err: err}
+		case conn.Unanswered(err):
+			err = fmt.Errorf("%w: %w", distlock.ErrUnavailable, err)
 		}
 		return nil, err
 	}

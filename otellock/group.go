@@ -54,7 +54,7 @@ func (o *observer) group(ctx context.Context, ev distlock.Event) *group {
 	if g == nil {
 		g = newGroup(id)
 		o.groups.known[id] = g
-		o.startCounters(ctx, id.backend, g.name)
+		o.startCounters(ctx, id.backend, g)
 	}
 	return g
 }
@@ -72,9 +72,11 @@ func newGroup(id groupID) *group {
 
 // startCounters makes the counters of a group start at 0. Prometheus cannot see an increase if
 // the first value of a counter is 1, and would miss the first loss.
-func (o *observer) startCounters(ctx context.Context, backend, group string) {
+func (o *observer) startCounters(ctx context.Context, backend string, g *group) {
+	o.overruns.Add(ctx, 0, g.add...)
+	o.skipped.Add(ctx, 0, g.add...)
 	for r := distlock.ReasonExpired; r <= distlock.ReasonMaxHold; r++ {
-		o.losses.Add(ctx, 0, metric.WithAttributes(backendKey.String(backend), groupKey.String(group), errorKey.String(r.String())))
+		o.losses.Add(ctx, 0, metric.WithAttributes(backendKey.String(backend), groupKey.String(g.name), errorKey.String(r.String())))
 	}
 	for _, t := range []string{lockFailed, lockDelayed, renewalFailed, releaseDelayed, jobFailed, warning} {
 		o.errors.Add(ctx, 0, metric.WithAttributes(backendKey.String(backend), errorKey.String(t)))

@@ -9,8 +9,10 @@
 //	distlock.hold.duration  histogram, s  time that locks were held
 //	distlock.hold.active                  locks that are held now
 //	distlock.losses         counter       lost locks
+//	distlock.overruns       counter       reports of work that goes on although its lock is lost
 //	distlock.errors         counter       failures, most of them of the server
-//	distlock.job.last_done  gauge, s      Unix time at which Once last found or left a job done
+//	distlock.job.last_done  gauge, s      Unix time at which a job of Once or Repeat was last known to be done
+//	distlock.job.skipped    counter       periods of Repeat that were skipped
 //
 // All have the attribute distlock.backend, such as "redis", and all but distlock.errors have
 // distlock.group; see [Options]. The other attributes are:
@@ -20,13 +22,14 @@
 //	distlock.errors         error.type        lock_failed, lock_delayed, renewal_failed,
 //	                                          release_delayed, job_failed, warning
 //
-// distlock.wait.active does not count the replicas that stand by in Once and Lead. Each holder of a
-// shared lock counts as one lock.
+// distlock.wait.active does not count the replicas that stand by in Once, Repeat and Lead. Each holder of a
+// shared lock counts as one lock. distlock.overruns grows every 5 s while such work goes on. Of a gap
+// of more than 100 periods, distlock.job.skipped counts 100.
 //
 // A lock is delayed if Lock waits for the server. A release is delayed if the server has not
 // confirmed it when Unlock returns.
 //
-// The file dashboard.json is a Grafana dashboard for these metrics.
+// The file dashboard.json is a Grafana dashboard for these metrics, and alerts.yml has rules for Prometheus.
 //
 // # Spans
 //
@@ -87,7 +90,7 @@ const (
 	lockDelayed    = "lock_delayed"
 	renewalFailed  = "renewal_failed"
 	releaseDelayed = "release_delayed"
-	jobFailed      = "job_failed" // the function of Once or Lead
+	jobFailed      = "job_failed" // the function of Once, Repeat or Lead
 	warning        = "warning"
 )
 
@@ -120,7 +123,9 @@ type observer struct {
 	holdDuration metric.Float64Histogram
 	holdActive   metric.Int64UpDownCounter
 	losses       metric.Int64Counter
+	overruns     metric.Int64Counter
 	errors       metric.Int64Counter
+	skipped      metric.Int64Counter
 	lastDone     metric.Float64Gauge
 	groups       groups
 }
@@ -153,10 +158,14 @@ func newObserver(opts *Options) *observer {
 			metric.WithDescription("Locks that are held now."))),
 		losses: usable(m.Int64Counter("distlock.losses", metric.WithUnit("{lock}"),
 			metric.WithDescription("Lost locks."))),
+		overruns: usable(m.Int64Counter("distlock.overruns", metric.WithUnit("{report}"),
+			metric.WithDescription("Reports of work that goes on although its lock is lost."))),
+		skipped: usable(m.Int64Counter("distlock.job.skipped", metric.WithUnit("{period}"),
+			metric.WithDescription("Periods of Repeat that were skipped."))),
 		errors: usable(m.Int64Counter("distlock.errors", metric.WithUnit("{error}"),
 			metric.WithDescription("Failures, most of them of the server."))),
 		lastDone: usable(m.Float64Gauge("distlock.job.last_done", metric.WithUnit("s"),
-			metric.WithDescription("Unix time at which Once last found or left a job done."))),
+			metric.WithDescription("Unix time at which a job of Once or Repeat was last known to be done."))),
 		groups: groups{of: o.Group, known: map[groupID]*group{}},
 	}
 }
@@ -210,6 +219,10 @@ func (o *observer) observe(ctx context.Context, ev distlock.Event) {
 		o.span(ctx, "distlock.wait", ev, ev.Waited, outcome, errorType)
 	case distlock.EventDone:
 		o.lastDone.Record(ctx, float64(ev.At.UnixMilli())/1000, g.record...)
+	case distlock.EventSkipped:
+		o.skipped.Add(ctx, 1, g.add...)
+	case distlock.EventOverrun:
+		o.overruns.Add(ctx, 1, g.add...)
 	case distlock.EventReleased, distlock.EventLost:
 		o.holdActive.Add(ctx, -1, g.add...)
 		outcome, errorType := holdOutcome(ev)

@@ -18,6 +18,21 @@ func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error)
 	return v.Info(), err
 }
 
+// Ping asks for a majority. For Inspect, half of an even number of nodes can be enough.
+func (b *backend) Ping(ctx context.Context) error {
+	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
+		_, err := redisnode.Read(ctx, n.Client, b.layout.Lock("ping"))
+		return true, err
+	})
+	var answered tally
+	round.Undecided = func() bool { return !b.won(answered) }
+	for range round.Answers(ctx) {
+		answered.add(true)
+	}
+	answered.failed = round.Failed
+	return b.outcome("ping", answered)
+}
+
 var _ lease.Guesser = (*backend)(nil)
 
 // Candidates implements lease.Guesser.

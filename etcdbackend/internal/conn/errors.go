@@ -1,6 +1,7 @@
 package conn
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -118,6 +119,11 @@ func interrupted(err error) bool {
 	}
 	return code == codes.Unavailable || code == codes.Canceled || code == codes.DeadlineExceeded ||
 		rpctypes.ErrorDesc(err) == "raft: stopped" // the member shuts down, and may have logged the request
+}
+
+// Unanswered reports whether err, an error of Dial, says that no member could serve the login.
+func Unanswered(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || interrupted(err) || declined(err)
 }
 
 // A notSentError is the error of a request that was not sent.

@@ -49,7 +49,7 @@ func (q *Queue[H]) Forget(w *Witness) {
 	q.shard.Lock()
 	defer q.shard.Unlock()
 	q.witnesses = slices.DeleteFunc(q.witnesses, func(other *Witness) bool { return other == w })
-	if err := w.failure(); err != nil {
+	if err := w.Err(); err != nil {
 		q.failure = err
 	}
 	q.heldAt = time.Now()
@@ -87,7 +87,7 @@ func (q *Queue[H]) status() (_ Status, current bool) {
 	case q.holder != none:
 		return Status{Held: q.heldErr()}, !q.releasing
 	case len(q.witnesses) > 0:
-		if err := q.witnesses[len(q.witnesses)-1].failure(); err != nil {
+		if err := q.witnesses[len(q.witnesses)-1].Err(); err != nil {
 			return Status{Failure: err}, true
 		}
 		return Status{Held: q.heldErr()}, true
@@ -97,8 +97,9 @@ func (q *Queue[H]) status() (_ Status, current bool) {
 	return Status{Failure: q.failure}, false
 }
 
-func (w *Witness) failure() error {
-	if w.Failure == nil {
+// Err returns the error of the last renewal of w's place. w may be nil.
+func (w *Witness) Err() error {
+	if w == nil || w.Failure == nil {
 		return nil
 	}
 	return w.Failure()

@@ -1,0 +1,85 @@
+package distlock
+
+import (
+	"slices"
+	"time"
+)
+
+// A Schedule says when the periods of [Repeat] begin. [Every] returns one, and so do the parsers of
+// github.com/robfig/cron.
+//
+// All replicas must get the same times, whenever they have started. So Repeat refuses a schedule that counts
+// from the time that it is given, such as cron's "@every 1h". For the same reason, it passes times in UTC. For
+// another zone, name it in the schedule, as in "CRON_TZ=Europe/Berlin 30 4 * * *".
+type Schedule interface {
+	// Next returns the first time of the schedule after t, or the zero Time if there is none.
+	// t may be in the past or in the future.
+	Next(t time.Time) time.Time
+}
+
+// Every returns a Schedule whose periods begin at the multiples of d, as [time.Time.Truncate] counts them.
+// Hours begin on the hour, days at midnight UTC, and weeks on Monday. d must be at least 10 ms.
+func Every(d time.Duration) Schedule { return interval(d) }
+
+type interval time.Duration
+
+const minInterval = 10 * time.Millisecond
+
+func (d interval) Next(t time.Time) time.Time {
+	return t.Truncate(time.Duration(d)).Add(time.Duration(d))
+}
+
+// checkSchedule returns an error if s has no times, or if replicas would not agree on them.
+func checkSchedule(s Schedule, now time.Time) error {
+	if s == nil {
+		return invalid("Schedule", "must not be nil")
+	}
+	if d, ok := s.(interval); ok && time.Duration(d) < minInterval {
+		return invalid("Every", "must be at least %v, got %v", minInterval, time.Duration(d))
+	}
+	switch next := s.Next(now).UTC(); {
+	case next.IsZero():
+		if len(latestPeriods(s, time.Time{}, now)) == 0 {
+			return invalid("Schedule", "has no times")
+		}
+	case !next.After(now):
+		return invalid("Schedule", "must return a later time, but Next(%v) is %v", now, next)
+	case !s.Next(next.Add(-1)).Equal(next):
+		return invalid("Schedule", "counts from the time that it is given, so replicas would not agree on the periods: use distlock.Every")
+	}
+	return nil
+}
+
+// nextPeriod returns the first time of s after t. ok is false if there is none.
+func nextPeriod(s Schedule, t time.Time) (next time.Time, ok bool) {
+	next = s.Next(t).UTC()
+	return next, next.After(t)
+}
+
+// latestPeriods returns the times of s after the time since and until now, in order, but only the last
+// recorded ones. A Schedule cannot count backwards, so it goes back in steps that double.
+func latestPeriods(s Schedule, since, now time.Time) (periods []time.Time) {
+	for to, back := now, time.Second; to.After(since) && len(periods) < recorded && back < maxKeep; back *= 2 {
+		from := now.Add(-back)
+		if from.Before(since) {
+			from = since
+		}
+		var step []time.Time
+		for t, ok := nextPeriod(s, from); ok && !t.After(to); t, ok = nextPeriod(s, t) {
+			step = append(step[max(0, len(step)-recorded):], t)
+		}
+		periods, to = slices.Concat(step, periods), from
+	}
+	return periods[max(0, len(periods)-recorded):]
+}
+
+// keepFor returns how long the mark of the period due must last, as long as latestPeriods can return it.
+func keepFor(s Schedule, due, now time.Time) time.Duration {
+	for range recorded {
+		var ok bool
+		if due, ok = nextPeriod(s, due); !ok {
+			return maxKeep
+		}
+	}
+	return min(max(due.Sub(now), 0), maxKeep-maxSkew) + maxSkew
+}
