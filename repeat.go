@@ -53,8 +53,8 @@ const (
 // A job is one call of Repeat.
 //
 // A period is settled when it has a mark: it was done, or was reported as skipped. Whoever holds the
-// job's lock settles the periods in order. So all periods before the latest mark are settled, and a replica
-// whose clock is behind cannot run a period after a later one.
+// job's lock settles the periods in order, so the search for open ones can stop at the latest mark. Skipped
+// periods get a mark too. Otherwise each replica would report them, and one whose clock is behind would run them.
 type job struct {
 	locker   Locker
 	name     string

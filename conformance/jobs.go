@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -118,6 +119,87 @@ func once() []Case {
 				}
 			},
 		},
+		{
+			Name:  "once/each-period",
+			Rule:  "If several Clients call Repeat, its runs do not overlap, and no period that is done runs again. A period without a successful run is reported as skipped.",
+			needs: all(marks),
+			waits: true,
+			run:   (*env).repeat,
+		},
+	}
+}
+
+// from is a schedule that has no periods before its start. So Repeat has no earlier ones to look up.
+type from struct {
+	start time.Time
+	every distlock.Schedule
+}
+
+func (s from) Next(t time.Time) time.Time {
+	if t.Before(s.start) {
+		t = s.start
+	}
+	return s.every.Next(t)
+}
+
+// repeat lets the first run of a job fail for as long as its period lasts, and ends after three that succeed.
+func (e *env) repeat() {
+	const period = 100 * time.Millisecond
+	ctx, stop := e.withTimeout()
+	defer stop()
+	name := e.name("job")
+	var mu sync.Mutex
+	var failing time.Time
+	var done []string
+	skipped := map[string]bool{}
+	nameOf := func(due time.Time) string { return name + "/" + due.Format(time.RFC3339Nano) }
+	observer := distlock.WithObserver(func(_ context.Context, ev distlock.Event) {
+		mu.Lock()
+		defer mu.Unlock()
+		if ev.Kind == distlock.EventSkipped {
+			skipped[ev.Name] = true
+		}
+		if ev.Kind == distlock.EventDone && ev.Held > 0 {
+			if done = append(done, ev.Name); len(done) == 3 {
+				stop()
+			}
+		}
+	})
+	var runners exclusion.Holders
+	job := func(_ context.Context, _ *distlock.Lock, due time.Time) error {
+		if runners.Enter() != nil {
+			e.reportOverlap(name, "two runs overlap")
+		}
+		defer runners.Leave()
+		time.Sleep(period / 10) // so that the others ask meanwhile
+		mu.Lock()
+		defer mu.Unlock()
+		if slices.Contains(done, nameOf(due)) {
+			e.Errorf("%s runs again after it was done", nameOf(due))
+		}
+		if failing = cmp.Or(failing, due); due.Equal(failing) {
+			return errors.New("the job has failed")
+		}
+		return nil
+	}
+	schedule := from{time.Now(), distlock.Every(period)}
+	var wg sync.WaitGroup
+	for range 3 {
+		l := e.locker(observer)
+		wg.Go(func() {
+			if err := distlock.Repeat(ctx, l, name, schedule, job); err != nil {
+				e.Errorf("Repeat: %v, want nil after the end of its context", err)
+			}
+		})
+	}
+	wg.Wait()
+	mu.Lock()
+	defer mu.Unlock()
+	if len(done) < 3 {
+		e.unlessStalledInWait().Fatalf("only these periods were done: %q", done)
+	}
+	if !skipped[nameOf(failing)] {
+		e.Errorf("%s has failed, but was not reported as skipped", nameOf(failing))
 	}
 }
 

@@ -103,6 +103,15 @@ var planted = slices.Concat([]plantedFault{
 			return g, err
 		}
 	})},
+	{"an outage is reported as permanent", "errors/unavailable", broken(func(f *faults) {
+		f.acquire = func(ctx context.Context, l *faultyLock) (uint64, error) {
+			g, err := l.Lock.Acquire(ctx)
+			if err != nil {
+				err = &driver.PermanentError{Err: err}
+			}
+			return g, err
+		}
+	})},
 	{"failed releases count as successful", "errors/unlock-out-of-reach", broken(func(f *faults) {
 		f.release = func(ctx context.Context, l *faultyLock) error { _ = l.Lock.Release(ctx); return nil }
 	})},
@@ -116,6 +125,9 @@ var planted = slices.Concat([]plantedFault{
 	})},
 
 	{"marks are forgotten", "once/one-run", broken(func(f *faults) {
+		f.marked = func(context.Context, *faultyLock) (bool, error) { return false, nil }
+	})},
+	{"marks are forgotten", "once/each-period", broken(func(f *faults) {
 		f.marked = func(context.Context, *faultyLock) (bool, error) { return false, nil }
 	})},
 	{"unfinished jobs are marked", "once/runs-again-after-a-failure", broken(func(f *faults) {

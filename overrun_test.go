@@ -1,0 +1,106 @@
+package distlock_test
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/distlock"
+)
+
+// overruns returns when the overruns of "n" were reported, counted from its loss.
+func (ev *events) overruns() (after []time.Duration) {
+	synctest.Wait()
+	for _, o := range ev.of(distlock.EventOverrun) {
+		if o.Name == "n" {
+			after = append(after, o.At.Sub(ev.of(distlock.EventLost)[0].At))
+		}
+	}
+	return after
+}
+
+func TestOverrunIsReportedUntilTheWorkEnds(t *testing.T) {
+	type work = func(context.Context, *distlock.Lock) error
+	for name, call := range map[string]func(context.Context, distlock.Locker, work){
+		"Do":   func(ctx context.Context, l distlock.Locker, fn work) { _ = distlock.Do(ctx, l, "n", fn) },
+		"Lead": func(ctx context.Context, l distlock.Locker, fn work) { _ = distlock.Lead(ctx, l, "n", fn) },
+		"Once": func(ctx context.Context, l distlock.Locker, fn work) { _, _ = distlock.Once(ctx, l, "n", keep, fn) },
+		"DoAll": func(ctx context.Context, l distlock.Locker, fn work) {
+			_ = distlock.DoAll(ctx, l, []string{"m", "n"}, func(ctx context.Context, _ []*distlock.Lock) error { return fn(ctx, nil) })
+		},
+		"Repeat": func(ctx context.Context, l distlock.Locker, fn work) {
+			_ = distlock.Repeat(ctx, l, "n", at(1), func(ctx context.Context, lock *distlock.Lock, _ time.Time) error { return fn(ctx, lock) })
+		},
+		"Do inside Lock": func(ctx context.Context, l distlock.Locker, fn work) {
+			lock, _ := l.Lock(ctx, "n")
+			_ = distlock.Do(lock.Context(ctx), l, "n", fn, distlock.Reentrant())
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, kind{}, func(e *env) {
+				var seen events
+				ctx, cancel := context.WithCancel(bg)
+				call(ctx, e.locker("a", distlock.WithObserver(seen.observe)), func(context.Context, *distlock.Lock) error {
+					defer cancel()
+					e.s.Expire("n")
+					time.Sleep(12 * time.Second)
+					return nil
+				})
+				time.Sleep(time.Minute)
+				if got, want := seen.overruns(), []time.Duration{time.Second, 6 * time.Second, 11 * time.Second}; !slices.Equal(got, want) {
+					e.Fatalf("overruns after %v, want %v", got, want)
+				}
+				e.is(seen.of(distlock.EventOverrun)[0].Err, distlock.ErrLost)
+			})
+		})
+	}
+}
+
+func TestNoOverrunIfTheWorkMayHaveStopped(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		var seen events
+		l := e.locker("a", distlock.WithTTL(time.Minute), distlock.WithSafetyMargin(10*time.Second), distlock.WithObserver(seen.observe))
+		limit := distlock.WithMaxHold(time.Second)
+		_ = distlock.Do(bg, l, "n", func(context.Context, *distlock.Lock) error {
+			time.Sleep(10 * time.Second) // stops within the margin
+			return nil
+		}, limit)
+		_ = distlock.Do(bg, l, "n", func(ctx context.Context, lock *distlock.Lock) error {
+			<-ctx.Done()
+			_ = lock.Unlock()
+			time.Sleep(time.Minute)
+			return nil
+		}, limit)
+		e.lock(l, "n", limit) // its caller need not call Unlock
+		time.Sleep(time.Minute)
+		if got := seen.overruns(); len(got) > 0 {
+			e.Errorf("overruns after %v", got)
+		}
+	})
+}
+
+func TestOverrunsDoNotFloodTheLog(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		var log strings.Builder
+		l := e.locker("a", distlock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		var wg sync.WaitGroup
+		for i := range 30 {
+			wg.Go(func() {
+				_ = distlock.Do(bg, l, strings.Repeat("n", i+1), func(context.Context, *distlock.Lock) error {
+					time.Sleep(3 * time.Second)
+					return nil
+				}, distlock.WithMaxHold(time.Second))
+			})
+		}
+		wg.Wait()
+		e.is(l.Close(), nil)
+		if n := strings.Count(log.String(), `level=ERROR msg="distlock: work goes on without its lock"`); n != 10 || !strings.Contains(log.String(), "count=20") {
+			e.Errorf("want 10 of 30 overruns, and the number of the others:\n%s", &log)
+		}
+	})
+}

@@ -1,0 +1,465 @@
+package distlock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/lib/memserver"
+)
+
+// Virtual time begins at midnight, and the periods of these tests are minutes, counted from there.
+var midnight = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// A fleet has the replicas of a periodic job, and a journal of its runs and reports.
+type fleet struct {
+	*env
+	schedule distlock.Schedule
+	work     func(ctx context.Context, minute int) error // nil succeeds at once
+
+	mu      sync.Mutex
+	journal []string
+	working *distlock.Lock
+}
+
+// A replica is a call of Repeat with a Client of its own.
+type replica struct {
+	skew   atomic.Int64 // of its clock
+	client *distlock.Client
+	stop   func()
+}
+
+func (e *env) fleet(work func(ctx context.Context, minute int) error) *fleet {
+	return &fleet{env: e, schedule: distlock.Every(time.Minute), work: work}
+}
+
+func (f *fleet) note(format string, args ...any) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.journal = append(f.journal, fmt.Sprintf(format, args...))
+}
+
+func (f *fleet) observe(_ context.Context, ev distlock.Event) {
+	due, _ := time.Parse(time.RFC3339, strings.TrimPrefix(ev.Name, "job/"))
+	switch minute := due.Sub(midnight) / time.Minute; {
+	case ev.Kind == distlock.EventDone:
+		f.note("done %d", minute)
+	case ev.Kind == distlock.EventSkipped && ev.Err != nil:
+		f.note("skip %d: %v", minute, ev.Err)
+	case ev.Kind == distlock.EventSkipped:
+		f.note("skip %d", minute)
+	case ev.Kind == distlock.EventWarning && strings.Contains(ev.Err.Error(), "is new"):
+		f.note("new %d", minute)
+	case ev.Kind == distlock.EventWarning && strings.Contains(ev.Err.Error(), "so long"):
+		f.note("long %d", minute)
+	}
+}
+
+func (f *fleet) job(ctx context.Context, lock *distlock.Lock, due time.Time) (err error) {
+	f.mu.Lock()
+	if f.working.Err() == nil {
+		f.Errorf("the run of %v overlaps with another", due)
+	}
+	if lock.Name() != "job" || lock.Token() <= f.working.Token() || due.Location() != time.UTC {
+		f.Errorf("run of %v with lock %q and token %v, after %v", due, lock.Name(), lock.Token(), f.working.Token())
+	}
+	f.working = lock
+	f.mu.Unlock()
+	minute := int(due.Sub(midnight) / time.Minute)
+	if f.work != nil {
+		err = f.work(ctx, minute)
+	}
+	if err != nil {
+		f.note("fail %d", minute)
+	}
+	return err
+}
+
+func (f *fleet) start(name string, skew time.Duration, opts ...distlock.LockOption) *replica {
+	r := &replica{client: f.locker(name, distlock.WithObserver(f.observe))}
+	r.skew.Store(int64(skew))
+	now := func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) }
+	ctx, cancel := context.WithCancel(bg)
+	var running sync.WaitGroup
+	running.Go(func() { f.is(distlock.RepeatAt(ctx, now, r.client, "job", f.schedule, f.job, opts...), nil) })
+	r.stop = func() { cancel(); running.Wait() }
+	f.Cleanup(r.stop)
+	synctest.Wait()
+	return r
+}
+
+// until sleeps until a time in minutes, and checks the journal since the last call.
+func (f *fleet) until(minutes float64, want ...string) {
+	f.Helper()
+	if got := f.journalUntil(minutes); !slices.Equal(got, want) {
+		f.Errorf("until minute %v:\n got %q\nwant %q", minutes, got, want)
+	}
+}
+
+func (f *fleet) journalUntil(minutes float64) []string {
+	time.Sleep(time.Until(midnight.Add(time.Duration(minutes * float64(time.Minute)))))
+	synctest.Wait()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	journal := f.journal
+	f.journal = nil
+	return journal
+}
+
+// series returns the entries of the minutes from first to last.
+func series(what string, first, last int) (entries []string) {
+	for m := first; m <= last; m++ {
+		entries = append(entries, fmt.Sprint(what, " ", m))
+	}
+	return entries
+}
+
+// takes returns work that needs d in one minute, and no time in the others.
+func takes(d time.Duration, in int) func(context.Context, int) error {
+	return func(ctx context.Context, minute int) error {
+		if minute != in {
+			return nil
+		}
+		select {
+		case <-time.After(d):
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func TestRepeatRunsEachPeriodOnce(t *testing.T) {
+	each(t, func(e *env) {
+		f := e.fleet(func(_ context.Context, minute int) error {
+			e.took(midnight.Add(time.Duration(minute)*time.Minute), 0, soon)
+			return nil
+		})
+		f.until(0.5)
+		replicas := []*replica{f.start("a", 0), f.start("b", 0), f.start("c", 0)}
+		f.until(3.5, "new 0", "done 1", "done 2", "done 3")
+		e.free() // between runs, a crash blocks nobody
+		for _, r := range replicas {
+			r.stop()
+		}
+		f.start("d", 0)
+		f.until(4.5, "done 4")
+	})
+}
+
+func TestRepeatAfterACrash(t *testing.T) {
+	each(t, func(e *env) {
+		f := e.fleet(takes(10*time.Second, 1))
+		f.start("a", 0)
+		f.until(0.5, "new 0")
+		f.start("b", -time.Second)
+		f.until(1.1)
+		defer e.s.Partition("a")()
+		f.until(2.5, "fail 1", "done 1", "done 2")
+	})
+}
+
+func TestRepeatHandsOverAtShutdown(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(takes(12*time.Second, 1))
+		a := f.start("a", 0)
+		f.until(0.5, "new 0")
+		f.start("b", -time.Second)
+		f.until(1.1)
+		a.stop()
+		f.until(1.3, "fail 1", "done 1")
+	})
+}
+
+func TestRepeatAfterAFailure(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		var tries atomic.Int32
+		f := e.fleet(func(_ context.Context, minute int) error {
+			if minute == 1 && tries.Add(1) < 3 || minute == 2 {
+				return distlock.ErrInvalid // of another call, so no reason to give up
+			}
+			return nil
+		})
+		f.start("a", 0)
+		f.until(1.9, "new 0", "fail 1", "fail 1", "done 1")
+		got := f.journalUntil(3) // the pause does not delay the next period
+		if tries := len(got) - 2; tries < 5 || tries > 8 || !slices.Equal(slices.Compact(got), []string{"fail 2", "skip 2", "done 3"}) {
+			e.Errorf("got %d tries and %q, want pauses that grow, and then the next period", tries, got)
+		}
+	})
+}
+
+func TestRepeatWithALongRun(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(takes(200*time.Second, 1))
+		f.start("a", 0)
+		f.start("b", 0)
+		f.until(2.9, "new 0")
+		f.until(4.3, "long 1")
+		f.until(4.4, "done 1", "skip 2", "skip 3", "done 4")
+	})
+}
+
+func TestRepeatWithMaxHold(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(takes(time.Hour, 1))
+		f.start("a", 0, distlock.WithMaxHold(70*time.Second))
+		f.until(3, "new 0", "fail 1", "skip 1", "done 2", "done 3")
+	})
+}
+
+func TestRepeatAfterAnOutage(t *testing.T) {
+	each(t, func(e *env) {
+		f := e.fleet(nil)
+		f.start("a", 0)
+		f.start("b", 0)
+		f.until(1.5, "new 0", "done 1")
+		outage := e.inject(memserver.Fault{Kind: memserver.FailBefore, Times: -1})
+		f.until(4.5)
+		outage.Remove()
+		f.until(5.5, "skip 2", "skip 3", "done 4", "done 5")
+	})
+}
+
+// A replica that was away for longer than marks last reports the gap only if nobody has filled it.
+func TestRepeatAfterALongPause(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(nil)
+		a, b := f.start("a", 0), f.start("b", 0)
+		f.until(1.5, "new 0", "done 1")
+		heal := e.s.Partition("a")
+		f.until(120.5, series("done", 2, 120)...)
+		heal()
+		f.until(121.5, "done 121")
+		b.stop()
+		a.skew.Store(int64(3 * time.Hour)) // as after a suspend
+		f.until(121.9, slices.Concat(
+			[]string{"skip 122: so were all periods before 2000-01-01T03:22:00Z"}, series("skip", 202, 300), []string{"done 301"})...)
+	})
+}
+
+func TestRepeatAfterALateStart(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(nil)
+		f.start("a", 0).stop()
+		f.until(1.5, "new 0")
+		f.start("b", 0).stop()
+		f.until(100.9, "done 1")
+		f.start("c", 0).stop()
+		f.until(200.5, append(series("skip", 2, 99), "done 100")...)
+		f.start("d", 0)
+		f.until(201.5, "new 200", "done 201")
+	})
+}
+
+func TestRepeatStartsDuringAnOutage(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(nil)
+		heal := e.s.Partition("a")
+		f.start("a", 0)
+		f.until(2.5)
+		heal()
+		f.until(2.9, "new 0", "skip 1", "done 2")
+	})
+}
+
+func TestRepeatWithSkewedClocks(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(nil)
+		f.start("behind", 0)
+		f.until(1.5, "new 0", "done 1")
+		ahead := f.start("ahead", 10*time.Minute)
+		f.until(2.5, append(series("skip", 2, 10), "done 11", "done 12")...)
+		ahead.stop()
+		f.until(13.5, "done 13")
+	})
+}
+
+// The periods are so short that 100 of them are less than the skew.
+func TestRepeatMarksOutlastTheSkew(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(nil)
+		f.schedule = distlock.Every(time.Second)
+		ahead := f.start("ahead", 10*time.Minute)
+		f.journalUntil(0.1)
+		ahead.stop()
+		f.journalUntil(10.05)
+		f.start("behind", 0)
+		f.until(10.1)
+	})
+}
+
+func TestRepeatWhenTheClockIsSetBack(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(nil)
+		a := f.start("a", 24*time.Hour)
+		f.until(1.5, "new 1440", "done 1441")
+		a.skew.Add(int64(-5 * time.Minute))
+		f.until(2.5, "done 1437") // before the job's first mark
+		a.skew.Store(0)
+		f.until(4.5, "done 3", "done 4")
+		a.skew.Store(int64(-2 * time.Minute))
+		f.until(7.5, "done 5")
+	})
+}
+
+func TestRepeatDoesNotRunAgainForAMissingMark(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		var runs atomic.Int32
+		f := e.fleet(func(context.Context, int) error { runs.Add(1); return nil })
+		f.start("a", 0)
+		f.until(0.5, "new 0")
+		refusal := e.inject(memserver.Fault{Op: memserver.Mark, Kind: memserver.FailBefore, Times: -1})
+		f.until(2.1)
+		refusal.Remove()
+		f.until(2.99, "done 1", "done 2")
+		if runs.Load() != 2 {
+			e.Errorf("%d runs in two periods", runs.Load())
+		}
+	})
+}
+
+// Whatever happens, each period is done or reported, in order, and nothing follows a done period.
+func TestRepeatUnderRandomFaults(t *testing.T) {
+	for seed := range uint64(2) {
+		where(t, func(k kind) bool { return !k.Quiet && k.Polling != k.Sessions }, func(e *env) {
+			const minutes = 12
+			dice := rand.New(rand.NewPCG(seed, 0))
+			within := func(d time.Duration) time.Duration { return time.Duration(dice.Int64N(int64(d))) }
+			f := e.fleet(func(ctx context.Context, minute int) error {
+				if minute%7 == 3 {
+					return errors.New("planted")
+				}
+				return takes(time.Duration(minute%5)*20*time.Second, minute)(ctx, minute)
+			})
+			replicas := []*replica{f.start("0", 0), f.start("1", 0), f.start("2", 0)}
+			time.Sleep(2 * time.Minute) // by a clock that is behind, the job would be new again
+			for time.Since(midnight) < minutes*time.Minute {
+				time.Sleep(within(time.Minute))
+				i := dice.IntN(len(replicas))
+				heal := e.s.Partition(fmt.Sprint(i))
+				time.Sleep(within(4 * ttl))
+				if dice.IntN(2) == 0 {
+					replicas[i].stop()
+					replicas[i] = f.start(fmt.Sprint(i), -within(2*time.Minute))
+				}
+				heal()
+			}
+			journal := f.journalUntil(minutes + 5)
+			last, done := 0, true
+			for _, entry := range journal {
+				var what string
+				var minute int
+				if _, _ = fmt.Sscan(entry, &what, &minute); what != "done" && what != "skip" {
+					continue
+				}
+				if minute != last+1 && (minute != last || done) { // a report is repeated if its mark has failed
+					e.Fatalf("seed %d: %q is out of order in %q", seed, entry, journal)
+				}
+				last, done = minute, what == "done"
+			}
+			if last < minutes {
+				e.Errorf("seed %d: the journal ends early: %q", seed, journal)
+			}
+		})
+	}
+}
+
+// scheduleFunc is a Schedule.
+type scheduleFunc func(time.Time) time.Time
+
+func (f scheduleFunc) Next(t time.Time) time.Time { return f(t) }
+
+// at returns a schedule with these minutes, in a zone other than UTC.
+func at(minutes ...time.Duration) scheduleFunc {
+	return func(t time.Time) time.Time {
+		for _, m := range minutes {
+			if due := midnight.Add(m * time.Minute); due.After(t) {
+				return due.In(time.FixedZone("", 345*60))
+			}
+		}
+		return time.Time{}
+	}
+}
+
+func TestRepeatUntilTheScheduleEnds(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(nil)
+		l := e.locker("a", distlock.WithObserver(f.observe))
+		for range 2 {
+			e.is(distlock.Repeat(bg, l, "job", at(1, 2, 50), f.job), nil)
+		}
+		e.took(midnight, 50*time.Minute, 50*time.Minute+soon)
+		f.until(50, "done 1", "done 2", "done 50")
+	})
+}
+
+func TestRepeatEnds(t *testing.T) {
+	hourly := distlock.Every(time.Hour)
+	bubble(t, kind{}, func(e *env) {
+		l := e.locker("a")
+		time.AfterFunc(time.Minute+time.Second, func() { _ = l.Close() })
+		e.is(distlock.Repeat(bg, l, "job", hourly, e.fleet(nil).job), distlock.ErrClosed)
+		e.took(midnight, time.Minute+time.Second, time.Minute+time.Second)
+
+		ctx, cancel := context.WithCancel(bg)
+		failure := errors.New("cannot flush")
+		e.is(distlock.Repeat(ctx, e.locker("b"), "job", hourly, func(context.Context, *distlock.Lock, time.Time) error {
+			cancel()
+			return failure
+		}), failure)
+
+		withoutMarks, err := distlock.New(&idleDriver{})
+		e.is(err, nil)
+		defer withoutMarks.Close()
+		e.is(distlock.Repeat(bg, withoutMarks, "job", hourly, e.fleet(nil).job), distlock.ErrUnsupported)
+	})
+}
+
+func TestRepeatRefusesWrongCalls(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		l, job, hourly := e.locker("a"), e.fleet(nil).job, distlock.Every(time.Hour)
+		relative := scheduleFunc(func(t time.Time) time.Time { return t.Add(time.Hour) })
+		for want, err := range map[string]error{
+			"fn must not be nil":         distlock.Repeat(bg, l, "job", hourly, nil),
+			"Schedule must not be nil":   distlock.Repeat(bg, l, "job", nil, job),
+			"at least 10ms, got 0s":      distlock.Repeat(bg, l, "job", distlock.Every(0), job),
+			"at least 10ms, got 60ns":    distlock.Repeat(bg, l, "job", distlock.Every(60), job),
+			"replicas would not agree":   distlock.Repeat(bg, l, "job", relative, job),
+			"must return a later time":   distlock.Repeat(bg, l, "job", scheduleFunc(func(t time.Time) time.Time { return t }), job),
+			"has no times":               distlock.Repeat(bg, l, "job", at(), job),
+			"must not be empty":          distlock.Repeat(bg, l, "", hourly, job),
+			"at most 481 bytes":          distlock.Repeat(bg, l, strings.Repeat("n", 482), hourly, job),
+			"at most 512 bytes":          distlock.Repeat(bg, distlock.Namespaced(l, strings.Repeat("n", 500)), "job", hourly, job),
+			"WithWait is not for Repeat": distlock.Repeat(bg, l, "job", hourly, job, distlock.WithWait(time.Second)),
+			"need the lock alone":        distlock.Repeat(bg, l, "job", hourly, job, distlock.Shared()),
+		} {
+			if !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), want) {
+				e.Errorf("got %v, want ErrInvalid with %q", err, want)
+			}
+		}
+		e.took(midnight, 0, 0)
+	})
+}
+
+func TestEvery(t *testing.T) {
+	berlin := time.FixedZone("CET", 3600)
+	for d, want := range map[time.Duration]string{
+		15 * time.Minute:   "2026-12-17T09:15:00Z",
+		24 * time.Hour:     "2026-12-18T00:00:00Z",
+		7 * 24 * time.Hour: "2026-12-21T00:00:00Z",
+	} {
+		if got := distlock.Every(d).Next(time.Date(2026, 12, 17, 10, 0, 0, 0, berlin)).UTC().Format(time.RFC3339); got != want {
+			t.Errorf("Every(%v): got %s, want %s", d, got, want)
+		}
+	}
+}

@@ -1,0 +1,189 @@
+package distlock_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/memserver"
+)
+
+// allCalls makes each call that needs the server, all at once. It returns their errors by name.
+func allCalls(ctx context.Context, l *distlock.Client, held *distlock.Lock) map[string]error {
+	calls := map[string]func() error{
+		"Lock":        func() error { _, err := l.Lock(ctx, "a"); return err },
+		"second Lock": func() error { _, err := l.Lock(ctx, "a"); return err },
+		"TryLock":     func() error { _, err := l.TryLock(ctx, "b"); return err },
+		"TryDo":       func() error { _, err := distlock.TryDo(ctx, l, "b", succeed); return err },
+		"Do":          func() error { return distlock.Do(ctx, l, "c", succeed, distlock.WithWait(time.Second)) },
+		"Once":        func() error { _, err := distlock.Once(ctx, l, "d", keep, succeed); return err },
+		"DoAll": func() error {
+			return distlock.DoAll(ctx, l, []string{"e", "f"}, func(context.Context, []*distlock.Lock) error { return nil })
+		},
+		"Ping":        func() error { return l.Ping(ctx) },
+		"Inspect":     func() error { _, err := l.Inspect(ctx, "g"); return err },
+		"ForceUnlock": func() error { return l.ForceUnlock(ctx, "g", 32) },
+	}
+	if held != nil {
+		calls["Renew"] = func() error { return held.Renew(ctx) }
+	}
+	errs := map[string]error{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for name, call := range calls {
+		wg.Go(func() {
+			err := call()
+			mu.Lock()
+			defer mu.Unlock()
+			errs[name] = err
+		})
+	}
+	wg.Wait()
+	return errs
+}
+
+func (e *env) allUnavailable(want bool, errs map[string]error) {
+	e.Helper()
+	for name, err := range errs {
+		if err == nil || errors.Is(err, distlock.ErrUnavailable) != want || errors.Is(err, distlock.ErrHeld) {
+			e.Errorf("%s: %v; want an error that matches ErrUnavailable: %t", name, err, want)
+		}
+	}
+}
+
+var outages = map[string]func(*env){
+	"refused": func(e *env) { e.inject(memserver.Fault{Kind: memserver.FailBefore, Times: -1}) },
+	"silent":  func(e *env) { e.Cleanup(e.s.Partition("a")) },
+}
+
+func TestOutageMatchesErrUnavailable(t *testing.T) {
+	for name, begin := range outages {
+		t.Run(name, func(t *testing.T) {
+			each(t, func(e *env) {
+				l, fresh := e.locker("a"), e.locker("a")
+				held, released := e.lock(l, "held"), e.lock(l, "released")
+				e.is(l.Ping(bg), nil)
+				begin(e)
+				for _, limit := range []time.Duration{soon, 10 * ttl} {
+					ctx, cancel := context.WithTimeout(bg, limit)
+					e.allUnavailable(true, allCalls(ctx, l, held))
+					cancel()
+					ctx, cancel = context.WithTimeout(bg, limit)
+					e.allUnavailable(true, allCalls(ctx, fresh, nil))
+					cancel()
+				}
+				e.is(held.Err(), distlock.ErrLost, distlock.ErrUnavailable)
+				e.is(released.Unlock(), distlock.ErrUnavailable)
+			})
+		})
+	}
+}
+
+func TestUnconfirmedReleaseMatchesErrUnavailable(t *testing.T) {
+	for name, begin := range outages {
+		t.Run(name, func(t *testing.T) {
+			each(t, func(e *env) {
+				l := e.locker("a", distlock.WithReleaseTimeout(soon))
+				lk := e.lock(l, "n")
+				begin(e)
+				e.allUnavailable(true, map[string]error{"Unlock": lk.Unlock(), "Close": l.Close()})
+			})
+		})
+	}
+}
+
+func TestMarksAndListsMatchErrUnavailable(t *testing.T) {
+	for _, op := range []memserver.Op{memserver.Marked, memserver.Mark} {
+		for _, limit := range []time.Duration{soon, 10 * ttl} {
+			bubble(t, kind{}, func(e *env) {
+				e.inject(memserver.Fault{Op: op, Kind: memserver.FailBefore, Times: -1})
+				ctx, cancel := context.WithTimeout(bg, limit)
+				defer cancel()
+				_, err := distlock.Once(ctx, e.locker("a"), "job", keep, succeed)
+				e.is(err, distlock.ErrUnavailable, memserver.ErrInjected)
+			})
+		}
+	}
+	bubble(t, kind{}, func(e *env) {
+		l, err := memserver.New(e.s, nil)
+		e.is(err, nil)
+		defer l.Close()
+		outages["refused"](e)
+		errs := map[string]error{"Locks": nil, "Marks": nil, "Watch": nil}
+		for _, errs["Locks"] = range l.Locks(bg, "") {
+		}
+		for _, errs["Marks"] = range l.Marks(bg, "") {
+		}
+		for _, errs["Watch"] = range l.Watch(bg, "n") {
+			break
+		}
+		_, errs["Forget"] = l.Forget(bg, "n")
+		e.allUnavailable(true, errs)
+	})
+}
+
+// The outage begins while the call waits for a holder, and the wait ends before its place in the queue is lost.
+func TestOutageDuringAWaitMatchesErrUnavailable(t *testing.T) {
+	each(t, func(e *env) {
+		e.lock(e.locker("holder"), "n")
+		time.AfterFunc(soon, func() { e.inject(memserver.Fault{Locker: "a", Kind: memserver.FailBefore, Times: -1}) })
+		_, err := e.locker("a").Lock(bg, "n", distlock.WithWait(ttl*3/4))
+		e.is(err, distlock.ErrHeld, distlock.ErrUnavailable, context.DeadlineExceeded)
+	})
+}
+
+func TestOtherErrorsDoNotMatchErrUnavailable(t *testing.T) {
+	each(t, func(e *env) {
+		l, holder := e.locker("a"), e.locker("holder")
+		lk := e.lock(holder, "n", distlock.WithMaxHold(10*ttl))
+		fixed, revoked := e.lock(l, "fixed", distlock.WithFixedLease(ttl)), e.lock(holder, "revoked")
+		_, tried := l.TryLock(bg, "n")
+		_, waited := l.Lock(bg, "n", distlock.WithWait(ttl))
+		_, local := holder.Lock(bg, "n", distlock.WithWait(ttl))
+		_, deadlock := holder.Lock(lk.Context(bg), "n")
+		_, invalid := l.Lock(bg, "")
+		e.is(holder.ForceUnlock(bg, "revoked", revoked.Token()), nil)
+		<-lk.Lost()
+		for _, err := range []error{tried, waited, local, deadlock, invalid, lk.Err(), fixed.Err(), revoked.Err(), l.ForceUnlock(bg, "free", 32)} {
+			if err == nil || errors.Is(err, distlock.ErrUnavailable) {
+				e.Errorf("got %v, want an error that does not match ErrUnavailable", err)
+			}
+		}
+
+		held := e.lock(l, "held")
+		over, cancel := context.WithTimeout(bg, 0)
+		defer cancel()
+		e.allUnavailable(false, allCalls(over, l, held))
+
+		refusal := e.inject(memserver.Fault{Kind: memserver.FailBefore, Times: -1, Err: &driver.PermanentError{Err: errors.New("no permission")}})
+		e.allUnavailable(false, allCalls(bg, l, held))
+		<-held.Lost()
+		e.isNot(held.Err(), distlock.ErrUnavailable)
+		refusal.Remove()
+
+		defer e.s.Partition("a")()
+		for _, cause := range []error{context.DeadlineExceeded, distlock.ErrUnavailable} { // of another call in an errgroup
+			canceled, cancel := context.WithCancelCause(bg)
+			time.AfterFunc(soon, func() { cancel(cause) })
+			e.allUnavailable(false, allCalls(canceled, l, nil))
+		}
+		_ = l.Close()
+		e.allUnavailable(false, allCalls(bg, l, nil))
+	})
+}
+
+// A driver without Inspect is asked for its check again.
+func TestPingWithoutInspect(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		l, err := distlock.New(struct{ driver.Driver }{e.driver("a")})
+		e.is(err, nil)
+		defer l.Close()
+		e.is(l.Ping(bg), nil)
+		outages["refused"](e)
+		e.is(l.Ping(bg), distlock.ErrUnavailable, memserver.ErrInjected)
+	})
+}
