@@ -37,5 +37,7 @@ func ExampleObserve() {
 	// distlock.hold.duration
 	// distlock.hold.active
 	// distlock.losses
+	// distlock.overruns
+	// distlock.job.skipped
 	// distlock.errors
 }
