@@ -23,8 +23,15 @@
 //	                                          release_delayed, job_failed, warning
 //
 // distlock.wait.active does not count the replicas that stand by in Once, Repeat and Lead. Each holder of a
-// shared lock counts as one lock. distlock.overruns grows every 5 s while such work goes on. Of a gap
-// of more than 100 periods, distlock.job.skipped counts 100.
+// shared lock counts as one lock. A run of Repeat holds two: the lock of the job and that of the period.
+//
+// distlock.overruns grows by one for each lost lock every 5 s while the work goes on; see
+// [distlock.EventOverrun]. It does not see work under a plain Lock or TryLock.
+//
+// With Repeat, only the replica that has run a period sets distlock.job.last_done. Likewise, only the replica
+// that goes on after a gap counts it in distlock.job.skipped. If it was running before the gap, it counts
+// at most 100 periods. If it starts after a gap of 99 periods or more, it takes the job for a new one, and
+// counts a warning in distlock.errors instead.
 //
 // A lock is delayed if Lock waits for the server. A release is delayed if the server has not
 // confirmed it when Unlock returns.

@@ -138,6 +138,14 @@ func (e *env) expect(want string) {
 	}
 }
 
+// expectValue compares one time series with want, which is empty if the series must not exist.
+func (e *env) expectValue(name, want string) {
+	e.Helper()
+	if got := e.series()[name]; got != want {
+		e.Errorf("%s: %q, want %q", name, got, want)
+	}
+}
+
 func TestWaitAndHold(t *testing.T) {
 	bubble(t, nil, func(e *env) {
 		ctx := e.Context()
@@ -298,6 +306,48 @@ func TestLossIsCountedOnceIfUnlockFindsIt(t *testing.T) {
 		if n := e.series()["distlock.losses backend=memory group=a error.type=revoked"]; n != "1" {
 			e.Errorf("%q losses, want 1", n)
 		}
+	})
+}
+
+// Prometheus sees the first increase only if the counter was 0 before.
+func TestCountersStartAtZero(t *testing.T) {
+	bubble(t, nil, func(e *env) {
+		e.lock(e.Context(), e.client, "a")
+		e.expectValue("distlock.overruns backend=memory group=a", "0")
+		e.expectValue("distlock.job.skipped backend=memory group=a", "0")
+	})
+}
+
+func TestOverrunsGrowUntilTheWorkEnds(t *testing.T) {
+	bubble(t, nil, func(e *env) {
+		const overruns = "distlock.overruns backend=memory group=account"
+		_ = distlock.Do(e.Context(), e.client, "account/7", func(ctx context.Context, _ *distlock.Lock) error {
+			e.store.Revoke("account/7")
+			<-ctx.Done()
+			e.expectValue(overruns, "0")
+			time.Sleep(time.Second)
+			e.expectValue(overruns, "1")
+			time.Sleep(time.Minute)
+			e.expectValue(overruns, "13")
+			return nil
+		})
+		time.Sleep(time.Minute)
+		e.expectValue(overruns, "13")
+	})
+}
+
+func TestLossWithoutOverrun(t *testing.T) {
+	bubble(t, nil, func(e *env) {
+		_ = distlock.Do(e.Context(), e.client, "a/stops", func(ctx context.Context, _ *distlock.Lock) error {
+			e.store.Revoke("a/stops")
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		e.lock(e.Context(), e.client, "a/unwatched") // nobody knows when the work of a caller of Lock ends
+		e.store.Revoke("a/unwatched")
+		time.Sleep(time.Minute)
+		e.expectValue("distlock.losses backend=memory group=a error.type=revoked", "2")
+		e.expectValue("distlock.overruns backend=memory group=a", "0")
 	})
 }
 

@@ -1,0 +1,128 @@
+package otellock_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/distlock"
+)
+
+// The series of the job that repeat starts.
+const (
+	jobSkipped  = "distlock.job.skipped backend=memory group=invoices"
+	jobLastDone = "distlock.job.last_done backend=memory group=invoices"
+	jobOverruns = "distlock.overruns backend=memory group=invoices"
+	jobWaiting  = "distlock.wait.active backend=memory group=invoices"
+	jobHeld     = "distlock.hold.active backend=memory group=invoices"
+	jobWarnings = "distlock.errors backend=memory error.type=warning"
+)
+
+// repeat starts a replica that runs fn each second. A bubble begins on a full second.
+func (e *env) repeat(c *distlock.Client, fn func() error) (stop func()) {
+	ctx, cancel := context.WithCancel(e.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		err := distlock.Repeat(ctx, c, "invoices", distlock.Every(time.Second), func(context.Context, *distlock.Lock, time.Time) error { return fn() })
+		if err != nil {
+			e.Errorf("Repeat: %v", err)
+		}
+	}()
+	synctest.Wait()
+	return func() { cancel(); <-done }
+}
+
+func succeed() error { return nil }
+
+// gaugeTime returns t as series shows it.
+func gaugeTime(t time.Time) string { return fmt.Sprint(float64(t.UnixMilli()) / 1000) }
+
+func TestSkippedPeriodsAreNotDone(t *testing.T) {
+	bubble(t, nil, func(e *env) {
+		start := time.Now()
+		defer e.repeat(e.client, func() error {
+			if second := time.Since(start) / time.Second; second >= 2 && second <= 4 {
+				return errors.New("disk full")
+			}
+			return nil
+		})()
+		// A new job marks the present period without running it.
+		e.expectValue(jobLastDone, "")
+		e.expectValue(jobSkipped, "0")
+
+		time.Sleep(time.Second)
+		e.expectValue(jobLastDone, gaugeTime(start.Add(time.Second)))
+		e.expectValue(jobSkipped, "0")
+
+		time.Sleep(3 * time.Second)
+		e.expectValue(jobLastDone, gaugeTime(start.Add(time.Second)))
+		e.expectValue(jobSkipped, "2") // the third period that fails has not ended yet
+
+		time.Sleep(time.Second)
+		e.expectValue(jobLastDone, gaugeTime(start.Add(5*time.Second)))
+		e.expectValue(jobSkipped, "3")
+	})
+}
+
+// A mark does not say whether its period was done or skipped, so a replica that finds one reports neither.
+func TestReplicaThatFindsAMarkReportsNothing(t *testing.T) {
+	bubble(t, nil, func(e *env) {
+		stop := e.repeat(e.rival, succeed)
+		time.Sleep(time.Second)
+		synctest.Wait()
+		stop()
+		time.Sleep(3 * time.Second)
+		defer e.repeat(e.rival, succeed)() // skips two periods and runs the third
+		defer e.repeat(e.client, succeed)()
+		e.expectValue(jobSkipped, "0")
+		e.expectValue(jobLastDone, "")
+	})
+}
+
+func TestLongGapOfARunningReplica(t *testing.T) {
+	for gap, want := range map[time.Duration]string{99: "99", 100: "100", 150: "100"} {
+		t.Run(fmt.Sprint(int(gap)), func(t *testing.T) {
+			bubble(t, nil, func(e *env) {
+				defer e.repeat(e.client, succeed)()
+				lock := e.lock(e.Context(), e.rival, "invoices")
+				time.Sleep((gap + 1) * time.Second)
+				e.expectValue(jobWaiting, "")  // the replica stands by
+				e.expectValue(jobSkipped, "0") // and reports the gap only when it has the lock
+				_ = lock.Unlock()
+				e.expectValue(jobSkipped, want)
+			})
+		})
+	}
+}
+
+func TestLongGapBeforeAReplicaStarts(t *testing.T) {
+	for gap, want := range map[time.Duration]struct{ skipped, warnings string }{98: {"98", "0"}, 99: {"0", "1"}, 150: {"0", "1"}} {
+		t.Run(fmt.Sprint(int(gap)), func(t *testing.T) {
+			bubble(t, nil, func(e *env) {
+				e.repeat(e.rival, succeed)()
+				time.Sleep((gap + 1) * time.Second)
+				defer e.repeat(e.client, succeed)()
+				e.expectValue(jobSkipped, want.skipped)
+				e.expectValue(jobWarnings, want.warnings)
+			})
+		})
+	}
+}
+
+func TestRunHoldsTwoLocks(t *testing.T) {
+	bubble(t, nil, func(e *env) {
+		finish := make(chan struct{})
+		defer e.repeat(e.client, func() error { <-finish; return nil })()
+		defer close(finish)
+		time.Sleep(time.Second)
+		e.expectValue(jobHeld, "2")
+		e.store.Revoke("invoices")
+		e.store.Revoke("invoices/2000-01-01T00:00:01Z")
+		time.Sleep(2 * time.Second)
+		e.expectValue(jobOverruns, "2")
+	})
+}
