@@ -3,6 +3,7 @@ package otellock_test
 import (
 	"context"
 	"encoding/json"
+	"image"
 	"os"
 	"regexp"
 	"slices"
@@ -27,6 +28,7 @@ func (e *env) labels() map[string][]string {
 			name += "_seconds"
 		}
 		add := func(name string, set attribute.Set) {
+			found[name] = append(found[name], "instance") // Prometheus adds it
 			for _, a := range set.ToSlice() {
 				found[name] = append(found[name], underscores.Replace(string(a.Key)))
 			}
@@ -53,7 +55,12 @@ var (
 	quoted   = regexp.MustCompile(`"[^"]*"|\[[^\]]*\]|offset \w+`) // strings and durations
 	selector = regexp.MustCompile(`(\w+)\{([^}]*)\}`)
 	word     = regexp.MustCompile(`[a-z_]\w*`)
-	promql   = strings.Fields("and by histogram_quantile increase label_values max max_over_time min_over_time rate sum time unless")
+	promql   = strings.Fields("and by histogram_quantile increase label_values last_over_time max max_over_time min_over_time or rate sum time unless")
+
+	// A rule of alerts.yml, also one in a comment, has its keys in this order.
+	rule          = regexp.MustCompile(`(?s)^ (\w+)\n[ #]*expr:(.+?)\n[ #]*labels:.+annotations:(.+summary:.+description:.+)`)
+	templateLabel = regexp.MustCompile(`\$labels\.(\w+)`)
+	grouping      = regexp.MustCompile(`by \(([^)]*)\)`)
 )
 
 func TestDashboardMatchesMetrics(t *testing.T) {
@@ -65,6 +72,7 @@ func TestDashboardMatchesMetrics(t *testing.T) {
 		Panels []struct {
 			Title, Description string
 			Targets            []struct{ Expr string }
+			GridPos            struct{ X, Y, W, H int }
 		}
 		Templating struct{ List []struct{ Definition string } }
 	}
@@ -75,7 +83,15 @@ func TestDashboardMatchesMetrics(t *testing.T) {
 	for _, v := range dashboard.Templating.List {
 		queries = append(queries, v.Definition)
 	}
+	places := map[string]image.Rectangle{}
 	for _, p := range dashboard.Panels {
+		place := image.Rect(p.GridPos.X, p.GridPos.Y, p.GridPos.X+p.GridPos.W, p.GridPos.Y+p.GridPos.H)
+		for title, other := range places {
+			if place.Overlaps(other) {
+				t.Errorf("panel %q overlaps %q", p.Title, title)
+			}
+		}
+		places[p.Title] = place
 		if p.Description == "" || len(p.Targets) == 0 {
 			t.Errorf("panel %q has no description or no query", p.Title)
 		}
@@ -83,7 +99,39 @@ func TestDashboardMatchesMetrics(t *testing.T) {
 			queries = append(queries, target.Expr)
 		}
 	}
+	checkQueries(t, queries)
+}
 
+func TestAlertsMatchMetrics(t *testing.T) {
+	text, err := os.ReadFile("alerts.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var queries []string
+	for _, alert := range strings.Split(string(text), "- alert:")[1:] {
+		parts := rule.FindStringSubmatch(alert)
+		if parts == nil {
+			t.Fatalf("want a name, expr, labels, and annotations with a summary and a description in:%s", alert)
+		}
+		name, query, annotations := parts[1], parts[2], parts[3]
+		for _, label := range templateLabel.FindAllStringSubmatch(annotations, -1) {
+			for _, by := range grouping.FindAllStringSubmatch(query, -1) {
+				if !slices.Contains(word.FindAllString(by[1], -1), label[1]) {
+					t.Errorf("%s shows the label %s, which its query drops", name, label[1])
+				}
+			}
+			query += " " + label[1] // so that checkQueries looks for it in the metrics of the query
+		}
+		queries = append(queries, query)
+	}
+	if len(queries) == 0 {
+		t.Fatal("found no rules")
+	}
+	checkQueries(t, queries)
+}
+
+// checkQueries checks that queries use only metrics and labels that a client really reports.
+func checkQueries(t *testing.T, queries []string) {
 	bubble(t, nil, func(e *env) {
 		lock := e.lock(e.Context(), e.rival, "job")
 		time.AfterFunc(time.Second, func() { _ = lock.Unlock() })

@@ -1,0 +1,57 @@
+# Prometheus rules for the metrics of package otellock. They need a new sample at least once a minute.
+groups:
+  - name: distlock
+    interval: 15s
+    rules:
+      # The counter grows every 5 s for each lock. The threshold ignores work that is only slow to stop.
+      - alert: DistlockWorkWithoutLock
+        expr: increase(distlock_overruns_total[2m]) > 5
+        labels:
+          severity: critical
+        annotations:
+          summary: "Work on {{ $labels.instance }} goes on without its lock in the group {{ $labels.distlock_group }}."
+          description: "Restart {{ $labels.instance }}, since another process may be doing the same work. Then make the work stop when its context ends."
+
+      # A replica that starts after an outage counts the skipped periods before its first sample, which
+      # increase cannot see. The second line finds such a counter.
+      - alert: DistlockPeriodSkipped
+        expr: |
+          increase(distlock_job_skipped_total[15m]) > 0
+          or (distlock_job_skipped_total > 0 unless distlock_job_skipped_total == last_over_time(distlock_job_skipped_total[1h] offset 15m))
+        labels:
+          severity: warning
+        annotations:
+          summary: "A job in the group {{ $labels.distlock_group }} has skipped a period."
+          description: "The log of {{ $labels.instance }} names the period. Find out whether the job failed, took too long or had no replica, and make up for the work if it is needed."
+
+      # The second line finds a loss before the first sample.
+      - alert: DistlockLockLost
+        expr: |
+          increase(distlock_losses_total[15m]) > 0
+          or (distlock_losses_total > 0 unless distlock_losses_total == last_over_time(distlock_losses_total[1h] offset 15m))
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has lost a lock in the group {{ $labels.distlock_group }}: {{ $labels.error_type }}."
+          description: "Its log names the lock and the cause. Check whether the interrupted work was done again."
+
+      - alert: DistlockLockStuck
+        expr: |
+          sum by (distlock_backend, distlock_group) (min_over_time(distlock_wait_active[10m]) and distlock_wait_active offset 10m) > 0
+          unless sum by (distlock_backend, distlock_group) (increase(distlock_wait_duration_seconds_count{distlock_outcome="acquired"}[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Calls wait in the group {{ $labels.distlock_group }}, and none has got a lock for ten minutes."
+          description: "Ask Inspect who has the lock. If that holder does not work any more, take the lock away with ForceUnlock."
+
+      # Copy this rule for each job, with its group and a time that is longer than its period plus one run.
+      # The range must be longer than that time.
+      #
+      # - alert: DistlockJobNotDone
+      #   expr: time() - max by (distlock_group) (max_over_time(distlock_job_last_done_seconds{distlock_group="invoices"}[7d])) > 26 * 3600
+      #   labels:
+      #     severity: warning
+      #   annotations:
+      #     summary: "The job {{ $labels.distlock_group }} has not been done for 26 hours."
+      #     description: "Check that a replica is running, and look in the logs for a run that fails or hangs."
