@@ -145,6 +145,42 @@ func ExampleClient_ForceUnlock() {
 	// true
 }
 
+// One process takes a lock, and another one releases it. It needs only the name and the token.
+func ExampleClient_ForceUnlock_otherProcess() {
+	ctx, store := context.Background(), membackend.NewStore()
+	web, _ := membackend.New(store)
+	defer web.Close() // would release the lock
+	lock, _ := web.Lock(ctx, "export/7", distlock.WithMaxHold(time.Hour))
+	message, _ := lock.Token().MarshalText()
+
+	worker, _ := membackend.New(store)
+	defer worker.Close()
+	var token distlock.Token
+	if err := token.UnmarshalText(message); err != nil {
+		panic(err)
+	}
+	fmt.Println(worker.ForceUnlock(ctx, "export/7", token))
+	fmt.Println(errors.Is(worker.ForceUnlock(ctx, "export/7", token), distlock.ErrNotHeld))
+	// Output:
+	// <nil>
+	// true
+}
+
+// Ping serves a readiness probe.
+func ExampleClient_Ping() {
+	ctx, store := context.Background(), membackend.NewStore()
+	client, _ := membackend.New(store)
+	defer client.Close()
+	fmt.Println(client.Ping(ctx))
+
+	store.SetError(errors.New("connection refused"))
+	err := client.Ping(ctx)
+	fmt.Println(errors.Is(err, distlock.ErrUnavailable), err)
+	// Output:
+	// <nil>
+	// true memory ping: connection refused
+}
+
 // Close releases all locks.
 func ExampleClient_Close() {
 	client, _ := membackend.New(membackend.NewStore())
@@ -258,6 +294,34 @@ func ExampleOnce() {
 	// replica 0 ran the job: true <nil>
 	// replica 1 ran the job: false <nil>
 	// replica 2 ran the job: false <nil>
+}
+
+// Three replicas share a job, until it has run twice.
+func ExampleRepeat() {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	store, runs := membackend.NewStore(), 0
+	report := func(context.Context, *distlock.Lock, time.Time) error {
+		runs++ // runs never overlap
+		if fmt.Println("report", runs); runs == 2 {
+			stop()
+		}
+		return nil
+	}
+	var replicas sync.WaitGroup
+	for range 3 {
+		replicas.Go(func() {
+			client, _ := membackend.New(store)
+			defer client.Close()
+			if err := distlock.Repeat(ctx, client, "report", distlock.Every(50*time.Millisecond), report); err != nil {
+				panic(err)
+			}
+		})
+	}
+	replicas.Wait()
+	// Output:
+	// report 1
+	// report 2
 }
 
 func ExampleClient_Locks() {

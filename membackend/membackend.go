@@ -5,6 +5,9 @@
 // get a lock in order of arrival. Importing the package lets distlock.Open use memory://name, with
 // one store for each name.
 //
+// The tokens of each Store start at the same small number. So a fenced database that outlives a Store
+// refuses the holders of the next one as stale. Create both for each test, or share both.
+//
 // In a testing/synctest bubble the package uses virtual time, so a test does not really
 // wait when a TTL has to expire. Create the Store inside the bubble.
 package membackend

@@ -39,6 +39,24 @@ func openProxied(t testing.TB, n int, o *Options, tweak ...func(*redis.Options))
 // test may start a server on a port that was free a moment ago.
 func deadAddr(i int) string { return fmt.Sprintf("127.0.0.%d:1", i+1) }
 
+// Two of four nodes can say that a lock is free, but cannot grant it.
+func TestPingNeedsAMajority(t *testing.T) {
+	for alive, want := range map[int]error{2: distlock.ErrUnavailable, 3: nil} {
+		r, ps := openProxied(t, 4, nil)
+		c, err := distlock.New(r.backend)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		eventually(t, "the nodes answer", func() bool { return c.Ping(t.Context()) == nil })
+		for _, p := range ps[alive:] {
+			p.Refuse()
+			p.Reset()
+		}
+		eventually(t, fmt.Sprintf("Ping returns %v with %d nodes", want, alive), func() bool { return errors.Is(c.Ping(t.Context()), want) })
+	}
+}
+
 // If one node is dead, the driver logs a warning, and locks work.
 func TestDeadNode(t *testing.T) {
 	for what, addr := range map[string]string{"refuses": deadAddr(0), "has no address": "no-such-host.invalid:6379"} {

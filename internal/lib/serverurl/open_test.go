@@ -106,8 +106,29 @@ func TestOpenTTL(t *testing.T) {
 func TestOpenCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(10*time.Millisecond, cancel)
-	if _, err := distlock.Open(ctx, "etcd://app:password@127.0.0.1:1"); !errors.Is(err, context.Canceled) {
+	if _, err := distlock.Open(ctx, "etcd://app:password@127.0.0.1:1"); !errors.Is(err, context.Canceled) || errors.Is(err, distlock.ErrUnavailable) {
 		t.Errorf("got %v", err)
+	}
+}
+
+// Nothing listens on port 1. Only etcd with a password notices that in Open.
+func TestServerDownIsUnavailable(t *testing.T) {
+	for _, url := range []string{
+		"redis://H:1", "redis+sentinel://H:1/m", "redis+cluster://H:1", "redlock://H:1", "zookeeper://H:1", "etcd://H:1", "etcd://app:password@H:1",
+	} {
+		t.Run(url, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			defer cancel()
+			c, err := distlock.Open(ctx, strings.ReplaceAll(url, "H", "127.0.0.1"))
+			if err == nil {
+				defer c.Close()
+				err = c.Ping(ctx)
+			}
+			if !errors.Is(err, distlock.ErrUnavailable) {
+				t.Errorf("got %v, want ErrUnavailable", err)
+			}
+		})
 	}
 }
 
