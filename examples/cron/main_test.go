@@ -3,9 +3,10 @@ package main
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"os"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,171 +15,75 @@ import (
 	"example.com/distlock/membackend"
 )
 
-// The tests run in virtual time, which begins at midnight UTC.
-const (
-	hourly = "0 * * * *"
-	first  = time.Hour // until the first period
-)
-
-// A fleet is a lock server and its replicas. It records the runs of their job.
-type fleet struct {
-	t     *testing.T
-	store *membackend.Store
-	work  func(ctx context.Context, attempt int) error
-
-	mu   sync.Mutex
-	runs []string
+func TestMain(m *testing.M) {
+	time.Local = time.FixedZone("Nepal", 345*60) // no schedule may depend on the machine's zone
+	slog.SetDefault(slog.New(slog.DiscardHandler))
+	os.Exit(m.Run())
 }
 
-func inFleet(t *testing.T, work func(ctx context.Context, attempt int) error, test func(*fleet)) {
-	synctest.Test(t, func(t *testing.T) { test(&fleet{t: t, store: membackend.NewStore(), work: work}) })
-}
-
-// takes returns work that succeeds after d.
-func takes(d time.Duration) func(context.Context, int) error {
-	return func(ctx context.Context, _ int) error {
-		select {
-		case <-time.After(d):
-			return nil
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-func (f *fleet) job(ctx context.Context, _ *distlock.Lock, due time.Time) error {
-	f.mu.Lock()
-	attempt := len(f.runs)
-	f.runs = append(f.runs, due.UTC().Format("15:04:05.999")+" unfinished")
-	f.mu.Unlock()
-	if err := f.work(ctx, attempt); err != nil {
-		return err
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.runs[attempt] = strings.TrimSuffix(f.runs[attempt], " unfinished")
-	return nil
-}
-
-func (f *fleet) client() *distlock.Client {
-	client, err := membackend.New(f.store)
+// repeat runs a job for d of virtual time, and returns the times of its runs in UTC.
+func repeat(t *testing.T, spec string, d time.Duration) (runs []string, err error) {
+	t.Helper()
+	schedule, err := parser.Parse(spec)
 	if err != nil {
-		f.t.Fatal(err)
+		t.Fatal(err)
 	}
-	f.t.Cleanup(func() { client.Close() })
-	return client
-}
-
-// start starts a replica. stop acts as SIGTERM, and waits for the replica's end.
-func (f *fleet) start() (stop func()) {
-	client := f.client()
-	ctx, cancel := context.WithCancel(f.t.Context())
-	var running sync.WaitGroup
-	running.Go(func() {
-		if err := schedule(ctx, client, hourly, f.job); err != nil {
-			f.t.Error(err)
-		}
-	})
-	stop = func() { cancel(); running.Wait() }
-	f.t.Cleanup(stop)
-	return stop
-}
-
-func (f *fleet) want(runs ...string) {
-	f.t.Helper()
-	synctest.Wait()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if !slices.Equal(f.runs, runs) {
-		f.t.Errorf("got the runs %q, want %q", f.runs, runs)
+	client, err := membackend.New(membackend.NewStore())
+	if err != nil {
+		t.Fatal(err)
 	}
-}
-
-func TestOncePerPeriod(t *testing.T) {
-	inFleet(t, takes(time.Second), func(f *fleet) {
-		for range 3 {
-			f.start()
-			time.Sleep(7 * time.Minute)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	err = distlock.Repeat(ctx, client, jobName, schedule, func(_ context.Context, _ *distlock.Lock, due time.Time) error {
+		if !due.Equal(time.Now()) {
+			t.Errorf("the period %v runs at %v", due, time.Now().UTC())
 		}
-		time.Sleep(3 * time.Hour)
-		f.want("01:00:00", "02:00:00", "03:00:00")
-	})
-}
-
-func TestLateReplica(t *testing.T) {
-	inFleet(t, takes(time.Second), func(f *fleet) {
-		due := time.Now().UTC()
-		runPeriod(f.t.Context(), f.client(), due, f.job)
-		time.Sleep(timeLimit / 2)
-		runPeriod(f.t.Context(), f.client(), due.In(time.FixedZone("Nepal", 345*60)), f.job)
-		time.Sleep(2 * keep) // the mark is gone
-		runPeriod(f.t.Context(), f.client(), due, f.job)
-		f.want("00:00:00")
-	})
-}
-
-func TestFailedJobRunsAgain(t *testing.T) {
-	work := func(_ context.Context, attempt int) error {
-		switch attempt {
-		case 0:
-			panic("planted")
-		case 1, 2, 3: // one more than the other replicas try without a pause
-			return errors.New("planted")
-		}
+		runs = append(runs, due.Format("Jan 2 15:04"))
 		return nil
+	})
+	return runs, err
+}
+
+func TestDaylightSavingTime(t *testing.T) {
+	// Berlin's clocks change on these days, at 01:00 UTC.
+	spring := time.Date(2027, time.March, 28, 0, 0, 0, 0, time.UTC)
+	autumn := time.Date(2027, time.October, 31, 0, 0, 0, 0, time.UTC)
+	for _, test := range []struct {
+		name  string
+		spec  string
+		start time.Time
+		hours int
+		want  []string
+	}{
+		{"a missing time waits for the next day", "CRON_TZ=Europe/Berlin 30 2 * * *", spring, 25, []string{"Mar 29 00:30"}},
+		{"a repeated time runs twice", "CRON_TZ=Europe/Berlin 30 2 * * *", autumn, 5, []string{"Oct 31 00:30", "Oct 31 01:30"}},
+		{"another time runs once in spring", "CRON_TZ=Europe/Berlin 30 4 * * *", spring, 5, []string{"Mar 28 02:30"}},
+		{"another time runs once in autumn", "CRON_TZ=Europe/Berlin 30 4 * * *", autumn, 5, []string{"Oct 31 03:30"}},
+		{"the default zone is UTC", "30 2 * * *", spring, 5, []string{"Mar 28 02:30"}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				time.Sleep(time.Until(test.start))
+				got, err := repeat(t, test.spec, time.Duration(test.hours)*time.Hour)
+				if err != nil || !slices.Equal(got, test.want) {
+					t.Errorf("got the runs %q and the error %v, want %q", got, err, test.want)
+				}
+			})
+		})
 	}
-	inFleet(t, work, func(f *fleet) {
-		for range 3 {
-			f.start()
-		}
-		time.Sleep(first + timeLimit)
-		f.want(append(slices.Repeat([]string{"01:00:00 unfinished"}, 4), "01:00:00")...)
-	})
 }
 
-func TestShutdownLetsJobFinish(t *testing.T) {
-	inFleet(t, takes(grace/2), func(f *fleet) {
-		stop := f.start()
-		time.Sleep(first + time.Second)
-		stop()
-		f.want("01:00:00")
-	})
-}
-
-func TestShutdownHandsLongJobOver(t *testing.T) {
-	inFleet(t, takes(grace+2*time.Second), func(f *fleet) {
-		stop := f.start()
-		time.Sleep(first + time.Second)
-		var waiter sync.WaitGroup
-		client, due := f.client(), time.Now().Add(-time.Second)
-		waiter.Go(func() { runPeriod(f.t.Context(), client, due, f.job) })
-		stop()
-		waiter.Wait()
-		f.want("01:00:00 unfinished", "01:00:00")
-	})
-}
-
-func TestShutdownEndsWait(t *testing.T) {
-	inFleet(t, takes(grace/2), func(f *fleet) {
-		stop := f.start()
-		time.Sleep(first - time.Second)
-		go runPeriod(f.t.Context(), f.client(), time.Now().Add(time.Second), f.job) // is first
-		time.Sleep(2 * time.Second)
-		began := time.Now()
-		if stop(); time.Since(began) > 0 {
-			f.t.Errorf("a replica that only waits has taken %v to end", time.Since(began))
-		}
-		time.Sleep(grace)
-		f.want("01:00:00")
-	})
-}
-
-func TestSpec(t *testing.T) {
-	if _, err := parser.Parse(spec); err != nil {
-		t.Error(err)
-	}
-	if _, err := parser.Parse("@every 1h"); err == nil {
-		t.Error("@every is accepted, although its times differ between replicas")
+func TestRefusedSchedules(t *testing.T) {
+	for _, spec := range []string{
+		"@every 1h",  // counts from the start of each replica
+		"0 0 30 2 *", // February 30
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			if _, err := repeat(t, spec, 2*time.Hour); !errors.Is(err, distlock.ErrInvalid) {
+				t.Errorf("%q: got %v, want ErrInvalid", spec, err)
+			}
+		})
 	}
 }
 
@@ -192,6 +97,7 @@ func TestBadServer(t *testing.T) {
 	}
 }
 
+// This test also fails if the parser or Repeat refuses spec.
 func TestSignalAtStart(t *testing.T) {
 	t.Setenv("DISTLOCK_SERVER", "memory://")
 	ctx, cancel := context.WithCancel(t.Context())
