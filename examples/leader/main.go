@@ -11,6 +11,8 @@
 //	curl localhost:8081/leader
 //
 // At SIGTERM the next replica takes over at once. After a crash it takes over when the TTL is over.
+// GET /readyz fails while the lock server does not answer. GET /livez fails while work goes on
+// although the leadership is lost.
 //
 // To make this your program, copy the folder, adjust the replace line in go.mod, and put your
 // work into processBatch.
@@ -19,7 +21,6 @@ package main
 import (
 	"context"
 	"database/sql"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -68,7 +69,8 @@ func run(ctx context.Context, listen, file string) error {
 		return errors.New("set DISTLOCK_SERVER to the URL of the lock server, such as redis://localhost:6379")
 	}
 	start := context.WithoutCancel(ctx) // a signal during the start is no error
-	client, err := distlock.Open(start, server)
+	var live liveness
+	client, err := distlock.Open(start, server, distlock.WithObserver(live.observe))
 	if err != nil {
 		return fmt.Errorf("DISTLOCK_SERVER: %w", err)
 	}
@@ -88,46 +90,16 @@ func run(ctx context.Context, listen, file string) error {
 	if err != nil {
 		return err
 	}
-	web := &http.Server{Handler: handler(client, self), ReadHeaderTimeout: 5 * time.Second}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	served := make(chan error, 1)
+	web := &http.Server{Handler: handler(client, self, &live), ReadHeaderTimeout: 5 * time.Second}
+	defer web.Close()
 	go func() {
-		served <- web.Serve(listener)
-		cancel() // do not lead without the HTTP server
+		if err := web.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+			slog.Error("not serving", "error", err) // the probes fail from now on
+		}
 	}()
-	slog.Info("serving", "url", "http://"+listener.Addr().String()+"/leader")
+	slog.Info("serving", "url", "http://"+listener.Addr().String())
 
-	err = campaign(ctx, client, db, self)
-
-	grace, cancelGrace := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancelGrace()
-	err = errors.Join(err, web.Shutdown(grace))
-	if failed := <-served; !errors.Is(failed, http.ErrServerClosed) {
-		err = errors.Join(err, failed)
-	}
-	return err
-}
-
-// openDatabase opens the database and creates its tables.
-//
-// SQLite serves only replicas on one machine, and a leader that freezes inside a transaction blocks
-// the next one until it wakes up or dies. For PostgreSQL, import github.com/jackc/pgx/v5/stdlib and
-// call sql.Open("pgx", url). Set idle_in_transaction_session_timeout to about the TTL, so that the
-// server ends such a transaction. Create the tables in a migration, since concurrent CREATE TABLE
-// statements can fail there. The fence and the statements stay the same.
-func openDatabase(ctx context.Context, file string) (*sql.DB, error) {
-	db, err := sql.Open("sqlite3", "file:"+url.PathEscape(file)+"?_pragma=busy_timeout(10000)")
-	if err != nil {
-		return nil, err
-	}
-	_, err = db.ExecContext(ctx, fenced.Schema()+`;
-		CREATE TABLE IF NOT EXISTS progress (id INTEGER PRIMARY KEY, batch BIGINT NOT NULL);
-		INSERT INTO progress VALUES (1, 0) ON CONFLICT DO NOTHING`)
-	if err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	return db, nil
+	return campaign(ctx, client, db, self)
 }
 
 // campaign stands for election until ctx ends, and works while this replica leads.
@@ -168,25 +140,23 @@ func processBatch(ctx context.Context, tx *sql.Tx) (batch int64, err error) {
 	return batch, err
 }
 
-// status is the answer to GET /leader. Leader is empty while nobody leads.
-type status struct {
-	Self   string         `json:"self"`
-	Leader string         `json:"leader"`
-	Token  distlock.Token `json:"token,omitzero"`
-}
-
-// handler asks the lock server who leads, so that all replicas give the same answer.
-func handler(client *distlock.Client, self string) http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /leader", func(w http.ResponseWriter, r *http.Request) {
-		info, err := client.Inspect(r.Context(), election)
-		if err != nil {
-			slog.Warn("cannot tell who leads", "error", err)
-			http.Error(w, "cannot ask the lock server who leads", http.StatusServiceUnavailable)
-			return
-		}
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(status{self, info.Metadata, info.Token}) // fails if the caller has gone
-	})
-	return mux
+// openDatabase opens the database and creates its tables.
+//
+// SQLite serves only replicas on one machine, and a leader that freezes inside a transaction blocks
+// the next one until it wakes up or dies. For PostgreSQL, import github.com/jackc/pgx/v5/stdlib and
+// call sql.Open("pgx", url). Set idle_in_transaction_session_timeout to about the TTL, so that the
+// server ends such a transaction. Create the tables in a migration, since concurrent CREATE TABLE
+// statements can fail there. The fence and the statements stay the same.
+func openDatabase(ctx context.Context, file string) (*sql.DB, error) {
+	db, err := sql.Open("sqlite3", "file:"+url.PathEscape(file)+"?_pragma=busy_timeout(10000)")
+	if err != nil {
+		return nil, err
+	}
+	_, err = db.ExecContext(ctx, fenced.Schema()+`;
+		CREATE TABLE IF NOT EXISTS progress (id INTEGER PRIMARY KEY, batch BIGINT NOT NULL);
+		INSERT INTO progress VALUES (1, 0) ON CONFLICT DO NOTHING`)
+	if err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return db, nil
 }

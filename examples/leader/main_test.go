@@ -42,17 +42,25 @@ func newFleet(t *testing.T) *fleet {
 	return &fleet{t, membackend.NewStore(), db, map[string]http.Handler{}, map[string]func(){}}
 }
 
-func (f *fleet) client() *distlock.Client {
-	client, err := membackend.New(f.store)
+func (f *fleet) client(opts ...distlock.Option) *distlock.Client {
+	client, err := membackend.New(f.store, opts...)
 	must(f.t, err)
 	f.t.Cleanup(func() { client.Close() })
+	return client
+}
+
+// serve creates the Client and the HTTP handler of a replica.
+func (f *fleet) serve(name string) *distlock.Client {
+	var live liveness
+	client := f.client(distlock.WithObserver(live.observe))
+	f.handlers[name] = handler(client, name, &live)
 	return client
 }
 
 // start starts replicas one after another, so that they lead in this order.
 func (f *fleet) start(names ...string) {
 	for _, name := range names {
-		client := f.client()
+		client := f.serve(name)
 		ctx, cancel := context.WithCancel(f.t.Context())
 		var running sync.WaitGroup
 		running.Go(func() {
@@ -60,17 +68,23 @@ func (f *fleet) start(names ...string) {
 				f.t.Errorf("replica %s: %v", name, err)
 			}
 		})
-		f.handlers[name] = handler(client, name)
 		f.stop[name] = func() { cancel(); running.Wait() }
 		f.t.Cleanup(f.stop[name])
 		synctest.Wait()
 	}
 }
 
-func (f *fleet) ask(name string) *httptest.ResponseRecorder {
+func (f *fleet) ask(name, path string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
-	f.handlers[name].ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/leader", nil))
+	f.handlers[name].ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 	return w
+}
+
+func (f *fleet) wantStatus(name, path string, want int) {
+	f.t.Helper()
+	if got := f.ask(name, path).Code; got != want {
+		f.t.Fatalf("GET %s: got status %d, want %d", path, got, want)
+	}
 }
 
 // want checks the number of batches, and that all replicas name the leader.
@@ -79,7 +93,7 @@ func (f *fleet) want(leader string, batches int) {
 	synctest.Wait()
 	for name := range f.handlers {
 		var got status
-		must(f.t, json.NewDecoder(f.ask(name).Body).Decode(&got))
+		must(f.t, json.NewDecoder(f.ask(name, "/leader").Body).Decode(&got))
 		if got.Self != name || got.Leader != leader {
 			f.t.Errorf("replica %s answers %+v, want the leader %q", name, got, leader)
 		}
@@ -135,11 +149,36 @@ func TestLockServerDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
 		f.start("a")
+		f.wantStatus("a", "/readyz", http.StatusOK)
+
 		f.store.SetError(errors.New("down"))
-		defer f.store.SetError(nil)
-		if got := f.ask("a").Code; got != http.StatusServiceUnavailable {
-			t.Errorf("got status %d, want 503", got)
+		for range 60 { // the leader loses its lock, and stops in time
+			f.wantStatus("a", "/leader", http.StatusServiceUnavailable)
+			f.wantStatus("a", "/readyz", http.StatusServiceUnavailable)
+			f.wantStatus("a", "/livez", http.StatusOK)
+			time.Sleep(time.Second)
 		}
+
+		f.store.SetError(nil)
+		f.wantStatus("a", "/readyz", http.StatusOK)
+	})
+}
+
+func TestWorkGoesOnAfterLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		distlock.Do(t.Context(), f.serve("a"), election, func(context.Context, *distlock.Lock) error {
+			f.wantStatus("a", "/livez", http.StatusOK)
+			f.store.Revoke(election)
+			time.Sleep(2 * time.Second)
+			for range 60 { // also between the reports
+				f.wantStatus("a", "/livez", http.StatusServiceUnavailable)
+				time.Sleep(time.Second)
+			}
+			return nil
+		})
+		time.Sleep(overrunMemory)
+		f.wantStatus("a", "/livez", http.StatusOK)
 	})
 }
 
