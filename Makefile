@@ -25,7 +25,7 @@ RACE_FLAGS = -race -vet=off -timeout $(TEST_TIMEOUT)
 TEST_JOBS ?= $(shell echo $$(($$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)))
 
 # The other modules. They keep their dependencies out of the library's go.mod.
-MODULES := bench/peers examples/cron examples/leader
+MODULES := bench/peers examples/cron examples/leader examples/orders
 
 # The packages whose tests import the testbed, which starts real servers.
 TESTBED := example.com/distlock/internal/harness/testbed
@@ -264,6 +264,14 @@ example-leader: $(EXAMPLE_SERVER) ## Run three replicas that elect a leader, on 
 .PHONY: example-cron
 example-cron: $(EXAMPLE_SERVER) ## Run three replicas that share a scheduled job, on a throw-away Redis or DISTLOCK_SERVER
 	@GO=$(GO) examples/run.sh cron
+
+.PHONY: example-gocron
+example-gocron: $(EXAMPLE_SERVER) ## Run three replicas that share a job of gocron, on a throw-away Redis or DISTLOCK_SERVER
+	@GO=$(GO) examples/run.sh cron/gocron
+
+.PHONY: example-orders
+example-orders: $(EXAMPLE_SERVER) ## Run three replicas that lock an order for each request, on a throw-away Redis or DISTLOCK_SERVER
+	@GO=$(GO) examples/run.sh orders
 
 .PHONY: screenshots
 screenshots: servers cc browser ## Save pictures of that page in .cache/screenshots

@@ -3,9 +3,10 @@
 # DISTLOCK_SERVER or, without it, a throw-away Redis.
 set -euo pipefail
 
-name=${1:?usage: run.sh leader|cron [FLAG...]}
+name=${1:?usage: run.sh leader|cron|cron/gocron|orders [FLAG...]}
 shift
 dir=$(mktemp -d)
+program=$dir/${name##*/}
 redis= replicas= labels= # pids
 
 signal() { kill "$@" 2>/dev/null; }
@@ -65,7 +66,7 @@ start_redis() {
 }
 
 echo "building examples/$name"
-"${GO:-go}" build -C "$(dirname "$0")/$name" -o "$dir/$name" .
+"${GO:-go}" build -C "$(dirname "$0")/$name" -o "$program" .
 
 if [[ -n ${DISTLOCK_SERVER:-} ]]; then
 	echo "using DISTLOCK_SERVER; the TTL is 30s unless the URL sets one"
@@ -80,24 +81,43 @@ else
 fi
 
 echo
-echo 'Try these in another terminal, with the PID of the replica that has logged "started" last:'
-echo '  kill -STOP PID   freezes it: another replica takes over after the TTL'
-echo '  kill -CONT PID   wakes it up: it has lost its lock, and does no more work under it'
-echo '  kill -KILL PID   crashes it: another replica takes over after the TTL'
+case $name in
+orders)
+	set -- -listen 127.0.0.1:0 -db "$dir/orders.db" "$@"
+	echo 'Try these in another terminal. Each replica logs its URL, and the orders are 1 to 100.'
+	echo '  curl -i -X POST URL/orders/1/pay   pays in 5 s; meanwhile, any replica answers 409 for this order'
+	echo '  curl -i URL/readyz                 asks whether the lock server answers'
+	echo 'And these during a payment, with the PID of the replica that has logged "charging":'
+	echo '  kill -STOP PID   freezes it: after the TTL, another replica can pay the order'
+	echo '  kill -CONT PID   wakes it up: if another replica has taken over, it writes nothing and answers 503'
+	echo '  kill -TERM PID   shuts it down: it finishes the payment first'
+	;;
+*)
+	echo 'Try these in another terminal, with the PID of the replica that has logged "started" last:'
+	echo '  kill -STOP PID   freezes it: another replica takes over after the TTL'
+	echo '  kill -CONT PID   wakes it up: it has lost its lock, and does no more work under it'
+	echo '  kill -KILL PID   crashes it: another replica takes over after the TTL'
+	echo '  kill -TERM PID   shuts it down: another replica takes over at once'
+	;;
+esac
 case $name in
 leader)
 	set -- -listen 127.0.0.1:0 -db "$dir/leader.db" "$@"
-	echo '  kill -TERM PID   shuts it down: another replica takes over at once'
-	echo '  curl URL         asks who leads; each replica logs its URL'
+	echo '  curl URL/leader  asks who leads; each replica logs its URL'
+	echo '  curl URL/readyz  asks whether the lock server answers'
+	echo '  curl URL/livez   fails only if work goes on after its lock was lost'
 	;;
-cron) echo '  kill -TERM PID   shuts it down: it finishes its job first' ;;
+cron*) echo 'The job starts every 10 s and takes 5 s. A replica that takes over runs it from the start.' ;;
 esac
+if [[ -n $redis && $name != cron* ]]; then
+	echo "For an outage, freeze Redis with kill -STOP $redis: requests that need it get 503 until kill -CONT $redis."
+fi
 echo 'Ctrl-C shuts everything down. A second one does not wait for running work.'
 echo
 
 for i in 1 2 3; do
 	mkfifo "$dir/$i.out"
-	start replicas into "$dir/$i.out" "$dir/$name" "$@"
+	start replicas into "$dir/$i.out" "$program" "$@"
 	start labels label "$dir/$i.out" "[replica $i, pid $!]"
 done
 
