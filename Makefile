@@ -299,8 +299,8 @@ load: provider ## Measure all backends under a service's load, with overload and
 .PHONY: lint
 lint: cc $(GOLANGCI_LINT) ## Check formatting, golangci-lint (with go vet) and go.mod
 	@files=$$(gofmt -l $$(git ls-files '*.go')); if [[ -n "$$files" ]]; then echo "gofmt would change: $$files"; exit 1; fi
-	GOFLAGS=-race $(GOLANGCI_LINT) run # -race reuses the packages that the tests have compiled
-	for module in $(MODULES); do (cd $$module && GOFLAGS=-race $(GOLANGCI_LINT) run) || exit; done
+	GOFLAGS="-race $$GOFLAGS" $(GOLANGCI_LINT) run # -race reuses the packages that the tests have compiled
+	for module in $(MODULES); do (cd $$module && GOFLAGS="-race $$GOFLAGS" $(GOLANGCI_LINT) run) || exit; done
 	for system in darwin windows; do GOOS=$$system $(GO) vet ./cmd/distlock/internal/supervise || exit; done
 	$(GO) mod tidy -diff
 	for module in $(MODULES); do $(GO) -C $$module mod tidy -diff || exit; done

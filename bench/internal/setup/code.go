@@ -28,6 +28,10 @@ func CountCode(backend string) (c results.Code, ok bool) {
 	if !ok {
 		return results.Code{}, false
 	}
+	return countCode(root, backend)
+}
+
+func countCode(root, backend string) (c results.Code, ok bool) {
 	shared, err := addCode(&c, filepath.Join(root, packages[backend]), &c.Own)
 	for i := 0; err == nil && i < len(shared); i++ { // the loop appends to shared
 		var more []string

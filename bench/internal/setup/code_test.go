@@ -1,6 +1,10 @@
 package setup
 
-import "testing"
+import (
+	"path/filepath"
+	"runtime"
+	"testing"
+)
 
 func TestGoCodeLines(t *testing.T) {
 	src := "// Package p.\npackage p\n\n/* two\nlines */ var x = `a\n\nb` // end\n\nfunc f() {\n\t// nothing\n}\n"
@@ -13,13 +17,19 @@ func TestGoCodeLines(t *testing.T) {
 }
 
 func TestCountCode(t *testing.T) {
+	root, ok := sourceRoot()
+	if _, file, _, _ := runtime.Caller(0); !filepath.IsAbs(file) { // built with -trimpath
+		root = "../../.."
+	} else if !ok {
+		t.Fatal("the source was not found")
+	}
 	for b := range packages {
-		c, ok := CountCode(b)
+		c, ok := countCode(root, b)
 		if !ok || c.Own+c.Shared < 100 {
 			t.Errorf("%s: %+v, %v", b, c, ok)
 		}
 	}
-	if c, _ := CountCode("redis"); c.Lua == 0 {
+	if c, _ := countCode(root, "redis"); c.Lua == 0 {
 		t.Errorf("redis: %+v: no Lua", c)
 	}
 }
