@@ -435,7 +435,7 @@ func TestRepeatRefusesWrongCalls(t *testing.T) {
 			"at least 10ms, got 0s":      distlock.Repeat(bg, l, "job", distlock.Every(0), job),
 			"at least 10ms, got 60ns":    distlock.Repeat(bg, l, "job", distlock.Every(60), job),
 			"replicas would not agree":   distlock.Repeat(bg, l, "job", relative, job),
-			"must return a later time":   distlock.Repeat(bg, l, "job", scheduleFunc(func(t time.Time) time.Time { return t }), job),
+			"use distlock.Every":         distlock.Repeat(bg, l, "job", scheduleFunc(func(t time.Time) time.Time { return t }), job),
 			"has no times":               distlock.Repeat(bg, l, "job", at(), job),
 			"must not be empty":          distlock.Repeat(bg, l, "", hourly, job),
 			"at most 481 bytes":          distlock.Repeat(bg, l, strings.Repeat("n", 482), hourly, job),

@@ -37,23 +37,28 @@ func checkSchedule(s Schedule, now time.Time) error {
 	if d, ok := s.(interval); ok && time.Duration(d) < minInterval {
 		return invalid("Every", "must be at least %v, got %v", minInterval, time.Duration(d))
 	}
-	switch next := s.Next(now).UTC(); {
-	case next.IsZero():
-		if len(latestPeriods(s, time.Time{}, now)) == 0 {
-			return invalid("Schedule", "has no times")
-		}
-	case !next.After(now):
-		return invalid("Schedule", "must return a later time, but Next(%v) is %v", now, next)
-	case !s.Next(next.Add(-1)).Equal(next):
-		return invalid("Schedule", "counts from the time that it is given, so replicas would not agree on the periods: use distlock.Every")
+	next, ok := nextPeriod(s, now)
+	if !ok && len(latestPeriods(s, time.Time{}, now)) == 0 {
+		return invalid("Schedule", "has no times")
 	}
-	return nil
+	for range 3 { // near a change of the clocks, even a fixed schedule may contradict itself
+		if !ok || s.Next(next.Add(-1)).Equal(next) {
+			return nil
+		}
+		next, ok = nextPeriod(s, next)
+	}
+	return invalid("Schedule", "counts from the time that it is given, so replicas would not agree on the periods: use distlock.Every")
 }
 
-// nextPeriod returns the first time of s after t. ok is false if there is none.
+// nextPeriod returns the first time of s after t. ok is false if there is none. Where the clocks are set back,
+// robfig/cron can return a time before t. That must not end the job, so nextPeriod then asks from a later time.
 func nextPeriod(s Schedule, t time.Time) (next time.Time, ok bool) {
-	next = s.Next(t).UTC()
-	return next, next.After(t)
+	for ahead := time.Duration(0); ahead < 24*time.Hour; ahead = 2*ahead + 1 {
+		if next = s.Next(t.Add(ahead)).UTC(); next.IsZero() || next.After(t) {
+			return next, !next.IsZero()
+		}
+	}
+	return time.Time{}, false
 }
 
 // latestPeriods returns the times of s after the time since and until now, in order, but only the last

@@ -49,6 +49,7 @@ func TestDaylightSavingTime(t *testing.T) {
 	// Berlin's clocks change on these days, at 01:00 UTC.
 	spring := time.Date(2027, time.March, 28, 0, 0, 0, 0, time.UTC)
 	autumn := time.Date(2027, time.October, 31, 0, 0, 0, 0, time.UTC)
+	chatham := time.Date(2027, time.April, 3, 14, 0, 0, 0, time.UTC) // the clocks there are set back from 3:45
 	for _, test := range []struct {
 		name  string
 		spec  string
@@ -60,6 +61,7 @@ func TestDaylightSavingTime(t *testing.T) {
 		{"a repeated time runs twice", "CRON_TZ=Europe/Berlin 30 2 * * *", autumn, 5, []string{"Oct 31 00:30", "Oct 31 01:30"}},
 		{"another time runs once in spring", "CRON_TZ=Europe/Berlin 30 4 * * *", spring, 5, []string{"Mar 28 02:30"}},
 		{"another time runs once in autumn", "CRON_TZ=Europe/Berlin 30 4 * * *", autumn, 5, []string{"Oct 31 03:30"}},
+		{"the job goes on where Next goes back", "CRON_TZ=Pacific/Chatham 0 3 * * *", chatham, 26, []string{"Apr 4 14:15"}},
 		{"the default zone is UTC", "30 2 * * *", spring, 5, []string{"Mar 28 02:30"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {

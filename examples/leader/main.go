@@ -91,15 +91,45 @@ func run(ctx context.Context, listen, file string) error {
 		return err
 	}
 	web := &http.Server{Handler: handler(client, self, &live), ReadHeaderTimeout: 5 * time.Second}
-	defer web.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	served := make(chan error, 1)
 	go func() {
-		if err := web.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
-			slog.Error("not serving", "error", err) // the probes fail from now on
-		}
+		served <- web.Serve(listener)
+		cancel() // do not lead without the HTTP server
 	}()
 	slog.Info("serving", "url", "http://"+listener.Addr().String())
 
-	return campaign(ctx, client, db, self)
+	err = campaign(ctx, client, db, self)
+
+	grace, cancelGrace := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancelGrace()
+	err = errors.Join(err, web.Shutdown(grace))
+	if failed := <-served; !errors.Is(failed, http.ErrServerClosed) {
+		err = errors.Join(err, failed)
+	}
+	return err
+}
+
+// openDatabase opens the database and creates its tables.
+//
+// SQLite serves only replicas on one machine, and a leader that freezes inside a transaction blocks
+// the next one until it wakes up or dies. For PostgreSQL, import github.com/jackc/pgx/v5/stdlib and
+// call sql.Open("pgx", url). Set idle_in_transaction_session_timeout to about the TTL, so that the
+// server ends such a transaction. Create the tables in a migration, since concurrent CREATE TABLE
+// statements can fail there. The fence and the statements stay the same.
+func openDatabase(ctx context.Context, file string) (*sql.DB, error) {
+	db, err := sql.Open("sqlite3", "file:"+url.PathEscape(file)+"?_pragma=busy_timeout(10000)")
+	if err != nil {
+		return nil, err
+	}
+	_, err = db.ExecContext(ctx, fenced.Schema()+`;
+		CREATE TABLE IF NOT EXISTS progress (id INTEGER PRIMARY KEY, batch BIGINT NOT NULL);
+		INSERT INTO progress VALUES (1, 0) ON CONFLICT DO NOTHING`)
+	if err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return db, nil
 }
 
 // campaign stands for election until ctx ends, and works while this replica leads.
@@ -138,25 +168,4 @@ func work(ctx context.Context, db *sql.DB, lock *distlock.Lock) error {
 func processBatch(ctx context.Context, tx *sql.Tx) (batch int64, err error) {
 	err = tx.QueryRowContext(ctx, `UPDATE progress SET batch = batch + 1 WHERE id = 1 RETURNING batch`).Scan(&batch)
 	return batch, err
-}
-
-// openDatabase opens the database and creates its tables.
-//
-// SQLite serves only replicas on one machine, and a leader that freezes inside a transaction blocks
-// the next one until it wakes up or dies. For PostgreSQL, import github.com/jackc/pgx/v5/stdlib and
-// call sql.Open("pgx", url). Set idle_in_transaction_session_timeout to about the TTL, so that the
-// server ends such a transaction. Create the tables in a migration, since concurrent CREATE TABLE
-// statements can fail there. The fence and the statements stay the same.
-func openDatabase(ctx context.Context, file string) (*sql.DB, error) {
-	db, err := sql.Open("sqlite3", "file:"+url.PathEscape(file)+"?_pragma=busy_timeout(10000)")
-	if err != nil {
-		return nil, err
-	}
-	_, err = db.ExecContext(ctx, fenced.Schema()+`;
-		CREATE TABLE IF NOT EXISTS progress (id INTEGER PRIMARY KEY, batch BIGINT NOT NULL);
-		INSERT INTO progress VALUES (1, 0) ON CONFLICT DO NOTHING`)
-	if err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	return db, nil
 }
