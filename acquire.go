@@ -131,6 +131,9 @@ func (a *acquisition) prepare(opts []LockOption) (err error) {
 		return err
 	}
 	a.reportedHeld = a.cfg.standby
+	if a.cfg.delayed {
+		a.heldErr = errEarlierHeld
+	}
 	if a.try && a.cfg.wait > 0 {
 		return invalid("WithWait", "is not for TryLock, which makes one attempt: use Lock")
 	}
@@ -325,7 +328,7 @@ func (a *acquisition) accept() (*Lock, error) {
 	if a.wait.Err() != nil {
 		return nil, errGaveUp
 	}
-	h := &holder{c: c, ctx: a.wait.Values(), attempt: a.attempt, queue: a.queue, token: token, since: time.Now()}
+	h := &holder{c: c, ctx: a.wait.Values(), attempt: a.attempt, queue: a.queue, token: token, since: time.Now(), contended: a.heldErr != nil}
 	if a.from != nil {
 		h.follow(a.from)
 	} else if a.terms() != (queue.Terms{}) {

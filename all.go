@@ -3,6 +3,7 @@ package distlock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -129,6 +130,7 @@ func (s *lockSet) acquire(ctx context.Context, l Locker, names []string, cfg loc
 func (s *lockSet) try(ctx context.Context, l Locker, names []string, opts []LockOption) error {
 	wait := newSetContext(ctx)
 	defer wait.cancel(nil)
+	contended := false
 	for i, name := range names {
 		if i == 1 {
 			opts = append(slices.Clip(opts), urgent())
@@ -141,9 +143,14 @@ func (s *lockSet) try(ctx context.Context, l Locker, names []string, opts []Lock
 			return err
 		}
 		*s = append(*s, lock)
+		if !contended && !lock.isZero() && lock.h.contended {
+			contended, opts = true, append(slices.Clip(opts), delayed())
+		}
 	}
 	return nil
 }
+
+var errEarlierHeld = fmt.Errorf("an earlier lock of DoAll: %w", ErrHeld)
 
 func (s *lockSet) wasted() {
 	for _, lock := range *s {

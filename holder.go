@@ -32,6 +32,7 @@ type holder struct {
 
 	handOffTime time.Duration // after since, in which the lock may be handed off
 	handOffs    uint8         // since the server has granted the lock
+	contended   bool          // the call has waited for another holder
 
 	posting sync.Mutex // keeps the event of a renewal from following that of the loss
 

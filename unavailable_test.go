@@ -136,6 +136,18 @@ func TestOutageDuringAWaitMatchesErrUnavailable(t *testing.T) {
 	})
 }
 
+// DoAll gets its first lock so late that no reply for the second one can arrive in time.
+func TestLateDoAllDoesNotMatchErrUnavailable(t *testing.T) {
+	where(t, func(k kind) bool { return !k.Quiet }, func(e *env) {
+		first := e.lock(e.locker("holder"), "1")
+		time.AfterFunc(time.Second-soon, func() { e.unlock(first) })
+		e.inject(memserver.Fault{Lock: "2", Kind: memserver.SlowRequest, Delay: 2 * soon})
+		err := distlock.DoAll(bg, e.locker("a"), []string{"1", "2"}, func(context.Context, []*distlock.Lock) error { return nil }, distlock.WithWait(time.Second))
+		e.is(err, distlock.ErrHeld, context.DeadlineExceeded)
+		e.isNot(err, distlock.ErrUnavailable)
+	})
+}
+
 func TestOtherErrorsDoNotMatchErrUnavailable(t *testing.T) {
 	each(t, func(e *env) {
 		l, holder := e.locker("a"), e.locker("holder")
