@@ -18,7 +18,7 @@ type Lock struct {
 	h    *holder
 	lost atomic.Pointer[chan struct{}] // nil until somebody asks for it, or the lock is lost
 
-	scoped atomic.Bool // Do or the like calls Unlock when the work has returned; see overrun
+	scoped atomic.Bool // the function of Do or the like has begun; see overrun
 
 	// Guarded by the holder's mutex.
 	contexts map[any]*workContext // those that Context has returned, by parent, until they end
@@ -286,6 +286,20 @@ func (l *Lock) endedErr() error {
 func (l *Lock) wasted() {
 	if !l.isZero() && l.h.waited > 0 {
 		l.h.c.queues.Wasted(l.Name(), l.h.waited+time.Since(l.h.since))
+	}
+}
+
+// restartMaxHold lets the time of WithMaxHold begin again. It leaves the limit of a re-entered lock alone.
+func (l *Lock) restartMaxHold() {
+	if l.isZero() {
+		return
+	}
+	h := l.h
+	h.lock()
+	defer h.unlock()
+	if limits := h.limits; limits != nil && !h.ended && l == &h.first {
+		limits.max.From = time.Now()
+		h.c.clock.Urgent.Set(&limits.timer, h, limits.earlier(time.Time{}))
 	}
 }
 

@@ -16,10 +16,16 @@ const (
 // the functions of Do and the like. A caller of Lock may have stopped its work without calling Unlock.
 type overrun holder
 
-// beginScope records that the work under l goes on until l's Unlock.
+// beginScope records that the work under l goes on until l's Unlock, or endScope.
 func (l *Lock) beginScope() {
 	if !l.isZero() {
 		l.scoped.Store(true)
+	}
+}
+
+func (l *Lock) endScope() {
+	if !l.isZero() {
+		l.scoped.Store(false)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/memserver"
 )
 
 // overruns returns when the overruns of "n" were reported, counted from its loss.
@@ -101,6 +102,24 @@ func TestOverrunsDoNotFloodTheLog(t *testing.T) {
 		e.is(l.Close(), nil)
 		if n := strings.Count(log.String(), `level=ERROR msg="distlock: work goes on without its lock"`); n != 10 || !strings.Contains(log.String(), "count=20") {
 			e.Errorf("want 10 of 30 overruns, and the number of the others:\n%s", &log)
+		}
+	})
+}
+
+// The period's lock is taken later than the job's, so an outage can find it still held, and its release takes long.
+func TestNoOverrunWhileRepeatWaitsForTheServer(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		var seen events
+		e.inject(memserver.Fault{Op: memserver.Release, Lock: "n/2000-01-01T00:01:00Z", Skip: 1, Times: -1, Kind: memserver.FailBefore})
+		ctx, cancel := context.WithCancel(bg)
+		e.is(distlock.Repeat(ctx, e.locker("a", distlock.WithObserver(seen.observe)), "n", at(1), func(ctx context.Context, _ *distlock.Lock, _ time.Time) error {
+			defer cancel()
+			e.s.Expire("n")
+			<-ctx.Done()
+			return ctx.Err()
+		}), nil)
+		if got := seen.overruns(); len(got) > 0 {
+			e.Errorf("overruns after %v", got)
 		}
 	})
 }

@@ -36,7 +36,8 @@ import (
 //
 // Repeat logs the errors of fn, and does not recover its panics. It returns an error only if fn fails
 // after ctx has ended, or if the lock has an error that retrying cannot fix. It returns nil when a schedule
-// has no further period. The options are those of Lock, without WithWait. [WithMaxHold] limits a run.
+// has no further period. The options are those of Lock, without WithWait and WithFixedLease. [WithMaxHold]
+// limits a run.
 func Repeat(ctx context.Context, l Locker, name string, s Schedule, fn func(ctx context.Context, lock *Lock, due time.Time) error, opts ...LockOption) error {
 	j := job{locker: l, name: name, schedule: s, fn: fn, opts: opts, clock: time.Now}
 	return j.repeat(ctx)
@@ -71,8 +72,9 @@ type job struct {
 
 func (j *job) now() time.Time { return j.clock().UTC() }
 
-// period returns the name of the lock and the mark of a period.
-func (j *job) period(due time.Time) string { return j.name + "/" + stamp(due) }
+// periodName returns the name of the lock and the mark of a period. For an event, pass the name of the
+// job's lock, which includes the namespace.
+func periodName(job string, due time.Time) string { return job + "/" + stamp(due) }
 
 func stamp(t time.Time) string { return t.Format(time.RFC3339Nano) }
 
@@ -86,6 +88,9 @@ func (j *job) prepare() (err error) {
 	}
 	if j.opts, err = standbyOptions("Repeat", j.opts); err != nil {
 		return err
+	}
+	if cfg, _ := new(config).forCall(j.opts); cfg.fixed > 0 { // fn could not renew the period's lock
+		return invalid("WithFixedLease", "is not for Repeat: to limit a run, use WithMaxHold")
 	}
 	j.started = j.now()
 	return checkSchedule(j.schedule, j.started)
@@ -104,14 +109,9 @@ func (j *job) repeat(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
-		var began time.Time
-		var settleErr error
+		began := j.now()
 		j.failure = nil
-		_ = lock.run(ctx, func(ctx context.Context, lock *Lock) error { // the Client logs a loss or a failed release
-			began = j.now()
-			settleErr = j.settle(ctx, lock, began)
-			return nil
-		})
+		settleErr := j.settle(ctx, lock, began)
 		next, more := nextPeriod(j.schedule, began)
 		switch {
 		case ctx.Err() != nil:
@@ -147,8 +147,13 @@ func (j *job) sleep(ctx context.Context, lock *Lock, since, until time.Time) boo
 }
 
 // settle runs the period that is present at the time now, unless it is settled. Before that, it skips the open ones
-// that have ended. lock is the job's.
+// that have ended. lock is the job's, and settle releases it.
+//
+// Each step gets the whole time of WithMaxHold. Otherwise a long search for marks would be cut short
+// again and again, and the job would never run.
 func (j *job) settle(ctx context.Context, lock *Lock, now time.Time) error {
+	defer func() { _ = lock.Unlock() }() // the Client logs a loss or a failed release
+	ctx = lock.Context(ctx)
 	if j.settled.After(now) { // the clock was set back
 		j.settled = now
 	}
@@ -157,6 +162,7 @@ func (j *job) settle(ctx context.Context, lock *Lock, now time.Time) error {
 		return reportFailure(ctx, lock, err)
 	}
 	for i, due := range open {
+		lock.restartMaxHold()
 		if i == len(open)-1 || due.Equal(j.finished) {
 			err = j.run(ctx, lock, due)
 		} else {
@@ -175,13 +181,14 @@ func (j *job) settle(ctx context.Context, lock *Lock, now time.Time) error {
 func (j *job) open(ctx context.Context, lock *Lock, now time.Time) ([]time.Time, error) {
 	periods := latestPeriods(j.schedule, j.settled, now)
 	for i, due := range slices.Backward(periods) {
+		lock.restartMaxHold()
 		if marked, err := j.marked(ctx, due); marked || err != nil {
 			return periods[i+1:], err
 		}
 	}
 	since := cmp.Or(j.settled, j.started)
 	if first, ok := nextPeriod(j.schedule, since); ok && len(periods) > 0 && first.Before(periods[0]) {
-		lock.report(Event{Kind: EventSkipped, Name: j.period(first), Err: fmt.Errorf("so were all periods before %s", stamp(periods[0]))})
+		lock.report(Event{Kind: EventSkipped, Name: periodName(lock.Name(), first), Err: fmt.Errorf("so were all periods before %s", stamp(periods[0]))})
 	}
 	for i, due := range slices.Backward(periods) {
 		if !due.After(since) {
@@ -194,7 +201,7 @@ func (j *job) open(ctx context.Context, lock *Lock, now time.Time) ([]time.Time,
 }
 
 func (j *job) marked(ctx context.Context, due time.Time) (marked bool, err error) {
-	err = Do(ctx, j.locker, j.period(due), func(ctx context.Context, period *Lock) (err error) {
+	err = Do(ctx, j.locker, periodName(j.name, due), func(ctx context.Context, period *Lock) (err error) {
 		marked, err = mark(ctx, period, driver.Marker.Marked)
 		return err
 	}, j.opts...)
@@ -203,7 +210,7 @@ func (j *job) marked(ctx context.Context, due time.Time) (marked bool, err error
 
 // pass marks a period without running it. It reports why first, so that a crash cannot lose the report.
 func (j *job) pass(ctx context.Context, due time.Time, why Event) error {
-	return Do(ctx, j.locker, j.period(due), func(ctx context.Context, period *Lock) error {
+	return Do(ctx, j.locker, periodName(j.name, due), func(ctx context.Context, period *Lock) error {
 		period.report(why)
 		return setMark(ctx, period, keepFor(j.schedule, due, j.now()))
 	}, append(slices.Clip(j.opts), WithMetadata("not run"))...)
@@ -211,11 +218,13 @@ func (j *job) pass(ctx context.Context, due time.Time, why Event) error {
 
 // run calls fn for the period due, and marks it as done.
 func (j *job) run(ctx context.Context, lock *Lock, due time.Time) error {
-	ran, err := Once(ctx, j.locker, j.period(due), keepFor(j.schedule, due, j.now()), func(ctx context.Context, period *Lock) error {
+	ran, err := Once(ctx, j.locker, periodName(j.name, due), keepFor(j.schedule, due, j.now()), func(ctx context.Context, period *Lock) error {
 		if due.Equal(j.finished) {
 			return nil
 		}
 		defer j.warnIfLong(lock, due)()
+		lock.beginScope()
+		defer lock.endScope() // waiting for the period's mark or release is no overrun
 		err := j.fn(ctx, lock, due)
 		switch {
 		case err != nil && !interrupted(ctx, err):
@@ -240,7 +249,7 @@ func (j *job) warnIfLong(lock *Lock, due time.Time) (stop func() bool) {
 		return func() bool { return false }
 	}
 	err := errors.New("the run takes so long that later periods are skipped")
-	return time.AfterFunc(end.Sub(j.now()), func() { lock.report(Event{Kind: EventWarning, Name: j.period(due), Err: err}) }).Stop
+	return time.AfterFunc(end.Sub(j.now()), func() { lock.report(Event{Kind: EventWarning, Name: periodName(lock.Name(), due), Err: err}) }).Stop
 }
 
 // reportFailure reports and returns an error that has kept a job from running.

@@ -217,6 +217,37 @@ func TestRepeatWithMaxHold(t *testing.T) {
 	})
 }
 
+// The search for marks, and the marks of skipped periods, take longer than a run may.
+func TestRepeatWithMaxHoldAtADistance(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		e.inject(memserver.Fault{Kind: memserver.SlowReply, Delay: 50 * time.Millisecond, Times: -1})
+		f, limit := e.fleet(takes(4*time.Second, 20)), distlock.WithMaxHold(5*time.Second)
+		a := f.start("a", 0, limit)
+		f.until(1.5, "new 0", "done 1")
+		a.stop()
+		f.until(20)
+		f.start("b", 0, limit)
+		f.until(20.5, append(series("skip", 2, 19), "done 20")...)
+	})
+}
+
+func TestRepeatReportsWholeNames(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		var seen events
+		l := distlock.Namespaced(e.locker("a", distlock.WithTTL(time.Hour), distlock.WithObserver(seen.observe)), "ns")
+		ctx, cancel := context.WithTimeout(bg, 111*time.Minute)
+		defer cancel()
+		e.is(distlock.Repeat(ctx, l, "job", distlock.Every(time.Minute), func(ctx context.Context, _ *distlock.Lock, due time.Time) error {
+			return takes(105*time.Minute, 1)(ctx, int(due.Sub(midnight)/time.Minute))
+		}), nil)
+		for _, ev := range slices.Concat(seen.of(distlock.EventSkipped), seen.of(distlock.EventWarning)) {
+			if !strings.HasPrefix(ev.Name, "ns/job/") {
+				e.Errorf("%v for %q: %v", ev.Kind, ev.Name, ev.Err)
+			}
+		}
+	})
+}
+
 func TestRepeatAfterAnOutage(t *testing.T) {
 	each(t, func(e *env) {
 		f := e.fleet(nil)
@@ -441,6 +472,7 @@ func TestRepeatRefusesWrongCalls(t *testing.T) {
 			"at most 481 bytes":          distlock.Repeat(bg, l, strings.Repeat("n", 482), hourly, job),
 			"at most 512 bytes":          distlock.Repeat(bg, distlock.Namespaced(l, strings.Repeat("n", 500)), "job", hourly, job),
 			"WithWait is not for Repeat": distlock.Repeat(bg, l, "job", hourly, job, distlock.WithWait(time.Second)),
+			"WithFixedLease is not for":  distlock.Repeat(bg, l, "job", at(1), job, distlock.WithFixedLease(time.Minute)),
 			"need the lock alone":        distlock.Repeat(bg, l, "job", hourly, job, distlock.Shared()),
 		} {
 			if !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), want) {
