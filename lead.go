@@ -53,7 +53,7 @@ func Lead(ctx context.Context, l Locker, name string, fn func(ctx context.Contex
 		began := time.Now()
 		var failed error
 		err = lock.run(ctx, func(ctx context.Context, lock *Lock) error {
-			failed = lock.work(ctx, func(ctx context.Context, lock *Lock) error {
+			failed = lock.work(ctx, lock.Name(), func(ctx context.Context, lock *Lock) error {
 				err := fn(ctx, lock)
 				if interrupted(ctx, err) {
 					return nil

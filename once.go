@@ -50,7 +50,7 @@ func Once(ctx context.Context, l Locker, name string, keep time.Duration, fn fun
 			return err
 		}
 		ran = true
-		return lock.work(ctx, func(ctx context.Context, lock *Lock) error {
+		return lock.work(ctx, lock.Name(), func(ctx context.Context, lock *Lock) error {
 			if err := fn(ctx, lock); err != nil {
 				return err
 			}

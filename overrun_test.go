@@ -106,17 +106,33 @@ func TestOverrunsDoNotFloodTheLog(t *testing.T) {
 	})
 }
 
-// The period's lock is taken later than the job's, so an outage can find it still held, and its release takes long.
+// A suspend wakes all timers.
+func TestNoOverrunBeforeItsTime(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		var seen events
+		l := e.locker("a", distlock.WithObserver(seen.observe))
+		_ = distlock.Do(bg, l, "n", func(context.Context, *distlock.Lock) error {
+			e.s.Expire("n")
+			time.Sleep(soon)
+			l.Clock().WakeAll()
+			time.Sleep(soon)
+			return nil
+		})
+		if got := seen.overruns(); len(got) > 0 {
+			e.Errorf("overruns after %v", got)
+		}
+	})
+}
+
+// The job's lock is lost after the run, while the release of the period's lock takes long.
 func TestNoOverrunWhileRepeatWaitsForTheServer(t *testing.T) {
 	bubble(t, kind{}, func(e *env) {
 		var seen events
 		e.inject(memserver.Fault{Op: memserver.Release, Lock: "n/2000-01-01T00:01:00Z", Skip: 1, Times: -1, Kind: memserver.FailBefore})
 		ctx, cancel := context.WithCancel(bg)
 		e.is(distlock.Repeat(ctx, e.locker("a", distlock.WithObserver(seen.observe)), "n", at(1), func(ctx context.Context, _ *distlock.Lock, _ time.Time) error {
-			defer cancel()
-			e.s.Expire("n")
-			<-ctx.Done()
-			return ctx.Err()
+			time.AfterFunc(soon, func() { e.s.Expire("n"); cancel() })
+			return nil
 		}), nil)
 		if got := seen.overruns(); len(got) > 0 {
 			e.Errorf("overruns after %v", got)

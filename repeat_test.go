@@ -57,8 +57,10 @@ func (f *fleet) observe(_ context.Context, ev distlock.Event) {
 		f.note("skip %d: %v", minute, ev.Err)
 	case ev.Kind == distlock.EventSkipped:
 		f.note("skip %d", minute)
-	case ev.Kind == distlock.EventWarning && strings.Contains(ev.Err.Error(), "is new"):
+	case ev.Kind == distlock.EventWarning && strings.Contains(ev.Err.Error(), "a new job"):
 		f.note("new %d", minute)
+	case ev.Kind == distlock.EventWarning && strings.Contains(ev.Err.Error(), "counts as done"):
+		f.note("late %d", minute)
 	case ev.Kind == distlock.EventWarning && strings.Contains(ev.Err.Error(), "so long"):
 		f.note("long %d", minute)
 	}
@@ -180,6 +182,17 @@ func TestRepeatHandsOverAtShutdown(t *testing.T) {
 	})
 }
 
+func TestRepeatMarksARunThatFinishesAtShutdown(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(func(context.Context, int) error { time.Sleep(12 * time.Second); return nil })
+		a := f.start("a", 0)
+		f.until(1.1, "new 0")
+		a.stop()
+		f.start("b", 0)
+		f.until(1.9, "late 1", "done 1")
+	})
+}
+
 func TestRepeatAfterAFailure(t *testing.T) {
 	bubble(t, kind{}, func(e *env) {
 		var tries atomic.Int32
@@ -289,6 +302,53 @@ func TestRepeatAfterALateStart(t *testing.T) {
 		f.until(200.5, append(series("skip", 2, 99), "done 100")...)
 		f.start("d", 0)
 		f.until(201.5, "new 200", "done 201")
+	})
+}
+
+// The server comes back empty, and a replica that has just started gets there first.
+func TestRepeatAfterALossOfAllMarks(t *testing.T) {
+	for back, want := range map[float64][]string{
+		4.6: {"new 4", "skip 2", "skip 3", "done 4", "done 5"},
+		5.6: {"new 4", "done 5", "skip 2", "skip 3", "skip 4"},
+	} {
+		bubble(t, kind{}, func(e *env) {
+			f := e.fleet(nil)
+			f.start("old", 0)
+			f.until(1.5, "new 0", "done 1")
+			heal := e.s.Partition("old")
+			time.Sleep(3 * time.Minute)
+			admin, err := memserver.New(e.s, nil)
+			e.is(err, nil)
+			defer admin.Close()
+			for mark := range admin.Marks(bg, "") {
+				_, err = admin.Forget(bg, mark.Name)
+				e.is(err, nil)
+			}
+			f.start("new", 0)
+			time.AfterFunc(time.Duration((back-4.5)*float64(time.Minute)), heal)
+			f.until(5.9, want...)
+		})
+	}
+}
+
+// An operator frees the lock of a run that hangs. That run does not count, even if it returns nil later.
+func TestRepeatAfterForceUnlock(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		var runs atomic.Int32
+		f := e.fleet(func(context.Context, int) error {
+			if runs.Add(1) == 1 {
+				time.Sleep(30 * time.Second)
+			}
+			return nil
+		})
+		a := f.start("a", 0)
+		f.until(1.1, "new 0")
+		e.is(a.client.ForceUnlock(bg, "job", f.working.Token()), nil)
+		e.free()
+		f.until(1.9, "done 1")
+		if runs.Load() != 2 {
+			e.Errorf("%d runs, want 2", runs.Load())
+		}
 	})
 }
 
@@ -426,11 +486,11 @@ func TestRepeatUntilTheScheduleEnds(t *testing.T) {
 	bubble(t, kind{}, func(e *env) {
 		f := e.fleet(nil)
 		l := e.locker("a", distlock.WithObserver(f.observe))
-		for range 2 {
-			e.is(distlock.Repeat(bg, l, "job", at(1, 2, 50), f.job), nil)
-		}
+		e.is(distlock.Repeat(bg, l, "job", at(1, 2, 50), f.job), nil)
 		e.took(midnight, 50*time.Minute, 50*time.Minute+soon)
-		f.until(50, "done 1", "done 2", "done 50")
+		f.until(1000, "done 1", "done 2", "done 50")
+		e.is(distlock.Repeat(bg, l, "job", at(1, 2, 50), f.job), nil) // the last period never ends, and neither does its mark
+		f.until(1000)
 	})
 }
 
@@ -469,7 +529,7 @@ func TestRepeatRefusesWrongCalls(t *testing.T) {
 			"use distlock.Every":         distlock.Repeat(bg, l, "job", scheduleFunc(func(t time.Time) time.Time { return t }), job),
 			"has no times":               distlock.Repeat(bg, l, "job", at(), job),
 			"must not be empty":          distlock.Repeat(bg, l, "", hourly, job),
-			"at most 481 bytes":          distlock.Repeat(bg, l, strings.Repeat("n", 482), hourly, job),
+			"at most 477 bytes":          distlock.Repeat(bg, l, strings.Repeat("n", 478), hourly, job),
 			"at most 512 bytes":          distlock.Repeat(bg, distlock.Namespaced(l, strings.Repeat("n", 500)), "job", hourly, job),
 			"WithWait is not for Repeat": distlock.Repeat(bg, l, "job", hourly, job, distlock.WithWait(time.Second)),
 			"WithFixedLease is not for":  distlock.Repeat(bg, l, "job", at(1), job, distlock.WithFixedLease(time.Minute)),

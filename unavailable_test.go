@@ -177,6 +177,12 @@ func TestOtherErrorsDoNotMatchErrUnavailable(t *testing.T) {
 		e.isNot(held.Err(), distlock.ErrUnavailable)
 		refusal.Remove()
 
+		refusal = e.refuseLogins() // Lock tries again for a TTL
+		_, err := l.Lock(bg, "login", distlock.WithWait(ttl/2))
+		e.is(err, errPassword)
+		e.isNot(err, distlock.ErrUnavailable)
+		refusal.Remove()
+
 		defer e.s.Partition("a")()
 		for _, cause := range []error{context.DeadlineExceeded, distlock.ErrUnavailable} { // of another call in an errgroup
 			canceled, cancel := context.WithCancelCause(bg)

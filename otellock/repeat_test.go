@@ -113,16 +113,15 @@ func TestLongGapBeforeAReplicaStarts(t *testing.T) {
 	}
 }
 
-func TestRunHoldsTwoLocks(t *testing.T) {
+func TestRunHoldsOneLock(t *testing.T) {
 	bubble(t, nil, func(e *env) {
 		finish := make(chan struct{})
 		defer e.repeat(e.client, func() error { <-finish; return nil })()
 		defer close(finish)
 		time.Sleep(time.Second)
-		e.expectValue(jobHeld, "2")
+		e.expectValue(jobHeld, "1")
 		e.store.Revoke("invoices")
-		e.store.Revoke("invoices/2000-01-01T00:00:01Z")
 		time.Sleep(2 * time.Second)
-		e.expectValue(jobOverruns, "2")
+		e.expectValue(jobOverruns, "1")
 	})
 }

@@ -288,6 +288,26 @@ var core = []mutant{
 		}},
 	},
 	{
+		name: "core/period-done-without-lock",
+		bug:  "Repeat counts a run as finished although its lock was lost.",
+		pkg:  ".", test: "TestRepeatAfterForceUnlock",
+		edits: []edit{{
+			file: "periods.go",
+			old:  `cmp.Or(err, lock.Err())`,
+			new:  `err`,
+		}},
+	},
+	{
+		name: "core/skipped-period-not-marked",
+		bug:  "A replica whose clock is behind runs a period that another one has skipped.",
+		pkg:  ".", test: "TestRepeatWithSkewedClocks",
+		edits: []edit{{
+			file: "periods.go",
+			old:  `j.setMark(ctx, lock, periodName(j.name, due), due, notRun)`,
+			new:  `nil`,
+		}},
+	},
+	{
 		name: "core/loss-is-failure",
 		bug:  "Lead takes a loss that fn has noticed first for a failure.",
 		pkg:  ".", test: "TestLeadStandsAgainAfterAnUnnoticedLoss",
