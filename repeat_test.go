@@ -471,10 +471,10 @@ type scheduleFunc func(time.Time) time.Time
 func (f scheduleFunc) Next(t time.Time) time.Time { return f(t) }
 
 // at returns a schedule with these minutes, in a zone other than UTC.
-func at(minutes ...time.Duration) scheduleFunc {
+func at(minutes ...int) scheduleFunc {
 	return func(t time.Time) time.Time {
 		for _, m := range minutes {
-			if due := midnight.Add(m * time.Minute); due.After(t) {
+			if due := midnight.Add(time.Duration(m) * time.Minute); due.After(t) {
 				return due.In(time.FixedZone("", 345*60))
 			}
 		}

@@ -84,12 +84,12 @@ func TestReplicaThatFindsAMarkReportsNothing(t *testing.T) {
 }
 
 func TestLongGapOfARunningReplica(t *testing.T) {
-	for gap, want := range map[time.Duration]string{99: "99", 100: "100", 150: "100"} {
-		t.Run(fmt.Sprint(int(gap)), func(t *testing.T) {
+	for gap, want := range map[int]string{99: "99", 100: "100", 150: "100"} {
+		t.Run(fmt.Sprint(gap), func(t *testing.T) {
 			bubble(t, nil, func(e *env) {
 				defer e.repeat(e.client, succeed)()
 				lock := e.lock(e.Context(), e.rival, "invoices")
-				time.Sleep((gap + 1) * time.Second)
+				time.Sleep(time.Duration(gap+1) * time.Second)
 				e.expectValue(jobWaiting, "")  // the replica stands by
 				e.expectValue(jobSkipped, "0") // and reports the gap only when it has the lock
 				_ = lock.Unlock()
@@ -100,11 +100,11 @@ func TestLongGapOfARunningReplica(t *testing.T) {
 }
 
 func TestLongGapBeforeAReplicaStarts(t *testing.T) {
-	for gap, want := range map[time.Duration]struct{ skipped, warnings string }{98: {"98", "0"}, 99: {"0", "1"}, 150: {"0", "1"}} {
-		t.Run(fmt.Sprint(int(gap)), func(t *testing.T) {
+	for gap, want := range map[int]struct{ skipped, warnings string }{98: {"98", "0"}, 99: {"0", "1"}, 150: {"0", "1"}} {
+		t.Run(fmt.Sprint(gap), func(t *testing.T) {
 			bubble(t, nil, func(e *env) {
 				e.repeat(e.rival, succeed)()
-				time.Sleep((gap + 1) * time.Second)
+				time.Sleep(time.Duration(gap+1) * time.Second)
 				defer e.repeat(e.client, succeed)()
 				e.expectValue(jobSkipped, want.skipped)
 				e.expectValue(jobWarnings, want.warnings)
