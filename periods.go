@@ -12,7 +12,7 @@ import (
 )
 
 // A period of Repeat is settled when it has a mark: it was done, or was reported as skipped. Whoever holds the
-// job's lock settles the periods in order, so the search for open ones can stop at the latest mark. Skipped
+// job's lock settles the earlier periods first, so the search for open ones can stop at the latest mark. Skipped
 // periods get a mark too. Otherwise each replica would report them, and one whose clock is behind would run them.
 //
 // A driver reads and sets only the mark of a name that it has locked. So each period has a lock, which is held
@@ -38,58 +38,35 @@ func periodName(job string, due time.Time) string { return job + "/" + due.Forma
 func (j *job) settle(ctx context.Context, lock *Lock, now time.Time) error {
 	defer lock.unlockLogged()
 	ctx = lock.Context(ctx)
-	periods := latestPeriods(j.schedule, j.settled, now)
-	open, err := j.open(ctx, lock, periods)
+	periods, since := latestPeriods(j.schedule, j.settled, now), cmp.Or(j.settled, j.started)
+	last, err := j.lastSettled(ctx, lock, periods, since)
 	if err != nil {
 		return reportFailure(ctx, lock, err)
 	}
-	for _, due := range open {
-		lock.restartMaxHold()
-		if due.Equal(periods[len(periods)-1]) || due.Equal(j.finished) {
-			err = j.run(ctx, lock, due)
-		} else {
-			// The report comes first, so that a crash cannot lose it.
-			lock.report(Event{Kind: EventSkipped, Name: periodName(lock.Name(), due)})
-			err = reportFailure(ctx, lock, j.setMark(ctx, lock, periodName(j.name, due), due, notRun))
-		}
-		if err != nil {
+	gap, err := j.gap(ctx, lock, periods[:max(last, 0)], since)
+	if err != nil {
+		return reportFailure(ctx, lock, err)
+	}
+	if len(periods) > 0 && (last < 0 || slices.Contains(gap, periods[0])) {
+		j.reportOlder(lock, since, periods[0])
+	}
+	for _, due := range slices.Backward(gap) { // until the first is marked, other replicas find the gap too
+		if err := j.skip(ctx, lock, due); err != nil {
 			return err
 		}
-		j.settled = due
+	}
+	for i := last + 1; i < len(periods); i++ {
+		j.settled = periods[i].Add(-1)
+		step := j.skip
+		if i == len(periods)-1 {
+			step = j.run
+		}
+		if err := step(ctx, lock, periods[i]); err != nil {
+			return err
+		}
 	}
 	j.settled = now // even if that is earlier: the clock may have been set back
 	return nil
-}
-
-var notRun = WithMetadata("not run")
-
-// open returns those of the latest periods that are not settled. It reports the ones that are too old to look up.
-func (j *job) open(ctx context.Context, lock *Lock, periods []time.Time) ([]time.Time, error) {
-	since := cmp.Or(j.settled, j.started)
-	last, err := j.lastSettled(ctx, lock, periods, since)
-	if err != nil {
-		return nil, err
-	}
-	// If the server has lost its marks, a replica that has started since then knows nothing of the gap before
-	// its own. So also look at the periods that follow what this replica knows.
-	var open []time.Time
-	for _, due := range periods[:max(last, 0)] {
-		if !due.After(since) {
-			continue
-		}
-		if marked, err := j.marked(ctx, lock, periodName(j.name, due)); err != nil {
-			return nil, err
-		} else if marked {
-			break
-		}
-		open = append(open, due)
-	}
-	open = append(open, periods[last+1:]...)
-	if first, ok := nextPeriod(j.schedule, since); ok && len(open) > 0 && open[0].Equal(periods[0]) && first.Before(open[0]) {
-		err := fmt.Errorf("so were all periods before %s", open[0].Format(time.RFC3339Nano))
-		lock.report(Event{Kind: EventSkipped, Name: periodName(lock.Name(), first), Err: err})
-	}
-	return open, nil
 }
 
 // lastSettled returns the index of the last period that has a mark, or -1. If there is none, the job is new: it
@@ -116,6 +93,47 @@ func (j *job) lastSettled(ctx context.Context, lock *Lock, periods []time.Time, 
 
 var errNewJob = errors.New("no earlier period is on record, which is normal for a new job: it begins with the period after this one")
 
+// gap returns the first periods after the time since, up to one that has a mark. Usually there are none. But if
+// the server has lost its marks, a replica that has started afterwards knows nothing of the periods before its own.
+func (j *job) gap(ctx context.Context, lock *Lock, periods []time.Time, since time.Time) (gap []time.Time, err error) {
+	for _, due := range periods {
+		if !due.After(since) {
+			continue
+		}
+		if marked, err := j.marked(ctx, lock, periodName(j.name, due)); marked || err != nil {
+			return gap, err
+		}
+		gap = append(gap, due)
+	}
+	return gap, nil
+}
+
+// reportOlder reports the periods between since and oldest, if there are any. They are too old to have marks.
+func (j *job) reportOlder(lock *Lock, since, oldest time.Time) {
+	if first, ok := nextPeriod(j.schedule, since); ok && first.Before(oldest) {
+		err := fmt.Errorf("so were all periods before %s", oldest.Format(time.RFC3339Nano))
+		lock.report(Event{Kind: EventSkipped, Name: periodName(lock.Name(), first), Err: err})
+	}
+}
+
+// skip settles a period that has ended. The report comes before the mark, so that a crash cannot lose it.
+func (j *job) skip(ctx context.Context, lock *Lock, due time.Time) error {
+	if due.Equal(j.finished) {
+		return j.run(ctx, lock, due) // only marks it
+	}
+	if err := stopped(ctx, lock); err != nil {
+		return err
+	}
+	lock.report(Event{Kind: EventSkipped, Name: periodName(lock.Name(), due)})
+	return reportFailure(ctx, lock, j.setMark(ctx, lock, periodName(j.name, due), due, notRun))
+}
+
+var notRun = WithMetadata("not run")
+
+// stopped returns an error if the job's lock is lost, or ctx has ended. The last release of a period's
+// lock may have taken seconds, and another replica may have done the period meanwhile.
+func stopped(ctx context.Context, lock *Lock) error { return cmp.Or(lock.Err(), ctx.Err()) }
+
 func (j *job) marked(ctx context.Context, lock *Lock, name string) (bool, error) {
 	lock.restartMaxHold()
 	period, err := j.locker.Lock(ctx, name, j.opts...)
@@ -129,6 +147,7 @@ func (j *job) marked(ctx context.Context, lock *Lock, name string) (bool, error)
 // setMark checks the job's lock once it has that of the period. So the job's next holder cannot read the mark
 // before it is set, and run the period again.
 func (j *job) setMark(ctx context.Context, lock *Lock, name string, due time.Time, opt LockOption) error {
+	lock.restartMaxHold()
 	period, err := j.locker.Lock(ctx, name, append(slices.Clip(j.opts), opt)...)
 	if err != nil {
 		return cmp.Or(lock.Err(), err)
@@ -145,6 +164,10 @@ func (l *Lock) unlockLogged() { _ = l.Unlock() }
 
 // run calls fn for the period due, unless it has finished that before, and marks the period as done.
 func (j *job) run(ctx context.Context, lock *Lock, due time.Time) error {
+	lock.restartMaxHold()
+	if err := stopped(ctx, lock); err != nil {
+		return err
+	}
 	name := periodName(lock.Name(), due)
 	return lock.work(ctx, name, func(ctx context.Context, lock *Lock) error {
 		if !due.Equal(j.finished) {

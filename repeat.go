@@ -16,12 +16,12 @@ import (
 //		})
 //
 // due is the start of the period, in UTC, and the period ends when the next one begins. fn holds the lock
-// called name, so runs never overlap. Its context ends when ctx ends or the lock is lost. If it returns nil,
-// the period is marked as done, as by [Once], under a name such as "invoices/2026-12-17T03:00:00Z". So fn must
-// return an error if it stops early.
+// called name, so runs never overlap. Its context ends when ctx ends or the lock is lost. If it returns nil
+// and the lock is still held, the period is marked as done, as by [Once], under a name such as
+// "invoices/2026-12-17T03:00:00Z". So fn must return an error if it stops early, and must not call Unlock.
 //
 //   - If fn fails, or its process dies, another replica runs the period again. A second run must do no harm.
-//     A replica tries again after a pause that grows from about a second to five minutes.
+//     A replica tries again after a pause that grows from a second to about five minutes.
 //   - Repeat does not catch up. A period that has ended without a successful run is skipped:
 //     after failures, an outage, or a run that took too long. The replica that goes on reports it with
 //     [EventSkipped] and a warning in the log.
@@ -29,10 +29,12 @@ import (
 //     have no mark counts as new. It logs a warning, and begins with the next period.
 //   - A period begins by the clock that is furthest ahead. Clocks may differ by up to ten minutes.
 //
-// Repeat logs the errors of fn, and does not recover its panics. It returns an error only if fn fails
-// after ctx has ended, or if the lock has an error that retrying cannot fix. It returns nil when a schedule
+// Repeat logs the errors of fn and of the marks, and does not recover a panic. It returns an error only if ctx
+// ends at a run that fails, or if the lock has an error that retrying cannot fix. It returns nil when a schedule
 // has no further period. The options are those of Lock, without WithWait and WithFixedLease. [WithMaxHold]
 // limits a run.
+//
+// A period must be longer than ten round trips to the server. Otherwise many periods are skipped.
 func Repeat(ctx context.Context, l Locker, name string, s Schedule, fn func(ctx context.Context, lock *Lock, due time.Time) error, opts ...LockOption) error {
 	j := job{locker: l, name: name, schedule: s, fn: fn, opts: opts, clock: time.Now}
 	return j.repeat(ctx)

@@ -117,6 +117,18 @@ func (f *fleet) journalUntil(minutes float64) []string {
 	return journal
 }
 
+func (f *fleet) loseMarks() {
+	admin, err := memserver.New(f.s, nil)
+	f.is(err, nil)
+	defer admin.Close()
+	for mark := range admin.Marks(bg, "") {
+		_, err = admin.Forget(bg, mark.Name)
+		f.is(err, nil)
+	}
+}
+
+const firstPeriod = "job/2000-01-01T00:01:00Z"
+
 // series returns the entries of the minutes from first to last.
 func series(what string, first, last int) (entries []string) {
 	for m := first; m <= last; m++ {
@@ -309,7 +321,7 @@ func TestRepeatAfterALateStart(t *testing.T) {
 func TestRepeatAfterALossOfAllMarks(t *testing.T) {
 	for back, want := range map[float64][]string{
 		4.6: {"new 4", "skip 2", "skip 3", "done 4", "done 5"},
-		5.6: {"new 4", "done 5", "skip 2", "skip 3", "skip 4"},
+		5.6: {"new 4", "done 5", "skip 4", "skip 3", "skip 2"},
 	} {
 		bubble(t, kind{}, func(e *env) {
 			f := e.fleet(nil)
@@ -317,18 +329,100 @@ func TestRepeatAfterALossOfAllMarks(t *testing.T) {
 			f.until(1.5, "new 0", "done 1")
 			heal := e.s.Partition("old")
 			time.Sleep(3 * time.Minute)
-			admin, err := memserver.New(e.s, nil)
-			e.is(err, nil)
-			defer admin.Close()
-			for mark := range admin.Marks(bg, "") {
-				_, err = admin.Forget(bg, mark.Name)
-				e.is(err, nil)
-			}
+			f.loseMarks()
 			f.start("new", 0)
 			time.AfterFunc(time.Duration((back-4.5)*float64(time.Minute)), heal)
 			f.until(5.9, want...)
 		})
 	}
+}
+
+// Replica a is cut off while it releases the lock of the period, just before the run.
+func TestRepeatStartsNoRunWithoutItsLock(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(nil)
+		f.work = func(ctx context.Context, minute int) error {
+			f.note("run %d, ctx %v", minute, ctx.Err())
+			return nil
+		}
+		f.start("a", 0)
+		f.until(0.5, "new 0")
+		f.start("b", -time.Second)
+		cut := e.inject(memserver.Fault{Op: memserver.Release, Locker: "a", Lock: firstPeriod, Kind: memserver.FailBefore, Times: -1})
+		<-cut.Reached()
+		defer e.s.Partition("a")()
+		f.until(1.9, "run 1, ctx <nil>", "done 1")
+	})
+}
+
+// The shutdown comes during the release of the period's lock.
+func TestRepeatStartsNoRunAfterShutdown(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(nil)
+		a := f.start("a", 0)
+		f.until(0.5, "new 0")
+		<-e.inject(memserver.Fault{Op: memserver.Release, Lock: firstPeriod, Kind: memserver.SlowReply, Delay: 50 * time.Millisecond}).Reached()
+		a.stop()
+		f.until(1.9)
+	})
+}
+
+func TestRepeatMarksARunThatUsesUpMaxHold(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		var runs atomic.Int32
+		f := e.fleet(func(ctx context.Context, m int) error { runs.Add(1); return takes(4980*time.Millisecond, 1)(ctx, m) })
+		for _, name := range []string{"a", "b", "c"} {
+			f.start(name, 0, distlock.WithMaxHold(5*time.Second))
+		}
+		f.until(0.5, "new 0")
+		e.inject(memserver.Fault{Kind: memserver.SlowReply, Delay: 50 * time.Millisecond, Times: -1})
+		f.until(1.9, "done 1")
+		if runs.Load() != 1 {
+			e.Errorf("%d successful runs of one period", runs.Load())
+		}
+	})
+}
+
+// Replica b has seen the mark of period 1. The server loses lock and marks during b's first run.
+func TestRepeatRemembersTheMarksThatItHasSeen(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(takes(10*time.Second, 2))
+		a := f.start("a", 0)
+		f.until(1.5, "new 0", "done 1")
+		a.stop()
+		f.until(2.1)
+		b := f.start("b", 0)
+		f.until(2.2)
+		f.loseMarks()
+		e.is(b.client.ForceUnlock(bg, "job", f.working.Token()), nil)
+		f.until(3.5, "fail 2", "done 2", "done 3")
+	})
+}
+
+// After a loss of marks, old1 stops in the middle of the gap. old2 has been running all the time.
+func TestRepeatFinishesAHalfReportedGap(t *testing.T) {
+	bubble(t, kind{}, func(e *env) {
+		f := e.fleet(nil)
+		old1 := f.start("old1", 0)
+		f.start("old2", 0)
+		f.until(1.5, "new 0", "done 1")
+		heal1, heal2 := e.s.Partition("old1"), e.s.Partition("old2")
+		f.until(6.5)
+		f.loseMarks()
+		f.start("new", 0)
+		f.until(7.2, "new 6", "done 7")
+		second := e.inject(memserver.Fault{Op: memserver.Mark, Locker: "old1", Skip: 1, Kind: memserver.FailBefore, Times: -1})
+		heal1()
+		<-second.Reached()
+		old1.stop()
+		heal2()
+		got := f.journalUntil(9.5)
+		for _, want := range series("skip", 2, 6) {
+			if !slices.Contains(got, want) {
+				e.Errorf("no %q in %q", want, got)
+			}
+		}
+	})
 }
 
 // An operator frees the lock of a run that hangs. That run does not count, even if it returns nil later.

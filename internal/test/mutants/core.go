@@ -298,6 +298,16 @@ var core = []mutant{
 		}},
 	},
 	{
+		name: "core/period-runs-without-lock",
+		bug:  "Repeat calls its function after it has lost the job's lock.",
+		pkg:  ".", test: "TestRepeatStartsNoRunWithoutItsLock",
+		edits: []edit{{
+			file: "periods.go",
+			old:  `cmp.Or(lock.Err(), ctx.Err())`,
+			new:  `nil`,
+		}},
+	},
+	{
 		name: "core/skipped-period-not-marked",
 		bug:  "A replica whose clock is behind runs a period that another one has skipped.",
 		pkg:  ".", test: "TestRepeatWithSkewedClocks",
