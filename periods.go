@@ -91,7 +91,7 @@ func (j *job) lastSettled(ctx context.Context, lock *Lock, periods []time.Time, 
 	return before, j.setMark(ctx, lock, periodName(j.name, due)+newSuffix, due, notRun)
 }
 
-var errNewJob = errors.New("no earlier period is on record, which is normal for a new job: it begins with the period after this one")
+var errNewJob = errors.New("no earlier period is on record, so this is a new job, or its marks are gone: it begins with the period after this one")
 
 // gap returns the first periods after the time since, up to one that has a mark. Usually there are none. But if
 // the server has lost its marks, a replica that has started afterwards knows nothing of the periods before its own.
