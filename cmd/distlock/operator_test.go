@@ -42,9 +42,10 @@ func operator(t *testing.T, server string) func(code int, says string, args ...s
 	}
 }
 
+// mustLock takes a free lock. TryLock would give a server that has just started only 5 s for the check, the session and the lock.
 func mustLock(t *testing.T, c *distlock.Client, name string, opts ...distlock.LockOption) *distlock.Lock {
 	t.Helper()
-	lock, err := c.TryLock(t.Context(), name, opts...)
+	lock, err := c.Lock(t.Context(), name, append(opts, distlock.WithWait(30*time.Second))...)
 	if err != nil {
 		t.Fatal(err)
 	}
