@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/distlock"
@@ -103,6 +104,26 @@ func TestTenTimesTheCapacity(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The first reply that a Client gets is already slow, so it has never seen the server at rest.
+func TestClientStartsInAnOverload(t *testing.T) {
+	const capacity = 15 // calls a second, of two requests each
+	simulate(t, memserver.Speed(2*ms, time.Second/capacity/2), func(w *world) {
+		defer w.hold(w.open("holder"), "held")()
+		clients := w.service(1)
+		call := func(c *distlock.Client) error { return w.do(c, w.newNames(1), time.Second, 0) }
+		w.Cleanup(w.store.Inject(memserver.Fault{Locker: "service", Lock: "first", Kind: memserver.SlowReply, Delay: 700 * ms}).Remove)
+		w.hold(clients[0], "first")()
+		var rush sync.WaitGroup
+		for _, name := range w.newNames(2 * capacity) { // keeps the next replies from being faster
+			rush.Go(func() { _, _ = w.clients[0].Inspect(bg, name) })
+		}
+		synctest.Wait()
+		w.stream(clients, 10*capacity, 20*time.Second, call)
+		rush.Wait()
+		w.wantRecovery(w.stream(clients, capacity/3, 10*time.Second, call), 3*time.Second)
+	})
 }
 
 func TestReleaseTimeoutBelowRoundTrip(t *testing.T) {

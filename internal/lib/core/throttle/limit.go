@@ -65,7 +65,9 @@ func (l *limit) unanswered(s Slot, took time.Duration, running int) bool {
 		return false
 	case took < l.alone: // no limit would have helped
 		return false
-	case l.isQuick(took), l.hadRoom.After(s.sent): // a refused connection, or a dead shard
+	case l.isQuick(took) && took < minLate: // a refused connection; in an overload, even the fastest reply may be slow
+		return false
+	case l.hadRoom.After(s.sent): // a dead shard
 		return false
 	}
 	l.useful, l.tooLong = max(minLimit, min(l.useful, float64(running+spare))-shrink), took
