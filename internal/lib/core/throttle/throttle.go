@@ -28,6 +28,7 @@ type Throttle struct {
 	mu       sync.Mutex
 	limit    limit
 	running  int
+	replies  int       // so far
 	waiters  list.List // of chan Slot
 	lastSent time.Time // of a request that was not urgent
 	timedOut time.Time // when a waiter or a request last ran out of time
@@ -43,6 +44,7 @@ type Slot struct {
 	waited  time.Duration // before that
 	timeout time.Duration // from the start of that wait
 	among   int           // running requests, with this one
+	replies int           // of the Throttle, when it was sent
 }
 
 // Enter waits for a Slot, at most for the timeout of the request. An urgent request gets one at once.
@@ -53,7 +55,7 @@ func (t *Throttle) Enter(ctx context.Context, timeout time.Duration, urgent bool
 	switch {
 	case urgent:
 		t.running++
-		s = Slot{sent: now, among: t.running}
+		s = Slot{sent: now, among: t.running, replies: t.replies}
 	case t.hasRoom(), now.Sub(t.lastSent) >= probe:
 		s = t.take(now)
 	default:
@@ -110,6 +112,8 @@ func (t *Throttle) Leave(s Slot, err error) {
 	t.running--
 	t.lastErr = err
 	if err == nil {
+		t.replies++
+		s.among = max(s.among, t.replies-s.replies) // later requests may have reached the server first
 		t.limit.answered(s, took, t.waiters.Len() == 0 && !t.overloaded())
 	} else if t.limit.unanswered(s, took, t.running) || s.waited > 0 {
 		t.timedOut = time.Now()
@@ -126,5 +130,5 @@ func (t *Throttle) hasRoom() bool { return t.running < t.limit.value() }
 func (t *Throttle) take(now time.Time) Slot {
 	t.running++
 	t.lastSent = now
-	return Slot{sent: now, among: t.running}
+	return Slot{sent: now, among: t.running, replies: t.replies}
 }
