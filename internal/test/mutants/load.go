@@ -78,8 +78,8 @@ var load = []mutant{
 		pkg:  "./internal/test/service", test: "TestPartialOutage",
 		edits: []edit{{
 			file: "internal/lib/core/throttle/limit.go",
-			old:  `, l.hadRoom.After(s.sent)`,
-			new:  ``,
+			old:  `l.hadRoom.After(s.sent)`,
+			new:  `false`,
 		}},
 	},
 }
