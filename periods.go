@@ -69,8 +69,8 @@ func (j *job) settle(ctx context.Context, lock *Lock, now time.Time) error {
 	return nil
 }
 
-// lastSettled returns the index of the last period that has a mark, or -1. If there is none, the job is new: it
-// begins after the time since, so that it does not repeat the work of the program that it replaces.
+// lastSettled returns the index of the last settled period, or -1. If no period has a mark, the job is new. Those
+// until the time since then count as settled, so that the job does not repeat the work of the program that it replaces.
 func (j *job) lastSettled(ctx context.Context, lock *Lock, periods []time.Time, since time.Time) (int, error) {
 	before := -1 // the last period that had begun at the time since
 	for i, due := range slices.Backward(periods) {

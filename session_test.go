@@ -60,3 +60,19 @@ func TestIdleSessionsEnd(t *testing.T) {
 		}
 	})
 }
+
+// The Client never learns of the first session, so Close cannot end it. It expires.
+func TestSessionWithoutAReplyExpires(t *testing.T) {
+	where(t, shared, func(e *env) {
+		e.inject(memserver.Fault{Op: memserver.OpenSession, Kind: memserver.SlowReply, Delay: soon})
+		l := e.locker("a")
+		_, err := l.Lock(bg, "n", distlock.WithWait(soon/2))
+		e.is(err, distlock.ErrUnavailable)
+		e.unlock(e.lock(l, "n"))
+		e.is(l.Close(), nil)
+		time.Sleep(2 * ttl)
+		if left := e.s.Leftovers(); len(left) > 0 {
+			e.Errorf("left at the Store: %q", left)
+		}
+	})
+}

@@ -152,7 +152,7 @@ func (d *memDriver) Remove(ctx context.Context, name string, number uint64) erro
 func (d *memDriver) Close(context.Context) error {
 	d.s.locked(func() {
 		for ss := range d.s.sessions {
-			if ss.d == d && !ss.ended {
+			if ss.d == d && ss.returned && !ss.ended {
 				d.s.breach("%s: Close before End of a session", d.opts.Name)
 			}
 		}

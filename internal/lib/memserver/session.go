@@ -25,7 +25,8 @@ type session struct {
 	over    bool // expired or ended
 
 	// State of the driver:
-	ended bool // End was called, so the session must not be renewed any more
+	returned bool // by OpenSession; if its reply was lost, nobody can end the session
+	ended    bool // End was called, so the session must not be renewed any more
 }
 
 // OpenSession implements driver.SessionDriver.
@@ -39,6 +40,7 @@ func (d sessions) OpenSession(ctx context.Context, ttl time.Duration) (driver.Se
 	if err != nil {
 		return nil, driver.Expiry{}, err
 	}
+	d.s.locked(func() { ss.returned = true })
 	return ss, ss.expiry(sent), nil
 }
 
