@@ -27,8 +27,16 @@ func (p *Proxy) Dial(ctx context.Context, network, address string) (net.Conn, er
 		return nil, err
 	}
 	p.serve(far, server)
-	return near, nil
+	return dialed{near.(*net.TCPConn), server.RemoteAddr()}, nil
 }
+
+// A dialed connection gives the server as its remote address. pgx connects to that address to cancel a statement.
+type dialed struct {
+	*net.TCPConn
+	server net.Addr
+}
+
+func (c dialed) RemoteAddr() net.Addr { return c.server }
 
 func (p *Proxy) awaitUncut(ctx context.Context) error {
 	for {
