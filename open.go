@@ -25,13 +25,14 @@ import (
 //	zookeeper://host1:2181,host2:2181/chroot
 //	etcd://host1:2379,host2:2379
 //	unix:///path/to/redis.sock?db=0
+//	postgres://host:5432/database
 //	memory://name
 //
 // Ports, databases and the chroot are optional. Credentials go before the hosts, as in
 // redis://user:password@host. For TLS, add an s to the backend's name: rediss, rediss+cluster,
-// etcds. All backends take the parameters prefix and ttl, and all servers password_file, ca_file,
+// etcds; PostgreSQL has its sslmode. All backends take the parameters prefix and ttl, and all servers password_file, ca_file,
 // cert_file, key_file and server_name. "distlock help urls" lists these and each backend's own.
-// [WithTTL] overrides the URL's ttl.
+// [WithTTL] overrides the URL's ttl. [Register] adds schemes.
 //
 // Open also takes valkey in place of redis, Azure's connection strings, and the usual parameters of
 // other Redis clients, such as ssl=true. For other forms, the error says what to write. If a prefix
@@ -62,4 +63,19 @@ func Open(ctx context.Context, url string, opts ...Option) (*Client, error) {
 		u.OnWarning(func(err error) { c.warn(context.Background(), err) })
 	}
 	return c, err
+}
+
+// Register makes a backend available under a URL scheme: to [Open], to conformance.RunURL and to package bench. A
+// backend calls it in its init function:
+//
+//	func init() { distlock.Register("consul", open) }
+//
+// open returns a driver whose Close also closes its connections. It should not wait for the server. If the URL is
+// invalid, its error should match ErrInvalid.
+//
+// Register panics if the scheme is taken, or is not a valid scheme in lower case.
+func Register(scheme string, open func(context.Context, driver.Config) (driver.Driver, error)) {
+	if err := serverurl.RegisterOpaque(scheme, open); err != nil {
+		panic(fmt.Sprintf("distlock: Register(%q): %v", scheme, err))
+	}
 }

@@ -43,6 +43,8 @@ func (u *URL) fixFor(text string, waited time.Duration) string {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
 	}
 	switch {
+	case u.Scheme.Opaque: // its errors and its settings are unknown
+		return ""
 	case says("certificate signed by unknown authority", "certificate is not trusted"):
 		if u.Param("ca_file") != "" {
 			return "the URL's ca_file lacks the authority of the server's certificate"

@@ -19,7 +19,7 @@ var (
 
 // known returns the parameters that the scheme takes.
 func (s *Scheme) known() []string {
-	if s.Port == "" {
+	if s.Port == "" && !s.Opaque {
 		return slices.Concat(commonParams, s.Params)
 	}
 	return slices.Concat(commonParams, serverParams, tlsParams, s.Params)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"example.com/distlock/driver"
@@ -15,8 +16,12 @@ import (
 // A Scheme is a way to reach a backend.
 type Scheme struct {
 	Name   string   // without the s for TLS, such as "redis+cluster"
-	Port   string   // the default port; empty if there is no server, and the host is only a name
+	Port   string   // the default port; empty if the scheme is Opaque, or has no server, so that the host is only a name
 	Params []string // besides those that all schemes take
+
+	// Opaque is true for a scheme of distlock.Register. Its driver has only the interfaces of package driver, and reads
+	// the URL itself. URL.Hosts are then as written, and only for display.
+	Opaque bool
 
 	// Open returns a driver whose Close also closes its connections.
 	Open func(context.Context, *URL) (driver.Driver, error)
@@ -34,6 +39,9 @@ var packages = map[string]string{
 	"redlock": "redlockbackend", "zookeeper": "zkbackend", "etcd": "etcdbackend", "memory": "membackend",
 }
 
+// opaquePackages has the packages of this module that use distlock.Register. Another may take their schemes.
+var opaquePackages = map[string]string{"postgres": "pgbackend", "postgresql": "pgbackend"}
+
 // aliases are other names for schemes.
 var aliases = map[string]string{
 	"valkey": "redis", "valkey+sentinel": "redis+sentinel", "valkey+cluster": "redis+cluster",
@@ -44,28 +52,42 @@ var aliases = map[string]string{
 // socketSchemes are the names of redis that take the path of a unix socket in place of a host.
 var socketSchemes = []string{"unix", "redis+unix", "valkey+unix", "redis+socket", "redis-socket"}
 
-var registered = map[string]*Scheme{}
+// registered has a *Scheme for each name.
+var registered sync.Map
 
-// Register makes a scheme known. Only init functions may call it.
-func Register(s Scheme) { registered[s.Name] = &s }
+// Register makes a scheme known whose URLs this package parses.
+func Register(s Scheme) { registered.Store(s.Name, &s) }
 
-func lookUp(written string) (s *Scheme, secure bool, err error) {
+// builtIn returns the key in packages for a scheme as it is written, or "".
+func builtIn(written string) string {
 	name := cmp.Or(aliases[written], written)
 	if slices.Contains(socketSchemes, name) {
-		name = "redis"
+		return "redis"
 	}
-	for plain, pkg := range packages {
-		secure = plain != "memory" && name == (&Scheme{Name: plain}).secureName()
-		switch s = registered[plain]; {
-		case name != plain && !secure:
-		case s == nil:
-			return nil, false, fmt.Errorf(`for the scheme %s, the program must import _ "example.com/distlock/%s"`, written, pkg)
-		default:
-			return s, secure, nil
+	for plain := range packages {
+		if name == plain || plain != "memory" && name == (&Scheme{Name: plain}).secureName() {
+			return plain
 		}
 	}
-	return nil, false, fmt.Errorf("unknown scheme %.40q; use %s or unix; for TLS, add an s, as in rediss or rediss+cluster",
-		name, strings.Join(slices.Sorted(maps.Keys(packages)), ", "))
+	return ""
+}
+
+func lookUp(written string) (s *Scheme, secure bool, err error) {
+	plain := builtIn(written)
+	if found, ok := registered.Load(cmp.Or(plain, written)); ok {
+		s = found.(*Scheme)
+		return s, cmp.Or(aliases[written], written) == s.secureName(), nil
+	}
+	if pkg := cmp.Or(packages[plain], opaquePackages[written]); pkg != "" {
+		return nil, false, fmt.Errorf(`for the scheme %s, the program must import _ "example.com/distlock/%s"`, written, pkg)
+	}
+	names := slices.AppendSeq([]string{"postgres"}, maps.Keys(packages))
+	for name := range registered.Range {
+		names = append(names, name.(string))
+	}
+	slices.Sort(names)
+	return nil, false, fmt.Errorf("unknown scheme %.40q; use %s or unix, or import the backend that registers it; for TLS, add an s, as in rediss or rediss+cluster",
+		written, strings.Join(slices.Compact(names), ", "))
 }
 
 // Open opens a driver, and passes it to use, which becomes its owner. If use fails, Open closes the
@@ -82,7 +104,7 @@ func (u *URL) Open(ctx context.Context, use func(driver.Driver) error) error {
 	if err = use(d); err == nil {
 		return nil
 	}
-	if e, ok := d.(explainer); ok {
+	if e, ok := d.(explainer); ok && !u.Scheme.Opaque {
 		err = e.Explain(err)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)

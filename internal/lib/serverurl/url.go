@@ -50,11 +50,12 @@ type URL struct {
 	Tap  func(net.Conn) net.Conn
 	Sent func()
 
-	params   map[string]string // none is empty
-	password string            // before the hosts
-	secrets  secrets
-	warnings *warnings
-	source   source
+	params    map[string]string // none is empty
+	password  string            // before the hosts
+	secrets   secrets
+	forDriver string // the text that the driver of an Opaque scheme gets
+	warnings  *warnings
+	source    source
 }
 
 const maxLength = 16 << 10
@@ -103,6 +104,9 @@ func parseURL(text string) (*URL, error) {
 		return nil, err
 	}
 	u := &URL{Scheme: scheme, warnings: new(warnings)}
+	if scheme.Opaque {
+		return u, u.parseOpaque(rest)
+	}
 	if secure {
 		u.TLS = newTLS()
 	}
@@ -256,7 +260,7 @@ func (u URL) String() string {
 		return "unix://" + (&url.URL{Path: CutPassword(u.Hosts[0])}).EscapedPath()
 	}
 	name := u.Scheme.Name
-	if u.TLS != nil {
+	if u.TLS != nil && !u.Scheme.Opaque {
 		name = u.Scheme.secureName()
 	}
 	s := name + "://" + strings.Join(u.Hosts, ",")

@@ -59,7 +59,7 @@ func TestParseInvalid(t *testing.T) {
 		" ":                               "is empty",
 		"10.0.0.5:6379":                   "must start with a scheme",
 		":" + secret + "@a://":            "must start with a scheme",
-		"mysql://:" + secret + "@a":       `unknown scheme "mysql"; use etcd, memory, redis, redis+cluster, redis+sentinel, redlock, zookeeper`,
+		"mysql://:" + secret + "@a":       `unknown scheme "mysql"; use etcd, memory, postgres, redis, redis+cluster, redis+sentinel, redlock, zookeeper`,
 		"memorys://":                      "unknown scheme",
 		"etcd://tcp://a:2379":             "only one scheme",
 		"etcd://":                         "host 1 is missing",
