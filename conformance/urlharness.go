@@ -49,7 +49,7 @@ var (
 
 func (r *urlRun) harness(u *serverurl.URL) Harness {
 	h := &urlHarness{url: u, caps: r.caps, ttl: r.ttl, note: r.addLateNote, clients: map[*distlock.Client]urlClient{}}
-	if u.Scheme.Port == "" {
+	if u.Scheme.Port == "" && !u.Scheme.Opaque {
 		return h
 	}
 	return networkHarness{h}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -20,7 +21,8 @@ type urlRun struct {
 	url     *serverurl.URL // its Scope contains those of the cases
 	caps    driver.Capabilities
 	ttl     time.Duration
-	listErr error // why the cases cannot list locks or count keys
+	listErr error       // why the cases cannot list locks or count keys
+	dials   atomic.Bool // a driver has used the URL's Dial
 	cases   []Case
 	notes   []string
 
@@ -30,6 +32,8 @@ type urlRun struct {
 }
 
 const (
+	probeName = "probe"
+
 	answerTimeout = 4 * time.Second // for the first lock
 	wipeTimeout   = 5 * time.Minute // Redis visits all keys of its database
 )
@@ -79,7 +83,14 @@ func (r *urlRun) newScope() *serverurl.URL {
 func (r *urlRun) probe(ctx context.Context, f func(*distlock.Client, driver.Driver) error) error {
 	first, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	l, d, err := openClient(first, r.newScope(), quiet, distlock.WithReleaseTimeout(time.Second/2))
+	u := *r.newScope()
+	if u.Scheme.Opaque {
+		u.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+			r.dials.Store(true)
+			return new(net.Dialer).DialContext(ctx, network, address)
+		}
+	}
+	l, d, err := openClient(first, &u, quiet, distlock.WithReleaseTimeout(time.Second/2))
 	if err != nil {
 		return err
 	}
@@ -94,7 +105,7 @@ func (r *urlRun) probe(ctx context.Context, f func(*distlock.Client, driver.Driv
 }
 
 func lockAndUnlock(ctx context.Context, l *distlock.Client) error {
-	lk, err := l.TryLock(ctx, "probe")
+	lk, err := l.TryLock(ctx, probeName)
 	if err == nil {
 		err = lk.Unlock()
 	}
@@ -136,21 +147,43 @@ func (r *urlRun) measure(ctx context.Context) error {
 				r.listErr = err
 			}
 		}
+		if r.url.Scheme.Opaque {
+			return r.checkPrefixes(ctx, l)
+		}
 		return nil
 	})
+}
+
+// checkPrefixes returns an error if a lock of l also blocks its name under another prefix. The cases would then see each
+// other's locks, and those of the server's users.
+func (r *urlRun) checkPrefixes(ctx context.Context, l *distlock.Client) error {
+	lk, err := l.TryLock(ctx, probeName)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lk.Unlock() }() // otherwise it expires
+	if err = r.probe(ctx, nil); errors.Is(err, distlock.ErrHeld) {
+		return errors.New("a lock is also held under another prefix, so the driver ignores driver.Config.Prefix")
+	}
+	return err
 }
 
 // choose selects the cases that can run.
 func (r *urlRun) choose(areas []string) {
 	h := r.harness(r.url)
-	var foreign, unsupported, unlisted int
+	opaque := r.url.Scheme.Opaque
+	var foreign, unsupported, unlisted, undialed, unremoved int
 	for _, c := range Cases() {
 		switch {
 		case len(areas) > 0 && !slices.Contains(areas, c.area()):
 		case !c.Applies(r.caps):
 			foreign++
-		case len(c.Missing(h)) > 0:
+		case len(c.Missing(h)) > 0, opaque && c.has(counts.what), opaque && c.has(expires.what) && r.caps.SharedSession:
 			unsupported++
+		case opaque && !r.dials.Load() && (c.has(partitions.what) || c.has(delays.what)):
+			undialed++
+		case !r.caps.Inspect && c.has(expires.what):
+			unremoved++
 		case r.listErr != nil && (c.has(lists.what) || c.has(counts.what)):
 			unlisted++
 		default:
@@ -164,6 +197,12 @@ func (r *urlRun) choose(areas []string) {
 	if unsupported > 0 {
 		r.notef("not run: %d that need more than a URL, such as a restart, other credentials or a second process", unsupported)
 	}
+	if undialed > 0 {
+		r.notef("not run: %d that cut or delay connections, since the driver does not connect through driver.Config.Dial", undialed)
+	}
+	if unremoved > 0 {
+		r.notef("not run: %d that take a lock from its holder, since the driver is no driver.Inspector", unremoved)
+	}
 	if unlisted > 0 {
 		r.notef("not run: %d that list locks or keys, which is not allowed or slow here: %v", unlisted, r.listErr)
 	}
@@ -173,10 +212,10 @@ func (r *urlRun) choose(areas []string) {
 // server no longer answers. The notes are new ones.
 func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Harness) (passed bool)) (notes []string, err error) {
 	w := usualWorkers
-	switch r.url.Scheme.Name {
-	case "zookeeper": // by default, it allows 60 connections for all programs on a machine
+	switch s := r.url.Scheme; {
+	case s.Name == "zookeeper", s.Opaque: // by default, ZooKeeper allows 60 connections from a machine, and PostgreSQL 100 in all
 		w = workers{waiting: 6, busy: 2}
-	case "etcd": // each Client may cost it the slow check of a password
+	case s.Name == "etcd": // each Client may cost it the slow check of a password
 		w = workers{waiting: 6, busy: 1}
 	}
 	running, stop := context.WithCancelCause(ctx)
@@ -215,7 +254,9 @@ func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Ha
 func (r *urlRun) wipe(ctx context.Context, timeout time.Duration) (note string, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
-	if err = wipeScope(ctx, r.url); errors.Is(err, admin.ErrRestExpires) {
+	if r.url.Scheme.Opaque {
+		err = wipeEach(ctx, r.scopes)
+	} else if err = wipeScope(ctx, r.url); errors.Is(err, admin.ErrRestExpires) {
 		note, err = err.Error()+", within three minutes", wipeEach(ctx, r.scopes)
 	}
 	if err != nil {
