@@ -1,0 +1,18 @@
+// Package pgbackend keeps locks in a table of PostgreSQL.
+//
+//	import _ "example.com/distlock/pgbackend"
+//
+//	client, err := distlock.Open(ctx, "postgres://app@db.example.com/shop")
+//
+// A lock is a row with an owner and an expiry. Unlike an advisory lock, it belongs to no connection. So it
+// outlasts a restart of the server, works through PgBouncer in transaction mode, and is not given to a rival before
+// its holder has stopped. A promoted standby has only the locks that have reached it. docs/postgres.md says what is
+// promised, and how to set up the database.
+//
+// The backend has exclusive locks, tokens, marks, Inspect and lists. It has no shared locks and no queue: waiters poll.
+//
+// # For authors of drivers
+//
+// The package uses only distlock's public API, so you can copy its shape. Read url.go and driver.go first, and
+// then lock.go. These are the required part. mark.go, inspect.go and list.go each add an optional interface.
+package pgbackend

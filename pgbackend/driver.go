@@ -1,0 +1,71 @@
+package pgbackend
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"example.com/distlock/driver"
+)
+
+// backend implements driver.Driver.
+type backend struct {
+	db     *database
+	prefix []byte
+	warn   func(error)
+	sweeps sweeps
+}
+
+var (
+	_ driver.BatchRenewer = (*backend)(nil)
+	_ driver.Inspector    = (*backend)(nil)
+	_ driver.Lister       = (*backend)(nil)
+	_ driver.Warner       = (*backend)(nil)
+	_ driver.Marker       = (*lock)(nil)
+)
+
+func (b *backend) Capabilities() driver.Capabilities {
+	return driver.Capabilities{
+		Backend:    "postgres",
+		Fencing:    true,
+		LockTTL:    true,
+		Inspect:    true,
+		Marks:      true,
+		List:       true,
+		MinTTL:     100 * time.Millisecond, // each renewal waits for the disk
+		MaxTTL:     10 * 365 * 24 * time.Hour,
+		TTLQuantum: time.Millisecond,
+	}
+}
+
+func (b *backend) Check(ctx context.Context) error { return b.db.setUp(ctx) }
+
+func (b *backend) NewLock(r driver.Request) driver.Lock {
+	return &lock{b: b, name: []byte(r.Name), owner: r.Owner, ttl: r.TTL, metadata: []byte(r.Metadata)}
+}
+
+func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
+
+func (b *backend) String() string { return b.db.hosts }
+
+// Borrow lends a connection to distlock check, which reads the server's settings. schema is quoted.
+func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string, err error) {
+	conn, err = b.db.acquire(ctx)
+	return conn, b.db.schema, err
+}
+
+func (b *backend) Close(ctx context.Context) error {
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		b.sweeps.running.Lock()
+		b.db.pool.Close() // waits for the requests that are running
+	}()
+	select {
+	case <-closed:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

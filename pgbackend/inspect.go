@@ -1,0 +1,52 @@
+package pgbackend
+
+import (
+	"context"
+	"time"
+
+	"example.com/distlock/driver"
+)
+
+// A holder is a row of distlock_locks.
+type holder struct {
+	Name     []byte
+	Owner    string
+	Number   uint64
+	Metadata []byte
+	Acquired time.Time
+}
+
+const holdersSQL = `
+	SELECT name, owner, number, metadata, acquired FROM public.distlock_locks
+	WHERE prefix = $1 AND expires > clock_timestamp() AND `
+
+func (h holder) info() driver.Info {
+	return driver.Info{Number: h.Number, Metadata: string(h.Metadata), Requested: h.Acquired}
+}
+
+// holder returns the zero holder if the lock is free.
+func (b *backend) holder(ctx context.Context, name string) (holder, error) {
+	rows, err := query[holder](ctx, b.db, holdersSQL+"name = $2", b.prefix, []byte(name))
+	if len(rows) == 0 {
+		return holder{}, err
+	}
+	return rows[0], nil
+}
+
+func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error) {
+	h, err := b.holder(ctx, name)
+	return h.info(), err
+}
+
+// Remove releases the lock in the name of its owner, of whom any request may still arrive.
+func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
+	h, err := b.holder(ctx, name)
+	switch {
+	case err != nil:
+		return err
+	case h.Number == 0 || h.Number != number:
+		return driver.ErrNotHeld
+	}
+	l := lock{b: b, name: h.Name, owner: h.Owner, mayArrive: true}
+	return l.Release(ctx)
+}

@@ -1,0 +1,96 @@
+package pgbackend
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"example.com/distlock/driver"
+)
+
+// Prefixes, names and metadata are bytea: they may contain a NUL, and must not depend on an encoding or a collation.
+// The expiry of a lock is in no index, and pages keep some room, so that a renewal can stay within its page.
+const createSQL = `CREATE TABLE IF NOT EXISTS public.distlock_locks (
+	prefix   bytea       NOT NULL,
+	name     bytea       NOT NULL,
+	owner    text        NOT NULL,
+	number   bigint      NOT NULL,
+	metadata bytea       NOT NULL,
+	acquired timestamptz NOT NULL,
+	expires  timestamptz NOT NULL,
+	PRIMARY KEY (prefix, name)
+) WITH (fillfactor = 70, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
+CREATE TABLE IF NOT EXISTS public.distlock_buckets (
+	bucket     integer PRIMARY KEY,
+	number     bigint  NOT NULL,
+	aborted    text[]  NOT NULL DEFAULT '{}',
+	aborted_at timestamptz
+) WITH (fillfactor = 30);
+CREATE TABLE IF NOT EXISTS public.distlock_marks (
+	prefix   bytea       NOT NULL,
+	name     bytea       NOT NULL,
+	metadata bytea       NOT NULL,
+	expires  timestamptz NOT NULL,
+	PRIMARY KEY (prefix, name)
+);
+CREATE INDEX IF NOT EXISTS distlock_marks_expires ON public.distlock_marks (expires);
+`
+
+// CreateSQL returns the statements that create the tables in a schema, or in public if that is empty. Put them into a
+// migration if the program's role may not create tables. That role needs SELECT, INSERT, UPDATE and DELETE on them.
+func CreateSQL(schema string) string { return inSchema(createSQL, quote(cmp.Or(schema, "public"))) }
+
+// inSchema rewrites a statement of this package for a quoted schema.
+func inSchema(sql, schema string) string { return strings.ReplaceAll(sql, "public.", schema+".") }
+
+func quote(name string) string { return pgx.Identifier{name}.Sanitize() }
+
+// bucket returns the row of distlock_buckets that gives the lock its numbers. A row for each name could never be
+// deleted, and one for all names would make each grant wait for the commit of the last.
+func (l *lock) bucket() int {
+	return int(crc32.ChecksumIEEE(slices.Concat(l.b.prefix, []byte{0}, l.name)) % 1024)
+}
+
+// The catalog shows a table even to a role that may not use its schema.
+const accessSQL = `
+	SELECT current_user, count(DISTINCT c.oid) = 3,
+		coalesce(bool_and(has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, privilege)), false)
+	FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege
+	WHERE n.nspname = (parse_ident($1))[1] AND c.relname IN ('distlock_locks', 'distlock_buckets', 'distlock_marks')`
+
+type access struct {
+	Role           string
+	Exist, Allowed bool
+}
+
+// setUp creates the tables if they are missing, and checks that the role may use them.
+func (db *database) setUp(ctx context.Context) error {
+	a, err := queryRow[access](ctx, db, accessSQL, db.schema)
+	if err != nil {
+		return err
+	}
+	grant := inSchema("GRANT SELECT, INSERT, UPDATE, DELETE ON public.distlock_locks, public.distlock_buckets, public.distlock_marks", db.schema)
+	grant = fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;\n%s TO %[2]s;", db.schema, quote(a.Role), grant)
+	if !a.Exist {
+		// IF NOT EXISTS alone fails if two clients start at once.
+		create := inSchema(createSQL, db.schema)
+		err := db.execScript(ctx, "SELECT pg_advisory_xact_lock(hashtext('distlock_locks'));"+create)
+		if misconfigured(err) {
+			return &driver.PermanentError{Err: fmt.Errorf("cannot create the tables: %w; let an administrator run:\nCREATE SCHEMA IF NOT EXISTS %s;\n%s%s", err, db.schema, create, grant)}
+		} else if err != nil {
+			return err
+		}
+		if a, err = queryRow[access](ctx, db, accessSQL, db.schema); err != nil { // another role may have been first
+			return err
+		}
+	}
+	if !a.Exist || !a.Allowed {
+		return &driver.PermanentError{Err: fmt.Errorf("the role may not use the tables; let an administrator run:\n%s", grant)}
+	}
+	return nil
+}

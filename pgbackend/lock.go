@@ -1,0 +1,144 @@
+package pgbackend
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"example.com/distlock/driver"
+)
+
+// A lock is held while its row exists and has not expired. Statements read the time with clock_timestamp(), since
+// now() is from before they have waited for a row.
+type lock struct {
+	b        *backend
+	name     []byte
+	owner    string
+	ttl      time.Duration
+	metadata []byte
+
+	mayArrive   bool // an Acquire has got no reply, so the server may still run it
+	mayBeErased bool // a Release has deleted the row, or has got no reply
+}
+
+// acquireSQL has three steps:
+//
+//   - rival looks for another holder. If there is one, the statement writes nothing.
+//   - drawn takes the next number from the name's bucket, whose row stays locked until the commit. Otherwise a rival
+//     could acquire and release the lock with a larger number before this one is stored. A number is never below the
+//     clock, in units of 10 µs, so it also grows on a promoted standby that has missed the last grants.
+//   - granted writes the lock. Its WHERE decides: unlike rival, it sees what was committed meanwhile.
+const acquireSQL = `
+	WITH rival AS (
+		SELECT metadata, extract(epoch FROM expires - clock_timestamp())::float8 AS seconds
+		FROM public.distlock_locks
+		WHERE prefix = $1 AND name = $2 AND owner <> $3 AND expires > clock_timestamp()
+	), drawn AS (
+		INSERT INTO public.distlock_buckets AS b (bucket, number)
+		SELECT $4, extract(epoch FROM clock_timestamp()) * 100000 WHERE NOT EXISTS (SELECT FROM rival)
+		ON CONFLICT (bucket) DO UPDATE SET number = greatest(b.number + 1, excluded.number)
+		WHERE $3 <> ALL (b.aborted)
+		RETURNING number
+	), granted AS (
+		INSERT INTO public.distlock_locks AS l (prefix, name, owner, number, metadata, acquired, expires)
+		SELECT $1, $2, $3, number, $5, clock_timestamp(), clock_timestamp() + $6::interval FROM drawn
+		ON CONFLICT (prefix, name) DO UPDATE
+		SET owner = excluded.owner, metadata = excluded.metadata, acquired = excluded.acquired, expires = excluded.expires,
+			number = CASE l.owner WHEN excluded.owner THEN l.number ELSE excluded.number END
+		WHERE l.owner = excluded.owner OR l.expires <= clock_timestamp()
+		RETURNING number
+	)
+	SELECT coalesce(number, 0), metadata, coalesce(seconds, 0)
+	FROM (SELECT) one LEFT JOIN granted ON true LEFT JOIN rival ON true`
+
+func (l *lock) Acquire(ctx context.Context) (uint64, error) {
+	reply, err := queryRow[struct {
+		Number  uint64
+		Rival   []byte // its metadata
+		Seconds float64
+	}](ctx, l.b.db, acquireSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl)
+	switch {
+	case err != nil:
+		l.mayArrive = l.mayArrive || mayHaveRun(err)
+		return 0, err
+	case reply.Number == 0:
+		return 0, &driver.HeldError{Remaining: time.Duration(max(0, reply.Seconds) * float64(time.Second)), Metadata: string(reply.Rival)}
+	}
+	return reply.Number, nil
+}
+
+// renewSQL returns the owners that hold their locks, and those that it has renewed. It skips a row that another
+// transaction has locked. Otherwise that row would cost the whole batch its locks, and two batches could deadlock.
+const renewSQL = `
+	WITH held AS (
+		SELECT name, owner FROM public.distlock_locks
+		WHERE prefix = $1 AND name = ANY ($2) AND owner = ANY ($3) AND expires > clock_timestamp()
+	), renewed AS (
+		UPDATE public.distlock_locks SET expires = clock_timestamp() + ($4::interval[])[array_position($3, owner)]
+		WHERE prefix = $1 AND name = ANY (ARRAY(
+			SELECT name FROM public.distlock_locks
+			WHERE prefix = $1 AND name = ANY ($2) AND owner = ANY ($3) AND expires > clock_timestamp()
+			FOR UPDATE SKIP LOCKED))
+		RETURNING owner
+	)
+	SELECT ARRAY(SELECT owner FROM held), ARRAY(SELECT owner FROM renewed)`
+
+var errRowLocked = errors.New("another transaction has locked the lock's row")
+
+func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
+	names, owners, ttls := make([][]byte, len(locks)), make([]string, len(locks)), make([]time.Duration, len(locks))
+	for i, l := range locks {
+		l := l.(*lock)
+		names[i], owners[i], ttls[i] = l.name, l.owner, l.ttl
+	}
+	reply, err := one(queryFirst[struct{ Held, Renewed []string }](ctx, b.db, renewSQL, b.prefix, names, owners, ttls))
+	errs := make([]error, len(locks))
+	for i, owner := range owners {
+		switch {
+		case err != nil:
+			errs[i] = err
+		case slices.Contains(reply.Renewed, owner):
+		case slices.Contains(reply.Held, owner):
+			errs[i] = errRowLocked
+		default:
+			errs[i] = driver.ErrNotHeld
+		}
+	}
+	return errs
+}
+
+func (l *lock) Renew(ctx context.Context) error { return l.b.RenewAll(ctx, []driver.Lock{l})[0] }
+
+// abortSQL makes the bucket refuse an owner. It waits for an Acquire that is running, so that the next statement sees
+// its row. A bucket remembers 32 owners. The late request of a forgotten one could block its name for one TTL.
+const abortSQL = `
+	INSERT INTO public.distlock_buckets AS b (bucket, number, aborted, aborted_at) VALUES ($1, 0, ARRAY[$2], clock_timestamp())
+	ON CONFLICT (bucket) DO UPDATE SET aborted = (excluded.aborted || b.aborted)[:32], aborted_at = excluded.aborted_at
+	RETURNING true`
+
+const releaseSQL = `
+	WITH released AS (DELETE FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND owner = $3 RETURNING expires)
+	SELECT EXISTS (SELECT FROM released WHERE expires > clock_timestamp())`
+
+// A yes is the reply of a statement that returns one boolean.
+type yes struct{ Yes bool }
+
+func (l *lock) Release(ctx context.Context) error {
+	if l.mayArrive {
+		if _, err := queryRow[yes](ctx, l.b.db, abortSQL, l.bucket(), l.owner); err != nil {
+			return err
+		}
+		l.mayArrive = false
+	}
+	held, err := queryRow[yes](ctx, l.b.db, releaseSQL, l.b.prefix, l.name, l.owner)
+	l.mayBeErased = l.mayBeErased || held.Yes || mayHaveRun(err)
+	if err != nil {
+		return err
+	}
+	l.b.sweepIfDue()
+	if !l.mayBeErased {
+		return driver.ErrNotHeld
+	}
+	return nil
+}

@@ -1,0 +1,35 @@
+package pgbackend
+
+import (
+	"context"
+	"time"
+
+	"example.com/distlock/driver"
+)
+
+const markedSQL = `
+	SELECT EXISTS (SELECT FROM public.distlock_marks WHERE prefix = $1 AND name = $2 AND expires > clock_timestamp())`
+
+func (l *lock) Marked(ctx context.Context) (bool, error) {
+	marked, err := queryRow[yes](ctx, l.b.db, markedSQL, l.b.prefix, l.name)
+	return marked.Yes, err
+}
+
+// markSQL locks the lock's row. So the next owner gets it only after the commit, and sees the mark.
+const markSQL = `
+	WITH marked AS (
+		INSERT INTO public.distlock_marks (prefix, name, metadata, expires)
+		SELECT prefix, name, metadata, clock_timestamp() + $4::interval FROM public.distlock_locks
+		WHERE prefix = $1 AND name = $2 AND owner = $3 AND expires > clock_timestamp() FOR UPDATE
+		ON CONFLICT (prefix, name) DO UPDATE SET metadata = excluded.metadata, expires = excluded.expires
+		RETURNING true
+	)
+	SELECT EXISTS (SELECT FROM marked)`
+
+func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
+	marked, err := queryRow[yes](ctx, l.b.db, markSQL, l.b.prefix, l.name, l.owner, keep)
+	if err == nil && !marked.Yes {
+		return driver.ErrNotHeld
+	}
+	return err
+}

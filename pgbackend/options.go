@@ -1,0 +1,65 @@
+package pgbackend
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"example.com/distlock"
+)
+
+// Options configure New. The zero value and nil mean the defaults.
+type Options struct {
+	// Prefix separates the users of the same tables. Clients exclude each other only if they use the same
+	// prefix, schema and database. It may have up to 256 bytes. Default: "distlock".
+	Prefix string
+
+	// Schema is the schema of the tables, without quotes. The search_path does not count, since two roles could
+	// then find different tables. Default: "public".
+	Schema string
+
+	// MaxConns limits the connections of the Client, of which one is kept free for renewals. It must be at
+	// least 2. Default: 4.
+	MaxConns int32
+}
+
+// New returns a [distlock.Client] that keeps its locks in the database of config. New sends no request. Before the
+// first lock, the Client creates its tables if they are missing.
+//
+// The Client opens a small pool of its own, so that the program's queries cannot hold up its renewals. To give
+// it the settings and hooks of your pool, pass pool.Config(). Closing the Client closes its connections.
+//
+// If an argument is invalid, the error matches distlock.ErrInvalid.
+func New(config *pgxpool.Config, o *Options, opts ...distlock.Option) (*distlock.Client, error) {
+	b, err := newBackend(config, *cmp.Or(o, &Options{}))
+	if err != nil {
+		return nil, fmt.Errorf("%w: pgbackend: %w", distlock.ErrInvalid, err)
+	}
+	client, err := distlock.New(b, opts...)
+	if err != nil {
+		b.db.pool.Close()
+	}
+	return client, err
+}
+
+func newBackend(config *pgxpool.Config, o Options) (*backend, error) {
+	o = Options{cmp.Or(o.Prefix, "distlock"), cmp.Or(o.Schema, "public"), cmp.Or(o.MaxConns, 4)}
+	switch {
+	case config == nil || config.ConnConfig == nil:
+		return nil, errors.New("config must come from pgxpool.ParseConfig or Pool.Config")
+	case len(o.Prefix) > 256:
+		return nil, fmt.Errorf("the prefix must have at most 256 bytes, got %d", len(o.Prefix))
+	case len(o.Schema) > 63 || strings.Contains(o.Schema, "\x00"): // PostgreSQL would shorten it
+		return nil, errors.New("the schema must have at most 63 bytes, and no NUL")
+	case o.MaxConns < 2:
+		return nil, fmt.Errorf("the pool needs at least 2 connections, got %d", o.MaxConns)
+	}
+	db, err := newDatabase(config.Copy(), o)
+	if err != nil {
+		return nil, err
+	}
+	return &backend{db: db, prefix: []byte(o.Prefix), warn: func(error) {}}, nil
+}
