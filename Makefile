@@ -39,7 +39,7 @@ help: ## List the targets
 .NOTPARALLEL:
 
 .PHONY: deps servers redis postgres mariadb haproxy nutcracker cc browser
-deps: servers postgres mariadb cc ## Install the lock servers, PostgreSQL, MariaDB and a C compiler (Debian, Ubuntu)
+deps: servers postgres mariadb cc ## Install the lock servers, PostgreSQL, PgBouncer, MariaDB and a C compiler (Debian, Ubuntu)
 
 servers: ## Install Redis and ZooKeeper, and build etcd
 	@internal/harness/testbed/install-deps.sh $@

@@ -71,6 +71,9 @@ type Bed struct {
 	ended context.Context // cancelled by Close
 	end   context.CancelFunc
 
+	localMu  sync.Mutex
+	localBed *Bed // see local
+
 	mu       sync.Mutex
 	count    int
 	closers  map[int]func() error // functions that Close calls; see keep
@@ -156,6 +159,28 @@ func (b *Bed) choose(ctx context.Context) (describe string, err error) {
 // Provider returns the provider in use: containers, processes or external.
 func (b *Bed) Provider() string { return b.name }
 
+// local returns a Bed with the provider processes: b itself, or a second one that closes with b.
+func (b *Bed) local(ctx context.Context) (_ *Bed, err error) {
+	if b.name == "processes" {
+		return b, nil
+	}
+	b.localMu.Lock()
+	defer b.localMu.Unlock()
+	if b.ended.Err() != nil {
+		return nil, errClosed
+	}
+	if b.localBed == nil {
+		b.localBed, err = openLocal(ctx)
+	}
+	return b.localBed, err
+}
+
+func openLocal(ctx context.Context) (*Bed, error) {
+	return Open(ctx, Config{Provider: "processes", Log: io.Discard})
+}
+
+var errClosed = errors.New("testbed: the bed is closed")
+
 // Close stops all servers and removes their files. A second Close does nothing.
 func (b *Bed) Close() error {
 	b.mu.Lock()
@@ -182,6 +207,11 @@ func (b *Bed) Close() error {
 	var all []error
 	for err := range errs {
 		all = append(all, err)
+	}
+	b.localMu.Lock()
+	defer b.localMu.Unlock()
+	if b.localBed != nil {
+		all = append(all, b.localBed.Close())
 	}
 	if b.provider != nil {
 		all = append(all, b.provider.close(), b.slot.close())
@@ -233,7 +263,7 @@ func (b *Bed) start(ctx context.Context, ports int, plan func(ports []int) ([]*S
 	b.mu.Lock()
 	if b.closed {
 		b.mu.Unlock()
-		return nil, errors.New("testbed: the bed is closed")
+		return nil, errClosed
 	}
 	b.starting.Add(1)
 	b.mu.Unlock()

@@ -1,7 +1,7 @@
 // Package testbed starts real servers for tests, benchmarks and examples. It supports Redis
 // (one server, several independent ones, a primary with a replica, Sentinel or Cluster),
-// ZooKeeper and etcd (one server or a cluster). It can pause, stop, kill, restart and
-// isolate servers, set their clocks, and put a [Balancer] in front of them.
+// ZooKeeper and etcd (one server or a cluster), and PostgreSQL. It can pause, stop, kill, restart
+// and isolate servers, set their clocks, and put a [Balancer] in front of them.
 //
 // # Providers
 //
@@ -39,10 +39,16 @@
 //
 //	DISTLOCK_TESTBED=processes DISTLOCK_ZOOKEEPER_CLASSPATH='/opt/zookeeper-3.9.5/lib/*' go test ./zkbackend
 //
+// # PostgreSQL
+//
+// [Postgres], [PostgresStandby] and [PgBouncer] are local processes with every provider. They need
+// PostgreSQL 12 or newer and PgBouncer, which `make postgres` installs. Both refuse to run as root,
+// so root runs them as the user nobody. Pause and Kill reach all processes of a server.
+//
 // # Tests
 //
-// [Redis], [RedisNodes], [RedisPair], [ZooKeeper] and [Etcd] return servers for a test. All
-// tests of a test binary share these servers, so each test should use names from [Name]. A
+// [Redis], [RedisNodes], [RedisPair], [ZooKeeper], [Etcd] and [Postgres] return servers for a test.
+// All tests of a test binary share these servers, so each test should use names from [Name]. A
 // test that stops its servers must ask for [Own] ones. A package that uses servers needs
 //
 //	func TestMain(m *testing.M) { testbed.Main(m) }

@@ -36,6 +36,8 @@ redis)
 	;;
 postgres)
 	ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || command -v initdb >/dev/null || need postgresql
+	PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null || need pgbouncer
+	command -v pgrep >/dev/null || need procps
 	;;
 mariadb)
 	# This package has the server without a service. apt would remove an installed MySQL for it.
@@ -73,7 +75,9 @@ if ! command -v apt-get >/dev/null; then
 	  libzookeeper-java     ZooKeeper 3.5 or newer (macOS: brew install zookeeper),
 	                        or an unpacked release with its folder in ZOOKEEPER_HOME
 	  default-jre-headless  Java 11 or newer, in PATH or JAVA_HOME
-	  postgresql            PostgreSQL 9.5 or newer, with initdb in PATH (macOS: brew install postgresql)
+	  postgresql            PostgreSQL 12 or newer, with initdb in PATH (macOS: brew install postgresql)
+	  pgbouncer             PgBouncer 1.14 or newer (macOS: brew install pgbouncer)
+	  procps                pgrep and ps
 	  mariadb-server-core   MariaDB 10.5 or newer, with mariadbd in PATH (macOS: brew install mariadb)
 	  gcc, libc6-dev        a C compiler for the race detector (macOS: xcode-select --install)
 	  haproxy, nutcracker   only needed for the tests of deployments
@@ -104,15 +108,24 @@ if [[ " ${packages[*]} " == *" postgresql "* ]]; then
 	$sudo mkdir -p "${no_cluster%/*}"
 	echo "create_main_cluster = false" | $sudo tee "$no_cluster" >/dev/null
 fi
+had_postgres_service=$(ls /etc/init.d/postgresql 2>/dev/null || true)
 install() {
 	$sudo env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${packages[@]}" >"$log" 2>&1
 }
 # If the installation fails, the package lists may be old or missing: update them and try
 # again.
 install || { $sudo apt-get update >"$log" 2>&1 && install; } || { tail -n 20 "$log" >&2; exit 1; }
-if [[ $1 == haproxy || $1 == nutcracker ]]; then
-	# The package starts a service, now and at each boot. The tests start their own proxy.
-	$sudo /usr/sbin/update-rc.d "$1" disable
-	$sudo /usr/sbin/service "$1" stop >/dev/null
+for package in "${packages[@]}"; do
+	case $package in
+	haproxy | nutcracker | pgbouncer)
+		# The package starts a service, now and at each boot. The tests start their own proxy.
+		$sudo /usr/sbin/update-rc.d "$package" disable
+		$sudo /usr/sbin/service "$package" stop >/dev/null
+		;;
+	esac
+done
+if [[ $1 == postgres && -z $had_postgres_service && -e /etc/init.d/postgresql ]]; then
+	$sudo /usr/sbin/update-rc.d postgresql disable
+	$sudo /usr/sbin/service postgresql stop >/dev/null
 fi
 say "done"

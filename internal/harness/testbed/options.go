@@ -34,6 +34,9 @@ type options struct {
 	zkTLS      tlsMode
 	zkSnapshot string
 	zkCheck    time.Duration
+
+	postgresSettings []string
+	postgresTLS      tlsMode
 }
 
 // Own asks for servers that no other test uses. The test may pause, kill, restart and
@@ -141,6 +144,16 @@ func RedisTLS() Option { return func(o *options) { o.redisTLS = serverTLS } }
 // RedisMutualTLS is like [RedisTLS], but clients must show a certificate, as Redis demands by
 // default. [Server.TLSConfig] contains one.
 func RedisMutualTLS() Option { return func(o *options) { o.redisTLS = mutualTLS } }
+
+// PostgresSettings adds settings of the form name=value, such as "fsync=off", to the configuration
+// file of PostgreSQL or [PgBouncer]. Values need no quotes. Default: the program's own defaults,
+// with or without [Durable].
+func PostgresSettings(settings ...string) Option {
+	return func(o *options) { o.postgresSettings = append(o.postgresSettings, settings...) }
+}
+
+// PostgresTLS makes PostgreSQL or [PgBouncer] accept only TLS. Clients need no certificate.
+func PostgresTLS() Option { return func(o *options) { o.postgresTLS = serverTLS } }
 
 // DetectionTime sets how long a primary must be silent before it is replaced:
 // down-after-milliseconds for [RedisSentinel], and cluster-node-timeout for a [RedisCluster] with

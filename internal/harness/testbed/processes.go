@@ -25,6 +25,9 @@ func (p *processes) describe() string { return "local processes" }
 func (p *processes) close() error { return nil }
 
 func (p *processes) launch(ctx context.Context, s *spec) (instance, error) {
+	if s.kind == kindPostgres || s.kind == kindPgBouncer {
+		return p.launchPostgres(ctx, s)
+	}
 	pr := &process{
 		spec: s,
 		dir:  filepath.Join(p.slot.dir, s.name),
@@ -198,8 +201,10 @@ func (p *process) kill(context.Context) error {
 	return nil
 }
 
-func (p *process) stop(ctx context.Context) error {
-	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
+func (p *process) stop(ctx context.Context) error { return p.stopWith(ctx, syscall.SIGTERM) }
+
+func (p *process) stopWith(ctx context.Context, signal os.Signal) error {
+	if err := p.cmd.Process.Signal(signal); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
 	select {

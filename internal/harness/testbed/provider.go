@@ -15,6 +15,8 @@ const (
 	kindEtcd      kind = "etcd"
 	kindHAProxy   kind = "haproxy"
 	kindTwemproxy kind = "twemproxy"
+	kindPostgres  kind = "postgres"
+	kindPgBouncer kind = "pgbouncer"
 )
 
 // kinds have container images.
@@ -37,6 +39,11 @@ type spec struct {
 	ownClock bool   // see OwnClock
 
 	etcdIdentity []string // the arguments that name the member and its cluster; a restore needs them too
+
+	// Only PostgreSQL has these.
+	settings   []string                  // see PostgresSettings
+	setup      func(dir string) []string // the tool that fills an empty dir/data, and its arguments
+	afterSetup map[string]string         // text to append to files in dir/data
 }
 
 // provider starts servers.

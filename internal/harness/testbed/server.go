@@ -55,8 +55,8 @@ func (s *Server) Ping(ctx context.Context) error {
 	return nil
 }
 
-// Link returns the proxy between a Redis replica and its primary. Cut it to stop the
-// replication. Link returns nil for all other servers and for external replicas.
+// Link returns the proxy between a Redis replica or a [PostgresStandby] and its primary. Cut it to
+// stop the replication. Link returns nil for all other servers and for external replicas.
 func (s *Server) Link() *faultproxy.Proxy { return s.link }
 
 // Fault returns the faults of the server, for use without a testing.TB.
@@ -73,6 +73,7 @@ func (s *Server) Resume(t testing.TB) { t.Helper(); try(t, s.Fault().Resume) }
 func (s *Server) Kill(t testing.TB) { t.Helper(); try(t, s.Fault().Kill) }
 
 // Stop asks the server to shut down (SIGTERM), as an operator would, and waits until it has ended.
+// PostgreSQL gets SIGINT, for a fast shutdown.
 func (s *Server) Stop(t testing.TB) { t.Helper(); try(t, s.Fault().Stop) }
 
 // Restart kills the server if it is running, starts it at the same address and waits
@@ -92,7 +93,7 @@ func (s *Server) Proxy(t testing.TB) *faultproxy.Proxy {
 	return p
 }
 
-// Promote makes a Redis replica a primary.
+// Promote makes a Redis replica or a [PostgresStandby] a primary. It returns when the server accepts writes.
 func (s *Server) Promote(t testing.TB) { t.Helper(); try(t, s.Fault().Promote) }
 
 // Logs returns the last lines of the server's output.
@@ -185,6 +186,9 @@ func (f Fault) Restart(ctx context.Context, keepData bool) error {
 // Promote is [Server.Promote].
 func (f Fault) Promote(ctx context.Context) error {
 	return f.do(ctx, "promote", func(ctx context.Context) error {
+		if f.s.kind == kindPostgres {
+			return f.s.confirm(ctx, "SELECT pg_promote()")
+		}
 		return f.s.order(ctx, "REPLICAOF", "NO", "ONE")
 	})
 }

@@ -22,6 +22,8 @@ func (s *Server) Settings() []string {
 		all = assignments(strings.Fields(s.spec.files("")["conf/zoo.cfg"] + s.spec.jvm))
 	case kindEtcd:
 		all = etcdSettings(s.spec.args(""))
+	case kindPostgres:
+		all = assignments(s.spec.settings)
 	}
 	texts := []string{}
 	for i, one := range all {
@@ -42,6 +44,7 @@ var omitted = map[kind]*regexp.Regexp{
 	kindRedis: regexp.MustCompile(`pass$|auth$|user$|^rename-command$|` +
 		`^bind|port$|-ip$|^(replica|slave)of$|^unixsocket|dir$|dirname$|file$|filename$|^include$|^loadmodule$|^loglevel$`),
 	kindZooKeeper: regexp.MustCompile(`^dataDir$|^(secureC|c)lientPort|^server\.|\.location$`),
+	kindPostgres:  regexp.MustCompile(`_(file|directory|directories|conninfo)$`),
 	kindEtcd:      regexp.MustCompile(`^--(name|data-dir|log-level|initial-cluster.*|.*-urls|.*-file)$`),
 }
 

@@ -48,13 +48,20 @@ type slot struct {
 // janitorScript gets the slot's directory as its argument, and reads the label of its
 // containers, if any. Each server's process ID is the name of a file in the directory
 // pids. The file is created before the server starts, so no server can start after the
-// directory was removed.
-const janitorScript = `
-PATH=$PATH:/usr/local/bin:/usr/bin:/bin
+// directory was removed. The directory tools lists programs such as initdb in the same way,
+// which must clean up after themselves. A link leads to a server's directory outside the slot.
+const janitorScript = familyFunctions + `
 label=
 while read -r line; do label=$line; done
 for f in "$1"/pids/*; do
-	if [ -e "$f" ]; then kill -9 "${f##*/}"; fi
+	if [ -e "$f" ]; then kill_family "${f##*/}"; fi
+done
+for f in "$1"/tools/*; do
+	if [ -e "$f" ]; then kill "${f##*/}" && await_end "${f##*/}"; fi
+done
+for dir in "$1"/*; do
+	free_memory "$dir"
+	if [ -L "$dir" ]; then rm -rf -- "$(readlink "$dir")"; fi
 done
 if [ -n "$label" ] && command -v docker >/dev/null; then
 	ids=$(docker ps -aq --filter "label=$label")
@@ -105,7 +112,7 @@ func (s *slot) prepare() error {
 	if err := os.RemoveAll(s.dir); err != nil {
 		return err
 	}
-	return os.MkdirAll(filepath.Join(s.dir, "pids"), 0o700)
+	return errors.Join(os.MkdirAll(filepath.Join(s.dir, "pids"), 0o700), os.MkdirAll(filepath.Join(s.dir, "tools"), 0o700))
 }
 
 // watch starts the janitor.

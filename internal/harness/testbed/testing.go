@@ -23,6 +23,7 @@ var shared struct {
 	mu     sync.Mutex
 	bed    *Bed
 	err    error
+	local  *Bed // see serveLocal
 	groups map[string]*sharedGroup
 }
 
@@ -138,7 +139,6 @@ func sharedBed(t testing.TB) (*Bed, error) {
 	defer shared.mu.Unlock()
 	if shared.bed == nil && shared.err == nil {
 		shared.bed, shared.err = Open(context.Background(), Config{})
-		shared.groups = make(map[string]*sharedGroup)
 	}
 	return shared.bed, shared.err
 }
@@ -149,6 +149,29 @@ func serve(t testing.TB, what string, opts []Option, start func(context.Context,
 	if err != nil {
 		giveUp(t, err)
 	}
+	return serveOn(t, b, what, opts, start)
+}
+
+// serveLocal is like serve, for one server that is always a local process. It avoids the shared
+// Bed, whose provider may pull the images of all other servers.
+func serveLocal(t testing.TB, what string, opts []Option, start func(context.Context, *Bed, options) (*group, error)) *Server {
+	t.Helper()
+	SkipIfShort(t)
+	var err error
+	shared.mu.Lock()
+	if shared.local == nil {
+		shared.local, err = openLocal(context.Background())
+	}
+	b := shared.local
+	shared.mu.Unlock()
+	if err != nil {
+		giveUp(t, err)
+	}
+	return serveOn(t, b, what, opts, start).servers[0]
+}
+
+func serveOn(t testing.TB, b *Bed, what string, opts []Option, start func(context.Context, *Bed, options) (*group, error)) *group {
+	t.Helper()
 	o := b.options(opts)
 	if o.own {
 		if b.provider == nil {
@@ -177,6 +200,9 @@ func serve(t testing.TB, what string, opts []Option, start func(context.Context,
 	}
 	key := what + " " + o.key()
 	shared.mu.Lock()
+	if shared.groups == nil {
+		shared.groups = make(map[string]*sharedGroup)
+	}
 	sg := shared.groups[key]
 	if sg == nil {
 		sg = &sharedGroup{}
@@ -260,8 +286,11 @@ func Main(m *testing.M, opts ...goleak.Option) {
 func closeShared() error {
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
-	if shared.bed == nil {
-		return nil
+	var errs []error
+	for _, b := range []*Bed{shared.bed, shared.local} {
+		if b != nil {
+			errs = append(errs, b.Close())
+		}
 	}
-	return shared.bed.Close()
+	return errors.Join(errs...)
 }
