@@ -7,8 +7,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"os/exec"
-	"path/filepath"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -120,15 +119,15 @@ func pgxConnections(t *testing.T, server postgresServer) {
 	}
 }
 
-// A postgresServer is the data source name of a server.
+// A postgresServer is the URL of a server.
 type postgresServer string
 
 // store returns a store in a new schema, and its data source name. The client is lib/pq if pgxMode is
 // empty.
 func (p postgresServer) store(t *testing.T, level, pgxMode string) (s *store, source string) {
 	schema := "s" + strings.ToLower(rand.Text())
-	plain := fmt.Sprintf("%s search_path=%s application_name=%[2]s", p, schema)
-	source = fmt.Sprintf("%s default_transaction_isolation='%s'", plain, level)
+	plain := fmt.Sprintf("%s&search_path=%s&application_name=%[2]s", p, schema)
+	source = fmt.Sprintf("%s&default_transaction_isolation=%s", plain, url.PathEscape(level))
 	s = &store{admin: open(t, "postgres", plain)}
 	s.waiters = func(ctx context.Context) (n int, err error) {
 		const query = "SELECT count(*) FROM pg_stat_activity WHERE application_name = $1 AND wait_event IN ('transactionid', 'tuple')"
@@ -138,7 +137,7 @@ func (p postgresServer) store(t *testing.T, level, pgxMode string) (s *store, so
 	if pgxMode == "" {
 		s.client = sqlClient{open(t, "postgres", source), newSQL}
 	} else {
-		pool, err := pgxpool.New(t.Context(), source+" pool_max_conns=4 default_query_exec_mode="+pgxMode)
+		pool, err := pgxpool.New(t.Context(), source+"&pool_max_conns=4&default_query_exec_mode="+pgxMode)
 		must(t, err)
 		t.Cleanup(pool.Close)
 		s.client = pgxClient{pool}
@@ -147,29 +146,8 @@ func (p postgresServer) store(t *testing.T, level, pgxMode string) (s *store, so
 	return s.create(t), source
 }
 
-const postgresScript = `
-dir=$(mktemp -d /tmp/distlock-postgres.XXXXXX) || exit
-trap 'rm -rf "$dir"' EXIT
-{
-	"$0/initdb" -D "$dir/data" -U test -A trust -E UTF8 --locale=C --no-sync &&
-	"$0/pg_ctl" -w -D "$dir/data" -l "$dir/log" \
-		-o "-k $dir -c listen_addresses= -c fsync=off -c shared_buffers=16MB -c max_connections=100" start
-} >"$dir/out" 2>&1 </dev/null || { cat "$dir/out" "$dir/log" >&2; exit 1; }
-echo "$dir"
-while read -r line; do :; done
-"$0/pg_ctl" -w -D "$dir/data" -m immediate stop >/dev/null 2>&1
-`
-
-// postgres starts a PostgreSQL server, and stops it at the end of the test.
 func postgres(t *testing.T) postgresServer {
 	t.Helper()
-	testbed.SkipIfShort(t)
-	initdb, err := exec.LookPath("initdb")
-	if debian, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb"); err != nil && len(debian) > 0 {
-		initdb, err = debian[len(debian)-1], nil
-	}
-	if err != nil {
-		missing(t, "no PostgreSQL: initdb is neither in PATH nor in /usr/lib/postgresql; run `make deps` (apt-get install postgresql)")
-	}
-	return postgresServer("user=test dbname=postgres sslmode=disable host=" + serve(t, postgresScript, filepath.Dir(initdb)))
+	server := testbed.Postgres(t, testbed.Own(), testbed.PostgresSettings("fsync=off", "shared_buffers=16MB"))
+	return postgresServer(server.PostgresURL())
 }
