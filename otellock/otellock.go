@@ -23,7 +23,7 @@
 //	                                          release_delayed, job_failed, warning
 //
 // distlock.wait.active does not count the replicas that stand by in Once, Repeat and Lead. Each holder of a
-// shared lock counts as one lock. A run of Repeat holds two: the lock of the job and that of the period.
+// shared lock counts as one lock.
 //
 // distlock.overruns grows by one for each lost lock every 5 s while the work goes on; see
 // [distlock.EventOverrun]. It does not see work under a plain Lock or TryLock.
