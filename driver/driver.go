@@ -18,21 +18,9 @@
 // Give each new owner the next number of a sequence that does not restart when the row is
 // deleted. Draw the number only while no other Acquire for the name can run. An INSERT alone does
 // not ensure that: it computes its values first, and a rival can acquire and release the lock
-// with a larger number before the row is written. SQLite has only one writer at a time. On
-// PostgreSQL, lock the name until the statement commits:
-//
-//	WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock(hashtext($1::bytea::text)))
-//	INSERT INTO locks (name, owner, number, expires)
-//	SELECT $1, $2, nextval('numbers'), clock_timestamp() + $3 * interval '1 ms' FROM turn
-//	ON CONFLICT (name) DO UPDATE
-//	SET owner = $2, number = excluded.number, expires = excluded.expires
-//	WHERE locks.owner = $2 OR locks.expires < clock_timestamp()
-//	RETURNING number
-//
-// If it returns no row, the lock is held. Run it in a transaction of its own, at READ COMMITTED.
-// Leave the sequence at CACHE 1, or each connection draws from its own range. Give the statement
-// the TTL as its timeout, and do not cancel it with ctx: the server may still run a cancelled
-// statement after the Release, and the name is then blocked for a TTL.
+// with a larger number before the row is written. SQLite has only one writer at a time, so
+// the example below is safe. Package pgbackend shows how to do it on PostgreSQL. It is a complete backend on
+// the public API, and the one to read first.
 //
 // Then create a Client from the driver:
 //
@@ -54,7 +42,19 @@
 //   - [Lister], to show them all locks and marks
 //   - [Warner], to report dangerous settings of the server
 //
-// Test the driver with package conformance.
+// # URL, tests and benchmark
+//
+// Give the driver a URL scheme, and open it from a [Config]:
+//
+//	func init() { distlock.Register("mystore", open) }
+//
+//	func open(ctx context.Context, c driver.Config) (driver.Driver, error) {
+//		client, err := mystore.NewClient(c.URL, mystore.WithDialer(c.Dial))
+//		return &myDriver{client, c.Prefix}, err
+//	}
+//
+// Programs can then pass mystore://host to distlock.Open. With the same URL, conformance.RunURL tests the driver,
+// also with partitions and delays, and bench.Run gives it a column in the comparison.
 //
 // # Rules
 //
@@ -94,6 +94,11 @@ var (
 	// ErrNotHeld reports that the lock, the place in the queue or the session no longer
 	// exists. Return it only if the server says so, never for a network error.
 	ErrNotHeld = errors.New("distlock: lock is not held")
+
+	// ErrLogin reports that one side has refused the other's password or certificate. Wrap it in a
+	// PermanentError. If the server has accepted the Client before, the secret may just be being
+	// replaced, so distlock.Client.Lock retries for a TTL.
+	ErrLogin = errors.New("login refused")
 )
 
 // A HeldError reports that another owner holds the lock. Fill in the fields that the
@@ -115,10 +120,7 @@ func (e *HeldError) Unwrap() error { return ErrHeld }
 // A PermanentError wraps an error that retrying cannot fix, such as wrong credentials, a
 // missing permission, or a server that is too old. Its text should say what is wrong.
 // distlock.Client.Lock returns the error at once instead of retrying. A lock that is
-// already held is not affected: distlock keeps trying to renew it.
-//
-// The backends of this module make one exception, for the rotation of secrets: if a server refuses
-// credentials that it has accepted before, Lock retries for a TTL.
+// already held is not affected: distlock keeps trying to renew it. See also ErrLogin.
 type PermanentError struct{ Err error }
 
 func (e *PermanentError) Error() string { return e.Err.Error() }

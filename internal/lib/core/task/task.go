@@ -128,19 +128,15 @@ func IsPermanent(err error) bool {
 	return ok
 }
 
-// A LoginError says that one side has refused the other's password or certificate. A driver puts it into a
-// driver.PermanentError. If the Client has worked before, the secret may just be being replaced, so calls that
-// wait try again for a while.
+// A LoginError matches driver.ErrLogin, and has only the text of Err.
 type LoginError struct{ Err error }
 
-func (e *LoginError) Error() string { return e.Err.Error() }
-func (e *LoginError) Unwrap() error { return e.Err }
+func (e *LoginError) Error() string        { return e.Err.Error() }
+func (e *LoginError) Unwrap() error        { return e.Err }
+func (e *LoginError) Is(target error) bool { return target == driver.ErrLogin }
 
-// IsLogin reports whether err is a LoginError.
-func IsLogin(err error) bool {
-	_, ok := errors.AsType[*LoginError](err)
-	return ok
-}
+// IsLogin reports whether err matches driver.ErrLogin.
+func IsLogin(err error) bool { return errors.Is(err, driver.ErrLogin) }
 
 // Sleep waits for d or the end of ctx. It returns false if ctx has ended.
 func Sleep(ctx context.Context, d time.Duration) bool {
