@@ -30,8 +30,9 @@ import (
 //
 // Ports, databases and the chroot are optional. Credentials go before the hosts, as in
 // redis://user:password@host. For TLS, add an s to the backend's name: rediss, rediss+cluster,
-// etcds; PostgreSQL has its sslmode. All backends take the parameters prefix and ttl, and all servers password_file, ca_file,
-// cert_file, key_file and server_name. "distlock help urls" lists these and each backend's own.
+// etcds. PostgreSQL takes sslmode instead. All backends take the parameters prefix and ttl, and all
+// servers password_file, ca_file, cert_file, key_file and server_name. "distlock help urls" lists
+// these and each backend's own.
 // [WithTTL] overrides the URL's ttl. [Register] adds schemes.
 //
 // Open also takes valkey in place of redis, Azure's connection strings, and the usual parameters of

@@ -8,7 +8,11 @@
 //
 // "distlock check -conformance" does the same without a Go toolchain.
 //
-// To test a backend that you have written, write a [Harness], and call [Run]:
+// To test a backend that you have written, give it a URL scheme with [distlock.Register], and call RunURL too. The
+// suite cuts and delays the connections that your driver opens with [driver.Config].Dial.
+//
+// For the cases that restart the server, change credentials, count keys or start a process, write a [Harness],
+// and call [Run]:
 //
 //	func TestConformance(t *testing.T) {
 //		conformance.Run(t, func(t *testing.T) conformance.Harness {
@@ -20,10 +24,10 @@
 // backend breaks it. The name of a case begins with its area, such as "fencing/".
 //
 // Most cases use a [distlock.Client]. The cases in the "driver" area call the [driver.Driver]
-// directly. Make them pass first, with Run(t, newHarness, "driver").
+// directly. Make them pass first, with RunURL(t, url, "driver").
 //
 // conformance/thirdparty_test.go in the repository is a complete example: a driver for a
-// small lock server, and its Harness.
+// small lock server, its URL and its Harness.
 //
 // # Optional interfaces of the harness
 //

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -18,8 +19,8 @@ import (
 )
 
 // This file is an example for authors of backends. It contains a driver for the small
-// lock server in lockserver_test.go, and a Harness that connects this driver to the
-// suite. The driver implements no optional interfaces, so waiters poll.
+// lock server in lockserver_test.go. The driver implements no optional interfaces, so waiters
+// poll. With its URL, RunURL needs nothing else. The Harness adds restarts and processes.
 
 func TestThirdParty(t *testing.T) {
 	if testing.Short() {
@@ -29,11 +30,29 @@ func TestThirdParty(t *testing.T) {
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newExample(t) })
 }
 
+func TestThirdPartyByURL(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: waits for leases in real time")
+	}
+	t.Parallel()
+	conformance.RunURL(t, "example://"+startLockServer(t).addr, "errors") // without an area, it runs all
+}
+
 // The driver.
 
+func init() { distlock.Register("example", openExample) }
+
+func openExample(_ context.Context, c driver.Config) (driver.Driver, error) {
+	if c.Password != nil || c.TLS != nil {
+		return nil, fmt.Errorf("%w: example has neither passwords nor TLS", distlock.ErrInvalid)
+	}
+	transport := &http.Transport{DialContext: c.Dial, MaxIdleConnsPerHost: 16}
+	return &exampleDriver{"http" + strings.TrimPrefix(c.URL, "example"), c.Prefix, &http.Client{Transport: transport}}, nil
+}
+
 type exampleDriver struct {
-	url    string
-	client *http.Client
+	url, prefix string
+	client      *http.Client
 }
 
 func (d *exampleDriver) Capabilities() driver.Capabilities {
@@ -57,7 +76,7 @@ func (d *exampleDriver) Close(context.Context) error {
 
 // post sends one request to the server and returns its reply.
 func (d *exampleDriver) post(ctx context.Context, op string, r driver.Request) (a reply, err error) {
-	body, err := json.Marshal(request{r.Name, r.Owner, r.TTL})
+	body, err := json.Marshal(request{d.prefix + "\x00" + r.Name, r.Owner, r.TTL})
 	if err != nil {
 		return a, err
 	}
@@ -123,7 +142,7 @@ func (h *example) Capabilities() driver.Capabilities { return new(exampleDriver)
 func (h *example) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
 	to := newLink()
-	l, err := distlock.New(&exampleDriver{h.server.url(), &http.Client{Transport: to}}, opts...)
+	l, err := distlock.New(&exampleDriver{h.server.url(), "", &http.Client{Transport: to}}, opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +153,7 @@ func (h *example) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Cli
 }
 
 func (h *example) OpenDriver(testing.TB) driver.Driver {
-	return &exampleDriver{h.server.url(), &http.Client{Transport: newLink()}}
+	return &exampleDriver{h.server.url(), "", &http.Client{Transport: newLink()}}
 }
 
 func (h *example) Expire(_ testing.TB, name string) { h.server.expire(name) }
@@ -171,7 +190,7 @@ func (h *example) Worker(testing.TB) *exec.Cmd {
 func TestMain(m *testing.M) {
 	if url := os.Getenv(workerEnv); url != "" {
 		conformance.WorkerMain(func(opts ...distlock.Option) (*distlock.Client, error) {
-			return distlock.New(&exampleDriver{url, http.DefaultClient}, opts...)
+			return distlock.New(&exampleDriver{url, "", http.DefaultClient}, opts...)
 		})
 		return
 	}

@@ -16,7 +16,7 @@ import (
 // The servers may be in production. The cases work under a random prefix inside the URL's, so they
 // need no more permissions than your locks, and cannot touch them. Partitions and delays happen
 // inside this process. RunURL leaves out the cases that restart a server, change credentials or start
-// a process. On ZooKeeper and etcd it runs fewer cases at once, and needs about 30 connections.
+// a process. Except on Redis it runs fewer cases at once. ZooKeeper and etcd need about 30 connections.
 //
 // On Redis, the URL's prefix may have at most 46 bytes, and the cleanup and each list or count walk through all keys.
 // If a list is refused or takes over 2 s, the cases that list or count do not run. On an overloaded machine, cases
@@ -30,7 +30,11 @@ import (
 // SCAN, expire within three minutes. If the process is killed, even by Ctrl-C, keys stay. The log
 // names their prefix.
 //
-// The TTL is the longest of: 2 s on Redis or 4 s on the others, 60 round trips, and what the server grants.
+// A driver from [distlock.Register], such as that of PostgreSQL, must keep prefixes apart. Partitions and delays need
+// its use of Config.Dial. Taking a lock away needs an Inspector without sessions. The log says which cases are left out. At
+// the end, RunURL removes the marks if the driver is a Lister, and leaves the rest to expire.
+//
+// The TTL is the longest of: 2 s, or 4 s with sessions, 60 round trips, and what the server grants.
 // RunURL ignores the URL's ttl, and a quarantine, with which the prefix of each case would begin.
 func RunURL(t *testing.T, url string, areas ...string) {
 	t.Helper()

@@ -13,6 +13,7 @@ import (
 	"example.com/distlock"
 	_ "example.com/distlock/etcdbackend"
 	_ "example.com/distlock/membackend"
+	_ "example.com/distlock/pgbackend"
 	_ "example.com/distlock/redisbackend"
 	_ "example.com/distlock/redlockbackend"
 	_ "example.com/distlock/zkbackend"
@@ -114,7 +115,7 @@ func TestOpenCanceled(t *testing.T) {
 // Nothing listens on port 1. Only etcd with a password notices that in Open.
 func TestServerDownIsUnavailable(t *testing.T) {
 	for _, url := range []string{
-		"redis://H:1", "redis+sentinel://H:1/m", "redis+cluster://H:1", "redlock://H:1", "zookeeper://H:1", "etcd://H:1", "etcd://app:password@H:1",
+		"redis://H:1", "redis+sentinel://H:1/m", "redis+cluster://H:1", "redlock://H:1", "zookeeper://H:1", "etcd://H:1", "etcd://app:password@H:1", "postgres://H:1",
 	} {
 		t.Run(url, func(t *testing.T) {
 			t.Parallel()
@@ -137,13 +138,13 @@ func TestProgramsLinkOnlyTheirBackend(t *testing.T) {
 		t.Skip("-short: runs the go command")
 	}
 	for backend, allowed := range map[string]string{
-		"membackend": "", "redisbackend": "go-redis", "redlockbackend": "go-redis", "zkbackend": "go-zookeeper", "etcdbackend": "go.etcd.io grpc",
+		"membackend": "", "redisbackend": "go-redis", "redlockbackend": "go-redis", "zkbackend": "go-zookeeper", "etcdbackend": "go.etcd.io grpc", "pgbackend": "pgx",
 	} {
 		deps, err := exec.Command("go", "list", "-deps", "example.com/distlock", "example.com/distlock/"+backend).Output()
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, library := range []string{"go-redis", "go-zookeeper", "go.etcd.io", "grpc", "testcontainers", "\ntesting\n"} {
+		for _, library := range []string{"go-redis", "go-zookeeper", "go.etcd.io", "grpc", "pgx", "testcontainers", "\ntesting\n"} {
 			if got, want := strings.Contains(string(deps), library), strings.Contains(allowed, library); got != want {
 				t.Errorf("a program with %s links %q: %t", backend, library, got)
 			}

@@ -38,7 +38,7 @@ func TestParse(t *testing.T) {
 		}},
 		{URL{Hosts: []string{""}}, "memory", nil, []string{"memory://"}},
 	} {
-		c.want.Scheme = registered[c.scheme]
+		c.want.Scheme, _, _ = lookUp(c.scheme)
 		for _, text := range c.texts {
 			u, err := parse(text)
 			if err != nil {
@@ -59,7 +59,7 @@ func TestParseInvalid(t *testing.T) {
 		" ":                               "is empty",
 		"10.0.0.5:6379":                   "must start with a scheme",
 		":" + secret + "@a://":            "must start with a scheme",
-		"mysql://:" + secret + "@a":       `unknown scheme "mysql"; use etcd, memory, postgres, redis, redis+cluster, redis+sentinel, redlock, zookeeper`,
+		"mysql://:" + secret + "@a":       `unknown scheme "mysql"; use etcd, memory, postgres, postgresql, redis, redis+cluster, redis+sentinel, redlock`,
 		"memorys://":                      "unknown scheme",
 		"etcd://tcp://a:2379":             "only one scheme",
 		"etcd://":                         "host 1 is missing",
@@ -102,10 +102,12 @@ func TestParseInvalid(t *testing.T) {
 }
 
 func TestSchemeNotImported(t *testing.T) {
-	defer Register(*registered["etcd"])
-	delete(registered, "etcd")
-	if _, err := Parse("etcds://a"); err == nil || !strings.HasSuffix(err.Error(), `import _ "example.com/distlock/etcdbackend"`) {
-		t.Errorf("got %v", err)
+	for _, c := range []struct{ scheme, url, pkg string }{{"etcd", "etcds://a", "etcdbackend"}, {"postgres", "postgres://a", "pgbackend"}} {
+		s, _ := registered.LoadAndDelete(c.scheme)
+		if _, err := Parse(c.url); err == nil || !strings.HasSuffix(err.Error(), `import _ "example.com/distlock/`+c.pkg+`"`) {
+			t.Errorf("got %v", err)
+		}
+		registered.Store(c.scheme, s)
 	}
 }
 
