@@ -78,6 +78,10 @@ linters:
             - example.com/distlock/redisbackend/internal/
             - example.com/distlock/redlockbackend/internal/
             - example.com/distlock/zkbackend/internal/
+        pgbackend: # the example for authors of drivers
+          list-mode: strict
+          files: ["${config-path}/pgbackend/**", "!$test"]
+          allow: [$gostd, example.com/distlock$, example.com/distlock/driver$, github.com/jackc/pgx/v5]
         conn:
           list-mode: strict # a connection knows nothing of locks
           files: ["${config-path}/*backend/internal/conn/**", "${config-path}/internal/lib/redisconn/**", "!$test"]

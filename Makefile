@@ -60,7 +60,7 @@ provider:
 
 # The slow packages start first, so that the quick ones fill the gaps at the end. In this order, one that
 # mostly computes runs beside one that mostly waits.
-SLOW_PACKAGES := ./redlockbackend ./etcdbackend ./redisbackend ./cmd/distlock ./zkbackend \
+SLOW_PACKAGES := ./redlockbackend ./etcdbackend ./redisbackend ./cmd/distlock ./zkbackend ./pgbackend \
 	./conformance . ./internal/harness/testbed ./fence
 
 # `make test` leaves these packages, and this test of package fence, to `make test-extras`.
@@ -111,14 +111,14 @@ test-etcd-versions: cc $(GOTESTSUM) $(ETCD_VERSIONS:%=$(BIN)/etcd-%) ## Run the 
 	if [[ -n $$failed ]]; then echo "red: etcd$$failed"; exit 1; fi
 
 # A program's build may choose newer versions of these than go.mod has.
-CLIENTS := github.com/redis/go-redis/v9 google.golang.org/grpc go.etcd.io/etcd/client/v3 github.com/go-zookeeper/zk
-CLIENT_PACKAGES := ./redisbackend/... ./redlockbackend/... ./etcdbackend/... ./zkbackend/... \
+CLIENTS := github.com/redis/go-redis/v9 google.golang.org/grpc go.etcd.io/etcd/client/v3 github.com/go-zookeeper/zk github.com/jackc/pgx/v5
+CLIENT_PACKAGES := ./redisbackend/... ./redlockbackend/... ./etcdbackend/... ./zkbackend/... ./pgbackend \
 	./fence/redisfence ./fence/etcdfence ./internal/lib/...
 NEWEST := $(CURDIR)/.cache/newest
 
 # With -mod=mod, go test adds the checksums that the new versions need to the copy of go.sum.
 .PHONY: test-newest-clients
-test-newest-clients: provider cc $(GOTESTSUM) ## Test the backends and fences with the newest client libraries, without changing go.mod (RUN=regexp selects tests)
+test-newest-clients: provider postgres cc $(GOTESTSUM) ## Test the backends and fences with the newest client libraries, without changing go.mod (RUN=regexp selects tests)
 	@cp go.mod $(NEWEST).mod && cp go.sum $(NEWEST).sum
 	@$(GO) get -modfile=$(NEWEST).mod $(CLIENTS:%=%@upgrade)
 	@$(GO) list -modfile=$(NEWEST).mod -m $(CLIENTS)

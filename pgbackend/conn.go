@@ -8,7 +8,6 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -23,8 +22,6 @@ type database struct {
 	slots  chan struct{} // one fewer than the pool has connections
 	schema string        // quoted
 	hosts  string
-
-	refusedAt atomic.Pointer[time.Time] // nil until a login has succeeded; then the first refusal in a row, or zero
 }
 
 // grace is how long a request may outlast its context. Giving up breaks its connection, and a new one costs a
@@ -39,10 +36,7 @@ func newDatabase(config *pgxpool.Config, o Options) (db *database, err error) {
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 5*time.Second) // an attempt occupies its place in the pool
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec             // a pooler may not keep prepared statements
 	c.RuntimeParams["application_name"] = cmp.Or(c.RuntimeParams["application_name"], "distlock")
-	c.ValidateConnect = func(ctx context.Context, conn *pgconn.PgConn) error {
-		db.refusedAt.Store(new(time.Time))
-		return pgconn.ValidateConnectTargetSessionAttrsReadWrite(ctx, conn) // finds the primary among several hosts
-	}
+	c.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite // finds the primary among several hosts
 	c.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
 		return &pgconn.DeadlineContextWatcherHandler{Conn: conn.Conn(), DeadlineDelay: grace}
 	}

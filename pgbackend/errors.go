@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -29,21 +28,13 @@ func (db *database) explain(err error) error {
 	if _, named := errors.AsType[*pgconn.ConnectError](err); !named {
 		err = fmt.Errorf("%s: %w", db.hosts, err)
 	}
-	if misconfigured(err) || refusesLogin(err) && !db.mayBeRotating() {
+	switch {
+	case misconfigured(err):
 		return &driver.PermanentError{Err: err}
+	case refusesLogin(err):
+		return &driver.PermanentError{Err: fmt.Errorf("%w: %w", driver.ErrLogin, err)}
 	}
 	return err
-}
-
-// mayBeRotating reports whether the server has accepted a login before, and has begun to refuse them only recently.
-// The password may just be being replaced.
-func (db *database) mayBeRotating() bool {
-	since := db.refusedAt.Load()
-	if since != nil && since.IsZero() {
-		db.refusedAt.CompareAndSwap(since, new(time.Now()))
-		return true
-	}
-	return since != nil && time.Since(*since) < 30*time.Second
 }
 
 // misconfigured reports whether the database, the schema, a table, a right or a parameter is missing.
@@ -55,7 +46,8 @@ func misconfigured(err error) bool {
 func refusesLogin(err error) bool {
 	_, badName := errors.AsType[*tls.CertificateVerificationError](err)
 	_, badAuthority := errors.AsType[x509.UnknownAuthorityError](err)
-	return badName || badAuthority || hasCode(err, "28000", "28P01") || fromPgBouncer(err, "authentication failed", "no such user")
+	noTLS := strings.HasSuffix(err.Error(), "server refused TLS connection") // and pgx has nothing left to try
+	return badName || badAuthority || noTLS || hasCode(err, "28000", "28P01") || fromPgBouncer(err, "authentication failed", "no such user")
 }
 
 func hasCode(err error, codes ...string) bool {

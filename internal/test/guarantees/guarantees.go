@@ -124,7 +124,7 @@ var (
 	replicated = map[string]bool{"redlock": true, "zookeeper": true, "etcd": true}
 	numbers    = map[string]string{
 		"redis": "hybrid clock (10 µs)", "redlock": "hybrid clock of a majority (10 µs)",
-		"zookeeper": "czxid", "etcd": "create revision", "memory": "counter",
+		"zookeeper": "czxid", "etcd": "create revision", "postgres": "hybrid clock (10 µs)", "memory": "counter",
 	}
 )
 

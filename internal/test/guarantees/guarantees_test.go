@@ -8,7 +8,7 @@ import (
 	"example.com/distlock/conformance"
 )
 
-var backends = []string{"redis", "redlock", "zookeeper", "etcd", "memory"}
+var backends = []string{"redis", "redlock", "zookeeper", "etcd", "postgres", "memory"}
 
 // TestTables checks docs/conformance.md. With DISTLOCK_UPDATE=1, it writes the file.
 func TestTables(t *testing.T) {

@@ -1,0 +1,126 @@
+package pgbackend
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// The subtests need a server of their own, and take turns on it.
+func TestServerEvents(t *testing.T) {
+	t.Parallel()
+	s := newStore(t, testbed.Own())
+	set := func(name, value string) {
+		s.exec("ALTER SYSTEM SET " + name + " = '" + value + "'")
+		s.exec("SELECT pg_reload_conf()")
+		eventually(t, "the setting applies", func() bool { return s.exec("SELECT WHERE current_setting($1) = $2", name, value) == 1 })
+	}
+
+	t.Run("killed connections and a crash lose no lock", func(t *testing.T) {
+		holder, rival := client(t, s.url()), client(t, s.url())
+		for name, event := range map[string]func(){
+			"killed": func() {
+				s.exec("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name = $1", s.schema)
+			},
+			"crash": func() { s.server.Restart(t, true) },
+		} {
+			must(t, cycle(t.Context(), rival))
+			lk, err := holder.TryLock(t.Context(), name)
+			must(t, err)
+			event()
+			eventually(t, "the rival has a new connection", func() bool {
+				_, err = rival.TryLock(t.Context(), name)
+				return !errors.Is(err, distlock.ErrUnavailable)
+			})
+			want(t, name, err, distlock.ErrHeld)
+			must(t, lk.Unlock())
+		}
+	})
+
+	t.Run("a canceled wait for the standby is no grant", func(t *testing.T) {
+		s.driver() // creates the tables
+		set("synchronous_standby_names", "absent")
+		defer set("synchronous_standby_names", "")
+		s.server.Restart(t, true) // a reload takes effect only when the checkpointer has seen it
+		b := s.driver()
+		l := newLock(b, "unconfirmed")
+		for range 2 { // the row exists by the second time, and still must be confirmed
+			acquired := start(func() error { return acquire(t.Context(), l) })
+			s.awaitWaiting(1, "SyncRep")
+			s.exec("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+			if err := <-acquired; !errors.Is(err, errUnconfirmed) || !l.mayArrive {
+				t.Errorf("got %v, want an unknown outcome", err)
+			}
+		}
+		_, err := b.Inspect(t.Context(), "unconfirmed")
+		must(t, err)
+	})
+
+	t.Run("a read-only server is unavailable", func(t *testing.T) {
+		b := s.driver()
+		set("default_transaction_read_only", "on")
+		for range 2 { // on the old connection, and on a new one
+			if _, err := b.Inspect(t.Context(), "x"); err == nil || isPermanent(err) {
+				t.Errorf("Inspect: %v, want an error that may pass", err)
+			}
+		}
+		set("default_transaction_read_only", "off")
+		s.take(b, "x")
+	})
+}
+
+func TestRenewalsGoFirst(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	b := s.driver()
+	held, _ := s.take(b, "held")
+	commit := s.begin("LOCK public.distlock_buckets")
+	var calls []<-chan error
+	for range 10 {
+		calls = append(calls, start(func() error { return acquire(t.Context(), newLock(b, newName())) }))
+	}
+	s.awaitWaiting(3, "Lock")
+	must(t, held.Renew(t.Context()))
+	commit()
+	for _, call := range calls {
+		must(t, <-call)
+	}
+}
+
+func TestImpatientCallerKeepsTheConnection(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	b := s.driver()
+	commit := s.begin("LOCK public.distlock_buckets")
+	ctx, cancel := context.WithCancel(t.Context())
+	acquired := start(func() error { return acquire(ctx, newLock(b, "x")) })
+	s.awaitWaiting(1, "Lock")
+	cancel()
+	canceled := time.Now()
+	commit()
+	if err := <-acquired; err != nil && time.Since(canceled) < grace {
+		t.Errorf("Acquire has not waited for its reply: %v", err)
+	}
+}
+
+// pgx alone would keep the connection for longer than eventually waits.
+func TestSilentServerFreesThePool(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	proxy := faultproxy.NewDialer()
+	t.Cleanup(func() { proxy.Close() })
+	b := s.driverWith(proxy.Dial)
+	proxy.Cut()
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if err := acquire(ctx, newLock(b, "x")); err == nil || errors.Is(err, driver.ErrHeld) {
+		t.Fatalf("Acquire: %v", err)
+	}
+	eventually(t, "the pool is empty", func() bool { return b.db.pool.Stat().TotalConns() == 0 })
+}

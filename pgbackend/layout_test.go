@@ -1,0 +1,63 @@
+package pgbackend
+
+import (
+	"strings"
+	"testing"
+
+	"example.com/distlock/internal/test/wiredoc"
+)
+
+func TestWireDoc(t *testing.T) {
+	doc := wiredoc.Read(t, "PostgreSQL")
+	doc.Want(t, CreateSQL(""))
+	for _, row := range doc.Examples(t, 2, 2) {
+		if got := newLock(&backend{prefix: []byte("distlock")}, row[0]).bucket(); int64(got) != wiredoc.Number(row[1]) {
+			t.Errorf("%q has the bucket %d, want %s", row[0], got, row[1])
+		}
+	}
+}
+
+func TestClientsCreateTheTablesAtOnce(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	s.schema = `Public."; --` + newName()
+	s.exec("CREATE SCHEMA " + quote(s.schema))
+	var checks []<-chan error
+	for range 8 {
+		c := client(t, strings.ReplaceAll(s.url(), "+", "%20"))
+		checks = append(checks, start(func() error { return c.Ping(t.Context()) }))
+	}
+	for _, check := range checks {
+		must(t, <-check)
+	}
+}
+
+// The SQL in an error is all that an administrator needs to run.
+func TestErrorHasTheSQL(t *testing.T) {
+	t.Parallel()
+	for name, prepare := range map[string]func(s *store, role string){
+		"no schema":           func(s *store, _ string) { s.exec("DROP SCHEMA " + s.schema) },
+		"no tables":           func(s *store, role string) { s.exec("GRANT USAGE ON SCHEMA " + s.schema + " TO " + role) },
+		"one table is absent": func(s *store, _ string) { s.exec(createSQL + "DROP TABLE public.distlock_marks") },
+		"no use of the schema": func(s *store, role string) {
+			s.exec(createSQL + "GRANT ALL ON ALL TABLES IN SCHEMA " + s.schema + " TO " + role)
+		},
+		"no right to delete": func(s *store, role string) {
+			s.exec(createSQL + "GRANT USAGE ON SCHEMA " + s.schema + " TO " + role + "; GRANT SELECT, INSERT, UPDATE ON ALL TABLES IN SCHEMA " + s.schema + " TO " + role)
+		},
+	} {
+		s := newStore(t)
+		role, url := s.newRole()
+		prepare(s, role)
+		c := client(t, url)
+		_, err := c.Lock(t.Context(), "x")
+		if !isPermanent(err) {
+			t.Fatalf("%s: %v, want a permanent error", name, err)
+		}
+		_, sql, _ := strings.Cut(err.Error(), "run:")
+		s.exec(sql)
+		if err := cycle(t.Context(), c); err != nil {
+			t.Errorf("%s: after %s\n%v", name, sql, err)
+		}
+	}
+}

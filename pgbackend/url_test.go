@@ -1,0 +1,121 @@
+package pgbackend
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+func TestInvalidURL(t *testing.T) {
+	for params, says := range map[string]string{
+		"sslmode=maybe":                       "sslmode",
+		"password=hunter2&connect_timeout=x":  "connect_timeout",
+		"pool_max_conns=1":                    "at least 2",
+		"quarantine=10s":                      "no quarantine",
+		"ttl=10ms":                            "at least 100ms",
+		"sslmode=disable&server_name=db":      "need TLS",
+		"schema=" + strings.Repeat("s", 64):   "63 bytes",
+		"prefix=" + strings.Repeat("p", 257):  "256 bytes",
+		"sslmode=require?prefix=second-query": "wrong place",
+	} {
+		_, err := distlock.Open(t.Context(), "postgres://app:hunter2@127.0.0.1:1/shop?"+params)
+		if !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%.40s: %v, want ErrInvalid and %q", params, err, says)
+		}
+	}
+}
+
+func TestRefusedConnection(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	role, _ := s.newRole()
+	for _, server := range []*testbed.Server{s.server, testbed.PgBouncer(t, s.server)} {
+		for url, says := range map[string]string{
+			role + ":hunter3@H/postgres":                 "authentication failed",
+			"nobody:hunter2@H/postgres":                  "",
+			role + ":hunter2@H/absent":                   "absent",
+			role + ":hunter2@H/postgres?prefx=billing":   "prefx",
+			role + ":hunter2@H/postgres?sslmode=require": "refused TLS",
+		} {
+			if server != s.server && says == "absent" { // PgBouncer says only that it cannot log in
+				continue
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			_, err := client(t, "postgresql://"+strings.Replace(url, "H", server.Addr(), 1)).Lock(ctx, "x")
+			if cancel(); !isPermanent(err) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "hunter") {
+				t.Errorf("%s at %s: %v, want a permanent error with %q", url, server.Addr(), err, says)
+			}
+		}
+	}
+}
+
+func TestPasswordRotation(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	role, url := s.newRole()
+	s.exec("GRANT ALL ON SCHEMA " + s.schema + " TO " + role)
+	file := filepath.Join(t.TempDir(), "password")
+	must(t, os.WriteFile(file, []byte("hunter2\n"), 0o600))
+	c := client(t, strings.Replace(url, ":hunter2", "", 1)+"&password_file="+file)
+	must(t, cycle(t.Context(), c))
+
+	s.exec("ALTER ROLE " + role + " PASSWORD 'hunter3'")
+	s.exec("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = $1", role)
+	eventually(t, "the login is refused", func() bool { return errors.Is(c.Ping(t.Context()), driver.ErrLogin) })
+	must(t, os.WriteFile(file, []byte("hunter3\n"), 0o600))
+	must(t, cycle(t.Context(), c))
+}
+
+func TestTLS(t *testing.T) {
+	t.Parallel()
+	server := testbed.Postgres(t, testbed.Own(), testbed.PostgresTLS())
+	base, _, _ := strings.Cut(server.PostgresURL(), "?")
+	for _, url := range []string{server.PostgresURL(), base, base + "?" + server.TLSParams(t, "").Encode(), server.PostgresURL() + "&server_name=127.0.0.1"} {
+		must(t, cycle(t.Context(), client(t, url)))
+	}
+	for _, url := range []string{base + "?sslmode=require&server_name=127.0.0.1", base + "?server_name=other&" + server.TLSParams(t, "").Encode()} {
+		if err := cycle(t.Context(), client(t, url)); !isPermanent(err) || !strings.Contains(err.Error(), "certificate") {
+			t.Errorf("got %v, want a permanent error about the certificate", err)
+		}
+	}
+
+	// By default, pgx falls back to a connection without TLS.
+	plain, _, _ := strings.Cut(newStore(t).url(), "?")
+	if err := cycle(t.Context(), client(t, plain+"?server_name=localhost")); !isPermanent(err) {
+		t.Errorf("on a server without TLS: %v", err)
+	}
+}
+
+func TestNewKeepsTheHooksOfAPool(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	config, err := pgxpool.ParseConfig(s.server.PostgresURL() + "&pool_max_conns=1")
+	must(t, err)
+	var connected atomic.Bool
+	config.AfterConnect = func(context.Context, *pgx.Conn) error { connected.Store(true); return nil }
+
+	c, err := New(config, &Options{Schema: s.schema})
+	must(t, err)
+	defer c.Close()
+	_, err = c.TryLock(t.Context(), "x")
+	must(t, err)
+	_, err = client(t, s.url()).TryLock(t.Context(), "x")
+	want(t, "TryLock by URL", err, distlock.ErrHeld)
+	if !connected.Load() || config.MaxConns != 1 {
+		t.Errorf("the hook has run: %t; the caller's MaxConns is %d", connected.Load(), config.MaxConns)
+	}
+	_, err = New(nil, nil)
+	want(t, "New(nil)", err, distlock.ErrInvalid)
+}
