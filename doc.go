@@ -1,5 +1,5 @@
 // Package distlock provides locks between processes, with one interface over Redis,
-// Redlock, ZooKeeper and etcd.
+// Redlock, ZooKeeper, etcd and PostgreSQL.
 //
 //	client, err := distlock.Open(ctx, "redis://localhost")
 //	...
