@@ -21,7 +21,10 @@ const exitDangerous = 3
 const checkUsage = `usage: distlock check [flags]
 
 distlock check tells whether a server is fit for locks. It tries a lock under a random name, and reads
-the server's settings. It changes none of them. Each finding has a level:
+the server's settings. It changes none of them. On PostgreSQL, it creates the tables if they are
+missing, as any client does. They then belong to the URL's role, so give the URL of your services.
+
+Each finding has a level:
 
   ok       nothing to do
   note     a limit that you may have chosen, such as a single server
@@ -65,7 +68,8 @@ func runCheck(ctx context.Context, env env, args []string) error {
 
 	report := &checkReport{server: u.String(), ttl: cmp.Or(u.TTL, defaultTTL)}
 	// On ZooKeeper, a new root would be private to these credentials, even if they are mistyped.
-	if *conformance || u.Scheme.Name == "zookeeper" {
+	// On PostgreSQL, the trial leaves nothing under its prefix.
+	if *conformance && !isPostgres(u) || u.Scheme.Name == "zookeeper" {
 		err = checkInScope(ctx, *u, report, env.stderr)
 	} else {
 		err = checkServer(ctx, u, report)
@@ -79,8 +83,7 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	case errors.Is(err, distlock.ErrInvalid):
 		return &statusError{exitUsage, err}
 	case err != nil:
-		err = errors.New(oneLine(admin.WithoutScope(err.Error(), report.scope)))
-		report.add(admin.Failure.Finding("connection", "%v", err))
+		err = report.addError(err)
 		if *asJSON {
 			_ = report.writeJSON(env.stdout) // err says more
 		}
@@ -124,12 +127,24 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 	if err := limitTTL(u, d, report); err != nil {
 		return err
 	}
+	auditor, _ := d.(admin.Auditor)
+	if pg, ok := d.(postgresDriver); ok {
+		audit, err := beginPostgresAudit(first, pg)
+		if err != nil {
+			return explain(first, u, answerTimeout, err)
+		}
+		if audit.blocked() {
+			report.add(audit.Audit(ctx, report.ttl)...)
+			return nil
+		}
+		auditor = audit
+	}
 	t := trial{client: client, driver: d, name: trialName()}
 	if _, err := client.Inspect(first, t.name); err != nil { // the first call runs the driver's Check
 		return explain(first, u, answerTimeout, withoutOp(err))
 	}
 	report.add(t.run(ctx, report.ttl)...)
-	if auditor, ok := d.(admin.Auditor); ok {
+	if auditor != nil {
 		report.add(auditor.Audit(ctx, report.ttl)...)
 	}
 	return nil

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -30,6 +31,22 @@ func (r *checkReport) add(findings ...admin.Finding) {
 		}
 		r.findings = append(r.findings, f)
 	}
+}
+
+// beforeSQL ends the first line of an error of package pgbackend whose other lines are SQL.
+const beforeSQL = "let an administrator run:\n"
+
+// addError adds the error that has ended the check, and returns it in a form that is fit to print. SQL at its
+// end becomes the fix. That keeps its length and its white space, so that it still runs.
+func (r *checkReport) addError(err error) error {
+	text, sql, hasSQL := strings.Cut(serverurl.CutPassword(err.Error()), beforeSQL)
+	f := admin.Failure.Finding("connection", "%s", oneLine(admin.WithoutScope(text, r.scope)))
+	if text = f.Text; hasSQL {
+		f.Text, f.Fix = text+" let an administrator run the SQL of the fix", printable(sql)
+		text += " " + beforeSQL + f.Fix
+	}
+	r.findings = append(r.findings, f)
+	return errors.New(text)
 }
 
 // timeouts rewords the errors of contexts. After an interrupt, check prints no report.

@@ -17,6 +17,7 @@ import (
 	_ "example.com/distlock/etcdbackend"
 	"example.com/distlock/internal/lib/serverurl"
 	_ "example.com/distlock/membackend"
+	_ "example.com/distlock/pgbackend"
 	_ "example.com/distlock/redisbackend"
 	_ "example.com/distlock/redlockbackend"
 	_ "example.com/distlock/zkbackend"
@@ -87,6 +88,9 @@ func explain(ctx context.Context, u *serverurl.URL, limit time.Duration, err err
 func connectOperator(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (client *distlock.Client, d driver.Driver, err error) {
 	err = u.Open(ctx, func(opened driver.Driver) (err error) {
 		d = opened
+		if pg, ok := d.(postgresDriver); ok && u.Visitor {
+			d = &postgresVisitor{postgresDriver: pg}
+		}
 		ttl := cmp.Or(u.TTL, defaultTTL)
 		ttl = min(ttl, cmp.Or(d.Capabilities().MaxTTL, ttl))
 		client, err = distlock.New(d, append(opts, distlock.WithTTL(ttl), distlock.WithLogger(slog.New(slog.DiscardHandler)))...)

@@ -33,8 +33,8 @@
 // has -wait. With -once alone, it fails with 124. If both share the lock in the same way, it counts as one
 // more holder. A run learns of those further out from DISTLOCK_OUTER, whose format may change.
 //
-// -limit 1 is the exclusive lock. -shared cannot be combined with -limit. Neither works with -once or on Redlock.
-// If other runs have another limit, distlock exits with 2 at once, also with -wait or -skip-code.
+// -limit 1 is the exclusive lock. -shared cannot be combined with -limit. Neither works with -once, or on Redlock
+// or PostgreSQL. If other runs have another limit, distlock exits with 2 at once, also with -wait or -skip-code.
 //
 // # Terminals and signals
 //
@@ -87,7 +87,10 @@
 //   - on etcd, below 3.5.23 or 3.6.5, with an alarm, above 80 % of the quota, or after 100,000 revisions
 //     without a compaction;
 //   - on ZooKeeper, if the granted timeout is below the TTL or two ticks, differs between servers, or is too
-//     short for a frozen leader.
+//     short for a frozen leader;
+//   - on PostgreSQL, if fsync or autovacuum is off, or a table is unlogged; if all standbys are asynchronous, or
+//     too few synchronous ones are connected; if a snapshot is a million transactions old (from 10,000 on, that is
+//     a note); if fewer than 4 connections, or a tenth of the limit, are free; if the server is another product.
 //
 // A Redis user without CONFIG GET does not learn appendfsync, cluster-node-timeout, min-replicas-max-lag and
 // repl-diskless-sync-delay, and takes min-replicas-to-write for 1 if it is on. A Sentinel user needs
@@ -98,7 +101,14 @@
 // tell its quota. Members that the URL lacks are named, but not asked. ZooKeeper tells syncLimit,
 // maxClientCnxns and its ensemble only if 4lw.commands.whitelist has conf.
 //
+// PostgreSQL shows the state of a standby only to members of pg_monitor. No role sees a standby that is not
+// connected, replication below the server, as in a cloud's storage, or which standby a failover would promote.
+// Logical subscribers do not count as standbys. Behind PgBouncer, the connections are those of the server, and
+// PgBouncer's own limits are not read. A product that gives PostgreSQL's version as its own passes for it.
+// While commits wait for a missing standby, check tries no lock. Otherwise it creates the tables if they are
+// missing, and says so. They stay, also with -conformance, since a Client may have begun to use them.
+//
 // On Redis and etcd, check leaves what any first Client does: the wire version, on Redis one token counter,
-// and the records of a quarantine. On ZooKeeper, and with -conformance, it leaves nothing. After a refused
-// login, or 4 s without an answer, it reports only that.
+// and the records of a quarantine. With -conformance it leaves none of these, and on ZooKeeper nothing. After a
+// refused login, or 4 s without an answer, it reports only that.
 package main

@@ -26,11 +26,13 @@ const urlsHelp = `A URL names the lock servers. Ports, databases and the chroot 
   redlock://host1:6379,host2:6379,host3:6379
   zookeeper://host1:2181,host2:2181,host3:2181/chroot
   etcd://host1:2379,host2:2379,host3:2379
+  postgres://host:5432/database
   unix:///path/to/redis.sock?db=0
 
 For TLS, add an s: rediss, rediss+sentinel, rediss+cluster, redlocks, zookeepers, etcds.
-You can write valkey for redis, zk for zookeeper, and redis+unix for unix. Azure's connection
-string works as it is: host:6380,password=key,ssl=True,abortConnect=False.
+On PostgreSQL, add sslmode=verify-full. You can write valkey for redis, zk for zookeeper,
+postgresql for postgres, and redis+unix for unix. Azure's connection string for Redis works as
+it is: host:6380,password=key,ssl=True,abortConnect=False.
 
 Credentials go before the hosts: redis://user:password@host, or redis://:password@host. Write / ? # %
 in them as %2F %3F %23 %25. Everybody can see the arguments of a process, so put such a URL into
@@ -58,8 +60,15 @@ A time looks like 500ms or 1m30s, or is in seconds.
                          credentials for the Sentinels themselves
   node_timeout           Redlock: how long an attempt waits for a node
   acl                    ZooKeeper: ACL of new nodes, such as world:anyone:cdrwa
+  schema                 PostgreSQL: the schema of the tables, whatever the search_path (default public)
+  pool_max_conns         PostgreSQL: most connections of one client; at least 2 (default 4)
+  connect_timeout        PostgreSQL: whole seconds that a host has to accept a connection (default 5)
 
 Redis and Redlock also take go-redis's parameters, such as client_name and dial_timeout, and
 these of other clients: username, password, ssl, ssl_cert_reqs, ssl_ca_certs, ssl_certfile and
 ssl_keyfile. They ignore some that do not concern locks, such as family and decode_responses.
+
+PostgreSQL also takes pgx's parameters, such as sslmode and application_name, and its variables,
+such as PGPASSWORD. Of several hosts, as in postgres://host1,host2/database, it uses the one that
+accepts writes.
 `

@@ -14,7 +14,8 @@ const inspectHelp = `usage: distlock inspect [flags] name
 
 distlock inspect shows who holds a lock, since when, with which token, and how many clients wait.
 For a shared lock, it shows the limit and all holders. If the name is a job that is done, it shows
-who did it and when that mark expires. It warns if no client has used the URL's prefix.
+who did it and when that mark expires. It warns if no client has used the URL's prefix, or on
+PostgreSQL its database and schema.
 
 -json prints name, held, holder, since, token and waiters. A shared lock also has sharers (the
 number of holders), limit if it has one, and others (holder, since and token of each further holder).
@@ -70,7 +71,8 @@ func (a *operatorArgs) find(ctx context.Context, info distlock.Info) admin.Found
 		a.warn(fmt.Errorf("cannot tell whether the job is done, or the prefix in use: %w", err))
 	}
 	// A Redis that has lost its data gets the version key only from the next new client.
-	if found.Used = found.Used || err != nil || found.Mark != nil || info.Held || info.Waiters > 0; !found.Used {
+	found.Used = found.Used || err != nil || found.Mark != nil || info.Held || info.Waiters > 0
+	if !found.Used && !isPostgres(a.url) { // there, connect has warned
 		a.warn(fmt.Errorf("%v has no trace of a client under this prefix; check that the URL has the prefix and the path of your services, as in ?prefix=billing", a.url))
 	}
 	return found

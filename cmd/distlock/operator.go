@@ -99,6 +99,10 @@ func (a *operatorArgs) connect(ctx context.Context, first func(context.Context, 
 		closeSoon(client)
 		return nil, operatorError(explain(ctx, u, answerTimeout, err))
 	}
+	if v, ok := d.(*postgresVisitor); ok && v.unused {
+		a.warn(fmt.Errorf("%v has no tables of distlock, so no client has used this database and schema; "+
+			"check that the URL has those of your services, as in /shop?schema=billing", u))
+	}
 	return client, nil
 }
 

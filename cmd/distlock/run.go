@@ -59,6 +59,9 @@ func runRun(ctx context.Context, env env, args []string) error {
 	if j.shares() && j.url.Scheme.Name == "redlock" {
 		return usageError("Redlock has only exclusive locks; -shared and -limit need Redis, ZooKeeper or etcd")
 	}
+	if j.shares() && isPostgres(j.url) {
+		return usageError("PostgreSQL has only exclusive locks; -shared and -limit need Redis, ZooKeeper or etcd")
+	}
 	if j.url.TTL > 0 && !j.hasTTL {
 		if j.ttl = j.url.TTL; j.ttl < time.Second {
 			return usageError("the URL's ttl must be at least 1s, got %v", j.ttl)

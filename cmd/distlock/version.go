@@ -13,7 +13,7 @@ import (
 )
 
 // clientLibraries are the modules that talk to the servers.
-var clientLibraries = []string{"github.com/redis/go-redis/v9", "github.com/go-zookeeper/zk", "go.etcd.io/etcd/client/v3"}
+var clientLibraries = []string{"github.com/redis/go-redis/v9", "github.com/go-zookeeper/zk", "go.etcd.io/etcd/client/v3", "github.com/jackc/pgx/v5"}
 
 func runVersion(_ context.Context, env env, args []string) error {
 	flags := flag.NewFlagSet("distlock version", flag.ContinueOnError)
