@@ -1,9 +1,12 @@
 package bench
 
 import (
+	"cmp"
 	"context"
+	"flag"
 	"io"
 	"os"
+	"testing"
 	"time"
 
 	"example.com/distlock/bench/internal/claims"
@@ -18,7 +21,12 @@ import (
 // With [Config.Servers], Run first checks all of them. If one cannot be used, it returns an error that
 // matches ErrIncomplete, or ErrInterrupted if ctx has ended. Otherwise it works under a new prefix
 // inside that of each URL, and removes it in the end, even if ctx has ended.
+//
+// The crash workload starts this program again. See [HoldCommand].
 func Run(ctx context.Context, cfg Config) (*Report, error) {
+	if args := workload.HolderArgs(); len(args) > 0 { // a run would start more holders, without end
+		return nil, cmp.Or(HoldMain(ctx, args, os.Stdin, os.Stdout), ErrInterrupted)
+	}
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
@@ -52,9 +60,20 @@ func HoldMain(ctx context.Context, args []string, in io.Reader, out io.Writer) e
 	return workload.HoldMain(ctx, args, in, out)
 }
 
-// HoldCommand is a hidden subcommand. A program that calls Run must call HoldMain when it
-// is started with this subcommand.
+// HoldCommand is a hidden subcommand, with which the crash workload starts this program again. The program
+// must then call [HoldMain] or [Run]. In that process, Run ignores its Config and does what HoldMain does.
+//
+// So a main function that only calls Run needs no more code. If it has effects before Run, or rejects
+// the subcommand, it must call HoldMain first. In a test, TestMain must do so, or the workload is skipped.
 const HoldCommand = "bench-hold"
+
+// A test binary would ignore HoldCommand, and run all its tests again in each holder process.
+func init() {
+	if testing.Testing() && len(workload.HolderArgs()) > 0 {
+		testing.Init()
+		_ = flag.Set("test.run", "^$") // Init has defined it
+	}
+}
 
 // holderCommand returns the command line that runs this program as a holder process.
 func holderCommand() ([]string, error) {

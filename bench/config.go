@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	// Backends lists all backends that Run supports.
+	// Backends lists all backends whose servers Run can start. See Config.Servers for others.
 	Backends = []string{"redis", "redlock", "zookeeper", "etcd", "memory"}
 
 	// Default lists the backends that Run compares by default.
@@ -53,7 +53,7 @@ type Config struct {
 
 	// Servers has up to seven URLs, as distlock.Open takes them. Run then starts no servers, and
 	// makes a column for each URL. It excludes Backends, Provider, and the workloads that kill
-	// servers. Default: none.
+	// servers. A URL may have any scheme that the program has added with distlock.Register. Default: none.
 	Servers []string
 
 	Progress io.Writer // receives the progress; default: none

@@ -15,7 +15,7 @@ func publicReport(r *results.Report) *Report {
 	var out Report
 	convert(reflect.ValueOf(&out).Elem(), reflect.ValueOf(*r))
 	for i, res := range r.Results {
-		out.Results[i].missing = res.Missing
+		out.Results[i].missing, out.Results[i].lacks = res.Missing, res.Lacks
 	}
 	return &out
 }
@@ -25,7 +25,7 @@ func (r *Report) internal() *results.Report {
 	var out results.Report
 	convert(reflect.ValueOf(&out).Elem(), reflect.ValueOf(*r))
 	for i, res := range r.Results {
-		out.Results[i].Missing = res.missing
+		out.Results[i].Missing, out.Results[i].Lacks = res.missing, res.lacks
 	}
 	return &out
 }

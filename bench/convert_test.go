@@ -28,7 +28,7 @@ func shape(path string, t reflect.Type) (all []string) {
 func TestReportsHaveTheSameFields(t *testing.T) {
 	public, internal := shape("Report", reflect.TypeFor[Report]()), shape("Report", reflect.TypeFor[results.Report]())
 	for i, field := range public {
-		public[i] = strings.Replace(field, ".missing ", ".Missing ", 1)
+		public[i] = strings.NewReplacer(".missing ", ".Missing ", ".lacks.", ".Lacks.").Replace(field)
 	}
 	for _, field := range slices.Concat(public, internal) {
 		if slices.Contains(public, field) != slices.Contains(internal, field) {
@@ -51,6 +51,7 @@ func TestVerdictsAreTheSame(t *testing.T) {
 func TestConversionLosesNothing(t *testing.T) {
 	want := full().internal()
 	want.Results[0].Missing, want.Results[1].Loss.Skipped = "interrupted", "external"
+	want.Results[0].Lacks.Fencing = true
 	if got := publicReport(want).internal(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

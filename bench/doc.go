@@ -82,4 +82,20 @@
 // it. The plain recipes use neither a quarantine nor replica_ack. etcd 3.5 does not tell its quota, so 2 GiB is
 // assumed. An etcd with a password takes longer, since each login costs a bcrypt hash, and if it is short of CPU,
 // the workload hot can exceed its limit of 10 s for a call.
+//
+// # Other backends
+//
+// A URL in [Config.Servers] may have any scheme of distlock.Register. Import its driver and call [Run];
+// [HoldCommand] says when a program needs more. The benchmark does not know the server's protocol. So the column has
+// no plain recipe, no version and no request counts, and the textbook has no claim about it. Lines of code are
+// counted only for distlock's own backends. The rest depends on the driver:
+//
+//   - TTLs are moved into the limits of its Capabilities.
+//   - Without Fencing, only exclusion is checked.
+//   - Without FIFO, there is no price of fairness. A client may starve, which shows in the row fairness. The
+//     load fails if a wait reaches 10 s.
+//   - If it does not connect through driver.Config.Dial, partition and distance are skipped. So is crash, if
+//     its locks also do not exclude other processes.
+//
+// The run removes no locks. Those that a failed workload leaves behind expire.
 package bench

@@ -1,10 +1,14 @@
 package bench
 
-import "time"
+import (
+	"time"
+
+	"example.com/distlock/bench/internal/results"
+)
 
 // Result contains all results of one backend.
 type Result struct {
-	Backend    string `json:"backend"`
+	Backend    string `json:"backend"` // one of Backends, or a scheme of distlock.Register
 	Servers    int    `json:"servers"`
 	Version    string `json:"version"`
 	Durability string `json:"durability"`
@@ -24,6 +28,7 @@ type Result struct {
 	Failure string `json:"failure,omitempty"`
 
 	missing string // why workloads have no result if they did not start
+	lacks   results.Lacks
 
 	Alone   Outcome[Load]     `json:"alone"`      // one caller, one lock
 	Many    Outcome[Load]     `json:"many_names"` // many callers with one lock each, one client
@@ -76,6 +81,7 @@ type Plain struct {
 }
 
 // Code is the size of a backend in lines of code, without blank lines, comments and tests.
+// All fields are 0 if it is unknown.
 type Code struct {
 	Own    int `json:"own"`    // Go code in the backend's package
 	Lua    int `json:"lua"`    // scripts that run in the server
@@ -161,7 +167,7 @@ type Quantiles struct {
 type Reentry struct {
 	Counted  bool  `json:"counted"`  // with Reentrant: granted with the same token, and only the last Unlock releases the lock
 	Refused  bool  `json:"refused"`  // without Reentrant: Lock returned ErrDeadlock
-	Requests int64 `json:"requests"` // requests sent by the second Lock and its Unlock
+	Requests int64 `json:"requests"` // requests sent by the second Lock and its Unlock; -1 if they cannot be counted
 }
 
 // Crash reports how long a waiter had to wait for a lock after the process that held it

@@ -4,6 +4,7 @@
 package claims
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -66,6 +67,9 @@ var textbookRows = []dimension{
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return outcome(r, r.Latency.Direct, nil, func(results.Latency) results.Cell {
 				c := judgeLatency(r)
+				if why := r.Latency.Far.Skipped; why != "" && c.Verdict == "" {
+					c.Verdict, c.Reason = results.NotComparable, why
+				}
 				c.Figure = both(format.Medians(r.Plain.Latency), format.Medians(r.Latency))
 				return c
 			})
@@ -107,7 +111,10 @@ var textbookRows = []dimension{
 			return outcome(r, r.Reentry, nil, func(re results.Reentry) results.Cell {
 				c := results.Cell{Figure: "not supported"}
 				if re.Counted {
-					c.Figure = fmt.Sprintf("counted by the library, %d requests", re.Requests)
+					c.Figure = "counted by the library"
+				}
+				if re.Counted && re.Requests != results.NotCounted {
+					c.Figure += fmt.Sprintf(", %d requests", re.Requests)
 				}
 				if re.Refused {
 					c.Figure += "; refused without the option"
@@ -154,9 +161,12 @@ var textbookRows = []dimension{
 		claims: map[string]string{"redis": "simple (one command)", "zookeeper": "medium (needs Curator)", "etcd": "medium"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return ofLoad(r, r.Alone, func(results.Load) results.Cell {
-				library := requestsPerCycle(r.Alone, r.Contended())
+				library := cmp.Or(requestsPerCycle(r.Alone, r.Contended()), "requests not counted")
 				if r.Code.Own > 0 {
 					library += ", " + format.Thousands(r.Lines()) + " lines"
+				}
+				if !results.HasPlain(r.Backend) {
+					return results.Cell{Figure: library}
 				}
 				judged := r.Plain.Contended()
 				if r.Backend == "redis" { // its waiters only repeat the one command, the more often the slower the holder

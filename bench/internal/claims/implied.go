@@ -147,7 +147,7 @@ var impliedRows = []dimension{
 		claims:  map[string]string{"redis": "30–50 % less throughput"},
 		instead: map[string]string{"redis": "a queue on Redis does not cost 30 to 50 % of the rate"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
-			if r.Backend == "redlock" || r.Backend == "memory" {
+			if !r.Queues() {
 				return results.Cell{Verdict: results.NotComparable, Reason: "the backend promises no order of waiters"}
 			}
 			price := func(queue, polling results.Outcome[results.Load]) results.Cell {
@@ -234,7 +234,10 @@ var impliedRows = []dimension{
 			if grants == 0 {
 				return results.Cell{Verdict: results.NotMeasured, Reason: cmp.Or(r.Failure, r.Missing, "no clients competed for a lock in this run")}
 			}
-			return results.Cell{Figure: fmt.Sprintf("%s; growing over %s grants", numbers[r.Backend], format.Count(float64(grants)))}
+			if r.Lacks.Fencing {
+				return results.Cell{Figure: "none: the driver has no fencing"}
+			}
+			return results.Cell{Figure: fmt.Sprintf("%s; growing over %s grants", cmp.Or(numbers[r.Backend], "from the driver"), format.Count(float64(grants)))}
 		},
 	},
 	{
@@ -242,7 +245,7 @@ var impliedRows = []dimension{
 		how:    "servers in this run, and their version",
 		claims: map[string]string{"redis": "usually already deployed", "zookeeper": "must be deployed for locks"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
-			if r.Servers == 0 {
+			if r.Servers == 0 && !results.Registered(r.Backend) {
 				return results.Cell{Figure: "none", Verdict: results.NotComparable, Reason: "it needs no server"}
 			}
 			figure := format.OrUnknown(r.Version)

@@ -94,10 +94,10 @@ var noServer = results.Cell{Verdict: results.NotComparable, Reason: "it needs no
 // unknownMachines replaces the verdicts on speed for the servers of Config.Servers.
 var unknownMachines = results.Cell{Verdict: results.NotComparable, Reason: "the figures depend on the machines, the network and the other load of these servers, which are unknown"}
 
-// ofPlain is ofLoad for a load that needs a server.
+// ofPlain is ofLoad for a load that needs a plain recipe.
 func ofPlain(r *results.Result, o results.Outcome[results.Load], cell func(results.Load) results.Cell) results.Cell {
-	if r.Backend == "memory" {
-		return noServer
+	if !results.HasPlain(r.Backend) {
+		return results.Cell{Verdict: results.NotComparable, Reason: "the benchmark has no plain recipe for this backend"}
 	}
 	return ofLoad(r, o, cell)
 }
@@ -106,6 +106,9 @@ func ofPlain(r *results.Result, o results.Outcome[results.Load], cell func(resul
 // nil, gets the result of the plain recipe.
 func ofBoth(r *results.Result, plain, library results.Outcome[results.Load], figure func(results.Load) string, judge func(results.Load) results.Cell) results.Cell {
 	return ofLoad(r, library, func(l results.Load) results.Cell {
+		if !results.HasPlain(r.Backend) {
+			return results.Cell{Figure: figure(l)}
+		}
 		var plainFigure string
 		c := ofPlain(r, plain, func(p results.Load) results.Cell {
 			if plainFigure = figure(p); judge == nil {

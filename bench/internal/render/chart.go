@@ -74,17 +74,19 @@ var chartColors = map[string]chart.Color{
 	"redis": chart.Vermillion, "redlock": chart.Purple, "zookeeper": chart.Green, "etcd": chart.Blue,
 }
 
-// chartStyle returns the style of a column. The first column of a backend has that backend's color, and
-// the others take spare ones.
+// chartStyle returns the style of a column. The first column of a backend has that backend's color. The
+// others, and those of registered backends, take spare ones.
 func (r view) chartStyle(column *results.Result) chart.Style {
 	spare := []chart.Color{chart.Black, chart.Orange, chart.Gray, chart.Purple, chart.Green, chart.Blue, chart.Vermillion}
 	spare = slices.DeleteFunc(spare, func(c chart.Color) bool {
-		return slices.ContainsFunc(r.Results, func(res *results.Result) bool { return chartColors[res.Backend] == c })
+		return slices.ContainsFunc(r.Results, func(res *results.Result) bool {
+			return !results.Registered(res.Backend) && chartColors[res.Backend] == c
+		})
 	})
 	seen := map[string]bool{}
 	for _, res := range r.Results {
 		color := chartColors[res.Backend]
-		if seen[res.Backend] && len(spare) > 0 {
+		if (seen[res.Backend] || results.Registered(res.Backend)) && len(spare) > 0 {
 			color, spare = spare[0], spare[1:]
 		}
 		if seen[res.Backend] = true; res == column {
@@ -109,7 +111,7 @@ type chartLock struct {
 func (r view) chartLocksOf(res *results.Result) []chartLock {
 	color := r.chartStyle(res).Color
 	locks := []chartLock{{res, color, false, [...]results.Outcome[results.Load]{res.Alone, res.Few, res.Many, res.Most}, res.Contended(), res.Latency}}
-	if p := res.Plain; res.Backend != "memory" {
+	if p := res.Plain; results.HasPlain(res.Backend) {
 		locks = append(locks, chartLock{res, color, true, [...]results.Outcome[results.Load]{p.Alone, p.Few, p.Many, p.Most}, p.Contended(), p.Latency})
 	}
 	return locks

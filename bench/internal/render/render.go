@@ -70,6 +70,9 @@ func introOf(r *results.Result) string {
 	if w := r.Warmup.Value; w.Steady {
 		line += fmt.Sprintf(", steady after %.0f s of warm-up", w.Seconds)
 	}
+	if results.Registered(r.Backend) {
+		line += "; the benchmark knows only its driver, so all figures are with distlock, and requests are not counted"
+	}
 	if len(r.Settings) > 0 {
 		line += "; settings that are not defaults: " + strings.Join(r.Settings, ", ")
 	}
@@ -141,8 +144,16 @@ func verdict(c results.Cell, row results.Row, n *notes) string {
 	return fmt.Sprintf("→ %s [%d]", c.Verdict, n.number(c.Reason))
 }
 
-// remarksOn lists a warm-up that was too short, lost locks and repeated calls of Unlock.
+// remarksOn lists skipped checks, a warm-up that was too short, lost locks and repeated calls of Unlock.
 func remarksOn(r *results.Result) (all []string) {
+	for _, why := range slices.Compact([]string{r.Crash.Skipped, r.Partition.Skipped, r.Latency.Far.Skipped}) {
+		if why != "" && r.Failure == "" && r.Missing == "" {
+			all = append(all, fmt.Sprintf("%s lacks some figures, because %s.", r.Column(), why))
+		}
+	}
+	if r.Lacks.Fencing {
+		all = append(all, r.Column()+" has no fencing tokens, so only its exclusion was checked.")
+	}
 	if w := r.Warmup.Value; r.Warmup.Ran && !w.Steady && r.Failure == "" && r.Missing == "" {
 		all = append(all, fmt.Sprintf("%s was not steady after %.0f s of warm-up, so its figures may be too low. Raise -warmup.", r.Column(), w.Seconds))
 	}

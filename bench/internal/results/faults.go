@@ -11,6 +11,9 @@ type Reentry struct {
 	Requests         int64
 }
 
+// NotCounted is the Reentry.Requests of a backend whose requests cannot be counted.
+const NotCounted = -1
+
 // Crash reports how long a waiter had to wait for a lock after the process that held it
 // was killed (SIGKILL). It has one sample per killed process.
 type Crash struct {

@@ -100,11 +100,14 @@ var ClosedLoops = []ClosedLoop{
 
 // Applies reports whether l can run on a backend.
 func (l ClosedLoop) Applies(r *Result) bool {
-	switch {
-	case l.Recipe == WithFsync:
+	switch l.Recipe {
+	case WithFsync:
 		return OnRedis(r.Backend) && !r.Given()
-	case r.Backend == "memory": // it has no plain recipe
-		return l.Recipe == WithLibrary
+	case WithPlain, WithReads:
+		return HasPlain(r.Backend)
+	case WithPolling:
+		return r.Queues()
+	default:
+		return true
 	}
-	return l.Recipe != WithPolling || r.Backend != "redlock" // Redlock does not claim FIFO
 }

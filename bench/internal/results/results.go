@@ -46,6 +46,7 @@ type Result struct {
 	Settings                  []string
 	Failure                   string
 	Missing                   string // why workloads have no result if they did not start
+	Lacks                     Lacks
 	Alone, Many, Hot, Local   Outcome[Load]
 	Crash                     Outcome[Crash]
 	Reentry                   Outcome[Reentry]
@@ -60,6 +61,14 @@ type Result struct {
 	Fleet, FleetFsync         Outcome[Load]
 	Work, WorkPolling         Outcome[Load]
 	Restart, Quarantined      Outcome[Failover]
+}
+
+// Lacks says what the driver of a registered backend does not promise.
+type Lacks struct{ Fencing, FIFO bool }
+
+// Queues reports whether r's waiters form a queue whose price can be measured.
+func (r *Result) Queues() bool {
+	return r.Backend != "redlock" && r.Backend != "memory" && !r.Lacks.FIFO
 }
 
 // Values of Result.Durability.

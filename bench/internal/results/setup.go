@@ -30,7 +30,7 @@ func (r *Result) Lines() int { return r.Code.Own + r.Code.Lua + r.Code.Shared }
 
 var titles = map[string]string{
 	"memory": "in memory", "redis": "Redis", "redlock": "Redlock", "zookeeper": "ZooKeeper", "etcd": "etcd",
-	"redis+sentinel": "Redis Sentinel", "redis+cluster": "Redis Cluster",
+	"redis+sentinel": "Redis Sentinel", "redis+cluster": "Redis Cluster", "postgres": "PostgreSQL", "postgresql": "PostgreSQL",
 }
 
 // Title returns the name of a backend for readers.
@@ -38,3 +38,11 @@ func Title(backend string) string { return cmp.Or(titles[backend], backend) }
 
 // OnRedis reports whether a backend's servers are Redis servers.
 func OnRedis(backend string) bool { return backend == "redis" || backend == "redlock" }
+
+// HasPlain reports whether the benchmark speaks the protocol of a backend's servers, and so has a plain recipe for them.
+func HasPlain(backend string) bool {
+	return OnRedis(backend) || backend == "zookeeper" || backend == "etcd"
+}
+
+// Registered reports whether a backend is a scheme of distlock.Register. The benchmark knows only its driver.
+func Registered(backend string) bool { return !HasPlain(backend) && backend != "memory" }

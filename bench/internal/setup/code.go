@@ -24,15 +24,22 @@ var packages = map[string]string{
 // CountCode counts the code of a backend in its source files. It returns false if the
 // source is not on this machine.
 func CountCode(backend string) (c results.Code, ok bool) {
-	root, ok := sourceRoot()
-	if !ok {
-		return results.Code{}, false
-	}
-	return countCode(root, backend)
+	return CountPackage(module + "/" + packages[backend])
 }
 
-func countCode(root, backend string) (c results.Code, ok bool) {
-	shared, err := addCode(&c, filepath.Join(root, packages[backend]), &c.Own)
+// CountPackage is CountCode for the import path of a driver. It counts only the backends of this module: another
+// package may hold more than a driver, or only a part of one.
+func CountPackage(path string) (c results.Code, ok bool) {
+	root, ok := sourceRoot()
+	dir, ours := strings.CutPrefix(path, module+"/")
+	if !ok || !ours || !strings.HasSuffix(dir, "backend") {
+		return results.Code{}, false
+	}
+	return countCode(root, dir)
+}
+
+func countCode(root, dir string) (c results.Code, ok bool) {
+	shared, err := addCode(&c, filepath.Join(root, dir), &c.Own)
 	for i := 0; err == nil && i < len(shared); i++ { // the loop appends to shared
 		var more []string
 		more, err = addCode(&c, filepath.Join(root, "internal", shared[i]), &c.Shared)
@@ -57,7 +64,10 @@ func sourceRoot() (root string, ok bool) {
 	return root, err == nil && info.IsDir()
 }
 
-const internalPrefix = "example.com/distlock/internal/"
+const (
+	module         = "example.com/distlock"
+	internalPrefix = module + "/internal/"
+)
 
 // addCode adds the code in dir to c, and returns the internal packages that it imports.
 func addCode(c *results.Code, dir string, goLines *int) (internals []string, err error) {

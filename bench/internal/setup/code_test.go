@@ -24,12 +24,12 @@ func TestCountCode(t *testing.T) {
 		t.Fatal("the source was not found")
 	}
 	for b := range packages {
-		c, ok := countCode(root, b)
+		c, ok := countCode(root, packages[b])
 		if !ok || c.Own+c.Shared < 100 {
 			t.Errorf("%s: %+v, %v", b, c, ok)
 		}
 	}
-	if c, _ := countCode(root, "redis"); c.Lua == 0 {
+	if c, _ := countCode(root, "redisbackend"); c.Lua == 0 {
 		t.Errorf("redis: %+v: no Lua", c)
 	}
 }

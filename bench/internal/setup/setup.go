@@ -37,9 +37,17 @@ func Describe(date time.Time) results.Setup {
 	return s
 }
 
-// revision returns the output of git describe for this program's source. Without it,
-// revision returns the version that the build recorded. "go run" records none.
+// revision returns the version of distlock that this program requires, or else the output of git describe for
+// distlock's source. Without it, revision returns the version that the build recorded. "go run" records none.
 func revision() string {
+	info, built := debug.ReadBuildInfo()
+	if built {
+		for _, d := range info.Deps {
+			if d.Path == module && d.Replace == nil {
+				return d.Version
+			}
+		}
+	}
 	if root, ok := sourceRoot(); ok {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
@@ -48,7 +56,7 @@ func revision() string {
 			return strings.TrimSpace(string(out))
 		}
 	}
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "(devel)" {
+	if built && info.Main.Path == module && info.Main.Version != "(devel)" {
 		return info.Main.Version
 	}
 	return ""

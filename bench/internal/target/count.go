@@ -11,6 +11,7 @@ import (
 
 // Requests returns how many requests the clients of t have sent so far. It does not count messages
 // and watch events that servers push. The servers' own counters would include other programs.
+// For a registered backend, it returns 0.
 func (t *Target) Requests() int64 {
 	if t.Store != nil {
 		return int64(t.Store.Requests())

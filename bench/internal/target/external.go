@@ -14,10 +14,10 @@ import (
 // AskEachServer returns an error unless each server accepts the credentials, and responds.
 func (t *Target) AskEachServer(ctx context.Context) error {
 	check := func(t *Target) error { return t.withDriver(ctx, func(d driver.Driver) error { return d.Check(ctx) }) }
-	switch t.Backend {
-	case "redis": // Sentinel and Cluster have no fixed list of servers
+	switch {
+	case t.Backend == "redis", t.URL.Scheme.Opaque: // their URLs need not list the servers
 		return check(t)
-	case "redlock":
+	case t.Backend == "redlock":
 		nodes, err := OpenRaw[RedisNodes](ctx, t)
 		if err != nil {
 			return err

@@ -3,6 +3,7 @@ package target
 import (
 	"context"
 	"net"
+	"strings"
 	"sync"
 
 	"example.com/distlock/internal/harness/faultproxy"
@@ -21,7 +22,10 @@ type Proxies struct {
 func (t *Target) BehindProxies() (*Target, *Proxies) {
 	all := &Proxies{byAddr: map[string]*faultproxy.Proxy{}, fault: func(*faultproxy.Proxy) {}}
 	return t.Variant(func(u *serverurl.URL) {
-		u.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
+		u.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if network != "unix" && !strings.HasPrefix(network, "tcp") { // a proxy forwards only streams
+				return t.URL.Dial(ctx, network, addr)
+			}
 			p, err := all.to(addr)
 			if err != nil {
 				return nil, err

@@ -38,16 +38,22 @@ type Target struct {
 	Cluster    *testbed.Cluster  // only for ZooKeeper and etcd
 	Store      *memserver.Store  // only for the backend "memory"
 
+	Driver Driver // only for a registered backend, after Describe
+
 	Durability    string                          // describes when writes are safe
 	DelaysMembers bool                            // the proxies to the servers delay data, and so do those between them
 	Fault         func(addr string) testbed.Fault // nil for external servers, which cannot be killed
 
-	sent      atomic.Int64 // requests sent by all clients
-	pipelined atomic.Int64 // Redis only: requests that shared the round trip of an earlier one
+	sent           atomic.Int64 // requests sent by all clients
+	pipelined      atomic.Int64 // Redis only: requests that shared the round trip of an earlier one
+	dialed, remote atomic.Bool  // a client has connected through URL.Dial; and to another machine
 }
 
 // New returns the target for a URL. It does not connect.
 func New(u *serverurl.URL) *Target {
+	if u.Scheme.Opaque {
+		return registered(u)
+	}
 	backend, _, _ := strings.Cut(u.Scheme.Name, "+")
 	if backend == "memory" {
 		return InMemory()
@@ -67,7 +73,7 @@ func InMemory() *Target {
 func (t *Target) Variant(change func(*serverurl.URL)) *Target {
 	u := *t.URL
 	change(&u)
-	return &Target{Backend: t.Backend, URL: &u, Quarantine: t.Quarantine, Servers: t.Servers}
+	return &Target{Backend: t.Backend, URL: &u, Quarantine: t.Quarantine, Servers: t.Servers, Driver: t.Driver}
 }
 
 // Member returns a target whose clients use only the host with the index i, modulo their number.
@@ -78,7 +84,7 @@ func (t *Target) Member(i int) *Target {
 // Dial returns a lock client with its own connections. Only etcd with a password gets a request yet.
 func (t *Target) Dial(ctx context.Context, opts ...distlock.Option) (c *distlock.Client, err error) {
 	standard := []distlock.Option{distlock.WithLogger(slog.New(slog.DiscardHandler))} // failures are in the report
-	if t.Quarantine > 0 {
+	if t.Quarantine > 0 || results.Registered(t.Backend) {
 		standard = append(standard, distlock.WithTTL(t.Limit(DefaultTTL)))
 	}
 	opts = slices.Concat(standard, opts)
@@ -139,19 +145,33 @@ func OpenRaw[C any](ctx context.Context, t *Target) (r Raw[C], err error) {
 	return r, err
 }
 
-// Limit returns ttl, or the quarantine if that is shorter: clients refuse a TTL above it.
-func (t *Target) Limit(ttl time.Duration) time.Duration { return min(ttl, cmp.Or(t.Quarantine, ttl)) }
+// Limit returns the TTL closest to ttl that clients accept. They refuse one above the quarantine, or outside
+// the limits of a registered driver.
+func (t *Target) Limit(ttl time.Duration) time.Duration {
+	ttl = max(ttl, t.Driver.MinTTL)
+	if q := t.Driver.TTLQuantum; q > 0 {
+		ttl = (ttl + q - 1).Truncate(q)
+	}
+	return min(ttl, cmp.Or(t.Quarantine, t.Driver.MaxTTL, ttl))
+}
 
 // Granted returns the TTL that a client gets if it asks for ttl. A default ZooKeeper, for instance,
 // grants no less than 4 s.
 func (t *Target) Granted(ctx context.Context, ttl time.Duration) (time.Duration, error) {
-	if results.OnRedis(t.Backend) {
-		return t.Limit(ttl), nil
+	if ttl = t.Limit(ttl); results.OnRedis(t.Backend) {
+		return ttl, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	err := t.withDriver(ctx, func(d driver.Driver) error {
-		session, expiry, err := d.(driver.SessionDriver).OpenSession(ctx, ttl)
+		sessions, ok := d.(driver.SessionDriver)
+		if !ok {
+			return nil
+		}
+		if err := d.Check(ctx); err != nil { // a driver may rely on it
+			return err
+		}
+		session, expiry, err := sessions.OpenSession(ctx, ttl)
 		if err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"example.com/distlock"
 	"example.com/distlock/internal/harness/exclusion"
 )
 
@@ -63,7 +64,7 @@ func (c *checker) acquired(contender int, lk hold, now time.Time) grant {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if err := c.leases.Acquired(lk); err != nil {
+	if err := c.leases.Acquired(leaseOf(lk)); err != nil {
 		if errors.Is(err, exclusion.ErrTwoHolders) {
 			c.overlaps++
 		}
@@ -91,11 +92,19 @@ func (c *checker) acquired(contender int, lk hold, now time.Time) grant {
 	return g
 }
 
+// leaseOf hides the token of a backend without fencing, which is always 0.
+func leaseOf(lk hold) exclusion.Lease {
+	if l, ok := lk.(*distlock.Lock); ok && l.Token() == 0 {
+		return struct{ hold }{lk}
+	}
+	return lk
+}
+
 // releasing must be called right before Unlock.
 func (c *checker) releasing(lk hold, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.leases.Releasing(lk)
+	c.leases.Releasing(leaseOf(lk))
 	c.unlocked = now
 }
 

@@ -24,12 +24,18 @@ func (w *window) has(t time.Time) bool {
 	return start != nil && !t.Before(*start) && (end == nil || t.Before(*end))
 }
 
+func (w *window) opensAfter(t time.Time) bool {
+	start := w.start.Load()
+	return start != nil && t.Before(*start)
+}
+
 // A contender is one goroutine of a closed loop.
 type contender struct {
 	seat      int // its index among the contenders for name
 	lock      lockFunc
 	name      string
 	newNames  bool // name is only a prefix
+	mayStarve bool
 	checker   *checker
 	timeout   time.Duration
 	clock     *window
@@ -68,7 +74,7 @@ func (c *contender) loop(ctx context.Context) error {
 			if ctx.Err() == nil {
 				return err
 			}
-			if c.clock.has(called) {
+			if c.clock.has(called) || c.mayStarve && c.clock.opensAfter(called) {
 				c.record(sample{acquire: granted.Sub(called)})
 			}
 			return nil

@@ -7,9 +7,9 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -46,6 +46,9 @@ func crashes(ctx context.Context, t *target.Target, holder []string, ttl time.Du
 		return err
 	})
 	slices.Sort(res.Samples)
+	if len(res.Violations) > 0 && whySkipped(err) != "" { // a skip would hide them
+		err = nil
+	}
 	return res, err
 }
 
@@ -69,6 +72,14 @@ func eachHolder(prefix string, n int, f func(i int, name string) error) error {
 	return errors.Join(errs...)
 }
 
+// Reasons to skip the workload.
+var (
+	errOneProcess = errors.New("the driver's locks do not exclude other processes: this one got a lock that another one held")
+	errNoHolder   = errors.New("the holder process ended without taking a lock; " + holderAdvice)
+)
+
+const holderAdvice = "started with bench.HoldCommand, main or TestMain must call bench.HoldMain"
+
 func crash(ctx context.Context, t *target.Target, holder []string, name string, ttl, phase time.Duration) (took time.Duration, violation string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*ttl+20*time.Second)
 	defer cancel()
@@ -84,6 +95,11 @@ func crash(ctx context.Context, t *target.Target, holder []string, name string, 
 		return 0, "", err
 	}
 	defer waiter.Close()
+	if t.MayBeEmbedded() {
+		if _, err := waiter.TryLock(ctx, name); err == nil {
+			return 0, "", errOneProcess
+		}
+	}
 
 	type outcome struct {
 		lk  *distlock.Lock
@@ -112,8 +128,8 @@ func crash(ctx context.Context, t *target.Target, holder []string, name string, 
 	if o.err != nil {
 		return 0, "", fmt.Errorf("wait for the lock of a killed process: %w", o.err)
 	}
-	defer func() { _ = o.lk.Unlock() }() // the result does not depend on it
-	if err := exclusion.Follows(o.lk.Token(), token); err != nil {
+	defer func() { _ = o.lk.Unlock() }()                                         // the result does not depend on it
+	if err := exclusion.Follows(o.lk.Token(), token); err != nil && token != 0 { // 0 means no fencing
 		return 0, fmt.Sprintf("%s: after its holder was killed: %v", name, err), nil
 	}
 	return o.at.Sub(killed), "", nil
@@ -122,19 +138,34 @@ func crash(ctx context.Context, t *target.Target, holder []string, name string, 
 // startHolder starts a child process that runs HoldMain, and returns its token when it holds
 // the lock called name.
 func startHolder(ctx context.Context, t *target.Target, command []string, name string, ttl time.Duration) (*worker.Process[string, string], distlock.Token, error) {
-	args := append(slices.Clone(command[1:]), "-name", name, "-ttl", ttl.String())
-	child, err := worker.Start(exec.CommandContext(ctx, command[0], args...), worker.Text())
+	args := []string{"-name", name, "-ttl", ttl.String()}
+	cmd := exec.CommandContext(ctx, command[0], slices.Concat(command[1:], args)...)
+	cmd.Env = append(os.Environ(), holderVariable+"="+strings.Join(args, " "))
+	child, err := worker.Start(cmd, worker.Text())
 	if err != nil {
 		return nil, 0, err
 	}
 	_ = t.URL.Send(child.Stdin()) // other users could see arguments; if this fails, so does Receive
-	line, readErr := child.Receive(ctx)
-	token, err := strconv.ParseUint(strings.TrimSpace(strings.TrimPrefix(line, "held ")), 10, 64)
-	if err = cmp.Or(readErr, err); err != nil {
-		return nil, 0, fmt.Errorf("holder process: %w", cmp.Or(child.Kill(), err)) // the error of Kill quotes a child that has failed
+	for {
+		line, err := child.Receive(ctx)
+		if err != nil {
+			if err = cmp.Or(child.Kill(), err); errors.Is(err, io.EOF) { // the error of Kill quotes a child that has failed
+				return nil, 0, errNoHolder
+			}
+			return nil, 0, fmt.Errorf("holder process (%s): %w", holderAdvice, err)
+		}
+		var token uint64
+		if _, err := fmt.Sscanf(line, "held %d", &token); err == nil { // the program may print other lines first
+			return child, distlock.Token(token), nil
+		}
 	}
-	return child, distlock.Token(token), nil
 }
+
+// holderVariable is set in the environment of a holder process.
+const holderVariable = "DISTLOCK_BENCH_HOLD"
+
+// HolderArgs returns the arguments for HoldMain if this process is a holder, and otherwise none.
+func HolderArgs() []string { return strings.Fields(os.Getenv(holderVariable)) }
 
 // HoldMain is the main function of the process that the crash workload kills. See bench.HoldMain.
 func HoldMain(ctx context.Context, args []string, in io.Reader, out io.Writer) error {

@@ -111,15 +111,11 @@ func check(ctx context.Context, t *target.Target, cfg Config) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkLimit)
 	defer cancel()
-	// The client libraries would try again until the time is over, and some lose the cause.
-	err := target.AllAtOnce(len(t.URL.Hosts), func(i int) error {
-		c, err := new(net.Dialer).DialContext(ctx, t.URL.Network(), t.URL.Hosts[i])
-		if err != nil {
-			return err
-		}
-		return c.Close()
-	})
-	if err != nil {
+	first := dialHosts
+	if t.URL.Scheme.Opaque {
+		first = func(ctx context.Context, t *target.Target) error { return t.Describe(ctx) }
+	}
+	if err := first(ctx, t); err != nil {
 		return err
 	}
 	ttl := cfg.TTL
@@ -135,6 +131,18 @@ func check(ctx context.Context, t *target.Target, cfg Config) error {
 		return err
 	}
 	return lockOnce(ctx, c)
+}
+
+// dialHosts returns an error unless all hosts of t accept a connection. The client libraries would try again until
+// the time is over, and some lose the cause.
+func dialHosts(ctx context.Context, t *target.Target) error {
+	return target.AllAtOnce(len(t.URL.Hosts), func(i int) error {
+		c, err := new(net.Dialer).DialContext(ctx, t.URL.Network(), t.URL.Hosts[i])
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	})
 }
 
 // awaitQuarantine returns when the quarantine is over with which each new prefix begins.

@@ -23,6 +23,7 @@ type load struct {
 	lockers    []lockFunc        // contender i uses lockers[i%len]
 	names      []string          // contender i uses names[i%len]
 	newNames   bool              // the names are only prefixes, and no name is used twice
+	mayStarve  bool              // a contender may never get the lock
 	warmup     time.Duration     // time before the measurement
 	duration   time.Duration     // time of the measurement
 	opTimeout  time.Duration     // limit of each Lock and each Unlock
@@ -64,7 +65,7 @@ func (l load) round(ctx context.Context, t *tally) error {
 	for i := range contenders {
 		c := &contender{
 			seat: i / len(l.names), lock: l.lockers[i%len(l.lockers)],
-			name: l.names[i%len(l.names)], checker: checkers[i%len(l.names)], newNames: l.newNames,
+			name: l.names[i%len(l.names)], checker: checkers[i%len(l.names)], newNames: l.newNames, mayStarve: l.mayStarve,
 			timeout: l.opTimeout, clock: clock, whileHeld: whileHeld, tally: t,
 		}
 		contenders[i] = c
@@ -132,6 +133,9 @@ func (l load) measure(ctx context.Context, clock *window, contenders []*contende
 // first Lock is slow: it opens connections and creates nodes that later calls reuse.
 func (l load) warmUp(ctx context.Context, contenders []*contender) error {
 	deadline := time.Now().Add(l.opTimeout)
+	if l.mayStarve { // otherwise its call would time out, and an unfair lock would count as a failure
+		deadline = time.Now().Add(min(l.duration, time.Second))
+	}
 	for _, c := range contenders {
 		for !c.served.Load() && time.Now().Before(deadline) {
 			if err := Sleep(ctx, 5*time.Millisecond); err != nil {

@@ -17,6 +17,9 @@ import (
 // partitions cuts off n holders of different locks, each behind its own proxies. Like the kills
 // of crashes, the cuts are spread evenly over the renewal interval.
 func partitions(ctx context.Context, t *target.Target, ttl time.Duration, n int) (results.Partition, error) {
+	if err := checkProxies(ctx, t); err != nil {
+		return results.Partition{}, err
+	}
 	ttl, err := t.Granted(ctx, ttl)
 	res := results.Partition{TTL: ttl, Told: make([]time.Duration, n), Rival: make([]time.Duration, n)}
 	if err != nil {
@@ -29,6 +32,28 @@ func partitions(ctx context.Context, t *target.Target, ttl time.Duration, n int)
 	})
 	res.Violations = slices.Concat(violations...)
 	return res, err
+}
+
+var errNoDial = errors.New("the driver opens no TCP or Unix connection through driver.Config.Dial, so its requests cannot be cut off or delayed")
+
+// checkProxies returns errNoDial if the requests of a new client bypass its proxies.
+func checkProxies(ctx context.Context, t *target.Target) error {
+	if !results.Registered(t.Backend) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, defaultCallLimit)
+	defer cancel()
+	via, links := t.BehindProxies()
+	defer links.Close()
+	c, err := via.Dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if err = lockOnce(ctx, c); err == nil && links.MaxRequestBytes() == 0 {
+		return errNoDial
+	}
+	return err
 }
 
 // phase returns the i-th of n moments that are spread evenly over the renewal interval.

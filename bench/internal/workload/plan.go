@@ -25,6 +25,13 @@ var expected = map[string]struct{ start, warmup, recovery time.Duration }{
 	"etcd":      {4 * time.Second, 7 * time.Second, 5 * time.Second},
 }
 
+func (s *subject) warmupTime() time.Duration {
+	if results.Registered(s.res.Backend) {
+		return 7 * time.Second
+	}
+	return expected[s.res.Backend].warmup
+}
+
 // plan adds a Result for each backend to the report, and returns the jobs that fill them.
 func (r *runner) plan() (jobs []job) {
 	for _, s := range r.subjects {
@@ -50,6 +57,12 @@ func (r *runner) plan() (jobs []job) {
 	}
 	cfg := r.cfg
 	waves := (cfg.Crashes + holdersAtOnce - 1) / holdersAtOnce
+	longestTTL := cfg.CrashTTL
+	for _, s := range r.subjects {
+		if s.Target != nil {
+			longestTTL = max(longestTTL, s.Limit(cfg.CrashTTL))
+		}
+	}
 
 	if len(cfg.Servers) > 0 {
 		inTurn("prepare", func(s *subject) time.Duration { return s.Quarantine }, r.prepare)
@@ -57,7 +70,7 @@ func (r *runner) plan() (jobs []job) {
 		inTurn("start servers", func(s *subject) time.Duration { return expected[s.res.Backend].start }, r.prepare)
 	}
 	if slices.ContainsFunc(results.ClosedLoops, func(l results.ClosedLoop) bool { return cfg.runs(l.Workload) }) {
-		inTurn("warm up until the rate is steady", func(s *subject) time.Duration { return min(cfg.Warmup, expected[s.res.Backend].warmup) },
+		inTurn("warm up until the rate is steady", func(s *subject) time.Duration { return min(cfg.Warmup, s.warmupTime()) },
 			func(ctx context.Context, s *subject) {
 				measure(ctx, r, s, &s.res.Warmup, func() (results.Warmup, error) { return r.warmUp(ctx, s.Target, cfg.Warmup) })
 			})
@@ -75,12 +88,12 @@ func (r *runner) plan() (jobs []job) {
 		})
 	}
 	if cfg.runs("crash") {
-		together("kill processes that hold a lock", time.Duration(waves)*(2*cfg.CrashTTL+time.Second), func(ctx context.Context, s *subject) {
+		together("kill processes that hold a lock", time.Duration(waves)*(2*longestTTL+time.Second), func(ctx context.Context, s *subject) {
 			measure(ctx, r, s, &s.res.Crash, func() (results.Crash, error) { return crashes(ctx, s.Target, cfg.Hold, cfg.CrashTTL, cfg.Crashes) })
 		})
 	}
 	if cfg.runs("partition") {
-		together("cut holders off", time.Duration(waves)*2*cfg.CrashTTL, func(ctx context.Context, s *subject) {
+		together("cut holders off", time.Duration(waves)*2*longestTTL, func(ctx context.Context, s *subject) {
 			measure(ctx, r, s, &s.res.Partition, func() (results.Partition, error) { return partitions(ctx, s.Target, cfg.CrashTTL, cfg.Crashes) })
 		})
 	}

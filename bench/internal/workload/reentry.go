@@ -54,6 +54,9 @@ func reentry(ctx context.Context, t *target.Target) (results.Reentry, error) {
 			res.Requests = n
 		}
 	}
+	if results.Registered(t.Backend) {
+		res.Requests = results.NotCounted
+	}
 	stillHeld := outer.Err() == nil
 	if err := outer.Unlock(); err != nil {
 		return res, err

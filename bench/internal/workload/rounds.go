@@ -27,9 +27,18 @@ func (r *runner) roundTime(s *subject) (sum time.Duration) {
 		}
 	}
 	if r.cfg.runs("alone") {
-		sum += 2 * (r.perRound(results.Half) + settle)
+		sum += r.openRoundsTime(s)
 	}
 	return sum
+}
+
+// openRoundsTime returns the expected time of openRounds.
+func (r *runner) openRoundsTime(s *subject) time.Duration {
+	d := r.perRound(results.Half) + settle
+	if results.HasPlain(s.res.Backend) {
+		return 2 * d
+	}
+	return d
 }
 
 // round runs one round of all loads on one backend. A load that has failed is not repeated. The
@@ -111,6 +120,9 @@ func (r *runner) load(t *target.Target, l results.ClosedLoop, lockers []lockFunc
 	if l.Names == results.NewNames {
 		loop.names, loop.newNames = Numbered(rand.Text()[:8], l.Contenders), true
 	}
+	if results.Registered(t.Backend) && l.Names == 1 && l.Lockers > 1 {
+		loop.mayStarve = !t.Driver.FIFO || l.Recipe == results.WithPolling
+	}
 	if l.Work > 0 {
 		loop.whileHeld = func() { time.Sleep(l.Work) }
 	}
@@ -131,7 +143,7 @@ const (
 	distantRate = 100
 )
 
-// openRounds runs one round of o on t with the library, and one with the plain recipe.
+// openRounds runs one round of o on t with the library, and one with the plain recipe if there is one.
 func (r *runner) openRounds(ctx context.Context, s *subject, t *target.Target, o openLoop, round int, where func(*results.Latencies) *results.Outcome[results.Latency]) {
 	one := func(with recipe, out *results.Outcome[results.Latency]) {
 		if out.Failure != "" {
@@ -156,7 +168,7 @@ func (r *runner) openRounds(ctx context.Context, s *subject, t *target.Target, o
 		})
 	}
 	one(library, where(&s.res.Latency))
-	if s.res.Backend != "memory" {
+	if results.HasPlain(s.res.Backend) {
 		one(plain, where(&s.res.Plain.Latency))
 	}
 }
@@ -171,7 +183,7 @@ var distances = []struct {
 }
 
 func (r *runner) distanceTime(s *subject) time.Duration {
-	d := 2 * time.Duration(len(distances)*results.Rounds) * (r.perRound(results.Half) + settle)
+	d := time.Duration(len(distances)*results.Rounds) * r.openRoundsTime(s)
 	if !results.OnRedis(s.res.Backend) && !s.res.Given() {
 		d += expected[s.res.Backend].start + min(r.cfg.Warmup, 3*time.Second)
 	}
@@ -184,17 +196,24 @@ func (r *runner) distance(ctx context.Context, s *subject) {
 		return
 	}
 	err := r.atDistances(ctx, s)
-	if err != nil && ctx.Err() == nil {
+	if why := whySkipped(err); why != "" {
+		s.res.Latency.Near.Skipped, s.res.Latency.Far.Skipped = why, why
+	} else if err != nil && ctx.Err() == nil {
 		r.progress.say("%s: %v", s.res.Label(), err)
 		for _, d := range distances {
 			d.outcome(&s.res.Latency).Set(results.Latency{}, err)
-			d.outcome(&s.res.Plain.Latency).Set(results.Latency{}, err)
+			if results.HasPlain(s.res.Backend) {
+				d.outcome(&s.res.Plain.Latency).Set(results.Latency{}, err)
+			}
 		}
 	}
 }
 
 func (r *runner) atDistances(ctx context.Context, s *subject) error {
 	t, warm := s.Target, s.res.Warmup.Value
+	if err := checkProxies(ctx, t); err != nil {
+		return err
+	}
 	second := t.Cluster != nil
 	if second {
 		// Proxies between the members would slow down all other loads, so this one gets a

@@ -45,6 +45,9 @@ func Run(ctx context.Context, cfg Config) (*results.Report, error) {
 	}
 	r.report = &results.Report{Setup: setup.Describe(time.Now())}
 	r.report.Setup.Busy = setup.BusyCores()
+	if !slices.ContainsFunc(r.subjects, func(s *subject) bool { return results.HasPlain(s.res.Backend) }) {
+		clear(r.report.Setup.Clients) // the run uses none of them
+	}
 	r.servers = &target.Servers{Provider: cfg.Provider, Log: r, BuildImages: true}
 	r.report.Setup.Duration, r.report.Setup.TTL, r.report.Setup.CrashTTL = cfg.Duration, cfg.TTL, cfg.CrashTTL
 
@@ -159,6 +162,10 @@ func (r *runner) prepare(ctx context.Context, s *subject) {
 		return
 	}
 	s.res.Servers, s.res.Loopback = len(s.URL.Hosts), s.URL.Socket() || onLoopback(s.URL.Hosts)
+	if d := s.Driver; s.URL.Scheme.Opaque {
+		s.res.Loopback, s.res.Lacks = s.DialedLoopback(), results.Lacks{Fencing: !d.Fencing, FIFO: !d.FIFO}
+		s.res.Code, _ = setup.CountPackage(d.Package)
+	}
 	if s.Fault == nil {
 		s.URL.Scope = cmp.Or(s.URL.Scope, admin.NewScope("bench"))
 		r.progress.say("%s: writing under %s, inside the prefix", s.res.Label(), s.URL.Scope)
@@ -212,9 +219,9 @@ func measure[T any](ctx context.Context, r *runner, s *subject, out *results.Out
 		return
 	}
 	value, err := workload()
-	switch {
-	case errors.Is(err, errExternal), errors.Is(err, results.ErrOnlyServer), errors.Is(err, errSlowFault):
-		out.Skipped = err.Error()
+	switch why := whySkipped(err); {
+	case why != "":
+		out.Skipped = why
 		return
 	case ctx.Err() != nil && err != nil:
 		out.Value, out.Ran = value, false // only its violations count
@@ -227,6 +234,16 @@ func measure[T any](ctx context.Context, r *runner, s *subject, out *results.Out
 	if out.Set(value, err); err != nil {
 		r.progress.say("%s: %v", s.res.Label(), err) // the report lists it again
 	}
+}
+
+// whySkipped returns the reason if err says that a workload cannot run here, and "" for a failure or nil.
+func whySkipped(err error) string {
+	for _, why := range []error{errExternal, results.ErrOnlyServer, errSlowFault, errNoDial, errOneProcess, errNoHolder} {
+		if errors.Is(err, why) {
+			return why.Error()
+		}
+	}
+	return ""
 }
 
 // onLoopback reports whether all servers are reached over the loopback interface.

@@ -19,7 +19,7 @@ func WarmUp(ctx context.Context, t *target.Target, cfg Config) (results.Warmup, 
 // limit is over. A JVM needs most of a minute to compile ZooKeeper, and triples its rate meanwhile.
 func (r *runner) warmUp(ctx context.Context, t *target.Target, limit time.Duration) (w results.Warmup, err error) {
 	tried := []results.Recipe{results.WithLibrary, results.WithPlain}
-	if t.Backend == "memory" {
+	if !results.HasPlain(t.Backend) {
 		tried = tried[:1]
 	}
 	each := min(r.perRound(results.Half), time.Second/2)
