@@ -27,6 +27,7 @@ func where(columns []*results.Result, ok func(*results.Result) bool) []*results.
 
 // fastest does not rank the other columns, since two that are close would swap from run to run.
 func fastest(columns []*results.Result) string {
+	alone := len(columns) == 1
 	columns = where(columns, func(r *results.Result) bool { return results.Valid(r.Fleet) })
 	if len(columns) == 0 {
 		return ""
@@ -43,8 +44,10 @@ func fastest(columns []*results.Result) string {
 	}
 	fleet := fmt.Sprintf("For a fleet of %d clients", first.Fleet.Value.Lockers)
 	switch {
-	case len(columns) == 1:
+	case alone:
 		return fmt.Sprintf("%s, the rate is %s.", fleet, figure)
+	case len(columns) == 1:
+		return fmt.Sprintf("%s, the rate of %s is %s.", fleet, first.Column(), figure)
 	case len(leading) > 1:
 		return fmt.Sprintf("%s, %s are about equally fast, with up to %s.", fleet, columnList(leading), figure)
 	}

@@ -134,7 +134,7 @@ func (l load) measure(ctx context.Context, clock *window, contenders []*contende
 func (l load) warmUp(ctx context.Context, contenders []*contender) error {
 	deadline := time.Now().Add(l.opTimeout)
 	if l.mayStarve { // otherwise its call would time out, and an unfair lock would count as a failure
-		deadline = time.Now().Add(min(l.duration, time.Second))
+		deadline = time.Now().Add(min(4*l.duration, time.Second))
 	}
 	for _, c := range contenders {
 		for !c.served.Load() && time.Now().Before(deadline) {
