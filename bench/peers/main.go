@@ -8,10 +8,11 @@
 //	make peers ARGS='-rows "^Redis, 64" -profile /tmp/profiles'
 //	go tool pprof -top /tmp/profiles/redis-64-names-distlock-*.pprof
 //
-// "64 names" means 64 goroutines that each lock a name of their own. With "1 ms of work", each sleeps that long
-// with the lock, and again without it. "raw" is the server's bare commands. The Cluster has three primaries. etcd
-// and ZooKeeper have three members that write to disk. On ZooKeeper with 512 names, each library first practises
-// for 15 s. docs/performance.md has the results of one run.
+// "64 names" means 64 goroutines that each lock a name of their own. With "1 ms of work", each sleeps that long with
+// the lock, and again without it. "raw" is the server's bare commands. The Cluster has three primaries. etcd and
+// ZooKeeper have three members that write to disk. On ZooKeeper with 512 names, each library first practises for 15
+// s. PostgreSQL has its default settings, so it syncs each commit. Each of its clients has up to four connections.
+// docs/performance.md has the results of one run.
 //
 // "fleet" is how the replicas of a service lock orders or jobs: 16 clients, each with its own connections and two
 // goroutines, and a new name in each cycle. So a client has little to batch, and nothing to remember about a name.

@@ -17,10 +17,11 @@ func TestMain(m *testing.M) { testbed.Main(m) }
 // TestContestants runs a short turn of each contestant. It fails if a lock has two holders.
 func TestContestants(t *testing.T) {
 	servers := map[string]func(*testing.T) []*testbed.Server{
-		"Redis":     func(t *testing.T) []*testbed.Server { return testbed.RedisNodes(t, 1) },
-		"Redlock":   func(t *testing.T) []*testbed.Server { return testbed.RedisNodes(t, 5) },
-		"etcd":      func(t *testing.T) []*testbed.Server { return testbed.Etcd(t, 1).Servers() },
-		"ZooKeeper": func(t *testing.T) []*testbed.Server { return testbed.ZooKeeper(t, 1).Servers() },
+		"Redis":      func(t *testing.T) []*testbed.Server { return testbed.RedisNodes(t, 1) },
+		"Redlock":    func(t *testing.T) []*testbed.Server { return testbed.RedisNodes(t, 5) },
+		"etcd":       func(t *testing.T) []*testbed.Server { return testbed.Etcd(t, 1).Servers() },
+		"ZooKeeper":  func(t *testing.T) []*testbed.Server { return testbed.ZooKeeper(t, 1).Servers() },
+		"PostgreSQL": func(t *testing.T) []*testbed.Server { return []*testbed.Server{testbed.Postgres(t)} },
 	}
 	for _, b := range backends {
 		if servers[b.name] == nil { // the same contestants on other servers

@@ -147,6 +147,18 @@ var backends = []backend{
 			fleetRow(goal{times: 1.0}),
 		},
 	},
+	{
+		name: "PostgreSQL",
+		start: func(ctx context.Context, bed *testbed.Bed) ([]*testbed.Server, error) {
+			s, err := bed.Postgres(ctx)
+			return []*testbed.Server{s}, err
+		},
+		contestants: postgresContestants,
+		rows: []row{
+			{"1 goroutine", alone, goal{times: 1.0, than: "pglock"}},
+			fleetRow(goal{times: 1.0, than: "pglock"}),
+		},
+	},
 }
 
 func redisNodes(n int) func(context.Context, *testbed.Bed) ([]*testbed.Server, error) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -58,7 +59,7 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	})
 	defer closeAll()
 	for range w.clients {
-		cl, err := c.open(testbed.Addrs(servers), w)
+		cl, err := c.open(addresses(servers), w)
 		if err != nil {
 			return turn{}, err
 		}
@@ -90,12 +91,12 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	task.Sleep(ctx, warmup)
 	stopProfile, err := startProfile(profile)
 	allocs := allocations()
-	began, client, server := time.Now(), clientCPU(), testbed.ServerCPU(servers)
+	began, client, server := time.Now(), clientCPU(), serverCPU(servers)
 	phase.Store(measuring)
 	task.Sleep(ctx, d)
 	phase.Store(done)
 	elapsed := time.Since(began)
-	client, server = clientCPU()-client, testbed.ServerCPU(servers)-server
+	client, server = clientCPU()-client, serverCPU(servers)-server
 	allocs = allocations() - allocs
 	if err := errors.Join(err, stopProfile(), <-finished); err != nil {
 		return turn{}, err
@@ -120,6 +121,14 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 		serverCPU: server / time.Duration(cycles),
 		allocs:    float64(allocs) / float64(cycles),
 	}, nil
+}
+
+// addresses returns the host:port of each server, or its URL if a client must log in.
+func addresses(servers []*testbed.Server) (all []string) {
+	for _, s := range servers {
+		all = append(all, cmp.Or(s.PostgresURL(), s.Addr()))
+	}
+	return all
 }
 
 // newNames returns a mutex that locks a new name each time. The names have the same form for all
@@ -239,6 +248,14 @@ func allocations() uint64 {
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
 	return stats.Mallocs
+}
+
+// serverCPU returns the CPU time that the servers have used, or 0 if it is unknown.
+func serverCPU(servers []*testbed.Server) time.Duration {
+	if len(servers) > 0 && servers[0].PostgresURL() != "" { // its child processes do the work
+		return 0
+	}
+	return testbed.ServerCPU(servers)
 }
 
 // clientCPU returns the CPU time that this process has used.
