@@ -2,6 +2,7 @@ package pgbackend
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -14,7 +15,8 @@ type backend struct {
 	db     *database
 	prefix []byte
 	warn   func(error)
-	sweeps sweeps
+
+	nextSweep atomic.Int64 // in seconds since 1970
 }
 
 var (
@@ -59,7 +61,6 @@ func (b *backend) Close(ctx context.Context) error {
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
-		b.sweeps.running.Lock()
 		b.db.pool.Close() // waits for the requests that are running
 	}()
 	select {

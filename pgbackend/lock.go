@@ -136,7 +136,7 @@ func (l *lock) Release(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	l.b.sweepIfDue()
+	l.b.sweepIfDue(ctx)
 	if !l.mayBeErased {
 		return driver.ErrNotHeld
 	}

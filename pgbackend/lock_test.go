@@ -1,7 +1,6 @@
 package pgbackend
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -165,36 +164,22 @@ func TestSweep(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	b := s.driver()
-	b.warn = func(err error) { t.Error(err) }
 	held, _ := s.take(b, "held")
 	must(t, held.Mark(t.Context(), time.Hour))
 	s.exec(`INSERT INTO public.distlock_locks SELECT 'other', int4send(i), '', 1, '', now(), now() FROM generate_series(1, 2500) i;
 		INSERT INTO public.distlock_marks SELECT 'other', int4send(i), '', now() FROM generate_series(1, 1500) i;
 		INSERT INTO public.distlock_buckets VALUES (-1, 1, '{old}', now() - interval '2 hours'), (-2, 1, '{recent}', now())`)
-	b.sweeps.next = time.Time{}
-	eventually(t, "only the live rows are left", func() bool {
-		l, _ := s.take(b, "x")
-		must(t, l.Release(t.Context()))
-		return s.exec("SELECT FROM public.distlock_locks UNION ALL SELECT FROM public.distlock_marks") == 2
-	})
+	c := client(t, s.url())
+	for _, want := range []int{2002, 502, 2} { // a new Client sweeps at once, and goes on while rows are left
+		must(t, cycle(t.Context(), c))
+		if n := s.exec("SELECT FROM public.distlock_locks UNION ALL SELECT FROM public.distlock_marks"); n != want {
+			t.Errorf("%d rows are left, want %d", n, want)
+		}
+	}
 	must(t, held.Renew(t.Context()))
 	listtest.Want(t, b.Marks(""), "held")
 	if n := s.exec("SELECT FROM public.distlock_buckets WHERE (bucket, aborted) IN ((-1, '{}'), (-2, '{recent}'))"); n != 2 {
 		t.Error("the buckets must forget the old owner, and only that one")
-	}
-}
-
-// A job of cron makes one release and ends.
-func TestShortLivedClientSweeps(t *testing.T) {
-	t.Parallel()
-	s := newStore(t)
-	s.driver()
-	s.exec("INSERT INTO public.distlock_marks VALUES ('other', 'x', '', now())")
-	c := client(t, s.url())
-	must(t, cycle(context.Background(), c))
-	must(t, c.Close())
-	if s.exec("SELECT FROM public.distlock_marks") > 0 {
-		t.Error("the expired mark is still there")
 	}
 }
 

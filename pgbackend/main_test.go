@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"math"
 	"net"
 	"net/url"
 	"strings"
@@ -111,7 +112,7 @@ func (s *store) driverWith(dial func(context.Context, string, string) (net.Conn,
 	must(s.t, err)
 	s.t.Cleanup(func() { must(s.t, b.Close(context.Background())) })
 	must(s.t, b.Check(s.t.Context()))
-	b.sweeps.next = time.Now().Add(time.Hour)
+	b.nextSweep.Store(math.MaxInt64)
 	return b
 }
 

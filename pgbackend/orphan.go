@@ -3,7 +3,6 @@ package pgbackend
 import (
 	"context"
 	"fmt"
-	"sync"
 	"time"
 )
 
@@ -24,32 +23,19 @@ const sweepSQL = `
 	)
 	SELECT (SELECT count(*) FROM locks) = 1000 OR (SELECT count(*) FROM marks) = 1000`
 
-// sweeps says when a driver sweeps: after its first release, and then at most once a minute unless rows are left.
-// So a client that only lives for one job does its share, and an idle one sends nothing.
-type sweeps struct {
-	running sync.Mutex // guards next; Close locks it for good
-	next    time.Time
-}
-
-func (b *backend) sweepIfDue() {
-	s := &b.sweeps
-	if !s.running.TryLock() {
+// sweepIfDue sweeps at a driver's first release, and then once a minute unless rows are left. So a client that only
+// lives for one job does its share, an idle one sends nothing, and no goroutine needs a connection of its own.
+func (b *backend) sweepIfDue(ctx context.Context) {
+	now, due := time.Now().Unix(), b.nextSweep.Load()
+	if now < due || !b.nextSweep.CompareAndSwap(due, now+60) {
 		return
 	}
-	if time.Now().Before(s.next) {
-		s.running.Unlock()
-		return
+	brief, cancel := context.WithTimeout(ctx, 2*time.Second) // Unlock is waiting
+	defer cancel()
+	switch more, err := queryRow[yes](brief, b.db, sweepSQL); {
+	case more.Yes:
+		b.nextSweep.Store(0)
+	case err != nil && ctx.Err() == nil:
+		b.warn(fmt.Errorf("cannot delete expired rows: %w", err))
 	}
-	go func() {
-		defer s.running.Unlock()
-		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second) // Close waits for it
-		defer cancel()
-		more, err := queryRow[yes](ctx, b.db, sweepSQL)
-		if err != nil {
-			b.warn(fmt.Errorf("cannot delete expired rows: %w", err))
-		}
-		if !more.Yes {
-			s.next = time.Now().Add(time.Minute)
-		}
-	}()
 }
