@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -75,6 +76,30 @@ func TestServerEvents(t *testing.T) {
 	})
 }
 
+func TestPreparesOnlyWithoutAPooler(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	for server, want := range map[*testbed.Server]bool{s.server: true, testbed.PgBouncer(t, s.server): false} {
+		b := (&store{t, server, s.schema}).driver()
+		got, err := queryRow[yes](t.Context(), b.db, "SELECT coalesce(sum(generic_plans + custom_plans), 0) > 0 FROM pg_prepared_statements")
+		if err != nil || got.Yes != want {
+			t.Errorf("at %s, statements are prepared: %t, %v", server.Addr(), got.Yes, err)
+		}
+	}
+}
+
+// Vacuum often leaves the table empty. A plan that scans it would stay while it fills with dead rows.
+func TestPlanOfAnEmptyTable(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	b := s.driver()
+	s.exec("VACUUM ANALYZE public.distlock_locks")
+	plan, err := query[struct{ Line string }](t.Context(), b.db, "EXPLAIN SELECT FROM public.distlock_locks WHERE prefix = '' AND name = ''")
+	if err != nil || !strings.Contains(plan[0].Line, "Index") {
+		t.Errorf("the plan is %v, %v", plan, err)
+	}
+}
+
 func TestRenewalsGoFirst(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
@@ -97,6 +122,7 @@ func TestImpatientCallerKeepsTheConnection(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	b := s.driver()
+	s.take(b, "prepares the statement")
 	commit := s.begin("LOCK public.distlock_buckets")
 	ctx, cancel := context.WithCancel(t.Context())
 	acquired := start(func() error { return acquire(ctx, newLock(b, "x")) })

@@ -88,6 +88,11 @@ func TestLateAcquire(t *testing.T) {
 	t.Cleanup(func() { proxy.Close() })
 	b := s.driverWith(proxy.Dial)
 
+	removed, number := s.take(b, "removed")
+	must(t, b.Remove(t.Context(), "removed", number))
+	want(t, "Acquire after Remove", acquire(t.Context(), removed), driver.ErrHeld)
+	s.take(b, "removed")
+
 	released := newLock(b, "released")
 	proxy.FailReplies(1)
 	if err := acquire(t.Context(), released); !mayHaveRun(err) {
@@ -96,11 +101,6 @@ func TestLateAcquire(t *testing.T) {
 	_ = released.Release(t.Context())
 	want(t, "Acquire after Release", acquire(t.Context(), released), driver.ErrHeld)
 	s.take(b, "released")
-
-	removed, number := s.take(b, "removed")
-	must(t, b.Remove(t.Context(), "removed", number))
-	want(t, "Acquire after Remove", acquire(t.Context(), removed), driver.ErrHeld)
-	s.take(b, "removed")
 
 	l := newLock(b, "running")
 	l.mayArrive = true

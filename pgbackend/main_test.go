@@ -103,7 +103,7 @@ func (s *store) awaitWaiting(n int, event string) {
 	})
 }
 
-// driver returns a driver that has passed its check, and does not sweep.
+// driver returns a driver that has passed its check, and does not sweep. Its first connection prepares statements.
 func (s *store) driver() *backend { return s.driverWith(new(net.Dialer).DialContext) }
 
 func (s *store) driverWith(dial func(context.Context, string, string) (net.Conn, error)) *backend {
@@ -111,7 +111,9 @@ func (s *store) driverWith(dial func(context.Context, string, string) (net.Conn,
 	b, err := fromURL(driver.Config{URL: s.url(), Dial: dial})
 	must(s.t, err)
 	s.t.Cleanup(func() { must(s.t, b.Close(context.Background())) })
-	must(s.t, b.Check(s.t.Context()))
+	for range 10 {
+		must(s.t, b.Check(s.t.Context()))
+	}
 	b.nextSweep.Store(math.MaxInt64)
 	return b
 }

@@ -65,7 +65,7 @@ var postgres = []mutant{
 		name: "postgres/commit-not-durable",
 		bug:  "Grants are not on disk if the server's default is synchronous_commit=off.",
 		pkg:  "./pgbackend", test: "TestServerEvents/killed",
-		edits: []edit{{file: "pgbackend/conn.go", old: `'synchronous_commit', 'on'`, new: `'synchronous_commit', 'off'`}},
+		edits: []edit{{file: "pgbackend/query.go", old: `'synchronous_commit', 'on'`, new: `'synchronous_commit', 'off'`}},
 	},
 	{
 		name: "postgres/unconfirmed-commit",
@@ -77,13 +77,13 @@ var postgres = []mutant{
 		name: "postgres/reads-from-read-only",
 		bug:  "Inspect reads from a server that is no longer the primary.",
 		pkg:  "./pgbackend", test: "TestServerEvents/a_read-only",
-		edits: []edit{{file: "pgbackend/conn.go", old: `current_setting('transaction_read_only') = 'on'`, new: `false`}},
+		edits: []edit{{file: "pgbackend/query.go", old: `current_setting('transaction_read_only') = 'on'`, new: `false`}},
 	},
 	{
 		name: "postgres/default-isolation",
 		bug:  "Requests run at the database's level of isolation.",
 		pkg:  "./pgbackend", test: "TestAcquireMeetsARenewal",
-		edits: []edit{{file: "pgbackend/conn.go", old: "\tbatch.Queue(readCommitted)\n", new: ``}},
+		edits: []edit{{file: "pgbackend/query.go", old: "\tbatch.Queue(readCommitted)\n", new: ``}},
 	},
 	{
 		name: "postgres/broken-connections-stay",
@@ -96,5 +96,17 @@ var postgres = []mutant{
 		bug:  "The sweep deletes locks that have not expired.",
 		pkg:  "./pgbackend", test: "TestSweep",
 		edits: []edit{{file: "pgbackend/orphan.go", old: `distlock_locks WHERE expires < now()`, new: `distlock_locks`}},
+	},
+	{
+		name: "postgres/prepares-behind-a-pooler",
+		bug:  "Statements are prepared on a connection that a pooler shares.",
+		pkg:  "./pgbackend", test: "TestPreparesOnlyWithoutAPooler",
+		edits: []edit{{file: "pgbackend/query.go", old: `pid == conn.Conn().PgConn().PID()`, new: `pid != 0`}},
+	},
+	{
+		name: "postgres/plan-scans-the-table",
+		bug:  "A plan for an empty table scans it.",
+		pkg:  "./pgbackend", test: "TestPlanOfAnEmptyTable",
+		edits: []edit{{file: "pgbackend/query.go", old: `'enable_seqscan', 'off'`, new: `'enable_seqscan', 'on'`}},
 	},
 }
