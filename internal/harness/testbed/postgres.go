@@ -115,30 +115,62 @@ func (b *Bed) postgresStandby(ctx context.Context, primary *Server, o options) (
 			return nil, nil, err
 		}
 		s := b.postgresServer(ports[0], o)
-		s.link = link
-		s.spec.setup = func(dir string) []string {
-			return []string{"pg_basebackup", "-D", dir + "/data", "-d", toolURL(primary.addr), "-w", "-c", "fast", "-X", "fetch", "--no-sync"}
-		}
-		s.spec.afterSetup = map[string]string{
-			"standby.signal": "",
-			// After a promotion, the server would otherwise wait for a standby at each commit.
-			"postgresql.auto.conf": settingLines(
-				"synchronous_standby_names=",
-				"primary_conninfo="+toolURL(link.Addr())+"?application_name="+StandbyName+"&password="+postgresPassword(),
-			),
-		}
+		s.streamFrom(link)
 		return []*Server{s}, []io.Closer{link}, nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	err = poll(ctx, "the standby to stream", func() error {
-		return g.servers[0].confirm(ctx, "SELECT status = 'streaming' FROM pg_stat_wal_receiver")
-	})
-	if err != nil {
+	if err := g.servers[0].waitStreaming(ctx); err != nil {
 		return nil, errors.Join(err, g.close())
 	}
 	return g, nil
+}
+
+// streamFrom makes s a standby of the server behind link, when it next starts without data.
+func (s *Server) streamFrom(link *faultproxy.Proxy) {
+	s.link = link
+	s.spec.setup = func(dir string) []string {
+		return []string{"pg_basebackup", "-D", dir + "/data", "-d", toolURL(link.Target()), "-w", "-c", "fast", "-X", "fetch", "--no-sync"}
+	}
+	s.spec.afterSetup = map[string]string{
+		"standby.signal": "",
+		// After a promotion, the server would otherwise wait for a standby at each commit.
+		"postgresql.auto.conf": settingLines(
+			"synchronous_standby_names=",
+			"primary_conninfo="+toolURL(link.Addr())+"?application_name="+StandbyName+"&password="+postgresPassword(),
+		),
+	}
+}
+
+func (s *Server) waitStreaming(ctx context.Context) error {
+	return poll(ctx, "the standby to stream", func() error {
+		return s.confirm(ctx, "SELECT status = 'streaming' FROM pg_stat_wal_receiver")
+	})
+}
+
+// Follow kills a PostgreSQL server, deletes its data, and starts it at the same address as a [PostgresStandby] of
+// primary, with a new [Server.Link]. So a former primary can rejoin after a promotion.
+func (s *Server) Follow(t testing.TB, primary *Server) {
+	t.Helper()
+	try(t, func(ctx context.Context) error {
+		return s.Fault().do(ctx, "follow", func(ctx context.Context) error {
+			if s.kind != kindPostgres || primary.kind != kindPostgres {
+				return errors.New("both servers must be PostgreSQL")
+			}
+			link, err := faultproxy.New(primary.addr)
+			if err != nil {
+				return err
+			}
+			p := s.inst.(*postgresProcess)
+			p.links = append(p.links, link)
+			s.streamFrom(link)
+			if err := s.Fault().Restart(ctx, false); err != nil {
+				return err
+			}
+			return s.waitStreaming(ctx)
+		})
+	})
 }
 
 // postgresServer puts the settings in a file: on the command line, they would override ALTER SYSTEM.

@@ -88,4 +88,8 @@ func TestPostgres(t *testing.T) {
 	want(connect(primary.PostgresURL()), "SELECT string_agg(v, ' ') FROM t", "replicated lost")
 	primary.Restart(t, false)
 	want(connect(primary.PostgresURL()), "SELECT (to_regclass('t') IS NULL)::text", "true")
+
+	standby.Restart(t, true)
+	primary.Follow(t, standby)
+	want(connect(primary.PostgresURL()), "SELECT string_agg(v, ' ') FROM t WHERE pg_is_in_recovery()", "replicated promoted")
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -52,8 +53,9 @@ free_memory() {
 type postgresProcess struct {
 	process
 	slot   *slot
-	bin    string   // directory of the server's program and its tools
-	asUser []string // starts each command line
+	bin    string      // directory of the server's program and its tools
+	asUser []string    // starts each command line
+	links  []io.Closer // those that Follow has made
 }
 
 func (p *processes) launchPostgres(ctx context.Context, s *spec) (instance, error) {
@@ -242,7 +244,11 @@ func (p *postgresProcess) wipe(context.Context) error {
 }
 
 func (p *postgresProcess) remove(ctx context.Context) error {
-	return errors.Join(p.kill(ctx), p.removeDir())
+	err := errors.Join(p.kill(ctx), p.removeDir())
+	for _, link := range p.links {
+		err = errors.Join(err, link.Close())
+	}
+	return err
 }
 
 // confirm runs a query on a PostgreSQL server, and returns nil if the result is true.
