@@ -141,8 +141,8 @@ DEPLOYMENTS_TEST = DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOC
 
 # RUN='Etcd|(Conformance|Failover)/etcd' selects etcd, and RUN='(Conformance|Failover)/zookeeper' ZooKeeper.
 .PHONY: test-deployments
-test-deployments: servers haproxy nutcracker cc $(DEPLOYED) ## Test Redis, etcd and ZooKeeper as people deploy them, with failovers (RUN=regexp selects tests; needs Debian)
-	@$(DEPLOYMENTS_TEST) -race -timeout 60m $(if $(RUN),-run='$(RUN)') $(ARGS)
+test-deployments: servers postgres haproxy nutcracker cc $(DEPLOYED) ## Test Redis, etcd, ZooKeeper and PostgreSQL as people deploy them, with failovers (RUN=regexp selects tests; needs Debian)
+	@$(DEPLOYMENTS_TEST) -race -timeout 75m $(if $(RUN),-run='$(RUN)') $(ARGS)
 ifndef RUN
 	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_ETCD_3_6=$(ETCD_3_6) \
 		$(GO) test -tags deployments -race -count=1 -run '^Test(Check|Run)Deployed' ./cmd/distlock
@@ -159,7 +159,7 @@ SEED_RE := [0-9]{1,18}
 TORTURE = $(DEPLOYMENTS_TEST) -timeout 0 -run '^TestTorture$$' -results '$(CURDIR)/torture-results'
 
 .PHONY: torture
-torture: servers haproxy cc $(DEPLOYED) ## Check the promises under random faults (DURATION=10m for each backend, SEED=n, RUN=regexp selects deployments; needs Debian)
+torture: servers postgres haproxy cc $(DEPLOYED) ## Check the promises under random faults (DURATION=10m for each backend, SEED=n, RUN=regexp selects deployments; needs Debian)
 	@$(call want,DURATION,$(DURATION_RE),a time such as 90s or 10m)
 	@$(call want,SEED,$(SEED_RE),a whole number of at most 18 digits)
 	@$(TORTURE) $(ARGS) -torture $(call duration,DURATION,10m) -seed $$((10#0$(strip $(SEED)))) -rows '$(value RUN)'
@@ -176,6 +176,11 @@ crashes: servers ## Kill the replicas of a periodic job at random, and check eac
 .PHONY: growth
 growth: servers ## Lock 1,000 new names a second on ZooKeeper for ten minutes, kill clients, and count the nodes
 	@$(DEPLOYMENTS_TEST) -timeout 20m -v -run '^TestZooKeeperGrowth$$' -growth 10m $(ARGS)
+
+.PHONY: growth-postgres
+growth-postgres: postgres ## Lock NAMES=1000000 new names on PostgreSQL, kill clients, and watch the size of the tables; then lock under an old snapshot
+	@$(call want,NAMES,[1-9][0-9]{3}[0-9]*,a whole number of at least 1000)
+	@$(DEPLOYMENTS_TEST) -timeout 0 -v -run '^TestPostgres(Growth|OldSnapshot)$$' -names $(or $(strip $(NAMES)),1000000) $(ARGS)
 
 .PHONY: simulate
 simulate: ## Simulate services under load and in outages, in virtual time, with each kind of driver (SEEDS=30)

@@ -23,7 +23,11 @@ func TestConformance(t *testing.T) {
 		// If no lock works at all, the cases would take minutes to say so.
 		_, err := timeLock(t.Context(), d.open(t), "trial")
 		must(t, err)
-		conformance.Run(t, d.harness)
+		if h, ok := d.(harnessed); ok {
+			conformance.Run(t, h.harness)
+		} else {
+			conformance.RunURL(t, d.url(t))
+		}
 	})
 }
 

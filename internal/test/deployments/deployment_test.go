@@ -31,9 +31,6 @@ type deployment interface {
 	// the end of the test.
 	open(t testing.TB, opts ...distlock.Option) *distlock.Client
 
-	// harness returns a Harness whose locks no other Harness sees.
-	harness(t *testing.T) conformance.Harness
-
 	// neighbor returns a name that starts with base, and whose lock is on the same servers as the
 	// lock called name.
 	neighbor(name, base string) string
@@ -46,6 +43,14 @@ type deployment interface {
 	// heal undoes a failover as far as the next one needs it.
 	heal(t testing.TB)
 }
+
+// A harnessed deployment has its own way to run the conformance suite. The others run it on their URL.
+type harnessed interface {
+	// harness returns a Harness whose locks no other Harness sees.
+	harness(t *testing.T) conformance.Harness
+}
+
+var _ = []harnessed{sentinelDeployment{}, clusterDeployment{}, redlockDeployment{}, etcdDeployment{}, zooKeeperDeployment{}}
 
 // A failover takes servers out of service.
 type failover struct {

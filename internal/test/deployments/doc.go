@@ -4,8 +4,9 @@
 //
 // A deployment is a row of the table in rows_test.go. Each row must pass the conformance suite, except the
 // cases that call a driver, restart a server or start a process, and behind a DNS name those that need a proxy.
+// On PostgreSQL the suite runs on the URL, so it calls the driver too, but neither revokes credentials nor counts rows.
 // A program that knows only its URL must work. Then come its failovers, while locks are held, a client waits,
-// four clients take turns on a hot name, and on etcd and ZooKeeper three run jobs. No lock may be lost, and no job
+// four clients take turns on a hot name, and except on Redis three run jobs. No lock may be lost, and no job
 // may run twice.
 //
 // Sentinel has a primary, two replicas and three Sentinels, and a Cluster three primaries with a replica each. etcd
@@ -14,8 +15,14 @@
 // clients. In front of Sentinel's servers, HAProxy has the check that docs/redis.md shows.
 // Redis 6.2 is not tested, since Debian has no package of it.
 //
+// PostgreSQL runs alone with TLS, a role that may not create tables, and defaults that do not suit locks; behind PgBouncer
+// in transaction mode; and with a synchronous standby. It crashes, shuts down and terminates all connections. PgBouncer
+// restarts, and the standby replaces a frozen and a killed primary. Further tests promote an asynchronous standby, and
+// leave a former primary running. RUN='Postgres|(Conformance|Failover)/postgres' selects all of these.
+//
 // RUN=Failover/cluster selects tests, ARGS='-losses 3' shortens the test of lost writes, and -old-primaries
 // that of old primaries.
 //
 // `make torture` runs package torture on the rows. The files torture*_test.go have the faults of their servers.
+// `make growth` and `make growth-postgres` check that the servers do not grow with the number of names.
 package deployments

@@ -34,4 +34,8 @@ var rows = []row{
 	{"etcd-passwords", etcd(etcdSetup{program: newestEtcd, login: byPassword})},
 	{"etcd-quota", etcd(etcdSetup{program: newestEtcd, args: quotaArgs, history: etcdDeployment.fillAndRepair})},
 	{"etcd-restored", etcd(etcdSetup{program: newestEtcd, history: etcdDeployment.backUpAndRestore})},
+
+	{"postgres-standby", postgres(postgresSetup{standby: true})},
+	{"postgres-pgbouncer", postgres(postgresSetup{pooled: true})},
+	{"postgres-restricted", postgres(postgresSetup{restricted: true})},
 }

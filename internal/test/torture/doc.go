@@ -31,16 +31,20 @@
 //
 // Steps 2 and 3 may each take two TTLs and 15 s. The quarantine comes on top, or a TTL on etcd, or a tick on
 // ZooKeeper. After the last round the Clients close. Then they must have no goroutines, and the servers no keys
-// or ephemeral nodes, except marks, tombstones that expire, and permanent records.
+// or ephemeral nodes, except marks, tombstones that expire, expired rows, and permanent records.
 //
 // Workers are frozen, killed, or closed under their callers. Links are cut in one or both directions, delayed or
 // refused, or lose their replies. Servers are frozen, killed, cut off or far apart. They also fail over, move
 // slots, fill up, lose scripts or data, compact, change credentials, and have their counters aged. Clocks are
 // left to the demo.
 //
-// Each deployment with several servers is also split into two zones. One to three workers stay with a primary
-// and perhaps a Sentinel, with a leader or follower, or with a minority of Redlock's nodes. The other workers
-// reach only the other servers. No replica stays with its primary, and Redlock's nodes have no replicas, since
+// PostgreSQL also shuts down and terminates connections, and PgBouncer is frozen or killed. A synchronous standby
+// replaces a primary that is killed, frozen, or still running, or whose commits were canceled while they waited for the
+// standby. The former primary then becomes the standby.
+//
+// Except on PostgreSQL, each deployment with several servers is also split into two zones. One to three workers stay
+// with a primary and perhaps a Sentinel, with a leader or follower, or with a minority of Redlock's nodes. The other
+// workers reach only the other servers. No replica stays with its primary, and Redlock's nodes have no replicas, since
 // exclusion is not promised then.
 //
 // # Checks
@@ -61,7 +65,7 @@
 //
 //   - exclusion and tokens, if a former Redis primary can answer for longer than a quarantine allows
 //   - exclusion, if a primary is killed without a quarantine; tokens then only for a late reply or a hand-off
-//   - marks and early drops, if a Redis loses data
+//   - marks and early drops, if a Redis loses data, or a former PostgreSQL primary still answers
 //   - retries, if credentials are changed
 //
 // A failover that an overloaded machine has caused is no such fault, so it can fail the test.
