@@ -187,7 +187,11 @@ func (f Fault) Restart(ctx context.Context, keepData bool) error {
 func (f Fault) Promote(ctx context.Context) error {
 	return f.do(ctx, "promote", func(ctx context.Context) error {
 		if f.s.kind == kindPostgres {
-			return f.s.confirm(ctx, "SELECT pg_promote()")
+			// A query that waits for the promotion holds a snapshot, for which the recovery may wait in turn.
+			if err := f.s.confirm(ctx, "SELECT pg_promote(wait => false)"); err != nil {
+				return err
+			}
+			return poll(ctx, "the promotion", func() error { return f.s.confirm(ctx, "SELECT NOT pg_is_in_recovery()") })
 		}
 		return f.s.order(ctx, "REPLICAOF", "NO", "ONE")
 	})
