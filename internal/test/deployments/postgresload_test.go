@@ -77,7 +77,8 @@ func TestPostgresGrowth(t *testing.T) {
 		calls.Go(func() {
 			for n := next.Add(1); n <= names && t.Context().Err() == nil; n = next.Add(1) {
 				time.Sleep(time.Until(began.Add(time.Duration(n) * interval)))
-				c, name, ran := clients[caller%len(clients)].Load().Client, fmt.Sprint("order-", n), false
+				c, name := clients[caller%len(clients)].Load().Client, fmt.Sprint("order-", n)
+				var ran bool
 				if n%10 == 0 { // only the calls of a killed Client fail
 					ran, _ = distlock.Once(t.Context(), c, name, keep, doNothing)
 				} else {
