@@ -144,7 +144,7 @@ func (s from) Next(t time.Time) time.Time {
 
 // repeat lets the first run of a job fail for as long as its period lasts, and ends after three that succeed.
 func (e *env) repeat() {
-	const period = 100 * time.Millisecond
+	period := max(e.ttl/5, 100*time.Millisecond).Truncate(time.Millisecond) // Repeat needs several round trips for each
 	ctx, stop := e.withTimeout()
 	defer stop()
 	name := e.name("job")

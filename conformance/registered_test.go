@@ -27,8 +27,15 @@ func init() {
 		if strings.Contains(c.URL, "one-prefix") {
 			c.Prefix = ""
 		}
-		s, _ := stores.LoadOrStore(c.URL+" "+c.Prefix, memserver.NewStore())
+		key := c.URL + " " + c.Prefix
+		if strings.Contains(c.URL, "joins") {
+			key = c.URL
+		}
+		s, _ := stores.LoadOrStore(key, memserver.NewStore())
 		d, err := memserver.NewDriver(s.(*memserver.Store), nil)
+		if strings.Contains(c.URL, "joins") {
+			d = joining{bare{d}, c.Prefix}
+		}
 		if strings.Contains(c.URL, "bare") {
 			d = bare{d}
 		}
@@ -43,6 +50,16 @@ func (b bare) Capabilities() driver.Capabilities {
 }
 
 func (bare) Wipe(context.Context) error { panic("a method of a foreign driver was called by its name") }
+
+type joining struct {
+	bare
+	prefix string
+}
+
+func (j joining) NewLock(r driver.Request) driver.Lock {
+	r.Name = j.prefix + "/" + r.Name
+	return j.bare.NewLock(r)
+}
 
 func parseKit(t *testing.T, words string) *serverurl.URL {
 	u, err := serverurl.Parse("kit://" + words + "/" + rand.Text())
@@ -74,13 +91,18 @@ func TestCasesOfARegisteredURL(t *testing.T) {
 	}
 }
 
+func TestMistakesOfARegisteredDriver(t *testing.T) {
+	for words, says := range map[string]string{"one-prefix": "Config.Prefix", "joins": "Config.Prefix", "server:1": "Config.Dial"} {
+		if _, err := newURLRun(t.Context(), parseKit(t, words), nil); err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("%s: %v, want an error about %s", words, err, says)
+		}
+	}
+}
+
 // The marks of a driver that ignores the prefix are those of the server's users.
 func TestCleanupOfARegisteredURL(t *testing.T) {
 	for words, kept := range map[string]bool{"embedded": false, "one-prefix": true} {
 		u := parseKit(t, words)
-		if _, err := newURLRun(t.Context(), u, nil); kept != (err != nil && strings.Contains(err.Error(), "Config.Prefix")) {
-			t.Errorf("%s: %v", words, err)
-		}
 		u.Scope = admin.NewScope("test")
 		c, _, err := openClient(t.Context(), u, quiet)
 		expect.NoError(t, err)

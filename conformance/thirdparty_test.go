@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -76,7 +77,7 @@ func (d *exampleDriver) Close(context.Context) error {
 
 // post sends one request to the server and returns its reply.
 func (d *exampleDriver) post(ctx context.Context, op string, r driver.Request) (a reply, err error) {
-	body, err := json.Marshal(request{d.prefix + "\x00" + r.Name, r.Owner, r.TTL})
+	body, err := json.Marshal(request{strconv.Quote(d.prefix) + r.Name, r.Owner, r.TTL})
 	if err != nil {
 		return a, err
 	}

@@ -31,8 +31,9 @@ import (
 // names their prefix.
 //
 // A driver from [distlock.Register], such as that of PostgreSQL, must keep prefixes apart. Partitions and delays need
-// its use of Config.Dial. Taking a lock away needs an Inspector without sessions. The log says which cases are left out. At
-// the end, RunURL removes the marks if the driver is a Lister, and leaves the rest to expire.
+// its use of Config.Dial, so without that, a full run fails if the URL has a port. Taking a lock away needs an Inspector
+// without sessions. The log says which cases are left out. At the end,
+// RunURL removes the marks if the driver is a Lister, and leaves the rest to expire.
 //
 // The TTL is the longest of: 2 s, or 4 s with sessions, 60 round trips, and what the server grants.
 // RunURL ignores the URL's ttl, and a quarantine, with which the prefix of each case would begin.
@@ -68,6 +69,9 @@ func RunURL(t *testing.T, url string, areas ...string) {
 	})
 	for _, note := range notes {
 		t.Log(note)
+	}
+	if t.Failed() && u.Scheme.Opaque {
+		t.Log(`if you are writing this driver, mend the cases of the area "driver" first, since the others depend on them`)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -51,11 +51,20 @@ func newURLRun(ctx context.Context, u *serverurl.URL, areas []string) (*urlRun, 
 		_, _ = r.wipe(ctx, answerTimeout/2) // probably nothing was written
 		return nil, fmt.Errorf("cannot use %s: %w", u, err)
 	}
+	if u.Scheme.Opaque && !r.dials.Load() && len(areas) == 0 && slices.ContainsFunc(u.Hosts, hasPort) {
+		return nil, errors.New("the driver does not connect through driver.Config.Dial, so the suite cannot cut or delay its connections; " +
+			"to run the other cases, name their areas")
+	}
 	r.choose(areas)
 	if u.Param("quarantine") != "" {
 		r.notef("the quarantine is off, since the prefix of each case would begin with one")
 	}
 	return r, nil
+}
+
+func hasPort(host string) bool {
+	_, _, err := net.SplitHostPort(host)
+	return err == nil
 }
 
 func (r *urlRun) notef(format string, args ...any) {
@@ -148,24 +157,31 @@ func (r *urlRun) measure(ctx context.Context) error {
 			}
 		}
 		if r.url.Scheme.Opaque {
-			return r.checkPrefixes(ctx, l)
+			return r.checkPrefixes(ctx, l, r.scopes[0].Scope) // that of the first probe
 		}
 		return nil
 	})
 }
 
-// checkPrefixes returns an error if a lock of l also blocks its name under another prefix. The cases would then see each
-// other's locks, and those of the server's users.
-func (r *urlRun) checkPrefixes(ctx context.Context, l *distlock.Client) error {
-	lk, err := l.TryLock(ctx, probeName)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = lk.Unlock() }() // otherwise it expires
-	if err = r.probe(ctx, nil); errors.Is(err, distlock.ErrHeld) {
-		return errors.New("a lock is also held under another prefix, so the driver ignores driver.Config.Prefix")
-	}
-	return err
+// checkPrefixes returns an error if a lock of l, which has this scope, also blocks a name under another prefix. The cases
+// would then see each other's locks, and those of the server's users.
+func (r *urlRun) checkPrefixes(ctx context.Context, l *distlock.Client, scope string) error {
+	names := []string{probeName, "x" + probeName, "x/" + probeName, "x:" + probeName}
+	return distlock.DoAll(ctx, l, names, func(ctx context.Context, _ []*distlock.Lock) error {
+		for _, separator := range []string{"", "/", ":"} {
+			longer := *r.url
+			longer.Scope = scope + separator + "x"
+			other, _, err := openClient(ctx, &longer, quiet)
+			if err == nil { // a driver may refuse such a prefix
+				err = lockAndUnlock(ctx, other)
+				_ = other.Close() // its lock would expire
+			}
+			if errors.Is(err, distlock.ErrHeld) {
+				return errors.New("a lock is also held under another prefix; the driver ignores driver.Config.Prefix, or just joins it to the name")
+			}
+		}
+		return nil
+	})
 }
 
 // choose selects the cases that can run.
@@ -192,7 +208,7 @@ func (r *urlRun) choose(areas []string) {
 	}
 	r.notef("%d cases with a TTL of %v, under %s inside the URL's prefix", len(r.cases), r.ttl, r.url.Scope)
 	if foreign > 0 {
-		r.notef("not run: %d for other kinds of backends", foreign)
+		r.notef("not run: %d for backends with other capabilities", foreign)
 	}
 	if unsupported > 0 {
 		r.notef("not run: %d that need more than a URL, such as a restart, other credentials or a second process", unsupported)

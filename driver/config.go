@@ -13,9 +13,9 @@ type Config struct {
 	// out of errors.
 	URL string
 
-	// Prefix separates the users of one server. Drivers with different prefixes must not see each other's
-	// locks and marks, even if one prefix begins with the other. It is the URL's prefix, or "distlock". Tests and
-	// benchmarks append a slash and a name of their own.
+	// Prefix separates the users of one server. It is the URL's prefix, or "distlock". Tests and benchmarks
+	// append a slash and a name of their own. Drivers with different prefixes must not see each other's locks
+	// and marks, even if one prefix begins with the other. So store it apart from the name, or after its length.
 	Prefix string
 
 	// Dial opens a connection. Use it for all connections, below TLS: the conformance suite and the

@@ -142,7 +142,7 @@ type Capabilities struct {
 	MinTTL         time.Duration // shortest TTL; choose it well above the duration of a slow request
 	MaxTTL         time.Duration // longest TTL; 0 means no limit
 	TTLQuantum     time.Duration // distlock rounds TTLs up to a multiple of it
-	RenewalsPerTTL int           // how often distlock renews a lock in one TTL; at least 3
+	RenewalsPerTTL int           // how often distlock renews a lock in one TTL; a value below 3 means 3
 
 	// Prompt promises that Acquire, Enqueue, Wait, Poll and Release always return soon after
 	// their context is done. Then distlock calls them without a goroutine to guard the call.

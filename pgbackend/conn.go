@@ -20,6 +20,8 @@ type database struct {
 	slots  chan struct{} // one fewer than the pool has connections
 	schema string        // quoted
 	hosts  string
+
+	mayPrepare bool // the user's config allows it
 }
 
 // grace is how long a request may outlast its context. Giving up breaks its connection, and a new one costs a
@@ -30,7 +32,12 @@ const grace = time.Second
 func newDatabase(config *pgxpool.Config, o Options) (db *database, err error) {
 	c := config.ConnConfig
 	db = &database{slots: make(chan struct{}, o.MaxConns-1), schema: quote(o.Schema), hosts: hostsOf(c)}
+	db.mayPrepare = c.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement
+	config.PingTimeout = cmp.Or(config.PingTimeout, grace/4) // otherwise each dead idle connection would cost a renewal
 	config.MaxConns, config.MinConns, config.MinIdleConns = o.MaxConns, 0, 0
+	if strings.Contains(db.hosts, ",") { // a call must have time left for the next host
+		c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 2*time.Second)
+	}
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 5*time.Second) // an attempt occupies its place in the pool
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec             // prepares nothing by itself
 	c.RuntimeParams["application_name"] = cmp.Or(c.RuntimeParams["application_name"], "distlock")
@@ -86,6 +93,12 @@ func closeBrokenSoon(config *pgxpool.Config) {
 			conn.PgConn().Conn().Close()
 		}
 	}
+}
+
+// Borrow lends a connection to distlock check, which reads the server's settings. schema is quoted.
+func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string, err error) {
+	conn, err = b.db.acquire(ctx)
+	return conn, b.db.schema, err
 }
 
 func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {

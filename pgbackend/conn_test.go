@@ -3,7 +3,9 @@ package pgbackend
 import (
 	"context"
 	"errors"
+	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -116,6 +118,27 @@ func TestRenewalsGoFirst(t *testing.T) {
 	for _, call := range calls {
 		must(t, <-call)
 	}
+}
+
+// That is what a client sees when the primary's address has moved to another machine.
+func TestRenewalPassesADeadConnection(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	old := faultproxy.NewDialer()
+	t.Cleanup(func() { old.Close() })
+	var moved atomic.Bool
+	l, _ := s.take(s.driverWith(func(ctx context.Context, network, address string) (net.Conn, error) {
+		if moved.Load() {
+			return new(net.Dialer).DialContext(ctx, network, address)
+		}
+		return old.Dial(ctx, network, address)
+	}), "x")
+	moved.Store(true)
+	old.Cut()
+	time.Sleep(1100 * time.Millisecond) // the pool pings a connection that has been idle for a second
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	must(t, l.Renew(ctx))
 }
 
 func TestImpatientCallerKeepsTheConnection(t *testing.T) {

@@ -5,8 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"example.com/distlock/driver"
 )
 
@@ -50,12 +48,6 @@ func (b *backend) NewLock(r driver.Request) driver.Lock {
 func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 
 func (b *backend) String() string { return b.db.hosts }
-
-// Borrow lends a connection to distlock check, which reads the server's settings. schema is quoted.
-func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string, err error) {
-	conn, err = b.db.acquire(ctx)
-	return conn, b.db.schema, err
-}
 
 func (b *backend) Close(ctx context.Context) error {
 	closed := make(chan struct{})

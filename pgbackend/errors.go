@@ -23,11 +23,31 @@ func mayHaveRun(err error) bool {
 	return ok
 }
 
+// A serverError names the server, and gives each reason once. It leaves out a refusal of TLS after which pgx went on.
+type serverError struct {
+	hosts string
+	err   error
+}
+
+func (e serverError) Unwrap() error { return e.err }
+
+func (e serverError) Error() string {
+	var reasons []string
+	for _, err := range attempts(e.err) {
+		reasons = append(slices.DeleteFunc(reasons, refusesTLS), err.Error())
+	}
+	text := strings.Join(slices.Compact(reasons), "; ")
+	if _, named := errors.AsType[*pgconn.ConnectError](e.err); named {
+		return text
+	}
+	return e.hosts + ": " + text
+}
+
+func refusesTLS(text string) bool { return strings.HasSuffix(text, "server refused TLS connection") }
+
 // explain adds the server to err, and marks it as permanent if retrying cannot help.
 func (db *database) explain(err error) error {
-	if _, named := errors.AsType[*pgconn.ConnectError](err); !named {
-		err = fmt.Errorf("%s: %w", db.hosts, err)
-	}
+	err = serverError{db.hosts, err}
 	switch {
 	case misconfigured(err):
 		return &driver.PermanentError{Err: err}
@@ -43,16 +63,30 @@ func misconfigured(err error) bool {
 		fromPgBouncer(err, "no such database", "unsupported startup parameter")
 }
 
+// refusesLogin looks at all attempts of pgx, which tries each host with and without TLS. One that has failed for another
+// reason may succeed the next time, unless the password is wrong.
 func refusesLogin(err error) bool {
-	_, badName := errors.AsType[*tls.CertificateVerificationError](err)
-	_, badAuthority := errors.AsType[x509.UnknownAuthorityError](err)
-	noTLS := strings.HasSuffix(err.Error(), "server refused TLS connection") // and pgx has nothing left to try
-	return badName || badAuthority || noTLS || hasCode(err, "28000", "28P01") || fromPgBouncer(err, "authentication failed", "no such user")
+	return hasCode(err, "28P01") || fromPgBouncer(err, "authentication failed", "no such user") ||
+		!slices.ContainsFunc(attempts(err), func(err error) bool {
+			_, badName := errors.AsType[*tls.CertificateVerificationError](err)
+			_, badAuthority := errors.AsType[x509.UnknownAuthorityError](err)
+			return !badName && !badAuthority && !hasCode(err, "28000") && !refusesTLS(err.Error())
+		})
+}
+
+func attempts(err error) []error {
+	var joined interface{ Unwrap() []error }
+	if errors.As(err, &joined) {
+		return joined.Unwrap()
+	}
+	return []error{err}
 }
 
 func hasCode(err error, codes ...string) bool {
-	e, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && slices.Contains(codes, e.Code)
+	return slices.ContainsFunc(attempts(err), func(err error) bool {
+		e, ok := errors.AsType[*pgconn.PgError](err)
+		return ok && slices.Contains(codes, e.Code)
+	})
 }
 
 // fromPgBouncer goes by the text, since PgBouncer gives all its errors the same code.

@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"slices"
@@ -58,39 +59,39 @@ func (l *lock) bucket() int {
 
 // The catalog shows a table even to a role that may not use its schema.
 const accessSQL = `
-	SELECT current_user, count(DISTINCT c.oid) = 3,
+	SELECT current_user, current_database(), count(DISTINCT c.oid) = 3,
 		coalesce(bool_and(has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, privilege)), false)
 	FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege
 	WHERE n.nspname = (parse_ident($1))[1] AND c.relname IN ('distlock_locks', 'distlock_buckets', 'distlock_marks')`
 
 type access struct {
-	Role           string
+	Role, Database string
 	Exist, Allowed bool
 }
 
+const grantSQL = "GRANT SELECT, INSERT, UPDATE, DELETE ON public.distlock_locks, public.distlock_buckets, public.distlock_marks"
+
 // setUp creates the tables if they are missing, and checks that the role may use them.
 func (db *database) setUp(ctx context.Context) error {
+	create := inSchema(createSQL, db.schema)
+	var notCreated error
 	a, err := queryRow[access](ctx, db, accessSQL, db.schema)
-	if err != nil {
+	if err == nil && !a.Exist {
+		// IF NOT EXISTS alone fails if two clients start at once. It also fails if another role was first, so look again.
+		notCreated = db.execScript(ctx, "SELECT pg_advisory_xact_lock(hashtext('distlock_locks'));"+create)
+		a, err = queryRow[access](ctx, db, accessSQL, db.schema)
+	}
+	grant := fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;\n%s TO %[2]s;", db.schema, quote(a.Role), inSchema(grantSQL, db.schema))
+	switch {
+	case err != nil, a.Exist && a.Allowed:
 		return err
+	case a.Exist:
+		err = fmt.Errorf("the role may not use the tables in the database %q; let an administrator run:\n%s", a.Database, grant)
+	case misconfigured(notCreated):
+		err = fmt.Errorf("cannot create the tables in the database %q: %w; let an administrator run:\nCREATE SCHEMA IF NOT EXISTS %s;\n%s%s",
+			a.Database, notCreated, db.schema, create, grant)
+	default:
+		return cmp.Or(notCreated, errors.New("the tables were dropped just after they were created"))
 	}
-	grant := inSchema("GRANT SELECT, INSERT, UPDATE, DELETE ON public.distlock_locks, public.distlock_buckets, public.distlock_marks", db.schema)
-	grant = fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;\n%s TO %[2]s;", db.schema, quote(a.Role), grant)
-	if !a.Exist {
-		// IF NOT EXISTS alone fails if two clients start at once.
-		create := inSchema(createSQL, db.schema)
-		err := db.execScript(ctx, "SELECT pg_advisory_xact_lock(hashtext('distlock_locks'));"+create)
-		if misconfigured(err) {
-			return &driver.PermanentError{Err: fmt.Errorf("cannot create the tables: %w; let an administrator run:\nCREATE SCHEMA IF NOT EXISTS %s;\n%s%s", err, db.schema, create, grant)}
-		} else if err != nil {
-			return err
-		}
-		if a, err = queryRow[access](ctx, db, accessSQL, db.schema); err != nil { // another role may have been first
-			return err
-		}
-	}
-	if !a.Exist || !a.Allowed {
-		return &driver.PermanentError{Err: fmt.Errorf("the role may not use the tables; let an administrator run:\n%s", grant)}
-	}
-	return nil
+	return &driver.PermanentError{Err: err}
 }

@@ -22,11 +22,17 @@ func TestClientsCreateTheTablesAtOnce(t *testing.T) {
 	s := newStore(t)
 	s.schema = `Public."; --` + newName()
 	s.exec("CREATE SCHEMA " + quote(s.schema))
+	s.exec("GRANT ALL ON SCHEMA " + quote(s.schema) + " TO PUBLIC")
 	var checks []<-chan error
-	for range 8 {
-		c := client(t, strings.ReplaceAll(s.url(), "+", "%20"))
+	commit := s.begin("SELECT pg_advisory_xact_lock(hashtext('distlock_locks'))")
+	for range 4 {
+		role, url := s.newRole()
+		s.exec("GRANT pg_read_all_data, pg_write_all_data TO " + role)
+		c := client(t, strings.ReplaceAll(url, "+", "%20"))
 		checks = append(checks, start(func() error { return c.Ping(t.Context()) }))
 	}
+	s.awaitWaiting(4, "Lock")
+	commit()
 	for _, check := range checks {
 		must(t, <-check)
 	}

@@ -18,8 +18,9 @@ type lock struct {
 	ttl      time.Duration
 	metadata []byte
 
-	mayArrive   bool // an Acquire has got no reply, so the server may still run it
-	mayBeErased bool // a Release has deleted the row, or has got no reply
+	number      uint64 // set by Acquire
+	mayArrive   bool   // an Acquire has got no reply, so the server may still run it
+	mayBeErased bool   // a Release has deleted the row, or has got no reply
 }
 
 // acquireSQL has three steps:
@@ -44,7 +45,8 @@ const acquireSQL = `
 		INSERT INTO public.distlock_locks AS l (prefix, name, owner, number, metadata, acquired, expires)
 		SELECT $1, $2, $3, number, $5, clock_timestamp(), clock_timestamp() + $6::interval FROM drawn
 		ON CONFLICT (prefix, name) DO UPDATE
-		SET owner = excluded.owner, metadata = excluded.metadata, acquired = excluded.acquired, expires = excluded.expires,
+		SET owner = excluded.owner, metadata = excluded.metadata, acquired = excluded.acquired,
+			expires = clock_timestamp() + $6::interval, -- excluded.expires is from before the wait for this row
 			number = CASE l.owner WHEN excluded.owner THEN l.number ELSE excluded.number END
 		WHERE l.owner = excluded.owner OR l.expires <= clock_timestamp()
 		RETURNING number
@@ -62,10 +64,15 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 	case err != nil:
 		l.mayArrive = l.mayArrive || mayHaveRun(err)
 		return 0, err
-	case reply.Number == 0:
-		return 0, &driver.HeldError{Remaining: time.Duration(max(0, reply.Seconds) * float64(time.Second)), Metadata: string(reply.Rival)}
+	case reply.Number != 0:
+		l.number = reply.Number
+		return l.number, nil
+	case l.mayArrive: // no Release follows a refusal
+		if err := l.Release(ctx); err != nil && !errors.Is(err, driver.ErrNotHeld) {
+			return 0, err
+		}
 	}
-	return reply.Number, nil
+	return 0, &driver.HeldError{Remaining: time.Duration(max(0, reply.Seconds) * float64(time.Second)), Metadata: string(reply.Rival)}
 }
 
 // renewSQL returns the owners that hold their locks, and those that it has renewed. It skips a row that another

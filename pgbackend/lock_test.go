@@ -43,6 +43,22 @@ func TestLateCopyKeepsTheNumber(t *testing.T) {
 	}
 }
 
+// The copy has waited for the row, and a renewal has come first.
+func TestLateCopyKeepsARenewal(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	l, _ := s.take(s.driver(), "x")
+	commit := s.begin("SELECT FROM public.distlock_locks FOR UPDATE")
+	acquired := start(func() error { return acquire(t.Context(), l) })
+	s.awaitWaiting(1, "Lock")
+	s.exec("CREATE TABLE public.renewal AS SELECT clock_timestamp() + $1::interval AS expires", l.ttl)
+	commit()
+	must(t, <-acquired)
+	if s.exec("SELECT FROM public.distlock_locks l, public.renewal r WHERE l.expires < r.expires") > 0 {
+		t.Error("the lease counts from before the wait")
+	}
+}
+
 func TestRefusalWritesNothing(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
@@ -81,6 +97,16 @@ func TestNextOwnerWaitsForAMark(t *testing.T) {
 	must(t, <-removed)
 }
 
+// A former primary may have a row of the same owner, from a request that it could not get confirmed.
+func TestMarkedNeedsTheGrant(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	l, _ := s.take(s.driver(), "x")
+	s.exec("UPDATE public.distlock_locks SET number = 1")
+	_, err := l.Marked(t.Context())
+	want(t, "Marked", err, driver.ErrNotHeld)
+}
+
 func TestLateAcquire(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
@@ -101,6 +127,13 @@ func TestLateAcquire(t *testing.T) {
 	_ = released.Release(t.Context())
 	want(t, "Acquire after Release", acquire(t.Context(), released), driver.ErrHeld)
 	s.take(b, "released")
+
+	rival, _ := s.take(b, "refused")
+	refused := newLock(b, "refused")
+	refused.mayArrive = true
+	want(t, "second Acquire", acquire(t.Context(), refused), driver.ErrHeld)
+	must(t, rival.Release(t.Context()))
+	want(t, "first Acquire after the refusal of the second", acquire(t.Context(), refused), driver.ErrHeld)
 
 	l := newLock(b, "running")
 	l.mayArrive = true

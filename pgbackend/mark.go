@@ -7,12 +7,17 @@ import (
 	"example.com/distlock/driver"
 )
 
+// markedSQL also looks for this grant. A former primary that lacks it may lack the mark too.
 const markedSQL = `
-	SELECT EXISTS (SELECT FROM public.distlock_marks WHERE prefix = $1 AND name = $2 AND expires > clock_timestamp())`
+	SELECT EXISTS (SELECT FROM public.distlock_marks WHERE prefix = $1 AND name = $2 AND expires > clock_timestamp()),
+		EXISTS (SELECT FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND number = $3)`
 
 func (l *lock) Marked(ctx context.Context) (bool, error) {
-	marked, err := queryRow[yes](ctx, l.b.db, markedSQL, l.b.prefix, l.name)
-	return marked.Yes, err
+	reply, err := queryRow[struct{ Marked, Granted bool }](ctx, l.b.db, markedSQL, l.b.prefix, l.name, l.number)
+	if err == nil && !reply.Marked && !reply.Granted {
+		return false, driver.ErrNotHeld
+	}
+	return reply.Marked, err
 }
 
 // markSQL locks the lock's row. So the next owner gets it only after the commit, and sees the mark.

@@ -10,14 +10,14 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Each request is one transaction and one round trip, and only its last statement locks rows. So a client that
-// freezes or vanishes holds up nobody. The first two statements override the defaults of the role and the database,
-// for this transaction only.
+// Each request is one transaction, sent in one piece, and only its last statement locks rows. So a frozen client holds
+// up nobody. The first two statements override the defaults of the role and the database, for this transaction only.
 const (
 	readCommitted = "SET transaction_isolation = 'read committed'" // at a stricter level, requests fail under contention
 	settingsSQL   = `
 		SELECT current_setting('transaction_read_only') = 'on', pg_backend_pid(), ARRAY[
 			set_config('synchronous_commit', 'on', true), set_config('lock_timeout', '5s', true),
+			set_config('tcp_keepalives_idle', '5', true), set_config('tcp_keepalives_interval', '1', true), -- if the last bytes never arrive
 			set_config('client_min_messages', 'warning', true), -- for errUnconfirmed
 			set_config('bytea_output', 'hex', true), set_config('DateStyle', 'ISO', true), -- pgx reads no others
 			set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)] -- a plan may date from an empty table`
@@ -59,7 +59,7 @@ func queryFirst[Row any](ctx context.Context, db *database, sql string, args ...
 		return err
 	})
 	// Preparing halves the server's work. But it fails behind a pooler, and its round trips would slow down a short job.
-	if state.direct >= 10 {
+	if db.mayPrepare && state.direct >= 10 {
 		for _, q := range batch.QueuedQueries {
 			if _, err := conn.Conn().Prepare(ctx, q.SQL, q.SQL); err != nil { // pgx does it only once
 				return nil, db.explain(err)

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -38,12 +39,15 @@ func fromURL(c driver.Config) (*backend, error) {
 		return nil, err
 	}
 	params := config.ConnConfig.RuntimeParams // those that pgx does not know, and would send to the server
-	o := Options{Prefix: c.Prefix, Schema: params["schema"]}
+	schema, hasSchema := params["schema"]
 	delete(params, "schema")
+	o := Options{Prefix: c.Prefix, Schema: schema}
 	if strings.Contains(c.URL, "pool_max_conns=") { // pgx's default grows with the cores
 		o.MaxConns = config.MaxConns
 	}
 	switch {
+	case hasSchema && (schema == "" || schema[0] == '"'): // a slip that would choose other locks
+		return nil, errors.New("schema must be a name, without quotes")
 	case params["quarantine"] != "":
 		return nil, errors.New("PostgreSQL has no quarantine; a failover is safe only with a synchronous standby")
 	case c.TLS != nil && config.ConnConfig.TLSConfig == nil:
@@ -62,21 +66,19 @@ func fromURL(c driver.Config) (*backend, error) {
 	return newBackend(config, o)
 }
 
-// requireTLS makes conn use config for all hosts, and verify their certificates, whatever its sslmode is.
+// requireTLS makes conn verify all hosts with config, whatever its sslmode is. It changes pgx's configurations in
+// place, since pgx finds the sslcert of each by its pointer.
 func requireTLS(conn *pgx.ConnConfig, config *tls.Config) {
-	replace := func(old *tls.Config, host string) *tls.Config {
-		c := config.Clone()
-		c.ServerName, c.NextProtos = cmp.Or(c.ServerName, host), old.NextProtos
-		if c.RootCAs = cmp.Or(c.RootCAs, old.RootCAs); c.Certificates == nil { // from sslrootcert and sslcert
-			c.Certificates, c.GetClientCertificate = old.Certificates, old.GetClientCertificate
+	apply := func(c *tls.Config, host string) {
+		c.InsecureSkipVerify, c.VerifyPeerCertificate = false, nil
+		c.ServerName, c.RootCAs = cmp.Or(config.ServerName, host), cmp.Or(config.RootCAs, c.RootCAs)
+		if config.Certificates != nil {
+			c.Certificates = config.Certificates
 		}
-		return c
 	}
-	var secure []*pgconn.FallbackConfig
+	apply(conn.TLSConfig, conn.Host)
+	conn.Fallbacks = slices.DeleteFunc(conn.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.TLSConfig == nil })
 	for _, f := range conn.Fallbacks {
-		if f.TLSConfig != nil {
-			secure = append(secure, &pgconn.FallbackConfig{Host: f.Host, Port: f.Port, TLSConfig: replace(f.TLSConfig, f.Host)})
-		}
+		apply(f.TLSConfig, f.Host)
 	}
-	conn.TLSConfig, conn.Fallbacks = replace(conn.TLSConfig, conn.Host), secure
 }

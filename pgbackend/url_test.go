@@ -2,6 +2,8 @@ package pgbackend
 
 import (
 	"context"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"os"
 	"path/filepath"
@@ -23,6 +25,7 @@ func TestInvalidURL(t *testing.T) {
 		"sslmode=maybe":                       "sslmode",
 		"password=hunter2&connect_timeout=x":  "connect_timeout",
 		"pool_max_conns=1":                    "at least 2",
+		"schema=":                             "schema must be",
 		"quarantine=10s":                      "no quarantine",
 		"ttl=10ms":                            "at least 100ms",
 		"sslmode=disable&server_name=db":      "need TLS",
@@ -54,10 +57,22 @@ func TestRefusedConnection(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			_, err := client(t, "postgresql://"+strings.Replace(url, "H", server.Addr(), 1)).Lock(ctx, "x")
-			if cancel(); !isPermanent(err) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "hunter") {
+			if cancel(); !isPermanent(err) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "hunter") ||
+				says != "refused TLS" && strings.Contains(err.Error(), "TLS") {
 				t.Errorf("%s at %s: %v, want a permanent error with %q", url, server.Addr(), err, says)
 			}
 		}
+	}
+}
+
+// pgx tries each host with and without TLS. A failure that may pass must not be hidden by the next attempt's.
+func TestFullServerIsNoRefusal(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	role, url := s.newRole()
+	s.exec("ALTER ROLE " + role + " CONNECTION LIMIT 0")
+	for _, mode := range []string{"allow", "prefer"} {
+		want(t, mode, client(t, url+"&sslmode="+mode).Ping(t.Context()), distlock.ErrUnavailable)
 	}
 }
 
@@ -91,6 +106,24 @@ func TestTLS(t *testing.T) {
 		}
 	}
 
+	// The parameters of distlock and of pgx can be mixed.
+	authority, s := server.TLSParams(t, "").Get("ca_file"), &store{t, server, "public"}
+	text, err := os.ReadFile(authority)
+	must(t, err)
+	s.exec("SELECT lo_export(lo_from_bytea(0, $1), 'clients.pem')", text) // into the server's folder
+	s.exec("ALTER SYSTEM SET ssl_ca_file = 'clients.pem'")
+	server.Restart(t, true)
+	file, cert := filepath.Join(t.TempDir(), "client.pem"), server.UserTLSConfig("app").Certificates[0]
+	key, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
+	must(t, err)
+	must(t, os.WriteFile(file, append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...), 0o600))
+	for i, params := range []string{"cert_file=" + file, "sslcert=" + file + "&sslkey=" + file} {
+		must(t, cycle(t.Context(), client(t, base+"?ca_file="+authority+"&"+params)))
+		if s.exec("SELECT FROM pg_stat_ssl WHERE client_dn = '/CN=app'") != i+1 {
+			t.Errorf("%s: the server has seen no certificate", params)
+		}
+	}
+
 	// By default, pgx falls back to a connection without TLS.
 	plain, _, _ := strings.Cut(newStore(t).url(), "?")
 	if err := cycle(t.Context(), client(t, plain+"?server_name=localhost")); !isPermanent(err) {
@@ -101,14 +134,20 @@ func TestTLS(t *testing.T) {
 func TestNewKeepsTheHooksOfAPool(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	config, err := pgxpool.ParseConfig(s.server.PostgresURL() + "&pool_max_conns=1")
+	config, err := pgxpool.ParseConfig(s.server.PostgresURL() + "&pool_max_conns=1&default_query_exec_mode=exec")
 	must(t, err)
 	var connected atomic.Bool
 	config.AfterConnect = func(context.Context, *pgx.Conn) error { connected.Store(true); return nil }
+	config.PrepareConn = func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+		return true, conn.PgConn().Exec(ctx, "DISCARD ALL").Close() // also the prepared statements
+	}
 
 	c, err := New(config, &Options{Schema: s.schema})
 	must(t, err)
 	defer c.Close()
+	for range 20 {
+		must(t, cycle(t.Context(), c))
+	}
 	_, err = c.TryLock(t.Context(), "x")
 	must(t, err)
 	_, err = client(t, s.url()).TryLock(t.Context(), "x")

@@ -189,7 +189,7 @@ func (r replication) judge(topic string) admin.Finding {
 	}
 	switch connected := len(confirming) + len(hidden); {
 	case needed == 0 && others == nil:
-		return admin.Note.Finding(topic, "no standby is connected, so nothing replaces the server when it fails").WithFix("add a synchronous standby")
+		return admin.Note.Finding(topic, "no standby is connected, so nothing replaces the server when it fails").WithFix("add a synchronous standby; locks then stop while it is away")
 	case needed == 0:
 		return admin.Warning.Finding(topic, "replication to %s is asynchronous, so a promoted standby may lack the latest locks and marks; "+
 			"locks then get a second holder, and jobs run again", count(len(others), "standby server")).

@@ -73,10 +73,10 @@ func (e withoutURL) Error() string {
 func (u *URL) parseOpaque(rest string) error {
 	rest, query, _ := strings.Cut(rest, "?")
 	authority, path, hasPath := strings.Cut(rest, "/")
-	if strings.Contains(path, "@") {
+	if strings.Contains(path, "@") || !hasPath && strings.Contains(query, "@") { // for libpq, only a / ends the login
 		return errSpecial
 	}
-	if u.Scheme.hidesParam(path) {
+	if matches(`[&;]\s*[\w-]+\s*=`, path) {
 		return errSeparator
 	}
 	u.Path, _ = url.PathUnescape(strings.Trim(path, "/")) // the driver reports an invalid one
@@ -128,12 +128,20 @@ func (s *Scheme) splitParams(query string) (ours, theirs string, err error) {
 		case trim(pair) == "":
 		case strings.Contains(name, "@"): // a password has a ?
 			return "", "", errSpecial
-		case s.hidesParam(value):
+		case name == pair && matches(`password`, strings.Join(their, "&")+pair):
+			return "", "", errors.New("has a parameter without = at a password; write an & of the password as %26")
+		case s.hidesParam(value), matches(`\?\s*[\w-]+\s*=`, value):
 			return "", "", errSeparator
-		case slices.Contains(s.known(), paramName(name)):
-			our = append(our, pair)
-		default:
+		case !slices.Contains(s.known(), paramName(name)):
 			their = append(their, pair)
+		case matches(`;\s*[\w-]+\s*=`, value): // one of the driver's, such as sslmode
+			return "", "", errSeparator
+		case strings.Contains(value, "#"):
+			return "", "", errSpecial
+		case trim(value) == "" && slices.Contains(tlsParams, paramName(name)): // the driver's default may be no TLS
+			return "", "", fmt.Errorf("%s has no value", paramName(name))
+		default:
+			our = append(our, pair)
 		}
 	}
 	return strings.Join(our, "&"), strings.Join(their, "&"), nil

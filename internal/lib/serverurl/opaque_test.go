@@ -71,17 +71,26 @@ func TestRegisteredURLWithSecrets(t *testing.T) {
 
 func TestInvalidRegisteredURL(t *testing.T) {
 	for text, says := range map[string]string{
-		"store://u:hunter2":                 "host 1",
-		"store://u:1/hunter2@a/db":          "%2F",
-		"store://u:1?hunter2@a/db":          "%3F",
-		"store://u:hunter2?a=b@a/db":        "%3F",
-		"store://u:hunter2%@a":              "%25",
-		"store://u:hunter2@a b/db":          "store://a b/db", // the driver quotes the URL
-		"store://a/db&prefix=b":             "wrong place",
-		"store://a?ttl=soon":                "ttl must be",
-		"host=a user=u password=hunter2":    "postgres://",
-		"jdbc:postgresql://a/db?password=x": "postgres://",
-		"stores://a":                        "store, zookeeper",
+		"store://u:hunter2":                     "host 1",
+		"store://u:1/hunter2@a/db":              "%2F",
+		"store://u:1?hunter2@a/db":              "%3F",
+		"store://u:1?hunter2=b@a/db":            "%3F",
+		"store://u:hunter2%@a":                  "%25",
+		"store://u:hunter2@a b/db":              "store://a b/db", // the driver quotes the URL
+		"store://a/db&prefix=b":                 "wrong place",
+		"store://a?password=p@hunter2":          "%40",
+		"store://a/db?password=p&hunter2":       "%26",
+		"store://a?prefix=b?sslmode=require":    "wrong place",
+		"store://a?prefix=b#note":               "%23",
+		"store://a?ca_file=":                    "ca_file has no value",
+		"store://a/db?password:hunter2":         "without =",
+		"store://a/db&password=hunter2":         "wrong place",
+		"store://a/db?schema=s?sslmode=require": "wrong place",
+		"Host=a;Port=1;Password=hunter2":        "postgres://",
+		"store://a?ttl=soon":                    "ttl must be",
+		"host=a user=u password=hunter2":        "postgres://",
+		"jdbc:postgresql://a/db?password=x":     "postgres://",
+		"stores://a":                            "store, zookeeper",
 	} {
 		_, err := distlock.Open(t.Context(), text)
 		if !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "hunter2") {

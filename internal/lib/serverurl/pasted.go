@@ -43,7 +43,7 @@ const etcdFix = "for etcd, write etcds://host1,host2 in place of https://host1,h
 // pasted has the fixes for texts that parse refuses. The first match counts. None of these is accepted,
 // since a wrong guess would choose the backend, TLS or the database for the user.
 var pasted = []struct{ pattern, fix string }{
-	{`^(host|hostaddr|dbname|user)\s*=\S*\s+\w+\s*=|^jdbc:postgres|^postgres(ql)?\+\w+://`, "for PostgreSQL, write postgres://user:password@host:5432/database?sslmode=require"},
+	{`^(host|hostaddr|dbname|user)\s*=\S*[\s;]+\w+\s*=|^jdbc:postgres|^postgres(ql)?\+\w+://`, "for PostgreSQL, write a URL such as postgres://host:5432/database?sslmode=require, with the credentials before the host"},
 	{`^(export\s+)?[a-z_]\w*\s*(=|:\s)`, "begins with the name of a variable; give only its value"},
 	{`^` + variable + `|^[\w+]+://([^/?#]*@)?([^/?#@]*[,:.])?` + variable + `[^@]*$`, "has a variable or placeholder that was not replaced; put its value there"},
 	{`^(\S*/)?(redis|valkey)-cli\s.*\s--tls\b|^(\S*/)?(redis|valkey)-cli\s+--tls\b`, "is a command; give only a URL with its host and credentials, and begin it with rediss:// because of --tls"},

@@ -86,7 +86,7 @@ func lookUp(written string) (s *Scheme, secure bool, err error) {
 		names = append(names, name.(string))
 	}
 	slices.Sort(names)
-	return nil, false, fmt.Errorf("unknown scheme %.40q; use %s or unix, or import the backend that registers it; for TLS, add an s, as in rediss or rediss+cluster",
+	return nil, false, fmt.Errorf("unknown scheme %.40q; use %s or unix, or import the backend that registers it; for TLS, most take an s, as in rediss or rediss+cluster",
 		written, strings.Join(slices.Compact(names), ", "))
 }
 

@@ -109,4 +109,16 @@ var postgres = []mutant{
 		pkg:  "./pgbackend", test: "TestPlanOfAnEmptyTable",
 		edits: []edit{{file: "pgbackend/query.go", old: `'enable_seqscan', 'off'`, new: `'enable_seqscan', 'on'`}},
 	},
+	{
+		name: "postgres/marked-at-a-former-primary",
+		bug:  "Marked believes a server that has not granted the lock.",
+		pkg:  "./pgbackend", test: "TestMarkedNeedsTheGrant",
+		edits: []edit{{file: "pgbackend/mark.go", old: ` && !reply.Granted`, new: ` && false`}},
+	},
+	{
+		name: "postgres/late-copy-shortens",
+		bug:  "A late copy of Acquire takes back a renewal.",
+		pkg:  "./pgbackend", test: "TestLateCopyKeepsARenewal",
+		edits: []edit{{file: "pgbackend/lock.go", old: `expires = clock_timestamp() + $6::interval`, new: `expires = excluded.expires`}},
+	},
 }
