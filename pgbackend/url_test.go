@@ -110,7 +110,8 @@ func TestTLS(t *testing.T) {
 	authority, s := server.TLSParams(t, "").Get("ca_file"), &store{t, server, "public"}
 	text, err := os.ReadFile(authority)
 	must(t, err)
-	s.exec("SELECT lo_export(lo_from_bytea(0, $1), 'clients.pem')", text) // into the server's folder
+	s.exec("SELECT lo_from_bytea(1, $1)", text)
+	s.exec("SELECT lo_export(1, 'clients.pem')") // into the server's folder
 	s.exec("ALTER SYSTEM SET ssl_ca_file = 'clients.pem'")
 	server.Restart(t, true)
 	file, cert := filepath.Join(t.TempDir(), "client.pem"), server.UserTLSConfig("app").Certificates[0]

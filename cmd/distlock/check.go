@@ -131,7 +131,7 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 	if pg, ok := d.(postgresDriver); ok {
 		audit, err := beginPostgresAudit(first, pg)
 		if err != nil {
-			return explain(first, u, answerTimeout, err)
+			return explain(first, u, err)
 		}
 		if audit.blocked() {
 			report.add(audit.Audit(ctx, report.ttl)...)
@@ -141,7 +141,7 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 	}
 	t := trial{client: client, driver: d, name: trialName()}
 	if _, err := client.Inspect(first, t.name); err != nil { // the first call runs the driver's Check
-		return explain(first, u, answerTimeout, withoutOp(err))
+		return explain(first, u, withoutOp(err))
 	}
 	report.add(t.run(ctx, report.ttl)...)
 	if auditor != nil {

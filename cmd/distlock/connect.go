@@ -67,20 +67,20 @@ func connect(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (cl
 const answerTimeout = 4 * time.Second
 
 // explain adds to err, the result of the first call, what to change in the URL. It rewords an error that
-// only says that ctx has reached its limit.
-func explain(ctx context.Context, u *serverurl.URL, limit time.Duration, err error) error {
+// only says that ctx has reached answerTimeout.
+func explain(ctx context.Context, u *serverurl.URL, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
 	if ctx.Err() == nil || !errors.Is(err, context.DeadlineExceeded) {
-		return u.Explain(err, limit)
+		return u.Explain(err, answerTimeout)
 	}
 	text := err.Error()
 	onlyTimeout := strings.HasSuffix(text, ctx.Err().Error()) || strings.HasSuffix(text, context.Canceled.Error())
 	if onlyTimeout && u.Scheme.Name != "redlock" { // whose error says which nodes are missing
-		return u.Explain(fmt.Errorf("no answer from %v within %v", u, limit), limit)
+		return u.Explain(fmt.Errorf("no answer from %v within %v", u, answerTimeout), answerTimeout)
 	}
-	return u.Explain(fmt.Errorf("no answer from %v within %v: %w", u, limit, err), limit)
+	return u.Explain(fmt.Errorf("no answer from %v within %v: %w", u, answerTimeout, err), answerTimeout)
 }
 
 // connectOperator is connect for the commands that hold no lock for long. Any TTL will do for them,

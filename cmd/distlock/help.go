@@ -62,7 +62,8 @@ A time looks like 500ms or 1m30s, or is in seconds.
   acl                    ZooKeeper: ACL of new nodes, such as world:anyone:cdrwa
   schema                 PostgreSQL: the schema of the tables, whatever the search_path (default public)
   pool_max_conns         PostgreSQL: most connections of one client; at least 2 (default 4)
-  connect_timeout        PostgreSQL: whole seconds that a host has to accept a connection (default 5)
+  connect_timeout        PostgreSQL: whole seconds that a host has to accept a connection
+                         (default 5, or 2 with several hosts)
 
 Redis and Redlock also take go-redis's parameters, such as client_name and dial_timeout, and
 these of other clients: username, password, ssl, ssl_cert_reqs, ssl_ca_certs, ssl_certfile and

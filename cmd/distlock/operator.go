@@ -97,7 +97,7 @@ func (a *operatorArgs) connect(ctx context.Context, first func(context.Context, 
 	a.driver = d
 	if err := first(ctx, client); err != nil {
 		closeSoon(client)
-		return nil, operatorError(explain(ctx, u, answerTimeout, err))
+		return nil, operatorError(explain(ctx, u, err))
 	}
 	if v, ok := d.(*postgresVisitor); ok && v.unused {
 		a.warn(fmt.Errorf("%v has no tables of distlock, so no client has used this database and schema; "+

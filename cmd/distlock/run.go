@@ -133,7 +133,7 @@ func (j *job) lockAndRun(ctx context.Context) error {
 		try, cancel := context.WithTimeout(ctx, answerTimeout) // j.run ignores it
 		defer cancel()
 		if _, err = distlock.TryDo(try, client, j.name, j.run, j.sharing()); !j.ran && err != nil {
-			err = explain(try, j.url, answerTimeout, err)
+			err = explain(try, j.url, err)
 		}
 		if !j.ran && err != nil && errors.Is(try.Err(), context.DeadlineExceeded) {
 			j.warn(err) // now, since Close may wait for the server too

@@ -128,11 +128,13 @@ func IsPermanent(err error) bool {
 	return ok
 }
 
-// A LoginError matches driver.ErrLogin, and has only the text of Err.
+// A LoginError stands for driver.ErrLogin, but has only the text of Err.
 type LoginError struct{ Err error }
 
-func (e *LoginError) Error() string        { return e.Err.Error() }
-func (e *LoginError) Unwrap() error        { return e.Err }
+func (e *LoginError) Error() string { return e.Err.Error() }
+func (e *LoginError) Unwrap() error { return e.Err }
+
+// Is makes e match driver.ErrLogin.
 func (e *LoginError) Is(target error) bool { return target == driver.ErrLogin }
 
 // IsLogin reports whether err matches driver.ErrLogin.
