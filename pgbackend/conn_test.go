@@ -15,17 +15,20 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 )
 
-// The subtests need a server of their own, and take turns on it.
+// set changes a setting of the whole server.
+func (s *store) set(name, value string) {
+	s.exec("ALTER SYSTEM SET " + name + " = '" + value + "'")
+	s.exec("SELECT pg_reload_conf()")
+	eventually(s.t, "the setting applies", func() bool { return s.exec("SELECT WHERE current_setting($1) = $2", name, value) == 1 })
+}
+
+// The subtests take turns on a server of their own.
 func TestServerEvents(t *testing.T) {
 	t.Parallel()
-	s := newStore(t, testbed.Own())
-	set := func(name, value string) {
-		s.exec("ALTER SYSTEM SET " + name + " = '" + value + "'")
-		s.exec("SELECT pg_reload_conf()")
-		eventually(t, "the setting applies", func() bool { return s.exec("SELECT WHERE current_setting($1) = $2", name, value) == 1 })
-	}
+	server := testbed.Postgres(t, testbed.Own(), unkind)
 
-	t.Run("killed connections and a crash lose no lock", func(t *testing.T) {
+	t.Run("locks-outlast-connections", func(t *testing.T) {
+		s := &store{t, server, "public"}
 		holder, rival := client(t, s.url()), client(t, s.url())
 		for name, event := range map[string]func(){
 			"killed": func() {
@@ -46,10 +49,11 @@ func TestServerEvents(t *testing.T) {
 		}
 	})
 
-	t.Run("a canceled wait for the standby is no grant", func(t *testing.T) {
+	t.Run("unconfirmed-commit", func(t *testing.T) {
+		s := &store{t, server, "public"}
 		s.driver() // creates the tables
-		set("synchronous_standby_names", "absent")
-		defer set("synchronous_standby_names", "")
+		s.set("synchronous_standby_names", "absent")
+		defer s.set("synchronous_standby_names", "")
 		s.server.Restart(t, true) // a reload takes effect only when the checkpointer has seen it
 		b := s.driver()
 		l := newLock(b, "unconfirmed")
@@ -65,15 +69,16 @@ func TestServerEvents(t *testing.T) {
 		must(t, err)
 	})
 
-	t.Run("a read-only server is unavailable", func(t *testing.T) {
+	t.Run("read-only", func(t *testing.T) {
+		s := &store{t, server, "public"}
 		b := s.driver()
-		set("default_transaction_read_only", "on")
+		s.set("default_transaction_read_only", "on")
 		for range 2 { // on the old connection, and on a new one
 			if _, err := b.Inspect(t.Context(), "x"); err == nil || isPermanent(err) {
 				t.Errorf("Inspect: %v, want an error that may pass", err)
 			}
 		}
-		set("default_transaction_read_only", "off")
+		s.set("default_transaction_read_only", "off")
 		s.take(b, "x")
 	})
 }

@@ -64,19 +64,19 @@ var postgres = []mutant{
 	{
 		name: "postgres/commit-not-durable",
 		bug:  "Grants are not on disk if the server's default is synchronous_commit=off.",
-		pkg:  "./pgbackend", test: "TestServerEvents/killed",
+		pkg:  "./pgbackend", test: "TestServerEvents/locks-outlast-connections",
 		edits: []edit{{file: "pgbackend/query.go", old: `'synchronous_commit', 'on'`, new: `'synchronous_commit', 'off'`}},
 	},
 	{
 		name: "postgres/unconfirmed-commit",
 		bug:  "A commit that no standby has confirmed counts as a grant.",
-		pkg:  "./pgbackend", test: "TestServerEvents/a_canceled",
+		pkg:  "./pgbackend", test: "TestServerEvents/unconfirmed-commit",
 		edits: []edit{{file: "pgbackend/conn.go", old: `"SyncRepWaitForLSN"`, new: `"none"`}},
 	},
 	{
 		name: "postgres/reads-from-read-only",
 		bug:  "Inspect reads from a server that is no longer the primary.",
-		pkg:  "./pgbackend", test: "TestServerEvents/a_read-only",
+		pkg:  "./pgbackend", test: "TestServerEvents/read-only",
 		edits: []edit{{file: "pgbackend/query.go", old: `current_setting('transaction_read_only') = 'on'`, new: `false`}},
 	},
 	{
