@@ -40,6 +40,10 @@ func TestInvalidURL(t *testing.T) {
 	}
 }
 
+func TestServerDownIsUnavailable(t *testing.T) {
+	want(t, "Ping", client(t, "postgres://app@127.0.0.1:1/shop").Ping(t.Context()), distlock.ErrUnavailable)
+}
+
 func TestRefusedConnection(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)

@@ -13,13 +13,13 @@ import (
 	"example.com/distlock"
 	_ "example.com/distlock/etcdbackend"
 	_ "example.com/distlock/membackend"
-	_ "example.com/distlock/pgbackend"
 	_ "example.com/distlock/redisbackend"
 	_ "example.com/distlock/redlockbackend"
 	_ "example.com/distlock/zkbackend"
 )
 
-// These tests need no server. Those of cmd/distlock and internal/test/deployments open real ones.
+// These tests need no server. Those of cmd/distlock and internal/test/deployments open real ones. They do not
+// import pgbackend, since go mod tidy would then add pgx to the go.sum of every program.
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -115,7 +115,7 @@ func TestOpenCanceled(t *testing.T) {
 // Nothing listens on port 1. Only etcd with a password notices that in Open.
 func TestServerDownIsUnavailable(t *testing.T) {
 	for _, url := range []string{
-		"redis://H:1", "redis+sentinel://H:1/m", "redis+cluster://H:1", "redlock://H:1", "zookeeper://H:1", "etcd://H:1", "etcd://app:password@H:1", "postgres://H:1",
+		"redis://H:1", "redis+sentinel://H:1/m", "redis+cluster://H:1", "redlock://H:1", "zookeeper://H:1", "etcd://H:1", "etcd://app:password@H:1",
 	} {
 		t.Run(url, func(t *testing.T) {
 			t.Parallel()

@@ -59,7 +59,7 @@ func TestParseInvalid(t *testing.T) {
 		" ":                               "is empty",
 		"10.0.0.5:6379":                   "must start with a scheme",
 		":" + secret + "@a://":            "must start with a scheme",
-		"mysql://:" + secret + "@a":       `unknown scheme "mysql"; use etcd, memory, postgres, postgresql, redis, redis+cluster, redis+sentinel, redlock`,
+		"mysql://:" + secret + "@a":       `unknown scheme "mysql"; use etcd, memory, postgres, redis, redis+cluster, redis+sentinel, redlock`,
 		"memorys://":                      "unknown scheme",
 		"etcd://tcp://a:2379":             "only one scheme",
 		"etcd://":                         "host 1 is missing",
@@ -102,12 +102,12 @@ func TestParseInvalid(t *testing.T) {
 }
 
 func TestSchemeNotImported(t *testing.T) {
-	for _, c := range []struct{ scheme, url, pkg string }{{"etcd", "etcds://a", "etcdbackend"}, {"postgres", "postgres://a", "pgbackend"}} {
-		s, _ := registered.LoadAndDelete(c.scheme)
-		if _, err := Parse(c.url); err == nil || !strings.HasSuffix(err.Error(), `import _ "example.com/distlock/`+c.pkg+`"`) {
+	etcd, _ := registered.LoadAndDelete("etcd")
+	defer registered.Store("etcd", etcd)
+	for url, pkg := range map[string]string{"etcds://a": "etcdbackend", "postgres://a": "pgbackend"} {
+		if _, err := Parse(url); err == nil || !strings.HasSuffix(err.Error(), `import _ "example.com/distlock/`+pkg+`"`) {
 			t.Errorf("got %v", err)
 		}
-		registered.Store(c.scheme, s)
 	}
 }
 
