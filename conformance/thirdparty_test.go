@@ -75,9 +75,12 @@ func (d *exampleDriver) Close(context.Context) error {
 	return nil
 }
 
+// key keeps prefixes apart, even if one begins with the other.
+func key(prefix, name string) string { return strconv.Quote(prefix) + name }
+
 // post sends one request to the server and returns its reply.
 func (d *exampleDriver) post(ctx context.Context, op string, r driver.Request) (a reply, err error) {
-	body, err := json.Marshal(request{strconv.Quote(d.prefix) + r.Name, r.Owner, r.TTL})
+	body, err := json.Marshal(request{key(d.prefix, r.Name), r.Owner, r.TTL})
 	if err != nil {
 		return a, err
 	}
@@ -157,7 +160,7 @@ func (h *example) OpenDriver(testing.TB) driver.Driver {
 	return &exampleDriver{h.server.url(), "", &http.Client{Transport: newLink()}}
 }
 
-func (h *example) Expire(_ testing.TB, name string) { h.server.expire(name) }
+func (h *example) Expire(_ testing.TB, name string) { h.server.expire(key("", name)) }
 
 func (h *example) Restart(t testing.TB) {
 	t.Helper()
