@@ -61,10 +61,10 @@ provider:
 # The slow packages start first, so that the quick ones fill the gaps at the end. In this order, one that
 # mostly computes runs beside one that mostly waits.
 SLOW_PACKAGES := ./redlockbackend ./etcdbackend ./redisbackend ./cmd/distlock ./zkbackend ./pgbackend \
-	./conformance . ./internal/harness/testbed ./fence
+	./conformance . ./fence
 
 # `make test` leaves these packages, and this test of package fence, to `make test-extras`.
-EXTRA_PACKAGES := ./cmd/distlock/internal/demo ./bench/internal/workload
+EXTRA_PACKAGES := ./cmd/distlock/internal/demo ./bench/internal/workload ./internal/harness/testbed
 MARIADB_TEST := ^TestMySQL$$
 TEST_PACKAGES = $$($(GO) list -e $(SLOW_PACKAGES) ./... | grep -vxF "$$($(GO) list -e $(EXTRA_PACKAGES))")
 
@@ -82,7 +82,7 @@ test: servers postgres cc $(GOTESTSUM) ## Run the tests on real servers with the
 		status=$$?; cat; exit $$status; }
 
 .PHONY: test-extras
-test-extras: servers mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark's workloads, and fence.MySQL on MariaDB
+test-extras: servers postgres mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark's workloads, the testbed, and fence.MySQL on MariaDB
 	@$(RACE_TEST) "$(EXTRA_PACKAGES)" $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS)
 	@$(RACE_TEST) ./fence $(RACE_FLAGS) -run '$(MARIADB_TEST)'
 
