@@ -63,7 +63,7 @@ provider:
 SLOW_PACKAGES := ./redlockbackend ./etcdbackend ./redisbackend ./cmd/distlock ./zkbackend ./pgbackend \
 	./conformance . ./fence
 
-# `make test` leaves these packages, and this test of package fence, to `make test-extras`.
+# `make test` leaves these packages, this test of package fence, and the other modules to `make test-extras`.
 EXTRA_PACKAGES := ./cmd/distlock/internal/demo ./bench/internal/workload ./internal/harness/testbed
 MARIADB_TEST := ^TestMySQL$$
 TEST_PACKAGES = $$($(GO) list -e $(SLOW_PACKAGES) ./... | grep -vxF "$$($(GO) list -e $(EXTRA_PACKAGES))")
@@ -72,19 +72,15 @@ TEST_PACKAGES = $$($(GO) list -e $(SLOW_PACKAGES) ./... | grep -vxF "$$($(GO) li
 test-short: ## Run the quick tests, which need only Go and start no server (ARGS adds flags)
 	@$(GO) test -short -vet=off -timeout $(TEST_TIMEOUT) -p $(TEST_JOBS) $(ARGS) ./...
 
-# The other modules are tested meanwhile. The pipe keeps their output for the end. go list compiles them
-# first: further compilers beside the tests would stall those for longer than their TTLs.
 .PHONY: test
 test: servers postgres cc $(GOTESTSUM) ## Run the tests on real servers with the race detector, except those of test-extras
-	@for module in $(MODULES); do $(GO) list -C $$module -race -test -export ./... >/dev/null || exit; done
-	@set -o pipefail; for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done 2>&1 | { \
-		$(RACE_TEST) "$(TEST_PACKAGES)" $(RACE_FLAGS) -skip '$(MARIADB_TEST)' -p $(TEST_JOBS) -parallel $(TEST_JOBS) </dev/null; \
-		status=$$?; cat; exit $$status; }
+	@$(RACE_TEST) "$(TEST_PACKAGES)" $(RACE_FLAGS) -skip '$(MARIADB_TEST)' -p $(TEST_JOBS) -parallel $(TEST_JOBS)
 
 .PHONY: test-extras
-test-extras: servers postgres mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark's workloads, the testbed, and fence.MySQL on MariaDB
+test-extras: servers postgres mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark's workloads, the testbed, fence.MySQL on MariaDB, and the other modules
 	@$(RACE_TEST) "$(EXTRA_PACKAGES)" $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS)
 	@$(RACE_TEST) ./fence $(RACE_FLAGS) -run '$(MARIADB_TEST)'
+	@for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done
 
 .PHONY: test-backends
 test-backends: deps browser $(GOTESTSUM) ## Run the tests that use servers (RUN=regexp and PACKAGES select tests; DISTLOCK_HANDOFF=1 adds hand-off; DISTLOCK_TESTBED=containers builds the images first)
@@ -95,7 +91,7 @@ test-backends: images
 endif
 
 .PHONY: test-miniredis
-test-miniredis: cc $(GOTESTSUM) ## Run the whole conformance suite on miniredis, of which make test runs a part
+test-miniredis: cc $(GOTESTSUM) ## Run the whole conformance suite on miniredis, of which make test-extras runs a part
 	@cd bench/peers && DISTLOCK_MINIREDIS=all $(RACE_TEST) ./dialects $(RACE_FLAGS) -count=1 -run '^TestMiniredis'
 
 # The oldest supported version, one that lets only root ask for its status, and the newest.

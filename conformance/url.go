@@ -30,12 +30,13 @@ import (
 // SCAN, expire within three minutes. If the process is killed, even by Ctrl-C, keys stay. The log
 // names their prefix.
 //
-// A driver from [distlock.Register], such as that of PostgreSQL, must keep prefixes apart. Partitions and delays need
-// its use of Config.Dial, so without that, a full run fails if the URL has a port. Taking a lock away needs an Inspector
-// without sessions. The log says which cases are left out. At the end,
-// RunURL removes the marks if the driver is a Lister, and leaves the rest to expire.
+// A driver from [distlock.Register], such as that of PostgreSQL, must keep prefixes apart. If the URL has a
+// port and no areas are given, it must also connect through Config.Dial. The cases that take a lock from its
+// holder run only on an Inspector without sessions. At the end, RunURL removes the marks of a Lister, and
+// leaves the rest to expire.
 //
-// The TTL is the longest of: 2 s, or 4 s with sessions, 60 round trips, and what the server grants.
+// The TTL is at least 2 s, or 4 s on a backend with sessions. It grows to 60 round trips, and to what the
+// server grants.
 // RunURL ignores the URL's ttl, and a quarantine, with which the prefix of each case would begin.
 func RunURL(t *testing.T, url string, areas ...string) {
 	t.Helper()

@@ -112,7 +112,7 @@ func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 // A connState is what the driver has learnt about a connection.
 type connState struct {
 	unconfirmed bool // its commit has stopped waiting for the synchronous standby; the server only warns of that
-	direct      int  // requests that ran in the process that it has logged in to; a pooler makes up that process ID
+	direct      int  // requests that ran under the process ID of its login, which a pooler makes up
 }
 
 func stateOf(conn *pgconn.PgConn) *connState {

@@ -24,7 +24,7 @@ const sweepSQL = `
 	SELECT (SELECT count(*) FROM locks) = 1000 OR (SELECT count(*) FROM marks) = 1000`
 
 // sweepIfDue sweeps at a driver's first release, and then once a minute unless rows are left. So a client that only
-// lives for one job does its share, an idle one sends nothing, and no goroutine needs a connection of its own.
+// lives for one job does its share, and an idle one sends nothing.
 func (b *backend) sweepIfDue(ctx context.Context) {
 	now, due := time.Now().Unix(), b.nextSweep.Load()
 	if now < due || !b.nextSweep.CompareAndSwap(due, now+60) {

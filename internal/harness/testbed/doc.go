@@ -42,7 +42,7 @@
 // # PostgreSQL
 //
 // [Postgres], [PostgresStandby] and [PgBouncer] are local processes with every provider. They need
-// PostgreSQL 12 or newer and PgBouncer, which `make postgres` installs. Both refuse to run as root,
+// PostgreSQL 15 or newer and PgBouncer, which `make postgres` installs. Both refuse to run as root,
 // so root runs them as the user nobody. Pause and Kill reach all processes of a server.
 //
 // # Tests

@@ -75,8 +75,8 @@ if ! command -v apt-get >/dev/null; then
 	  libzookeeper-java     ZooKeeper 3.5 or newer (macOS: brew install zookeeper),
 	                        or an unpacked release with its folder in ZOOKEEPER_HOME
 	  default-jre-headless  Java 11 or newer, in PATH or JAVA_HOME
-	  postgresql            PostgreSQL 12 or newer, with initdb in PATH (macOS: brew install postgresql)
-	  pgbouncer             PgBouncer 1.14 or newer (macOS: brew install pgbouncer)
+	  postgresql            PostgreSQL 15 or newer, with initdb in PATH (macOS: brew install postgresql)
+	  pgbouncer             PgBouncer 1.18 or newer (macOS: brew install pgbouncer)
 	  procps                pgrep and ps
 	  mariadb-server-core   MariaDB 10.5 or newer, with mariadbd in PATH (macOS: brew install mariadb)
 	  gcc, libc6-dev        a C compiler for the race detector (macOS: xcode-select --install)
