@@ -79,7 +79,7 @@ func TestPostgresCommands(t *testing.T) {
 	do(exitOK, "can run again", "forget", "job/1")
 
 	mustLock(t, dial(t, server), "stuck", distlock.WithMetadata("web-7"))
-	startRun(t, server, "-wait", "300ms", "stuck", "--", "true").exits(exitHeld, "web-7")
+	afterShortWait(func(wait string) *running { return startRun(t, server, "-wait", wait, "stuck", "--", "true") }).exits(exitHeld, "web-7")
 	do(exitOK, "web-7", "list")
 	do(exitOK, "removed this holder", "unlock", "-yes", "stuck")
 	do(exitOK, "the lock is free", "inspect", "stuck")

@@ -72,6 +72,18 @@ func startRun(t *testing.T, server string, args ...string) *running {
 	return newRun(t, server, args...).start()
 }
 
+// afterShortWait returns a run that has ended after a short -wait, which start must pass on. That time also limits the
+// server's first answer, which can take longer on a busy machine. So it doubles the time until the server has answered.
+func afterShortWait(start func(wait string) *running) *running {
+	for wait := 100 * time.Millisecond; ; wait *= 2 {
+		r := start(wait.String())
+		r.stdout = bufio.NewReader(strings.NewReader(r.exits(anyCode, anything)))
+		if r.ProcessState.ExitCode() != exitServer || wait > 10*time.Second {
+			return r
+		}
+	}
+}
+
 // ready waits for the next line of the command's output.
 func (r *running) ready() string {
 	r.t.Helper()

@@ -63,7 +63,9 @@ func TestRunDoesNotOverlap(t *testing.T) {
 			}
 			startRun(t, server, "-v", name, "--", "echo").exits(0, "skipped: lock \""+name+"\" is held by \"host=")
 			startRun(t, server, "-skip-code", "75", name, "--", "echo").exits(75, "")
-			startRun(t, server, "-wait", "1s", "-skip-code", "75", name, "--", "echo").exits(exitHeld, "held")
+			afterShortWait(func(wait string) *running {
+				return startRun(t, server, "-wait", wait, "-skip-code", "75", name, "--", "echo")
+			}).exits(exitHeld, "held")
 
 			next := startRun(t, server, "-wait", "20s", name, "--", "echo", "next")
 			first.stdin.Close()
@@ -89,7 +91,7 @@ func TestRunOnce(t *testing.T) {
 		t.Errorf("the command ran again: %s", out)
 	}
 	startRun(t, server, "-once", "1m", "-skip-code", "9", name, "--", "echo").exits(9, "")
-	startRun(t, server, "-once", "200w", "-wait", "1s", name, "--", "false").exits(0, "")
+	startRun(t, server, "-once", "200w", "-wait", "60", name, "--", "false").exits(0, "")
 	startRun(t, server, "-once", "9000w", name, "--", "echo").exits(exitUsage, "-once must be between")
 	if out := startRun(t, server, "-once", "0", name, "--", "echo", "sent").exits(0, "-once 0 has no effect"); out != "sent\n" {
 		t.Errorf("output %q", out)
@@ -230,7 +232,7 @@ func TestRunNested(t *testing.T) {
 	nested(name).exits(0, says)
 	nested("-skip-code", "3", name).exits(3, says)
 	nested("-once", "1m", name).exits(exitHeld, says)
-	nested("-wait", "0.1", name).exits(exitHeld, says)
+	afterShortWait(func(wait string) *running { return nested("-wait", wait, name) }).exits(exitHeld, says)
 	nested(name+"/between", "--", os.Args[0], "run", name).exits(0, says)
 	if out := nested(name+"/inner").exits(0, ""); out != name+"/inner\n" {
 		t.Errorf("another name: output %q", out)
@@ -248,7 +250,7 @@ func TestRunQuotesMetadata(t *testing.T) {
 	}
 	const quoted = `"\x1b[2J\nall is well"`
 	startRun(t, server, "-v", name, "--", "true").exits(0, quoted)
-	startRun(t, server, "-wait", "1s", name, "--", "true").exits(exitHeld, quoted)
+	afterShortWait(func(wait string) *running { return startRun(t, server, "-wait", wait, name, "--", "true") }).exits(exitHeld, quoted)
 }
 
 func TestRunTTLLimits(t *testing.T) {

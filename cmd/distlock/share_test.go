@@ -60,7 +60,8 @@ func TestRunShared(t *testing.T) {
 	writer := startRun(t, server, "-wait", "1m", name, "--", "true")
 	awaitWaiter(t, c, name)
 	startRun(t, server, "-shared", "-v", "-skip-code", "75", name, "--", "true").exits(75, "1 reader, and has 1 waiter")
-	startRun(t, server, "-shared", "-wait", "500ms", name, "--", "true").exits(exitHeld, "1 reader after -wait 500ms; this run was behind a writer")
+	late := afterShortWait(func(wait string) *running { return startRun(t, server, "-shared", "-wait", wait, name, "--", "true") })
+	late.exits(exitHeld, "1 reader after -wait "+late.Args[slices.Index(late.Args, "-wait")+1]+"; this run was behind a writer")
 	reader.Unlock()
 	writer.exits(0, "")
 
