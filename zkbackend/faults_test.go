@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-zookeeper/zk"
-
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
@@ -492,31 +490,6 @@ func TestServersRefuseConnections(t *testing.T) {
 	outagetest.Run(t, []*testbed.Server{patient(t)}, func(_ *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
 		return New(addrs, &Options{Root: "/" + prefix}, opts...)
 	})
-}
-
-// A slowLink receives at most 100 kB a second.
-type slowLink struct{ net.Conn }
-
-func (c slowLink) Read(p []byte) (int, error) {
-	time.Sleep(10 * time.Millisecond)
-	return c.Conn.Read(p[:min(len(p), 1000)])
-}
-
-// A holder lists its directory on each new connection. If a long list ended them all, the session would expire.
-func TestLongReplyKeepsConnection(t *testing.T) {
-	t.Parallel()
-	root, addr := testRoot(t), single(t)
-	s := newSessionWith(t, &Options{Root: root, Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
-		c, err := new(net.Dialer).DialContext(ctx, network, addr)
-		return slowLink{c}, err
-	}}, addr)
-	const size = 150_000
-	if _, err := operator(t, addr).Create(root+"/long", make([]byte, size), zk.FlagEphemeral, zk.WorldACL(zk.PermAll)); err != nil {
-		t.Fatal(err)
-	}
-	if data, _, err := mustConn(t, s).Get(root + "/long"); err != nil || len(data) != size {
-		t.Errorf("got %d of %d bytes: %v", len(data), size, err)
-	}
 }
 
 func TestServerWithoutItsDataCausesWarning(t *testing.T) {

@@ -109,6 +109,32 @@ func TestIdleConnectionLastsWhilePingsAreAnswered(t *testing.T) {
 	})
 }
 
+// A holder lists its directory on each new connection. If a long reply on a slow link ended them all, the session
+// would expire. In real time, a stall of the test's process would end the connection too.
+func TestLongReplyKeepsConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 150_000
+		stat, _ := binary.Append(nil, binary.BigEndian, zk.Stat{Czxid: 1, Mzxid: 1, DataLength: size})
+		c := openFake(t, func(context.Context, string, string) (net.Conn, error) {
+			return fakeServer(func(c net.Conn) {
+				request, _ := readPacket(c)
+				reply := frame(int32(binary.BigEndian.Uint32(request)), codeOK, withLength(make([]byte, size)), stat)
+				for part := range slices.Chunk(reply, 1000) {
+					if _, err := c.Write(part); err != nil {
+						return
+					}
+					time.Sleep(20 * time.Millisecond)
+				}
+				readPacket(c) // the end of the session
+			}), nil
+		}, "a:1").conn
+		start, timeout := time.Now(), c.session.ensemble.requestTimeout(c.ttl)
+		if data, _, err := c.Get("/long"); err != nil || len(data) != size || time.Since(start) <= timeout {
+			t.Errorf("got %d of %d bytes in %v, with a timeout of %v: %v", len(data), size, time.Since(start), timeout, err)
+		}
+	})
+}
+
 // Negative IDs are reserved. The test sets the zk.Conn's private counter, to save 2³¹ requests.
 func TestRequestIDsAreNeverNegative(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
