@@ -90,7 +90,7 @@ func (u *URL) portFix() string {
 // silent reports whether an error says that no server has answered. If it gives a reason for a timeout, only
 // that counts, since it may be an answer, such as LOADING.
 func silent(text string) bool {
-	for _, beforeReason := range []string{" while waiting: ", "the last error was: "} {
+	for _, beforeReason := range []string{" while waiting: ", "the last error was: ", "previous error: "} {
 		if _, reason, ok := strings.Cut(text, beforeReason); ok {
 			text = reason
 		}
