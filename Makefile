@@ -64,7 +64,7 @@ SLOW_PACKAGES := ./redlockbackend ./etcdbackend ./redisbackend ./cmd/distlock ./
 	./conformance . ./fence
 
 # `make test` leaves these packages, this test of package fence, and the other modules to `make test-extras`.
-EXTRA_PACKAGES := ./cmd/distlock/internal/demo ./bench/internal/workload ./internal/harness/testbed
+EXTRA_PACKAGES := ./cmd/distlock/internal/demo ./bench/... ./internal/harness/testbed ./internal/test/service
 MARIADB_TEST := ^TestMySQL$$
 TEST_PACKAGES = $$($(GO) list -e $(SLOW_PACKAGES) ./... | grep -vxF "$$($(GO) list -e $(EXTRA_PACKAGES))")
 
@@ -77,7 +77,7 @@ test: servers postgres cc $(GOTESTSUM) ## Run the tests on real servers with the
 	@$(RACE_TEST) "$(TEST_PACKAGES)" $(RACE_FLAGS) -skip '$(MARIADB_TEST)' -p $(TEST_JOBS) -parallel $(TEST_JOBS)
 
 .PHONY: test-extras
-test-extras: servers postgres mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark's workloads, the testbed, fence.MySQL on MariaDB, and the other modules
+test-extras: servers postgres mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark, the testbed, the simulation, fence.MySQL on MariaDB, and the other modules
 	@$(RACE_TEST) "$(EXTRA_PACKAGES)" $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS)
 	@$(RACE_TEST) ./fence $(RACE_FLAGS) -run '$(MARIADB_TEST)'
 	@for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done
