@@ -55,7 +55,7 @@ linters:
   # - Linters for length, complexity, names and layout: reviewers judge these better.
 
   settings:
-    depguard: # docs/design.md shows the direction of imports
+    depguard: # docs/internals/design.md shows the direction of imports
       rules:
         library: # what a program links
           list-mode: lax

@@ -25,7 +25,7 @@ type Client struct {
 	caps driver.Capabilities
 	cfg  config
 
-	// The Client has no mutex. Each of these parts owns its state; see docs/design.md.
+	// The Client has no mutex. Each of these parts owns its state; see docs/internals/design.md.
 	clock         *clock.Clock
 	tasks         *task.Group
 	check         serverCheck

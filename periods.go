@@ -111,7 +111,7 @@ func (j *job) gap(ctx context.Context, lock *Lock, periods []time.Time, since ti
 // reportOlder reports the periods between since and oldest, if there are any. They are too old to have marks.
 func (j *job) reportOlder(lock *Lock, since, oldest time.Time) {
 	if first, ok := nextPeriod(j.schedule, since); ok && first.Before(oldest) {
-		err := fmt.Errorf("so were all periods before %s", oldest.Format(time.RFC3339Nano))
+		err := fmt.Errorf("all later periods before %s were skipped too", oldest.Format(time.RFC3339Nano))
 		lock.report(Event{Kind: EventSkipped, Name: periodName(lock.Name(), first), Err: err})
 	}
 }

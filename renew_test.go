@@ -259,7 +259,7 @@ func TestWatchdogSurvivesAnOutageShorterThanTheTTL(t *testing.T) {
 	})
 }
 
-// A request that vanishes uses up its whole timeout. docs/choosing.md has the factor for such an outage.
+// A request that vanishes uses up its whole timeout. docs/deploying/choosing.md has the factor for such an outage.
 func TestWatchdogSurvivesRequestsThatVanish(t *testing.T) {
 	each(t, func(e *env) {
 		lk := e.lock(e.locker("a"), "n")

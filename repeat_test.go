@@ -299,7 +299,7 @@ func TestRepeatAfterALongPause(t *testing.T) {
 		b.stop()
 		a.skew.Store(int64(3 * time.Hour)) // as after a suspend
 		f.until(121.9, slices.Concat(
-			[]string{"skip 122: so were all periods before 2000-01-01T03:22:00Z"}, series("skip", 202, 300), []string{"done 301"})...)
+			[]string{"skip 122: all later periods before 2000-01-01T03:22:00Z were skipped too"}, series("skip", 202, 300), []string{"done 301"})...)
 	})
 }
 

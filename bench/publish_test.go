@@ -23,7 +23,7 @@ var publish = flag.String("publish", "", "report.json `file` whose figures TestP
 // TestPublished checks that the figures in the README and the docs are those of the published
 // report. With -publish, it replaces both.
 func TestPublished(t *testing.T) {
-	source := "../docs/comparison.json"
+	source := "../docs/reference/comparison.json"
 	if *publish != "" {
 		source = *publish
 	}
@@ -33,11 +33,11 @@ func TestPublished(t *testing.T) {
 		t.Fatalf("%s was measured on revision %q; commit all changes, and measure again", source, rev)
 	}
 	files := map[string]string{
-		"../docs/comparison.json": written(t, report.WriteJSON),
-		"../docs/comparison.md":   written(t, report.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). [Package bench](../bench/doc.go) has the method.\n",
-		"../docs/comparison.svg":  written(t, func(w io.Writer) error { return render.ReadmeChart(w, r) }),
+		"../docs/reference/comparison.json": written(t, report.WriteJSON),
+		"../docs/reference/comparison.md":   written(t, report.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). [The benchmark](benchmark.md#method) has the method.\n",
+		"../docs/reference/comparison.svg":  written(t, func(w io.Writer) error { return render.ReadmeChart(w, r) }),
 	}
-	for _, name := range []string{"../README.md", "../docs/capacity.md"} {
+	for _, name := range []string{"../README.md", "../docs/reference/capacity.md"} {
 		text, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -99,7 +99,7 @@ func onScreen(dimension, label string) func(*results.Result) string {
 	}
 }
 
-// region is the round trip between two regions that docs/capacity.md calculates with.
+// region is the round trip between two regions that docs/reference/capacity.md calculates with.
 const region = 70 * time.Millisecond
 
 // roundTrips returns how many round trips Lock takes one after another.
@@ -120,7 +120,7 @@ var publishedTables = map[string][]publishedRow{
 		{"locks/s of 8 Clients on one name, held for 1 ms", func(r *results.Result) string { return format.Rate(r.Work.Value) }},
 		{"longest wait after a holder's crash", onScreen("client crash", "distlock")},
 		{"longest time with two holders when a server fails", onScreen("CAP tendency", "by default")},
-		{"the same, with a [quarantine](docs/quarantine.md)", onScreen("CAP tendency", "with quarantine")},
+		{"the same, with a [quarantine](docs/deploying/redis.md#quarantine)", onScreen("CAP tendency", "with quarantine")},
 	},
 	"regions": {
 		{"round trips of Lock, measured", func(r *results.Result) string { return fmt.Sprintf("%.1f", roundTrips(r)) }},
@@ -146,7 +146,7 @@ func publishedTable(r *results.Report, name string) string {
 	if s := r.Setup; name == "summary" {
 		fmt.Fprintf(&b, "\nA rate counts cycles of Lock and Unlock, and ± is the spread of three rounds. The servers ran as %s, and shared %d cores\n", s.Provider, s.Cores)
 		fmt.Fprintf(&b, "(%s) with the clients. An fsync took %s. In the last two rows, Redis fails over and a Redlock node restarts empty,\n", s.CPU, format.Duration(s.Fsync))
-		fmt.Fprintf(&b, "while holders cannot reach all servers. ZooKeeper and etcd lose their leader. The TTL is %v, and %v for that loss.\n", s.CrashTTL, s.TTL)
+		fmt.Fprintf(&b, "while the holders are cut off from some servers. ZooKeeper and etcd lose their leader. The TTL is %v, or %v where the leader fails.\n", s.CrashTTL, s.TTL)
 	}
 	return b.String()
 }

@@ -170,7 +170,7 @@ func TestGivenServersHaveNoVerdictOnSpeed(t *testing.T) {
 		t.Skip("-short: measures in real time")
 	}
 	t.Parallel()
-	r := readReport(t, "../docs/comparison.json")
+	r := readReport(t, "../docs/reference/comparison.json")
 	for len(r.Results) < maxColumns {
 		r.Results = append(r.Results, new(*r.Results[0]))
 	}

@@ -25,13 +25,13 @@
 // server is restored from a backup. If you change the backend or restore its server, deploy
 // your program with a larger Generation. Its claims are then later than all claims of smaller
 // generations, whatever their tokens are. To change the backend in a rolling deploy, use a second
-// fence instead; see docs/migrating.md.
+// fence instead; see docs/using/migrating.md.
 //
 // # Pruning
 //
 // A fence keeps a record for each lock name, and never deletes one: without it, a former holder
 // could write again. Once all processes with a smaller Generation have ended for good, you can
-// delete the records of their generations. docs/fencing.md has the statements.
+// delete the records of their generations. docs/using/fencing.md has the statements.
 package fence
 
 import (

@@ -8,7 +8,7 @@ import (
 )
 
 func TestDocumentedFenceForSharers(t *testing.T) {
-	page, err := os.ReadFile("../docs/sharing.md")
+	page, err := os.ReadFile("../docs/using/fencing.md")
 	must(t, err)
 	statements := map[string]string{}
 	for _, m := range regexp.MustCompile(`(?m)^(UPDATE .*); -- a (\w+)$`).FindAllStringSubmatch(string(page), -1) {
@@ -23,11 +23,11 @@ func TestDocumentedFenceForSharers(t *testing.T) {
 		token, rows int64
 	}{
 		{"writer", 1, 1}, {"writer", 1, 1},
-		{"sharer", 3, 1}, {"sharer", 2, 1}, {"sharer", 3, 1},
+		{"reader", 3, 1}, {"reader", 2, 1}, {"reader", 3, 1},
 		{"writer", 1, 0},
 		{"writer", 4, 1},
-		{"sharer", 3, 0},
-		{"sharer", 7, 1}, {"sharer", 5, 1},
+		{"reader", 3, 0},
+		{"reader", 7, 1}, {"reader", 5, 1},
 		{"writer", 6, 0},
 	} {
 		r, err := db.ExecContext(t.Context(), statements[step.who], step.token)

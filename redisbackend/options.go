@@ -40,7 +40,7 @@ type Options struct {
 	//
 	// Give all clients of the prefix the same value: their longest TTL, plus the time for which an
 	// old primary may go on answering after a failover. Longer TTLs are an error. The server must
-	// allow INFO in scripts. docs/quarantine.md has the exact conditions. Default: 0, which means off.
+	// allow INFO in scripts. docs/deploying/redis.md#quarantine has the exact conditions. Default: 0, which means off.
 	Quarantine time.Duration
 }
 
@@ -65,7 +65,7 @@ type ReplicaAck struct {
 const defaultPrefix = "distlock"
 
 // New returns a [distlock.Client] that keeps its locks on the server of c. New sends no
-// request: the Client checks the server before the first lock. docs/redis.md recommends
+// request: the Client checks the server before the first lock. docs/deploying/redis.md recommends
 // settings for c.
 //
 // Keep c open until you have closed the Client. Closing the Client does not close c.

@@ -4,57 +4,12 @@
 // A client holds a lock while it owns the lock's key on a majority of the nodes. So locks
 // keep working while a minority of the nodes is down: two of five.
 //
-// Importing the package lets distlock.Open use the scheme redlock.
+// Import the package to let distlock.Open use the scheme redlock, or pass your own clients of
+// go-redis to [New]. If too many nodes fail, the error of a call contains a [QuorumError].
 //
-// # Guarantees
-//
-// Mutual exclusion is likely, but not certain. A second client can get a lock that is still
-// in use if
-//
-//   - a node loses a lock that it has granted, for example in a restart without its data,
-//     and Options.Quarantine is not set,
-//   - a replica takes the place of a node that still answers some clients, even with a quarantine,
-//   - the clock of a node jumps, or
-//   - the holder is suspended and does not notice that its lease has expired.
-//
-// Fencing tokens increase from holder to holder, even if there are two at once. So a
-// database that checks tokens refuses the writes of the earlier holder. Tokens can get out
-// of order only if a node loses its data less than 4 s, plus the difference between the
-// nodes' clocks, after a grant that needed its vote.
-//
-// If two holders would do harm, use ZooKeeper or etcd.
-//
-// Waiters take turns, but not strictly in order of arrival, and TryLock can overtake them. A dead
-// waiter or a lost notification leaves a free lock unused for at most 1.25 s. TryLock may report a
-// lock as held for a moment after Unlock: Unlock returns when a majority of the nodes has
-// released the lock, and slow nodes may still be busy with several releases.
-//
-// Shared locks are not supported, since majorities do not enforce a limit: three nodes that admit
-// two holders each have six places, which is a majority for three clients.
-//
-// # Faults
-//
-// While a minority is down or slow, hot names get slower. An attempt that the majority refuses waits
-// for a slow node for 50 ms or Options.NodeTimeout, and longer only while orphaned keys make that node
-// decisive. Keys that a crashed client has left on a minority cost a waiter at most one such pause, and
-// do not affect TryLock.
-//
-// While a majority is down, nobody gets a lock, and holders lose theirs at their deadlines. If the
-// nodes have lost a lock, its holder learns of that at its next renewal.
-//
-// # Errors
-//
-// An operation succeeds if a majority of the nodes agrees, whatever is wrong with the
-// others. If too many nodes fail, the error contains a [QuorumError], which has the error of
-// each failed node. Inspect and ForceUnlock fail if so many nodes are down that the others
-// cannot tell whether the lock is held. Info.Requested is the earliest time among the nodes that have
-// answered, so it can differ a little from call to call.
-//
-// # Servers
-//
-// Use an odd number of independent servers, normally five, with maxmemory-policy noeviction,
-// synchronized clocks and no replicas. Set Options.Quarantine, or appendfsync always. docs/redis.md has
-// the other settings of servers and clients, and the ACL rules.
+// A lock has one holder at a time as long as the nodes keep their data and their clocks do not step
+// forward. Options.Quarantine makes restarts safe. There are no shared locks.
+// docs/deploying/redlock.md has the settings, the exact promises, and what happens when a node fails.
 //
 // # Algorithm
 //

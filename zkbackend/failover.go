@@ -52,7 +52,7 @@ func (s *session) SetUp(c *conn.Conn) error {
 // counts it. The directory's counters are those of a node that has come and gone, so a new contender
 // cannot tell. A server closes all connections before it loads a snapshot.
 
-var errNodeUnlisted = lease.RemainsError{Err: fmt.Errorf("%w, or a server hides it; see docs/zookeeper.md#hidden-nodes", errNodeDeleted)}
+var errNodeUnlisted = lease.RemainsError{Err: fmt.Errorf("%w, or a server hides it; see docs/deploying/zookeeper.md#hidden-nodes", errNodeDeleted)}
 
 // replayable returns operations with the effect of create, but whose node no replay can hide. They first
 // create and delete path, which must be the path that create will use. In a replay, that deletes the

@@ -27,7 +27,7 @@ type Options struct {
 	Root string
 
 	// Auth contains the client's credentials. To add them to running clients, follow the steps in
-	// docs/zookeeper.md. Default: none.
+	// docs/deploying/zookeeper.md. Default: none.
 	Auth []Auth
 
 	// ACL is set on every node that the client creates. It must allow all contenders to

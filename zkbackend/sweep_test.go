@@ -92,7 +92,7 @@ func TestWhenSweepIsDue(t *testing.T) {
 	if _, err := c.SetACL(locks, zk.WorldACL(zk.PermCreate|zk.PermRead|zk.PermAdmin), -1); err != nil {
 		t.Fatal(err)
 	}
-	check("with the ACL of docs/zookeeper.md", 1, time.Hour, false)
+	check("with the ACL of docs/deploying/zookeeper.md", 1, time.Hour, false)
 	mustAcquire(t, s, "c")
 }
 

@@ -161,7 +161,7 @@ func TestParentsOfRootStayPrivate(t *testing.T) {
 	}
 }
 
-// A running fleet follows the steps in the package documentation. During each step, clients from
+// A running fleet follows the steps in docs/deploying/zookeeper.md#credentials. During each step, clients from
 // before and after it use the same locks.
 func TestIntroducingCredentials(t *testing.T) {
 	t.Parallel()
@@ -182,7 +182,7 @@ func TestIntroducingCredentials(t *testing.T) {
 	}
 }
 
-// A running fleet follows the steps for a new password in docs/rotation.md.
+// A running fleet follows the steps for a new password in docs/deploying/zookeeper.md.
 func TestChangingCredentials(t *testing.T) {
 	t.Parallel()
 	addr, root := single(t), testRoot(t)

@@ -22,7 +22,7 @@ func init() {
 // A digest is not checked by the server, but is the identity in the nodes' ACLs. With another password, a Client would be
 // locked out of its own nodes.
 var errPasswordChanged = errors.New("password_file has changed, but this Client keeps its password, which is part of the nodes' ACLs; " +
-	"before a restart, follow the steps in docs/rotation.md")
+	"before a restart, follow the steps in docs/deploying/zookeeper.md#changing-the-password")
 
 func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
 	o := Options{Root: "/" + strings.Trim(u.Prefix(defaultRoot, "/"), "/")}

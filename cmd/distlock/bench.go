@@ -29,7 +29,7 @@ func runBench(ctx context.Context, env env, args []string) error {
 			"otherwise as local processes, which needs redis-server, ZooKeeper and Go.\n\n"+
 			"With -server, it measures your own servers instead, and leaves out the workloads that kill\n"+
 			"servers: recovery, failover, restart and loss. It loads them as heavily as it can. It writes under\n"+
-			"a new prefix inside the URL's, and removes that in the end. On PostgreSQL, locks that are left expire.\n\n"+
+			"a new prefix inside the URL's, and removes that in the end. On PostgreSQL, leftover locks expire.\n\n"+
 			"The exit code is 1 after a violation or a failed measurement, 2 for a wrong flag, and 130 after\n"+
 			"Ctrl-C. The reports are also written after 1 and 130. After Ctrl-C, those of the previous\n"+
 			"run are kept as earlier.*.\n\n")

@@ -64,24 +64,22 @@ func TestCheckDeployedSentinel(t *testing.T) {
 	wantCheck(t, server+params, exitDangerous, "warning sentinels", "warning servers").wantText(t, "`SENTINEL RESET "+set.MasterName()+"`")
 }
 
-// The steps of docs/sentinel.md must satisfy check, and keep a lock through a slow failover: it begins just
-// before a renewal, and the other replica needs a full copy.
+// The steps of docs/deploying/redis.md#sentinel must satisfy check, and keep a lock through a slow failover: it begins
+// just before a renewal, and the other replica needs a full copy.
 func TestCheckDeployedSentinelRecipe(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/sentinel.md")
+	page, err := os.ReadFile("../../docs/deploying/redis.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	recipe := regexp.MustCompile(`(?s)\n1\. (.*)\n2\. (.*)\n3\. .*/mymaster(\?\S+)'`).FindStringSubmatch(string(page))
-	settings := func(step string) []string {
-		return regexp.MustCompile(`[a-z-]+ \d+\b`).FindAllString(strings.Join(regexp.MustCompile("`.*?`").FindAllString(step, -1), ""), -1)
+	recipe := regexp.MustCompile("(?s)sentinel: servers -->\n```\n(.*?)\n```.*sentinel: sentinels -->\n```\n(.*?)\n```.*?/mymaster(\\?\\S+)'").FindStringSubmatch(string(page))
+	if recipe == nil {
+		t.Fatal("the page has no steps for Sentinel")
 	}
 	set := testbed.RedisSentinel(t, testbed.Durable())
 	server := "redis+sentinel://" + hostsOf(set.Sentinels()...) + "/" + set.MasterName() + recipe[3]
 	for _, s := range set.Sentinels() {
-		for _, setting := range settings(recipe[2]) {
-			redisDo(t, s, "SENTINEL SET "+set.MasterName()+" "+setting)
-		}
+		redisDo(t, s, strings.Replace(recipe[2], "mymaster", set.MasterName(), 1))
 	}
 	for _, s := range set.Servers() {
 		redisDo(t, s, "CONFIG SET repl-diskless-sync-delay 5") // the default
@@ -98,7 +96,7 @@ func TestCheckDeployedSentinelRecipe(t *testing.T) {
 	wantCheck(t, server, exitOK, "ok failover", "note upgrade").wantText(t, "`min-replicas-max-lag 2`")
 	for _, s := range set.Servers() {
 		redisDo(t, s, "CONFIG SET min-replicas-to-write 0 repl-diskless-sync-max-replicas 0")
-		for _, setting := range settings(recipe[1]) {
+		for setting := range strings.SplitSeq(recipe[1], "\n") {
 			redisDo(t, s, "CONFIG SET "+setting)
 		}
 	}

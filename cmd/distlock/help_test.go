@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-// TestCommandsPage checks that docs/commands.md has the help texts. With DISTLOCK_UPDATE=1, it writes the page.
+// TestCommandsPage checks that docs/reference/commands.md has the help texts. With DISTLOCK_UPDATE=1, it writes the page.
 func TestCommandsPage(t *testing.T) {
-	const path = "../../docs/commands.md"
+	const path = "../../docs/reference/commands.md"
 	var page strings.Builder
-	page.WriteString("# Commands\n\nThis page is generated from `distlock help`. [cli.md](cli.md) says how to install the command.\n")
+	page.WriteString("# Commands\n\nThis page is generated from `distlock help`. [Operating](../deploying/operating.md) says how to install the command.\n")
 	section := func(topic string) {
 		code, out, errs := program(t.Context(), "help", topic)
 		if code != exitOK {

@@ -13,9 +13,9 @@ import (
 const inspectHelp = `usage: distlock inspect [flags] name
 
 distlock inspect shows who holds a lock, since when, with which token, and how many clients wait.
-For a shared lock, it shows the limit and all holders. If the name is a job that is done, it shows
-who did it and when that mark expires. It warns if no client has used the URL's prefix, or on
-PostgreSQL its database and schema.
+For a shared lock, it shows the limit and all holders. If the name is a job that is marked as done,
+it shows who did it and when the mark expires. It warns if no client has ever used the URL's prefix.
+On PostgreSQL, it warns only if no client has used the database and schema.
 
 -json prints name, held, holder, since, token and waiters. A shared lock also has sharers (the
 number of holders), limit if it has one, and others (holder, since and token of each further holder).

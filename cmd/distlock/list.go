@@ -29,8 +29,8 @@ it shows the jobs that are done: distlock run -once skips them until their marks
 There are no wildcards. Names with unusual characters are shown in quotes, with escapes, and the
 other commands accept them in that form. After --, a name is taken as it is.
 
--json prints an array of objects as inspect does, but without others. With -marks, they have
-name, done_by and expires.
+-json prints an array. Its objects have the same fields as in distlock inspect, except for the
+field "others". With -marks, the fields are name, done_by and expires.
 `
 
 func runList(ctx context.Context, env env, args []string) error {

@@ -25,8 +25,8 @@ runs it at a time. If somebody else has the lock, it skips the command. In a cro
   */5 * * * *  /usr/local/bin/distlock run backup -- /usr/local/bin/backup --full
   0 3 * * *    /usr/local/bin/distlock run -once 48h invoices/$(date +\%F) -- /usr/local/bin/invoices
 
-With -shared or -limit, several runs hold the lock together, but never with a run that has neither.
-With -once or -wait, it also waits for a lock server that is down; -v says so at once.
+With -shared or -limit, several runs hold the lock together. A run without them holds it alone.
+With -once or -wait, distlock also waits while the lock server is down. With -v, it warns of that.
 The command finds the fencing token in DISTLOCK_TOKEN, and the name in DISTLOCK_NAME.
 Flags go before or after the name. A time looks like 30s, 5m, 1h30m or 2d, or is in seconds.
 
@@ -37,12 +37,13 @@ The exit code is that of the command, 128+n if signal n ended it, or
     0  the command was skipped, since another machine runs it or, with -once, has run it
     2  the arguments are invalid, or -shared or -limit disagrees with other runs
   122  the command was stopped after the time of -max-time
-  123  the lock was lost before the command had ended or, with -once, was marked as done
+  123  the lock was lost while the command ran or, with -once, before the job was marked as done
   124  somebody else still had the lock after the time of -wait
-  125  the lock server cannot be reached, or refuses
+  125  the lock server cannot be reached, or has refused the request
   126  the command cannot be run
   127  the command was not found
-  130  a signal ended the wait for the lock or, with -once, interrupted a command that exited with 0
+  130  a signal ended the wait for the lock. With -once, also if the command exited with 0 after
+       a signal: the job is then not marked as done
 `
 
 // runArgs are the arguments of distlock run.
@@ -68,10 +69,10 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	}
 	flags.StringVar(&a.server, "server", "", serverUsage)
 	durationVar(flags, &a.wait, "wait", 0, "wait up to this `time` for the lock, and fail if it is still taken")
-	durationVar(flags, &a.once, "once", 0, "run the command once for each name, on the first machine that succeeds. The others\nwait for it, and then remember for this `time` that the work is done")
+	durationVar(flags, &a.once, "once", 0, "run the command only once for this name, and remember for this `time` that it is done.\nOther machines wait meanwhile, and one of them takes over if the command fails")
 	durationVar(flags, &a.ttl, "ttl", defaultTTL, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
 	durationVar(flags, &a.maxTime, "max-time", 0, "stop the command after this `time`")
-	durationVar(flags, &a.grace, "grace", 0, "`time` between SIGTERM and SIGKILL when the command is stopped. If the lock is\nlost, at most a sixth of -ttl. With less, the command survives longer outages of\nthe lock server. 0 kills it at once (default: a sixth of -ttl)")
+	durationVar(flags, &a.grace, "grace", 0, "`time` between SIGTERM and SIGKILL when the command is stopped. 0 kills it at once.\nAfter a lost lock, the time is at most a sixth of -ttl. A shorter time lets the\ncommand survive longer outages of the lock server (default: a sixth of -ttl)")
 	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0)", func(text string) error {
 		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
 		if err != nil {

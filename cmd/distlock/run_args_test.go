@@ -103,7 +103,7 @@ func TestRunMargin(t *testing.T) {
 		"-grace 1h":           {5000 * ms, 10000 * ms},
 		"-ttl 6m":             {time.Minute, 2 * time.Minute},
 		"-ttl 6m -grace 10s":  {10000 * ms, 20000 * ms},
-		"-ttl 40s -grace 1s":  {1000 * ms, 4400 * ms}, // docs/zookeeper.md allows 6 s for a frozen leader
+		"-ttl 40s -grace 1s":  {1000 * ms, 4400 * ms}, // docs/deploying/zookeeper.md allows 6 s for a frozen leader
 		"-ttl 40s -grace 0":   {0, 3400 * ms},
 		"-ttl 1h -grace 20s":  {20000 * ms, 59000 * ms},
 		"-ttl 3s -grace 0":    {0, 1000 * ms},

@@ -18,7 +18,7 @@ func TestRunDeployedBenchOnSocket(t *testing.T) {
 	showsNoPassword(t, do(exitOK, "unix://"+socket, "bench", "-workloads", "distance", "-duration", "100ms", "-warmup", "1ms", "-out", ""))
 }
 
-// With the flags that docs/zookeeper.md gives, jobs outlast a frozen leader of an ensemble with the usual settings.
+// With the flags that docs/deploying/zookeeper.md gives, jobs outlast a frozen leader of an ensemble with the usual settings.
 func TestRunDeployedFrozenLeader(t *testing.T) {
 	t.Parallel()
 	const jobs, ttl = 8, 40 * time.Second

@@ -17,16 +17,16 @@ import (
 const unlockHelp = `usage: distlock unlock [flags] name
 
 distlock unlock shows the holder of a lock, asks, and takes the lock away from that holder. If
-somebody else has got the lock meanwhile, it stays. In a script, give -token or -yes:
-without a terminal, leaving both out is an invalid call.
+the lock has a new holder by then, nothing is removed. In a script there is no terminal to ask on,
+so give -token or -yes.
 
 It removes only one holder of a shared lock: the one with the smallest token, or the one that -token
 names. The others keep the lock.
 
-A holder that is still running may work on for a third of its TTL, when the next one has already
-begun. So stop it first, if you can. The lock of a crashed holder is free after its TTL anyway.
+Stop the holder first, if you can. It may take a third of its TTL to notice the loss, and until then
+it works at the same time as the next holder. A crashed holder's lock is free after its TTL anyway.
 
--json prints removed, and the fields of list as they were before.
+-json prints the field "removed", and the fields of distlock list as they were before the removal.
 `
 
 const unlockExitCodes = "  3  nothing was removed: the lock is free, has another holder, or the answer was no\n"

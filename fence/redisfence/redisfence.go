@@ -1,5 +1,5 @@
 // Package redisfence fences data in Redis: it makes the late write of a former lock holder
-// fail. Package fence explains the idea, and docs/redis.md has the ACL rules.
+// fail. Package fence explains the idea, and docs/deploying/redis.md has the ACL rules.
 package redisfence
 
 import (

@@ -90,7 +90,7 @@ local function joinQueue(key, queue, owner, ticket, client, now)
 end
 
 -- allHaveInboxes reports whether each subscriber of hints is known to have an inbox. One without, such
--- as a client of commit b419b02, knows nothing of the queue, and would starve behind it.
+-- as a client of release 0.1.0, knows nothing of the queue, and would starve behind it.
 local function allHaveInboxes(hints, inboxes)
   local counts = redis.pcall('PUBSUB', 'NUMSUB', hints, inboxes)
   return counts and counts[2] and counts[2] <= counts[4]

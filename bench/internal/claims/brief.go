@@ -155,7 +155,7 @@ var briefs = []brief{
 		}}},
 	},
 	{
-		"advice, not measured. On each, a paused holder can write late: see docs/fencing.md",
+		"advice, not measured. A paused holder can always write late: see docs/using/fencing.md",
 		map[string]string{"redis": "high concurrency", "zookeeper": "finance, config", "etcd": "leader election"},
 		[]briefLine{{"use if 2 holders", func(r *results.Result) string { return briefUses[r.Backend] }}},
 	},

@@ -1,4 +1,4 @@
-// Package migrating tests the recipes of docs/migrating.md with the real libraries.
+// Package migrating tests the recipes of docs/using/migrating.md with the real libraries.
 package migrating
 
 import (

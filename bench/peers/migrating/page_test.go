@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// blocks returns the code blocks of docs/migrating.md that are in the given language.
+// blocks returns the code blocks of docs/using/migrating.md that are in the given language.
 func blocks(t *testing.T, language string) (code []string) {
 	// Read through a link: the cache of go test misses changes to paths outside the module.
 	page, err := os.ReadFile("testdata/migrating.md")
@@ -21,7 +21,7 @@ func blocks(t *testing.T, language string) (code []string) {
 func TestPageShowsTheTestedCode(t *testing.T) {
 	source, err := os.ReadFile("recipes_test.go")
 	must(t, err)
-	_, rest, _ := strings.Cut(string(source), "docs/migrating.md.\n")
+	_, rest, _ := strings.Cut(string(source), "docs/using/migrating.md.\n")
 	for _, block := range blocks(t, "go") {
 		var ok bool
 		if rest, ok = strings.CutPrefix(rest, "\n"+block); !ok {

@@ -16,7 +16,7 @@ import (
 	"example.com/distlock/fence/redisfence"
 )
 
-// The rest of this file is the Go code of docs/migrating.md.
+// The rest of this file is the Go code of docs/using/migrating.md.
 
 type Work = func(ctx context.Context) error
 

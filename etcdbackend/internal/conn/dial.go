@@ -26,7 +26,7 @@ const (
 	loginHeadStart = 1500 * time.Millisecond
 )
 
-// Dial returns a client with the settings that docs/etcd.md recommends.
+// Dial returns a client with the settings that docs/deploying/etcd.md recommends.
 //
 // A login gets no answer from a member that is frozen or cut off. So after each loginHeadStart, Dial lets
 // another client try on new connections. The first result counts.

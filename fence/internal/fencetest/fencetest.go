@@ -25,7 +25,7 @@ type Store interface {
 	// repeats it. If c is the zero Claim, Update claims nothing.
 	Update(ctx context.Context, name string, c claim.Claim, change func(balance int) int) error
 
-	// Prune deletes the records of the generations before the given one, as docs/fencing.md says.
+	// Prune deletes the records of the generations before the given one, as docs/using/fencing.md says.
 	Prune(ctx context.Context, generation uint32) (deleted int, err error)
 }
 

@@ -11,17 +11,17 @@ import (
 	"example.com/distlock/fence/internal/claim"
 )
 
-// Recipe returns the code in a language from the section "Pruning" of docs/fencing.md.
+// Recipe returns the code in a language from the section "Pruning" of docs/using/fencing.md.
 func Recipe(language string) string {
-	page, err := os.ReadFile(filepath.Join("..", "docs", "fencing.md"))
+	page, err := os.ReadFile(filepath.Join("..", "docs", "using", "fencing.md"))
 	if err != nil { // the test is in a subpackage
-		page, err = os.ReadFile(filepath.Join("..", "..", "docs", "fencing.md"))
+		page, err = os.ReadFile(filepath.Join("..", "..", "docs", "using", "fencing.md"))
 	}
 	_, section, _ := strings.Cut(string(page), "\n## Pruning\n")
 	_, rest, _ := strings.Cut(section, "```"+language+"\n")
 	code, _, found := strings.Cut(rest, "```")
 	if !found {
-		panic(errors.Join(errors.New("docs/fencing.md has no recipe in "+language), err))
+		panic(errors.Join(errors.New("docs/using/fencing.md has no recipe in "+language), err))
 	}
 	return code
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Rules returns the ACL rules for a user of the prefix. more is that of Probe. docs/redis.md has
+// Rules returns the ACL rules for a user of the prefix. more is that of Probe. docs/deploying/redis.md has
 // the same rules, and the reasons.
 func (l Layout) Rules(cluster bool, more ...string) string {
 	rules := []string{

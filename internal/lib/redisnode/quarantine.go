@@ -52,7 +52,7 @@ func (q Quarantine) Limit(caps driver.Capabilities) driver.Capabilities {
 func (q Quarantine) Explain(err error) error {
 	limit := q.Limit(driver.Capabilities{}).MaxTTL
 	if q > 0 && err != nil && strings.Contains(err.Error(), "at most "+limit.String()) {
-		return fmt.Errorf("%w: no TTL, not even the default one, may be longer than Options.Quarantine", err)
+		return fmt.Errorf("%w: no TTL, not even the default one, may be longer than Options.Quarantine; set a shorter TTL or a longer quarantine", err)
 	}
 	return err
 }
@@ -65,7 +65,7 @@ type QuarantineError struct {
 }
 
 func (e *QuarantineError) Error() string {
-	return fmt.Sprintf("in quarantine for another %v (new, restarted, flushed or promoted)", e.Left)
+	return fmt.Sprintf("in quarantine for another %v, since the server or the prefix is new, or the server was restarted, flushed or promoted", e.Left)
 }
 
 // ParseQuarantine returns the error for the reply {"quarantine", milliseconds, began}, and nil for

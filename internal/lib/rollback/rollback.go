@@ -8,7 +8,7 @@ import (
 )
 
 var errFallen = errors.New("new tokens are smaller than earlier ones, so the server has lost data or was restored: " +
-	"deploy your fences with a larger Generation; see docs/fencing.md#generations")
+	"deploy your fences with a larger Generation; see docs/using/fencing.md#generations")
 
 // A Detector compares the numbers of a driver's writes. It misses a counter that has caught up again.
 type Detector struct {

@@ -10,7 +10,7 @@ import (
 // their meaning, since running programs share locks through them. No warning repeats a value, which
 // may have a password after such a slip.
 
-const otherLocks = "this client does not exclude those with the intended one"
+const otherLocks = "this client can hold a lock at the same time as clients with the correct URL"
 
 // warnOfSlips reports what would silently choose other locks or another password. empty has the
 // parameters without a value, and fragment is what follows a #.

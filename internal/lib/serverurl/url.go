@@ -1,4 +1,4 @@
-// Package serverurl reads the URLs of lock servers, and opens their drivers. docs/urls.md describes
+// Package serverurl reads the URLs of lock servers, and opens their drivers. docs/deploying/connecting.md describes
 // the syntax.
 //
 // It knows no backend: each registers its schemes. None of its errors repeats a part of the URL

@@ -1,7 +1,7 @@
 //go:build compat
 
 // Package compat compares the working tree with each release. `make compat` runs it. It builds them all,
-// and checks the promises of docs/compatibility.md:
+// and checks the promises of docs/reference/compatibility.md:
 //
 //   - apidiff finds no incompatible change in a public package.
 //   - The help texts still list each subcommand, flag, exit code, variable and URL parameter. What these

@@ -35,9 +35,9 @@ func sentinelBehindHAProxy(t *testing.T, opts ...testbed.Option) deployment {
 	return d
 }
 
-// documentedChecks returns the health check from the configuration in docs/redis.md. testbed.Balancer has the rest.
+// documentedChecks returns the health check from the configuration in docs/deploying/redis.md. testbed.Balancer has the rest.
 func documentedChecks(t testing.TB) (lines []string) {
-	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "redis.md"))
+	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "deploying", "redis.md"))
 	must(t, err)
 	for line := range strings.Lines(string(page)) {
 		if strings.HasPrefix(line, "    ") && (strings.Contains(line, "tcp-check") || strings.Contains(line, "default-server")) {
@@ -45,7 +45,7 @@ func documentedChecks(t testing.TB) (lines []string) {
 		}
 	}
 	if len(lines) == 0 {
-		t.Fatal("docs/redis.md has no configuration of HAProxy")
+		t.Fatal("docs/deploying/redis.md has no configuration of HAProxy")
 	}
 	return lines
 }

@@ -33,7 +33,7 @@ type oldPrimaryCase struct {
 	planned                    bool // SENTINEL FAILOVER without min-replicas-to-write, instead of a partition
 	maxLag                     int  // seconds
 
-	// stopsInTime says that the servers alone keep the rivals out, as clients of a91e007 need.
+	// stopsInTime says that the servers alone keep the rivals out, as clients of release 0.2.0 need.
 	stopsInTime bool
 }
 
@@ -48,7 +48,7 @@ var oldPrimaryCases = []oldPrimaryCase{
 type tally struct{ locks, kept, overlaps atomic.Int32 }
 
 // TestOldPrimary lets holders follow a failover, while their rivals wait at the old primary. As a control, half
-// of the rivals have no quarantine. On an old primary, they act as clients of a91e007 do.
+// of the rivals have no quarantine. On an old primary, they act as clients of release 0.2.0 do.
 func TestOldPrimary(t *testing.T) {
 	for _, c := range oldPrimaryCases {
 		t.Run(c.name, func(t *testing.T) {

@@ -33,7 +33,7 @@ type replicaFaults struct {
 	// names returns the names that a primary has now. It is nil if there is only one primary.
 	names func(t testing.TB, primary *testbed.Server) func(name string) bool
 
-	// writesAlone is how long a primary accepts writes after it is cut off, according to docs/quarantine.md.
+	// writesAlone is how long a primary accepts writes after it is cut off, according to docs/deploying/redis.md#quarantine.
 	writesAlone time.Duration
 }
 
@@ -241,7 +241,7 @@ func (d clusterDeployment) moveSlot(s *torture.Step) {
 	d.set.Heal(t)
 }
 
-// quarantinedSentinel is the recipe of docs/sentinel.md in about half the time. Held locks outlast a failover,
+// quarantinedSentinel is the recipe of docs/deploying/redis.md#sentinel in about half the time. Held locks outlast a failover,
 // and their keys expire on an old primary while it still accepts writes.
 func quarantinedSentinel(t *testing.T, opts ...testbed.Option) deployment {
 	const maxLag = 7 * time.Second

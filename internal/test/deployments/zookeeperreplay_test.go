@@ -16,7 +16,7 @@ import (
 )
 
 // These tests make a server replay the removal of directories over a snapshot that has their next nodes.
-// They need a version that then hides nodes, in DISTLOCK_ZOOKEEPER_CLASSPATH. See docs/zookeeper.md.
+// They need a version that then hides nodes, in DISTLOCK_ZOOKEEPER_CLASSPATH. See docs/deploying/zookeeper.md.
 
 // A replayBed is an ensemble of which one member will replay its log.
 type replayBed struct {
@@ -179,7 +179,7 @@ func TestZooKeeperReplayThenElection(t *testing.T) {
 	}
 }
 
-// With the settings that docs/zookeeper.md gives, not even a later node is hidden.
+// With the settings that docs/deploying/zookeeper.md gives, not even a later node is hidden.
 func TestZooKeeperReplayWithKeptDirectories(t *testing.T) {
 	b := newReplayBed(t, 3, "2147483647")
 	b.snapshot()() // other versions skip the test before the long wait

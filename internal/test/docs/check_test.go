@@ -2,6 +2,7 @@ package docs
 
 import (
 	"fmt"
+	"go/token"
 	"io/fs"
 	"maps"
 	"net/url"
@@ -16,18 +17,21 @@ const self = "internal/test/docs"
 
 // A checker collects the faults in the docs of a repository.
 type checker struct {
-	files    fs.FS
-	pages    map[string]*page // those read so far
-	targets  map[string]bool  // of the Makefile
-	programs []program        // left for compile
-	faults   []string
+	files     fs.FS
+	pages     map[string]*page // those read so far
+	targets   map[string]bool  // of the Makefile
+	blocks    []goBlock        // left for typeCheck
+	positions *token.FileSet   // of blocks
+	faults    []string
 }
 
 // check runs all checks that need no go command.
 func check(files fs.FS) *checker {
-	c := &checker{files: files, pages: map[string]*page{}}
+	c := &checker{files: files, pages: map[string]*page{}, positions: token.NewFileSet()}
 	c.targets = makeTargets(c.read("Makefile"))
-	docs, _ := fs.Glob(files, "docs/*.md") // fails only for a bad pattern
+	top, _ := fs.Glob(files, "docs/*.md") // fails only for a bad pattern
+	inFolders, _ := fs.Glob(files, "docs/*/*.md")
+	docs := slices.Concat(top, inFolders)
 	linked := map[string][]string{}
 	for _, name := range append([]string{"README.md", "CHANGELOG.md"}, docs...) {
 		p := c.page(name)
@@ -96,7 +100,14 @@ func (c *checker) checkLink(from string, link snippet) string {
 		to = path.Join(path.Dir(from), u.Path)
 	}
 	c.checkTarget(from, link.line, to, u.Fragment)
+	if path.Ext(to) == ".go" && !forContributors(from) {
+		c.fault(from, link.line, "a page for users links to the source file %s; put the facts into the manual", to)
+	}
 	return to
+}
+
+func forContributors(page string) bool {
+	return page == "docs/CONTRIBUTING.md" || path.Dir(page) == "docs/internals"
 }
 
 var lineAnchor = regexp.MustCompile(`^L\d+(-L\d+)?$`)
@@ -119,7 +130,7 @@ var (
 	sourceFile = regexp.MustCompile(`\.(go|lua|sh|ya?ml)$|^Makefile$`)
 	shebang    = regexp.MustCompile(`^#!.*sh\b`)
 	// The first alternative skips the pages of other projects.
-	mention = regexp.MustCompile(`://[^\s"]*|\b(docs/[\w.-]+\.md)\b(?:#([\pL\pN_-]+))?`)
+	mention = regexp.MustCompile(`://[^\s"]*|\b(docs/[\w./-]+\.md)\b(?:#([\pL\pN_-]+))?`)
 )
 
 // checkMentions checks the pages that source files name.

@@ -13,11 +13,11 @@ func TestDocs(t *testing.T) {
 	for _, fault := range c.faults {
 		t.Error(fault)
 	}
-	if len(c.programs) == 0 {
-		t.Error("found no Go block with a package clause, not even the README's example")
+	if len(c.blocks) == 0 {
+		t.Error("found no Go block, not even the README's example")
 	}
 	t.Run("Go blocks", func(t *testing.T) {
-		if err := compile(t, c.programs); err != nil {
+		if err := c.typeCheck(t); err != nil {
 			t.Errorf("a Go block does not compile: %v", err)
 		}
 	})

@@ -1,78 +1,140 @@
 package docs
 
 import (
-	"encoding/json"
+	"bytes"
+	"errors"
 	"fmt"
+	"go/ast"
+	"go/importer"
 	"go/parser"
 	"go/token"
+	"go/types"
+	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
+	"regexp"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"testing"
 )
 
-// A program is the source of a Go block with a package clause.
-type program string
+// A goBlock is a block of Go code in a page. Without a package clause, it is a fragment.
+type goBlock struct {
+	file     *ast.File
+	fragment bool
+}
 
-// checkGo parses a Go block, or adds it to c.programs.
+// prelude has what a fragment may use without declaring it.
+const prelude = `package p
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"example.com/distlock"
+	"example.com/distlock/conformance"
+	"example.com/distlock/driver"
+	"example.com/distlock/etcdbackend"
+	"example.com/distlock/fence"
+	"example.com/distlock/fence/redisfence"
+	"example.com/distlock/membackend"
+	"example.com/distlock/otellock"
+	"example.com/distlock/redisbackend"
+	"example.com/distlock/redlockbackend"
+)
+
+var (
+	ctx    context.Context
+	client *distlock.Client
+	db     *sql.DB
+	etcd   *clientv3.Client
+	ledger fence.SQL
+)
+`
+
+// excused matches the errors that a fragment has by its nature: it uses names from the reader's
+// program, and leaves out the end of its function.
+var excused = regexp.MustCompile(`^undefined: \w+$|and not used|^missing return$`)
+
+// checkGo parses a Go block, and adds it to c.blocks.
 func (c *checker) checkGo(file string, code snippet) {
 	source := fmt.Sprintf("//line %s:%d\n%s", file, code.line, code.text) // errors name the page
-	parse := func(source string, mode parser.Mode) error {
-		_, err := parser.ParseFile(token.NewFileSet(), "", source, mode|parser.SkipObjectResolution)
+	parse := func(source string, fragment bool) error {
+		f, err := parser.ParseFile(c.positions, "", source, parser.SkipObjectResolution)
+		if err == nil {
+			c.blocks = append(c.blocks, goBlock{f, fragment})
+		}
 		return err
 	}
-	if parse(source, parser.PackageClauseOnly) == nil {
-		c.programs = append(c.programs, program(source))
-		return
-	}
-	declarations := parse("package p\n"+source, 0)
-	statements := parse("package p\nfunc _() {\n"+source+"}", 0)
-	if declarations != nil && statements != nil {
-		c.fault(file, code.line, "neither Go declarations (%v) nor statements (%v)", declarations, statements)
+	if _, err := parser.ParseFile(token.NewFileSet(), "", source, parser.PackageClauseOnly); err == nil {
+		if err := parse(source, false); err != nil {
+			c.fault(file, code.line, "%v", err)
+		}
+	} else if declarations := parse(prelude+source, true); declarations != nil {
+		if statements := parse(prelude+"func _() error {\n"+source+"}", true); statements != nil {
+			c.fault(file, code.line, "neither Go declarations (%v) nor statements (%v)", declarations, statements)
+		}
 	}
 }
 
-// compile compiles each program as a package of this module, and returns the errors.
-func compile(t *testing.T, programs []program) error {
+// typeCheck checks each of c.blocks as a package of this module, and returns the errors.
+func (c *checker) typeCheck(t *testing.T) error {
+	var errs []error
+	imports := c.importer(t)
+	for _, block := range c.blocks {
+		config := types.Config{Importer: imports, Error: func(err error) {
+			if e, _ := errors.AsType[types.Error](err); !block.fragment || !excused.MatchString(e.Msg) {
+				errs = append(errs, err)
+			}
+		}}
+		_, _ = config.Check("block", c.positions, []*ast.File{block.file}, nil) // config.Error has had its error
+	}
+	return errors.Join(errs...)
+}
+
+// importer compiles the packages that c.blocks import.
+func (c *checker) importer(t *testing.T) types.Importer {
 	if testing.Short() {
 		t.Skip("-short: runs the compiler")
 	}
-	if len(programs) == 0 {
-		return nil
-	}
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	module, err := filepath.Abs(root)
-	must(err)
-	temp := t.TempDir()
-	overlay := filepath.Join(temp, "overlay.json")
-	args := []string{"list", "-export", "-buildvcs=false", "-f=", "-overlay=" + overlay} // unlike go build, it never links
+	args := []string{"list", "-export", "-buildvcs=false", "-f={{.ImportPath}}={{.Export}}"}
 	if hasRace() {
 		args = append(args, "-race") // reuses the packages that go test has compiled
 	}
-	replace := map[string]string{}
-	for i, source := range programs {
-		name := fmt.Sprint("block", i)
-		file := filepath.Join(temp, name+".go")
-		must(os.WriteFile(file, []byte(source), 0o600))
-		replace[filepath.Join(module, self, name, "block.go")] = file
-		args = append(args, "./"+self+"/"+name)
+	for _, block := range c.blocks {
+		for _, spec := range block.file.Imports {
+			if path := strings.Trim(spec.Path.Value, `"`); !slices.Contains(args, path) {
+				args = append(args, path)
+			}
+		}
 	}
-	text, err := json.Marshal(map[string]any{"Replace": replace})
-	must(err)
-	must(os.WriteFile(overlay, text, 0o600))
+	var stderr bytes.Buffer
 	cmd := exec.CommandContext(t.Context(), "go", args...)
-	cmd.Dir = module
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%w\n%s", err, out)
+	cmd.Dir, cmd.Stderr = root, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("go list: %v\n%s", err, &stderr)
 	}
-	return nil
+	exports := map[string]string{}
+	for line := range strings.Lines(string(out)) {
+		path, file, _ := strings.Cut(strings.TrimSpace(line), "=")
+		exports[path] = file
+	}
+	return importer.ForCompiler(c.positions, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
 }
 
 func hasRace() bool {

@@ -1,6 +1,8 @@
 package docs
 
 import (
+	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -11,12 +13,13 @@ import (
 func planted(name, text string) fstest.MapFS {
 	files := fstest.MapFS{}
 	for name, text := range map[string]string{
-		"README.md":        "[near](docs/near.md)",
-		"CHANGELOG.md":     "",
-		"Makefile":         "X := 1\n.PHONY: gone\ntest lint: cc ## help\n\techo: x\n",
-		"cmd/tool/main.go": "package main",
-		"docs/a b.png":     "",
-		"docs/far.md":      "# Far",
+		"README.md":            "[near](docs/near.md) [how](docs/CONTRIBUTING.md)",
+		"docs/CONTRIBUTING.md": "",
+		"CHANGELOG.md":         "",
+		"Makefile":             "X := 1\n.PHONY: gone\ntest lint: cc ## help\n\techo: x\n",
+		"cmd/tool/main.go":     "package main",
+		"docs/a b.png":         "",
+		"docs/far.md":          "# Far",
 		"docs/near.md": "# Near\n[far](far.md)\n## Twice\n## Twice\n## What `make test` does, *really*? ##\n" +
 			"## A [link](far.md) & _more_ `_x_` snake_case\nGröße\n---\n<a name=\"custom\"></a>\n```sh\n# comment\n```\n",
 	} {
@@ -29,7 +32,9 @@ func planted(name, text string) fstest.MapFS {
 func TestPlantedFaults(t *testing.T) {
 	const page = "CHANGELOG.md"
 	for _, tt := range []struct{ file, text, want string }{ // want is a part of the only fault
-		{page, "[a](docs) [b](docs/near.md 'title') ![c](docs/a%20b.png) [d](<docs/a b.png>) [e](/cmd/) [f](cmd/tool/main.go#L1)", ""},
+		{page, "[a](docs) [b](docs/near.md 'title') ![c](docs/a%20b.png) [d](<docs/a b.png>) [e](/cmd/) [f](Makefile#L1)", ""},
+		{page, "[a](cmd/tool/main.go)", "links to the source file"},
+		{"docs/CONTRIBUTING.md", "[a](../cmd/tool/main.go)", ""},
 		{page, "[a](https://example.com/gone.md#x) [b](mailto:a@example.com)", ""},
 		{page, "\n[a](gone.md)", "CHANGELOG.md:2: gone.md does not exist"},
 		{page, "![a](gone.png)", "gone.png does not"},
@@ -74,11 +79,13 @@ func TestPlantedFaults(t *testing.T) {
 		{page, "´go install -C cmd ./cmd´", "cmd/cmd does not"},
 		{page, "´go test -C gone´", "gone does not"},
 
+		{"docs/using/lonely.md", "", "docs/using/lonely.md:1: more than two links"},
 		{"docs/lonely.md", "[self](lonely.md)", "docs/lonely.md:1: more than two links"},
-		{"README.md", "[a](CHANGELOG.md) [b](docs/far.md) ´[c](docs/near.md)´", "docs/near.md:1: more than two links"},
+		{"README.md", "[a](CHANGELOG.md) [b](docs/far.md) [d](docs/CONTRIBUTING.md) ´[c](docs/near.md)´", "docs/near.md:1: more than two links"},
 
 		{"a.go", "// docs/near.md#twice, docs/far.md. https://example.com/docs/gone.md", ""},
 		{".cache/a.go", "// docs/gone.md", ""},
+		{"a.go", "// docs/using/gone.md", "docs/using/gone.md does not"},
 		{"notes", "docs/gone.md", ""},
 		{"a.go", "\n\"../docs/gone.md\"", "a.go:2: docs/gone.md does not"},
 		{"cmd/a.lua", "-- docs/near.md#gone.", "no #gone;"},
@@ -105,11 +112,13 @@ func TestThreeLinksAway(t *testing.T) {
 	}
 }
 
-func TestPlantedProgram(t *testing.T) {
+func TestPlantedGo(t *testing.T) {
 	t.Parallel()
-	c := check(planted("docs/far.md", "´´´go\npackage good\n´´´\n´´´go\n// A comment.\npackage bad\nvar _ = gone\n´´´"))
-	err := compile(t, c.programs)
-	if len(c.programs) != 2 || err == nil || !strings.Contains(err.Error(), "docs/far.md:7: undefined: gone") {
-		t.Errorf("got %d programs and %v, want 2 and an error in line 7", len(c.programs), err)
+	good := "´´´go\npackage good\n´´´\n´´´go\nerr := distlock.Do(ctx, client, name, work)\n´´´\n"
+	bad := "´´´go\npackage bad\nvar _ = gone\n´´´\n´´´go\nclient.Gone()\ndistlock.WithTTL(´1s´)\n´´´"
+	got := fmt.Sprint(check(planted("docs/far.md", good+bad)).typeCheck(t))
+	want := `^docs/far.md:9: undefined: gone\ndocs/far.md:12: client.Gone undefined.*\ndocs/far.md:13: cannot use .*$`
+	if !regexp.MustCompile(want).MatchString(got) {
+		t.Errorf("got\n%s\nwant %s", got, want)
 	}
 }

@@ -1,4 +1,4 @@
-// Package guarantees generates docs/conformance.md, which lists the capabilities of each
+// Package guarantees generates docs/reference/conformance.md, which lists the capabilities of each
 // backend and the conformance cases that it passes.
 //
 // Only the tests of a backend know its capabilities and the cases that they cannot run. So
@@ -165,7 +165,7 @@ generated from its tests (see internal/test/guarantees).
   processes and no restarts.)
 `
 
-// tables returns the text of docs/conformance.md.
+// tables returns the text of docs/reference/conformance.md.
 func tables(rs []record) string {
 	t := table{rs: rs}
 	t.WriteString(intro)

@@ -7,11 +7,14 @@ import (
 	"testing"
 )
 
-// DocumentedRules returns the ACL rules that docs/redis.md gives for a kind of user: "redis",
-// "cluster", "redlock", "fence" or "sentinel".
+// DocumentedRules returns the ACL rules that the pages on Redis and Redlock give for a kind of user:
+// "redis", "cluster", "redlock", "list", "fence" or "sentinel".
 func DocumentedRules(t testing.TB, kind string) []string {
 	t.Helper()
-	path := filepath.Join("docs", "redis.md")
+	path := filepath.Join("docs", "deploying", "redis.md")
+	if kind == "redlock" {
+		path = filepath.Join("docs", "deploying", "redlock.md")
+	}
 	page, err := os.ReadFile(path)
 	for range 3 { // tests run in the folder of their package
 		if err != nil {

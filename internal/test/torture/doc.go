@@ -1,6 +1,6 @@
 // Package torture looks for faults that nobody has thought of. Worker processes use locks while a
 // seeded schedule disturbs them, their network and their servers. They record all that they see, and
-// the checks compare that history with docs/guarantees.md.
+// the checks compare that history with docs/reference/guarantees.md.
 //
 //	make torture DURATION=10m SEED=7                # 10 minutes for each backend, two at a time
 //	make torture DURATION=1m RUN='^sentinel-acl$'   # one deployment, with a new seed

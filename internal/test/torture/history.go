@@ -147,7 +147,7 @@ func (f *fault) String() string {
 	return text
 }
 
-// Promises is a set of promises. docs/guarantees.md says which faults suspend which.
+// Promises is a set of promises. docs/reference/guarantees.md says which faults suspend which.
 type Promises uint8
 
 // The promises that a fault can suspend.

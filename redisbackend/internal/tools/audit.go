@@ -31,7 +31,7 @@ type deployment struct {
 	outage    time.Duration   // from a primary's failure to the promotion; 0 if unknown
 	findings  []admin.Finding // those that only this kind of deployment has
 
-	// overlap is how long an old primary may answer after a promotion; see docs/quarantine.md. If the
+	// overlap is how long an old primary may answer after a promotion; see docs/deploying/redis.md#quarantine. If the
 	// servers do not say, it is the least that is certain, and checkOverlap says how to find out.
 	overlap      time.Duration
 	checkOverlap string
@@ -102,7 +102,7 @@ func (a *Auditor) examineServer(ctx context.Context) (dep deployment) {
 func (a *Auditor) auditReplicaAck(dep deployment) []admin.Finding {
 	return admin.Merge(dep.primaries, func(s *redistools.Server) []admin.Finding {
 		if n, known := s.Replicas(); known && n < a.ReplicaAck {
-			return []admin.Finding{admin.Failure.Finding("replicas", "%d must confirm each lock, but the primary has %d", a.ReplicaAck, n).
+			return []admin.Finding{admin.Failure.Finding("replicas", "replica_ack is %d, but the number of connected replicas is %d, so no lock is granted", a.ReplicaAck, n).
 				WithFix("connect more replicas, or lower replica_ack in the URL")}
 		}
 		return nil

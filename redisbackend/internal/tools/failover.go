@@ -57,11 +57,11 @@ func (a *Auditor) auditFailover(dep *deployment, ttl time.Duration, timing, obst
 	}
 	switch left := dep.fewestReplicas() - 1; {
 	case left < needed:
-		obstacles = append(obstacles, admin.Warning.Finding(topic, "min-replicas-to-write is %d, but the next failover would leave %d: "+
+		obstacles = append(obstacles, admin.Warning.Finding(topic, "min-replicas-to-write is %d, but after the next failover the number of replicas would be %d: "+
 			"the new primary would refuse all writes until the old one is back", needed, left).
 			WithFix("keep %d replicas connected to each primary", needed+1))
 	case left < a.ReplicaAck:
-		obstacles = append(obstacles, admin.Note.Finding(topic, "replica_ack is %d, but the next failover would leave %d: "+
+		obstacles = append(obstacles, admin.Note.Finding(topic, "replica_ack is %d, but after the next failover the number of replicas would be %d: "+
 			"no lock would be granted or renewed until the old primary is back", a.ReplicaAck, left))
 	case mayNeed:
 		obstacles = append(obstacles, dep.auditSyncDelay(ttl)...)

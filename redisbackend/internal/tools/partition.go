@@ -8,7 +8,7 @@ import (
 	"example.com/distlock/internal/lib/redistools"
 )
 
-// This file judges what an old primary does after the Sentinels have replaced it. docs/quarantine.md has
+// This file judges what an old primary does after the Sentinels have replaced it. docs/deploying/redis.md#quarantine has
 // the conditions.
 
 // lagDelay is how long after min-replicas-max-lag a primary may still accept writes. It counts whole
@@ -44,7 +44,7 @@ func (a *Auditor) auditPartition(dep *deployment, views []sentinelView) {
 		lag, known := s.Duration("min-replicas-max-lag", time.Second)
 		if longestLag = max(longestLag, lag); !known {
 			dep.checkOverlap = fmt.Sprintf("as an administrator, compare with `CONFIG GET min-replicas-max-lag`, plus %v; "+
-				"clients of release a91e007 need that lag 3s below down-after-milliseconds", lagDelay)
+				"clients of release 0.2.0 need that lag 3s below down-after-milliseconds", lagDelay)
 		}
 		return []admin.Finding{stops}
 	})...)
@@ -62,7 +62,7 @@ func auditEarlierReleases(lag, downAfter time.Duration) []admin.Finding {
 		return nil
 	}
 	f := admin.Note.Finding("upgrade", "min-replicas-max-lag is %v, so a primary that is cut off still accepts writes after it has been replaced; "+
-		"while clients of release a91e007 run, a lock can then get two holders", lag)
+		"while clients of release 0.2.0 run, a lock can then get two holders", lag)
 	if enough < 2*time.Second { // a healthy replica has a lag of 1 s
 		return []admin.Finding{f.WithFix("upgrade them, or add `replica_ack=1` to the URL of all clients")}
 	}

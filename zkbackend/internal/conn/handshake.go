@@ -95,7 +95,7 @@ func (e *Ensemble) dial(ctx context.Context, addr Address, ttl time.Duration, h 
 // denies the sessions of its successor, but has no quorum for that.
 func (e *Ensemble) confirmDenial(ctx context.Context, addr Address, ttl time.Duration) error {
 	if err := e.probe(ctx, addr, ttl); err != nil {
-		return fmt.Errorf("%w (it denies the session, but may be a former leader)", err)
+		return fmt.Errorf("%w (the server says that the session has expired, but it may be a former leader)", err)
 	}
 	return errExpired
 }
@@ -128,7 +128,7 @@ func readResponse(tcp net.Conn, req connectRequest) (r connectResponse, err erro
 	const size = 36 // of the response; newer servers may append fields
 	switch {
 	case errors.Is(err, io.EOF):
-		err = errors.New("server closed the connection; it may not be ready to serve requests, have reached maxClientCnxns, or expect TLS")
+		err = errors.New("server closed the connection; perhaps it is not ready to serve requests, has reached maxClientCnxns, or expects TLS")
 	case err == nil && (r.Length < size || r.Length > 256 || r.PasswdSize != 16):
 		err = errors.New("not a ZooKeeper server")
 	case err == nil && !r.answers(req):

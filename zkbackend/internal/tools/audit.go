@@ -148,7 +148,7 @@ func (m *member) hiddenNodes() []admin.Finding {
 		return nil
 	}
 	return []admin.Finding{admin.Unknown.Finding("restart", "from 3.8.5 and 3.9.4 on, a restart can give a lock a second holder if the servers remove empty directories").
-		WithFix("check that all servers run with `-Dznode.container.checkIntervalMs=2147483647`; docs/zookeeper.md#hidden-nodes has a second step, and the price")}
+		WithFix("check that all servers run with `-Dznode.container.checkIntervalMs=2147483647`; docs/deploying/zookeeper.md#hidden-nodes has a second step, and says what both cost")}
 }
 
 // auditEnsemble compares the ensemble with the servers that have answered. down counts the others.
@@ -232,7 +232,7 @@ func (m *member) sessionTimeout(ttl, tick time.Duration) admin.Finding {
 	return admin.OK.Finding(topic, "the server grants a timeout of %v", m.granted)
 }
 
-// electionTime is what docs/zookeeper.md allows for an election and for reconnecting.
+// electionTime is what docs/deploying/zookeeper.md allows for an election and for reconnecting.
 const electionTime = 4 * time.Second
 
 // frozenLeader judges whether locks outlast the syncLimit ticks for which followers wait for a leader.
