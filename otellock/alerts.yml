@@ -35,6 +35,16 @@ groups:
           summary: "{{ $labels.instance }} has lost a lock in the group {{ $labels.distlock_group }}: {{ $labels.error_type }}."
           description: "Its log names the lock and the cause. Check whether the interrupted work was done again."
 
+      # The range is shorter than the time of "for", so that a single failure or a short failover does not count.
+      - alert: DistlockRequestsFail
+        expr: increase(distlock_errors_total{error_type=~"lock_failed|lock_delayed|renewal_failed"}[2m]) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Requests of {{ $labels.instance }} to its lock server keep failing: {{ $labels.error_type }}."
+          description: "Its log has the errors. Run distlock check with its URL to see whether the server works."
+
       - alert: DistlockLockStuck
         expr: |
           sum by (distlock_backend, distlock_group) (min_over_time(distlock_wait_active[10m]) and distlock_wait_active offset 10m) > 0

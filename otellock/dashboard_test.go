@@ -58,7 +58,7 @@ var (
 	promql   = strings.Fields("and by histogram_quantile increase label_values last_over_time max max_over_time min_over_time or rate sum time unless")
 
 	// A rule of alerts.yml, also one in a comment, has its keys in this order.
-	rule          = regexp.MustCompile(`(?s)^ (\w+)\n[ #]*expr:(.+?)\n[ #]*labels:.+annotations:(.+summary:.+description:.+)`)
+	rule          = regexp.MustCompile(`(?s)^ (\w+)\n[ #]*expr:(.+?)\n(?: *for: \w+\n)?[ #]*labels:.+annotations:(.+summary:.+description:.+)`)
 	templateLabel = regexp.MustCompile(`\$labels\.(\w+)`)
 	grouping      = regexp.MustCompile(`by \(([^)]*)\)`)
 )
