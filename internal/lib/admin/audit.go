@@ -132,5 +132,5 @@ func ForJobs(ttl, needed time.Duration) string {
 	if ttl >= 3*needed {
 		return ""
 	}
-	return fmt.Sprintf("; those of `distlock run` need a TTL of %v", 3*needed)
+	return fmt.Sprintf("; those of `distlock run` need a TTL of %v, or less with a shorter -grace", 3*needed)
 }

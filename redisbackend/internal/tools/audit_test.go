@@ -47,7 +47,7 @@ func TestAuditFailoverWithReplicaAck(t *testing.T) {
 
 func TestAuditNamesTheTTLOfJobs(t *testing.T) {
 	t.Parallel()
-	for ttl, want := range map[time.Duration]string{26 * time.Second: "a TTL of 27s", 27 * time.Second: "outlast a failover"} {
+	for ttl, want := range map[time.Duration]string{26 * time.Second: "a TTL of 27s, or less with a shorter -grace", 27 * time.Second: "outlast a failover"} {
 		if f := nodeTimeout.audit(2*time.Second, ttl); f.Level != admin.OK || !strings.HasSuffix(f.Text, want) {
 			t.Errorf("with a TTL of %v: %+v, want %q", ttl, f, want)
 		}

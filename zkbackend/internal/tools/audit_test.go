@@ -53,7 +53,7 @@ func TestAuditIgnoresOtherFamily(t *testing.T) {
 func TestAuditNamesTheTTLOfJobs(t *testing.T) {
 	t.Parallel()
 	m := &member{granted: 30 * time.Second, conf: map[string]string{"syncLimit": "5"}}
-	if f := m.frozenLeader(2 * time.Second); !strings.HasSuffix(f.Text, "a TTL of 1m24s") {
+	if f := m.frozenLeader(2 * time.Second); !strings.HasSuffix(f.Text, "a TTL of 1m24s, or less with a shorter -grace") {
 		t.Errorf("with the usual settings: %+v", f)
 	}
 }
