@@ -41,7 +41,8 @@ func driverFor(u *serverurl.URL) (_ *backend, err error) {
 	if o.ReplicaAck.Timeout, err = u.Duration("replica_ack_timeout"); err != nil {
 		return nil, err
 	}
-	c, err := clientFor(u)
+	dials := new(redisconn.Dials)
+	c, err := clientFor(dials.Watch(u))
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +51,7 @@ func driverFor(u *serverurl.URL) (_ *backend, err error) {
 		c.Close()
 		return nil, err
 	}
-	b.ownsClient, b.scoped, b.layout.Visitor = true, u.Scoped(), u.Visitor
+	b.ownsClient, b.scoped, b.layout.Visitor, b.conn.Dials = true, u.Scoped(), u.Visitor, dials
 	if u.Scheme.Name == "redis+sentinel" {
 		b.conn.Name = fmt.Sprintf("%.200q behind the Sentinels %s", u.Path, strings.Join(u.Hosts, ", "))
 		b.sentinels = u

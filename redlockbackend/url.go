@@ -41,11 +41,12 @@ func backendFor(u *serverurl.URL) (b *backend, err error) {
 			_ = closeClients(clients)
 		}
 	}()
+	dials := make([]redisconn.Dials, len(u.Hosts))
 	for i, host := range u.Hosts {
 		if slices.Contains(u.Hosts[:i], host) {
 			return nil, fmt.Errorf("has %s twice: each node must be a separate server", host)
 		}
-		c, err := redisconn.NewClient(u, host)
+		c, err := redisconn.NewClient(dials[i].Watch(u), host)
 		if err != nil {
 			return nil, err
 		}
@@ -53,6 +54,9 @@ func backendFor(u *serverurl.URL) (b *backend, err error) {
 	}
 	if b, err = newBackend(clients, &o); err == nil {
 		b.owned, b.scoped, b.layout.Visitor = clients, u.Scoped(), u.Visitor
+		for i, n := range b.group.Nodes {
+			n.Dials = &dials[i]
+		}
 	}
 	return b, err
 }

@@ -2,7 +2,10 @@ package redisconn
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
+	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 
@@ -20,6 +23,9 @@ func newDialer(u serverurl.URL, o *redis.Options) func(ctx context.Context, netw
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		conn, err := u.Dial(ctx, network, address)
+		if u.Dialed != nil {
+			u.Dialed(err)
+		}
 		if err == nil {
 			conn, err = u.Secure(ctx, conn, address)
 		}
@@ -28,4 +34,35 @@ func newDialer(u serverurl.URL, o *redis.Options) func(ctx context.Context, netw
 		}
 		return conn, err
 	}
+}
+
+// Dials remembers why a client's last dial has failed. go-redis repeats a refused dial for about 1.7 s. A request
+// that has less time gets only the error of its context, as if the server were slow.
+type Dials struct {
+	failure atomic.Pointer[net.OpError] // nil after a success or a timeout
+}
+
+// Watch returns a copy of u whose clients report their dials to d.
+func (d *Dials) Watch(u *serverurl.URL) *serverurl.URL {
+	watched := *u
+	watched.Dialed = func(err error) {
+		op, failed := errors.AsType[*net.OpError](err)
+		if failed && (op.Timeout() || errors.Is(op, context.Canceled)) {
+			op = nil
+		}
+		d.failure.Store(op)
+	}
+	return &watched
+}
+
+// Explain adds the failure of the last dial to err, which must say that a request was given up. It adds only the
+// text, since the request may have been sent on another connection. d may be nil.
+func (d *Dials) Explain(err error) error {
+	if d == nil {
+		return err
+	}
+	if op := d.failure.Load(); op != nil {
+		return fmt.Errorf("%w (the last attempt to connect failed: %s)", err, op.Error())
+	}
+	return err
 }

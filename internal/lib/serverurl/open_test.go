@@ -119,18 +119,30 @@ func TestServerDownIsUnavailable(t *testing.T) {
 	} {
 		t.Run(url, func(t *testing.T) {
 			t.Parallel()
-			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-			defer cancel()
-			c, err := distlock.Open(ctx, strings.ReplaceAll(url, "H", "127.0.0.1"))
-			if err == nil {
-				defer c.Close()
-				err = c.Ping(ctx)
+			var err error
+			for range 5 { // on a busy machine, the time can be over before the first dial
+				if err = pingBriefly(t, strings.ReplaceAll(url, "H", "127.0.0.1")); !errors.Is(err, distlock.ErrUnavailable) {
+					t.Fatalf("got %v, want ErrUnavailable", err)
+				}
+				if strings.Contains(err.Error(), "connection refused") {
+					return
+				}
 			}
-			if !errors.Is(err, distlock.ErrUnavailable) {
-				t.Errorf("got %v, want ErrUnavailable", err)
-			}
+			t.Errorf("got %v, want the refusal", err)
 		})
 	}
+}
+
+// pingBriefly gives up before go-redis has stopped repeating a refused dial.
+func pingBriefly(t *testing.T, url string) error {
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	c, err := distlock.Open(ctx, url)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return c.Ping(ctx)
 }
 
 func TestProgramsLinkOnlyTheirBackend(t *testing.T) {

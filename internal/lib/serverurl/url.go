@@ -50,6 +50,9 @@ type URL struct {
 	Tap  func(net.Conn) net.Conn
 	Sent func()
 
+	// Dialed gets the result of each Dial on Redis. Default: none.
+	Dialed func(error)
+
 	params    map[string]string // none is empty
 	password  string            // before the hosts
 	secrets   secrets

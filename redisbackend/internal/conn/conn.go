@@ -20,7 +20,8 @@ import (
 // driver.PermanentError if retrying cannot fix them.
 type Conn struct {
 	Client redis.UniversalClient
-	Name   string // of the server, if Client does not tell it; set it before the first call
+	Name   string           // of the server, if Client does not tell it; set it before the first call
+	Dials  *redisconn.Dials // of Client, if they are known; likewise
 
 	ack        Ack
 	shards     *shards    // nil unless Client is a ClusterClient

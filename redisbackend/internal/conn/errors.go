@@ -32,10 +32,13 @@ func (c *Conn) String() string {
 // unnamed stands for a server whose address only Sentinels or a wrapper of the client know.
 const unnamed = "the server"
 
-// At adds the server's address to err.
+// At adds the server's address to err, and to a timeout the failure of the last dial.
 func (c *Conn) At(err error) error {
 	if strings.Contains(err.Error(), "all sentinels specified in configuration are unreachable") {
 		err = sentinelsError{err}
+	}
+	if redisconn.TimedOut(err) || errors.Is(err, context.Canceled) {
+		err = c.Dials.Explain(err)
 	}
 	if addr := c.String(); addr != unnamed {
 		return fmt.Errorf("server %s: %w", addr, err)

@@ -21,6 +21,7 @@ type Node struct {
 	Name   string // "node 2 (127.0.0.1:6379)"
 	Addr   string // the same as Name if Client does not tell it
 	Client redis.UniversalClient
+	Dials  *redisconn.Dials // of Client, if they are known; set it before the first request
 
 	group    *Group
 	calls    *batch.Batcher[redisconn.Call, redisconn.Reply]
