@@ -376,6 +376,15 @@ func TestRunOnceGivesUp(t *testing.T) {
 	}
 }
 
+// Nobody holds a lock during a quarantine, which may last longer than two TTLs. A new prefix begins with one.
+func TestRunOnceOutlastsQuarantine(t *testing.T) {
+	t.Parallel()
+	server := ownURL(t, redisURL(t)) + "&quarantine=7s"
+	if out := startRun(t, server, "-ttl", "3s", "-once", "1m", "job", "--", "echo", "sent").exits(0, ""); out != "sent\n" {
+		t.Errorf("output %q", out)
+	}
+}
+
 // A short outage must not cost the night's job.
 func TestRunOnceAfterOutage(t *testing.T) {
 	server := testbed.Redis(t, testbed.Own())

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"example.com/distlock"
@@ -36,8 +37,8 @@ func (j *job) waitAndRun(ctx context.Context, client *distlock.Client) (err erro
 	return &statusError{exitHeld, err}
 }
 
-// runOnce waits for the lock as long as the server keeps reporting a holder. It gives up after two
-// TTLs without such a report. So a short outage at night does not cost the job, and during a long
+// runOnce waits for the lock as long as the server keeps reporting a holder. It gives up after the time of
+// patience without such a report. So a short outage at night does not cost the job, and during a long
 // one cron does not start more and more waiters.
 func (j *job) runOnce(ctx context.Context, client *distlock.Client) error {
 	wait, giveUp := context.WithCancel(ctx)
@@ -62,17 +63,23 @@ func (j *job) runOnce(ctx context.Context, client *distlock.Client) error {
 	}
 	if wait.Err() != nil {
 		if down = cmp.Or(down, err); !errors.Is(err, distlock.ErrHeld) { // otherwise the URL has worked
-			down = j.url.Explain(down, 2*j.ttl)
+			down = j.url.Explain(down, j.patience())
 		}
-		return &statusError{exitServer, fmt.Errorf("gave up on the lock server after %v: %w", 2*j.ttl, down)}
+		return &statusError{exitServer, fmt.Errorf("gave up on the lock server after %v: %w", j.patience(), down)}
 	}
 	return j.url.Explain(err, 0) // not a timeout
 }
 
-// awaitSilence returns when ctx ends, or the server has reported no holder for two TTLs. The error is
-// that of the last request.
+// patience is two TTLs, plus the quarantine that may follow an outage, in which nobody has the lock.
+func (j *job) patience() time.Duration {
+	quarantine, _ := j.url.Duration("quarantine") // the backend has checked it
+	return 2*min(j.ttl, math.MaxInt64/4) + quarantine
+}
+
+// awaitSilence returns when ctx ends, or the server has reported no holder for the time of patience. The
+// error is that of the last request.
 func (j *job) awaitSilence(ctx context.Context, client *distlock.Client) (err error) {
-	for heard := time.Now(); time.Since(heard)/2 < j.ttl && ctx.Err() == nil; {
+	for heard := time.Now(); time.Since(heard) < j.patience() && ctx.Err() == nil; {
 		select {
 		case <-ctx.Done():
 		case <-time.After(j.ttl / 6):
