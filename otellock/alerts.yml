@@ -42,8 +42,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Requests of {{ $labels.instance }} to its lock server keep failing: {{ $labels.error_type }}."
-          description: "Its log has the errors. Run distlock check with its URL to see whether the server works."
+          summary: "Lock calls or renewals on {{ $labels.instance }} keep failing: {{ $labels.error_type }}."
+          description: "Read its log, and run distlock check with its URL. If the server works, the calls may be wrong, as with an invalid name. Those are logged only at level Debug."
 
       - alert: DistlockLockStuck
         expr: |

@@ -1,7 +1,7 @@
 // Package zkbackend keeps locks in ZooKeeper.
 //
 // Import it to let distlock.Open use the scheme zookeeper, or call [New]. It needs ZooKeeper 3.5 or
-// newer, without SASL. From 3.8.5 and 3.9.4 on, the servers need two settings against a bug; see
+// newer, without SASL. From 3.8.5 and 3.9.4 on, the servers need extra steps against a bug; see
 // docs/deploying/zookeeper.md#hidden-nodes.
 //
 // A lock has one holder at a time even if a minority of the servers fails, and waiters get it in order of

@@ -148,7 +148,7 @@ func (m *member) hiddenNodes() []admin.Finding {
 		return nil
 	}
 	return []admin.Finding{admin.Unknown.Finding("restart", "from 3.8.5 and 3.9.4 on, a restart can give a lock a second holder if the servers remove empty directories").
-		WithFix("check that all servers run with `-Dznode.container.checkIntervalMs=2147483647`; docs/deploying/zookeeper.md#hidden-nodes has a second step, and says what both cost")}
+		WithFix("check that all servers run with `-Dznode.container.checkIntervalMs=2147483647`; docs/deploying/zookeeper.md#hidden-nodes has two more steps, and says what they cost")}
 }
 
 // auditEnsemble compares the ensemble with the servers that have answered. down counts the others.
