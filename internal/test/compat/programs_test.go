@@ -74,10 +74,7 @@ func testReport(t *testing.T, released, current version) {
 	before, _ := run(t, ".", released.file("worker"), "report")
 	reports := [][]byte{[]byte(before)}
 	if !released.first {
-		measured, err := os.ReadFile(filepath.Join(released.source, "docs/reference/comparison.json"))
-		if os.IsNotExist(err) { // 0.2.0
-			measured, err = os.ReadFile(filepath.Join(released.source, "docs/comparison.json"))
-		}
+		measured, err := os.ReadFile(filepath.Join(released.source, "docs/comparison.json"))
 		must(t, err)
 		reports = append(reports, measured)
 	}

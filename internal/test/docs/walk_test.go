@@ -16,6 +16,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }
@@ -61,9 +62,9 @@ func TestInstalledWalk(t *testing.T) {
 func blocks(t *testing.T, page, language string) (code []string) {
 	text, err := os.ReadFile(filepath.Join(root, page))
 	must(t, err)
-	for _, m := range regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$").FindAllStringSubmatch(string(text), -1) {
-		if m[1] == language {
-			code = append(code, m[2])
+	for _, c := range parse(string(text)).code {
+		if c.language == language && strings.HasSuffix(c.text, "\n") { // a block, not a span
+			code = append(code, c.text)
 		}
 	}
 	return code
@@ -138,9 +139,4 @@ func (p *process) await(want string) {
 	p.t.Fatalf("the program has not printed %q (%v)", want, p.stderr.Err())
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = expect.NoError
