@@ -39,7 +39,7 @@ func (b *backend) Holders(ctx context.Context, name string) (infos []driver.Info
 	return infos, err
 }
 
-// Remove deletes the holder's node. A path is never used twice, so a late delete request
+// Remove deletes the holder's node and its twin. A path is never used twice, so a late delete request
 // does no harm.
 func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
 	deleted := false // or an unanswered request may have deleted the node
@@ -49,7 +49,7 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 		if err != nil || i < 0 {
 			return err
 		}
-		err = c.Apply(conn.Delete(holders[i].path))
+		err = b.tree.deleteContender(c, b.tree.lock(name), holders[i].node)
 		if errors.Is(err, zk.ErrNoNode) {
 			return nil
 		}
@@ -64,7 +64,7 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 
 // A holder is a node that holds a lock.
 type holder struct {
-	path string
+	node node
 	driver.Info
 }
 
@@ -85,8 +85,8 @@ func readHolders(c *conn.Conn, dir string, n int) (holders []holder, err error) 
 		share.Describe(&all, limits)
 		holders = make([]holder, min(n, share.Holders(limits)))
 		err = conn.ForNodes(len(holders), func(i int) error {
-			h := holder{dir + "/" + nodes[i].name, all}
-			data, stat, err := c.Get(h.path)
+			h := holder{nodes[i], all}
+			data, stat, err := c.Get(dir + "/" + h.node.name)
 			if err == nil {
 				h.Number, h.Metadata, h.Requested = uint64(stat.Czxid), string(data), time.UnixMilli(stat.Ctime)
 				holders[i] = h
@@ -97,7 +97,7 @@ func readHolders(c *conn.Conn, dir string, n int) (holders []holder, err error) 
 			return nil, err
 		}
 		nodes = nodes[len(holders):]
-		holders = slices.DeleteFunc(holders, func(h holder) bool { return h.path == "" })
+		holders = slices.DeleteFunc(holders, func(h holder) bool { return h.node.name == "" })
 	}
 	return holders, nil
 }

@@ -44,14 +44,15 @@ func nodePrefix(owner string) string { return "lock." + pathname.Escape(owner) +
 // A node is a contender's node in a lock's directory.
 type node struct {
 	name  string
+	twin  string // the name of its twin, if a list has shown one; see twin.go
 	owner string
 	seq   int32
 	czxid int64 // the ID of the transaction that created it; 0 if unknown
 }
 
-// placeOf returns the index of n in nodes, or -1.
+// placeOf returns the index of n or of its lone twin in nodes, or -1.
 func placeOf(n node, nodes []node) int {
-	return slices.IndexFunc(nodes, func(o node) bool { return o.name == n.name })
+	return slices.IndexFunc(nodes, func(o node) bool { return o.name == n.name || o.loneTwin() && o.owner == n.owner })
 }
 
 // limitsOf returns the limits of holders that the contenders have asked for.
@@ -93,7 +94,10 @@ func parseNodes(children []string) []node {
 			nodes = append(nodes, n)
 		}
 	}
-	return nodes
+	if len(nodes) == len(children) {
+		return nodes
+	}
+	return withTwins(nodes, children)
 }
 
 // markName returns the name of a mark's node. An escaped name contains no dot.

@@ -24,10 +24,14 @@ import (
 //  5. To release the lock, or to leave the queue, delete the node (Release).
 //
 // Readers and semaphores take the same steps. Package share says which older nodes they wait for.
+// Against a bug in some servers, most nodes come with a second one (twin.go).
 
 var _ driver.Queuer = (*lock)(nil)
 
-var errNodeDeleted = errors.New("zookeeper: somebody else deleted the lock's node")
+var (
+	errNodeDeleted = errors.New("zookeeper: somebody else deleted the lock's node")
+	errHolderLeft  = errors.New("zookeeper: the holder has left")
+)
 
 // A lock is one attempt to acquire a lock: one node in the directory of the lock.
 //
@@ -50,21 +54,22 @@ var errNodeDeleted = errors.New("zookeeper: somebody else deleted the lock's nod
 type lock struct {
 	session *session
 	request driver.Request
-	limit   int // see package share; it is also part of the name of the node
+	id      string // Request.Owner, without the limit
+	limit   int    // see package share; it is also part of the name of the node
 	dir     string
 
 	// Acquire, Enqueue, Wait and Release use these fields. Only one of them runs at a time.
 	owner        string // in the name of the latest node that was requested; see nextOwner
-	path         string // of the node
+	pair                // the paths of the node and of its twin; see twin.go
 	czxid        int64  // the ID of the transaction that created the node
 	maybeCreated bool   // a request with an unknown outcome may have created a node
 	maybeDeleted bool   // a request with an unknown outcome may have deleted the node
-	size         int    // this attempt's part of session.size
 
 	// Guarded by session.mu.
+	tracked  pair // under which session.nodes has this lock
 	mayHold  bool
 	granted  bool
-	gone     bool   // somebody else has deleted the node, or the server hides it
+	gone     bool   // somebody else has deleted the node, or its twin
 	heldPath string // path of the node when it was granted, for Mark
 
 	waiter
@@ -75,47 +80,63 @@ func (b *backend) NewLock(r driver.Request) driver.Lock { return b.NewSharedLock
 
 // NewSharedLock implements driver.Sharer.
 func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
-	r.Owner = share.Tag(r.Owner, limit)
+	id := r.Owner
+	r.Owner = share.Tag(id, limit)
 	return &lock{
-		session: r.Session.(*session), request: r, limit: limit, dir: b.tree.lock(r.Name),
+		session: r.Session.(*session), request: r, id: id, limit: limit, dir: b.tree.lock(r.Name),
 		waiter: waiter{wake: make(chan struct{}, 1)},
 	}
 }
 
-// Acquire joins the queue, and leaves it again if somebody else holds the lock. It reads
-// the holder's metadata while it leaves, so the metadata costs no extra round trip.
+// Acquire joins the queue, and leaves it again if somebody else holds the lock.
+//
+// The first node of the queue may belong to another call of Acquire, which has been refused too. If both
+// left, nobody would get the lock. So a node leaves only while the first one exists, and otherwise looks again.
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
-	number, granted, err := l.Enqueue(ctx)
-	if granted || err != nil {
-		return number, err
-	}
-	held := &driver.HeldError{}
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if c, err := l.session.Conn(ctx); err == nil {
-			data, _, _ := c.Get(l.holder) // after an error the metadata is unknown
-			held.Metadata = string(data)
+	for missing := ""; ; missing = l.holder {
+		number, granted, err := l.Enqueue(ctx)
+		if granted || err != nil {
+			return number, err
 		}
-	})
-	err = l.Release(ctx)
-	wg.Wait()
-	if err != nil && !errors.Is(err, driver.ErrNotHeld) {
-		return 0, err
+		held := &driver.HeldError{}
+		var wg sync.WaitGroup
+		wg.Go(func() { held.Metadata = l.readMetadata(ctx) }) // meanwhile, so it costs no round trip
+		if l.holder == missing {                              // it is still listed, so only the leader has lost it
+			err = l.Release(ctx)
+		} else {
+			err = l.leave(ctx, l.deleteBehindHolder)
+		}
+		wg.Wait()
+		if err == nil || errors.Is(err, driver.ErrNotHeld) {
+			return 0, held
+		}
+		if !errors.Is(err, errHolderLeft) {
+			return 0, err
+		}
 	}
-	return 0, held
+}
+
+// readMetadata returns the metadata of the holder, or "" if it is unknown.
+func (l *lock) readMetadata(ctx context.Context) string {
+	c, err := l.session.Conn(ctx)
+	if err != nil {
+		return ""
+	}
+	data, _, _ := c.Get(l.holder)
+	return string(data)
 }
 
 // Enqueue creates the node and finds its place in the queue.
 func (l *lock) Enqueue(ctx context.Context) (number uint64, granted bool, err error) {
-	if err := l.reserve(); err != nil {
-		return 0, false, err
+	if !l.session.reserve(l.id, l.dir, l.request.Owner) {
+		return 0, false, errSessionFull
 	}
 	err = l.session.Do(ctx, l.join)
 	if task.IsPermanent(err) { // distlock does not call Release after such an error
 		if releaseErr := l.Release(ctx); releaseErr != nil && !task.IsPermanent(releaseErr) && !errors.Is(releaseErr, driver.ErrNotHeld) {
 			err = releaseErr
 		} else if l.path == "" {
-			l.unreserve() // even if Release was not allowed to look for the node
+			l.session.unreserve(l.id) // even if Release was not allowed to look for the node
 		}
 	}
 	if err != nil {
@@ -126,7 +147,7 @@ func (l *lock) Enqueue(ctx context.Context) (number uint64, granted bool, err er
 
 // join creates the node, unless an earlier call has done so. It lists the queue only if there are other nodes.
 func (l *lock) join(c *conn.Conn) error {
-	recovered, err := l.settle(c)
+	err := l.settle(c)
 	if err != nil {
 		return err
 	}
@@ -143,23 +164,20 @@ func (l *lock) join(c *conn.Conn) error {
 	}
 	l.maybeCreated, l.maybeDeleted = false, false
 	l.session.track(l, alone)
-	if recovered { // session.SetUp did not know the node
-		go l.session.pollListed(c, []string{l.path})
-	}
 	if alone {
 		return nil
 	}
 	err = l.findPlace(c, c.List)
 	if errors.Is(err, errNodeDeleted) {
 		l.session.untrack(l)
-		if err := l.delete(c); err != nil && !errors.Is(err, driver.ErrNotHeld) { // the node may only be hidden
+		if err := l.delete(c); err != nil && !errors.Is(err, driver.ErrNotHeld) { // one of the pair may be left
 			return err
 		}
 	}
 	return err
 }
 
-// create writes the node, and reports whether it is the only one in the directory.
+// create writes the node, and reports whether it is the only contender in the directory.
 //
 // The same transaction writes to the directory, only to get the directory's stat in the reply. For the
 // server, that costs much less than the plain recipe's second request, which lists the directory.
@@ -168,7 +186,8 @@ func (l *lock) create(c *conn.Conn) (alone bool, err error) {
 	create := conn.Create(l.dir+"/"+nodePrefix(l.owner), []byte(l.request.Metadata), l.session.tree.acl, zk.FlagEphemeralSequential)
 	b := l.session.backend
 	before := b.numbers.Highest()
-	results, err := l.session.tree.createContender(c, create, conn.TouchParent(l.dir))
+	twin := l.dir + "/" + twinName(l.owner)
+	results, err := l.session.tree.createContender(c, twin, create, conn.TouchParent(l.dir))
 	if err != nil {
 		return false, err
 	}
@@ -177,18 +196,19 @@ func (l *lock) create(c *conn.Conn) (alone bool, err error) {
 		b.warn(err)
 	}
 	if dir.Czxid == dir.Mzxid {
+		twin = ""
 		b.dirCreated(c, time.UnixMilli(dir.Mtime))
 	}
-	return l.adopt(results), nil
+	return l.adopt(results, twin), nil
 }
 
 // adopt takes the node from a transaction whose last two operations have created it and touched the directory.
 // The directory's Mzxid is the ID of that transaction, and its NumChildren counts the nodes right after it.
 // A batch has only one change for each directory, so no two contenders get the same token.
-func (l *lock) adopt(results []zk.MultiResponse) (alone bool) {
+func (l *lock) adopt(results []zk.MultiResponse, twin string) (alone bool) {
 	path, dir := results[len(results)-2].String, results[len(results)-1].Stat
-	l.path, l.czxid = path, dir.Mzxid
-	return dir.NumChildren == 1
+	l.pair, l.czxid = pair{path, twin}, dir.Mzxid
+	return int(dir.NumChildren) == len(l.paths())
 }
 
 // grant grants the lock if the node may hold it, and returns the number for its fencing token.
@@ -203,7 +223,7 @@ func (l *lock) grant() (number uint64, granted bool, err error) {
 		return 0, false, errNodeDeleted
 	case l.mayHold && !l.granted:
 		l.granted, l.heldPath = true, l.path
-		s.watchLater(l.path)
+		s.watchLater(l.paths()...)
 	}
 	return uint64(l.czxid), l.mayHold, nil
 }
@@ -212,17 +232,20 @@ func (l *lock) grant() (number uint64, granted bool, err error) {
 func (l *lock) Renew(context.Context) error { return errors.ErrUnsupported }
 
 // Release deletes the node.
-func (l *lock) Release(ctx context.Context) error {
+func (l *lock) Release(ctx context.Context) error { return l.leave(ctx, l.delete) }
+
+// leave leaves the queue, by a call of remove.
+func (l *lock) leave(ctx context.Context, remove func(*conn.Conn) error) error {
 	defer func() {
 		if l.path == "" && !l.maybeCreated {
-			l.unreserve()
+			l.session.unreserve(l.id)
 		}
 	}()
 	l.session.untrack(l)
 	if l.path == "" && !l.maybeCreated {
 		return driver.ErrNotHeld
 	}
-	err := l.session.Do(ctx, l.delete)
+	err := l.session.Do(ctx, remove)
 	if l.maybeDeleted && errors.Is(err, driver.ErrNotHeld) {
 		return nil
 	}
@@ -240,7 +263,28 @@ func (l *lock) delete(c *conn.Conn) error {
 		l.maybeCreated = false
 		return driver.ErrNotHeld
 	}
-	_, err := c.Batch(l.dir, conn.Delete(l.path))
+	return l.deleted(c, l.session.tree.deletePair(c, l.dir, l.pair))
+}
+
+// deleteBehindHolder is like delete, but returns errHolderLeft instead if l.holder no longer exists. It
+// joins no batch, which that would fail.
+func (l *lock) deleteBehindHolder(c *conn.Conn) error {
+	if l.maybeDeleted { // then the node must not get the lock
+		return l.delete(c)
+	}
+	_, err := c.Transact(l.dir, append([]conn.Op{conn.Exists(l.holder)}, l.deletions()...)...)
+	failed, refused := errors.AsType[*conn.OpError](err)
+	switch {
+	case !refused:
+		return l.deleted(c, err)
+	case failed.Index == 0 && errors.Is(err, zk.ErrNoNode):
+		return errHolderLeft
+	}
+	return l.delete(c)
+}
+
+// deleted records the result of a request that deletes the node, and returns the error for Release.
+func (l *lock) deleted(c *conn.Conn, err error) error {
 	switch {
 	case errors.Is(err, zk.ErrNoNode):
 		err = driver.ErrNotHeld
@@ -250,7 +294,7 @@ func (l *lock) delete(c *conn.Conn) error {
 	case l.node().exhausted():
 		_ = c.Apply(conn.Delete(l.dir)) // succeeds if it is empty; the next directory has a new counter
 	}
-	l.path, l.maybeCreated = "", false
+	l.pair, l.maybeCreated = pair{}, false
 	return err
 }
 

@@ -451,3 +451,21 @@ func newClient(t testing.TB, b *backend, ttl time.Duration) *distlock.Client {
 	t.Cleanup(func() { c.Close() })
 	return c
 }
+
+func forbidList(t *testing.T, c *zk.Conn, dir string) {
+	t.Helper()
+	if _, err := c.SetACL(dir, zk.WorldACL(zk.PermAll&^zk.PermRead), -1); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// awaitOwnWatches waits until s has asked for the watches of its new locks.
+func awaitOwnWatches(t *testing.T, s *session) {
+	t.Helper()
+	eventually(t, "the nodes are watched", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return len(s.granted)+len(s.grantedBefore) == 0
+	})
+	mustRenew(t, s)
+}

@@ -78,17 +78,15 @@ func (t *tree) createMark(c *conn.Conn, lock, mark string, metadata []byte) erro
 	ops := append([]conn.Op{conn.Exists(lock)}, replayable(mark, conn.Create(mark, metadata, t.acl, zk.FlagPersistent))...)
 	for {
 		_, err := c.Transact(mark, ops...)
-		if failed, ok := errors.AsType[*conn.OpError](err); ok && failed.Index == 1 && errors.Is(err, zk.ErrNodeExists) {
-			return nil // the lock's node exists, and an earlier request has created the mark
-		}
-		if !errors.Is(err, zk.ErrNoNode) {
+		failed, refused := errors.AsType[*conn.OpError](err)
+		switch {
+		case !refused:
 			return err
-		}
-		// Either the lock's node or the directory does not exist.
-		if _, _, err = c.Get(lock); errors.Is(err, zk.ErrNoNode) {
+		case failed.Index == 0 && errors.Is(err, zk.ErrNoNode):
 			return driver.ErrNotHeld
-		}
-		if err == nil {
+		case failed.Index == 1 && errors.Is(err, zk.ErrNodeExists):
+			return nil // the lock's node exists, and an earlier request has created the mark
+		case errors.Is(err, zk.ErrNoNode):
 			err = t.ensureDir(c, path.Dir(mark))
 		}
 		if err != nil {

@@ -17,21 +17,19 @@ import (
 // has chosen, so the attempt can find the node after a lost reply.
 
 // settle resolves what earlier calls have left open. Afterwards l has a usable node, or none.
-// It reports whether it has recovered the node of an unanswered request.
 //
 // If a call has failed to leave the queue, its deletion may still arrive, as the creation of an orphan
 // does. So settle deletes that node.
-func (l *lock) settle(c *conn.Conn) (recovered bool, err error) {
+func (l *lock) settle(c *conn.Conn) error {
 	if l.maybeDeleted && l.path != "" {
 		if err := l.delete(c); err != nil && !errors.Is(err, driver.ErrNotHeld) {
-			return false, err
+			return err
 		}
 	}
 	if !l.maybeCreated {
-		return false, nil
+		return nil
 	}
-	err = l.findNode(c)
-	return l.path != "", err
+	return l.findNode(c)
 }
 
 // findNode looks for the node that an unanswered request may have created. That request was
@@ -43,24 +41,35 @@ func (l *lock) findNode(c *conn.Conn) error {
 	if err != nil {
 		return err
 	}
-	l.path = ""
+	l.pair = pair{}
 	for _, n := range nodes {
 		if n.owner != l.owner {
 			continue
 		}
-		path := l.dir + "/" + n.name
-		switch stat, err := c.Watch(path); {
-		case errors.Is(err, zk.ErrNoNode):
-		case err != nil:
+		if err := l.reclaim(c, n); err != nil && !errors.Is(err, zk.ErrNoNode) {
 			return err
-		case stat.EphemeralOwner == l.session.ID(): // ignore nodes of other sessions
-			l.path, l.czxid = path, stat.Czxid
 		}
 	}
 	if l.path == "" {
 		return l.session.expectOrphan(c, l.dir, l.owner)
 	}
 	return nil
+}
+
+// reclaim makes a listed node l's own, unless it belongs to another session.
+func (l *lock) reclaim(c *conn.Conn, n node) error {
+	p, err := findPair(c, l.dir, n)
+	if err != nil {
+		return err
+	}
+	stat, err := c.Watch(p.paths()[0])
+	switch {
+	case errors.Is(err, zk.ErrNoNode) && p.twin != "", err == nil && p.path == "": // only the twin may be left
+		return l.session.tree.deletePair(c, l.dir, p)
+	case err == nil && stat.EphemeralOwner == l.session.ID():
+		l.pair, l.czxid = p, stat.Czxid
+	}
+	return err
 }
 
 // nextOwner returns the owner ID for a new node. Each node of an attempt has a different one,
@@ -109,7 +118,7 @@ func (s *session) deleteOrphans(c *conn.Conn) error {
 		nodes, err := contenders(c, orphans[i].dir)
 		for _, n := range nodes {
 			if n.owner == orphans[i].owner {
-				err = errors.Join(err, c.Apply(conn.Delete(orphans[i].dir+"/"+n.name)))
+				err = errors.Join(err, s.tree.deleteContender(c, orphans[i].dir, n))
 			}
 		}
 		if errors.Is(err, conn.ErrDisconnected) {

@@ -33,20 +33,33 @@ import (
 // exhausted reports whether n was created after the counter had reached its maximum.
 func (n node) exhausted() bool { return n.seq < 0 || n.seq == math.MaxInt32 }
 
+// numbered reports whether n has a number that tells its age.
+func (n node) numbered() bool { return !n.exhausted() && !n.loneTwin() }
+
 // before reports whether the numbers show that n is older than o.
-func (n node) before(o node) bool { return !n.exhausted() && !o.exhausted() && n.seq < o.seq }
+func (n node) before(o node) bool { return n.numbered() && o.numbered() && n.seq < o.seq }
 
 // justWrapped reports whether n's number is negative, and nearer to the maximum than to 0. The
 // server may give the maximum to a younger node.
 func (n node) justWrapped() bool { return n.seq < math.MinInt32/2 }
 
+// created returns how many nodes have been created in a directory. Cversion counts those plus the ones that
+// have gone, and may wrap around.
+func created(dir *zk.Stat) int { return int(uint32(dir.Cversion+dir.NumChildren) / 2) }
+
 // departures returns how many nodes have left a directory between two stats, or math.MaxInt if its counter is
-// exhausted. Cversion counts the nodes that have come plus those that have gone, and may wrap around.
+// exhausted. A contender with a twin counts twice. Its arrival does not count, although that deletes a node: it
+// makes three creations and one write to the directory, where other contenders make one of each.
 func departures(before, now *zk.Stat) int {
-	if uint32(now.Cversion+now.NumChildren)/2 == math.MaxInt32 {
+	if created(now) == math.MaxInt32 {
 		return math.MaxInt
 	}
-	return int(uint32(now.Cversion-before.Cversion-(now.NumChildren-before.NumChildren)) / 2)
+	creations := created(now) - created(before)
+	if creations < 0 || now.Czxid != before.Czxid { // the counter has started again
+		return math.MaxInt
+	}
+	twins := max(creations-int(now.Version-before.Version), 0) / 2
+	return creations - twins - int(now.NumChildren-before.NumChildren)
 }
 
 func byNumber(a, b node) int { return cmp.Compare(a.seq, b.seq) }
@@ -99,19 +112,19 @@ func readQueue(c *conn.Conn, list lister, dir string) ([]node, *zk.Stat, error) 
 
 // renumber replaces l's node, whose number has just wrapped, by one with the maximum. Otherwise
 // a client that goes by the numbers could overtake it. It must be one transaction, so that
-// the directory cannot be replaced by one with a new counter in between.
+// the directory cannot be replaced by one with a new counter in between. The new node needs no twin.
 func (l *lock) renumber(c *conn.Conn) (alone bool, err error) {
 	l.maybeCreated = true
 	path := l.dir + "/" + nodePrefix(l.owner) + strconv.Itoa(math.MaxInt32)
 	create := conn.Create(path, []byte(l.request.Metadata), l.session.tree.acl, zk.FlagEphemeral)
-	results, err := c.Transact(l.dir, conn.Delete(l.path), create, conn.TouchParent(l.dir))
+	results, err := c.Transact(l.dir, slices.Concat(l.deletions(), replayable(path, create), []conn.Op{conn.TouchParent(l.dir)})...)
 	if errors.Is(err, zk.ErrNoNode) {
 		return false, errNodeDeleted
 	}
 	if err != nil {
 		return false, err
 	}
-	return l.adopt(results), nil
+	return l.adopt(results, ""), nil
 }
 
 // renumberTime is how long a waiter gives an older contender to replace a negative number.

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/lease"
+	"example.com/distlock/internal/lib/share"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
@@ -20,13 +20,13 @@ type session struct {
 	*conn.Session
 	backend *backend
 	tree    *tree
-	pollers atomic.Int64 // running calls of pollListed
 
 	mu      sync.Mutex
-	nodes   map[string]*lock   // this session's locks, by the path of their node
+	nodes   map[string]*lock   // this session's locks, by the paths of their nodes and twins
 	waiters map[string][]*lock // this session's waiting locks, by the paths that they watch
-	size    int                // of the paths of all nodes that may exist; see maxSessionSize
 	orphans []orphan
+	sizes   map[string]int // of the paths of all nodes that may exist, by lock.id; see maxSessionSize
+	size    int            // their sum
 
 	// Paths of the nodes of granted locks, for watchNodes.
 	granted, grantedBefore []string
@@ -42,7 +42,7 @@ func (b *backend) OpenSession(ctx context.Context, ttl time.Duration) (driver.Se
 }
 
 func (b *backend) newSession(e *conn.Ensemble, ttl time.Duration) *session {
-	s := &session{backend: b, tree: b.tree, nodes: make(map[string]*lock), waiters: make(map[string][]*lock)}
+	s := &session{backend: b, tree: b.tree, nodes: make(map[string]*lock), waiters: make(map[string][]*lock), sizes: make(map[string]int)}
 	s.Session = e.NewSession(ttl, s)
 	return s
 }
@@ -88,7 +88,10 @@ func (s *session) writeHeartbeat(c *conn.Conn) (sent time.Time, err error) {
 func (s *session) track(l *lock, first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.nodes[l.path] = l
+	l.tracked = l.pair
+	for _, path := range l.paths() {
+		s.nodes[path] = l
+	}
 	l.mayHold, l.gone = first, false
 }
 
@@ -96,22 +99,35 @@ func (s *session) track(l *lock, first bool) {
 func (s *session) untrack(l *lock) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.nodes[l.path] == l {
-		delete(s.nodes, l.path)
-	}
+	s.forget(l)
 	l.stopWaiting()
 	l.mayHold, l.granted = false, false
 }
 
-// loseNode takes the lock or the place from the node's owner, if that is in this session. The caller holds s.mu.
-func (s *session) loseNode(path string, why error) {
-	if l := s.nodes[path]; l != nil {
-		delete(s.nodes, path)
-		l.gone = true
-		l.wakeUp()
-		if l.granted {
-			l.request.Lost(why)
+// forget removes l from s.nodes. The caller holds s.mu.
+func (s *session) forget(l *lock) {
+	for _, path := range l.tracked.paths() {
+		if s.nodes[path] == l {
+			delete(s.nodes, path)
 		}
+	}
+}
+
+// loseNode takes the lock or the place from the node's owner, if that is in this session. The caller holds s.mu.
+func (s *session) loseNode(path string) {
+	l := s.nodes[path]
+	if l == nil {
+		return
+	}
+	s.forget(l)
+	l.gone = true
+	l.wakeUp()
+	switch {
+	case !l.granted:
+	case l.tracked.twin == "":
+		l.request.Lost(errNodeDeleted)
+	default: // the other one of the pair may still keep rivals out
+		l.request.Lost(lease.RemainsError{Err: errNodeDeleted})
 	}
 }
 
@@ -123,8 +139,8 @@ func (s *session) Lost(why error) {
 	s.Stop(why) // so that no further lock is granted
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, l := range s.nodes {
-		if l.granted {
+	for path, l := range s.nodes {
+		if l.granted && path == l.tracked.path {
 			l.request.Lost(why)
 		}
 	}
@@ -134,12 +150,12 @@ func (s *session) Lost(why error) {
 // a request and an event, which short locks need not pay for.
 const watchDelay = 100 * time.Millisecond
 
-// watchLater makes watchNodes watch a node. The caller holds s.mu.
-func (s *session) watchLater(path string) {
+// watchLater makes watchNodes watch nodes. The caller holds s.mu.
+func (s *session) watchLater(paths ...string) {
 	if len(s.granted) == 0 && len(s.grantedBefore) == 0 {
 		time.AfterFunc(watchDelay, s.watchNodes)
 	}
-	s.granted = append(s.granted, path)
+	s.granted = append(s.granted, paths...)
 }
 
 // watchNodes watches the nodes of the locks that were granted before the last call and that
@@ -187,28 +203,34 @@ func (s *session) watchOwn(c *conn.Conn, paths []string) {
 // a session also ends after a crash.
 const maxSessionSize = 2_000_000
 
-// reserve adds l's node to the size of the session, unless an earlier call has done so.
-func (l *lock) reserve() error {
-	if l.size > 0 {
-		return nil
-	}
-	const extra = 4 + 1 + 11 // the length of the path, a slash, and the longest sequence number
-	size := len(l.dir) + len(nodePrefix(l.request.Owner)) + extra
-	s := l.session
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.size+size > maxSessionSize {
-		return conn.Permanent("too many locks: their paths would exceed %d bytes; use shorter names or several Clients", maxSessionSize)
-	}
-	s.size += size
-	l.size = size
-	return nil
+var errSessionFull = conn.Permanent("too many locks: the paths of one session would exceed %d bytes", maxSessionSize)
+
+// Reserve implements lease.Bounded. So a Client opens another session when this one is full.
+func (s *session) Reserve(r driver.Request, limit int) bool {
+	return s.reserve(r.Owner, s.tree.lock(r.Name), share.Tag(r.Owner, limit))
 }
 
-// unreserve undoes reserve. It is called when l has no node.
-func (l *lock) unreserve() {
-	l.session.mu.Lock()
-	defer l.session.mu.Unlock()
-	l.session.size -= l.size
-	l.size = 0
+// reserve adds the node of owner in dir and its twin to the size of the session, unless an earlier call with
+// this id has done so. It reports whether they fit.
+func (s *session) reserve(id, dir, owner string) bool {
+	const each, number = 4 + 1, 11 // the length of the path and a slash, and the longest sequence number
+	size := 2*(each+len(dir)) + len(nodePrefix(owner)) + number + len(twinName(owner))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.sizes[id] > 0 {
+		return true
+	}
+	if s.size+size > maxSessionSize {
+		return false
+	}
+	s.sizes[id], s.size = size, s.size+size
+	return true
+}
+
+// unreserve undoes reserve. It is called when the lock has no node.
+func (s *session) unreserve(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.size -= s.sizes[id]
+	delete(s.sizes, id)
 }

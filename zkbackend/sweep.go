@@ -18,7 +18,7 @@ import (
 // This file removes the directories of old locks if the servers cannot keep up. By default they look for
 // empty ones once a minute, and remove at most 10,000 a minute.
 //
-// A directory that returns soon after its removal can hide a node; see failover.go. So Release leaves it, and
+// A directory that returns soon after its removal can hide the nodes of older releases; see twin.go. So Release leaves it, and
 // a sweep removes it only after it has been empty for a minute.
 //
 // Clients that create directories take turns. A sweep begins with a write to the parent of all directories,

@@ -37,17 +37,20 @@ func newTree(o Options) *tree {
 
 // createContender sends a transaction that ends with create and touchDir. If the directory is missing, the
 // transaction begins by creating it. So no directory is ever left unused, which ZooKeeper would not remove.
-func (t *tree) createContender(c *conn.Conn, create, touchDir conn.Op) ([]zk.MultiResponse, error) {
+// Otherwise it begins by creating the twin.
+func (t *tree) createContender(c *conn.Conn, twin string, create, touchDir conn.Op) ([]zk.MultiResponse, error) {
 	dir := touchDir.Path
 	missing, err := t.dirs.isMissing(c, dir)
 	if err != nil {
 		return nil, err
 	}
 	for guessed := true; ; guessed = false {
-		ops := []conn.Op{create, touchDir}
+		var ops []conn.Op
 		if missing {
 			createDir := conn.Create(dir, nil, t.acl, zk.FlagContainer)
 			ops = slices.Concat([]conn.Op{createDir}, replayable(create.Path+firstNumber, create), []conn.Op{touchDir})
+		} else {
+			ops = append(replayable(twin, conn.Create(twin, nil, t.acl, zk.FlagEphemeral)), create, touchDir)
 		}
 		results, err := c.Batch(dir, ops...)
 		switch {
@@ -95,12 +98,17 @@ func (g *dirGuess) record(missing bool) {
 	}
 }
 
-// create creates a node and its missing parents.
+// create creates a node and its missing parents. An ephemeral node is replayable: if a leader hid it, and
+// removed its directory, that leader could not end the node's session.
 func (t *tree) create(c *conn.Conn, node string, data []byte, flags int32) error {
 	for {
 		acl, err := t.aclFor(c, node)
-		if err == nil {
-			err = c.Apply(conn.Create(node, data, acl, flags))
+		switch create := conn.Create(node, data, acl, flags); {
+		case err != nil:
+		case flags == zk.FlagEphemeral:
+			_, err = c.Transact(node, replayable(node, create)...)
+		default:
+			err = c.Apply(create)
 		}
 		if !errors.Is(err, zk.ErrNoNode) || path.Dir(node) == "/" {
 			return err

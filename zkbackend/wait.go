@@ -25,7 +25,7 @@ type waiter struct {
 	negative string   // path of an older node that, by its number, comes after this one; see giveWay
 	listed   *zk.Stat // of the directory
 	surplus  int      // at least so many nodes of that list must go before a semaphore has room
-	seen     seenNodes
+	listedBy *conn.Conn
 
 	// Guarded by session.mu.
 	awaited    string // path of the node that the cue is about, or of the directory; "" if the cue has come
@@ -79,22 +79,18 @@ func (l *lock) findPlace(c *conn.Conn, list lister) error {
 		l.session.NodeDeleted(l.path)
 		return errNodeDeleted
 	}
-	ahead, err := l.seen.addHidden(c, l.dir, queue[:place])
-	if err != nil {
-		return err
-	}
+	ahead := queue[:place]
 	limits := limitsOf(ahead)
 	if err := share.Check(l.limit, limits...); err != nil {
 		return err
 	}
 	cue, owner := share.Await(l.limit, limits)
-	l.cue, l.negative, l.listed, l.surplus = cue, "", dirStat, len(ahead)-l.limit+1
+	l.cue, l.negative, l.listed, l.listedBy, l.surplus = cue, "", dirStat, c, len(ahead)-l.limit+1
 	if cue == share.None {
 		if share.Announces(l.limit, len(queue)-place-1) {
 			announcement := conn.Write(l.path, []byte(l.request.Metadata))
 			go func() { _ = c.Apply(announcement) }() // if this fails, checkForRoom lets the others in
 		}
-		l.seen = seenNodes{}
 		l.await("", false)
 		return nil
 	}
@@ -133,6 +129,9 @@ func (l *lock) await(path string, nextInLine bool) {
 func (l *lock) watchForCue(c *conn.Conn) (err error) {
 	s := l.session
 	s.mu.Lock()
+	if l.listedBy != c { // this server may have lost the awaited node, and know only its twin
+		l.awaited = ""
+	}
 	path, isSet := l.awaited, l.watching != ""
 	if path != "" && !isSet {
 		s.waiters[path], l.watching = append(s.waiters[path], l), path
@@ -204,7 +203,7 @@ func (s *session) NodeDeleted(path string) {
 		l.mayHold = l.nextInLine
 	}
 	s.wakeWaitersOf(path)
-	s.loseNode(path, errNodeDeleted)
+	s.loseNode(path)
 }
 
 // NodeChanged implements conn.Handler.
@@ -231,9 +230,6 @@ func (s *session) wakeWaiters() {
 	defer s.mu.Unlock()
 	for path := range s.waiters {
 		s.wakeWaitersOf(path)
-	}
-	for _, l := range s.nodes {
-		l.awaited = "" // even if it does not wait yet, since its node may be hidden now
 	}
 }
 

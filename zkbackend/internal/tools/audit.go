@@ -5,7 +5,6 @@ package tools
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"slices"
@@ -61,7 +60,7 @@ func (a Auditor) Audit(ctx context.Context) []admin.Finding {
 		}
 	}
 	return slices.Concat(
-		admin.Merge(up, func(m *member) []admin.Finding { return append([]admin.Finding{m.version()}, m.hiddenNodes()...) }),
+		admin.Merge(up, func(m *member) []admin.Finding { return []admin.Finding{m.version()} }),
 		auditEnsemble(up, len(down)), down,
 		admin.Merge(up, func(m *member) []admin.Finding { return m.settings(a.TTL) }),
 		auditSameTimeouts(up),
@@ -136,19 +135,6 @@ func (m *member) version() admin.Finding {
 		mode = "standalone"
 	}
 	return admin.OK.Finding("version", "ZooKeeper %.40s, %s", version, mode)
-}
-
-// hiddenNodes reports a version that can hide nodes; see zkbackend/failover.go. That is no warning, since servers
-// do not tell whether they have the setting that avoids it.
-func (m *member) hiddenNodes() []admin.Finding {
-	v := make([]int, 3)
-	_, err := fmt.Sscanf(m.srvr["Zookeeper version"], "%d.%d.%d", &v[0], &v[1], &v[2])
-	before := func(version ...int) bool { return slices.Compare(v, version) < 0 }
-	if err == nil && (before(3, 8, 5) || !before(3, 9, 0) && before(3, 9, 4)) {
-		return nil
-	}
-	return []admin.Finding{admin.Unknown.Finding("restart", "from 3.8.5 and 3.9.4 on, a restart can give a lock a second holder if the servers remove empty directories").
-		WithFix("check that all servers run with `-Dznode.container.checkIntervalMs=2147483647`; docs/deploying/zookeeper.md#hidden-nodes has two more steps, and says what they cost")}
 }
 
 // auditEnsemble compares the ensemble with the servers that have answered. down counts the others.

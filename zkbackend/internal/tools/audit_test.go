@@ -58,18 +58,6 @@ func TestAuditNamesTheTTLOfJobs(t *testing.T) {
 	}
 }
 
-func TestAuditNamesVersionsThatHideNodes(t *testing.T) {
-	t.Parallel()
-	for want, versions := range [][]string{{"3.5.10", "3.7.2", "3.8.4", "3.9.0", "3.9.3"}, {"3.8.5", "3.8.10", "3.9.4", "3.10.0", "4.0.0", ""}} {
-		for _, version := range versions {
-			m := &member{srvr: map[string]string{"Zookeeper version": version + "-abc, built on 2025-01-01"}}
-			if got := m.hiddenNodes(); len(got) != want {
-				t.Errorf("%q: %+v, want %d findings", version, got, want)
-			}
-		}
-	}
-}
-
 // An audit takes no setting from a line that is cut short, and repeats little of a reply.
 func FuzzFourLetterWords(f *testing.F) {
 	f.Add("Zookeeper version: 3.9.3-c26634f, built on 2024-10-17 23:21 UTC\nMode: leader\n",

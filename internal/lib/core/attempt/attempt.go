@@ -71,17 +71,17 @@ type step func(a *Attempt, wait *task.Request) error
 // Lost of r. A limit above 1 needs a driver.Sharer. fixed is the length of a fixed lease, or 0.
 func (src *Source) New(wait *task.Request, r driver.Request, limit int, fixed time.Duration) (_ *Attempt, err error) {
 	a := &Attempt{src: src, name: r.Name, ttl: r.TTL, limit: limit, fixed: fixed, next: (*Attempt).acquire}
-	if src.Sessions != nil {
-		if a.session, err = src.Sessions.Join(wait, r.TTL, a); err != nil {
-			return nil, err
-		}
-		a.lease, r.Session = a.session.Lease, a.session.Server
-	}
 	var id [16]byte
 	var owner [22]byte
 	_, _ = rand.Read(id[:]) // never fails
 	base64.RawURLEncoding.Encode(owner[:], id[:])
 	r.Owner, r.Lost = string(owner[:]), a.revoke
+	if src.Sessions != nil {
+		if a.session, err = src.Sessions.Join(wait, r, limit, a); err != nil {
+			return nil, err
+		}
+		a.lease, r.Session = a.session.Lease, a.session.Server
+	}
 	if limit > 1 {
 		a.lock = src.Driver.(driver.Sharer).NewSharedLock(r, limit)
 	} else {

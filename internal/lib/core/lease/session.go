@@ -51,11 +51,19 @@ type Session struct {
 	idleUntil time.Time // the session ends then, if it has no members
 }
 
-// Join makes m a member of a session for ttl, and opens one if necessary. A session that comes too late for
+// A Bounded is a driver.Session whose room for locks depends on their names.
+type Bounded interface {
+	// Reserve reports whether the session has room for the lock that r will ask for, with this limit of holders.
+	// If so, it keeps the room until the lock is released or refused. An empty session has room for any lock.
+	Reserve(r driver.Request, limit int) bool
+}
+
+// Join makes m a member of a session with room for r, and opens one if necessary. A session that comes too late for
 // this caller is kept for the next.
-func (p *Pool) Join(wait *task.Request, ttl time.Duration, m Listener) (*Session, error) {
+func (p *Pool) Join(wait *task.Request, r driver.Request, limit int, m Listener) (*Session, error) {
+	ttl := r.TTL
 	for {
-		s, opening := p.join(ttl, m)
+		s, opening := p.join(ttl, func(s *Session) bool { return s.admit(r, limit, m) })
 		if s != nil {
 			return s, nil
 		}
@@ -65,12 +73,12 @@ func (p *Pool) Join(wait *task.Request, ttl time.Duration, m Listener) (*Session
 	}
 }
 
-// join adds m to the newest session with room, so that older ones become idle. Without such a
+// join returns the newest session that admits the caller, so that older ones become idle. Without such a
 // session, it returns the opening to wait for.
-func (p *Pool) join(ttl time.Duration, m Listener) (*Session, *task.Shared) {
+func (p *Pool) join(ttl time.Duration, admit func(*Session) bool) (*Session, *task.Shared) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s := p.newest(ttl, func(s *Session) bool { return s.admit(m) }); s != nil {
+	if s := p.newest(ttl, admit); s != nil {
 		return s, nil
 	}
 	if p.opening[ttl] == nil {
@@ -92,10 +100,13 @@ func (p *Pool) newest(ttl time.Duration, ok func(*Session) bool) *Session {
 }
 
 // admit makes m a member, unless s is full or lost.
-func (s *Session) admit(m Listener) bool {
+func (s *Session) admit(r driver.Request, limit int, m Listener) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.p.limit > 0 && len(s.members) >= s.p.limit || !s.alive() {
+		return false
+	}
+	if b, ok := s.Server.(Bounded); ok && !b.Reserve(r, limit) {
 		return false
 	}
 	s.members[m] = struct{}{}
@@ -134,12 +145,13 @@ func (p *Pool) add(server driver.Session, e driver.Expiry, ttl time.Duration) (e
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s.Lease.start(e)
+	_, bounded := server.(Bounded)
 	switch {
 	case !p.k.margin.Fits(e.TTL):
 		err = &driver.PermanentError{Err: shortTTLError{e.TTL, p.k.margin.For(e.TTL)}}
 	case !s.alive(): // or the Client is closing, and then nobody sees the error
 		err = ErrTooLate
-	case p.limit > 0 || p.newest(ttl, (*Session).alive) == nil:
+	case p.limit > 0 || bounded || p.newest(ttl, (*Session).alive) == nil:
 		if p.sessions[ttl] == nil {
 			p.sessions[ttl] = list.New()
 		}

@@ -1,0 +1,168 @@
+package zkbackend
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/go-zookeeper/zk"
+
+	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/zkbackend/internal/conn"
+)
+
+// This file keeps contenders in the queue on servers that hide nodes, as ZooKeeper does from 3.8.5 and 3.9.4 on.
+//
+// A server goes on working while it writes a snapshot. So after loading one, it replays all
+// transactions since the snapshot began. If they remove a directory and create it again, the new
+// directory is empty. The nodes that the snapshot had in it still exist, so the replay skips their
+// creation (see DataTree.createNode in the server's source).
+//
+// Such a node is hidden: it can be read, watched and deleted, but its directory neither lists nor counts it.
+// The server's next snapshot lacks it, so after another restart that server has lost the node.
+//
+// A node is safe if the transaction that creates it deletes its path first. That needs the path, and the number
+// of a sequential node is known in advance only in a new directory. So every later node has a twin without a
+// number. The two are created together and deleted together. A twin whose node is not listed takes its place.
+
+// replayable returns operations with the effect of create, but whose node no replay can hide. They first
+// create and delete path, which must be the path that create will use. In a replay, that deletes the
+// snapshot's copy of the node.
+func replayable(path string, create conn.Op) []conn.Op {
+	return []conn.Op{conn.Create(path, nil, create.ACL, create.Flags&^zk.FlagSequence), conn.Delete(path), create}
+}
+
+// firstNumber is the sequence number of a replayable node in a new directory.
+const firstNumber = "0000000001"
+
+const twinPrefix = "twin."
+
+func twinName(owner string) string { return twinPrefix + pathname.Escape(owner) }
+
+// withTwins notes which nodes have a twin among the children of their directory, and appends the twins whose
+// nodes are missing.
+func withTwins(nodes []node, children []string) []node {
+	lone := make(map[string]string) // names of twins, by owner
+	for _, name := range children {
+		if escaped, ok := strings.CutPrefix(name, twinPrefix); ok {
+			if owner, err := pathname.Unescape(escaped); err == nil && owner != "" {
+				lone[owner] = name
+			}
+		}
+	}
+	for i, n := range nodes {
+		nodes[i].twin = lone[n.owner]
+		delete(lone, n.owner)
+	}
+	for owner, name := range lone {
+		nodes = append(nodes, node{name: name, twin: name, owner: owner})
+	}
+	return nodes
+}
+
+// loneTwin reports whether n is a twin in the place of its node. It has no number.
+func (n node) loneTwin() bool { return n.name == n.twin }
+
+// A pair has the paths of a contender's node and of its twin. It may lack either, or both.
+type pair struct{ path, twin string }
+
+func (p pair) paths() []string {
+	return slices.DeleteFunc([]string{p.path, p.twin}, func(path string) bool { return path == "" })
+}
+
+// maxGuesses limits the search for a hidden node. A node is hidden only if it was created within one snapshot
+// after its directory, so its number is small.
+const maxGuesses = 4096
+
+// findPair returns the paths of a listed contender. If the server lists only the twin, findPair tries
+// the numbers that the node may have: other servers list it, so it must not outlive its twin.
+func findPair(c *conn.Conn, dir string, n node) (pair, error) {
+	switch {
+	case n.twin == "":
+		return pair{path: dir + "/" + n.name}, nil
+	case !n.loneTwin():
+		return pair{dir + "/" + n.name, dir + "/" + n.twin}, nil
+	}
+	p := pair{twin: dir + "/" + n.twin}
+	_, stat, err := c.Get(dir)
+	if err != nil {
+		return p, err
+	}
+	var found atomic.Pointer[string]
+	err = conn.ForNodes(min(created(stat), maxGuesses), func(seq int) error {
+		path := fmt.Sprintf("%s/%s%010d", dir, nodePrefix(n.owner), seq)
+		_, _, err := c.Get(path)
+		if err == nil {
+			found.Store(&path)
+		}
+		return err
+	})
+	if path := found.Load(); path != nil {
+		p.path = *path
+	}
+	return p, err
+}
+
+// deletions returns the operations that delete p, the node first.
+func (p pair) deletions() (ops []conn.Op) {
+	for _, path := range p.paths() {
+		ops = append(ops, conn.Delete(path))
+	}
+	return ops
+}
+
+// deletePair deletes a node and its twin. If one of them is missing, it deletes the other and returns zk.ErrNoNode.
+func (t *tree) deletePair(c *conn.Conn, dir string, p pair) error {
+	ops := p.deletions()
+	_, err := c.Batch(dir, ops...)
+	failed, ok := errors.AsType[*conn.OpError](err)
+	if !ok || len(ops) == 1 || !errors.Is(err, zk.ErrNoNode) {
+		return err
+	}
+	var rest error
+	if failed.Index == 1 {
+		rest = c.Apply(conn.Delete(p.path))
+	} else {
+		// If only the leader has lost the node, other servers still have it. Creating it makes the leader
+		// accept its deletion, which then reaches them.
+		_, rest = c.Transact(dir, conn.Delete(p.twin), conn.Create(p.path, nil, t.acl, zk.FlagEphemeral), conn.Delete(p.path))
+		if _, refused := errors.AsType[*conn.OpError](rest); refused && !errors.Is(rest, zk.ErrNoNode) { // by a quota, say
+			rest = c.Apply(conn.Delete(p.twin))
+		}
+	}
+	if rest != nil {
+		return rest
+	}
+	return err
+}
+
+// deleteContender deletes the nodes of a listed contender.
+func (t *tree) deleteContender(c *conn.Conn, dir string, n node) error {
+	p, err := findPair(c, dir, n)
+	if err != nil {
+		return err
+	}
+	return t.deletePair(c, dir, p)
+}
+
+// pinName is not the name of any lock's directory, nor of a directory of marks.
+const pinName = ".pin"
+
+// pin gives the parents of all directories a permanent child. Releases up to 0.2.0 create these parents as
+// containers, which look like persistent nodes. If the servers removed one, a replay could hide whole directories.
+func (t *tree) pin(c *conn.Conn) error {
+	parents := []string{t.locks(), t.done()}
+	return conn.ForNodes(len(parents), func(i int) error {
+		pin := parents[i] + "/" + pinName
+		_, _, err := c.Get(pin)
+		if errors.Is(err, zk.ErrNoNode) {
+			err = t.create(c, pin, nil, zk.FlagPersistent)
+		}
+		if errors.Is(err, conn.ErrDisconnected) {
+			return err
+		}
+		return nil // a refusal must not keep the client from its locks
+	})
+}
