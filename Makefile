@@ -120,18 +120,29 @@ test-newest-clients: provider postgres cc $(GOTESTSUM) ## Test the backends and 
 	@$(GO) list -modfile=$(NEWEST).mod -m $(CLIENTS)
 	@$(RACE_TEST) "$(CLIENT_PACKAGES)" -modfile=$(NEWEST).mod -mod=mod $(RACE_FLAGS) -count=1 $(if $(RUN),-run='$(value RUN)')
 
-# The Debian suite that has these versions of Redis and Valkey.
-SERVER_SUITE := trixie
+REDIS_6_0 := $(BIN)/redis-6.0
 REDIS_8 := $(BIN)/redis-8.0
 VALKEY := $(BIN)/valkey-8.1
+ZOOKEEPER_3_8 := $(BIN)/zookeeper-3.8
+ZOOKEEPER_3_9 := $(BIN)/zookeeper-3.9
+class_path = '$1/lib/*:$1/zookeeper.jar'
+
+# The Debian suites that have these versions.
+SERVER_SUITE := trixie
+$(REDIS_6_0): SERVER_SUITE := bullseye
+$(ZOOKEEPER_3_8): SERVER_SUITE := bookworm
+$(ZOOKEEPER_3_9): SERVER_SUITE := forky
 
 ETCD_3_5 := $(BIN)/etcd-$(firstword $(ETCD_VERSIONS))
 ETCD_3_6 := $(BIN)/etcd-$(word 2,$(ETCD_VERSIONS))
 ETCD_NEWEST := $(BIN)/etcd-$(lastword $(ETCD_VERSIONS))
 ETCDUTL := $(BIN)/etcdutl-$(lastword $(ETCD_VERSIONS))
 
-DEPLOYED := $(REDIS_8) $(VALKEY) $(ETCD_3_5) $(ETCD_3_6) $(ETCD_NEWEST) $(ETCDUTL)
-DEPLOYMENTS_TEST = DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_REDIS_8=$(REDIS_8) DISTLOCK_VALKEY=$(VALKEY) \
+DEPLOYED := $(REDIS_6_0) $(REDIS_8) $(VALKEY) $(ZOOKEEPER_3_8) $(ZOOKEEPER_3_9) \
+	$(ETCD_3_5) $(ETCD_3_6) $(ETCD_NEWEST) $(ETCDUTL)
+DEPLOYMENTS_TEST = DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 \
+	DISTLOCK_REDIS_6_0=$(REDIS_6_0) DISTLOCK_REDIS_8=$(REDIS_8) DISTLOCK_VALKEY=$(VALKEY) \
+	DISTLOCK_ZOOKEEPER_3_8=$(call class_path,$(ZOOKEEPER_3_8)) DISTLOCK_ZOOKEEPER_3_9=$(call class_path,$(ZOOKEEPER_3_9)) \
 	DISTLOCK_ETCD_3_5=$(ETCD_3_5) DISTLOCK_ETCD_3_6=$(ETCD_3_6) DISTLOCK_ETCD_NEWEST=$(ETCD_NEWEST) DISTLOCK_ETCDUTL=$(ETCDUTL) \
 	$(GO) test -C internal/test/deployments -tags deployments -count=1
 
@@ -349,6 +360,10 @@ $(BIN)/redis-%:
 $(BIN)/valkey-%:
 	@echo "unpacking $(notdir $@) (once)"
 	@internal/harness/testbed/unpack-server.sh $(SERVER_SUITE) valkey $* $@
+
+$(BIN)/zookeeper-%:
+	@echo "unpacking $(notdir $@) (once)"
+	@internal/harness/testbed/unpack-server.sh $(SERVER_SUITE) zookeeper $* $@
 
 # install builds a command and adds its version to the file name.
 define install

@@ -29,11 +29,12 @@ type options struct {
 	etcdProgram string
 	etcdTLS     tlsMode
 
-	zkSample   bool
-	zkOnePort  bool
-	zkTLS      tlsMode
-	zkSnapshot string
-	zkCheck    time.Duration
+	zkClassPath string
+	zkSample    bool
+	zkOnePort   bool
+	zkTLS       tlsMode
+	zkSnapshot  string
+	zkCheck     time.Duration
 
 	postgresSettings []string
 	postgresTLS      tlsMode
@@ -82,6 +83,13 @@ func ContainerCheck(d time.Duration) Option { return func(o *options) { o.zkChec
 // ZooKeeperConfig adds lines to zoo.cfg, such as "syncLimit=5". They override the testbed's own.
 func ZooKeeperConfig(lines ...string) Option {
 	return func(o *options) { o.zkConfig = append(o.zkConfig, lines...) }
+}
+
+// ZooKeeperClassPath runs the ZooKeeper on a Java class path of absolute paths, such as
+// /opt/zookeeper/lib/*. It needs the provider processes. Default, and "": the class path in
+// DISTLOCK_ZOOKEEPER_CLASSPATH, or the installed ZooKeeper.
+func ZooKeeperClassPath(classPath string) Option {
+	return func(o *options) { o.zkClassPath = classPath }
 }
 
 // ZooKeeperSample replaces the testbed's short timeouts and lifted limits with the values of

@@ -68,7 +68,7 @@ func (p *processes) program(ctx context.Context, s *spec) ([]string, error) {
 		if err != nil {
 			return nil, missingServer("ZooKeeper", "java is not in PATH")
 		}
-		cp, err := zooKeeperClassPath()
+		cp, err := zooKeeperClassPath(s.classPath)
 		if err != nil {
 			return nil, err
 		}

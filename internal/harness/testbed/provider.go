@@ -35,8 +35,9 @@ type spec struct {
 	files func(dir string) map[string]string
 	jvm   string // flags for java
 
-	program  string // see RedisProgram and EtcdProgram
-	ownClock bool   // see OwnClock
+	program   string // see RedisProgram and EtcdProgram
+	classPath string // see ZooKeeperClassPath
+	ownClock  bool   // see OwnClock
 
 	etcdIdentity []string // the arguments that name the member and its cluster; a restore needs them too
 

@@ -83,7 +83,7 @@ func (b *Bed) redisPair(ctx context.Context, o options) (*group, error) {
 			}
 			primary := b.redisServer(ports[0], o)
 			o := o
-			o.redisArgs = append([]string{"--replicaof", host + " " + port}, o.redisArgs...)
+			o.redisArgs = append([]string{"--replicaof", host, port}, o.redisArgs...)
 			replica := b.redisServer(ports[1], o)
 			replica.link = link
 			return []*Server{primary, replica}, []io.Closer{link}, nil

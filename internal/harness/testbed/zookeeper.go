@@ -27,8 +27,8 @@ func (b *Bed) zooKeeper(ctx context.Context, n int, o options) (*group, error) {
 	if b.cfg.Provider == "auto" && b.name != "processes" && os.Getenv(zooKeeperClassPathVar) != "" {
 		return nil, fmt.Errorf("testbed: containers would ignore %s; set DISTLOCK_TESTBED to processes or containers", zooKeeperClassPathVar)
 	}
-	if o.zkTLS != noTLS {
-		if err := b.needProcesses("ZooKeeper with TLS"); err != nil {
+	if o.zkTLS != noTLS || o.zkClassPath != "" {
+		if err := b.needProcesses("ZooKeeper with TLS or a chosen class path"); err != nil {
 			return nil, err
 		}
 	}
@@ -208,12 +208,13 @@ func (b *Bed) zooKeeperServer(e *zkEnsemble, i int) *Server {
 		jvm += fmt.Sprintf(" -Dznode.container.checkIntervalMs=%d", e.o.zkCheck.Milliseconds())
 	}
 	s := &spec{
-		kind:     kindZooKeeper,
-		name:     fmt.Sprintf("zookeeper-%d", b.serial()),
-		port:     e.client[i],
-		jvm:      jvm,
-		ownClock: e.o.ownClock,
-		args:     func(dir string) []string { return []string{dir + "/conf/zoo.cfg"} },
+		kind:      kindZooKeeper,
+		name:      fmt.Sprintf("zookeeper-%d", b.serial()),
+		port:      e.client[i],
+		jvm:       jvm,
+		classPath: e.o.zkClassPath,
+		ownClock:  e.o.ownClock,
+		args:      func(dir string) []string { return []string{dir + "/conf/zoo.cfg"} },
 		files: func(dir string) map[string]string {
 			files := e.o.zkTLS.files()
 			files["conf/zoo.cfg"] = e.conf(i, dir) + strings.Join(e.o.zkConfig, "\n")

@@ -15,13 +15,16 @@ const (
 	zooKeeperMain         = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 )
 
-// zooKeeperClassPath returns the class path that the user has chosen. Otherwise it looks for
+// zooKeeperClassPath returns the class path that the test or the user has chosen. Otherwise it looks for
 // ZooKeeper's jars in the folders of the Debian package, of Homebrew and of an unpacked release.
 // The manifest of Debian's zookeeper.jar lists all jars that it needs except slf4j-simple.jar,
 // which logs to standard error, and the parts of Netty that only TLS needs.
-func zooKeeperClassPath() (string, error) {
+func zooKeeperClassPath(chosen string) (string, error) {
+	if chosen != "" {
+		return chosen, checkClassPath("ZooKeeperClassPath", chosen)
+	}
 	if cp := os.Getenv(zooKeeperClassPathVar); cp != "" {
-		return cp, checkClassPath(cp)
+		return cp, checkClassPath(zooKeeperClassPathVar, cp)
 	}
 	const debian = "/usr/share/java/"
 	if exists(debian + "zookeeper.jar") {
@@ -44,7 +47,7 @@ func zooKeeperClassPath() (string, error) {
 // checkClassPath returns an error unless cp has ZooKeeper's server. That is no MissingError, since a
 // typing error must not skip the tests. Like Java, it ignores entries that do not exist. Relative ones
 // do not count, since each server runs in its own directory.
-func checkClassPath(cp string) error {
+func checkClassPath(setting, cp string) error {
 	for _, entry := range filepath.SplitList(cp) {
 		places := []string{entry}
 		if dir, name := filepath.Split(entry); name == "*" {
@@ -58,7 +61,7 @@ func checkClassPath(cp string) error {
 		}
 	}
 	return fmt.Errorf("testbed: %s=%s: no absolute path in it has the class %s; want a value such as /opt/zookeeper/lib/*",
-		zooKeeperClassPathVar, cp, zooKeeperMain)
+		setting, cp, zooKeeperMain)
 }
 
 // hasZooKeeperMain reports whether a jar or a directory has the server's main class.

@@ -21,7 +21,7 @@ func TestChosenZooKeeperClassPath(t *testing.T) {
 
 	for _, cp := range []string{dir + "/*", dir + "/classes", dir + "/none:" + dir + "/server.jar"} {
 		t.Setenv(zooKeeperClassPathVar, cp)
-		if got, err := zooKeeperClassPath(); got != cp || err != nil {
+		if got, err := zooKeeperClassPath(""); got != cp || err != nil {
 			t.Errorf("%s: %q, %v", cp, got, err)
 		}
 	}
@@ -33,8 +33,11 @@ func TestChosenZooKeeperClassPath(t *testing.T) {
 	}
 	for _, cp := range []string{dir, dir + "/*.jar", dir + "/none/*", "server.jar", ":"} {
 		t.Setenv(zooKeeperClassPathVar, cp)
-		_, err := zooKeeperClassPath()
+		_, err := zooKeeperClassPath("")
 		mustFail(cp, err)
+	}
+	if got, err := zooKeeperClassPath(dir + "/*"); got != dir+"/*" || err != nil {
+		t.Errorf("the option does not override the variable: %q, %v", got, err)
 	}
 	_, err = (&Bed{name: "containers", cfg: Config{Provider: "auto"}}).ZooKeeper(t.Context(), 1)
 	mustFail("with containers", err)

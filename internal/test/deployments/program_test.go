@@ -7,13 +7,17 @@ import (
 	"testing"
 )
 
-// A program is the environment variable that contains the path of a server or a tool.
+// A program is the environment variable that contains the path of a server or a tool. For
+// ZooKeeper, it contains the class path.
 type program string
 
 const (
 	installedRedis program = ""
+	redis60        program = "DISTLOCK_REDIS_6_0"
 	redis8         program = "DISTLOCK_REDIS_8"
 	valkey         program = "DISTLOCK_VALKEY"
+	zooKeeper38    program = "DISTLOCK_ZOOKEEPER_3_8"
+	zooKeeper39    program = "DISTLOCK_ZOOKEEPER_3_9"
 	etcd35         program = "DISTLOCK_ETCD_3_5"
 	etcd36         program = "DISTLOCK_ETCD_3_6"
 	newestEtcd     program = "DISTLOCK_ETCD_NEWEST"
@@ -23,7 +27,7 @@ const (
 func (p program) path(t testing.TB) string {
 	t.Helper()
 	path := os.Getenv(string(p))
-	if p != installedRedis && path == "" {
+	if p != "" && path == "" {
 		giveUp := t.Skipf
 		if os.Getenv("DISTLOCK_REQUIRE_SERVERS") == "1" {
 			giveUp = t.Fatalf

@@ -23,6 +23,8 @@ var rows = []row{
 	{"zookeeper-balancer", zooKeeper(zooKeeperSetup{balanced: true})},
 	{"zookeeper-one-name", zooKeeper(zooKeeperSetup{oneName: true})},
 	{"zookeeper-plain", zooKeeper(zooKeeperSetup{})},
+	{"zookeeper-3.8", zooKeeper(zooKeeperSetup{program: zooKeeper38})},
+	{"zookeeper-3.9", zooKeeper(zooKeeperSetup{program: zooKeeper39})},
 	{"zookeeper-digest-tls", zooKeeper(zooKeeperSetup{secure: true})},
 	{"zookeeper-chroot", zooKeeper(zooKeeperSetup{chroot: zooKeeperChroot})},
 

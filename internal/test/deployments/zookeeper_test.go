@@ -17,6 +17,8 @@ import (
 
 // zooKeeperSetup says how a deployment of zkbackend differs from the simplest one.
 type zooKeeperSetup struct {
+	program program // default: the installed ZooKeeper
+
 	secure  bool   // the servers accept only TLS, and only clients with a digest
 	oneName bool   // clients know only a DNS name, which has the addresses of all members
 	chroot  string // clients have one connection string, which ends with this path
@@ -36,7 +38,7 @@ func zooKeeper(setup zooKeeperSetup) func(*testing.T, ...testbed.Option) deploym
 	return func(t *testing.T, more ...testbed.Option) deployment {
 		d := zooKeeperDeployment{setup: setup}
 		// The optimizing compilers of a dozen new JVMs would keep a small machine busy.
-		opts := []testbed.Option{testbed.ZooKeeperSample(), testbed.QuickJIT()}
+		opts := []testbed.Option{testbed.ZooKeeperSample(), testbed.QuickJIT(), testbed.ZooKeeperClassPath(setup.program.path(t))}
 		if setup.secure {
 			opts = append(opts, testbed.ZooKeeperTLS(), testbed.ZooKeeperConfig("enforce.auth.enabled=true", "enforce.auth.schemes=digest"))
 			d.auth = []zkbackend.Auth{{Scheme: "digest", Credentials: []byte(appUser.name + ":" + appUser.password)}}
