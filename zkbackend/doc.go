@@ -1,11 +1,10 @@
 // Package zkbackend keeps locks in ZooKeeper.
 //
 // Import it to let distlock.Open use the scheme zookeeper, or call [New]. It needs ZooKeeper 3.5 or
-// newer, without SASL. From 3.8.5 and 3.9.4 on, the servers need extra steps against a bug; see
-// docs/deploying/zookeeper.md#hidden-nodes.
+// newer, without SASL.
 //
 // A lock has one holder at a time even if a minority of the servers fails, and waiters get it in order of
-// arrival. All locks of a Client share one session, whose timeout is their TTL, so they are lost together.
+// arrival. Thousands of locks of a Client share one session, whose timeout is their TTL, so they are lost together.
 // docs/deploying/zookeeper.md has the settings, the exact promises, and what happens when a server fails.
 //
 // # Algorithm
@@ -31,5 +30,6 @@
 //
 // The directory of a lock is a container node, which ZooKeeper removes some time after its last child.
 // If names come faster than it can do that, Clients help; see docs/deploying/zookeeper.md#a-name-for-each-order.
-// The parent, "locks", is persistent, unless an older client has created it; see docs/deploying/zookeeper.md#older-roots.
+// When a directory returns, some servers can hide its nodes after a restart. So each node but the first has a twin
+// that they cannot hide; see docs/deploying/zookeeper.md#hidden-nodes.
 package zkbackend

@@ -503,3 +503,21 @@ func contend(t *testing.T, root, addr string, disturb func()) {
 	stop()
 	disturbed.Wait()
 }
+
+// A younger attempt may have been refused because of this one.
+func TestRefusedAttemptGetsLockOfHolderThatLeaves(t *testing.T) {
+	t.Parallel()
+	p, root := new(tap), testRoot(t)
+	held := mustAcquire(t, newSession(t, root, single(t)), "a")
+	s := newSessionWith(t, &Options{Root: root, Dial: p.dial}, single(t))
+	var once sync.Once
+	p.on(func(op int32, _ []byte) (err error) {
+		if p.count(opGetChildren2) > 0 && op != opGetChildren2 { // the attempt has seen the holder
+			once.Do(func() { err = held.Release(soon(t)) })
+		}
+		return err
+	})
+	if number := mustBeGranted(t, s.newLock("a")); number <= uint64(held.czxid) {
+		t.Errorf("tokens out of order: %d after %d", number, held.czxid)
+	}
+}

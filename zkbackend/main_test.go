@@ -282,7 +282,7 @@ func operator(t testing.TB, addrs ...string) *zk.Conn {
 	return c
 }
 
-// children returns the names of all nodes in a lock's directory.
+// children returns the names of all nodes in a lock's directory, except the twins of nodes that are there.
 func children(t testing.TB, c *zk.Conn, s *session, name string) []string {
 	t.Helper()
 	dir := s.tree.lock(name)
@@ -293,8 +293,19 @@ func children(t testing.TB, c *zk.Conn, s *session, name string) []string {
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		t.Fatal(err)
 	}
+	for _, n := range parseNodes(names) {
+		names = slices.DeleteFunc(names, func(name string) bool { return name == n.twin && !n.loneTwin() })
+	}
 	slices.Sort(names)
 	return names
+}
+
+// deleteNodes deletes the node of l and its twin, as an operator would.
+func deleteNodes(t testing.TB, c *zk.Conn, l *lock) {
+	t.Helper()
+	for _, path := range l.paths() {
+		expect.NoError(t, c.Delete(path, -1))
+	}
 }
 
 func mustBeEmpty(t testing.TB, c *zk.Conn, s *session, name string) {
@@ -387,14 +398,24 @@ func (p *tap) once(op int32, f func() error) {
 	})
 }
 
-// opOf returns the operation of a request. A transaction that only deletes one node counts as opDelete.
+// opOf returns the operation of a request. A transaction that only deletes one contender counts as opDelete,
+// even if it checks a node first.
 func opOf(packet []byte) int32 {
 	field := func(offset int) int32 { return int32(binary.BigEndian.Uint32(packet[offset:])) }
-	const withoutPath = 38 // bytes of such a transaction
-	if field(8) == opMulti && field(12) == opDelete && len(packet) == withoutPath+int(field(21)) {
+	if field(8) != opMulti {
+		return field(8)
+	}
+	const opCheck, header = 13, 9
+	at, contenders := 12, 0
+	for ; field(at) == opDelete || field(at) == opCheck; at += header + 4 + int(field(at+header)) + 4 { // with a path and a version
+		if path := packet[at+header+4:][:field(at+header)]; field(at) == opDelete && !strings.Contains(string(path), "/"+twinPrefix) {
+			contenders++
+		}
+	}
+	if contenders == 1 && len(packet) == at+header {
 		return opDelete
 	}
-	return field(8)
+	return opMulti
 }
 
 type tapped struct {

@@ -90,9 +90,7 @@ func TestNodeOfAnotherSessionIsNotAdopted(t *testing.T) {
 	l := s.newLock("a")
 	p.FailReplies(1)
 	acquireWithoutReply(t, p, l)
-	if err := c.Delete(l.dir+"/"+children(t, c, s, "a")[0], -1); err != nil {
-		t.Fatal(err)
-	}
+	deleteNodes(t, c, &lock{pair: pair{l.dir + "/" + children(t, c, s, "a")[0], l.dir + "/" + twinName(l.owner)}})
 	path, err := c.Create(l.dir+"/"+nodePrefix(l.request.Owner), nil, zk.FlagEphemeralSequential, zk.WorldACL(zk.PermAll))
 	if err != nil {
 		t.Fatal(err)

@@ -85,7 +85,7 @@ func (t *trial) run(b *backend) {
 	t.call("OpenSession", nil, func(ctx context.Context) (err error) {
 		opened, _, err = b.OpenSession(ctx, longTTL)
 		return err
-	}, opAuth, opGetData, opSetData, opCreate, opCreateContainer)
+	}, opAuth, opGetData, opSetData, opCreate, opCreateContainer, opMulti)
 	s := opened.(*session)
 	heartbeat := b.tree.heartbeat(s.ID())
 	t.check(t.stat(heartbeat).EphemeralOwner == s.ID() && s.Expiry().TTL == longTTL, "the server has not opened this session")
@@ -94,13 +94,15 @@ func (t *trial) run(b *backend) {
 	acquire := func(l *lock) func(context.Context) error {
 		return func(ctx context.Context) (err error) { number, err = l.Acquire(ctx); return err }
 	}
-	holds := func(l *lock) bool { return t.stat(l.dir).NumChildren == 1 && t.stat(l.path).Czxid == int64(number) }
+	holds := func(l *lock) bool {
+		return int(t.stat(l.dir).NumChildren) == len(l.paths()) && t.stat(l.path).Czxid == int64(number)
+	}
 	l := s.newLock("a")
 	l.request.Metadata = "holder"
 	t.call("Acquire", nil, acquire(l), opMulti)
 	t.check(holds(l), "Acquire has not acquired the lock with this number")
 	t.call("Acquire of a held lock", driver.ErrHeld, acquire(s.newLock("a")), opMulti, opGetChildren2, opDelete)
-	t.check(t.stat(l.dir).NumChildren == 1, "a refused attempt has left its node")
+	t.check(int(t.stat(l.dir).NumChildren) == len(l.paths()), "a refused attempt has left its node")
 
 	before := t.stat(heartbeat).Mzxid
 	t.call("Renew", nil, func(ctx context.Context) error { _, err := s.Renew(ctx); return err }, opSetData)
@@ -235,9 +237,7 @@ func TestRefusedWatchOfWaiter(t *testing.T) {
 	s, rival, c := newSessionWith(t, &Options{Root: root, Dial: p.dial}, addr), newSession(t, root, addr), operator(t, addr)
 	for i := range 8 {
 		held, l := mustAcquire(t, rival, "a"), mustEnqueue(t, s, "a")
-		if err := c.Delete(l.path, -1); err != nil {
-			t.Fatal(err)
-		}
+		deleteNodes(t, c, l)
 		mustRelease(t, held)
 		held = mustAcquire(t, rival, "a")
 		f := refusal(opGetChildren2)

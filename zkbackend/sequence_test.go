@@ -246,17 +246,17 @@ func TestNodesWithEqualNumbers(t *testing.T) {
 	addr, root := single(t), testRoot(t)
 	s, c := newSession(t, root, addr), operator(t, addr)
 	mustRelease(t, mustAcquire(t, s, "a")) // uses the numbers 0 and 1
-	twin := func(number int32) string {
+	equal := func(number int32) string {
 		t.Helper()
-		path, err := c.Create(fmt.Sprintf("%s/lock.twin.%010d", s.tree.lock("a"), number), nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
+		path, err := c.Create(fmt.Sprintf("%s/lock.equal.%010d", s.tree.lock("a"), number), nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return path
 	}
-	path := twin(3)
+	path := equal(5) // and the twin of the next node uses 3 and 4
 	l := mustEnqueue(t, s, "a")
-	if !strings.HasSuffix(l.path, ".0000000003") {
+	if !strings.HasSuffix(l.path, ".0000000005") {
 		t.Fatalf("%s does not have the same number as %s", l.path, path)
 	}
 	w := waiting(t, soon(t), l)
@@ -266,7 +266,7 @@ func TestNodesWithEqualNumbers(t *testing.T) {
 	if r := receive(t, w); r.err != nil {
 		t.Fatal(r.err)
 	}
-	twin(3)
+	equal(5)
 	mustBeGranted(t, l) // a younger node with the same number does not matter
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/zkbackend/internal/conn"
 )
 
 func TestNegotiatedTimeout(t *testing.T) {
@@ -97,7 +99,7 @@ func testExpiryCountsFromSendTime(t *testing.T) {
 	note := func(op int32) {
 		mu.Lock()
 		defer mu.Unlock()
-		if op == opCreate { // the first heartbeat
+		if op == opMulti { // the first heartbeat
 			op = opSetData
 		}
 		requests[op] = append(requests[op], time.Now())
@@ -284,20 +286,11 @@ func TestSessionSizeIsLimited(t *testing.T) {
 	addr := single(t)
 	s := newSession(t, testRoot(t), addr)
 	keepRenewing(t, s)
-	name := func(letter string) string { return strings.Repeat(letter, 450_000) }
-	for _, letter := range []string{"a", "b", "c"} { // the request for a first node would be too large
-		if err := s.tree.create(mustConn(t, s), s.tree.lock(name(letter)), nil, zk.FlagContainer); err != nil {
-			t.Fatal(err)
-		}
-	}
+	name := func(letter string) string { return strings.Repeat(letter, 20_000) }
+	s.size = maxSessionSize - 9*len(name("a")) // room for four nodes with their twins
 	mustBeFull := func() {
 		t.Helper()
-		l := s.newLock(name("d"))
-		_, err := l.Acquire(soon(t))
-		if err == nil {
-			mustRelease(t, l) // the end of the session would damage the server
-		}
-		if !task.IsPermanent(err) || !mentions(err, "too many locks") {
+		if _, err := s.newLock(name("d")).Acquire(soon(t)); !task.IsPermanent(err) || !mentions(err, "too many locks") {
 			t.Fatalf("Acquire on a full session: %.200v", err)
 		}
 	}
@@ -317,6 +310,22 @@ func TestSessionSizeIsLimited(t *testing.T) {
 	mustBeFull()
 	mustRelease(t, a)
 	mustAcquire(t, s, name("c"))
+}
+
+func TestFullSessionGetsASuccessor(t *testing.T) {
+	t.Parallel()
+	const locks = 1000 // of 3 kB each
+	b := newTestBackend(t, &Options{Root: testRoot(t)}, single(t))
+	c := newClient(t, b, longTTL)
+	if err := conn.ForNodes(locks, func(i int) error {
+		_, err := c.Lock(within(t, time.Minute), strconv.Itoa(i)+strings.Repeat("/", 500))
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if sessions, _, err := operator(t, single(t)).Children(b.tree.sessions()); err != nil || len(sessions) != 2 {
+		t.Errorf("the sessions are %q (%v), want two", sessions, err)
+	}
 }
 
 func TestForbiddenLockDoesNotFillSession(t *testing.T) {

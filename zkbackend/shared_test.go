@@ -144,13 +144,18 @@ func TestSharersWaitAcrossReconnect(t *testing.T) {
 }
 
 func TestDepartures(t *testing.T) {
-	stat := func(created, children int32) *zk.Stat {
-		return &zk.Stat{Cversion: 2*created - children, NumChildren: children}
+	stat := func(created, children int32) *zk.Stat { // of contenders without twins
+		return &zk.Stat{Cversion: 2*created - children, NumChildren: children, Version: created}
 	}
 	for _, created := range []int32{10, 1<<30 - 2, math.MaxInt32 - 6} { // the second makes Cversion wrap around
 		if n := departures(stat(created, 4), stat(created+5, 6)); n != 3 {
 			t.Errorf("after %d nodes: %d departures, want 3", created, n)
 		}
+	}
+	withTwins := stat(10+3*5, 4+2*5-3)
+	withTwins.Version = 10 + 5
+	if n := departures(stat(10, 4), withTwins); n != 3 {
+		t.Errorf("after five arrivals with twins: %d departures, want 3", n)
 	}
 	if n := departures(stat(math.MaxInt32, 4), stat(math.MaxInt32, 4)); n != math.MaxInt {
 		t.Errorf("with an exhausted counter: %d departures", n)

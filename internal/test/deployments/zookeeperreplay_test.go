@@ -3,9 +3,11 @@
 package deployments
 
 import (
-	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,39 +18,37 @@ import (
 )
 
 // These tests make a server replay the removal of directories over a snapshot that has their next nodes.
-// They need a version that then hides nodes, in DISTLOCK_ZOOKEEPER_CLASSPATH. See docs/deploying/zookeeper.md.
+// ZooKeeper 3.9.6 then hides those nodes; see zkbackend/twin.go.
 
 // A replayBed is an ensemble of which one member will replay its log.
 type replayBed struct {
 	*testing.T
-	leader, damaged *testbed.Server // the same if there is only one
-	healthy         *testbed.Server // the other follower, if there are three
+	cluster          *testbed.Cluster
+	damaged, healthy *testbed.Server // the followers, at first
 }
 
-// newReplayBed starts servers that remove empty directories at this interval, in milliseconds.
-func newReplayBed(t *testing.T, servers int, interval string) replayBed {
+// newReplayBed starts servers with the settings of zoo_sample.cfg. If quick is set, they remove empty
+// directories and take snapshots more often, which only saves time.
+func newReplayBed(t *testing.T, quick bool) replayBed {
 	t.Helper()
-	t.Setenv("JAVA_TOOL_OPTIONS", "-Dznode.container.checkIntervalMs="+interval)
-	cluster := testbed.ZooKeeper(t, servers, testbed.Own(), testbed.Direct(), testbed.ZooKeeperSample(),
-		testbed.ZooKeeperConfig("snapCount=1000", "maxSessionTimeout=120000"))
-	b := replayBed{T: t, leader: cluster.Leader(t), damaged: cluster.Leader(t)}
-	for _, s := range cluster.Servers() {
-		if s != b.leader {
+	opts := []testbed.Option{testbed.Own(), testbed.Direct(), testbed.ZooKeeperSample(), testbed.ZooKeeperClassPath(zooKeeper39.path(t))}
+	if quick {
+		t.Setenv("JAVA_TOOL_OPTIONS", "-Dznode.container.checkIntervalMs=500")
+		opts = append(opts, testbed.QuickJIT(), testbed.ZooKeeperConfig("snapCount=1000"))
+	}
+	b := replayBed{T: t, cluster: testbed.ZooKeeper(t, members, opts...)}
+	leader := b.cluster.Leader(t)
+	for _, s := range b.cluster.Servers() {
+		if s != leader {
 			b.healthy, b.damaged = b.damaged, s
 		}
 	}
 	return b
 }
 
-func (b replayBed) client(addr string) *distlock.Client {
-	return openURL(b, "zookeeper://"+addr, distlock.WithTTL(2*time.Minute))
-}
-
-func (b replayBed) lock(c *distlock.Client, name string, opts ...distlock.LockOption) *distlock.Lock {
-	b.Helper()
-	l, err := c.Lock(b.Context(), name, opts...)
-	must(b, err)
-	return l
+// client returns a Client with the longest TTL that the servers grant.
+func (b replayBed) client(s *testbed.Server) *distlock.Client {
+	return openURL(b, "zookeeper://"+s.Addr(), distlock.WithTTL(40*time.Second))
 }
 
 // raw calls f with a new connection to the damaged member.
@@ -58,136 +58,214 @@ func (b replayBed) raw(f func(*zk.Conn)) {
 	f(c)
 }
 
-// waitEmpty waits until the server has removed all directories in dir, but not dir itself.
-func (b replayBed) waitEmpty(dir string) {
+// awaitRemoval waits until the leader has removed all containers that are empty now.
+func (b replayBed) awaitRemoval() {
 	b.raw(func(c *zk.Conn) {
-		eventually(b, "the server removes the directories in "+dir, func() bool {
-			children, _, err := c.Children(dir)
-			must(b, err)
-			return len(children) == 0
+		dir := "/" + testbed.Name(b)
+		_, err := c.CreateContainer(dir, nil, zk.FlagContainer, zk.WorldACL(zk.PermAll))
+		must(b, err)
+		_, err = c.Multi(&zk.CreateRequest{Path: dir + "/node", Acl: zk.WorldACL(zk.PermAll)}, &zk.DeleteRequest{Path: dir + "/node"})
+		must(b, err)
+		if !within(2*time.Minute, func() bool { exists, _, err := c.Exists(dir); return err == nil && !exists }) {
+			b.Fatal("the leader removes no containers")
+		}
+		eventually(b, "the leader has removed all empty directories", func() bool {
+			names, _, err := c.Children("/distlock/locks")
+			return err == nil && !slices.ContainsFunc(names, func(name string) bool {
+				_, stat, err := c.Exists("/distlock/locks/" + name)
+				return err != nil || stat.NumChildren == 0 && stat.Cversion > 0
+			})
 		})
 	})
 }
 
-// snapshot makes the damaged member write a snapshot. replay restarts it from there, and skips the rest of
-// the test unless that hides a node that has no protection.
+// snapshot makes the damaged member write a snapshot. replay restarts it, and makes it replay its whole log.
 func (b replayBed) snapshot() (replay func()) {
-	var restart func()
-	control := "/" + testbed.Name(b)
 	b.raw(func(c *zk.Conn) {
-		create := func(path string) *zk.CreateRequest {
-			return &zk.CreateRequest{Path: path, Acl: zk.WorldACL(zk.PermAll)}
-		}
-		_, err := c.Multi(create(control), &zk.DeleteRequest{Path: control}, create(control), create(control+"/node"))
-		must(b, err)
-		restart = b.damaged.SlowZooKeeperSnapshot(b, func() {
-			_, err := c.Set(control, nil, -1)
-			must(b, err)
+		replay = b.damaged.SlowZooKeeperSnapshot(b, func() {
+			var wg sync.WaitGroup
+			for range 100 {
+				wg.Go(func() { _, _ = c.Set("/", nil, -1) })
+			}
+			wg.Wait()
 		})
 	})
-	return func() {
-		restart()
-		b.raw(func(c *zk.Conn) {
-			children, _, err := c.Children(control)
-			if must(b, err); len(children) > 0 {
-				b.Skipf("%s hides no nodes", b.damaged.ZooKeeperVersion(b))
+	return replay
+}
+
+// replay hides nodes. The test would prove nothing if all of these locks' nodes were still listed.
+func (b replayBed) replay(held []*distlock.Lock) {
+	b.snapshot()()
+	b.raw(func(c *zk.Conn) {
+		for _, l := range held {
+			names, _, err := c.Children("/distlock/locks/" + l.Name())
+			if must(b, err); slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "lock.") }) {
+				b.Fatalf("%s does not hide the node of %s", b.damaged.ZooKeeperVersion(b), l.Name())
+			}
+		}
+	})
+}
+
+// loseHiddenNodes restarts the damaged member from a snapshot that lacks the hidden nodes.
+func (b replayBed) loseHiddenNodes() {
+	b.snapshot()
+	b.damaged.Stop(b)
+	b.damaged.Restart(b, true)
+}
+
+// elect makes the damaged member the leader, and lets it remove the directories that seem empty to it.
+func (b replayBed) elect() {
+	for leader := b.cluster.Leader(b); leader != b.damaged; leader = b.cluster.Leader(b) {
+		leader.Stop(b) // of two members with the same log, the one with the higher ID wins
+		b.cluster.Leader(b)
+		leader.Restart(b, true)
+	}
+	b.awaitRemoval()
+}
+
+// holdAgain makes each Client a writer, a reader and a holder of a semaphore, several times. The directories
+// have been removed before, and have had one holder since.
+func (b replayBed) holdAgain(clients ...*distlock.Client) (held []*distlock.Lock) {
+	const each = 5
+	kinds := [][]distlock.LockOption{nil, {distlock.Shared()}, {distlock.WithLimit(2)}}
+	names := make([]string, each*len(kinds)*len(clients))
+	for i := range names {
+		names[i] = fmt.Sprint("account-", i)
+		must(b, distlock.Do(b.Context(), clients[0], names[i], doNothing))
+	}
+	b.awaitRemoval()
+	for i, name := range names {
+		must(b, distlock.Do(b.Context(), clients[0], name, doNothing))
+		l, err := clients[i%len(clients)].Lock(b.Context(), name, kinds[i%len(kinds)]...)
+		must(b, err)
+		held = append(held, l)
+	}
+	return held
+}
+
+// enter returns how many of the locks a new Client of s gets. It gets none whose holder has not been told.
+func (b replayBed) enter(s *testbed.Server, held []*distlock.Lock) (got int) {
+	b.Helper()
+	rival := b.client(s)
+	defer rival.Close()
+	for _, h := range held {
+		l, err := rival.TryLock(b.Context(), h.Name())
+		if errors.Is(err, distlock.ErrHeld) {
+			continue
+		}
+		must(b, err)
+		if got++; h.Err() == nil {
+			b.Errorf("two holders at once of %s", h.Name())
+		}
+		must(b, l.Unlock())
+	}
+	return got
+}
+
+func TestZooKeeperReplay(t *testing.T) {
+	for _, events := range []struct {
+		name               string
+		quick, lose, elect bool
+	}{
+		{name: "default-settings"},
+		{name: "second-restart", quick: true, lose: true},
+		{name: "election", quick: true, elect: true},
+		{name: "second-restart-and-election", quick: true, lose: true, elect: true},
+	} {
+		t.Run(events.name, func(t *testing.T) {
+			b := newReplayBed(t, events.quick)
+			held := b.holdAgain(b.client(b.healthy), b.client(b.damaged))
+			b.replay(held)
+			if events.lose {
+				b.loseHiddenNodes()
+			}
+			if events.elect {
+				b.elect()
+			}
+			for _, s := range b.cluster.Servers() {
+				b.enter(s, held)
+			}
+			if lost := slices.IndexFunc(held, func(l *distlock.Lock) bool { return l.Err() != nil }); lost >= 0 && !events.lose {
+				t.Errorf("a hidden node has cost its lock: %v", held[lost].Err())
+			}
+			b.passOn(held)
+			for _, s := range b.cluster.Servers() {
+				if got := b.enter(s, held); got < len(held) {
+					t.Errorf("%d locks are stuck at %s", len(held)-got, s.Addr())
+				}
 			}
 		})
 	}
 }
 
-func (b replayBed) mustExclude(rival *distlock.Client, held *distlock.Lock) {
-	b.Helper()
-	switch _, err := rival.TryLock(b.Context(), held.Name()); {
-	case held.Err() != nil:
-		b.Error(held.Err())
-	case err == nil:
-		b.Errorf("two holders at once of %q", held.Name())
-	case !errors.Is(err, distlock.ErrHeld):
-		b.Error(err)
+// passOn releases the locks to waiters at the damaged member.
+func (b replayBed) passOn(held []*distlock.Lock) {
+	waiter := b.client(b.damaged)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for _, h := range held {
+		wg.Go(func() {
+			l, err := waiter.Lock(b.Context(), h.Name(), distlock.WithWait(patience))
+			switch {
+			case err != nil:
+				b.Errorf("a waiter is stuck: %v", err)
+				return
+			case h.Err() == nil:
+				b.Errorf("two holders at once of %s: a waiter has passed the holder", h.Name())
+			case l.Token() <= h.Token():
+				b.Errorf("%s has the token %v after %v", h.Name(), l.Token(), h.Token())
+			}
+			if err := l.Unlock(); err != nil {
+				b.Error(err)
+			}
+		})
+		eventually(b, "the waiter is in the queue", func() bool {
+			info, err := waiter.Inspect(b.Context(), h.Name())
+			return b.Failed() || h.Err() != nil || err == nil && info.Waiters == 1
+		})
+		_ = h.Unlock() // a leader that has lost the node reports the lock as lost
 	}
 }
 
-func TestZooKeeperReplay(t *testing.T) {
-	t.Run("one server", func(t *testing.T) { testReplay(newReplayBed(t, 1, "200")) })
-	t.Run("one follower", func(t *testing.T) { testReplay(newReplayBed(t, 3, "200")) })
+// A leader that has removed the directory of a hidden node cannot end that node's session.
+func TestZooKeeperReplayThenCrash(t *testing.T) {
+	b := newReplayBed(t, true)
+	c := newKillableClient(t, []string{b.healthy.Addr()})
+	held := b.holdAgain(c.Client)
+	b.replay(held)
+	b.elect()
+	l, err := c.Lock(t.Context(), "later")
+	must(t, err)
+	held = append(held, l)
+	must(t, c.network.Close())
+	eventually(t, "the locks of the crashed Client are free", func() bool { return b.enter(b.healthy, held) == len(held) })
 }
 
-func testReplay(b replayBed) {
-	ctx, c, proxy := b.Context(), b.client(b.leader.Addr()), b.damaged.Proxy(b)
+// The parents are containers, as releases up to 0.2.0 create them.
+func TestZooKeeperReplayUnderOlderRoot(t *testing.T) {
+	b := newReplayBed(t, true)
+	b.raw(func(c *zk.Conn) {
+		_, err := c.Create("/distlock", nil, 0, zk.WorldACL(zk.PermAll))
+		must(t, err)
+		for _, dir := range []string{"/distlock/locks", "/distlock/done"} {
+			_, err := c.CreateContainer(dir, nil, zk.FlagContainer, zk.WorldACL(zk.PermAll))
+			must(t, err)
+		}
+	})
+	c := b.client(b.healthy)
 	runJob := func(c *distlock.Client) bool {
-		ran, err := distlock.Once(ctx, c, "job", time.Hour, func(context.Context, *distlock.Lock) error { return nil })
-		must(b, err)
+		ran, err := distlock.Once(t.Context(), c, "job", time.Hour, doNothing)
+		must(t, err)
 		return ran
 	}
-	for _, name := range []string{"first", "reader", "later"} {
-		must(b, b.lock(c, name).Unlock())
-	}
 	runJob(c)
-	_, err := c.Forget(ctx, "job")
-	must(b, err)
-	b.waitEmpty("/distlock/locks")
-	b.waitEmpty("/distlock/done")
-
+	_, err := c.Forget(t.Context(), "job")
+	must(t, err)
+	held := b.holdAgain(c)
 	runJob(c)
-	first, reader := b.lock(c, "first"), b.lock(c, "reader", distlock.Shared())
-	earlier := b.lock(c, "later", distlock.Shared())
-	later := b.lock(b.client(proxy.Addr()), "later", distlock.Shared())
-	replay := b.snapshot()
-	rival, entered := b.client(b.damaged.Addr()), make(chan error, 1)
-	go func() {
-		_, err := rival.Lock(ctx, "later")
-		entered <- err
-	}()
-	eventually(b, "the waiter is in the queue", func() bool {
-		info, err := c.Inspect(ctx, "later")
-		return err == nil && info.Waiters == 1
-	})
-	must(b, earlier.Unlock())
-	proxy.Refuse() // so that the waiter is back before the holder
-	replay()
-
-	if runJob(rival) {
-		b.Error("the job has run twice")
+	b.replay(held)
+	b.loseHiddenNodes()
+	if b.enter(b.damaged, held); runJob(b.client(b.damaged)) {
+		t.Error("the job has run twice")
 	}
-	b.mustExclude(rival, first)
-	b.mustExclude(rival, reader)
-	if must(b, later.Err()); len(entered) > 0 {
-		must(b, <-entered)
-		b.Fatal("two holders at once: a waiter has passed the hidden node")
-	}
-	proxy.Heal()
-	eventually(b, "the holder of the hidden node loses its lock", func() bool { return later.Err() != nil })
-	eventually(b, "the waiter gets the lock", func() bool { return len(entered) > 0 })
-	must(b, <-entered)
-}
-
-// As the leader, the damaged member removes the seemingly empty directory on all servers.
-func TestZooKeeperReplayThenElection(t *testing.T) {
-	b := newReplayBed(t, 3, "12000") // the holder reconnects before the removal
-	c := b.client(b.healthy.Addr())
-	must(t, b.lock(c, "a").Unlock())
-	b.waitEmpty("/distlock/locks")
-	earlier, held := b.lock(c, "a", distlock.Shared()), b.lock(c, "a", distlock.Shared())
-	must(t, earlier.Unlock())
-	b.snapshot()()
-	b.mustExclude(b.client(b.healthy.Addr()), held)
-	b.leader.Stop(t) // of two members with the same log, the one with the higher ID wins
-	eventually(t, "the holder loses its lock", func() bool { return held.Err() != nil })
-	if !strings.Contains(held.Err().Error(), "hides") {
-		t.Errorf("the lock is lost for another reason: %v", held.Err())
-	}
-}
-
-// With the settings that docs/deploying/zookeeper.md gives, not even a later node is hidden.
-func TestZooKeeperReplayWithKeptDirectories(t *testing.T) {
-	b := newReplayBed(t, 3, "2147483647")
-	b.snapshot()() // other versions skip the test before the long wait
-	c := b.client(b.leader.Addr())
-	must(t, b.lock(c, "a").Unlock())
-	time.Sleep(65 * time.Second) // by default, the directory would be gone after a minute
-	must(t, b.lock(c, "a").Unlock())
-	held := b.lock(c, "a")
-	b.snapshot()()
-	b.mustExclude(b.client(b.damaged.Addr()), held)
 }

@@ -33,8 +33,8 @@ var zookeeper = []mutant{
 		pkg:  "./zkbackend", test: "TestNodeOfAnotherSessionIsNotAdopted",
 		edits: []edit{{
 			file: "zkbackend/orphan.go",
-			old:  `case stat.EphemeralOwner == l.session.ID():`,
-			new:  `default:`,
+			old:  ` && stat.EphemeralOwner == l.session.ID():`,
+			new:  ` && stat != nil:`,
 		}},
 	},
 	{
@@ -59,12 +59,12 @@ var zookeeper = []mutant{
 	},
 	{
 		name: "zookeeper/two-nodes",
-		bug:  "A client takes the lock although there are two nodes in the directory.",
+		bug:  "A client takes the lock although there are two contenders in the directory.",
 		pkg:  "./zkbackend", test: "TestConformance/fairness/arrival-order",
 		edits: []edit{{
 			file: "zkbackend/lock.go",
-			old:  `dir.NumChildren == 1`,
-			new:  `dir.NumChildren <= 2`,
+			old:  `int(dir.NumChildren) == len(l.paths())`,
+			new:  `int(dir.NumChildren) <= len(l.paths())+2`,
 		}},
 	},
 	{
@@ -93,8 +93,8 @@ var zookeeper = []mutant{
 		pkg:  "./zkbackend", test: "TestAcquireAndRelease",
 		edits: []edit{{
 			file: "zkbackend/lock.go",
-			old:  `path, dir.Mzxid`,
-			new:  `path, dir.Czxid`,
+			old:  `twin}, dir.Mzxid`,
+			new:  `twin}, dir.Czxid`,
 		}},
 	},
 	{
@@ -103,7 +103,7 @@ var zookeeper = []mutant{
 		pkg:  "./zkbackend", test: "TestOperatorDeletesNode/later",
 		edits: []edit{{
 			file: "zkbackend/lock.go",
-			old:  `s.watchLater(l.path)`,
+			old:  `s.watchLater(l.paths()...)`,
 			new:  ``,
 		}},
 	},
@@ -171,7 +171,7 @@ var zookeeper = []mutant{
 	{
 		name: "zookeeper/first-node-hidden",
 		bug:  "A server that replays its log can hide the first node of a directory.",
-		pkg:  "./zkbackend", test: "TestFirstNodeAndMarkAreReplayable",
+		pkg:  "./zkbackend", test: "TestNodesAreReplayable",
 		edits: []edit{{
 			file: "zkbackend/tree.go",
 			old:  `replayable(create.Path+firstNumber, create)`,
@@ -179,33 +179,63 @@ var zookeeper = []mutant{
 		}},
 	},
 	{
-		name: "zookeeper/hidden-holder",
-		bug:  "A holder keeps its lock although the server no longer lists its node.",
-		pkg:  "./zkbackend", test: "TestHiddenNode/exclusive",
+		name: "zookeeper/twin-ignored",
+		bug:  "A contender passes a twin whose node is hidden.",
+		pkg:  "./zkbackend", test: "TestHiddenHolderKeepsRivalsOut",
 		edits: []edit{{
-			file: "zkbackend/failover.go",
-			old:  `!found {`,
-			new:  `!found && false {`,
+			file: "zkbackend/layout.go",
+			old:  `return withTwins(nodes, children)`,
+			new:  `return withTwins(nodes, children)[:len(nodes)]`,
 		}},
 	},
 	{
-		name: "zookeeper/listed-only-once",
-		bug:  "A holder is not told if a new leader removes its directory after the reconnect.",
-		pkg:  "./zkbackend", test: "TestNodeUnlistedLater",
+		name: "zookeeper/twin-hidden",
+		bug:  "A server that replays its log can hide a twin.",
+		pkg:  "./zkbackend", test: "TestNodesAreReplayable",
 		edits: []edit{{
-			file: "zkbackend/failover.go",
-			old:  `time.After(pollPause +`,
-			new:  `time.After(time.Hour +`,
+			file: "zkbackend/tree.go",
+			old:  `zk.FlagEphemeral)), create`,
+			new:  `zk.FlagEphemeral))[2:], create`,
 		}},
 	},
 	{
-		name: "zookeeper/hidden-node-passed",
-		bug:  "A waiter passes a node that exists, but is no longer listed.",
-		pkg:  "./zkbackend", test: "TestHiddenNode",
+		name: "zookeeper/twin-not-watched",
+		bug:  "A holder is not told when a server that has lost its node removes the twin.",
+		pkg:  "./zkbackend", test: "TestOneOfPairIsDeleted/twin",
 		edits: []edit{{
-			file: "zkbackend/failover.go",
-			old:  `if seen.listedBy != c {`,
+			file: "zkbackend/lock.go",
+			old:  `s.watchLater(l.paths()...)`,
+			new:  `s.watchLater(l.path)`,
+		}},
+	},
+	{
+		name: "zookeeper/hidden-node-left",
+		bug:  "A hidden node outlives its twin, and blocks the lock at other servers.",
+		pkg:  "./zkbackend", test: "TestHiddenNodeDoesNotOutliveItsTwin",
+		edits: []edit{{
+			file: "zkbackend/twin.go",
+			old:  `min(created(stat), maxGuesses)`,
+			new:  `min(created(stat), 0)`,
+		}},
+	},
+	{
+		name: "zookeeper/lost-node-passed",
+		bug:  "A waiter gets the lock because another server has lost the node that it awaits.",
+		pkg:  "./zkbackend", test: "TestWaiterListsAgainOnNewConnection",
+		edits: []edit{{
+			file: "zkbackend/wait.go",
+			old:  `if l.listedBy != c {`,
 			new:  `if false {`,
+		}},
+	},
+	{
+		name: "zookeeper/both-refused",
+		bug:  "Two calls of TryLock refuse each other, and nobody gets the lock.",
+		pkg:  "./zkbackend", test: "TestRefusedAttemptGetsLockOfHolderThatLeaves",
+		edits: []edit{{
+			file: "zkbackend/lock.go",
+			old:  `l.leave(ctx, l.deleteBehindHolder)`,
+			new:  `l.Release(ctx)`,
 		}},
 	},
 	{
