@@ -71,7 +71,7 @@ func (b replayBed) awaitRemoval() {
 		}
 		eventually(b, "the leader has removed all empty directories", func() bool {
 			names, _, err := c.Children("/distlock/locks")
-			return err == nil && !slices.ContainsFunc(names, func(name string) bool {
+			return errors.Is(err, zk.ErrNoNode) || err == nil && !slices.ContainsFunc(names, func(name string) bool {
 				_, stat, err := c.Exists("/distlock/locks/" + name)
 				return err != nil || stat.NumChildren == 0 && stat.Cversion > 0
 			})
@@ -268,6 +268,8 @@ func TestZooKeeperReplayUnderOlderRoot(t *testing.T) {
 	runJob(c)
 	_, err := c.Forget(t.Context(), "job")
 	must(t, err)
+	b.awaitRemoval()
+	b.awaitRemoval() // of the parents, if they are empty
 	held := b.holdAgain(c)
 	runJob(c)
 	b.replay(held)
