@@ -4,7 +4,8 @@
 // newer, without SASL.
 //
 // A lock has one holder at a time even if a minority of the servers fails, and waiters get it in order of
-// arrival. Thousands of locks of a Client share one session, whose timeout is their TTL, so they are lost together.
+// arrival. The locks of a Client share one session, unless there are many thousands. Its timeout is their TTL, and
+// they are lost together.
 // docs/deploying/zookeeper.md has the settings, the exact promises, and what happens when a server fails.
 //
 // # Algorithm

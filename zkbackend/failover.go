@@ -21,7 +21,7 @@ func (s *session) SetUp(c *conn.Conn) error {
 	if err := s.deleteOrphans(c); err != nil {
 		return err
 	}
-	s.wakeWaiters() // first, since this server's word that a node is missing must let no waiter in
+	s.wakeWaiters() // first, or a node that only this server has lost would let the next waiter in
 	s.mu.Lock()
 	paths := slices.Collect(maps.Keys(s.nodes))
 	s.mu.Unlock()

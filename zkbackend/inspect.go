@@ -51,6 +51,7 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 		}
 		err = b.tree.deleteContender(c, b.tree.lock(name), holders[i].node)
 		if errors.Is(err, zk.ErrNoNode) {
+			deleted = deleted || errors.Is(err, errHalfGone)
 			return nil
 		}
 		deleted = deleted || err == nil || errors.Is(err, conn.ErrDisconnected)

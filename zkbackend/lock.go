@@ -3,6 +3,7 @@ package zkbackend
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,7 +31,7 @@ var _ driver.Queuer = (*lock)(nil)
 
 var (
 	errNodeDeleted = errors.New("zookeeper: somebody else deleted the lock's node")
-	errHolderLeft  = errors.New("zookeeper: the holder has left")
+	errOlderLeft   = errors.New("zookeeper: the older node has left")
 )
 
 // A lock is one attempt to acquire a lock: one node in the directory of the lock.
@@ -90,29 +91,35 @@ func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
 
 // Acquire joins the queue, and leaves it again if somebody else holds the lock.
 //
-// The first node of the queue may belong to another call of Acquire, which has been refused too. If both
-// left, nobody would get the lock. So a node leaves only while the first one exists, and otherwise looks again.
+// The older nodes may belong to other calls of Acquire, which have been refused too. If all left, nobody would
+// get the lock. So a node leaves only while an older one exists, and otherwise looks again.
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
-	for missing := ""; ; missing = l.holder {
+	var missed []string
+	for {
 		number, granted, err := l.Enqueue(ctx)
 		if granted || err != nil {
 			return number, err
 		}
+		older := l.holder
+		if len(missed)%2 == 1 { // if the lock changes hands quickly, the last waiter stays longer
+			older = l.predecessor
+		}
+		remove := func(c *conn.Conn) error { return l.deleteBehind(c, older) }
+		if slices.Contains(missed, older) { // it is still listed, so only the leader has lost it
+			remove = l.delete
+		}
 		held := &driver.HeldError{}
 		var wg sync.WaitGroup
 		wg.Go(func() { held.Metadata = l.readMetadata(ctx) }) // meanwhile, so it costs no round trip
-		if l.holder == missing {                              // it is still listed, so only the leader has lost it
-			err = l.Release(ctx)
-		} else {
-			err = l.leave(ctx, l.deleteBehindHolder)
-		}
+		err = l.leave(ctx, remove)
 		wg.Wait()
 		if err == nil || errors.Is(err, driver.ErrNotHeld) {
 			return 0, held
 		}
-		if !errors.Is(err, errHolderLeft) {
+		if !errors.Is(err, errOlderLeft) {
 			return 0, err
 		}
+		missed = append(missed, older)
 	}
 }
 
@@ -157,7 +164,7 @@ func (l *lock) join(c *conn.Conn) error {
 			return err
 		}
 	}
-	if l.node().justWrapped() { // after 2³¹ attempts; see sequence.go
+	if l.node().justWrapped() { // after 2³¹ nodes; see sequence.go
 		if alone, err = l.renumber(c); err != nil {
 			return err
 		}
@@ -186,8 +193,7 @@ func (l *lock) create(c *conn.Conn) (alone bool, err error) {
 	create := conn.Create(l.dir+"/"+nodePrefix(l.owner), []byte(l.request.Metadata), l.session.tree.acl, zk.FlagEphemeralSequential)
 	b := l.session.backend
 	before := b.numbers.Highest()
-	twin := l.dir + "/" + twinName(l.owner)
-	results, err := l.session.tree.createContender(c, twin, create, conn.TouchParent(l.dir))
+	results, twin, err := l.session.tree.createContender(c, l.owner, create, conn.TouchParent(l.dir))
 	if err != nil {
 		return false, err
 	}
@@ -195,8 +201,7 @@ func (l *lock) create(c *conn.Conn) (alone bool, err error) {
 	if err := b.numbers.Record(before, dir.Mzxid); err != nil {
 		b.warn(err)
 	}
-	if dir.Czxid == dir.Mzxid {
-		twin = ""
+	if twin == "" {
 		b.dirCreated(c, time.UnixMilli(dir.Mtime))
 	}
 	return l.adopt(results, twin), nil
@@ -266,19 +271,19 @@ func (l *lock) delete(c *conn.Conn) error {
 	return l.deleted(c, l.session.tree.deletePair(c, l.dir, l.pair))
 }
 
-// deleteBehindHolder is like delete, but returns errHolderLeft instead if l.holder no longer exists. It
+// deleteBehind is like delete, but returns errOlderLeft instead if the node older no longer exists. It
 // joins no batch, which that would fail.
-func (l *lock) deleteBehindHolder(c *conn.Conn) error {
+func (l *lock) deleteBehind(c *conn.Conn, older string) error {
 	if l.maybeDeleted { // then the node must not get the lock
 		return l.delete(c)
 	}
-	_, err := c.Transact(l.dir, append([]conn.Op{conn.Exists(l.holder)}, l.deletions()...)...)
+	_, err := c.Transact(l.dir, append([]conn.Op{conn.Exists(older)}, l.deletions()...)...)
 	failed, refused := errors.AsType[*conn.OpError](err)
 	switch {
 	case !refused:
 		return l.deleted(c, err)
 	case failed.Index == 0 && errors.Is(err, zk.ErrNoNode):
-		return errHolderLeft
+		return errOlderLeft
 	}
 	return l.delete(c)
 }

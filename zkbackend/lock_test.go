@@ -521,3 +521,24 @@ func TestRefusedAttemptGetsLockOfHolderThatLeaves(t *testing.T) {
 		t.Errorf("tokens out of order: %d after %d", number, held.czxid)
 	}
 }
+
+// Each holder leaves before the attempt can. It must not wait until the whole queue has had its turn.
+func TestRefusedAttemptLeavesBusyQueue(t *testing.T) {
+	t.Parallel()
+	p, root := new(tap), testRoot(t)
+	rival := newSession(t, root, single(t))
+	queue := []*lock{mustAcquire(t, rival, "a")}
+	for range 5 {
+		queue = append(queue, mustEnqueue(t, rival, "a"))
+	}
+	s := newSessionWith(t, &Options{Root: root, Dial: p.dial}, single(t))
+	p.on(func(op int32, _ []byte) error {
+		if n := p.count(opDelete); op == opDelete && n <= len(queue) {
+			return queue[n-1].Release(soon(t))
+		}
+		return nil
+	})
+	if _, err := s.newLock("a").Acquire(soon(t)); !errors.Is(err, driver.ErrHeld) || p.count(opDelete) != 2 {
+		t.Errorf("Acquire: %v after %d attempts to leave, want ErrHeld after 2", err, p.count(opDelete))
+	}
+}

@@ -48,8 +48,10 @@ func (n node) justWrapped() bool { return n.seq < math.MinInt32/2 }
 func created(dir *zk.Stat) int { return int(uint32(dir.Cversion+dir.NumChildren) / 2) }
 
 // departures returns how many nodes have left a directory between two stats, or math.MaxInt if its counter is
-// exhausted. A contender with a twin counts twice. Its arrival does not count, although that deletes a node: it
-// makes three creations and one write to the directory, where other contenders make one of each.
+// exhausted. A contender with a twin counts twice.
+//
+// When such a contender arrives, it creates three nodes and deletes one, which is no departure. Others create one
+// node. All write to the directory once, so the surplus of creations tells how many had twins.
 func departures(before, now *zk.Stat) int {
 	if created(now) == math.MaxInt32 {
 		return math.MaxInt

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-zookeeper/zk"
@@ -20,6 +21,8 @@ type session struct {
 	*conn.Session
 	backend *backend
 	tree    *tree
+
+	hasHeartbeat atomic.Bool // its node has been created
 
 	mu      sync.Mutex
 	nodes   map[string]*lock   // this session's locks, by the paths of their nodes and twins
@@ -76,11 +79,15 @@ func (s *session) heartbeat(c *conn.Conn) (again bool, err error) {
 // writeHeartbeat writes to the session's heartbeat node, and returns the send time.
 func (s *session) writeHeartbeat(c *conn.Conn) (sent time.Time, err error) {
 	path := s.tree.heartbeat(s.ID())
-	sent = time.Now()
-	if err = c.Apply(conn.Touch(path)); errors.Is(err, zk.ErrNoNode) {
+	if s.hasHeartbeat.Load() {
 		sent = time.Now()
-		err = s.tree.create(c, path, nil, zk.FlagEphemeral)
+		if err = c.Apply(conn.Touch(path)); !errors.Is(err, zk.ErrNoNode) {
+			return sent, err
+		}
 	}
+	sent = time.Now()
+	err = s.tree.createHeartbeat(c, path)
+	s.hasHeartbeat.Store(err == nil)
 	return sent, err
 }
 

@@ -99,7 +99,7 @@ func testExpiryCountsFromSendTime(t *testing.T) {
 	note := func(op int32) {
 		mu.Lock()
 		defer mu.Unlock()
-		if op == opMulti { // the first heartbeat
+		if op == opCreate { // the first heartbeat
 			op = opSetData
 		}
 		requests[op] = append(requests[op], time.Now())

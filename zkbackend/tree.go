@@ -37,36 +37,38 @@ func newTree(o Options) *tree {
 
 // createContender sends a transaction that ends with create and touchDir. If the directory is missing, the
 // transaction begins by creating it. So no directory is ever left unused, which ZooKeeper would not remove.
-// Otherwise it begins by creating the twin.
-func (t *tree) createContender(c *conn.Conn, twin string, create, touchDir conn.Op) ([]zk.MultiResponse, error) {
+// Otherwise it begins by creating the twin of owner, whose path createContender returns.
+func (t *tree) createContender(c *conn.Conn, owner string, create, touchDir conn.Op) ([]zk.MultiResponse, string, error) {
 	dir := touchDir.Path
 	missing, err := t.dirs.isMissing(c, dir)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	for guessed := true; ; guessed = false {
 		var ops []conn.Op
+		var twin string
 		if missing {
 			createDir := conn.Create(dir, nil, t.acl, zk.FlagContainer)
 			ops = slices.Concat([]conn.Op{createDir}, replayable(create.Path+firstNumber, create), []conn.Op{touchDir})
 		} else {
+			twin = dir + "/" + twinName(owner)
 			ops = append(replayable(twin, conn.Create(twin, nil, t.acl, zk.FlagEphemeral)), create, touchDir)
 		}
 		results, err := c.Batch(dir, ops...)
 		switch {
 		case err == nil:
 			t.dirs.record(missing)
-			return results, nil
+			return results, twin, nil
 		case missing && errors.Is(err, zk.ErrNoNode):
 			if err := t.ensureDir(c, t.locks()); err != nil {
-				return nil, err
+				return nil, "", err
 			}
 		case missing && errors.Is(err, zk.ErrNodeExists), missing && guessed && errors.Is(err, zk.ErrNoAuth):
 			missing = false
 		case errors.Is(err, zk.ErrNoNode):
 			missing = true
 		default:
-			return nil, err
+			return nil, "", err
 		}
 	}
 }
@@ -98,17 +100,12 @@ func (g *dirGuess) record(missing bool) {
 	}
 }
 
-// create creates a node and its missing parents. An ephemeral node is replayable: if a leader hid it, and
-// removed its directory, that leader could not end the node's session.
+// create creates a node and its missing parents.
 func (t *tree) create(c *conn.Conn, node string, data []byte, flags int32) error {
 	for {
 		acl, err := t.aclFor(c, node)
-		switch create := conn.Create(node, data, acl, flags); {
-		case err != nil:
-		case flags == zk.FlagEphemeral:
-			_, err = c.Transact(node, replayable(node, create)...)
-		default:
-			err = c.Apply(create)
+		if err == nil {
+			err = c.Apply(conn.Create(node, data, acl, flags))
 		}
 		if !errors.Is(err, zk.ErrNoNode) || path.Dir(node) == "/" {
 			return err

@@ -21,7 +21,7 @@ import (
 // creation (see DataTree.createNode in the server's source).
 //
 // Such a node is hidden: it can be read, watched and deleted, but its directory neither lists nor counts it.
-// The server's next snapshot lacks it, so after another restart that server has lost the node.
+// The server's next snapshot lacks it, so a server that loads that snapshot has lost the node.
 //
 // A node is safe if the transaction that creates it deletes its path first. That needs the path, and the number
 // of a sequential node is known in advance only in a new directory. So every later node has a twin without a
@@ -72,8 +72,8 @@ func (p pair) paths() []string {
 	return slices.DeleteFunc([]string{p.path, p.twin}, func(path string) bool { return path == "" })
 }
 
-// maxGuesses limits the search for a hidden node. A node is hidden only if it was created within one snapshot
-// after its directory, so its number is small.
+// maxGuesses limits the search for a hidden node. Such a node is at most one snapshot younger than its
+// directory, so only a very busy lock has a larger number by then.
 const maxGuesses = 4096
 
 // findPair returns the paths of a listed contender. If the server lists only the twin, findPair tries
@@ -113,7 +113,10 @@ func (p pair) deletions() (ops []conn.Op) {
 	return ops
 }
 
-// deletePair deletes a node and its twin. If one of them is missing, it deletes the other and returns zk.ErrNoNode.
+// errHalfGone says that only one of a pair was left to delete.
+var errHalfGone = fmt.Errorf("%w: only a node or its twin was left", zk.ErrNoNode)
+
+// deletePair deletes a node and its twin. If one of them is missing, it deletes the other and returns errHalfGone.
 func (t *tree) deletePair(c *conn.Conn, dir string, p pair) error {
 	ops := p.deletions()
 	_, err := c.Batch(dir, ops...)
@@ -121,21 +124,20 @@ func (t *tree) deletePair(c *conn.Conn, dir string, p pair) error {
 	if !ok || len(ops) == 1 || !errors.Is(err, zk.ErrNoNode) {
 		return err
 	}
-	var rest error
-	if failed.Index == 1 {
-		rest = c.Apply(conn.Delete(p.path))
-	} else {
+	other := p.path
+	if failed.Index == 0 {
+		other = p.twin
 		// If only the leader has lost the node, other servers still have it. Creating it makes the leader
 		// accept its deletion, which then reaches them.
-		_, rest = c.Transact(dir, conn.Delete(p.twin), conn.Create(p.path, nil, t.acl, zk.FlagEphemeral), conn.Delete(p.path))
-		if _, refused := errors.AsType[*conn.OpError](rest); refused && !errors.Is(rest, zk.ErrNoNode) { // by a quota, say
-			rest = c.Apply(conn.Delete(p.twin))
+		_, err := c.Transact(dir, conn.Create(p.path, nil, t.acl, zk.FlagEphemeral), conn.Delete(p.path))
+		if _, refused := errors.AsType[*conn.OpError](err); err != nil && !refused {
+			return err
 		}
 	}
-	if rest != nil {
-		return rest
+	if err := c.Apply(conn.Delete(other)); err != nil {
+		return err
 	}
-	return err
+	return errHalfGone
 }
 
 // deleteContender deletes the nodes of a listed contender.
@@ -147,6 +149,21 @@ func (t *tree) deleteContender(c *conn.Conn, dir string, n node) error {
 	return t.deletePair(c, dir, p)
 }
 
+// createHeartbeat creates a heartbeat node that no replay can hide. A leader that hid it could remove its
+// directory, and would then fail to end its session.
+//
+// The first creation is a request of its own. In a transaction, a follower would not say why it refuses a local session.
+func (t *tree) createHeartbeat(c *conn.Conn, path string) error {
+	if err := t.create(c, path, nil, zk.FlagEphemeral); err != nil && !errors.Is(err, zk.ErrNodeExists) {
+		return err
+	}
+	acl, err := t.aclFor(c, path)
+	if err == nil {
+		_, err = c.Transact(path, conn.Delete(path), conn.Create(path, nil, acl, zk.FlagEphemeral))
+	}
+	return err
+}
+
 // pinName is not the name of any lock's directory, nor of a directory of marks.
 const pinName = ".pin"
 
@@ -155,14 +172,10 @@ const pinName = ".pin"
 func (t *tree) pin(c *conn.Conn) error {
 	parents := []string{t.locks(), t.done()}
 	return conn.ForNodes(len(parents), func(i int) error {
-		pin := parents[i] + "/" + pinName
-		_, _, err := c.Get(pin)
-		if errors.Is(err, zk.ErrNoNode) {
-			err = t.create(c, pin, nil, zk.FlagPersistent)
-		}
+		err := c.Apply(conn.Create(parents[i]+"/"+pinName, nil, t.acl, zk.FlagPersistent))
 		if errors.Is(err, conn.ErrDisconnected) {
 			return err
 		}
-		return nil // a refusal must not keep the client from its locks
+		return nil // the pin exists, the parent does not, or the client may not create it
 	})
 }

@@ -20,12 +20,13 @@ type waiter struct {
 	wake chan struct{} // tells Wait to check the state again
 
 	// Set by findPlace.
-	cue      share.Cue
-	holder   string   // path of the first node in the queue
-	negative string   // path of an older node that, by its number, comes after this one; see giveWay
-	listed   *zk.Stat // of the directory
-	surplus  int      // at least so many nodes of that list must go before a semaphore has room
-	listedBy *conn.Conn
+	cue         share.Cue
+	holder      string   // path of the first node in the queue
+	predecessor string   // path of the node just before this one
+	negative    string   // path of an older node that, by its number, comes after this one; see giveWay
+	listed      *zk.Stat // of the directory
+	surplus     int      // at least so many nodes of that list must go before a semaphore has room
+	listedBy    *conn.Conn
 
 	// Guarded by session.mu.
 	awaited    string // path of the node that the cue is about, or of the directory; "" if the cue has come
@@ -75,6 +76,13 @@ func (l *lock) findPlace(c *conn.Conn, list lister) error {
 	}
 	own := l.node()
 	place := placeOf(own, queue)
+	if place >= 0 && queue[place].loneTwin() { // the node is hidden, or gone
+		if _, _, err := c.Get(l.path); errors.Is(err, zk.ErrNoNode) {
+			place = -1
+		} else if err != nil {
+			return err
+		}
+	}
 	if place < 0 {
 		l.session.NodeDeleted(l.path)
 		return errNodeDeleted
@@ -95,7 +103,7 @@ func (l *lock) findPlace(c *conn.Conn, list lister) error {
 		return nil
 	}
 
-	l.holder = l.dir + "/" + ahead[0].name
+	l.holder, l.predecessor = l.dir+"/"+ahead[0].name, l.dir+"/"+ahead[place-1].name
 	awaited := l.dir
 	if cue != share.AnyLeaves {
 		awaited += "/" + ahead[owner].name

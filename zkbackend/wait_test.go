@@ -87,9 +87,7 @@ func TestOwnNodeIsMissingFromQueue(t *testing.T) {
 	addr, root, p := single(t), testRoot(t), new(tap)
 	mustAcquire(t, newSession(t, root, addr), "a")
 	l, c := newSessionWith(t, &Options{Root: root, Dial: p.dial}, addr).newLock("a"), operator(t, addr)
-	p.once(opGetChildren2, func() error {
-		return errors.Join(c.Delete(l.dir+"/"+nodeName(l.request.Owner, 4), -1), c.Delete(l.dir+"/"+twinName(l.request.Owner), -1))
-	})
+	p.once(opGetChildren2, func() error { return c.Delete(l.dir+"/"+nodeName(l.request.Owner, 4), -1) })
 	if _, granted, err := l.Enqueue(soon(t)); granted || !errors.Is(err, errNodeDeleted) {
 		t.Errorf("Enqueue: %v, %v", granted, err)
 	}

@@ -260,21 +260,40 @@ func TestZooKeeperReplayUnderOlderRoot(t *testing.T) {
 		}
 	})
 	c := b.client(b.healthy)
-	runJob := func(c *distlock.Client) bool {
-		ran, err := distlock.Once(t.Context(), c, "job", time.Hour, doNothing)
+	runJob := func(c *distlock.Client, name string) bool {
+		ran, err := distlock.Once(t.Context(), c, name, time.Hour, doNothing)
 		must(t, err)
 		return ran
 	}
-	runJob(c)
-	_, err := c.Forget(t.Context(), "job")
+	runJob(c, "earlier")
+	_, err := c.Forget(t.Context(), "earlier")
 	must(t, err)
 	b.awaitRemoval()
 	b.awaitRemoval() // of the parents, if they are empty
-	held := b.holdAgain(c)
-	runJob(c)
+
+	held, err := c.Lock(t.Context(), "account")
+	must(t, err)
+	runJob(c, "job")
+	b.snapshot()()
+	b.loseHiddenNodes()
+	if b.enter(b.damaged, []*distlock.Lock{held}); runJob(b.client(b.damaged), "job") {
+		t.Error("the job has run twice")
+	}
+}
+
+// The leader has lost the nodes that it is asked to remove, but the other servers still have them.
+func TestZooKeeperReplayThenForceUnlock(t *testing.T) {
+	b := newReplayBed(t, true)
+	held := b.holdAgain(b.client(b.healthy))
 	b.replay(held)
 	b.loseHiddenNodes()
-	if b.enter(b.damaged, held); runJob(b.client(b.damaged)) {
-		t.Error("the job has run twice")
+	b.elect()
+	operators := []*distlock.Client{b.client(b.damaged), b.client(b.healthy)}
+	for i, l := range held {
+		must(t, operators[i%2].ForceUnlock(t.Context(), l.Name(), l.Token()))
+		eventually(t, "the holder is told", func() bool { return l.Err() != nil })
+	}
+	for _, s := range b.cluster.Servers() {
+		eventually(t, "the locks are free", func() bool { return b.enter(s, held) == len(held) })
 	}
 }

@@ -234,8 +234,8 @@ var zookeeper = []mutant{
 		pkg:  "./zkbackend", test: "TestRefusedAttemptGetsLockOfHolderThatLeaves",
 		edits: []edit{{
 			file: "zkbackend/lock.go",
-			old:  `l.leave(ctx, l.deleteBehindHolder)`,
-			new:  `l.Release(ctx)`,
+			old:  `slices.Contains(missed, older)`,
+			new:  `!slices.Contains(missed, older)`,
 		}},
 	},
 	{
