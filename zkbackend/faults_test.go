@@ -156,7 +156,7 @@ func testOnlyServerStalls(t *testing.T) {
 			if during == "the handshake" {
 				stalled.Cut()
 			} else {
-				requests.once(opSetData, func() error { stalled.Cut(); return nil })
+				requests.once(opCreate, func() error { stalled.Cut(); return nil })
 			}
 			var dials atomic.Int32
 			b := newTestBackend(t, &Options{Root: testRoot(t), Dial: func(ctx context.Context, network, direct string) (net.Conn, error) {

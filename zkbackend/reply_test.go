@@ -85,7 +85,7 @@ func (t *trial) run(b *backend) {
 	t.call("OpenSession", nil, func(ctx context.Context) (err error) {
 		opened, _, err = b.OpenSession(ctx, longTTL)
 		return err
-	}, opAuth, opGetData, opSetData, opCreate, opCreateContainer, opMulti)
+	}, opAuth, opGetData, opCreate, opCreateContainer, opMulti)
 	s := opened.(*session)
 	heartbeat := b.tree.heartbeat(s.ID())
 	t.check(t.stat(heartbeat).EphemeralOwner == s.ID() && s.Expiry().TTL == longTTL, "the server has not opened this session")

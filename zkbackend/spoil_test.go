@@ -79,7 +79,7 @@ var replySpoils = map[string]spoil{
 	"no results": func(r []byte, _ int) []byte { return withBody(r, endOfResults) },
 	"other results": func(r []byte, n int) []byte {
 		one := [][]byte{result(opCheck), result(opError, 0, 0, 0, 0), result(opCreate, 0, 0, 0, 1, '/')}[n%3]
-		return withBody(r, one, one, endOfResults)
+		return withBody(r, one, one, one, one, endOfResults) // no transaction has as many of one kind
 	},
 	"only the stat": func(r []byte, _ int) []byte {
 		return withBody(r, int32s(0), r[max(len(r)-statSize, 0):])
