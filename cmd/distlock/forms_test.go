@@ -68,11 +68,8 @@ func showsNoPassword(t *testing.T, output string) {
 // socketServer returns a Redis with a password, which also listens on a unix socket.
 func socketServer(t *testing.T) (server *testbed.Server, socket string) {
 	socket = "/tmp/distlock-" + rand.Text()[:10] + ".sock" // t.TempDir can be too long for a socket
-	server = testbed.Redis(t, testbed.Own(), testbed.RedisPassword(passwordWith("")), testbed.RedisArgs("--unixsocket", socket))
+	server = testbed.Redis(t, testbed.Own(), testbed.Process(), testbed.RedisPassword(passwordWith("")), testbed.RedisArgs("--unixsocket", socket))
 	t.Cleanup(func() { os.Remove(socket) })
-	if _, err := os.Stat(socket); err != nil {
-		t.Skip("the socket needs DISTLOCK_TESTBED=processes")
-	}
 	return server, socket
 }
 

@@ -36,9 +36,6 @@ func TestHoldMany(t *testing.T) {
 func TestHeldSize(t *testing.T) {
 	targettest.OnServers(t, func(t *testing.T, s *target.Target) {
 		t.Parallel()
-		if s.Servers[0].PID() == 0 {
-			t.Skip("the servers are not local processes")
-		}
 		s.Servers = s.Servers[:1] // each call of jcmd starts a JVM
 		size, err := s.Size(t.Context())
 		if err != nil {
@@ -52,7 +49,7 @@ func TestHeldSize(t *testing.T) {
 		if (size.Database > 0) != (s.Backend == "etcd") || size.Sockets < 1 {
 			t.Errorf("the server has a database of %v bytes and %v sockets", size.Database, size.Sockets)
 		}
-	})
+	}, testbed.Process())
 }
 
 func TestPipelineIsOneRoundTrip(t *testing.T) {

@@ -12,11 +12,12 @@ import (
 
 // Balancer returns HAProxy in TCP mode, in front of the servers at addrs. It gives each new connection to the next
 // server that accepts connections, as a frozen one still does. lines are added to its configuration, for example
-// for another health check. Balancer implies [Own], and needs the provider processes.
+// for another health check. Balancer implies [Own] and [Process].
 func Balancer(t testing.TB, addrs []string, lines ...string) *Server {
 	t.Helper()
 	return serve(t, "balancer", []Option{Own()}, func(ctx context.Context, b *Bed, _ options) (*group, error) {
-		if err := b.needProcesses("HAProxy"); err != nil {
+		b, err := b.forProcesses(ctx, "HAProxy")
+		if err != nil {
 			return nil, err
 		}
 		return b.start(ctx, 1, func(ports []int) ([]*Server, []io.Closer, error) {
@@ -60,11 +61,12 @@ listen servers
 	return c.String()
 }
 
-// Twemproxy returns twemproxy in front of the Redis server at addr. It implies [Own], and needs the provider processes.
+// Twemproxy returns twemproxy in front of the Redis server at addr. It implies [Own] and [Process].
 func Twemproxy(t testing.TB, addr string) *Server {
 	t.Helper()
 	return serve(t, "twemproxy", []Option{Own()}, func(ctx context.Context, b *Bed, _ options) (*group, error) {
-		if err := b.needProcesses("twemproxy"); err != nil {
+		b, err := b.forProcesses(ctx, "twemproxy")
+		if err != nil {
 			return nil, err
 		}
 		return b.start(ctx, 2, func(ports []int) ([]*Server, []io.Closer, error) {

@@ -175,6 +175,19 @@ func (b *Bed) local(ctx context.Context) (_ *Bed, err error) {
 	return b.localBed, err
 }
 
+// forProcesses returns the Bed for servers that cannot run in containers. With external servers, the
+// user wants none to be started, so it returns a *MissingError.
+func (b *Bed) forProcesses(ctx context.Context, what string) (*Bed, error) {
+	if b.name == "external" {
+		return nil, notExternal(what)
+	}
+	return b.local(ctx)
+}
+
+func notExternal(what string) error {
+	return &MissingError{What: what, Why: "the provider external cannot run it", Help: "set DISTLOCK_TESTBED=processes"}
+}
+
 func openLocal(ctx context.Context) (*Bed, error) {
 	return Open(ctx, Config{Provider: "processes", Log: io.Discard})
 }

@@ -66,6 +66,25 @@ func TestContainersUnreachable(t *testing.T) {
 	})
 }
 
+func TestContainersLeaveSomeServersToProcesses(t *testing.T) {
+	needContainers(t)
+	for name, start := range map[string]func(*testing.T) *Server{
+		"Redis": func(t *testing.T) *Server { return Redis(t, Own(), Process()) },
+		"etcd":  func(t *testing.T) *Server { return Etcd(t, 1, Own(), Process()).Servers()[0] },
+		"ZooKeeper with a snapshot": func(t *testing.T) *Server {
+			return ZooKeeper(t, 1, Own(), ZooKeeperCounters(map[string]int32{"/a": 7})).Servers()[0]
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := start(t)
+			if _, ok := s.inst.(*process); !ok {
+				t.Errorf("the server is a %T, want a process", s.inst)
+			}
+		})
+	}
+}
+
 // The release of Debian decides which Redis and ZooKeeper the local images contain.
 func TestContainersVersions(t *testing.T) {
 	needContainers(t)

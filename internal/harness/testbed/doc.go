@@ -22,6 +22,9 @@
 //   - auto, the default: containers if there is a container engine that has or can get the
 //     images, and a trial container shares 127.0.0.1 with the caller. Otherwise processes.
 //
+// With the provider containers, the servers that cannot run in one are local processes: Sentinel, proxies,
+// and those with the option [Process] or one that implies it. So no test is skipped for containers.
+//
 // # Images
 //
 // `make images`, `make bench` and "distlock bench" build the images that are missing, in about two minutes.
@@ -38,6 +41,8 @@
 // path with absolute paths. If it does not contain the server, tests fail. For an unpacked release:
 //
 //	DISTLOCK_TESTBED=processes DISTLOCK_ZOOKEEPER_CLASSPATH='/opt/zookeeper-3.9.5/lib/*' go test ./zkbackend
+//
+// [ZooKeeperClassPath] does the same for one cluster.
 //
 // # PostgreSQL
 //

@@ -22,11 +22,21 @@ func (b *Bed) Etcd(ctx context.Context, n int, opts ...Option) (*Cluster, error)
 	return g.cluster, nil
 }
 
+// forEtcd returns the Bed that can apply the options to etcd.
+func (b *Bed) forEtcd(ctx context.Context, o options) (*Bed, error) {
+	switch {
+	case o.process || o.etcdProgram != "":
+		return b.forProcesses(ctx, "etcd as a local process")
+	case b.provider == nil && o.etcdTLS != noTLS:
+		return nil, notExternal("etcd with TLS")
+	}
+	return b, nil
+}
+
 func (b *Bed) etcd(ctx context.Context, n int, o options) (*group, error) {
-	if o.etcdProgram != "" || b.provider == nil && o.etcdTLS != noTLS {
-		if err := b.needProcesses("etcd with a chosen program or TLS"); err != nil {
-			return nil, err
-		}
+	b, err := b.forEtcd(ctx, o)
+	if err != nil {
+		return nil, err
 	}
 	probe := etcdProbe{o.etcdTLS}
 	if b.provider == nil {

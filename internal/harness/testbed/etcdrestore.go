@@ -12,7 +12,7 @@ import (
 
 // RestoreEtcd kills all members, replaces their data with a snapshot and starts them again. etcdutl
 // is the path of that program. args are the arguments of its command "snapshot restore": the file,
-// and flags such as --bump-revision. It needs the provider processes.
+// and flags such as --bump-revision. It needs [Process].
 func (c *Cluster) RestoreEtcd(t testing.TB, etcdutl string, args ...string) {
 	t.Helper()
 	try(t, func(ctx context.Context) error {

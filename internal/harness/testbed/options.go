@@ -10,6 +10,7 @@ type Option func(*options)
 
 type options struct {
 	own       bool
+	process   bool
 	durable   bool
 	quickJIT  bool
 	cut       bool
@@ -44,6 +45,10 @@ type options struct {
 // isolate them. They stop at the end of the test. Programs that start servers with a Bed
 // do not share them either way.
 func Own() Option { return func(o *options) { o.own, o.cut = true, true } }
+
+// Process runs the servers as local processes, even if the provider is containers. Use it for a
+// server that shares a file or a socket with the test, or whose process the test examines.
+func Process() Option { return func(o *options) { o.process = true } }
 
 // Durable sets [Config.Durable] for these servers.
 func Durable() Option { return func(o *options) { o.durable = true } }
@@ -86,7 +91,7 @@ func ZooKeeperConfig(lines ...string) Option {
 }
 
 // ZooKeeperClassPath runs the ZooKeeper on a Java class path of absolute paths, such as
-// /opt/zookeeper/lib/*. It needs the provider processes. Default, and "": the class path in
+// /opt/zookeeper/lib/*. It implies [Process]. Default, and "": the class path in
 // DISTLOCK_ZOOKEEPER_CLASSPATH, or the installed ZooKeeper.
 func ZooKeeperClassPath(classPath string) Option {
 	return func(o *options) { o.zkClassPath = classPath }
@@ -105,13 +110,13 @@ func ZooKeeperSample() Option {
 func ZooKeeperOnePort() Option { return func(o *options) { o.zkOnePort = true } }
 
 // ZooKeeperTLS makes ZooKeeper accept only TLS from clients. They need [Server.TLSConfig], but no
-// certificate. It needs the provider processes.
+// certificate. It implies [Process].
 func ZooKeeperTLS() Option { return func(o *options) { o.zkTLS = serverTLS } }
 
 // ZooKeeperMutualTLS is like [ZooKeeperTLS], but clients must show a certificate, as ZooKeeper demands by default.
 func ZooKeeperMutualTLS() Option { return func(o *options) { o.zkTLS = mutualTLS } }
 
-// EtcdProgram runs the etcd server at an absolute path. It needs the provider processes. Default,
+// EtcdProgram runs the etcd server at an absolute path. It implies [Process]. Default,
 // and "": [EtcdBinary].
 func EtcdProgram(path string) Option { return func(o *options) { o.etcdProgram = path } }
 
@@ -131,7 +136,7 @@ func RedisArgs(args ...string) Option {
 }
 
 // RedisProgram runs another program than the redis-server in PATH, such as valkey-server. path
-// must be absolute. It needs the provider processes. Default, and "": redis-server.
+// must be absolute. It implies [Process]. Default, and "": redis-server.
 func RedisProgram(path string) Option { return func(o *options) { o.redisProgram = path } }
 
 // RedisPassword sets the password of the default user, on Sentinels too. Default: none.

@@ -44,7 +44,8 @@ func (b *Bed) RedisPair(ctx context.Context, opts ...Option) (primary, replica *
 }
 
 func (b *Bed) redisNodes(ctx context.Context, n int, o options) (*group, error) {
-	if err := b.supportsRedis(o); err != nil {
+	b, err := b.forRedis(ctx, o)
+	if err != nil {
 		return nil, err
 	}
 	if b.provider == nil {
@@ -64,11 +65,11 @@ func (b *Bed) redisNodes(ctx context.Context, n int, o options) (*group, error) 
 }
 
 func (b *Bed) redisPair(ctx context.Context, o options) (*group, error) {
-	if err := b.supportsRedis(o); err != nil {
+	b, err := b.forRedis(ctx, o)
+	if err != nil {
 		return nil, err
 	}
 	var g *group
-	var err error
 	if b.provider == nil {
 		g, err = b.external(ctx, kindRedis, "DISTLOCK_TESTBED_REDIS_PAIR", 2, redisReady)
 	} else {
@@ -100,22 +101,15 @@ func (b *Bed) redisPair(ctx context.Context, o options) (*group, error) {
 	return g, nil
 }
 
-// supportsRedis returns a *MissingError if the provider cannot apply the options.
-func (b *Bed) supportsRedis(o options) error {
-	if o.redisProgram != "" {
-		return b.needProcesses(o.redisProgram)
+// forRedis returns the Bed that can apply the options to Redis.
+func (b *Bed) forRedis(ctx context.Context, o options) (*Bed, error) {
+	switch {
+	case o.process || o.redisProgram != "":
+		return b.forProcesses(ctx, "Redis as a local process")
+	case b.provider == nil && (o.redisPassword != "" || o.redisUsers != nil || o.redisTLS != noTLS):
+		return nil, notExternal("Redis with a password, users or TLS")
 	}
-	if b.provider == nil && (o.redisPassword != "" || o.redisUsers != nil || o.redisTLS != noTLS) {
-		return b.needProcesses("Redis with a password, users or TLS")
-	}
-	return nil
-}
-
-func (b *Bed) needProcesses(what string) error {
-	if b.name == "processes" {
-		return nil
-	}
-	return &MissingError{What: what, Why: "the provider " + b.name + " cannot run it", Help: "set DISTLOCK_TESTBED=processes"}
+	return b, nil
 }
 
 func (b *Bed) redisServer(port int, o options) *Server {

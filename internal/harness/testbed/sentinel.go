@@ -32,7 +32,8 @@ type SentinelSet struct {
 
 func (b *Bed) redisSentinel(ctx context.Context, o options) (*group, error) {
 	// Sentinel must rewrite its configuration file. In a container, root owns that file.
-	if err := b.needProcesses("Redis with Sentinel"); err != nil {
+	b, err := b.forProcesses(ctx, "Redis with Sentinel")
+	if err != nil {
 		return nil, err
 	}
 	o = forReplication(o)

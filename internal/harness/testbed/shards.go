@@ -43,7 +43,8 @@ func (b *Bed) RedisCluster(ctx context.Context) ([]*Server, error) {
 
 // redisCluster starts the servers. The second half of the group's ports is for the cluster bus.
 func (b *Bed) redisCluster(ctx context.Context, replicasPerPrimary int, o options) (*group, error) {
-	if err := b.supportsRedis(o); err != nil {
+	b, err := b.forRedis(ctx, o)
+	if err != nil {
 		return nil, err
 	}
 	o = forReplication(o)

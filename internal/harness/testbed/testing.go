@@ -57,12 +57,9 @@ func RedisPair(t testing.TB, opts ...Option) (primary, replica *Server) {
 }
 
 // RedisSentinel returns a primary with two replicas and three Sentinels, ready for a failover. It
-// implies [Own], and skips the test if the servers run in containers.
+// implies [Own] and [Process].
 func RedisSentinel(t testing.TB, opts ...Option) *SentinelSet {
 	t.Helper()
-	if b, err := sharedBed(t); err == nil && b.name == "containers" {
-		t.Skip("testbed: Sentinel needs DISTLOCK_TESTBED=processes")
-	}
 	g := serve(t, "redis sentinel", append([]Option{Own()}, opts...), func(ctx context.Context, b *Bed, o options) (*group, error) {
 		return b.redisSentinel(ctx, o)
 	})
@@ -197,6 +194,9 @@ func serveOn(t testing.TB, b *Bed, what string, opts []Option, start func(contex
 			}
 		})
 		return g
+	}
+	if b.name == "processes" {
+		o.process = false // it changes nothing, so tests with and without it can share their servers
 	}
 	key := what + " " + o.key()
 	shared.mu.Lock()

@@ -23,17 +23,25 @@ func (b *Bed) ZooKeeper(ctx context.Context, n int, opts ...Option) (*Cluster, e
 	return g.cluster, nil
 }
 
-func (b *Bed) zooKeeper(ctx context.Context, n int, o options) (*group, error) {
-	if b.cfg.Provider == "auto" && b.name != "processes" && os.Getenv(zooKeeperClassPathVar) != "" {
+// forZooKeeper returns the Bed that can apply the options to ZooKeeper.
+func (b *Bed) forZooKeeper(ctx context.Context, o options) (*Bed, error) {
+	switch {
+	// The image lacks the jars for TLS. In a container, root would own the directory of a snapshot,
+	// and the server could not write there.
+	case o.process || o.zkClassPath != "" || o.zkTLS != noTLS || o.zkSnapshot != "":
+		return b.forProcesses(ctx, "ZooKeeper as a local process")
+	case b.cfg.Provider == "auto" && b.name != "processes" && os.Getenv(zooKeeperClassPathVar) != "":
 		return nil, fmt.Errorf("testbed: containers would ignore %s; set DISTLOCK_TESTBED to processes or containers", zooKeeperClassPathVar)
+	case b.provider == nil && (o.zkSample || o.zkOnePort):
+		return nil, notExternal("ZooKeeper with chosen settings")
 	}
-	if o.zkTLS != noTLS || o.zkClassPath != "" {
-		if err := b.needProcesses("ZooKeeper with TLS or a chosen class path"); err != nil {
-			return nil, err
-		}
-	}
-	if b.provider == nil && (o.zkSample || o.zkOnePort || o.zkSnapshot != "") {
-		return nil, b.needProcesses("ZooKeeper with chosen settings")
+	return b, nil
+}
+
+func (b *Bed) zooKeeper(ctx context.Context, n int, o options) (*group, error) {
+	b, err := b.forZooKeeper(ctx, o)
+	if err != nil {
+		return nil, err
 	}
 	if b.provider == nil {
 		g, err := b.external(ctx, kindZooKeeper, "DISTLOCK_TESTBED_ZOOKEEPER", 1, zooKeeperProbe{}.ready)

@@ -13,12 +13,12 @@ import (
 
 // SlowZooKeeperSnapshot calls write, which must make a transaction, until the server has taken a snapshot.
 // restart restarts the server as if that snapshot had begun before the first transaction, and were the latest.
-// So the server replays its whole log over the nodes in it. It needs [Own] and the provider processes.
+// So the server replays its whole log over the nodes in it. It needs [Own] and [Process].
 func (s *Server) SlowZooKeeperSnapshot(t testing.TB, write func()) (restart func()) {
 	t.Helper()
 	p, ok := s.inst.(*process)
 	if !ok {
-		t.Fatal("testbed: a slow snapshot needs DISTLOCK_TESTBED=processes")
+		t.Fatal("testbed: a slow snapshot needs the option Process")
 	}
 	prefix := filepath.Join(p.dir, "data", "version-2", "snapshot.") // then comes the zxid at its beginning
 	except := func(known ...string) []string {
@@ -48,7 +48,7 @@ func (s *Server) SlowZooKeeperSnapshot(t testing.TB, write func()) (restart func
 
 // ZooKeeperCounters starts the servers with persistent nodes at these paths. The number says
 // how many children a node has had, and so is the sequence number of the next one. No request can set it.
-// The nodes and their parents are open to everybody.
+// The nodes and their parents are open to everybody. It implies [Process].
 func ZooKeeperCounters(counters map[string]int32) Option {
 	return func(o *options) { o.zkSnapshot = zooKeeperSnapshot(counters) }
 }

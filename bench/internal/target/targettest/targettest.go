@@ -31,8 +31,8 @@ func Serve(t testing.TB, backend string, opts ...testbed.Option) *target.Target 
 }
 
 // OnServers runs fn once for each backend, on its servers.
-func OnServers(t *testing.T, fn func(t *testing.T, s *target.Target)) {
+func OnServers(t *testing.T, fn func(t *testing.T, s *target.Target), opts ...testbed.Option) {
 	for _, b := range []string{"redis", "redlock", "zookeeper", "etcd"} {
-		t.Run(b, func(t *testing.T) { fn(t, Serve(t, b)) })
+		t.Run(b, func(t *testing.T) { fn(t, Serve(t, b, opts...)) })
 	}
 }
