@@ -33,7 +33,7 @@ func (a Authority) IssueClient(name string) (cert, key string) {
 }
 
 // Certify gives a server with TLS a new certificate from issuer, and makes it trust the clients of these authorities. Redis
-// does so at once, a Sentinel is restarted for it, and the others wait for a restart. It needs [Own] and the provider processes.
+// does so at once, a Sentinel is restarted for it, and the others wait for a restart. It needs [Own] and [Process].
 func (s *Server) Certify(t testing.TB, issuer Authority, trusted ...Authority) {
 	t.Helper()
 	try(t, func(ctx context.Context) error {
