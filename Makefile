@@ -125,24 +125,27 @@ REDIS_8 := $(BIN)/redis-8.0
 VALKEY := $(BIN)/valkey-8.1
 ZOOKEEPER_3_8 := $(BIN)/zookeeper-3.8
 ZOOKEEPER_3_9 := $(BIN)/zookeeper-3.9
+POSTGRES_18 := $(BIN)/postgresql-18
+PGBOUNCER_1_26 := $(BIN)/pgbouncer-1.26
 class_path = '$1/lib/*:$1/zookeeper.jar'
 
 # The Debian suites that have these versions.
 SERVER_SUITE := trixie
 $(REDIS_6_0): SERVER_SUITE := bullseye
 $(ZOOKEEPER_3_8): SERVER_SUITE := bookworm
-$(ZOOKEEPER_3_9): SERVER_SUITE := forky
+$(ZOOKEEPER_3_9) $(POSTGRES_18) $(PGBOUNCER_1_26): SERVER_SUITE := forky
 
 ETCD_3_5 := $(BIN)/etcd-$(firstword $(ETCD_VERSIONS))
 ETCD_3_6 := $(BIN)/etcd-$(word 2,$(ETCD_VERSIONS))
 ETCD_NEWEST := $(BIN)/etcd-$(lastword $(ETCD_VERSIONS))
 ETCDUTL := $(BIN)/etcdutl-$(lastword $(ETCD_VERSIONS))
 
-DEPLOYED := $(REDIS_6_0) $(REDIS_8) $(VALKEY) $(ZOOKEEPER_3_8) $(ZOOKEEPER_3_9) \
+DEPLOYED := $(REDIS_6_0) $(REDIS_8) $(VALKEY) $(ZOOKEEPER_3_8) $(ZOOKEEPER_3_9) $(POSTGRES_18) $(PGBOUNCER_1_26) \
 	$(ETCD_3_5) $(ETCD_3_6) $(ETCD_NEWEST) $(ETCDUTL)
 DEPLOYMENTS_TEST = DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 \
 	DISTLOCK_REDIS_6_0=$(REDIS_6_0) DISTLOCK_REDIS_8=$(REDIS_8) DISTLOCK_VALKEY=$(VALKEY) \
 	DISTLOCK_ZOOKEEPER_3_8=$(call class_path,$(ZOOKEEPER_3_8)) DISTLOCK_ZOOKEEPER_3_9=$(call class_path,$(ZOOKEEPER_3_9)) \
+	DISTLOCK_POSTGRES_18=$(POSTGRES_18) DISTLOCK_PGBOUNCER_1_26=$(PGBOUNCER_1_26) \
 	DISTLOCK_ETCD_3_5=$(ETCD_3_5) DISTLOCK_ETCD_3_6=$(ETCD_3_6) DISTLOCK_ETCD_NEWEST=$(ETCD_NEWEST) DISTLOCK_ETCDUTL=$(ETCDUTL) \
 	$(GO) test -C internal/test/deployments -tags deployments -count=1
 
@@ -354,16 +357,25 @@ $(BIN)/etcdutl-%:
 	@GO=$(GO) internal/harness/testbed/etcdserver/build.sh $* $@ etcdutl
 
 $(BIN)/redis-%:
-	@echo "unpacking $(notdir $@) (once)"
-	@internal/harness/testbed/unpack-server.sh $(SERVER_SUITE) redis $* $@
+	$(call unpack,redis)
 
 $(BIN)/valkey-%:
-	@echo "unpacking $(notdir $@) (once)"
-	@internal/harness/testbed/unpack-server.sh $(SERVER_SUITE) valkey $* $@
+	$(call unpack,valkey)
 
 $(BIN)/zookeeper-%:
-	@echo "unpacking $(notdir $@) (once)"
-	@internal/harness/testbed/unpack-server.sh $(SERVER_SUITE) zookeeper $* $@
+	$(call unpack,zookeeper)
+
+$(BIN)/postgresql-%:
+	$(call unpack,postgresql)
+
+$(BIN)/pgbouncer-%:
+	$(call unpack,pgbouncer)
+
+# unpack takes a version of a server from the packages of SERVER_SUITE.
+define unpack
+@echo "unpacking $(notdir $@) (once)"
+@internal/harness/testbed/unpack-server.sh $(SERVER_SUITE) $1 $* $@
+endef
 
 # install builds a command and adds its version to the file name.
 define install

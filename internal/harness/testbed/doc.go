@@ -49,6 +49,7 @@
 // [Postgres], [PostgresStandby] and [PgBouncer] are local processes with every provider. They need
 // PostgreSQL 15 or newer and PgBouncer, which `make postgres` installs. Both refuse to run as root,
 // so root runs them as the user nobody. Pause and Kill reach all processes of a server.
+// [PostgresProgram] runs another version.
 //
 // # Tests
 //

@@ -37,6 +37,7 @@ type options struct {
 	zkSnapshot  string
 	zkCheck     time.Duration
 
+	postgresProgram  string
 	postgresSettings []string
 	postgresTLS      tlsMode
 }
@@ -157,6 +158,11 @@ func RedisTLS() Option { return func(o *options) { o.redisTLS = serverTLS } }
 // RedisMutualTLS is like [RedisTLS], but clients must show a certificate, as Redis demands by
 // default. [Server.TLSConfig] contains one.
 func RedisMutualTLS() Option { return func(o *options) { o.redisTLS = mutualTLS } }
+
+// PostgresProgram runs the postgres or the pgbouncer at an absolute path. PostgreSQL's tools must
+// be in the same directory, after links are followed. If the caller is root, the user nobody must
+// be able to reach it. Default, and "": the installed program.
+func PostgresProgram(path string) Option { return func(o *options) { o.postgresProgram = path } }
 
 // PostgresSettings adds settings of the form name=value, such as "fsync=off", to the configuration
 // file of PostgreSQL or [PgBouncer]. Values need no quotes. Default: the program's own defaults,

@@ -108,6 +108,7 @@ func (b *Bed) postgresStandby(ctx context.Context, primary *Server, o options) (
 	}
 	// A standby refuses to start with lower limits than its primary.
 	o.postgresSettings = slices.Concat(primary.spec.settings, o.postgresSettings)
+	o.postgresProgram = primary.spec.program
 	o.postgresTLS = max(o.postgresTLS, primary.tls)
 	g, err := b.start(ctx, 1, func(ports []int) ([]*Server, []io.Closer, error) {
 		link, err := faultproxy.New(primary.addr)
@@ -179,6 +180,7 @@ func (b *Bed) postgresServer(port int, o options) *Server {
 		kind:     kindPostgres,
 		name:     fmt.Sprintf("postgres-%d", b.serial()),
 		port:     port,
+		program:  o.postgresProgram,
 		settings: o.postgresSettings,
 		args: func(dir string) []string {
 			return []string{"-D", dir + "/data", "-c", "config_file=" + dir + "/" + postgresFile}
@@ -222,10 +224,11 @@ func (b *Bed) pgBouncer(ctx context.Context, server *Server, o options) (*group,
 	return b.start(ctx, 1, func(ports []int) ([]*Server, []io.Closer, error) {
 		const configFile, usersFile = "conf/pgbouncer.ini", "conf/users.txt"
 		s := &spec{
-			kind: kindPgBouncer,
-			name: fmt.Sprintf("pgbouncer-%d", b.serial()),
-			port: ports[0],
-			args: func(dir string) []string { return []string{dir + "/" + configFile} },
+			kind:    kindPgBouncer,
+			name:    fmt.Sprintf("pgbouncer-%d", b.serial()),
+			port:    ports[0],
+			program: o.postgresProgram,
+			args:    func(dir string) []string { return []string{dir + "/" + configFile} },
 			files: func(dir string) map[string]string {
 				lines := []string{
 					"[databases]",

@@ -94,6 +94,9 @@ func (p *postgresProcess) findPrograms() error {
 			return &MissingError{What: string(p.spec.kind), Why: name + " is not in PATH", Help: aptGet("procps util-linux")}
 		}
 	}
+	if p.spec.program != "" {
+		return p.useProgram(p.spec.program)
+	}
 	if p.spec.kind == kindPgBouncer {
 		program, err := findProxy("PgBouncer", "pgbouncer")
 		p.program = slices.Concat(p.asUser, program)
@@ -111,6 +114,24 @@ func (p *postgresProcess) findPrograms() error {
 	}
 	p.bin = filepath.Dir(initdb)
 	p.program = p.command("postgres")
+	return nil
+}
+
+// useProgram prepares the program of PostgresProgram.
+func (p *postgresProcess) useProgram(path string) error {
+	path, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return &MissingError{What: string(p.spec.kind), Why: "cannot run the program", Err: err, Help: "check its path"}
+	}
+	p.bin = filepath.Dir(path)
+	p.program = p.command(filepath.Base(path))
+	if argv := append(slices.Clone(p.asUser), "test", "-x", path); exec.Command(argv[0], argv[1:]...).Run() != nil {
+		return &MissingError{
+			What: string(p.spec.kind),
+			Why:  "the server's user may not run " + path,
+			Help: "root runs it as the user nobody, so keep it outside of private directories such as /root",
+		}
+	}
 	return nil
 }
 

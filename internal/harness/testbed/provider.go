@@ -35,7 +35,7 @@ type spec struct {
 	files func(dir string) map[string]string
 	jvm   string // flags for java
 
-	program   string // see RedisProgram and EtcdProgram
+	program   string // see RedisProgram, EtcdProgram and PostgresProgram
 	classPath string // see ZooKeeperClassPath
 	ownClock  bool   // see OwnClock
 

@@ -13,12 +13,13 @@
 // and ZooKeeper have three members with their usual timing. They are restarted one by one, and then their
 // leader is frozen. Behind HAProxy, the leader is also cut off from the other members, and a follower from its
 // clients. In front of Sentinel's servers, HAProxy has the check that docs/deploying/redis.md shows.
-// Redis 6.2 is not tested, since Debian has no package of it.
+// A row without a version runs the installed server. docs/reference/guarantees.md lists the versions.
 //
 // PostgreSQL runs alone with TLS, a role that may not create tables, and defaults that do not suit locks; behind PgBouncer
 // in transaction mode; and with a synchronous standby. It crashes, shuts down and terminates all connections. PgBouncer
 // restarts, and the standby replaces a frozen and a killed primary. Further tests promote an asynchronous standby, and
 // leave a former primary running. RUN='Postgres|(Conformance|Failover)/postgres' selects all of these.
+// Root runs PostgreSQL as the user nobody, so the rows of PostgreSQL 18 then need a checkout that all users can read.
 //
 // RUN=Failover/cluster selects tests, ARGS='-losses 3' shortens the test of lost writes, and -old-primaries
 // that of old primaries.

@@ -19,6 +19,8 @@ import (
 
 // postgresSetup says how a deployment of pgbackend differs from one server with default settings.
 type postgresSetup struct {
+	program, bouncer program // default: the installed PostgreSQL and PgBouncer
+
 	restricted bool // the server accepts only TLS and has defaults that do not suit locks; the role may not create tables
 	pooled     bool // clients know only the address of PgBouncer
 	standby    bool // there is a synchronous standby, and clients know both addresses
@@ -45,7 +47,7 @@ func postgres(setup postgresSetup) func(*testing.T, ...testbed.Option) deploymen
 
 // startPostgres leaves a standby asynchronous.
 func startPostgres(t *testing.T, setup postgresSetup, opts ...testbed.Option) *postgresDeployment {
-	opts = append(opts, testbed.Own())
+	opts = append(opts, testbed.Own(), testbed.PostgresProgram(setup.program.path(t)))
 	rights := "GRANT CREATE ON SCHEMA public TO " + appUser.name
 	if setup.restricted {
 		// With the longest delay of the WAL writer, a crash is sure to lose commits that have not waited for the disk.
@@ -59,7 +61,7 @@ func startPostgres(t *testing.T, setup postgresSetup, opts ...testbed.Option) *p
 	d.entrances = []*testbed.Server{d.primary}
 	switch {
 	case setup.pooled:
-		d.bouncer = testbed.PgBouncer(t, d.primary)
+		d.bouncer = testbed.PgBouncer(t, d.primary, testbed.PostgresProgram(setup.bouncer.path(t)))
 		d.entrances = []*testbed.Server{d.bouncer}
 	case setup.standby:
 		d.standby = testbed.PostgresStandby(t, d.primary)

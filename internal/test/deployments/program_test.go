@@ -18,6 +18,8 @@ const (
 	valkey         program = "DISTLOCK_VALKEY"
 	zooKeeper38    program = "DISTLOCK_ZOOKEEPER_3_8"
 	zooKeeper39    program = "DISTLOCK_ZOOKEEPER_3_9"
+	postgres18     program = "DISTLOCK_POSTGRES_18"
+	pgBouncer126   program = "DISTLOCK_PGBOUNCER_1_26"
 	etcd35         program = "DISTLOCK_ETCD_3_5"
 	etcd36         program = "DISTLOCK_ETCD_3_6"
 	newestEtcd     program = "DISTLOCK_ETCD_NEWEST"

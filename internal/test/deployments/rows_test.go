@@ -40,4 +40,6 @@ var rows = []row{
 	{"postgres-standby", postgres(postgresSetup{standby: true})},
 	{"postgres-pgbouncer", postgres(postgresSetup{pooled: true})},
 	{"postgres-restricted", postgres(postgresSetup{restricted: true})},
+	{"postgres-18-standby", postgres(postgresSetup{program: postgres18, standby: true})},
+	{"postgres-18-pgbouncer-1.26", postgres(postgresSetup{program: postgres18, bouncer: pgBouncer126, pooled: true})},
 }

@@ -18,6 +18,7 @@ func TestServerVersions(t *testing.T) {
 		},
 		"ZooKeeper 3.8": zooKeeper38.zooKeeperVersion,
 		"ZooKeeper 3.9": zooKeeper39.zooKeeperVersion,
+		"PostgreSQL 18": func(t *testing.T) string { return startPostgres(t, postgresSetup{program: postgres18}).version(t) },
 	} {
 		t.Run(want, func(t *testing.T) {
 			if got := version(t); !strings.HasPrefix(got, want+".") {
