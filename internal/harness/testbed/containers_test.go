@@ -1,7 +1,9 @@
 package testbed
 
 import (
+	"context"
 	"errors"
+	"io"
 	"os"
 	"strings"
 	"testing"
@@ -80,6 +82,36 @@ func TestContainersLeaveSomeServersToProcesses(t *testing.T) {
 			s := start(t)
 			if _, ok := s.inst.(*process); !ok {
 				t.Errorf("the server is a %T, want a process", s.inst)
+			}
+		})
+	}
+}
+
+func TestContainersForOwnServers(t *testing.T) {
+	needContainers(t)
+	for _, k := range kinds {
+		t.Setenv(images[k].variable, "")
+	}
+	b, err := Open(t.Context(), Config{Provider: "auto", Log: io.Discard})
+	check(t, err)
+	defer b.Close()
+	_, err = b.local(t.Context()) // while PATH is complete
+	check(t, err)
+	for name, c := range map[string]struct {
+		variable, value string
+		wantContainer   bool
+	}{
+		"installed Redis": {"DISTLOCK_IMAGE_REDIS", "", false},
+		"missing Redis":   {"PATH", t.TempDir(), true},
+		"chosen image":    {"DISTLOCK_IMAGE_REDIS", "mine", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv(c.variable, c.value)
+			g := serveOn(t, b, "redis", []Option{Own()}, func(ctx context.Context, b *Bed, o options) (*group, error) {
+				return b.redisNodes(ctx, 1, o)
+			})
+			if _, got := g.servers[0].inst.(*ctr); got != c.wantContainer {
+				t.Errorf("the server runs in a container: %v, want %v", got, c.wantContainer)
 			}
 		})
 	}

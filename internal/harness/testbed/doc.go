@@ -21,6 +21,8 @@
 //     front of these servers, but cannot pause, kill or restart them.
 //   - auto, the default: containers if there is a container engine that has or can get the
 //     images, and a trial container shares 127.0.0.1 with the caller. Otherwise processes.
+//     A test's [Own] servers are processes if their programs are installed and no image is chosen,
+//     since processes start much sooner.
 //
 // With the provider containers, the servers that cannot run in one are local processes: Sentinel, proxies,
 // and those with the option [Process] or one that implies it. So no test is skipped for containers.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,6 +34,11 @@ var images = map[kind]struct{ variable, registry string }{
 	kindRedis:     {"DISTLOCK_IMAGE_REDIS", "redis:"},
 	kindZooKeeper: {"DISTLOCK_IMAGE_ZOOKEEPER", "zookeeper:"},
 	kindEtcd:      {"DISTLOCK_IMAGE_ETCD", "quay.io/coreos/etcd:v"},
+}
+
+// imageChosen reports whether the environment names an image.
+func imageChosen() bool {
+	return slices.ContainsFunc(kinds, func(k kind) bool { return os.Getenv(images[k].variable) != "" })
 }
 
 const (

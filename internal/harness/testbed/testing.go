@@ -178,7 +178,7 @@ func serveOn(t testing.TB, b *Bed, what string, opts []Option, start func(contex
 				Help: "set DISTLOCK_TESTBED to another provider for this test",
 			})
 		}
-		g, err := start(t.Context(), b, o)
+		g, err := startOwn(t.Context(), b, o, start)
 		if err != nil {
 			giveUp(t, err)
 		}
@@ -222,6 +222,22 @@ func serveOn(t testing.TB, b *Bed, what string, opts []Option, start func(contex
 		giveUp(t, sg.err)
 	}
 	return sg.g
+}
+
+// startOwn starts the servers of one test. If the user has chosen neither containers nor an image, it prefers
+// processes: the tests start hundreds of such servers, and a container takes many times as long to start.
+func startOwn(ctx context.Context, b *Bed, o options, start func(context.Context, *Bed, options) (*group, error)) (*group, error) {
+	if b.cfg.Provider == "auto" && b.name == "containers" && !imageChosen() {
+		local, err := b.local(ctx)
+		if err != nil {
+			return nil, err
+		}
+		g, err := start(ctx, local, o)
+		if _, missing := errors.AsType[*MissingError](err); !missing {
+			return g, err
+		}
+	}
+	return start(ctx, b, o)
 }
 
 // giveUp ends a test that cannot get its servers. If a program is not installed, it skips
