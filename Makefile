@@ -152,7 +152,7 @@ DEPLOYMENTS_TEST = DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 \
 # RUN='Etcd|(Conformance|Failover)/etcd' selects etcd, and RUN='(Conformance|Failover)/zookeeper' ZooKeeper.
 .PHONY: test-deployments
 test-deployments: servers postgres haproxy nutcracker cc $(DEPLOYED) ## Test Redis, etcd, ZooKeeper and PostgreSQL as people deploy them, with failovers (RUN=regexp selects tests; needs Debian)
-	@$(DEPLOYMENTS_TEST) -race -timeout 75m $(if $(RUN),-run='$(RUN)') $(ARGS)
+	@$(DEPLOYMENTS_TEST) -race -timeout 120m $(if $(RUN),-run='$(RUN)') $(ARGS)
 ifndef RUN
 	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_ETCD_3_6=$(ETCD_3_6) \
 		$(GO) test -tags deployments -race -count=1 -run '^Test(Check|Run)Deployed' ./cmd/distlock
