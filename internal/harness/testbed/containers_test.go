@@ -1,7 +1,9 @@
 package testbed
 
 import (
+	"context"
 	"errors"
+	"io"
 	"os"
 	"strings"
 	"testing"
@@ -64,6 +66,55 @@ func TestContainersUnreachable(t *testing.T) {
 			t.Errorf("got %v, want %q", err, says)
 		}
 	})
+}
+
+func TestContainersLeaveSomeServersToProcesses(t *testing.T) {
+	needContainers(t)
+	for name, start := range map[string]func(*testing.T) *Server{
+		"Redis": func(t *testing.T) *Server { return Redis(t, Own(), Process()) },
+		"etcd":  func(t *testing.T) *Server { return Etcd(t, 1, Own(), Process()).Servers()[0] },
+		"ZooKeeper with a snapshot": func(t *testing.T) *Server {
+			return ZooKeeper(t, 1, Own(), ZooKeeperCounters(map[string]int32{"/a": 7})).Servers()[0]
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := start(t)
+			if _, ok := s.inst.(*process); !ok {
+				t.Errorf("the server is a %T, want a process", s.inst)
+			}
+		})
+	}
+}
+
+func TestContainersForOwnServers(t *testing.T) {
+	needContainers(t)
+	for _, k := range kinds {
+		t.Setenv(images[k].variable, "")
+	}
+	b, err := Open(t.Context(), Config{Provider: "auto", Log: io.Discard})
+	check(t, err)
+	defer b.Close()
+	_, err = b.local(t.Context()) // while PATH is complete
+	check(t, err)
+	for name, c := range map[string]struct {
+		variable, value string
+		wantContainer   bool
+	}{
+		"installed Redis": {"DISTLOCK_IMAGE_REDIS", "", false},
+		"missing Redis":   {"PATH", t.TempDir(), true},
+		"chosen image":    {"DISTLOCK_IMAGE_REDIS", "mine", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv(c.variable, c.value)
+			g := serveOn(t, b, "redis", []Option{Own()}, func(ctx context.Context, b *Bed, o options) (*group, error) {
+				return b.redisNodes(ctx, 1, o)
+			})
+			if _, got := g.servers[0].inst.(*ctr); got != c.wantContainer {
+				t.Errorf("the server runs in a container: %v, want %v", got, c.wantContainer)
+			}
+		})
+	}
 }
 
 // The release of Debian decides which Redis and ZooKeeper the local images contain.

@@ -21,6 +21,11 @@
 //     front of these servers, but cannot pause, kill or restart them.
 //   - auto, the default: containers if there is a container engine that has or can get the
 //     images, and a trial container shares 127.0.0.1 with the caller. Otherwise processes.
+//     A test's [Own] servers are processes if their programs are installed and no image is chosen,
+//     since processes start much sooner.
+//
+// With the provider containers, the servers that cannot run in one are local processes: Sentinel, proxies,
+// and those with the option [Process] or one that implies it. So no test is skipped for containers.
 //
 // # Images
 //
@@ -39,11 +44,14 @@
 //
 //	DISTLOCK_TESTBED=processes DISTLOCK_ZOOKEEPER_CLASSPATH='/opt/zookeeper-3.9.5/lib/*' go test ./zkbackend
 //
+// [ZooKeeperClassPath] does the same for one cluster.
+//
 // # PostgreSQL
 //
 // [Postgres], [PostgresStandby] and [PgBouncer] are local processes with every provider. They need
 // PostgreSQL 15 or newer and PgBouncer, which `make postgres` installs. Both refuse to run as root,
 // so root runs them as the user nobody. Pause and Kill reach all processes of a server.
+// [PostgresProgram] runs another version.
 //
 // # Tests
 //
