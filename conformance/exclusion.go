@@ -98,6 +98,12 @@ func mutualExclusion() []Case {
 			},
 		},
 		{
+			Name:  "exclusion/one-trylock-wins",
+			Rule:  "If several Clients call TryLock for a free lock at the same moment, one acquires it, also at unequal distances from the backend. If none does, none gets ErrHeld.",
+			waits: true,
+			run:   (*env).races,
+		},
+		{
 			Name: "exclusion/many-names",
 			Rule: "Locks with different names are independent, even if a Client holds many.",
 			run: func(e *env) {

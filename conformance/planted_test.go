@@ -26,6 +26,8 @@ type plantedFault struct {
 
 var planted = slices.Concat([]plantedFault{
 	{"grants a held lock", "exclusion/one-holder", broken(func(f *faults) { f.acquire = grantAnyway })},
+	{"contenders that meet all give way", "exclusion/one-trylock-wins", giveWay(&driver.HeldError{})},
+	{"contenders that meet all fail", "exclusion/one-trylock-wins", giveWay(errors.New("conflict"))},
 	{"all attempts of a client have the same owner", "exclusion/own-late-release-is-harmless", broken(oneOwner)},
 	{"release does not check the owner", "exclusion/late-release-is-harmless", brokenStore(releaseAny)},
 	{"release leaves the waiter in the queue", "waiting/cancelled-leaves-nothing", inject(memserver.Fault{Op: memserver.Release, Locker: "locker2"})},
@@ -468,6 +470,23 @@ func grantAnyway(ctx context.Context, l *faultyLock) (uint64, error) {
 		return 1, nil
 	}
 	return g, err
+}
+
+// giveWay returns a backend whose attempts announce themselves, and return err if they see another one.
+func giveWay(err error) func() conformance.Harness {
+	var announced atomic.Int32
+	return broken(func(f *faults) {
+		f.acquire = func(ctx context.Context, l *faultyLock) (uint64, error) {
+			announced.Add(1)
+			defer announced.Add(-1)
+			time.Sleep(10 * time.Millisecond)
+			met := announced.Load() > 1
+			if time.Sleep(10 * time.Millisecond); met {
+				return 0, err
+			}
+			return l.Lock.Acquire(ctx)
+		}
+	})
 }
 
 // renewAnyway reports success for every renewal.

@@ -70,6 +70,13 @@
 // Success needs a positive reply. Match the reply that means acquired, renewed, released or
 // marked. An empty, short or unknown reply is an error, even if the client library reports none.
 //
+// A "no" needs proof too. After a HeldError, an ErrNotHeld or a false from Marked, the caller
+// skips, stops or repeats its work. So give these answers only from current data, not from a
+// replica, a cache or a server that may have been replaced. A HeldError needs an owner that
+// holds the lock or has a place in its queue. A rival that may still fail is not enough: if
+// contenders all give way, none of them may return a HeldError, unless Request.Waits is true.
+// Without proof, return another error.
+//
 // A driver need not retry. It returns the error, and distlock tries again.
 //
 // Methods return soon after ctx is done. If the client library cannot do that, a method may

@@ -98,6 +98,17 @@ func (n *Network) Delay(t testing.TB, c *distlock.Client, d time.Duration) (stop
 	return n.disturb(t, c, func(p *faultproxy.Proxy) { p.Delay(d) })
 }
 
+// Place is like Delay, but spares the servers at the Client's own site. The servers take turns among the sites.
+func (n *Network) Place(t testing.TB, c *distlock.Client, site, sites int, d time.Duration) (stop func()) {
+	server := 0
+	return n.disturb(t, c, func(p *faultproxy.Proxy) {
+		if server%sites != site {
+			p.Delay(d)
+		}
+		server++
+	})
+}
+
 func (n *Network) disturb(t testing.TB, c *distlock.Client, fault func(*faultproxy.Proxy)) (heal func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
