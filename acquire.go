@@ -9,6 +9,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/attempt"
+	"example.com/distlock/internal/lib/core/cleanup"
 	"example.com/distlock/internal/lib/core/clock"
 	"example.com/distlock/internal/lib/core/queue"
 	"example.com/distlock/internal/lib/core/task"
@@ -162,10 +163,17 @@ func (a *acquisition) contend() (*Lock, error) {
 	pace := a.c.subscriptions.Waiter(a.name)
 	defer pace.Leave()
 	var grace loginGrace
+	var leftovers []*cleanup.Cleanup
+	if a.try {
+		leftovers = a.c.cleanups.Leftovers(a.name)
+	}
 	for losses := 0; a.wait.Err() == nil; {
 		pace.Asking()
 		lk, err := a.ask()
 		switch {
+		case len(leftovers) > 0 && errors.Is(err, ErrHeld):
+			a.awaitRemoval(leftovers)
+			leftovers = nil
 		case err == nil, grace.final(&a.c.check, a.ttl, err), errors.Is(err, errGaveUp), a.try && errors.Is(err, ErrHeld):
 			return lk, err
 		case errors.Is(err, attempt.ErrQueued):
@@ -188,6 +196,17 @@ func (a *acquisition) contend() (*Lock, error) {
 		}
 	}
 	return nil, errGaveUp
+}
+
+// awaitRemoval waits until the server no longer has what earlier calls of this Client have left. Before that, its
+// refusal does not prove that somebody else has the lock.
+func (a *acquisition) awaitRemoval(leftovers []*cleanup.Cleanup) {
+	for _, u := range leftovers {
+		if err := u.Await(a.wait); err != nil {
+			a.lastErr = fmt.Errorf("an earlier call of this Client may still have the lock: %w", err)
+			return
+		}
+	}
 }
 
 // checkServer has the driver check its server, once per Client.

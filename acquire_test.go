@@ -768,3 +768,49 @@ func TestSetUpOutlastsItsCallers(t *testing.T) {
 		e.Error("no call got the free lock")
 	})
 }
+
+// A caller that repeats TryDo after an error must not skip the job because of what its own Client has left.
+func TestTryLockIsNotRefusedByItsOwnLeftover(t *testing.T) {
+	for name, leave := range map[string]func(*env, *distlock.Client){
+		"lost reply": func(e *env, l *distlock.Client) {
+			e.inject(memserver.Fault{Op: memserver.Acquire, Kind: memserver.LoseReply})
+			_, err := l.TryLock(bg, "n")
+			e.is(err, distlock.ErrUnavailable)
+		},
+		"failed Unlock": func(e *env, l *distlock.Client) {
+			lk, err := l.TryLock(bg, "n")
+			e.is(err, nil)
+			e.is(lk.Unlock(), distlock.ErrUnavailable)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			each(t, func(e *env) {
+				l := e.locker("a", distlock.WithReleaseTimeout(soon))
+				releases := e.inject(memserver.Fault{Op: memserver.Release, Kind: memserver.FailBefore, Times: -1})
+				leave(e, l)
+				_, err := l.TryLock(bg, "n")
+				e.is(err, distlock.ErrUnavailable)
+				e.isNot(err, distlock.ErrHeld)
+
+				time.AfterFunc(soon, releases.Remove)
+				lk, err := l.TryLock(bg, "n")
+				e.is(err, nil)
+				e.unlock(lk)
+			})
+		})
+	}
+}
+
+func TestLeftoverHidesNoHolder(t *testing.T) {
+	each(t, func(e *env) {
+		l := e.locker("a")
+		_, err := e.locker("b").TryLock(bg, "n")
+		e.is(err, nil)
+		e.inject(memserver.Fault{Op: memserver.Acquire, Kind: memserver.FailBefore})
+		e.inject(memserver.Fault{Op: memserver.Release, Kind: memserver.SlowRequest, Delay: soon})
+		_, err = l.TryLock(bg, "n")
+		e.is(err, distlock.ErrUnavailable)
+		_, err = l.TryLock(bg, "n")
+		e.is(err, distlock.ErrHeld)
+	})
+}

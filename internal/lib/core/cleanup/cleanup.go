@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,16 +32,18 @@ type Set struct {
 	timeout time.Duration // of a caller that waits for a release
 	prompt  bool          // see driver.Capabilities
 	silent  atomic.Bool   // the last request has timed out
+	pending atomic.Int64  // the length of all
 
 	mu      sync.Mutex // also guards the Cleanups and Sessions
 	all     map[*Cleanup]struct{}
+	byName  map[string][]*Cleanup
 	due     []*Cleanup
 	running int
 }
 
 // NewSet returns an empty Set.
 func NewSet(c *clock.Clock, g *task.Group, timeout time.Duration, prompt bool) *Set {
-	return &Set{clock: c, tasks: g, timeout: timeout, prompt: prompt, all: map[*Cleanup]struct{}{}}
+	return &Set{clock: c, tasks: g, timeout: timeout, prompt: prompt, all: map[*Cleanup]struct{}{}, byName: map[string][]*Cleanup{}}
 }
 
 // A Lock is something to release.
@@ -125,12 +128,23 @@ func (s *Set) add(l Lock, since time.Time) *Cleanup {
 	}
 	u := &Cleanup{set: s, lock: l, err: ErrUnconfirmed}
 	s.all[u] = struct{}{}
+	s.byName[l.Name] = append(s.byName[l.Name], u)
+	s.pending.Add(1)
 	if l.Session.cleanups != nil {
 		l.Session.cleanups[u] = struct{}{}
 	}
 	s.tasks.Add()
 	u.await(l.Late, func(error) {})
 	return u
+}
+
+func (s *Set) remove(u *Cleanup) {
+	delete(s.all, u)
+	name := u.lock.Name
+	if s.byName[name] = slices.DeleteFunc(s.byName[name], func(other *Cleanup) bool { return other == u }); len(s.byName[name]) == 0 {
+		delete(s.byName, name)
+	}
+	s.pending.Add(-1)
 }
 
 // Pending returns the names of the locks that are not released yet, the reason for one of them, and
@@ -293,7 +307,7 @@ func (u *Cleanup) answered(err error) {
 func (u *Cleanup) finish(err error) {
 	u.done, u.err = time.Now(), err
 	u.plan(time.Time{})
-	delete(u.set.all, u)
+	u.set.remove(u)
 	delete(u.lock.Session.cleanups, u)
 	u.wakeWaiters()
 	u.set.tasks.Done()
@@ -355,19 +369,23 @@ func (u *Cleanup) wait(until time.Time, oldTries int) Outcome {
 		if err := ctx.Err(); err != nil {
 			return Outcome{Err: u.err, Stopped: err}
 		}
-		if u.tried == nil {
-			u.tried = make(chan struct{})
-		}
-		u.sleep(ctx, u.tried)
+		u.sleep(ctx)
 	}
 	return Outcome{Done: !u.done.IsZero(), At: u.done, Err: u.err}
 }
 
-func (u *Cleanup) sleep(ctx context.Context, tried <-chan struct{}) {
+// sleep unlocks the mutex until the next try has returned, or ctx ends. It reports whether the try came first.
+func (u *Cleanup) sleep(ctx context.Context) bool {
+	if u.tried == nil {
+		u.tried = make(chan struct{})
+	}
+	tried := u.tried
 	u.set.mu.Unlock()
 	defer u.set.mu.Lock()
 	select {
 	case <-tried:
+		return true
 	case <-ctx.Done():
+		return false
 	}
 }

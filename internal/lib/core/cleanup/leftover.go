@@ -1,0 +1,33 @@
+package cleanup
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// Leftovers returns the cleanups for which the server may refuse the lock called name, although nobody uses it. Those
+// whose holders still have time to stop are not among them.
+func (s *Set) Leftovers(name string) []*Cleanup {
+	if s.pending.Load() == 0 {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(s.byName[name]), func(u *Cleanup) bool { return u.stopping })
+}
+
+// Await ends the pause of u, and waits until u is done. If ctx ends first, it returns the error of the last try.
+func (u *Cleanup) Await(ctx context.Context) error {
+	u.set.mu.Lock()
+	defer u.set.mu.Unlock()
+	if !u.at.IsZero() {
+		u.plan(time.Now())
+	}
+	for u.done.IsZero() {
+		if !u.sleep(ctx) && u.done.IsZero() {
+			return u.err
+		}
+	}
+	return nil
+}
