@@ -12,6 +12,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/memserver"
+	"example.com/distlock/internal/lib/share"
 )
 
 const ttl = 3 * time.Second
@@ -621,4 +622,25 @@ func TestStrictReportsBrokenRules(t *testing.T) {
 		t.Error("a closed driver granted a lock")
 	}
 	reported("after Close", 1)
+}
+
+// No timer removes a waiter, and no release comes while the first reader stays.
+func TestExpiredWriterKeepsNoReaderOut(t *testing.T) {
+	bubble(t, func(e *env) {
+		d := e.driver(memserver.Options{}).(driver.Sharer)
+		read := func() error {
+			r := request("n")
+			r.TTL = time.Hour
+			_, err := d.NewSharedLock(r, share.Unlimited).Acquire(bg)
+			return err
+		}
+		if err := read(); err != nil {
+			e.Fatal(err)
+		}
+		e.enqueue(d, "n")
+		time.Sleep(ttl)
+		if err := read(); err != nil {
+			e.Errorf("Acquire of a reader: %v", err)
+		}
+	})
 }

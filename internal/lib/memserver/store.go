@@ -139,6 +139,9 @@ func (s *Store) acquire(l *lock, join bool) error {
 func (s *Store) queue(name string) *queue {
 	if q := s.queues[name]; q != nil {
 		s.expireHolder(q)
+		for q.waiters.Len() > 0 && q.waiters.first().expired() { // it would keep sharers out
+			s.expire(q.waiters.first())
+		}
 	}
 	q := s.queues[name]
 	if q == nil {
