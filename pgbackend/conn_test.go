@@ -67,6 +67,27 @@ func TestServerEvents(t *testing.T) {
 		}
 		_, err := b.Inspect(t.Context(), "unconfirmed")
 		must(t, err)
+
+		// A former primary is in this state. It has rows that no holder has, and lacks those of its successor.
+		ctx, elsewhere := t.Context(), newLock(b, "granted by the successor")
+		for request, call := range map[string]func() error{
+			"Acquire": func() error { return acquire(ctx, newLock(b, "unconfirmed")) },
+			"Renew":   func() error { return elsewhere.Renew(ctx) },
+			"Marked":  func() error { _, err := elsewhere.Marked(ctx); return err },
+			"Mark":    func() error { return elsewhere.Mark(ctx, time.Minute) },
+			"Release": func() error { return elsewhere.Release(ctx) },
+			"Remove":  func() error { return b.Remove(ctx, string(elsewhere.name), 1) },
+			"Forget":  func() error { _, err := b.Forget(ctx, string(elsewhere.name)); return err },
+		} {
+			done := start(call)
+			eventually(t, request+" returns", func() bool {
+				s.exec("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+				return len(done) > 0
+			})
+			want(t, request, <-done, errUnconfirmed)
+		}
+		waiter := b.NewLock(driver.Request{Name: "unconfirmed", Owner: "waiter", TTL: time.Minute, Waits: true})
+		want(t, "Acquire of a waiter", acquire(ctx, waiter.(*lock)), driver.ErrHeld)
 	})
 
 	t.Run("read-only", func(t *testing.T) {

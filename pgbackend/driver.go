@@ -42,7 +42,7 @@ func (b *backend) Capabilities() driver.Capabilities {
 func (b *backend) Check(ctx context.Context) error { return b.db.setUp(ctx) }
 
 func (b *backend) NewLock(r driver.Request) driver.Lock {
-	return &lock{b: b, name: []byte(r.Name), owner: r.Owner, ttl: r.TTL, metadata: []byte(r.Metadata)}
+	return &lock{b: b, name: []byte(r.Name), owner: r.Owner, ttl: r.TTL, metadata: []byte(r.Metadata), waits: r.Waits}
 }
 
 func (b *backend) OnWarning(warn func(error)) { b.warn = warn }

@@ -24,23 +24,29 @@ func (h holder) info() driver.Info {
 	return driver.Info{Number: h.Number, Metadata: string(h.Metadata), Requested: h.Acquired}
 }
 
+const (
+	holderSQL          = holdersSQL + "name = $2"
+	confirmedHolderSQL = holderSQL + " AND NOT " + noSQL
+)
+
 // holder returns the zero holder if the lock is free.
-func (b *backend) holder(ctx context.Context, name string) (holder, error) {
-	rows, err := query[holder](ctx, b.db, holdersSQL+"name = $2", b.prefix, []byte(name))
+func (b *backend) holder(ctx context.Context, sql, name string) (holder, error) {
+	rows, err := query[holder](ctx, b.db, sql, b.prefix, []byte(name))
 	if len(rows) == 0 {
 		return holder{}, err
 	}
 	return rows[0], nil
 }
 
+// Inspect waits for no standby, so that operators can use it while one is away.
 func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error) {
-	h, err := b.holder(ctx, name)
+	h, err := b.holder(ctx, holderSQL, name)
 	return h.info(), err
 }
 
 // Remove releases the lock in the name of its owner, of whom any request may still arrive.
 func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
-	h, err := b.holder(ctx, name)
+	h, err := b.holder(ctx, confirmedHolderSQL, name)
 	switch {
 	case err != nil:
 		return err

@@ -17,6 +17,7 @@ type lock struct {
 	owner    string
 	ttl      time.Duration
 	metadata []byte
+	waits    bool
 
 	number      uint64 // set by Acquire
 	mayArrive   bool   // an Acquire has got no reply, so the server may still run it
@@ -30,6 +31,8 @@ type lock struct {
 //     could acquire and release the lock with a larger number before this one is stored. A number is never below the
 //     clock, in units of 10 µs, so it also grows on a promoted standby that has missed the last grants.
 //   - granted writes the lock. Its WHERE decides: unlike rival, it sees what was committed meanwhile.
+//
+// The refusal of a waiter needs no confirmation, since the waiter asks again.
 const acquireSQL = `
 	WITH rival AS (
 		SELECT metadata, extract(epoch FROM expires - clock_timestamp())::float8 AS seconds
@@ -52,14 +55,15 @@ const acquireSQL = `
 		RETURNING number
 	)
 	SELECT coalesce(number, 0), metadata, coalesce(seconds, 0)
-	FROM (SELECT) one LEFT JOIN granted ON true LEFT JOIN rival ON true`
+	FROM (SELECT) one LEFT JOIN granted ON true LEFT JOIN rival ON true
+	WHERE number IS NOT NULL OR $7 OR NOT ` + noSQL
 
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 	reply, err := queryRow[struct {
 		Number  uint64
 		Rival   []byte // its metadata
 		Seconds float64
-	}](ctx, l.b.db, acquireSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl)
+	}](ctx, l.b.db, acquireSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl, l.waits)
 	switch {
 	case err != nil:
 		l.mayArrive = l.mayArrive || mayHaveRun(err)
@@ -91,6 +95,9 @@ const renewSQL = `
 	)
 	SELECT ARRAY(SELECT owner FROM held), ARRAY(SELECT owner FROM renewed)`
 
+// confirmedRenewSQL repeats a renewal that has missed a lock and written nothing. Others need not touch the buckets.
+const confirmedRenewSQL = renewSQL + " WHERE NOT " + noSQL
+
 var errRowLocked = errors.New("another transaction has locked the lock's row")
 
 func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
@@ -99,7 +106,11 @@ func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 		l := l.(*lock)
 		names[i], owners[i], ttls[i] = l.name, l.owner, l.ttl
 	}
-	reply, err := one(queryFirst[struct{ Held, Renewed []string }](ctx, b.db, renewSQL, b.prefix, names, owners, ttls))
+	type renewal struct{ Held, Renewed []string }
+	reply, err := one(queryFirst[renewal](ctx, b.db, renewSQL, b.prefix, names, owners, ttls))
+	if err == nil && len(reply.Renewed) == 0 && len(reply.Held) < len(locks) {
+		reply, err = one(queryFirst[renewal](ctx, b.db, confirmedRenewSQL, b.prefix, names, owners, ttls))
+	}
 	errs := make([]error, len(locks))
 	for i, owner := range owners {
 		switch {
@@ -126,7 +137,7 @@ const abortSQL = `
 
 const releaseSQL = `
 	WITH released AS (DELETE FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND owner = $3 RETURNING expires)
-	SELECT EXISTS (SELECT FROM released WHERE expires > clock_timestamp())`
+	SELECT EXISTS (SELECT FROM released WHERE expires > clock_timestamp()) OR ` + noSQL
 
 // A yes is the reply of a statement that returns one boolean.
 type yes struct{ Yes bool }

@@ -137,7 +137,7 @@ func TestLateAcquire(t *testing.T) {
 
 	l := newLock(b, "running")
 	l.mayArrive = true
-	commit := s.begin(acquireSQL, b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl)
+	commit := s.begin(acquireSQL, b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl, l.waits)
 	done := start(func() error { return l.Release(t.Context()) })
 	s.awaitWaiting(1, "Lock")
 	commit()

@@ -10,7 +10,7 @@ import (
 // markedSQL also looks for this grant. A former primary that lacks it may lack the mark too.
 const markedSQL = `
 	SELECT EXISTS (SELECT FROM public.distlock_marks WHERE prefix = $1 AND name = $2 AND expires > clock_timestamp()),
-		EXISTS (SELECT FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND number = $3)`
+		EXISTS (SELECT FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND number = $3) OR ` + noSQL
 
 func (l *lock) Marked(ctx context.Context) (bool, error) {
 	reply, err := queryRow[struct{ Marked, Granted bool }](ctx, l.b.db, markedSQL, l.b.prefix, l.name, l.number)
@@ -29,7 +29,7 @@ const markSQL = `
 		ON CONFLICT (prefix, name) DO UPDATE SET metadata = excluded.metadata, expires = excluded.expires
 		RETURNING true
 	)
-	SELECT EXISTS (SELECT FROM marked)`
+	SELECT EXISTS (SELECT FROM marked) OR ` + noSQL
 
 func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 	marked, err := queryRow[yes](ctx, l.b.db, markSQL, l.b.prefix, l.name, l.owner, keep)

@@ -32,6 +32,12 @@ var postgres = []mutant{
 		edits: []edit{{file: "pgbackend/lock.go", old: ` WHERE NOT EXISTS (SELECT FROM rival)`, new: ``}},
 	},
 	{
+		name: "postgres/unconfirmed-no",
+		bug:  "A former primary can refuse a free lock, and revoke a healthy one.",
+		pkg:  "./pgbackend", test: "TestServerEvents/unconfirmed-commit",
+		edits: []edit{{file: "pgbackend/query.go", old: ` FOR KEY SHARE SKIP LOCKED`, new: ``}},
+	},
+	{
 		name: "postgres/late-acquire",
 		bug:  "An Acquire that arrives after the Release gets the lock.",
 		pkg:  "./pgbackend", test: "TestLateAcquire",
