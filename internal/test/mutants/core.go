@@ -391,6 +391,16 @@ var core = []mutant{
 		}},
 	},
 	{
+		name: "core/refused-by-own-leftover",
+		bug:  "TryLock takes what a failed call of its Client has left for another holder.",
+		pkg:  ".", test: "TestTryLockIsNotRefusedByItsOwnLeftover",
+		edits: []edit{{
+			file: "acquire.go",
+			old:  `len(leftovers) > 0`,
+			new:  `false`,
+		}},
+	},
+	{
 		name: "core/fixed-lease-unwatched",
 		bug:  "The holder of a fixed lease does not learn of a ForceUnlock.",
 		pkg:  ".", test: "TestFixedLeaseNoticesForceUnlock",
