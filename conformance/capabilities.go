@@ -12,11 +12,14 @@ func capabilities() []Case {
 	return []Case{
 		{
 			Name: "capabilities/consistent",
-			Rule: "The capabilities are consistent: Backend is set, MinTTL is not above MaxTTL, List comes with Inspect and Marks, and Sharing with FIFO.",
+			Rule: "The capabilities are consistent: Backend is set, MinTTL is not above MaxTTL, Inspect comes with Fencing, List with Inspect and Marks, and Sharing with FIFO.",
 			run: func(e *env) {
 				c := e.caps
 				if c.Backend == "" {
 					e.Error("Backend is empty")
+				}
+				if c.Inspect && !c.Fencing {
+					e.Error("Inspect is claimed, but Fencing is not")
 				}
 				if c.List && (!c.Inspect || !c.Marks) {
 					e.Errorf("List is claimed, but Inspect is %v and Marks is %v", c.Inspect, c.Marks)

@@ -183,7 +183,7 @@ func Cases() []Case {
 	return slices.Concat(
 		mutualExclusion(), waiting(), fairness(), withManyLocks(loss()), fencing(), growth(), names(),
 		ttl(), reentry(), sharing(), doAll(), errorsArea(), inspection(), once(), listing(), lead(), underLoad(), closing(),
-		driverArea(), capabilities(),
+		driverArea(), driverExpiry(), capabilities(),
 	)
 }
 

@@ -1,9 +1,13 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
 	"time"
 
 	"example.com/distlock/driver"
@@ -17,7 +21,7 @@ func driverArea() []Case {
 			Rule:  "Capabilities returns the same value before and after the first request.",
 			needs: all(opens),
 			run: func(e *env) {
-				d := e.h.(DriverOpener).OpenDriver(e.unlessStalled())
+				d := e.driver()
 				before := d.Capabilities()
 				e.retry("Check", func() error { return d.Check(e.ctx) })
 				if after := d.Capabilities(); after != before {
@@ -26,6 +30,21 @@ func driverArea() []Case {
 				if before != e.caps {
 					e.Errorf("Capabilities of the driver: %+v\nof the harness: %+v", before, e.caps)
 				}
+				e.retry("Close", func() error { return d.Close(e.ctx) })
+			},
+		},
+		{
+			Name:  "driver/repeated-check",
+			Rule:  "Check may be called again, and while another call is running.",
+			needs: all(opens),
+			run: func(e *env) {
+				d := e.driver()
+				check := func() { e.retry("Check", func() error { return d.Check(e.ctx) }) }
+				var wg sync.WaitGroup
+				wg.Go(check)
+				wg.Go(check)
+				wg.Wait()
+				check()
 				e.retry("Close", func() error { return d.Close(e.ctx) })
 			},
 		},
@@ -128,17 +147,88 @@ func driverArea() []Case {
 			},
 		},
 		{
+			Name:  "driver/refusal-describes-the-holder",
+			Rule:  "The fields of a HeldError are either empty, or have the metadata of the holder and the time that its lock has left.",
+			needs: all(opens),
+			run: func(e *env) {
+				a, b, name := e.client(e.long), e.client(e.long), e.name("x")
+				withMetadata := func(c *client, metadata string) *attempt {
+					r := c.request(name)
+					r.Metadata = metadata
+					return &attempt{client: c, name: name, Lock: c.d.NewLock(r)}
+				}
+				withMetadata(a, "holder").acquire()
+				rival := withMetadata(b, "rival")
+				e.retry("Acquire", func() error {
+					_, err := rival.Acquire(e.ctx)
+					if err == nil {
+						e.overlap(name, "Acquire(%q) granted a lock that another owner holds", name)
+					}
+					held, ok := errors.AsType[*driver.HeldError](err)
+					if !ok {
+						return err
+					}
+					// The server may have granted a longer TTL.
+					if held.Metadata != "" && held.Metadata != "holder" || held.Remaining < 0 || held.Remaining > 10*e.long {
+						e.Errorf(`HeldError %+v for a lock with the metadata "holder" and a TTL of %v`, *held, e.long)
+					}
+					return nil
+				})
+			},
+		},
+		{
+			Name:  "driver/failure-is-no-answer",
+			Rule:  `A request that fails returns an error. It does not say "not held", "not marked" or "free" about a lock that is held and marked.`,
+			needs: all(opens),
+			run: func(e *env) {
+				a := e.client(e.long)
+				start := time.Now()
+				lk := a.take(e.name("x"))
+				took := time.Since(start)
+				if m, ok := lk.Lock.(driver.Marker); ok {
+					e.retry("Mark", func() error { return m.Mark(e.ctx, time.Minute) })
+				}
+				for method, denies := range lk.denials() {
+					for _, timeout := range []time.Duration{0, rand.N(took + 1)} {
+						ctx, cancel := context.WithTimeout(e.ctx, timeout)
+						if denies(ctx) {
+							e.unlessStalled().Errorf("with a timeout of %v, %s denies that the lock or its mark exists", timeout, method)
+						}
+						cancel()
+					}
+				}
+			},
+		},
+		{
+			Name:  "driver/many-locks",
+			Rule:  "A driver runs no goroutine for each lock. It renews 100 locks at once.",
+			needs: all(opens),
+			run: func(e *env) {
+				const many = 100
+				a, lks := e.client(e.long), make([]*attempt, min(many, cmp.Or(e.caps.LocksPerSession, many)))
+				running := trackGoroutines(e.ctx, func() {
+					for i := range lks {
+						lks[i] = a.take(e.name(strconv.Itoa(i)))
+					}
+				})
+				e.eventually("the driver runs fewer goroutines than it has locks", func() bool { return running() < many })
+				if a.session == nil {
+					if err := errors.Join(a.renewals(lks...)...); err != nil {
+						e.unlessStalled().Errorf("renewal of locks that must be held: %v", err)
+					}
+				}
+			},
+		},
+		{
 			Name:  "driver/release-checks-the-owner",
 			Rule:  "If an attempt has not acquired the lock, its Release does not affect the owner of the lock.",
 			needs: all(opens),
 			run: func(e *env) {
 				a, b, name := e.client(e.long), e.client(e.long), e.name("x")
 				owner := a.take(name)
-				ended, cancel := context.WithCancel(e.ctx)
-				cancel()
 				for _, c := range []*client{a, b} {
 					lk := c.newLock(name)
-					if _, err := lk.Acquire(ended); err == nil {
+					if _, err := lk.Acquire(e.endedContext()); err == nil {
 						e.overlap(name, "Acquire(%q) with a cancelled ctx granted a lock that another owner holds", name)
 					} else if !errors.Is(err, driver.ErrHeld) { // after a HeldError the Lock must not be used again
 						lk.cleanUp()
@@ -159,11 +249,14 @@ func driverArea() []Case {
 				took := time.Since(start)
 				for i := range 30 {
 					lk := a.newLock(name)
-					ctx, cancel := context.WithTimeout(e.ctx, rand.N(took))
+					ctx, cancel := context.WithTimeout(e.ctx, rand.N(took+1))
 					_, err := lk.Acquire(ctx)
 					cancel()
 					if errors.Is(err, driver.ErrHeld) {
 						e.Fatalf("Acquire(%q) of a free lock: %v", name, err)
+					}
+					if errors.Is(err, driver.ErrNotHeld) {
+						e.unlessStalled().Fatalf("Acquire(%q): %v, but no session has ended", name, err)
 					}
 					e.sleep(took, "the request reaches the server") // some servers cannot refuse it after the release
 					if i%2 == 0 {
@@ -187,7 +280,7 @@ func driverArea() []Case {
 				took := time.Since(start)
 				for range 30 {
 					lk := a.take(name)
-					ctx, cancel := context.WithTimeout(e.ctx, rand.N(took))
+					ctx, cancel := context.WithTimeout(e.ctx, rand.N(took+1))
 					err := lk.Release(ctx)
 					cancel()
 					if errors.Is(err, driver.ErrNotHeld) {
@@ -215,6 +308,17 @@ func driverArea() []Case {
 					e.client(e.long).refused(name)
 					next.release()
 				}
+			},
+		},
+		{
+			Name:  "driver/renew-after-release",
+			Rule:  "A Renew that comes after the Release returns ErrNotHeld, and does not bring the lock back.",
+			needs: all(opens, not(sharedSession)),
+			run: func(e *env) {
+				lk := e.client(e.long).take(e.name("x"))
+				lk.release()
+				e.wantNotHeld("Renew of a released lock", func() error { return lk.Renew(e.ctx) })
+				e.client(e.long).take(lk.name)
 			},
 		},
 		{
@@ -306,7 +410,7 @@ func driverArea() []Case {
 		},
 		{
 			Name:  "driver/release-is-announced",
-			Rule:  "With Push, a release ends the Wait of the first waiter in the queue, or notifies the subscribers.",
+			Rule:  "With Push, a release ends the Wait of the first waiter in the queue, or notifies the subscribers. The end of a subscription does not affect the next one for the name.",
 			needs: all(opens, pushes),
 			run: func(e *env) {
 				a, b, name := e.client(e.long), e.client(e.long), e.name("x")
@@ -318,15 +422,11 @@ func driverArea() []Case {
 					lk.wait()
 					return
 				}
-				var released <-chan struct{}
-				e.retry("Subscribe", func() error {
-					ch, stop, err := b.d.(driver.Notifier).Subscribe(e.ctx, name)
-					if err == nil {
-						e.Cleanup(stop)
-						released = ch
-					}
-					return err
-				})
+				_, stopFirst := b.subscribe(name)
+				e.Cleanup(stopFirst)
+				released, stop := b.subscribe(name)
+				e.Cleanup(stop)
+				stopFirst()
 				for range 3 { // the first value may be due to an earlier release
 					e.eventually("the subscriber is notified of a release", func() bool {
 						owner, waiter := a.take(name), b.newLock(name)
@@ -371,11 +471,52 @@ func driverArea() []Case {
 			run: func(e *env) {
 				a, b, name := e.client(e.ttl), e.client(e.long), e.name("x")
 				a.take(name)
-				ended, cancel := context.WithCancel(e.ctx)
-				cancel()
-				_ = a.end(ended) // it may succeed nevertheless
-				b.await(name)
+				if a.end(e.endedContext()) == nil { // it may succeed nevertheless
+					b.take(name)
+				} else {
+					b.await(name)
+				}
 			},
 		},
 	}
+}
+
+// denials returns the requests that can deny that lk is held and marked, by the name of their method. Each reports
+// whether it has done so.
+func (lk *attempt) denials() map[string]func(context.Context) bool {
+	notHeld := func(err error) bool { return errors.Is(err, driver.ErrNotHeld) }
+	calls := map[string]func(context.Context) bool{
+		"Renew": func(ctx context.Context) bool {
+			if lk.session == nil {
+				return notHeld(lk.Renew(ctx))
+			}
+			_, err := lk.session.Renew(ctx)
+			return notHeld(err)
+		},
+	}
+	if d, ok := lk.d.(driver.BatchRenewer); ok && lk.session == nil {
+		calls["RenewAll"] = func(ctx context.Context) bool {
+			return slices.ContainsFunc(d.RenewAll(ctx, []driver.Lock{lk.Lock}), notHeld)
+		}
+	}
+	if m, ok := lk.Lock.(driver.Marker); ok {
+		calls["Mark"] = func(ctx context.Context) bool { return notHeld(m.Mark(ctx, time.Minute)) }
+		calls["Marked"] = func(ctx context.Context) bool {
+			done, err := m.Marked(ctx)
+			return !done && err == nil || notHeld(err)
+		}
+	}
+	if d, ok := lk.d.(driver.Inspector); ok {
+		calls["Inspect"] = func(ctx context.Context) bool {
+			info, err := d.Inspect(ctx, lk.name)
+			return info.Number == 0 && err == nil
+		}
+	}
+	if d, ok := lk.d.(driver.Sharer); ok {
+		calls["Holders"] = func(ctx context.Context) bool {
+			holders, err := d.Holders(ctx, lk.name)
+			return len(holders) == 0 && err == nil
+		}
+	}
+	return calls
 }

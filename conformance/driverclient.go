@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"sync"
 	"time"
 
 	"example.com/distlock/driver"
@@ -18,10 +19,20 @@ type client struct {
 	session driver.Session // nil if the driver has none
 }
 
+// driver returns a driver with its own connection. The caller must close it.
+func (e *env) driver() driver.Driver {
+	e.Helper()
+	d := e.h.(DriverOpener).OpenDriver(e.unlessStalled())
+	if w, ok := d.(driver.Warner); ok {
+		w.OnWarning(func(error) {})
+	}
+	return d
+}
+
 // client returns a client with its own connection.
 func (e *env) client(ttl time.Duration) *client {
 	e.Helper()
-	c := &client{e: e, d: e.h.(DriverOpener).OpenDriver(e.unlessStalled()), ttl: ttl}
+	c := &client{e: e, d: e.driver(), ttl: ttl}
 	e.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(e.ctx), waitTimeout)
 		defer cancel()
@@ -79,6 +90,16 @@ func (c *client) await(name string) (lk *attempt) {
 	return lk
 }
 
+// subscribe subscribes to the releases of a lock. The driver must be a Notifier. stop may be called twice.
+func (c *client) subscribe(name string) (released <-chan struct{}, stop func()) {
+	c.e.Helper()
+	c.e.retry("Subscribe", func() (err error) {
+		released, stop, err = c.d.(driver.Notifier).Subscribe(c.e.ctx, name)
+		return err
+	})
+	return released, sync.OnceFunc(stop)
+}
+
 // renewals renews locks. It returns one result for each: nil or ErrNotHeld.
 func (c *client) renewals(lks ...*attempt) (errs []error) {
 	c.e.Helper()
@@ -113,7 +134,8 @@ type attempt struct {
 	driver.Lock
 	*client
 	name   string
-	number uint64 // returned when the lock was granted
+	number uint64    // returned when the lock was granted
+	sent   time.Time // start of the latest request from which distlock would count the TTL
 }
 
 func (c *client) newLock(name string) *attempt {
@@ -146,6 +168,7 @@ func (lk *attempt) ask(method string, f func(context.Context) (uint64, error)) (
 	e := lk.e
 	e.Helper()
 	e.retry(method, func() error {
+		lk.sent = time.Now()
 		number, err := f(e.ctx)
 		if _, held := errors.AsType[*driver.HeldError](err); held {
 			return nil
@@ -177,13 +200,23 @@ func (lk *attempt) enqueue() {
 		}
 		return
 	}
-	e.retry("Enqueue", func() error {
-		_, granted, err := lk.Lock.(driver.Queuer).Enqueue(e.ctx)
-		if granted {
-			e.overlap(lk.name, "Enqueue(%q) granted a lock that another owner holds", lk.name)
+	if lk.join() {
+		e.overlap(lk.name, "Enqueue(%q) granted a lock that another owner holds", lk.name)
+	}
+}
+
+// join calls Enqueue, and reports whether the lock was granted.
+func (lk *attempt) join() (granted bool) {
+	lk.e.Helper()
+	lk.e.retry("Enqueue", func() error {
+		lk.sent = time.Now()
+		number, ok, err := lk.Lock.(driver.Queuer).Enqueue(lk.e.ctx)
+		if granted = ok; granted {
+			lk.granted(number)
 		}
 		return err
 	})
+	return granted
 }
 
 // wait waits in the queue until the lock is granted.
@@ -299,4 +332,26 @@ func (e *env) retry(what string, fn func() error) {
 			e.unlessStalled().Fatalf("%s: %v", what, err)
 		}
 	}
+}
+
+// wantNotHeld checks that call returns ErrNotHeld. It retries after network errors.
+func (e *env) wantNotHeld(what string, call func() error) {
+	e.Helper()
+	e.retry(what, func() error {
+		err := call()
+		if err == nil {
+			e.Fatalf("%s: no error, want ErrNotHeld", what)
+		}
+		if errors.Is(err, driver.ErrNotHeld) {
+			return nil
+		}
+		return err
+	})
+}
+
+// endedContext returns a context that is done.
+func (e *env) endedContext() context.Context {
+	ctx, cancel := context.WithCancel(e.ctx)
+	cancel()
+	return ctx
 }

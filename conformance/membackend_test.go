@@ -63,6 +63,7 @@ var (
 	queueing = kind{}
 	polling  = kind{memserver.Options{Polling: true}, plain}
 	sessions = kind{Options: memserver.Options{Sessions: true}}
+	polled   = kind{Options: memserver.Options{PolledQueue: true}}
 
 	kinds = map[string]kind{
 		"queueing":         queueing,

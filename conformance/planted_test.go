@@ -5,11 +5,13 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/distlock/conformance"
@@ -240,7 +242,7 @@ var planted = slices.Concat([]plantedFault{
 	{"FIFO not claimed", "capabilities/fifo-not-claimed", claim(queueing, func(c *driver.Capabilities) { c.FIFO = false })},
 	{"Push not claimed", "driver/interfaces", claim(queueing, func(c *driver.Capabilities) { c.Push = false })},
 	{"SharedSession not claimed", "capabilities/shared-session-not-claimed", brokenStore(func(h *memory, _ *faults) { h.together = true })},
-}, plantedInSharers, plantedUnderLoad)
+}, plantedInSharers, plantedUnderLoad, plantedInRequests)
 
 const faultEnv = "DISTLOCK_CONFORMANCE_FAULT"
 
@@ -250,14 +252,14 @@ const faultEnv = "DISTLOCK_CONFORMANCE_FAULT"
 // It is not parallel: on a busy machine, its processes would starve the suites that must pass.
 func TestPlantedFaults(t *testing.T) {
 	if testing.Short() {
-		t.Skip("-short: waits for leases in real time")
+		t.Skip("-short: starts a process for each fault")
 	}
 	areas := map[string]bool{}
 	for _, c := range conformance.Cases() {
 		areas[c.Area()] = true
 	}
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, 6) // more than there are CPUs, since the processes mostly wait
+	slots := make(chan struct{}, runtime.GOMAXPROCS(0))
 	for _, p := range planted {
 		delete(areas, strings.Split(p.fails, "/")[0])
 		wg.Go(func() {
@@ -272,20 +274,42 @@ func TestPlantedFaults(t *testing.T) {
 	}
 }
 
+// TestNothingPlanted checks that the cases of TestPlantedFaults fail because of their faults, and not because of
+// virtual time or a wrapper. It is not parallel, since all trials share a stall meter.
+func TestNothingPlanted(t *testing.T) {
+	for name, h := range map[string]func() conformance.Harness{
+		"polling":  broken(func(*faults) {}),
+		"queueing": tamper(queueing, "", nil),
+		"polled":   tamper(polled, "", nil),
+		"sessions": tamper(sessions, "", nil),
+	} {
+		for _, c := range conformance.CasesFor(h()) {
+			if name == "polled" && c.Area() != "driver" {
+				continue // its waiters need a timer, which never fires while a case calls TryLock without a pause
+			}
+			if slices.ContainsFunc(planted, func(p plantedFault) bool { return p.fails == c.Name }) {
+				t.Run(name+"/"+c.Name, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) { c.Run(t, h()) })
+				})
+			}
+		}
+	}
+}
+
 func mustFail(t *testing.T, fault, name string) {
 	t.Helper()
 	var out []byte
 	const tries = 3
 	for try := 1; ; try++ {
-		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestOnePlantedFault$")
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run=^TestOnePlantedFault$")
 		cmd.Env = append(os.Environ(), faultEnv+"="+fault+" -> "+name)
 		var err error
 		out, err = cmd.CombinedOutput()
 		if _, ok := errors.AsType[*exec.ExitError](err); ok {
 			break
 		}
-		// Some faults are visible only for a few milliseconds. On a busy machine, a case
-		// may miss them once, but not every time.
+		// Some faults are visible only in some orders of the goroutines. A case may miss
+		// them once, but not every time.
 		if try == tries {
 			t.Fatalf("the case passed %d times, but it must fail (%v):\n%s", tries, err, out)
 		}
@@ -296,12 +320,12 @@ func mustFail(t *testing.T, fault, name string) {
 	}
 }
 
-// TestOnePlantedFault runs in the processes that TestPlantedFaults starts.
+// TestOnePlantedFault runs in the processes that TestPlantedFaults starts. It uses virtual time.
 func TestOnePlantedFault(t *testing.T) {
 	for _, p := range planted {
 		if os.Getenv(faultEnv) == p.fault+" -> "+p.fails {
 			conformance.SetTimeouts(3 * time.Second)
-			runCase(t, p.fails, p.h())
+			synctest.Test(t, func(t *testing.T) { runCase(t, p.fails, p.h()) })
 		}
 	}
 }

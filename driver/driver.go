@@ -230,7 +230,8 @@ type Lock interface {
 	//     the session as lost, so never return ErrNotHeld for another reason.
 	//   - Any other error: the outcome is unknown. distlock calls either Release, or
 	//     Acquire again. If the earlier call has acquired the lock, the second Acquire
-	//     must succeed too, and the lock must have its full TTL again.
+	//     must succeed too. Unless a session carries it, the lock must then have its full
+	//     TTL again.
 	Acquire(ctx context.Context) (number uint64, err error)
 
 	// Renew extends the lock by its full TTL. It returns ErrNotHeld if the owner no longer

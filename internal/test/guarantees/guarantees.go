@@ -165,6 +165,25 @@ generated from its tests (see internal/test/guarantees).
   processes and no restarts.)
 `
 
+const unchecked = `
+## Duties that no case checks
+
+Package driver states a few duties that the suite cannot observe from outside. If you write a driver, test them yourself.
+
+| duty | why the suite cannot check it |
+| --- | --- |
+| An empty, short or unknown reply is an error. | It does not know the protocol, so it cannot spoil a reply. |
+| A "no" comes from current data, not from a replica or a former primary. | It cannot cause a failover. It checks only that a failed request is no answer, and that contenders do not all give way. |
+| A request that arrives after Release or Remove does not acquire the lock. | It cannot hold back one request while others pass. |
+| Errors that retrying cannot fix are a PermanentError, and a refused login is ErrLogin. Check finds an old server or a missing permission. Marked fails if the server would refuse the mark. | It cannot set up such a server. |
+| Capabilities, Granted, Locks and Marks send no request, and a HeldError costs no second one. | It cannot count requests. |
+| A refusal that rests on Request.Waits has a short Remaining. | It cannot tell that from other refusals. |
+| A subscriber is notified after a lost connection. | It cannot break the connection of a bare driver. |
+| Close stops all background work and all warnings. A waiter has no goroutine of the driver. | The connections of the Harness outlive the driver, and distlock has goroutines for waiters too. |
+| A list skips foreign data, and its pages are small and complete. | It cannot write foreign data, and does not know the size of a page. |
+| A driver uses Config.Password and Config.TLS or refuses them, keeps the URL out of errors, and keeps the marks of different prefixes apart. | It has only one URL, and tries other prefixes only with locks. |
+`
+
 // tables returns the text of docs/reference/conformance.md.
 func tables(rs []record) string {
 	t := table{rs: rs}
@@ -188,6 +207,7 @@ func tables(rs []record) string {
 			return mark(c.Applies(r.Capabilities))
 		})
 	}
+	t.WriteString(unchecked)
 	return t.String()
 }
 
