@@ -119,6 +119,20 @@ func TestQuarantineOfMergedCalls(t *testing.T) {
 	wantErrors(t, n.acquireTogether(n.locks(sameBucket("a"), sameBucket("b"))...), "in quarantine", "in quarantine")
 }
 
+// After a lost reply, a refusal leaves a tombstone, and the next request then hears "held". But in a quarantine nobody
+// may have the lock.
+func TestQuarantineIsNeverReportedAsHeld(t *testing.T) {
+	n := open(t, testbed.Redis(t).Addr(), &Options{Quarantine: time.Hour})
+	for _, r := range []*lock{n.lock(request("n")), n.lock(sharerOf(2))} {
+		r.late = true
+		wantQuarantine(t, r.Acquire)
+		wantQuarantine(t, r.Acquire)
+		if err := r.Release(t.Context()); !n.exists(n.layout.Dead(r.Name, r.Owner)) {
+			t.Errorf("Release = %v, and has left no tombstone", err)
+		}
+	}
+}
+
 func TestQuarantineBeginsOnce(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), &Options{Quarantine: time.Hour})
 	var runs []func()

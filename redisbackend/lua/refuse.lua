@@ -22,8 +22,9 @@ local function refuse(r)
         r.guard.recordLease(holder, redis.call('PTTL', r.lock))
       end
     end
-  elseif r.late ~= '0' and not (refusal and refusal[1] == 'takeover') then
-    -- The owner gives up. An earlier copy of its request must not acquire the lock later.
+  elseif r.late ~= '0' and not (refusal and (refusal[1] == 'takeover' or refusal[1] == 'quarantine')) then
+    -- The owner gives up. An earlier copy of its request must not acquire the lock later. After a refusal of the
+    -- guard, the owner may ask again, and would take a tombstone for a holder. Its release writes the tombstone.
     redis.call('SET', r.tombstone, '1', 'PX', r.late)
   else
     r.queue.requirePrimary() -- any other server may have been replaced, so its refusal would mean nothing
