@@ -21,6 +21,14 @@ func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error)
 	return info, err
 }
 
+// Ping reads a lock. Unlike Inspect, it accepts a primary that refuses writes, since it does not use the answer.
+func (b *backend) Ping(ctx context.Context) error {
+	if _, err := b.read(ctx, b.layout.Lock("ping")); !redisconn.WritesStopped(err) {
+		return err
+	}
+	return nil
+}
+
 // countWaiters returns a call whose reply is the number of waiters.
 func (b *backend) countWaiters(name string) redisconn.Call {
 	return redisconn.Call{Script: waitersScript, Keys: []string{b.layout.Places(name)}}

@@ -28,7 +28,7 @@ var (
 	sharedAcquireScript = redisconn.NewScript(library + lua("sharers.lua", "shared_acquire.lua"))
 	sharedReleaseScript = redisconn.NewScript(library + lua("sharers.lua", "shared_release.lua"))
 	sharedExtendScript  = redisconn.NewScript(library + lua("sharers.lua", "shared_extend.lua"))
-	sharedReadScript    = redisconn.NewScript(lua("shared_read.lua"))
+	sharedReadScript    = redisconn.NewScript(redisconn.ReplicaSource + lua("shared_read.lua"))
 )
 
 // newCall returns a call with the keys of lock.lua, and no arguments yet.

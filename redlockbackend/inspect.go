@@ -8,6 +8,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/lease"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
@@ -22,6 +23,9 @@ func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error)
 func (b *backend) Ping(ctx context.Context) error {
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
 		_, err := redisnode.Read(ctx, n.Client, b.layout.Lock("ping"))
+		if redisconn.WritesStopped(err) { // the node has answered
+			return true, nil
+		}
 		return true, err
 	})
 	var answered tally

@@ -2,6 +2,10 @@
 --
 -- reply  the number of holders, and the record of each; that is the lock key if the records are void
 local records, expiries, lock = KEYS[1], KEYS[2], KEYS[3]
+local refusal = onReplica(lock)
+if refusal then
+  return refusal
+end
 local value = redis.call('GET', lock)
 if not value or redis.call('HGET', records, string.match(value, '^dl1 (%S+) ') or '') ~= value then
   return value and {1, value} or {0}

@@ -122,6 +122,10 @@ func Permanentf(format string, args ...any) error {
 // list.
 func WrongType(err error) bool { return err != nil && strings.Contains(err.Error(), "WRONGTYPE") }
 
+// WritesStopped reports whether err comes from a primary that refuses writes, because it has too few replicas or
+// cannot write to its disk.
+func WritesStopped(err error) bool { return says(err, []string{"NOREPLICAS ", "MISCONF "}) }
+
 // NotStarted reports whether err is the reply to a script that the server has not started, because of
 // its keys. A handshake never gets such a reply, so the script was sent.
 func NotStarted(err error) bool {

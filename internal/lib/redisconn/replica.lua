@@ -1,10 +1,13 @@
 -- The first part of the scripts that can answer without a write.
 --
--- onReplica returns the error READONLY on a replica, and otherwise nil. A client can still be
--- connected to a primary that was demoted. Its data may be old, so its answer means nothing, and
--- only this error makes go-redis connect anew. The write's condition fails on a primary.
+-- onReplica returns nil on a primary that takes writes. Any other server may have been replaced, so its data may
+-- be old, and its answer means nothing. onReplica then returns the server's error. A replica says READONLY, which
+-- makes go-redis connect anew. An old primary that is not yet demoted says NOREPLICAS, or MISCONF if its disk has
+-- failed too.
+--
+-- The write changes nothing, since its condition fails. A full server passes, since Redis checks its memory last.
 local function onReplica(key)
   local reply = redis.pcall('SET', key, '', redis.call('PTTL', key) == -2 and 'XX' or 'NX', 'PX', 1)
-  return reply and string.find(reply.err or '', 'READONLY', 1, true) and reply or nil
+  return reply and reply.err and not string.find(reply.err, 'OOM command not allowed', 1, true) and reply or nil
 end
 

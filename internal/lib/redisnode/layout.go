@@ -133,7 +133,7 @@ func (l Layout) Lasting() []string {
 	return keys
 }
 
-// Probe returns a key that only probe.lua uses, in the slot of the version key. It is also the
+// Probe returns a key that exists only during probe.lua, in the slot of the version key. It is also the
 // name of a channel without subscribers.
 func (l Layout) Probe() string { return l.Prefix + ":{" + l.Version() + "}:probe" }
 

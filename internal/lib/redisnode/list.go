@@ -54,7 +54,7 @@ func (s *Selection) Names(keys []string) (names []string) {
 	return names
 }
 
-var list = redisconn.NewScript(lua("list.lua"))
+var list = redisconn.NewScript(redisconn.ReplicaSource + lua("list.lua"))
 
 // Reads returns a call for each name that reads its key. Items reads the replies.
 func (s *Selection) Reads(names []string) []redisconn.Call {

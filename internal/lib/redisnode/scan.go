@@ -16,7 +16,8 @@ const scanCount = 1000
 // A Scan finds the keys of a Selection on one server, or on one primary of a Cluster after the other.
 //
 // SCAN finds every key that stays on the server, but only if one process answers all calls. Neither
-// a new process nor a slot that has left makes it fail. So a Scan checks both itself.
+// a new process nor a slot that has left makes it fail. So a Scan checks both itself. SCAN also works on a
+// primary that has been replaced, so a Scan deletes a key that does not exist, to see that the server takes writes.
 type Scan struct {
 	c       redis.UniversalClient
 	layout  Layout
@@ -89,13 +90,13 @@ func (s *Scan) findShards(ctx context.Context) ([]*shard, error) {
 	return shards, nil
 }
 
-// checkBuckets asks the primary for a key that never exists, in each of its buckets. It answers MOVED
+// checkBuckets deletes a key that does not exist, in each of the primary's buckets. The primary answers MOVED
 // if the slot has left, and ASK while the slot is leaving, which CLUSTER SLOTS would not show.
 func (s *Scan) checkBuckets(ctx context.Context, sh *shard) error {
 	p := sh.c.Pipeline()
 	cmds := make([]*redis.Cmd, len(sh.buckets))
 	for i, b := range sh.buckets {
-		cmds[i] = p.Do(ctx, "PTTL", s.layout.keyIn(b, "probe", ""))
+		cmds[i] = p.Do(ctx, "DEL", s.layout.keyIn(b, "probe", ""))
 	}
 	redisconn.Exec(ctx, p)
 	for _, cmd := range cmds {
@@ -112,12 +113,15 @@ func (s *Scan) checkBuckets(ctx context.Context, sh *shard) error {
 	return nil
 }
 
-// scan calls SCAN once. INFO shares its pipeline, and so its connection.
+// scan calls SCAN once. The checks share its pipeline, and so its connection.
 func (s *Scan) scan(ctx context.Context, sh *shard) ([]string, error) {
-	var scan, info *redis.Cmd
+	var scan, info, write *redis.Cmd
 	redisconn.SkipClosed(sh.c, func() error {
 		p := sh.c.Pipeline()
 		scan, info = p.Do(ctx, "SCAN", sh.cursor, "MATCH", s.pattern, "COUNT", scanCount), p.Do(ctx, "INFO")
+		if sh.buckets == nil { // otherwise checkBuckets writes
+			write = p.Do(ctx, "DEL", s.layout.Probe())
+		}
 		redisconn.Exec(ctx, p)
 		return scan.Err()
 	})
@@ -131,6 +135,9 @@ func (s *Scan) scan(ctx context.Context, sh *shard) ([]string, error) {
 		return nil, err
 	}
 	runID, err := s.identify(ctx, sh, redisconn.ReplyTo(info))
+	if err == nil && write != nil {
+		_, err = redisconn.ReplyTo(write).Count()
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package redistest
 
 import (
+	"context"
 	"crypto/rand"
 	"strings"
 	"testing"
@@ -11,41 +12,68 @@ import (
 	"example.com/distlock/driver"
 )
 
-// OnlyPrimaryAnswers checks that d trusts no server whose data may be old. A proxy keeps its connections to
-// a primary that was demoted, and a caller that believed its "held" or "done" would skip work. The servers
-// are replicas afterwards.
+// OnlyPrimaryAnswers checks that d trusts no server whose data may be old. A proxy sends requests to a primary
+// that has been replaced, and a caller that believed its "held", "no mark" or "not yours" would skip or repeat
+// work. The servers are replicas afterwards.
 func OnlyPrimaryAnswers(t *testing.T, d driver.Driver, servers ...*redis.Client) {
-	ctx := t.Context()
-	newLock := func() driver.Lock {
-		return d.NewLock(driver.Request{Name: "job", Owner: rand.Text(), TTL: time.Minute, Lost: func(error) {}})
-	}
-	onAll := func(command func(*redis.Client) *redis.StatusCmd) {
+	onAll := func(command ...any) {
 		for _, s := range servers {
-			if err := command(s).Err(); err != nil {
+			if err := s.Do(t.Context(), command...).Err(); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	want := func(call string, err error, text string) {
-		t.Helper()
-		if err == nil || !strings.Contains(err.Error(), text) {
-			t.Errorf("%s: %v, want %s", call, err, text)
-		}
-	}
-	holder := newLock()
-	if _, err := holder.Acquire(ctx); err != nil {
+	if _, err := newLock(d, "job").Acquire(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 
-	onAll(func(s *redis.Client) *redis.StatusCmd { return s.ConfigSet(ctx, "min-replicas-to-write", "1") })
-	_, err := newLock().Acquire(ctx)
-	want("Acquire on a primary that is cut off", err, "NOREPLICAS")
+	onAll("CONFIG", "SET", "min-replicas-to-write", "1")
+	t.Run("no replicas", func(t *testing.T) { NoAnswers(t, d, "NOREPLICAS") })
+	if err := d.(interface{ Ping(context.Context) error }).Ping(t.Context()); err != nil {
+		t.Errorf("Ping of a primary without replicas: %v", err)
+	}
 
-	onAll(func(s *redis.Client) *redis.StatusCmd { return s.ReplicaOf(ctx, "127.0.0.1", "0") })
-	_, err = newLock().Acquire(ctx)
-	want("Acquire", err, "READONLY")
-	_, err = holder.(driver.Marker).Marked(ctx)
-	want("Marked", err, "READONLY")
-	_, err = d.(driver.Inspector).Inspect(ctx, "job")
-	want("Inspect", err, "READONLY")
+	onAll("CONFIG", "SET", "maxmemory", "1")
+	t.Run("no replicas and no memory", func(t *testing.T) { NoAnswers(t, d, "NOREPLICAS") })
+	onAll("CONFIG", "SET", "maxmemory", "0")
+
+	onAll("CONFIG", "SET", "min-replicas-to-write", "0")
+	onAll("REPLICAOF", "127.0.0.1", "0")
+	t.Run("replica", func(t *testing.T) { NoAnswers(t, d, "READONLY", "is a replica") })
+}
+
+// NoAnswers checks that each call of d fails with one of the texts. Somebody must hold the lock "job".
+func NoAnswers(t *testing.T, d driver.Driver, texts ...string) {
+	ctx := t.Context()
+	want := func(call string, err error) {
+		t.Helper()
+		for _, text := range texts {
+			if err != nil && strings.Contains(err.Error(), text) {
+				return
+			}
+		}
+		t.Errorf("%s: %v, want one of %q", call, err, texts)
+	}
+	for _, name := range []string{"job", "free"} {
+		_, err := newLock(d, name).Acquire(ctx)
+		want("Acquire of "+name, err)
+		_, err = d.(driver.Inspector).Inspect(ctx, name)
+		want("Inspect of "+name, err)
+		want("Remove of "+name, d.(driver.Inspector).Remove(ctx, name, 1))
+		_, _, err = d.(driver.Lister).Locks(name)(ctx)
+		want("Locks of "+name, err)
+	}
+	unknown := newLock(d, "free").(driver.Marker) // as is a lock that a newer primary has granted
+	want("Renew", unknown.Renew(ctx))
+	want("Mark", unknown.Mark(ctx, time.Minute))
+	_, err := unknown.Marked(ctx)
+	want("Marked", err)
+	_, _, err = d.(driver.Lister).Marks("")(ctx)
+	want("Marks", err)
+	_, err = d.(driver.Lister).Forget(ctx, "free")
+	want("Forget", err)
+}
+
+func newLock(d driver.Driver, name string) driver.Lock {
+	return d.NewLock(driver.Request{Name: name, Owner: rand.Text(), TTL: time.Minute, Lost: func(error) {}})
 }

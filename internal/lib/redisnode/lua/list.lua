@@ -2,4 +2,4 @@
 --
 -- KEYS[1]  lock key or done key
 -- reply    {its content, or '' if it does not exist; its PTTL}
-return {redis.call('GET', KEYS[1]) or '', redis.call('PTTL', KEYS[1])}
+return onReplica(KEYS[1]) or {redis.call('GET', KEYS[1]) or '', redis.call('PTTL', KEYS[1])}
