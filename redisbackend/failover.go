@@ -165,7 +165,7 @@ func (b *backend) recheck(ctx context.Context, held []lease) (failure error) {
 	for i, h := range held {
 		calls[i] = h.lock.extendCall(max(h.until-time.Since(origin), time.Millisecond))
 	}
-	for i, r := range b.conn.Run(ctx, calls...) {
+	for i, r := range b.conn.RunConfirmed(ctx, calls...) {
 		switch owned, err := redisnode.Owned(r); {
 		case err != nil:
 			failure = err

@@ -10,7 +10,8 @@ import (
 
 // Marked implements driver.Marker.
 func (l *lock) Marked(ctx context.Context) (bool, error) {
-	mark, err := l.b.read(ctx, l.b.layout.Done(l.Name))
+	key := l.b.layout.Done(l.Name)
+	mark, err := redisnode.Content(l.b.conn.RunConfirmed(ctx, redisnode.ReadCall(key))[0], key)
 	return mark.Owner != "", err
 }
 

@@ -47,8 +47,8 @@ type Options struct {
 // ReplicaAck requires that N replicas confirm each acquire and each renewal within Timeout.
 // Without the confirmation, Lock retries, TryLock returns an error, and a renewal does not
 // extend the holder's deadline. Each confirmation takes a round trip from the primary to its
-// replicas. While fewer than N replicas answer, nobody can acquire a lock. ReplicaAck is not
-// supported for a Cluster.
+// replicas. While fewer than N replicas answer, nobody can acquire a lock, and no error matches
+// distlock.ErrHeld. ReplicaAck is not supported for a Cluster.
 //
 // In a failover, a replica that has not confirmed the last writes can become the primary. So
 // a failover can still lose locks, unless N is the number of all replicas.

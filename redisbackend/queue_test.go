@@ -40,13 +40,20 @@ func (n *node) wantTurn(l *lock) uint64 {
 // speed of the machine.
 func (n *node) join(req driver.Request, age time.Duration) *lock {
 	n.t.Helper()
-	l, ctx, places := n.lock(req), n.t.Context(), n.layout.Places(req.Name)
+	l := n.lock(req)
 	n.wantQueued(l)
+	n.datePoll(l, age)
+	return l
+}
+
+// datePoll makes the last poll of a waiter seem to be age ago.
+func (n *node) datePoll(l *lock, age time.Duration) {
+	n.t.Helper()
+	ctx, places := n.t.Context(), n.layout.Places(l.Name)
 	_, rest, _ := strings.Cut(n.conn.Client.HGet(ctx, places, l.Owner).Val(), " ")
 	if err := n.conn.Client.HSet(ctx, places, l.Owner, fmt.Sprint(time.Now().Add(-age).UnixMicro(), " ", rest)).Err(); err != nil {
 		n.t.Fatal(err)
 	}
-	return l
 }
 
 // Ages for join.
@@ -271,7 +278,11 @@ func TestGrantNeedsReplicaAck(t *testing.T) {
 	careful := open(t, n.String(), &Options{Prefix: n.opt.Prefix, ReplicaAck: ReplicaAck{N: 1, Timeout: time.Millisecond}})
 	notified, stop := careful.mustSubscribe("n")
 	defer stop()
-	waiter := careful.join(request("n"), fresh)
+	waiter := careful.lock(request("n"))
+	if _, err := waiter.Poll(t.Context()); !unconfirmed(err) { // it has a place all the same
+		t.Fatalf("Poll without a replica: %v, want too few confirmations", err)
+	}
+	careful.datePoll(waiter, fresh)
 	n.release(holder)
 	wantNotification(t, notified, "of the grant")
 	if _, ok := waiter.Granted(); ok {

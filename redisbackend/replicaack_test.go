@@ -43,7 +43,10 @@ func TestReplicaAck(t *testing.T) {
 	if _, err := m.Acquire(ctx); !unconfirmed(err) {
 		t.Errorf("repeated acquire without a replica: %v, want too few confirmations", err)
 	}
-	n.wantHeld(n.lock(request("m"))) // a refusal needs no confirmation
+	// Nobody works under that lock, so a rival that was told "held" would skip a job that nobody runs.
+	if _, err := n.lock(request("m")).Acquire(ctx); !unconfirmed(err) {
+		t.Errorf("refusal without a replica: %v, want too few confirmations", err)
+	}
 	if err := m.Release(ctx); err != nil {
 		t.Error(err)
 	}
@@ -57,6 +60,23 @@ func TestReplicaAck(t *testing.T) {
 	replica.Link().Heal()
 	if _, err := two.lock(request("n")).Acquire(ctx); !unconfirmed(err) {
 		t.Errorf("one replica, but N is 2: %v, want too few confirmations", err)
+	}
+}
+
+// An old primary that comes back has no replicas. Without min-replicas-to-write, only WAIT shows that.
+func TestUnconfirmedAnswersDoNotCount(t *testing.T) {
+	t.Parallel()
+	ctx, n := t.Context(), open(t, testbed.Redis(t).Addr(), &Options{ReplicaAck: ReplicaAck{N: 1, Timeout: 10 * time.Millisecond}})
+	l := n.lock(request("n"))
+	l.Lost = func(error) { t.Error("the repair has believed the server") }
+	n.ledger.hold(l)
+	_, marked := l.Marked(ctx)
+	for call, err := range map[string]error{
+		"Renew": l.Renew(ctx), "Mark": l.Mark(ctx, time.Minute), "Marked": marked, "repair": n.repair(ctx, n.ledger.buckets()),
+	} {
+		if !unconfirmed(err) {
+			t.Errorf("%s: %v, want too few confirmations", call, err)
+		}
 	}
 }
 

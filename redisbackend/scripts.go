@@ -88,12 +88,13 @@ type limitError int64
 
 func (limitError) Error() string { return driver.ErrLimit.Error() }
 
-// parseAcquire reads a reply of acquire in lock.lua. ahead is -1 unless the reply has it.
+// parseAcquire reads a reply of acquire in lock.lua. ahead is -1 unless the reply has it. If the reply has both a
+// value and an error, too few replicas have confirmed it. Then neither a grant nor a rival's lock counts.
 func parseAcquire(r redisconn.Reply) (number uint64, ahead int64, err error) {
 	text, _ := r.Value.(string)
 	list, _ := r.Value.([]any)
 	switch q, takeover := redisnode.ParseQuarantine(list), parseTakeover(list); {
-	case text != "" && r.Err == nil: // with an error, too few replicas have confirmed the lock
+	case text != "" && r.Err == nil:
 		if number, err := strconv.ParseUint(text, 10, 64); err == nil && number > 0 {
 			return number, -1, nil
 		}
@@ -101,7 +102,7 @@ func parseAcquire(r redisconn.Reply) (number uint64, ahead int64, err error) {
 		return 0, -1, q
 	case takeover != nil:
 		return 0, -1, takeover
-	case len(list) == 1 && list[0] == "dead":
+	case len(list) == 1 && list[0] == "dead" && r.Err == nil:
 		return 0, -1, driver.ErrNotHeld
 	case len(list) == 2 && list[0] == "limit":
 		if limit, ok := list[1].(int64); ok {
@@ -111,7 +112,7 @@ func parseAcquire(r redisconn.Reply) (number uint64, ahead int64, err error) {
 		if key, ok := list[1].(string); ok {
 			return 0, -1, redisnode.Conflict(key)
 		}
-	case (len(list) == 3 || len(list) == 4) && list[0] == "held":
+	case (len(list) == 3 || len(list) == 4) && list[0] == "held" && r.Err == nil:
 		left, ok1 := list[1].(int64)
 		metadata, ok2 := list[2].(string)
 		ahead, ok3 := int64(-1), true

@@ -90,8 +90,8 @@ func FuzzReply(f *testing.F) {
 			}
 		}
 
-		owned, err := Owned(r) // a refusal needs no confirmation by replicas
-		if replytest.WantShort(t, err); owned != (r.Value == int64(1) && !failed) || (err == nil) != (owned || r.Value == int64(0)) {
+		owned, err := Owned(r)
+		if replytest.WantShort(t, err); owned != (r.Value == int64(1) && !failed) || (err == nil) != (owned || r.Value == int64(0) && !failed) {
 			t.Errorf("Owned of %.200s (error %v) = %v, %v", text, r.Err, owned, err)
 		}
 

@@ -60,10 +60,12 @@ func Content(r redisconn.Reply, key string) (Value, error) {
 // with foreign data of another type has no owner.
 func Owned(r redisconn.Reply) (bool, error) {
 	switch {
-	case r.Value == int64(0), redisconn.WrongType(r.Err):
+	case redisconn.WrongType(r.Err):
 		return false, nil
-	case r.Err != nil:
+	case r.Err != nil: // also with a Value, if too few replicas have confirmed it
 		return false, r.Err
+	case r.Value == int64(0):
+		return false, nil
 	case r.Value == int64(1):
 		return true, nil
 	}

@@ -72,6 +72,46 @@ var redis = []mutant{
 		}},
 	},
 	{
+		name: "redis/old-primary-answers",
+		bug:  "A primary without replicas is believed, so one that boots after a failover repeats jobs and revokes locks.",
+		pkg:  "./redisbackend", test: "TestOnlyPrimaryAnswers/no_replicas",
+		edits: []edit{{
+			file: "internal/lib/redisconn/replica.lua",
+			old:  `not string.find(reply.err, 'OOM command not allowed', 1, true)`,
+			new:  `string.find(reply.err, 'READONLY', 1, true)`,
+		}},
+	},
+	{
+		name: "redis/old-primary-hides-sharers",
+		bug:  "The second request for the holders of a shared lock believes any server, which can end a fixed lease.",
+		pkg:  "./redisbackend", test: "TestEachRequestNeedsWritablePrimary/sharers",
+		edits: []edit{{
+			file: "redisbackend/lua/shared_read.lua",
+			old:  `if refusal then`,
+			new:  `if false then`,
+		}},
+	},
+	{
+		name: "redis/unconfirmed-refusal",
+		bug:  "A refusal counts although no replica has confirmed it.",
+		pkg:  "./redisbackend", test: "TestReplicaAck",
+		edits: []edit{{
+			file: "redisbackend/scripts.go",
+			old:  `"held" && r.Err == nil`,
+			new:  `"held"`,
+		}},
+	},
+	{
+		name: "redis/quarantine-looks-held",
+		bug:  "After a lost reply, the refusal of a quarantine turns into ErrHeld, so TryDo skips a free lock.",
+		pkg:  "./redisbackend", test: "TestQuarantineIsNeverReportedAsHeld",
+		edits: []edit{{
+			file: "redisbackend/lua/refuse.lua",
+			old:  ` or refusal[1] == 'quarantine'`,
+			new:  ``,
+		}},
+	},
+	{
 		name: "redis/empty-reply-renews",
 		bug:  "A pipeline whose error go-redis did not copy to its commands counts as a renewal.",
 		pkg:  "./redisbackend", test: "TestSpoiledReplies/renew",
