@@ -2,9 +2,9 @@ package failover
 
 import "slices"
 
-// explore visits all states that a deployment can reach. It returns the shortest way to a lock with too
-// many holders, or nil, and the number of states that it has seen.
-func explore(d deployment) (way []string, states int) {
+// explore visits all states that a deployment can reach. It returns the shortest way to a bad
+// one, or nil, and the number of states that it has seen.
+func explore(d deployment, bad func(*state) bool) (way []string, states int) {
 	type visit struct {
 		state
 		from, step int
@@ -14,7 +14,7 @@ func explore(d deployment) (way []string, states int) {
 	var next state
 	for i := 0; i < len(visits); i++ {
 		here := visits[i].state
-		if d.tooManyHolders(&here) {
+		if bad(&here) {
 			for ; i > 0; i = visits[i].from {
 				way = append(way, steps[visits[i].step].name)
 			}

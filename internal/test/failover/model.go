@@ -25,6 +25,10 @@ type deployment struct {
 	standby   bool // clients may be switched to a server that has been started from a copy
 	forgetsID bool // a primary without replicas drops its former replication ID after repl-backlog-ttl
 	redlock   bool // the primary is one of three nodes
+	reboots   bool // the old primary crashes, and may boot after the promotion; demotion then counts from the boot
+
+	marks     bool // holders may mark the name as done
+	credulous bool // clients believe a primary that refuses writes, as those up to release 0.3.0 do
 }
 
 // A version is the rule by which a client's scripts grant a lock whose last holder has expired.
@@ -68,12 +72,24 @@ type state struct {
 	replicas [2]replica
 	promoted bool
 	age      ticks // of the promotion
+	life     life
+	back     ticks                // how long ago the old primary has returned
+	marked   [newPrimary + 1]bool // on each primary
 
 	// These describe the new primary, and are zero with firstSeen.
 	uptime    ticks
 	restarted bool // as a primary, from its copy of the data
 	formerID  bool // the promotion has left one in INFO
 }
+
+// A life is the state of the old primary's process.
+type life int8
+
+const (
+	running life = iota
+	crashed
+	returned // it has booted, and believes that it is the primary
+)
 
 // A client acquires the lock at most once, since each attempt has a new owner.
 type client struct {
@@ -130,6 +146,15 @@ func (d deployment) steps() (steps []step) {
 		add("replica 1 restarts as a primary that no client uses yet", d.restart)
 		add("the new primary forgets its former replication ID", func(s *state) bool { s.formerID = false; return d.forgetsID })
 	}
+	if d.reboots {
+		add("the old primary crashes", crash)
+		add("the old primary boots with its data", boot)
+		add("the old primary boots without its data", func(s *state) bool { s.emptyOldPrimary(); return boot(s) })
+		add("replica 2 follows the old primary again", func(s *state) bool {
+			s.replicas[1] = replica{}
+			return d.straggler && s.life == returned
+		})
+	}
 	for r := range 2 {
 		name := fmt.Sprint("replica ", r+1)
 		add(name+" acknowledges", func(s *state) bool { return s.replicas[r].acknowledge() })
@@ -145,6 +170,9 @@ func (d deployment) steps() (steps []step) {
 			add(name+" acquires on "+q.name, func(s *state) bool { return d.acquire(s, c, q) })
 			add(name+" renews on "+q.name, func(s *state) bool { return d.renew(s, c, q) })
 			add(name+" releases on "+q.name, func(s *state) bool { return d.release(s, c, q) })
+			if d.marks {
+				add(name+" marks on "+q.name, func(s *state) bool { return d.mark(s, c, q.servers[0]) })
+			}
 		}
 		if d.redlock {
 			add(name+" refills the new primary", func(s *state) bool { return d.refill(s, c) })
@@ -176,6 +204,9 @@ func (d deployment) tick(s *state) bool {
 	if s.promoted {
 		s.age.rise(d.quarantine, d.demotion+1)
 	}
+	if s.life == returned {
+		s.back.rise(d.quarantine, d.demotion+1)
+	}
 	return true
 }
 
@@ -192,7 +223,7 @@ func (t *ticks) rise(limits ...ticks) {
 }
 
 func replicate(s *state) bool {
-	s.keys[newPrimary] = s.keys[oldPrimary]
+	s.keys[newPrimary], s.marked[newPrimary] = s.keys[oldPrimary], s.marked[oldPrimary]
 	return s.replicas[0].link == following
 }
 
@@ -211,8 +242,35 @@ func (d deployment) promote(s *state) bool {
 	left := func(r replica) bool { return r.link != following && r.gone >= d.detection }
 	s.formerID = s.formerID || d.start != firstSeen && !s.promoted && !s.restarted
 	s.promoted = true
-	return left(s.replicas[0]) && (left(s.replicas[1]) || d.straggler)
+	return left(s.replicas[0]) && (left(s.replicas[1]) || d.straggler) && (!d.reboots || s.life == crashed)
 }
+
+func crash(s *state) bool {
+	was := s.life
+	s.life, s.replicas[0].link, s.replicas[1].link = crashed, closed, closed
+	return was == running
+}
+
+func boot(s *state) bool {
+	was := s.life
+	s.life = returned
+	return was == crashed && s.promoted
+}
+
+func (s *state) emptyOldPrimary() {
+	s.keys[oldPrimary], s.records, s.marked[oldPrimary] = [maxClients]ticks{}, [maxClients]ticks{}, false
+}
+
+// demoted reports whether the old primary has become a replica.
+func (d deployment) demoted(s *state) bool {
+	if d.reboots {
+		return s.back > d.demotion
+	}
+	return s.age > d.demotion
+}
+
+// posesAsPrimary reports whether the old primary answers, and does not say READONLY.
+func (d deployment) posesAsPrimary(s *state) bool { return s.life != crashed && !d.demoted(s) }
 
 func (d deployment) restart(s *state) bool {
 	s.uptime, s.restarted, s.replicas[0].link = 0, true, closed
@@ -243,6 +301,9 @@ func (d deployment) limit() int { return len(d.clients) - 1 }
 
 // mayTakeOver applies the rule of a client's version on the old primary.
 func (d deployment) mayTakeOver(s *state, c int) bool {
+	if s.life == returned { // it has a new replication ID, and has had no replica
+		return s.back >= d.quarantine
+	}
 	switch d.clients[c] {
 	case byLag:
 		return s.hasReplica(0)
@@ -309,7 +370,7 @@ func (d deployment) wait(s *state) bool {
 func (d deployment) writable(s *state, server int) bool {
 	switch server {
 	case oldPrimary:
-		return s.age <= d.demotion && (d.maxLag == never || s.hasReplica(d.maxLag))
+		return d.posesAsPrimary(s) && (d.maxLag == never || s.hasReplica(d.maxLag))
 	case newPrimary:
 		return s.promoted
 	}
@@ -327,6 +388,11 @@ func (d deployment) release(s *state, c int, q quorum) bool {
 		}
 	}
 	return true
+}
+
+func (d deployment) mark(s *state, c, server int) bool {
+	s.marked[server] = true
+	return s.clients[c].lease > 0 && s.keys[server][c] > 0 && d.writable(s, server)
 }
 
 // refill is how Redlock gives a lock back to a node that has lost it.
@@ -348,8 +414,9 @@ func (d deployment) forget(s *state) {
 			r.gone = 0
 		}
 	}
-	if s.age > d.demotion {
-		s.keys[oldPrimary], s.records, s.replicas = [maxClients]ticks{}, [maxClients]ticks{}, [2]replica{{link: closed}, {link: closed}}
+	if d.demoted(s) {
+		s.emptyOldPrimary()
+		s.replicas = [2]replica{{link: closed}, {link: closed}}
 	}
 }
 

@@ -35,48 +35,58 @@ func (d deployment) meetsConditions() bool {
 	return !d.redlock && !d.straggler && !slices.Contains(d.clients, released)
 }
 
+// vary returns n variants of each deployment.
+func vary(ds []deployment, n int, set func(*deployment, int)) (more []deployment) {
+	for _, d := range ds {
+		for i := range n {
+			set(&d, i)
+			more = append(more, d)
+		}
+	}
+	return more
+}
+
 // deployments returns all combinations of settings and faults.
 func deployments() []deployment {
 	ds := []deployment{{}}
-	vary := func(n int, set func(*deployment, int)) {
-		var more []deployment
-		for _, d := range ds {
-			for i := range n {
-				set(&d, i)
-				more = append(more, d)
-			}
-		}
-		ds = more
-	}
 	fleets := [][]version{{current, current}, {current, released}, {released, current}, {released, released}}
 	limits := []ticks{0, 1, 2, never}
-	vary(len(fleets), func(d *deployment, i int) { d.clients = fleets[i] })
-	vary(2, func(d *deployment, i int) { d.ttl = 2 + ticks(i) })
-	vary(3, func(d *deployment, i int) { d.quarantine = d.ttl + ticks(i) })
-	vary(3, func(d *deployment, i int) { d.replicaAck = i })
-	vary(2, func(d *deployment, i int) { d.detection = ticks(i) })
-	vary(len(limits), func(d *deployment, i int) { d.demotion = limits[i] })
-	vary(len(limits)-1, func(d *deployment, i int) { d.maxLag = limits[i+1] })
-	vary(2, func(d *deployment, i int) { d.straggler = i == 1 })
-	vary(2, func(d *deployment, i int) { d.lateAcks = i == 1 })
-	vary(2, func(d *deployment, i int) { d.redlock = i == 1 })
+	ds = vary(ds, len(fleets), func(d *deployment, i int) { d.clients = fleets[i] })
+	ds = vary(ds, 2, func(d *deployment, i int) { d.ttl = 2 + ticks(i) })
+	ds = vary(ds, 3, func(d *deployment, i int) { d.quarantine = d.ttl + ticks(i) })
+	ds = vary(ds, 3, func(d *deployment, i int) { d.replicaAck = i })
+	ds = vary(ds, 2, func(d *deployment, i int) { d.detection = ticks(i) })
+	ds = vary(ds, len(limits), func(d *deployment, i int) { d.demotion = limits[i] })
+	ds = vary(ds, len(limits)-1, func(d *deployment, i int) { d.maxLag = limits[i+1] })
+	ds = vary(ds, 2, func(d *deployment, i int) { d.straggler = i == 1 })
+	ds = vary(ds, 2, func(d *deployment, i int) { d.lateAcks = i == 1 })
+	ds = vary(ds, 2, func(d *deployment, i int) { d.redlock = i == 1 })
 	// Redlock has no ReplicaAck, and keeps no record of leases.
 	return slices.DeleteFunc(ds, func(d deployment) bool { return d.redlock && (d.replicaAck > 0 || slices.Contains(d.clients, current)) })
 }
 
 func TestConditions(t *testing.T) {
-	ds := deployments()
+	t.Run("holders", func(t *testing.T) {
+		checkConditions(t, deployments(), deployment.meetsConditions, deployment.tooManyHolders)
+	})
+	t.Run("answers", func(t *testing.T) {
+		checkConditions(t, answerDeployments(), deployment.answersHold, deployment.wrongNo)
+	})
+}
+
+// checkConditions demands that a deployment can reach a bad state if, and only if, it breaks the conditions.
+func checkConditions(t *testing.T, ds []deployment, conditions func(deployment) bool, bad func(deployment, *state) bool) {
 	if !*all {
 		rand.New(rand.NewPCG(1, 1)).Shuffle(len(ds), func(i, j int) { ds[i], ds[j] = ds[j], ds[i] })
 		ds = ds[:10]
 	}
 	total, safe := 0, 0
 	for _, d := range ds {
-		way, states := explore(d)
+		way, states := explore(d, func(s *state) bool { return bad(d, s) })
 		switch total += states; {
-		case way != nil && d.meetsConditions():
+		case way != nil && conditions(d):
 			t.Fatalf("the conditions are too weak for %+v:\n%s", d, strings.Join(way, "\n"))
-		case way == nil && !d.meetsConditions():
+		case way == nil && !conditions(d):
 			t.Fatalf("the conditions are too strict for %+v", d)
 		case way == nil:
 			safe++
@@ -92,6 +102,7 @@ func TestDangers(t *testing.T) {
 	lagOnly := func(d *deployment) { d.clients = []version{byLag, byLag} }
 	crash := func(d *deployment) { d.ttl, d.quarantine, d.demotion = 2, 2, 0 }
 	cautious := func(d *deployment) { crash(d); d.start = byUptimeUnlessPromoted }
+	returns := func(d *deployment) { d.ttl, d.quarantine, d.demotion, d.reboots = 2, 3, 1, true }
 	const safe, expired, lost = "", "acquires on the old primary", "acquires on the new primary"
 
 	for _, test := range []struct {
@@ -123,6 +134,10 @@ func TestDangers(t *testing.T) {
 		{"min-replicas-to-write is ignored", func(d *deployment) { d.maxLag = never }, "acquires"},
 		{"a replica stays with the old primary", func(d *deployment) { d.straggler = true }, expired},
 
+		{"the old primary returns", returns, safe},
+		{"the old primary returns, and takes writes", func(d *deployment) { returns(d); d.maxLag = never }, "acquires"},
+		{"the old primary returns, and so does its replica", func(d *deployment) { returns(d); d.straggler = true }, "acquires"},
+
 		{"a Redlock node fails over", func(d *deployment) { old(d); d.redlock, d.ttl, d.quarantine = true, 2, 20 }, expired},
 		{"a Redlock node restarts", func(d *deployment) { old(d); d.redlock, d.ttl, d.quarantine, d.demotion = true, 2, 2, 0 }, safe},
 	} {
@@ -130,7 +145,7 @@ func TestDangers(t *testing.T) {
 			// Sentinel with ttl=15s&quarantine=30s and the default min-replicas-max-lag. A tick is 5 s.
 			d := deployment{clients: []version{current, current}, ttl: 3, quarantine: 6, detection: 1, demotion: never, maxLag: 2}
 			test.change(&d)
-			way, states := explore(d)
+			way, states := explore(d, d.tooManyHolders)
 			t.Logf("%d states\n%s", states, strings.Join(way, "\n"))
 			if (way == nil) != (test.want == safe) || way != nil && !strings.Contains(way[len(way)-1], test.want) {
 				t.Errorf("want a last step with %q", test.want)
