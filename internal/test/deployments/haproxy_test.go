@@ -4,6 +4,8 @@ package deployments
 
 import (
 	"context"
+	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,6 +17,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend"
 )
@@ -64,9 +68,29 @@ func (d haproxyDeployment) waitRouted(t testing.TB, s *testbed.Server) {
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond) // HAProxy retries a dead server for seconds
 		defer cancel()
 		reached := strings.Contains(c.Info(ctx, "server").Val(), "tcp_port:"+port+"\r")
-		changes := activeServers.FindAllStringSubmatch(d.proxies[0].Logs(), -1)
-		return reached && len(changes) > 0 && changes[len(changes)-1][1] == "1"
+		return reached && d.uses("1")
 	})
+}
+
+// uses reports whether this many servers pass HAProxy's check.
+func (d haproxyDeployment) uses(count string) bool {
+	changes := activeServers.FindAllStringSubmatch(d.proxies[0].Logs(), -1)
+	return len(changes) > 0 && changes[len(changes)-1][1] == count
+}
+
+// stopsAlone has the settings of docs/deploying/redis.md#sentinel that stop a primary without replicas.
+func stopsAlone() testbed.Option {
+	return testbed.RedisArgs("--min-replicas-to-write", "1", "--min-replicas-max-lag", "2")
+}
+
+// replace kills the primary old, and waits until clients can write to its successor.
+func (d haproxyDeployment) replace(t testing.TB, old *testbed.Server) (next *testbed.Server) {
+	old.Kill(t)
+	next = d.set.WaitPromotion(t, old)
+	d.waitRouted(t, next)
+	c := admin(t, next)
+	eventually(t, "the new primary takes writes", func() bool { return c.Del(t.Context(), "probe").Err() == nil })
+	return next
 }
 
 func (d haproxyDeployment) heal(t testing.TB) {
@@ -135,6 +159,87 @@ func TestHAProxyKeepsConnectionsToDemotedServer(t *testing.T) {
 	}
 	checkStillHeld(t, d.open(t), awaited)
 	w.checkHandOver(t, awaited, redisLimits.handOver)
+}
+
+// The machine of a primary reboots. After the failover, the server calls itself a primary again, and gets half of the
+// new connections. It has none of the later marks and locks, but may have a lock that has been released since.
+func TestHAProxyOldPrimaryReturns(t *testing.T) {
+	for name, keepData := range map[string]bool{"with its data": true, "empty": false} {
+		t.Run(name, func(t *testing.T) { oldPrimaryReturns(t, keepData) })
+	}
+}
+
+func oldPrimaryReturns(t *testing.T, keepData bool) {
+	ctx, d := t.Context(), sentinelBehindHAProxy(t, stopsAlone(), testbed.Durable()).(haproxyDeployment)
+	const pooled, jobs = 10, 20
+	// The pool uses its connections in turn, as that of a busy program does.
+	program := redis.NewClient(&redis.Options{Addr: d.proxies[0].Addr(), PoolSize: pooled, PoolFIFO: true, PipelinePoolSize: -1, ContextTimeoutEnabled: true})
+	t.Cleanup(func() { _ = program.Close() })
+	c, err := redisbackend.New(program, nil, distlock.WithTTL(5*time.Minute), distlock.WithLogger(slog.New(slog.DiscardHandler)))
+	must(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	freed, err := c.Lock(ctx, "freed")
+	must(t, err)
+	d.set.WaitReplicated(t)
+
+	old := d.set.Primary(t)
+	d.replace(t, old)
+	must(t, freed.Unlock())
+	runs := 0
+	runJobs := func() {
+		for job := range jobs {
+			_, err := distlock.Once(ctx, c, fmt.Sprint("invoice/", job), time.Hour, func(context.Context, *distlock.Lock) error { runs++; return nil })
+			if err != nil {
+				t.Errorf("Once: %v", err)
+			}
+		}
+	}
+	runJobs()
+	held, err := c.Lock(ctx, "held")
+	must(t, err)
+	shared, err := c.Lock(ctx, "shared", distlock.Shared())
+	must(t, err)
+
+	for _, s := range d.set.Sentinels() { // they would demote the old primary after some seconds
+		s.Kill(t)
+	}
+	old.Restart(t, keepData)
+	eventually(t, "HAProxy uses both primaries", func() bool { return d.uses("2") })
+	redistest.FillPool(t, program, pooled)
+	if n := strings.Count(admin(t, old).ClientList(ctx).Val(), "\n") - 1; n < 2 {
+		t.Fatalf("the old primary has %d connections, so the test proves nothing", n)
+	}
+
+	// If the servers take turns, each EVAL after a NOSCRIPT goes to the new primary. Other programs would load the scripts.
+	for _, script := range []*redisconn.Script{redisnode.Extend, redisnode.ReadCall("").Script} {
+		must(t, script.Load(ctx, admin(t, old)).Err())
+	}
+
+	if runJobs(); runs != jobs {
+		t.Errorf("%d finished jobs have run %d more times", jobs, runs-jobs)
+	}
+	// Each loop uses all connections. An error of the server is no wrong answer.
+	for _, l := range []*distlock.Lock{held, shared} {
+		for range pooled {
+			if holders, err := c.Holders(ctx, l.Name()); err == nil && len(holders) != 1 {
+				t.Fatalf("%s has the holders %v", l.Name(), holders)
+			}
+		}
+		for range pooled {
+			if _ = l.Renew(ctx); l.Err() != nil {
+				t.Fatalf("the new primary has the lock: %v", l.Err())
+			}
+		}
+	}
+	for range pooled {
+		if ran, err := distlock.TryDo(ctx, c, "freed", func(context.Context, *distlock.Lock) error { return nil }); !ran && err == nil {
+			t.Fatal("TryDo has silently skipped a free lock")
+		}
+	}
+
+	d.heal(t)
+	must(t, held.Unlock())
+	must(t, shared.Unlock())
 }
 
 // openWithPool returns a Client whose program has n idle connections.

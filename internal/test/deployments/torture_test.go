@@ -40,6 +40,7 @@ var tortureRows = []row{
 	{"redis-durable", singleRedis(false)},
 	{"redis-quarantine", singleRedis(true)},
 	{"sentinel-quarantine", quarantinedSentinel},
+	{"sentinel-returning", quarantinedHAProxy},
 	{"cluster-quarantine", quarantinedCluster},
 	{"redlock-quarantine", quarantinedRedlock},
 	{"zookeeper-partitions", zooKeeperWithPartitions},
@@ -72,7 +73,7 @@ func TestTorture(t *testing.T) {
 			continue // workers know only a URL, and no URL asks for routing
 		}
 		if r.name == "sentinel-haproxy" {
-			continue // HAProxy's connections would bypass the cuts between zones
+			continue // it lacks the settings against an old primary, which sentinel-returning has
 		}
 		if names = append(names, r.name); selected.MatchString(r.name) {
 			backend := strings.NewReplacer("sentinel", "redis", "cluster", "redis").Replace(strings.Split(r.name, "-")[0])

@@ -42,10 +42,14 @@
 // replaces a primary that is killed, frozen, or still running, or whose commits were canceled while they waited for the
 // standby. The former primary then becomes the standby.
 //
-// Except on PostgreSQL, each deployment with several servers is also split into two zones. One to three workers stay
-// with a primary and perhaps a Sentinel, with a leader or follower, or with a minority of Redlock's nodes. The other
-// workers reach only the other servers. No replica stays with its primary, and Redlock's nodes have no replicas, since
-// exclusion is not promised then.
+// On sentinel-returning, the workers know only HAProxy. A primary is killed, and boots after the failover with its old
+// data or none. It then gets half of the new connections until it is demoted. That voids no promise, so a lock that
+// it revokes, or a mark that it hides, fails the test.
+//
+// Except on PostgreSQL and behind HAProxy, each deployment with several servers is also split into two zones. One to
+// three workers stay with a primary and perhaps a Sentinel, with a leader or follower, or with a minority of Redlock's
+// nodes. The other workers reach only the other servers. No replica stays with its primary, and Redlock's nodes have no
+// replicas, since exclusion is not promised then.
 //
 // # Checks
 //

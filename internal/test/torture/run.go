@@ -171,12 +171,15 @@ func (r *run) follow(t *testing.T, round int, lane []planned, end time.Time) {
 			return
 		}
 		func() {
-			f := &fault{Kind: p.Kind, From: r.clock.now()}
-			defer func() { // even if Cause fails the test
-				f.Until = r.clock.now()
-				r.journal.add(entry{Fault: f})
-			}()
-			s := &Step{T: t, Rand: newDice(p.seed, 0).Rand, Round: round, Length: min(p.length, time.Until(end)), record: f}
+			s := &Step{T: t, Rand: newDice(p.seed, 0).Rand, Round: round, Length: min(p.length, time.Until(end))}
+			begin := func(kind string) { s.record = &fault{Kind: kind, From: r.clock.now()} }
+			finish := func() {
+				s.record.Until = r.clock.now()
+				r.journal.add(entry{Fault: s.record})
+			}
+			s.next = func(kind string) { finish(); begin(kind) }
+			begin(p.Kind)
+			defer finish() // even if Cause fails the test
 			for _, m := range r.machines {
 				s.links = append(s.links, m.links)
 			}

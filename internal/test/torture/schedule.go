@@ -47,6 +47,7 @@ type Step struct {
 	Length time.Duration // for which the fault should last
 
 	record *fault
+	next   func(kind string)     // ends record, and begins another
 	links  [][]*faultproxy.Proxy // of each worker
 }
 
@@ -58,6 +59,10 @@ func (s *Step) Describe(format string, args ...any) { s.record.Detail = fmt.Spri
 
 // Voids says that these promises are suspended for the locks that are requested or held during the step.
 func (s *Step) Voids(p Promises) { s.record.Voids |= p }
+
+// Then ends the fault, and begins another of this kind in the same step. So the promises that the step has voided
+// hold again for the locks that are requested from now on.
+func (s *Step) Then(kind string) { s.next(kind) }
 
 // OnlyNames limits the suspension to the names for which affected returns true, such as those of a shard.
 // The checks call it after the servers have changed, so it must not ask them.
