@@ -18,6 +18,9 @@
 // takes to acquire a lock is subtracted from the TTL. If no majority grants the lock, the
 // client releases it on the nodes that did. Concurrent calls share round trips to each node.
 //
+// If several clients ask at once, each may get a minority. Then one of them tries again while the others
+// watch. TryLock reports that the lock is held only when it has seen a rival's key on a majority.
+//
 // A node that refuses a waiter puts it into a queue, and a release wakes only the first waiter,
 // which then asks all nodes. While clients compete for a lock, they join the queue on one node,
 // which an earlier holder has chosen. If that node fails or their turn does not come soon, they

@@ -144,8 +144,8 @@ func TestReleaseAfterDeathOfANode(t *testing.T) {
 	}
 }
 
-// If two of five nodes are dead and the others split the vote, Acquire returns ErrHeld and
-// not a QuorumError. So the loser waits for the release instead of retrying after an error.
+// If two of five nodes are dead and the others split the vote, a waiter that loses gets ErrHeld and
+// not a QuorumError. So it waits for the release instead of retrying after an error.
 func TestSplitVoteWithDeadNodes(t *testing.T) {
 	r, ps := openProxied(t, 5, &Options{NodeTimeout: 500 * time.Millisecond})
 	r.warmUp()
@@ -153,9 +153,10 @@ func TestSplitVoteWithDeadNodes(t *testing.T) {
 	ps[0].Reset()
 	ps[1].Cut()
 	name := testbed.Name(t)
-	for rivals := 1; rivals <= 3; rivals++ {
+	r.occupy(2, name)
+	for rivals := 2; rivals <= 3; rivals++ {
 		r.occupy(1+rivals, name)
-		req := request(name)
+		req := waiting(name)
 		if h := r.wantHeld(req); h.Remaining <= 0 || h.Remaining > ttl/2 && rivals < 3 {
 			t.Errorf("remaining %v with %d nodes of a rival", h.Remaining, rivals)
 		}
@@ -179,7 +180,8 @@ func TestSplitVoteDoesNotWaitForSilentNodes(t *testing.T) {
 		r.silence(i)
 	}
 	start := time.Now()
-	r.wantHeld(request(name))
+	_, err := r.lock(request(name)).Acquire(t.Context())
+	wantQuorum(t, err, false)
 	if took := time.Since(start); took > 4*time.Second {
 		t.Errorf("a split vote took %v", took)
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
@@ -23,7 +22,7 @@ import (
 //  3. If a majority has done both, the lock is held.
 //  4. If a majority has only set the key, ask it to accept its largest counter + 1 (agree).
 //  5. Otherwise, or if the TTL is used up, delete the keys again. After a split vote, the owner with the most
-//     nodes keeps them, and tries again.
+//     nodes keeps them, and tries again; see split.go.
 //  6. To renew, extend the key on all nodes. A majority must still have it.
 //  7. To release, delete the key on all nodes.
 //
@@ -39,6 +38,8 @@ type lock struct {
 	try    uint64 // the latest try
 	number uint64 // the number that a majority has accepted
 	waiter waiter
+
+	sightings sightings
 
 	acquired time.Time // the start of the latest try, from its success until the first release is sent
 	lost     bool      // a precheck has not found the lock
@@ -60,7 +61,7 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) { return l.acquire(c
 // acquire returns the number of the lock if a majority of the nodes grants the lock and accepts the number.
 // If contenders split the vote, it tries again.
 func (l *lock) acquire(ctx context.Context, mode queueMode) (uint64, error) {
-	const maxTries = 6
+	pace := pace{waits: l.req.Waits}
 	for i := 1; ; i++ {
 		l.try++
 		l.acquired = time.Time{}
@@ -74,32 +75,31 @@ func (l *lock) acquire(ctx context.Context, mode queueMode) (uint64, error) {
 			}
 		}
 		var votes ballot
-		if i > 2 { // the contenders have had time to give way, so the keys in the way may be orphans
-			round.Undecided = func() bool { return votes.refusals() <= l.b.spare }
-			round.Patience = conn.SlowAnswer << (i - 2)
-		}
+		// Waiting for a slow node blocks the other contenders, so it pays only if the keys in the way will stay.
+		round.Undecided = func() bool { return votes.stuck() > 0 && !votes.hasHolder(l.b.quorum) }
 		for n, v := range round.Answers(ctx) {
-			if votes.add(n, v); votes.accepted >= l.b.quorum {
+			if votes.add(n, l.sightings.date(v, start)); votes.accepted >= l.b.quorum {
 				break
 			}
 		}
 		votes.failed = round.Failed
 
-		again, err := l.decide(ctx, &votes, proposal, start)
+		next, err := l.decide(ctx, &votes, proposal, start)
 		if err == nil {
 			l.acquired = start
 			l.chooseGate(votes.granted)
 			return l.number, nil
 		}
-		// The other contenders need about as long as this try to release their nodes.
 		took := time.Since(start)
-		if took > round.Patience {
-			took -= round.Patience
-		}
-		if again && i < maxTries && task.Sleep(ctx, took) {
+		if next == retry && pace.beforeTry(ctx, took) {
 			continue
 		}
 		l.undo(ctx)
+		if next == watch {
+			if err = l.watch(ctx, &pace, took, err); err == nil {
+				continue
+			}
+		}
 		// If ctx has ended, the release may be incomplete. Then Acquire must not return a
 		// HeldError, which promises that the attempt has left nothing at the nodes.
 		if ctx.Err() != nil {
@@ -109,50 +109,46 @@ func (l *lock) acquire(ctx context.Context, mode queueMode) (uint64, error) {
 	}
 }
 
-// decide completes a try after its first round, and sets the number of the lock. If it fails and again is
-// true, the next try is likely to succeed. Then the caller should try again soon, without a release.
-func (l *lock) decide(ctx context.Context, votes *ballot, proposal uint64, start time.Time) (again bool, err error) {
+// decide completes a try after its first round, and sets the number of the lock. If the try has failed, it
+// also returns the next step.
+func (l *lock) decide(ctx context.Context, votes *ballot, proposal uint64, start time.Time) (step, error) {
 	b, granted, held := l.b, len(votes.granted), votes.refusals()
 	switch {
 	case votes.accepted >= b.quorum:
 		l.number = proposal
 	case granted >= b.quorum:
-		if again, err = l.agree(ctx, votes); err != nil {
-			return again, err
+		if next, err := l.agree(ctx, votes); err != nil {
+			return next, err
 		}
 	case granted+held >= b.quorum, held > b.spare:
-		rival := votes.strongestRival()
-		l.waiter.refusedBy(rival...)
-		again, err = votes.leads(l.req.Owner, b.quorum), votes.refusal(b.quorum, time.Since(start))
-		if !again && !l.req.Waits && len(rival)+len(votes.failed) < b.quorum {
-			// Nobody holds the lock, so TryLock should not give up yet. The keys may belong to
-			// earlier owners whose releases are still on the way.
-			l.undo(ctx)
-			again = true
-		}
-		return again, err
+		l.waiter.refusedBy(votes.strongestRival()...)
+		return l.refused(votes, time.Since(start))
 	default:
-		return false, b.noQuorum("acquire", tally{granted, held, votes.failed})
+		return stop, b.noQuorum("acquire", tally{granted, held, votes.failed})
 	}
 	if took := time.Since(start); validity(l.req.TTL, took) <= 0 {
-		return false, fmt.Errorf("a majority granted the lock, but that took %v, which is too long for a TTL of %v", took, l.req.TTL)
+		return stop, fmt.Errorf("a majority granted the lock, but that took %v, which is too long for a TTL of %v", took, l.req.TTL)
 	}
-	return false, nil
+	return stop, nil
 }
 
 // agree runs the second round. It asks nodes that have granted the lock to accept a number
 // that is larger than their counters.
-func (l *lock) agree(ctx context.Context, votes *ballot) (again bool, err error) {
+func (l *lock) agree(ctx context.Context, votes *ballot) (step, error) {
 	number, voters := votes.nextNumber(l.b.quorum)
 	round := conn.NewRound(l.b.group, send(l.acceptCall(l.try, number), parseAccepted))
 	round.Nodes, round.Timeout = voters, l.timeout()
 	if accepted := count(ctx, round, l.b.won); !l.b.won(accepted) {
 		// A node refuses if another client has raised its counter since the first round.
 		// The next try can succeed.
-		return accepted.no > 0, l.b.noQuorum("agree on a number", accepted)
+		next := stop
+		if accepted.no > 0 {
+			next = retry
+		}
+		return next, l.b.noQuorum("agree on a number", accepted)
 	}
 	l.number = number
-	return false, nil
+	return stop, nil
 }
 
 // undo releases the nodes that a failed try has got.

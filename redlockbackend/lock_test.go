@@ -53,8 +53,11 @@ func TestAcquireWithRival(t *testing.T) {
 				g := r.mustAcquire(req)
 				eventually(t, "the free nodes have the lock", func() bool { return r.countNodes(name, req.Owner) == c.want })
 				r.mustRelease(g)
-			} else {
+			} else if c.occupied >= r.quorum {
 				r.wantHeld(req)
+			} else {
+				_, err := r.lock(req).Acquire(t.Context())
+				wantQuorum(t, err, false)
 			}
 			eventually(t, "no node has our lock", func() bool { return r.countNodes(name, req.Owner) == 0 })
 			if n := r.countNodes(name, "a-rival"); n != c.occupied {
@@ -64,7 +67,7 @@ func TestAcquireWithRival(t *testing.T) {
 	}
 }
 
-// HeldError.Remaining is the time until a majority of the nodes is free. After a split vote
+// HeldError.Remaining is the time until a majority of the nodes is free. For a waiter after a split vote
 // it does not depend on the TTLs, since the contenders release their nodes at once.
 func TestRemaining(t *testing.T) {
 	r := openNodes(t, 5)
@@ -93,7 +96,7 @@ func TestRemaining(t *testing.T) {
 	for i, owner := range []string{"a", "a", "b", "b", "c"} {
 		set(i, owner, time.Minute)
 	}
-	if left := r.wantHeld(request(name)).Remaining; left <= 0 || left > 2*time.Second {
+	if left := r.wantHeld(waiting(name)).Remaining; left <= 0 || left > 2*time.Second {
 		t.Errorf("remaining %v after a split vote, want a few round trips", left)
 	}
 }

@@ -2,8 +2,10 @@ package redlockbackend
 
 import (
 	"context"
+	"iter"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"example.com/distlock/driver"
@@ -62,6 +64,8 @@ type vote struct {
 	verdict  string // "accepted", "granted", "held", …: see the scripts
 	counter  uint64
 	holder   string        // owner that has the lock, if the verdict is "held"
+	key      string        // <owner>.<try> of the holder; empty if the lock is only left to a waiter
+	age      time.Duration // how long this owner has seen that key; see sightings
 	metadata string        // metadata of the holder
 	left     time.Duration // time until the holder's lock expires if it is not renewed
 }
@@ -100,6 +104,9 @@ func parseVote(r redisconn.Reply) (vote, error) {
 			metadata, ok3 := f[4].(string)
 			if ok1 && ok2 && ok3 {
 				v.holder, v.metadata, v.left = holder, metadata, redisconn.TimeLeft(left)+time.Millisecond
+				if owner, _, isKey := strings.Cut(holder, "."); isKey {
+					v.holder, v.key = owner, holder
+				}
 				if left < 0 { // the key has no expiry
 					v.left = maxTTL
 				}
@@ -148,6 +155,48 @@ const farAhead = 200_000
 // refusals returns how many nodes have refused the lock for a rival.
 func (b *ballot) refusals() int { return len(b.left) }
 
+// keys returns the votes of the nodes on which a rival has its key.
+func (b *ballot) keys() iter.Seq[vote] {
+	return func(yield func(vote) bool) {
+		for _, votes := range b.held {
+			for _, v := range votes {
+				if v.key != "" && !yield(v) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// countKeys returns the number of nodes with a rival's key that matches.
+func (b *ballot) countKeys(match func(vote) bool) (n int) {
+	for v := range b.keys() {
+		if match(v) {
+			n++
+		}
+	}
+	return n
+}
+
+// hasHolder reports whether a majority has granted the lock to one try of a rival. Keys of different
+// tries do not add up, since the rival may have released one before it got the other.
+func (b *ballot) hasHolder(quorum int) bool {
+	for v := range b.keys() {
+		if b.countKeys(func(o vote) bool { return o.key == v.key }) >= quorum {
+			return true
+		}
+	}
+	return false
+}
+
+// isNew reports whether the previous round has not seen the rival's try.
+func (v vote) isNew() bool { return v.age == 0 }
+
+func (b *ballot) hasContender() bool { return b.countKeys(vote.isNew) > 0 }
+
+// stuck returns the number of nodes with a key that nobody is expected to remove.
+func (b *ballot) stuck() int { return b.countKeys(func(v vote) bool { return v.age >= stuckAfter }) }
+
 // nextNumber returns the number for the second round, and the nodes that should accept it.
 // The number is the largest counter + 1. Counters that are more than 2 s ahead of the
 // majority are ignored. Otherwise one node with a wrong clock would move the counters of all
@@ -175,7 +224,7 @@ func (b *ballot) strongestRival() (strongest []vote) {
 }
 
 // leads reports whether owner leads a split vote, in which several owners have nodes but
-// none has a majority. The leader is the owner with the most nodes or, on a tie, the one
+// none has a majority. The leader is the contender with the most nodes or, on a tie, the one
 // with the lowest ID. It keeps its nodes and tries again, while the others release theirs. If
 // all contenders released their nodes, the vote would soon be split again.
 //
@@ -183,14 +232,14 @@ func (b *ballot) strongestRival() (strongest []vote) {
 // time.
 //
 // The gate does not replace this: callers that arrive together at a free lock have none, and one of their
-// TryLocks should succeed.
+// TryLocks must succeed.
 func (b *ballot) leads(owner string, quorum int) bool {
 	mine := len(b.granted)
-	if mine+b.refusals() < quorum {
+	if mine == 0 || mine+b.refusals() < quorum {
 		return false
 	}
 	for other, votes := range b.held {
-		if len(votes) > mine || len(votes) == mine && other < owner {
+		if slices.ContainsFunc(votes, vote.isNew) && (len(votes) > mine || len(votes) == mine && other < owner) {
 			return false
 		}
 	}
@@ -200,8 +249,8 @@ func (b *ballot) leads(owner string, quorum int) bool {
 // refusal returns the error for a lock that this owner did not get. took is the duration of
 // the round.
 //
-// A split vote counts as held, even if dead nodes leave only a bare majority to split. So the losers wait
-// for the notification of a release. After a network error they would poll.
+// For a waiter, a split vote counts as held, even if dead nodes leave only a bare majority to split. So the
+// losers wait for the notification of a release. After a network error they would poll.
 func (b *ballot) refusal(quorum int, took time.Duration) *driver.HeldError {
 	rival := b.strongestRival()
 	if len(rival) < quorum {

@@ -16,7 +16,7 @@
 --
 -- reply  accepted, counter                     lock acquired; the number is the new counter
 --        granted, counter                      lock acquired, but accept must find another number
---        held, counter, PTTL, owner, metadata  another owner has the lock; PTTL < 0 if it never expires
+--        held, counter, PTTL, key, metadata    the rival <owner>.<try> has the lock; PTTL < 0 if it never expires
 --        held, counter, 50, owner, ''          the lock is left to this waiter; ask again in 50 ms
 --        dead, counter                         this try was released, or a later try came first
 --        quarantine, ms, began                 the node grants nothing yet; began is 1 if that is new
@@ -100,7 +100,7 @@ local function acquire(KEYS, ARGV)
   if not holder then
     return {'conflict', lockKey}
   elseif holder ~= owner then
-    return refuse(holder, left, heldMetadata)
+    return refuse(holder .. '.' .. heldTry, left, heldMetadata)
   elseif tonumber(heldTry) > tonumber(try) then
     return {'dead', decimal(counter)}
   elseif wait > 0 then

@@ -18,9 +18,8 @@ type Round[T any] struct {
 	All     bool          // wait for every node, even after a majority has answered
 
 	// While Undecided returns true, the result depends on the nodes that have not answered. Then the round
-	// waits for those that are known to be slow, for the time Patience. Defaults: nil, and Timeout.
+	// waits for those that are known to be slow, until the Timeout. Default: nil.
 	Undecided func() bool
-	Patience  time.Duration
 
 	// Failed has the nodes that have returned an error, or that the round has given up.
 	Failed []Failure
@@ -165,7 +164,7 @@ func (r *Round[T]) linger(took time.Duration) (d time.Duration) {
 		d = r.group.MinorityTimeout(took)
 	}
 	if r.Undecided != nil && r.Undecided() && slices.ContainsFunc(r.open, func(n *Node) bool { return n.slow.Load() }) {
-		return max(d, cmp.Or(r.Patience, r.Timeout))
+		return max(d, r.Timeout)
 	}
 	return d
 }

@@ -1,0 +1,157 @@
+package redlockbackend
+
+import (
+	"context"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/redlockbackend/internal/conn"
+)
+
+// A vote is split if the keys of rivals keep an owner from a majority, although no rival has one. Such keys prove
+// nothing. They may belong to contenders that are about to give up, be orphans, or be a part of a majority whose
+// other nodes are down. So TryLock returns ErrHeld only when it has seen one try on a majority. Until then:
+//
+//   - The contender that leads keeps its nodes, and tries again.
+//   - The others release their nodes, and only read. If they tried again, each would take back the node next to
+//     it before the leader's request arrives there.
+//   - A key that is still there in the next round belongs to no contender, since each try writes a new one. The
+//     choice of the leader ignores such keys, and a reader that finds no others tries again.
+//   - If such keys stay, and leave no majority of working nodes, the attempt fails with a QuorumError.
+//
+// A waiter that does not lead is refused instead of reading, since it will ask again anyway.
+
+// A step is what an attempt does after a round that has not given it the lock.
+type step uint8
+
+const (
+	stop  step = iota // release the nodes, and return the error
+	retry             // keep the nodes, and try again
+	watch             // release the nodes, and read them until the contenders are done
+)
+
+// stuckAfter is how long a key must be in the way until nobody is expected to remove it.
+const stuckAfter = 4 * conn.SlowAnswer
+
+// sightings has the keys that were in the way in the latest round, and when each was first seen. It is empty
+// after a round that has found a holder.
+type sightings map[string]time.Time
+
+// date sets the age of a vote from a round that began at start.
+func (s sightings) date(v vote, start time.Time) vote {
+	if first, ok := s[v.key]; ok {
+		v.age = start.Sub(first)
+	}
+	return v
+}
+
+// after returns the sightings after a round with a split vote.
+func (s sightings) after(votes *ballot) sightings {
+	next, now := make(sightings), time.Now()
+	for v := range votes.keys() {
+		first, ok := s[v.key]
+		if !ok {
+			first = now
+		}
+		next[v.key] = first
+	}
+	return next
+}
+
+// refused returns the next step after a round in which rivals had nodes, and the error if the attempt ends
+// there. took is the duration of the round.
+func (l *lock) refused(votes *ballot, took time.Duration) (step, error) {
+	b := l.b
+	if votes.hasHolder(b.quorum) {
+		l.sightings = nil
+		return stop, votes.refusal(b.quorum, took)
+	}
+	l.sightings = l.sightings.after(votes)
+	err := b.noQuorum("acquire", tally{len(votes.granted), votes.refusals(), votes.failed})
+	if votes.stuck()+len(votes.failed) > b.spare {
+		return stop, err
+	}
+	next := watch
+	if l.req.Waits {
+		next, err = stop, votes.refusal(b.quorum, took)
+	}
+	if votes.leads(l.req.Owner, b.quorum) {
+		next = retry
+	}
+	return next, err
+}
+
+// watch reads the nodes until no contender is at work. Then it returns nil, and the owner should try again.
+// Otherwise it returns the error of the attempt. err and took are the result and the duration of the try.
+func (l *lock) watch(ctx context.Context, pace *pace, took time.Duration, err error) error {
+	for pace.beforeRead(ctx, took) {
+		start := time.Now()
+		votes := l.read(ctx)
+		took = time.Since(start)
+		var next step
+		if next, err = l.refused(votes, took); next == stop {
+			break
+		}
+		if !votes.hasContender() {
+			return nil
+		}
+	}
+	return err
+}
+
+// read returns the refusals that a try would get. It takes no node, so it can afford to wait for slow ones.
+func (l *lock) read(ctx context.Context) *ballot {
+	start, votes := time.Now(), new(ballot)
+	round := conn.NewRound(l.b.group, send(redisnode.ReadCall(l.keys.lock), func(r redisconn.Reply) (redisnode.Value, error) {
+		return redisnode.Content(r, l.keys.lock)
+	}))
+	round.Timeout = l.timeout()
+	round.Undecided = func() bool { return votes.refusals() > 0 }
+	for n, v := range round.Answers(ctx) {
+		if owner, _, _ := strings.Cut(v.Owner, "."); owner != "" && owner != l.req.Owner {
+			votes.add(n, l.sightings.date(vote{verdict: "held", holder: owner, key: v.Owner, metadata: v.Metadata}, start))
+		}
+		if votes.hasHolder(l.b.quorum) {
+			break
+		}
+	}
+	votes.failed = round.Failed
+	return votes
+}
+
+// A pace limits the rounds of one attempt, and makes the pauses between them. Its methods take the duration of
+// the latest round, and return false if the attempt must end instead.
+type pace struct {
+	waits  bool // see driver.Request
+	pauses int
+}
+
+// A waiter gives up sooner than TryLock, since it polls again. TryLock may add one try after its last read.
+const maxWaiterRounds, maxRounds = 6, 16
+
+// beforeTry gives the other contenders the time to release their nodes, which takes them about one round.
+func (p *pace) beforeTry(ctx context.Context, took time.Duration) bool {
+	d, ok := p.next(took)
+	return ok && task.Sleep(ctx, d)
+}
+
+// beforeRead gives the leader the time for its pause and its next try. The random part keeps the readers from
+// all trying at once if there is no leader.
+func (p *pace) beforeRead(ctx context.Context, took time.Duration) bool {
+	d, ok := p.next(took)
+	return ok && task.Sleep(ctx, 2*d+rand.N(2*d))
+}
+
+// next counts a pause, and returns its length. The pauses of TryLock grow, since its rivals may be much farther
+// from the nodes than it is.
+func (p *pace) next(took time.Duration) (d time.Duration, ok bool) {
+	p.pauses++
+	if d = min(took, stuckAfter); p.waits {
+		return d, p.pauses < maxWaiterRounds
+	}
+	return max(d, min(time.Millisecond<<(p.pauses-1), stuckAfter/2)), p.pauses < maxRounds
+}
