@@ -14,7 +14,7 @@ import (
 
 // Inspect returns the holder on which a majority of the nodes agrees.
 func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error) {
-	v, err := b.holder(ctx, "inspect", name)
+	v, err := b.holder(ctx, name)
 	return v.Info(), err
 }
 
@@ -37,18 +37,23 @@ var _ lease.Guesser = (*backend)(nil)
 
 // Candidates implements lease.Guesser.
 func (b *backend) Candidates(ctx context.Context, name string) ([]uint64, error) {
-	values, err := b.readMajority(ctx, "inspect", name)
+	values, _, err := b.readMajority(ctx, "inspect", name)
 	return candidates(values, len(b.group.Nodes), b.quorum), err
 }
 
 // Remove does the same as the holder's Release.
 func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
-	v, err := b.holder(ctx, "force unlock", name)
+	values, failed, err := b.readMajority(ctx, "force unlock", name)
 	if err != nil {
 		return err
 	}
-	if v.Owner == "" || v.Number != number {
+	if !slices.Contains(candidates(values, len(b.group.Nodes), b.quorum), number) {
 		return driver.ErrNotHeld
+	}
+	v := merge(values, len(b.group.Nodes), b.quorum)
+	if v.Number != number { // only the missing nodes can tell which of the two is the holder's
+		agreed := len(slices.DeleteFunc(slices.Clone(values), func(o redisnode.Value) bool { return o.Number != number }))
+		return b.noQuorum("force unlock", tally{agreed, len(values) - agreed, failed})
 	}
 	owner, text, _ := strings.Cut(v.Owner, ".")
 	try, err := strconv.ParseUint(text, 10, 64)
@@ -65,14 +70,15 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 }
 
 // holder returns the value of the lock key on a majority of the nodes, or the zero Value if
-// the lock is free. op names the operation in the error.
-func (b *backend) holder(ctx context.Context, op, name string) (redisnode.Value, error) {
-	values, err := b.readMajority(ctx, op, name)
+// the lock is free.
+func (b *backend) holder(ctx context.Context, name string) (redisnode.Value, error) {
+	values, _, err := b.readMajority(ctx, "inspect", name)
 	return merge(values, len(b.group.Nodes), b.quorum), err
 }
 
-// readMajority returns the values of the try that has a majority of the nodes, or none if the lock is free.
-func (b *backend) readMajority(ctx context.Context, op, name string) ([]redisnode.Value, error) {
+// readMajority returns the values of the try that has a majority of the nodes, or none if the lock is free. It also
+// returns the nodes that have failed. op names the operation in the error.
+func (b *backend) readMajority(ctx context.Context, op, name string) ([]redisnode.Value, []conn.Failure, error) {
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (redisnode.Value, error) {
 		return redisnode.Read(ctx, n.Client, b.layout.Lock(name))
 	})
@@ -95,12 +101,12 @@ func (b *backend) readMajority(ctx context.Context, op, name string) ([]redisnod
 	most := mostCommon(held)
 	switch {
 	case len(most) >= b.quorum:
-		return most, nil
+		return most, round.Failed, nil
 	case len(most)+len(round.Failed) < b.quorum: // free, whatever the failed nodes have
-		return nil, nil
+		return nil, round.Failed, nil
 	}
 	agreed := max(len(most), free)
-	return nil, b.noQuorum(op, tally{agreed, free + len(held) - agreed, round.Failed})
+	return nil, round.Failed, b.noQuorum(op, tally{agreed, free + len(held) - agreed, round.Failed})
 }
 
 // mostCommon returns the values of the owner with the most nodes.

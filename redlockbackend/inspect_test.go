@@ -121,7 +121,7 @@ func TestFixedLeaseSurvivesOpenNumber(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v, err := r.holder(t.Context(), "inspect", "n")
+	v, err := r.holder(t.Context(), "n")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,5 +196,23 @@ func TestLateRequestsAfterRemove(t *testing.T) {
 	}
 	if n := r.countNodes(name, ""); n != 0 {
 		t.Errorf("%d nodes have the removed lock", n)
+	}
+}
+
+// The dead nodes would tell that 7 is the holder's number. So Remove must not say that it is not.
+func TestRemoveWithOpenNumber(t *testing.T) {
+	r, ps := openProxied(t, 5, nil, readTimeout(ttl))
+	r.warmUp()
+	setNumbers(t, r, "o.1", 9, 0, 7, 7, 7)
+	for _, p := range ps[3:] {
+		p.Refuse()
+		p.Reset()
+	}
+	wantQuorum(t, r.Remove(t.Context(), "n", 7), false)
+	if err := r.Remove(t.Context(), "n", 8); !errors.Is(err, driver.ErrNotHeld) {
+		t.Errorf("Remove with a number that no node has: %v", err)
+	}
+	if n := r.countNodes("n", "o"); n != 5 {
+		t.Errorf("%d nodes have the lock", n)
 	}
 }

@@ -37,7 +37,7 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 			})
 			return page, l.more() || len(doubtful) > 0, err
 		}
-		v, err := b.holder(ctx, "inspect", doubtful[0])
+		v, err := b.holder(ctx, doubtful[0])
 		if err != nil {
 			return nil, false, fmt.Errorf("cannot tell whether %q is held: %w", doubtful[0], err)
 		}
