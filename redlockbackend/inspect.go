@@ -20,8 +20,9 @@ func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error)
 
 // Ping asks for a majority. For Inspect, half of an even number of nodes can be enough.
 func (b *backend) Ping(ctx context.Context) error {
+	var voters conn.Voters
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
-		_, err := redisnode.Read(ctx, n.Client, b.layout.Lock("ping"))
+		_, err := read(ctx, &voters, n, b.layout.Lock("ping"))
 		return true, err
 	})
 	var answered tally
@@ -79,8 +80,9 @@ func (b *backend) holder(ctx context.Context, name string) (redisnode.Value, err
 // readMajority returns the values of the try that has a majority of the nodes, or none if the lock is free. It also
 // returns the nodes that have failed. op names the operation in the error.
 func (b *backend) readMajority(ctx context.Context, op, name string) ([]redisnode.Value, []conn.Failure, error) {
+	var voters conn.Voters
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (redisnode.Value, error) {
-		return redisnode.Read(ctx, n.Client, b.layout.Lock(name))
+		return read(ctx, &voters, n, b.layout.Lock(name))
 	})
 	var held []redisnode.Item
 	free := 0

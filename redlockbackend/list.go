@@ -63,10 +63,12 @@ func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
 // comes back with the mark would keep the job from running.
 func (b *backend) Forget(ctx context.Context, name string) (found bool, err error) {
 	key := b.layout.Done(name)
+	var voters conn.Voters
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
-		mark, err := redisnode.Read(ctx, n.Client, key)
+		mark, err := read(ctx, &voters, n, key)
 		if err == nil && mark.Owner != "" {
-			_, err = redisnode.Forget.Run(ctx, n.Client, []string{key}, mark.Owner).Count()
+			forget := redisconn.Call{Script: redisnode.Forget, Keys: []string{key}, Args: []any{mark.Owner}}
+			_, err = voters.Run(ctx, n, forget)[0].Count()
 		}
 		return mark.Owner != "", err
 	})
@@ -90,6 +92,8 @@ type listing struct {
 	open   []*conn.Node      // those of them whose scans are not finished
 	failed []conn.Failure
 	names  []string // found, and not yet read
+	voters conn.Voters
+	begun  bool // the first page was scanned
 }
 
 func (b *backend) newListing(keys *redisnode.Selection) *listing {
@@ -113,7 +117,7 @@ func (l *listing) next(ctx context.Context, found func(name string, items []redi
 	l.names = l.names[len(names):]
 	calls, items := l.keys.Reads(names), make([][]redisnode.Item, len(names))
 	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) ([]redisnode.Item, error) {
-		return redisnode.Items(redisconn.RunAll(ctx, n.Client, calls, nil))
+		return redisnode.Items(l.voters.Run(ctx, n, calls...))
 	})
 	round.Nodes, round.All = l.live, true
 	for _, ofNode := range round.Answers(ctx) {
@@ -139,7 +143,14 @@ func (l *listing) scan(ctx context.Context) error {
 		keys []string
 		more bool
 	}
+	first := !l.begun
+	l.begun = true
 	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) (p page, err error) {
+		if first { // SCAN is no script, so its reply does not tell whether two nodes are one server
+			if _, err := read(ctx, &l.voters, n, l.b.layout.Probe()); err != nil {
+				return p, err
+			}
+		}
 		p.keys, p.more, err = l.scans[n.Index].Next(ctx)
 		return p, err
 	})

@@ -193,8 +193,9 @@ func (b *backend) RenewAll(ctx context.Context, handles []driver.Lock) []error {
 // are known.
 func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []error) {
 	start, extended := time.Now(), make([]tally, len(locks))
+	var voters conn.Voters
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) ([]redisconn.Reply, error) {
-		return runForEach(ctx, n, locks, func(l *lock) redisconn.Call { return l.extendCall(l.req.TTL) })
+		return runForEach(ctx, &voters, n, locks, func(l *lock) redisconn.Call { return l.extendCall(l.req.TTL) })
 	})
 	// In a process that holds thousands of locks, many renewals are due at once and may be
 	// slow. They may take longer than an attempt to acquire a lock, since the locks are

@@ -55,7 +55,7 @@ func TestLossIsReportedAfterIdleTimeout(t *testing.T) {
 				}
 				var failed atomic.Bool
 				r.nodes[i].Client.AddHook(argHook(func(arg any) {
-					if arg == releaseScript.Hash() && !failed.Swap(true) {
+					if arg == h.keys.hints && !failed.Swap(true) { // only a release names the channel
 						proxy.FailReplies(1)
 					}
 				}))

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
@@ -21,8 +22,10 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 		return driver.ErrNotHeld
 	}
 	b, keys := l.b, []string{l.keys.lock, l.b.layout.Done(l.req.Name)}
+	call := redisconn.Call{Script: redisnode.Mark, Keys: keys, Args: []any{storedOwner(l.req.Owner, l.try), keep.Milliseconds()}}
+	var voters conn.Voters
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
-		return redisnode.Owned(redisnode.Mark.Run(ctx, n.Client, keys, storedOwner(l.req.Owner, l.try), keep.Milliseconds()))
+		return redisnode.Owned(voters.Run(ctx, n, call)[0])
 	})
 	var marked tally
 	round.Undecided = func() bool { return !b.decided(marked) }
@@ -36,8 +39,9 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 // Marked asks a majority of the nodes. Each majority has a node that has accepted the mark. In
 // case that node has lost its data, Marked waits for the slower nodes, too.
 func (l *lock) Marked(ctx context.Context) (bool, error) {
+	var voters conn.Voters
 	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
-		mark, err := redisnode.Read(ctx, n.Client, l.b.layout.Done(l.req.Name))
+		mark, err := read(ctx, &voters, n, l.b.layout.Done(l.req.Name))
 		return mark.Owner != "", err
 	})
 	marked := count(ctx, round, func(t tally) bool { return t.yes > 0 })

@@ -42,9 +42,10 @@ func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFu
 	if l.b.quarantine > 0 {
 		call.Keys = append(call.Keys, l.b.layout.Server(redisnode.Bucket(l.req.Name)))
 	}
+	var voters conn.Voters
 	return func(n *conn.Node, deadline time.Time, done func(vote, error)) {
 		sends := l.beginAcquire(n, try)
-		n.Send(deadline, withArgs(call, sends), func(r redisconn.Reply) {
+		voters.Send(n, deadline, withArgs(call, sends), func(r redisconn.Reply) {
 			if redisconn.WrongType(r.Err) {
 				r.Err = redisnode.Conflict(l.keys.lock)
 			}
@@ -65,6 +66,7 @@ func (l *lock) releaseRequest(try uint64) conn.StartFunc[bool] {
 		Keys:   []string{l.keys.lock, l.keys.dead},
 		Args:   []any{l.req.Owner, try, l.req.Name, l.keys.hints},
 	}
+	var voters conn.Voters
 	return func(n *conn.Node, deadline time.Time, done func(bool, error)) {
 		rel := l.beginRelease(n, try)
 		call := withArgs(call, rel.sends, rel.gateSuffix)
@@ -73,12 +75,12 @@ func (l *lock) releaseRequest(try uint64) conn.StartFunc[bool] {
 			call.Keys = []string{l.keys.lock, l.keys.dead, l.keys.queue}
 		}
 		if rel.needed {
-			n.Send(deadline, call, func(r redisconn.Reply) { done(l.endRelease(n, try, rel, r)) })
+			voters.Send(n, deadline, call, func(r redisconn.Reply) { done(l.endRelease(n, try, rel, r)) })
 			return
 		}
 		if rel.leavesQueue { // the reply says nothing about the lock, and the place expires anyway
 			l.b.group.Begin()
-			n.Send(deadline, call, func(redisconn.Reply) { l.b.group.End() })
+			voters.Send(n, deadline, call, func(redisconn.Reply) { l.b.group.End() })
 		}
 		done(rel.repeated, nil)
 	}
@@ -117,14 +119,20 @@ func withArgs(call redisconn.Call, args ...any) redisconn.Call {
 
 // send returns a request that makes the same call on each node.
 func send[T any](call redisconn.Call, parse func(redisconn.Reply) (T, error)) conn.StartFunc[T] {
+	var voters conn.Voters
 	return func(n *conn.Node, deadline time.Time, done func(T, error)) {
-		n.Send(deadline, call, func(r redisconn.Reply) { done(parse(r)) })
+		voters.Send(n, deadline, call, func(r redisconn.Reply) { done(parse(r)) })
 	}
 }
 
+// read returns the content of a key on n, as redisnode.Read does.
+func read(ctx context.Context, voters *conn.Voters, n *conn.Node, key string) (redisnode.Value, error) {
+	return redisnode.Content(voters.Run(ctx, n, redisnode.ReadCall(key))[0], key)
+}
+
 // runForEach makes a call for each lock, all in one pipeline.
-func runForEach(ctx context.Context, n *conn.Node, locks []*lock, call func(*lock) redisconn.Call) ([]redisconn.Reply, error) {
-	return n.RunBulk(ctx, func() []redisconn.Call {
+func runForEach(ctx context.Context, voters *conn.Voters, n *conn.Node, locks []*lock, call func(*lock) redisconn.Call) ([]redisconn.Reply, error) {
+	return n.RunBulk(ctx, voters, func() []redisconn.Call {
 		calls := make([]redisconn.Call, len(locks))
 		for i, l := range locks {
 			calls[i] = call(l)

@@ -90,7 +90,7 @@ func (l *lock) refused(votes *ballot, took time.Duration) (step, error) {
 func (l *lock) watch(ctx context.Context, pace *pace, took time.Duration, err error) error {
 	for pace.beforeRead(ctx, took) {
 		start := time.Now()
-		votes := l.read(ctx)
+		votes := l.readRivals(ctx)
 		took = time.Since(start)
 		var next step
 		if next, err = l.refused(votes, took); next == stop {
@@ -103,8 +103,8 @@ func (l *lock) watch(ctx context.Context, pace *pace, took time.Duration, err er
 	return err
 }
 
-// read returns the refusals that a try would get. It takes no node, so it can afford to wait for slow ones.
-func (l *lock) read(ctx context.Context) *ballot {
+// readRivals returns the refusals that a try would get. It takes no node, so it can afford to wait for slow ones.
+func (l *lock) readRivals(ctx context.Context) *ballot {
 	start, votes := time.Now(), new(ballot)
 	round := conn.NewRound(l.b.group, send(redisnode.ReadCall(l.keys.lock), func(r redisconn.Reply) (redisnode.Value, error) {
 		return redisnode.Content(r, l.keys.lock)

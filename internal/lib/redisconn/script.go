@@ -30,10 +30,13 @@ func LuaReader(files embed.FS) func(names ...string) string {
 }
 
 // A Script is a Lua script. Its text is sent only if the server does not know the script.
-type Script struct{ *redis.Script }
+type Script struct {
+	*redis.Script
+	Source string
+}
 
 // NewScript returns a script with this text. It sends no request.
-func NewScript(src string) *Script { return &Script{redis.NewScript(src)} }
+func NewScript(src string) *Script { return &Script{redis.NewScript(src), src} }
 
 // Run is like redis.Script.Run, but also corrects the count of a Sends in args.
 func (s *Script) Run(ctx context.Context, c redis.Scripter, keys []string, args ...any) (r Reply) {

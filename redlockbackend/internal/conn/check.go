@@ -3,6 +3,7 @@ package conn
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"example.com/distlock/internal/lib/batch"
@@ -14,6 +15,10 @@ const CheckTimeout, staleCheck = 5 * time.Second, 1500 * time.Millisecond
 
 // ErrSameServer reports that two nodes are one server, which would have two votes.
 var ErrSameServer = errors.New("each node must be a separate server")
+
+func sameServer(other *Node, runID string) error {
+	return fmt.Errorf("%w, but %s has the same run_id, %.40s", ErrSameServer, other.Name, runID)
+}
 
 // A check is one call of Config.Probe.
 type check struct {
@@ -75,7 +80,7 @@ func (n *Node) identify(id string) error {
 	}
 	for _, o := range n.group.Nodes {
 		if other := o.runID.Load(); o != n && other != nil && *other == id && id != "" {
-			return redisconn.Permanentf("%w, but %s has the same run_id, %.40s", ErrSameServer, o.Name, id)
+			return redisconn.Permanentf("%w", sameServer(o, id))
 		}
 	}
 	n.runID.Store(&id)

@@ -2,7 +2,8 @@
 //
 // A [Round] sends one request to all nodes, and decides how long each answer is worth waiting for. A [Node]
 // checks its server before the first request, batches calls, and keeps a connection for subscriptions. Requests
-// go on when their caller has enough answers, so the [Group] waits for them when it closes.
+// go on when their caller has enough answers, so the [Group] waits for them when it closes. [Voters] keeps a
+// server that two addresses lead to from counting twice.
 package conn
 
 import (
@@ -27,6 +28,8 @@ type Config struct {
 	Probe func(context.Context, *Node) (runID string, err error)
 	// OnSuccess is called whenever the request of a Round succeeds on a node. It must not block.
 	OnSuccess func(*Node)
+	// Warn is called the first time that a node is found to lead to the server of another.
+	Warn func(error)
 }
 
 // A Group is a fixed set of nodes.

@@ -29,6 +29,7 @@ type Node struct {
 	silent   atomic.Bool  // see Silent
 	slow     atomic.Bool  // it has answered its latest pipeline, but late
 	trials   atomic.Int32 // calls of RunBulk in flight that were sent while it was silent
+	warned   atomic.Bool  // Config.Warn was called for it
 
 	runID     atomic.Pointer[string] // nil until Check has succeeded
 	checking  *check                 // running or successful, or else nil; guarded by Group.mu
@@ -88,15 +89,15 @@ const (
 	trialPause = 200 * time.Millisecond
 )
 
-// RunBulk is Run for background work that can come in masses. It asks for the calls when the node can take
+// RunBulk is Voters.Run for background work that can come in masses. It asks for the calls when the node can take
 // them. It returns an error only if the node has answered none.
-func (n *Node) RunBulk(ctx context.Context, calls func() []redisconn.Call) ([]redisconn.Reply, error) {
+func (n *Node) RunBulk(ctx context.Context, voters *Voters, calls func() []redisconn.Call) ([]redisconn.Reply, error) {
 	done, ok := n.admit(ctx)
 	if !ok {
 		return nil, errNoAnswer
 	}
 	defer done()
-	replies := n.Run(ctx, calls()...)
+	replies := voters.Run(ctx, n, calls()...)
 	if !slices.ContainsFunc(replies, func(r redisconn.Reply) bool { return answered(r.Err) }) {
 		return nil, replies[0].Err
 	}
@@ -124,7 +125,9 @@ func (n *Node) recordSpeed(sent time.Time, err error) {
 }
 
 // answered reports whether the result of a request shows that the server has answered.
-func answered(err error) bool { return err == nil || redisconn.IsAnswer(err) || task.IsPermanent(err) }
+func answered(err error) bool {
+	return err == nil || redisconn.IsAnswer(err) || task.IsPermanent(err) || errors.Is(err, ErrSameServer)
+}
 
 var errNoAnswer = errors.New("no answer in time")
 
