@@ -75,8 +75,7 @@ func (l *lock) acquire(ctx context.Context, mode queueMode) (uint64, error) {
 			}
 		}
 		var votes ballot
-		// Waiting for a slow node blocks the other contenders, so it pays only if the keys in the way will stay.
-		round.Undecided = func() bool { return votes.stuck() > 0 && !votes.hasHolder(l.b.quorum) }
+		round.Undecided, round.Patience = func() bool { return l.b.blocked(&votes) }, patience
 		for n, v := range round.Answers(ctx) {
 			if votes.add(n, l.sightings.date(v, start)); votes.accepted >= l.b.quorum {
 				break

@@ -20,7 +20,8 @@ import (
 //   - The others release their nodes, and only read. If they tried again, each would take back the node next to
 //     it before the leader's request arrives there.
 //   - A key that is still there in the next round belongs to no contender, since each try writes a new one. The
-//     choice of the leader ignores such keys, and a reader that finds no others tries again.
+//     choice of the leader ignores such keys, and a reader that finds no others tries again. So does one that has
+//     read for a while, and finds a majority free.
 //   - If such keys stay, and leave no majority of working nodes, the attempt fails with a QuorumError.
 //
 // A waiter that does not lead is refused instead of reading, since it will ask again anyway.
@@ -36,6 +37,17 @@ const (
 
 // stuckAfter is how long a key must be in the way until nobody is expected to remove it.
 const stuckAfter = 4 * conn.SlowAnswer
+
+// patience is how long a blocked round waits for the missing nodes. They may complete a majority, which others
+// may already have seen. Earlier rounds do not wait, since they would keep their nodes from the other contenders.
+// The time is enough for a new connection to a node that is 150 ms away.
+const patience = 4 * stuckAfter
+
+// blocked reports whether there is no holder, and stuck keys and the nodes without an answer leave no majority.
+func (b *backend) blocked(votes *ballot) bool {
+	stuck, missing := votes.stuck(), len(b.group.Nodes)-votes.answers
+	return stuck > 0 && stuck+missing > b.spare && !votes.hasHolder(b.quorum)
+}
 
 // sightings has the keys that were in the way in the latest round, and when each was first seen. It is empty
 // after a round that has found a holder.
@@ -72,7 +84,7 @@ func (l *lock) refused(votes *ballot, took time.Duration) (step, error) {
 	}
 	l.sightings = l.sightings.after(votes)
 	err := b.noQuorum("acquire", tally{len(votes.granted), votes.refusals(), votes.failed})
-	if votes.stuck()+len(votes.failed) > b.spare {
+	if b.blocked(votes) || len(votes.failed) > b.spare {
 		return stop, err
 	}
 	next := watch
@@ -88,7 +100,8 @@ func (l *lock) refused(votes *ballot, took time.Duration) (step, error) {
 // watch reads the nodes until no contender is at work. Then it returns nil, and the owner should try again.
 // Otherwise it returns the error of the attempt. err and took are the result and the duration of the try.
 func (l *lock) watch(ctx context.Context, pace *pace, took time.Duration, err error) error {
-	for pace.beforeRead(ctx, took) {
+	const politeReads = 2 // a leader has finished by then, but on a busy name there is always a new contender
+	for reads := 1; pace.beforeRead(ctx, took); reads++ {
 		start := time.Now()
 		votes := l.readRivals(ctx)
 		took = time.Since(start)
@@ -96,24 +109,26 @@ func (l *lock) watch(ctx context.Context, pace *pace, took time.Duration, err er
 		if next, err = l.refused(votes, took); next == stop {
 			break
 		}
-		if !votes.hasContender() {
+		if free := votes.answers - votes.refusals(); !votes.hasContender() || reads > politeReads && free >= l.b.quorum {
 			return nil
 		}
 	}
 	return err
 }
 
-// readRivals returns the refusals that a try would get. It takes no node, so it can afford to wait for slow ones.
+// readRivals returns the refusals that a try would get. It takes no node.
 func (l *lock) readRivals(ctx context.Context) *ballot {
 	start, votes := time.Now(), new(ballot)
 	round := conn.NewRound(l.b.group, send(redisnode.ReadCall(l.keys.lock), func(r redisconn.Reply) (redisnode.Value, error) {
 		return redisnode.Content(r, l.keys.lock)
 	}))
 	round.Timeout = l.timeout()
-	round.Undecided = func() bool { return votes.refusals() > 0 }
+	round.Undecided, round.Patience = func() bool { return l.b.blocked(votes) }, patience
 	for n, v := range round.Answers(ctx) {
 		if owner, _, _ := strings.Cut(v.Owner, "."); owner != "" && owner != l.req.Owner {
 			votes.add(n, l.sightings.date(vote{verdict: "held", holder: owner, key: v.Owner, metadata: v.Metadata}, start))
+		} else {
+			votes.add(n, vote{})
 		}
 		if votes.hasHolder(l.b.quorum) {
 			break

@@ -17,8 +17,10 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 var (
@@ -264,4 +266,34 @@ func TestReleaseOnTheWayIsNoError(t *testing.T) {
 	if _, err := l.Poll(t.Context()); !errors.Is(err, driver.ErrHeld) {
 		t.Errorf("Poll between the releases on two nodes: %v", err)
 	}
+}
+
+// The last node has been fast so far. Others may have seen that it completes the majority, and returned ErrHeld.
+func TestBlockedTryWaitsForLateNode(t *testing.T) {
+	t.Parallel()
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: noNodeTimeout}, readTimeout(ttl))
+	r.mustRelease(r.mustAcquireOnAll("first"))
+	r.group.Wait()
+	r.occupy(0, "n")
+	ps[2].Delay(conn.SlowAnswer * 3 / 4) // each way
+	l := r.lock(request("n"))
+	l.sightings = sightings{"a-rival.1": time.Now().Add(-stuckAfter)}
+	if _, err := l.Acquire(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
+
+// A distant node has died with a part of the holder's majority. TryLock does not wait for its timeout.
+func TestBlockedTryGivesUpSoon(t *testing.T) {
+	t.Parallel()
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: noNodeTimeout}, readTimeout(ttl))
+	r.warmUp()
+	ps[2].Delay(conn.SlowAnswer)
+	r.nodes[2].Run(t.Context(), redisnode.ReadCall(r.layout.Lock("n")))
+	ps[2].Cut()
+	r.occupy(0, "n")
+	ctx, cancel := context.WithTimeout(t.Context(), r.group.MajorityTimeout())
+	defer cancel()
+	_, err := r.lock(request("n")).Acquire(ctx)
+	wantQuorum(t, err, false)
 }

@@ -124,6 +124,7 @@ func parseAccepted(r redisconn.Reply) (bool, error) {
 
 // ballot counts the votes of the first round.
 type ballot struct {
+	answers  int
 	granted  []*conn.Node
 	counters []uint64          // the counter of each node in granted
 	accepted int               // nodes that have also accepted the number
@@ -133,6 +134,7 @@ type ballot struct {
 }
 
 func (b *ballot) add(n *conn.Node, v vote) {
+	b.answers++
 	if v.granted() {
 		b.granted = append(b.granted, n)
 		b.counters = append(b.counters, v.counter)

@@ -28,6 +28,7 @@ type Node struct {
 	listener listener
 	silent   atomic.Bool  // see Silent
 	slow     atomic.Bool  // it has answered its latest pipeline, but late
+	down     atomic.Bool  // its latest pipeline has ended without an answer
 	trials   atomic.Int32 // calls of RunBulk in flight that were sent while it was silent
 	warned   atomic.Bool  // Config.Warn was called for it
 
@@ -122,6 +123,7 @@ func (n *Node) admit(ctx context.Context) (done func(), ok bool) {
 
 func (n *Node) recordSpeed(sent time.Time, err error) {
 	n.slow.Store(answered(err) && time.Since(sent) > SlowAnswer)
+	n.down.Store(!answered(err))
 }
 
 // answered reports whether the result of a request shows that the server has answered.

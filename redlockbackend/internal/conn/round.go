@@ -18,8 +18,10 @@ type Round[T any] struct {
 	All     bool          // wait for every node, even after a majority has answered
 
 	// While Undecided returns true, the result depends on the nodes that have not answered. Then the round
-	// waits for those that are known to be slow, until the Timeout. Default: nil.
+	// waits for those that are known to be slow, until the Timeout. If Patience is set, it waits for that time
+	// instead, and for all that are not known to be down.
 	Undecided func() bool
+	Patience  time.Duration
 
 	// Failed has the nodes that have returned an error, or that the round has given up.
 	Failed []Failure
@@ -163,8 +165,9 @@ func (r *Round[T]) linger(took time.Duration) (d time.Duration) {
 	if len(r.expected) > 0 {
 		d = r.group.MinorityTimeout(took)
 	}
-	if r.Undecided != nil && r.Undecided() && slices.ContainsFunc(r.open, func(n *Node) bool { return n.slow.Load() }) {
-		return max(d, r.Timeout)
+	mayAnswer := func(n *Node) bool { return n.slow.Load() || r.Patience > 0 && !n.down.Load() }
+	if r.Undecided != nil && r.Undecided() && slices.ContainsFunc(r.open, mayAnswer) {
+		return max(d, cmp.Or(r.Patience, r.Timeout))
 	}
 	return d
 }
