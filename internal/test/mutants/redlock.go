@@ -111,4 +111,94 @@ var redlock = []mutant{
 			new:  `if released && false {`,
 		}},
 	},
+	{
+		name: "redlock/split-vote-is-held",
+		bug:  "TryLock reports a holder after a split vote.",
+		pkg:  "./redlockbackend", test: "TestNoErrHeldWithoutAMajority",
+		edits: []edit{{
+			file: "redlockbackend/split.go",
+			old:  `if l.req.Waits {`,
+			new:  `if true {`,
+		}},
+	},
+	{
+		name: "redlock/tries-add-up",
+		bug:  "Keys of different tries count as the majority of one holder.",
+		pkg:  "./redlockbackend", test: "TestNoErrHeldWithoutAMajority",
+		edits: []edit{{
+			file: "redlockbackend/votes.go",
+			old:  `o.key == v.key`,
+			new:  `o.holder == v.holder`,
+		}},
+	},
+	{
+		name: "redlock/stuck-keys-are-held",
+		bug:  "A waiter is told of a holder for as long as orphans block the lock.",
+		pkg:  "./redlockbackend", test: "TestNoErrHeldWithoutAMajority",
+		edits: []edit{{
+			file: "redlockbackend/split.go",
+			old:  `b.blocked(votes) || `,
+			new:  ``,
+		}},
+	},
+	{
+		name: "redlock/loser-tries-again",
+		bug:  "The loser of a split vote takes nodes while another contender is at work.",
+		pkg:  "./redlockbackend", test: "TestLoserOnlyWatches",
+		edits: []edit{{
+			file: "redlockbackend/split.go",
+			old:  `!votes.hasContender() ||`,
+			new:  `true ||`,
+		}},
+	},
+	{
+		name: "redlock/late-grant-is-given-up",
+		bug:  "TryLock fails for orphans, although a node that is a little late completes its majority.",
+		pkg:  "./redlockbackend", test: "TestBlockedTryWaitsForLateNode",
+		edits: []edit{{
+			file: "redlockbackend/internal/conn/round.go",
+			old:  ` || r.Patience > 0 && !n.down.Load()`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "redlock/holder-counts-as-stuck",
+		bug:  "A waiter fails if it asks between the releases on two nodes.",
+		pkg:  "./redlockbackend", test: "TestReleaseOnTheWayIsNoError",
+		edits: []edit{{
+			file: "redlockbackend/split.go",
+			old:  `l.sightings = nil`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "redlock/server-votes-twice",
+		bug:  "A server that two addresses lead to has two votes.",
+		pkg:  "./redlockbackend", test: "TestServerHasOneVote",
+		edits: []edit{{
+			file: "redlockbackend/internal/conn/voters.go",
+			old:  `first != n {`,
+			new:  `first == nil {`,
+		}},
+	},
+	{
+		name: "redlock/server-is-scanned-twice",
+		bug:  "One server that two addresses lead to is a majority for an empty list.",
+		pkg:  "./redlockbackend", test: "TestServerHasOneVote",
+		edits: []edit{{
+			file: "redlockbackend/list.go",
+			old:  `first := !l.begun`,
+			new:  `first := false`,
+		}},
+	},
+	{
+		name: "redlock/open-number-is-not-held",
+		bug:  "ForceUnlock says that a token is not the holder's, although only dead nodes could tell.",
+		pkg:  "./redlockbackend", test: "TestRemoveWithOpenNumber",
+		edits: []edit{{
+			file: "redlockbackend/inspect.go",
+			old:  `return b.noQuorum("force unlock", tally{agreed, len(values) - agreed, failed})`,
+			new:  `_, _ = agreed, failed; return driver.ErrNotHeld`,
+		}},
+	},
 }
