@@ -154,7 +154,7 @@ var redlock = []mutant{
 	{
 		name: "redlock/late-grant-is-given-up",
 		bug:  "TryLock fails for orphans, although a node that is a little late completes its majority.",
-		pkg:  "./redlockbackend", test: "TestBlockedTryWaitsForLateNode",
+		pkg:  "./redlockbackend/internal/conn", test: "TestPatienceIsForNodesThatMayAnswer",
 		edits: []edit{{
 			file: "redlockbackend/internal/conn/round.go",
 			old:  ` || r.Patience > 0 && !n.down.Load()`,

@@ -112,3 +112,25 @@ func TestListenEndsAfterClose(t *testing.T) {
 	}
 	new(Node).listen(ps, nil)
 }
+
+// The last node has been fast so far, but now answers after the timeout for a minority.
+func TestPatienceIsForNodesThatMayAnswer(t *testing.T) {
+	for down, want := range map[bool]int{false: 3, true: 2} {
+		synctest.Test(t, func(t *testing.T) {
+			g := New(make([]redis.UniversalClient, 3), Config{OnSuccess: func(*Node) {}})
+			defer g.Close(t.Context())
+			g.Nodes[2].down.Store(down)
+			round := NewRound(g, func(n *Node, _ time.Time, done func(bool, error)) {
+				time.AfterFunc(time.Duration(n.Index)*SlowAnswer*3/2, func() { done(true, nil) })
+			})
+			round.Undecided, round.Patience = func() bool { return true }, time.Second
+			answers := 0
+			for range round.Answers(t.Context()) {
+				answers++
+			}
+			if answers != want {
+				t.Errorf("%d answers, want %d; the last node is down: %v", answers, want, down)
+			}
+		})
+	}
+}
