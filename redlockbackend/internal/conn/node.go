@@ -28,7 +28,9 @@ type Node struct {
 	listener listener
 	silent   atomic.Bool  // see Silent
 	slow     atomic.Bool  // it has answered its latest pipeline, but late
+	down     atomic.Bool  // its latest pipeline has ended without an answer
 	trials   atomic.Int32 // calls of RunBulk in flight that were sent while it was silent
+	warned   atomic.Bool  // Config.Warn was called for it
 
 	runID     atomic.Pointer[string] // nil until Check has succeeded
 	checking  *check                 // running or successful, or else nil; guarded by Group.mu
@@ -88,15 +90,15 @@ const (
 	trialPause = 200 * time.Millisecond
 )
 
-// RunBulk is Run for background work that can come in masses. It asks for the calls when the node can take
+// RunBulk is Voters.Run for background work that can come in masses. It asks for the calls when the node can take
 // them. It returns an error only if the node has answered none.
-func (n *Node) RunBulk(ctx context.Context, calls func() []redisconn.Call) ([]redisconn.Reply, error) {
+func (n *Node) RunBulk(ctx context.Context, voters *Voters, calls func() []redisconn.Call) ([]redisconn.Reply, error) {
 	done, ok := n.admit(ctx)
 	if !ok {
 		return nil, errNoAnswer
 	}
 	defer done()
-	replies := n.Run(ctx, calls()...)
+	replies := voters.Run(ctx, n, calls()...)
 	if !slices.ContainsFunc(replies, func(r redisconn.Reply) bool { return answered(r.Err) }) {
 		return nil, replies[0].Err
 	}
@@ -121,10 +123,13 @@ func (n *Node) admit(ctx context.Context) (done func(), ok bool) {
 
 func (n *Node) recordSpeed(sent time.Time, err error) {
 	n.slow.Store(answered(err) && time.Since(sent) > SlowAnswer)
+	n.down.Store(!answered(err))
 }
 
 // answered reports whether the result of a request shows that the server has answered.
-func answered(err error) bool { return err == nil || redisconn.IsAnswer(err) || task.IsPermanent(err) }
+func answered(err error) bool {
+	return err == nil || redisconn.IsAnswer(err) || task.IsPermanent(err) || errors.Is(err, ErrSameServer)
+}
 
 var errNoAnswer = errors.New("no answer in time")
 
