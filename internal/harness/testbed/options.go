@@ -25,6 +25,7 @@ type options struct {
 	redisUsers    [][]string // the words of each "user" directive
 	redisTLS      tlsMode
 	detection     time.Duration
+	defaultBus    bool
 
 	etcdProgram string
 	etcdTLS     tlsMode
@@ -68,6 +69,10 @@ func Direct() Option { return func(o *options) { o.cut = false } }
 // [SentinelSet.Cut] and [ShardSet.Cut] work, which need Linux and Redis 7.0 or newer. The proxies of
 // a test's [ZooKeeper] ensemble wait for a new leader to listen, so the test does not need [Direct].
 func Zones() Option { return func(o *options) { o.zones, o.cut = true, true } }
+
+// DefaultBusPort leaves the bus of a Redis Cluster 10000 above each server's port, since Redis before 7.0
+// cannot move it. The Bed does not own these ports, so the start fails if another program has one.
+func DefaultBusPort() Option { return func(o *options) { o.defaultBus = true } }
 
 // OwnClock gives each Redis or ZooKeeper server a wall clock that [Fault.ShiftClock] can set. It
 // needs Linux and a C compiler. It has no effect on etcd, which reads the clock without the C

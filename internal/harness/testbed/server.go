@@ -21,17 +21,18 @@ import (
 // use the same methods of [Fault]. Do not call methods that pause, kill or restart the
 // same server concurrently.
 type Server struct {
-	kind   kind
-	addr   string
-	bed    *Bed
-	spec   *spec
-	inst   instance // nil for an external server
-	ready  func(ctx context.Context, addr string) error
-	link   *faultproxy.Proxy
-	host   *redisHost // nil without the option Zones
-	login  redisLogin
-	tls    tlsMode
-	shared bool
+	kind    kind
+	addr    string
+	bed     *Bed
+	spec    *spec
+	inst    instance // nil for an external server
+	ready   func(ctx context.Context, addr string) error
+	link    *faultproxy.Proxy
+	host    *redisHost // nil without the option Zones
+	busPort int        // of a node of a Redis Cluster
+	login   redisLogin
+	tls     tlsMode
+	shared  bool
 }
 
 // Addr returns the server's host:port for clients.

@@ -35,7 +35,7 @@ func (b *Bed) RedisCluster(ctx context.Context) ([]*Server, error) {
 		return nil, err
 	}
 	c := &ShardSet{servers: g.servers}
-	if err := c.form(ctx, g.ports[len(g.servers):]); err != nil {
+	if err := c.form(ctx); err != nil {
 		return nil, err
 	}
 	return g.servers, poll(ctx, "the Cluster", func() error { return c.settled(ctx) })
@@ -52,7 +52,11 @@ func (b *Bed) redisCluster(ctx context.Context, replicasPerPrimary int, o option
 		servers := make([]*Server, n)
 		for i := range servers {
 			// The default port of the bus, 10000 higher, could belong to another Bed.
-			args := []string{"--cluster-enabled", "yes", "--cluster-port", strconv.Itoa(ports[n+i])}
+			args, busPort := []string{"--cluster-enabled", "yes"}, ports[i]+10000
+			if !o.defaultBus {
+				busPort = ports[n+i]
+				args = append(args, "--cluster-port", strconv.Itoa(busPort))
+			}
 			if o.zones {
 				args = append(args, "--cluster-announce-ip", "127.0.0.1")
 			}
@@ -63,24 +67,29 @@ func (b *Bed) redisCluster(ctx context.Context, replicasPerPrimary int, o option
 			o := o
 			o.redisArgs = append(args, o.redisArgs...)
 			servers[i] = b.redisServer(ports[i], o)
+			servers[i].busPort = busPort
 		}
 		return onOwnHosts(servers, o, ports[n:]...)
 	})
 }
 
 // form assigns the slots, introduces the servers to each other, and attaches the replicas.
-func (c *ShardSet) form(ctx context.Context, busPorts []int) error {
+func (c *ShardSet) form(ctx context.Context) error {
 	for i, s := range c.servers {
 		if err := s.order(ctx, "CLUSTER", "SET-CONFIG-EPOCH", i+1); err != nil {
 			return err
 		}
 		if i < shardCount {
-			if err := s.order(ctx, "CLUSTER", "ADDSLOTSRANGE", firstSlot(i), firstSlot(i+1)-1); err != nil {
+			command := []any{"CLUSTER", "ADDSLOTS"} // ADDSLOTSRANGE needs Redis 7.0
+			for slot := firstSlot(i); slot < firstSlot(i+1); slot++ {
+				command = append(command, slot)
+			}
+			if err := s.order(ctx, command...); err != nil {
 				return err
 			}
 		}
-		for j, other := range c.servers[:i] {
-			if err := s.order(ctx, "CLUSTER", "MEET", "127.0.0.1", other.spec.port, busPorts[j]); err != nil {
+		for _, other := range c.servers[:i] {
+			if err := s.order(ctx, "CLUSTER", "MEET", "127.0.0.1", other.spec.port, other.busPort); err != nil {
 				return err
 			}
 		}

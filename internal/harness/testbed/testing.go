@@ -82,7 +82,7 @@ func RedisCluster(t testing.TB, replicasPerPrimary int, opts ...Option) *ShardSe
 		return b.redisCluster(ctx, replicasPerPrimary, o)
 	})
 	c := &ShardSet{servers: g.servers}
-	try(t, func(ctx context.Context) error { return c.form(ctx, g.ports[len(g.servers):]) })
+	try(t, func(ctx context.Context) error { return c.form(ctx) })
 	c.Heal(t)
 	return c
 }
