@@ -18,13 +18,14 @@ import (
 
 // A urlRun is one run of the suite on the servers of a URL.
 type urlRun struct {
-	url     *serverurl.URL // its Scope contains those of the cases
-	caps    driver.Capabilities
-	ttl     time.Duration
-	listErr error       // why the cases cannot list locks or count keys
-	dials   atomic.Bool // a driver has used the URL's Dial
-	cases   []Case
-	notes   []string
+	url      *serverurl.URL // its Scope contains those of the cases
+	caps     driver.Capabilities
+	ttl      time.Duration
+	unshared bool        // the driver claims Sharing, but the server is too old for it
+	listErr  error       // why the cases cannot list locks or count keys
+	dials    atomic.Bool // a driver has used the URL's Dial
+	cases    []Case
+	notes    []string
 
 	mu        sync.Mutex
 	scopes    []*serverurl.URL // those that are in use
@@ -149,6 +150,14 @@ func (r *urlRun) measure(ctx context.Context) error {
 			r.ttl = granted.TTL
 			_ = s.End(ctx) // after an error the session expires
 		}
+		if r.caps.Sharing && !r.url.Scheme.Opaque { // Redis 6.0 has no shared locks
+			lk, err := l.TryLock(ctx, probeName, distlock.Shared())
+			if err == nil {
+				_ = lk.Unlock() // after an error the lock expires
+			} else if errors.Is(err, distlock.ErrUnsupported) {
+				r.caps.Sharing, r.unshared = false, true
+			}
+		}
 		if r.caps.List { // Redis may not allow it, or have millions of keys to visit
 			ctx, cancel := context.WithTimeout(ctx, 2*time.Second+10*cycle)
 			defer cancel()
@@ -192,7 +201,7 @@ func (r *urlRun) choose(areas []string) {
 	for _, c := range Cases() {
 		switch {
 		case len(areas) > 0 && !slices.Contains(areas, c.area()):
-		case !c.Applies(r.caps):
+		case !c.Applies(r.caps), r.unshared && (c.Name == "driver/static-capabilities" || c.Name == "driver/interfaces"):
 			foreign++
 		case len(c.Missing(h)) > 0, opaque && c.has(counts.what), opaque && c.has(expires.what) && r.caps.SharedSession:
 			unsupported++

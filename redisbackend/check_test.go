@@ -129,11 +129,11 @@ func TestMissingClientCertificate(t *testing.T) {
 func TestOldServer(t *testing.T) {
 	f := redistest.NewFakeServer(t, func(args []string) string {
 		if args[0] == "INFO" {
-			return redistest.Bulk("# Server\r\nredis_version:6.0.16\r\nrole:master\r\n")
+			return redistest.Bulk("# Server\r\nredis_version:5.0.14\r\nrole:master\r\n")
 		}
 		return "+OK\r\n"
 	})
-	wantCheckError(t, f.Addr(), nil, "6.0.16", "6.2 or newer")
+	wantCheckError(t, f.Addr(), nil, "5.0.14", "6.0 or newer")
 }
 
 func TestClusterNeedsClusterClient(t *testing.T) {

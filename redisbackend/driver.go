@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/distlock/driver"
@@ -42,6 +43,7 @@ type backend struct {
 	prechecks  redisnode.Prechecks
 	ledger     ledger
 	monitor    *monitor
+	version    atomic.Pointer[redisnode.Version] // of the server; nil until Check has succeeded
 
 	// These are set only if a URL has opened the driver.
 	ownsClient bool           // Close closes the client
@@ -81,6 +83,9 @@ func (b *backend) Check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := b.quarantine.CheckServer(report.Version); err != nil {
+		return b.conn.At(err)
+	}
 	if b.quarantine > 0 {
 		if err := redisnode.Observe(ctx, b.conn.Run, b.layout, 0); err != nil {
 			return err
@@ -89,7 +94,8 @@ func (b *backend) Check(ctx context.Context) error {
 	for _, w := range report.Warnings {
 		b.warn(errors.New(w))
 	}
-	b.conn.SetTopology(conn.Topology{Standalone: report.Standalone, Single: report.Single})
+	b.version.Store(&report.Version)
+	b.conn.SetTopology(conn.Topology{Standalone: report.Standalone, Single: report.Single, PlainChannels: !report.Version.HasShardedChannels()})
 	if b.quarantine > 0 && b.conn.Sharded() {
 		go b.observed.Do(b.observeShards) // a silent shard must not delay the locks of the others
 	}

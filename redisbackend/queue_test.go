@@ -193,6 +193,27 @@ func TestExpiredPlacesAreRemoved(t *testing.T) {
 	n.wantNoQueue("n")
 }
 
+// Redis 6.0 has no HRANDFIELD. The lengths lie on both sides of the bounds of the stand-in.
+func TestExpiredPlacesAreRemovedWithoutHRandField(t *testing.T) {
+	t.Parallel()
+	addr := testbed.Redis(t, testbed.RedisArgs("--rename-command", "HRANDFIELD", "")).Addr()
+	for _, dead := range []int{1, 2, 7, 8} {
+		n := open(t, addr, nil)
+		n.acquire(request("n"))
+		live := n.join(request("n"), fresh)
+		for range dead {
+			n.join(request("n"), expired)
+		}
+		eventually(t, "polls have removed the places behind the first", func() bool {
+			n.wantQueued(live)
+			return n.raw.ZCard(t.Context(), n.layout.Queue("n")).Val() == 1
+		})
+		if owners := n.raw.HKeys(t.Context(), n.layout.Places("n")).Val(); len(owners) != 1 || owners[0] != live.Owner {
+			t.Errorf("the places are those of %q, want only that of %s", owners, live.Owner)
+		}
+	}
+}
+
 func TestHolderCrashes(t *testing.T) {
 	n, holder, _ := contended(t)
 	first, second := n.join(request("n"), fresh), n.join(request("n"), fresh)

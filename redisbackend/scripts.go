@@ -62,7 +62,7 @@ func (l *lock) acquireCall(waiter string) *conn.Call {
 
 func (l *lock) releaseCall() *conn.Call {
 	c := l.newCall(releaseScript)
-	c.Args = append(c.Args, l.Owner, &c.Sends, l.b.conn.Sharded())
+	c.Args = append(c.Args, l.Owner, &c.Sends, l.b.conn.ShardedChannels())
 	if l.b.quarantine > 0 {
 		c.Args = append(c.Args, l.b.quarantine.Milliseconds())
 	}

@@ -3,8 +3,10 @@ package redisbackend
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
+	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
@@ -18,9 +20,22 @@ var _ driver.Sharer = (*backend)(nil)
 
 // NewSharedLock implements driver.Sharer.
 func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
+	if v := b.version.Load(); v != nil {
+		if err := v.Require("a lock with several holders (Shared, WithLimit)"); err != nil {
+			return unsupportedLock{b.conn.At(fmt.Errorf("%w: %w", distlock.ErrUnsupported, err))}
+		}
+	}
 	r.Owner = share.Tag(r.Owner, limit)
 	return b.NewLock(r)
 }
+
+// An unsupportedLock is a shared lock on a server that is too old for sharers.lua. It sends no request,
+// since the script would fail after its first writes.
+type unsupportedLock struct{ err error }
+
+func (l unsupportedLock) Acquire(context.Context) (uint64, error) { return 0, l.err }
+func (unsupportedLock) Renew(context.Context) error               { return driver.ErrNotHeld }
+func (unsupportedLock) Release(context.Context) error             { return driver.ErrNotHeld }
 
 func (l *lock) limit() int   { return share.LimitOf(l.Owner) }
 func (l *lock) shared() bool { return l.limit() != share.Exclusive }
@@ -29,7 +44,7 @@ func (l *lock) shared() bool { return l.limit() != share.Exclusive }
 func (b *backend) forSharers(script *redisconn.Script, name string, call redisconn.Call) redisconn.Call {
 	call.Script = script
 	call.Keys = slices.Insert(call.Keys, 0, b.layout.Sharers(name), b.layout.Expiries(name))
-	call.Args = slices.Insert(call.Args, 0, any(redisconn.PublishCommand(b.conn.Sharded())))
+	call.Args = slices.Insert(call.Args, 0, any(redisconn.PublishCommand(b.conn.ShardedChannels())))
 	return call
 }
 

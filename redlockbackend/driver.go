@@ -92,6 +92,9 @@ func (b *backend) Check(ctx context.Context) error {
 // probe fails if n cannot keep locks, and warns of settings that endanger them.
 func (b *backend) probe(ctx context.Context, n *conn.Node) (runID string, err error) {
 	report, err := redisnode.Probe(ctx, n.Client, b.layout, formatVersion)
+	if err == nil {
+		err = b.quarantine.CheckServer(report.Version)
+	}
 	if err == nil && b.quarantine > 0 {
 		err = redisnode.Observe(ctx, n.Run, b.layout, 0)
 	}

@@ -105,7 +105,7 @@ end
 -- me       the owner
 -- late     lifetime of a tombstone in milliseconds; 0 if no other request of the owner can arrive later;
 --          "withdrawn" if the client does not wait for the reply
--- sharded  1 in a Cluster, whose channels have their own commands
+-- sharded  1 in a Cluster with sharded channels, which have their own commands
 -- length   only with a quarantine: its milliseconds
 --
 -- reply  1  released

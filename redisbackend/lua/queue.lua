@@ -31,6 +31,25 @@ local function Queue(places, order)
     redis.call('ZREM', order, owner)
   end
 
+  -- sample returns a random owner and its place, or nil.
+  --
+  -- Redis 6.0 has no HRANDFIELD, and the ACL rules allow no command that counts the waiters. So sample doubles
+  -- a bound until it covers the queue, and picks a rank below it. That hits a waiter more often than not. The
+  -- clock picks the rank, since math.random returns the same numbers in each run of a script there.
+  function queue.sample()
+    local field = redis.pcall('HRANDFIELD', places, '1', 'WITHVALUES')
+    if field and field[1] then
+      return field[1], field[2]
+    end
+    local bound = 1
+    while redis.call('ZRANGE', order, bound, bound)[1] do
+      bound = 2 * bound
+    end
+    local rank = tonumber(string.sub(now(), -6)) % bound
+    local owner = redis.call('ZRANGE', order, rank, rank)[1]
+    return owner, owner and redis.call('HGET', places, owner)
+  end
+
   -- join gives an owner a place, or keeps its place alive. It reports whether the owner is new.
   function queue.join(owner, place)
     local new = redis.call('ZADD', order, 'NX', now(), owner) == 1
@@ -38,9 +57,9 @@ local function Queue(places, order)
     redis.call('PEXPIRE', order, maxLife)
     redis.call('PEXPIRE', places, maxLife)
     if not new then -- check one place, or dead waiters would pile up behind a leader that stays for months
-      local other = redis.call('HRANDFIELD', places, '1', 'WITHVALUES')
-      if not queue.parse(other[1], other[2]) then
-        queue.leave(other[1])
+      local other, otherPlace = queue.sample()
+      if other and not queue.parse(other, otherPlace) then
+        queue.leave(other)
       end
     end
     return new

@@ -2,7 +2,7 @@
 --
 -- records   hash: owner -> its grant, in the format of the lock key
 -- expiries  sorted set of these owners, by the time at which their grants expire, in ms
--- publish   PUBLISH, or SPUBLISH in a Cluster
+-- publish   PUBLISH, or SPUBLISH in a Cluster that has it
 --
 -- The owner of a shared lock ends with "~<limit>". The lock key has the record that expires last. So it
 -- exists for as long as any sharer holds the lock, and keeps out those who want it alone.

@@ -183,7 +183,7 @@ func FuzzInfoOfUnfitServer(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, line := range []string{"role:slave", "redis_mode:sentinel", "server_mode:sentinel", "redis_version:6.0.9", "cluster_enabled:1"} {
+		for _, line := range []string{"role:slave", "redis_mode:sentinel", "server_mode:sentinel", "redis_version:5.0.14", "cluster_enabled:1"} {
 			field, err := parsePrimaryInfo(t.Context(), deadEnd{}, Layout{}, text+"\r\n"+line+"\r\n")
 			if err == nil {
 				_, err = field.Check(deadEnd{})
@@ -204,7 +204,7 @@ func FuzzPasswordInError(f *testing.F) {
 		refusal := func(password string) error {
 			return fmt.Errorf("ERR unknown command 'auth', with args beginning with: '%s' ", password)
 		}
-		advise := func(err error) error { return Layout{}.advise(err, false, nil) }
+		advise := func(err error) error { return Layout{}.advise(err, Version{}, false, nil) }
 		for _, explain := range []func(error) error{redisconn.Classify, advise} {
 			if got, want := explain(refusal(password)), explain(refusal("other")); got.Error() != want.Error() {
 				t.Errorf("the error depends on the password: %v", got)

@@ -65,11 +65,12 @@ func ReplicationID(ctx context.Context, c redis.Cmdable, l Layout) (string, erro
 func (field Info) Check(c redis.UniversalClient) (r Report, err error) {
 	r.RunID, r.ReplicationID, r.Standalone = field["run_id"], field["master_replid"], field["cluster_enabled"] != "1"
 	r.Single = field["cluster_enabled"] == "0" && r.RunID != "" && r.ReplicationID != ""
+	r.Version = field.Version()
 	r.HasReplicas = field["connected_slaves"] != "" && field["connected_slaves"] != "0"
 	if field["redis_mode"] == "sentinel" || field["server_mode"] == "sentinel" { // the second is Valkey's
 		return r, redisconn.Permanentf("the server is a Sentinel: use a URL such as redis+sentinel://host/mymaster, with TLS rediss+sentinel://, or redis.NewFailoverClient")
 	}
-	if err := field.CheckVersion(); err != nil {
+	if err := r.Version.Check(); err != nil {
 		return r, err
 	}
 	if cluster, _ := c.(*redis.ClusterClient); !r.Standalone && cluster == nil {
@@ -89,7 +90,7 @@ func (field Info) Flaws() (findings []admin.Finding) {
 	warn := func(topic, text, fix string) {
 		findings = append(findings, admin.Finding{Topic: topic, Level: admin.Warning, Text: text, Fix: fix})
 	}
-	if field["min_slaves_good_slaves"] != "" && field.ScriptsIgnoreMinReplicas() {
+	if field["min_slaves_good_slaves"] != "" && field.Version().ScriptsIgnoreMinReplicas() {
 		warn("version", "before Redis 6.2.7, scripts ignore min-replicas-to-write, so that setting does not stop a primary that is cut off from granting locks", "update the server")
 	}
 	if field["garnet_version"] != "" {
@@ -102,23 +103,6 @@ func (field Info) Flaws() (findings []admin.Finding) {
 		warn("replicas", "replicas accept writes, so a primary that was demoted goes on renewing locks", "set `replica-read-only yes` on all servers")
 	}
 	return findings
-}
-
-// ScriptsIgnoreMinReplicas reports whether scripts can write in spite of min-replicas-to-write.
-func (field Info) ScriptsIgnoreMinReplicas() bool {
-	var patch int
-	_, err := fmt.Sscanf(field["redis_version"], "6.2.%d", &patch)
-	return err == nil && patch < 7
-}
-
-// CheckVersion returns an error if the server is too old.
-func (field Info) CheckVersion() error {
-	var major, minor int
-	known, _ := fmt.Sscanf(field["redis_version"], "%d.%d", &major, &minor)
-	if known == 2 && (major < 6 || major == 6 && minor < 2) {
-		return redisconn.Permanentf("the server is Redis %.40s: 6.2 or newer is needed", field["redis_version"])
-	}
-	return nil
 }
 
 // Eviction judges the maxmemory-policy.

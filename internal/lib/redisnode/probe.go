@@ -19,6 +19,7 @@ type Report struct {
 	RunID         string   // identifies the server process; empty if the server does not say
 	ReplicationID string   // see ReplicationID; empty if the server does not say
 
+	Version     Version
 	HasReplicas bool
 
 	// Standalone is true if the server says that it is not in a Cluster. The client may still be a
@@ -44,7 +45,7 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 	if isCluster {
 		node, err := cluster.MasterForKey(ctx, l.Version())
 		if err != nil {
-			return r, l.advise(err, isCluster, more)
+			return r, l.advise(err, r.Version, isCluster, more)
 		}
 		primary = node
 	}
@@ -64,14 +65,14 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 		return r, redisconn.Permanentf("the server answers PING, but closes the connection at HELLO, as twemproxy does; " +
 			"go-redis begins each connection with HELLO, so connect to Redis itself")
 	default:
-		return r, l.advise(err, isCluster, more)
+		return r, l.advise(err, r.Version, isCluster, more)
 	}
 
 	write := wire
 	if l.Visitor {
 		write = ""
 	}
-	version, err := l.try(ctx, c, []string{l.Version(), l.Probe()}, write, isCluster && !r.Standalone, more)
+	version, err := l.try(ctx, c, r.Version, []string{l.Version(), l.Probe()}, write, isCluster && !r.Standalone, more)
 	if err == nil && version != wire && version != write {
 		err = redisconn.Permanentf("prefix %q is in use by version %.100q, but this client has version %q; use another Prefix, or stop all clients and delete the key %q", l.Prefix, version, wire, l.Version())
 	}
@@ -80,7 +81,7 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 
 // ProbeShard tries the commands of Probe on one primary of a Cluster, since each has its own users.
 // It leaves nothing behind.
-func ProbeShard(ctx context.Context, c *redis.ClusterClient, primary string, l Layout, more ...string) error {
+func ProbeShard(ctx context.Context, c *redis.ClusterClient, primary string, v Version, l Layout, more ...string) error {
 	for bucket := range Buckets {
 		key := l.keyIn(bucket, "probe", "")
 		node, err := c.MasterForKey(ctx, key)
@@ -88,7 +89,7 @@ func ProbeShard(ctx context.Context, c *redis.ClusterClient, primary string, l L
 			return err
 		}
 		if node.Options().Addr == primary {
-			_, err := l.try(ctx, c, []string{key, key}, "", true, more)
+			_, err := l.try(ctx, c, v, []string{key, key}, "", true, more)
 			return err
 		}
 	}
@@ -96,10 +97,10 @@ func ProbeShard(ctx context.Context, c *redis.ClusterClient, primary string, l L
 }
 
 // try runs probe.lua, and returns the content of the version key.
-func (l Layout) try(ctx context.Context, c redis.UniversalClient, keys []string, wire string, sharded bool, more []string) (string, error) {
+func (l Layout) try(ctx context.Context, c redis.UniversalClient, v Version, keys []string, wire string, inCluster bool, more []string) (string, error) {
 	// Locks need both commands: EVALSHA, and EVAL because the server may forget scripts.
-	args := []any{wire, redisconn.PublishCommand(sharded)}
-	for _, command := range more {
+	args := []any{wire, redisconn.PublishCommand(inCluster && v.HasShardedChannels())}
+	for _, command := range v.commands(more) {
 		args = append(args, command)
 	}
 	var eval, evalSha *redis.Cmd
@@ -119,7 +120,7 @@ func (l Layout) try(ctx context.Context, c redis.UniversalClient, keys []string,
 	case redisconn.WrongType(err):
 		return "", Conflict(keys[0])
 	case err != nil:
-		return "", l.advise(err, isCluster, more)
+		return "", l.advise(err, v, isCluster, more)
 	case !ok:
 		return "", redisconn.Unexpected(reply.Value)
 	}
@@ -127,20 +128,27 @@ func (l Layout) try(ctx context.Context, c redis.UniversalClient, keys []string,
 }
 
 // advise classifies an error of Probe, and says what to do if the server refuses a command.
-func (l Layout) advise(err error, cluster bool, more []string) error {
+func (l Layout) advise(err error, v Version, cluster bool, more []string) error {
 	switch err = redisconn.WithoutArgs(err); {
 	case redisconn.Forbidden(err):
-		return redisconn.Permanentf("%w; locks need a user with the ACL rules %s", err, l.Rules(cluster, more...))
+		return redisconn.Permanentf("%w; locks need a user with the ACL rules %s", err, l.rules(v, cluster, more))
 	case strings.Contains(err.Error(), "unknown command 'sentinel'"), strings.Contains(err.Error(), "unknown command `sentinel`"):
 		return redisconn.Permanentf("the server is no Sentinel; for a Redis server, use redis://, with TLS rediss://")
 	case strings.Contains(err.Error(), "cluster support disabled"):
 		return errNoCluster
 	case strings.Contains(err.Error(), "broken pipe"): // go-redis drops the server's reason, unless the client is from a URL
 		return redisconn.Classify(fmt.Errorf("%w (the server has closed the connection, as it does at maxclients)", err))
+	case redisconn.Disabled(err) && v == Version{} && needsVersion(err):
+		return redisconn.Permanentf("%w; on a Redis that is too old for this command, locks need INFO to learn its version: add the ACL rule +info, or update the server", err)
 	case redisconn.Disabled(err):
 		return redisconn.Permanentf("%w; locks need this command, but the server or its provider has disabled it: enable it, or use another server", err)
 	}
 	return redisconn.Classify(err)
+}
+
+// needsVersion reports whether err names a command that Probe leaves out if it knows that the server is too old for it.
+func needsVersion(err error) bool {
+	return strings.Contains(err.Error(), "HRANDFIELD: ") || strings.Contains(err.Error(), "SPUBLISH: ")
 }
 
 // checkSlots returns an error unless c, whose server is in no Cluster, sends all slots to one primary.

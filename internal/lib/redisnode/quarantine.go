@@ -37,6 +37,14 @@ func (q Quarantine) Check(caps driver.Capabilities) error {
 	return nil
 }
 
+// CheckServer returns a permanent error unless q is zero, or a server of this version can have a quarantine.
+func (q Quarantine) CheckServer(v Version) error {
+	if q == 0 {
+		return nil
+	}
+	return v.Require("a quarantine")
+}
+
 // Milliseconds returns q for the scripts.
 func (q Quarantine) Milliseconds() int64 { return time.Duration(q).Milliseconds() }
 

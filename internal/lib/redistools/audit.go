@@ -4,6 +4,7 @@ package redistools
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -69,6 +70,9 @@ func Examine(ctx context.Context, addr string, c redis.UniversalClient, l redisn
 
 func (s *Server) String() string { return s.addr }
 
+// Version returns the server's version.
+func (s *Server) Version() redisnode.Version { return s.info.Version() }
+
 // Replicas returns the number of connected replicas.
 func (s *Server) Replicas() (n int, known bool) {
 	if n, err := strconv.Atoi(s.info["connected_slaves"]); err == nil && n >= 0 {
@@ -92,7 +96,7 @@ func (s *Server) NeededReplicas() (n int, known bool) {
 }
 
 // IgnoresNeededReplicas reports whether scripts can write although the server lacks its NeededReplicas.
-func (s *Server) IgnoresNeededReplicas() bool { return s.info.ScriptsIgnoreMinReplicas() }
+func (s *Server) IgnoresNeededReplicas() bool { return s.Version().ScriptsIgnoreMinReplicas() }
 
 // SyncDelay returns how long the server waits before it sends a replica a full copy of its data.
 func (s *Server) SyncDelay() (d time.Duration, known bool) {
@@ -112,7 +116,7 @@ func (s *Server) Duration(setting string, unit time.Duration) (d time.Duration, 
 // is the one that fixes should propose.
 func Audit(servers []*Server, q redisnode.Quarantine, enough time.Duration) []admin.Finding {
 	findings := admin.Merge(servers, func(s *Server) []admin.Finding {
-		findings := []admin.Finding{version(s.info), s.info.Eviction(), s.persistence(q, enough)}
+		findings := []admin.Finding{version(s.info, q), s.info.Eviction(), s.persistence(q, enough)}
 		findings = append(findings, s.info.Flaws()...)
 		if _, known := s.Replicas(); !known {
 			findings = append(findings, admin.Unknown.Finding("replicas", "the server does not say whether it has any; a promoted one may lack locks").
@@ -134,16 +138,21 @@ func Audit(servers []*Server, q redisnode.Quarantine, enough time.Duration) []ad
 	return findings
 }
 
-func version(field redisnode.Info) admin.Finding {
+func version(field redisnode.Info, q redisnode.Quarantine) admin.Finding {
 	switch {
 	case field["valkey_version"] != "": // its redis_version is always 7.2.4
 		return admin.OK.Finding("version", "Valkey %.40s", field["valkey_version"])
 	case field["redis_version"] == "":
-		return admin.Unknown.Finding("version", "the server does not say; locks need Redis 6.2, or 7.0 in a Cluster").
+		return admin.Unknown.Finding("version", "the server does not say; locks then need Redis 6.2, or 7.0 in a Cluster").
 			WithFix("add the ACL rule `+info`, or run `INFO server` as an administrator")
 	}
-	if err := field.CheckVersion(); err != nil {
+	v := field.Version()
+	if err := cmp.Or(v.Check(), q.CheckServer(v)); err != nil {
 		return admin.Failure.Finding("version", "%v", err).WithFix("update the server")
+	}
+	if v.Limited() {
+		return admin.Note.Finding("version", "Redis %.40s has exclusive locks and marks, but no quarantine and no shared locks", field["redis_version"]).
+			WithFix("if you need these, update to Redis 6.2 or newer")
 	}
 	return admin.OK.Finding("version", "Redis %.40s", field["redis_version"])
 }
@@ -182,7 +191,16 @@ func (s *Server) persistence(q redisnode.Quarantine, enough time.Duration) admin
 		return admin.Note.Finding(topic, "%.80s can lose the marks of Once; the quarantine protects locks", cause).WithFix("set %s", fix)
 	}
 	return admin.Warning.Finding(topic, "%.80s can lose held locks, which then get a second holder", cause).
-		WithFix("set %s, or add `quarantine=%v` to the URL of all clients", fix, enough)
+		WithFix("set %s, or %s", fix, QuarantineFix(enough, s))
+}
+
+// QuarantineFix says how to give the clients of these servers a quarantine.
+func QuarantineFix(length time.Duration, servers ...*Server) string {
+	fix := fmt.Sprintf("add `quarantine=%v` to the URL of all clients", length)
+	if slices.ContainsFunc(servers, func(s *Server) bool { return s.Version().Limited() }) {
+		return "update to Redis 6.2.7 or newer and " + fix
+	}
+	return fix
 }
 
 // ClockSpread returns the least by which the clocks of two servers differ, whatever the delays of

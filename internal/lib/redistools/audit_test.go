@@ -16,19 +16,31 @@ func TestAudit(t *testing.T) {
 	t.Parallel()
 	at := func(low, high time.Duration) *Server { return &Server{clock: &clockReading{low, high}} }
 	for want, servers := range map[string][]*Server{
-		"version ok [] Valkey 8.1.1": {{info: redisnode.Info{"redis_version": "7.2.4", "valkey_version": "8.1.1"}}},
-		"version failure":            {{info: redisnode.Info{"redis_version": "6.0.9"}}},
-		"eviction note":              {{info: redisnode.Info{"maxmemory_policy": "allkeys-lru", "maxmemory": "0"}}},
-		"memory warning":             {{info: redisnode.Info{"maxmemory_policy": "noeviction", "maxmemory": "100", "used_memory": "91"}}},
-		"persistence unknown":        {{config: map[string]string{"appendfsync": "always"}}},
-		"persistence warning":        {{info: redisnode.Info{"aof_enabled": "1"}, config: map[string]string{"appendfsync": "always", "no-appendfsync-on-rewrite": "yes"}}},
-		"clocks warning":             {at(0, 0), at(2*time.Second, 2*time.Second)},
-		"clocks ok":                  {at(0, 0), at(0, 3*time.Second)}, // a slow reply
-		"clocks unknown":             {at(0, 0), {}},
+		"version ok [] Valkey 8.1.1":               {{info: redisnode.Info{"redis_version": "7.2.4", "valkey_version": "8.1.1"}}},
+		"version failure":                          {{info: redisnode.Info{"redis_version": "5.0.14"}}},
+		"version note":                             {{info: redisnode.Info{"redis_version": "6.0.16"}}},
+		"6.2.7 or newer and add `quarantine=1m0s`": {{info: redisnode.Info{"redis_version": "6.0.16", "aof_enabled": "0"}}},
+		"eviction note":                            {{info: redisnode.Info{"maxmemory_policy": "allkeys-lru", "maxmemory": "0"}}},
+		"memory warning":                           {{info: redisnode.Info{"maxmemory_policy": "noeviction", "maxmemory": "100", "used_memory": "91"}}},
+		"persistence unknown":                      {{config: map[string]string{"appendfsync": "always"}}},
+		"persistence warning":                      {{info: redisnode.Info{"aof_enabled": "1"}, config: map[string]string{"appendfsync": "always", "no-appendfsync-on-rewrite": "yes"}}},
+		"clocks warning":                           {at(0, 0), at(2*time.Second, 2*time.Second)},
+		"clocks ok":                                {at(0, 0), at(0, 3*time.Second)}, // a slow reply
+		"clocks unknown":                           {at(0, 0), {}},
 	} {
 		if got := fmt.Sprint(Audit(servers, 0, time.Minute)); !strings.Contains(got, want) {
 			t.Errorf("no %q in %s", want, got)
 		}
+	}
+}
+
+// A replica may be older than the primary that the Client has checked.
+func TestQuarantineOnRedis60(t *testing.T) {
+	t.Parallel()
+	servers := []*Server{{info: redisnode.Info{"redis_version": "6.0.16"}}}
+	const want = "version failure [] a quarantine needs Redis 6.2 or newer"
+	if got := fmt.Sprint(Audit(servers, redisnode.Quarantine(time.Minute), time.Minute)); !strings.Contains(got, want) {
+		t.Errorf("no %q in %s", want, got)
 	}
 }
 
@@ -43,6 +55,8 @@ func TestFlaws(t *testing.T) {
 		{redisnode.Info{"redis_version": "6.3.4", "role": "active-replica", "slave_read_only": "0"}, "KeyDB"},
 		{redisnode.Info{"redis_version": "7.4.3", "garnet_version": "1.0.50"}, "Garnet"},
 		{redisnode.Info{"redis_version": "7.0.15", "slave_read_only": "0"}, "replica-read-only"},
+		{redisnode.Info{"redis_version": "6.0.16", "min_slaves_good_slaves": "2"}, "6.2.7"},
+		{redisnode.Info{"redis_version": "6.0.16"}, ""},
 		{redisnode.Info{"redis_version": "6.2.6"}, ""},
 		{redisnode.Info{"redis_version": "6.2.7", "min_slaves_good_slaves": "2"}, ""},
 		{redisnode.Info{"redis_version": "6.2.14", "min_slaves_good_slaves": "2"}, ""},

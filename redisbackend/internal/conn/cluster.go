@@ -30,7 +30,7 @@ type shards struct {
 	reloading  sync.Mutex // guards lastReload
 	lastReload time.Time
 
-	standalone atomic.Bool // see Topology
+	standalone, plainChannels atomic.Bool // see Topology
 }
 
 // A shardBatcher gathers the calls to one primary.
@@ -54,8 +54,12 @@ func newShards(c *redis.ClusterClient, newBatcher func() *batcher) *shards {
 	return s
 }
 
-// sharded reports whether channels belong to slots, as they do in a Cluster. s may be nil.
+// sharded reports whether the servers are a Cluster. s may be nil.
 func (s *shards) sharded() bool { return s != nil && !s.standalone.Load() }
+
+// shardedChannels reports whether channels belong to slots. Before Redis 7.0 they do not, and a Cluster passes
+// each message to all its nodes. s may be nil.
+func (s *shards) shardedChannels() bool { return s.sharded() && !s.plainChannels.Load() }
 
 // batch makes a call in one request with other calls to its shard.
 func (s *shards) batch(ctx context.Context, c *Call) redisconn.Reply {

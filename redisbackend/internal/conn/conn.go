@@ -55,18 +55,24 @@ func New(client redis.UniversalClient, ack Ack) *Conn {
 type Topology struct {
 	Standalone bool // it is not in a Cluster, even if the client is a ClusterClient
 	Single     bool // it has all keys, and so is no proxy for several servers
+
+	PlainChannels bool // it is too old for the sharded channels of a Cluster
 }
 
 // SetTopology tells c what a check of the server has found.
 func (c *Conn) SetTopology(t Topology) {
 	if c.shards != nil {
 		c.shards.standalone.Store(t.Standalone)
+		c.shards.plainChannels.Store(t.PlainChannels)
 	}
 	c.merger.single.Store(t.Single)
 }
 
 // Sharded reports whether the servers are a Cluster.
 func (c *Conn) Sharded() bool { return c.shards.sharded() }
+
+// ShardedChannels reports whether messages are sent with SPUBLISH.
+func (c *Conn) ShardedChannels() bool { return c.shards.shardedChannels() }
 
 // Routed reports whether the client chooses a primary for each key.
 func (c *Conn) Routed() bool { return c.shards != nil }

@@ -75,14 +75,14 @@ func newSubscriber(c redis.UniversalClient, s *shards) *subscriber {
 }
 
 func (n *subscriber) subscribe(cn *listener, channel string) error {
-	if n.shards.sharded() {
+	if n.shards.shardedChannels() {
 		return cn.ps.SSubscribe(n.ctx, channel)
 	}
 	return cn.ps.Subscribe(n.ctx, channel)
 }
 
 func (n *subscriber) unsubscribe(cn *listener, channel string) error {
-	if n.shards.sharded() {
+	if n.shards.shardedChannels() {
 		return cn.ps.SUnsubscribe(n.ctx, channel)
 	}
 	return cn.ps.Unsubscribe(n.ctx, channel)

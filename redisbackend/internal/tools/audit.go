@@ -122,7 +122,7 @@ func (a *Auditor) auditLostWrites(dep deployment, ttl time.Duration) admin.Findi
 		return admin.Note.Finding(topic, "all replicas confirm each lock, so a failover loses none; but while one is down, no lock is granted or renewed")
 	case q == 0:
 		return admin.Warning.Finding(topic, "a promoted replica may lack the latest locks, which then get a second holder").
-			WithFix("add `quarantine=%v` to the URL of all clients", dep.enough(ttl))
+			WithFix("%s", redistools.QuarantineFix(dep.enough(ttl), dep.servers...))
 	case q < ttl+dep.overlap:
 		return admin.Warning.Finding(topic, "a quarantine of %v is too short, since an old primary may still grant locks after a failover", q).
 			WithFix("put `ttl=%v&quarantine=%v` in the URL of all clients", ttl, dep.enough(ttl))

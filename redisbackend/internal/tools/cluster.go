@@ -28,7 +28,7 @@ func (a *Auditor) examineCluster(ctx context.Context, ttl time.Duration) (dep de
 		addr := node.Options().Addr
 		s, err := redistools.Examine(ctx, addr, node, a.Layout)
 		if err == nil && slices.Contains(primaries, node) {
-			err = redisnode.ProbeShard(ctx, c, addr, a.Layout, a.Commands...)
+			err = redisnode.ProbeShard(ctx, c, addr, s.Version(), a.Layout, a.Commands...)
 		}
 		return s, err
 	})

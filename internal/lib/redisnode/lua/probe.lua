@@ -3,7 +3,7 @@
 -- KEYS[1]  version key
 -- KEYS[2]  a key that exists only during this script, and a channel without subscribers
 -- ARGV[1]  the client's wire version; if empty, the script does not write it
--- ARGV[2]  PUBLISH, or SPUBLISH in a Cluster
+-- ARGV[2]  PUBLISH, or SPUBLISH in a Cluster that has it
 -- ARGV[3…] more commands, without their key
 -- reply    the content of the version key, or ''; or, if commands failed, a list of
 --          "command: error"
