@@ -50,12 +50,15 @@ type user struct{ name, password string }
 
 func (s redisSetup) serverOptions(t testing.TB, more []testbed.Option) []testbed.Option {
 	opts := []testbed.Option{testbed.RedisProgram(s.program.path(t))}
+	if s.program == redis60 {
+		opts = append(opts, testbed.DefaultBusPort())
+	}
 	if s.mutualTLS {
 		opts = append(opts, testbed.RedisMutualTLS())
 	}
 	if s.acl != "" {
 		rules := slices.Concat(redistest.DocumentedRules(t, s.acl), redistest.DocumentedRules(t, "list"))
-		rules = append(rules, ownPasswordRules(nil)...)
+		rules = append(s.program.accepted(rules), ownPasswordRules(nil)...)
 		// The password keeps a client from falling back to the default user.
 		opts = append(opts, testbed.RedisPassword("admin-password"), testbed.RedisUser(appUser.name, appUser.password, rules...))
 	}
@@ -65,7 +68,7 @@ func (s redisSetup) serverOptions(t testing.TB, more []testbed.Option) []testbed
 // deploy returns the deployment of redisbackend on servers. connect adds their addresses to the
 // options, and returns a client.
 func (s redisSetup) deploy(servers []*testbed.Server, connect func(*redis.UniversalOptions) redis.UniversalClient) redisDeployment {
-	d := redisDeployment{backend: "redis", prefix: "distlock", servers: servers, routed: s.routed}
+	d := redisDeployment{backend: "redis", prefix: "distlock", servers: servers, routed: s.routed, program: s.program}
 	d.address.params = url.Values{}
 	if s.replicaAck > 0 {
 		d.address.params.Set("replica_ack", fmt.Sprint(s.replicaAck))
@@ -91,6 +94,7 @@ type redisDeployment struct {
 	proxies   []*testbed.Server // if there are any, clients know no other address
 	user      user
 	routed    bool
+	program   program // redis60 if any server runs that
 	address   address // without the user
 
 	// newClient closes its connections at the end of the test. The options contain no addresses.

@@ -42,10 +42,12 @@ var (
 
 // newHarness returns a harness. primaries returns the servers on which a key can be deleted.
 func (d redisDeployment) newHarness(t *testing.T, primaries func(t testing.TB, key string) []*testbed.Server) *redisHarness {
+	caps := capabilities(t, d.backend)
+	caps.Sharing = caps.Sharing && d.program != redis60
 	return &redisHarness{
 		d:         d,
 		prefix:    d.prefix + ":" + rand.Text(), // the documented ACL rules cover these keys
-		caps:      capabilities(t, d.backend),
+		caps:      caps,
 		primaries: primaries,
 	}
 }
@@ -72,7 +74,8 @@ func (h *redisHarness) NewRevocableClient(t testing.TB, opts ...distlock.Option)
 	var admins []redis.UniversalClient
 	for _, s := range h.d.servers {
 		a := admin(t, s)
-		must(t, a.ACLSetUser(t.Context(), o.Username, "on", ">"+o.Password, "~*", "&*", "+@all").Err())
+		rules := h.d.program.accepted([]string{"on", ">" + o.Password, "~*", "&*", "+@all"})
+		must(t, a.ACLSetUser(t.Context(), o.Username, rules...).Err())
 		admins = append(admins, a)
 	}
 	c, err := h.d.newClient(t, o, h.prefix, opts)

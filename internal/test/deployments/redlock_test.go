@@ -3,6 +3,7 @@
 package deployments
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -21,6 +22,9 @@ type redlockDeployment struct{ redisDeployment }
 func redlock(programs ...program) func(*testing.T, ...testbed.Option) deployment {
 	return func(t *testing.T, opts ...testbed.Option) deployment {
 		d := redisDeployment{backend: "redlock", prefix: "distlock-redlock", address: address{scheme: "redlock"}}
+		if slices.Contains(programs, redis60) {
+			d.program = redis60
+		}
 		for _, p := range programs {
 			d.servers = append(d.servers, testbed.Redis(t, append([]testbed.Option{testbed.Own(), testbed.RedisProgram(p.path(t))}, opts...)...))
 			d.address.hosts = append(d.address.hosts, d.servers[len(d.servers)-1].Addr())

@@ -10,13 +10,16 @@ var rows = []row{
 	{"sentinel-routed", sentinel(redisSetup{routed: true})},
 	{"sentinel-mutual-tls", sentinel(redisSetup{mutualTLS: true})},
 	{"sentinel-acl", sentinel(redisSetup{acl: "redis"})},
+	{"sentinel-redis-6.0", sentinel(redisSetup{program: redis60})},
 	{"sentinel-redis-8", sentinel(redisSetup{program: redis8})},
 	{"sentinel-valkey", sentinel(redisSetup{program: valkey})},
 	{"sentinel-haproxy", sentinelBehindHAProxy},
 	{"cluster", cluster(redisSetup{})},
 	{"cluster-acl", cluster(redisSetup{acl: "cluster"})},
+	{"cluster-redis-6.0", cluster(redisSetup{program: redis60, acl: "cluster"})},
 	{"cluster-redis-8", cluster(redisSetup{program: redis8})},
 	{"cluster-valkey", cluster(redisSetup{program: valkey})},
+	{"redlock-redis-6.0", redlock(redis60, redis60, redis60)},
 	{"redlock-mixed", redlock(installedRedis, redis8, valkey, redis8, valkey)},
 
 	// These rows take longest, so they start before those of etcd.

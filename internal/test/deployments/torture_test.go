@@ -74,6 +74,9 @@ func TestTorture(t *testing.T) {
 		if r.name == "sentinel-haproxy" {
 			continue // HAProxy's connections would bypass the cuts between zones
 		}
+		if strings.HasSuffix(r.name, "redis-6.0") {
+			continue // the zones and the workers' ACL rules need a later version
+		}
 		if names = append(names, r.name); selected.MatchString(r.name) {
 			backend := strings.NewReplacer("sentinel", "redis", "cluster", "redis").Replace(strings.Split(r.name, "-")[0])
 			byBackend[backend] = append(byBackend[backend], r)
