@@ -235,7 +235,7 @@ fuzz: provider ## Run each fuzz target for FUZZTIME=10s (RUN=regexp selects pack
 	if [[ -n $$failed ]]; then echo "red:$$failed"; exit 1; fi
 
 .PHONY: compat
-compat: provider cc $(APIDIFF) ## Check that programs and stored data of all releases keep working
+compat: provider postgres cc $(APIDIFF) ## Check that programs and stored data of all releases keep working
 	@APIDIFF=$(APIDIFF) DISTLOCK_REQUIRE_SERVERS=1 $(GO) test $(RACE_FLAGS) -tags compat -count=1 ./internal/test/compat
 
 .PHONY: mutants

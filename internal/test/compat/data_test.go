@@ -4,11 +4,12 @@ package compat
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"log"
-	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,12 +17,13 @@ import (
 	"time"
 
 	"github.com/go-zookeeper/zk"
+	"github.com/jackc/pgx/v5"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 )
 
-// addresses returns the servers of a backend, or the file of a SQLite database.
+// addresses returns the servers of a backend, the URL of PostgreSQL, or the file of a SQLite database.
 func addresses(t *testing.T, kind string) []string {
 	switch kind {
 	case "redis":
@@ -32,6 +34,8 @@ func addresses(t *testing.T, kind string) []string {
 		return testbed.ZooKeeper(t, 1).Addrs()
 	case "etcd":
 		return testbed.Etcd(t, 1).Addrs()
+	case "postgres", "pgx":
+		return []string{testbed.Postgres(t).PostgresURL()}
 	}
 	return []string{filepath.Join(t.TempDir(), "db")}
 }
@@ -50,44 +54,59 @@ func bothWays(t *testing.T, a, b *process, check func(t *testing.T, first, secon
 	}
 }
 
-func testLocks(t *testing.T, released, current version) {
-	for _, backend := range []string{"redis", "redlock", "zookeeper", "etcd"} {
-		t.Run(backend, func(t *testing.T) {
-			addrs := addresses(t, backend)
-			start := func(v version) *process { return v.start(t, "locks", backend, addrs) }
-			a, b := start(released), start(current)
-			bothWays(t, a, b, checkExclusion)
-			bothWays(t, a, b, checkMark)
-			checkTurns(t, a, b)
-			if backend == "zookeeper" {
-				checkVanishingDirs(t, addrs, a, b)
-			}
-			checkDoAll(t, a, b)
-			if !released.first {
-				checkDoAll(t, b, a)
-			}
-			if backend == "redis" || backend == "redlock" {
-				bothWays(t, a, current.startAfterQuarantine(t, backend, addrs), checkExclusion)
-			}
-			if backend == "redlock" { // it shows no waiters, and has no sharers
-				return
-			}
-			a2, b2 := start(released), start(current)
-			checkQueue(t, a, b, a2)
-			checkQueue(t, b, a, b2)
-			sharers := []*process{b, b2, start(current)}
-			checkSharing(t, a, sharers...)
-			if released.first {
-				checkFirstOperator(t, backend, a, sharers)
-				return
-			}
-			checkSharing(t, start(current), a, b, a2)
-			checkLimit(t, a, b, a2)
-			checkLimit(t, b, a, b2)
-			checkMixedWaiters(t, [2]*process{b, a}, a2, b2)
-			checkMixedWaiters(t, [2]*process{b, a}, b2, a2)
-		})
+func testLocks(t *testing.T, backend string, releases []version, current version) {
+	addrs := addresses(t, backend)
+	if backend == "postgres" {
+		releases = with(postgres, releases)
 	}
+	eachRelease(t, releases, func(t *testing.T, released version) { testPair(t, backend, addrs, released, current) })
+	t.Run("fleet", func(t *testing.T) { testFleet(t, backend, addrs, append(slices.Clip(releases), current)) })
+}
+
+// queues reports whether a backend shows its waiters, serves them in order, and has sharers.
+func queues(backend string) bool { return backend != "redlock" && backend != "postgres" }
+
+// testPair lets a release and the working tree use the same locks.
+func testPair(t *testing.T, backend string, addrs []string, released, current version) {
+	start := func(v version) *process { return v.start(t, "locks", backend, addrs) }
+	a, b := start(released), start(current)
+	bothWays(t, a, b, checkExclusion)
+	bothWays(t, a, b, checkMark)
+	checkTurns(t, []*process{a, b}, nil, 0)
+	checkDoAll(t, a, b)
+	if released.has(doAll) {
+		checkDoAll(t, b, a)
+	}
+	if released.has(repeat) {
+		checkRepeat(t, a, b)
+		checkRepeat(t, b, a)
+	}
+	switch backend {
+	case "redis", "redlock":
+		bothWays(t, a, current.startAfterQuarantine(t, backend, addrs), checkExclusion)
+	case "zookeeper":
+		checkVanishingDirs(t, addrs, a, b)
+	case "postgres":
+		checkTables(t, addrs[0], released, current)
+		checkTables(t, addrs[0], current, released)
+	}
+	if !queues(backend) {
+		return
+	}
+	a2, b2 := start(released), start(current)
+	checkQueue(t, a, b, a2)
+	checkQueue(t, b, a, b2)
+	sharers := []*process{b, b2, start(current)}
+	checkSharing(t, a, sharers...)
+	if !released.has(sharing) {
+		checkFirstOperator(t, backend, a, sharers)
+		return
+	}
+	checkSharing(t, start(current), a, b, a2)
+	checkLimit(t, a, b, a2)
+	checkLimit(t, b, a, b2)
+	checkMixedWaiters(t, [2]*process{b, a}, a2, b2)
+	checkMixedWaiters(t, [2]*process{b, a}, b2, a2)
 }
 
 func checkExclusion(t *testing.T, holder, rival *process, name string) {
@@ -137,35 +156,6 @@ func checkMark(_ *testing.T, first, second *process, name string) {
 	second.expect("skipped", "once %q", name)
 }
 
-// checkTurns lets both processes compete for a lock. Each holder appends its token to a file at
-// the start and at the end of its turn.
-func checkTurns(t *testing.T, a, b *process) {
-	const turns = 20
-	name, file := testbed.Name(t), filepath.Join(t.TempDir(), "turns")
-	for range turns {
-		a.send("turn %q %q", name, file)
-		b.send("turn %q %q", name, file)
-	}
-	for range turns {
-		a.read()
-		b.read()
-	}
-	text, err := os.ReadFile(file)
-	must(t, err)
-	lines := strings.Fields(string(text))
-	if len(lines) != 4*turns {
-		t.Fatalf("the file has %d lines, want %d", len(lines), 4*turns)
-	}
-	for i := 0; i < len(lines); i += 2 {
-		if lines[i] != lines[i+1] {
-			t.Fatalf("two holders at once: tokens %s and %s", lines[i], lines[i+1])
-		}
-		if i > 0 && token(t, lines[i]) <= token(t, lines[i-1]) {
-			t.Fatalf("tokens out of order: %s after %s", lines[i], lines[i-1])
-		}
-	}
-}
-
 // checkVanishingDirs checks that both versions cope with sweeps. It removes empty directories at once,
 // and not after a minute.
 func checkVanishingDirs(t *testing.T, addrs []string, a, b *process) {
@@ -189,16 +179,38 @@ func checkVanishingDirs(t *testing.T, addrs []string, a, b *process) {
 	})
 	for removed.Load() < 50 {
 		bothWays(t, a, b, checkExclusion)
-		checkTurns(t, a, b)
+		checkTurns(t, []*process{a, b}, nil, 0)
 	}
 }
 
-func testFences(t *testing.T, released, current version) {
-	for _, store := range []string{"sqlite", "redis", "etcd"} {
+// checkTables lets creator make the tables in a new schema of PostgreSQL. It holds a lock and has left
+// a mark there when the other version first sees them.
+func checkTables(t *testing.T, url string, creator, other version) {
+	db, err := pgx.Connect(t.Context(), url)
+	must(t, err)
+	defer db.Close(t.Context())
+	schema := "s" + strings.ToLower(rand.Text())
+	_, err = db.Exec(t.Context(), "CREATE SCHEMA "+schema)
+	must(t, err)
+	a, b := creator.open(t, url+"&schema="+schema), other.open(t, url+"&schema="+schema)
+	a.expect("ran", "once %q", "job")
+	checkExclusion(t, a, b, "lock")
+	b.expect("skipped", "once %q", "job")
+	bothWays(t, a, b, checkExclusion)
+	bothWays(t, a, b, checkMark)
+}
+
+func testFences(t *testing.T, releases []version, current version) {
+	for _, store := range []string{"sqlite", "postgres", "pgx", "redis", "etcd"} {
 		t.Run(store, func(t *testing.T) {
-			addrs := addresses(t, store)
-			// The released process starts first, so it creates the SQL table.
-			bothWays(t, released.start(t, "fence", store, addrs), current.start(t, "fence", store, addrs), checkClaims)
+			addrs, releases := addresses(t, store), releases
+			if store == "pgx" {
+				releases = with(pgxFences, releases)
+			}
+			eachRelease(t, releases, func(t *testing.T, released version) {
+				// The oldest release starts first, so it creates the SQL table.
+				bothWays(t, released.start(t, "fence", store, addrs), current.start(t, "fence", store, addrs), checkClaims)
+			})
 		})
 	}
 }

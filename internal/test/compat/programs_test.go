@@ -52,11 +52,9 @@ func commands(t *testing.T, v version) []string {
 			}
 		}
 	}
-	if !v.first {
-		for _, names := range find(`(?m)^  (\w+(?:, \w+)*)(?:  |$)`, help("help", "urls")) {
-			for name := range strings.SplitSeq(names, ", ") {
-				all = append(all, "the URL parameter "+name)
-			}
+	for _, names := range find(`(?m)^  (\w+(?:, \w+)*)(?:  |$)`, help("help", "urls")) {
+		for name := range strings.SplitSeq(names, ", ") {
+			all = append(all, "the URL parameter "+name)
 		}
 	}
 	return all
@@ -73,8 +71,12 @@ func find(pattern, text string) (found []string) {
 func testReport(t *testing.T, released, current version) {
 	before, _ := run(t, ".", released.file("worker"), "report")
 	reports := [][]byte{[]byte(before)}
-	if !released.first {
-		measured, err := os.ReadFile(filepath.Join(released.source, "docs/comparison.json"))
+	if released.has(comparison) {
+		path := "docs/reference/comparison.json"
+		if released.name == "0.2.0" {
+			path = "docs/comparison.json"
+		}
+		measured, err := os.ReadFile(filepath.Join(released.source, path))
 		must(t, err)
 		reports = append(reports, measured)
 	}

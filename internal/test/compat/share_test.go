@@ -3,8 +3,6 @@
 package compat
 
 import (
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,7 +24,7 @@ func checkSharing(t *testing.T, writer *process, sharers ...*process) {
 			checkWaitsForAll(t, writer, sharers, order)
 		}
 		checkWriterFirst(t, writer, sharers)
-		checkSharedTurns(t, writer, sharers)
+		checkTurns(t, []*process{writer}, sharers, len(sharers))
 	}
 }
 
@@ -94,48 +92,6 @@ func checkWriterFirst(t *testing.T, writer *process, sharers []*process) {
 	}
 	for _, p := range late {
 		p.expect("ok", "unlock %q", name)
-	}
-}
-
-// checkSharedTurns lets all compete for a lock. Each holder appends its token to a file at the start
-// and at the end of its turn.
-func checkSharedTurns(t *testing.T, writer *process, sharers []*process) {
-	const turns = 10
-	name, file, all := testbed.Name(t), filepath.Join(t.TempDir(), "turns"), append([]*process{writer}, sharers...)
-	for range turns {
-		for _, p := range all {
-			p.send("turn %q %q", name, file)
-		}
-	}
-	var exclusive []distlock.Token
-	for range turns {
-		exclusive = append(exclusive, token(t, writer.read()))
-		for _, p := range sharers {
-			p.read()
-		}
-	}
-	text, err := os.ReadFile(file)
-	must(t, err)
-	lines := strings.Fields(string(text))
-	if want := 2 * turns * len(all); len(lines) != want {
-		t.Fatalf("the file has %d lines, want %d", len(lines), want)
-	}
-	inside := map[distlock.Token]bool{}
-	var largest, lastWriter distlock.Token
-	for _, line := range lines {
-		tok := token(t, line)
-		switch writes := slices.Contains(exclusive, tok); {
-		case inside[tok]:
-			delete(inside, tok)
-			continue
-		case inside[lastWriter], writes && len(inside) > 0:
-			t.Fatalf("two holders at once: %v joins %v; the writer had %v", tok, inside, exclusive)
-		case writes:
-			lastWriter = after(t, line, largest)
-		default:
-			after(t, line, lastWriter)
-		}
-		inside[tok], largest = true, max(largest, tok)
 	}
 }
 

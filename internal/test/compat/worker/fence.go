@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 
+	_ "github.com/lib/pq"
 	_ "github.com/ncruces/go-sqlite3/driver"
 	"github.com/redis/go-redis/v9"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -24,6 +25,9 @@ type claim struct {
 	generation uint32
 	token      distlock.Token
 }
+
+// openPgxFence is nil in the first release.
+var openPgxFence func(url string) (submit func(context.Context, claim) error, err error)
 
 func serveFence(store string, addrs []string) error {
 	submit, err := openFence(store, addrs)
@@ -45,8 +49,8 @@ func serveFence(store string, addrs []string) error {
 
 func openFence(store string, addrs []string) (submit func(context.Context, claim) error, err error) {
 	switch store {
-	case "sqlite":
-		db, err := sql.Open("sqlite3", addrs[0])
+	case "sqlite", "postgres":
+		db, err := sql.Open(map[string]string{"sqlite": "sqlite3", "postgres": "postgres"}[store], addrs[0])
 		if err != nil {
 			return nil, err
 		}
@@ -61,6 +65,8 @@ func openFence(store string, addrs []string) (submit func(context.Context, claim
 			}
 			return tx.Commit()
 		}, err
+	case "pgx":
+		return openPgxFence(addrs[0])
 	case "redis":
 		server := redis.NewClient(&redis.Options{Addr: addrs[0]})
 		return func(ctx context.Context, c claim) error {

@@ -30,9 +30,9 @@ type locker struct {
 	announce atomic.Bool           // print "waiting" when the next wait for a holder begins
 }
 
-// These are nil in the first release. The verbs parse the request themselves.
+// These are empty in the first release. The verbs parse the request themselves.
 var (
-	newVerbs map[string]func(l *locker, ctx context.Context, request string) (reply string, err error)
+	newVerbs = map[string]func(l *locker, ctx context.Context, request string) (reply string, err error){}
 	open     func(ctx context.Context, url string, opts ...distlock.Option) (*distlock.Client, error)
 )
 
@@ -46,7 +46,7 @@ func serveLocks(backend string, addrs []string) (err error) {
 
 func connect(backend string, addrs []string, opt distlock.Option) (*distlock.Client, error) {
 	switch backend {
-	case "url":
+	case "url", "postgres":
 		return open(context.Background(), addrs[0], opt)
 	case "redis":
 		return redisbackend.New(redis.NewClient(&redis.Options{Addr: addrs[0]}), nil, opt)

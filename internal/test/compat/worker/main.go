@@ -1,8 +1,8 @@
 //go:build compat
 
 // Command worker uses distlock on behalf of the compatibility test. The test builds it from each
-// release and from the working tree, so it may only use the API of the first release. Files with the
-// build constraint !firstrelease may use that of the second.
+// release and from the working tree, so it may only use the API of the first release. A file that needs
+// more excludes the releases that lack it, by their build tags release1, release2 and so on.
 //
 //	worker locks backend address ...
 //	worker locks url URL

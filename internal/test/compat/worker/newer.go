@@ -1,4 +1,4 @@
-//go:build compat && !firstrelease
+//go:build compat && !release1
 
 package main
 
@@ -8,17 +8,30 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/jackc/pgx/v5"
+
 	"example.com/distlock"
+	"example.com/distlock/fence/pgxfence"
 )
 
 func init() {
 	open = distlock.Open
-	newVerbs = map[string]func(*locker, context.Context, string) (string, error){
-		"limit":   (*locker).setLimit,
-		"holders": (*locker).countHolders,
-		"all":     (*locker).doAll,
-		"probe":   (*locker).probe,
+	newVerbs["limit"] = (*locker).setLimit
+	newVerbs["holders"] = (*locker).countHolders
+	newVerbs["all"] = (*locker).doAll
+	newVerbs["probe"] = (*locker).probe
+	openPgxFence = pgxFence
+}
+
+func pgxFence(url string) (submit func(context.Context, claim) error, err error) {
+	db, err := pgx.Connect(context.Background(), url)
+	if err != nil {
+		return nil, err
 	}
+	_, err = db.Exec(context.Background(), pgxfence.Fence{}.Schema())
+	return func(ctx context.Context, c claim) error {
+		return pgxfence.Fence{Generation: c.generation}.Do(ctx, db, c.name, c.token, func(pgx.Tx) error { return nil })
+	}, err
 }
 
 // probe tries a quoted name, and releases it at once. It replies with the error, if any.
