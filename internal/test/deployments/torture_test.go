@@ -75,6 +75,9 @@ func TestTorture(t *testing.T) {
 		if r.name == "sentinel-haproxy" {
 			continue // it lacks the settings against an old primary, which sentinel-returning has
 		}
+		if strings.HasSuffix(r.name, "redis-6.0") {
+			continue // the zones and the workers' ACL rules need a later version
+		}
 		if names = append(names, r.name); selected.MatchString(r.name) {
 			backend := strings.NewReplacer("sentinel", "redis", "cluster", "redis").Replace(strings.Split(r.name, "-")[0])
 			byBackend[backend] = append(byBackend[backend], r)
