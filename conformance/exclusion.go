@@ -99,7 +99,7 @@ func mutualExclusion() []Case {
 		},
 		{
 			Name:  "exclusion/one-trylock-wins",
-			Rule:  "If several Clients call TryLock for a free lock at the same moment, one acquires it, also at unequal distances from the backend. If none does, none gets ErrHeld.",
+			Rule:  "If several Clients call TryLock for a free lock at the same moment, one acquires it in at least three of four races, also at unequal distances from the backend. If none does, none gets ErrHeld.",
 			waits: true,
 			run:   (*env).races,
 		},

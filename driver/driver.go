@@ -73,11 +73,12 @@
 // A "no" needs proof too. After a HeldError, an ErrNotHeld or a false from Marked, the caller
 // skips, stops or repeats its work. So give these answers only from current data, not from a
 // replica, a cache or a server that may have been replaced. A HeldError needs an owner that
-// holds the lock or has a place in its queue. A rival that may still fail is not enough: if
-// contenders all give way, none of them may return a HeldError, unless Request.Waits is true.
-// Without proof, return another error.
+// holds the lock or has a place in its queue. If contenders can all give way, a rival's unfinished
+// attempt is no proof. Without proof, return another error. Only a waiter (Request.Waits) may get
+// a HeldError without proof, since it asks again.
 //
-// A driver need not retry. It returns the error, and distlock tries again.
+// Of several contenders for a free lock, one must get it, in all but rare cases. Apart from that,
+// a driver need not retry. It returns the error, and distlock tries again.
 //
 // Methods return soon after ctx is done. If the client library cannot do that, a method may
 // return late: distlock does not wait for it, and releases the lock if the call has

@@ -24,10 +24,9 @@ func (h holder) info() driver.Info {
 	return driver.Info{Number: h.Number, Metadata: string(h.Metadata), Requested: h.Acquired}
 }
 
-const (
-	holderSQL          = holdersSQL + "name = $2"
-	confirmedHolderSQL = holderSQL + " AND NOT " + noSQL
-)
+const holderSQL = holdersSQL + "name = $2"
+
+var confirmedHolderSQL = "WITH " + confirmIf("true") + holderSQL
 
 // holder returns the zero holder if the lock is free.
 func (b *backend) holder(ctx context.Context, sql, name string) (holder, error) {

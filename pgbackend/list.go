@@ -44,9 +44,10 @@ func pages[Row any, T driver.Entry | driver.Mark](b *backend, sql, prefix string
 	}
 }
 
-const forgetSQL = `
-	WITH forgotten AS (DELETE FROM public.distlock_marks WHERE prefix = $1 AND name = $2 RETURNING expires)
-	SELECT EXISTS (SELECT FROM forgotten WHERE expires > clock_timestamp()) OR ` + noSQL
+var forgetSQL = `
+	WITH forgotten AS (DELETE FROM public.distlock_marks WHERE prefix = $1 AND name = $2 RETURNING expires),
+	` + confirmIf("NOT EXISTS (SELECT FROM forgotten)") + `
+	SELECT EXISTS (SELECT FROM forgotten WHERE expires > clock_timestamp())`
 
 func (b *backend) Forget(ctx context.Context, name string) (bool, error) {
 	found, err := queryRow[yes](ctx, b.db, forgetSQL, b.prefix, []byte(name))

@@ -32,8 +32,8 @@ type lock struct {
 //     clock, in units of 10 µs, so it also grows on a promoted standby that has missed the last grants.
 //   - granted writes the lock. Its WHERE decides: unlike rival, it sees what was committed meanwhile.
 //
-// The refusal of a waiter needs no confirmation, since the waiter asks again.
-const acquireSQL = `
+// A waiter asks again and again, so its refusals are not confirmed.
+var acquireSQL = `
 	WITH rival AS (
 		SELECT metadata, extract(epoch FROM expires - clock_timestamp())::float8 AS seconds
 		FROM public.distlock_locks
@@ -53,10 +53,9 @@ const acquireSQL = `
 			number = CASE l.owner WHEN excluded.owner THEN l.number ELSE excluded.number END
 		WHERE l.owner = excluded.owner OR l.expires <= clock_timestamp()
 		RETURNING number
-	)
+	), ` + confirmIf("NOT $7 AND EXISTS (SELECT FROM rival)") + `
 	SELECT coalesce(number, 0), metadata, coalesce(seconds, 0)
-	FROM (SELECT) one LEFT JOIN granted ON true LEFT JOIN rival ON true
-	WHERE number IS NOT NULL OR $7 OR NOT ` + noSQL
+	FROM (SELECT) one LEFT JOIN granted ON true LEFT JOIN rival ON true`
 
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 	reply, err := queryRow[struct {
@@ -81,7 +80,10 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 
 // renewSQL returns the owners that hold their locks, and those that it has renewed. It skips a row that another
 // transaction has locked. Otherwise that row would cost the whole batch its locks, and two batches could deadlock.
-const renewSQL = `
+const (
+	renewSQL = renewStepsSQL + renewReplySQL
+
+	renewStepsSQL = `
 	WITH held AS (
 		SELECT name, owner FROM public.distlock_locks
 		WHERE prefix = $1 AND name = ANY ($2) AND owner = ANY ($3) AND expires > clock_timestamp()
@@ -92,11 +94,13 @@ const renewSQL = `
 			WHERE prefix = $1 AND name = ANY ($2) AND owner = ANY ($3) AND expires > clock_timestamp()
 			FOR UPDATE SKIP LOCKED))
 		RETURNING owner
-	)
+	)`
+	renewReplySQL = `
 	SELECT ARRAY(SELECT owner FROM held), ARRAY(SELECT owner FROM renewed)`
+)
 
-// confirmedRenewSQL repeats a renewal that has missed a lock and written nothing. Others need not touch the buckets.
-const confirmedRenewSQL = renewSQL + " WHERE NOT " + noSQL
+// confirmedRenewSQL repeats a renewal that has missed a lock and written nothing. The usual one must not depend on the buckets.
+var confirmedRenewSQL = renewStepsSQL + ", " + confirmIf("NOT EXISTS (SELECT FROM renewed)") + renewReplySQL
 
 var errRowLocked = errors.New("another transaction has locked the lock's row")
 
@@ -135,9 +139,10 @@ const abortSQL = `
 	ON CONFLICT (bucket) DO UPDATE SET aborted = (excluded.aborted || b.aborted)[:32], aborted_at = excluded.aborted_at
 	RETURNING true`
 
-const releaseSQL = `
-	WITH released AS (DELETE FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND owner = $3 RETURNING expires)
-	SELECT EXISTS (SELECT FROM released WHERE expires > clock_timestamp()) OR ` + noSQL
+var releaseSQL = `
+	WITH released AS (DELETE FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND owner = $3 RETURNING expires),
+	` + confirmIf("NOT EXISTS (SELECT FROM released)") + `
+	SELECT EXISTS (SELECT FROM released WHERE expires > clock_timestamp())`
 
 // A yes is the reply of a statement that returns one boolean.
 type yes struct{ Yes bool }

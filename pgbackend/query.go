@@ -23,12 +23,16 @@ const (
 			set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)] -- a plan may date from an empty table`
 )
 
-// noSQL is false, for a statement that is about to say "no" without having written anything. If the server has synchronous
-// standbys, it locks a row, so that the commit waits for them. A former primary, whose data is old, cannot commit that.
-// The lock delays no grant.
-const noSQL = `(SELECT count(*) < 0 FROM (
-	SELECT FROM public.distlock_buckets WHERE current_setting('synchronous_standby_names') <> ''
-	ORDER BY bucket LIMIT 1 FOR KEY SHARE SKIP LOCKED) locked)`
+// confirmIf returns a WITH query for a statement that says "no", and writes nothing, if condition holds. On a server
+// with synchronous standbys, the query then locks a random bucket as a grant would, so that the commit waits for them.
+// A former primary, whose data is old, cannot commit that.
+func confirmIf(condition string) string {
+	return `confirmed AS (
+		INSERT INTO public.distlock_buckets (bucket, number)
+		SELECT floor(random() * 1024), 0 WHERE current_setting('synchronous_standby_names') <> '' AND ` + condition + `
+		ON CONFLICT (bucket) DO UPDATE SET number = 0 WHERE false
+	)`
+}
 
 var (
 	errUnconfirmed = errors.New("the commit was canceled before the synchronous standby had confirmed it")

@@ -102,7 +102,8 @@ func newBackend(c redis.UniversalClient, o *Options) (*backend, error) {
 	if err := quarantine.Check(capabilities); err != nil {
 		return nil, err
 	}
-	b := &backend{conn: conn.New(c, conn.Ack(opt.ReplicaAck)), opt: opt, quarantine: quarantine, layout: layout, id: rand.Text(), warn: func(error) {}}
+	ack := conn.Ack{N: opt.ReplicaAck.N, Timeout: opt.ReplicaAck.Timeout, Channel: layout.Prefix + ":ack"}
+	b := &backend{conn: conn.New(c, ack), opt: opt, quarantine: quarantine, layout: layout, id: rand.Text(), warn: func(error) {}}
 	b.monitor = newMonitor(b)
 	return b, nil
 }

@@ -37,11 +37,12 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 }
 
 // Marked asks a majority of the nodes. Each majority has a node that has accepted the mark. In
-// case that node has lost its data, Marked waits for the slower nodes, too.
+// case that node has lost its data, Marked waits for the slower nodes, too, and believes the mark of one that refuses writes.
 func (l *lock) Marked(ctx context.Context) (bool, error) {
 	var voters conn.Voters
+	key := l.b.layout.Done(l.req.Name)
 	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
-		mark, err := read(ctx, &voters, n, l.b.layout.Done(l.req.Name))
+		mark, err := redisnode.Content(voters.Run(ctx, n, redisnode.FindCall(key))[0], key)
 		return mark.Owner != "", err
 	})
 	marked := count(ctx, round, func(t tally) bool { return t.yes > 0 })

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
 // Three of five nodes have the mark, and one of them loses its data. While the other two
@@ -55,5 +56,22 @@ func TestNoMarkAfterRelease(t *testing.T) {
 	r.raw[0].Set(t.Context(), l.keys.lock, v.String(), ttl) // as if the release had not arrived yet
 	if err := l.Mark(t.Context(), time.Minute); err == nil || r.raw[0].Exists(t.Context(), r.layout.Done(name)).Val() != 0 {
 		t.Errorf("a former owner has marked the name (%v)", err)
+	}
+}
+
+// Only one node still has the mark, and it refuses writes.
+func TestMarkOfNodeThatRefusesWrites(t *testing.T) {
+	t.Parallel()
+	servers := testbed.RedisNodes(t, 3, testbed.Own())
+	r, name := open(t, servers, testbed.Addrs(servers), nil), testbed.Name(t)
+	l := r.mustAcquireOnAll(name)
+	expect.NoError(t, l.Mark(t.Context(), time.Minute))
+	r.group.Wait()
+	expect.NoError(t, r.raw[0].ConfigSet(t.Context(), "min-replicas-to-write", "1").Err())
+	for _, node := range r.raw[1:] {
+		expect.NoError(t, node.Del(t.Context(), r.layout.Done(name)).Err())
+	}
+	if done, err := l.Marked(t.Context()); !done || err != nil {
+		t.Errorf("Marked: %v, %v", done, err)
 	}
 }

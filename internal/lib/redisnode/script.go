@@ -25,6 +25,8 @@ var (
 	// read is a script, since a Cluster client may send a plain GET to a replica. It returns 0
 	// for a missing key, so that an empty reply does not look like one.
 	read = redisconn.NewScript(redisconn.ReplicaSource + "return onReplica(KEYS[1]) or redis.call('GET', KEYS[1]) or 0")
+	// find is like read, but believes any server that has the key.
+	find = redisconn.NewScript(redisconn.ReplicaSource + "return redis.call('GET', KEYS[1]) or onReplica(KEYS[1]) or 0")
 )
 
 // Read returns the content of a key that contains a Value, or the zero Value if the key does not
@@ -36,7 +38,10 @@ func Read(ctx context.Context, c redis.Scripter, key string) (Value, error) {
 // ReadCall returns the call that Read makes.
 func ReadCall(key string) redisconn.Call { return redisconn.Call{Script: read, Keys: []string{key}} }
 
-// Content reads the reply to ReadCall(key).
+// FindCall is like ReadCall, but only a missing key needs a primary that takes writes.
+func FindCall(key string) redisconn.Call { return redisconn.Call{Script: find, Keys: []string{key}} }
+
+// Content reads the reply to ReadCall(key) or FindCall(key).
 func Content(r redisconn.Reply, key string) (Value, error) {
 	text, ok := r.Value.(string)
 	switch {

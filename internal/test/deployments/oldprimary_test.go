@@ -4,6 +4,7 @@ package deployments
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -150,4 +151,26 @@ func (c oldPrimaryCase) client(t *testing.T, server *redis.Client, quarantine ti
 	must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	return client
+}
+
+// On newer servers, WAIT does not wait after a script that has changed nothing.
+func TestRefusalWaitsForReplica(t *testing.T) {
+	for name, p := range map[string]program{"installed": installedRedis, "redis-8": redis8, "valkey": valkey} {
+		t.Run(name, func(t *testing.T) {
+			primary, replica := testbed.RedisPair(t, testbed.Own(), testbed.RedisProgram(p.path(t)))
+			url := "redis://" + primary.Addr() + "?replica_ack=1"
+			_, err := openURL(t, url).Lock(t.Context(), "job")
+			must(t, err)
+			rival := openURL(t, url)
+			must(t, distlock.Do(t.Context(), rival, "other", doNothing))
+			if _, err := rival.TryLock(t.Context(), "job"); !errors.Is(err, distlock.ErrHeld) {
+				t.Fatalf("TryLock with a replica: %v", err)
+			}
+			replica.Pause(t)
+			defer replica.Resume(t)
+			if _, err := rival.TryLock(t.Context(), "job"); err == nil || errors.Is(err, distlock.ErrHeld) {
+				t.Errorf("TryLock without a replica: %v, want too few confirmations", err)
+			}
+		})
+	}
 }

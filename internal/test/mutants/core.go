@@ -436,8 +436,8 @@ var core = []mutant{
 		pkg:  "./redisbackend", test: "TestOnlyPrimaryAnswers",
 		edits: []edit{{
 			file: "internal/lib/redisnode/script.go",
-			old:  `onReplica(KEYS[1]) or `,
-			new:  ``,
+			old:  `return onReplica(KEYS[1]) or `,
+			new:  `return `,
 		}},
 	},
 }

@@ -35,7 +35,7 @@ var postgres = []mutant{
 		name: "postgres/unconfirmed-no",
 		bug:  "A former primary can refuse a free lock, and revoke a healthy one.",
 		pkg:  "./pgbackend", test: "TestServerEvents/unconfirmed-commit",
-		edits: []edit{{file: "pgbackend/query.go", old: ` FOR KEY SHARE SKIP LOCKED`, new: ``}},
+		edits: []edit{{file: "pgbackend/query.go", old: `<> '' AND `, new: `<> '' AND false AND `}},
 	},
 	{
 		name: "postgres/late-acquire",

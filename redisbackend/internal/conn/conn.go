@@ -38,6 +38,7 @@ type Conn struct {
 type Ack struct {
 	N       int
 	Timeout time.Duration
+	Channel string // without subscribers; see RunConfirmed
 }
 
 // New returns a Conn. It sends no request.
@@ -109,6 +110,9 @@ func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) []redi
 	redisconn.SkipClosed(c.Client, func() error {
 		waits = nil
 		replies = c.run(ctx, calls, func(p redis.Pipeliner) { // WAIT covers only the writes of its own connection
+			// On newer servers, WAIT returns at once after a script that has changed nothing. A message goes to
+			// the replicas too, even from a full server.
+			p.Do(ctx, "PUBLISH", c.ack.Channel, "")
 			waits = append(waits, p.Do(ctx, "WAIT", c.ack.N, c.ack.Timeout.Milliseconds()))
 		})
 		return redisconn.AllFailed(replies)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // Leftovers returns the cleanups for which the server may refuse the lock called name, although nobody uses it. Those
@@ -17,7 +19,8 @@ func (s *Set) Leftovers(name string) []*Cleanup {
 	return slices.DeleteFunc(slices.Clone(s.byName[name]), func(u *Cleanup) bool { return u.stopping })
 }
 
-// Await ends the pause of u, and waits until u is done. If ctx ends first, it returns the error of the last try.
+// Await ends the pause of u, and waits until u is done. If ctx ends first, or a try fails permanently,
+// it returns the error of the last try.
 func (u *Cleanup) Await(ctx context.Context) error {
 	u.set.mu.Lock()
 	defer u.set.mu.Unlock()
@@ -25,7 +28,7 @@ func (u *Cleanup) Await(ctx context.Context) error {
 		u.plan(time.Now())
 	}
 	for u.done.IsZero() {
-		if !u.sleep(ctx) && u.done.IsZero() {
+		if tried := u.sleep(ctx); u.done.IsZero() && (!tried || task.IsPermanent(u.err)) {
 			return u.err
 		}
 	}
