@@ -118,6 +118,9 @@ func lockAndUnlock(ctx context.Context, l *distlock.Client) error {
 	lk, err := l.TryLock(ctx, probeName)
 	if err == nil {
 		err = lk.Unlock()
+		for errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil { // the release timeout is short, for Close
+			err = lk.Unlock()
+		}
 	}
 	if e, ok := errors.AsType[*distlock.Error](err); ok {
 		return e.Err // the lock's name means nothing to the user

@@ -19,9 +19,9 @@ import (
 //   - The contender that leads keeps its nodes, and tries again.
 //   - The others release their nodes, and only read. If they tried again, each would take back the node next to
 //     it before the leader's request arrives there.
-//   - A key that is still there in the next round belongs to no contender, since each try writes a new one. The
+//   - A key that is still there in the next round counts as an orphan, since each try writes a new one. The
 //     choice of the leader ignores such keys, and a reader that finds no others tries again. So does one that has
-//     read for a while, and finds a majority free.
+//     read for a while, and finds a majority free. The pauses grow, so that a distant leader gets its time.
 //   - If such keys stay, and leave no majority of working nodes, the attempt fails with a QuorumError.
 //
 // A waiter that does not lead is refused instead of reading, since it will ask again anyway.
@@ -145,7 +145,7 @@ type pace struct {
 	pauses int
 }
 
-// A waiter gives up sooner than TryLock, since it polls again. TryLock may add one try after its last read.
+// A waiter gives up sooner than TryLock, since it polls again. A try that follows a read does not count.
 const maxWaiterRounds, maxRounds = 6, 16
 
 // beforeTry gives the other contenders the time to release their nodes, which takes them about one round.

@@ -65,6 +65,17 @@ func withTwins(nodes []node, children []string) []node {
 // loneTwin reports whether n is a twin in the place of its node. It has no number.
 func (n node) loneTwin() bool { return n.name == n.twin }
 
+// fewestNodes returns how many children a directory loses, at least, when n of these contenders leave.
+func fewestNodes(contenders []node, n int) int {
+	single := 0
+	for _, c := range contenders {
+		if c.twin == "" || c.loneTwin() {
+			single++
+		}
+	}
+	return n + max(n-single, 0)
+}
+
 // A pair has the paths of a contender's node and of its twin. It may lack either, or both.
 type pair struct{ path, twin string }
 

@@ -93,7 +93,7 @@ func (l *lock) findPlace(c *conn.Conn, list lister) error {
 		return err
 	}
 	cue, owner := share.Await(l.limit, limits)
-	l.cue, l.negative, l.listed, l.listedBy, l.surplus = cue, "", dirStat, c, len(ahead)-l.limit+1
+	l.cue, l.negative, l.listed, l.listedBy, l.surplus = cue, "", dirStat, c, fewestNodes(ahead, len(ahead)-l.limit+1)
 	if cue == share.None {
 		if share.Announces(l.limit, len(queue)-place-1) {
 			announcement := conn.Write(l.path, []byte(l.request.Metadata))

@@ -14,9 +14,10 @@ import (
 // go-redis reconnects without a word. So each reply carries the run_id of the server that has run the script.
 // If another node has already brought a reply from that server, the reply is replaced by ErrSameServer.
 //
-// Nothing is remembered from round to round, so servers may restart, or swap their addresses.
+// Nothing is remembered from call to call, so servers may restart, or swap their addresses.
 //
-// Use a new Voters for each Round. The zero value is ready to use.
+// Use a new Voters for each Round, or one for all rounds whose replies add up to one result, as those of a list do.
+// The zero value is ready to use.
 type Voters struct {
 	mu   sync.Mutex
 	seen []voter
