@@ -209,7 +209,13 @@ func (h voteHook) show(cmd redis.Cmder, sent time.Time) {
 		return
 	}
 	m := message{Line: event{Kind: kindVote, Who: fmt.Sprint("node ", h.node+1)}, Vote: &vote{Node: h.node}, At: sent}
-	switch reply, _ := script.Val().([]any); {
+	reply, _ := script.Val().([]any)
+	if len(reply) == 2 {
+		if inner, ok := reply[0].([]any); ok { // the server's run_id follows, unless the node is disguised
+			reply = inner
+		}
+	}
+	switch {
 	case len(reply) == 0:
 	case reply[0] == "accepted", reply[0] == "granted":
 		m.Line.Text, m.Vote.TTL = "grants the key", h.p.TTL
