@@ -152,7 +152,7 @@ func version(field redisnode.Info, q redisnode.Quarantine) admin.Finding {
 	}
 	if v.Limited() {
 		return admin.Note.Finding("version", "Redis %.40s has exclusive locks and marks, but no quarantine and no shared locks", field["redis_version"]).
-			WithFix("update to Redis 6.2 or newer if you need a quarantine or, except on Redlock, shared locks")
+			WithFix("update to Redis 6.2.7 or newer if you need them")
 	}
 	return admin.OK.Finding("version", "Redis %.40s", field["redis_version"])
 }
