@@ -209,14 +209,16 @@ func TestLateDeletionSparesTheRepeatedAttempt(t *testing.T) {
 	if _, _, err := l.Enqueue(ctx); err == nil || task.IsPermanent(err) {
 		t.Fatalf("Enqueue: %v, want the error of the deletion", err)
 	}
-	doomed := l.path
+	doomed := l.paths()
 	mustRelease(t, other)
 	p.Heal()
 	if _, granted, err := l.Enqueue(soon(t)); !granted || err != nil {
 		t.Fatalf("Enqueue: %v, %v", granted, err)
 	}
-	if err := operator(t, addr).Delete(doomed, -1); err != nil && !errors.Is(err, zk.ErrNoNode) {
-		t.Fatal(err)
+	for _, path := range doomed {
+		if err := operator(t, addr).Delete(path, -1); err != nil && !errors.Is(err, zk.ErrNoNode) {
+			t.Fatal(err)
+		}
 	}
 	if _, err := rival.newLock("a").Acquire(soon(t)); !errors.Is(err, driver.ErrHeld) {
 		t.Errorf("Acquire of a writer beside the sharer: %v", err)
