@@ -115,11 +115,21 @@ func (l *locker) handle(ctx context.Context, request string) (reply string, err 
 	case "turn":
 		err = distlock.Do(ctx, l.client, name, func(ctx context.Context, lock *distlock.Lock) error {
 			reply = lock.Token().String()
-			return errors.Join(record(file, lock.Token()), lock.Renew(ctx), record(file, lock.Token()))
+			return errors.Join(record(file, lock.Token()), renew(ctx, lock), record(file, lock.Token()))
 		}, l.opts...)
 		return reply, err
 	}
 	return "", fmt.Errorf("unknown verb %q", verb)
+}
+
+// renew repeats a renewal that has failed without a loss. On PostgreSQL, one fails while the request of a rival
+// has locked the row.
+func renew(ctx context.Context, lock *distlock.Lock) error {
+	err := lock.Renew(ctx)
+	for end := time.Now().Add(5 * time.Second); err != nil && lock.Err() == nil && time.Now().Before(end); {
+		err = lock.Renew(ctx)
+	}
+	return err
 }
 
 // record appends token to a file.
