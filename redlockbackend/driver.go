@@ -90,7 +90,7 @@ func (b *backend) Check(ctx context.Context) error {
 }
 
 // probe fails if n cannot keep locks, and warns of settings that endanger them.
-func (b *backend) probe(ctx context.Context, n *conn.Node) (runID string, err error) {
+func (b *backend) probe(ctx context.Context, n *conn.Node) (conn.Server, error) {
 	report, err := redisnode.Probe(ctx, n.Client, b.layout, formatVersion)
 	if err == nil {
 		err = b.quarantine.CheckServer(report.Version)
@@ -99,7 +99,7 @@ func (b *backend) probe(ctx context.Context, n *conn.Node) (runID string, err er
 		err = redisnode.Observe(ctx, n.Run, b.layout, 0)
 	}
 	if err != nil {
-		return "", err
+		return conn.Server{}, err
 	}
 	if report.HasReplicas || n.Addr == redisconn.FailoverAddr {
 		report.Warnings = append(report.Warnings, replicaWarning)
@@ -107,7 +107,7 @@ func (b *backend) probe(ctx context.Context, n *conn.Node) (runID string, err er
 	for _, w := range report.Warnings {
 		b.warn(fmt.Errorf("%s: %s", n.Name, w))
 	}
-	return report.RunID, nil
+	return conn.Server{RunID: report.RunID, Single: report.Single}, nil
 }
 
 // Close waits briefly for requests that are still running, such as a release on the slower nodes.

@@ -59,7 +59,8 @@ func TestPingNeedsAMajority(t *testing.T) {
 
 // If one node is dead, the driver logs a warning, and locks work.
 func TestDeadNode(t *testing.T) {
-	for what, addr := range map[string]string{"refuses": deadAddr(0), "has no address": "no-such-host.invalid:6379"} {
+	const unknownHost = "no..host:6379" // the resolver refuses the empty label without asking a name server
+	for what, addr := range map[string]string{"refuses": deadAddr(0), "has no address": unknownHost} {
 		t.Run(what, func(t *testing.T) {
 			s := testbed.RedisNodes(t, 2)
 			r := open(t, s, []string{addr, s[0].Addr(), s[1].Addr()}, nil)

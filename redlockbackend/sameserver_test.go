@@ -12,6 +12,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
@@ -45,7 +46,7 @@ func openMovable(t *testing.T) (r *testDriver, move func(i, j int)) {
 // All addresses lead to the first server, long after the check.
 func TestServerHasOneVote(t *testing.T) {
 	r, move := openMovable(t)
-	held, ctx := r.mustAcquireOnAll("held"), t.Context()
+	held, other, ctx := r.mustAcquireOnAll("held"), r.mustAcquireOnAll("other"), t.Context()
 	listing := r.newListing(r.layout.Locks(""))
 	listing.names = []string{"held"} // as after a scan
 	move(1, 0)
@@ -61,6 +62,7 @@ func TestServerHasOneVote(t *testing.T) {
 			return err
 		}},
 		{"Renew", func() error { return held.Renew(ctx) }},
+		{"a pipeline of renewals", func() error { return r.RenewAll(ctx, []driver.Lock{held.lock, other.lock})[0] }},
 		{"Marked", func() error { _, err := held.Marked(ctx); return err }},
 		{"Mark", func() error { return held.Mark(ctx, time.Minute) }},
 		{"Forget", func() error { _, err := r.Forget(ctx, "held"); return err }},

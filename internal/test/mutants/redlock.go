@@ -182,6 +182,26 @@ var redlock = []mutant{
 		}},
 	},
 	{
+		name: "redlock/pipeline-has-no-run-id",
+		bug:  "A server that two addresses lead to has two votes if the calls are sent together.",
+		pkg:  "./redlockbackend", test: "TestServerHasOneVote",
+		edits: []edit{{
+			file: "redlockbackend/internal/conn/runid.go",
+			old:  `signed[i] = signedReply{r, runID}`,
+			new:  `signed[i] = signedReply{r, runID[:0]}`,
+		}},
+	},
+	{
+		name: "redlock/second-pipeline-is-believed",
+		bug:  "Calls that are repeated on another server count as votes of the first.",
+		pkg:  "./redlockbackend/internal/conn", test: "TestRunIDsOfPipelines",
+		edits: []edit{{
+			file: "redlockbackend/internal/conn/runid.go",
+			old:  `i > 0 && proof.runID != runID`,
+			new:  `i < 0`,
+		}},
+	},
+	{
 		name: "redlock/server-is-scanned-twice",
 		bug:  "One server that two addresses lead to is a majority for an empty list.",
 		pkg:  "./redlockbackend", test: "TestServerHasOneVote",

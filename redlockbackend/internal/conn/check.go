@@ -20,6 +20,12 @@ func sameServer(other *Node, runID string) error {
 	return fmt.Errorf("%w, but %s has the same run_id, %.40s", ErrSameServer, other.Name, runID)
 }
 
+// A Server is what Config.Probe has learnt about a node.
+type Server struct {
+	RunID  string // empty if the server does not tell it
+	Single bool   // it has all keys, and so is no proxy for several servers
+}
+
 // A check is one call of Config.Probe.
 type check struct {
 	began time.Time
@@ -31,7 +37,7 @@ type check struct {
 // the same probe, since one for each would keep all connections to a distant node busy. Unlike a task.Shared,
 // it always goes on when they give up, since it takes longer than a request.
 func (n *Node) Check(ctx context.Context) error {
-	if n.runID.Load() != nil {
+	if n.server.Load() != nil {
 		return nil
 	}
 	c := n.startCheck()
@@ -59,12 +65,12 @@ func (n *Node) startCheck() *check {
 		defer close(c.done)
 		ctx, cancel := context.WithTimeout(n.abandoned, max(CheckTimeout, g.config.NodeTimeout))
 		defer cancel()
-		id, err := g.config.Probe(ctx, n)
+		server, err := g.config.Probe(ctx, n)
 		n.recordSpeed(c.began, err)
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		if err == nil {
-			err = n.identify(id)
+			err = n.identify(server)
 		}
 		if c.err = err; err != nil && n.checking == c {
 			n.checking = nil
@@ -74,15 +80,15 @@ func (n *Node) startCheck() *check {
 }
 
 // identify opens n for requests, unless another node has the same run_id. The mutex of the Group is held.
-func (n *Node) identify(id string) error {
+func (n *Node) identify(s Server) error {
 	if n.abandoned.Err() != nil {
 		return batch.ErrClosed
 	}
 	for _, o := range n.group.Nodes {
-		if other := o.runID.Load(); o != n && other != nil && *other == id && id != "" {
-			return redisconn.Permanentf("%w", sameServer(o, id))
+		if other := o.server.Load(); o != n && other != nil && other.RunID == s.RunID && s.RunID != "" {
+			return redisconn.Permanentf("%w", sameServer(o, s.RunID))
 		}
 	}
-	n.runID.Store(&id)
+	n.server.Store(&s)
 	return nil
 }

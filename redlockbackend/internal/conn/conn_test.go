@@ -52,12 +52,12 @@ func TestBatch(t *testing.T) {
 		c, sizes := redis.NewClient(&redis.Options{Addr: neverDialed}), make(echo)
 		defer c.Close()
 		c.AddHook(sizes)
-		g := New([]redis.UniversalClient{c}, Config{Probe: func(context.Context, *Node) (string, error) { return "", nil }})
+		g := New([]redis.UniversalClient{c}, Config{Probe: func(context.Context, *Node) (Server, error) { return Server{}, nil }})
 		defer g.Close(t.Context())
 		for i := range 41 {
 			call := redisconn.Call{Script: redisconn.NewScript(""), Keys: []string{strconv.Itoa(i)}}
 			g.Begin()
-			g.Nodes[0].Send(time.Now().Add(time.Minute), call, func(r redisconn.Reply) {
+			new(Voters).Send(g.Nodes[0], time.Now().Add(time.Minute), call, func(r redisconn.Reply) {
 				defer g.End()
 				if r.Value != call.Keys[0] {
 					t.Errorf("call %d got %+v", i, r)

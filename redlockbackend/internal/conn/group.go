@@ -23,9 +23,8 @@ type Config struct {
 	NodeTimeout time.Duration // replaces the default timeouts for a majority and a minority
 	Subscriber  Subscriber
 
-	// Probe returns the run_id of a server that can be used, or "" if the server does not tell it. A node
-	// gets no other request until Probe has succeeded once.
-	Probe func(context.Context, *Node) (runID string, err error)
+	// Probe fails if a node cannot be used. A node gets no other request until Probe has succeeded once.
+	Probe func(context.Context, *Node) (Server, error)
 	// OnSuccess is called whenever the request of a Round succeeds on a node. It must not block.
 	OnSuccess func(*Node)
 	// Warn is called the first time that a node is found to lead to the server of another.
@@ -91,7 +90,7 @@ func (g *Group) Close(ctx context.Context) error {
 	g.Unsubscribe()
 	g.mu.Lock()
 	for _, n := range g.Nodes {
-		if n.runID.Load() == nil && !g.waitForAll.Load() {
+		if n.server.Load() == nil && !g.waitForAll.Load() {
 			n.abandon()
 		}
 		defer n.calls.Close()

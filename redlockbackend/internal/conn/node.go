@@ -24,7 +24,7 @@ type Node struct {
 	Dials  *redisconn.Dials // of Client, if they are known; set it before the first request
 
 	group    *Group
-	calls    *batch.Batcher[redisconn.Call, redisconn.Reply]
+	calls    *batch.Batcher[redisconn.Call, signedReply]
 	listener listener
 	silent   atomic.Bool  // see Silent
 	slow     atomic.Bool  // it has answered its latest pipeline, but late
@@ -32,7 +32,7 @@ type Node struct {
 	trials   atomic.Int32 // calls of RunBulk in flight that were sent while it was silent
 	warned   atomic.Bool  // Config.Warn was called for it
 
-	runID     atomic.Pointer[string] // nil until Check has succeeded
+	server    atomic.Pointer[Server] // nil until Check has succeeded
 	checking  *check                 // running or successful, or else nil; guarded by Group.mu
 	abandoned context.Context        // ends if Close does not wait for the node; then Check never succeeds
 	abandon   context.CancelFunc
@@ -57,19 +57,11 @@ func newNode(g *Group, i int, c redis.UniversalClient) *Node {
 // Silent reports whether the node has failed to answer its previous request in time.
 func (n *Node) Silent() bool { return n.silent.Load() }
 
-// Send starts a call, and passes the reply to done, which must not block. Calls that are made at about the
-// same time go in one batch.
-func (n *Node) Send(deadline time.Time, c redisconn.Call, done func(redisconn.Reply)) {
-	if err := n.calls.Go(deadline, c, done); err != nil {
-		done(redisconn.Reply{Err: err})
-	}
-}
-
-func (n *Node) sendBatch(ctx context.Context, calls []redisconn.Call) (replies []redisconn.Reply) {
+func (n *Node) sendBatch(ctx context.Context, calls []redisconn.Call) (replies []signedReply) {
 	if err := n.Check(ctx); err != nil {
-		replies = slices.Repeat([]redisconn.Reply{{Err: err}}, len(calls))
+		replies = slices.Repeat([]signedReply{{Reply: redisconn.Reply{Err: err}}}, len(calls))
 	} else {
-		replies = n.Run(ctx, calls...)
+		replies = n.runSigned(ctx, calls)
 	}
 	n.silent.Store(!answered(replies[len(replies)-1].Err))
 	return replies

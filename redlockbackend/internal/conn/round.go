@@ -48,7 +48,7 @@ type answer[T any] struct {
 	err   error
 }
 
-// NewRound returns a Round whose requests use Node.Send, and so need no goroutines. It sends nothing yet.
+// NewRound returns a Round whose requests use Voters.Send, and so need no goroutines. It sends nothing yet.
 func NewRound[T any](g *Group, start StartFunc[T]) *Round[T] {
 	n := len(g.Nodes)
 	return &Round[T]{

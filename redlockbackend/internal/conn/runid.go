@@ -1,0 +1,119 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/redisconn"
+)
+
+// This file finds out which server has answered a call, for Voters.
+
+// A signedReply is a reply with the run_id of its server. The run_id is empty if the server does not tell it.
+type signedReply struct {
+	redisconn.Reply
+	runID string
+}
+
+// runIDSource surrounds a script. It replies {the script's reply, run_id}, or with the script's error. The run_id
+// is empty if scripts may not use INFO.
+const runIDSource = `local reply = (function() %s
+end)()
+if type(reply) == 'table' and reply.err then
+  return reply
+end
+local info = redis.pcall('INFO', 'server')
+local at = type(info) == 'string' and string.find(info, '\nrun_id:', 1, true)
+return {reply, at and string.match(info, '^%%S*', at + 8) or ''}`
+
+var (
+	runIDScripts sync.Map // the result of runIDSource for each *redisconn.Script
+	onlyRunID    = withRunID(redisconn.NewScript("return 0"))
+
+	errServerChanged = errors.New("the address has led to two servers during one request")
+)
+
+func withRunID(s *redisconn.Script) *redisconn.Script {
+	wrapped, ok := runIDScripts.Load(s)
+	if !ok {
+		wrapped, _ = runIDScripts.LoadOrStore(s, redisconn.NewScript(fmt.Sprintf(runIDSource, s.Source)))
+	}
+	return wrapped.(*redisconn.Script)
+}
+
+// parseSigned reads a reply of runIDSource.
+func parseSigned(r redisconn.Reply) signedReply {
+	if fields, _ := r.Value.([]any); len(fields) == 2 {
+		if runID, ok := fields[1].(string); ok {
+			return signedReply{redisconn.Reply{Value: fields[0]}, runID}
+		}
+	}
+	if r.Err == nil {
+		r = redisconn.Reply{Err: redisconn.Unexpected(r.Value)}
+	}
+	return signedReply{Reply: r}
+}
+
+// runSigned is Run for a node that has passed Check.
+func (n *Node) runSigned(ctx context.Context, calls []redisconn.Call) []signedReply {
+	signed := make([]signedReply, len(calls))
+	switch server := n.server.Load(); {
+	case server.RunID == "": // each refusal of INFO would go into the server's ACL LOG
+		for i, r := range n.Run(ctx, calls...) {
+			signed[i].Reply = r
+		}
+	case server.Single && len(calls) > 1:
+		replies, proofs := n.runWithProofs(ctx, calls)
+		runID, err := soleRunID(proofs)
+		for i, r := range replies {
+			if r.Err == nil && err != nil {
+				r = redisconn.Reply{Err: err}
+			}
+			signed[i] = signedReply{r, runID}
+		}
+	default:
+		wrapped := make([]redisconn.Call, len(calls))
+		for i, c := range calls {
+			wrapped[i] = redisconn.Call{Script: withRunID(c.Script), Keys: c.Keys, Args: c.Args}
+		}
+		for i, r := range n.Run(ctx, wrapped...) {
+			signed[i] = parseSigned(r)
+		}
+	}
+	return signed
+}
+
+// runWithProofs is like Run, but ends each pipeline with a script that reads the run_id. INFO costs a server about as
+// much as a call, and one is enough for a pipeline: go-redis sends it on one connection, and repeats it only as a whole.
+func (n *Node) runWithProofs(ctx context.Context, calls []redisconn.Call) (replies []redisconn.Reply, proofs []*redis.Cmd) {
+	sent := time.Now()
+	redisconn.SkipClosed(n.Client, func() error {
+		proofs = nil
+		replies = redisconn.RunAll(ctx, n.Client, calls, func(p redis.Pipeliner) { proofs = append(proofs, onlyRunID.Eval(ctx, p, nil)) })
+		return redisconn.AllFailed(replies)
+	})
+	n.recordSpeed(sent, replies[0].Err)
+	return replies, proofs
+}
+
+// soleRunID returns the run_id that all proofs name. There are two if the server did not know a script.
+func soleRunID(proofs []*redis.Cmd) (runID string, err error) {
+	for i, cmd := range proofs {
+		switch proof := parseSigned(redisconn.ReplyTo(cmd)); {
+		case redisconn.IsAnswer(proof.Err): // it must not pass for a refusal of the calls, which have run
+			return "", redisconn.Unexpected(proof.Err)
+		case proof.Err != nil:
+			return "", proof.Err
+		case i > 0 && proof.runID != runID:
+			return "", errServerChanged
+		default:
+			runID = proof.runID
+		}
+	}
+	return runID, nil
+}
