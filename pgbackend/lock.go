@@ -130,7 +130,21 @@ func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 	return errs
 }
 
-func (l *lock) Renew(ctx context.Context) error { return l.b.RenewAll(ctx, []driver.Lock{l})[0] }
+// Renew tries up to six times while the row is locked. A rival that has raced for the lock keeps the row locked until
+// its refusal is committed, which must not fail a Renew that the holder calls at once.
+func (l *lock) Renew(ctx context.Context) error {
+	for pause := time.Millisecond; ; pause *= 4 {
+		err := l.b.RenewAll(ctx, []driver.Lock{l})[0]
+		if !errors.Is(err, errRowLocked) || pause > time.Second {
+			return err
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
 
 // abortSQL makes the bucket refuse an owner. It waits for an Acquire that is running, so that the next statement sees
 // its row. A bucket remembers 32 owners. The late request of a forgotten one could block its name for one TTL.

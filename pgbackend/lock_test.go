@@ -166,6 +166,21 @@ func TestRenewAll(t *testing.T) {
 	}
 }
 
+func TestRenewOfLockedRow(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	l, _ := s.take(s.driver(), "x")
+	s.begin("SELECT set_config('application_name', $1, true) FROM public.distlock_locks FOR UPDATE", "rival of "+s.schema)
+	want(t, "Renew while the row stays locked", l.Renew(t.Context()), errRowLocked)
+
+	// The next try still skips the row, and then ends the rival.
+	s.exec(`CREATE FUNCTION public.end_rival() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+		PERFORM pg_terminate_backend(pid, 30000) FROM pg_stat_activity WHERE application_name = 'rival of ' || TG_TABLE_SCHEMA;
+		RETURN NULL; END $$`)
+	s.exec("CREATE TRIGGER end_rival AFTER UPDATE ON public.distlock_locks EXECUTE FUNCTION public.end_rival()")
+	must(t, l.Renew(t.Context()))
+}
+
 // The server returns a statement's rows before it commits.
 func TestSpoiledReplies(t *testing.T) {
 	t.Parallel()

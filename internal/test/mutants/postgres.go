@@ -56,6 +56,12 @@ var postgres = []mutant{
 		edits: []edit{{file: "pgbackend/lock.go", old: `FOR UPDATE SKIP LOCKED`, new: `FOR UPDATE`}},
 	},
 	{
+		name: "postgres/renew-gives-up-at-once",
+		bug:  "Renew fails while a refused rival has locked the row.",
+		pkg:  "./pgbackend", test: "TestRenewOfLockedRow",
+		edits: []edit{{file: "pgbackend/lock.go", old: `pause > time.Second`, new: `pause > 0`}},
+	},
+	{
 		name: "postgres/renewals-queue",
 		bug:  "Renewals wait behind other requests.",
 		pkg:  "./pgbackend", test: "TestRenewalsGoFirst",
