@@ -172,7 +172,9 @@ func (a *acquisition) contend() (*Lock, error) {
 		lk, err := a.ask()
 		switch {
 		case len(leftovers) > 0 && errors.Is(err, ErrHeld):
-			a.awaitRemoval(leftovers)
+			if err := a.awaitRemoval(leftovers); err != nil {
+				return nil, a.failed(err)
+			}
 			leftovers = nil
 		case err == nil, grace.final(&a.c.check, a.ttl, err), errors.Is(err, errGaveUp), a.try && errors.Is(err, ErrHeld):
 			return lk, err
@@ -200,13 +202,13 @@ func (a *acquisition) contend() (*Lock, error) {
 
 // awaitRemoval waits until the server no longer has what earlier calls of this Client have left. Before that, its
 // refusal does not prove that somebody else has the lock.
-func (a *acquisition) awaitRemoval(leftovers []*cleanup.Cleanup) {
+func (a *acquisition) awaitRemoval(leftovers []*cleanup.Cleanup) error {
 	for _, u := range leftovers {
 		if err := u.Await(a.wait); err != nil {
-			a.lastErr = fmt.Errorf("an earlier call of this Client may still have the lock: %w", err)
-			return
+			return fmt.Errorf("an earlier call of this Client may still have the lock: %w", err)
 		}
 	}
+	return nil
 }
 
 // checkServer has the driver check its server, once per Client.

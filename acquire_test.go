@@ -801,6 +801,25 @@ func TestTryLockIsNotRefusedByItsOwnLeftover(t *testing.T) {
 	}
 }
 
+// TryLock does not wait for a removal that the server refuses.
+func TestLeftoverThatCannotBeRemoved(t *testing.T) {
+	each(t, func(e *env) {
+		l, refusal := e.locker("a"), errors.New("no permission")
+		e.inject(memserver.Fault{Op: memserver.Acquire, Kind: memserver.LoseReply})
+		e.inject(memserver.Fault{Op: memserver.Release, Kind: memserver.FailBefore, Err: &driver.PermanentError{Err: refusal}, Times: -1})
+		_, err := l.TryLock(bg, "n")
+		e.is(err, distlock.ErrUnavailable)
+
+		start := time.Now()
+		_, err = l.TryLock(bg, "n")
+		e.is(err, refusal)
+		e.isNot(err, distlock.ErrHeld)
+		if took := time.Since(start); took > soon {
+			e.Errorf("TryLock took %v", took)
+		}
+	})
+}
+
 func TestLeftoverHidesNoHolder(t *testing.T) {
 	each(t, func(e *env) {
 		l := e.locker("a")
