@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/test/listtest"
@@ -169,7 +170,8 @@ func TestRenewAll(t *testing.T) {
 func TestRenewOfLockedRow(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	l, _ := s.take(s.driver(), "x")
+	l, err := client(t, s.url(), distlock.WithTTL(time.Minute)).TryLock(t.Context(), "x")
+	must(t, err)
 	s.begin("SELECT set_config('application_name', $1, true) FROM public.distlock_locks FOR UPDATE", "rival of "+s.schema)
 	want(t, "Renew while the row stays locked", l.Renew(t.Context()), errRowLocked)
 

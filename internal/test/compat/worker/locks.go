@@ -122,11 +122,10 @@ func (l *locker) handle(ctx context.Context, request string) (reply string, err 
 	return "", fmt.Errorf("unknown verb %q", verb)
 }
 
-// renew repeats a renewal that has failed without a loss. On PostgreSQL, one of release 0.3.0 fails while the
-// request of a rival has locked the row.
+// renew repeats a renewal on PostgreSQL that has met the row lock of a rival's request, which release 0.3.0 does not.
 func renew(ctx context.Context, lock *distlock.Lock) error {
 	err := lock.Renew(ctx)
-	for end := time.Now().Add(5 * time.Second); err != nil && lock.Err() == nil && time.Now().Before(end); {
+	for end := time.Now().Add(5 * time.Second); strings.Contains(fmt.Sprint(err), "locked the lock's row") && time.Now().Before(end); {
 		err = lock.Renew(ctx)
 	}
 	return err
