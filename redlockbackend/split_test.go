@@ -138,6 +138,9 @@ func (f *fleet) wantWinners(rounds, clients, parallel int, prepare func(name str
 	if winners.Load()*100 < int64(rounds)*99 {
 		f.t.Error("fewer than 99 % of the rounds had a winner")
 	}
+	if failures.Load() > int64(calls)/3 {
+		f.t.Error("more than a third of the calls got neither the lock nor ErrHeld")
+	}
 	return requests
 }
 
@@ -275,7 +278,7 @@ func TestBlockedTryWaitsForLateNode(t *testing.T) {
 	r.mustRelease(r.mustAcquireOnAll("first"))
 	r.group.Wait()
 	r.occupy(0, "n")
-	ps[2].Delay(conn.SlowAnswer * 3 / 4) // each way
+	ps[2].Delay(patience / 8) // each way
 	l := r.lock(request("n"))
 	l.sightings = sightings{"a-rival.1": time.Now().Add(-stuckAfter)}
 	if _, err := l.Acquire(t.Context()); err != nil {

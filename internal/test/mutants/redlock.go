@@ -172,6 +172,12 @@ var redlock = []mutant{
 		}},
 	},
 	{
+		name: "redlock/blocked-try-does-not-wait",
+		bug:  "A try gives up before a late node has completed its majority, which rivals may have seen.",
+		pkg:  "./redlockbackend", test: "TestBlockedTryWaitsForLateNode",
+		edits: []edit{{file: "redlockbackend/lock.go", old: `return l.b.blocked(&votes)`, new: `return false`}},
+	},
+	{
 		name: "redlock/server-votes-twice",
 		bug:  "A server that two addresses lead to has two votes.",
 		pkg:  "./redlockbackend", test: "TestServerHasOneVote",

@@ -62,12 +62,13 @@ func parseSigned(r redisconn.Reply) signedReply {
 // runSigned is Run for a node that has passed Check.
 func (n *Node) runSigned(ctx context.Context, calls []redisconn.Call) []signedReply {
 	signed := make([]signedReply, len(calls))
+	_, plain := n.Client.(*redis.Client) // an AutoPipeliner can repeat a part of a pipeline on another connection
 	switch server := n.server.Load(); {
 	case server.RunID == "": // each refusal of INFO would go into the server's ACL LOG
 		for i, r := range n.Run(ctx, calls...) {
 			signed[i].Reply = r
 		}
-	case server.Single && len(calls) > 1:
+	case plain && server.Single && len(calls) > 1:
 		replies, proofs := n.runWithProofs(ctx, calls)
 		runID, err := soleRunID(proofs)
 		for i, r := range replies {
@@ -89,7 +90,7 @@ func (n *Node) runSigned(ctx context.Context, calls []redisconn.Call) []signedRe
 }
 
 // runWithProofs is like Run, but ends each pipeline with a script that reads the run_id. INFO costs a server about as
-// much as a call, and one is enough for a pipeline: go-redis sends it on one connection, and repeats it only as a whole.
+// much as a call. One is enough, since a redis.Client sends a pipeline on one connection, and repeats it only as a whole.
 func (n *Node) runWithProofs(ctx context.Context, calls []redisconn.Call) (replies []redisconn.Reply, proofs []*redis.Cmd) {
 	sent := time.Now()
 	redisconn.SkipClosed(n.Client, func() error {

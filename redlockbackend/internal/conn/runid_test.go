@@ -26,6 +26,7 @@ func TestRunIDsOfPipelines(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		single  bool
+		wrapped bool
 		servers [2]string // that the pipelines reach; "busy" runs only the calls
 		runIDs  []string
 		err     error
@@ -35,6 +36,7 @@ func TestRunIDsOfPipelines(t *testing.T) {
 		{name: "no first proof", single: true, servers: [2]string{"busy", "a"}, err: redisconn.ErrUnexpected},
 		{name: "no second proof", single: true, servers: [2]string{"a", "busy"}, err: redisconn.ErrUnexpected},
 		{name: "a proxy", servers: [2]string{"a", "b"}, runIDs: []string{"a", "b"}},
+		{name: "another kind of client", single: true, wrapped: true, servers: [2]string{"a", "b"}, runIDs: []string{"a", "b"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			client, servers := redis.NewClient(&redis.Options{Addr: neverDialed}), c.servers[:]
@@ -56,7 +58,11 @@ func TestRunIDsOfPipelines(t *testing.T) {
 				return nil
 			}})
 			probe := func(context.Context, *Node) (Server, error) { return Server{RunID: "a", Single: c.single}, nil }
-			n := New([]redis.UniversalClient{client}, Config{Probe: probe}).Nodes[0]
+			clients := []redis.UniversalClient{client}
+			if c.wrapped {
+				clients[0] = struct{ *redis.Client }{client}
+			}
+			n := New(clients, Config{Probe: probe}).Nodes[0]
 			expect.NoError(t, n.Check(t.Context()))
 
 			var runIDs []string
