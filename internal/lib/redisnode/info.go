@@ -91,7 +91,7 @@ func (field Info) Flaws() (findings []admin.Finding) {
 		findings = append(findings, admin.Finding{Topic: topic, Level: admin.Warning, Text: text, Fix: fix})
 	}
 	if field["min_slaves_good_slaves"] != "" && field.Version().ScriptsIgnoreMinReplicas() {
-		warn("version", "before Redis 6.2.7, scripts ignore min-replicas-to-write, so that setting does not stop a primary that is cut off from granting locks", "update the server")
+		warn("version", "before Redis 6.0.17 and from 6.2.0 to 6.2.6, scripts ignore min-replicas-to-write, so that setting does not stop a primary that is cut off from granting locks", "update the server")
 	}
 	if field["garnet_version"] != "" {
 		warn("version", "the server is Garnet, whose scripts are not atomic by default, so a lock can get two holders", "use Redis or Valkey")

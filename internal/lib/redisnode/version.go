@@ -51,7 +51,9 @@ func (v Version) Require(feature string) error {
 func (v Version) HasShardedChannels() bool { return !v.before(7, 0, 0) }
 
 // ScriptsIgnoreMinReplicas reports whether scripts can write in spite of min-replicas-to-write.
-func (v Version) ScriptsIgnoreMinReplicas() bool { return v.before(6, 2, 7) }
+func (v Version) ScriptsIgnoreMinReplicas() bool {
+	return v.before(6, 0, 17) || !v.Limited() && v.before(6, 2, 7)
+}
 
 // commands returns those of Probe's further commands that the scripts use on this server.
 func (v Version) commands(more []string) []string {

@@ -51,11 +51,12 @@ func TestFlaws(t *testing.T) {
 		info redisnode.Info
 		want string // in the warning; empty for none
 	}{
-		{redisnode.Info{"redis_version": "6.2.6", "min_slaves_good_slaves": "2"}, "6.2.7"},
+		{redisnode.Info{"redis_version": "6.2.6", "min_slaves_good_slaves": "2"}, "scripts ignore"},
 		{redisnode.Info{"redis_version": "6.3.4", "role": "active-replica", "slave_read_only": "0"}, "KeyDB"},
 		{redisnode.Info{"redis_version": "7.4.3", "garnet_version": "1.0.50"}, "Garnet"},
 		{redisnode.Info{"redis_version": "7.0.15", "slave_read_only": "0"}, "replica-read-only"},
-		{redisnode.Info{"redis_version": "6.0.16", "min_slaves_good_slaves": "2"}, "6.2.7"},
+		{redisnode.Info{"redis_version": "6.0.16", "min_slaves_good_slaves": "2"}, "scripts ignore"},
+		{redisnode.Info{"redis_version": "6.0.17", "min_slaves_good_slaves": "2"}, ""},
 		{redisnode.Info{"redis_version": "6.0.16"}, ""},
 		{redisnode.Info{"redis_version": "6.2.6"}, ""},
 		{redisnode.Info{"redis_version": "6.2.7", "min_slaves_good_slaves": "2"}, ""},
