@@ -405,7 +405,7 @@ func opOf(packet []byte) int32 {
 	if field(8) != opMulti {
 		return field(8)
 	}
-	const opCheck, header = 13, 9
+	const header = 9
 	at, contenders := 12, 0
 	for ; field(at) == opDelete || field(at) == opCheck; at += header + 4 + int(field(at+header)) + 4 { // with a path and a version
 		if path := packet[at+header+4:][:field(at+header)]; field(at) == opDelete && !strings.Contains(string(path), "/"+twinPrefix) {

@@ -83,9 +83,18 @@ func (p pair) paths() []string {
 	return slices.DeleteFunc([]string{p.path, p.twin}, func(path string) bool { return path == "" })
 }
 
-// maxGuesses limits the search for a hidden node. Such a node is at most one snapshot younger than its
-// directory, so only a very busy lock has a larger number by then.
-const maxGuesses = 4096
+// maxGuesses limits the search for a hidden node.
+const maxGuesses = 8192
+
+// guess returns the i-th number to try for a hidden node in a directory that has given out n numbers. It takes turns
+// between the newest and the oldest: a node whose reply was lost is new, and any hidden node is at most one snapshot
+// younger than its directory.
+func guess(i, n int) int {
+	if i%2 == 0 {
+		return n - 1 - i/2
+	}
+	return i / 2
+}
 
 // findPair returns the paths of a listed contender. If the server lists only the twin, findPair tries
 // the numbers that the node may have: other servers list it, so it must not outlive its twin.
@@ -102,8 +111,11 @@ func findPair(c *conn.Conn, dir string, n node) (pair, error) {
 		return p, err
 	}
 	var found atomic.Pointer[string]
-	err = conn.ForNodes(min(created(stat), maxGuesses), func(seq int) error {
-		path := fmt.Sprintf("%s/%s%010d", dir, nodePrefix(n.owner), seq)
+	err = conn.ForNodes(min(created(stat), maxGuesses), func(i int) error {
+		if found.Load() != nil {
+			return nil
+		}
+		path := fmt.Sprintf("%s/%s%010d", dir, nodePrefix(n.owner), guess(i, created(stat)))
 		_, _, err := c.Get(path)
 		if err == nil {
 			found.Store(&path)

@@ -131,6 +131,29 @@ func TestHiddenNodeDoesNotOutliveItsTwin(t *testing.T) {
 	}
 }
 
+// The search for a hidden node cannot try all numbers of a busy directory.
+func TestHiddenNodeOfBusyLock(t *testing.T) {
+	t.Parallel()
+	h, damaged, _ := hidingSession(t)
+	oldest, c := mustAcquire(t, damaged, "a"), operator(t, single(t))
+	first := mustEnqueue(t, damaged, "a")
+	var use []any
+	for range 1000 {
+		use = append(use, &zk.CreateRequest{Path: oldest.dir + "/x", Acl: zk.WorldACL(zk.PermAll)}, &zk.DeleteRequest{Path: oldest.dir + "/x", Version: -1})
+	}
+	for range maxGuesses/1000 + 1 {
+		_, err := c.Multi(use...)
+		expect.NoError(t, err)
+	}
+	for _, l := range []*lock{first, mustEnqueue(t, damaged, "a")} {
+		h.hide(l)
+		l.pair, l.czxid, l.maybeCreated = pair{}, 0, true // as after a lost reply
+		mustRelease(t, l)
+	}
+	mustRelease(t, oldest)
+	mustBeEmpty(t, c, damaged, "a")
+}
+
 // Older releases and operators delete only the node. A server that has lost the node deletes only the twin.
 func TestOneOfPairIsDeleted(t *testing.T) {
 	t.Parallel()

@@ -219,6 +219,12 @@ var zookeeper = []mutant{
 		}},
 	},
 	{
+		name: "zookeeper/new-hidden-node-left",
+		bug:  "The search for a hidden node of a busy lock never gets to the latest numbers.",
+		pkg:  "./zkbackend", test: "TestHiddenNodeOfBusyLock",
+		edits: []edit{{file: "zkbackend/twin.go", old: `i%2 == 0`, new: `i < 0`}},
+	},
+	{
 		name: "zookeeper/lost-node-passed",
 		bug:  "A waiter gets the lock because another server has lost the node that it awaits.",
 		pkg:  "./zkbackend", test: "TestWaiterListsAgainOnNewConnection",
