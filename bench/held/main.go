@@ -9,7 +9,7 @@
 //
 // # Cutting a client off
 //
-// Last, on new servers, one client takes 100,000 locks, or ZooKeeper's limit of 25,000, and is cut off. For each
+// Last, on new servers, one client takes 100,000 locks, or 25,000 on ZooKeeper, and is cut off. For each
 // lock, a goroutine waits for the end of its context, notes the time, and calls Unlock. The run fails unless each of
 // these times is before the end of that lock's TTL, when the server may let a rival in. Real rivals wait for 200 of the
 // locks, since one for each would slow down the servers, and so come later. This takes about a minute for each
