@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -277,19 +278,23 @@ func TestPlantedFaults(t *testing.T) {
 // TestNothingPlanted checks that the cases of TestPlantedFaults fail because of their faults, and not because of
 // virtual time or a wrapper. It is not parallel, since all trials share a stall meter.
 func TestNothingPlanted(t *testing.T) {
-	for name, h := range map[string]func() conformance.Harness{
-		"polling":  broken(func(*faults) {}),
-		"queueing": tamper(queueing, "", nil),
-		"polled":   tamper(polled, "", nil),
-		"sessions": tamper(sessions, "", nil),
+	for name, k := range map[string]struct {
+		harness func() conformance.Harness
+		cases   string // a regular expression
+	}{
+		"polling":  {broken(func(*faults) {}), ""},
+		"queueing": {tamper(queueing, "", nil), ""},
+		"sessions": {tamper(sessions, "", nil), ""},
+		"prompt":   {tamper(prompt, "", nil), "^waiting/|^errors/"},
+		// These waiters need a timer, which never fires while a case calls TryLock without a pause.
+		"polled":        {tamper(polled, "", nil), "^driver/"},
+		"prompt polled": {tamper(promptPolled, "", nil), "^waiting/unreachable$"},
 	} {
-		for _, c := range conformance.CasesFor(h()) {
-			if name == "polled" && c.Area() != "driver" {
-				continue // its waiters need a timer, which never fires while a case calls TryLock without a pause
-			}
-			if slices.ContainsFunc(planted, func(p plantedFault) bool { return p.fails == c.Name }) {
+		chosen := regexp.MustCompile(k.cases)
+		for _, c := range conformance.CasesFor(k.harness()) {
+			if chosen.MatchString(c.Name) && slices.ContainsFunc(planted, func(p plantedFault) bool { return p.fails == c.Name }) {
 				t.Run(name+"/"+c.Name, func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) { c.Run(t, h()) })
+					synctest.Test(t, func(t *testing.T) { c.Run(t, k.harness()) })
 				})
 			}
 		}

@@ -138,11 +138,7 @@ func TestRenewalsAreNotMerged(t *testing.T) {
 
 func TestConcurrentPrechecksWithClusterClient(t *testing.T) {
 	proxy := testbed.Redis(t).Proxy(t)
-	c := redis.NewClusterClient(&redis.ClusterOptions{ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
-		return []redis.ClusterSlot{{End: slots - 1, Nodes: []redis.ClusterNode{{Addr: proxy.Addr()}}}}, nil
-	}})
-	t.Cleanup(func() { _ = c.Close() })
-	n := (&cluster{t: t}).openWith(c, "t-"+rand.Text())
+	n := (&cluster{t: t}).openWith(oneShard(t, proxy.Addr()), "t-"+rand.Text())
 	held := make([]heldLock, 20)
 	for i := range held {
 		held[i] = n.acquireOld(n.NewLock(request(strconv.Itoa(i))))

@@ -168,7 +168,7 @@ func TestRefusalWaitsForReplica(t *testing.T) {
 			}
 			replica.Pause(t)
 			defer replica.Resume(t)
-			if _, err := rival.TryLock(t.Context(), "job"); err == nil || errors.Is(err, distlock.ErrHeld) {
+			if _, err := rival.TryLock(t.Context(), "job"); !strings.Contains(fmt.Sprint(err), "replicas confirmed") || errors.Is(err, distlock.ErrHeld) {
 				t.Errorf("TryLock without a replica: %v, want too few confirmations", err)
 			}
 		})
