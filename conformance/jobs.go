@@ -142,7 +142,9 @@ func (s from) Next(t time.Time) time.Time {
 	return s.every.Next(t)
 }
 
-// repeat lets the first run of a job fail for as long as its period lasts, and ends after three that succeed.
+// repeat lets the first run of a job fail for as long as its period lasts, and ends when that is reported and three
+// runs have succeeded. The report may come last: a Client that has started during the first period takes the job for
+// a new one, and so only the one that has failed knows of that period.
 func (e *env) repeat() {
 	period := max(e.ttl/5, 100*time.Millisecond).Truncate(time.Millisecond) // Repeat needs several round trips for each
 	ctx, stop := e.withTimeout()
@@ -160,9 +162,10 @@ func (e *env) repeat() {
 			skipped[ev.Name] = true
 		}
 		if ev.Kind == distlock.EventDone && ev.Held > 0 {
-			if done = append(done, ev.Name); len(done) == 3 {
-				stop()
-			}
+			done = append(done, ev.Name)
+		}
+		if len(done) >= 3 && skipped[nameOf(failing)] {
+			stop()
 		}
 	})
 	var runners exclusion.Holders

@@ -301,6 +301,21 @@ func TestNothingPlanted(t *testing.T) {
 	}
 }
 
+// After a stall, a case runs again while the Clients of its first run still exist.
+func TestCasesWithFixedNamesCanRunAgain(t *testing.T) {
+	for _, c := range conformance.CasesFor(newMemory(queueing)) {
+		if c.Area() == "names" && !strings.Contains(c.Name, "growth") {
+			t.Run(c.Name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					h := newMemory(queueing)
+					c.Run(t, h)
+					c.Run(t, h)
+				})
+			})
+		}
+	}
+}
+
 func mustFail(t *testing.T, fault, name string) {
 	t.Helper()
 	var out []byte
