@@ -63,9 +63,9 @@ provider:
 SLOW_PACKAGES := ./redlockbackend ./etcdbackend ./redisbackend ./cmd/distlock ./zkbackend ./pgbackend \
 	./conformance . ./fence
 
-# `make test` leaves these packages, this test of package fence, and the other modules to `make test-extras`.
+# `make test` leaves these packages, these tests of fence and conformance, and the other modules to `make test-extras`.
 EXTRA_PACKAGES := ./cmd/distlock/internal/demo ./bench/... ./internal/harness/testbed ./internal/test/service
-MARIADB_TEST := ^TestMySQL$$
+EXTRA_TESTS := ^Test(MySQL|SuiteFindsFaults)$$
 TEST_PACKAGES = $$($(GO) list -e $(SLOW_PACKAGES) ./... | grep -vxF "$$($(GO) list -e $(EXTRA_PACKAGES))")
 
 .PHONY: test-short
@@ -74,12 +74,12 @@ test-short: ## Run the quick tests, which need only Go and start no server (ARGS
 
 .PHONY: test
 test: servers postgres cc $(GOTESTSUM) ## Run the tests on real servers with the race detector, except those of test-extras
-	@$(RACE_TEST) "$(TEST_PACKAGES)" $(RACE_FLAGS) -skip '$(MARIADB_TEST)' -p $(TEST_JOBS) -parallel $(TEST_JOBS)
+	@$(RACE_TEST) "$(TEST_PACKAGES)" $(RACE_FLAGS) -skip '$(EXTRA_TESTS)' -p $(TEST_JOBS) -parallel $(TEST_JOBS)
 
 .PHONY: test-extras
-test-extras: servers postgres mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark, the testbed, the simulation, fence.MySQL on MariaDB, and the other modules
+test-extras: servers postgres mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark, the testbed, the simulation, the suite's planted faults, fence.MySQL on MariaDB, and the other modules
 	@$(RACE_TEST) "$(EXTRA_PACKAGES)" $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS)
-	@$(RACE_TEST) ./fence $(RACE_FLAGS) -run '$(MARIADB_TEST)'
+	@$(RACE_TEST) "./fence ./conformance" $(RACE_FLAGS) -run '$(EXTRA_TESTS)'
 	@for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done
 
 .PHONY: test-backends

@@ -247,11 +247,11 @@ var planted = slices.Concat([]plantedFault{
 
 const faultEnv = "DISTLOCK_CONFORMANCE_FAULT"
 
-// TestPlantedFaults checks that the suite finds each planted fault. It runs each case in
+// TestSuiteFindsFaults checks that the suite finds each planted fault. It runs each case in
 // a separate process, since the case must fail.
 //
 // It is not parallel: on a busy machine, its processes would starve the suites that must pass.
-func TestPlantedFaults(t *testing.T) {
+func TestSuiteFindsFaults(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts a process for each fault")
 	}
@@ -275,7 +275,7 @@ func TestPlantedFaults(t *testing.T) {
 	}
 }
 
-// TestNothingPlanted checks that the cases of TestPlantedFaults fail because of their faults, and not because of
+// TestNothingPlanted checks that the cases of TestSuiteFindsFaults fail because of their faults, and not because of
 // virtual time or a wrapper. It is not parallel, since all trials share a stall meter.
 func TestNothingPlanted(t *testing.T) {
 	for name, k := range map[string]struct {
@@ -340,7 +340,7 @@ func mustFail(t *testing.T, fault, name string) {
 	}
 }
 
-// TestOnePlantedFault runs in the processes that TestPlantedFaults starts. It uses virtual time.
+// TestOnePlantedFault runs in the processes that TestSuiteFindsFaults starts. It uses virtual time.
 func TestOnePlantedFault(t *testing.T) {
 	for _, p := range planted {
 		if os.Getenv(faultEnv) == p.fault+" -> "+p.fails {
