@@ -82,7 +82,8 @@ func TestListOutlivesANode(t *testing.T) {
 
 func TestForgetNeedsAllNodes(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, nil, readTimeout(5*time.Second))
+	const timeout = 10 * time.Second // the node that comes back needs a dozen round trips, with its first check
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: timeout}, readTimeout(timeout))
 	r.plant(r.layout.Done("job"), 7, 0, 1, 2)
 	ps[0].Refuse()
 	_, err := r.Forget(t.Context(), "job")
