@@ -35,7 +35,6 @@ func TestThirdPartyByURL(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: waits for leases in real time")
 	}
-	t.Parallel()
 	conformance.RunURL(t, "example://"+startLockServer(t).addr, "errors") // without an area, it runs all
 }
 

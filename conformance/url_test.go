@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/admin"
@@ -149,6 +150,39 @@ func TestKeptDirectories(t *testing.T) {
 			}
 		})
 	}
+}
+
+// slowReleases is a driver whose releases take longer than the release timeout of a run's first Client.
+type slowReleases struct{ driver.Driver }
+
+type slowRelease struct{ driver.Lock }
+
+func (slowReleases) Capabilities() driver.Capabilities { return driver.Capabilities{Backend: "slow"} }
+
+func (d slowReleases) NewLock(r driver.Request) driver.Lock { return slowRelease{d.Driver.NewLock(r)} }
+
+func (l slowRelease) Release(ctx context.Context) error {
+	time.Sleep(700 * time.Millisecond)
+	return l.Lock.Release(ctx)
+}
+
+func TestRunBeginsDespiteSlowReleases(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		u, err := serverurl.Parse("memory://" + rand.Text())
+		if err != nil {
+			t.Fatal(err)
+		}
+		open := u.Scheme.Open
+		u.Scheme = &serverurl.Scheme{Name: "slow", Opaque: true, Open: func(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
+			d, err := open(ctx, u)
+			return slowReleases{d}, err
+		}}
+		if _, err := newURLRun(t.Context(), u, nil); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(time.Second) // until the last release has returned
+	})
 }
 
 func TestUnknownArea(t *testing.T) {

@@ -179,7 +179,8 @@ func (r *urlRun) measure(ctx context.Context) error {
 // would then see each other's locks, and those of the server's users.
 func (r *urlRun) checkPrefixes(ctx context.Context, l *distlock.Client, scope string) error {
 	names := []string{probeName, "x" + probeName, "x/" + probeName, "x:" + probeName}
-	return distlock.DoAll(ctx, l, names, func(ctx context.Context, _ []*distlock.Lock) error {
+	distinct := false
+	err := distlock.DoAll(ctx, l, names, func(ctx context.Context, _ []*distlock.Lock) error {
 		for _, separator := range []string{"", "/", ":"} {
 			longer := *r.url
 			longer.Scope = scope + separator + "x"
@@ -192,8 +193,13 @@ func (r *urlRun) checkPrefixes(ctx context.Context, l *distlock.Client, scope st
 				return errors.New("a lock is also held under another prefix; the driver ignores driver.Config.Prefix, or just joins it to the name")
 			}
 		}
+		distinct = true
 		return nil
 	})
+	if distinct && !errors.Is(err, distlock.ErrLost) { // the releases may take longer than l waits for them
+		return nil
+	}
+	return err
 }
 
 // choose selects the cases that can run.
