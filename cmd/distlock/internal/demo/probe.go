@@ -147,6 +147,7 @@ func (s *stage) readZooKeeper(conn *zk.Conn) (reading, error) {
 		if errors.Is(err, zk.ErrNoNode) {
 			return reading{}, nil
 		}
+		nodes = slices.DeleteFunc(nodes, func(name string) bool { return !strings.HasPrefix(name, "lock.") }) // twins
 		if len(nodes) == 0 {
 			return reading{}, err
 		}
