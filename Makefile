@@ -63,9 +63,10 @@ provider:
 SLOW_PACKAGES := ./redlockbackend ./etcdbackend ./redisbackend ./cmd/distlock ./zkbackend ./pgbackend \
 	./conformance . ./fence
 
-# `make test` leaves these packages, these tests of fence and conformance, and the other modules to `make test-extras`.
+# `make test` leaves these packages, these tests of other packages, and the other modules to `make test-extras`.
 EXTRA_PACKAGES := ./cmd/distlock/internal/demo ./bench/... ./internal/harness/testbed ./internal/test/service
-EXTRA_TESTS := ^Test(MySQL|SuiteFindsFaults)$$
+EXTRA_TESTS := ^Test(ConformanceOnCluster|MySQL|SuiteFindsFaults)$$
+EXTRA_TESTS_IN := ./redisbackend ./conformance ./etcdbackend ./fence
 TEST_PACKAGES = $$($(GO) list -e $(SLOW_PACKAGES) ./... | grep -vxF "$$($(GO) list -e $(EXTRA_PACKAGES))")
 
 .PHONY: test-short
@@ -77,9 +78,9 @@ test: servers postgres cc $(GOTESTSUM) ## Run the tests on real servers with the
 	@$(RACE_TEST) "$(TEST_PACKAGES)" $(RACE_FLAGS) -skip '$(EXTRA_TESTS)' -p $(TEST_JOBS) -parallel $(TEST_JOBS)
 
 .PHONY: test-extras
-test-extras: servers postgres mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark, the testbed, the simulation, the suite's planted faults, fence.MySQL on MariaDB, and the other modules
+test-extras: servers postgres mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark, the testbed, the simulation, the suite on clusters and with planted faults, fence.MySQL on MariaDB, and the other modules
 	@$(RACE_TEST) "$(EXTRA_PACKAGES)" $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS)
-	@$(RACE_TEST) "./fence ./conformance" $(RACE_FLAGS) -run '$(EXTRA_TESTS)'
+	@$(RACE_TEST) "$(EXTRA_TESTS_IN)" $(RACE_FLAGS) -run '$(EXTRA_TESTS)'
 	@for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done
 
 .PHONY: test-backends
