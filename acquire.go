@@ -90,6 +90,9 @@ func (a *acquisition) run(opts []LockOption) (*Lock, error) {
 		return nil, classify(err)
 	}
 	lastErr := cmp.Or(a.lastErr, a.witness.Err()) // a wait in the server's queue may not notice an outage
+	if err := c.cleanups.Stuck(a.name, a.started); err != nil && a.heldErr != nil {
+		a.heldErr, lastErr = nil, leftoverError(err) // the refusals prove nothing
+	}
 	if a.ctx.Err() != nil {
 		return nil, newWaitError(contextError(a.ctx), a.heldErr, lastErr)
 	}
@@ -205,10 +208,14 @@ func (a *acquisition) contend() (*Lock, error) {
 func (a *acquisition) awaitRemoval(leftovers []*cleanup.Cleanup) error {
 	for _, u := range leftovers {
 		if err := u.Await(a.wait); err != nil {
-			return fmt.Errorf("an earlier call of this Client may still have the lock: %w", err)
+			return leftoverError(err)
 		}
 	}
 	return nil
+}
+
+func leftoverError(err error) error {
+	return fmt.Errorf("an earlier call of this Client may still have the lock: %w", err)
 }
 
 // checkServer has the driver check its server, once per Client.

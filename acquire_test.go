@@ -801,7 +801,7 @@ func TestTryLockIsNotRefusedByItsOwnLeftover(t *testing.T) {
 	}
 }
 
-// TryLock does not wait for a removal that the server refuses.
+// TryLock does not wait for a removal that the server refuses, and a wait does not end as if there were a holder.
 func TestLeftoverThatCannotBeRemoved(t *testing.T) {
 	each(t, func(e *env) {
 		l, refusal := e.locker("a"), errors.New("no permission")
@@ -817,6 +817,10 @@ func TestLeftoverThatCannotBeRemoved(t *testing.T) {
 		if took := time.Since(start); took > soon {
 			e.Errorf("TryLock took %v", took)
 		}
+
+		_, err = distlock.TryDo(bg, l, "n", func(context.Context, *distlock.Lock) error { return nil }, distlock.WithWait(soon))
+		e.is(err, refusal)
+		e.isNot(err, distlock.ErrHeld)
 	})
 }
 

@@ -401,6 +401,12 @@ var core = []mutant{
 		}},
 	},
 	{
+		name: "core/waits-behind-own-leftover",
+		bug:  "TryDo with a wait skips its work because its own Client has failed to release the lock.",
+		pkg:  ".", test: "TestLeftoverThatCannotBeRemoved",
+		edits: []edit{{file: "acquire.go", old: `err != nil && a.heldErr != nil`, new: `err != nil && false`}},
+	},
+	{
 		name: "core/fixed-lease-unwatched",
 		bug:  "The holder of a fixed lease does not learn of a ForceUnlock.",
 		pkg:  ".", test: "TestFixedLeaseNoticesForceUnlock",

@@ -72,6 +72,7 @@ type Lock struct {
 type Cleanup struct {
 	set   *Set
 	lock  Lock
+	since time.Time // nobody has renewed the lock since then
 	timer clock.Timer
 	at    time.Time // of the next step; zero if none is planned
 
@@ -126,7 +127,7 @@ func (s *Set) add(l Lock, since time.Time) *Cleanup {
 		// A renewal that was already sent may arrive at the end of one TTL, and add another.
 		l.Session = &Session{gone: since.Add(l.TTL).Add(l.TTL)} // 2 * l.TTL may overflow
 	}
-	u := &Cleanup{set: s, lock: l, err: ErrUnconfirmed}
+	u := &Cleanup{set: s, lock: l, since: since, err: ErrUnconfirmed}
 	s.all[u] = struct{}{}
 	s.byName[l.Name] = append(s.byName[l.Name], u)
 	s.pending.Add(1)

@@ -2,6 +2,7 @@ package cleanup
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -17,6 +18,19 @@ func (s *Set) Leftovers(name string) []*Cleanup {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(s.byName[name]), func(u *Cleanup) bool { return u.stopping })
+}
+
+// Stuck returns the error of a failing cleanup of the lock called name that is at least as old as the time t, or nil if
+// there is none.
+func (s *Set) Stuck(name string, t time.Time) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, u := range s.byName[name] {
+		if !u.since.After(t) && !errors.Is(u.err, ErrUnconfirmed) {
+			return u.err
+		}
+	}
+	return nil
 }
 
 // Await ends the pause of u, and waits until u is done. If ctx ends first, or a try fails permanently,
