@@ -23,6 +23,9 @@ const (
 	// maxFastRetries is how often such a waiter retries a failed poll after a short pause.
 	// After that it polls once per notifiedPause, so that waiters do not overload slow servers.
 	maxFastRetries = 7
+	// failurePause comes before these later pauses, and no notification ends it. A failed request
+	// can cause a notification itself, when it gives back what it has got.
+	failurePause = notifiedPause / 10
 	// keepSubscription is how long a subscription is kept after its last waiter has left: a
 	// lock that had a waiter is likely to have another one soon.
 	keepSubscription = 5 * time.Second
@@ -225,6 +228,9 @@ func (w *Waiter) AfterFailure(ctx context.Context) {
 	pause := w.set.Tasks.Backoff(w.failures)
 	if w.sub.ready() && (w.quiet || w.failures >= maxFastRetries) {
 		pause = notifiedPause + rand.N(notifiedPause/4)
+	}
+	if w.sub.ready() && w.failures >= maxFastRetries {
+		task.Sleep(ctx, failurePause)
 	}
 	w.failures++
 	w.Pause(ctx, pause)

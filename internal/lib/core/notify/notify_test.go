@@ -57,3 +57,23 @@ func TestSharersUseOneSubscription(t *testing.T) {
 		t.Error("the subscription has outlived its users")
 	})
 }
+
+// On Redlock, an attempt that fails releases its nodes, and so can notify its own waiter.
+func TestNotificationsDoNotMakeFailingWaiterSpin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, c := notifier{released: make(chan struct{}, 1), stopped: make(chan struct{})}, clock.New()
+		w := (&Set{Clock: c, Tasks: task.NewGroup(c, n), Notifier: n}).Waiter("x")
+		w.AfterRefusal(t.Context(), driver.ErrHeld) // subscribes
+		start := time.Now()
+		for range maxFastRetries + 10 {
+			w.Asking()
+			n.released <- struct{}{}
+			w.AfterFailure(t.Context())
+		}
+		if took := time.Since(start); took != time.Second {
+			t.Errorf("ten requests after the fast retries took %v, want a second", took)
+		}
+		w.Leave()
+		<-n.stopped
+	})
+}
