@@ -268,6 +268,11 @@ func (s *SentinelSet) settled(ctx context.Context, demoted bool) error {
 				if demoted && want.flags == "slave" && peer["role-reported"] != "slave" {
 					return fmt.Errorf("the Sentinel at %s has not seen the demotion of port %s", sentinel.addr, peer["port"])
 				}
+				// Until its first sync, a replica of Redis 6.0 says that its link has been down since 1970. A Sentinel
+				// that has not heard better does not promote it.
+				if down, _ := strconv.ParseInt(peer["master-link-down-time"], 10, 64); demoted && down > time.Hour.Milliseconds() {
+					return fmt.Errorf("the Sentinel at %s has not seen the first sync of port %s", sentinel.addr, peer["port"])
+				}
 			}
 		}
 	}
