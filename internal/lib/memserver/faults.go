@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -59,11 +60,12 @@ const (
 )
 
 // Fault makes requests fail. The fields before Kind select the requests. An empty Op,
-// Locker or Lock matches every request.
+// Locker, Lock or Prefix matches every request.
 type Fault struct {
 	Op     Op
 	Locker string // the Client's Options.Name
 	Lock   string // name of the lock; if a request renews many locks, only this one fails
+	Prefix string // of the names of the locks, as for one shard of a cluster
 	Skip   int    // number of matching requests that succeed first
 	Times  int    // number of requests that fail then; 0 means one, -1 all until Remove
 
@@ -147,7 +149,7 @@ func (s *Store) hit(d *memDriver, c call) *Injected {
 	for _, i := range s.faults {
 		f := i.f
 		if f.Op != "" && f.Op != c.op || f.Locker != "" && f.Locker != d.opts.Name ||
-			f.Lock != "" && f.Lock != c.lock || f.Lock == "" && c.part {
+			f.Lock != "" && f.Lock != c.lock || !strings.HasPrefix(c.lock, f.Prefix) || f.Lock+f.Prefix == "" && c.part {
 			continue
 		}
 		if i.seen++; i.seen <= f.Skip || f.Times >= 0 && i.hits >= f.Times {

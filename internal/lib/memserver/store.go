@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/distlock/driver"
@@ -14,8 +15,9 @@ import (
 // Store is the server: it keeps the locks for which Clients contend. Its methods are safe
 // for concurrent use.
 type Store struct {
-	violation       func(string)  // nil unless Strict
-	roundTrip, cost time.Duration // see Speed
+	violation func(string)             // nil unless Strict
+	distance  atomic.Pointer[distance] // nil if requests take no time
+	cost      time.Duration            // see Speed
 
 	mu          sync.Mutex
 	busyUntil   time.Time // with the requests that were sent so far
