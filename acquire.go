@@ -13,6 +13,7 @@ import (
 	"example.com/distlock/internal/lib/core/clock"
 	"example.com/distlock/internal/lib/core/queue"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/core/throttle"
 )
 
 // An acquisition is one running call of Lock or TryLock, and belongs to its goroutine. It owns the
@@ -35,9 +36,12 @@ type acquisition struct {
 	attempt *attempt.Attempt       // the latest one
 	from    *holder                // has handed attempt off; nil if nobody has
 
-	queued       bool // the call had to wait for its turn
+	turnAt    time.Time // when the wait for the turn has ended; zero if there was none
+	refusedAt time.Time // of the first reply that has named another holder
+
 	admitted     bool // the server has answered the call, so the throttle no longer applies
 	attempts     int
+	failures     int   // requests in a row without a verdict
 	waits        int   // number of EventWaiting that were sent
 	heldErr      error // the last ErrHeld; nil if no reply has said that somebody else has the lock
 	lastErr      error // the last other error since heldErr was set
@@ -90,8 +94,10 @@ func (a *acquisition) run(opts []LockOption) (*Lock, error) {
 		return nil, classify(err)
 	}
 	lastErr := cmp.Or(a.lastErr, a.witness.Err()) // a wait in the server's queue may not notice an outage
-	if err := c.cleanups.Stuck(a.name, a.started); err != nil && a.heldErr != nil {
-		a.heldErr, lastErr = nil, leftoverError(err) // the refusals prove nothing
+	if a.heldErr != nil {
+		if err := c.cleanups.Stuck(a.name, a.started); err != nil {
+			a.heldErr, lastErr = nil, leftoverError(err) // the refusals prove nothing
+		}
 	}
 	if a.ctx.Err() != nil {
 		return nil, newWaitError(contextError(a.ctx), a.heldErr, lastErr)
@@ -103,11 +109,17 @@ func (a *acquisition) run(opts []LockOption) (*Lock, error) {
 func (a *acquisition) tellQueue(err error) {
 	switch gaveUp := errors.Is(err, errGaveUp); {
 	case a.queue == nil:
-	case gaveUp && a.queued:
-		a.c.queues.Wasted(a.name, time.Since(a.started))
+	case gaveUp && !a.turnAt.IsZero() && !a.waitedForRival():
+		a.c.queues.Wasted(a.name, time.Since(a.started), canceled(a.ctx))
 	case !gaveUp && a.try:
 		a.queue.Tried(a.ttl, err)
 	}
+}
+
+// waitedForRival reports whether the call has spent its turn behind another Client, so that more time would not have
+// helped. What the previous caller has left at the server causes a refusal too, but is gone within two round trips.
+func (a *acquisition) waitedForRival() bool {
+	return a.witness != nil && time.Since(a.refusedAt) > 2*a.refusedAt.Sub(a.turnAt)
 }
 
 // leave gives up all that the call still has. It is deferred, since an observer may panic.
@@ -173,6 +185,7 @@ func (a *acquisition) contend() (*Lock, error) {
 	for losses := 0; a.wait.Err() == nil; {
 		pace.Asking()
 		lk, err := a.ask()
+		a.countFailures(err)
 		switch {
 		case len(leftovers) > 0 && errors.Is(err, ErrHeld):
 			if err := a.awaitRemoval(leftovers); err != nil {
@@ -198,6 +211,7 @@ func (a *acquisition) contend() (*Lock, error) {
 		default:
 			a.waitsForServer(err)
 			pace.AfterFailure(a.wait)
+			a.awaitBreaker()
 		}
 	}
 	return nil, errGaveUp
@@ -220,15 +234,17 @@ func leftoverError(err error) error {
 
 // checkServer has the driver check its server, once per Client.
 func (a *acquisition) checkServer() error {
-	for fails := 0; ; fails++ {
-		switch err := a.c.check.run(a.wait, a.started); {
+	for {
+		err := a.c.check.run(a.wait, a.started)
+		switch a.countFailures(err); {
 		case err == nil:
 			return nil
 		case task.IsPermanent(err) || a.try:
 			return a.failed(err)
 		default:
 			a.waitsForServer(err)
-			if !task.Sleep(a.wait, a.c.tasks.Backoff(fails)) {
+			task.Sleep(a.wait, a.c.tasks.Backoff(a.failures-1))
+			if a.awaitBreaker(); a.wait.Err() != nil {
 				return errGaveUp
 			}
 		}
@@ -275,8 +291,8 @@ func (a *acquisition) deadline() time.Time {
 
 func (a *acquisition) awaitTurn() {
 	turn := a.waiter.Wait(a.wait)
-	a.waiter, a.queue, a.queued = nil, turn.Queue, true
-	a.heldErr, a.lastErr = turn.Held, turn.Failure
+	a.waiter, a.queue, a.turnAt = nil, turn.Queue, time.Now()
+	a.heldErr, a.lastErr = cmp.Or(turn.Held, a.heldErr), turn.Failure
 	if turn.From != nil {
 		a.from, a.attempt, a.admitted = turn.From, turn.From.attempt, true
 	}
@@ -306,25 +322,6 @@ func (a *acquisition) ask() (lk *Lock, err error) {
 		a.attempt.Abandon()
 	}
 	return lk, err
-}
-
-// throttledRequest makes a request when the throttle allows it. A retry is urgent, since it may have the lock already.
-func (a *acquisition) throttledRequest() error {
-	timeout := attempt.Timeout(a.ttl)
-	if deadline := a.deadline(); !deadline.IsZero() {
-		timeout = min(timeout, deadline.Sub(a.started))
-	}
-	slot, err := a.c.throttle.Enter(a.wait, timeout, a.cfg.urgent || a.attempts > 0)
-	if err != nil {
-		return err
-	}
-	failure := errPanic
-	defer func() { a.c.throttle.Leave(slot, failure) }()
-	err = a.request()
-	if failure = err; err == nil || errors.Is(err, ErrHeld) || errors.Is(err, attempt.ErrQueued) {
-		a.admitted, failure = true, nil
-	}
-	return err
 }
 
 // request makes the next step of the attempt, or of a new one if the last is over.
@@ -362,7 +359,7 @@ func (a *acquisition) accept() (*Lock, error) {
 	} else if a.terms() != (queue.Terms{}) {
 		h.handOffTime = c.cfg.handOff
 	}
-	if a.queued {
+	if !a.turnAt.IsZero() {
 		h.waited = max(h.since.Sub(a.started), 1)
 	}
 	a.stopWitnessing()
@@ -383,7 +380,7 @@ func (a *acquisition) reportAcquired(lk *Lock) {
 
 // waitsForHolder records that somebody else has the lock. held matches ErrHeld.
 func (a *acquisition) waitsForHolder(held error, w *queue.Witness) {
-	a.heldErr, a.lastErr = held, nil
+	a.heldErr, a.lastErr, a.refusedAt = held, nil, cmp.Or(a.refusedAt, time.Now())
 	a.queue.Refused(w, metadataOf(held))
 	a.stopWitnessing()
 	a.witness = w
@@ -401,12 +398,21 @@ func (a *acquisition) waitsForServer(err error) {
 	if a.wait.Err() != nil && (a.heldErr != nil || a.lastErr != nil) {
 		return
 	}
-	a.lastErr = err
+	if a.lastErr = err; a.hungUp(err) {
+		return
+	}
 	if a.queue != nil {
 		a.stopWitnessing()
 		a.queue.Failed(err)
 	}
 	a.reportWaiting(&a.reportedErr, err)
+}
+
+// hungUp reports whether err says only that the call was canceled. An outage must not go unreported because all
+// callers hang up, so that does not go for a request that the throttle held back, or that the server had a second for.
+func (a *acquisition) hungUp(err error) bool {
+	return (canceled(a.ctx) || a.c.tasks.Closing()) &&
+		!errors.Is(err, throttle.ErrBusy) && time.Since(cmp.Or(a.turnAt, a.started)) < time.Second
 }
 
 // reportWaiting sends an EventWaiting, the first time.

@@ -59,7 +59,7 @@ func DoAll(ctx context.Context, l Locker, names []string, fn func(ctx context.Co
 		lock.beginScope()
 	}
 	if err = fn(work, locks); err != nil && ctx.Err() != nil {
-		held.wasted()
+		held.wasted(ctx)
 	}
 	return err
 }
@@ -112,7 +112,7 @@ func (s *lockSet) acquire(ctx context.Context, l Locker, names []string, cfg loc
 			return nil
 		}
 		if ctx.Err() != nil {
-			s.wasted()
+			s.wasted(ctx)
 		}
 		s.unlock() // no work was done, so the errors do not matter
 		switch {
@@ -152,9 +152,9 @@ func (s *lockSet) try(ctx context.Context, l Locker, names []string, opts []Lock
 
 var errEarlierHeld = fmt.Errorf("an earlier lock of DoAll: %w", ErrHeld)
 
-func (s *lockSet) wasted() {
+func (s *lockSet) wasted(ctx context.Context) {
 	for _, lock := range *s {
-		lock.wasted()
+		lock.wasted(ctx)
 	}
 }
 

@@ -30,7 +30,8 @@ type Client struct {
 	tasks         *task.Group
 	check         serverCheck
 	queues        queue.Table[*holder]
-	throttle      *throttle.Throttle
+	throttle      throttle.Throttle
+	retries       task.Breaker
 	subscriptions notify.Set
 	attempts      attempt.Source
 	cleanups      *cleanup.Set
@@ -60,7 +61,6 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 	}
 	c.tasks, c.outbox.c, c.logLimit.c = task.NewGroup(c.clock, d), c, c
 	c.check = serverCheck{check: d.Check, tasks: c.tasks}
-	c.throttle = throttle.New()
 	c.cleanups = cleanup.NewSet(c.clock, c.tasks, cfg.releaseTimeout, c.caps.Prompt)
 	notifier, _ := d.(driver.Notifier)
 	c.subscriptions = notify.Set{Clock: c.clock, Tasks: c.tasks, Notifier: notifier, Warn: c.warn}

@@ -282,10 +282,10 @@ func (l *Lock) endedErr() error {
 	return l.err
 }
 
-// wasted records that the caller had too little time left to use l.
-func (l *Lock) wasted() {
+// wasted records that the caller's context has ended before it could use l.
+func (l *Lock) wasted(ctx context.Context) {
 	if !l.isZero() && l.h.waited > 0 {
-		l.h.c.queues.Wasted(l.Name(), l.h.waited+time.Since(l.h.since))
+		l.h.c.queues.Wasted(l.Name(), l.h.waited+time.Since(l.h.since), canceled(ctx))
 	}
 }
 

@@ -315,10 +315,12 @@ func TestOverloadStarvesNoPatientWaiter(t *testing.T) {
 func TestOrderIsStrictAgainAfterAnOverload(t *testing.T) {
 	each(t, func(e *env) {
 		l, rival := e.locker("a"), e.lock(e.locker("rival"), "n")
+		slow := e.inject(memserver.Fault{Locker: "a", Kind: memserver.SlowReply, Delay: 2 * soon, Times: -1})
 		for range 100 {
 			e.lockInBackground(bg, l, "n", distlock.WithWait(time.Second))
 			time.Sleep(soon)
 		}
+		slow.Remove()
 		first := e.lockInBackground(bg, l, "n")
 		time.Sleep(2 * time.Minute)
 		e.unlock(rival)

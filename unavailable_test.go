@@ -3,6 +3,7 @@ package distlock_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -203,5 +204,51 @@ func TestPingWithoutInspect(t *testing.T) {
 		e.is(l.Ping(bg), nil)
 		outages["refused"](e)
 		e.is(l.Ping(bg), distlock.ErrUnavailable, memserver.ErrInjected)
+	})
+}
+
+func TestHangUpBlamesOnlyASilentServer(t *testing.T) {
+	const ms = time.Millisecond
+	for name, test := range map[string]struct {
+		roundTrip, patience, gap time.Duration
+		warns                    bool
+	}{
+		"healthy server":        {20 * ms, 5 * ms, 10 * ms, false},
+		"outage and few calls":  {time.Hour, 2 * time.Second, 3 * time.Second, true},
+		"outage and many calls": {time.Hour, 100 * ms, 10 * ms, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			each(t, func(e *env) {
+				var seen events
+				l := e.locker("a", distlock.WithTTL(time.Hour), distlock.WithObserver(seen.observe))
+				e.unlock(e.lock(l, "first"))
+				defer e.inject(memserver.Fault{Kind: memserver.SlowReply, Delay: test.roundTrip, Times: -1}).Resume()
+				for i := range 100 {
+					ctx, hangUp := context.WithCancel(bg)
+					time.AfterFunc(test.patience, hangUp)
+					e.lockInBackground(ctx, l, strconv.Itoa(i))
+					time.Sleep(test.gap)
+				}
+				time.Sleep(time.Second)
+				if warnings := seen.of(distlock.EventWaiting); (len(warnings) > 0) != test.warns {
+					e.Errorf("%d warnings", len(warnings))
+				}
+			})
+		})
+	}
+}
+
+// DoAll spends its time on the holder of "a", and gives up behind another call whose request for "b" is on its way.
+func TestLateDoAllIsNoOutage(t *testing.T) {
+	const ms = time.Millisecond
+	each(t, func(e *env) {
+		l := e.locker("a")
+		held := e.lock(l, "a")
+		e.inject(memserver.Fault{Lock: "b", Kind: memserver.SlowReply, Delay: 50 * ms})
+		time.AfterFunc(970*ms, func() { _ = distlock.Do(bg, l, "b", succeed) })
+		time.AfterFunc(980*ms, func() { e.unlock(held) })
+		err := distlock.DoAll(bg, l, []string{"a", "b"}, func(context.Context, []*distlock.Lock) error { return nil }, distlock.WithWait(time.Second))
+		e.is(err, distlock.ErrHeld)
+		e.isNot(err, distlock.ErrUnavailable)
 	})
 }

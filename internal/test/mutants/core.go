@@ -404,7 +404,7 @@ var core = []mutant{
 		name: "core/waits-behind-own-leftover",
 		bug:  "TryDo with a wait skips its work because its own Client has failed to release the lock.",
 		pkg:  ".", test: "TestLeftoverThatCannotBeRemoved",
-		edits: []edit{{file: "acquire.go", old: `err != nil && a.heldErr != nil`, new: `err != nil && false`}},
+		edits: []edit{{file: "acquire.go", old: `if a.heldErr != nil {`, new: `if false {`}},
 	},
 	{
 		name: "core/fixed-lease-unwatched",

@@ -48,8 +48,8 @@ var load = []mutant{
 		pkg:  "./internal/test/service", test: "TestTwiceTheCapacity/five_names",
 		edits: []edit{{
 			file: "internal/lib/core/queue/overload.go",
-			old:  `case o.needed == 0:`,
-			new:  `case true:`,
+			old:  `needed := r.value(now)`,
+			new:  `needed := 0 * r.value(now)`,
 		}},
 	},
 	{
@@ -58,8 +58,8 @@ var load = []mutant{
 		pkg:  ".", test: "TestOverloadStarvesNoPatientWaiter",
 		edits: []edit{{
 			file: "internal/lib/core/queue/overload.go",
-			old:  `(now.Sub(c.Arrived) - o.patience).Abs()`,
-			new:  `o.patience-now.Sub(c.Arrived)`,
+			old:  `(now.Sub(c.Arrived)-r.timeout).Abs()`,
+			new:  `r.timeout-now.Sub(c.Arrived)`,
 		}},
 	},
 	{
@@ -75,11 +75,131 @@ var load = []mutant{
 	{
 		name: "load/dead-shard-throttles",
 		bug:  "Requests to a dead shard lower the limit for all.",
-		pkg:  "./internal/test/service", test: "TestPartialOutage",
+		pkg:  "./internal/lib/core/throttle", test: "TestLimitHalvesWhenMostCallsFail",
+		edits: []edit{{
+			file: "internal/lib/core/throttle/signals.go",
+			old:  `q.emptyAt.After(sent)`,
+			new:  `false`,
+		}},
+	},
+	{
+		name: "load/limit-ignores-delay",
+		bug:  "The limit does not fall before callers time out.",
+		pkg:  "./internal/lib/core/throttle", test: "TestLimitFollowsDelay",
 		edits: []edit{{
 			file: "internal/lib/core/throttle/limit.go",
-			old:  `l.hadRoom.After(s.sent)`,
-			new:  `false`,
+			old:  `l.size = size`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "load/limit-falls-without-queue",
+		bug:  "One reply lowers the limit for the next burst.",
+		pkg:  "./internal/lib/core/throttle", test: "TestLimitFallsOnlyWithAQueue",
+		edits: []edit{{
+			file: "internal/lib/core/throttle/limit.go",
+			old:  `case l.queue.stands():`,
+			new:  `case true:`,
+		}},
+	},
+	{
+		name: "load/limit-never-halves",
+		bug:  "The limit ignores that callers give up before their timeouts.",
+		pkg:  "./internal/lib/core/throttle", test: "TestLimitHalvesWhenMostCallsFail",
+		edits: []edit{{
+			file: "internal/lib/core/throttle/limit.go",
+			old:  `&& l.failures.most()`,
+			new:  `&& false`,
+		}},
+	},
+	{
+		name: "load/hang-ups-throttle",
+		bug:  "A few callers that hang up lower the limit for all.",
+		pkg:  "./internal/lib/core/throttle", test: "TestLimitHalvesWhenMostCallsFail",
+		edits: []edit{{
+			file: "internal/lib/core/throttle/limit.go",
+			old:  ` && l.failures.most()`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "load/limit-stays",
+		bug:  "The limit of an overload outlasts it.",
+		pkg:  "./internal/lib/core/throttle", test: "TestLimitForgets",
+		edits: []edit{{
+			file: "internal/lib/core/throttle/limit.go",
+			old:  `now.Sub(l.queue.stoodAt) > window`,
+			new:  `l.queue.stoodAt.IsZero()`,
+		}},
+	},
+	{
+		name: "load/baseline-stays",
+		bug:  "A server that has moved away looks overloaded for ever.",
+		pkg:  "./internal/lib/core/throttle", test: "TestStandingQueue",
+		edits: []edit{{
+			file: "internal/lib/core/throttle/signals.go",
+			old:  `delay, b.present}`,
+			new:  `b.present, b.present}`,
+		}},
+	},
+	{
+		name: "load/reserve-stays-small",
+		bug:  "Wasted turns do not raise the reserve.",
+		pkg:  "./internal/lib/core/queue", test: "TestWastedTurnsDoubleTheReserve",
+		edits: []edit{{
+			file: "internal/lib/core/queue/overload.go",
+			old:  `2*r.value(now)`,
+			new:  `r.value(now)`,
+		}},
+	},
+	{
+		name: "load/reserve-stays",
+		bug:  "Waiters are skipped long after an overload.",
+		pkg:  "./internal/lib/core/queue", test: "TestReserveFades",
+		edits: []edit{{
+			file: "internal/lib/core/queue/overload.go",
+			old:  `now.Sub(r.wastedAt)`,
+			new:  `time.Duration(0)`,
+		}},
+	},
+	{
+		name: "load/hang-ups-reorder",
+		bug:  "Callers that hang up at random change the order of the others.",
+		pkg:  "./internal/lib/core/queue", test: "TestCancelsAsTimeouts",
+		edits: []edit{{
+			file: "internal/lib/core/queue/overload.go",
+			old:  `; byChance {`,
+			new:  `; byChance && false {`,
+		}},
+	},
+	{
+		name: "load/slow-holder-reorders",
+		bug:  "A wait for another Client counts as an overload of the name.",
+		pkg:  "./internal/test/service", test: "TestOldQueueIsAsGoodAsNew",
+		edits: []edit{{
+			file: "acquire.go",
+			old:  ` && !a.waitedForRival()`,
+			new:  ``,
+		}},
+	},
+	{
+		name: "load/retries-multiply",
+		bug:  "Each call retries at its own pace while the server fails.",
+		pkg:  "./internal/test/service", test: "TestRetriesDoNotMultiplyTheLoad",
+		edits: []edit{{
+			file: "pace.go",
+			old:  `n > 1 &&`,
+			new:  `false &&`,
+		}},
+	},
+	{
+		name: "load/cleanups-multiply",
+		bug:  "Each failed call repeats its release at its own pace.",
+		pkg:  "./internal/test/service", test: "TestRetriesDoNotMultiplyTheLoad",
+		edits: []edit{{
+			file: "internal/lib/core/cleanup/cleanup.go",
+			old:  `case u.canWait() &&`,
+			new:  `case false &&`,
 		}},
 	},
 }

@@ -330,7 +330,9 @@ func (a *Attempt) ReleaseAfter(grace time.Duration) *cleanup.Cleanup {
 // Abandon removes in the background what the attempt may have left at the server, unless it is Over.
 func (a *Attempt) Abandon() {
 	if !a.Over() {
-		a.src.Cleanups.Start(a.remains(), 0)
+		l := a.remains()
+		l.Abandoned = true
+		a.src.Cleanups.Start(l, 0)
 		a.leave()
 	}
 }

@@ -33,6 +33,7 @@ type Set struct {
 	prompt  bool          // see driver.Capabilities
 	silent  atomic.Bool   // the last request has timed out
 	pending atomic.Int64  // the length of all
+	retries task.Breaker
 
 	mu      sync.Mutex // also guards the Cleanups and Sessions
 	all     map[*Cleanup]struct{}
@@ -53,6 +54,7 @@ type Lock struct {
 	Handle      driver.Lock
 	Valid       clock.Span   // until its end nobody else can have acquired the lock
 	Session     *Session     // nil if the lock has a lease of its own
+	Abandoned   bool         // nobody has held the lock, and the server may never have heard of it
 	SessionLost bool         // Session.End was or will be called
 	Late        <-chan error // of a call of Handle that has not returned; nil if there is none
 }
@@ -61,7 +63,7 @@ type Lock struct {
 //
 //	state     shown by        waits for                         next
 //	stopping  stopping        the time at, or HoldersStopped    due; ending, if the session is lost
-//	due       being in due    room for another request          trying, unless it is blocked or ending
+//	due       being in due    room for another request          trying, blocked or ending; pausing, by the breaker
 //	trying    trying          the reply                         done, pausing or blocked
 //	pausing   at alone        the time at                       due
 //	blocked   blocked         a call that has outlived its ctx  due or done
@@ -241,6 +243,9 @@ func (s *Set) run() {
 			u.finish(nil)
 		case session.ending, u.blocked:
 			u.plan(session.gone)
+		case u.canWait() && !s.retries.Allow():
+			u.tries++
+			u.pause()
 		default:
 			s.running++
 			u.trying = true
@@ -261,7 +266,9 @@ func (s *Set) run() {
 
 // returned handles the results of send.
 func (u *Cleanup) returned(late <-chan error, err error) {
-	u.tries++
+	if u.tries++; u.tries > 1 {
+		u.set.retries.Record(err == nil || errors.Is(err, driver.ErrNotHeld))
+	}
 	u.await(late, u.answered)
 	u.answered(err)
 }
@@ -296,13 +303,23 @@ func (u *Cleanup) answered(err error) {
 		u.finish(err)
 	default:
 		u.err = err
-		pause := min(u.lock.TTL/4, 5*time.Second, 20*time.Millisecond<<min(u.tries, 8))
-		if u.tried != nil { // an Unlock is waiting
-			pause = min(pause, 500*time.Millisecond)
-		}
-		u.plan(time.Now().Add(pause/2 + rand.N(pause/2+1)))
+		u.pause()
 		u.wakeWaiters()
 	}
+}
+
+// pause plans the next try.
+func (u *Cleanup) pause() {
+	pause := min(u.lock.TTL/4, 5*time.Second, 20*time.Millisecond<<min(u.tries, 8))
+	if u.tried != nil { // an Unlock is waiting
+		pause = min(pause, 500*time.Millisecond)
+	}
+	u.plan(time.Now().Add(pause/2 + rand.N(pause/2+1)))
+}
+
+// canWait reports whether the breaker may hold back the next try. In an outage, each call leaves such a Cleanup.
+func (u *Cleanup) canWait() bool {
+	return u.lock.Abandoned && u.tries > 0 && u.tried == nil && !u.set.tasks.Closing()
 }
 
 func (u *Cleanup) finish(err error) {

@@ -226,11 +226,11 @@ func (w *Waiter) AfterRefusal(ctx context.Context, held error) {
 // AfterFailure pauses after a request that has failed.
 func (w *Waiter) AfterFailure(ctx context.Context) {
 	pause := w.set.Tasks.Backoff(w.failures)
-	if w.sub.ready() && (w.quiet || w.failures >= maxFastRetries) {
+	if slow := w.failures >= maxFastRetries; w.sub.ready() && (slow || w.quiet) {
 		pause = notifiedPause + rand.N(notifiedPause/4)
-	}
-	if w.sub.ready() && w.failures >= maxFastRetries {
-		task.Sleep(ctx, failurePause)
+		if slow {
+			task.Sleep(ctx, failurePause)
+		}
 	}
 	w.failures++
 	w.Pause(ctx, pause)

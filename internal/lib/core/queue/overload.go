@@ -6,33 +6,36 @@ import (
 	"example.com/distlock/internal/lib/core/task"
 )
 
-// An overload keeps a name useful when more calls arrive than it can serve. In strict order, each would get its
-// turn just before its timeout: too late to ask the server, to get the other locks of DoAll, or to do its work.
-// So a Queue learns from such wasted turns how much time a turn needs, and passes over waiters that have less.
-type overload struct {
-	wasted   int           // turns
-	wastedAt time.Time     // of the last one
-	needed   time.Duration // doubles with each wasted turn, and shrinks slowly with each turn
-	patience time.Duration // of the last caller that has wasted its turn
+// A reserve keeps a name useful when more calls arrive than it can serve. In strict order, each would get its turn
+// just before its timeout: too late to ask the server, to get the other locks of DoAll, or to do its work. So a Queue
+// skips waiters that have less time left than the reserve, which it finds by exponential backoff:
+//
+//  1. A turn that ends with its caller's timeout doubles the reserve (TestWastedTurnsDoubleTheReserve).
+//  2. The reserve fades to nothing within ten such timeouts, or a minute (TestReserveFades).
+//  3. A cancel counts only if the previous one came after about the same time. Then it is the timeout of a remote
+//     client, and other callers without a nearer deadline are expected to have it too (TestCancelsAsTimeouts).
+//
+// For example, callers have 1 s, a turn takes 50 ms, and 40 calls arrive in a second. Five wasted turns raise the
+// reserve to 4, 8, 16, 31 and 62 ms, and the next turns succeed. After 2 s it has faded to 50 ms, and another wasted
+// turn makes it 100 ms. That lasts for 5 s, so from then on about one turn in 100 is wasted.
+type reserve struct {
+	size     time.Duration // at wastedAt
+	wastedAt time.Time
+	timeout  time.Duration // of the caller that has wasted that turn
+	canceled bool          // that timeout was a cancel
+
+	lastCancel time.Duration // how long after its arrival the last caller was canceled in its turn
 }
 
-const (
-	chanceWastes = 3           // wasted turns that do not change the order
-	maxPassed    = 100         // limits the search for a waiter with enough time
-	calm         = time.Minute // time without a wasted turn that ends an overload
-)
+// maxSkips limits the search for a waiter with enough time.
+const maxSkips = 100
 
 // Wasted records that a caller who had waited for its turn gave up during it, this long after its arrival.
-func (t *Table[H]) Wasted(name string, patience time.Duration) {
+func (t *Table[H]) Wasted(name string, after time.Duration, canceled bool) {
 	s := t.lock(name)
 	defer s.Unlock()
-	q := s.queues[name]
-	if q == nil || q.contention == nil {
-		return
-	}
-	q.wastedAt = time.Now()
-	if q.wasted++; q.wasted > chanceWastes {
-		q.needed, q.patience = min(max(2*q.needed, patience/32), max(q.needed, patience), task.MaxCall), patience
+	if q := s.queues[name]; q != nil && q.contention != nil {
+		q.reserve.wasted(time.Now(), after, canceled)
 	}
 }
 
@@ -42,29 +45,36 @@ func (q *Queue[H]) next() *Waiter[H] {
 		return nil
 	}
 	now := time.Now()
-	if now.Sub(q.wastedAt) > calm {
-		q.overload = overload{}
-	}
-	for e, passed := q.waiters.Front(), 0; e != nil && passed < maxPassed; e, passed = e.Next(), passed+1 {
-		if w := e.Value.(*Waiter[H]); q.hasTime(w.Caller, now) {
+	for e, skips := q.waiters.Front(), 0; e != nil && skips < maxSkips; e, skips = e.Next(), skips+1 {
+		if w := e.Value.(*Waiter[H]); !q.reserve.skips(now, w.Caller) {
 			return w
 		}
 	}
 	return q.waiters.Back().Value.(*Waiter[H])
 }
 
-func (o *overload) hasTime(c Caller, now time.Time) bool {
-	switch {
-	case o.needed == 0:
-		return true
-	case !c.Deadline.IsZero() && c.Deadline.Sub(now) < o.needed:
-		return false
-	case c.Cancelable: // expect it to give up at the same age as the others, until it has outlived them
-		return (now.Sub(c.Arrived) - o.patience).Abs() >= o.needed
+func (r *reserve) wasted(now time.Time, after time.Duration, canceled bool) {
+	if canceled {
+		byChance := (after - r.lastCancel).Abs() > after/16
+		if r.lastCancel = after; byChance {
+			return
+		}
 	}
-	return true
+	r.size = min(max(2*r.value(now), after/256), after, task.MaxCall)
+	r.wastedAt, r.timeout, r.canceled = now, after, canceled
 }
 
-// relax is called for each turn. It undoes a doubling in 88 turns, so about one in 88 is wasted. A waste
-// can cost the time of several turns, since the abandoned attempt is in the way of the next.
-func (o *overload) relax() { o.needed -= o.needed / 128 }
+func (r *reserve) value(now time.Time) time.Duration {
+	age, life := now.Sub(r.wastedAt), min(10*r.timeout, time.Minute)
+	if age >= life {
+		return 0
+	}
+	return time.Duration(float64(r.size) * float64(life-age) / float64(life))
+}
+
+// skips reports whether c has too little time left. A caller that has outlasted the expected cancel is served again.
+func (r *reserve) skips(now time.Time, c Caller) bool {
+	needed := r.value(now)
+	return !c.Deadline.IsZero() && c.Deadline.Sub(now) < needed ||
+		c.Cancelable && r.canceled && (now.Sub(c.Arrived)-r.timeout).Abs() < needed
+}

@@ -49,7 +49,7 @@ type contention struct {
 	witnesses []*Witness
 	heldAt    time.Time // when the lock was last known to be held
 	failure   error     // of the latest request; nil after a reply
-	overload
+	reserve   reserve
 }
 
 func (q *Queue[H]) contend() {
@@ -229,7 +229,6 @@ func (q *Queue[H]) pass() {
 func (w *Waiter[H]) wake() {
 	w.leave()
 	w.q.join(w.Limit)
-	w.q.relax()
 	close(w.turn)
 }
 

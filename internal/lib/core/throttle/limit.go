@@ -1,77 +1,74 @@
 package throttle
 
 import (
-	"math"
+	"cmp"
 	"time"
 )
 
 const (
-	firstLimit = 1024
-	minLimit   = 2
-	spare      = 8 // for calls that arrive together by chance
-	// A request that times out lowers the limit by shrink, and a slow reply raises it by grow. So it settles where
-	// one request in 40 is wasted.
-	shrink, grow = 2, 0.05
-	// A reply is late after 60 % of its timeout, or later if a lone request is nearly that slow, but within
-	// these bounds. maxLate protects the renewals, which wait as long as other requests.
-	minLate, maxLate = 250 * time.Millisecond, 2 * time.Second
+	minLimit, restLimit = 1, 1024
+
+	alpha    = 0.25            // what each Client adds to the server's queue, so that all get the same share
+	maxDelay = 2 * time.Second // of a reply; renewals wait in the same queue, and must not time out
 )
 
-// A limit learns how many requests may run at a time. A long round trip alone does not lower it, since that
-// may be mere distance.
+// A limit says how many requests may run at a time. It follows the window of FAST TCP, a descendant of TCP Vegas,
+// but aims at a delay that the callers can afford:
+//
+//  1. Each reply sets the limit to load × target / delay + alpha. The load is the number of requests that ran with
+//     this one. The target is half the request's timeout, or the usual delay if that is longer (TestLimitFollowsDelay).
+//  2. The limit falls only while a queue stands at the server. Otherwise it at most doubles in a round trip
+//     (TestLimitFallsOnlyWithAQueue).
+//  3. If most calls give up in such a queue, they have less time than their timeouts say. The limit is halved, and
+//     the target becomes a third of the time that they have waited (TestLimitHalvesWhenMostCallsFail).
+//  4. All this is forgotten when no queue has stood for a window (TestLimitForgets).
+//
+// For example, a server grants 100 locks a second, 200 calls arrive, and each has a timeout of 1 s. The queue
+// grows, until a request among 60 takes 600 ms. That gives a limit of 60 × 500 / 600 = 50. With 50 requests, each takes
+// 500 ms, and the other calls wait in the process. If the overload lasts, that delay comes to count as usual, and
+// the limit creeps up until the third rule shortens the queue. If instead the server moves 600 ms away, the limit
+// falls at first too. But within two windows, 600 ms is the usual delay, and the limit grows until nobody waits.
 type limit struct {
-	useful float64 // with more requests, callers give up before their replies
-	safe   float64 // with more, replies would come too late, if the server goes on at the rate of the last one
-
-	fastest, latest time.Duration // of the replies; 0 before the first
-	alone           time.Duration // the round trip without this Client's load
-	tooLong         time.Duration // of the last request that has timed out
-	hadRoom         time.Time     // when the latest request with a quick reply was sent
+	size     float64
+	queue    serverQueue
+	failures failures
+	patience time.Duration // of the calls that caused the last halving; 0 if there is none
+	halvedAt time.Time
 }
 
-func (l *limit) value() int { return int(max(minLimit, min(l.useful, l.safe))) }
+func (l *limit) value() int { return max(minLimit, int(l.size)) }
 
-// answered records a reply. calm says that no caller waits or has timed out lately.
-func (l *limit) answered(s Slot, took time.Duration, calm bool) {
-	if l.latest = took; l.fastest == 0 || took < l.fastest {
-		l.fastest = took
-	}
-	if s.among <= minLimit || took < l.alone {
-		l.alone = took
-	}
-	among, quick := float64(s.among), l.isQuick(took)
-	switch {
-	case calm && l.useful < firstLimit:
-		l.useful = firstLimit
-	case l.useful > 2*among+spare: // the reply says nothing about so many requests
-	case quick, took < l.tooLong/4:
-		l.useful = max(l.useful, among) + 1 // doubles in a round trip
+// answered records the reply to the request of s.
+func (l *limit) answered(now time.Time, s Slot) {
+	delay := max(now.Sub(s.sent), 1)
+	l.queue.answered(now, s.sent)
+	l.failures.add(now, s, false)
+	target := max(l.queue.usualDelay(now), min(cmp.Or(l.patience/3, s.timeout/2), maxDelay))
+	switch size := s.load*target.Seconds()/delay.Seconds() + alpha; {
+	case s.sent.Before(l.halvedAt): // it would undo the halving
+	case l.queue.stands():
+		l.size = size
 	default:
-		l.useful += grow
-	}
-	l.safe = math.Inf(1)
-	late := min(max(s.timeout*3/5, min(s.timeout, l.alone*3/2), minLate), maxLate)
-	if quick {
-		l.hadRoom = s.sent
-	} else if took > late/4 {
-		l.safe = among * late.Seconds() / took.Seconds()
+		l.size = max(l.size, min(size, 2*s.load))
 	}
 }
 
-// unanswered records a request without a reply. It reports whether it has lowered the limit.
-func (l *limit) unanswered(s Slot, took time.Duration, running int) bool {
-	switch {
-	case took < l.latest && l.latest <= took+s.waited: // without its wait, it would have had a reply
-		return false
-	case took < l.alone: // no limit would have helped
-		return false
-	case l.isQuick(took) && took < minLate: // a refused connection; in an overload, even the fastest reply may be slow
-		return false
-	case l.hadRoom.After(s.sent): // a dead shard
-		return false
+// unanswered records that nobody waits for the reply to the request of s any more.
+func (l *limit) unanswered(now time.Time, s Slot) {
+	if !l.queue.unanswered(now, s.sent) {
+		return
 	}
-	l.useful, l.tooLong = max(minLimit, min(l.useful, float64(running+spare))-shrink), took
-	return true
+	if l.failures.add(now, s, true); l.queue.stands() && l.failures.most() {
+		l.size, l.patience, l.halvedAt = min(l.size, s.load/2), l.failures.longest, now
+	}
 }
 
-func (l *limit) isQuick(took time.Duration) bool { return took < 2*l.fastest+10*time.Millisecond }
+// expire applies the last rule. While the limit is in use, it grows by doubling instead: all waiting calls at once
+// might overload the server again.
+func (l *limit) expire(now time.Time, inUse bool) {
+	if now.Sub(l.queue.stoodAt) > window {
+		if l.patience = 0; !inUse {
+			l.size = max(l.size, restLimit)
+		}
+	}
+}

@@ -8,59 +8,48 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"sync"
 	"time"
 )
 
-const (
-	// probe is the pause after which a request is sent even at the limit. The running ones may hang
-	// on a dead connection or shard.
-	probe = 500 * time.Millisecond
-	// calm is the time without timeouts after which an overload is over.
-	calm = 5 * time.Second
-)
+// probe is the pause after which a request is sent even at the limit. The running ones may hang on a dead connection
+// or shard.
+const probe = 500 * time.Millisecond
 
-var errBusy = errors.New("not sent, since the server has not answered earlier requests")
+// ErrBusy is the error of a request that has not got a Slot.
+var ErrBusy = errors.New("not sent, since the server has not answered earlier requests")
 
-// A Throttle belongs to one Client.
+// A Throttle belongs to one Client. The zero Throttle is ready.
 type Throttle struct {
 	mu       sync.Mutex
 	limit    limit
 	running  int
-	replies  int       // so far
 	waiters  list.List // of chan Slot
 	lastSent time.Time // of a request that was not urgent
-	timedOut time.Time // when a waiter or a request last ran out of time
+	gaveUpAt time.Time // when a caller that the limit had held back last gave up
 	lastErr  error     // nil after a reply
 }
-
-// New returns a Throttle.
-func New() *Throttle { return &Throttle{limit: limit{useful: firstLimit, safe: math.Inf(1)}} }
 
 // A Slot allows one request.
 type Slot struct {
 	sent    time.Time
-	waited  time.Duration // before that
-	timeout time.Duration // from the start of that wait
-	among   int           // running requests, with this one
-	replies int           // of the Throttle, when it was sent
+	timeout time.Duration
+	urgent  bool
+	waited  bool
+	load    float64 // the running requests with this one, or the exact limit if they have reached it
 }
 
 // Enter waits for a Slot, at most for the timeout of the request. An urgent request gets one at once.
 func (t *Throttle) Enter(ctx context.Context, timeout time.Duration, urgent bool) (s Slot, err error) {
-	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	switch {
-	case urgent:
-		t.running++
-		s = Slot{sent: now, among: t.running, replies: t.replies}
-	case t.hasRoom(), now.Sub(t.lastSent) >= probe:
-		s = t.take(now)
-	default:
+	now := time.Now()
+	t.limit.expire(now, t.waiters.Len() > 0 || t.shedding(now))
+	if urgent || t.hasRoom() || now.Sub(t.lastSent) >= probe {
+		s = t.take(now, urgent)
+	} else {
 		s, err = t.wait(ctx, now.Add(timeout))
-		s.waited = time.Since(now)
+		s.waited = true
 	}
 	s.timeout = timeout
 	return s, err
@@ -72,8 +61,8 @@ func (t *Throttle) wait(ctx context.Context, until time.Time) (Slot, error) {
 	place := t.waiters.PushBack(slot)
 	defer t.waiters.Remove(place)
 	for ended := false; !ended; {
-		if t.next() == place && time.Since(t.lastSent) >= probe {
-			return t.take(time.Now()), nil
+		if now := time.Now(); t.next(now) == place && now.Sub(t.lastSent) >= probe {
+			return t.take(now, false), nil
 		}
 		t.mu.Unlock()
 		select {
@@ -88,47 +77,57 @@ func (t *Throttle) wait(ctx context.Context, until time.Time) (Slot, error) {
 			return <-slot, nil
 		}
 	}
-	t.timedOut = time.Now()
+	t.gaveUpAt = time.Now()
 	if t.lastErr != nil {
-		return Slot{}, fmt.Errorf("%w; the last error was: %v", errBusy, t.lastErr) //nolint:errorlint // it is about another lock
+		return Slot{}, fmt.Errorf("%w; the last error was: %v", ErrBusy, t.lastErr) //nolint:errorlint // it is about another lock
 	}
-	return Slot{}, errBusy
+	return Slot{}, ErrBusy
 }
 
-// next returns the waiter that gets the next Slot. In an overload that is the newest, which has the most
+// next returns the waiter that gets the next Slot. If not all can be served, that is the newest, which has the most
 // time left. A patient one does not starve, since it enters again after its timeout.
-func (t *Throttle) next() *list.Element {
-	if t.overloaded() {
+func (t *Throttle) next(now time.Time) *list.Element {
+	if t.shedding(now) {
 		return t.waiters.Back()
 	}
 	return t.waiters.Front()
 }
 
-// Leave ends the request of s. err is nil if the server has answered, even with a refusal.
-func (t *Throttle) Leave(s Slot, err error) {
-	took := max(time.Since(s.sent), 1)
+// Leave ends the request of s. err is nil if the server has granted the lock, or said that it is held. unanswered says
+// that err comes from a timeout or a cancel. Other errors say nothing about the server's load.
+func (t *Throttle) Leave(s Slot, err error, unanswered bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	now := time.Now()
 	t.running--
-	t.lastErr = err
-	if err == nil {
-		t.replies++
-		s.among = max(s.among, t.replies-s.replies) // later requests may have reached the server first
-		t.limit.answered(s, took, t.waiters.Len() == 0 && !t.overloaded())
-	} else if t.limit.unanswered(s, took, t.running) || s.waited > 0 {
-		t.timedOut = time.Now()
+	switch t.lastErr = err; {
+	case err == nil:
+		t.limit.answered(now, s)
+	case unanswered:
+		t.limit.unanswered(now, s)
+		if s.waited {
+			t.gaveUpAt = now
+		}
 	}
 	for t.hasRoom() && t.waiters.Len() > 0 {
-		t.waiters.Remove(t.next()).(chan Slot) <- t.take(time.Now())
+		t.waiters.Remove(t.next(now)).(chan Slot) <- t.take(now, false)
+	}
+	if t.running == 0 {
+		t.limit.queue.empty(now)
 	}
 }
 
-func (t *Throttle) overloaded() bool { return time.Since(t.timedOut) < calm }
+func (t *Throttle) shedding(now time.Time) bool { return now.Sub(t.gaveUpAt) < window }
 
 func (t *Throttle) hasRoom() bool { return t.running < t.limit.value() }
 
-func (t *Throttle) take(now time.Time) Slot {
-	t.running++
-	t.lastSent = now
-	return Slot{sent: now, among: t.running, replies: t.replies}
+func (t *Throttle) take(now time.Time, urgent bool) Slot {
+	if t.running++; !urgent {
+		t.lastSent = now
+	}
+	load := float64(t.running)
+	if !t.hasRoom() {
+		load = max(minLimit, t.limit.size)
+	}
+	return Slot{sent: now, urgent: urgent, load: load}
 }

@@ -1,0 +1,126 @@
+package throttle
+
+import (
+	"testing"
+	"time"
+)
+
+const ms = time.Millisecond
+
+// A trace feeds a limit with requests that have a timeout of 1 s. One ends every 10 ms.
+type trace struct {
+	*testing.T
+	limit
+	now time.Time
+}
+
+// newTrace begins with a server that answers in 1 ms.
+func newTrace(t *testing.T) *trace {
+	t.Helper()
+	tr := &trace{T: t, now: time.Now()}
+	tr.replies(1, 1, ms)
+	tr.now = tr.now.Add(time.Second)
+	return tr
+}
+
+func (tr *trace) request(load float64, delay time.Duration) Slot {
+	tr.now = tr.now.Add(10 * ms)
+	tr.expire(tr.now, false)
+	return Slot{sent: tr.now.Add(-delay), timeout: time.Second, load: load}
+}
+
+func (tr *trace) replies(n int, load float64, delay time.Duration) {
+	for range n {
+		s := tr.request(load, delay)
+		tr.answered(tr.now, s)
+	}
+}
+
+func (tr *trace) giveUps(n int, load float64, delay time.Duration) {
+	for range n {
+		s := tr.request(load, delay)
+		tr.unanswered(tr.now, s)
+	}
+}
+
+func (tr *trace) want(size int, after string) {
+	tr.Helper()
+	if tr.value() != size {
+		tr.Errorf("after %s, the limit is %d, want %d", after, tr.value(), size)
+	}
+}
+
+func TestLimitFollowsDelay(t *testing.T) {
+	tr := newTrace(t)
+	tr.replies(30, 60, 600*ms)
+	tr.want(50, "replies beyond the target")
+	tr.replies(30, 50, 500*ms)
+	tr.want(50, "replies at the target")
+	tr.replies(1, 50, 400*ms)
+	tr.want(62, "a faster reply")
+}
+
+func TestLimitFallsOnlyWithAQueue(t *testing.T) {
+	tr := newTrace(t)
+	tr.replies(10, 60, 600*ms)
+	tr.want(restLimit, "a short stall")
+	tr.replies(20, 60, 600*ms)
+	tr.replies(50, 50, ms)
+	tr.want(100, "a round trip without a queue")
+}
+
+func TestLimitHalvesWhenMostCallsFail(t *testing.T) {
+	tr := newTrace(t)
+	tr.giveUps(50, 60, 300*ms)
+	tr.want(30, "all calls have given up")
+	tr.replies(1, 60, 50*ms)
+	tr.want(30, "the reply to an earlier request")
+	tr.replies(30, 30, 200*ms)
+	tr.want(15, "replies at twice the new target")
+
+	tr = newTrace(t)
+	for range 20 {
+		tr.replies(3, 60, 100*ms)
+		tr.giveUps(1, 60, 90*ms)
+	}
+	tr.want(300, "a quarter of the callers have hung up")
+
+	tr = newTrace(t)
+	tr.giveUps(50, 60, 5*ms)
+	tr.want(restLimit, "all callers have hung up at once")
+	tr.replies(1, 60, ms)
+	tr.giveUps(50, 60, time.Second)
+	tr.want(restLimit, "the timeouts of a dead shard")
+}
+
+func TestLimitForgets(t *testing.T) {
+	tr := newTrace(t)
+	tr.giveUps(50, 60, 300*ms)
+	tr.now = tr.now.Add(window + ms)
+	tr.expire(tr.now, true)
+	tr.want(30, "a window in which callers were waiting")
+	tr.expire(tr.now, false)
+	tr.want(restLimit, "a window")
+	tr.replies(30, 60, 600*ms)
+	tr.want(50, "the next overload")
+}
+
+func TestStandingQueue(t *testing.T) {
+	tr := newTrace(t)
+	for _, step := range []struct {
+		what          string
+		length, delay time.Duration
+		stands        bool
+	}{
+		{"noise", 2 * interval, 20 * ms, false},
+		{"a burst", interval / 2, 100 * ms, false},
+		{"a lasting delay", interval, 100 * ms, true},
+		{"one quick reply", 10 * ms, ms, false},
+		{"a new distance", 2 * window, 600 * ms, false},
+		{"a delay that endangers renewals", 3 * window, maxDelay + ms, true},
+	} {
+		if tr.replies(int(step.length/(10*ms)), 10, step.delay); tr.queue.stands() != step.stands {
+			t.Errorf("after %s: stands = %t", step.what, !step.stands)
+		}
+	}
+}

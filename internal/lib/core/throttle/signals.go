@@ -1,0 +1,105 @@
+package throttle
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	noise    = 25 * time.Millisecond  // a delay that needs no explanation
+	interval = 200 * time.Millisecond // a queue that lasts for less is a burst
+	window   = 2 * time.Second        // for which an observation counts
+)
+
+// A serverQueue tells a queue at the server from distance, jitter and bursts, as CoDel does: a queue stands if all
+// requests have taken longer than usual for an interval (TestStandingQueue).
+type serverQueue struct {
+	baseline  baseline
+	slowSince time.Time // when the first of these requests has ended; zero if there is none
+	stoodAt   time.Time // when a queue was last seen
+	emptyAt   time.Time // when the latest request without a delay was sent
+}
+
+// usualDelay returns the longest time that a reply takes without a queue.
+func (q *serverQueue) usualDelay(now time.Time) time.Duration {
+	return min(q.baseline.value(now)*9/8+noise, maxDelay)
+}
+
+func (q *serverQueue) stands() bool { return !q.slowSince.IsZero() && q.stoodAt.After(q.slowSince) }
+
+func (q *serverQueue) answered(now, sent time.Time) {
+	if q.baseline.add(now, now.Sub(sent)); !q.delayed(now, sent) {
+		q.empty(sent)
+	}
+}
+
+// unanswered reports whether the request may have waited in the queue. One that was overtaken has not: it was lost, or
+// went to a dead shard.
+func (q *serverQueue) unanswered(now, sent time.Time) bool {
+	if q.emptyAt.After(sent) {
+		return false
+	}
+	q.delayed(now, sent)
+	return true
+}
+
+// empty records that nothing was waiting at the time t.
+func (q *serverQueue) empty(t time.Time) { q.slowSince, q.emptyAt = time.Time{}, t }
+
+// delayed reports whether a request has taken longer than usual, and records it if so.
+func (q *serverQueue) delayed(now, sent time.Time) bool {
+	switch {
+	case now.Sub(sent) <= q.usualDelay(now):
+		return false
+	case q.slowSince.IsZero():
+		q.slowSince = now
+	case now.Sub(q.slowSince) >= interval:
+		q.stoodAt = now
+	}
+	return true
+}
+
+// A baseline is the delay of the fastest reply in the present window and the one before.
+type baseline struct {
+	began             time.Time
+	present, previous time.Duration
+}
+
+func (b *baseline) add(now time.Time, delay time.Duration) {
+	switch age := now.Sub(b.began); {
+	case age > 2*window:
+		*b = baseline{now, delay, delay}
+	case age > window:
+		*b = baseline{b.began.Add(window), delay, b.present}
+	default:
+		b.present = min(b.present, delay)
+	}
+}
+
+// value returns 0 if there has been no reply.
+func (b *baseline) value(now time.Time) time.Duration {
+	if now.Sub(b.began) > 2*window {
+		return 0
+	}
+	return min(b.present, b.previous)
+}
+
+// failures counts the calls that have given up without a reply. Its figures fade within about an interval.
+type failures struct {
+	calls, failed float64
+	longest       time.Duration // that one of them has waited
+	at            time.Time
+}
+
+func (f *failures) add(now time.Time, s Slot, failed bool) {
+	weight := math.Exp(-now.Sub(f.at).Seconds() / interval.Seconds())
+	*f = failures{f.calls * weight, f.failed * weight, time.Duration(float64(f.longest) * weight), now}
+	if !s.urgent { // otherwise its call has been counted
+		f.calls++
+	}
+	if failed {
+		f.failed, f.longest = f.failed+1, max(f.longest, now.Sub(s.sent))
+	}
+}
+
+func (f *failures) most() bool { return f.failed > f.calls/2 }

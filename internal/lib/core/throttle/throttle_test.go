@@ -1,0 +1,37 @@
+package throttle
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestWhichFailuresLowerTheLimit(t *testing.T) {
+	for name, test := range map[string]struct {
+		gap                time.Duration
+		unanswered, lowers bool
+	}{
+		"timeouts":             {10 * ms, true, true},
+		"error replies":        {10 * ms, false, false},
+		"one cancel at a time": {300 * ms, true, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var throttle Throttle
+			var calls sync.WaitGroup
+			for range 50 {
+				calls.Go(func() {
+					if s, err := throttle.Enter(t.Context(), time.Second, false); err == nil {
+						time.Sleep(100 * ms)
+						throttle.Leave(s, errors.New(name), test.unanswered)
+					}
+				})
+				time.Sleep(test.gap)
+			}
+			if calls.Wait(); (throttle.limit.value() < restLimit) != test.lowers {
+				t.Errorf("after %s, the limit is %d", name, throttle.limit.value())
+			}
+		})
+	}
+}
