@@ -130,3 +130,23 @@ func TestRefusingServerIsNotFlooded(t *testing.T) {
 		}
 	})
 }
+
+// The retries for a shard that keeps failing must not use up those of a call for another one.
+func TestRetriesBesideAFailingShard(t *testing.T) {
+	simulate(t, distant, func(w *world) {
+		clients := w.service(1)
+		w.breakFor(10*time.Second, memserver.Fault{Prefix: brokenShard, Kind: memserver.FailBefore})
+		for failures, patience := range map[int]time.Duration{1: 200 * ms, 2: 6 * time.Second} {
+			names := w.newNames(1)
+			w.store.Inject(memserver.Fault{Lock: names[0], Kind: memserver.FailBefore, Times: failures})
+			time.AfterFunc(2*time.Second, func() {
+				if err := w.do(clients[0], names, patience, 0); err != nil {
+					w.Errorf("after %d failures: %v", failures, err)
+				}
+			})
+		}
+		w.stream(clients, 30, 2*time.Second, func(c *distlock.Client) error {
+			return w.do(c, []string{brokenShard + w.newNames(1)[0]}, 8*time.Second, 0)
+		})
+	})
+}
