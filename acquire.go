@@ -41,7 +41,7 @@ type acquisition struct {
 
 	admitted     bool // the server has answered the call, so the throttle no longer applies
 	attempts     int
-	failures     int   // requests in a row without a verdict
+	failures     int   // requests in a row without a verdict, including skipped retries
 	waits        int   // number of EventWaiting that were sent
 	heldErr      error // the last ErrHeld; nil if no reply has said that somebody else has the lock
 	lastErr      error // the last other error since heldErr was set
@@ -234,11 +234,10 @@ func leftoverError(err error) error {
 
 // checkServer has the driver check its server, once per Client.
 func (a *acquisition) checkServer() error {
-	for {
+	for !a.c.check.passed.Load() {
 		err := a.c.check.run(a.wait, a.started)
 		switch a.countFailures(err); {
 		case err == nil:
-			return nil
 		case task.IsPermanent(err) || a.try:
 			return a.failed(err)
 		default:
@@ -249,6 +248,7 @@ func (a *acquisition) checkServer() error {
 			}
 		}
 	}
+	return nil
 }
 
 // enterQueue waits for the turn in the local queue. After a hand-off, the call also has an attempt.
@@ -409,10 +409,10 @@ func (a *acquisition) waitsForServer(err error) {
 }
 
 // hungUp reports whether err says only that the call was canceled. An outage must not go unreported because all
-// callers hang up, so that does not go for a request that the throttle held back, or that the server had a second for.
+// callers hang up, so that needs a server that is known to answer.
 func (a *acquisition) hungUp(err error) bool {
 	return (canceled(a.ctx) || a.c.tasks.Closing()) &&
-		!errors.Is(err, throttle.ErrBusy) && time.Since(cmp.Or(a.turnAt, a.started)) < time.Second
+		a.c.check.passed.Load() && !errors.Is(err, throttle.ErrBusy) && a.c.throttle.Silence() < time.Second
 }
 
 // reportWaiting sends an EventWaiting, the first time.

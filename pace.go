@@ -1,11 +1,7 @@
 package distlock
 
 import (
-	"errors"
-	"time"
-
 	"example.com/distlock/internal/lib/core/attempt"
-	"example.com/distlock/internal/lib/core/clock"
 	"example.com/distlock/internal/lib/core/task"
 )
 
@@ -27,33 +23,25 @@ func (a *acquisition) throttledRequest() error {
 		a.c.throttle.Leave(slot, failure, failure != nil && (a.wait.Err() != nil || isTimeout(failure)))
 	}()
 	err = a.request()
-	if failure = err; isVerdict(err) {
+	if failure = err; attempt.IsVerdict(err) {
 		a.admitted, failure = true, nil
 	}
 	return err
 }
 
-// isVerdict reports whether err, the result of a request, says that the lock was granted or is held.
-func isVerdict(err error) bool {
-	return err == nil || errors.Is(err, ErrHeld) || errors.Is(err, attempt.ErrQueued)
-}
-
-// countFailures records the result of a request. If that was a retry, it also tells the Client's breaker.
+// countFailures records the result of a request, for the call and for the Client's breaker.
 func (a *acquisition) countFailures(err error) {
-	succeeded := isVerdict(err)
-	if a.failures > 0 {
-		a.c.retries.Record(succeeded)
-	}
+	succeeded := attempt.IsVerdict(err)
+	a.c.retries.Record(a.failures > 0, succeeded)
 	if a.failures++; succeeded {
 		a.failures = 0
 	}
 }
 
-// awaitBreaker waits until the call may retry. The failures of other calls may concern another shard, so the first
-// retry does not wait, and no later one waits for longer than a request may take.
+// awaitBreaker skips the retries that the breaker does not allow. A call that has been refused skips none, since it
+// could lose its place at the server. The number of such calls does not grow in an outage.
 func (a *acquisition) awaitBreaker() {
-	until := time.Now().Add(task.MaxCall)
-	for n := a.failures; n > 1 && a.wait.Err() == nil && !clock.Passed(until) && !a.c.retries.Allow(); n++ {
-		task.Sleep(a.wait, a.c.tasks.Backoff(n))
+	for ; a.refusedAt.IsZero() && a.wait.Err() == nil && !a.c.retries.Allow(a.failures); a.failures++ {
+		task.Sleep(a.wait, a.c.tasks.Backoff(a.failures))
 	}
 }

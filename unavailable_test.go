@@ -214,7 +214,7 @@ func TestHangUpBlamesOnlyASilentServer(t *testing.T) {
 		warns                    bool
 	}{
 		"healthy server":        {20 * ms, 5 * ms, 10 * ms, false},
-		"outage and few calls":  {time.Hour, 2 * time.Second, 3 * time.Second, true},
+		"outage and few calls":  {time.Hour, 300 * ms, time.Second, true},
 		"outage and many calls": {time.Hour, 100 * ms, 10 * ms, true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -128,8 +128,8 @@ var load = []mutant{
 		pkg:  "./internal/lib/core/throttle", test: "TestLimitForgets",
 		edits: []edit{{
 			file: "internal/lib/core/throttle/limit.go",
-			old:  `now.Sub(l.queue.stoodAt) > window`,
-			new:  `l.queue.stoodAt.IsZero()`,
+			old:  `now.Sub(l.queue.stoodAt) <= 2*window`,
+			new:  `!l.queue.stoodAt.IsZero()`,
 		}},
 	},
 	{
@@ -138,8 +138,8 @@ var load = []mutant{
 		pkg:  "./internal/lib/core/throttle", test: "TestStandingQueue",
 		edits: []edit{{
 			file: "internal/lib/core/throttle/signals.go",
-			old:  `delay, b.present}`,
-			new:  `b.present, b.present}`,
+			old:  `min(delay, max(b.present, maxDelay))`,
+			new:  `b.present`,
 		}},
 	},
 	{
@@ -188,7 +188,7 @@ var load = []mutant{
 		pkg:  "./internal/test/service", test: "TestRetriesDoNotMultiplyTheLoad",
 		edits: []edit{{
 			file: "pace.go",
-			old:  `n > 1 &&`,
+			old:  `a.refusedAt.IsZero() &&`,
 			new:  `false &&`,
 		}},
 	},

@@ -107,3 +107,22 @@ func TestHopelessCallersAfterDistanceGrows(t *testing.T) {
 		}), 4*time.Second)
 	})
 }
+
+func TestVerySlowLink(t *testing.T) {
+	simulate(t, memserver.Speed(2500*ms, 0), func(w *world) {
+		clients := w.service(1)
+		w.hold(clients[0], "first")()
+		w.wantRecovery(w.serve(clients, traffic{patience: 10 * time.Second}, 10, 20*time.Second), 0)
+	})
+}
+
+// The cancels come before the first reply does.
+func TestHangUpsAfterIdleness(t *testing.T) {
+	simulate(t, memserver.Speed(ms, 0), func(w *world) {
+		clients := w.service(1)
+		w.hold(clients[0], "first")()
+		w.store.Move(500*ms, 0)
+		time.Sleep(5 * time.Second)
+		w.wantRecovery(w.serve(clients, traffic{patience: 1200 * ms, hangUps: 0.3}, 100, 2*time.Second), 0)
+	})
+}

@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -131,22 +132,43 @@ func TestRefusingServerIsNotFlooded(t *testing.T) {
 	})
 }
 
-// The retries for a shard that keeps failing must not use up those of a call for another one.
+// The retries for a shard that keeps failing must not use up those of the calls and releases for another one.
 func TestRetriesBesideAFailingShard(t *testing.T) {
 	simulate(t, distant, func(w *world) {
-		clients := w.service(1)
-		w.breakFor(10*time.Second, memserver.Fault{Prefix: brokenShard, Kind: memserver.FailBefore})
-		for failures, patience := range map[int]time.Duration{1: 200 * ms, 2: 6 * time.Second} {
-			names := w.newNames(1)
-			w.store.Inject(memserver.Fault{Lock: names[0], Kind: memserver.FailBefore, Times: failures})
-			time.AfterFunc(2*time.Second, func() {
-				if err := w.do(clients[0], names, patience, 0); err != nil {
-					w.Errorf("after %d failures: %v", failures, err)
-				}
-			})
-		}
-		w.stream(clients, 30, 2*time.Second, func(c *distlock.Client) error {
-			return w.do(c, []string{brokenShard + w.newNames(1)[0]}, 8*time.Second, 0)
+		clients, rival := w.service(1), w.open("rival")
+		w.breakFor(time.Minute, memserver.Fault{Prefix: brokenShard, Kind: memserver.FailBefore})
+		time.AfterFunc(4*time.Second, func() {
+			w.store.Inject(memserver.Fault{Lock: "twice", Kind: memserver.FailBefore, Times: 2})
+			w.store.Inject(memserver.Fault{Lock: "left", Op: memserver.Acquire, Kind: memserver.LoseReply})
+			w.store.Inject(memserver.Fault{Lock: "left", Op: memserver.Release, Kind: memserver.FailBefore})
+			_, _ = clients[0].TryLock(bg, "left")
+			if err := errors.Join(w.do(clients[0], []string{"twice"}, 200*ms, 0), w.do(rival, []string{"left"}, time.Second, 0)); err != nil {
+				w.Error(err)
+			}
 		})
+		w.serve(clients, traffic{patience: 2 * time.Second}, 50, 5*time.Second)
+	})
+}
+
+func TestBlipFailsNoCall(t *testing.T) {
+	simulate(t, memserver.Speed(ms, 0), func(w *world) {
+		clients := w.service(1)
+		w.hold(clients[0], "first")()
+		w.breakFor(50*ms, memserver.Fault{Kind: memserver.FailBefore})
+		w.wantRecovery(w.serve(clients, traffic{patience: 500 * ms}, 5000, 10*ms), 0)
+	})
+}
+
+// The standbys of Lead never give up, so their requests to a dead shard are always running.
+func TestStandbysOnADeadShard(t *testing.T) {
+	simulate(t, memserver.Speed(2*ms, 0), func(w *world) {
+		clients := w.service(1)
+		w.breakFor(time.Minute, memserver.Fault{Prefix: brokenShard, Kind: memserver.SlowRequest})
+		for _, name := range w.newNames(50) {
+			go func() { _ = w.do(clients[0], []string{brokenShard + name}, 30*time.Second, 0) }()
+			time.Sleep(100 * ms)
+		}
+		time.Sleep(15 * time.Second)
+		w.wantRecovery(w.stream(clients, 50, 2*time.Second, func(c *distlock.Client) error { return w.do(c, w.newNames(1), 200*ms, 0) }), 0)
 	})
 }

@@ -24,6 +24,11 @@ import (
 // ErrQueued is the error of Ask when the attempt has joined the server's queue. The next Ask waits there.
 var ErrQueued = errors.New("distlock: queued")
 
+// IsVerdict reports whether err, the result of Ask, says that the lock was granted or is held.
+func IsVerdict(err error) bool {
+	return err == nil || errors.Is(err, driver.ErrHeld) || errors.Is(err, ErrQueued)
+}
+
 // Timeout returns the time limit of one request for a lock.
 func Timeout(ttl time.Duration) time.Duration { return min(ttl/3, task.MaxCall) }
 
@@ -57,6 +62,7 @@ type Attempt struct {
 
 	fixed     time.Duration // the length of a fixed lease, or 0
 	asked     bool          // the running Ask has sent a request
+	answered  bool          // the server has granted the lock, or said that it is held
 	mayRemain bool          // a call may have left something at the server
 
 	mu       sync.Mutex
@@ -128,6 +134,7 @@ func (a *Attempt) Over() bool { return a == nil || a.next == nil }
 func (a *Attempt) Ask(wait *task.Request) (asked bool, err error) {
 	a.asked = false
 	err = a.next(a, wait)
+	a.answered = a.answered || IsVerdict(err)
 	switch permanent := task.IsPermanent(err); {
 	case err == nil:
 		a.next = (*Attempt).granted
@@ -330,15 +337,13 @@ func (a *Attempt) ReleaseAfter(grace time.Duration) *cleanup.Cleanup {
 // Abandon removes in the background what the attempt may have left at the server, unless it is Over.
 func (a *Attempt) Abandon() {
 	if !a.Over() {
-		l := a.remains()
-		l.Abandoned = true
-		a.src.Cleanups.Start(l, 0)
+		a.src.Cleanups.Start(a.remains(), 0)
 		a.leave()
 	}
 }
 
 func (a *Attempt) remains() cleanup.Lock {
-	l := cleanup.Lock{Name: a.name, TTL: a.ttl, Handle: a.lock, Late: a.late}
+	l := cleanup.Lock{Name: a.name, TTL: a.ttl, Handle: a.lock, Late: a.late, Doubtful: !a.answered}
 	if a.lease != nil {
 		l.Valid = a.lease.Valid()
 	}

@@ -54,7 +54,7 @@ type Lock struct {
 	Handle      driver.Lock
 	Valid       clock.Span   // until its end nobody else can have acquired the lock
 	Session     *Session     // nil if the lock has a lease of its own
-	Abandoned   bool         // nobody has held the lock, and the server may never have heard of it
+	Doubtful    bool         // the server has never answered a request for it
 	SessionLost bool         // Session.End was or will be called
 	Late        <-chan error // of a call of Handle that has not returned; nil if there is none
 }
@@ -92,6 +92,7 @@ func (s *Set) Release(l Lock) *Cleanup {
 	began := time.Now()
 	late, err := s.send(&l, s.timeout)
 	if err == nil && !s.silent.Load() {
+		s.retries.Record(false, true)
 		return nil
 	}
 	s.mu.Lock()
@@ -243,7 +244,7 @@ func (s *Set) run() {
 			u.finish(nil)
 		case session.ending, u.blocked:
 			u.plan(session.gone)
-		case u.canWait() && !s.retries.Allow():
+		case u.canWait() && !s.retries.Allow(u.tries):
 			u.tries++
 			u.pause()
 		default:
@@ -266,9 +267,8 @@ func (s *Set) run() {
 
 // returned handles the results of send.
 func (u *Cleanup) returned(late <-chan error, err error) {
-	if u.tries++; u.tries > 1 {
-		u.set.retries.Record(err == nil || errors.Is(err, driver.ErrNotHeld))
-	}
+	u.set.retries.Record(u.tries > 0, err == nil || errors.Is(err, driver.ErrNotHeld))
+	u.tries++
 	u.await(late, u.answered)
 	u.answered(err)
 }
@@ -319,7 +319,7 @@ func (u *Cleanup) pause() {
 
 // canWait reports whether the breaker may hold back the next try. In an outage, each call leaves such a Cleanup.
 func (u *Cleanup) canWait() bool {
-	return u.lock.Abandoned && u.tries > 0 && u.tried == nil && !u.set.tasks.Closing()
+	return u.lock.Doubtful && u.tries > 0 && u.tried == nil && !u.set.tasks.Closing()
 }
 
 func (u *Cleanup) finish(err error) {

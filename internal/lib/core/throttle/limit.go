@@ -21,7 +21,7 @@ const (
 //     (TestLimitFallsOnlyWithAQueue).
 //  3. If most calls give up in such a queue, they have less time than their timeouts say. The limit is halved, and
 //     the target becomes a third of the time that they have waited (TestLimitHalvesWhenMostCallsFail).
-//  4. All this is forgotten when no queue has stood for a window (TestLimitForgets).
+//  4. All this is forgotten when no queue has stood for two windows (TestLimitForgets).
 //
 // For example, a server grants 100 locks a second, 200 calls arrive, and each has a timeout of 1 s. The queue
 // grows, until a request among 60 takes 600 ms. That gives a limit of 60 × 500 / 600 = 50. With 50 requests, each takes
@@ -43,7 +43,7 @@ func (l *limit) answered(now time.Time, s Slot) {
 	delay := max(now.Sub(s.sent), 1)
 	l.queue.answered(now, s.sent)
 	l.failures.add(now, s, false)
-	target := max(l.queue.usualDelay(now), min(cmp.Or(l.patience/3, s.timeout/2), maxDelay))
+	target := max(l.queue.usualDelay(), min(cmp.Or(l.patience/3, s.timeout/2), maxDelay))
 	switch size := s.load*target.Seconds()/delay.Seconds() + alpha; {
 	case s.sent.Before(l.halvedAt): // it would undo the halving
 	case l.queue.stands():
@@ -66,9 +66,14 @@ func (l *limit) unanswered(now time.Time, s Slot) {
 // expire applies the last rule. While the limit is in use, it grows by doubling instead: all waiting calls at once
 // might overload the server again.
 func (l *limit) expire(now time.Time, inUse bool) {
-	if now.Sub(l.queue.stoodAt) > window {
-		if l.patience = 0; !inUse {
-			l.size = max(l.size, restLimit)
-		}
+	if now.Sub(l.queue.stoodAt) <= 2*window {
+		return
+	}
+	if l.patience = 0; inUse {
+		return
+	}
+	l.size = max(l.size, restLimit)
+	if l.queue.baseline.stale(now) {
+		l.queue.baseline = baseline{}
 	}
 }

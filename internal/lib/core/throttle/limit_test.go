@@ -96,11 +96,11 @@ func TestLimitHalvesWhenMostCallsFail(t *testing.T) {
 func TestLimitForgets(t *testing.T) {
 	tr := newTrace(t)
 	tr.giveUps(50, 60, 300*ms)
-	tr.now = tr.now.Add(window + ms)
+	tr.now = tr.now.Add(2*window + ms)
 	tr.expire(tr.now, true)
-	tr.want(30, "a window in which callers were waiting")
+	tr.want(30, "two windows in which callers were waiting")
 	tr.expire(tr.now, false)
-	tr.want(restLimit, "a window")
+	tr.want(restLimit, "two windows")
 	tr.replies(30, 60, 600*ms)
 	tr.want(50, "the next overload")
 }
@@ -117,10 +117,19 @@ func TestStandingQueue(t *testing.T) {
 		{"a lasting delay", interval, 100 * ms, true},
 		{"one quick reply", 10 * ms, ms, false},
 		{"a new distance", 2 * window, 600 * ms, false},
-		{"a delay that endangers renewals", 3 * window, maxDelay + ms, true},
+		{"a delay that endangers renewals", 3 * window, 3 * time.Second, true},
 	} {
 		if tr.replies(int(step.length/(10*ms)), 10, step.delay); tr.queue.stands() != step.stands {
 			t.Errorf("after %s: stands = %t", step.what, !step.stands)
 		}
 	}
+}
+
+func TestJitterOfAFewRequestsIsNoQueue(t *testing.T) {
+	tr := &trace{T: t, now: time.Now()}
+	for _, delay := range []time.Duration{500, 650, 700, 620, 680} {
+		tr.now = tr.now.Add(300 * ms)
+		tr.replies(1, 2, delay*ms)
+	}
+	tr.want(restLimit, "four slow replies in a row")
 }

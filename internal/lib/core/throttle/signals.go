@@ -8,21 +8,24 @@ import (
 const (
 	noise    = 25 * time.Millisecond  // a delay that needs no explanation
 	interval = 200 * time.Millisecond // a queue that lasts for less is a burst
+	evidence = 10                     // so many slow requests in a row are no jitter
 	window   = 2 * time.Second        // for which an observation counts
 )
 
 // A serverQueue tells a queue at the server from distance, jitter and bursts, as CoDel does: a queue stands if all
-// requests have taken longer than usual for an interval (TestStandingQueue).
+// requests have taken longer than usual for an interval. At a low rate, that could be chance, so there must also be
+// enough of them. One that takes twice the usual time counts twice (TestStandingQueue).
 type serverQueue struct {
 	baseline  baseline
 	slowSince time.Time // when the first of these requests has ended; zero if there is none
+	slow      float64   // their count
 	stoodAt   time.Time // when a queue was last seen
 	emptyAt   time.Time // when the latest request without a delay was sent
 }
 
 // usualDelay returns the longest time that a reply takes without a queue.
-func (q *serverQueue) usualDelay(now time.Time) time.Duration {
-	return min(q.baseline.value(now)*9/8+noise, maxDelay)
+func (q *serverQueue) usualDelay() time.Duration {
+	return q.baseline.value()*9/8 + noise
 }
 
 func (q *serverQueue) stands() bool { return !q.slowSince.IsZero() && q.stoodAt.After(q.slowSince) }
@@ -48,38 +51,43 @@ func (q *serverQueue) empty(t time.Time) { q.slowSince, q.emptyAt = time.Time{},
 
 // delayed reports whether a request has taken longer than usual, and records it if so.
 func (q *serverQueue) delayed(now, sent time.Time) bool {
-	switch {
-	case now.Sub(sent) <= q.usualDelay(now):
+	ratio := now.Sub(sent).Seconds() / q.usualDelay().Seconds()
+	if ratio <= 1 {
 		return false
-	case q.slowSince.IsZero():
-		q.slowSince = now
-	case now.Sub(q.slowSince) >= interval:
+	}
+	if q.slowSince.IsZero() {
+		q.slowSince, q.slow = now, 0
+	}
+	if q.slow += ratio; q.slow >= evidence && now.Sub(q.slowSince) >= interval {
 		q.stoodAt = now
 	}
 	return true
 }
 
-// A baseline is the delay of the fastest reply in the present window and the one before.
+// A baseline is the delay of the fastest reply in the present window and the one before. It does not rise beyond
+// maxDelay, or a lasting overload could carry it along until renewals time out.
 type baseline struct {
 	began             time.Time
 	present, previous time.Duration
 }
 
 func (b *baseline) add(now time.Time, delay time.Duration) {
-	switch age := now.Sub(b.began); {
-	case age > 2*window:
+	switch {
+	case b.stale(now):
 		*b = baseline{now, delay, delay}
-	case age > window:
-		*b = baseline{b.began.Add(window), delay, b.present}
+	case now.Sub(b.began) > window:
+		*b = baseline{b.began.Add(window), min(delay, max(b.present, maxDelay)), b.present}
 	default:
 		b.present = min(b.present, delay)
 	}
 }
 
-// value returns 0 if there has been no reply.
-func (b *baseline) value(now time.Time) time.Duration {
-	if now.Sub(b.began) > 2*window {
-		return 0
+func (b *baseline) stale(now time.Time) bool { return now.Sub(b.began) > 2*window }
+
+// value assumes a distant server if there has been no reply.
+func (b *baseline) value() time.Duration {
+	if b.began.IsZero() {
+		return probe
 	}
 	return min(b.present, b.previous)
 }

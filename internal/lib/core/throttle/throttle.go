@@ -28,6 +28,8 @@ type Throttle struct {
 	lastSent time.Time // of a request that was not urgent
 	gaveUpAt time.Time // when a caller that the limit had held back last gave up
 	lastErr  error     // nil after a reply
+	lastLeft time.Time // when the latest request has ended
+	silence  time.Duration
 }
 
 // A Slot allows one request.
@@ -36,7 +38,7 @@ type Slot struct {
 	timeout time.Duration
 	urgent  bool
 	waited  bool
-	load    float64 // the running requests with this one, or the exact limit if they have reached it
+	load    float64 // the running requests, with this one
 }
 
 // Enter waits for a Slot, at most for the timeout of the request. An urgent request gets one at once.
@@ -102,19 +104,29 @@ func (t *Throttle) Leave(s Slot, err error, unanswered bool) {
 	t.running--
 	switch t.lastErr = err; {
 	case err == nil:
+		t.silence = 0
 		t.limit.answered(now, s)
 	case unanswered:
+		t.silence += min(now.Sub(s.sent), now.Sub(t.lastLeft))
 		t.limit.unanswered(now, s)
 		if s.waited {
 			t.gaveUpAt = now
 		}
 	}
+	t.lastLeft = now
 	for t.hasRoom() && t.waiters.Len() > 0 {
 		t.waiters.Remove(t.next(now)).(chan Slot) <- t.take(now, false)
 	}
 	if t.running == 0 {
 		t.limit.queue.empty(now)
 	}
+}
+
+// Silence returns for how long requests have waited in vain since the server's last reply.
+func (t *Throttle) Silence() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.silence
 }
 
 func (t *Throttle) shedding(now time.Time) bool { return now.Sub(t.gaveUpAt) < window }
@@ -126,7 +138,8 @@ func (t *Throttle) take(now time.Time, urgent bool) Slot {
 		t.lastSent = now
 	}
 	load := float64(t.running)
-	if !t.hasRoom() {
+	// The exact limit lets fractions add up. Urgent requests exceed it all the time, which must not raise it.
+	if t.running == t.limit.value() || urgent && !t.hasRoom() {
 		load = max(minLimit, t.limit.size)
 	}
 	return Slot{sent: now, urgent: urgent, load: load}

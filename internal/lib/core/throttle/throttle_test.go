@@ -20,6 +20,7 @@ func TestWhichFailuresLowerTheLimit(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var throttle Throttle
 			var calls sync.WaitGroup
+			throttle.limit.queue.baseline.add(time.Now(), ms)
 			for range 50 {
 				calls.Go(func() {
 					if s, err := throttle.Enter(t.Context(), time.Second, false); err == nil {
