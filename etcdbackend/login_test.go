@@ -13,12 +13,12 @@ import (
 	"google.golang.org/grpc"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // slowLogins delays the logins of a client, and no other requests.
 type slowLogins struct {
 	delay atomic.Int64 // a time.Duration
-	hang  atomic.Int32 // number of logins that never get an answer
 	count atomic.Int32
 }
 
@@ -29,14 +29,7 @@ func (s *slowLogins) install(cfg *clientv3.Config) {
 func (s *slowLogins) unary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	if strings.HasSuffix(method, "/Authenticate") && ctx.Err() == nil {
 		s.count.Add(1)
-		delay := time.Duration(s.delay.Load())
-		if s.hang.Add(-1) >= 0 {
-			delay = time.Hour
-		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-		}
+		task.Sleep(ctx, time.Duration(s.delay.Load()))
 	}
 	return invoke(ctx, method, req, reply, cc, opts...)
 }
@@ -61,12 +54,13 @@ func TestSlowLogin(t *testing.T) {
 			defer cancel()
 			return call(ctx) == nil
 		})
-		if n := logins.count.Load(); n > 5 {
-			t.Errorf("%d logins", n)
+		if n := logins.count.Load(); n != 1 {
+			t.Errorf("%d logins, want one", n)
 		}
 	}
 	t.Run("renewal", func(t *testing.T) {
-		r, logins, _ := start(t)
+		r, logins, root := start(t)
+		invalidateTokens(t, root)
 		succeeds(t, logins, func(ctx context.Context) error { _, err := r.Renew(ctx); return err })
 	})
 	t.Run("requests with an invalid token", func(t *testing.T) {
@@ -82,18 +76,58 @@ func TestSlowLogin(t *testing.T) {
 			return err
 		})
 	})
-	t.Run("watch", func(t *testing.T) {
-		r, logins, root := start(t)
-		l := newRigOn(t, root.Endpoints(), "x/", as("root")).take("a")
-		w := r.queue("a")
-		eventually(t, soon, "the waiter has a watch", func() bool { return r.tap.counts()["send WatchRequest"] > 0 })
-		if n := logins.count.Load(); n > 12 { // six for each stream; the session's stream for renewals may still be opening
-			t.Errorf("%d logins", n)
-		}
+}
+
+// The client library would log in for each of these streams.
+func TestNewStreamsReuseToken(t *testing.T) {
+	t.Parallel()
+	c, _ := withAuth(t)
+	px := c.Servers()[0].Proxy(t)
+	r, p := newRigOn(t, []string{px.Addr()}, "x/", as("u")).withoutPolls(), newRigOn(t, c.Addrs(), "x/", as("u"))
+	for _, name := range []string{"a", "b"} {
+		eventually(t, soon, "a renewal succeeds", func() bool { _, err := r.Renew(bounded(t)); return err == nil })
+		l, w := p.take(name), r.queue(name)
+		waiting(t, w)
 		release(t, l)
 		granted(t, w, soon)
-	})
+		px.Reset()
+	}
+	if n := r.tap.counts(); n["Authenticate"] != 1 || n["LeaseKeepAlive"] < 2 {
+		t.Errorf("requests %v, want several streams and only the login of clientv3.New", n)
+	}
 }
+
+// Streams keep the token with which they were opened. Its refusal says nothing about the current one.
+func TestOpenStreamsCauseNoSecondLogin(t *testing.T) {
+	t.Parallel()
+	for name, tokens := range map[string]string{"simple": "simple", "JWT": jwt} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c, root := withAuth(t, testbed.EtcdArgs("--auth-token", tokens))
+			r, p := newRigOn(t, c.Addrs(), "x/", as("u")).withoutPolls(), newRigOn(t, c.Addrs(), "x/", as("root"))
+			waiters := map[*lock]waiter{}
+			for _, name := range []string{"a", "b"} {
+				invalidateTokens(t, root)
+				r.tap.reset()
+				l := p.take(name)
+				waiters[l] = r.queue(name)
+				if _, err := r.Renew(bounded(t)); err != nil {
+					t.Fatal(err)
+				}
+				waiting(t, waiters[l])
+			}
+			for l, w := range waiters {
+				release(t, l)
+				granted(t, w, soon)
+			}
+			if n := r.tap.counts()["Authenticate"]; n != 1 {
+				t.Errorf("%d logins after the last token was revoked, want one", n)
+			}
+		})
+	}
+}
+
+const jwt = "jwt,sign-method=HS256,priv-key=/etc/hosts" // any file will do, and containers have this one too
 
 // invalidateTokens makes the server refuse the tokens that the user u has.
 func invalidateTokens(t *testing.T, root *clientv3.Client) {
@@ -106,10 +140,12 @@ func invalidateTokens(t *testing.T, root *clientv3.Client) {
 // A member that has fallen silent never answers a login.
 func TestLostLogin(t *testing.T) {
 	t.Parallel()
-	c, _ := withAuth(t)
-	logins := &slowLogins{}
-	r := newRigOn(t, c.Addrs(), "x/", as("u"), logins.install)
-	logins.hang.Store(2)
+	c, root := withAuth(t)
+	first := c.Servers()[0].Proxy(t)
+	r := newRigOn(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), first.Addr(), c.Addrs()[0]))
+	invalidateTokens(t, root)
+	r.tap.once("Authenticate", fault{kind: slowRequest, between: first.Cut})
+	defer first.Heal()
 	if _, err := r.Renew(bounded(t)); err != nil {
 		t.Error(err)
 	}
@@ -117,8 +153,7 @@ func TestLostLogin(t *testing.T) {
 
 func TestRenewAfterTokenHasExpired(t *testing.T) {
 	t.Parallel()
-	const key = "/etc/hosts" // any file will do, and containers have this one too
-	c, _ := withAuth(t, testbed.EtcdArgs("--auth-token", "jwt,sign-method=HS256,ttl=2s,priv-key="+key))
+	c, _ := withAuth(t, testbed.EtcdArgs("--auth-token", jwt+",ttl=2s"))
 	logins := &slowLogins{}
 	r := newRigOn(t, c.Addrs(), "x/", as("u"), logins.install)
 	l := r.take("a")
@@ -128,7 +163,7 @@ func TestRenewAfterTokenHasExpired(t *testing.T) {
 			t.Fatalf("Renew: %v", err)
 		}
 		time.Sleep(100 * time.Millisecond)
-		return logins.count.Load() >= 4
+		return logins.count.Load() >= 2
 	})
 	release(t, l)
 }
@@ -143,4 +178,48 @@ func TestLoginWithOldPassword(t *testing.T) {
 	_, err := r.lock("a").Acquire(bounded(t))
 	wantErr(t, "Acquire", err, rpctypes.ErrAuthFailed)
 	wantPermanent(t, "Acquire", err)
+
+	// Each wrong password costs a hash too. Seven pauses take at least 5 s.
+	r.tap.reset()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	for ctx.Err() == nil {
+		_, _ = r.Inspect(ctx, "a")
+	}
+	if n := r.tap.counts()["Authenticate"]; n >= 7 {
+		t.Errorf("%d logins in a second", n)
+	}
+	invalidateTokens(t, root) // which restores the password
+	eventually(t, soon, "the login succeeds", func() bool { _, err := r.Inspect(bounded(t), "a"); return err == nil })
+}
+
+// newPassword is how a program can replace the password of a running client.
+type newPassword struct{ clientv3.Auth }
+
+func (a newPassword) Authenticate(ctx context.Context, user, _ string) (*clientv3.AuthenticateResponse, error) {
+	return a.Auth.Authenticate(ctx, user, "new")
+}
+
+// With a password the driver has its own connections, but still follows what the program does with its client.
+func TestDriverFollowsClientWithPassword(t *testing.T) {
+	t.Parallel()
+	c, root := withAuth(t)
+	old := c.Servers()[0].Proxy(t)
+	r := newRigOn(t, []string{old.Addr()}, "x/", as("u"))
+	r.conn.MinTimeout = soon // no detours
+	r.cli.Auth = newPassword{r.cli.Auth}
+	if _, err := root.UserChangePassword(bounded(t), "u", "new"); err != nil {
+		t.Fatal(err)
+	}
+	r.take("a")
+
+	next := c.Servers()[0].Proxy(t)
+	r.cli.SetEndpoints(next.Addr())
+	r.take("b")
+	eventually(t, soon, "the old endpoint is left", func() bool { return old.Stats().Open == 0 })
+
+	r.cli.Close()
+	_, err := r.Inspect(bounded(t), "a")
+	wantPermanent(t, "Inspect", err)
+	eventually(t, soon, "all connections are closed", func() bool { return next.Stats().Open == 0 })
 }

@@ -8,18 +8,17 @@ import (
 	"testing"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/core/task"
 )
 
 // balance makes a client's connections go to these addresses, one each, and all later ones to the last. It
 // stands for a load balancer whose choices the test needs to know. internal/test/deployments has a real one.
+// With a password, the first connection is that of the client, and the second that of the driver.
 func balance(addrs ...string) func(*clientv3.Config) {
 	var dialed atomic.Int32
 	return func(cfg *clientv3.Config) {
@@ -36,7 +35,7 @@ func TestOneAddressLeadsToMemberWithoutLeader(t *testing.T) {
 	enableAuth(t, c)
 	leader := c.Leader(t)
 	lone := slices.DeleteFunc(c.Servers(), func(s *testbed.Server) bool { return s == leader })[0]
-	r := newDriver(t, []string{lone.Addr()}, "x/", as("u"), balance(lone.Addr(), lone.Addr(), leader.Addr()))
+	r := newDriver(t, []string{lone.Addr()}, "x/", as("u"), balance(lone.Addr(), lone.Addr(), lone.Addr(), leader.Addr()))
 	r.open(long)
 	held := r.take("held")
 
@@ -49,12 +48,12 @@ func TestOneAddressLeadsToMemberWithoutLeader(t *testing.T) {
 	r.take("new")
 }
 
-// The client has other users. They keep its connection, and the driver returns to it.
+// The client has other users. They keep its connection, and the driver returns to its first one.
 func TestOneAddressFallsSilent(t *testing.T) {
 	t.Parallel()
 	c, root := withAuth(t)
 	first, later := c.Servers()[0].Proxy(t), c.Servers()[0].Proxy(t)
-	r := newDriver(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), later.Addr())).withoutPolls()
+	r := newDriver(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), first.Addr(), later.Addr())).withoutPolls()
 	r.conn.ReturnInterval = firstTimeout / 5
 	r.open(long)
 	ahead := newRigOn(t, c.Addrs(), "x/", as("u")).take("awaited")
@@ -64,7 +63,7 @@ func TestOneAddressFallsSilent(t *testing.T) {
 	<-events
 
 	first.Cut()
-	if _, err := r.Renew(bounded(t)); err != nil { // it begins with a login, which has no timeout
+	if _, err := r.Renew(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
 	release(t, ahead)
@@ -78,29 +77,8 @@ func TestOneAddressFallsSilent(t *testing.T) {
 	if _, err := root.Put(bounded(t), "x/theirs", ""); err != nil {
 		t.Fatal(err)
 	}
-	if e := <-events; len(e.Events) != 1 || first.Stats().Conns != 1 {
-		t.Errorf("another user's watch returns %+v after %d connections; want the event, and one", e, first.Stats().Conns)
-	}
-}
-
-// A new route cancels the login on the old one. That must not count against the new one, whose own login takes a while.
-func TestCanceledLoginCausesNoFurtherSearch(t *testing.T) {
-	t.Parallel()
-	c, _ := withAuth(t)
-	first, later := c.Servers()[0].Proxy(t), c.Servers()[0].Proxy(t)
-	later.Delay(40 * time.Millisecond) // so that a further search would end during the next login
-	r := newRigOn(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), later.Addr()), func(cfg *clientv3.Config) {
-		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-			if method == pb.Auth_Authenticate_FullMethodName {
-				task.Sleep(ctx, firstTimeout/2)
-			}
-			return invoke(ctx, method, req, reply, cc, opts...)
-		}))
-	})
-	first.Cut()
-	defer first.Heal()
-	if _, err := r.Renew(bounded(t)); err != nil || later.Stats().Conns > 3 {
-		t.Errorf("Renew: %v, after %d new connections", err, later.Stats().Conns)
+	if e := <-events; len(e.Events) != 1 || first.Stats().Conns != 2 {
+		t.Errorf("another user's watch returns %+v after %d connections; want the event, and two", e, first.Stats().Conns)
 	}
 }
 

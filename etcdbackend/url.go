@@ -24,9 +24,20 @@ func openURL(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 	if _, err := o.layout(); err != nil {
 		return nil, err
 	}
-	cli, err := conn.Dial(ctx, u)
+	hosts := strings.Join(u.Hosts, ",")
+	cli, err := conn.NewClient(u)
 	if err != nil {
-		err = fmt.Errorf("etcd at %s: %w", strings.Join(u.Hosts, ","), err)
+		return nil, fmt.Errorf("etcd at %s: %w", hosts, err)
+	}
+	b, err := newBackend(cli, o)
+	if err != nil {
+		cli.Close()
+		return nil, err
+	}
+	b.ownsClient, b.scoped, b.visitor = true, u.Scoped(), u.Visitor
+	if err := b.conn.FirstLogin(ctx); err != nil {
+		_ = b.Close(ctx)
+		err = fmt.Errorf("etcd at %s: %w", hosts, err)
 		switch {
 		case errors.Is(err, rpctypes.ErrAuthFailed):
 			err = &driver.PermanentError{Err: err}
@@ -35,11 +46,5 @@ func openURL(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 		}
 		return nil, err
 	}
-	b, err := newBackend(cli, o)
-	if err != nil {
-		cli.Close()
-		return nil, err
-	}
-	b.ownsClient, b.scoped, b.visitor = true, u.Scoped(), u.Visitor
 	return b, nil
 }

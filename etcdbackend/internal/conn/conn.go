@@ -27,8 +27,8 @@ import (
 	"example.com/distlock/internal/lib/batch"
 )
 
-// A Conn uses the connection, the endpoints and the credentials of a clientv3.Client. Change its fields only
-// while no call is running.
+// A Conn uses the connection, the endpoints and the credentials of a clientv3.Client. If that has a password, the
+// Conn has its own connection; see account. Change its fields only while no call is running.
 type Conn struct {
 	// MinTimeout is the least time that a member has to answer before a request is sent again. Default: 500 ms.
 	MinTimeout time.Duration
@@ -41,10 +41,13 @@ type Conn struct {
 	// Batcher gathers the calls of BatchTxn.
 	Batcher *batch.Batcher[call, result]
 
-	cli    *clientv3.Client
+	cli    *clientv3.Client // the passwordless one, if there is an account
 	prefix string
 	open   context.Context // until Close
 	close  context.CancelFunc
+
+	account *account // nil without a password
+	logins  logins
 
 	transport  *transport
 	kv         pb.KVClient
@@ -59,12 +62,16 @@ type Conn struct {
 	revoking  sync.Mutex // held for the one whose turn it is
 }
 
-// New returns a Conn for the keys that begin with prefix. It sends no request, and starts no goroutine.
+// New returns a Conn for the keys that begin with prefix. It sends no request.
 func New(cli *clientv3.Client, prefix string) *Conn {
 	c := &Conn{MinTimeout: firstTimeout, PollInterval: time.Second, ReturnInterval: time.Minute, cli: cli, prefix: prefix}
+	if c.account = newAccount(cli); c.account != nil {
+		c.cli = c.account.passwordless
+	}
 	current := new(atomic.Pointer[route])
-	current.Store(newRoute(cli.ActiveConnection()))
-	c.transport, c.watcher = newTransport(cli, current), newWatcher(cli, newTransport(cli, current))
+	current.Store(newRoute(c.cli.ActiveConnection()))
+	c.transport = &transport{route: current, password: c.account != nil}
+	c.watcher = newWatcher(c.cli, &transport{route: current})
 	c.open, c.close = context.WithCancel(context.Background())
 	c.kv, c.leases = pb.NewKVClient(c.transport), pb.NewLeaseClient(c.transport)
 	c.keepalives = newKeepalives(c.open, c.leases)
@@ -76,6 +83,9 @@ func New(cli *clientv3.Client, prefix string) *Conn {
 func (c *Conn) Close() error {
 	c.close()
 	c.Batcher.Close()
+	if c.account != nil {
+		defer c.account.passwordless.Close()
+	}
 	return c.watcher.Close()
 }
 

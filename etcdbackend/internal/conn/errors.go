@@ -121,7 +121,7 @@ func interrupted(err error) bool {
 		rpctypes.ErrorDesc(err) == "raft: stopped" // the member shuts down, and may have logged the request
 }
 
-// Unanswered reports whether err, an error of Dial, says that no member could serve the login.
+// Unanswered reports whether err, the error of a login, says that no member could serve it.
 func Unanswered(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || interrupted(err) || declined(err)
 }

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
-	"sync"
 	"sync/atomic"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -17,14 +15,12 @@ import (
 // maxIdleStreams is as many renewals as distlock usually sends at the same time.
 const maxIdleStreams = 8
 
-// keepalives renews leases. Each renewal needs a stream, and the client library logs in for each
-// new stream. So all leases use the same streams. They are opened in the background, since a login
-// may take longer than its caller waits.
+// keepalives renews leases. Each renewal needs a stream, and all leases use the same streams.
 //
 // The TTL counts from the request, but an answer does not say which request it belongs to. So a
 // stream carries one request at a time, and is used again only after the answer.
 //
-// A renewal as a unary call would need no login. But it closes its side of the stream, and etcd's gRPC
+// A renewal as a unary call would be simpler. But it closes its side of the stream, and etcd's gRPC
 // proxy then drops the answer.
 type keepalives struct {
 	leases pb.LeaseClient
@@ -32,10 +28,6 @@ type keepalives struct {
 	idle   chan stream
 
 	generation atomic.Int64 // streams of earlier generations are not used again
-
-	mu       sync.Mutex
-	opening  *opening  // nil if no stream is being opened
-	loggedIn time.Time // when the last stream was opened
 }
 
 type stream struct {
@@ -43,12 +35,6 @@ type stream struct {
 	close      context.CancelFunc
 	generation int64
 	used       bool // it has carried a renewal
-}
-
-// An opening is a running request for a stream.
-type opening struct {
-	done chan struct{}
-	err  error // valid once done is closed
 }
 
 func newKeepalives(ctx context.Context, leases pb.LeaseClient) *keepalives {
@@ -67,7 +53,8 @@ func (k *keepalives) send(ctx context.Context, s stream, lease clientv3.LeaseID)
 	}
 	s.close()
 	k.retire()
-	if s.used && (errors.Is(err, io.EOF) || status.Code(err) == codes.Internal) { // load balancers end idle streams
+	// Load balancers end idle streams. And a stream keeps the token with which it was opened.
+	if s.used && (errors.Is(err, io.EOF) || status.Code(err) == codes.Internal || tokenRefused(err)) {
 		err = status.Error(codes.Unavailable, err.Error())
 	}
 	return r, err
@@ -85,29 +72,21 @@ func (s stream) renew(lease int64) (*pb.LeaseKeepAliveResponse, error) {
 	return r, err
 }
 
-// take returns an idle stream, or else the next that is opened or becomes idle.
+// take returns an idle stream, or else a new one.
 func (k *keepalives) take(ctx context.Context) (stream, error) {
-	for {
-		k.mu.Lock()
-		select {
-		case s := <-k.idle:
-			k.mu.Unlock()
-			return s, nil
-		default:
-		}
-		o := k.open()
-		k.mu.Unlock()
-		select {
-		case s := <-k.idle:
-			return s, nil
-		case <-o.done:
-			if o.err != nil {
-				return stream{}, o.err
-			}
-		case <-ctx.Done():
-			return stream{}, ctx.Err()
-		}
+	select {
+	case s := <-k.idle:
+		return s, nil
+	default:
 	}
+	lifetime, cancel := context.WithCancel(k.ctx)
+	defer context.AfterFunc(ctx, cancel)()
+	s, err := k.leases.LeaseKeepAlive(lifetime)
+	if err != nil {
+		cancel()
+		return stream{}, err
+	}
+	return stream{Lease_LeaseKeepAliveClient: s, close: cancel, generation: k.generation.Load()}, nil
 }
 
 func (k *keepalives) put(s stream) {
@@ -135,46 +114,4 @@ func (k *keepalives) retire() {
 			return
 		}
 	}
-}
-
-// logIn makes the client library get a new token, unless it has got one since the given time.
-// Opening a stream is the only way to ask for that.
-func (k *keepalives) logIn(ctx context.Context, since time.Time) error {
-	k.mu.Lock()
-	if k.loggedIn.After(since) {
-		k.mu.Unlock()
-		return nil
-	}
-	k.retire()
-	o := k.open()
-	k.mu.Unlock()
-	select {
-	case <-o.done:
-		return o.err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// open starts to open a stream, unless it has already. The caller holds k.mu.
-func (k *keepalives) open() *opening {
-	if k.opening != nil {
-		return k.opening
-	}
-	o := &opening{done: make(chan struct{})}
-	k.opening = o
-	go func() {
-		defer close(o.done)
-		ctx, cancel := context.WithCancel(k.ctx)
-		s, err := k.leases.LeaseKeepAlive(ctx)
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		if k.opening, o.err = nil, err; err != nil {
-			cancel()
-			return
-		}
-		k.loggedIn = time.Now()
-		k.put(stream{Lease_LeaseKeepAliveClient: s, close: cancel, generation: k.generation.Load()})
-	}()
-	return o
 }

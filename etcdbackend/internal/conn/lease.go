@@ -47,15 +47,13 @@ func (c *Conn) Grant(ctx context.Context, ttl time.Duration) (l Lease, err error
 
 // KeepAlive renews a lease once. maxTerm is its MaxTerm.
 func (c *Conn) KeepAlive(ctx context.Context, id clientv3.LeaseID, maxTerm uint64) (driver.Expiry, error) {
-	var s stream
 	var sent time.Time
 	var r *pb.LeaseKeepAliveResponse
-	_, err := c.retryPrepared(ctx, func() (err error) {
-		// A new stream has no timeout, since its login may be slow. A read shows whether the route is to blame.
-		defer time.AfterFunc(c.MinTimeout/2, func() { _, _ = c.Term(ctx) }).Stop()
-		s, err = c.keepalives.take(ctx)
-		return err
-	}, func(ctx context.Context) (err error) {
+	_, err := c.retry(ctx, func(ctx context.Context) error {
+		s, err := c.keepalives.take(ctx)
+		if err != nil {
+			return err
+		}
 		sent = time.Now()
 		r, err = c.keepalives.send(ctx, s, id)
 		return err

@@ -3,7 +3,6 @@ package conn
 import (
 	"context"
 	"math/rand/v2"
-	"reflect"
 	"sync"
 	"time"
 
@@ -44,11 +43,10 @@ func resetBackoff(cli *clientv3.Client) {
 // withFixedEndpoints calls f while it keeps SetEndpoints out, which only the client's private mutex can do. If a later
 // client lacks that, f is not called, and TestIdleClientReconnects fails.
 func withFixedEndpoints(cli *clientv3.Client, f func()) {
-	field := reflect.ValueOf(cli).Elem().FieldByName("epMu")
-	if !field.IsValid() || field.Type() != reflect.TypeFor[*sync.RWMutex]() || field.IsNil() {
+	endpoints := private[*sync.RWMutex](cli, "epMu")
+	if endpoints == nil {
 		return
 	}
-	endpoints := (*sync.RWMutex)(field.UnsafePointer())
 	endpoints.RLock()
 	defer endpoints.RUnlock()
 	f()

@@ -30,6 +30,8 @@ func answers(req, reply any) bool {
 		return hasRevision(r.Header)
 	case *pb.LeaseTimeToLiveResponse:
 		return r.ID == req.(*pb.LeaseTimeToLiveRequest).ID
+	case *pb.AuthenticateResponse:
+		return r.Token != ""
 	case *pb.StatusResponse:
 		return r.Version != ""
 	}

@@ -2,6 +2,7 @@ package conn
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -17,7 +18,7 @@ import (
 // the next copy would then be sent only after 3.5 s. With fixed timeouts, a slow cluster would have to
 // serve everything twice.
 
-// firstTimeout is how long a healthy member may take to answer a request or a login.
+// firstTimeout is how long a healthy member may take to answer a request.
 const firstTimeout = 500 * time.Millisecond
 
 // maxRefusedTokens is how often retry logs in for one request.
@@ -33,11 +34,6 @@ const maxRefusedTokens = 3
 //
 // If the server refuses the client's token, retry waits for a login, which the timeout does not limit.
 func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (unanswered bool, err error) {
-	return c.retryPrepared(ctx, func() error { return nil }, send)
-}
-
-// retryPrepared is like retry, but calls prepare before each copy. The timeout begins after that.
-func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send func(context.Context) error) (unanswered bool, err error) {
 	var reason error // the last error that was not a timeout
 	start, timeout, logins := time.Now(), c.timeout(), 0
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
@@ -47,15 +43,14 @@ func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send fun
 		if ctx.Err() != nil {
 			return unanswered, c.Wrap(withReason(ctx.Err(), reason))
 		}
-		route := c.transport.route.Load() // before prepare, which fails if the route is replaced
-		err = prepare()
-		sent, answers, timedOut := time.Now(), route.answers.Load(), false
-		if err == nil {
-			once, cancel := context.WithTimeout(ctx, timeout)
-			err = clientv3.ContextError(once, send(once))
-			timedOut = once.Err() != nil
-			cancel()
+		if c.account != nil {
+			c.account.followEndpoints()
 		}
+		route, sent := c.transport.route.Load(), time.Now()
+		once, cancel := context.WithTimeout(ctx, timeout)
+		err = clientv3.ContextError(once, send(once))
+		timedOut := once.Err() != nil
+		cancel()
 		if err == nil {
 			c.latency.Store(int64(time.Since(sent)))
 			return unanswered, nil
@@ -64,7 +59,7 @@ func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send fun
 		unanswered = unanswered || !refused(err)
 		if c.transport.needsLogin(err) && logins < maxRefusedTokens {
 			reason = err
-			if err = c.keepalives.logIn(ctx, sent); err == nil {
+			if err = c.logIn(ctx, sent); err == nil {
 				logins++
 				continue
 			}
@@ -75,7 +70,7 @@ func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send fun
 		}
 		unserved := timedOut || declined(err) || interrupted(err)
 		if unserved && (unreachable || time.Since(start) >= c.MinTimeout/2) { // callers may not wait for a whole timeout
-			c.search(route, answers)
+			c.suspect(route, sent)
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -90,7 +85,7 @@ func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send fun
 		default: // the server has rejected the request, or no server can be reached
 			return unanswered, c.Wrap(rpctypes.Error(err))
 		}
-		task.Sleep(ctx, pause)
+		task.Sleep(ctx, jitter(pause))
 	}
 }
 
@@ -98,3 +93,6 @@ func (c *Conn) retryPrepared(ctx context.Context, prepare func() error, send fun
 func (c *Conn) timeout() time.Duration {
 	return max(c.MinTimeout, 2*time.Duration(c.latency.Load()))
 }
+
+// jitter returns a random duration from half of d to d.
+func jitter(d time.Duration) time.Duration { return d - rand.N(d/2+1) }

@@ -3,8 +3,11 @@ package conn
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"reflect"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,17 +23,26 @@ import (
 //
 // The client's connection takes turns among all members that have accepted it, so a frozen one gets every third
 // request. Behind a load balancer it stays with one member, even if that has no leader. The connection may have other
-// users, and gRPC cannot be told to avoid a member. So when requests keep failing, a Conn opens a new connection to each
-// endpoint, and uses the first that reaches a leader. It returns to the client's connection when that works again.
+// users, and gRPC cannot be told to avoid a member. So when a request fails, a Conn checks its route with reads. If those
+// fail too, it connects to one endpoint after the other, until one reaches a leader or the route answers again. It
+// returns to the client's connection when that works again.
 
 const (
 	// searchPause is the least time between two searches that find nothing, for each endpoint.
 	searchPause = time.Second
 	// searchOverlap is how much longer than that a search waits for an answer, for slow name lookups and handshakes.
 	searchOverlap = 5 * time.Second
-	// probePause is the least time between two requests to a member without a leader.
-	probePause = 50 * time.Millisecond
-	// minStay is how long a new route is kept if it answers at all. In an overloaded cluster, each change
+	// probePause is the first pause between two reads at a member without a leader.
+	probePause = 100 * time.Millisecond
+	// headStart is the most time that an endpoint has before a search connects to the next too.
+	headStart = 300 * time.Millisecond
+	// spares is how many connections a search opens to a single endpoint that has not answered a handshake.
+	spares = 3
+	// A member may answer reads, and yet be unable to forward renewals. So a route is left after maxRelapses failures
+	// in a row that have each come within relapseTime of a successful check.
+	maxRelapses = 3
+	relapseTime = 2 * time.Second
+	// minStay is how long a new route is kept in spite of relapses. In an overloaded cluster, each change
 	// would otherwise lead to the next.
 	minStay = 10 * time.Second
 )
@@ -46,8 +58,12 @@ type route struct {
 	endpoint string
 	began    time.Time
 
-	answers   atomic.Int64 // number of requests that have succeeded
 	searching atomic.Bool
+
+	mu       sync.Mutex
+	checked  time.Time // when it last passed the check of a search
+	relapses int
+	relapsed bool // since checked
 }
 
 func newRoute(cc *grpc.ClientConn) *route {
@@ -70,41 +86,97 @@ func (c *Conn) unreachable() bool {
 	return cc == c.cli.ActiveConnection() && cc.GetState() == connectivity.TransientFailure
 }
 
-// search looks for a replacement for r in the background. A request has failed on r, and was sent when r had
-// this number of answers.
-func (c *Conn) search(r *route, answers int64) {
-	if r.ctx.Err() != nil || r.searching.Swap(true) {
+// suspect starts a search, since a request that was sent on r at this time has failed.
+func (c *Conn) suspect(r *route, sent time.Time) {
+	if sinceCheck, keep := r.fail(sent); sinceCheck {
+		c.search(r, keep)
+	}
+}
+
+// fail records the failure of a request. It reports whether that was sent since the last successful check, and
+// whether r may stay if it passes another.
+func (r *route) fail(sent time.Time) (sinceCheck, keep bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case sent.Before(r.checked):
+		return false, true
+	case sent.Sub(r.checked) > relapseTime:
+		r.relapses = 0
+	case !r.relapsed:
+		r.relapses, r.relapsed = r.relapses+1, true
+	}
+	return true, r.relapses < maxRelapses || time.Since(r.began) < minStay
+}
+
+// pass records a successful check.
+func (r *route) pass() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.checked, r.relapsed = time.Now(), false
+}
+
+// search looks for a replacement for r in the background. If keep is true, it stops as soon as r works.
+func (c *Conn) search(r *route, keep bool) {
+	if r.ctx.Err() != nil || c.open.Err() != nil || r.searching.Swap(true) {
 		return
+	}
+	var grace time.Duration // a short pause of the leader must cause no new connections
+	if keep && r.cc.GetState() == connectivity.Ready {
+		grace = c.timeout()
+	}
+	pause := time.Duration(len(c.cli.Endpoints())) * searchPause
+	next := time.Now().Add(pause)
+	trial, stop := r.bind(c.open)
+	time.AfterFunc(grace+pause+searchOverlap, stop)
+	if keep {
+		go func() {
+			if poll(trial, pause, func() bool { return c.works(trial, r) }) {
+				r.pass()
+				stop()
+			}
+		}()
 	}
 	go func() {
 		defer r.searching.Store(false)
-		if c.isKept(r, answers) {
-			return
-		}
-		endpoints := c.cli.Endpoints()
-		pause := time.Duration(len(endpoints)) * searchPause
-		for _, endpoint := range endpoints {
-			// The others get a head start. A member may answer reads, and yet be unable to forward renewals.
-			var delay time.Duration
-			if endpoint == r.endpoint && len(endpoints) > 1 {
-				delay = firstTimeout
+		wait := grace
+		for _, endpoint := range c.candidates(r) {
+			if !task.Sleep(trial, wait) {
+				return
 			}
-			time.AfterFunc(delay, func() { c.detour(r, endpoint, pause) })
+			go c.detour(trial, r, endpoint, pause)
+			wait = jitter(headStart)
 		}
-		task.Sleep(c.open, pause)
+		task.Sleep(trial, time.Until(next))
 	}()
 }
 
-// isKept reports whether r is younger than minStay, and has more answers by now or answers a read.
-func (c *Conn) isKept(r *route, answers int64) bool {
-	ctx, cancel := context.WithTimeout(c.open, c.timeout())
-	defer cancel()
-	return time.Since(r.began) < minStay && (r.answers.Load() > answers || c.reachesLeader(ctx, r))
+// candidates returns the endpoints in random order, so that a fleet spreads over the members. That of r comes last.
+func (c *Conn) candidates(r *route) []string {
+	endpoints := c.cli.Endpoints()
+	if len(endpoints) == 1 && r.cc.GetState() == connectivity.Connecting {
+		return slices.Repeat(endpoints, spares) // a load balancer may choose the dead member again
+	}
+	rand.Shuffle(len(endpoints), reflect.Swapper(endpoints))
+	if i := slices.Index(endpoints, r.endpoint); i >= 0 {
+		endpoints = append(slices.Delete(endpoints, i, i+1), r.endpoint)
+	}
+	return endpoints
 }
 
-// detour connects to endpoint. If that reaches a leader before any other, it replaces old. It asks again until the
+// poll calls ok with growing pauses, and reports whether it has returned true. No pause begins after limit.
+func poll(ctx context.Context, limit time.Duration, ok func() bool) bool {
+	for began := time.Now(); !ok(); {
+		if time.Since(began) > limit || !task.Sleep(ctx, jitter(max(probePause, time.Since(began)/4))) {
+			return false
+		}
+	}
+	return true
+}
+
+// detour connects to endpoint. If that reaches a leader before trial ends, it replaces old. It asks again until the
 // next search may begin, after pause.
-func (c *Conn) detour(old *route, endpoint string, pause time.Duration) {
+func (c *Conn) detour(trial context.Context, old *route, endpoint string, pause time.Duration) {
 	if c.open.Err() != nil || c.cli.Ctx().Err() != nil || old.ctx.Err() != nil {
 		return // even a canceled request makes gRPC connect
 	}
@@ -115,17 +187,12 @@ func (c *Conn) detour(old *route, endpoint string, pause time.Duration) {
 	if err != nil {
 		return
 	}
-	defer cc.Close()
+	context.AfterFunc(open, func() { cc.Close() })
 
 	r := newRoute(cc)
-	trial, stop := old.bind(open)
-	defer stop()
-	defer time.AfterFunc(pause+searchOverlap, stop).Stop()
 	// The first answer can come before gRPC reports the state Ready, without which stay would return at once.
-	for began := time.Now(); !c.reachesLeader(trial, r) || cc.GetState() != connectivity.Ready; {
-		if time.Since(began) > pause || !task.Sleep(trial, max(probePause, time.Since(began)/8)) {
-			return
-		}
+	if !poll(trial, pause, func() bool { return c.reachesLeader(trial, r) && cc.GetState() == connectivity.Ready }) {
+		return
 	}
 	if r.endpoint, r.began = endpoint, time.Now(); c.replace(old, r) {
 		home := newRoute(c.cli.ActiveConnection())
@@ -147,22 +214,36 @@ func (c *Conn) stay(ctx context.Context, r, home *route) {
 		pause, cancel := context.WithTimeout(ctx, c.ReturnInterval)
 		broken := r.cc.WaitForStateChange(pause, connectivity.Ready)
 		cancel()
-		if broken || ctx.Err() == nil && c.works(ctx, home) {
+		if broken || ctx.Err() != nil {
+			return
+		}
+		check, cancel := context.WithTimeout(ctx, c.timeout())
+		works := c.works(check, home)
+		cancel()
+		if works {
 			return
 		}
 	}
 }
 
-// works sends as many requests on home as it has members to take turns.
-func (c *Conn) works(ctx context.Context, home *route) bool {
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(c.cli.Endpoints()))*c.timeout())
-	defer cancel()
-	for range c.cli.Endpoints() {
-		if !c.reachesLeader(ctx, home) {
-			return false
-		}
+// works sends as many reads on r as it has members to take turns. It sends them at once, so that few other requests
+// take a turn in between.
+func (c *Conn) works(ctx context.Context, r *route) bool {
+	members := 1
+	if r.endpoint == "" {
+		members = max(1, len(c.cli.Endpoints()))
 	}
-	return true
+	var failed atomic.Bool
+	var wg sync.WaitGroup
+	for range members {
+		wg.Go(func() {
+			if !c.reachesLeader(ctx, r) {
+				failed.Store(true)
+			}
+		})
+	}
+	wg.Wait()
+	return !failed.Load()
 }
 
 // reachesLeader sends one read on r. A member checks its token only after a majority has confirmed the leader.
@@ -173,8 +254,7 @@ func (c *Conn) reachesLeader(ctx context.Context, r *route) bool {
 
 // dialEndpoint returns a new connection with the settings and the token of cli.
 //
-// It dials with a copy of cli, for two reasons. A connection logs in through the field Auth of its client, which
-// would ask the member that has failed. And Dial reads the endpoints without their mutex.
+// It dials with a copy of cli, since Dial reads the endpoints without their mutex.
 func dialEndpoint(cli *clientv3.Client, endpoint string) (*grpc.ClientConn, error) {
 	own := new(clientv3.Client)
 	withFixedEndpoints(cli, func() { reflect.ValueOf(own).Elem().Set(reflect.ValueOf(cli).Elem()) })
@@ -183,27 +263,15 @@ func dialEndpoint(cli *clientv3.Client, endpoint string) (*grpc.ClientConn, erro
 	}
 	// The client takes the scheme of its first configured endpoint for all. Dial would take this one's, and might
 	// leave out TLS.
-	first, ok := firstConfigured(own)
-	if ok {
-		endpoint, ok = withScheme(endpoint, scheme(first))
+	configured := private[clientv3.Config](own, "cfg").Endpoints // SetEndpoints does not change them
+	if len(configured) == 0 {
+		return nil, errors.ErrUnsupported
 	}
+	endpoint, ok := withScheme(endpoint, scheme(configured[0]))
 	if !ok {
 		return nil, errors.ErrUnsupported
 	}
-	cc, err := own.Dial(endpoint)
-	if err == nil {
-		own.Auth = clientv3.NewAuthFromAuthClient(pb.NewAuthClient(cc), own)
-	}
-	return cc, err
-}
-
-// firstConfigured returns the first endpoint of the client's private Config, which SetEndpoints does not change.
-func firstConfigured(cli *clientv3.Client) (endpoint string, ok bool) {
-	config := reflect.ValueOf(cli).Elem().FieldByName("cfg")
-	if !config.IsValid() || config.Type() != reflect.TypeFor[clientv3.Config]() || config.FieldByName("Endpoints").Len() == 0 {
-		return "", false
-	}
-	return config.FieldByName("Endpoints").Index(0).String(), true
+	return own.Dial(endpoint)
 }
 
 // withScheme returns an endpoint with the same address and the scheme s, which may be empty. It changes only

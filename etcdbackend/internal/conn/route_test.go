@@ -16,55 +16,75 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
-// A change of the route fails all requests, so an overloaded cluster must not cause one after the other.
-func TestSlowRouteIsKept(t *testing.T) {
+// The members have paused for longer than the timeout of a request.
+func TestRouteThatAnswersAgainIsKept(t *testing.T) {
+	px := testbed.Etcd(t, 1).Servers()[0].Proxy(t)
+	c := open(t, px.Addr())
+	c.MinTimeout = time.Minute
+	grant(t, c)
+	r, sent := c.transport.route.Load(), time.Now()
+	px.Cut()
+	c.suspect(r, sent)
+	time.Sleep(probePause) // a search that does not wait would connect now
+	px.Heal()
+	expect.Within(15*time.Second, time.Millisecond)(t, "the search ends", func() bool { return !r.searching.Load() })
+	if n := px.Stats().Conns; n != 1 || r.ctx.Err() != nil {
+		t.Errorf("%d connections, and the route has the error %v; want the first to be kept", n, r.ctx.Err())
+	}
+	if again, _ := r.fail(sent); again {
+		t.Error("another request that has failed in the same pause causes another search")
+	}
+}
+
+// A member may answer reads and nothing else. But a change of the route fails all requests, so an overloaded
+// cluster must not cause one after the other.
+func TestRelapses(t *testing.T) {
 	for name, tc := range map[string]struct {
-		age                       time.Duration
-		answered, silent, replace bool
+		age, gap time.Duration
+		checks   int
+		keep     bool
 	}{
-		"new, and has answered others": {answered: true, silent: true},
-		"new, and answers a read":      {},
-		"new and silent":               {silent: true, replace: true},
-		"old":                          {age: minStay, answered: true, replace: true},
+		"in a row":  {age: minStay, checks: maxRelapses},
+		"too few":   {age: minStay, checks: maxRelapses - 1, keep: true},
+		"far apart": {age: minStay, checks: maxRelapses, gap: 2 * relapseTime, keep: true},
+		"new route": {checks: maxRelapses, keep: true},
 	} {
-		px := testbed.Etcd(t, 1).Servers()[0].Proxy(t)
-		c := open(t, px.Addr())
-		r := c.transport.route.Load()
-		r.began = time.Now().Add(-tc.age)
-		if tc.answered && !c.reachesLeader(bounded(t), r) {
-			t.Fatal("no answer")
+		r, keep := &route{began: time.Now().Add(-tc.age)}, true
+		for range tc.checks {
+			r.pass()
+			for range 10 { // requests that fail together count once
+				_, keep = r.fail(r.checked.Add(tc.gap))
+			}
 		}
-		if c.MinTimeout = minStay; tc.silent {
-			c.MinTimeout = time.Millisecond
-			px.Cut()
-		}
-		if c.isKept(r, 0) == tc.replace {
-			t.Errorf("%s: kept: %t", name, tc.replace)
+		if keep != tc.keep {
+			t.Errorf("%s: kept: %t", name, keep)
 		}
 	}
 }
 
 // The member that has failed may still be the first to answer a read.
 func TestSearchPrefersAnotherMember(t *testing.T) {
-	server := testbed.Etcd(t, 1).Servers()[0]
-	far := server.Proxy(t)
-	far.Delay(5 * time.Millisecond)
-	c := open(t, server.Addr())
-	c.cli.SetEndpoints(server.Addr(), far.Addr())
-	r := c.transport.route.Load()
-	r.endpoint = server.Addr()
-	began := time.Now()
-	if next := replaced(t, c, r); next.endpoint == r.endpoint && time.Since(began) < firstTimeout {
-		t.Error("the other member has had no head start")
+	c := offline(t)
+	c.cli.SetEndpoints("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3")
+	first := map[string]bool{}
+	for range 100 {
+		order := c.candidates(&route{endpoint: "127.0.0.1:2"})
+		if first[order[0]] = true; len(order) != 3 || order[2] != "127.0.0.1:2" {
+			t.Fatalf("order %v, want the failed member last", order)
+		}
+	}
+	if len(first) != 2 {
+		t.Errorf("all searches begin with %v", first)
 	}
 }
 
 // replaced returns the route that a search finds.
 func replaced(t *testing.T, c *Conn, r *route) *route {
 	t.Helper()
-	c.search(r, 0)
+	c.search(r, false)
 	select {
 	case <-r.ctx.Done():
 	case <-bounded(t).Done():
@@ -98,7 +118,7 @@ func TestLateDetourSendsNothing(t *testing.T) {
 			return errNotConnected
 		}))
 		end(c)
-		c.detour(c.transport.route.Load(), c.cli.Endpoints()[0], 0)
+		c.detour(t.Context(), c.transport.route.Load(), c.cli.Endpoints()[0], 0)
 	}
 }
 
@@ -111,7 +131,7 @@ func TestDetourWaitsUntilItIsReady(t *testing.T) {
 		return nil
 	}))
 	r := c.transport.route.Load()
-	c.detour(r, c.cli.Endpoints()[0], 0)
+	c.detour(t.Context(), r, c.cli.Endpoints()[0], 0)
 	if !answered.Load() {
 		t.Fatal("no request was sent")
 	}

@@ -111,13 +111,13 @@ func (wr *watcher) start(ctx context.Context, timeout time.Duration, key string,
 
 // retire makes later watches use a new stream.
 func (wr *watcher) retire(stream int64) {
-	if wr.transport.opening.Load() == 0 { // otherwise the stream waits for a login, as a new one would
+	if wr.transport.opening.Load() == 0 { // otherwise the stream waits for a connection, as a new one would
 		wr.stream.CompareAndSwap(stream, stream+1)
 	}
 }
 
 // stopLater leaves w open until stopLater is called for another watch. The client library closes a stream with its
-// last watch, and logs in again for the next. But it also keeps all events that nobody reads, so w ends after wr.keep.
+// last watch, and opens another for the next. But it also keeps all events that nobody reads, so w ends after wr.keep.
 //
 // A watch for a prefix does not replace an open one. Otherwise all recent waiters would get each event of a queue.
 func (wr *watcher) stopLater(w *watch) {

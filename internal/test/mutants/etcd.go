@@ -217,8 +217,8 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestOneAddressLeadsToMemberWithoutLeader",
 		edits: []edit{{
 			file: "etcdbackend/internal/conn/retry.go",
-			old:  `c.search(route, answers)`,
-			new:  `_ = answers`,
+			old:  `c.suspect(route, sent)`,
+			new:  `_ = route`,
 		}},
 	},
 	{

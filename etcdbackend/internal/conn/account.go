@@ -1,0 +1,94 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"slices"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/credentials"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+)
+
+// An account takes the logins away from a client with a password.
+//
+// Such a client logs in for each new stream. No option prevents that, and its fields cannot be changed while others
+// may use it. So a Conn sends everything through a second client, which has the same settings and shares the token,
+// but has no password.
+type account struct {
+	original, passwordless *clientv3.Client
+	token                  credentials.PerRPCCredentialsBundle
+	following              sync.Mutex // held by followEndpoints
+}
+
+// newAccount returns nil if cli has no password. It also does so if a later library lacks the private fields. That
+// library then logs in by itself, and TestNewStreamsReuseToken fails.
+func newAccount(cli *clientv3.Client) *account {
+	if cli.Username == "" || cli.Password == "" {
+		return nil
+	}
+	config, token := private[clientv3.Config](cli, "cfg"), private[credentials.PerRPCCredentialsBundle](cli, "authTokenBundle")
+	if token == nil {
+		return nil
+	}
+	config.Username, config.Password, config.Token = "", "", ""
+	config.AutoSyncInterval, config.RejectOldCluster = 0, false // they would send requests
+	config.Context, config.Logger = cli.Ctx(), cli.GetLogger()
+	config.DialOptions = append([]grpc.DialOption{grpc.WithPerRPCCredentials(token.PerRPCCredentials())}, config.DialOptions...)
+	passwordless, err := clientv3.New(config)
+	if err != nil {
+		return nil
+	}
+	context.AfterFunc(passwordless.Ctx(), func() { passwordless.ActiveConnection().Close() }) // when cli is closed
+	a := &account{original: cli, passwordless: passwordless, token: token}
+	a.followEndpoints()
+	return a
+}
+
+// private returns a private field of cli, or the zero value if there is none with this name and type.
+func private[T any](cli *clientv3.Client, name string) (value T) {
+	if field := reflect.ValueOf(cli).Elem().FieldByName(name); field.IsValid() && field.Type() == reflect.TypeFor[T]() {
+		value = *(*T)(field.Addr().UnsafePointer())
+	}
+	return value
+}
+
+// followEndpoints passes on what SetEndpoints or Sync has changed in the original client.
+func (a *account) followEndpoints() {
+	a.following.Lock()
+	defer a.following.Unlock()
+	if endpoints := a.original.Endpoints(); !slices.Equal(endpoints, a.passwordless.Endpoints()) {
+		a.passwordless.SetEndpoints(endpoints...)
+	}
+}
+
+// logIn sends the password on r, and stores the new token.
+func (a *account) logIn(ctx context.Context, t *transport, r *route) error {
+	reply, err := a.authenticate(ctx, t, r)
+	if err = rpctypes.Error(err); err != nil && !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+		return err
+	}
+	a.token.UpdateAuthToken(reply.GetToken())
+	return nil
+}
+
+func (a *account) authenticate(ctx context.Context, t *transport, r *route) (*pb.AuthenticateResponse, error) {
+	cli := a.original
+	// The program may have wrapped the field Auth, to supply the current password. That knows nothing of detours.
+	if r.endpoint == "" && reflect.TypeOf(cli.Auth) != reflect.TypeOf(a.passwordless.Auth) {
+		ctx, cancel := r.bind(ctx)
+		defer cancel()
+		reply, err := cli.Authenticate(ctx, cli.Username, cli.Password)
+		if err != nil && ctx.Err() != nil {
+			err = status.FromContextError(ctx.Err()).Err()
+		}
+		return (*pb.AuthenticateResponse)(reply), err
+	}
+	reply := new(pb.AuthenticateResponse)
+	return reply, t.invoke(ctx, r, pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{Name: cli.Username, Password: cli.Password}, reply)
+}

@@ -1,0 +1,135 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// This file decides when a Conn logs in.
+//
+// A login costs the server a bcrypt hash, which it finishes even if the client has given up. A few hundred at once
+// keep it from serving renewals. So a Conn logs in only when the server has refused its token. All callers wait for the
+// same login, which goes on without them.
+
+const (
+	// The pause between logins in a row doubles from minLoginPause to maxLoginPause.
+	minLoginPause = 100 * time.Millisecond
+	maxLoginPause = 4 * time.Second
+	// maxLoginTime ends a login that gets no answer although its route works.
+	maxLoginTime = 30 * time.Second
+)
+
+// logins is the state of a Conn's logins.
+type logins struct {
+	mu      sync.Mutex
+	running *login // or nil
+	last    login  // that has ended
+}
+
+type login struct {
+	pause time.Duration // after the previous login, without jitter
+	done  chan struct{}
+
+	// These are valid once done is closed.
+	ended time.Time
+	err   error
+	free  bool // it has failed before a server could compute the hash
+}
+
+// nextPause returns the pause between l and a login that is needed now.
+func (l login) nextPause() time.Duration {
+	memory := 2 * maxLoginPause
+	if l.err == nil {
+		memory = firstTimeout // a token that is refused so soon was of no use
+	}
+	switch {
+	case time.Since(l.ended) > memory:
+		return 0
+	case l.free:
+		return max(l.pause, minLoginPause)
+	}
+	return min(max(2*l.pause, minLoginPause), maxLoginPause)
+}
+
+// logIn waits for a new token, unless one has arrived since the refused request was sent.
+func (c *Conn) logIn(ctx context.Context, sent time.Time) error {
+	c.logins.mu.Lock()
+	last := c.logins.last
+	if last.err == nil && last.ended.After(sent) {
+		c.logins.mu.Unlock()
+		return nil
+	}
+	if c.logins.running == nil {
+		c.logins.running = &login{pause: last.nextPause(), done: make(chan struct{})}
+		go c.runLogin(c.logins.running, last.ended)
+	}
+	l := c.logins.running
+	c.logins.mu.Unlock()
+
+	select {
+	case <-l.done:
+		return l.err
+	case <-ctx.Done():
+		if l.pause > 0 && errors.Is(last.err, rpctypes.ErrAuthFailed) {
+			return last.err // the pause must not make a wrong password look like an outage
+		}
+		return ctx.Err()
+	}
+}
+
+func (c *Conn) runLogin(l *login, previous time.Time) {
+	defer close(l.done)
+	task.Sleep(c.open, jitter(l.pause)-time.Since(previous))
+	r := c.transport.route.Load()
+	err := c.sendLogin(r)
+	if Unanswered(err) {
+		c.search(r, true)
+	}
+	c.logins.mu.Lock()
+	defer c.logins.mu.Unlock()
+	l.ended, l.err, l.free = time.Now(), err, declined(err) || c.unreachable()
+	c.logins.running, c.logins.last = nil, *l
+}
+
+// sendLogin sends one login on r. A timeout cannot tell whether a login is slow or lost, but the reads of a
+// search can. If the search replaces r, the login fails.
+func (c *Conn) sendLogin(r *route) error {
+	ctx, cancel := context.WithTimeout(c.open, maxLoginTime)
+	defer cancel()
+	go func() {
+		for began := time.Now(); task.Sleep(ctx, max(c.timeout(), time.Since(began)/2)); {
+			c.search(r, true)
+		}
+	}()
+	return c.account.logIn(ctx, c.transport, r)
+}
+
+// firstLoginTimeout limits FirstLogin.
+const firstLoginTimeout = 4 * time.Second
+
+// FirstLogin gets a token for a client from NewClient, if that has a password.
+func (c *Conn) FirstLogin(ctx context.Context) error {
+	if c.account == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, firstLoginTimeout)
+	defer cancel()
+	var reason error
+	for {
+		switch err := c.logIn(ctx, time.Now()); {
+		case err != nil && ctx.Err() != nil:
+			return fmt.Errorf("no answer to the login: %w", withReason(ctx.Err(), reason))
+		case Unanswered(err):
+			reason = err
+		default:
+			return err
+		}
+	}
+}
