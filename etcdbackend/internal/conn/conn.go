@@ -54,6 +54,7 @@ type Conn struct {
 	leases     pb.LeaseClient
 	keepalives *keepalives
 	watcher    *watcher
+	searches   streak
 
 	latency atomic.Int64  // duration of the last answered request, a time.Duration; see timeout
 	term    atomic.Uint64 // Raft term in a recent reply; see Grant

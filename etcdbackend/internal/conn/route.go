@@ -3,9 +3,7 @@ package conn
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"reflect"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,8 +13,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
-
-	"example.com/distlock/internal/lib/core/task"
 )
 
 // This file leads requests around a member that is frozen or cut off.
@@ -28,16 +24,6 @@ import (
 // returns to the client's connection when that works again.
 
 const (
-	// searchPause is the least time between two searches that find nothing, for each endpoint.
-	searchPause = time.Second
-	// searchOverlap is how much longer than that a search waits for an answer, for slow name lookups and handshakes.
-	searchOverlap = 5 * time.Second
-	// probePause is the first pause between two reads at a member without a leader.
-	probePause = 100 * time.Millisecond
-	// headStart is the most time that an endpoint has before a search connects to the next too.
-	headStart = 300 * time.Millisecond
-	// spares is how many connections a search opens to a single endpoint that has not answered a handshake.
-	spares = 3
 	// A member may answer reads, and yet be unable to forward renewals. So a route is left after maxRelapses failures
 	// in a row that have each come within relapseTime of a successful check.
 	maxRelapses = 3
@@ -86,13 +72,6 @@ func (c *Conn) unreachable() bool {
 	return cc == c.cli.ActiveConnection() && cc.GetState() == connectivity.TransientFailure
 }
 
-// suspect starts a search, since a request that was sent on r at this time has failed.
-func (c *Conn) suspect(r *route, sent time.Time) {
-	if sinceCheck, keep := r.fail(sent); sinceCheck {
-		c.search(r, keep)
-	}
-}
-
 // fail records the failure of a request. It reports whether that was sent since the last successful check, and
 // whether r may stay if it passes another.
 func (r *route) fail(sent time.Time) (sinceCheck, keep bool) {
@@ -116,82 +95,17 @@ func (r *route) pass() {
 	r.checked, r.relapsed = time.Now(), false
 }
 
-// search looks for a replacement for r in the background. If keep is true, it stops as soon as r works.
-func (c *Conn) search(r *route, keep bool) {
-	if r.ctx.Err() != nil || c.open.Err() != nil || r.searching.Swap(true) {
-		return
-	}
-	var grace time.Duration // a short pause of the leader must cause no new connections
-	if keep && r.cc.GetState() == connectivity.Ready {
-		grace = c.timeout()
-	}
-	pause := time.Duration(len(c.cli.Endpoints())) * searchPause
-	next := time.Now().Add(pause)
-	trial, stop := r.bind(c.open)
-	time.AfterFunc(grace+pause+searchOverlap, stop)
-	if keep {
-		go func() {
-			if poll(trial, pause, func() bool { return c.works(trial, r) }) {
-				r.pass()
-				stop()
-			}
-		}()
-	}
-	go func() {
-		defer r.searching.Store(false)
-		wait := grace
-		for _, endpoint := range c.candidates(r) {
-			if !task.Sleep(trial, wait) {
-				return
-			}
-			go c.detour(trial, r, endpoint, pause)
-			wait = jitter(headStart)
-		}
-		task.Sleep(trial, time.Until(next))
-	}()
-}
-
-// candidates returns the endpoints in random order, so that a fleet spreads over the members. That of r comes last.
-func (c *Conn) candidates(r *route) []string {
-	endpoints := c.cli.Endpoints()
-	if len(endpoints) == 1 && r.cc.GetState() == connectivity.Connecting {
-		return slices.Repeat(endpoints, spares) // a load balancer may choose the dead member again
-	}
-	rand.Shuffle(len(endpoints), reflect.Swapper(endpoints))
-	if i := slices.Index(endpoints, r.endpoint); i >= 0 {
-		endpoints = append(slices.Delete(endpoints, i, i+1), r.endpoint)
-	}
-	return endpoints
-}
-
-// poll calls ok with growing pauses, and reports whether it has returned true. No pause begins after limit.
-func poll(ctx context.Context, limit time.Duration, ok func() bool) bool {
-	for began := time.Now(); !ok(); {
-		if time.Since(began) > limit || !task.Sleep(ctx, jitter(max(probePause, time.Since(began)/4))) {
-			return false
-		}
-	}
-	return true
-}
-
-// detour connects to endpoint. If that reaches a leader before trial ends, it replaces old. It asks again until the
-// next search may begin, after pause.
-func (c *Conn) detour(trial context.Context, old *route, endpoint string, pause time.Duration) {
-	if c.open.Err() != nil || c.cli.Ctx().Err() != nil || old.ctx.Err() != nil {
-		return // even a canceled request makes gRPC connect
-	}
+// detour replaces old with cc, a new connection to endpoint, if that reaches a leader before trial ends. It
+// closes cc when that is no longer needed.
+func (c *Conn) detour(trial context.Context, old *route, endpoint string, cc *grpc.ClientConn) {
 	open, cancel := context.WithCancel(c.open)
 	defer cancel()
 	defer context.AfterFunc(c.cli.Ctx(), cancel)()
-	cc, err := dialEndpoint(c.cli, endpoint)
-	if err != nil {
-		return
-	}
 	context.AfterFunc(open, func() { cc.Close() })
 
 	r := newRoute(cc)
 	// The first answer can come before gRPC reports the state Ready, without which stay would return at once.
-	if !poll(trial, pause, func() bool { return c.reachesLeader(trial, r) && cc.GetState() == connectivity.Ready }) {
+	if !poll(trial, func() bool { return c.reachesLeader(trial, r) && cc.GetState() == connectivity.Ready }) {
 		return
 	}
 	if r.endpoint, r.began = endpoint, time.Now(); c.replace(old, r) {

@@ -30,7 +30,7 @@ func TestRouteThatAnswersAgainIsKept(t *testing.T) {
 	c.suspect(r, sent)
 	time.Sleep(probePause) // a search that does not wait would connect now
 	px.Heal()
-	expect.Within(15*time.Second, time.Millisecond)(t, "the search ends", func() bool { return !r.searching.Load() })
+	awaitSearch(t, r)
 	if n := px.Stats().Conns; n != 1 || r.ctx.Err() != nil {
 		t.Errorf("%d connections, and the route has the error %v; want the first to be kept", n, r.ctx.Err())
 	}
@@ -81,6 +81,31 @@ func TestSearchPrefersAnotherMember(t *testing.T) {
 	}
 }
 
+func TestSearchesInARowSlowDown(t *testing.T) {
+	c := online(t)
+	c.MinTimeout = 20 * time.Millisecond
+	grant(t, c)
+	for n := range maxStreak + 2 {
+		r, began := c.transport.route.Load(), time.Now()
+		replaced(t, c, r)
+		if took, least := time.Since(began), c.MinTimeout<<min(n, maxStreak); took < least {
+			t.Errorf("search %d has taken %v, want at least %v", n, took, least)
+		}
+		awaitSearch(t, r)
+	}
+	if n := c.searches.count(); n != maxStreak {
+		t.Errorf("a streak of %d, want %d", n, maxStreak)
+	}
+	if c.searches.last = time.Now().Add(-2 * minStay); c.searches.count() != 0 {
+		t.Error("old searches still count")
+	}
+}
+
+func awaitSearch(t *testing.T, r *route) {
+	t.Helper()
+	expect.Within(15*time.Second, time.Millisecond)(t, "the search ends", func() bool { return !r.searching.Load() })
+}
+
 // replaced returns the route that a search finds.
 func replaced(t *testing.T, c *Conn, r *route) *route {
 	t.Helper()
@@ -117,8 +142,9 @@ func TestLateDetourSendsNothing(t *testing.T) {
 			t.Errorf("a request was sent after the end of the %s", name)
 			return errNotConnected
 		}))
+		c.cli.SetEndpoints("127.0.0.1:1", "127.0.0.1:2") // the gap gives a detour the time to send
 		end(c)
-		c.detour(t.Context(), c.transport.route.Load(), c.cli.Endpoints()[0], 0)
+		c.tryEndpoints(c.open, c.transport.route.Load(), time.Second)
 	}
 }
 
@@ -131,7 +157,13 @@ func TestDetourWaitsUntilItIsReady(t *testing.T) {
 		return nil
 	}))
 	r := c.transport.route.Load()
-	c.detour(t.Context(), r, c.cli.Endpoints()[0], 0)
+	cc, err := dialEndpoint(c.cli, "127.0.0.1:1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	trial, cancel := context.WithTimeout(t.Context(), probePause)
+	defer cancel()
+	c.detour(trial, r, "127.0.0.1:1", cc)
 	if !answered.Load() {
 		t.Fatal("no request was sent")
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"time"
 
 	"example.com/distlock"
 )
@@ -35,7 +34,7 @@ func TestZooKeeperNewClientsWithMemberOff(t *testing.T) {
 
 // checkFirstCalls makes the leader fall silent for good. After the election, it starts Clients as cron would.
 func (q quorum) checkFirstCalls(t *testing.T, url string) {
-	const clients, interval = 60, 250 * time.Millisecond
+	const machines, runs = 3, 15
 	firstCall := func(name string) error {
 		c, err := distlock.Open(t.Context(), url)
 		if err != nil {
@@ -48,16 +47,18 @@ func (q quorum) checkFirstCalls(t *testing.T, url string) {
 		}
 		return lock.Unlock()
 	}
+	eventually(t, "the new cluster serves a call", func() bool { return firstCall("job") == nil })
 	old := q.cluster.Leader(t)
 	old.Pause(t)
 	defer old.Resume(t)
 	q.cluster.NextLeader(t, old)
 	var wg sync.WaitGroup
-	for i := range clients {
-		time.Sleep(interval)
+	for i := range machines {
 		wg.Go(func() {
-			if err := firstCall(fmt.Sprint("job-", i)); err != nil {
-				t.Errorf("Client %d: %v", i, err)
+			for run := range runs {
+				if err := firstCall(fmt.Sprint("job-", i, "-", run)); err != nil {
+					t.Errorf("run %d: %v", run, err)
+				}
 			}
 		})
 	}

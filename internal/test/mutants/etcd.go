@@ -231,4 +231,44 @@ var etcd = []mutant{
 			new:  `max(before, after)`,
 		}},
 	},
+	{
+		name: "etcd/login-for-each-stream",
+		bug:  "Each new stream costs a login.",
+		pkg:  "./etcdbackend", test: "TestNewStreamsReuseToken",
+		edits: []edit{{
+			file: "etcdbackend/internal/conn/conn.go",
+			old:  `c.cli = c.account.passwordless`,
+			new:  `c.cli = c.account.original`,
+		}},
+	},
+	{
+		name: "etcd/login-for-each-caller",
+		bug:  "Each caller whose token is refused logs in.",
+		pkg:  "./etcdbackend", test: "TestSlowLogin",
+		edits: []edit{{
+			file: "etcdbackend/internal/conn/login.go",
+			old:  `c.logins.running == nil`,
+			new:  `true`,
+		}},
+	},
+	{
+		name: "etcd/logins-without-pause",
+		bug:  "A wrong password is sent again at once.",
+		pkg:  "./etcdbackend", test: "TestLoginWithOldPassword",
+		edits: []edit{{
+			file: "etcdbackend/internal/conn/login.go",
+			old:  `jitter(l.pause)-`,
+			new:  `-`,
+		}},
+	},
+	{
+		name: "etcd/search-at-once",
+		bug:  "A short pause of the leader makes each Client open new connections.",
+		pkg:  "./etcdbackend/internal/conn", test: "TestRouteThatAnswersAgainIsKept",
+		edits: []edit{{
+			file: "etcdbackend/internal/conn/search.go",
+			old:  `task.Sleep(trial, grace)`,
+			new:  `task.Sleep(trial, 0)`,
+		}},
+	},
 }

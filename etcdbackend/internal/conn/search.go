@@ -1,0 +1,142 @@
+package conn
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// This file decides when a Conn opens connections for a new route.
+//
+// Suppose that the leader freezes just as a request is sent. At 0.5 s the request times out, and a search sends reads on
+// the present route. If the leader is back by 1 s, that is all. Otherwise the search connects to a random member. If that
+// is the frozen one, the next follows by 1.3 s. After the election, the first that answers becomes the route.
+
+const (
+	// searchPause is the least time between two searches that find nothing, for each endpoint.
+	searchPause = time.Second
+	// searchOverlap is how much longer than that a search waits for an answer, for slow name lookups and handshakes.
+	searchOverlap = 5 * time.Second
+	// probePause is the first pause between two reads at a member without a leader.
+	probePause = 100 * time.Millisecond
+	// headStart is how long an endpoint has for its handshake before a search connects to the next too.
+	headStart = 300 * time.Millisecond
+	// spares is how many connections a search opens to a single endpoint that has not answered a handshake.
+	spares = 3
+)
+
+// suspect starts a search, since a request that was sent on r at this time has failed.
+func (c *Conn) suspect(r *route, sent time.Time) {
+	if sinceCheck, keep := r.fail(sent); sinceCheck {
+		c.search(r, keep)
+	}
+}
+
+// search looks for a replacement for r in the background. If keep is true, it stops as soon as r works.
+func (c *Conn) search(r *route, keep bool) {
+	if r.ctx.Err() != nil || c.open.Err() != nil || r.searching.Swap(true) {
+		return
+	}
+	endpoints := len(c.cli.Endpoints())
+	pause := time.Duration(endpoints) * searchPause
+	next := time.Now().Add(pause)
+	var grace time.Duration // a short pause of the leader must cause no new connections
+	slowdown := 0
+	if r.cc.GetState() == connectivity.Ready {
+		slowdown = c.searches.count()
+		grace = max(c.timeout(), c.MinTimeout<<slowdown)
+	}
+	trial, stop := r.bind(c.open)
+	time.AfterFunc(grace+pause+searchOverlap, stop)
+	if keep {
+		go func() {
+			if poll(trial, func() bool { return c.works(trial, r) }) {
+				r.pass()
+				stop()
+			}
+		}()
+	}
+	go func() {
+		defer r.searching.Store(false)
+		if !task.Sleep(trial, grace) {
+			return
+		}
+		c.tryEndpoints(trial, r, headStart<<slowdown)
+		task.Sleep(trial, time.Until(next))
+		if endpoints > 1 || trial.Err() != nil { // behind a load balancer, finding nothing may just be bad luck
+			c.searches.add()
+		}
+	}()
+}
+
+// tryEndpoints begins one detour after the other, until trial ends.
+func (c *Conn) tryEndpoints(trial context.Context, old *route, gap time.Duration) {
+	var previous *grpc.ClientConn
+	for _, endpoint := range c.candidates(old) {
+		if previous != nil && task.Sleep(trial, jitter(gap)) && previous.GetState() == connectivity.Ready {
+			task.Sleep(trial, jitter(searchPause)) // that member is alive, and probably waits for an election
+		}
+		if trial.Err() != nil || c.cli.Ctx().Err() != nil || old.ctx.Err() != nil {
+			return // even a canceled request makes gRPC connect
+		}
+		if cc, err := dialEndpoint(c.cli, endpoint); err == nil {
+			previous = cc
+			go c.detour(trial, old, endpoint, cc)
+		}
+	}
+}
+
+// A streak counts the searches that have opened connections, up to maxStreak. Each doubles the waits of the next,
+// since new connections only add to the work of a cluster that is slow. It ends after minStay without one.
+type streak struct {
+	mu   sync.Mutex
+	n    int
+	last time.Time
+}
+
+const maxStreak = 3
+
+func (s *streak) count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.last) > minStay {
+		s.n = 0
+	}
+	return s.n
+}
+
+func (s *streak) add() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.n, s.last = min(s.n+1, maxStreak), time.Now()
+}
+
+// candidates returns the endpoints in random order, so that a fleet spreads over the members. That of r comes last.
+func (c *Conn) candidates(r *route) []string {
+	endpoints := c.cli.Endpoints()
+	if len(endpoints) == 1 && r.cc.GetState() == connectivity.Connecting {
+		return slices.Repeat(endpoints, spares) // a load balancer may choose the dead member again
+	}
+	rand.Shuffle(len(endpoints), func(i, j int) { endpoints[i], endpoints[j] = endpoints[j], endpoints[i] })
+	if i := slices.Index(endpoints, r.endpoint); i >= 0 {
+		endpoints = append(slices.Delete(endpoints, i, i+1), r.endpoint)
+	}
+	return endpoints
+}
+
+// poll calls ok with growing pauses until it returns true. It returns false if ctx ends first.
+func poll(ctx context.Context, ok func() bool) bool {
+	for began := time.Now(); !ok(); {
+		if !task.Sleep(ctx, jitter(max(probePause, time.Since(began)/4))) {
+			return false
+		}
+	}
+	return true
+}
