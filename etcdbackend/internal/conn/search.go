@@ -28,7 +28,7 @@ const (
 	probePause = 100 * time.Millisecond
 	// headStart is how long an endpoint has for its handshake before a search connects to the next too.
 	headStart = 300 * time.Millisecond
-	// spares is how many connections a search opens to a single endpoint that has not answered a handshake.
+	// spares is how many connections a search may open to a single endpoint, unless that refuses them.
 	spares = 3
 )
 
@@ -44,8 +44,7 @@ func (c *Conn) search(r *route, keep bool) {
 	if r.ctx.Err() != nil || c.open.Err() != nil || r.searching.Swap(true) {
 		return
 	}
-	endpoints := len(c.cli.Endpoints())
-	pause := time.Duration(endpoints) * searchPause
+	pause := time.Duration(len(c.cli.Endpoints())) * searchPause
 	next := time.Now().Add(pause)
 	var grace time.Duration // a short pause of the leader must cause no new connections
 	slowdown := 0
@@ -70,9 +69,7 @@ func (c *Conn) search(r *route, keep bool) {
 		}
 		c.tryEndpoints(trial, r, headStart<<slowdown)
 		task.Sleep(trial, time.Until(next))
-		if endpoints > 1 || trial.Err() != nil { // behind a load balancer, finding nothing may just be bad luck
-			c.searches.add()
-		}
+		c.searches.add()
 	}()
 }
 
@@ -121,7 +118,7 @@ func (s *streak) add() {
 // candidates returns the endpoints in random order, so that a fleet spreads over the members. That of r comes last.
 func (c *Conn) candidates(r *route) []string {
 	endpoints := c.cli.Endpoints()
-	if len(endpoints) == 1 && r.cc.GetState() == connectivity.Connecting {
+	if len(endpoints) == 1 && r.cc.GetState() != connectivity.TransientFailure {
 		return slices.Repeat(endpoints, spares) // a load balancer may choose the dead member again
 	}
 	rand.Shuffle(len(endpoints), func(i, j int) { endpoints[i], endpoints[j] = endpoints[j], endpoints[i] })
