@@ -50,7 +50,7 @@ func (c *Conn) search(r *route, keep bool) {
 	slowdown := 0
 	if r.cc.GetState() == connectivity.Ready {
 		slowdown = c.searches.count()
-		grace = max(c.timeout(), c.MinTimeout<<slowdown)
+		grace = min(max(c.timeout(), c.MinTimeout<<slowdown), c.MinTimeout<<maxStreak)
 	}
 	trial, stop := r.bind(c.open)
 	time.AfterFunc(grace+pause+searchOverlap, stop)
