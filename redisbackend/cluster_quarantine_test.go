@@ -43,6 +43,7 @@ func TestShortLivedClientBeginsWholeQuarantine(t *testing.T) {
 				if p.Set(ctx, layout.Server(bucket), ids[shard]+" 0", 0); replaced(bucket) {
 					p.Set(ctx, layout.Server(bucket), former, 0)
 				}
+				p.Del(ctx, layout.Sweep(bucket))
 			}
 			return err
 		})
@@ -81,6 +82,16 @@ func TestShortLivedClientBeginsWholeQuarantine(t *testing.T) {
 		expect.NoError(t, b.Close(context.Background()))
 		return err
 	}
+
+	t.Run("each primary has one claim", func(t *testing.T) {
+		n, claims := k.open(layout.Prefix), make(map[string]bool)
+		for bucket := range redisnode.Buckets {
+			claim := layout.Sweep(n.firstBucket(ctx, bucket))
+			if claims[claim] = true; shardOf(claim) != shardOf(layout.Server(bucket)) || len(claims) > len(k.nodes) {
+				t.Fatalf("bucket %d has the claim %s, one of %d", bucket, claim, len(claims))
+			}
+		}
+	})
 
 	// A job waits only for a second, which a busy machine can exceed. So each part may take several tries.
 	name := nameOff(shardOf(layout.Server(0)))

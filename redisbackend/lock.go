@@ -94,7 +94,7 @@ func (l *lock) refused(ctx context.Context, err error) error {
 	if other, ok := errors.AsType[limitError](err); ok {
 		return cmp.Or(share.Check(l.limit(), int(other)), redisconn.Unexpected(int64(other)))
 	}
-	return l.b.noticeQuarantine(ctx, err)
+	return l.b.noticeQuarantine(ctx, l.Name, err)
 }
 
 // Renew implements driver.Lock.

@@ -83,19 +83,30 @@ func (w *takeoverWait) retry(ctx context.Context, l *lock, err error) bool {
 
 // noticeQuarantine adds the server's address to err if it is the refusal of a quarantine. If that has just
 // begun, it begins in the other buckets too. noticeQuarantine waits for that, since a program may exit at the error.
-func (b *backend) noticeQuarantine(ctx context.Context, err error) error {
+func (b *backend) noticeQuarantine(ctx context.Context, name string, err error) error {
 	q, inQuarantine := errors.AsType[*redisnode.QuarantineError](err)
 	if inQuarantine && q.Began {
 		limit := observeTime
 		if end, ok := ctx.Deadline(); ok {
 			limit = min(limit, time.Until(end)/2) // the caller must get this error, and no timeout
 		}
-		b.starter.Start(func(f func()) { waitFor(ctx, limit, f) }, b.conn.Run, b.layout)
+		b.starter.StartShard(func(f func()) { waitFor(ctx, limit, f) }, b.conn.Run, b.layout, b.firstBucket(ctx, redisnode.Bucket(name)))
 	}
 	if _, takeover := errors.AsType[*takeoverError](err); inQuarantine || takeover {
 		return b.conn.At(err)
 	}
 	return err
+}
+
+// firstBucket returns the first bucket of the primary that has this bucket.
+func (b *backend) firstBucket(ctx context.Context, bucket int) int {
+	primary := b.conn.Primary(ctx, b.layout.Server(bucket))
+	for first := range bucket {
+		if b.conn.Primary(ctx, b.layout.Server(first)) == primary {
+			return first
+		}
+	}
+	return bucket
 }
 
 // observeTime limits the wait for a quarantine to begin in all buckets, since a shard may be silent.
@@ -111,7 +122,7 @@ func (b *backend) observeShards() {
 	for bucket := range redisnode.Buckets {
 		if primary := b.conn.Primary(ctx, b.layout.Server(bucket)); primary != nil && !seen[primary] {
 			seen[primary] = true
-			shards.Go(func() { _ = redisnode.Observe(ctx, b.conn.Run, b.layout, bucket) })
+			shards.Go(func() { _ = redisnode.ObserveShard(ctx, b.conn.Run, b.layout, bucket, bucket) })
 		}
 	}
 	shards.Wait()

@@ -73,6 +73,9 @@ func (l Layout) Clock(name string) string { return l.key(name, "clock", "") }
 // Server returns the key in which a bucket records its server, for a Quarantine.
 func (l Layout) Server(bucket int) string { return l.keyIn(bucket, "server", "") }
 
+// Sweep returns the key with which a client claims the sweep of the primary whose first bucket this is.
+func (l Layout) Sweep(bucket int) string { return l.keyIn(bucket, "sweep", "") }
+
 // Dead returns the key of the owner's tombstone. While the key exists, late requests of the
 // owner cannot acquire the lock.
 func (l Layout) Dead(name, owner string) string { return l.key(name, "dead:", owner) }

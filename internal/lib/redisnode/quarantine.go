@@ -1,10 +1,8 @@
 package redisnode
 
 import (
-	"context"
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"example.com/distlock/driver"
@@ -19,8 +17,6 @@ var (
 	QuarantineSource = lua("quarantine.lua")
 	// TakeoverSource defines the Lua functions with which an old primary keeps expired locks closed.
 	TakeoverSource = lua("takeover.lua")
-
-	observeScript = redisconn.NewScript(QuarantineSource + lua("observe.lua"))
 )
 
 // A Quarantine is the time for which a server that may have lost writes grants no locks. Zero
@@ -88,48 +84,4 @@ func ParseQuarantine(reply []any) *QuarantineError {
 		return nil
 	}
 	return &QuarantineError{Left: redisconn.TimeLeft(left), Began: began == 1}
-}
-
-// Observe shows a server the record of one of its buckets. If a quarantine begins there, Observe
-// calls beginQuarantine. For a visitor, it does nothing.
-func Observe(ctx context.Context, run redisconn.Runner, l Layout, bucket int) error {
-	if l.Visitor {
-		return nil
-	}
-	began, err := run(ctx, redisconn.Call{Script: observeScript, Keys: []string{l.Server(bucket)}})[0].Count()
-	switch {
-	case redisconn.WrongType(err):
-		return Conflict(l.Server(bucket))
-	case redisconn.Permanent(err):
-		return redisconn.Permanentf("Options.Quarantine needs INFO replication in scripts: %w", err)
-	case began > 0:
-		beginQuarantine(ctx, run, l)
-	}
-	return err
-}
-
-// A QuarantineStarter calls beginQuarantine in the background. After a restart, each of many concurrent calls
-// may be the first in its bucket, so it runs only one at a time.
-type QuarantineStarter struct{ running atomic.Bool }
-
-// Start calls beginQuarantine in a goroutine from start, unless a call is running.
-func (b *QuarantineStarter) Start(start func(func()), run redisconn.Runner, l Layout) {
-	if b.running.CompareAndSwap(false, true) {
-		start(func() {
-			defer b.running.Store(false)
-			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-			defer cancel()
-			beginQuarantine(ctx, run, l)
-		})
-	}
-}
-
-// beginQuarantine begins the quarantine in all buckets that need one. Otherwise each would begin
-// with its next lock, which may be days later. That is safe, so errors do not matter.
-func beginQuarantine(ctx context.Context, run redisconn.Runner, l Layout) {
-	calls := make([]redisconn.Call, Buckets)
-	for b := range calls {
-		calls[b] = redisconn.Call{Script: observeScript, Keys: []string{l.Server(b)}}
-	}
-	run(ctx, calls...)
 }
