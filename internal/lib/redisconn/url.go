@@ -115,7 +115,12 @@ func NewClusterClient(u *serverurl.URL) (*redis.ClusterClient, error) {
 	o.Addrs = slices.Clone(u.Hosts)
 	o.CredentialsProviderContext, o.TLSConfig = s.CredentialsProviderContext, s.TLSConfig
 	o.Dialer, o.DialTimeout, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, true
-	o.NewClient = func(node *redis.Options) *redis.Client { return newPooledClient(u, node) }
+	o.DisableRoutingPolicies = true // or the first command would wait for COMMAND from a random node, even a dead one
+	o.NewClient = func(node *redis.Options) *redis.Client {
+		c := newPooledClient(u, node)
+		c.AddHook(askOnceHook{node.Addr})
+		return c
+	}
 	return redis.NewClusterClient(o), nil
 }
 

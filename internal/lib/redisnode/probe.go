@@ -43,7 +43,7 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 	cluster, isCluster := c.(*redis.ClusterClient)
 	primary := c
 	if isCluster {
-		node, err := cluster.MasterForKey(ctx, l.Version())
+		node, err := redisconn.PrimaryOf(ctx, cluster, l.Version())
 		if err != nil {
 			return r, l.advise(err, r.Version, isCluster, more)
 		}

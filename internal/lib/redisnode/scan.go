@@ -63,15 +63,11 @@ func (s *Scan) Next(ctx context.Context) (keys []string, more bool, err error) {
 }
 
 func (s *Scan) findShards(ctx context.Context) ([]*shard, error) {
-	cluster, ok := s.c.(interface { // a ClusterClient, or a type that embeds one
-		ForEachMaster(context.Context, func(context.Context, *redis.Client) error) error
-		MasterForKey(context.Context, string) (*redis.Client, error)
-	})
+	cluster, ok := s.c.(redisconn.Cluster)
 	if !ok {
 		return []*shard{{c: s.c, cursor: firstCursor}}, nil
 	}
-	// Unlike ReloadState, ForEachMaster waits until the slots are reloaded.
-	if err := cluster.ForEachMaster(ctx, func(context.Context, *redis.Client) error { return nil }); err != nil {
+	if _, err := redisconn.Primaries(ctx, cluster); err != nil { // to reload the slots
 		return nil, err
 	}
 	var shards []*shard

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/redistools"
 )
@@ -17,8 +17,10 @@ import (
 // examineCluster examines all primaries and replicas of a Cluster.
 func (a *Auditor) examineCluster(ctx context.Context, ttl time.Duration) (dep deployment) {
 	c := a.Conn.Client.(*redis.ClusterClient)
-	primaries, err1 := clusterNodes(ctx, c.ForEachMaster)
-	replicas, err2 := clusterNodes(ctx, c.ForEachSlave)
+	lookup, cancel := context.WithTimeout(ctx, 2*admin.AnswerTimeout)
+	defer cancel()
+	primaries, err1 := redisconn.Primaries(lookup, c)
+	replicas, err2 := redisconn.Replicas(lookup, c)
 	if err := cmp.Or(err1, err2); err != nil {
 		dep.add(admin.Failure.Unusable("servers", a.Conn.String(), err))
 		return dep
@@ -81,19 +83,4 @@ func (dep *deployment) auditNodeTimeout(ttl time.Duration) []admin.Finding {
 		dep.overlap, dep.outage = max(dep.overlap, timeout), max(dep.outage, nodeTimeout.outage(timeout))
 		return []admin.Finding{nodeTimeout.audit(timeout, ttl)}
 	})
-}
-
-// clusterNodes returns the nodes that forEach visits, ordered by address.
-func clusterNodes(ctx context.Context, forEach func(context.Context, func(context.Context, *redis.Client) error) error) (nodes []*redis.Client, err error) {
-	ctx, cancel := context.WithTimeout(ctx, admin.AnswerTimeout)
-	defer cancel()
-	var mu sync.Mutex
-	err = forEach(ctx, func(_ context.Context, node *redis.Client) error {
-		mu.Lock()
-		defer mu.Unlock()
-		nodes = append(nodes, node)
-		return nil
-	})
-	slices.SortFunc(nodes, func(a, b *redis.Client) int { return cmp.Compare(a.Options().Addr, b.Options().Addr) })
-	return nodes, err
 }

@@ -1,0 +1,56 @@
+package redisbackend
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/test/expect"
+)
+
+// The URL lists machines that the Cluster has long replaced, and that drop all packets.
+func TestNewClientsPassOverDeadNodes(t *testing.T) {
+	t.Parallel()
+	const dead1, dead2 = "127.0.0.1:1", "127.0.0.1:2" // the dialer keeps requests from them
+	url := fmt.Sprintf("redis+cluster://%s,%s,%s?dial_timeout=1h", dead1, dead2, newCluster(t).addrs[0])
+	ctx, cancel := context.WithTimeout(t.Context(), maxWait)
+	defer cancel()
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	for i := range 30 {
+		var dropped atomic.Int32
+		u, err := serverurl.Parse(url)
+		expect.NoError(t, err)
+		u.Dial = func(dial context.Context, network, addr string) (net.Conn, error) {
+			if addr != dead1 && addr != dead2 {
+				return new(net.Dialer).DialContext(dial, network, addr)
+			}
+			dropped.Add(1)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		b, err := driverFor(u)
+		expect.NoError(t, err)
+		clients.Go(func() {
+			defer b.Close(ctx)
+			if err := b.Check(ctx); err != nil {
+				t.Errorf("Check: %v", err)
+				return
+			}
+			// Unlike a lock, this command reloads no slots if a busy machine delays it.
+			if err := b.conn.Client.Del(ctx, b.layout.Probe()).Err(); err != nil || dropped.Load() > 2 {
+				t.Errorf("the first command has the error %v, after %d dials to 2 dead nodes", err, dropped.Load())
+			}
+			if _, err := b.NewLock(request(fmt.Sprint("job", i))).Acquire(ctx); err != nil {
+				t.Errorf("Acquire: %v", err)
+			}
+			if _, _, err := b.Locks("")(ctx); err != nil {
+				t.Errorf("list: %v", err)
+			}
+		})
+	}
+}
