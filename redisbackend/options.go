@@ -104,6 +104,7 @@ func newBackend(c redis.UniversalClient, o *Options) (*backend, error) {
 	}
 	ack := conn.Ack{N: opt.ReplicaAck.N, Timeout: opt.ReplicaAck.Timeout, Channel: layout.Prefix + ":ack"}
 	b := &backend{conn: conn.New(c, ack), opt: opt, quarantine: quarantine, layout: layout, id: rand.Text(), warn: func(error) {}}
+	b.conn.ProbeKey = layout.Probe()
 	b.monitor = newMonitor(b)
 	return b, nil
 }

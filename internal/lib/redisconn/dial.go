@@ -12,6 +12,12 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
+// NoNetwork makes the dialer of a URL's client return ErrNotDialed. That of a Sentinel client first asks for the primary.
+const NoNetwork = "none"
+
+// ErrNotDialed is the result of a dial on NoNetwork.
+var ErrNotDialed = errors.New("no connection is needed")
+
 // newDialer returns a dialer with the timeout and the TLS settings of o, and with the certificates that the files of u have
 // at each call.
 func newDialer(u serverurl.URL, o *redis.Options) func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -20,6 +26,9 @@ func newDialer(u serverurl.URL, o *redis.Options) func(ctx context.Context, netw
 		u.Dial, u.Tap = redis.NewDialer(&redis.Options{DialTimeout: timeout}), nil
 	}
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		if network == NoNetwork {
+			return nil, ErrNotDialed
+		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		conn, err := u.Dial(ctx, network, address)

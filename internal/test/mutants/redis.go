@@ -280,4 +280,44 @@ var redis = []mutant{
 			new:  `r.replies[min(i, len(r.replies)-1)+removed*0]`,
 		}},
 	},
+	{
+		name: "redis/every-client-sweeps",
+		bug:  "After a failover, each client begins the quarantine in all buckets.",
+		pkg:  "./redisbackend", test: "TestOneSweepForAllClients",
+		edits: []edit{{
+			file: "internal/lib/redisnode/sweep.go",
+			old:  `err == nil && won == 0`,
+			new:  `err == nil && won < 0`,
+		}},
+	},
+	{
+		name: "redis/stays-with-stopped-primary",
+		bug:  "The client stays with an old primary that says NOREPLICAS.",
+		pkg:  "./redisbackend/internal/conn", test: "TestPrimaryThatRefusesWrites",
+		edits: []edit{{
+			file: "redisbackend/internal/conn/errors.go",
+			old:  `if redisconn.WritesStopped(err) {`,
+			new:  `if false {`,
+		}},
+	},
+	{
+		name: "redis/search-without-backoff",
+		bug:  "A primary without replicas gets new connections every second.",
+		pkg:  "./redisbackend/internal/conn", test: "TestSearchBacksOffAndForgets",
+		edits: []edit{{
+			file: "redisbackend/internal/conn/search.go",
+			old:  `pause *= 3`,
+			new:  `pause *= 1`,
+		}},
+	},
+	{
+		name: "redis/waits-for-dead-node",
+		bug:  "A new client of a Cluster waits for the slots from a dead node.",
+		pkg:  "./redisbackend", test: "TestNewClientsPassOverDeadNodes",
+		edits: []edit{{
+			file: "internal/lib/redisconn/slots.go",
+			old:  `maxLookups = 10`,
+			new:  `maxLookups = 1`,
+		}},
+	},
 }

@@ -27,8 +27,7 @@ type shards struct {
 	mu       sync.Mutex
 	batchers map[*redis.Client]shardBatcher // for each primary, so that a silent one delays no other
 
-	reloading  sync.Mutex // guards lastReload
-	lastReload time.Time
+	reloads search
 
 	standalone, plainChannels atomic.Bool // see Topology
 }
@@ -41,8 +40,11 @@ type shardBatcher struct {
 
 const (
 	// overdue is how long a request may take before shards looks for a new primary. It is also the
-	// time between two such looks.
+	// first pause between two such looks.
 	overdue = 200 * time.Millisecond
+
+	// maxReloadPause is how late a request may learn of a new primary.
+	maxReloadPause = time.Second
 
 	// reloadTimeout is short, since go-redis 9.24 lets all looks wait for one that has asked a silent node.
 	reloadTimeout = 2 * time.Second
@@ -51,6 +53,11 @@ const (
 func newShards(c *redis.ClusterClient, newBatcher func() *batcher) *shards {
 	s := &shards{c: c, newBatcher: newBatcher, batchers: make(map[*redis.Client]shardBatcher)}
 	s.closed, s.cancel = context.WithCancelCause(context.Background())
+	s.reloads = search{
+		look:    func(ctx context.Context) { _, _ = redisconn.Primaries(ctx, c) },
+		timeout: reloadTimeout,
+		backoff: backoff{overdue, maxReloadPause},
+	}
 	return s
 }
 
@@ -183,18 +190,6 @@ func (s *shards) primary(ctx context.Context, key string) *redis.Client {
 
 // reload makes go-redis ask for the primaries, in the background. ReloadState is not enough: it
 // asks one random node at a time, so a silent node would hold it up for the whole ReadTimeout.
-func (s *shards) reload() {
-	s.reloading.Lock()
-	defer s.reloading.Unlock()
-	if time.Since(s.lastReload) < overdue || s.closed.Err() != nil {
-		return
-	}
-	s.lastReload = time.Now()
-	go func() {
-		ctx, cancel := context.WithTimeout(s.closed, reloadTimeout)
-		defer cancel()
-		_ = s.c.ForEachMaster(ctx, func(context.Context, *redis.Client) error { return nil })
-	}()
-}
+func (s *shards) reload() { s.reloads.start(s.closed) }
 
 func (s *shards) close() { s.cancel(batch.ErrClosed) }

@@ -19,13 +19,18 @@ import (
 // A Conn runs scripts through a client of go-redis. Its errors name the server, and are a
 // driver.PermanentError if retrying cannot fix them.
 type Conn struct {
-	Client redis.UniversalClient
-	Name   string           // of the server, if Client does not tell it; set it before the first call
-	Dials  *redisconn.Dials // of Client, if they are known; likewise
+	Client   redis.UniversalClient
+	Name     string           // of the server, if Client does not tell it; set it before the first call
+	Dials    *redisconn.Dials // of Client, if it is from a URL; likewise
+	ProbeKey string           // a key that the user may write; likewise
+
+	closed context.Context
+	cancel context.CancelFunc
 
 	ack        Ack
 	shards     *shards    // nil unless Client is a ClusterClient
 	discovery  *discovery // nil unless Client uses Sentinels
+	successor  *search    // for that of a primary that refuses writes
 	subscriber *subscriber
 	direct     direct
 	merger     merger
@@ -43,7 +48,9 @@ type Ack struct {
 
 // New returns a Conn. It sends no request.
 func New(client redis.UniversalClient, ack Ack) *Conn {
-	c := &Conn{Client: client, ack: ack, discovery: newDiscovery(client)}
+	c := &Conn{Client: client, ack: ack}
+	c.closed, c.cancel = context.WithCancel(context.Background())
+	c.discovery, c.successor = c.newDiscovery(), c.newSuccessorSearch()
 	if cluster, ok := client.(*redis.ClusterClient); ok {
 		c.shards = newShards(cluster, c.newBatcher)
 	}
@@ -101,12 +108,12 @@ func (c *Conn) Run(ctx context.Context, calls ...redisconn.Call) []redisconn.Rep
 
 // RunConfirmed is like Run, but also waits for the replicas. If too few confirm the writes, each Reply
 // has both a Value and an Err. That error is never permanent, since the caller may have to undo a write.
-func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
+func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) (replies []redisconn.Reply) {
+	defer func() { c.noticeWrites(replies...) }()
 	if c.ack.N == 0 {
 		return c.Run(ctx, calls...)
 	}
 	var waits []*redis.Cmd
-	var replies []redisconn.Reply
 	redisconn.SkipClosed(c.Client, func() error {
 		waits = nil
 		replies = c.run(ctx, calls, func(p redis.Pipeliner) { // WAIT covers only the writes of its own connection
@@ -185,7 +192,7 @@ func PoolsOf(c redis.UniversalClient) (p Pools) {
 
 // Close ends the goroutines of c. It leaves the Client open.
 func (c *Conn) Close() {
-	c.discovery.close()
+	c.cancel()
 	c.subscriber.close()
 	if c.shards != nil {
 		c.shards.close()

@@ -64,7 +64,7 @@ func (e sentinelsError) Error() string {
 }
 
 // Failure adds the server's address to err. If retrying cannot fix err, Failure returns a
-// driver.PermanentError. In a Cluster, it also looks for a new primary.
+// driver.PermanentError. It also looks for a new primary: after a refusal of writes, and in a Cluster.
 func (c *Conn) Failure(err error) error {
 	if err == nil {
 		return nil
@@ -72,7 +72,9 @@ func (c *Conn) Failure(err error) error {
 	if sentinelDropped(c.Client, err) {
 		err = errSentinelDropped
 	}
-	if c.shards != nil && !errors.Is(err, context.Canceled) && !redisconn.Permanent(err) {
+	if redisconn.WritesStopped(err) {
+		c.successor.start(c.closed)
+	} else if c.shards != nil && !errors.Is(err, context.Canceled) && !redisconn.Permanent(err) {
 		c.shards.reload() // also after an answer: a primary that is cut off says CLUSTERDOWN
 	}
 	return redisconn.Classify(c.At(err))

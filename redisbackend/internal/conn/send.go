@@ -19,7 +19,8 @@ type Call struct {
 
 // Send makes a call. If ctx ends first, Send returns soon. Copies of the request that go-redis sends
 // after Send has returned are withdrawn; see redisconn.Sends.
-func (c *Conn) Send(ctx context.Context, call *Call) redisconn.Reply {
+func (c *Conn) Send(ctx context.Context, call *Call) (reply redisconn.Reply) {
+	defer func() { c.noticeWrites(reply) }()
 	defer call.Sends.Withdraw()
 	if c.shards != nil {
 		done := c.discovery.watch()

@@ -3,6 +3,7 @@ package conn
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -21,8 +22,7 @@ import (
 type discovery struct {
 	ask         func(context.Context) error
 	dialTimeout time.Duration   // of the client
-	ctx         context.Context // canceled by close
-	cancel      context.CancelFunc
+	ctx         context.Context // canceled by Conn.Close
 	running     sync.Mutex
 }
 
@@ -30,39 +30,44 @@ const (
 	discoverAfter   = 500 * time.Millisecond // without a reply to a request
 	sentinelTimeout = time.Second            // for the present Sentinel
 	choiceTimeout   = 2 * time.Second        // to choose another; go-redis also waits for the silent one
-	discoveryPause  = time.Second            // spares a primary that is only slow
 	hangTimeout     = 30 * time.Second       // beyond the limit of a try
 )
 
-// newDiscovery returns nil if c uses no Sentinels, or hides its options.
-func newDiscovery(c redis.UniversalClient) *discovery {
-	d := new(discovery)
-	switch c := c.(type) {
+// discoveryBackoff spares the Sentinels while the primary is only slow, or while they cannot name it.
+var discoveryBackoff = backoff{time.Second, 5 * time.Second}
+
+// newDiscovery returns nil if the Client uses no Sentinels, or hides its options.
+func (c *Conn) newDiscovery() *discovery {
+	switch client := c.Client.(type) {
 	case interface{ Options() *redis.Options }:
-		if o := c.Options(); o.Addr == redisconn.FailoverAddr {
-			d.dialTimeout = o.DialTimeout
-			d.ask = func(ctx context.Context) error {
-				conn, err := o.Dialer(ctx, o.Network, o.Addr) // also closes the connections to a former primary
-				if err == nil {
-					conn.Close()
-				}
-				return err
-			}
+		if o := client.Options(); o.Addr == redisconn.FailoverAddr {
+			return &discovery{ctx: c.closed, dialTimeout: o.DialTimeout, ask: func(ctx context.Context) error { return c.askByDial(ctx, o) }}
 		}
 	case *redis.ClusterClient:
-		if load := c.Options().ClusterSlots; load != nil { // as from redis.NewFailoverClusterClient
-			d.dialTimeout = c.Options().DialTimeout
-			d.ask = func(ctx context.Context) error {
-				_, err := load(ctx)
+		if o := client.Options(); o.ClusterSlots != nil { // as from redis.NewFailoverClusterClient
+			return &discovery{ctx: c.closed, dialTimeout: o.DialTimeout, ask: func(ctx context.Context) error {
+				_, err := o.ClusterSlots(ctx)
 				return err
-			}
+			}}
 		}
 	}
-	if d.ask == nil {
-		return nil
+	return nil
+}
+
+// askByDial calls the dialer of a Sentinel client, which asks for the primary, and closes the connections to a former
+// one. Only the client of a URL can stop before it connects.
+func (c *Conn) askByDial(ctx context.Context, o *redis.Options) error {
+	network := o.Network
+	if c.Dials != nil {
+		network = redisconn.NoNetwork
 	}
-	d.ctx, d.cancel = context.WithCancel(context.Background())
-	return d
+	conn, err := o.Dialer(ctx, network, o.Addr)
+	if err == nil {
+		conn.Close()
+	} else if !errors.Is(err, redisconn.ErrNotDialed) {
+		return err
+	}
+	return nil
 }
 
 // watch begins to watch a request. Call done with its result. If the caller has given up before the
@@ -86,9 +91,12 @@ func (d *discovery) run() {
 		return
 	}
 	defer d.running.Unlock()
-	for limit := choiceTimeout; ; limit = max(limit, d.dialTimeout) {
+	for n, limit := int32(1), choiceTimeout; ; n, limit = n+1, max(limit, d.dialTimeout) {
 		err := d.tryOrAbandon(limit)
-		if !task.Sleep(d.ctx, discoveryPause) || err == nil || redisconn.Permanent(err) {
+		if err == nil {
+			n = 1
+		}
+		if !task.Sleep(d.ctx, discoveryBackoff.pause(n, rand.Float64())) || err == nil || redisconn.Permanent(err) {
 			return // the requests report their own errors
 		}
 	}
@@ -118,12 +126,6 @@ func (d *discovery) try(limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit) // the user's client needs one after close too
 	defer cancel()
 	return d.ask(ctx)
-}
-
-func (d *discovery) close() {
-	if d != nil {
-		d.cancel()
-	}
 }
 
 var errSentinelDropped = errors.New("the connection to a Sentinel was closed")
