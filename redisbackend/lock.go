@@ -33,6 +33,8 @@ type lock struct {
 	polls         int  // calls of Poll
 	waiting       bool // the owner has polled, and knows of no grant
 	late          bool // a request of an earlier Acquire or Poll may still reach the server
+	tried         bool // the owner has called Acquire or Poll
+	maybeWritten  bool // not all their requests were refused by a server that takes no writes
 	maybeReleased bool // a request of Release whose reply was lost may have removed the lock
 	lost          bool // a precheck has not found the lock
 	pace          pace
@@ -71,6 +73,8 @@ func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 		l.pace.observe(ahead)
 		unknown := reply.Err != nil || errors.Is(err, redisconn.ErrUnexpected)
 		l.late = call.Sends.MayArriveLate() || unknown && call.Sends.Count() > 0
+		turnedAway := reply.Value == nil && redisconn.WritesStopped(reply.Err) && call.Sends.Count() == 1
+		l.tried, l.maybeWritten = true, l.maybeWritten || !turnedAway
 		switch {
 		case err == nil:
 			l.hold()
@@ -124,6 +128,9 @@ func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 
 // Release implements driver.Lock.
 func (l *lock) Release(ctx context.Context) error {
+	if l.tried && !l.maybeWritten { // the server would refuse the release too, and distlock would repeat it for a TTL
+		return driver.ErrNotHeld
+	}
 	l.b.ledger.forget(l)
 	if err := l.precheck(ctx); err != nil {
 		return err

@@ -46,6 +46,9 @@ func driverFor(u *serverurl.URL) (_ *backend, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if single, ok := c.(*redis.Client); ok {
+		redisconn.SpareStoppedPrimary(single)
+	}
 	b, err := newBackend(c, &o)
 	if err != nil {
 		c.Close()

@@ -320,4 +320,24 @@ var redis = []mutant{
 			new:  `maxLookups = 1`,
 		}},
 	},
+	{
+		name: "redis/refusal-covers-earlier-copy",
+		bug:  "A lock is not released if a later copy of its request has got NOREPLICAS.",
+		pkg:  "./redisbackend", test: "TestGrantBeforeStoppedWritesIsReleased",
+		edits: []edit{{
+			file: "redisbackend/lock.go",
+			old:  ` && call.Sends.Count() == 1`,
+			new:  ` && true`,
+		}},
+	},
+	{
+		name: "redis/stopped-primary-gets-retries",
+		bug:  "A primary without replicas gets each script four times, and then releases.",
+		pkg:  "./redisbackend", test: "TestStoppedPrimaryGetsEachScriptOnce",
+		edits: []edit{{
+			file: "internal/lib/redisconn/stopped.go",
+			old:  `if h.stopped.Load() {`,
+			new:  `if false {`,
+		}},
+	},
 }
