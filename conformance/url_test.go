@@ -152,37 +152,68 @@ func TestKeptDirectories(t *testing.T) {
 	}
 }
 
-// slowReleases is a driver whose releases take longer than the release timeout of a run's first Client.
-type slowReleases struct{ driver.Driver }
+// hookedReleases is a driver that calls a function before each release, which fails with its error.
+type hookedReleases struct {
+	driver.Driver
+	before func(name string) error
+}
 
-type slowRelease struct{ driver.Lock }
+type hookedRelease struct {
+	driver.Lock
+	before func() error
+}
 
-func (slowReleases) Capabilities() driver.Capabilities { return driver.Capabilities{Backend: "slow"} }
+func (hookedReleases) Capabilities() driver.Capabilities {
+	return driver.Capabilities{Backend: "hooked"}
+}
 
-func (d slowReleases) NewLock(r driver.Request) driver.Lock { return slowRelease{d.Driver.NewLock(r)} }
+func (d hookedReleases) NewLock(r driver.Request) driver.Lock {
+	return hookedRelease{d.Driver.NewLock(r), func() error { return d.before(r.Name) }}
+}
 
-func (l slowRelease) Release(ctx context.Context) error {
-	time.Sleep(700 * time.Millisecond)
+func (l hookedRelease) Release(ctx context.Context) error {
+	if err := l.before(); err != nil {
+		return err
+	}
 	return l.Lock.Release(ctx)
 }
 
-func TestRunBeginsDespiteSlowReleases(t *testing.T) {
-	t.Parallel()
+// beginRun returns the error of newURLRun for a driver with hookedReleases.
+func beginRun(t *testing.T, beforeRelease func(name string) error) (result error) {
 	synctest.Test(t, func(t *testing.T) {
 		u, err := serverurl.Parse("memory://" + rand.Text())
 		if err != nil {
 			t.Fatal(err)
 		}
 		open := u.Scheme.Open
-		u.Scheme = &serverurl.Scheme{Name: "slow", Opaque: true, Open: func(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
+		u.Scheme = &serverurl.Scheme{Name: "hooked", Opaque: true, Open: func(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 			d, err := open(ctx, u)
-			return slowReleases{d}, err
+			return hookedReleases{d, beforeRelease}, err
 		}}
-		if _, err := newURLRun(t.Context(), u, nil); err != nil {
-			t.Error(err)
-		}
-		time.Sleep(time.Second) // until the last release has returned
+		_, result = newURLRun(t.Context(), u, nil)
 	})
+	return result
+}
+
+func TestRunBeginsDespiteSlowReleases(t *testing.T) {
+	t.Parallel()
+	if err := beginRun(t, func(string) error { time.Sleep(700 * time.Millisecond); return nil }); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestCheckOfPrefixesReportsFailedRelease(t *testing.T) {
+	t.Parallel()
+	refused := &driver.PermanentError{Err: errors.New("no slashes")}
+	err := beginRun(t, func(name string) error {
+		if strings.Contains(name, "/") {
+			return refused
+		}
+		return nil
+	})
+	if !errors.Is(err, refused.Err) {
+		t.Errorf("got %v, want the error of the release", err)
+	}
 }
 
 func TestUnknownArea(t *testing.T) {

@@ -35,7 +35,7 @@ type urlRun struct {
 const (
 	probeName = "probe"
 
-	answerTimeout = 4 * time.Second // for the first lock
+	answerTimeout = 4 * time.Second // for the first lock, and for its release
 	wipeTimeout   = 5 * time.Minute // Redis visits all keys of its database
 )
 
@@ -100,7 +100,7 @@ func (r *urlRun) probe(ctx context.Context, f func(*distlock.Client, driver.Driv
 			return new(net.Dialer).DialContext(ctx, network, address)
 		}
 	}
-	l, d, err := openClient(first, &u, quiet, distlock.WithReleaseTimeout(time.Second/2))
+	l, d, err := openClient(first, &u, quiet, distlock.WithReleaseTimeout(answerTimeout))
 	if err != nil {
 		return err
 	}
@@ -118,9 +118,6 @@ func lockAndUnlock(ctx context.Context, l *distlock.Client) error {
 	lk, err := l.TryLock(ctx, probeName)
 	if err == nil {
 		err = lk.Unlock()
-		for errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil { // the release timeout is short, for Close
-			err = lk.Unlock()
-		}
 	}
 	if e, ok := errors.AsType[*distlock.Error](err); ok {
 		return e.Err // the lock's name means nothing to the user
@@ -179,8 +176,7 @@ func (r *urlRun) measure(ctx context.Context) error {
 // would then see each other's locks, and those of the server's users.
 func (r *urlRun) checkPrefixes(ctx context.Context, l *distlock.Client, scope string) error {
 	names := []string{probeName, "x" + probeName, "x/" + probeName, "x:" + probeName}
-	distinct := false
-	err := distlock.DoAll(ctx, l, names, func(ctx context.Context, _ []*distlock.Lock) error {
+	return distlock.DoAll(ctx, l, names, func(ctx context.Context, _ []*distlock.Lock) error {
 		for _, separator := range []string{"", "/", ":"} {
 			longer := *r.url
 			longer.Scope = scope + separator + "x"
@@ -193,13 +189,8 @@ func (r *urlRun) checkPrefixes(ctx context.Context, l *distlock.Client, scope st
 				return errors.New("a lock is also held under another prefix; the driver ignores driver.Config.Prefix, or just joins it to the name")
 			}
 		}
-		distinct = true
 		return nil
 	})
-	if distinct && !errors.Is(err, distlock.ErrLost) { // the releases may take longer than l waits for them
-		return nil
-	}
-	return err
 }
 
 // choose selects the cases that can run.
