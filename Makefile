@@ -65,9 +65,10 @@ SLOW_PACKAGES := ./redlockbackend ./etcdbackend ./redisbackend ./cmd/distlock ./
 
 # `make test` leaves these packages, these tests of other packages, and the other modules to `make test-extras`.
 EXTRA_PACKAGES := ./cmd/distlock/internal/demo ./bench/... ./internal/harness/testbed ./internal/test/service
-EXTRA_TESTS := ^Test(ConformanceOnCluster|MySQL|SuiteFindsFaults)$$
-EXTRA_TESTS_IN := ./redisbackend ./conformance ./etcdbackend ./fence
+EXTRA_TESTS := Test(ConformanceOnCluster|MySQL|SuiteFindsFaults)
 TEST_PACKAGES = $$($(GO) list -e $(SLOW_PACKAGES) ./... | grep -vxF "$$($(GO) list -e $(EXTRA_PACKAGES))")
+EXTRA_TESTS_IN = $$($(GO) list -e -f '{{.ImportPath}} {{.Dir}}' $(TEST_PACKAGES) | while read -r package dir; do \
+	if grep -qsE '^func $(EXTRA_TESTS)\(' "$$dir"/*_test.go; then echo $$package; fi; done)
 
 .PHONY: test-short
 test-short: ## Run the quick tests, which need only Go and start no server (ARGS adds flags)
@@ -75,12 +76,12 @@ test-short: ## Run the quick tests, which need only Go and start no server (ARGS
 
 .PHONY: test
 test: servers postgres cc $(GOTESTSUM) ## Run the tests on real servers with the race detector, except those of test-extras
-	@$(RACE_TEST) "$(TEST_PACKAGES)" $(RACE_FLAGS) -skip '$(EXTRA_TESTS)' -p $(TEST_JOBS) -parallel $(TEST_JOBS)
+	@$(RACE_TEST) "$(TEST_PACKAGES)" $(RACE_FLAGS) -skip '^$(EXTRA_TESTS)$$' -p $(TEST_JOBS) -parallel $(TEST_JOBS)
 
 .PHONY: test-extras
 test-extras: servers postgres mariadb cc browser $(GOTESTSUM) ## Test the demo with Chromium, the benchmark, the testbed, the simulation, the suite on clusters and with planted faults, fence.MySQL on MariaDB, and the other modules
 	@$(RACE_TEST) "$(EXTRA_PACKAGES)" $(RACE_FLAGS) -p $(TEST_JOBS) -parallel $(TEST_JOBS)
-	@$(RACE_TEST) "$(EXTRA_TESTS_IN)" $(RACE_FLAGS) -run '$(EXTRA_TESTS)'
+	@$(RACE_TEST) "$(EXTRA_TESTS_IN)" $(RACE_FLAGS) -run '^$(EXTRA_TESTS)$$'
 	@for module in $(MODULES); do (cd $$module && $(RACE_TEST) ./... $(RACE_FLAGS)) || exit; done
 
 .PHONY: test-backends
