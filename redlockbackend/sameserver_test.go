@@ -110,3 +110,37 @@ func TestVotesWithoutInfo(t *testing.T) {
 		t.Errorf("ACL LOG: %v, %v", log, err)
 	}
 }
+
+// One run_id stands for all replies of a pipeline, so go-redis must not put them together from two connections.
+func TestPipelineIsRepeatedOnlyAsAWhole(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	c := redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()})
+	defer c.Close()
+
+	t.Run("the connection breaks after the first replies", func(t *testing.T) {
+		p := c.Pipeline()
+		broken := p.ClientID(ctx)
+		_, _ = p.Exec(ctx)
+		first, _, last := p.ClientID(ctx), p.Do(ctx, "CLIENT", "KILL", "ID", broken.Val(), "SKIPME", "no"), p.ClientID(ctx)
+		if _, err := p.Exec(ctx); err != nil || first.Val() != last.Val() || last.Val() == broken.Val() {
+			t.Errorf("replies from the connections %d and %d, after %d broke: %v", first.Val(), last.Val(), broken.Val(), err)
+		}
+	})
+
+	t.Run("one reply asks for a retry", func(t *testing.T) {
+		const script = `redis.call('INCR', KEYS[1]) return ARGV[1] == '1' and redis.error_reply('READONLY try again') or 0`
+		keys := []string{testbed.Name(t) + "-first", testbed.Name(t) + "-last"}
+		defer c.Del(ctx, keys...)
+		for _, failing := range keys {
+			p := c.Pipeline()
+			for _, key := range keys {
+				p.Eval(ctx, script, []string{key}, key == failing)
+			}
+			_, err := p.Exec(ctx)
+			if first, last := c.Get(ctx, keys[0]).Val(), c.Get(ctx, keys[1]).Val(); first != last || !redis.HasErrorPrefix(err, "READONLY") {
+				t.Errorf("the commands have run %s and %s times: %v", first, last, err)
+			}
+		}
+	})
+}
