@@ -51,6 +51,7 @@ func newDatabase(config *pgxpool.Config, o Options) (db *database, err error) {
 		}
 	}
 	closeBrokenSoon(config)
+	allowQuickSearches(config)
 	db.pool, err = pgxpool.NewWithConfig(context.Background(), config)
 	return db, err
 }
@@ -102,7 +103,7 @@ func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string
 }
 
 func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
-	conn, err := db.pool.Acquire(context.WithValue(ctx, connecting{}, true))
+	conn, err := db.findPrimary(ctx)
 	if err != nil {
 		return nil, db.explain(err)
 	}

@@ -133,4 +133,10 @@ var postgres = []mutant{
 		pkg:  "./pgbackend", test: "TestLateCopyKeepsARenewal",
 		edits: []edit{{file: "pgbackend/lock.go", old: `expires = clock_timestamp() + $6::interval`, new: `expires = excluded.expires`}},
 	},
+	{
+		name: "postgres/waits-for-dead-host",
+		bug:  "Each new connection waits for a host that is switched off.",
+		pkg:  "./pgbackend", test: "TestFirstCallFindsThePrimary",
+		edits: []edit{{file: "pgbackend/failover.go", old: `connecting{}, quick)`, new: `connecting{}, patient)`}},
+	},
 }
