@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/distlock/driver"
@@ -41,8 +42,9 @@ type lock struct {
 
 	sightings sightings
 
-	acquired time.Time // the start of the latest try, from its success until the first release is sent
-	lost     bool      // a precheck has not found the lock
+	acquired   time.Time   // the start of the latest try, from its success until the first release is sent
+	lost       bool        // a precheck has not found the lock
+	endangered atomic.Bool // its latest renewal has failed, so it may depend on a node that new locks can do without
 
 	mu       sync.Mutex // guards the fields below
 	released bool       // Release was called, so no node may get the lock back
@@ -202,12 +204,14 @@ func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []err
 	shortest := slices.MinFunc(locks, func(x, y *lock) int { return cmp.Compare(x.req.TTL, y.req.TTL) })
 	round.Timeout = max(b.opt.NodeTimeout, shortest.timeout(), shortest.req.TTL/8)
 	round.Undecided = func() bool { return !all(extended, b.decided) }
+	round.Urgent = slices.ContainsFunc(locks, func(l *lock) bool { return l.endangered.Load() })
 
 	report := sync.OnceFunc(func() {
 		errs := make([]error, len(locks))
 		for i, t := range extended {
 			t.failed = append(t.failed, round.Failed...)
 			errs[i] = b.outcome("renew", t)
+			locks[i].endangered.Store(errs[i] != nil)
 		}
 		results <- errs
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -166,4 +167,25 @@ func TestFullNodeNamesTheHolder(t *testing.T) {
 	if q := wantQuorum(t, err, false); !strings.Contains(q.Error(), "OOM") {
 		t.Errorf("Acquire of a free lock: %v", err)
 	}
+}
+
+// The lock has a bare majority. One of its nodes returns, but the PING that would show that is lost.
+func TestRenewalReachesSuspendedNode(t *testing.T) {
+	t.Parallel()
+	r, ps := openProxied(t, 3, nil, readTimeout(ttl))
+	var pinged atomic.Bool
+	r.nodes[2].Client.AddHook(redistest.BeforeEach(func(cmd redis.Cmder) {
+		if cmd.Name() == "ping" {
+			pinged.Store(true)
+			<-t.Context().Done()
+		}
+	}))
+	r.warmUp()
+	r.occupy(0, "n")
+	l := r.mustAcquire(request("n"))
+	ps[2].Refuse()
+	ps[2].Reset()
+	eventually(t, "the node is suspended", func() bool { return l.Renew(t.Context()) != nil && r.check() == nil && pinged.Load() })
+	ps[2].Heal()
+	eventually(t, "the lock is renewed", func() bool { return l.Renew(t.Context()) == nil })
 }

@@ -165,14 +165,14 @@ func (l *lock) gateWorks() bool {
 
 // Subscribe listens for releases of name on all nodes, and returns when a majority has the subscription.
 func (b *backend) Subscribe(ctx context.Context, name string) (<-chan struct{}, func(), error) {
-	s := &subscription{name: name, released: make(chan struct{}, 1), published: make(map[string]int)}
+	s := &subscription{name: name, channels: b.channels(name), released: make(chan struct{}, 1), published: make(map[string]int)}
 	remove := b.subscriptions.add(s)
 	stop := sync.OnceFunc(func() {
 		remove()
 		b.group.Unsubscribe()
 	})
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
-		return true, n.Subscribe(ctx, b.channels(name)...)
+		return true, n.Subscribe(ctx, s.channels...)
 	})
 	if listening := count(ctx, round, b.won); !b.won(listening) {
 		stop()
@@ -225,6 +225,17 @@ func (s *subscriptions) Needs(channel string) bool {
 	return len(s.byChannel[channel]) > 0
 }
 
+func (s *subscriptions) Subscriptions() (channels [][]string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, subs := range s.byChannel {
+		if len(subs) > 0 {
+			channels = append(channels, subs[0].channels)
+		}
+	}
+	return channels
+}
+
 func (s *subscriptions) OnMessage(n *conn.Node, channel, message string) {
 	owner, name, _ := strings.Cut(message, " ")
 	hints := s.layout.Hints(name)
@@ -252,6 +263,7 @@ func (s *subscriptions) OnSubscribed(channel string) {
 // A subscription is what a backend has heard of one name.
 type subscription struct {
 	name      string
+	channels  []string
 	released  chan struct{}
 	published map[string]int // number of nodes that have published a release, by owner
 	confirmed int            // confirmations from nodes, including those after reconnections
@@ -260,6 +272,9 @@ type subscription struct {
 	waiter    string // owner of the latest poll
 	woken     wakeUp // since that poll
 }
+
+// maxPublished limits the releases that a subscription remembers while it hears only a minority of the nodes.
+const maxPublished = 1000
 
 // onRelease is called for each node that publishes the release of a lock by owner. It
 // notifies the waiter when a majority of the nodes has done so. Before that, an attempt would
@@ -274,6 +289,9 @@ func (s *subscription) onRelease(n *conn.Node, owner string, quorum int) {
 	}
 	if isGate {
 		s.gate = gate{n, time.Now()}
+	}
+	if len(s.published) == maxPublished && s.published[owner] == 0 {
+		clear(s.published)
 	}
 	if s.published[owner]++; s.published[owner] == quorum {
 		clear(s.published) // older releases no longer matter

@@ -3,8 +3,11 @@ package redlockbackend
 import (
 	"context"
 	"errors"
+	"net"
+	"runtime"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -201,7 +204,7 @@ func TestAbandonedWaitsDuringOutageLeaveNoChannels(t *testing.T) {
 	p.Refuse()
 	p.Reset()
 	eventually(t, "the connection is gone", func() bool {
-		remove := r.subscriptions.add(&subscription{name: "abandoned"})
+		remove := r.subscriptions.add(&subscription{name: "abandoned", channels: r.channels("abandoned")})
 		err := n.Subscribe(t.Context(), r.channels("abandoned")...)
 		remove()
 		r.group.Unsubscribe()
@@ -225,5 +228,53 @@ func TestOneCommandSubscribes(t *testing.T) {
 	eventually(t, "all channels are subscribed", func() bool { return len(r.raw[0].PubSubChannels(t.Context(), "*").Val()) == 3 })
 	if stats := r.raw[0].Info(t.Context(), "commandstats").Val(); !strings.Contains(stats, "cmdstat_subscribe:calls=1,") {
 		t.Errorf("want one SUBSCRIBE in\n%s", stats)
+	}
+}
+
+// The test counts goroutines, so it is not parallel.
+func TestSubscriptionsDoNotPileUpBehindADial(t *testing.T) {
+	s := testbed.RedisNodes(t, 3)
+	var off atomic.Bool
+	r := open(t, s, testbed.Addrs(s), nil, func(o *redis.Options) {
+		o.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
+			if address == s[2].Addr() && off.Load() {
+				<-t.Context().Done()
+			}
+			return new(net.Dialer).DialContext(ctx, network, address)
+		}
+	})
+	r.warmUp()
+	off.Store(true)
+	r.mustSubscribe("kept")
+	before := runtime.NumGoroutine()
+	for i := range 200 {
+		_, stop, err := r.Subscribe(t.Context(), strconv.Itoa(i))
+		if err != nil {
+			t.Fatal(err)
+		}
+		stop()
+	}
+	eventually(t, "the goroutines have ended", func() bool { return runtime.NumGoroutine() < before+20 })
+}
+
+func TestReturningNodeGetsMissedSubscriptions(t *testing.T) {
+	t.Parallel()
+	r, ps := openProxied(t, 3, nil, readTimeout(time.Second))
+	ps[2].Cut()
+	r.mustSubscribe("n")
+	r.group.Wait()
+	ps[2].Heal()
+	eventually(t, "the node has the subscription", func() bool {
+		return r.check() == nil && len(r.raw[2].PubSubChannels(t.Context(), r.layout.Prefix+":*").Val()) == 3
+	})
+}
+
+func TestReleasesOfAMinorityAreForgotten(t *testing.T) {
+	s := &subscription{published: make(map[string]int)}
+	for i := range 3 * maxPublished {
+		s.onRelease(new(conn.Node), strconv.Itoa(i), 2)
+	}
+	if n := len(s.published); n > maxPublished {
+		t.Errorf("the subscription remembers %d releases", n)
 	}
 }

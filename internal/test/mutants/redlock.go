@@ -227,4 +227,34 @@ var redlock = []mutant{
 			new:  `_, _ = agreed, failed; return driver.ErrNotHeld`,
 		}},
 	},
+	{
+		name: "redlock/dead-node-gets-every-request",
+		bug:  "Each request to a node that is switched off opens a connection.",
+		pkg:  "./redlockbackend/internal/conn", test: "TestNodeThatIsOffGetsOneRequestAtATime",
+		edits: []edit{{file: "redlockbackend/internal/conn/outage.go", old: `return n.overdue() && n.dispensable()`, new: `return false && n.dispensable()`}},
+	},
+	{
+		name: "redlock/rush-at-returning-node",
+		bug:  "All requests that have waited for a node go to it at once.",
+		pkg:  "./redlockbackend/internal/conn", test: "TestNodeThatIsOffGetsOneRequestAtATime",
+		edits: []edit{{file: "redlockbackend/internal/conn/outage.go", old: `defer done()`, new: `done()`}},
+	},
+	{
+		name: "redlock/needed-node-stays-suspended",
+		bug:  "Requests wait for a lost PING although no majority works without the node.",
+		pkg:  "./redlockbackend/internal/conn", test: "TestNeededNodeIsNotSuspended",
+		edits: []edit{{file: "redlockbackend/internal/conn/outage.go", old: ` && !o.overdue()`, new: ``}},
+	},
+	{
+		name: "redlock/renewal-waits-for-ping",
+		bug:  "A holder with a bare majority loses its lock although its node is back.",
+		pkg:  "./redlockbackend", test: "TestRenewalReachesSuspendedNode",
+		edits: []edit{{file: "redlockbackend/internal/conn/outage.go", old: `!urgent && `, new: ``}},
+	},
+	{
+		name: "redlock/unsubscribes-pile-up",
+		bug:  "Each subscription that ends leaves a goroutine behind a dial.",
+		pkg:  "./redlockbackend", test: "TestSubscriptionsDoNotPileUpBehindADial",
+		edits: []edit{{file: "redlockbackend/internal/conn/subscribe.go", old: `!n.listener.pruneDue.Swap(true)`, new: `true`}},
+	},
 }

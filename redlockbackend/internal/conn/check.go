@@ -26,7 +26,7 @@ type Server struct {
 	Single bool   // it has all keys, and so is no proxy for several servers
 }
 
-// A check is one call of Config.Probe.
+// A check is one call of Config.Probe, or one PING.
 type check struct {
 	began time.Time
 	done  chan struct{}
@@ -59,7 +59,7 @@ func (n *Node) startCheck() *check {
 	if n.checking != nil && time.Since(n.checking.began) < staleCheck {
 		return n.checking
 	}
-	c := &check{began: time.Now(), done: make(chan struct{})}
+	c := &check{began: n.recordSend(), done: make(chan struct{})}
 	n.checking = c
 	go func() {
 		defer close(c.done)

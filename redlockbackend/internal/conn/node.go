@@ -32,6 +32,10 @@ type Node struct {
 	trials   atomic.Int32 // calls of RunBulk in flight that were sent while it was silent
 	warned   atomic.Bool  // Config.Warn was called for it
 
+	unansweredSince atomic.Pointer[time.Time] // the first send after its latest answer; nil if there was none
+	pinging         *check                    // nil unless it is running; guarded by Group.mu
+	turn            chan struct{}             // full during a request that has waited for its return
+
 	server    atomic.Pointer[Server] // nil until Check has succeeded
 	checking  *check                 // running or successful, or else nil; guarded by Group.mu
 	abandoned context.Context        // ends if Close does not wait for the node; then Check never succeeds
@@ -40,7 +44,8 @@ type Node struct {
 
 func newNode(g *Group, i int, c redis.UniversalClient) *Node {
 	name := fmt.Sprintf("node %d", i+1)
-	n := &Node{Index: i, Name: name, Addr: name, Client: c, group: g}
+	n := &Node{Index: i, Name: name, Addr: name, Client: c, group: g, turn: make(chan struct{}, 1)}
+	n.listener.busy = make(chan struct{}, 1)
 	n.abandoned, n.abandon = context.WithCancel(context.Background())
 	if o, ok := c.(interface{ Options() *redis.Options }); ok {
 		n.Addr = o.Options().Addr
@@ -58,10 +63,12 @@ func newNode(g *Group, i int, c redis.UniversalClient) *Node {
 func (n *Node) Silent() bool { return n.silent.Load() }
 
 func (n *Node) sendBatch(ctx context.Context, calls []redisconn.Call) (replies []signedReply) {
-	if err := n.Check(ctx); err != nil {
-		replies = slices.Repeat([]signedReply{{Reply: redisconn.Reply{Err: err}}}, len(calls))
-	} else {
+	err := n.whenReady(ctx, false, func() error {
 		replies = n.runSigned(ctx, calls)
+		return nil
+	})
+	if err != nil {
+		replies = slices.Repeat([]signedReply{{Reply: redisconn.Reply{Err: err}}}, len(calls))
 	}
 	n.silent.Store(!answered(replies[len(replies)-1].Err))
 	return replies
@@ -69,7 +76,7 @@ func (n *Node) sendBatch(ctx context.Context, calls []redisconn.Call) (replies [
 
 // Run makes calls in one pipeline, and waits for the replies. It does not wait for Check, so Probe can use it.
 func (n *Node) Run(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
-	sent := time.Now()
+	sent := n.recordSend()
 	replies := redisconn.RunAll(ctx, n.Client, calls, nil)
 	n.recordSpeed(sent, replies[0].Err)
 	return replies
@@ -116,6 +123,9 @@ func (n *Node) admit(ctx context.Context) (done func(), ok bool) {
 func (n *Node) recordSpeed(sent time.Time, err error) {
 	n.slow.Store(answered(err) && time.Since(sent) > SlowAnswer)
 	n.down.Store(!answered(err))
+	if answered(err) {
+		n.recordAnswer()
+	}
 }
 
 // answered reports whether the result of a request shows that the server has answered.

@@ -16,6 +16,7 @@ type Round[T any] struct {
 	Nodes   []*Node       // default: all
 	Timeout time.Duration // default: LongTimeout
 	All     bool          // wait for every node, even after a majority has answered
+	Urgent  bool          // the requests of Ask do not wait while a node is suspended
 
 	// While Undecided returns true, the result depends on the nodes that have not answered. Then the round
 	// waits for those that are known to be slow, until the Timeout. If Patience is set, it waits for that time
@@ -60,19 +61,21 @@ func NewRound[T any](g *Group, start StartFunc[T]) *Round[T] {
 // Ask is NewRound for a request that waits for its answer. The request runs in a goroutine for each node,
 // after Node.Check, and with the values of ctx.
 func Ask[T any](ctx context.Context, g *Group, request func(context.Context, *Node) (T, error)) *Round[T] {
-	return NewRound(g, func(n *Node, deadline time.Time, done func(T, error)) {
+	r := NewRound[T](g, nil)
+	r.start = func(n *Node, deadline time.Time, done func(T, error)) {
 		go func() {
 			ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
 			defer cancel()
 			var value T
-			err := n.Check(ctx)
-			if err == nil {
+			err := n.whenReady(ctx, r.Urgent, func() (err error) {
 				value, err = request(ctx, n)
-			}
+				return err
+			})
 			n.silent.Store(!answered(err))
 			done(value, err)
 		}()
-	})
+	}
+	return r
 }
 
 // Peek sends the request to n before all other nodes, and waits at most the time limit for its answer. Answers

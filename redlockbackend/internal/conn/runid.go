@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -92,7 +91,7 @@ func (n *Node) runSigned(ctx context.Context, calls []redisconn.Call) []signedRe
 // runWithProofs is like Run, but ends each pipeline with a script that reads the run_id. INFO costs a server about as
 // much as a call. One is enough, since a redis.Client sends a pipeline on one connection, and repeats it only as a whole.
 func (n *Node) runWithProofs(ctx context.Context, calls []redisconn.Call) (replies []redisconn.Reply, proofs []*redis.Cmd) {
-	sent := time.Now()
+	sent := n.recordSend()
 	redisconn.SkipClosed(n.Client, func() error {
 		proofs = nil
 		replies = redisconn.RunAll(ctx, n.Client, calls, func(p redis.Pipeliner) { proofs = append(proofs, onlyRunID.Eval(ctx, p, nil)) })

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync"
+	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 )
 
@@ -16,6 +18,8 @@ import (
 type Subscriber interface {
 	// Needs reports whether the subscription that begins with this channel is still in use.
 	Needs(channel string) bool
+	// Subscriptions returns the channels of each subscription that is in use.
+	Subscriptions() [][]string
 	// OnMessage is called for each message that n publishes.
 	OnMessage(n *Node, channel, message string)
 	// OnSubscribed is called if a node confirms a channel after Subscribe has returned, and after each
@@ -24,15 +28,21 @@ type Subscriber interface {
 }
 
 const (
-	pingAfter      = 3 * time.Second        // without a message, so that TCP notices a connection that is gone
-	reconnectPause = 100 * time.Millisecond // between attempts to reach a node that is down
+	pingAfter         = 3 * time.Second        // without a message, so that TCP notices a connection that is gone
+	reconnectPause    = 100 * time.Millisecond // the first pause between attempts to reach a node that is down
+	maxReconnectPause = time.Second
 )
 
 // A listener is the connection for all subscriptions on one node. It is open while there is at least one. If
 // the connection breaks, go-redis replaces it. redisbackend cannot rely on that in a Cluster, and so has
 // its own subscriber.
+//
+// Any method of a PubSub may dial, and so take seconds. Therefore goroutines must not queue for it without a limit.
 type listener struct {
-	mu       sync.Mutex
+	pruneDue      atomic.Bool // a call of prune has yet to look at the channels
+	resubscribing atomic.Bool
+
+	busy     chan struct{} // a mutex for the fields below, whose waiters can give up
 	ps       *redis.PubSub
 	channels map[string][]string // of each subscription, by its first channel
 }
@@ -40,8 +50,12 @@ type listener struct {
 // Subscribe subscribes to all channels with one command, unless n has this subscription already.
 func (n *Node) Subscribe(ctx context.Context, channels ...string) error {
 	l, first := &n.listener, channels[0]
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	select {
+	case l.busy <- struct{}{}:
+		defer func() { <-l.busy }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	switch {
 	case l.channels[first] != nil, !n.group.config.Subscriber.Needs(first), ctx.Err() != nil:
 		return ctx.Err()
@@ -60,17 +74,38 @@ func (n *Node) Subscribe(ctx context.Context, channels ...string) error {
 	return nil
 }
 
+// resubscribe makes the subscriptions that n has missed during an outage, in the background. Otherwise a name that
+// always has waiters would lose its notifications when the next node fails.
+func (n *Node) resubscribe() {
+	if n.listener.resubscribing.Swap(true) {
+		return
+	}
+	n.group.Go(func() {
+		defer n.listener.resubscribing.Store(false)
+		ctx, cancel := context.WithTimeout(n.abandoned, CheckTimeout)
+		defer cancel()
+		for _, channels := range n.group.config.Subscriber.Subscriptions() {
+			if n.Check(ctx) != nil || n.Subscribe(ctx, channels...) != nil {
+				return // waiters also poll
+			}
+		}
+	})
+}
+
 // listen passes the messages of ps to s until ps is closed.
 func (n *Node) listen(ps *redis.PubSub, s Subscriber) {
-	for failing := false; ; {
+	for pause := time.Duration(0); ; {
 		msg, err := redisconn.Receive(context.Background(), ps, pingAfter)
 		if errors.Is(err, redis.ErrClosed) {
 			return
 		}
-		if err != nil && failing {
-			time.Sleep(reconnectPause)
+		if err == nil {
+			pause = 0
+		} else if task.Sleep(n.abandoned, pause/2+rand.N(pause+1)) {
+			pause = min(max(2*pause, reconnectPause), maxReconnectPause)
+		} else {
+			return
 		}
-		failing = err != nil
 		switch msg := msg.(type) {
 		case *redis.Message:
 			s.OnMessage(n, msg.Channel, msg.Payload)
@@ -83,21 +118,29 @@ func (n *Node) listen(ps *redis.PubSub, s Subscriber) {
 // Unsubscribe ends the subscriptions that the Subscriber no longer needs, in the background.
 func (g *Group) Unsubscribe() {
 	for _, n := range g.Nodes {
-		g.Go(func() { n.listener.prune(g.config.Subscriber) })
+		if !n.listener.pruneDue.Swap(true) {
+			g.Go(func() { n.listener.prune(g.config.Subscriber) })
+		}
 	}
 }
 
 func (l *listener) prune(s Subscriber) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.busy <- struct{}{}
+	defer func() { <-l.busy }()
+	l.pruneDue.Store(false)
+	var unused []string
 	for first, channels := range l.channels {
 		if !s.Needs(first) {
 			delete(l.channels, first)
-			_ = l.ps.Unsubscribe(context.Background(), channels...)
+			unused = append(unused, channels...)
 		}
 	}
-	if len(l.channels) == 0 && l.ps != nil {
+	switch {
+	case len(unused) == 0:
+	case len(l.channels) == 0:
 		_ = l.ps.Close()
 		l.ps = nil
+	default:
+		_ = l.ps.Unsubscribe(context.Background(), unused...)
 	}
 }

@@ -1,0 +1,126 @@
+package conn
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/test/redistest"
+)
+
+// A machine is a client whose server takes a millisecond for a request.
+type machine struct {
+	*redis.Client
+	off           atomic.Bool // requests wait until it is on again
+	losesPings    atomic.Bool // a PING that begins now is never answered
+	idle          atomic.Uint32
+	running, peak atomic.Int32 // requests, each of which would need a connection
+}
+
+func (m *machine) PoolStats() *redis.PoolStats { return &redis.PoolStats{IdleConns: m.idle.Load()} }
+
+func (m *machine) serve(ctx context.Context, cmd redis.Cmder, _ func() error) error {
+	m.peak.Store(max(m.peak.Load(), m.running.Add(1)))
+	defer m.running.Add(-1)
+	lost := cmd.Name() == "ping" && m.losesPings.Load()
+	for task.Sleep(ctx, time.Millisecond) {
+		if !m.off.Load() && !lost {
+			if cmd, ok := cmd.(*redis.Cmd); ok {
+				cmd.SetVal(int64(1))
+			}
+			return nil
+		}
+	}
+	return ctx.Err()
+}
+
+type noSubscriptions struct{ Subscriber }
+
+func (noSubscriptions) Subscriptions() [][]string { return nil }
+
+// withNodeOff runs test on three nodes, of which the first has been off for a while. ask runs a round, and
+// returns its number of answers.
+func withNodeOff(t *testing.T, test func(t *testing.T, m *[3]machine, ask func() int)) {
+	for _, wasChecked := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			var m [3]machine
+			var clients []redis.UniversalClient
+			for i := range m {
+				m[i].Client = redis.NewClient(&redis.Options{Addr: neverDialed})
+				defer m[i].Close()
+				m[i].AddHook(redistest.Hook{Command: m[i].serve})
+				clients = append(clients, &m[i])
+			}
+			g := New(clients, Config{
+				Subscriber: noSubscriptions{}, OnSuccess: func(*Node) {},
+				Probe: func(ctx context.Context, n *Node) (Server, error) { return Server{}, n.Client.Info(ctx).Err() },
+			})
+			defer g.Close(t.Context())
+			defer g.Wait()
+			ask := func() (answers int) {
+				round := Ask(t.Context(), g, func(ctx context.Context, n *Node) (bool, error) {
+					return true, n.Run(ctx, redisconn.Call{Script: onlyRunID})[0].Err
+				})
+				round.All = true
+				for range round.Answers(t.Context()) {
+					answers++
+				}
+				return answers
+			}
+			if wasChecked {
+				ask()
+			}
+			m[0].off.Store(true)
+			ask()
+			time.Sleep(CheckTimeout)
+			test(t, &m, ask)
+		})
+	}
+}
+
+func TestNodeThatIsOffGetsOneRequestAtATime(t *testing.T) {
+	withNodeOff(t, func(t *testing.T, m *[3]machine, ask func() int) {
+		answers := make(chan int, 20)
+		for range cap(answers) {
+			go func() { answers <- ask() }()
+			time.Sleep(100 * time.Millisecond)
+		}
+		m[0].off.Store(false)
+		for range cap(answers) {
+			if n := <-answers; n != 3 {
+				t.Errorf("%d answers, although the node has returned in time", n)
+			}
+		}
+		if n := m[0].peak.Load(); n != 1 {
+			t.Errorf("the node had %d requests at once", n)
+		}
+	})
+}
+
+func TestNeededNodeIsNotSuspended(t *testing.T) {
+	withNodeOff(t, func(t *testing.T, m *[3]machine, ask func() int) {
+		m[0].losesPings.Store(true)
+		m[0].off.Store(false)
+		m[1].off.Store(true)
+		if n := ask(); n != 2 {
+			t.Errorf("%d answers, although two nodes are on", n)
+		}
+	})
+}
+
+func TestNodeWithIdleConnectionsIsNotSuspended(t *testing.T) {
+	withNodeOff(t, func(t *testing.T, m *[3]machine, ask func() int) {
+		m[0].losesPings.Store(true)
+		m[0].off.Store(false)
+		m[0].idle.Store(1)
+		if n := ask(); n != 3 {
+			t.Errorf("%d answers, although all nodes are on", n)
+		}
+	})
+}
