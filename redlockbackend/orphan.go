@@ -27,6 +27,7 @@ type nodeState struct {
 	removed    uint64 // the latest try that a release has removed, or may have removed
 	refused    bool   // the node may have refused a try, and given a waiter a place in its queue
 	awaited    uint64 // the latest try that was sent, until it has a result; then 0
+	unreleased uint64 // a try whose release has failed, until noteOrphan has judged it; then 0
 	onResult   func() // if not nil, called then
 }
 
@@ -56,6 +57,7 @@ func (l *lock) endAcquire(n *conn.Node, try uint64, sends *redisconn.Sends, answ
 	var onResult func()
 	if s.awaited == try {
 		onResult, s.onResult, s.awaited = s.onResult, nil, 0
+		l.noteOrphan(n)
 	}
 	l.mu.Unlock()
 	if onResult != nil {
@@ -138,15 +140,27 @@ func (l *lock) endRelease(n *conn.Node, try uint64, rel nodeRelease, r redisconn
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := &l.nodes[n.Index]
-	// By now it may be known that the acquire was never sent. Such tries would crowd out the
-	// real orphans of a node that is down.
-	if err != nil && (s.has || s.unresolved > s.unsent) {
-		l.b.orphans[n.Index].add(orphan{l, try, time.Now().Add(l.req.TTL)})
+	if err != nil {
+		s.unreleased = max(s.unreleased, try)
+		l.noteOrphan(n)
 	}
 	if !had && s.removed == try {
 		s.removed = 0
 	}
 	return had, err
+}
+
+// noteOrphan adds a try whose release has failed to the orphans of n. It needs the result of the acquire, which may
+// never have been sent. Such tries would crowd out the real orphans of a node that is down. The mutex is held.
+func (l *lock) noteOrphan(n *conn.Node) {
+	s := &l.nodes[n.Index]
+	if s.unreleased == 0 || s.awaited != 0 {
+		return
+	}
+	if s.has || s.unresolved > s.unsent {
+		l.b.orphans[n.Index].add(orphan{l, s.unreleased, time.Now().Add(l.req.TTL)})
+	}
+	s.unreleased = 0
 }
 
 // orphans are the tries that could not be released on one node.

@@ -13,6 +13,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -294,6 +295,20 @@ func TestUnsentAcquireIsNoOrphan(t *testing.T) {
 	r.group.Wait()
 	if n := len(r.orphans[2].tries); n != 0 {
 		t.Errorf("%d orphans for a node that never had a connection", n)
+	}
+}
+
+// Requests that wait for the same PING fail in any order.
+func TestReleaseFailsBeforeItsAcquire(t *testing.T) {
+	for granted, want := range map[bool]int{false: 0, true: 1} {
+		r := openNodes(t, 1)
+		l, n := r.lock(request("n")), r.nodes[0]
+		sends := l.beginAcquire(n, 1)
+		_, _ = l.endRelease(n, 1, l.beginRelease(n, 1), redisconn.Reply{Err: context.DeadlineExceeded})
+		l.endAcquire(n, 1, sends, granted, granted)
+		if got := len(r.orphans[0].tries); got != want {
+			t.Errorf("%d orphans, want %d; the node has granted the lock: %t", got, want, granted)
+		}
 	}
 }
 
