@@ -327,7 +327,8 @@ type Notifier interface {
 	Subscribe(ctx context.Context, name string) (released <-chan struct{}, stop func(), err error)
 }
 
-// A BatchRenewer is a Driver that renews many locks in one request.
+// A BatchRenewer is a Driver that renews many locks in one request. distlock still uses Lock.Renew for a
+// single renewal that a caller waits for.
 type BatchRenewer interface {
 	Driver
 

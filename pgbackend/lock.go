@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -104,23 +105,23 @@ var confirmedRenewSQL = renewStepsSQL + ", " + confirmIf("NOT EXISTS (SELECT FRO
 
 var errRowLocked = errors.New("another transaction has locked the lock's row")
 
-// RenewAll tries a single lock up to six times while its row is locked. A rival that has raced for the lock keeps the row
-// locked until its refusal is committed, which must not fail a holder's call of Renew. A batch waits for no row.
-func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
+// Renew tries up to six times while the row is locked. A rival that has raced for the lock keeps the row locked until its
+// refusal is committed, which must not fail a holder's call. Automatic renewals use RenewAll, and distlock repeats them.
+func (l *lock) Renew(ctx context.Context) error {
 	for pause := time.Millisecond; ; pause *= 4 {
-		errs := b.renew(ctx, locks)
-		if len(errs) != 1 || !errors.Is(errs[0], errRowLocked) || pause > time.Second {
-			return errs
+		err := l.b.RenewAll(ctx, []driver.Lock{l})[0]
+		if !errors.Is(err, errRowLocked) || pause > time.Second {
+			return err
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(pause + rand.N(pause/2)):
 		case <-ctx.Done():
-			return errs
+			return err
 		}
 	}
 }
 
-func (b *backend) renew(ctx context.Context, locks []driver.Lock) []error {
+func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 	names, owners, ttls := make([][]byte, len(locks)), make([]string, len(locks)), make([]time.Duration, len(locks))
 	for i, l := range locks {
 		l := l.(*lock)
@@ -145,8 +146,6 @@ func (b *backend) renew(ctx context.Context, locks []driver.Lock) []error {
 	}
 	return errs
 }
-
-func (l *lock) Renew(ctx context.Context) error { return l.b.RenewAll(ctx, []driver.Lock{l})[0] }
 
 // abortSQL makes the bucket refuse an owner. It waits for an Acquire that is running, so that the next statement sees
 // its row. A bucket remembers 32 owners. The late request of a forgotten one could block its name for one TTL.

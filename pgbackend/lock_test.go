@@ -167,6 +167,19 @@ func TestRenewAll(t *testing.T) {
 	}
 }
 
+func TestAutomaticRenewalOfLockedRowIsOneRequest(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	b := s.driver()
+	l, _ := s.take(b, "x")
+	defer s.begin("SELECT FROM public.distlock_locks FOR UPDATE")()
+	before := b.db.pool.Stat().AcquireCount()
+	want(t, "RenewAll", b.RenewAll(t.Context(), []driver.Lock{l})[0], errRowLocked)
+	if n := b.db.pool.Stat().AcquireCount() - before; n != 1 {
+		t.Errorf("%d requests, want 1", n)
+	}
+}
+
 func TestRenewOfLockedRow(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)

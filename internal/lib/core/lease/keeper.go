@@ -99,7 +99,7 @@ func (k *Keeper) send(ctx context.Context, batch []renewal, sent time.Time) (err
 	for i, r := range batch {
 		locks[i], batch[i].expiry = r.lease.lock, driver.Expiry{From: sent, TTL: r.lease.TTL()}
 	}
-	if k.batch == nil {
+	if awaited := len(batch) == 1 && len(batch[0].waiters) > 0; awaited || k.batch == nil {
 		return locks[0].Renew(ctx)
 	}
 	errs := k.batch.RenewAll(ctx, locks)
