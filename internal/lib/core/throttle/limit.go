@@ -20,7 +20,7 @@ const (
 //  2. The limit falls only while a queue stands at the server. Otherwise it at most doubles in a round trip
 //     (TestLimitFallsOnlyWithAQueue).
 //  3. If most calls give up in such a queue, they have less time than their timeouts say. The limit is halved, and
-//     the target becomes a third of the time that they have waited (TestLimitHalvesWhenMostCallsFail).
+//     the target becomes a third of the time that they are seen to wait (TestLimitHalvesWhenMostCallsFail).
 //  4. All this is forgotten when no queue has stood for two windows (TestLimitForgets).
 //
 // For example, a server grants 100 locks a second, 200 calls arrive, and each has a timeout of 1 s. The queue
@@ -32,7 +32,7 @@ type limit struct {
 	size     float64
 	queue    serverQueue
 	failures failures
-	patience time.Duration // of the calls that caused the last halving; 0 if there is none
+	patience time.Duration // of the callers, for one reply; 0 until a halving
 	halvedAt time.Time
 }
 
@@ -43,6 +43,9 @@ func (l *limit) answered(now time.Time, s Slot) {
 	delay := max(now.Sub(s.sent), 1)
 	l.queue.answered(now, s.sent)
 	l.failures.add(now, s, false)
+	if l.patience > 0 {
+		l.learnPatience(s, delay)
+	}
 	target := max(l.queue.usualDelay(), min(cmp.Or(l.patience/3, s.timeout/2), maxDelay))
 	switch size := s.load*target.Seconds()/delay.Seconds() + alpha; {
 	case s.sent.Before(l.halvedAt): // it would undo the halving
@@ -59,7 +62,16 @@ func (l *limit) unanswered(now time.Time, s Slot) {
 		return
 	}
 	if l.failures.add(now, s, true); l.queue.stands() && l.failures.most() {
-		l.size, l.patience, l.halvedAt = min(l.size, s.load/2), l.failures.longest, now
+		l.size, l.halvedAt = min(l.size, s.load/2), now
+		l.learnPatience(s, now.Sub(s.sent))
+	}
+}
+
+// learnPatience takes the longest wait, since those that hang up early are the first to fail in a pause. But an urgent
+// request belongs to a call that needs several replies, and so has less time for each.
+func (l *limit) learnPatience(s Slot, waited time.Duration) {
+	if s.urgent || waited > l.patience {
+		l.patience = waited
 	}
 }
 

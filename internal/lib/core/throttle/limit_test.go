@@ -86,11 +86,26 @@ func TestLimitHalvesWhenMostCallsFail(t *testing.T) {
 	tr.want(300, "a quarter of the callers have hung up")
 
 	tr = newTrace(t)
-	tr.giveUps(50, 60, 5*ms)
+	tr.giveUps(25, 60, 5*ms)
 	tr.want(restLimit, "all callers have hung up at once")
 	tr.replies(1, 60, ms)
 	tr.giveUps(50, 60, time.Second)
 	tr.want(restLimit, "the timeouts of a dead shard")
+}
+
+func TestEarlyHangUpsDoNotSetTheTarget(t *testing.T) {
+	tr := newTrace(t)
+	tr.giveUps(50, 10, 60*ms)
+	tr.replies(1, 10, 900*ms)
+	tr.replies(30, 5, 150*ms)
+	tr.want(10, "a pause that a caller has waited out")
+}
+
+func TestLimitHalvesInALongSilence(t *testing.T) {
+	tr := &trace{T: t, now: time.Now()}
+	tr.replies(1, 60, 190*ms)
+	tr.giveUps(100, 60, 200*ms)
+	tr.want(30, "a second of timeouts below the usual delay")
 }
 
 func TestLimitForgets(t *testing.T) {
@@ -101,6 +116,7 @@ func TestLimitForgets(t *testing.T) {
 	tr.want(30, "two windows in which callers were waiting")
 	tr.expire(tr.now, false)
 	tr.want(restLimit, "two windows")
+	tr.replies(1, 1, ms)
 	tr.replies(30, 60, 600*ms)
 	tr.want(50, "the next overload")
 }

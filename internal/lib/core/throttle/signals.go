@@ -21,6 +21,9 @@ type serverQueue struct {
 	slow      float64   // their count
 	stoodAt   time.Time // when a queue was last seen
 	emptyAt   time.Time // when the latest request without a delay was sent
+
+	silence time.Duration // for which requests have waited in vain since the last reply
+	endedAt time.Time     // of the latest request
 }
 
 // usualDelay returns the longest time that a reply takes without a queue.
@@ -31,7 +34,8 @@ func (q *serverQueue) usualDelay() time.Duration {
 func (q *serverQueue) stands() bool { return !q.slowSince.IsZero() && q.stoodAt.After(q.slowSince) }
 
 func (q *serverQueue) answered(now, sent time.Time) {
-	if q.baseline.add(now, now.Sub(sent)); !q.delayed(now, sent) {
+	q.silence, q.endedAt = 0, now
+	if q.baseline.add(now, now.Sub(sent)); !q.delayed(now, now.Sub(sent)) {
 		q.empty(sent)
 	}
 }
@@ -39,10 +43,12 @@ func (q *serverQueue) answered(now, sent time.Time) {
 // unanswered reports whether the request may have waited in the queue. One that was overtaken has not: it was lost, or
 // went to a dead shard.
 func (q *serverQueue) unanswered(now, sent time.Time) bool {
+	waited := now.Sub(sent)
+	q.silence, q.endedAt = q.silence+min(waited, now.Sub(q.endedAt)), now
 	if q.emptyAt.After(sent) {
 		return false
 	}
-	q.delayed(now, sent)
+	q.delayed(now, max(waited, q.silence/2)) // or callers with less time than the usual delay would never find a queue
 	return true
 }
 
@@ -50,8 +56,8 @@ func (q *serverQueue) unanswered(now, sent time.Time) bool {
 func (q *serverQueue) empty(t time.Time) { q.slowSince, q.emptyAt = time.Time{}, t }
 
 // delayed reports whether a request has taken longer than usual, and records it if so.
-func (q *serverQueue) delayed(now, sent time.Time) bool {
-	ratio := now.Sub(sent).Seconds() / q.usualDelay().Seconds()
+func (q *serverQueue) delayed(now time.Time, delay time.Duration) bool {
+	ratio := delay.Seconds() / q.usualDelay().Seconds()
 	if ratio <= 1 {
 		return false
 	}
@@ -95,18 +101,17 @@ func (b *baseline) value() time.Duration {
 // failures counts the calls that have given up without a reply. Its figures fade within about an interval.
 type failures struct {
 	calls, failed float64
-	longest       time.Duration // that one of them has waited
 	at            time.Time
 }
 
 func (f *failures) add(now time.Time, s Slot, failed bool) {
 	weight := math.Exp(-now.Sub(f.at).Seconds() / interval.Seconds())
-	*f = failures{f.calls * weight, f.failed * weight, time.Duration(float64(f.longest) * weight), now}
+	*f = failures{f.calls * weight, f.failed * weight, now}
 	if !s.urgent { // otherwise its call has been counted
 		f.calls++
 	}
 	if failed {
-		f.failed, f.longest = f.failed+1, max(f.longest, now.Sub(s.sent))
+		f.failed++
 	}
 }
 

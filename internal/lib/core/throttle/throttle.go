@@ -28,8 +28,6 @@ type Throttle struct {
 	lastSent time.Time // of a request that was not urgent
 	gaveUpAt time.Time // when a caller that the limit had held back last gave up
 	lastErr  error     // nil after a reply
-	lastLeft time.Time // when the latest request has ended
-	silence  time.Duration
 }
 
 // A Slot allows one request.
@@ -104,16 +102,13 @@ func (t *Throttle) Leave(s Slot, err error, unanswered bool) {
 	t.running--
 	switch t.lastErr = err; {
 	case err == nil:
-		t.silence = 0
 		t.limit.answered(now, s)
 	case unanswered:
-		t.silence += min(now.Sub(s.sent), now.Sub(t.lastLeft))
 		t.limit.unanswered(now, s)
 		if s.waited {
 			t.gaveUpAt = now
 		}
 	}
-	t.lastLeft = now
 	for t.hasRoom() && t.waiters.Len() > 0 {
 		t.waiters.Remove(t.next(now)).(chan Slot) <- t.take(now, false)
 	}
@@ -126,7 +121,7 @@ func (t *Throttle) Leave(s Slot, err error, unanswered bool) {
 func (t *Throttle) Silence() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.silence
+	return t.limit.queue.silence
 }
 
 func (t *Throttle) shedding(now time.Time) bool { return now.Sub(t.gaveUpAt) < window }
