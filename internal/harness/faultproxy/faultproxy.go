@@ -13,6 +13,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"math/rand/v2"
 	"net"
 	"strings"
 	"sync"
@@ -67,6 +68,7 @@ type Proxy struct {
 	cutHosts map[string]bool
 	redial   time.Duration
 	delay    time.Duration
+	jitter   time.Duration
 	rate     int // of Throttle
 	swallow  int
 	fail     int
@@ -139,7 +141,7 @@ func (p *Proxy) Redial(d time.Duration) { p.update(func() { p.redial = d }) }
 func (p *Proxy) Heal() {
 	p.update(func() {
 		p.cut = [2]bool{}
-		p.delay, p.rate, p.swallow, p.fail, p.refuse = 0, 0, 0, 0, false
+		p.delay, p.jitter, p.rate, p.swallow, p.fail, p.refuse = 0, 0, 0, 0, 0, false
 		clear(p.cutTags)
 	})
 }
@@ -148,6 +150,9 @@ func (p *Proxy) Heal() {
 // ends the delay for data that is sent afterwards. Delays below a millisecond work too, with
 // the precision of [pace.Until].
 func (p *Proxy) Delay(d time.Duration) { p.update(func() { p.delay = d }) }
+
+// Jitter adds a random time of up to d to each delay. The data of a connection keeps its order.
+func (p *Proxy) Jitter(d time.Duration) { p.update(func() { p.jitter = d }) }
 
 // Throttle limits the requests of all connections together to a rate, so the server appears to
 // have that capacity. The connections take turns, each with the data of one read. Throttle(0) ends
@@ -362,7 +367,7 @@ func (c *conn) pump(dir direction, from, to net.Conn) {
 				}
 				first = false
 				c.p.mu.Lock()
-				due := time.Now().Add(c.p.delay)
+				due := time.Now().Add(c.p.delay + rand.N(c.p.jitter+1))
 				c.p.mu.Unlock()
 				if !q.put(chunk{data: data, due: due}, c.done) {
 					return

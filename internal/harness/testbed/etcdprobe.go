@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
+	"strconv"
 )
 
 // etcdProbe asks etcd for its state. It reads the pages for monitoring, which need no user. Unlike
@@ -45,6 +47,21 @@ func (p etcdProbe) get(ctx context.Context, addr, path string) ([]byte, error) {
 func (p etcdProbe) ready(ctx context.Context, addr string) error {
 	_, err := p.get(ctx, addr, "/health?exclude=NOSPACE")
 	return err
+}
+
+var loginsMetric = regexp.MustCompile(`\ngrpc_server_started_total\{grpc_method="Authenticate".*\} (\S+)`)
+
+// EtcdLogins returns how many logins an etcd server has begun since its last start.
+func (s *Server) EtcdLogins(ctx context.Context) (float64, error) {
+	page, err := etcdProbe{s.tls}.get(ctx, s.addr, "/metrics")
+	if err != nil {
+		return 0, err
+	}
+	m := loginsMetric.FindSubmatch(page)
+	if m == nil {
+		return 0, fmt.Errorf("testbed: etcd at %s has no metric for logins", s.addr)
+	}
+	return strconv.ParseFloat(string(m[1]), 64)
 }
 
 // raftStatus is how a member sees itself.

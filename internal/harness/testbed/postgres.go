@@ -75,6 +75,15 @@ func (b *Bed) Postgres(ctx context.Context, opts ...Option) (*Server, error) {
 	return g.servers[0], nil
 }
 
+// PostgresStandby starts a [PostgresStandby] of a server of [Bed.Postgres].
+func (b *Bed) PostgresStandby(ctx context.Context, primary *Server) (*Server, error) {
+	g, err := primary.bed.postgresStandby(ctx, primary, b.options(nil))
+	if err != nil {
+		return nil, err
+	}
+	return g.servers[0], nil
+}
+
 // PostgresURL returns the URL with which the superuser logs in to PostgreSQL or PgBouncer. With
 // [PostgresTLS], it makes the client verify the certificate. For other servers it is "".
 func (s *Server) PostgresURL() string {
@@ -154,23 +163,26 @@ func (s *Server) waitStreaming(ctx context.Context) error {
 // primary, with a new [Server.Link]. So a former primary can rejoin after a promotion.
 func (s *Server) Follow(t testing.TB, primary *Server) {
 	t.Helper()
-	try(t, func(ctx context.Context) error {
-		return s.Fault().do(ctx, "follow", func(ctx context.Context) error {
-			if s.kind != kindPostgres || primary.kind != kindPostgres {
-				return errors.New("both servers must be PostgreSQL")
-			}
-			link, err := faultproxy.New(primary.addr)
-			if err != nil {
-				return err
-			}
-			p := s.inst.(*postgresProcess)
-			p.links = append(p.links, link)
-			s.streamFrom(link)
-			if err := s.Fault().Restart(ctx, false); err != nil {
-				return err
-			}
-			return s.waitStreaming(ctx)
-		})
+	try(t, func(ctx context.Context) error { return s.Fault().Follow(ctx, primary) })
+}
+
+// Follow is [Server.Follow].
+func (f Fault) Follow(ctx context.Context, primary *Server) error {
+	return f.do(ctx, "follow", func(ctx context.Context) error {
+		if f.s.kind != kindPostgres || primary.kind != kindPostgres {
+			return errors.New("both servers must be PostgreSQL")
+		}
+		link, err := faultproxy.New(primary.addr)
+		if err != nil {
+			return err
+		}
+		p := f.s.inst.(*postgresProcess)
+		p.links = append(p.links, link)
+		f.s.streamFrom(link)
+		if err := f.Restart(ctx, false); err != nil {
+			return err
+		}
+		return f.s.waitStreaming(ctx)
 	})
 }
 

@@ -30,6 +30,16 @@ type SentinelSet struct {
 	sentinels []*Server
 }
 
+// RedisSentinel starts a SentinelSet, and waits until a failover is possible.
+func (b *Bed) RedisSentinel(ctx context.Context, opts ...Option) (*SentinelSet, error) {
+	g, err := b.redisSentinel(ctx, b.options(opts))
+	if err != nil {
+		return nil, err
+	}
+	s := &SentinelSet{servers: g.servers[:sentinelServers], sentinels: g.servers[sentinelServers:]}
+	return s, poll(ctx, "the Sentinels", func() error { return s.settled(ctx, true) })
+}
+
 func (b *Bed) redisSentinel(ctx context.Context, o options) (*group, error) {
 	// Sentinel must rewrite its configuration file. In a container, root owns that file.
 	b, err := b.forProcesses(ctx, "Redis with Sentinel")
@@ -171,9 +181,11 @@ func (s *SentinelSet) WaitReplicated(t testing.TB) {
 // Failover starts a planned failover with SENTINEL FAILOVER, and returns before the promotion.
 // The old primary accepts writes until the Sentinels demote it, about ten seconds later, or
 // until Heal.
-func (s *SentinelSet) Failover(t testing.TB) {
-	t.Helper()
-	try(t, func(ctx context.Context) error { return s.sentinels[0].order(ctx, "SENTINEL", "FAILOVER", masterName) })
+func (s *SentinelSet) Failover(t testing.TB) { t.Helper(); try(t, s.StartFailover) }
+
+// StartFailover is Failover without a testing.TB.
+func (s *SentinelSet) StartFailover(ctx context.Context) error {
+	return s.sentinels[0].order(ctx, "SENTINEL", "FAILOVER", masterName)
 }
 
 // Cut separates a zone of servers and Sentinels from the others, but not from clients. It needs the

@@ -29,8 +29,12 @@ type ShardSet struct {
 }
 
 // RedisCluster starts a Redis Cluster of three primaries without replicas.
-func (b *Bed) RedisCluster(ctx context.Context) ([]*Server, error) {
-	g, err := b.redisCluster(ctx, 0, b.options(nil))
+func (b *Bed) RedisCluster(ctx context.Context) ([]*Server, error) { return b.RedisShards(ctx, 0) }
+
+// RedisShards starts a Redis Cluster of three primaries, with 0 or 1 replica each. The servers have the
+// order of [ShardSet.Servers].
+func (b *Bed) RedisShards(ctx context.Context, replicasPerPrimary int, opts ...Option) ([]*Server, error) {
+	g, err := b.redisCluster(ctx, replicasPerPrimary, b.options(opts))
 	if err != nil {
 		return nil, err
 	}
@@ -160,18 +164,20 @@ func promoted(ctx context.Context, s *Server) error {
 // Failover replaces primary by its replica with CLUSTER FAILOVER, and returns after the promotion.
 func (c *ShardSet) Failover(t testing.TB, primary *Server) {
 	t.Helper()
-	replica := c.partner(t, primary)
-	try(t, func(ctx context.Context) error {
-		// An attempt ends without a promotion if the primaries have voted on this shard a moment
-		// ago. No command tells whether they would vote again.
-		return poll(ctx, "a planned failover", func() error {
-			if err := replica.order(ctx, "CLUSTER", "FAILOVER"); err != nil && promoted(ctx, replica) != nil {
-				return err
-			}
-			attempt, cancel := context.WithTimeout(ctx, manualFailoverTimeout)
-			defer cancel()
-			return poll(attempt, "a promotion", func() error { return promoted(ctx, replica) })
-		})
+	try(t, c.partner(t, primary).Fault().TakeOver)
+}
+
+// TakeOver is [ShardSet.Failover] for the primary of this replica.
+func (f Fault) TakeOver(ctx context.Context) error {
+	// An attempt ends without a promotion if the primaries have voted on this shard a moment
+	// ago. No command tells whether they would vote again.
+	return poll(ctx, "a planned failover", func() error {
+		if err := f.s.order(ctx, "CLUSTER", "FAILOVER"); err != nil && promoted(ctx, f.s) != nil {
+			return err
+		}
+		attempt, cancel := context.WithTimeout(ctx, manualFailoverTimeout)
+		defer cancel()
+		return poll(attempt, "a promotion", func() error { return promoted(ctx, f.s) })
 	})
 }
 
