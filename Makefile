@@ -309,7 +309,7 @@ held: provider ## Hold 10,000 locks for five minutes on each backend, then cut o
 	@$(GO) run ./bench/held $(ARGS)
 
 .PHONY: load
-load: provider ## Measure all backends under a service's load, with overload and outages (ARGS=-help lists the flags)
+load: provider ## Measure all backends under a service's load, with overload, outages and failovers (ARGS=-help lists the flags)
 	@$(GO) build -C bench/peers -o $(BIN)/load ./load
 	@$(BIN)/load $(ARGS)
 

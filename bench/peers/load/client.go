@@ -29,9 +29,7 @@ type client struct {
 // dial returns a client that has made no call yet.
 func dial(ctx context.Context, t *target.Target, roundTrip time.Duration, opts ...distlock.Option) (c *client, err error) {
 	t, proxies := t.BehindProxies()
-	d := &dialer{next: t.URL.Dial, open: map[string]int{}, opened: map[string]int{}}
-	t.URL.Dial = d.dial
-	c = &client{proxies: proxies, roundTrip: roundTrip, dialer: d}
+	c = &client{proxies: proxies, roundTrip: roundTrip, dialer: newDialer(t)}
 	c.set((*faultproxy.Proxy).Uncut)
 	if c.Client, err = t.Dial(ctx, opts...); err != nil {
 		proxies.Close()

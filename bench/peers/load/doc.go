@@ -1,8 +1,9 @@
 // Command load checks that a Client keeps working under the load of a service. It starts the servers of each
 // backend, prints a Markdown table of results beside their goals, and fails if a goal is missed. A full run
-// takes about 15 minutes, and needs an idle machine.
+// takes about half an hour, and needs an idle machine.
 //
 //	go run -C bench/peers ./load -backends redis,etcd -rows try,outage
+//	go run -C bench/peers ./load -rows age,fleet,minority -seed 7
 //
 // A service gets requests whether or not the last one is done. So the load generator, vegeta, starts calls at a
 // constant rate. Its HTTP requests become function calls, without a socket. The run fails if it starts less than
@@ -40,4 +41,41 @@
 // they would count too. n is 1,000 on Redis and Redlock, and 200 on the backends that wait for a disk.
 //
 // Redlock has no readers or semaphores, so those cells have a dash.
+//
+// # Rules
+//
+// The rows age, fleet and minority check that small trouble stays small. Each starts its own deployment as local
+// processes, with passwords, TLS, and the TTL and quarantine that docs/deploying recommends. Here redis is three
+// servers with Sentinel. Only these rows have the backends redis+cluster, with three shards of two servers, and
+// postgres, with a synchronous standby. The Clients of each deployment run in a separate process, and -parallel says
+// how many of those run at a time. A backend that misses a goal can take the CPU from others, so repeat a miss alone.
+//
+// -seed decides the order, sizes and victims of the changes, but not the timing of calls. -changes selects some of
+// them for age and fleet. Changes to the network, hang-ups and broken servers last until the row ends.
+//
+//   - latency-up, latency-down: the round trip becomes 30 to 60 ms, or at most 5 ms.
+//   - jitter: data takes a random time longer in each direction, whose limit is 5 to 15 ms.
+//   - hang-ups: 10 to 30 % of the callers cancel within two round trips. Their calls never count as failed.
+//   - bursts: the Client is idle until the comparison, which has two bursts of 50 to 100 calls.
+//   - slow-holder: another Client holds a name for 2.5 to 4 s. Callers that time out ask again, and wait for 30 s.
+//   - pause: the leader or primary freezes for 2.5 to 3.5 s. On Redlock, a random node stands for the leader.
+//   - failover: Redis and PostgreSQL make a planned failover. The others restart their leader.
+//   - switch-off: the leader goes silent, and so does a Sentinel or a second Redlock node. Connecting to them hangs.
+//     Their open connections either end, as in a shutdown, or get no more replies, as in a loss of power.
+//   - full-shard, dead-shard: both servers of a Cluster's shard run out of memory, or are switched off.
+//
+// age: an old Client is as good as a new one. One Client makes 100 calls a second on new names through all changes.
+// From 10 s after each change, or after the quarantine that it causes, that Client and a new one make the same calls for
+// 4 s. The new one has had 4 s to connect. The result is the difference between their shares of failed calls. On
+// PostgreSQL, each has up to 32 connections.
+//
+// fleet: a disturbance does not multiply the load. 200 Clients without proxies hold one lock each, and together make
+// 40 calls a second. Two of them also contend for 10 names a second. The minute that begins with a pause, failover or
+// switch-off may have three times the requests, logins and new connections of a quiet minute, plus three for each
+// Client. The quiet rates are measured for 20 s. A request to PostgreSQL is a write to its socket. etcd counts its
+// logins, and elsewhere each connection counts as one. In the second half of the minute, the process may grow by one
+// goroutine and 100 kB of live heap for each Client.
+//
+// minority: what the deployment tolerates, the Client tolerates. 20 Clients hold a lock each during a switch-off, and
+// for at least a TTL after it. When the servers grant locks again, 40 new Clients call TryLock once.
 package main

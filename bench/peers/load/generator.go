@@ -7,9 +7,12 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	vegeta "github.com/tsenart/vegeta/v12/lib"
+
+	"example.com/distlock/bench/internal/workload"
 )
 
 // A call is what a service does for one request.
@@ -41,6 +44,29 @@ func repeat(ctx context.Context, callers uint64, d time.Duration, f call) (outco
 		return nil, fmt.Errorf("no call succeeded: %s", all.firstError())
 	}
 	return all, nil
+}
+
+// keepCalling starts rate calls a second until ctx ends, and lets them finish.
+func keepCalling(ctx context.Context, rate int, f call) outcomes {
+	return generate(ctx, vegeta.Rate{Freq: rate, Per: time.Second}, vegeta.DefaultMaxWorkers, time.Hour, func(ctx context.Context) error {
+		return f(context.WithoutCancel(ctx))
+	})
+}
+
+// inBatches makes exactly n numbered calls, and starts a batch of them in each interval. It records only their errors.
+func inBatches(ctx context.Context, n, batch int, interval time.Duration, f func(i int) error) outcomes {
+	all, start := make(outcomes, n), time.Now()
+	var calls sync.WaitGroup
+	for i := range all {
+		_ = workload.Sleep(ctx, time.Duration(i/batch)*interval-time.Since(start)) // the calls end with ctx too
+		calls.Go(func() {
+			if err := f(i); err != nil {
+				all[i].err = err.Error()
+			}
+		})
+	}
+	calls.Wait()
+	return all
 }
 
 func generate(ctx context.Context, rate vegeta.Rate, callers uint64, d time.Duration, f call) (all outcomes) {

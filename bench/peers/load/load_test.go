@@ -74,6 +74,37 @@ func TestStreamDoesNotWaitForSlowCalls(t *testing.T) {
 	})
 }
 
+func TestSeedDecidesTheOrder(t *testing.T) {
+	all := plan{1, changeNames()}.order()
+	if other := (plan{2, changeNames()}).order(); len(all) != len(changeNames()) || slices.Equal(all, other) {
+		t.Errorf("two seeds give %v and %v", all, other)
+	}
+	want := slices.DeleteFunc(all, func(c change) bool { return c == latencyUp })
+	if got := (plan{1, changeNames()[1:]}).order(); !slices.Equal(got, want) {
+		t.Errorf("without %s: got %v, want %v", latencyUp, got, want)
+	}
+}
+
+func TestOldClientIsJudgedByTheNewOne(t *testing.T) {
+	failing := func(n int) outcomes {
+		return append(make(outcomes, 100-n), slices.Repeat(outcomes{{err: "failed"}}, n)...)
+	}
+	for _, tt := range []struct {
+		old, young int
+		passes     bool
+	}{{34, 33, true}, {35, 33, false}, {0, 33, true}, {100, 100, false}} {
+		if f, err := excessFailures("", failing(tt.old), failing(tt.young)); (f.met() && err == nil) != tt.passes {
+			t.Errorf("%+v: got %v %% and error %v", tt, f.value, err)
+		}
+	}
+}
+
+func TestAllowedLoad(t *testing.T) {
+	if !againstQuiet("", "", 900, 100).met() || againstQuiet("", "", 901, 100).met() {
+		t.Error("a quiet minute of 100 does not allow exactly 900")
+	}
+}
+
 func TestSubsetFlag(t *testing.T) {
 	var flags flag.FlagSet
 	list := []string{"a", "b", "c"}

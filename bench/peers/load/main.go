@@ -1,14 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"log"
+	"math/rand/v2"
 	"os"
 	"os/signal"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -25,10 +28,12 @@ import (
 // A measurement puts a load on servers. Its figures are printed even if it also returns an error.
 type measurement func(context.Context, *target.Target) ([]figure, error)
 
-var rows = []struct {
+type row struct {
 	name    string
 	measure measurement
-}{
+}
+
+var rows = []row{
 	{"try", tryHeldName},
 	{"outage", sideBySide(outage(shortOutage, leadIn), outage(shortOutage, 0))},
 	{"long-outage", sideBySide(outage(longOutage, leadIn), outage(longOutage, 0), busyInOutage("lock", 1), busyInOutage("semaphore", 2))},
@@ -41,15 +46,28 @@ var rows = []struct {
 func main() {
 	log.SetFlags(0)
 	logging.Disable() // go-redis would log each failed connection
-	backends := []string{"redis", "redlock", "zookeeper", "etcd"}
+	if os.Getenv(workerVariable) != "" {
+		if err := serveTrial(); err != nil {
+			log.Fatal("load: ", err)
+		}
+		return
+	}
+	backends := []string{"redis", "redis+cluster", "redlock", "zookeeper", "etcd", "postgres"}
 	var names []string
 	for _, r := range rows {
 		names = append(names, r.name)
 	}
+	for _, r := range rules {
+		names = append(names, r.name)
+	}
+	draws := plan{Changes: changeNames()}
+	flag.Uint64Var(&draws.Seed, "seed", 0, "`number` that decides the order, sizes and victims of the changes (default random)")
+	parallel := flag.Uint("parallel", uint(2*runtime.GOMAXPROCS(0)), "`number` of deployments that run at a time in the rows age, fleet and minority")
+	subsetFlag(flag.CommandLine, "changes", &draws.Changes)
 	subsetFlag(flag.CommandLine, "backends", &backends)
 	subsetFlag(flag.CommandLine, "rows", &names)
 	flag.Usage = func() {
-		log.Print("load starts local servers and measures a Client under a service's load, in about 15 minutes.\n" +
+		log.Print("load starts local servers and measures a Client under a service's load, in about half an hour.\n" +
 			"`go doc -C bench/peers ./load` describes the rows.")
 		flag.PrintDefaults()
 	}
@@ -62,11 +80,15 @@ func main() {
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
+	draws.Seed = cmp.Or(draws.Seed, 1+rand.Uint64N(1e6))
 	s := setup.Describe(time.Now())
-	fmt.Printf("%s, %d cores (%.1f busy at the start), %s, distlock %s\n\n", s.CPU, s.Cores, setup.BusyCores(), s.Go, s.Revision)
+	fmt.Printf("%s, %d cores (%.1f busy at the start), %s, distlock %s, -seed %d\n\n", s.CPU, s.Cores, setup.BusyCores(), s.Go, s.Revision, draws.Seed)
 	var results table
 	var failures error
 	for _, backend := range backends {
+		if backend == "redis+cluster" || backend == "postgres" || !slices.ContainsFunc(rows, func(r row) bool { return slices.Contains(names, r.name) }) {
+			continue // only the rules apply
+		}
 		figures, err := run(ctx, backend, names)
 		results = append(results, column{backend, figures})
 		failures = errors.Join(failures, err)
@@ -74,9 +96,14 @@ func main() {
 			break
 		}
 	}
-	fmt.Print(results.markdown())
-	if err := errors.Join(results.misses(), failures); err != nil {
-		log.Fatal("\nload: ", err)
+	results.print()
+	verdicts, err := checkRules(ctx, backends, names, draws, max(1, int(*parallel)))
+	verdicts.print()
+	if len(results)+len(verdicts) == 0 && ctx.Err() == nil {
+		err = errors.New("redis+cluster and postgres have only the rows age, fleet and minority")
+	}
+	if err := errors.Join(results.misses(), verdicts.misses(), failures, err); err != nil {
+		log.Fatal("load: ", err)
 	}
 }
 

@@ -89,6 +89,12 @@ func (c column) cell(g goal) string {
 
 type table []column
 
+func (t table) print() {
+	if len(t) > 0 {
+		fmt.Println(t.markdown())
+	}
+}
+
 func (t table) markdown() string {
 	var b strings.Builder
 	var goals []goal

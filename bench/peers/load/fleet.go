@@ -1,0 +1,189 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"math"
+	"math/rand/v2"
+	"runtime"
+	"runtime/metrics"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"example.com/distlock"
+	"example.com/distlock/bench/internal/format"
+	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/bench/internal/workload"
+)
+
+const (
+	fleetSize     = 200
+	fleetRate     = 40 // calls a second, of all Clients together
+	contendedRate = 10 // names a second for which the first two Clients contend
+	quietPeriod   = 20 * time.Second
+)
+
+// A fleet is many Clients that hold one lock each.
+type fleet struct {
+	deployment *deployment
+	target     *target.Target
+	dialer     *dialer
+	clients    []*distlock.Client
+	held       []*distlock.Lock
+}
+
+func startFleet(ctx context.Context, d *deployment, size int) (f *fleet, err error) {
+	f = &fleet{deployment: d, clients: make([]*distlock.Client, size), held: make([]*distlock.Lock, size)}
+	if f.target, f.dialer, err = d.target(""); err != nil {
+		return nil, err
+	}
+	var g errgroup.Group
+	g.SetLimit(2) // all logins at once would be a disturbance
+	for i := range size {
+		g.Go(func() (err error) {
+			if f.clients[i], err = openClient(ctx, f.target); err == nil {
+				f.held[i], err = f.clients[i].Lock(ctx, newName(), distlock.WithWait(time.Minute))
+			}
+			return err
+		})
+	}
+	return f, g.Wait()
+}
+
+// lost counts the locks that were lost since its last call.
+func (f *fleet) lost(load string) figure {
+	lost := figure{goal: atMost(load, "lost locks", 0, ""), detail: fmt.Sprint("of ", len(f.held))}
+	f.held = slices.DeleteFunc(f.held, func(l *distlock.Lock) bool {
+		err := l.Err()
+		if err != nil {
+			lost.value, lost.cause = lost.value+1, err.Error()
+		}
+		return err != nil
+	})
+	return lost
+}
+
+// disturbFleet checks that a disturbance does not multiply the load.
+func disturbFleet(ctx context.Context, d *deployment, p plan) (all []figure, _ error) {
+	changes := slices.DeleteFunc(p.order(), func(c change) bool { return c != pause && c != failover && c != switchOff })
+	if len(changes) == 0 {
+		return nil, nil
+	}
+	f, err := startFleet(ctx, d, fleetSize)
+	if err != nil {
+		return nil, err
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	go keepCalling(ctx, fleetRate, func(ctx context.Context) error {
+		return distlock.Do(ctx, f.clients[rand.N(fleetSize)], newName(), noWork, distlock.WithWait(maxWait))
+	})
+	go keepCalling(ctx, contendedRate, f.contend)
+	_ = workload.Sleep(ctx, 12*time.Second) // the first renewals open connections; the next Sleep checks ctx
+	quiet, err := f.perMinute(ctx, func() error { return workload.Sleep(ctx, quietPeriod) })
+	if err != nil {
+		return nil, err
+	}
+	log.Printf("a quiet minute has %.0f requests, %.0f logins and %.0f new connections", quiet.requests, quiet.logins, quiet.connections)
+	for _, c := range changes {
+		log.Print(c)
+		var middle, end footprint
+		got, err := f.perMinute(ctx, func() error {
+			var g errgroup.Group
+			g.Go(func() error { return d.disturb(ctx, c, p.source(c)) })
+			_ = workload.Sleep(ctx, 20*time.Second) // ctx is checked below
+			middle = leastFootprint(ctx, 10*time.Second)
+			_ = workload.Sleep(ctx, 20*time.Second)
+			end = leastFootprint(ctx, 10*time.Second)
+			return errors.Join(g.Wait(), context.Cause(ctx))
+		})
+		if err != nil {
+			return all, fmt.Errorf("%s: %w", c, err)
+		}
+		load := fmt.Sprintf("%d Clients, %s", fleetSize, c)
+		all = append(all,
+			againstQuiet(load, "requests", got.requests, quiet.requests),
+			againstQuiet(load, "logins", got.logins, quiet.logins),
+			againstQuiet(load, "new connections", got.connections, quiet.connections),
+			growth(atMost(load, "late growth of goroutines", fleetSize, ""), middle.goroutines, end.goroutines),
+			growth(atMost(load, "late growth of memory", 0.1*fleetSize, " MB"), middle.megabytes, end.megabytes),
+			f.lost(load))
+	}
+	return all, nil
+}
+
+// contend makes one Client wait for a new name that another one holds briefly.
+func (f *fleet) contend(ctx context.Context) error {
+	l, err := f.clients[0].Lock(ctx, newName(), distlock.WithWait(maxWait))
+	if err != nil {
+		return err
+	}
+	time.AfterFunc(100*time.Millisecond, func() { _ = l.Unlock() }) // the name is not used again
+	return distlock.Do(ctx, f.clients[1], l.Name(), noWork, distlock.WithWait(maxWait))
+}
+
+// A demand is the work that a fleet gives its servers.
+type demand struct{ requests, logins, connections float64 }
+
+func (f *fleet) demand(ctx context.Context) (d demand, err error) {
+	connections := float64(f.dialer.connected.Load())
+	d = demand{float64(f.target.Requests()), connections, connections}
+	if f.target.Backend == "postgres" {
+		d.requests = float64(f.dialer.writes.Load())
+	}
+	if f.deployment.logins != nil {
+		d.logins, err = f.deployment.logins(ctx)
+	}
+	return d, err
+}
+
+// perMinute returns the demand during period, scaled to a minute.
+func (f *fleet) perMinute(ctx context.Context, period func() error) (demand, error) {
+	before, err := f.demand(ctx)
+	if err != nil {
+		return demand{}, err
+	}
+	start := time.Now()
+	if err := period(); err != nil {
+		return demand{}, err
+	}
+	minutes := time.Since(start).Minutes()
+	after, err := f.demand(ctx)
+	return demand{
+		(after.requests - before.requests) / minutes, (after.logins - before.logins) / minutes, (after.connections - before.connections) / minutes,
+	}, err
+}
+
+func againstQuiet(load, quantity string, got, quiet float64) figure {
+	allowed := 3*quiet + 3*fleetSize
+	return figure{
+		goal:   atMost(load, quantity+", against those allowed", 100, percent),
+		value:  100 * got / allowed,
+		detail: format.Thousands(int(math.Round(got))) + " of " + format.Thousands(int(allowed)),
+	}
+}
+
+func growth(g goal, from, to float64) figure {
+	return figure{goal: g, value: max(0, to-from), detail: "to " + format.Thousands(int(to))}
+}
+
+// A footprint is what this process keeps alive.
+type footprint struct{ goroutines, megabytes float64 }
+
+// leastFootprint returns the live heap, and the fewest goroutines during d, which leaves out passing work.
+func leastFootprint(ctx context.Context, d time.Duration) footprint {
+	least := footprint{goroutines: math.Inf(1)}
+	go runtime.GC() // can take minutes if the Clients use all cores
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	for range 10 {
+		_ = workload.Sleep(ctx, d/10) // the caller checks ctx
+		least.goroutines = min(least.goroutines, float64(runtime.NumGoroutine()))
+	}
+	metrics.Read(live)
+	least.megabytes = float64(live[0].Value.Uint64()) / 1e6
+	return least
+}
