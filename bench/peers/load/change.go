@@ -48,6 +48,7 @@ func changeNames() (names []string) {
 type plan struct {
 	Seed    uint64
 	Changes []string
+	Clients int // in the row fleet
 }
 
 func (p plan) order() (all []change) {

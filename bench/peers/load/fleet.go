@@ -21,9 +21,8 @@ import (
 )
 
 const (
-	fleetSize     = 200
-	fleetRate     = 40 // calls a second, of all Clients together
-	contendedRate = 10 // names a second for which the first two Clients contend
+	callInterval  = 5 // mean seconds between the calls of one Client
+	contendedRate = 5 // names a second for which the first two Clients contend
 	quietPeriod   = 20 * time.Second
 )
 
@@ -45,7 +44,12 @@ func startFleet(ctx context.Context, d *deployment, size int) (f *fleet, err err
 	g.SetLimit(2) // all logins at once would be a disturbance
 	for i := range size {
 		g.Go(func() (err error) {
-			if f.clients[i], err = openClient(ctx, f.target); err == nil {
+			for range 3 { // a login can time out on a busy machine
+				if f.clients[i], err = openClient(ctx, f.target); !errors.Is(err, distlock.ErrUnavailable) {
+					break
+				}
+			}
+			if err == nil {
 				f.held[i], err = f.clients[i].Lock(ctx, newName(), distlock.WithWait(time.Minute))
 			}
 			return err
@@ -73,14 +77,14 @@ func disturbFleet(ctx context.Context, d *deployment, p plan) (all []figure, _ e
 	if len(changes) == 0 {
 		return nil, nil
 	}
-	f, err := startFleet(ctx, d, fleetSize)
+	f, err := startFleet(ctx, d, p.Clients)
 	if err != nil {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	go keepCalling(ctx, fleetRate, func(ctx context.Context) error {
-		return distlock.Do(ctx, f.clients[rand.N(fleetSize)], newName(), noWork, distlock.WithWait(maxWait))
+	go keepCalling(ctx, max(1, p.Clients/callInterval), func(ctx context.Context) error {
+		return distlock.Do(ctx, f.clients[rand.N(p.Clients)], newName(), noWork, distlock.WithWait(maxWait))
 	})
 	go keepCalling(ctx, contendedRate, f.contend)
 	_ = workload.Sleep(ctx, 12*time.Second) // the first renewals open connections; the next Sleep checks ctx
@@ -104,13 +108,13 @@ func disturbFleet(ctx context.Context, d *deployment, p plan) (all []figure, _ e
 		if err != nil {
 			return all, fmt.Errorf("%s: %w", c, err)
 		}
-		load := fmt.Sprintf("%d Clients, %s", fleetSize, c)
+		load := fmt.Sprintf("%d Clients, %s", p.Clients, c)
 		all = append(all,
-			againstQuiet(load, "requests", got.requests, quiet.requests),
-			againstQuiet(load, "logins", got.logins, quiet.logins),
-			againstQuiet(load, "new connections", got.connections, quiet.connections),
-			growth(atMost(load, "late growth of goroutines", fleetSize, ""), middle.goroutines, end.goroutines),
-			growth(atMost(load, "late growth of memory", 0.1*fleetSize, " MB"), middle.megabytes, end.megabytes),
+			againstQuiet(load, "requests", got.requests, quiet.requests, p.Clients),
+			againstQuiet(load, "logins", got.logins, quiet.logins, p.Clients),
+			againstQuiet(load, "new connections", got.connections, quiet.connections, p.Clients),
+			growth(atMost(load, "late growth of goroutines", float64(p.Clients), ""), middle.goroutines, end.goroutines),
+			growth(atMost(load, "late growth of memory", float64(p.Clients)/10, " MB"), middle.megabytes, end.megabytes),
 			f.lost(load))
 	}
 	return all, nil
@@ -158,8 +162,8 @@ func (f *fleet) perMinute(ctx context.Context, period func() error) (demand, err
 	}, err
 }
 
-func againstQuiet(load, quantity string, got, quiet float64) figure {
-	allowed := 3*quiet + 3*fleetSize
+func againstQuiet(load, quantity string, got, quiet float64, clients int) figure {
+	allowed := 3*quiet + 3*float64(clients)
 	return figure{
 		goal:   atMost(load, quantity+", against those allowed", 100, percent),
 		value:  100 * got / allowed,

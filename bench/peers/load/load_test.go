@@ -75,12 +75,12 @@ func TestStreamDoesNotWaitForSlowCalls(t *testing.T) {
 }
 
 func TestSeedDecidesTheOrder(t *testing.T) {
-	all := plan{1, changeNames()}.order()
-	if other := (plan{2, changeNames()}).order(); len(all) != len(changeNames()) || slices.Equal(all, other) {
+	all := plan{Seed: 1, Changes: changeNames()}.order()
+	if other := (plan{Seed: 2, Changes: changeNames()}).order(); len(all) != len(changeNames()) || slices.Equal(all, other) {
 		t.Errorf("two seeds give %v and %v", all, other)
 	}
 	want := slices.DeleteFunc(all, func(c change) bool { return c == latencyUp })
-	if got := (plan{1, changeNames()[1:]}).order(); !slices.Equal(got, want) {
+	if got := (plan{Seed: 1, Changes: changeNames()[1:]}).order(); !slices.Equal(got, want) {
 		t.Errorf("without %s: got %v, want %v", latencyUp, got, want)
 	}
 }
@@ -100,7 +100,7 @@ func TestOldClientIsJudgedByTheNewOne(t *testing.T) {
 }
 
 func TestAllowedLoad(t *testing.T) {
-	if !againstQuiet("", "", 900, 100).met() || againstQuiet("", "", 901, 100).met() {
+	if !againstQuiet("", "", 900, 100, 200).met() || againstQuiet("", "", 901, 100, 200).met() {
 		t.Error("a quiet minute of 100 does not allow exactly 900")
 	}
 }

@@ -62,7 +62,8 @@ func main() {
 	}
 	draws := plan{Changes: changeNames()}
 	flag.Uint64Var(&draws.Seed, "seed", 0, "`number` that decides the order, sizes and victims of the changes (default random)")
-	parallel := flag.Uint("parallel", uint(2*runtime.GOMAXPROCS(0)), "`number` of deployments that run at a time in the rows age, fleet and minority")
+	flag.IntVar(&draws.Clients, "clients", 200, "`number` of Clients in the row fleet")
+	parallel := flag.Int("parallel", 2*runtime.GOMAXPROCS(0), "`number` of deployments that run at a time in the rows age, fleet and minority")
 	subsetFlag(flag.CommandLine, "changes", &draws.Changes)
 	subsetFlag(flag.CommandLine, "backends", &backends)
 	subsetFlag(flag.CommandLine, "rows", &names)
@@ -75,6 +76,10 @@ func main() {
 	if flag.NArg() > 0 {
 		log.Printf("unexpected argument %q", flag.Arg(0))
 		flag.Usage()
+		os.Exit(2)
+	}
+	if draws.Clients < 2 || *parallel < 1 {
+		log.Print("-clients must be at least 2, and -parallel at least 1")
 		os.Exit(2)
 	}
 
@@ -97,7 +102,7 @@ func main() {
 		}
 	}
 	results.print()
-	verdicts, err := checkRules(ctx, backends, names, draws, max(1, int(*parallel)))
+	verdicts, err := checkRules(ctx, backends, names, draws, *parallel)
 	verdicts.print()
 	if len(results)+len(verdicts) == 0 && ctx.Err() == nil {
 		err = errors.New("redis+cluster and postgres have only the rows age, fleet and minority")
