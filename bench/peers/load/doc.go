@@ -70,10 +70,11 @@
 // PostgreSQL, each has up to 32 connections.
 //
 // fleet: a disturbance does not multiply the load. 200 Clients without proxies hold one lock each, and together make
-// 40 calls a second. Two of them also contend for 5 names a second. The minute that begins with a pause, failover or
+// 40 calls a second. Two of them also contend for 15 names a second. The minute that begins with a pause, failover or
 // switch-off may have three times the requests, logins and new connections of a quiet minute, plus three for each
-// Client. The quiet rates are measured for 20 s. A request to PostgreSQL is a write to its socket. etcd counts its
-// logins, and elsewhere each connection counts as one. In the second half of the minute, the process may grow by one
+// Client. The quiet rates are measured for 20 s, in which 99 % of the calls must succeed. A request to PostgreSQL is a
+// write to its socket. Attempts to reach a silent machine are no connections. etcd counts its logins, and elsewhere each
+// connection counts as one. No lock may be lost. In the second half of the minute, the process may grow by one
 // goroutine and 100 kB of live heap for each Client.
 //
 // minority: what the deployment tolerates, the Client tolerates. 20 Clients hold a lock each during a switch-off, and

@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"runtime/metrics"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -21,9 +22,8 @@ import (
 )
 
 const (
-	callInterval  = 5 // mean seconds between the calls of one Client
-	contendedRate = 5 // names a second for which the first two Clients contend
-	quietPeriod   = 20 * time.Second
+	callInterval = 5 // mean seconds between the calls of one Client
+	quietPeriod  = 20 * time.Second
 )
 
 // A fleet is many Clients that hold one lock each.
@@ -83,15 +83,27 @@ func disturbFleet(ctx context.Context, d *deployment, p plan) (all []figure, _ e
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	var calls, failed atomic.Int64
 	go keepCalling(ctx, max(1, p.Clients/callInterval), func(ctx context.Context) error {
-		return distlock.Do(ctx, f.clients[rand.N(p.Clients)], newName(), noWork, distlock.WithWait(maxWait))
+		err := distlock.Do(ctx, f.clients[rand.N(p.Clients)], newName(), noWork, distlock.WithWait(maxWait))
+		if calls.Add(1); err != nil {
+			failed.Add(1)
+		}
+		return err
 	})
-	go keepCalling(ctx, contendedRate, f.contend)
+	// A leak for each contended name must outgrow the goal, which rises with the number of Clients.
+	go keepCalling(ctx, 5+p.Clients/20, f.contend)
 	_ = workload.Sleep(ctx, 12*time.Second) // the first renewals open connections; the next Sleep checks ctx
+	calls.Store(0)
+	failed.Store(0)
 	quiet, err := f.perMinute(ctx, func() error { return workload.Sleep(ctx, quietPeriod) })
 	if err != nil {
 		return nil, err
 	}
+	all = append(all, figure{ // a fleet that is in trouble already would be allowed any load
+		goal:  atMost(fmt.Sprintf("%d Clients, quiet", p.Clients), "failed calls", 1, percent),
+		value: 100 * float64(failed.Load()) / float64(max(1, calls.Load())),
+	})
 	log.Printf("a quiet minute has %.0f requests, %.0f logins and %.0f new connections", quiet.requests, quiet.logins, quiet.connections)
 	for _, c := range changes {
 		log.Print(c)
