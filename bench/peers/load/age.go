@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	serviceRate = 100              // calls a second
+	serviceRate = 50               // calls a second
 	adaptation  = 10 * time.Second // from a change to the comparison
 	comparison  = 4 * time.Second
 )
@@ -74,7 +74,7 @@ func (s *service) undergo(ctx context.Context, c change, r *rand.Rand) (figures 
 	load, calls, batch := "old Client, "+string(c), int(serviceRate*comparison.Seconds()), 1
 	switch c {
 	case latencyUp:
-		s.network.Delay(between(r, "round trip", 30*time.Millisecond, 60*time.Millisecond) / 2)
+		s.network.Delay(between(r, "round trip", 50*time.Millisecond, 80*time.Millisecond) / 2)
 	case latencyDown:
 		s.network.Delay(between(r, "round trip", 0, 5*time.Millisecond) / 2)
 	case jitter:
