@@ -175,11 +175,11 @@ func (f *fleet) perMinute(ctx context.Context, period func() error) (demand, err
 }
 
 func againstQuiet(load, quantity string, got, quiet float64, clients int) figure {
-	allowed := 3*quiet + 3*float64(clients)
+	got, allowed := math.Round(got), math.Round(3*quiet+3*float64(clients))
 	return figure{
 		goal:   atMost(load, quantity+", against those allowed", 100, percent),
 		value:  100 * got / allowed,
-		detail: format.Thousands(int(math.Round(got))) + " of " + format.Thousands(int(allowed)),
+		detail: format.Thousands(int(got)) + " of " + format.Thousands(int(allowed)),
 	}
 }
 
