@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	serviceRate = 50               // calls a second
+	serviceRate = 100              // calls a second; half as many would pass a throttle that is stuck
 	adaptation  = 10 * time.Second // from a change to the comparison
 	comparison  = 4 * time.Second
 )
@@ -80,7 +80,7 @@ func (s *service) undergo(ctx context.Context, c change, r *rand.Rand) (figures 
 	case jitter:
 		s.network.Jitter(between(r, "each way, up to", 5*time.Millisecond, 15*time.Millisecond))
 	case hangUps:
-		s.hangUps.Store(int64(between(r, "percentage of the callers", 10, 30)))
+		s.hangUps.Store(int64(between(r, "percentage of the callers", 20, 30)))
 	case bursts:
 		stop()
 		batch = between(r, "calls at once", 50, 100)

@@ -55,7 +55,7 @@
 //
 //   - latency-up, latency-down: the round trip becomes 50 to 80 ms, or at most 5 ms.
 //   - jitter: data takes a random time longer in each direction, whose limit is 5 to 15 ms.
-//   - hang-ups: 10 to 30 % of the callers cancel within two round trips. Their calls never count as failed.
+//   - hang-ups: 20 to 30 % of the callers cancel within two round trips. Their calls never count as failed.
 //   - bursts: the Client is idle until the comparison, which has two bursts of 50 to 100 calls.
 //   - slow-holder: another Client holds a name for 2.5 to 4 s. Callers that time out ask again, and wait for 30 s.
 //   - pause: the leader or primary freezes for 2.5 to 3.5 s. On Redlock, a random node stands for the leader.
@@ -64,7 +64,7 @@
 //     Their open connections either end, as in a shutdown, or get no more replies, as in a loss of power.
 //   - full-shard, dead-shard: both servers of a Cluster's shard run out of memory, or are switched off.
 //
-// age: an old Client is as good as a new one. One Client makes 50 calls a second on new names through all changes.
+// age: an old Client is as good as a new one. One Client makes 100 calls a second on new names through all changes.
 // From 10 s after each change, or after the quarantine that it causes, that Client and a new one make the same calls for
 // 4 s. The new one has had 4 s to connect. The result is the difference between their shares of failed calls. On
 // PostgreSQL, each has up to 32 connections.
