@@ -108,8 +108,14 @@ func (c *Conn) Run(ctx context.Context, calls ...redisconn.Call) []redisconn.Rep
 
 // RunConfirmed is like Run, but also waits for the replicas. If too few confirm the writes, each Reply
 // has both a Value and an Err. That error is never permanent, since the caller may have to undo a write.
-func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) (replies []redisconn.Reply) {
-	defer func() { c.noticeWrites(replies...) }()
+func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
+	replies := c.runConfirmed(ctx, calls...)
+	c.noticeWrites(replies...)
+	return replies
+}
+
+// runConfirmed also suits merged scripts, which succeed even if the server refuses all their writes.
+func (c *Conn) runConfirmed(ctx context.Context, calls ...redisconn.Call) (replies []redisconn.Reply) {
 	if c.ack.N == 0 {
 		return c.Run(ctx, calls...)
 	}

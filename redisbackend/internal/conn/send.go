@@ -56,7 +56,7 @@ func (c *Conn) SendBatch(ctx context.Context, calls []*Call) []redisconn.Reply {
 	case c.shards != nil:
 		return c.shards.sendBatch(ctx, calls)
 	case slices.ContainsFunc(calls, func(call *Call) bool { return call.Confirm }):
-		return c.merger.send(ctx, c.RunConfirmed, calls)
+		return c.merger.send(ctx, c.runConfirmed, calls)
 	}
 	return c.merger.send(ctx, c.Run, calls)
 }

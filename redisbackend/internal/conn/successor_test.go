@@ -67,6 +67,26 @@ func TestPrimaryThatRefusesWrites(t *testing.T) {
 	}
 }
 
+// A merged script succeeds although the server has refused each of its calls.
+func TestRefusedBatchKeepsBackoff(t *testing.T) {
+	t.Parallel()
+	c := open(t, redis.NewClient(&redis.Options{Addr: testbed.Redis(t, testbed.Own()).Addr(), MaxRetries: -1}))
+	c.SetTopology(Topology{Single: true})
+	c.successor.backoff = backoff{time.Hour, time.Hour}
+	expect.NoError(t, c.Client.ConfigSet(t.Context(), "min-replicas-to-write", "1").Err())
+	script := Mergeable("local function remove(keys) return redis.call('DEL', keys[1]) end\n", "remove")
+	write := redisconn.Call{Script: script, Keys: []string{"key"}}
+	for range 2 {
+		calls := []*Call{{Call: write, Confirm: true, Mergeable: true}, {Call: write, Confirm: true, Mergeable: true}}
+		if err := c.SendBatch(t.Context(), calls)[0].Err; !redisconn.WritesStopped(err) {
+			t.Fatalf("the call has the error %v", err)
+		}
+	}
+	if c.successor.looks.Load() == 0 {
+		t.Error("the backoff is reset")
+	}
+}
+
 // wait returns when no look is running.
 func (s *search) wait() {
 	s.running.Lock()
