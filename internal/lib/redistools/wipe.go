@@ -1,9 +1,11 @@
 package redistools
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/redis/go-redis/v9"
 
@@ -31,7 +33,7 @@ func Wipe(ctx context.Context, c redis.UniversalClient, l redisnode.Layout) erro
 // search passes the keys that begin with prefix to found, some at a time. It searches all primaries at once.
 func search(ctx context.Context, c redis.UniversalClient, prefix string, found func(keys []string) error) error {
 	pattern := redisnode.EscapeGlob(prefix) + "*"
-	scan := func(ctx context.Context, primary redis.Cmdable) error {
+	scan := func(primary redis.Cmdable) error {
 		for cursor := uint64(0); ; {
 			keys, next, err := primary.Scan(ctx, cursor, pattern, wipeBatch).Result()
 			if err != nil {
@@ -45,10 +47,21 @@ func search(ctx context.Context, c redis.UniversalClient, prefix string, found f
 			cursor = next
 		}
 	}
-	if cluster, ok := c.(*redis.ClusterClient); ok {
-		return cluster.ForEachMaster(ctx, func(ctx context.Context, primary *redis.Client) error { return scan(ctx, primary) })
+	cluster, ok := c.(*redis.ClusterClient)
+	if !ok {
+		return scan(c)
 	}
-	return scan(ctx, c)
+	primaries, err := redisconn.Primaries(ctx, cluster)
+	if err != nil {
+		return err
+	}
+	errs := make([]error, len(primaries))
+	var scans sync.WaitGroup
+	for i, primary := range primaries {
+		scans.Go(func() { errs[i] = scan(primary) })
+	}
+	scans.Wait()
+	return cmp.Or(errs...)
 }
 
 // deleteKeys deletes keys in one pipeline.
