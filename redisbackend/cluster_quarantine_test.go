@@ -86,7 +86,7 @@ func TestShortLivedClientBeginsWholeQuarantine(t *testing.T) {
 	t.Run("each primary has one claim", func(t *testing.T) {
 		n, claims := k.open(layout.Prefix), make(map[string]bool)
 		for bucket := range redisnode.Buckets {
-			claim := layout.Sweep(n.firstBucket(ctx, bucket))
+			claim := layout.Sweep(n.firstBucket(ctx, layout.Server(bucket)))
 			if claims[claim] = true; shardOf(claim) != shardOf(layout.Server(bucket)) || len(claims) > len(k.nodes) {
 				t.Fatalf("bucket %d has the claim %s, one of %d", bucket, claim, len(claims))
 			}
@@ -94,7 +94,7 @@ func TestShortLivedClientBeginsWholeQuarantine(t *testing.T) {
 	})
 
 	// A job waits only for a second, which a busy machine can exceed. So each part may take several tries.
-	name := nameOff(shardOf(layout.Server(0)))
+	name := nameOff(shardOf(layout.Version()))
 	failed := shardOf(layout.Lock(name))
 	eventually(t, "a job on a healthy shard begins the quarantine of another", func() bool {
 		replace(func(bucket int) bool { return shardOf(layout.Server(bucket)) == failed })

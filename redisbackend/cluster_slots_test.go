@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
+	"example.com/distlock/internal/lib/redistools"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
 )
@@ -51,6 +53,26 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 			if _, _, err := b.Locks("")(ctx); err != nil {
 				t.Errorf("list: %v", err)
 			}
+			if _, err := redistools.Count(ctx, b.conn.Client, b.layout); err != nil {
+				t.Errorf("Count: %v", err)
+			}
 		})
 	}
+}
+
+func TestCheckNeedsOnlyShardOfVersionKey(t *testing.T) {
+	t.Parallel()
+	k := newCluster(t)
+	u, err := serverurl.Parse("redis+cluster://" + strings.Join(k.addrs, ",") + "?quarantine=1h")
+	expect.NoError(t, err)
+	_, alive := k.slot("distlock:version") // not the shard of bucket 0
+	for i := range k.nodes {
+		if i != alive {
+			k.do(i, "CONFIG", "SET", "min-replicas-to-write", "1")
+		}
+	}
+	b, err := driverFor(u)
+	expect.NoError(t, err)
+	defer b.Close(t.Context())
+	expect.NoError(t, b.Check(t.Context()))
 }

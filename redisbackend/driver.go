@@ -87,7 +87,8 @@ func (b *backend) Check(ctx context.Context) error {
 		return b.conn.At(err)
 	}
 	if b.quarantine > 0 {
-		if err := redisnode.Observe(ctx, b.conn.Run, b.layout, 0); err != nil {
+		first := b.firstBucket(ctx, b.layout.Version()) // so Check needs only one shard of a Cluster
+		if err := redisnode.ObserveShard(ctx, b.conn.Run, b.layout, first, first); err != nil {
 			return err
 		}
 	}

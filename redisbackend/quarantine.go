@@ -90,7 +90,7 @@ func (b *backend) noticeQuarantine(ctx context.Context, name string, err error) 
 		if end, ok := ctx.Deadline(); ok {
 			limit = min(limit, time.Until(end)/2) // the caller must get this error, and no timeout
 		}
-		b.starter.StartShard(func(f func()) { waitFor(ctx, limit, f) }, b.conn.Run, b.layout, b.firstBucket(ctx, redisnode.Bucket(name)))
+		b.starter.StartShard(func(f func()) { waitFor(ctx, limit, f) }, b.conn.Run, b.layout, b.firstBucket(ctx, b.layout.Lock(name)))
 	}
 	if _, takeover := errors.AsType[*takeoverError](err); inQuarantine || takeover {
 		return b.conn.At(err)
@@ -98,15 +98,15 @@ func (b *backend) noticeQuarantine(ctx context.Context, name string, err error) 
 	return err
 }
 
-// firstBucket returns the first bucket of the primary that has this bucket.
-func (b *backend) firstBucket(ctx context.Context, bucket int) int {
-	primary := b.conn.Primary(ctx, b.layout.Server(bucket))
-	for first := range bucket {
+// firstBucket returns the first bucket of the primary that has key, or 0 if it has none.
+func (b *backend) firstBucket(ctx context.Context, key string) int {
+	primary := b.conn.Primary(ctx, key)
+	for first := range redisnode.Buckets {
 		if b.conn.Primary(ctx, b.layout.Server(first)) == primary {
 			return first
 		}
 	}
-	return bucket
+	return 0
 }
 
 // observeTime limits the wait for a quarantine to begin in all buckets, since a shard may be silent.
@@ -117,7 +117,7 @@ const observeTime = time.Second
 func (b *backend) observeShards() {
 	ctx, cancel := context.WithTimeout(context.Background(), observeTime)
 	defer cancel()
-	seen := map[*redis.Client]bool{b.conn.Primary(ctx, b.layout.Server(0)): true} // Check has observed bucket 0
+	seen := map[*redis.Client]bool{b.conn.Primary(ctx, b.layout.Version()): true} // Check has observed that one
 	var shards sync.WaitGroup
 	for bucket := range redisnode.Buckets {
 		if primary := b.conn.Primary(ctx, b.layout.Server(bucket)); primary != nil && !seen[primary] {

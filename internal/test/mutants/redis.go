@@ -340,4 +340,24 @@ var redis = []mutant{
 			new:  `if false {`,
 		}},
 	},
+	{
+		name: "redis/refused-batch-resets-backoff",
+		bug:  "A busy client replaces its connections to a primary without replicas every second.",
+		pkg:  "./redisbackend/internal/conn", test: "TestRefusedBatchKeepsBackoff",
+		edits: []edit{{
+			file: "redisbackend/internal/conn/send.go",
+			old:  `c.runConfirmed,`,
+			new:  `c.RunConfirmed,`,
+		}},
+	},
+	{
+		name: "redis/check-needs-two-shards",
+		bug:  "With a quarantine, a new client gets no lock while the shard of bucket 0 is down.",
+		pkg:  "./redisbackend", test: "TestCheckNeedsOnlyShardOfVersionKey",
+		edits: []edit{{
+			file: "redisbackend/driver.go",
+			old:  `b.firstBucket(ctx, b.layout.Version())`,
+			new:  `0`,
+		}},
+	},
 }
