@@ -13,7 +13,7 @@ import (
 
 // go-redis asks the nodes of a Cluster for the slots one at a time, in random order. A machine that is switched off
 // holds it up for longer than a call may take, even long after the failover. So these lookups are hedged: while one
-// has no answer, another begins beside it.
+// has no answer, another begins beside it. That gains nothing with go-redis 9.24, where each waits for the first.
 const (
 	hedgeAfter = 200 * time.Millisecond
 	maxLookups = 10
@@ -32,8 +32,8 @@ func PrimaryOf(ctx context.Context, c Cluster, key string) (*redis.Client, error
 	return hedge(ctx, c, func(ctx context.Context) (*redis.Client, error) { return c.MasterForKey(ctx, key) })
 }
 
-// Primaries reloads the slots, and returns the primaries, ordered by address. If no node answers, they may be
-// those that c already knew.
+// Primaries reloads the slots, and returns the primaries, ordered by address. If no node answers before all
+// have been asked, they may be those that c already knew.
 func Primaries(ctx context.Context, c Cluster) ([]*redis.Client, error) {
 	return hedge(ctx, c, func(ctx context.Context) ([]*redis.Client, error) { return collect(ctx, c.ForEachMaster) })
 }
