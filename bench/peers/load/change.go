@@ -79,7 +79,11 @@ func between[T int | time.Duration](r *rand.Rand, what string, least, most T) T 
 
 // disturb makes a change to the servers of a random shard.
 func (d *deployment) disturb(ctx context.Context, c change, r *rand.Rand) error {
-	shard := shuffled(r, d.running(d.shards[r.IntN(len(d.shards))]))
+	shards := d.shards
+	if c == deadShard { // the second has the version key, without which no new Client could start for the comparison
+		shards = slices.Delete(slices.Clone(shards), 1, 2)
+	}
+	shard := shuffled(r, d.running(shards[r.IntN(len(shards))]))
 	leader, err := d.leader(ctx, shard)
 	if err != nil {
 		return err
