@@ -15,7 +15,10 @@ import (
 // pgx looks for the primary by trying one address after another. A machine that is switched off would cost each new
 // connection the whole ConnectTimeout, which is more than many calls have. So a first search skips the addresses that
 // do not accept a connection within quickDial. Only if it finds no primary does a second one wait for them.
-const quickDial = 250 * time.Millisecond
+//
+// quickDial outlasts a lost SYN, which TCP repeats after a second, and any usual distance. Otherwise those would lead past
+// the primary to the next host, which may be frozen, or be a former primary that grants the same locks again.
+const quickDial = 1250 * time.Millisecond
 
 var errSkipped = errors.New("no answer within " + quickDial.String())
 

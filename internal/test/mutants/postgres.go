@@ -139,4 +139,10 @@ var postgres = []mutant{
 		pkg:  "./pgbackend", test: "TestFirstCallFindsThePrimary",
 		edits: []edit{{file: "pgbackend/failover.go", old: `connecting{}, quick)`, new: `connecting{}, patient)`}},
 	},
+	{
+		name: "postgres/lost-syn-skips-primary",
+		bug:  "One lost packet leads a Client past the primary.",
+		pkg:  "./pgbackend", test: "TestFirstCallFindsThePrimary",
+		edits: []edit{{file: "pgbackend/failover.go", old: `quickDial = 1250`, new: `quickDial = 250`}},
+	},
 }
