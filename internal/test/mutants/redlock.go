@@ -257,4 +257,10 @@ var redlock = []mutant{
 		pkg:  "./redlockbackend", test: "TestSubscriptionsDoNotPileUpBehindADial",
 		edits: []edit{{file: "redlockbackend/internal/conn/subscribe.go", old: `!n.listener.pruneDue.Swap(true)`, new: `true`}},
 	},
+	{
+		name: "redlock/hung-ping-suspends-node",
+		bug:  "A node that is back stays suspended behind a PING that never ends.",
+		pkg:  "./redlockbackend/internal/conn", test: "TestPingThatHangsIsReplaced",
+		edits: []edit{{file: "redlockbackend/internal/conn/outage.go", old: ` && time.Since(n.pinging.began) < pingTimeout`, new: ``}},
+	},
 }

@@ -98,12 +98,13 @@ func (n *Node) awaitReturn(ctx context.Context) (done func(), err error) {
 	return func() {}, nil
 }
 
-// startPing sends a PING in the background, unless one is running.
+// startPing sends a PING in the background, unless one is running. It replaces one that has outlasted its timeout,
+// since the user's client may ignore contexts and have no ReadTimeout.
 func (n *Node) startPing() *check {
 	g := n.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if n.pinging != nil {
+	if n.pinging != nil && time.Since(n.pinging.began) < pingTimeout {
 		return n.pinging
 	}
 	c := &check{began: time.Now(), done: make(chan struct{})}
@@ -116,7 +117,9 @@ func (n *Node) startPing() *check {
 		n.recordSpeed(c.began, c.err)
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		n.pinging = nil
+		if n.pinging == c {
+			n.pinging = nil
+		}
 	}()
 	return c
 }

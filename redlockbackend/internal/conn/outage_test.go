@@ -17,6 +17,7 @@ import (
 // A machine is a client whose server takes a millisecond for a request.
 type machine struct {
 	*redis.Client
+	testEnded     <-chan struct{}
 	off           atomic.Bool // requests wait until it is on again
 	losesPings    atomic.Bool // a PING that begins now is never answered
 	idle          atomic.Uint32
@@ -28,9 +29,12 @@ func (m *machine) PoolStats() *redis.PoolStats { return &redis.PoolStats{IdleCon
 func (m *machine) serve(ctx context.Context, cmd redis.Cmder, _ func() error) error {
 	m.peak.Store(max(m.peak.Load(), m.running.Add(1)))
 	defer m.running.Add(-1)
-	lost := cmd.Name() == "ping" && m.losesPings.Load()
+	if cmd.Name() == "ping" && m.losesPings.Load() {
+		<-m.testEnded
+		return redis.ErrClosed
+	}
 	for task.Sleep(ctx, time.Millisecond) {
-		if !m.off.Load() && !lost {
+		if !m.off.Load() {
 			if cmd, ok := cmd.(*redis.Cmd); ok {
 				cmd.SetVal(int64(1))
 			}
@@ -54,6 +58,7 @@ func withNodeOff(t *testing.T, test func(t *testing.T, m *[3]machine, ask func()
 			for i := range m {
 				m[i].Client = redis.NewClient(&redis.Options{Addr: neverDialed})
 				defer m[i].Close()
+				m[i].testEnded = t.Context().Done()
 				m[i].AddHook(redistest.Hook{Command: m[i].serve})
 				clients = append(clients, &m[i])
 			}
@@ -119,6 +124,20 @@ func TestNodeWithIdleConnectionsIsNotSuspended(t *testing.T) {
 		m[0].losesPings.Store(true)
 		m[0].off.Store(false)
 		m[0].idle.Store(1)
+		if n := ask(); n != 3 {
+			t.Errorf("%d answers, although all nodes are on", n)
+		}
+	})
+}
+
+// A client without a ReadTimeout waits for a reply as long as TCP does, whatever the context says.
+func TestPingThatHangsIsReplaced(t *testing.T) {
+	withNodeOff(t, func(t *testing.T, m *[3]machine, ask func() int) {
+		m[0].losesPings.Store(true)
+		ask()
+		m[0].losesPings.Store(false)
+		m[0].off.Store(false)
+		time.Sleep(pingTimeout)
 		if n := ask(); n != 3 {
 			t.Errorf("%d answers, although all nodes are on", n)
 		}
