@@ -118,7 +118,7 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 				}
 				return
 			}
-			if err == nil || errors.Is(err, errExpired) || task.IsPermanent(err) || !s.pause(ctx, outage) {
+			if err == nil || errors.Is(err, errExpired) || task.IsPermanent(err) || !pause(ctx, s.backoff(outage)) {
 				return
 			}
 		}
@@ -168,13 +168,23 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 	}
 }
 
-// pause waits before a server is tried again, and reports whether ctx still runs.
-func (s *Session) pause(ctx context.Context, outage time.Time) bool {
-	d := s.pauseAfter(time.Since(outage))
-	return task.Sleep(ctx, d/2+rand.N(d))
+// pause waits for a random time with this mean, and reports whether ctx still runs.
+func pause(ctx context.Context, mean time.Duration) bool { return task.Sleep(ctx, mean/2+rand.N(mean)) }
+
+const (
+	electionPause = time.Second
+	rescueTime    = 4 * time.Second // before a deadline; in it, saving the session matters more than sparing the servers
+)
+
+// backoff returns the mean pause before a server that has failed is tried again. During an election the servers accept
+// connections and hang up, and a fleet's handshakes take the CPU that they need. So a session stays away while it has
+// time to spare. The earliest deadline is that of a lock with the largest safety margin, a third of the timeout.
+func (s *Session) backoff(outage time.Time) time.Duration {
+	spare := time.Until(s.Expiry().From.Add(s.ttl - s.ttl/3 - rescueTime))
+	return max(s.pauseAfter(time.Since(outage)), min(spare/2, electionPause))
 }
 
-// pauseAfter returns the mean length of a pause. An election can take a fraction of a second or
+// pauseAfter returns the mean pause of a session in a hurry. An election can take a fraction of a second or
 // many seconds. The pause is proportional to the duration of the outage, so it adds little to
 // either. It shrinks again as the session runs out of time.
 func (s *Session) pauseAfter(outage time.Duration) time.Duration {

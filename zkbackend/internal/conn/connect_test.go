@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -97,5 +98,62 @@ func TestPausesShrinkBeforeExpiry(t *testing.T) {
 	s := &Session{ttl: 30 * time.Second, from: time.Now().Add(-26 * time.Second)}
 	if d := s.pauseAfter(11 * time.Second); d > 250*time.Millisecond {
 		t.Errorf("with 4 s left, the pause is %v", d)
+	}
+}
+
+// elect ends the connections of ten sessions, which the leader last extended age ago. Then the three servers hang up
+// until the election is over. It returns the mean number of new connections, and how late the last session is back.
+func elect(t *testing.T, ttl, age, election time.Duration) (dials float64, late time.Duration) {
+	synctest.Test(t, func(t *testing.T) {
+		var electing atomic.Bool
+		var count atomic.Int64
+		sessions := make([]*Session, 10)
+		for i := range sessions {
+			sessions[i] = openFake(t, func(context.Context, string, string) (net.Conn, error) {
+				if count.Add(1); electing.Load() {
+					return nil, io.EOF
+				}
+				response := slices.Concat(granted[:8], int32s(int32(ttl.Milliseconds())), granted[12:])
+				return answering(response, func(c net.Conn) { io.Copy(io.Discard, c) }), nil
+			}, "a:1", "b:1", "c:1")
+		}
+		count.Store(0)
+		electing.Store(true)
+		for _, s := range sessions {
+			s.from = time.Now().Add(-age)
+			s.conn.Close()
+		}
+		time.Sleep(election)
+		synctest.Wait()
+		electing.Store(false)
+		elected := time.Now()
+		for _, s := range sessions {
+			if _, err := s.Conn(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		dials, late = float64(count.Load())/float64(len(sessions)), time.Since(elected)
+	})
+	return dials, late
+}
+
+func TestElectionCostsFewConnections(t *testing.T) {
+	for election, most := range map[time.Duration]float64{400 * time.Millisecond: 4, 2 * time.Second: 12} {
+		dials, late := elect(t, 30*time.Second, 12*time.Second, election)
+		if dials > most || late > 1500*time.Millisecond {
+			t.Errorf("an election of %v: %.1f connections for each session, and the last is %v late", election, dials, late)
+		}
+	}
+}
+
+func TestSessionIsBackSoon(t *testing.T) {
+	for name, c := range map[string]struct{ ttl, age, election time.Duration }{
+		"only its connection has failed": {30 * time.Second, 0, 0},
+		"its timeout is short":           {6 * time.Second, 0, 200 * time.Millisecond},
+		"a deadline may be near":         {30 * time.Second, 16 * time.Second, 200 * time.Millisecond},
+	} {
+		if _, late := elect(t, c.ttl, c.age, c.election); late > 40*time.Millisecond {
+			t.Errorf("a session is %v late, although %s", late, name)
+		}
 	}
 }

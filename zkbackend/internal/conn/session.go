@@ -155,8 +155,8 @@ func (s *Session) run() {
 		if time.Since(s.conn.sent) > time.Second {
 			outage = time.Now()
 		}
-		for s.conn.Err() != nil {
-			if !s.pause(s.ctx, outage) {
+		for wait := s.pauseAfter(time.Since(outage)); s.conn.Err() != nil; wait = s.backoff(outage) {
+			if !pause(s.ctx, wait) {
 				return
 			}
 			c, err := s.connect(s.ctx, outage)
