@@ -51,7 +51,6 @@ func newDatabase(config *pgxpool.Config, o Options) (db *database, err error) {
 		}
 	}
 	closeBrokenSoon(config)
-	allowQuickSearches(config)
 	db.pool, err = pgxpool.NewWithConfig(context.Background(), config)
 	return db, err
 }
@@ -103,7 +102,7 @@ func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string
 }
 
 func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
-	conn, err := db.findPrimary(ctx)
+	conn, err := db.pool.Acquire(context.WithValue(ctx, connecting{}, true))
 	if err != nil {
 		return nil, db.explain(err)
 	}

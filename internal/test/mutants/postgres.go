@@ -133,16 +133,4 @@ var postgres = []mutant{
 		pkg:  "./pgbackend", test: "TestLateCopyKeepsARenewal",
 		edits: []edit{{file: "pgbackend/lock.go", old: `expires = clock_timestamp() + $6::interval`, new: `expires = excluded.expires`}},
 	},
-	{
-		name: "postgres/waits-for-dead-host",
-		bug:  "Each new connection waits for a host that is switched off.",
-		pkg:  "./pgbackend", test: "TestFirstCallFindsThePrimary",
-		edits: []edit{{file: "pgbackend/failover.go", old: `connecting{}, quick)`, new: `connecting{}, patient)`}},
-	},
-	{
-		name: "postgres/lost-syn-skips-primary",
-		bug:  "One lost packet leads a Client past the primary.",
-		pkg:  "./pgbackend", test: "TestFirstCallFindsThePrimary",
-		edits: []edit{{file: "pgbackend/failover.go", old: `quickDial = 1250`, new: `quickDial = 250`}},
-	},
 }
