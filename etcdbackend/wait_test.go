@@ -62,14 +62,27 @@ func TestReleaseWakesOneWaiter(t *testing.T) {
 	eventually(t, soon, "all waiters watch their predecessors", func() bool { return watches() == n && reads() == 2*n })
 	waiting(t, ws[0])
 	p.tap.reset()
+	// The server sends an event just before reads can see its revision. A waiter whose read comes in between
+	// repeats it through the leader.
+	var first, repeated atomic.Int32
+	p.tap.set(func(_ string, req any) fault {
+		if txn, ok := req.(*etcdserverpb.TxnRequest); ok {
+			if read := txn.Success[0].GetRequestRange(); read != nil && !read.Serializable {
+				repeated.Add(1)
+			} else {
+				first.Add(1)
+			}
+		}
+		return fault{}
+	})
 	// One transaction leaves the queue, one finds the next waiter's new predecessor, and one follows the new watch.
 	ws[n/2].leave()
-	eventually(t, soon, "the next waiter has a new watch", func() bool { return reads() == 3 && watches() > 0 })
+	eventually(t, soon, "the next waiter has a new watch", func() bool { return first.Load() == 3 && watches() > 0 })
 	release(t, l)
 	granted(t, ws[0], soon)
 	time.Sleep(200 * time.Millisecond)
-	if n := reads(); n > 4 {
-		t.Errorf("two removals caused %d transactions, want 4", n)
+	if first.Load() > 4 || repeated.Load() > 2 {
+		t.Errorf("two removals caused %d transactions and %d repeated reads, want 4 and at most 2", first.Load(), repeated.Load())
 	}
 }
 
