@@ -2,6 +2,7 @@ package etcdbackend
 
 import (
 	"context"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -11,6 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/connectivity"
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/task"
@@ -76,6 +79,44 @@ func TestSlowLogin(t *testing.T) {
 			return err
 		})
 	})
+}
+
+// While a fleet logs in, a new connection may answer a little sooner than the present one. A change would waste the hash.
+func TestSlowLoginKeepsRoute(t *testing.T) {
+	t.Parallel()
+	c, root := withAuth(t)
+	var (
+		revoked atomic.Bool
+		busy    atomic.Pointer[grpc.ClientConn] // that of the login
+		reads   atomic.Int32                    // on other connections
+	)
+	overtaken := make(chan struct{})
+	slow := func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		if revoked.Load() && strings.HasSuffix(method, "/Authenticate") {
+			busy.CompareAndSwap(nil, cc)
+		}
+		switch first := busy.Load(); {
+		case cc == first:
+			select {
+			case <-overtaken:
+			case <-ctx.Done():
+			}
+		case first != nil && strings.HasSuffix(method, "/Range") && reads.Add(1) == 4:
+			close(overtaken)
+			<-ctx.Done()
+		}
+		return invoke(ctx, method, req, reply, cc, opts...)
+	}
+	r := newRigOn(t, c.Addrs(), "x/", as("u"), func(cfg *clientv3.Config) {
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(slow))
+	})
+	invalidateTokens(t, root)
+	revoked.Store(true)
+	r.tap.reset()
+	r.take("a")
+	if n := r.tap.counts()["Authenticate"]; n != 1 {
+		t.Errorf("%d logins, want one", n)
+	}
 }
 
 // The client library would log in for each of these streams.
@@ -193,6 +234,23 @@ func TestLoginWithOldPassword(t *testing.T) {
 	eventually(t, soon, "the login succeeds", func() bool { _, err := r.Inspect(bounded(t), "a"); return err == nil })
 }
 
+func TestAuthIsEnabledLater(t *testing.T) {
+	t.Parallel()
+	c := testbed.Etcd(t, 1, testbed.Own(), quickLogins)
+	r := newRigOn(t, c.Addrs(), "x/", as("u")).withoutPolls()
+	l, before := r.take("a"), r.queue("a")
+	waiting(t, before)
+	enableAuth(t, c)
+	if _, err := r.Renew(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
+	after := r.queue("a")
+	release(t, l)
+	granted(t, before, soon)
+	release(t, before.lock)
+	granted(t, after, soon)
+}
+
 // newPassword is how a program can replace the password of a running client.
 type newPassword struct{ clientv3.Auth }
 
@@ -222,4 +280,35 @@ func TestDriverFollowsClientWithPassword(t *testing.T) {
 	_, err := r.Inspect(bounded(t), "a")
 	wantPermanent(t, "Inspect", err)
 	eventually(t, soon, "all connections are closed", func() bool { return next.Stats().Open == 0 })
+}
+
+// A wrapped Auth uses the program's connection, whose pauses have grown during an outage.
+func TestWrappedLoginAfterOutage(t *testing.T) {
+	t.Parallel()
+	c, root := withAuth(t)
+	px := c.Servers()[0].Proxy(t)
+	var down atomic.Bool
+	r := newDriver(t, []string{px.Addr()}, "x/", as("u"), func(cfg *clientv3.Config) {
+		cfg.DialOptions = append(cfg.DialOptions,
+			grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: time.Hour, MaxDelay: time.Hour}}),
+			grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+				if down.Load() {
+					return nil, net.ErrClosed
+				}
+				return new(net.Dialer).DialContext(ctx, "tcp", addr)
+			}))
+	})
+	r.conn.MinTimeout = soon // no detours
+	r.cli.Auth = struct{ clientv3.Auth }{r.cli.Auth}
+	if err := r.Check(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
+	down.Store(true)
+	px.Reset()
+	eventually(t, soon, "the client pauses", func() bool { return r.cli.ActiveConnection().GetState() == connectivity.TransientFailure })
+	invalidateTokens(t, root)
+	down.Store(false)
+	if _, err := r.Inspect(bounded(t), "a"); err != nil {
+		t.Error(err)
+	}
 }

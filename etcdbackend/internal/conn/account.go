@@ -32,7 +32,7 @@ func newAccount(cli *clientv3.Client) *account {
 	if cli.Username == "" || cli.Password == "" {
 		return nil
 	}
-	config, token := private[clientv3.Config](cli, "cfg"), private[credentials.PerRPCCredentialsBundle](cli, "authTokenBundle")
+	config, token := *private[clientv3.Config](cli, "cfg"), *private[credentials.PerRPCCredentialsBundle](cli, "authTokenBundle")
 	if token == nil {
 		return nil
 	}
@@ -50,12 +50,12 @@ func newAccount(cli *clientv3.Client) *account {
 	return a
 }
 
-// private returns a private field of cli, or the zero value if there is none with this name and type.
-func private[T any](cli *clientv3.Client, name string) (value T) {
+// private points to a private field of cli, or to a zero value if there is none with this name and type.
+func private[T any](cli *clientv3.Client, name string) *T {
 	if field := reflect.ValueOf(cli).Elem().FieldByName(name); field.IsValid() && field.Type() == reflect.TypeFor[T]() {
-		value = *(*T)(field.Addr().UnsafePointer())
+		return (*T)(field.Addr().UnsafePointer())
 	}
-	return value
+	return new(T)
 }
 
 // followEndpoints passes on what SetEndpoints or Sync has changed in the original client.

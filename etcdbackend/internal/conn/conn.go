@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -55,6 +56,7 @@ type Conn struct {
 	keepalives *keepalives
 	watcher    *watcher
 	searches   streak
+	turn       atomic.Uint32 // see nextAddress
 
 	latency atomic.Int64  // duration of the last answered request, a time.Duration; see timeout
 	term    atomic.Uint64 // Raft term in a recent reply; see Grant
@@ -69,6 +71,7 @@ func New(cli *clientv3.Client, prefix string) *Conn {
 	if c.account = newAccount(cli); c.account != nil {
 		c.cli = c.account.passwordless
 	}
+	c.turn.Store(rand.Uint32()) // so that a fleet spreads over the members
 	current := new(atomic.Pointer[route])
 	current.Store(newRoute(c.cli.ActiveConnection()))
 	c.transport = &transport{route: current, password: c.account != nil}

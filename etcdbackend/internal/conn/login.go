@@ -103,6 +103,8 @@ func (c *Conn) runLogin(l *login, previous time.Time) {
 func (c *Conn) sendLogin(r *route) error {
 	ctx, cancel := context.WithTimeout(c.open, maxLoginTime)
 	defer cancel()
+	r.loggingIn.Store(true)
+	defer r.loggingIn.Store(false)
 	go func() {
 		for began := time.Now(); task.Sleep(ctx, max(c.timeout(), time.Since(began)/2)); {
 			c.search(r, true)

@@ -14,7 +14,14 @@ import (
 // at Close. gRPC's own pauses grow to two minutes, and go on when the servers are back. The client belongs to the
 // user, and cannot be configured afterwards.
 func (c *Conn) StayConnected() {
-	ctx, cc := c.open, c.cli.ActiveConnection()
+	if c.account != nil {
+		go stayConnected(c.open, c.account.original) // a wrapped Auth logs in there
+	}
+	stayConnected(c.open, c.cli)
+}
+
+func stayConnected(ctx context.Context, cli *clientv3.Client) {
+	cc := cli.ActiveConnection()
 	for ctx.Err() == nil {
 		if state := cc.GetState(); state != connectivity.TransientFailure {
 			cc.WaitForStateChange(ctx, state)
@@ -22,7 +29,7 @@ func (c *Conn) StayConnected() {
 		}
 		pause, cancel := context.WithTimeout(ctx, 3*time.Second/4+rand.N(time.Second/2))
 		if !cc.WaitForStateChange(pause, connectivity.TransientFailure) && ctx.Err() == nil {
-			resetBackoff(c.cli)
+			resetBackoff(cli)
 		}
 		cancel()
 	}
@@ -43,7 +50,7 @@ func resetBackoff(cli *clientv3.Client) {
 // withFixedEndpoints calls f while it keeps SetEndpoints out, which only the client's private mutex can do. If a later
 // client lacks that, f is not called, and TestIdleClientReconnects fails.
 func withFixedEndpoints(cli *clientv3.Client, f func()) {
-	endpoints := private[*sync.RWMutex](cli, "epMu")
+	endpoints := *private[*sync.RWMutex](cli, "epMu")
 	if endpoints == nil {
 		return
 	}

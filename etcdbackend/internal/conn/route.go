@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,6 +32,9 @@ const (
 	// minStay is how long a new route is kept in spite of relapses. In an overloaded cluster, each change
 	// would otherwise lead to the next.
 	minStay = 10 * time.Second
+	// loginReads is how many more reads a new route must answer if the change would cancel a login. While a fleet logs
+	// in, all members are slow, and chance decides which answers first. In a healthy cluster, they take milliseconds.
+	loginReads = 8
 )
 
 // A route is the connection that requests use. When it is replaced, its requests and streams fail, and are repeated.
@@ -45,6 +49,7 @@ type route struct {
 	began    time.Time
 
 	searching atomic.Bool
+	loggingIn atomic.Bool // a login is waiting for its answer
 
 	mu       sync.Mutex
 	checked  time.Time // when it last passed the check of a search
@@ -85,7 +90,7 @@ func (r *route) fail(sent time.Time) (sinceCheck, keep bool) {
 	case !r.relapsed:
 		r.relapses, r.relapsed = r.relapses+1, true
 	}
-	return true, r.relapses < maxRelapses || time.Since(r.began) < minStay
+	return true, r.relapses < maxRelapses || time.Since(r.began) < minStay || r.loggingIn.Load()
 }
 
 // pass records a successful check.
@@ -108,11 +113,24 @@ func (c *Conn) detour(trial context.Context, old *route, endpoint string, cc *gr
 	if !poll(trial, func() bool { return c.reachesLeader(trial, r) && cc.GetState() == connectivity.Ready }) {
 		return
 	}
+	if old.loggingIn.Load() && !c.outpaces(trial, r) {
+		return
+	}
 	if r.endpoint, r.began = endpoint, time.Now(); c.replace(old, r) {
 		home := newRoute(c.cli.ActiveConnection())
 		c.stay(open, r, home)
 		c.replace(r, home)
 	}
+}
+
+// outpaces reports whether r answers loginReads reads in a row before trial ends. An answer of the old route ends it.
+func (c *Conn) outpaces(trial context.Context, r *route) bool {
+	for range loginReads {
+		if !c.reachesLeader(trial, r) {
+			return false
+		}
+	}
+	return true
 }
 
 func (c *Conn) replace(old, r *route) bool {
@@ -166,10 +184,10 @@ func (c *Conn) reachesLeader(ctx context.Context, r *route) bool {
 	return err == nil || c.transport.needsLogin(err)
 }
 
-// dialEndpoint returns a new connection with the settings and the token of cli.
+// dialEndpoint returns a new connection with the settings and the token of cli. Those override defaults.
 //
 // It dials with a copy of cli, since Dial reads the endpoints without their mutex.
-func dialEndpoint(cli *clientv3.Client, endpoint string) (*grpc.ClientConn, error) {
+func dialEndpoint(cli *clientv3.Client, endpoint string, defaults ...grpc.DialOption) (*grpc.ClientConn, error) {
 	own := new(clientv3.Client)
 	withFixedEndpoints(cli, func() { reflect.ValueOf(own).Elem().Set(reflect.ValueOf(cli).Elem()) })
 	if own.ActiveConnection() == nil || len(own.Endpoints()) == 0 { // Dial would panic
@@ -177,7 +195,8 @@ func dialEndpoint(cli *clientv3.Client, endpoint string) (*grpc.ClientConn, erro
 	}
 	// The client takes the scheme of its first configured endpoint for all. Dial would take this one's, and might
 	// leave out TLS.
-	configured := private[clientv3.Config](own, "cfg").Endpoints // SetEndpoints does not change them
+	config := private[clientv3.Config](own, "cfg")
+	configured := config.Endpoints // SetEndpoints does not change them
 	if len(configured) == 0 {
 		return nil, errors.ErrUnsupported
 	}
@@ -185,6 +204,7 @@ func dialEndpoint(cli *clientv3.Client, endpoint string) (*grpc.ClientConn, erro
 	if !ok {
 		return nil, errors.ErrUnsupported
 	}
+	config.DialOptions = slices.Concat(defaults, config.DialOptions)
 	return own.Dial(endpoint)
 }
 

@@ -45,14 +45,17 @@ func TestRelapses(t *testing.T) {
 	for name, tc := range map[string]struct {
 		age, gap time.Duration
 		checks   int
+		login    bool
 		keep     bool
 	}{
 		"in a row":  {age: minStay, checks: maxRelapses},
 		"too few":   {age: minStay, checks: maxRelapses - 1, keep: true},
 		"far apart": {age: minStay, checks: maxRelapses, gap: 2 * relapseTime, keep: true},
+		"login":     {age: minStay, checks: maxRelapses, login: true, keep: true},
 		"new route": {checks: maxRelapses, keep: true},
 	} {
 		r, keep := &route{began: time.Now().Add(-tc.age)}, true
+		r.loggingIn.Store(tc.login)
 		for range tc.checks {
 			r.pass()
 			for range 10 { // requests that fail together count once

@@ -83,7 +83,7 @@ func (c *Conn) tryEndpoints(trial context.Context, old *route, gap time.Duration
 		if trial.Err() != nil || c.cli.Ctx().Err() != nil || old.ctx.Err() != nil {
 			return // even a canceled request makes gRPC connect
 		}
-		if cc, err := dialEndpoint(c.cli, endpoint); err == nil {
+		if cc, err := dialEndpoint(c.cli, endpoint, c.nextAddress(endpoint)...); err == nil {
 			previous = cc
 			go c.detour(trial, old, endpoint, cc)
 		}

@@ -4,10 +4,12 @@ package deployments
 
 import (
 	"fmt"
+	"net"
 	"sync"
 	"testing"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 func TestEtcdNewClientsWithMemberOff(t *testing.T) {
@@ -20,6 +22,22 @@ func TestEtcdNewClientsWithMemberOff(t *testing.T) {
 			d := setup.start(t)
 			d.checkFirstCalls(t, d.url(t))
 		})
+	}
+}
+
+// A dialer always begins with the same address of a name.
+func TestEtcdNameWithSilentFirstAddress(t *testing.T) {
+	member := testbed.Etcd(t, 1, testbed.EtcdProgram(newestEtcd.path(t))).Addrs()[0]
+	_, port, err := net.SplitHostPort(member)
+	must(t, err)
+	silent, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort("127.0.0.2", port))
+	must(t, err)
+	defer silent.Close()
+	name := publish(t, []string{silent.Addr().String(), member})
+	for i := range 4 {
+		lock, err := openURL(t, "etcd://"+name).TryLock(t.Context(), fmt.Sprint("job-", i))
+		must(t, err)
+		must(t, lock.Unlock())
 	}
 }
 

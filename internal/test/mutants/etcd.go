@@ -262,6 +262,16 @@ var etcd = []mutant{
 		}},
 	},
 	{
+		name: "etcd/detour-cancels-slow-login",
+		bug:  "A new connection that answers a little sooner cancels a login, whose hash the server computes again.",
+		pkg:  "./etcdbackend", test: "TestSlowLoginKeepsRoute",
+		edits: []edit{{
+			file: "etcdbackend/internal/conn/login.go",
+			old:  `r.loggingIn.Store(true)`,
+			new:  `r.loggingIn.Store(false)`,
+		}},
+	},
+	{
 		name: "etcd/search-at-once",
 		bug:  "A short pause of the leader makes each Client open new connections.",
 		pkg:  "./etcdbackend/internal/conn", test: "TestRouteThatAnswersAgainIsKept",
