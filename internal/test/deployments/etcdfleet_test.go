@@ -50,7 +50,7 @@ func TestEtcdFleetWithPasswords(t *testing.T) {
 	}
 	f.held.checkRenewed(t, "after the pauses")
 
-	// Whether the locks outlast this depends on how fast the machine computes the hashes.
+	// The locks outlast this only if the members have the CPU time for all hashes within half the TTL.
 	l := during("all tokens revoked", func() {
 		_, err := f.root.UserChangePassword(t.Context(), appUser.name, appUser.password)
 		must(t, err)
@@ -58,6 +58,7 @@ func TestEtcdFleetWithPasswords(t *testing.T) {
 	if l.logins > 3*fleetSize {
 		t.Errorf("%d logins of %d Clients", l.logins, fleetSize)
 	}
+	f.held.checkRenewed(t, "after the logins")
 }
 
 // In an etcdFleet, each Client holds one lock, and takes another about every two seconds. Half of them come from a URL.
