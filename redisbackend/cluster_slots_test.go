@@ -4,23 +4,31 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/redistools"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
 )
 
-// The URL lists machines that the Cluster has long replaced, and that drop all packets.
+// The URL lists machines that the Cluster has long replaced, and that drop all packets. Since 9.24, go-redis
+// joins concurrent lookups of the slots, so a Client gets past such a machine only when its dials have timed out.
 func TestNewClientsPassOverDeadNodes(t *testing.T) {
 	t.Parallel()
 	const dead1, dead2 = "127.0.0.1:1", "127.0.0.1:2" // the dialer keeps requests from them
 	url := fmt.Sprintf("redis+cluster://%s,%s,%s?dial_timeout=1h", dead1, dead2, newCluster(t).addrs[0])
 	ctx, cancel := context.WithTimeout(t.Context(), maxWait)
 	defer cancel()
+	joined := !strings.HasPrefix(redis.Version(), "9.23.")
+	silence, timeOutDials := context.WithCancel(ctx)
+	defer timeOutDials()
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	for i := range 30 {
@@ -28,12 +36,15 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 		u, err := serverurl.Parse(url)
 		expect.NoError(t, err)
 		u.Dial = func(dial context.Context, network, addr string) (net.Conn, error) {
+			if joined && dropped.Load() > 0 && silence.Err() == nil {
+				t.Errorf("go-redis %s asks a second node while the first is silent: the documented limit is gone", redis.Version())
+			}
 			if addr != dead1 && addr != dead2 {
 				return new(net.Dialer).DialContext(dial, network, addr)
 			}
 			dropped.Add(1)
-			<-ctx.Done()
-			return nil, ctx.Err()
+			<-silence.Done()
+			return nil, &net.OpError{Op: "dial", Net: network, Err: os.ErrDeadlineExceeded}
 		}
 		b, err := driverFor(u)
 		expect.NoError(t, err)
@@ -43,8 +54,12 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 				t.Errorf("Check: %v", err)
 				return
 			}
+			allowed := int32(2)
+			if joined {
+				allowed = dropped.Load() // go-redis has repeated the dials
+			}
 			// Unlike a lock, this command reloads no slots if a busy machine delays it.
-			if err := b.conn.Client.Del(ctx, b.layout.Probe()).Err(); err != nil || dropped.Load() > 2 {
+			if err := b.conn.Client.Del(ctx, b.layout.Probe()).Err(); err != nil || dropped.Load() > allowed {
 				t.Errorf("the first command has the error %v, after %d dials to 2 dead nodes", err, dropped.Load())
 			}
 			if _, err := b.NewLock(request(fmt.Sprint("job", i))).Acquire(ctx); err != nil {
@@ -57,6 +72,9 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 				t.Errorf("Count: %v", err)
 			}
 		})
+	}
+	if joined {
+		time.AfterFunc(time.Second, timeOutDials) // several lookups have begun by then
 	}
 }
 
