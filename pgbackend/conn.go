@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"slices"
 	"strings"
@@ -51,6 +52,7 @@ func newDatabase(config *pgxpool.Config, o Options) (db *database, err error) {
 		}
 	}
 	closeBrokenSoon(config)
+	paceConnects(config)
 	db.pool, err = pgxpool.NewWithConfig(context.Background(), config)
 	return db, err
 }
@@ -101,8 +103,14 @@ func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string
 	return conn, b.db.schema, err
 }
 
+// acquire returns an idle connection, or a new one as soon as the pacer allows.
 func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
-	conn, err := db.pool.Acquire(context.WithValue(ctx, connecting{}, true))
+	ctx = context.WithValue(ctx, connecting{}, true)
+	conn, err := db.pool.Acquire(ctx)
+	for errors.Is(err, errPaced) {
+		time.Sleep(poolPoll)
+		conn, err = db.pool.Acquire(ctx)
+	}
 	if err != nil {
 		return nil, db.explain(err)
 	}
