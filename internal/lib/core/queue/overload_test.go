@@ -10,10 +10,11 @@ const ms = time.Millisecond
 func TestWastedTurnsDoubleTheReserve(t *testing.T) {
 	var r reserve
 	now := time.Now()
-	for _, want := range []time.Duration{4, 8, 16, 32, 64, 128, 256, 512, 1024, 1024} {
+	for n := range 10 {
+		want := min(4*ms<<n, 1024*ms)
 		r.wasted(now, 1024*ms, false)
-		if enough := now.Add(want * ms); r.skips(now, Caller{Deadline: enough}) || !r.skips(now, Caller{Deadline: enough.Add(-1)}) {
-			t.Errorf("the reserve is %v, want %v", r.value(now), want*ms)
+		if enough := now.Add(want); r.skips(now, Caller{Deadline: enough}) || !r.skips(now, Caller{Deadline: enough.Add(-1)}) {
+			t.Errorf("the reserve is %v, want %v", r.value(now), want)
 		}
 	}
 }

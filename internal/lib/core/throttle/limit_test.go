@@ -143,9 +143,9 @@ func TestStandingQueue(t *testing.T) {
 
 func TestJitterOfAFewRequestsIsNoQueue(t *testing.T) {
 	tr := &trace{T: t, now: time.Now()}
-	for _, delay := range []time.Duration{500, 650, 700, 620, 680} {
+	for _, delay := range []time.Duration{500 * ms, 650 * ms, 700 * ms, 620 * ms, 680 * ms} {
 		tr.now = tr.now.Add(300 * ms)
-		tr.replies(1, 2, delay*ms)
+		tr.replies(1, 2, delay)
 	}
 	tr.want(restLimit, "four slow replies in a row")
 }
