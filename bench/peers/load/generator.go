@@ -47,8 +47,8 @@ func repeat(ctx context.Context, callers uint64, d time.Duration, f call) (outco
 }
 
 // keepCalling starts rate calls a second until ctx ends, and lets them finish.
-func keepCalling(ctx context.Context, rate int, f call) outcomes {
-	return generate(ctx, vegeta.Rate{Freq: rate, Per: time.Second}, vegeta.DefaultMaxWorkers, time.Hour, func(ctx context.Context) error {
+func keepCalling(ctx context.Context, rate int, f call) {
+	generate(ctx, vegeta.Rate{Freq: rate, Per: time.Second}, vegeta.DefaultMaxWorkers, time.Hour, func(ctx context.Context) error {
 		return f(context.WithoutCancel(ctx))
 	})
 }

@@ -82,7 +82,7 @@ func checkRules(ctx context.Context, backends, names []string, p plan, atOnce in
 		last := &results[len(results)-1]
 		last.figures = append(last.figures, figures[i]...)
 	}
-	return results, errors.Join(append(failures, interrupted)...)
+	return results, errors.Join(errors.Join(failures...), interrupted)
 }
 
 func (t trial) runInWorker(ctx context.Context) (figures []figure, err error) {
