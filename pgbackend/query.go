@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -41,6 +42,7 @@ var (
 
 // query runs a statement, and returns its rows once they are committed. The fields of Row match the columns in order.
 func query[Row any](ctx context.Context, db *database, sql string, args ...any) ([]Row, error) {
+	ctx = context.WithValue(ctx, pacedSince{}, time.Now())
 	select {
 	case db.slots <- struct{}{}:
 		defer func() { <-db.slots }()

@@ -12,33 +12,49 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-func TestFailingConnectsArePaced(t *testing.T) {
-	for took, most := range map[time.Duration]int32{10 * time.Millisecond: 1200, 2 * time.Second: 27} {
-		synctest.Test(t, func(t *testing.T) {
-			config, err := pgxpool.ParseConfig("postgres://127.0.0.1/shop?sslmode=disable")
-			must(t, err)
-			var dials atomic.Int32
-			config.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) {
-				dials.Add(1)
-				time.Sleep(took)
-				return nil, net.ErrClosed
-			}
-			db, err := newDatabase(config, Options{MaxConns: 4})
-			must(t, err)
-			defer db.pool.Close()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			var callers sync.WaitGroup
-			for range 4 {
-				callers.Go(func() {
-					for ctx.Err() == nil {
-						_, _ = db.acquire(ctx)
-					}
-				})
-			}
-			if callers.Wait(); dials.Load() > most || dials.Load() < most/3 {
-				t.Errorf("%d attempts in a minute, of %v each; want %d to %d", dials.Load(), took, most/3, most)
-			}
-		})
+// failingDatabase returns a database whose dials fail after this time.
+func failingDatabase(t *testing.T, took time.Duration) (db *database, dials *atomic.Int32) {
+	t.Helper()
+	config, err := pgxpool.ParseConfig("postgres://127.0.0.1/shop?sslmode=disable")
+	must(t, err)
+	dials = new(atomic.Int32)
+	config.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) {
+		dials.Add(1)
+		time.Sleep(took)
+		return nil, net.ErrClosed
 	}
+	db, err = newDatabase(config, Options{MaxConns: 4})
+	must(t, err)
+	t.Cleanup(db.pool.Close)
+	return db, dials
+}
+
+func TestFailingConnectsArePaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, dials := failingDatabase(t, time.Second)
+		var callers sync.WaitGroup
+		for range 100 {
+			callers.Go(func() {
+				_, err := query[struct{}](t.Context(), db, "SELECT")
+				want(t, "a call that has waited for another's attempt", err, net.ErrClosed)
+			})
+		}
+		if callers.Wait(); dials.Load() != 1 {
+			t.Errorf("%d attempts for one burst of calls, want 1", dials.Load())
+		}
+	})
+}
+
+func TestRenewalPassesAnAttemptThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, dials := failingDatabase(t, time.Second)
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		callers.Go(func() { _, _ = query[struct{}](t.Context(), db, "SELECT") })
+		synctest.Wait()
+		callers.Go(func() { _, _ = queryFirst[struct{}](t.Context(), db, "SELECT") })
+		if synctest.Wait(); dials.Load() != 2 {
+			t.Errorf("%d attempts, want one for the call and one for the renewal", dials.Load())
+		}
+	})
 }
