@@ -9,6 +9,7 @@ const (
 	minLimit, restLimit = 1, 1024
 
 	alpha    = 0.25            // what each Client adds to the server's queue, so that all get the same share
+	maxStep  = 0.25            // by which a delayed reply raises the limit
 	maxDelay = 2 * time.Second // of a reply; renewals wait in the same queue, and must not time out
 )
 
@@ -47,7 +48,11 @@ func (l *limit) answered(now time.Time, s Slot) {
 		l.learnPatience(s, delay)
 	}
 	target := max(l.queue.usualDelay(), min(cmp.Or(l.patience/3, s.timeout/2), maxDelay))
-	switch size := s.load*target.Seconds()/delay.Seconds() + alpha; {
+	size := s.load*target.Seconds()/delay.Seconds() + alpha
+	if delay > l.queue.usualDelay() { // the first replies of a batch are early, and would let in far too many
+		size = min(size, l.size+maxStep)
+	}
+	switch {
 	case s.sent.Before(l.halvedAt): // it would undo the halving
 	case l.queue.stands():
 		l.size = size

@@ -57,7 +57,9 @@ func TestLimitFollowsDelay(t *testing.T) {
 	tr.replies(30, 50, 500*ms)
 	tr.want(50, "replies at the target")
 	tr.replies(1, 50, 400*ms)
-	tr.want(62, "a faster reply")
+	tr.want(50, "one faster reply")
+	tr.replies(60, 50, 400*ms)
+	tr.want(62, "many faster replies")
 }
 
 func TestLimitFallsOnlyWithAQueue(t *testing.T) {
@@ -97,7 +99,7 @@ func TestEarlyHangUpsDoNotSetTheTarget(t *testing.T) {
 	tr := newTrace(t)
 	tr.giveUps(50, 10, 60*ms)
 	tr.replies(1, 10, 900*ms)
-	tr.replies(30, 5, 150*ms)
+	tr.replies(40, 5, 150*ms)
 	tr.want(10, "a pause that a caller has waited out")
 }
 
