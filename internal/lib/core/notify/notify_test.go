@@ -77,3 +77,21 @@ func TestNotificationsDoNotMakeFailingWaiterSpin(t *testing.T) {
 		<-n.stopped
 	})
 }
+
+func TestFailingWaiterPollsAtTheRegularPace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, c := notifier{released: make(chan struct{}, 1), stopped: make(chan struct{})}, clock.New()
+		w := (&Set{Clock: c, Tasks: task.NewGroup(c, n), Notifier: n}).Waiter("x")
+		w.AfterRefusal(t.Context(), driver.ErrHeld) // subscribes
+		for i := range maxFastRetries + 100 {
+			start := time.Now()
+			w.Asking()
+			w.AfterFailure(t.Context())
+			if took := time.Since(start); i >= maxFastRetries && (took < notifiedPause || took > notifiedPause*5/4) {
+				t.Errorf("pause %d took %v, want 1 to 1.25 s", i, took)
+			}
+		}
+		w.Leave()
+		<-n.stopped
+	})
+}
