@@ -18,9 +18,8 @@ import (
 // A failed attempt is followed by a random pause of up to about its length, so a busy server gets a longer rest. Renewals
 // wait for neither an attempt nor a pause, since their locks may not have the time.
 type pacer struct {
-	mu          sync.Mutex
-	began, next time.Time // of the latest attempt, and the earliest for the next one
-	err         error     // of the latest attempt, once it has ended
+	mu     sync.Mutex // also guards the attempts
+	latest *attempt   // nil before the first
 }
 
 const (
@@ -34,54 +33,65 @@ var errPaced = errors.New("still trying to connect")
 // pacedSince is the context key for the start of a request that waits for the pacer.
 type pacedSince struct{}
 
-// paceConnects adds a pacer to config. Only a tracer learns the result of an attempt whose caller has left.
+// paceConnects adds a pacer to config.
 func paceConnects(config *pgxpool.Config) {
-	p, tracer := new(pacer), multitracer.New()
-	if users := config.ConnConfig.Tracer; users != nil {
-		tracer = multitracer.New(users)
-	}
-	tracer.ConnectTracers = append(tracer.ConnectTracers, p)
-	config.ConnConfig.Tracer = tracer
-
-	beforeConnect := config.BeforeConnect
-	config.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) (err error) {
-		if err := p.begin(ctx); err != nil {
+	p, beforeConnect := new(pacer), config.BeforeConnect
+	config.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
+		a, err := p.begin(ctx)
+		if err != nil {
 			return err
 		}
 		if beforeConnect != nil {
-			if err = beforeConnect(ctx, c); err != nil {
-				p.end(err)
+			if err := beforeConnect(ctx, c); err != nil {
+				a.end(err)
+				return err
 			}
 		}
-		return err
+		tracer := multitracer.New()
+		if c.Tracer != nil {
+			tracer = multitracer.New(c.Tracer)
+		}
+		tracer.ConnectTracers = append(tracer.ConnectTracers, a)
+		c.Tracer = tracer // c is a copy for this attempt
+		return nil
 	}
 }
 
-// begin returns nil if an attempt may begin. One that fails answers all requests that were waiting when it began.
-func (p *pacer) begin(ctx context.Context) error {
+// begin returns an attempt if one may begin. One that fails answers all requests that were waiting when it began.
+func (p *pacer) begin(ctx context.Context) (*attempt, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	switch since, paced := ctx.Value(pacedSince{}).(time.Time); {
-	case paced && p.err != nil && !p.began.Before(since):
-		return p.err
-	case paced && now.Before(p.next):
-		return errPaced
+	if since, paced := ctx.Value(pacedSince{}).(time.Time); paced && p.latest != nil {
+		switch last := p.latest; {
+		case last.err != nil && !last.began.Before(since):
+			return nil, last.err
+		case now.Before(last.next):
+			return nil, errPaced
+		}
 	}
-	p.began, p.next, p.err = now, now.Add(overdue), nil
-	return nil
+	p.latest = &attempt{pacer: p, began: now, next: now.Add(overdue)}
+	return p.latest, nil
 }
 
-func (p *pacer) end(err error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.next, p.err = time.Now(), err; err != nil {
-		p.next = p.next.Add(rand.N(min(minPause+time.Since(p.began), maxPause)))
+// An attempt to connect is a pgx.ConnectTracer, since only a tracer learns the result after the caller has left.
+type attempt struct {
+	pacer *pacer
+	began time.Time
+	next  time.Time // the earliest start of the next one
+	err   error     // once it has ended
+}
+
+func (a *attempt) end(err error) {
+	a.pacer.mu.Lock()
+	defer a.pacer.mu.Unlock()
+	if a.next, a.err = time.Now(), err; err != nil {
+		a.next = a.next.Add(rand.N(min(minPause+time.Since(a.began), maxPause)))
 	}
 }
 
-func (*pacer) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartData) context.Context {
+func (*attempt) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartData) context.Context {
 	return ctx
 }
 
-func (p *pacer) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) { p.end(end.Err) }
+func (a *attempt) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) { a.end(end.Err) }

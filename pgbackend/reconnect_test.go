@@ -58,3 +58,38 @@ func TestRenewalPassesAnAttemptThatHangs(t *testing.T) {
 		}
 	})
 }
+
+// The renewal's attempt begins last, so the failure of the first neither answers a later call nor lets it connect.
+func TestOverlappingAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, dials := failingDatabase(t, time.Second)
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		start := time.Now()
+		callers.Go(func() { _, _ = query[struct{}](t.Context(), db, "SELECT") })
+		time.Sleep(100 * time.Millisecond)
+		callers.Go(func() {
+			time.Sleep(800 * time.Millisecond)
+			_, _ = queryFirst[struct{}](t.Context(), db, "SELECT")
+		})
+		_, err := query[struct{}](t.Context(), db, "SELECT")
+		want(t, "the later call", err, net.ErrClosed)
+		if took := time.Since(start); took < 1900*time.Millisecond || dials.Load() != 2 {
+			t.Errorf("the later call has ended after %v and %d attempts, want 1.9 s and 2", took, dials.Load())
+		}
+	})
+}
+
+func TestPauseAfterAFailedAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const calls = 200
+		db, _ := failingDatabase(t, time.Second)
+		start := time.Now()
+		for range calls {
+			_, _ = query[struct{}](t.Context(), db, "SELECT")
+		}
+		if pause := time.Since(start)/calls - time.Second; pause < 350*time.Millisecond || pause > 750*time.Millisecond {
+			t.Errorf("the mean pause is %v, want about half the length of an attempt", pause)
+		}
+	})
+}
