@@ -409,10 +409,10 @@ func (a *acquisition) waitsForServer(err error) {
 }
 
 // hungUp reports whether err says only that the call was canceled. An outage must not go unreported because all
-// callers hang up, so that needs a server that is known to answer.
+// callers hang up, so a second without any reply counts against the server.
 func (a *acquisition) hungUp(err error) bool {
 	return (canceled(a.ctx) || a.c.tasks.Closing()) &&
-		a.c.check.passed.Load() && !errors.Is(err, throttle.ErrBusy) && a.c.throttle.Silence() < time.Second
+		!errors.Is(err, throttle.ErrBusy) && max(a.c.check.pending(), a.c.throttle.Silence()) < time.Second
 }
 
 // reportWaiting sends an EventWaiting, the first time.

@@ -14,6 +14,7 @@ type serverCheck struct {
 	tasks  *task.Group
 	passed atomic.Bool
 	shared task.Shared
+	first  atomic.Pointer[time.Time] // the start of the first try
 
 	explain func(error, time.Duration) error // adds what to change in the URL of Open; nil without one
 }
@@ -24,6 +25,7 @@ func (s *serverCheck) run(wait *task.Request, began time.Time) error {
 	if s.passed.Load() {
 		return nil
 	}
+	s.first.CompareAndSwap(nil, new(began))
 	err := s.shared.Do(s.tasks, wait, func(ctx context.Context) error {
 		if s.passed.Load() {
 			return nil
@@ -38,6 +40,14 @@ func (s *serverCheck) run(wait *task.Request, began time.Time) error {
 		return s.explain(err, time.Since(began))
 	}
 	return err
+}
+
+// pending returns for how long the check has been tried without success.
+func (s *serverCheck) pending() time.Duration {
+	if first := s.first.Load(); first != nil && !s.passed.Load() {
+		return time.Since(*first)
+	}
+	return 0
 }
 
 // A loginGrace lets a call that waits outlast the rotation of a password or certificate, during which the server may

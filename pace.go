@@ -1,20 +1,29 @@
 package distlock
 
 import (
+	"errors"
+
 	"example.com/distlock/internal/lib/core/attempt"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/core/throttle"
 )
 
 // This file keeps the calls of a Client from burdening a server in trouble. First requests pass the throttle, and
 // retries pass the breaker.
 
-// throttledRequest makes a request when the throttle allows it. A retry is urgent, since it may have the lock already.
+// throttledRequest makes a request when the throttle allows it.
 func (a *acquisition) throttledRequest() error {
 	timeout := attempt.Timeout(a.ttl)
 	if deadline := a.deadline(); !deadline.IsZero() {
 		timeout = min(timeout, deadline.Sub(a.started))
 	}
-	slot, err := a.c.throttle.Enter(a.wait, timeout, a.cfg.urgent || a.attempts > 0)
+	kind := throttle.First
+	if a.attempts > 0 {
+		kind = throttle.Retry
+	} else if a.cfg.urgent {
+		kind = throttle.Further
+	}
+	slot, err := a.c.throttle.Enter(a.wait, timeout, kind)
 	if err != nil {
 		return err
 	}
@@ -32,10 +41,18 @@ func (a *acquisition) throttledRequest() error {
 // countFailures records the result of a request, for the call and for the Client's breaker.
 func (a *acquisition) countFailures(err error) {
 	succeeded := attempt.IsVerdict(err)
-	a.c.retries.Record(a.failures > 0, succeeded)
+	if succeeded || a.serverFailed(err) {
+		a.c.retries.Record(a.failures > 0, succeeded)
+	}
 	if a.failures++; succeeded {
 		a.failures = 0
 	}
+}
+
+// serverFailed reports whether err is a failure of the server. It is not if the request was held back, if its caller
+// has left, or if only a session or a place in a queue is gone.
+func (a *acquisition) serverFailed(err error) bool {
+	return !errors.Is(err, throttle.ErrBusy) && a.wait.Err() == nil && !errors.Is(err, ErrNotHeld)
 }
 
 // awaitBreaker skips the retries that the breaker does not allow. A call that has been refused skips none, since it

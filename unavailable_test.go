@@ -211,17 +211,21 @@ func TestHangUpBlamesOnlyASilentServer(t *testing.T) {
 	const ms = time.Millisecond
 	for name, test := range map[string]struct {
 		roundTrip, patience, gap time.Duration
-		warns                    bool
+		newClient, warns         bool
 	}{
-		"healthy server":        {20 * ms, 5 * ms, 10 * ms, false},
-		"outage and few calls":  {time.Hour, 300 * ms, time.Second, true},
-		"outage and many calls": {time.Hour, 100 * ms, 10 * ms, true},
+		"healthy server":        {20 * ms, 5 * ms, 10 * ms, false, false},
+		"new Client":            {20 * ms, 5 * ms, 10 * ms, true, false},
+		"outage and new Client": {time.Hour, 100 * ms, 50 * ms, true, true},
+		"outage and few calls":  {time.Hour, 300 * ms, time.Second, false, true},
+		"outage and many calls": {time.Hour, 100 * ms, 10 * ms, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			each(t, func(e *env) {
 				var seen events
 				l := e.locker("a", distlock.WithTTL(time.Hour), distlock.WithObserver(seen.observe))
-				e.unlock(e.lock(l, "first"))
+				if !test.newClient {
+					e.unlock(e.lock(l, "first"))
+				}
 				defer e.inject(memserver.Fault{Kind: memserver.SlowReply, Delay: test.roundTrip, Times: -1}).Resume()
 				for i := range 100 {
 					ctx, hangUp := context.WithCancel(bg)

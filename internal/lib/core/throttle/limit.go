@@ -72,10 +72,10 @@ func (l *limit) unanswered(now time.Time, s Slot) {
 	}
 }
 
-// learnPatience takes the longest wait, since those that hang up early are the first to fail in a pause. But an urgent
+// learnPatience takes the longest wait, since those that hang up early are the first to fail in a pause. But a Further
 // request belongs to a call that needs several replies, and so has less time for each.
 func (l *limit) learnPatience(s Slot, waited time.Duration) {
-	if s.urgent || waited > l.patience {
+	if s.kind == Further || waited > l.patience {
 		l.patience = waited
 	}
 }

@@ -107,7 +107,7 @@ type failures struct {
 func (f *failures) add(now time.Time, s Slot, failed bool) {
 	weight := math.Exp(-now.Sub(f.at).Seconds() / interval.Seconds())
 	*f = failures{f.calls * weight, f.failed * weight, now}
-	if !s.urgent { // otherwise its call has been counted
+	if s.kind == First { // otherwise its call has been counted
 		f.calls++
 	}
 	if failed {

@@ -25,28 +25,38 @@ type Throttle struct {
 	limit    limit
 	running  int
 	waiters  list.List // of chan Slot
-	lastSent time.Time // of a request that was not urgent
+	lastSent time.Time // of a First request
 	gaveUpAt time.Time // when a caller that the limit had held back last gave up
 	lastErr  error     // nil after a reply
 }
+
+// A Kind says what a request is for. Only First requests are held back.
+type Kind int
+
+// The kinds of requests.
+const (
+	First   Kind = iota // the first one of a call
+	Retry               // follows one that has failed, and may have the lock already
+	Further             // for another lock of a call that holds some
+)
 
 // A Slot allows one request.
 type Slot struct {
 	sent    time.Time
 	timeout time.Duration
-	urgent  bool
+	kind    Kind
 	waited  bool
 	load    float64 // the running requests, with this one
 }
 
-// Enter waits for a Slot, at most for the timeout of the request. An urgent request gets one at once.
-func (t *Throttle) Enter(ctx context.Context, timeout time.Duration, urgent bool) (s Slot, err error) {
+// Enter waits for a Slot, at most for the timeout of the request.
+func (t *Throttle) Enter(ctx context.Context, timeout time.Duration, kind Kind) (s Slot, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
 	t.limit.expire(now, t.waiters.Len() > 0 || t.shedding(now))
-	if urgent || t.hasRoom() || now.Sub(t.lastSent) >= probe {
-		s = t.take(now, urgent)
+	if kind != First || t.hasRoom() || now.Sub(t.lastSent) >= probe {
+		s = t.take(now, kind)
 	} else {
 		s, err = t.wait(ctx, now.Add(timeout))
 		s.waited = true
@@ -62,7 +72,7 @@ func (t *Throttle) wait(ctx context.Context, until time.Time) (Slot, error) {
 	defer t.waiters.Remove(place)
 	for ended := false; !ended; {
 		if now := time.Now(); t.next(now) == place && now.Sub(t.lastSent) >= probe {
-			return t.take(now, false), nil
+			return t.take(now, First), nil
 		}
 		t.mu.Unlock()
 		select {
@@ -110,7 +120,7 @@ func (t *Throttle) Leave(s Slot, err error, unanswered bool) {
 		}
 	}
 	for t.hasRoom() && t.waiters.Len() > 0 {
-		t.waiters.Remove(t.next(now)).(chan Slot) <- t.take(now, false)
+		t.waiters.Remove(t.next(now)).(chan Slot) <- t.take(now, First)
 	}
 	if t.running == 0 {
 		t.limit.queue.empty(now)
@@ -128,14 +138,14 @@ func (t *Throttle) shedding(now time.Time) bool { return now.Sub(t.gaveUpAt) < w
 
 func (t *Throttle) hasRoom() bool { return t.running < t.limit.value() }
 
-func (t *Throttle) take(now time.Time, urgent bool) Slot {
-	if t.running++; !urgent {
+func (t *Throttle) take(now time.Time, kind Kind) Slot {
+	if t.running++; kind == First {
 		t.lastSent = now
 	}
 	load := float64(t.running)
-	// The exact limit lets fractions add up. Urgent requests exceed it all the time, which must not raise it.
-	if t.running == t.limit.value() || urgent && !t.hasRoom() {
+	// The exact limit lets fractions add up. The other kinds exceed it all the time, which must not raise it.
+	if t.running == t.limit.value() || kind != First && !t.hasRoom() {
 		load = max(minLimit, t.limit.size)
 	}
-	return Slot{sent: now, urgent: urgent, load: load}
+	return Slot{sent: now, kind: kind, load: load}
 }

@@ -23,7 +23,7 @@ func TestWhichFailuresLowerTheLimit(t *testing.T) {
 			throttle.limit.queue.baseline.add(time.Now(), ms)
 			for range 50 {
 				calls.Go(func() {
-					if s, err := throttle.Enter(t.Context(), time.Second, false); err == nil {
+					if s, err := throttle.Enter(t.Context(), time.Second, First); err == nil {
 						time.Sleep(100 * ms)
 						throttle.Leave(s, errors.New(name), test.unanswered)
 					}
