@@ -88,7 +88,7 @@ func (b *backend) Check(ctx context.Context) error {
 	}
 	if b.quarantine > 0 {
 		first := b.firstBucket(ctx, b.layout.Version()) // so Check needs only one shard of a Cluster
-		if err := redisnode.ObserveShard(ctx, b.conn.Run, b.layout, first, first); err != nil {
+		if err := redisnode.Observe(ctx, b.conn.Run, b.layout, first, first); err != nil {
 			return err
 		}
 	}

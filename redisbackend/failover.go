@@ -152,7 +152,7 @@ var errForgotten = errors.New("the server no longer has the lock after a restart
 func (b *backend) repair(ctx context.Context, buckets []int) error {
 	var errs []error
 	if b.quarantine > 0 { // otherwise it would begin only when the held locks are released
-		errs = append(errs, redisnode.ObserveShard(ctx, b.conn.Run, b.layout, buckets[0], b.firstBucket(ctx, b.layout.Server(buckets[0]))))
+		errs = append(errs, redisnode.Observe(ctx, b.conn.Run, b.layout, buckets[0], b.firstBucket(ctx, b.layout.Server(buckets[0]))))
 	}
 	held, released := b.ledger.snapshot(buckets)
 	return errors.Join(append(errs, b.recheck(ctx, held), b.releaseAgain(ctx, released))...)

@@ -90,7 +90,7 @@ func (b *backend) noticeQuarantine(ctx context.Context, name string, err error) 
 		if end, ok := ctx.Deadline(); ok {
 			limit = min(limit, time.Until(end)/2) // the caller must get this error, and no timeout
 		}
-		b.starter.StartShard(func(f func()) { waitFor(ctx, limit, f) }, b.conn.Run, b.layout, b.firstBucket(ctx, b.layout.Lock(name)))
+		b.starter.Start(func(f func()) { waitFor(ctx, limit, f) }, b.conn.Run, b.layout, b.firstBucket(ctx, b.layout.Lock(name)))
 	}
 	if _, takeover := errors.AsType[*takeoverError](err); inQuarantine || takeover {
 		return b.conn.At(err)
@@ -122,7 +122,7 @@ func (b *backend) observeShards() {
 	for bucket := range redisnode.Buckets {
 		if primary := b.conn.Primary(ctx, b.layout.Server(bucket)); primary != nil && !seen[primary] {
 			seen[primary] = true
-			shards.Go(func() { _ = redisnode.ObserveShard(ctx, b.conn.Run, b.layout, bucket, bucket) })
+			shards.Go(func() { _ = redisnode.Observe(ctx, b.conn.Run, b.layout, bucket, bucket) })
 		}
 	}
 	shards.Wait()

@@ -136,9 +136,9 @@ func TestQuarantineIsNeverReportedAsHeld(t *testing.T) {
 func TestQuarantineBeginsOnce(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), &Options{Quarantine: time.Hour})
 	var runs []func()
-	n.starter.Start(func(f func()) { runs = append(runs, f) }, n.conn.Run, n.layout)
+	n.starter.Start(func(f func()) { runs = append(runs, f) }, n.conn.Run, n.layout, 0)
 	wantQuarantine(t, n.lock(request("n")).Acquire)
-	n.starter.Start(func(f func()) { runs = append(runs, f) }, n.conn.Run, n.layout)
+	n.starter.Start(func(f func()) { runs = append(runs, f) }, n.conn.Run, n.layout, 0)
 	if len(runs) != 1 || n.exists(n.layout.Server(0)) {
 		t.Errorf("%d calls go through all buckets at once", len(runs))
 	}

@@ -24,7 +24,7 @@ func TestOneSweepForAllClients(t *testing.T) {
 				return nil
 			}
 			return n.conn.Run(ctx, calls...)
-		}, n.layout, bucket))
+		}, n.layout, bucket, 0))
 	}
 
 	n.set(n.layout.Sweep(0), "former 0") // the claim on an earlier primary

@@ -96,7 +96,7 @@ func (b *backend) probe(ctx context.Context, n *conn.Node) (conn.Server, error) 
 		err = b.quarantine.CheckServer(report.Version)
 	}
 	if err == nil && b.quarantine > 0 {
-		err = redisnode.Observe(ctx, n.Run, b.layout, 0)
+		err = redisnode.Observe(ctx, n.Run, b.layout, 0, 0)
 	}
 	if err != nil {
 		return conn.Server{}, err

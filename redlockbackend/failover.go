@@ -37,6 +37,6 @@ func (b *backend) refill(ctx context.Context, renewed time.Time, locks []*lock, 
 // spreadQuarantine begins the quarantine in all buckets of n, if err says that it has begun in one.
 func (b *backend) spreadQuarantine(n *conn.Node, err error) {
 	if q, ok := errors.AsType[*redisnode.QuarantineError](err); ok && q.Began {
-		b.starters[n.Index].Start(b.group.Go, n.Run, b.layout)
+		b.starters[n.Index].Start(b.group.Go, n.Run, b.layout, 0)
 	}
 }

@@ -86,7 +86,7 @@ func (c *Conn) logIn(ctx context.Context, sent time.Time) error {
 
 func (c *Conn) runLogin(l *login, previous time.Time) {
 	defer close(l.done)
-	task.Sleep(c.open, jitter(l.pause)-time.Since(previous))
+	task.Sleep(c.open, task.Jitter(l.pause)-time.Since(previous))
 	r := c.transport.route.Load()
 	err := c.sendLogin(r)
 	if Unanswered(err) {

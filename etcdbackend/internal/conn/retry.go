@@ -2,7 +2,6 @@ package conn
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -85,7 +84,7 @@ func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (una
 		default: // the server has rejected the request, or no server can be reached
 			return unanswered, c.Wrap(rpctypes.Error(err))
 		}
-		task.Sleep(ctx, jitter(pause))
+		task.Sleep(ctx, task.Jitter(pause))
 	}
 }
 
@@ -93,6 +92,3 @@ func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (una
 func (c *Conn) timeout() time.Duration {
 	return max(c.MinTimeout, 2*time.Duration(c.latency.Load()))
 }
-
-// jitter returns a random duration from half of d to d.
-func jitter(d time.Duration) time.Duration { return d - rand.N(d/2+1) }

@@ -77,8 +77,8 @@ func (c *Conn) search(r *route, keep bool) {
 func (c *Conn) tryEndpoints(trial context.Context, old *route, gap time.Duration) {
 	var previous *grpc.ClientConn
 	for _, endpoint := range c.candidates(old) {
-		if previous != nil && task.Sleep(trial, jitter(gap)) && previous.GetState() == connectivity.Ready {
-			task.Sleep(trial, jitter(searchPause)) // that member is alive, and probably waits for an election
+		if previous != nil && task.Sleep(trial, task.Jitter(gap)) && previous.GetState() == connectivity.Ready {
+			task.Sleep(trial, task.Jitter(searchPause)) // that member is alive, and probably waits for an election
 		}
 		if trial.Err() != nil || c.cli.Ctx().Err() != nil || old.ctx.Err() != nil {
 			return // even a canceled request makes gRPC connect
@@ -131,7 +131,7 @@ func (c *Conn) candidates(r *route) []string {
 // poll calls ok with growing pauses until it returns true. It returns false if ctx ends first.
 func poll(ctx context.Context, ok func() bool) bool {
 	for began := time.Now(); !ok(); {
-		if !task.Sleep(ctx, jitter(max(probePause, time.Since(began)/4))) {
+		if !task.Sleep(ctx, task.Jitter(max(probePause, time.Since(began)/4))) {
 			return false
 		}
 	}

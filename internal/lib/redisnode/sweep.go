@@ -19,14 +19,9 @@ const claimTime = time.Second
 
 var observeScript = redisconn.NewScript(QuarantineSource + lua("observe.lua"))
 
-// Observe is ObserveShard for a server that has all buckets.
-func Observe(ctx context.Context, run redisconn.Runner, l Layout, bucket int) error {
-	return ObserveShard(ctx, run, l, bucket, 0)
-}
-
-// ObserveShard shows a primary the record of a bucket. If a quarantine begins there, ObserveShard sweeps. first is
-// the first bucket of that primary. For a visitor, it does nothing.
-func ObserveShard(ctx context.Context, run redisconn.Runner, l Layout, bucket, first int) error {
+// Observe shows a primary the record of a bucket. If a quarantine begins there, Observe sweeps. first is
+// the first bucket of that primary, so 0 outside a Cluster. For a visitor, it does nothing.
+func Observe(ctx context.Context, run redisconn.Runner, l Layout, bucket, first int) error {
 	if l.Visitor {
 		return nil
 	}
@@ -46,14 +41,9 @@ func ObserveShard(ctx context.Context, run redisconn.Runner, l Layout, bucket, f
 // may be the first in its bucket, so it runs only one sweep at a time.
 type QuarantineStarter struct{ running atomic.Bool }
 
-// Start is StartShard for a server that has all buckets.
-func (b *QuarantineStarter) Start(start func(func()), run redisconn.Runner, l Layout) {
-	b.StartShard(start, run, l, 0)
-}
-
-// StartShard sweeps in a goroutine from start, unless a sweep is running. first is the first bucket of the primary
+// Start sweeps in a goroutine from start, unless a sweep is running. first is the first bucket of the primary
 // on which a quarantine has begun.
-func (b *QuarantineStarter) StartShard(start func(func()), run redisconn.Runner, l Layout, first int) {
+func (b *QuarantineStarter) Start(start func(func()), run redisconn.Runner, l Layout, first int) {
 	if b.running.CompareAndSwap(false, true) {
 		start(func() {
 			defer b.running.Store(false)

@@ -257,7 +257,7 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestLoginWithOldPassword",
 		edits: []edit{{
 			file: "etcdbackend/internal/conn/login.go",
-			old:  `jitter(l.pause)-`,
+			old:  `task.Jitter(l.pause)-`,
 			new:  `-`,
 		}},
 	},

@@ -2,23 +2,23 @@ package conn
 
 import (
 	"context"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A backoff gives the pauses between searches for a primary. Each is three times the one before, up to a limit.
 type backoff struct{ first, limit time.Duration }
 
-// pause returns the pause after search n, from 1. jitter is a random number from 0 to 1. It takes off up to half of
-// the pause, so that the clients of a fleet do not search in step.
-func (b backoff) pause(n int32, jitter float64) time.Duration {
+// pause returns a random pause after search n, from 1.
+func (b backoff) pause(n int32) time.Duration {
 	pause := b.first
 	for ; n > 1 && pause < b.limit; n-- {
 		pause *= 3
 	}
-	return time.Duration(float64(min(pause, b.limit)) * (1 - jitter/2))
+	return task.Jitter(min(pause, b.limit))
 }
 
 // A search looks for a new primary on behalf of all requests that fail. It has no timer, so it ends with the failures.
@@ -28,9 +28,9 @@ type search struct {
 	backoff backoff
 	looks   atomic.Int32 // during the present trouble
 
-	running sync.Mutex // held during a look; guards the fields below
-	ended   time.Time  // of the latest look
-	jitter  float64    // of the pause after it
+	running sync.Mutex    // held during a look; guards the fields below
+	ended   time.Time     // of the latest look
+	pause   time.Duration // after it
 }
 
 // start looks in the background, unless a look is running, or the pause after the latest one is not over.
@@ -38,8 +38,11 @@ func (s *search) start(ctx context.Context) {
 	if ctx.Err() != nil || !s.running.TryLock() {
 		return
 	}
+	if s.looks.Load() == 0 { // this is new trouble
+		s.pause = min(s.pause, s.backoff.first)
+	}
 	switch since := time.Since(s.ended); {
-	case since < s.backoff.pause(s.looks.Load(), s.jitter):
+	case since < s.pause:
 		s.running.Unlock()
 		return
 	case since > 2*s.backoff.limit:
@@ -51,7 +54,7 @@ func (s *search) start(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, s.timeout)
 		defer cancel()
 		s.look(ctx)
-		s.ended, s.jitter = time.Now(), rand.Float64()
+		s.ended, s.pause = time.Now(), s.backoff.pause(s.looks.Load())
 	}()
 }
 

@@ -3,7 +3,6 @@ package conn
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -96,7 +95,7 @@ func (d *discovery) run() {
 		if err == nil {
 			n = 1
 		}
-		if !task.Sleep(d.ctx, discoveryBackoff.pause(n, rand.Float64())) || err == nil || redisconn.Permanent(err) {
+		if !task.Sleep(d.ctx, discoveryBackoff.pause(n)) || err == nil || redisconn.Permanent(err) {
 			return // the requests report their own errors
 		}
 	}

@@ -2,7 +2,6 @@ package conn
 
 import (
 	"context"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -218,7 +217,7 @@ func (n *subscriber) read(addr string, cn *listener) {
 	if n.shards != nil {
 		n.shards.reload() // the shard may have a new address
 	}
-	if !task.Sleep(n.ctx, pause/2+rand.N(pause)) {
+	if !task.Sleep(n.ctx, task.About(pause)) {
 		return
 	}
 	for channel := range cn.channels {

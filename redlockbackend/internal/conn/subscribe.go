@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
@@ -101,7 +100,7 @@ func (n *Node) listen(ps *redis.PubSub, s Subscriber) {
 		}
 		if err == nil {
 			pause = 0
-		} else if task.Sleep(n.abandoned, pause/2+rand.N(pause+1)) {
+		} else if task.Sleep(n.abandoned, task.About(pause)) {
 			pause = min(max(2*pause, reconnectPause), maxReconnectPause)
 		} else {
 			return

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -169,7 +168,7 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 }
 
 // pause waits for a random time with this mean, and reports whether ctx still runs.
-func pause(ctx context.Context, mean time.Duration) bool { return task.Sleep(ctx, mean/2+rand.N(mean)) }
+func pause(ctx context.Context, mean time.Duration) bool { return task.Sleep(ctx, task.About(mean)) }
 
 const (
 	electionPause = time.Second

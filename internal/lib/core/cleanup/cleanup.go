@@ -7,7 +7,6 @@ package cleanup
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -314,7 +313,7 @@ func (u *Cleanup) pause() {
 	if u.tried != nil { // an Unlock is waiting
 		pause = min(pause, 500*time.Millisecond)
 	}
-	u.plan(time.Now().Add(pause/2 + rand.N(pause/2+1)))
+	u.plan(time.Now().Add(task.Jitter(pause)))
 }
 
 // canWait reports whether the breaker may hold back the next try. In an outage, each call leaves such a Cleanup.

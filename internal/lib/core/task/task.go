@@ -149,9 +149,13 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// backoff doubles from 4 ms up to 200 ms. Half of it is random, so that waiters do not keep polling
-// at the same time.
+// Jitter returns a random pause from half of d to d, so that the Clients of a fleet do not retry in step.
+func Jitter(d time.Duration) time.Duration { return d - rand.N(d/2+1) }
+
+// About is like Jitter, but returns a pause with the mean d: from half of d to one and a half times d.
+func About(d time.Duration) time.Duration { return d/2 + rand.N(d+1) }
+
+// backoff doubles from 4 ms up to 200 ms.
 func backoff(n int) time.Duration {
-	d := min(4*time.Millisecond<<min(n, 6), 200*time.Millisecond)
-	return d/2 + rand.N(d/2)
+	return Jitter(min(4*time.Millisecond<<min(n, 6), 200*time.Millisecond))
 }
