@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -22,7 +23,12 @@ type database struct {
 	schema string        // quoted
 	hosts  string
 
-	mayPrepare bool // the user's config allows it
+	mayPrepare  bool // the user's config allows it
+	pingTimeout time.Duration
+	patient     sync.Mutex // held while a place in the pool waits for a slow server
+
+	open context.Context // until close
+	stop context.CancelFunc
 }
 
 // grace is how long a request may outlast its context. Giving up breaks its connection, and a new one costs a
@@ -52,9 +58,18 @@ func newDatabase(config *pgxpool.Config, o Options) (db *database, err error) {
 		}
 	}
 	closeBrokenSoon(config)
-	paceConnects(config)
+	paceConnects(config, db.connectPatiently)
+	db.takeOverPings(config)
+	db.pingTimeout = config.PingTimeout
+	db.open, db.stop = context.WithCancel(context.Background())
 	db.pool, err = pgxpool.NewWithConfig(context.Background(), config)
 	return db, err
+}
+
+// close waits for the requests that are running.
+func (db *database) close() {
+	db.stop()
+	db.pool.Close()
 }
 
 func hostsOf(c *pgx.ConnConfig) string {
@@ -106,19 +121,21 @@ func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string
 // acquire returns an idle connection, or a new one as soon as the pacer allows.
 func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	ctx = context.WithValue(ctx, connecting{}, true)
-	conn, err := db.pool.Acquire(ctx)
-	for errors.Is(err, errPaced) {
-		time.Sleep(poolPoll)
-		conn, err = db.pool.Acquire(ctx)
+	for {
+		switch conn, err := db.pool.Acquire(ctx); {
+		case errors.Is(err, errPaced):
+			time.Sleep(poolPoll)
+		case err != nil:
+			return nil, db.explain(err)
+		case !stateOf(conn.Conn().PgConn()).pingDue || db.pingPatiently(ctx, conn):
+			return conn, nil
+		}
 	}
-	if err != nil {
-		return nil, db.explain(err)
-	}
-	return conn, nil
 }
 
 // A connState is what the driver has learnt about a connection.
 type connState struct {
+	pingDue     bool // its new user has the patient place, and must call pingPatiently
 	unconfirmed bool // its commit has stopped waiting for the synchronous standby; the server only warns of that
 	direct      int  // requests that ran under the process ID of its login, which a pooler makes up
 }

@@ -53,7 +53,7 @@ func (b *backend) Close(ctx context.Context) error {
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
-		b.db.pool.Close() // waits for the requests that are running
+		b.db.close()
 	}()
 	select {
 	case <-closed:

@@ -40,7 +40,7 @@ func New(config *pgxpool.Config, o *Options, opts ...distlock.Option) (*distlock
 	}
 	client, err := distlock.New(b, opts...)
 	if err != nil {
-		b.db.pool.Close()
+		b.db.close()
 	}
 	return client, err
 }

@@ -18,6 +18,8 @@ import (
 // A failed attempt is followed by a random pause of up to about its length, so a busy server gets a longer rest. Renewals
 // wait for neither an attempt nor a pause, since their locks may not have the time.
 type pacer struct {
+	timedOut func() // is called after such an attempt
+
 	mu     sync.Mutex // also guards the attempts
 	latest *attempt   // nil before the first
 }
@@ -34,8 +36,8 @@ var errPaced = errors.New("still trying to connect")
 type pacedSince struct{}
 
 // paceConnects adds a pacer to config.
-func paceConnects(config *pgxpool.Config) {
-	p, beforeConnect := new(pacer), config.BeforeConnect
+func paceConnects(config *pgxpool.Config, timedOut func()) {
+	p, beforeConnect := &pacer{timedOut: timedOut}, config.BeforeConnect
 	config.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
 		a, err := p.begin(ctx)
 		if err != nil {
@@ -46,6 +48,9 @@ func paceConnects(config *pgxpool.Config) {
 				a.end(err)
 				return err
 			}
+		}
+		if ctx.Value(patiently{}) != nil {
+			c.ConnectTimeout = max(c.ConnectTimeout, patientConnect)
 		}
 		tracer := multitracer.New()
 		if c.Tracer != nil {
@@ -94,4 +99,8 @@ func (*attempt) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartDa
 	return ctx
 }
 
-func (a *attempt) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) { a.end(end.Err) }
+func (a *attempt) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) {
+	if a.end(end.Err); errors.Is(end.Err, context.DeadlineExceeded) {
+		a.pacer.timedOut()
+	}
+}

@@ -25,7 +25,7 @@ func failingDatabase(t *testing.T, took time.Duration) (db *database, dials *ato
 	}
 	db, err = newDatabase(config, Options{MaxConns: 4})
 	must(t, err)
-	t.Cleanup(db.pool.Close)
+	t.Cleanup(db.close)
 	return db, dials
 }
 

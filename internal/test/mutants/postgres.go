@@ -133,4 +133,54 @@ var postgres = []mutant{
 		pkg:  "./pgbackend", test: "TestLateCopyKeepsARenewal",
 		edits: []edit{{file: "pgbackend/lock.go", old: `expires = clock_timestamp() + $6::interval`, new: `expires = excluded.expires`}},
 	},
+	{
+		name: "postgres/all-connect-at-once",
+		bug:  "Each waiting call opens a connection.",
+		pkg:  "./pgbackend", test: "TestFailingConnectsArePaced",
+		edits: []edit{{
+			file: "pgbackend/reconnect.go",
+			old:  `now.Before(last.next)`,
+			new:  `false`,
+		}},
+	},
+	{
+		name: "postgres/renewal-waits-for-pacer",
+		bug:  "A renewal waits for an attempt to connect that hangs.",
+		pkg:  "./pgbackend", test: "TestRenewalPassesAnAttemptThatHangs",
+		edits: []edit{{
+			file: "pgbackend/reconnect.go",
+			old:  `paced && p.latest`,
+			new:  `(paced || true) && p.latest`,
+		}},
+	},
+	{
+		name: "postgres/no-pause-after-failure",
+		bug:  "A failed attempt to connect is repeated at once.",
+		pkg:  "./pgbackend", test: "TestPauseAfterAFailedAttempt",
+		edits: []edit{{
+			file: "pgbackend/reconnect.go",
+			old:  `a.next.Add(rand`,
+			new:  `a.next.Add(0 * rand`,
+		}},
+	},
+	{
+		name: "postgres/pause-breaks-connections",
+		bug:  "A short pause of the server makes a fleet log in again.",
+		pkg:  "./pgbackend", test: "TestSlowPingKeepsItsConnection",
+		edits: []edit{{
+			file: "pgbackend/patience.go",
+			old:  `max(db.pingTimeout, patientPing)`,
+			new:  `db.pingTimeout`,
+		}},
+	},
+	{
+		name: "postgres/logins-never-finish",
+		bug:  "No attempt to connect outlasts the queue at the server.",
+		pkg:  "./pgbackend", test: "TestOnePatientAttemptFollowsTimeouts",
+		edits: []edit{{
+			file: "pgbackend/reconnect.go",
+			old:  `max(c.ConnectTimeout, patientConnect)`,
+			new:  `min(c.ConnectTimeout, patientConnect)`,
+		}},
+	},
 }

@@ -1,0 +1,102 @@
+package pgbackend
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// A slowServer knows only logins and pings, so that their timeouts can pass in virtual time.
+type slowServer struct {
+	login, ping time.Duration
+	dials       atomic.Int32
+}
+
+func (s *slowServer) database(t *testing.T) *database {
+	t.Helper()
+	config, err := pgxpool.ParseConfig("postgres://127.0.0.1/shop?sslmode=disable")
+	must(t, err)
+	config.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) {
+		s.dials.Add(1)
+		client, server := net.Pipe()
+		go s.serve(t.Context(), server)
+		return client, nil
+	}
+	db, err := newDatabase(config, Options{MaxConns: 4})
+	must(t, err)
+	config.ConnConfig.ValidateConnect = nil
+	t.Cleanup(db.close)
+	return db
+}
+
+func (s *slowServer) serve(ctx context.Context, conn net.Conn) {
+	defer conn.Close()
+	client := pgproto3.NewBackend(conn, conn)
+	for request, err := client.ReceiveStartupMessage(); err == nil; request, err = client.Receive() {
+		delay := s.ping
+		switch request.(type) {
+		case *pgproto3.StartupMessage:
+			delay = s.login
+			client.Send(new(pgproto3.AuthenticationOk))
+		case *pgproto3.Query:
+			client.Send(new(pgproto3.EmptyQueryResponse))
+		default:
+			return
+		}
+		client.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+		select {
+		case <-time.After(delay):
+			_ = client.Flush() // Receive fails too
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func borrow(ctx context.Context, db *database) error {
+	conn, err := db.acquire(ctx)
+	if err == nil {
+		conn.Release()
+	}
+	return err
+}
+
+func TestSlowPingKeepsItsConnection(t *testing.T) {
+	for ping, conns := range map[time.Duration]int32{time.Second: 1, 4 * time.Second: 2, time.Hour: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			db := (&slowServer{ping: ping}).database(t)
+			must(t, borrow(t.Context(), db))
+			time.Sleep(2 * time.Second)
+			start := time.Now()
+			must(t, borrow(t.Context(), db))
+			took := time.Since(start)
+			time.Sleep(2 * patientPing)
+			if pool := db.pool.Stat(); took != min(ping, 1250*time.Millisecond) || pool.IdleConns() != conns || pool.TotalConns() != conns {
+				t.Errorf("with a ping of %v, the caller has waited for %v, and %d of %d connections are idle; want %d",
+					ping, took, pool.IdleConns(), pool.TotalConns(), conns)
+			}
+		})
+	}
+}
+
+func TestOnePatientAttemptFollowsTimeouts(t *testing.T) {
+	for login, conns := range map[time.Duration]int32{15 * time.Second: 1, time.Hour: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			server := &slowServer{login: login}
+			db := server.database(t)
+			for range 2 {
+				want(t, "a slow login", borrow(t.Context(), db), context.DeadlineExceeded)
+			}
+			time.Sleep(time.Minute)
+			if got := db.pool.Stat().TotalConns(); got != conns || server.dials.Load() != 3 {
+				t.Errorf("with a login of %v, %d attempts have left %d connections; want 3 and %d", login, server.dials.Load(), got, conns)
+			}
+		})
+	}
+}
