@@ -138,7 +138,7 @@ func elect(t *testing.T, ttl, age, election time.Duration) (dials float64, late 
 }
 
 func TestElectionCostsFewConnections(t *testing.T) {
-	for election, most := range map[time.Duration]float64{400 * time.Millisecond: 4, 2 * time.Second: 12} {
+	for election, most := range map[time.Duration]float64{400 * time.Millisecond: 2, 2 * time.Second: 9} {
 		dials, late := elect(t, 30*time.Second, 12*time.Second, election)
 		if dials > most || late > 1500*time.Millisecond {
 			t.Errorf("an election of %v: %.1f connections for each session, and the last is %v late", election, dials, late)
