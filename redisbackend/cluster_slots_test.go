@@ -19,7 +19,7 @@ import (
 )
 
 // The URL lists machines that the Cluster has long replaced, and that drop all packets. Since 9.24, go-redis
-// joins concurrent lookups of the slots, so a Client gets past such a machine only when its dials have timed out.
+// joins concurrent lookups of the slots, so a Client gets past such a machine only when its dial has timed out.
 func TestNewClientsPassOverDeadNodes(t *testing.T) {
 	t.Parallel()
 	const dead1, dead2 = "127.0.0.1:1", "127.0.0.1:2" // the dialer keeps requests from them
@@ -54,12 +54,8 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 				t.Errorf("Check: %v", err)
 				return
 			}
-			allowed := int32(2)
-			if joined {
-				allowed = dropped.Load() // go-redis has repeated the dials
-			}
 			// Unlike a lock, this command reloads no slots if a busy machine delays it.
-			if err := b.conn.Client.Del(ctx, b.layout.Probe()).Err(); err != nil || dropped.Load() > allowed {
+			if err := b.conn.Client.Del(ctx, b.layout.Probe()).Err(); err != nil || dropped.Load() > 2 {
 				t.Errorf("the first command has the error %v, after %d dials to 2 dead nodes", err, dropped.Load())
 			}
 			if _, err := b.NewLock(request(fmt.Sprint("job", i))).Acquire(ctx); err != nil {

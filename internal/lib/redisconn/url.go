@@ -116,6 +116,7 @@ func NewClusterClient(u *serverurl.URL) (*redis.ClusterClient, error) {
 	o.CredentialsProviderContext, o.TLSConfig = s.CredentialsProviderContext, s.TLSConfig
 	o.Dialer, o.DialTimeout, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, true
 	o.DisableRoutingPolicies = true // or the first command would wait for COMMAND from a random node, even a dead one
+	o.DialerRetries = 1             // a call must have time left for another node
 	o.NewClient = func(node *redis.Options) *redis.Client {
 		c := newPooledClient(u, node)
 		c.AddHook(askOnceHook{node.Addr})
