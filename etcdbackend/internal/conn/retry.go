@@ -2,6 +2,7 @@ package conn
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -32,7 +33,7 @@ const maxRefusedTokens = 3
 // first timeout is twice the duration of the last answered request.
 //
 // If the server refuses the client's token, retry waits for a login, which the timeout does not limit.
-func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (unanswered bool, err error) {
+func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (unanswered bool, _ error) {
 	var reason error // the last error that was not a timeout
 	start, timeout, logins := time.Now(), c.timeout(), 0
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
@@ -46,10 +47,7 @@ func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (una
 			c.account.followEndpoints()
 		}
 		route, sent := c.transport.route.Load(), time.Now()
-		once, cancel := context.WithTimeout(ctx, timeout)
-		err = clientv3.ContextError(once, send(once))
-		timedOut := once.Err() != nil
-		cancel()
+		timedOut, err := c.sendOnce(ctx, timeout, send)
 		if err == nil {
 			c.latency.Store(int64(time.Since(sent)))
 			return unanswered, nil
@@ -76,6 +74,9 @@ func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (una
 			if repeated { // every timeout may have been too short: start with a longer one next time
 				c.latency.Store(int64(min(timeout, time.Since(start)) * 3 / 4))
 			}
+			if errors.Is(err, context.Canceled) { // perhaps by sendOnce, just before the deadline of ctx
+				err = ctx.Err()
+			}
 			return unanswered, c.Wrap(withReason(clientv3.ContextError(ctx, err), reason))
 		case timedOut:
 			timeout = max(timeout, min(time.Since(start)/3, 5*time.Second))
@@ -86,6 +87,22 @@ func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (una
 		}
 		task.Sleep(ctx, task.Jitter(pause))
 	}
+}
+
+// sendOnce sends one copy of a request. That gets twice its timeout if other replies have slowed down meanwhile: it
+// is then probably in a queue, which a second copy would make longer.
+func (c *Conn) sendOnce(ctx context.Context, timeout time.Duration, send func(context.Context) error) (timedOut bool, err error) {
+	ctx, stop := context.WithTimeout(ctx, 2*timeout)
+	defer stop()
+	once, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer time.AfterFunc(timeout, func() {
+		if c.timeout() <= timeout {
+			cancel()
+		}
+	}).Stop()
+	err = clientv3.ContextError(once, send(once))
+	return once.Err() != nil, err
 }
 
 // timeout is how long to wait for an answer before sending a request for the second time.

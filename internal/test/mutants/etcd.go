@@ -281,4 +281,10 @@ var etcd = []mutant{
 			new:  `task.Sleep(trial, 0)`,
 		}},
 	},
+	{
+		name: "etcd/resend-into-a-queue",
+		bug:  "A cluster that is slowing down gets each request twice.",
+		pkg:  "./etcdbackend/internal/conn", test: "TestRequestInAQueueGetsMoreTime",
+		edits: []edit{{file: "etcdbackend/internal/conn/retry.go", old: `c.timeout() <= timeout`, new: `true`}},
+	},
 }

@@ -1,0 +1,24 @@
+package conn
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestRequestInAQueueGetsMoreTime(t *testing.T) {
+	for others, want := range map[time.Duration]time.Duration{time.Millisecond: firstTimeout, firstTimeout * 3 / 4: 2 * firstTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			c, start := &Conn{MinTimeout: firstTimeout}, time.Now()
+			timedOut, _ := c.sendOnce(t.Context(), c.timeout(), func(ctx context.Context) error {
+				c.latency.Store(int64(others))
+				<-ctx.Done()
+				return ctx.Err()
+			})
+			if took := time.Since(start); !timedOut || took != want {
+				t.Errorf("while other replies take %v, a request has ended after %v, want a timeout after %v", others, took, want)
+			}
+		})
+	}
+}
