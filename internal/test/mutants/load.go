@@ -89,7 +89,7 @@ var load = []mutant{
 		edits: []edit{{
 			file: "internal/lib/core/throttle/limit.go",
 			old:  `l.size = size`,
-			new:  ``,
+			new:  `l.size = max(l.size, size)`,
 		}},
 	},
 	{
@@ -98,8 +98,18 @@ var load = []mutant{
 		pkg:  "./internal/lib/core/throttle", test: "TestLimitFallsOnlyWithAQueue",
 		edits: []edit{{
 			file: "internal/lib/core/throttle/limit.go",
-			old:  `case l.queue.stands():`,
-			new:  `case true:`,
+			old:  `size > l.size || l.queue.stands()`,
+			new:  `true`,
+		}},
+	},
+	{
+		name: "load/limit-jumps",
+		bug:  "One early reply lets in a burst.",
+		pkg:  "./internal/lib/core/throttle", test: "TestLimitRisesInSteps",
+		edits: []edit{{
+			file: "internal/lib/core/throttle/limit.go",
+			old:  `max(l.size, s.load)+alpha*room`,
+			new:  `2*s.load`,
 		}},
 	},
 	{

@@ -9,7 +9,6 @@ const (
 	minLimit, restLimit = 1, 1024
 
 	alpha    = 0.25            // what each Client adds to the server's queue, so that all get the same share
-	maxStep  = 0.25            // by which a delayed reply raises the limit
 	maxDelay = 2 * time.Second // of a reply; renewals wait in the same queue, and must not time out
 )
 
@@ -18,8 +17,8 @@ const (
 //
 //  1. Each reply sets the limit to load × target / delay + alpha. The load is the number of requests that ran with
 //     this one. The target is half the request's timeout, or the usual delay if that is longer (TestLimitFollowsDelay).
-//  2. The limit falls only while a queue stands at the server. Otherwise it at most doubles in a round trip
-//     (TestLimitFallsOnlyWithAQueue).
+//  2. The limit falls only while a queue stands at the server (TestLimitFallsOnlyWithAQueue). A reply raises it by at
+//     most alpha × target / delay, and to at most twice the load, or it would let in a burst (TestLimitRisesInSteps).
 //  3. If most calls give up in such a queue, they have less time than their timeouts say. The limit is halved, and
 //     the target becomes a third of the time that they are seen to wait (TestLimitHalvesWhenMostCallsFail).
 //  4. All this is forgotten when no queue has stood for two windows (TestLimitForgets).
@@ -48,16 +47,11 @@ func (l *limit) answered(now time.Time, s Slot) {
 		l.learnPatience(s, delay)
 	}
 	target := max(l.queue.usualDelay(), min(cmp.Or(l.patience/3, s.timeout/2), maxDelay))
-	size := s.load*target.Seconds()/delay.Seconds() + alpha
-	if delay > l.queue.usualDelay() { // the first replies of a batch are early, and would let in far too many
-		size = min(size, l.size+maxStep)
-	}
-	switch {
-	case s.sent.Before(l.halvedAt): // it would undo the halving
-	case l.queue.stands():
+	room := target.Seconds() / delay.Seconds()
+	ceiling := min(max(l.size, s.load)+alpha*room, max(l.size, 2*s.load))
+	size := min(s.load*room+alpha, ceiling)
+	if (size > l.size || l.queue.stands()) && !s.sent.Before(l.halvedAt) { // an earlier request would undo the halving
 		l.size = size
-	default:
-		l.size = max(l.size, min(size, 2*s.load))
 	}
 }
 
@@ -80,7 +74,7 @@ func (l *limit) learnPatience(s Slot, waited time.Duration) {
 	}
 }
 
-// expire applies the last rule. While the limit is in use, it grows by doubling instead: all waiting calls at once
+// expire applies the last rule. While the limit is in use, it rises in steps instead: all waiting calls at once
 // might overload the server again.
 func (l *limit) expire(now time.Time, inUse bool) {
 	if now.Sub(l.queue.stoodAt) <= 2*window {

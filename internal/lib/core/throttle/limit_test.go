@@ -67,8 +67,33 @@ func TestLimitFallsOnlyWithAQueue(t *testing.T) {
 	tr.replies(10, 60, 600*ms)
 	tr.want(restLimit, "a short stall")
 	tr.replies(20, 60, 600*ms)
-	tr.replies(50, 50, ms)
-	tr.want(100, "a round trip without a queue")
+	tr.want(50, "a lasting delay")
+}
+
+func TestLimitRisesInSteps(t *testing.T) {
+	tr := &trace{T: t, now: time.Now()}
+	tr.replies(1, 1, 250*ms)
+	tr.replies(30, 60, 600*ms)
+	tr.replies(2, 50, 250*ms)
+	tr.want(51, "two replies at half the target")
+	tr.replies(1, 50, 5*ms)
+	tr.want(76, "a reply at a hundredth of the target")
+	tr.replies(10, 50, 5*ms)
+	tr.want(100, "many such replies")
+	tr.replies(1, 200, 250*ms)
+	tr.want(200, "the reply to a probe beyond the limit")
+}
+
+func TestOnlyFurtherLocksShortenTheTarget(t *testing.T) {
+	for kind, size := range map[Kind]int{Retry: 15, Further: 10} {
+		tr := newTrace(t)
+		tr.giveUps(50, 60, 300*ms)
+		s := tr.request(30, 200*ms)
+		s.kind = kind
+		tr.answered(tr.now, s)
+		tr.replies(30, 30, 200*ms)
+		tr.want(size, "replies that take 200 ms")
+	}
 }
 
 func TestLimitHalvesWhenMostCallsFail(t *testing.T) {
