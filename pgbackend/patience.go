@@ -11,21 +11,45 @@ import (
 //
 // Requests must leave a silent server soon, since it may be dead. But after a mere pause, a whole fleet would then log
 // in again. If that takes longer than the timeout, all attempts fail, and their retries keep it that way. So one place
-// in the pool, guarded by database.patient, goes on waiting in the background: for a ping, or for a new connection.
+// in the pool goes on waiting in the background: for a ping, or for a new connection.
 
 const (
 	patientPing    = 5 * time.Second
 	patientConnect = 20 * time.Second
 )
 
+// claimPatience reports whether the caller may have the patient place. A pool of two has none to spare. The caller must
+// also take a slot, so that renewals keep their own connection.
+func (db *database) claimPatience() bool { return cap(db.slots) > 1 && db.patient.TryLock() }
+
+// takePatientPlace takes the place and its slot, if both are free.
+func (db *database) takePatientPlace() bool {
+	if !db.claimPatience() {
+		return false
+	}
+	select {
+	case db.slots <- struct{}{}:
+		return true
+	default:
+		db.patient.Unlock()
+		return false
+	}
+}
+
+func (db *database) leavePatientPlace() {
+	<-db.slots
+	db.patient.Unlock()
+}
+
 // takeOverPings leaves the pool's ping of an idle connection to pingPatiently, if the patient place is free.
 func (db *database) takeOverPings(config *pgxpool.Config) {
 	if config.ShouldPing != nil || config.PrepareConn != nil || config.BeforeAcquire != nil { //nolint:staticcheck // users may still set it
 		return // these hooks rely on the pool's own ping
 	}
-	config.ShouldPing = func(_ context.Context, p pgxpool.ShouldPingParams) bool {
-		state, due := stateOf(p.Conn.PgConn()), p.IdleDuration > time.Second // the default of pgx
-		state.pingDue = due && db.patient.TryLock()
+	config.ShouldPing = func(ctx context.Context, p pgxpool.ShouldPingParams) bool {
+		// A second is the default of pgx. The time of a login counts too, but the patient one must not be wasted.
+		state, due := stateOf(p.Conn.PgConn()), p.IdleDuration > time.Second && !isPatient(ctx)
+		state.pingDue = due && db.takePatientPlace()
 		return due && !state.pingDue
 	}
 }
@@ -42,7 +66,7 @@ func (db *database) pingPatiently(ctx context.Context, conn *pgxpool.Conn) bool 
 			_ = conn.Conn().Close(ctx) // an error reply leaves it open
 			cancel()
 		}
-		db.patient.Unlock()
+		db.leavePatientPlace()
 		if usual.Err() == nil {
 			select {
 			case answered <- struct{}{}:
@@ -63,13 +87,16 @@ func (db *database) pingPatiently(ctx context.Context, conn *pgxpool.Conn) bool 
 // patiently is the context key of an attempt to connect that has the patient place.
 type patiently struct{}
 
+func isPatient(ctx context.Context) bool { return ctx.Value(patiently{}) != nil }
+
 // connectPatiently leaves a connection in the pool, if the patient place is free.
 func (db *database) connectPatiently() {
-	if !db.patient.TryLock() {
+	if !db.claimPatience() {
 		return
 	}
 	go func() {
-		defer db.patient.Unlock()
+		db.slots <- struct{}{} // each request has a time limit
+		defer db.leavePatientPlace()
 		if conn, err := db.acquire(context.WithValue(db.open, patiently{}, true)); err == nil {
 			conn.Release()
 		}

@@ -88,7 +88,7 @@ func TestSlowPingKeepsItsConnection(t *testing.T) {
 func TestOnePatientAttemptFollowsTimeouts(t *testing.T) {
 	for login, conns := range map[time.Duration]int32{15 * time.Second: 1, time.Hour: 0} {
 		synctest.Test(t, func(t *testing.T) {
-			server := &slowServer{login: login}
+			server := &slowServer{login: login, ping: 2 * time.Second}
 			db := server.database(t)
 			for range 2 {
 				want(t, "a slow login", borrow(t.Context(), db), context.DeadlineExceeded)
@@ -99,4 +99,21 @@ func TestOnePatientAttemptFollowsTimeouts(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPatientAttemptHoldsUpNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := &slowServer{login: time.Hour}
+		db := server.database(t)
+		want(t, "a slow login", borrow(t.Context(), db), context.DeadlineExceeded)
+		if synctest.Wait(); len(db.slots) != 1 {
+			t.Error("the patient attempt has the place of the renewals")
+		}
+		time.Sleep(maxPause)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, _ = query[struct{}](ctx, db, "SELECT"); server.dials.Load() != 3 {
+			t.Errorf("%d attempts, want the first, the patient one, and that of the next call", server.dials.Load())
+		}
+	})
 }

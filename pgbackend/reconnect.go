@@ -18,7 +18,7 @@ import (
 // A failed attempt is followed by a random pause of up to about its length, so a busy server gets a longer rest. Renewals
 // wait for neither an attempt nor a pause, since their locks may not have the time.
 type pacer struct {
-	timedOut func() // is called after such an attempt
+	timedOut func() // is called after an attempt has timed out
 
 	mu     sync.Mutex // also guards the attempts
 	latest *attempt   // nil before the first
@@ -49,7 +49,7 @@ func paceConnects(config *pgxpool.Config, timedOut func()) {
 				return err
 			}
 		}
-		if ctx.Value(patiently{}) != nil {
+		if isPatient(ctx) {
 			c.ConnectTimeout = max(c.ConnectTimeout, patientConnect)
 		}
 		tracer := multitracer.New()
@@ -75,8 +75,11 @@ func (p *pacer) begin(ctx context.Context) (*attempt, error) {
 			return nil, errPaced
 		}
 	}
-	p.latest = &attempt{pacer: p, began: now, next: now.Add(overdue)}
-	return p.latest, nil
+	a := &attempt{pacer: p, began: now, next: now.Add(overdue)}
+	if !isPatient(ctx) { // that one may wait for a dead host, so it holds up no other
+		p.latest = a
+	}
+	return a, nil
 }
 
 // An attempt to connect is a pgx.ConnectTracer, since only a tracer learns the result after the caller has left.
