@@ -59,6 +59,7 @@ type Conn struct {
 	turn       atomic.Uint32 // see nextAddress
 
 	latency atomic.Int64  // duration of the last answered request, a time.Duration; see timeout
+	replies atomic.Uint64 // so far
 	term    atomic.Uint64 // Raft term in a recent reply; see Grant
 
 	unrevoked sync.Map   // the set of lease IDs that RevokeLater works on

@@ -49,7 +49,7 @@ func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (una
 		route, sent := c.transport.route.Load(), time.Now()
 		timedOut, err := c.sendOnce(ctx, timeout, send)
 		if err == nil {
-			c.latency.Store(int64(time.Since(sent)))
+			c.answered(time.Since(sent))
 			return unanswered, nil
 		}
 		repeated := unanswered
@@ -96,13 +96,20 @@ func (c *Conn) sendOnce(ctx context.Context, timeout time.Duration, send func(co
 	defer stop()
 	once, cancel := context.WithCancel(ctx)
 	defer cancel()
+	replies := c.replies.Load()
 	defer time.AfterFunc(timeout, func() {
-		if c.timeout() <= timeout {
+		if c.replies.Load() == replies || c.timeout() <= timeout {
 			cancel()
 		}
 	}).Stop()
 	err = clientv3.ContextError(once, send(once))
 	return once.Err() != nil, err
+}
+
+// answered records a reply that has taken this long.
+func (c *Conn) answered(took time.Duration) {
+	c.latency.Store(int64(took))
+	c.replies.Add(1)
 }
 
 // timeout is how long to wait for an answer before sending a request for the second time.

@@ -12,7 +12,7 @@ func TestRequestInAQueueGetsMoreTime(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, start := &Conn{MinTimeout: firstTimeout}, time.Now()
 			timedOut, _ := c.sendOnce(t.Context(), c.timeout(), func(ctx context.Context) error {
-				c.latency.Store(int64(others))
+				c.answered(others)
 				<-ctx.Done()
 				return ctx.Err()
 			})
