@@ -149,12 +149,13 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 				return r.greeting, nil
 			}
 			i := int(r.server - first)
+			firstTry := pending(failures[i])
 			failures[i].err = r.err
 			switch {
 			case errors.Is(r.err, errExpired):
 				return greeting{}, r.err
 			case len(failures) < len(addrs):
-				if i == len(failures)-1 {
+				if firstTry && i == len(failures)-1 {
 					next.Reset(s.pauseBeforeNext(r.err))
 				}
 			case !slices.ContainsFunc(failures, pending):

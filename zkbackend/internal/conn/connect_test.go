@@ -146,6 +146,28 @@ func TestElectionCostsFewConnections(t *testing.T) {
 	}
 }
 
+func TestServerThatHangsUpCostsOnePause(t *testing.T) {
+	for range 30 {
+		synctest.Test(t, func(t *testing.T) {
+			var broken atomic.Value
+			var connected atomic.Bool
+			s := openFake(t, func(_ context.Context, _, addr string) (net.Conn, error) {
+				if connected.Swap(true) && (broken.CompareAndSwap(nil, addr) || broken.Load() == addr) {
+					return nil, io.EOF
+				}
+				response := slices.Concat(granted[:8], int32s(30_000), granted[12:])
+				return answering(response, func(c net.Conn) { io.Copy(io.Discard, c) }), nil
+			}, "a:1", "b:1", "c:1")
+			start := time.Now()
+			s.from = start
+			s.conn.Close()
+			if _, err := s.Conn(t.Context()); err != nil || time.Since(start) > 1540*time.Millisecond {
+				t.Errorf("the session is back after %v: %v", time.Since(start), err)
+			}
+		})
+	}
+}
+
 func TestSessionIsBackSoon(t *testing.T) {
 	for name, c := range map[string]struct{ ttl, age, election time.Duration }{
 		"only its connection has failed": {30 * time.Second, 0, 0},
