@@ -17,8 +17,9 @@ const (
 //
 //  1. Each reply sets the limit to load × target / delay + alpha. The load is the number of requests that ran with
 //     this one. The target is half the request's timeout, or the usual delay if that is longer (TestLimitFollowsDelay).
-//  2. The limit falls only while a queue stands at the server (TestLimitFallsOnlyWithAQueue). A reply raises it by at
-//     most alpha × target / delay, and to at most twice the load, or it would let in a burst (TestLimitRisesInSteps).
+//  2. The limit falls only while a queue stands at the server (TestLimitFallsOnlyWithAQueue). It rises in steps, or it
+//     would let in a burst: by alpha × target / delay, from at least the load to at most twice the load
+//     (TestLimitRisesInSteps).
 //  3. If most calls give up in such a queue, they have less time than their timeouts say. The limit is halved, and
 //     the target becomes a third of the time that they are seen to wait (TestLimitHalvesWhenMostCallsFail).
 //  4. All this is forgotten when no queue has stood for two windows (TestLimitForgets).
