@@ -266,4 +266,10 @@ var zookeeper = []mutant{
 		pkg:  "./zkbackend/internal/conn", test: "TestSessionIsBackSoon",
 		edits: []edit{{file: "zkbackend/internal/conn/connect.go", old: `min(max(spare/2, 0), electionPause)`, new: `max(spare/2, electionPause)`}},
 	},
+	{
+		name: "zookeeper/hang-ups-postpone-next-server",
+		bug:  "A server that keeps hanging up keeps a session from the others.",
+		pkg:  "./zkbackend/internal/conn", test: "TestServerThatHangsUpCostsOnePause",
+		edits: []edit{{file: "zkbackend/internal/conn/connect.go", old: `pending(failures[i])`, new: `true`}},
+	},
 }

@@ -161,6 +161,7 @@ func TestServerThatHangsUpCostsOnePause(t *testing.T) {
 			start := time.Now()
 			s.from = start
 			s.conn.Close()
+			synctest.Wait()
 			if _, err := s.Conn(t.Context()); err != nil || time.Since(start) > 1540*time.Millisecond {
 				t.Errorf("the session is back after %v: %v", time.Since(start), err)
 			}
