@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"example.com/distlock/internal/lib/core/attempt"
+	"example.com/distlock/internal/lib/core/clock"
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/core/throttle"
 )
@@ -25,6 +26,9 @@ func (a *acquisition) throttledRequest() error {
 	}
 	slot, err := a.c.throttle.Enter(a.wait, timeout, kind)
 	if err != nil {
+		if clock.Passed(a.deadline()) { // the context is about to end, and the call must return its error
+			task.Sleep(a.wait, task.Grace)
+		}
 		return err
 	}
 	failure := errPanic

@@ -2,10 +2,14 @@ package distlock_test
 
 import (
 	"context"
+	"errors"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
+	"example.com/distlock"
+	"example.com/distlock/internal/lib/core/throttle"
 	"example.com/distlock/internal/lib/memserver"
 )
 
@@ -25,5 +29,36 @@ func TestCanceledRetriesDoNotOpenTheBreaker(t *testing.T) {
 		start := time.Now()
 		e.unlock(e.lock(l, "n"))
 		e.took(start, 0, (4+8+16)*time.Millisecond)
+	})
+}
+
+// A lateContext ends a moment after its deadline, as any context may on a busy machine.
+type lateContext struct{ context.Context }
+
+func (c lateContext) Deadline() (time.Time, bool) {
+	end, ok := c.Context.Deadline()
+	return end.Add(-time.Millisecond), ok
+}
+
+func TestUnsentCallReportsItsDeadline(t *testing.T) {
+	bubble(t, kinds["poll"], func(e *env) {
+		l := e.locker("a", distlock.WithTTL(time.Minute))
+		e.unlock(e.lock(l, "first"))
+		defer e.inject(memserver.Fault{Op: memserver.Acquire, Kind: memserver.SlowReply, Delay: time.Hour, Times: -1}).Resume()
+		errs := make([]error, 100)
+		var calls sync.WaitGroup
+		for i := range errs {
+			calls.Go(func() {
+				ctx, cancel := context.WithTimeout(bg, time.Second)
+				defer cancel()
+				_, errs[i] = l.TryLock(lateContext{ctx}, strconv.Itoa(i))
+			})
+			time.Sleep(50 * time.Millisecond)
+		}
+		calls.Wait()
+		e.is(errors.Join(errs...), throttle.ErrBusy)
+		for _, err := range errs {
+			e.is(err, context.DeadlineExceeded)
+		}
 	})
 }
