@@ -18,8 +18,6 @@ import (
 // A failed attempt is followed by a random pause of up to about its length, so a busy server gets a longer rest. Renewals
 // wait for neither an attempt nor a pause, since their locks may not have the time.
 type pacer struct {
-	timedOut func() // is called after an attempt has timed out
-
 	mu     sync.Mutex // also guards the attempts
 	latest *attempt   // nil before the first
 }
@@ -35,11 +33,14 @@ var errPaced = errors.New("still trying to connect")
 // pacedSince is the context key for the start of a request that waits for the pacer.
 type pacedSince struct{}
 
-// paceConnects adds a pacer to config.
+// paceConnects adds pacers to config. A large pool gets several, or calls would time out while it grows.
+// timedOut is called after an attempt has timed out.
 func paceConnects(config *pgxpool.Config, timedOut func()) {
-	p, beforeConnect := &pacer{timedOut: timedOut}, config.BeforeConnect
+	const connsPerPacer, maxPacers = 4, 16
+	pacers := make([]pacer, min(max(config.MaxConns/connsPerPacer, 1), maxPacers))
+	beforeConnect := config.BeforeConnect
 	config.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
-		a, err := p.begin(ctx)
+		a, err := pacers[rand.N(len(pacers))].begin(ctx)
 		if err != nil {
 			return err
 		}
@@ -52,6 +53,7 @@ func paceConnects(config *pgxpool.Config, timedOut func()) {
 		if isPatient(ctx) {
 			c.ConnectTimeout = max(c.ConnectTimeout, patientConnect)
 		}
+		a.timedOut = timedOut
 		tracer := multitracer.New()
 		if c.Tracer != nil {
 			tracer = multitracer.New(c.Tracer)
@@ -84,10 +86,11 @@ func (p *pacer) begin(ctx context.Context) (*attempt, error) {
 
 // An attempt to connect is a pgx.ConnectTracer, since only a tracer learns the result after the caller has left.
 type attempt struct {
-	pacer *pacer
-	began time.Time
-	next  time.Time // the earliest start of the next one
-	err   error     // once it has ended
+	pacer    *pacer
+	timedOut func()
+	began    time.Time
+	next     time.Time // the earliest start of the next one
+	err      error     // once it has ended
 }
 
 func (a *attempt) end(err error) {
@@ -104,6 +107,6 @@ func (*attempt) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartDa
 
 func (a *attempt) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) {
 	if a.end(end.Err); errors.Is(end.Err, context.DeadlineExceeded) {
-		a.pacer.timedOut()
+		a.timedOut()
 	}
 }

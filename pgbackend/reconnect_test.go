@@ -13,7 +13,7 @@ import (
 )
 
 // failingDatabase returns a database whose dials fail after this time.
-func failingDatabase(t *testing.T, took time.Duration) (db *database, dials *atomic.Int32) {
+func failingDatabase(t *testing.T, took time.Duration, maxConns int32) (db *database, dials *atomic.Int32) {
 	t.Helper()
 	config, err := pgxpool.ParseConfig("postgres://127.0.0.1/shop?sslmode=disable")
 	must(t, err)
@@ -23,7 +23,7 @@ func failingDatabase(t *testing.T, took time.Duration) (db *database, dials *ato
 		time.Sleep(took)
 		return nil, net.ErrClosed
 	}
-	db, err = newDatabase(config, Options{MaxConns: 4})
+	db, err = newDatabase(config, Options{MaxConns: maxConns})
 	must(t, err)
 	t.Cleanup(db.close)
 	return db, dials
@@ -31,7 +31,7 @@ func failingDatabase(t *testing.T, took time.Duration) (db *database, dials *ato
 
 func TestFailingConnectsArePaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		db, dials := failingDatabase(t, time.Second)
+		db, dials := failingDatabase(t, time.Second, 4)
 		var callers sync.WaitGroup
 		for range 100 {
 			callers.Go(func() {
@@ -45,9 +45,23 @@ func TestFailingConnectsArePaced(t *testing.T) {
 	})
 }
 
+func TestLargePoolGrowsAsFastAsASmallOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, dials := failingDatabase(t, time.Second, 32)
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		for range 30 {
+			callers.Go(func() { _, _ = query[struct{}](t.Context(), db, "SELECT") })
+		}
+		if time.Sleep(time.Second / 2); dials.Load() != 8 {
+			t.Errorf("%d attempts at once, want a quarter of the pool", dials.Load())
+		}
+	})
+}
+
 func TestRenewalPassesAnAttemptThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		db, dials := failingDatabase(t, time.Second)
+		db, dials := failingDatabase(t, time.Second, 4)
 		var callers sync.WaitGroup
 		defer callers.Wait()
 		callers.Go(func() { _, _ = query[struct{}](t.Context(), db, "SELECT") })
@@ -62,7 +76,7 @@ func TestRenewalPassesAnAttemptThatHangs(t *testing.T) {
 // The renewal's attempt begins last, so the failure of the first neither answers a later call nor lets it connect.
 func TestOverlappingAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		db, dials := failingDatabase(t, time.Second)
+		db, dials := failingDatabase(t, time.Second, 4)
 		var callers sync.WaitGroup
 		defer callers.Wait()
 		start := time.Now()
@@ -83,7 +97,7 @@ func TestOverlappingAttempts(t *testing.T) {
 func TestPauseAfterAFailedAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const calls = 200
-		db, _ := failingDatabase(t, time.Second)
+		db, _ := failingDatabase(t, time.Second, 4)
 		start := time.Now()
 		for range calls {
 			_, _ = query[struct{}](t.Context(), db, "SELECT")
