@@ -138,7 +138,7 @@ func TestRenewalsGoFirst(t *testing.T) {
 	for range 10 {
 		calls = append(calls, start(func() error { return acquire(t.Context(), newLock(b, newName())) }))
 	}
-	s.awaitWaiting(3, "Lock")
+	s.awaitWaiting(cap(b.db.slots), "Lock") // all that may have a connection
 	must(t, held.Renew(t.Context()))
 	commit()
 	for _, call := range calls {
