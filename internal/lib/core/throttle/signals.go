@@ -33,8 +33,10 @@ func (q *serverQueue) usualDelay() time.Duration {
 
 func (q *serverQueue) stands() bool { return !q.slowSince.IsZero() && q.stoodAt.After(q.slowSince) }
 
+func (q *serverQueue) endSilence(now time.Time) { q.silence, q.endedAt = 0, now }
+
 func (q *serverQueue) answered(now, sent time.Time) {
-	q.silence, q.endedAt = 0, now
+	q.endSilence(now)
 	if q.baseline.add(now, now.Sub(sent)); !q.delayed(now, now.Sub(sent)) {
 		q.empty(sent)
 	}
@@ -104,10 +106,10 @@ type failures struct {
 	at            time.Time
 }
 
-func (f *failures) add(now time.Time, s Slot, failed bool) {
+func (f *failures) add(now time.Time, kind Kind, failed bool) {
 	weight := math.Exp(-now.Sub(f.at).Seconds() / interval.Seconds())
 	*f = failures{f.calls * weight, f.failed * weight, now}
-	if s.kind == First { // otherwise its call has been counted
+	if kind == First { // otherwise its call has been counted
 		f.calls++
 	}
 	if failed {

@@ -104,7 +104,7 @@ func (t *Throttle) next(now time.Time) *list.Element {
 }
 
 // Leave ends the request of s. err is nil if the server has granted the lock, or said that it is held. unanswered says
-// that err comes from a timeout or a cancel. Other errors say nothing about the server's load.
+// that err comes from a timeout or a cancel. Other errors are no sign of overload.
 func (t *Throttle) Leave(s Slot, err error, unanswered bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -118,6 +118,8 @@ func (t *Throttle) Leave(s Slot, err error, unanswered bool) {
 		if s.waited {
 			t.gaveUpAt = now
 		}
+	default:
+		t.limit.failed(now)
 	}
 	for t.hasRoom() && t.waiters.Len() > 0 {
 		t.waiters.Remove(t.next(now)).(chan Slot) <- t.take(now, First)

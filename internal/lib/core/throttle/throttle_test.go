@@ -36,3 +36,25 @@ func TestWhichFailuresLowerTheLimit(t *testing.T) {
 		})
 	}
 }
+
+// Only calls for a full shard are left. They get error replies, and give up during a retry.
+func TestErrorRepliesAreNoOverload(t *testing.T) {
+	for delay, requestsPerCall := range map[time.Duration]int{100 * ms: 2, 150 * ms: 5} {
+		synctest.Test(t, func(t *testing.T) {
+			var throttle Throttle
+			var calls sync.WaitGroup
+			throttle.limit.queue.baseline.add(time.Now(), 100*ms)
+			for i := range 200 {
+				calls.Go(func() {
+					s, _ := throttle.Enter(t.Context(), time.Second, Retry)
+					time.Sleep(delay)
+					throttle.Leave(s, errors.New("full"), i%requestsPerCall == 0)
+				})
+				time.Sleep(10 * ms)
+			}
+			if calls.Wait(); throttle.limit.value() < restLimit {
+				t.Errorf("with replies after %v, the limit has fallen to %d", delay, throttle.limit.value())
+			}
+		})
+	}
+}
