@@ -71,7 +71,7 @@ func Lead(ctx context.Context, l Locker, name string, fn func(ctx context.Contex
 		case lost || time.Since(began) > maxPause:
 			pause = minPause
 		}
-		if !lock.sleep(ctx, pause/2+rand.N(pause)) {
+		if !lock.sleep(ctx, task.About(pause)) {
 			return nil
 		}
 	}

@@ -3,8 +3,9 @@ package distlock
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"time"
+
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // Repeat runs fn once in each period of a schedule, in one of the processes that call it. Call it in each
@@ -105,7 +106,7 @@ func (j *job) repeat(ctx context.Context) error {
 		case j.failure == nil && (errors.Is(settleErr, ErrInvalid) || errors.Is(settleErr, ErrUnsupported)):
 			return settleErr
 		default:
-			if retry := j.now().Add(pause/2 + rand.N(pause)); !more || retry.Before(next) {
+			if retry := j.now().Add(task.About(pause)); !more || retry.Before(next) {
 				next, pause = retry, min(2*pause, maxPause)
 			} else {
 				pause = minPause

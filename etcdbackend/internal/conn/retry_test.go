@@ -22,3 +22,18 @@ func TestRequestInAQueueGetsMoreTime(t *testing.T) {
 		})
 	}
 }
+
+// A caller that gives up raises the latency too. That must not delay the other requests in an election.
+func TestSilenceGivesNoMoreTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, start := &Conn{MinTimeout: firstTimeout}, time.Now()
+		c.latency.Store(int64(firstTimeout))
+		_, _ = c.sendOnce(t.Context(), firstTimeout, func(ctx context.Context) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		if took := time.Since(start); took != firstTimeout {
+			t.Errorf("the request has ended after %v, want %v", took, firstTimeout)
+		}
+	})
+}

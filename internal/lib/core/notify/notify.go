@@ -23,7 +23,7 @@ const (
 	// maxFastRetries is how often such a waiter retries a failed poll after a short pause.
 	// After that it polls once per notifiedPause, so that waiters do not overload slow servers.
 	maxFastRetries = 7
-	// failurePause is the first part of these later pauses, which no notification ends. A failed request
+	// failurePause begins each of these later pauses, and no notification ends it. A failed request
 	// can cause a notification itself, when it gives back what it has got.
 	failurePause = notifiedPause / 10
 	// keepSubscription is how long a subscription is kept after its last waiter has left: a
