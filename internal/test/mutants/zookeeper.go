@@ -258,18 +258,12 @@ var zookeeper = []mutant{
 		name: "zookeeper/rush-during-election",
 		bug:  "Sessions reconnect many times during one election.",
 		pkg:  "./zkbackend/internal/conn", test: "TestElectionCostsFewConnections",
-		edits: []edit{{file: "zkbackend/internal/conn/connect.go", old: `min(max(spare/2, 0), electionPause)`, new: `min(spare/2, 0)`}},
+		edits: []edit{{file: "zkbackend/internal/conn/connect.go", old: `min(spare/2, electionPause)`, new: `min(spare/2, 0)`}},
 	},
 	{
 		name: "zookeeper/backoff-ignores-deadline",
 		bug:  "A session pauses for a second although its locks are about to expire.",
 		pkg:  "./zkbackend/internal/conn", test: "TestSessionIsBackSoon",
-		edits: []edit{{file: "zkbackend/internal/conn/connect.go", old: `min(max(spare/2, 0), electionPause)`, new: `max(spare/2, electionPause)`}},
-	},
-	{
-		name: "zookeeper/hang-ups-postpone-next-server",
-		bug:  "A server that keeps hanging up keeps a session from the others.",
-		pkg:  "./zkbackend/internal/conn", test: "TestServerThatHangsUpCostsOnePause",
-		edits: []edit{{file: "zkbackend/internal/conn/connect.go", old: `pending(failures[i])`, new: `true`}},
+		edits: []edit{{file: "zkbackend/internal/conn/connect.go", old: `min(spare/2, electionPause)`, new: `max(spare/2, electionPause)`}},
 	},
 }

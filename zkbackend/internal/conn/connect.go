@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -149,14 +148,13 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 				return r.greeting, nil
 			}
 			i := int(r.server - first)
-			firstTry := pending(failures[i])
 			failures[i].err = r.err
 			switch {
 			case errors.Is(r.err, errExpired):
 				return greeting{}, r.err
 			case len(failures) < len(addrs):
-				if firstTry && i == len(failures)-1 {
-					next.Reset(s.pauseBeforeNext(r.err))
+				if i == len(failures)-1 {
+					next.Reset(0)
 				}
 			case !slices.ContainsFunc(failures, pending):
 				// Next time, do not give a head start to a server that is known to be silent.
@@ -177,26 +175,12 @@ const (
 	rescueTime    = 4 * time.Second // before a deadline; in it, saving the session matters more than sparing the servers
 )
 
-// electionWait returns the mean time for which s leaves the servers alone. During an election they accept
+// backoff returns the mean pause before a server that has failed is tried again. During an election the servers accept
 // connections and hang up, and a fleet's handshakes take the CPU that they need. So a session stays away while it has
 // time to spare. The earliest deadline is that of a lock with the largest safety margin, a third of the timeout.
-func (s *Session) electionWait() time.Duration {
-	spare := time.Until(s.Expiry().From.Add(s.ttl - s.ttl/3 - rescueTime))
-	return min(max(spare/2, 0), electionPause)
-}
-
-// pauseBeforeNext returns the pause between the failure of one server and the first try of the next. If the server
-// has hung up, the next is probably in the same election. One that is down or silent says nothing of the others.
-func (s *Session) pauseBeforeNext(err error) time.Duration {
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" || errors.Is(err, ErrNoReply) {
-		return 0
-	}
-	return task.About(s.electionWait())
-}
-
-// backoff returns the mean pause before a server that has failed is tried again.
 func (s *Session) backoff(outage time.Time) time.Duration {
-	return max(s.pauseAfter(time.Since(outage)), s.electionWait())
+	spare := time.Until(s.Expiry().From.Add(s.ttl - s.ttl/3 - rescueTime))
+	return max(s.pauseAfter(time.Since(outage)), min(spare/2, electionPause))
 }
 
 // pauseAfter returns the mean pause of a session in a hurry. An election can take a fraction of a second or
