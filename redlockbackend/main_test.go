@@ -234,6 +234,14 @@ func (r *testDriver) mustRelease(l driver.Lock) {
 	}
 }
 
+// mustReleaseOnAll also waits for the nodes that Release does not need. At those, the next Acquire could overtake the
+// release, and be refused.
+func (r *testDriver) mustReleaseOnAll(h heldLock) {
+	r.t.Helper()
+	r.mustRelease(h)
+	eventually(r.t, "all nodes have released the lock", func() bool { return r.countNodes(h.req.Name, h.req.Owner) == 0 })
+}
+
 // value returns the value of the lock key on node i, or the zero Value if there is no key.
 func (r *testDriver) value(i int, name string) redisnode.Value {
 	r.t.Helper()

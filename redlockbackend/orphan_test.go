@@ -40,8 +40,7 @@ func openWithScripts(t *testing.T, n int) *testDriver {
 	r.warmUp()
 	g := r.mustAcquire(request(testbed.Name(t) + "-first"))
 	eventually(t, "all nodes have answered", func() bool { return g.grants() == n })
-	r.mustRelease(g)
-	eventually(t, "all nodes have released the lock", func() bool { return r.countNodes(testbed.Name(t)+"-first", "") == 0 })
+	r.mustReleaseOnAll(g)
 	r.group.Wait() // so that no later call shares a pipeline, which a scriptHook would not see
 	return r
 }

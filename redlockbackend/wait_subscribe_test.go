@@ -33,7 +33,7 @@ func (r *testDriver) acquireAndRelease(name string) {
 	r.t.Helper()
 	g := r.mustAcquire(request(name))
 	eventually(r.t, "all nodes have the lock", func() bool { return r.countNodes(name, "") == len(r.nodes) })
-	r.mustRelease(g)
+	r.mustReleaseOnAll(g)
 }
 
 func wantNotified(t testing.TB, released <-chan struct{}) {
