@@ -2,6 +2,7 @@ package distlock
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,7 +15,10 @@ type serverCheck struct {
 	tasks  *task.Group
 	passed atomic.Bool
 	shared task.Shared
-	first  atomic.Pointer[time.Time] // the start of the first try
+
+	mu          sync.Mutex
+	waited      time.Duration // by at least one caller
+	waitedUntil time.Time
 
 	explain func(error, time.Duration) error // adds what to change in the URL of Open; nil without one
 }
@@ -25,7 +29,7 @@ func (s *serverCheck) run(wait *task.Request, began time.Time) error {
 	if s.passed.Load() {
 		return nil
 	}
-	s.first.CompareAndSwap(nil, new(began))
+	defer s.addWait(time.Now())
 	err := s.shared.Do(s.tasks, wait, func(ctx context.Context) error {
 		if s.passed.Load() {
 			return nil
@@ -42,12 +46,23 @@ func (s *serverCheck) run(wait *task.Request, began time.Time) error {
 	return err
 }
 
-// pending returns for how long the check has been tried without success.
+// addWait records a wait that ends now. What overlaps with an earlier one counts once.
+func (s *serverCheck) addWait(since time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	s.waited += min(now.Sub(since), now.Sub(s.waitedUntil))
+	s.waitedUntil = now
+}
+
+// pending returns for how long callers have waited in vain for the check.
 func (s *serverCheck) pending() time.Duration {
-	if first := s.first.Load(); first != nil && !s.passed.Load() {
-		return time.Since(*first)
+	if s.passed.Load() {
+		return 0
 	}
-	return 0
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.waited
 }
 
 // A loginGrace lets a call that waits outlast the rotation of a password or certificate, during which the server may

@@ -215,6 +215,7 @@ func TestHangUpBlamesOnlyASilentServer(t *testing.T) {
 	}{
 		"healthy server":        {20 * ms, 5 * ms, 10 * ms, false, false},
 		"new Client":            {20 * ms, 5 * ms, 10 * ms, true, false},
+		"new and idle Client":   {20 * ms, 5 * ms, 2 * time.Second, true, false},
 		"outage and new Client": {time.Hour, 100 * ms, 50 * ms, true, true},
 		"outage and few calls":  {time.Hour, 300 * ms, time.Second, false, true},
 		"outage and many calls": {time.Hour, 100 * ms, 10 * ms, false, true},
