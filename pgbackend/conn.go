@@ -135,6 +135,7 @@ func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 
 // A connState is what the driver has learnt about a connection.
 type connState struct {
+	loggedIn    time.Time
 	pingDue     bool // its new user has the patient place, and must call pingPatiently
 	unconfirmed bool // its commit has stopped waiting for the synchronous standby; the server only warns of that
 	direct      int  // requests that ran under the process ID of its login, which a pooler makes up

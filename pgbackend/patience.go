@@ -46,9 +46,10 @@ func (db *database) takeOverPings(config *pgxpool.Config) {
 	if config.ShouldPing != nil || config.PrepareConn != nil || config.BeforeAcquire != nil { //nolint:staticcheck // users may still set it
 		return // these hooks rely on the pool's own ping
 	}
-	config.ShouldPing = func(ctx context.Context, p pgxpool.ShouldPingParams) bool {
-		// A second is the default of pgx. The time of a login counts too, but the patient one must not be wasted.
-		state, due := stateOf(p.Conn.PgConn()), p.IdleDuration > time.Second && !isPatient(ctx)
+	config.ShouldPing = func(_ context.Context, p pgxpool.ShouldPingParams) bool {
+		// A second is the default of pgx. But the pool counts a slow login as idle time.
+		state := stateOf(p.Conn.PgConn())
+		due := min(p.IdleDuration, time.Since(state.loggedIn)) > time.Second
 		state.pingDue = due && db.takePatientPlace()
 		return due && !state.pingDue
 	}
@@ -89,7 +90,7 @@ type patiently struct{}
 
 func isPatient(ctx context.Context) bool { return ctx.Value(patiently{}) != nil }
 
-// connectPatiently leaves a connection in the pool, if the patient place is free.
+// connectPatiently leaves a connection in the pool, if none is idle and the patient place is free.
 func (db *database) connectPatiently() {
 	if !db.claimPatience() {
 		return
@@ -97,6 +98,9 @@ func (db *database) connectPatiently() {
 	go func() {
 		db.slots <- struct{}{} // each request has a time limit
 		defer db.leavePatientPlace()
+		if db.pool.Stat().IdleConns() > 0 {
+			return
+		}
 		if conn, err := db.acquire(context.WithValue(db.open, patiently{}, true)); err == nil {
 			conn.Release()
 		}

@@ -117,3 +117,26 @@ func TestPatientAttemptHoldsUpNobody(t *testing.T) {
 		}
 	})
 }
+
+// A ping could time out, and cost a busy server the next login.
+func TestSlowLoginNeedsNoPing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := &slowServer{login: 2 * time.Second, ping: 2 * time.Second}
+		start := time.Now()
+		must(t, borrow(t.Context(), server.database(t)))
+		if took := time.Since(start); took != server.login || server.dials.Load() != 1 {
+			t.Errorf("the first connection took %v and %d attempts", took, server.dials.Load())
+		}
+	})
+}
+
+func TestPatientAttemptLeavesIdleConnectionAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := new(slowServer).database(t)
+		must(t, borrow(t.Context(), db))
+		db.connectPatiently()
+		if synctest.Wait(); db.pool.Stat().AcquireCount() != 1 {
+			t.Error("the patient attempt has taken the idle connection")
+		}
+	})
+}

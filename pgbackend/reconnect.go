@@ -106,7 +106,10 @@ func (*attempt) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartDa
 }
 
 func (a *attempt) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) {
-	if a.end(end.Err); errors.Is(end.Err, context.DeadlineExceeded) {
+	switch a.end(end.Err); {
+	case end.Err == nil:
+		stateOf(end.Conn.PgConn()).loggedIn = time.Now()
+	case errors.Is(end.Err, context.DeadlineExceeded):
 		a.timedOut()
 	}
 }
