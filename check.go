@@ -15,10 +15,7 @@ type serverCheck struct {
 	tasks  *task.Group
 	passed atomic.Bool
 	shared task.Shared
-
-	mu          sync.Mutex
-	waited      time.Duration // by at least one caller
-	waitedUntil time.Time
+	waited stopwatch
 
 	explain func(error, time.Duration) error // adds what to change in the URL of Open; nil without one
 }
@@ -29,7 +26,8 @@ func (s *serverCheck) run(wait *task.Request, began time.Time) error {
 	if s.passed.Load() {
 		return nil
 	}
-	defer s.addWait(time.Now())
+	s.waited.add(1)
+	defer s.waited.add(-1)
 	err := s.shared.Do(s.tasks, wait, func(ctx context.Context) error {
 		if s.passed.Load() {
 			return nil
@@ -46,23 +44,32 @@ func (s *serverCheck) run(wait *task.Request, began time.Time) error {
 	return err
 }
 
-// addWait records a wait that ends now. What overlaps with an earlier one counts once.
-func (s *serverCheck) addWait(since time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := time.Now()
-	s.waited += min(now.Sub(since), now.Sub(s.waitedUntil))
-	s.waitedUntil = now
-}
-
 // pending returns for how long callers have waited in vain for the check.
 func (s *serverCheck) pending() time.Duration {
 	if s.passed.Load() {
 		return 0
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.waited
+	return s.waited.add(0)
+}
+
+// A stopwatch runs while at least one caller waits.
+type stopwatch struct {
+	mu      sync.Mutex
+	callers int
+	total   time.Duration
+	updated time.Time
+}
+
+// add changes the number of callers, and returns the time so far.
+func (w *stopwatch) add(callers int) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	if w.callers > 0 {
+		w.total += now.Sub(w.updated)
+	}
+	w.callers, w.updated = w.callers+callers, now
+	return w.total
 }
 
 // A loginGrace lets a call that waits outlast the rotation of a password or certificate, during which the server may

@@ -243,6 +243,23 @@ func TestHangUpBlamesOnlyASilentServer(t *testing.T) {
 	}
 }
 
+func TestShortCallDoesNotHideASilentCheck(t *testing.T) {
+	each(t, func(e *env) {
+		var seen events
+		l := e.locker("a", distlock.WithObserver(seen.observe))
+		defer e.inject(memserver.Fault{Kind: memserver.SlowReply, Delay: time.Hour, Times: -1}).Resume()
+		for _, patience := range []time.Duration{1500 * time.Millisecond, 100 * time.Millisecond} {
+			ctx, hangUp := context.WithCancel(bg)
+			time.AfterFunc(patience, hangUp)
+			e.lockInBackground(ctx, l, patience.String())
+			time.Sleep(1200 * time.Millisecond)
+		}
+		if len(seen.of(distlock.EventWaiting)) == 0 {
+			e.Errorf("no warning")
+		}
+	})
+}
+
 // DoAll spends its time on the holder of "a", and gives up behind another call whose request for "b" is on its way.
 func TestLateDoAllIsNoOutage(t *testing.T) {
 	const ms = time.Millisecond
