@@ -143,6 +143,26 @@ var load = []mutant{
 		}},
 	},
 	{
+		name: "load/hang-ups-end-first",
+		bug:  "After a rise of latency, a few hang-ups count as most calls.",
+		pkg:  "./internal/lib/core/throttle", test: "TestHangUpsAfterARiseOfLatency",
+		edits: []edit{{
+			file: "internal/lib/core/throttle/signals.go",
+			old:  `max(f.begun, f.ended)`,
+			new:  `f.ended`,
+		}},
+	},
+	{
+		name: "load/hang-ups-by-chance",
+		bug:  "At a low rate, two hang-ups in a row count as most calls.",
+		pkg:  "./internal/lib/core/throttle", test: "TestHangUpsAfterARiseOfLatency",
+		edits: []edit{{
+			file: "internal/lib/core/throttle/signals.go",
+			old:  `evidence/max(evidence, f.begun, f.ended, f.failed)`,
+			new:  `0`,
+		}},
+	},
+	{
 		name: "load/baseline-stays",
 		bug:  "A server that has moved away looks overloaded for ever.",
 		pkg:  "./internal/lib/core/throttle", test: "TestStandingQueue",

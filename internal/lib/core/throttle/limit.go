@@ -43,7 +43,7 @@ func (l *limit) value() int { return max(minLimit, int(l.size)) }
 func (l *limit) answered(now time.Time, s Slot) {
 	delay := max(now.Sub(s.sent), 1)
 	l.queue.answered(now, s.sent)
-	l.failures.add(now, s.kind, false)
+	l.failures.end(now, s.kind, false)
 	if l.patience > 0 {
 		l.learnPatience(s, delay)
 	}
@@ -60,7 +60,7 @@ func (l *limit) answered(now time.Time, s Slot) {
 // like a call that was served.
 func (l *limit) failed(now time.Time) {
 	l.queue.endSilence(now)
-	l.failures.add(now, First, false)
+	l.failures.end(now, First, false)
 }
 
 // unanswered records that nobody waits for the reply to the request of s any more.
@@ -68,7 +68,7 @@ func (l *limit) unanswered(now time.Time, s Slot) {
 	if !l.queue.unanswered(now, s.sent) {
 		return
 	}
-	if l.failures.add(now, s.kind, true); l.queue.stands() && l.failures.most() {
+	if l.failures.end(now, s.kind, true); l.queue.stands() && l.failures.most() {
 		l.size, l.halvedAt = min(l.size, s.load/2), now
 		l.learnPatience(s, now.Sub(s.sent))
 	}

@@ -100,21 +100,34 @@ func (b *baseline) value() time.Duration {
 	return min(b.present, b.previous)
 }
 
-// failures counts the calls that have given up without a reply. Its figures fade within about an interval.
+// failures tells whether most calls give up without a reply. It compares them with the calls that begin, too: just
+// after the delay has risen, the only ones that end are those that hang up (TestHangUpsAfterARiseOfLatency).
 type failures struct {
-	calls, failed float64
-	at            time.Time
+	begun, ended, failed float64
+	at                   time.Time
 }
 
-func (f *failures) add(now time.Time, kind Kind, failed bool) {
-	weight := math.Exp(-now.Sub(f.at).Seconds() / interval.Seconds())
-	*f = failures{f.calls * weight, f.failed * weight, now}
-	if kind == First { // otherwise its call has been counted
-		f.calls++
+func (f *failures) begin(now time.Time) {
+	f.fade(now)
+	f.begun++
+}
+
+func (f *failures) end(now time.Time, kind Kind, failed bool) {
+	if f.fade(now); kind == First { // otherwise its call has been counted
+		f.ended++
 	}
 	if failed {
 		f.failed++
 	}
 }
 
-func (f *failures) most() bool { return f.failed > f.calls/2 }
+// fade lets the figures cover about an interval. While calls keep coming, they also cover enough to be evidence.
+func (f *failures) fade(now time.Time) {
+	weight := math.Exp(-now.Sub(f.at).Seconds() / interval.Seconds())
+	if now.Sub(f.at) < window {
+		weight = max(weight, evidence/max(evidence, f.begun, f.ended, f.failed))
+	}
+	*f = failures{f.begun * weight, f.ended * weight, f.failed * weight, now}
+}
+
+func (f *failures) most() bool { return f.failed > max(f.begun, f.ended)/2 }

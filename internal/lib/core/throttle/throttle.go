@@ -143,6 +143,7 @@ func (t *Throttle) hasRoom() bool { return t.running < t.limit.value() }
 func (t *Throttle) take(now time.Time, kind Kind) Slot {
 	if t.running++; kind == First {
 		t.lastSent = now
+		t.limit.failures.begin(now)
 	}
 	load := float64(t.running)
 	// The exact limit lets fractions add up. The other kinds exceed it all the time, which must not raise it.

@@ -2,6 +2,7 @@ package throttle
 
 import (
 	"errors"
+	"math/rand/v2"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -56,5 +57,36 @@ func TestErrorRepliesAreNoOverload(t *testing.T) {
 				t.Errorf("with replies after %v, the limit has fallen to %d", delay, throttle.limit.value())
 			}
 		})
+	}
+}
+
+// The server moves away, but has no queue. One caller in seven hangs up within 40 ms.
+func TestHangUpsAfterARiseOfLatency(t *testing.T) {
+	for _, gap := range []time.Duration{5 * ms, 50 * ms} {
+		for seed := range uint64(30) {
+			synctest.Test(t, func(t *testing.T) {
+				var throttle Throttle
+				var calls sync.WaitGroup
+				call := func(length time.Duration, err error) {
+					if s, busy := throttle.Enter(t.Context(), time.Minute, First); busy == nil {
+						time.Sleep(length)
+						throttle.Leave(s, err, err != nil)
+					}
+				}
+				random := rand.New(rand.NewPCG(seed, 0))
+				for _, delay := range []time.Duration{ms, 400 * ms} {
+					for start := time.Now(); time.Since(start) < window; time.Sleep(time.Duration(random.ExpFloat64() * float64(gap))) {
+						if patience := time.Duration(random.Int64N(int64(40 * ms))); random.IntN(7) == 0 && patience < delay {
+							calls.Go(func() { call(patience, errors.New("hung up")) })
+						} else {
+							calls.Go(func() { call(delay, nil) })
+						}
+					}
+				}
+				if calls.Wait(); !throttle.limit.halvedAt.IsZero() {
+					t.Errorf("seed %d: with a call every %v, the limit was halved", seed, gap)
+				}
+			})
+		}
 	}
 }
