@@ -149,7 +149,8 @@ type link struct {
 	healed chan struct{} // nil unless the link is cut
 }
 
-func newLink() *link { return &link{Transport: &http.Transport{MaxIdleConnsPerHost: 16}} }
+// newLink keeps enough connections for the renewals of loss/many-renewed, which come all at once.
+func newLink() *link { return &link{Transport: &http.Transport{MaxIdleConnsPerHost: 64}} }
 
 func (l *link) cut() (heal func()) {
 	l.mu.Lock()
