@@ -43,15 +43,17 @@ func (db *database) leavePatientPlace() {
 
 // takeOverPings leaves the pool's ping of an idle connection to pingPatiently, if the patient place is free.
 func (db *database) takeOverPings(config *pgxpool.Config) {
-	if config.ShouldPing != nil || config.PrepareConn != nil || config.BeforeAcquire != nil { //nolint:staticcheck // users may still set it
-		return // these hooks rely on the pool's own ping
+	if config.ShouldPing != nil {
+		return
 	}
+	// These hooks run before pingPatiently could, and rely on the pool's own ping.
+	hooked := config.PrepareConn != nil || config.BeforeAcquire != nil //nolint:staticcheck // users may still set it
 	config.ShouldPing = func(_ context.Context, p pgxpool.ShouldPingParams) bool {
 		// A second is the default of pgx. But the pool counts a slow login as idle time.
 		state := stateOf(p.Conn.PgConn())
 		due := min(p.IdleDuration, time.Since(state.loggedIn)) > time.Second
-		state.pingDue = due && db.takePatientPlace()
-		return due && !state.pingDue
+		state.pingDue = due && !hooked && db.takePatientPlace()
+		return due && !state.pingDue || p.Conn.IsClosed() // a hook that has failed may keep a closed one
 	}
 }
 

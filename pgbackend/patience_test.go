@@ -2,12 +2,14 @@ package pgbackend
 
 import (
 	"context"
+	"io"
 	"net"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
@@ -16,6 +18,7 @@ import (
 type slowServer struct {
 	login, ping time.Duration
 	dials       atomic.Int32
+	prepareConn func(context.Context, *pgx.Conn) (bool, error) // the hook of the user's pool
 }
 
 func (s *slowServer) database(t *testing.T) *database {
@@ -28,6 +31,7 @@ func (s *slowServer) database(t *testing.T) *database {
 		go s.serve(t.Context(), server)
 		return client, nil
 	}
+	config.PrepareConn = s.prepareConn
 	db, err := newDatabase(config, Options{MaxConns: 4})
 	must(t, err)
 	config.ConnConfig.ValidateConnect = nil
@@ -120,13 +124,48 @@ func TestPatientAttemptHoldsUpNobody(t *testing.T) {
 
 // A ping could time out, and cost a busy server the next login.
 func TestSlowLoginNeedsNoPing(t *testing.T) {
+	for name, server := range map[string]*slowServer{"without a hook": {}, "with a hook": {prepareConn: acceptConn}} {
+		synctest.Test(t, func(t *testing.T) {
+			server.login, server.ping = 2*time.Second, 2*time.Second
+			start := time.Now()
+			must(t, borrow(t.Context(), server.database(t)))
+			if took := time.Since(start); took != server.login || server.dials.Load() != 1 {
+				t.Errorf("%s, the first connection took %v and %d attempts", name, took, server.dials.Load())
+			}
+		})
+	}
+}
+
+func acceptConn(context.Context, *pgx.Conn) (bool, error) { return true, nil }
+
+func TestHookGetsNoDeadConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := &slowServer{login: 2 * time.Second, ping: 2 * time.Second}
-		start := time.Now()
-		must(t, borrow(t.Context(), server.database(t)))
-		if took := time.Since(start); took != server.login || server.dials.Load() != 1 {
-			t.Errorf("the first connection took %v and %d attempts", took, server.dials.Load())
+		var seen []*pgx.Conn
+		db := (&slowServer{ping: time.Hour, prepareConn: func(_ context.Context, conn *pgx.Conn) (bool, error) {
+			seen = append(seen, conn)
+			return true, nil
+		}}).database(t)
+		must(t, borrow(t.Context(), db))
+		time.Sleep(2 * time.Second)
+		must(t, borrow(t.Context(), db))
+		if len(seen) != 2 || seen[0] == seen[1] {
+			t.Error("the hook has got the idle connection before its ping")
 		}
+	})
+}
+
+// Retries would keep such a connection from ever being idle for long enough to get a ping.
+func TestHookCannotKeepAClosedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := (&slowServer{prepareConn: func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+			return true, conn.Ping(ctx)
+		}}).database(t)
+		conn, err := db.acquire(t.Context())
+		must(t, err)
+		must(t, conn.Conn().PgConn().Conn().Close())
+		conn.Release()
+		want(t, "the hook's request", borrow(t.Context(), db), io.ErrClosedPipe)
+		must(t, borrow(t.Context(), db))
 	})
 }
 
