@@ -243,21 +243,28 @@ func TestHangUpBlamesOnlyASilentServer(t *testing.T) {
 	}
 }
 
-func TestShortCallDoesNotHideASilentCheck(t *testing.T) {
-	each(t, func(e *env) {
-		var seen events
-		l := e.locker("a", distlock.WithObserver(seen.observe))
-		defer e.inject(memserver.Fault{Kind: memserver.SlowReply, Delay: time.Hour, Times: -1}).Resume()
-		for _, patience := range []time.Duration{1500 * time.Millisecond, 100 * time.Millisecond} {
-			ctx, hangUp := context.WithCancel(bg)
-			time.AfterFunc(patience, hangUp)
-			e.lockInBackground(ctx, l, patience.String())
-			time.Sleep(1200 * time.Millisecond)
-		}
-		if len(seen.of(distlock.EventWaiting)) == 0 {
-			e.Errorf("no warning")
-		}
-	})
+func TestShortCallDoesNotHideASilentServer(t *testing.T) {
+	for name, newClient := range map[string]bool{"check": true, "request": false} {
+		t.Run(name, func(t *testing.T) {
+			each(t, func(e *env) {
+				var seen events
+				l := e.locker("a", distlock.WithTTL(time.Hour), distlock.WithObserver(seen.observe))
+				if !newClient {
+					e.unlock(e.lock(l, "first"))
+				}
+				defer e.inject(memserver.Fault{Kind: memserver.SlowReply, Delay: time.Hour, Times: -1}).Resume()
+				for _, patience := range []time.Duration{1500 * time.Millisecond, 100 * time.Millisecond} {
+					ctx, hangUp := context.WithCancel(bg)
+					time.AfterFunc(patience, hangUp)
+					e.lockInBackground(ctx, l, patience.String())
+					time.Sleep(1200 * time.Millisecond)
+				}
+				if len(seen.of(distlock.EventWaiting)) == 0 {
+					e.Errorf("no warning")
+				}
+			})
+		})
+	}
 }
 
 // DoAll spends its time on the holder of "a", and gives up behind another call whose request for "b" is on its way.

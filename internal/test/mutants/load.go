@@ -163,6 +163,16 @@ var load = []mutant{
 		}},
 	},
 	{
+		name: "load/failures-stay",
+		bug:  "The failures of an overload count against the first calls after a long pause.",
+		pkg:  "./internal/lib/core/throttle", test: "TestFailuresAreForgotten",
+		edits: []edit{{
+			file: "internal/lib/core/throttle/signals.go",
+			old:  `now.Sub(f.at) < window`,
+			new:  `true`,
+		}},
+	},
+	{
 		name: "load/baseline-stays",
 		bug:  "A server that has moved away looks overloaded for ever.",
 		pkg:  "./internal/lib/core/throttle", test: "TestStandingQueue",

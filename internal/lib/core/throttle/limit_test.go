@@ -148,6 +148,20 @@ func TestLimitForgets(t *testing.T) {
 	tr.want(50, "the next overload")
 }
 
+func TestFailuresAreForgotten(t *testing.T) {
+	for pause, most := range map[time.Duration]bool{window / 2: true, window: false} {
+		var f failures
+		now := time.Now()
+		for range evidence {
+			f.begin(now)
+			f.end(now, First, true)
+		}
+		if f.begin(now.Add(pause)); f.most() != most {
+			t.Errorf("%v after the last failure: most = %t", pause, !most)
+		}
+	}
+}
+
 func TestStandingQueue(t *testing.T) {
 	tr := newTrace(t)
 	for _, step := range []struct {

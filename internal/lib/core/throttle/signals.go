@@ -22,8 +22,10 @@ type serverQueue struct {
 	stoodAt   time.Time // when a queue was last seen
 	emptyAt   time.Time // when the latest request without a delay was sent
 
-	silence time.Duration // for which requests have waited in vain since the last reply
-	endedAt time.Time     // of the latest request
+	// Only requests that have ended count, or one that hangs on a dead shard would make all others look slow.
+	silence   time.Duration // for which requests have waited in vain since repliedAt
+	repliedAt time.Time
+	endedAt   time.Time // of the latest request
 }
 
 // usualDelay returns the longest time that a reply takes without a queue.
@@ -33,7 +35,7 @@ func (q *serverQueue) usualDelay() time.Duration {
 
 func (q *serverQueue) stands() bool { return !q.slowSince.IsZero() && q.stoodAt.After(q.slowSince) }
 
-func (q *serverQueue) endSilence(now time.Time) { q.silence, q.endedAt = 0, now }
+func (q *serverQueue) endSilence(now time.Time) { q.silence, q.repliedAt, q.endedAt = 0, now, now }
 
 func (q *serverQueue) answered(now, sent time.Time) {
 	q.endSilence(now)
@@ -47,6 +49,7 @@ func (q *serverQueue) answered(now, sent time.Time) {
 func (q *serverQueue) unanswered(now, sent time.Time) bool {
 	waited := now.Sub(sent)
 	q.silence, q.endedAt = q.silence+min(waited, now.Sub(q.endedAt)), now
+	q.silence = max(q.silence, min(waited, now.Sub(q.repliedAt))) // a shorter request may have ended just before
 	if q.emptyAt.After(sent) {
 		return false
 	}

@@ -1,6 +1,7 @@
 package throttle
 
 import (
+	"context"
 	"errors"
 	"math/rand/v2"
 	"sync"
@@ -62,19 +63,25 @@ func TestErrorRepliesAreNoOverload(t *testing.T) {
 
 // The server moves away, but has no queue. One caller in seven hangs up within 40 ms.
 func TestHangUpsAfterARiseOfLatency(t *testing.T) {
+	const farAway = 400 * ms
 	for _, gap := range []time.Duration{5 * ms, 50 * ms} {
 		for seed := range uint64(30) {
 			synctest.Test(t, func(t *testing.T) {
 				var throttle Throttle
 				var calls sync.WaitGroup
 				call := func(length time.Duration, err error) {
-					if s, busy := throttle.Enter(t.Context(), time.Minute, First); busy == nil {
-						time.Sleep(length)
-						throttle.Leave(s, err, err != nil)
+					ctx, cancel := context.WithTimeout(t.Context(), farAway)
+					defer cancel()
+					s, busy := throttle.Enter(ctx, time.Minute, First)
+					if busy != nil {
+						t.Errorf("seed %d: with a call every %v, one was held back for a whole round trip", seed, gap)
+						return
 					}
+					time.Sleep(length)
+					throttle.Leave(s, err, err != nil)
 				}
 				random := rand.New(rand.NewPCG(seed, 0))
-				for _, delay := range []time.Duration{ms, 400 * ms} {
+				for _, delay := range []time.Duration{ms, farAway} {
 					for start := time.Now(); time.Since(start) < window; time.Sleep(time.Duration(random.ExpFloat64() * float64(gap))) {
 						if patience := time.Duration(random.Int64N(int64(40 * ms))); random.IntN(7) == 0 && patience < delay {
 							calls.Go(func() { call(patience, errors.New("hung up")) })
@@ -89,4 +96,22 @@ func TestHangUpsAfterARiseOfLatency(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The first request hangs on a dead shard, and would take the only Slot that is left.
+func TestHangUpsBesideAHangingRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var throttle Throttle
+		throttle.limit.queue.baseline.add(time.Now(), 10*ms)
+		_, _ = throttle.Enter(t.Context(), time.Minute, First)
+		for _, pause := range []time.Duration{window, 2 * interval} {
+			time.Sleep(pause)
+			s, _ := throttle.Enter(t.Context(), time.Minute, First)
+			time.Sleep(5 * ms)
+			throttle.Leave(s, context.Canceled, true)
+		}
+		if throttle.limit.value() < restLimit {
+			t.Errorf("the limit has fallen to %d", throttle.limit.value())
+		}
+	})
 }
