@@ -151,14 +151,15 @@ DEPLOYMENTS_TEST = DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 \
 	DISTLOCK_ETCD_3_5=$(ETCD_3_5) DISTLOCK_ETCD_3_6=$(ETCD_3_6) DISTLOCK_ETCD_NEWEST=$(ETCD_NEWEST) DISTLOCK_ETCDUTL=$(ETCDUTL) \
 	$(GO) test -C internal/test/deployments -tags deployments -count=1
 
-# This test has 200 Clients in one process. With the race detector, they would starve each other on two cores.
+# This test skips itself under the race detector, so it gets its own run.
 FLEET_TEST := TestEtcdFleetWithPasswords
 
 # RUN='Etcd|(Conformance|Failover)/etcd' selects etcd, and RUN='(Conformance|Failover)/zookeeper' ZooKeeper.
 .PHONY: test-deployments
 test-deployments: servers postgres haproxy nutcracker cc $(DEPLOYED) ## Test Redis, etcd, ZooKeeper and PostgreSQL as people deploy them, with failovers (RUN=regexp selects tests; needs Debian)
-	@if grep -qE -e '$(RUN)' <<<$(FLEET_TEST); then $(DEPLOYMENTS_TEST) -run $(FLEET_TEST) $(ARGS); fi
-	@$(DEPLOYMENTS_TEST) -race -timeout 120m -skip $(FLEET_TEST) $(if $(RUN),-run='$(RUN)') $(ARGS)
+	@status=0; \
+	if grep -qE -e '$(RUN)' <<<$(FLEET_TEST); then $(DEPLOYMENTS_TEST) -run $(FLEET_TEST) $(ARGS) || status=1; fi; \
+	$(DEPLOYMENTS_TEST) -race -timeout 120m $(if $(RUN),-run='$(RUN)') $(ARGS) && exit $$status
 ifndef RUN
 	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_ETCD_3_6=$(ETCD_3_6) \
 		$(GO) test -tags deployments -race -count=1 -run '^Test(Check|Run)Deployed' ./cmd/distlock

@@ -10,6 +10,8 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"regexp"
+	"runtime/debug"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -24,6 +26,9 @@ const fleetSize = 200
 
 // A pause of the leader must not make a fleet log in, since the hashes would keep the members from serving renewals.
 func TestEtcdFleetWithPasswords(t *testing.T) {
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		t.Skip("with the race detector, so many Clients in one process would starve each other on two cores")
+	}
 	f := startEtcdFleet(t)
 	// The test compares equal times, in which each Client renews twice.
 	const window = 2 * defaultTTL / 3
