@@ -1,6 +1,6 @@
 // Command load checks that a Client keeps working under the load of a service. It starts the servers of each
 // backend, prints a Markdown table of results beside their goals, and fails if a goal is missed. A full run
-// takes about half an hour, and needs an idle machine.
+// takes about an hour, and needs an idle machine.
 //
 //	go run -C bench/peers ./load -backends redis,etcd -rows try,outage
 //	go run -C bench/peers ./load -rows age,fleet,minority -seed 7
@@ -48,7 +48,8 @@
 // processes, with passwords, TLS, and the TTL and quarantine that docs/deploying recommends. Here redis is three
 // servers with Sentinel. Only these rows have the backends redis+cluster, with three shards of two servers, and
 // postgres, with a synchronous standby. The Clients of each deployment run in a separate process, and -parallel says
-// how many of those run at a time. A backend that misses a goal can take the CPU from others, so repeat a miss alone.
+// how many of those run at a time. A fleet counts as four, so that by default it has two cores. With less, the fleets take
+// the CPU from each other's handshakes and logins.
 //
 // -seed decides the order, sizes and victims of the changes, but not the timing of calls. -changes selects some of
 // them for age and fleet. Changes to the network, hang-ups and broken servers last until the row ends.

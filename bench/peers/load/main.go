@@ -63,12 +63,12 @@ func main() {
 	draws := plan{Changes: changeNames()}
 	flag.Uint64Var(&draws.Seed, "seed", 0, "`number` that decides the order, sizes and victims of the changes (default random)")
 	flag.IntVar(&draws.Clients, "clients", 200, "`number` of Clients in the row fleet")
-	parallel := flag.Int("parallel", 2*runtime.GOMAXPROCS(0), "`number` of deployments that run at a time in the rows age, fleet and minority")
+	parallel := flag.Int("parallel", 2*runtime.GOMAXPROCS(0), "`number` of deployments that run at a time in the rows age, fleet and minority; a fleet counts as four")
 	subsetFlag(flag.CommandLine, "changes", &draws.Changes)
 	subsetFlag(flag.CommandLine, "backends", &backends)
 	subsetFlag(flag.CommandLine, "rows", &names)
 	flag.Usage = func() {
-		log.Print("load starts local servers and measures a Client under a service's load, in about half an hour.\n" +
+		log.Print("load starts local servers and measures a Client under a service's load, in about an hour.\n" +
 			"`go doc -C bench/peers ./load` describes the rows.")
 		flag.PrintDefaults()
 	}

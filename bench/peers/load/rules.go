@@ -19,12 +19,13 @@ import (
 
 // rules are the rows that damage a deployment. Their figures are printed even if they also return an error.
 var rules = []struct {
-	name  string
-	check func(context.Context, *deployment, plan) ([]figure, error)
+	name   string
+	check  func(context.Context, *deployment, plan) ([]figure, error)
+	weight int // its share of -parallel
 }{
-	{"age", oldAgainstNew},
-	{"fleet", disturbFleet},
-	{"minority", minorityOff},
+	{"age", oldAgainstNew, 1},
+	{"fleet", disturbFleet, 4}, // its handshakes after a failover need two cores
+	{"minority", minorityOff, 1},
 }
 
 // workerVariable is set in the environment of a process that runs a trial.
@@ -53,7 +54,7 @@ type reportedFigure struct {
 	Unit                          unit
 }
 
-// checkRules runs the trials of the named rules.
+// checkRules runs the trials of the named rules, one rule after another.
 func checkRules(ctx context.Context, backends, names []string, p plan, atOnce int) (results table, _ error) {
 	var trials []trial
 	for _, backend := range backends {
@@ -64,17 +65,22 @@ func checkRules(ctx context.Context, backends, names []string, p plan, atOnce in
 		}
 	}
 	figures, failures := make([][]figure, len(trials)), make([]error, len(trials))
-	var g errgroup.Group
-	g.SetLimit(atOnce)
-	for i, t := range trials {
-		g.Go(func() (err error) {
-			if figures[i], err = t.runInWorker(ctx); err != nil && !errors.Is(err, context.Canceled) {
-				failures[i] = fmt.Errorf("%v: %w", t, err)
+	for rule, r := range rules {
+		var g errgroup.Group
+		g.SetLimit(max(1, atOnce/r.weight))
+		for i, t := range trials {
+			if t.Rule != rule {
+				continue
 			}
-			return context.Cause(ctx)
-		})
+			g.Go(func() (err error) {
+				if figures[i], err = t.runInWorker(ctx); err != nil && !errors.Is(err, context.Canceled) {
+					failures[i] = fmt.Errorf("%v: %w", t, err)
+				}
+				return nil
+			})
+		}
+		_ = g.Wait() // the errors are in failures
 	}
-	interrupted := g.Wait()
 	for i, t := range trials {
 		if i == 0 || t.Backend != trials[i-1].Backend {
 			results = append(results, column{backend: t.Backend})
@@ -82,7 +88,7 @@ func checkRules(ctx context.Context, backends, names []string, p plan, atOnce in
 		last := &results[len(results)-1]
 		last.figures = append(last.figures, figures[i]...)
 	}
-	return results, errors.Join(errors.Join(failures...), interrupted)
+	return results, errors.Join(errors.Join(failures...), context.Cause(ctx))
 }
 
 func (t trial) runInWorker(ctx context.Context) (figures []figure, err error) {
