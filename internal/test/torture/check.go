@@ -108,11 +108,31 @@ func (h *history) mostSharers() map[string]int {
 	return most
 }
 
-// checkOverlap returns a finding for each mode whose sharers have only taken turns. An exclusive lock would
-// pass all other checks.
+// chancesToOverlap counts, for each mode, the sharers that had time to join the sharer before them. The gap between
+// two holds shows how long a grant took at that moment. The second sharer must have waited during the first hold for
+// more than twice that time. The length of its call is no measure, since an exclusive lock makes calls long too.
+func (h *history) chancesToOverlap() map[string]int {
+	chances := map[string]int{}
+	for _, holds := range h.byName() {
+		holds = validHolds(holds)
+		for i := 1; i < len(holds); i++ {
+			first, second := holds[i-1], holds[i]
+			waited, gap := first.Until-max(first.From, second.Called), second.From-first.Until
+			if !second.excludes(first) && waited > 2*gap {
+				chances[second.mode()]++
+			}
+		}
+	}
+	return chances
+}
+
+// checkOverlap returns a finding for each mode whose sharers have only taken turns, despite enough chances to
+// overlap. An exclusive lock would pass all other checks.
 func (h *history) checkOverlap(end instant) (findings []finding) {
+	const enough = 10 // a few slow replies may arrive just after a release
+	chances := h.chancesToOverlap()
 	for mode, most := range h.mostSharers() {
-		if most < 2 {
+		if most < 2 && chances[mode] >= enough {
 			findings = append(findings, finding{at: end, kind: neverShared, detail: mode})
 		}
 	}

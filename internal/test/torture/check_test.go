@@ -159,6 +159,40 @@ func TestUsualSignal(t *testing.T) {
 	}
 }
 
+func TestSharersThatTakeTurns(t *testing.T) {
+	// turns returns n holds, one every 100 ns, with these limits in rotation.
+	turns := func(n int, call, work instant, limits ...int) (entries []entry) {
+		for i := range n {
+			from := instant(1000 + 100*i)
+			entries = append(entries, held(fmt.Sprint(i), i, from, from+work, func(h *hold) {
+				h.Called, h.Limit = from-call, limits[i%len(limits)]
+			}))
+		}
+		return entries
+	}
+	for name, test := range map[string]struct {
+		entries []entry
+		mode    string // of the finding, if any
+	}{
+		"exclusive semaphore":         {turns(17, 500, 90, 2), "WithLimit(2)"},
+		"exclusive readers":           {turns(17, 50, 90, share.Unlimited), "Shared"},
+		"holds shorter than requests": {turns(17, 500, 40, 2), ""},
+		"calls just before a release": {turns(17, 25, 90, 2), ""},
+		"no waiters":                  {turns(17, 5, 90, 2), ""},
+		"writers in between":          {turns(34, 500, 90, 2, 0), ""},
+		"few chances":                 {turns(5, 500, 90, 2), ""},
+		"one overlap":                 {append(turns(17, 500, 90, 2), held("x", 99, 1001, 1002, oneOfTwo)), ""},
+	} {
+		var want []finding
+		if test.mode != "" {
+			want = []finding{{at: 9999, kind: neverShared, detail: test.mode}}
+		}
+		if got := historyOf(test.entries).checkOverlap(9999); !slices.Equal(got, want) {
+			t.Errorf("%s: found %v, want %v", name, got, want)
+		}
+	}
+}
+
 func TestOverlap(t *testing.T) {
 	h := historyOf([]entry{
 		held("a", 1, 1, 9, reader), held("b", 2, 2, 4, reader), held("c", 3, 3, 4, reader), held("d", 4, 5, 6, reader),
@@ -167,9 +201,6 @@ func TestOverlap(t *testing.T) {
 	})
 	if got, want := h.mostSharers(), map[string]int{"Shared": 3, "WithLimit(2)": 1}; !maps.Equal(got, want) {
 		t.Errorf("the most sharers at once are %v, want %v", got, want)
-	}
-	if got, want := h.checkOverlap(9), []finding{{at: 9, kind: neverShared, detail: "WithLimit(2)"}}; !slices.Equal(got, want) {
-		t.Errorf("found %v, want %v", got, want)
 	}
 	var r Report
 	r.add(h, nil, 0)

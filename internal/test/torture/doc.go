@@ -57,7 +57,7 @@
 // until its last ValidUntil if that is earlier. The checks look for two holders, more holders than a limit,
 // tokens that fall or repeat, a job that starts after its mark or is skipped without one, a lock that the server
 // drops early, a call that gives up although it may wait, a register that is not linearizable, and sharers that
-// never overlap. The order of waiters is left to the conformance suite.
+// never overlap although they had time to. The order of waiters is left to the conformance suite.
 //
 // The context of a lock must also end at its deadline, without a call that makes the lock read the clock. Only
 // the time in which the worker runs counts, so neither a freeze nor a busy machine makes a context late. No
