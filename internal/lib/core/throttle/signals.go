@@ -10,6 +10,7 @@ const (
 	interval = 200 * time.Millisecond // a queue that lasts for less is a burst
 	evidence = 10                     // so many slow requests in a row are no jitter
 	window   = 2 * time.Second        // for which an observation counts
+	longIdle = time.Minute            // without a request, after which a silence is forgotten
 )
 
 // A serverQueue tells a queue at the server from distance, jitter and bursts, as CoDel does: a queue stands if all
@@ -37,6 +38,14 @@ func (q *serverQueue) stands() bool { return !q.slowSince.IsZero() && q.stoodAt.
 
 func (q *serverQueue) endSilence(now time.Time) { q.silence, q.repliedAt, q.endedAt = 0, now, now }
 
+// silenceAt returns the silence that still counts at the time t. An idle Client does not see the end of an outage.
+func (q *serverQueue) silenceAt(t time.Time) time.Duration {
+	if t.Sub(q.endedAt) >= longIdle {
+		return 0
+	}
+	return q.silence
+}
+
 func (q *serverQueue) answered(now, sent time.Time) {
 	q.endSilence(now)
 	if q.baseline.add(now, now.Sub(sent)); !q.delayed(now, now.Sub(sent)) {
@@ -48,7 +57,7 @@ func (q *serverQueue) answered(now, sent time.Time) {
 // went to a dead shard.
 func (q *serverQueue) unanswered(now, sent time.Time) bool {
 	waited := now.Sub(sent)
-	q.silence, q.endedAt = q.silence+min(waited, now.Sub(q.endedAt)), now
+	q.silence, q.endedAt = q.silenceAt(sent)+min(waited, now.Sub(q.endedAt)), now
 	q.silence = max(q.silence, min(waited, now.Sub(q.repliedAt))) // a shorter request may have ended just before
 	if q.emptyAt.After(sent) {
 		return false

@@ -129,11 +129,12 @@ func (t *Throttle) Leave(s Slot, err error, unanswered bool) {
 	}
 }
 
-// Silence returns for how long requests have waited in vain since the server's last reply.
+// Silence returns for how long requests have waited in vain since the server's last reply. It starts again from zero
+// after a minute without requests.
 func (t *Throttle) Silence() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.limit.queue.silence
+	return t.limit.queue.silenceAt(time.Now())
 }
 
 func (t *Throttle) shedding(now time.Time) bool { return now.Sub(t.gaveUpAt) < window }
