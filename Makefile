@@ -159,11 +159,10 @@ FLEET_TEST := TestEtcdFleetWithPasswords
 test-deployments: servers postgres haproxy nutcracker cc $(DEPLOYED) ## Test Redis, etcd, ZooKeeper and PostgreSQL as people deploy them, with failovers (RUN=regexp selects tests; needs Debian)
 	@status=0; \
 	if grep -qE -e '$(RUN)' <<<$(FLEET_TEST); then $(DEPLOYMENTS_TEST) -run $(FLEET_TEST) $(ARGS) || status=1; fi; \
-	$(DEPLOYMENTS_TEST) -race -timeout 120m $(if $(RUN),-run='$(RUN)') $(ARGS) && exit $$status
-ifndef RUN
-	@DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_ETCD_3_6=$(ETCD_3_6) \
-		$(GO) test -tags deployments -race -count=1 -run '^Test(Check|Run)Deployed' ./cmd/distlock
-endif
+	$(DEPLOYMENTS_TEST) -race -timeout 120m $(if $(RUN),-run='$(RUN)') $(ARGS) || status=1; \
+	[[ -n '$(RUN)' ]] || DISTLOCK_TESTBED=processes DISTLOCK_REQUIRE_SERVERS=1 DISTLOCK_ETCD_3_6=$(ETCD_3_6) \
+		$(GO) test -tags deployments -race -count=1 -run '^Test(Check|Run)Deployed' ./cmd/distlock || status=1; \
+	exit $$status
 
 # $(call want,VARIABLE,regexp,what) checks a variable that may be empty. go test would answer a bad
 # value with the list of all its flags.
