@@ -10,8 +10,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"regexp"
-	"runtime/debug"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -20,13 +18,14 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/test/expect"
 )
 
 const fleetSize = 200
 
 // A pause of the leader must not make a fleet log in, since the hashes would keep the members from serving renewals.
 func TestEtcdFleetWithPasswords(t *testing.T) {
-	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+	if expect.RaceEnabled() {
 		t.Skip("with the race detector, so many Clients in one process would starve each other on two cores")
 	}
 	f := startEtcdFleet(t)

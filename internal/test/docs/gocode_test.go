@@ -13,10 +13,11 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
+
+	"example.com/distlock/internal/test/expect"
 )
 
 // A goBlock is a block of Go code in a page. Without a package clause, it is a fragment.
@@ -112,7 +113,7 @@ func (c *checker) importer(t *testing.T) types.Importer {
 		t.Skip("-short: runs the compiler")
 	}
 	args := []string{"list", "-export", "-buildvcs=false", "-f={{.ImportPath}}={{.Export}}"}
-	if hasRace() {
+	if expect.RaceEnabled() {
 		args = append(args, "-race") // reuses the packages that go test has compiled
 	}
 	for _, block := range c.blocks {
@@ -135,9 +136,4 @@ func (c *checker) importer(t *testing.T) types.Importer {
 		exports[path] = file
 	}
 	return importer.ForCompiler(c.positions, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
-}
-
-func hasRace() bool {
-	info, ok := debug.ReadBuildInfo()
-	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }

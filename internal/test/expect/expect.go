@@ -1,7 +1,9 @@
-// Package expect has the two assertions that the tests of many packages need.
+// Package expect has the assertions and helpers that the tests of many packages need.
 package expect
 
 import (
+	"runtime/debug"
+	"slices"
 	"testing"
 	"time"
 )
@@ -24,4 +26,10 @@ func Within(limit, pause time.Duration) func(t testing.TB, what string, ok func(
 			}
 		}
 	}
+}
+
+// RaceEnabled reports whether the test was built with the race detector.
+func RaceEnabled() bool {
+	info, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
