@@ -28,6 +28,7 @@ type acquisition struct {
 	cfg     lockConfig
 	ttl     time.Duration // requested from the server
 	started time.Time
+	standby *standbyCall // nil unless the caller is standBy
 
 	wait    *task.Request          // ends when the call must give up
 	waiter  *queue.Waiter[*holder] // nil unless the call waits for the turn
@@ -36,8 +37,9 @@ type acquisition struct {
 	attempt *attempt.Attempt       // the latest one
 	from    *holder                // has handed attempt off; nil if nobody has
 
-	turnAt    time.Time // when the wait for the turn has ended; zero if there was none
-	refusedAt time.Time // of the first reply that has named another holder
+	turnAt       time.Time // when the wait for the turn has ended; zero if there was none
+	refusedAt    time.Time // of the first reply that has named another holder
+	failingSince time.Time // the start or the last report of an outage; see reportOutage
 
 	admitted     bool // the server has answered the call, so the throttle no longer applies
 	attempts     int
@@ -53,7 +55,7 @@ type acquisition struct {
 var errGaveUp = errors.New("distlock: gave up")
 
 func (c *Client) acquire(ctx context.Context, op, name string, opts []LockOption) (*Lock, error) {
-	a := acquisition{c: c, ctx: ctx, name: name, try: op == "trylock", started: time.Now()}
+	a := acquisition{c: c, ctx: ctx, name: name, try: op == "trylock", started: time.Now(), standby: standbyCallIn(opts)}
 	c.tasks.Add()
 	defer c.tasks.Done()
 	lk, err := a.run(opts)
@@ -90,6 +92,8 @@ func (a *acquisition) run(opts []LockOption) (*Lock, error) {
 	switch {
 	case c.tasks.Closing():
 		return nil, ErrClosed // replaces the errors that Close has caused
+	case a.willRetry(err):
+		return nil, a.askForRetry(err)
 	case !errors.Is(err, errGaveUp):
 		return nil, classify(err)
 	}
@@ -192,7 +196,7 @@ func (a *acquisition) contend() (*Lock, error) {
 				return nil, a.failed(err)
 			}
 			leftovers = nil
-		case err == nil, grace.final(&a.c.check, a.ttl, err), errors.Is(err, errGaveUp), a.try && errors.Is(err, ErrHeld):
+		case err == nil, a.willRetry(err), grace.final(&a.c.check, a.ttl, err), errors.Is(err, errGaveUp), a.try && errors.Is(err, ErrHeld):
 			return lk, err
 		case errors.Is(err, attempt.ErrQueued):
 			a.waitsForHolder(ErrHeld, &queue.Witness{Failure: a.attempt.Lease().Failure})
@@ -210,6 +214,7 @@ func (a *acquisition) contend() (*Lock, error) {
 			return nil, a.failed(err)
 		default:
 			a.waitsForServer(err)
+			a.reportOutage(err)
 			pace.AfterFailure(a.wait)
 			a.awaitBreaker()
 		}
@@ -383,7 +388,7 @@ func (a *acquisition) waitsForHolder(held error, w *queue.Witness) {
 	a.heldErr, a.lastErr, a.refusedAt = held, nil, cmp.Or(a.refusedAt, time.Now())
 	a.queue.Refused(w, metadataOf(held))
 	a.stopWitnessing()
-	a.witness = w
+	a.witness, a.failingSince = w, time.Time{}
 	a.reportWaiting(&a.reportedHeld, nil)
 }
 

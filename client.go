@@ -25,6 +25,8 @@ type Client struct {
 	caps driver.Capabilities
 	cfg  config
 
+	recoverers []recoverer // the driver if it is one, and the URL of Open
+
 	// The Client has no mutex. Each of these parts owns its state; see docs/internals/design.md.
 	clock         *clock.Clock
 	tasks         *task.Group
@@ -68,6 +70,9 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 	c.attempts = attempt.Source{Driver: d, Prompt: c.caps.Prompt, Clock: c.clock, Tasks: c.tasks, Leases: leases, Cleanups: c.cleanups}
 	if d, ok := d.(driver.SessionDriver); ok {
 		c.attempts.Sessions = lease.NewPool(leases, d, c.cleanups)
+	}
+	if r, ok := d.(recoverer); ok {
+		c.recoverers = append(c.recoverers, r)
 	}
 	if w, ok := d.(driver.Warner); ok {
 		w.OnWarning(func(err error) { c.warn(context.Background(), err) })

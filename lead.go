@@ -28,8 +28,11 @@ import (
 //     returns nil. The next replica then leads.
 //
 // Lead logs the errors of fn. It returns an error only if fn fails after ctx has ended, or if the
-// lock has an error that retrying cannot fix. If a server refuses credentials that it has accepted before,
-// Lead goes on trying for a TTL.
+// lock has an error that retrying cannot fix, such as a wrong configuration at the start.
+//
+// Once the Client has reached its server, missing tables do not end Lead. Nor does a refused login, if the
+// credentials come from files or callbacks. Lead then logs errors, and tries again after pauses of up to
+// half a minute. If the server refuses a fixed password, Lead returns after a TTL.
 //
 // To learn who leads, use [Client.Inspect] or [Client.Watch]. The options are those of Lock,
 // without WithWait. [WithMetadata] can store the leader's address.
@@ -43,7 +46,7 @@ func Lead(ctx context.Context, l Locker, name string, fn func(ctx context.Contex
 	}
 	const minPause, maxPause = time.Second, 30 * time.Second
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
-		lock, err := l.Lock(ctx, name, opts...)
+		lock, err := standBy(ctx, l, name, opts)
 		switch {
 		case ctx.Err() != nil && isContextError(err):
 			return nil
@@ -96,10 +99,7 @@ func (l *Lock) sleep(ctx context.Context, d time.Duration) bool {
 	if l.isZero() {
 		return task.Sleep(ctx, d)
 	}
-	open := l.h.c.tasks.Request(ctx, time.Time{})
-	defer open.Cancel()
-	task.Sleep(open, d)
-	return ctx.Err() == nil
+	return l.h.c.sleep(ctx, d)
 }
 
 // Watch reports who holds the lock called name: the present holder first, and then each

@@ -29,6 +29,8 @@ func isRoutine(err error) bool {
 // logged returns the level and the message of the log record for ev.
 func logged(ev Event) (slog.Level, string) {
 	switch {
+	case isStalled(ev.Err):
+		return slog.LevelError, "cannot lock, still trying"
 	case ev.Kind == EventLost, ev.Kind == EventWarning, ev.Kind == EventFailed && !isRoutine(ev.Err):
 		return slog.LevelWarn, ev.Kind.String()
 	case ev.Kind == EventOverrun:

@@ -61,6 +61,7 @@ func Open(ctx context.Context, url string, opts ...Option) (*Client, error) {
 	})
 	if err == nil {
 		c.check.explain = u.Explain
+		c.recoverers = append(c.recoverers, u.Rotation())
 		u.OnWarning(func(err error) { c.warn(context.Background(), err) })
 	}
 	return c, err

@@ -85,7 +85,7 @@ func (j *job) repeat(ctx context.Context) error {
 	}
 	const minPause, maxPause = time.Second, 5 * time.Minute
 	for pause := minPause; ; {
-		lock, err := j.locker.Lock(ctx, j.name, j.opts...)
+		lock, err := standBy(ctx, j.locker, j.name, j.opts)
 		switch {
 		case ctx.Err() != nil && isContextError(err):
 			return nil

@@ -129,6 +129,15 @@ func (e *HeldError) Unwrap() error { return ErrHeld }
 // missing permission, or a server that is too old. Its text should say what is wrong.
 // distlock.Client.Lock returns the error at once instead of retrying. A lock that is
 // already held is not affected: distlock keeps trying to renew it. See also ErrLogin.
+//
+// Some of these errors can pass while the program runs, as when a table is restored or a
+// callback supplies a new password. A Driver may report them with an optional method, which
+// sends no request:
+//
+//	MayRecover(err error) bool
+//
+// If it returns true and Check has succeeded before, distlock.Repeat and distlock.Lead keep
+// trying. For ErrLogin and the files of a Config, they do so without this method.
 type PermanentError struct{ Err error }
 
 func (e *PermanentError) Error() string { return e.Err.Error() }

@@ -1,0 +1,75 @@
+package otellock_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.opentelemetry.io/otel/sdk/metric"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/memserver"
+	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/otellock"
+)
+
+type recovering struct{ driver.Driver }
+
+func (recovering) MayRecover(error) bool { return true }
+
+// A recordCounter counts the records of a log.
+type recordCounter struct{ atomic.Int64 }
+
+func (c *recordCounter) Write(record []byte) (int, error) {
+	c.Add(1)
+	return len(record), nil
+}
+
+// DistlockRequestsFail needs a series that grows every minute.
+func TestAlertFiresWhileLeadKeepsTrying(t *testing.T) {
+	for failure, errorType := range map[error]string{
+		&driver.PermanentError{Err: driver.ErrLogin}: "lock_failed",
+		errOutage: "lock_delayed", // such as a certificate that etcd refuses
+	} {
+		for _, ttl := range []time.Duration{time.Second, time.Hour} {
+			t.Run(fmt.Sprint(failure, " ", ttl), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { keepsTrying(t, ttl, failure, errorType) })
+			})
+		}
+	}
+}
+
+func keepsTrying(t *testing.T, ttl time.Duration, failure error, errorType string) {
+	e, store := &env{T: t, reader: metric.NewManualReader()}, memserver.NewStore()
+	d, err := memserver.NewDriver(store, nil)
+	expect.NoError(t, err)
+	var logged recordCounter
+	c, err := distlock.New(recovering{d}, distlock.WithTTL(ttl),
+		distlock.WithLogger(slog.New(slog.NewTextHandler(&logged, &slog.HandlerOptions{Level: slog.LevelError}))),
+		otellock.Observe(&otellock.Options{MeterProvider: metric.NewMeterProvider(metric.WithReader(e.reader))}))
+	expect.NoError(t, err)
+	defer c.Close()
+	expect.NoError(t, c.Ping(t.Context()))
+	fault, done := store.Inject(memserver.Fault{Times: -1, Kind: memserver.FailBefore, Err: failure}), make(chan error, 1)
+	go func() {
+		done <- distlock.Lead(t.Context(), c, "leader", func(context.Context, *distlock.Lock) error { return nil })
+	}()
+	series := "distlock.errors backend=memory error.type=" + errorType
+	for minute := range 6 {
+		before := e.series()[series]
+		time.Sleep(time.Minute)
+		if after, n := e.series()[series], logged.Swap(0); after == before || n < 1 || n > 10 {
+			t.Errorf("minute %d: the counter went from %q to %q, and %d errors were logged", minute, before, after, n)
+		}
+	}
+	fault.Remove()
+	expect.NoError(t, <-done)
+	if n := e.series()["distlock.wait.active backend=memory group=leader"]; n != "" && n != "0" {
+		t.Errorf("%s calls still count as waiting", n)
+	}
+}

@@ -1,0 +1,105 @@
+package distlock
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"example.com/distlock/internal/lib/core/task"
+)
+
+// Repeat and Lead run in every replica, so an error that ends them stops the work for good. This file lets them
+// outlast failures that can pass without a restart, and reports those for as long as they last.
+
+// reportGap limits the pause between two reports. The alert DistlockRequestsFail needs one a minute.
+const reportGap = 30 * time.Second
+
+// standBy is Lock for Repeat and Lead. It calls Lock again after a permanent error from which the Client may recover.
+// It pauses outside of Lock, so that other callers for the same name get their turn.
+func standBy(ctx context.Context, l Locker, name string, opts []LockOption) (*Lock, error) {
+	const minPause = time.Second
+	for pause := minPause; ; pause = min(2*pause, reportGap) {
+		call := new(standbyCall)
+		lock, err := l.Lock(ctx, name, append(slices.Clip(opts), call)...)
+		c := call.recovering.Load()
+		if err == nil || c == nil {
+			return lock, err
+		}
+		if call.answered.Load() {
+			pause = minPause
+		}
+		if !c.sleep(ctx, task.Jitter(pause)) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// A standbyCall tells standBy how its call of Lock has failed. It is an option, so that it reaches the Client behind
+// any Locker, even one that replaces errors.
+type standbyCall struct {
+	recovering atomic.Pointer[Client] // nil if the error is final
+	answered   atomic.Bool            // the server had worked during the call
+}
+
+func (*standbyCall) applyLock(*lockConfig) {}
+
+// standbyCallIn returns nil unless opts come from standBy.
+func standbyCallIn(opts []LockOption) *standbyCall {
+	for _, o := range opts {
+		if call, ok := o.(*standbyCall); ok {
+			return call
+		}
+	}
+	return nil
+}
+
+// A recoverer is a driver or a URL that knows which permanent errors can pass. See driver.PermanentError.
+type recoverer interface {
+	MayRecover(err error) bool
+}
+
+// willRetry reports whether err is permanent, and standBy will call Lock again all the same.
+func (a *acquisition) willRetry(err error) bool {
+	return a.standby != nil && task.IsPermanent(err) && a.c.check.passed.Load() &&
+		slices.ContainsFunc(a.c.recoverers, func(r recoverer) bool { return r.MayRecover(err) })
+}
+
+// askForRetry tells standBy to call again, and returns the error of this call.
+func (a *acquisition) askForRetry(err error) error {
+	a.standby.answered.Store(a.admitted)
+	a.standby.recovering.Store(a.c)
+	return stalledError{err}
+}
+
+// reportOutage repeats the EventWaiting of standBy while its requests fail. Late credentials can look like an
+// outage: a provider fails, or etcd or ZooKeeper refuses a certificate.
+func (a *acquisition) reportOutage(err error) {
+	switch {
+	case a.standby == nil:
+	case a.failingSince.IsZero():
+		a.failingSince = time.Now()
+	case time.Since(a.failingSince) >= reportGap:
+		a.failingSince, a.reportedErr = time.Now(), false
+		a.reportWaiting(&a.reportedErr, stalledError{err})
+	}
+}
+
+// A stalledError keeps Repeat or Lead from working. No caller gets it, so it is logged at level Error.
+type stalledError struct{ error }
+
+func (e stalledError) Unwrap() error { return e.error }
+
+func isStalled(err error) bool {
+	_, ok := errors.AsType[stalledError](err)
+	return ok
+}
+
+// sleep waits for d, the end of ctx, or Close. It returns false if ctx has ended.
+func (c *Client) sleep(ctx context.Context, d time.Duration) bool {
+	open := c.tasks.Request(ctx, time.Time{})
+	defer open.Cancel()
+	task.Sleep(open, d)
+	return ctx.Err() == nil
+}
