@@ -3,6 +3,7 @@ package etcdbackend
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -75,6 +76,11 @@ func (b *backend) Capabilities() driver.Capabilities { return capabilities }
 
 // String names the servers in the errors of package distlock.
 func (b *backend) String() string { return b.conn.String() }
+
+// MayRecover reports whether the program's client may get a new password. distlock.Open knows that for a URL.
+func (b *backend) MayRecover(err error) bool {
+	return errors.Is(err, driver.ErrLogin) && b.conn.PasswordCanChange()
+}
 
 // OnWarning implements driver.Warner.
 func (b *backend) OnWarning(warn func(error)) { b.warn = warn }

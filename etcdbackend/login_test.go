@@ -265,7 +265,12 @@ func TestDriverFollowsClientWithPassword(t *testing.T) {
 	old := c.Servers()[0].Proxy(t)
 	r := newRigOn(t, []string{old.Addr()}, "x/", as("u"))
 	r.conn.MinTimeout = soon // no detours
+	refusal := r.conn.Wrap(rpctypes.ErrAuthFailed)
+	fixed := r.MayRecover(refusal)
 	r.cli.Auth = newPassword{r.cli.Auth}
+	if wrapped := r.MayRecover(refusal); fixed || !wrapped {
+		t.Errorf("MayRecover is %t with a fixed password, and %t with a wrapped Auth", fixed, wrapped)
+	}
 	if _, err := root.UserChangePassword(bounded(t), "u", "new"); err != nil {
 		t.Fatal(err)
 	}

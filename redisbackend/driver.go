@@ -64,6 +64,11 @@ func (b *backend) Capabilities() driver.Capabilities { return b.quarantine.Limit
 // String names the server in the errors of the core.
 func (b *backend) String() string { return b.conn.String() }
 
+// MayRecover reports whether the program's client may get new credentials. distlock.Open knows that for a URL.
+func (b *backend) MayRecover(err error) bool {
+	return !b.ownsClient && redisconn.RotationOf(b.conn.Client).MayRecover(err)
+}
+
 // OnWarning implements driver.Warner.
 func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 

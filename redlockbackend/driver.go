@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -66,6 +67,15 @@ var (
 func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 
 func (b *backend) Capabilities() driver.Capabilities { return b.quarantine.Limit(capabilities) }
+
+// MayRecover reports whether the program's client of a failed node may get new credentials. distlock.Open knows that
+// for a URL.
+func (b *backend) MayRecover(err error) bool {
+	q, ok := errors.AsType[*QuorumError](err)
+	return ok && b.owned == nil && slices.ContainsFunc(q.Failed, func(e NodeError) bool {
+		return redisconn.RotationOf(b.group.Nodes[e.Index].Client).MayRecover(e)
+	})
+}
 
 // Check succeeds if a majority of the nodes can be used. Nodes that fail the check are checked
 // again before their next request.

@@ -67,6 +67,14 @@ func (a *account) followEndpoints() {
 	}
 }
 
+// wrapped reports whether the program has wrapped the field Auth, which lets it supply the current password.
+func (a *account) wrapped() bool {
+	return reflect.TypeOf(a.original.Auth) != reflect.TypeOf(a.passwordless.Auth)
+}
+
+// PasswordCanChange reports whether the program takes part in each login.
+func (c *Conn) PasswordCanChange() bool { return c.account != nil && c.account.wrapped() }
+
 // logIn sends the password on r, and stores the new token.
 func (a *account) logIn(ctx context.Context, t *transport, r *route) error {
 	reply, err := a.authenticate(ctx, t, r)
@@ -79,8 +87,7 @@ func (a *account) logIn(ctx context.Context, t *transport, r *route) error {
 
 func (a *account) authenticate(ctx context.Context, t *transport, r *route) (*pb.AuthenticateResponse, error) {
 	cli := a.original
-	// The program may have wrapped the field Auth, to supply the current password. That knows nothing of detours.
-	if r.endpoint == "" && reflect.TypeOf(cli.Auth) != reflect.TypeOf(a.passwordless.Auth) {
+	if r.endpoint == "" && a.wrapped() { // the wrapper knows nothing of detours
 		ctx, cancel := r.bind(ctx)
 		defer cancel()
 		reply, err := cli.Authenticate(ctx, cli.Username, cli.Password)
