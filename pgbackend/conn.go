@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -22,6 +23,8 @@ type database struct {
 	slots  chan struct{} // one fewer than the pool has connections
 	schema string        // quoted
 	hosts  string
+
+	wasReady atomic.Bool // Check has found the tables
 
 	mayPrepare  bool // the user's config allows it
 	pingTimeout time.Duration

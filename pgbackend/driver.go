@@ -14,6 +14,8 @@ type backend struct {
 	prefix []byte
 	warn   func(error)
 
+	loginHook bool // the program supplies the credentials of each connection
+
 	nextSweep atomic.Int64 // in seconds since 1970
 }
 
@@ -39,7 +41,13 @@ func (b *backend) Capabilities() driver.Capabilities {
 	}
 }
 
-func (b *backend) Check(ctx context.Context) error { return b.db.setUp(ctx) }
+func (b *backend) Check(ctx context.Context) error {
+	err := b.db.setUp(ctx)
+	if err == nil {
+		b.db.wasReady.Store(true)
+	}
+	return err
+}
 
 func (b *backend) NewLock(r driver.Request) driver.Lock {
 	return &lock{b: b, name: []byte(r.Name), owner: r.Owner, ttl: r.TTL, metadata: []byte(r.Metadata), waits: r.Waits}

@@ -50,7 +50,7 @@ func (db *database) explain(err error) error {
 	err = serverError{db.hosts, err}
 	switch {
 	case misconfigured(err):
-		return &driver.PermanentError{Err: err}
+		return &driver.PermanentError{Err: db.withRepair(err)}
 	case refusesLogin(err):
 		return &driver.PermanentError{Err: fmt.Errorf("%w: %w", driver.ErrLogin, err)}
 	}
@@ -59,9 +59,15 @@ func (db *database) explain(err error) error {
 
 // misconfigured reports whether the database, the schema, a table, a right or a parameter is missing.
 func misconfigured(err error) bool {
-	return hasCode(err, "3D000", "3F000", "42P01", "42703", "42501", "42704", "42602") ||
-		fromPgBouncer(err, "no such database", "unsupported startup parameter")
+	return lacksTables(err) || lacksRights(err) || hasCode(err, "42703", "42704", "42602") ||
+		fromPgBouncer(err, "unsupported startup parameter")
 }
+
+func lacksTables(err error) bool {
+	return hasCode(err, "3D000", "3F000", "42P01") || fromPgBouncer(err, "no such database")
+}
+
+func lacksRights(err error) bool { return hasCode(err, "42501") }
 
 // refusesLogin looks at all attempts of pgx, which tries each host with and without TLS. One that has failed for another
 // reason may succeed the next time, unless the password is wrong.

@@ -38,6 +38,7 @@ func New(config *pgxpool.Config, o *Options, opts ...distlock.Option) (*distlock
 	if err != nil {
 		return nil, fmt.Errorf("%w: pgbackend: %w", distlock.ErrInvalid, err)
 	}
+	b.loginHook = config.BeforeConnect != nil || config.ConnConfig.OAuthTokenProvider != nil
 	client, err := distlock.New(b, opts...)
 	if err != nil {
 		b.db.close()
