@@ -11,9 +11,13 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
+	"example.com/distlock/internal/lib/jobrecord"
 )
 
-var _ driver.Marker = (*lock)(nil)
+var (
+	_ driver.Marker    = (*lock)(nil)
+	_ jobrecord.Reader = (*lock)(nil)
+)
 
 // Mark puts a key with a lease of its own.
 func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
@@ -22,6 +26,7 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 		return err
 	}
 	put := conn.OpPut(l.b.done(l.req.Name), markValue(time.Now(), l.req.Metadata, keep, lease.MaxTerm), lease.ID)
+	put.GetRequestPut().PrevKv = true
 	r, unanswered, err := l.b.conn.Txn(ctx, conn.If(conn.CreatedAt(l.key, l.revision), put))
 	if err == nil && !r.Succeeded {
 		if !unanswered { // otherwise the lease may belong to a mark that others have seen
@@ -31,6 +36,11 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 	}
 	if errors.Is(err, driver.ErrNotHeld) { // not the lease of the lock
 		return l.b.conn.Wrap(errors.New("the mark's lease ended before the mark was set"))
+	}
+	for _, reply := range r.GetResponses() { // a mark that is replaced again and again must not pile up leases
+		if old := reply.GetResponsePut().GetPrevKv(); old != nil && old.Lease != 0 && old.Lease != int64(lease.ID) {
+			_ = l.b.conn.Revoke(ctx, clientv3.LeaseID(old.Lease)) // or it expires
+		}
 	}
 	return err
 }
@@ -46,6 +56,15 @@ func (l *lock) Marked(ctx context.Context) (bool, error) {
 		return true, nil
 	}
 	return false, l.checkCanMark(ctx)
+}
+
+// MarkMetadata implements jobrecord.Reader.
+func (l *lock) MarkMetadata(ctx context.Context) ([]string, error) {
+	mark, term, err := l.b.conn.Get(ctx, l.b.done(l.req.Name))
+	if mark == nil || overdue(mark.Value, term) {
+		return nil, err
+	}
+	return []string{markOf(l.req.Name, mark.Value).Metadata}, nil
 }
 
 // overdue reports whether a mark exists only because a new leader has started its lease again. If

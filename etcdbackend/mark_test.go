@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -119,5 +120,21 @@ func TestMarkAndClocks(t *testing.T) {
 		if done, err := l.Marked(bounded(t)); done != want || err != nil {
 			t.Errorf("Marked with the value %q in term %d: %v, %v; want %v", value, term, done, err, want)
 		}
+	}
+}
+
+func TestReplacedMarkLeavesNoLease(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	l := r.take("a")
+	wantErr(t, "Mark", l.Mark(bounded(t), time.Hour), nil)
+	first, err := r.cli.Get(bounded(t), r.done("a"))
+	wantErr(t, "Get", err, nil)
+	wantErr(t, "Mark", l.Mark(bounded(t), time.Hour), nil)
+	if lease, err := r.cli.TimeToLive(bounded(t), clientv3.LeaseID(first.Kvs[0].Lease)); err != nil || lease.TTL != -1 {
+		t.Errorf("the lease of the first mark: %+v, %v", lease, err)
+	}
+	if done, err := l.Marked(bounded(t)); !done || err != nil {
+		t.Errorf("Marked: %v, %v", done, err)
 	}
 }

@@ -4,15 +4,27 @@ import (
 	"context"
 	"time"
 
+	"example.com/distlock/internal/lib/jobrecord"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
+var _ jobrecord.Reader = (*lock)(nil)
+
 // Marked implements driver.Marker.
 func (l *lock) Marked(ctx context.Context) (bool, error) {
+	copies, err := l.MarkMetadata(ctx)
+	return len(copies) > 0, err
+}
+
+// MarkMetadata implements jobrecord.Reader.
+func (l *lock) MarkMetadata(ctx context.Context) ([]string, error) {
 	key := l.b.layout.Done(l.Name)
 	mark, err := redisnode.Content(l.b.conn.RunConfirmed(ctx, redisnode.ReadCall(key))[0], key)
-	return mark.Owner != "", err
+	if mark.Owner == "" {
+		return nil, err
+	}
+	return []string{mark.Metadata}, err
 }
 
 // Mark implements driver.Marker.

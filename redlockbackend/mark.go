@@ -5,12 +5,16 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/jobrecord"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 
-var _ driver.Marker = (*lock)(nil)
+var (
+	_ driver.Marker    = (*lock)(nil)
+	_ jobrecord.Reader = (*lock)(nil)
+)
 
 // Mark marks the name as done on a majority of the nodes. Only nodes where this owner has the
 // lock accept the mark. So Mark waits for the slower nodes, too: after the release, they refuse.
@@ -50,4 +54,23 @@ func (l *lock) Marked(ctx context.Context) (bool, error) {
 		return false, l.b.noQuorum("read the mark", marked)
 	}
 	return marked.yes > 0, nil
+}
+
+// MarkMetadata needs a majority even if a node has the mark, since that node may have missed a later one.
+func (l *lock) MarkMetadata(ctx context.Context) (copies []string, err error) {
+	var voters conn.Voters
+	key := l.b.layout.Done(l.req.Name)
+	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) (redisnode.Value, error) {
+		return read(ctx, &voters, n, key)
+	})
+	answers := 0
+	for _, mark := range round.Answers(ctx) {
+		if answers++; mark.Owner != "" {
+			copies = append(copies, mark.Metadata)
+		}
+	}
+	if answers < l.b.quorum {
+		return nil, l.b.noQuorum("read the mark", tally{yes: answers, failed: round.Failed})
+	}
+	return copies, nil
 }

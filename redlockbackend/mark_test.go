@@ -75,3 +75,16 @@ func TestMarkOfNodeThatRefusesWrites(t *testing.T) {
 		t.Errorf("Marked: %v, %v", done, err)
 	}
 }
+
+// The only node that answers may have missed the latest mark.
+func TestMetadataOfMarkNeedsAMajority(t *testing.T) {
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: time.Second}, readTimeout(5*time.Second))
+	r.warmUp()
+	l := r.mustAcquireOnAll(testbed.Name(t))
+	expect.NoError(t, l.Mark(t.Context(), time.Minute))
+	ps[0].Close()
+	ps[1].Close()
+	if copies, err := l.MarkMetadata(t.Context()); err == nil {
+		t.Errorf("got %q, want an error", copies)
+	}
+}

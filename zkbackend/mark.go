@@ -10,6 +10,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/jobrecord"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
@@ -17,27 +18,28 @@ import (
 // the client that has created it, since ZooKeeper deletes nodes by itself only if an operator
 // has enabled that.
 
-var _ driver.Marker = (*lock)(nil)
+var (
+	_ driver.Marker    = (*lock)(nil)
+	_ jobrecord.Reader = (*lock)(nil)
+)
 
-// Mark creates the mark in a transaction that also checks that the lock's node exists. Then it
-// deletes some expired marks in the same directory. With all of them, it could take too long.
+// Mark creates the mark in a transaction that also checks that the lock's node exists. Then it deletes the marks that
+// it replaces, and some expired ones in the same directory. With all of them, it could take too long.
 func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
-	dir := l.session.tree.marks(l.request.Name)
-	mark := markName(l.request.Name, time.Now().Add(keep))
+	tree, name := l.session.tree, l.request.Name
 	l.session.mu.Lock()
 	lock := l.heldPath
 	l.session.mu.Unlock()
 	return l.session.Do(ctx, func(c *conn.Conn) error {
-		if err := l.session.tree.createMark(c, lock, dir+"/"+mark, []byte(l.request.Metadata)); err != nil {
+		mark := tree.marks(name) + "/" + markName(name, time.Now().Add(keep))
+		if err := tree.createMark(c, lock, mark, []byte(l.request.Metadata)); err != nil {
 			return err
 		}
-		marks, _ := c.Children(dir) // if this fails, the next Mark deletes them
-		deleted := 0
-		for _, m := range marks {
-			if _, expires, ok := parseMark(m); ok && time.Now().After(expires) && deleted < 10 {
-				_ = c.Apply(conn.Delete(dir + "/" + m))
-				deleted++
-			}
+		marks, _ := tree.markNodes(c, tree.marks(name)) // if this fails, the next Mark deletes them
+		marks = slices.DeleteFunc(marks, func(m markNode) bool { return m.path == mark || m.live() && m.name != name })
+		for _, m := range marks[:min(len(marks), 10)] {
+			// The checks keep a late or overlapping call from deleting the mark that has replaced its own.
+			_, _ = c.Transact(m.path, conn.Exists(lock), conn.Exists(mark), conn.Delete(m.path))
 		}
 		return nil
 	})
@@ -52,6 +54,27 @@ func (l *lock) Marked(ctx context.Context) (done bool, err error) {
 		return err
 	})
 	return done, err
+}
+
+// MarkMetadata implements jobrecord.Reader.
+func (l *lock) MarkMetadata(ctx context.Context) (copies []string, err error) {
+	err = l.session.Do(ctx, func(c *conn.Conn) error {
+		marks, err := l.session.tree.markNodes(c, l.session.tree.marks(l.request.Name))
+		for _, m := range marks {
+			if m.name != l.request.Name || !m.live() {
+				continue
+			}
+			metadata, _, err := c.Get(m.path)
+			if err != nil && !errors.Is(err, zk.ErrNoNode) {
+				return err
+			}
+			if err == nil {
+				copies = append(copies, string(metadata))
+			}
+		}
+		return err
+	})
+	return copies, err
 }
 
 // A markNode is one of the nodes that mark a name.
@@ -73,7 +96,8 @@ func (t *tree) markNodes(c *conn.Conn, dir string) (marks []markNode, err error)
 	return marks, err
 }
 
-// createMark creates the node mark if the node lock exists. Otherwise it returns ErrNotHeld.
+// createMark creates the node mark if the node lock exists. Otherwise it returns ErrNotHeld. It fails if the
+// mark exists, which may have the metadata of an earlier owner. A millisecond later, the node has another name.
 func (t *tree) createMark(c *conn.Conn, lock, mark string, metadata []byte) error {
 	ops := append([]conn.Op{conn.Exists(lock)}, replayable(mark, conn.Create(mark, metadata, t.acl, zk.FlagPersistent))...)
 	for {
@@ -84,8 +108,6 @@ func (t *tree) createMark(c *conn.Conn, lock, mark string, metadata []byte) erro
 			return err
 		case failed.Index == 0 && errors.Is(err, zk.ErrNoNode):
 			return driver.ErrNotHeld
-		case failed.Index == 1 && errors.Is(err, zk.ErrNodeExists):
-			return nil // the lock's node exists, and an earlier request has created the mark
 		case errors.Is(err, zk.ErrNoNode):
 			err = t.ensureDir(c, path.Dir(mark))
 		}

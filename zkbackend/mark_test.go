@@ -102,3 +102,17 @@ func TestMarkDuringRelease(t *testing.T) {
 		t.Errorf("Release: %v", err)
 	}
 }
+
+func TestMarkReplacesEarlierOnes(t *testing.T) {
+	t.Parallel()
+	l := mustAcquire(t, newSession(t, testRoot(t), single(t)), "job")
+	for _, keep := range []time.Duration{time.Hour, 2 * time.Hour, time.Minute} {
+		l.request.Metadata = keep.String()
+		if err := l.Mark(soon(t), keep); err != nil {
+			t.Fatal(err)
+		}
+		if copies, err := l.MarkMetadata(soon(t)); len(copies) != 1 || copies[0] != keep.String() || err != nil {
+			t.Errorf("after the mark for %v: %q, %v", keep, copies, err)
+		}
+	}
+}

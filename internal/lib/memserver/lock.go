@@ -109,13 +109,22 @@ func (l *lock) Release(ctx context.Context) error {
 
 // Marked implements driver.Marker.
 func (l *lock) Marked(ctx context.Context) (bool, error) {
+	copies, err := l.MarkMetadata(ctx)
+	return len(copies) > 0, err
+}
+
+// MarkMetadata implements jobrecord.Reader.
+func (l *lock) MarkMetadata(ctx context.Context) ([]string, error) {
 	s := l.d.s
-	var until time.Time // a late request may still write to it, so read it only after a success
+	var mark driver.Mark // a late request may still write to it, so read it only after a success
 	err := l.d.send(ctx, call{op: Marked, lock: l.r.Name}, func(context.Context) error {
-		s.locked(func() { until = s.marks[l.r.Name].Expires })
+		s.locked(func() { mark = s.marks[l.r.Name] })
 		return nil
 	})
-	return err == nil && time.Now().Before(until), err
+	if err != nil || !time.Now().Before(mark.Expires) {
+		return nil, err
+	}
+	return []string{mark.Metadata}, nil
 }
 
 // Mark implements driver.Marker.
