@@ -28,7 +28,6 @@ type acquisition struct {
 	cfg     lockConfig
 	ttl     time.Duration // requested from the server
 	started time.Time
-	standby *standbyCall // nil unless the caller is standBy
 
 	wait    *task.Request          // ends when the call must give up
 	waiter  *queue.Waiter[*holder] // nil unless the call waits for the turn
@@ -55,7 +54,7 @@ type acquisition struct {
 var errGaveUp = errors.New("distlock: gave up")
 
 func (c *Client) acquire(ctx context.Context, op, name string, opts []LockOption) (*Lock, error) {
-	a := acquisition{c: c, ctx: ctx, name: name, try: op == "trylock", started: time.Now(), standby: standbyCallIn(opts)}
+	a := acquisition{c: c, ctx: ctx, name: name, try: op == "trylock", started: time.Now()}
 	c.tasks.Add()
 	defer c.tasks.Done()
 	lk, err := a.run(opts)
@@ -156,6 +155,9 @@ func (a *acquisition) prepare(opts []LockOption) (err error) {
 	}
 	if a.try && a.cfg.wait > 0 {
 		return invalid("WithWait", "is not for TryLock, which makes one attempt: use Lock")
+	}
+	if a.cfg.maxAttempts > 0 {
+		return invalid("WithMaxAttempts", "is only for Repeat: to limit the wait for a lock, use WithWait")
 	}
 	if a.cfg.shared() {
 		if a.cfg.standby {

@@ -30,7 +30,7 @@ import (
 // Lead logs the errors of fn. It returns an error only if fn fails after ctx has ended, or if the
 // lock has an error that retrying cannot fix, such as a wrong configuration at the start.
 //
-// Once the Client has reached its server, missing tables do not end Lead. Nor does a refused login, if the
+// Once the server has accepted the Client, missing tables do not end Lead. Nor does a refused login, if the
 // credentials come from files or callbacks. Lead then logs errors, and tries again after pauses of up to
 // half a minute. If the server refuses a fixed password, Lead returns after a TTL.
 //

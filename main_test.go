@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -69,6 +70,13 @@ func slow(t *testing.T) {
 	if testing.Short() {
 		t.Skip("too slow for -short")
 	}
+}
+
+// oneThread is for tests with hundreds of Clients in a bubble. In Go 1.26, the timers of a bubble share one context of the
+// race detector, which crashes if two threads start timers that are already due.
+func oneThread(t *testing.T) {
+	before := runtime.GOMAXPROCS(1)
+	t.Cleanup(func() { runtime.GOMAXPROCS(before) })
 }
 
 // each runs f for every kind of backend, in virtual time.

@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/attempt"
-	"example.com/distlock/internal/lib/core/task"
 )
 
 // Once runs fn once for each name, in whichever process calls it first. If fn returns nil, the
@@ -68,59 +66,3 @@ func Once(ctx context.Context, l Locker, name string, keep time.Duration, fn fun
 }
 
 var errDoneLate = errors.New("the job returned nil after its context had ended, and counts as done: if it stops early, it must return an error")
-
-// maxKeep is a limit that all servers allow.
-const maxKeep = 100 * 365 * 24 * time.Hour
-
-func setMark(ctx context.Context, lock *Lock, keep time.Duration) error {
-	_, err := mark(ctx, lock, func(m driver.Marker, ctx context.Context) (bool, error) { return true, m.Mark(ctx, keep) })
-	return err
-}
-
-// mark calls f, a method of lock's driver.Marker. It retries after network errors until ctx
-// ends or the lock is lost, but not longer than a TTL.
-func mark(ctx context.Context, lock *Lock, f func(driver.Marker, context.Context) (bool, error)) (done bool, err error) {
-	if lock.isZero() {
-		return false, &Error{Op: "once", Err: ErrNotHeld}
-	}
-	h, c := lock.h, lock.h.c
-	m, ok := h.attempt.Marker()
-	if !ok {
-		return false, h.wrap("once", ErrUnsupported)
-	}
-	held := lock.Context(ctx)
-	requests := c.tasks.Request(held, time.Now().Add(h.attempt.TTL()))
-	defer requests.Cancel()
-	var grace loginGrace
-	var reason error                             // the last error that says more than a timeout
-	for fails := 0; held.Err() == nil; fails++ { // the driver needs the lock
-		once := requests.Until(time.Now().Add(attempt.Timeout(h.attempt.TTL())))
-		var marked bool
-		_, err = c.tasks.Call(once, func(ctx context.Context) (err error) {
-			marked, err = f(m, ctx)
-			return err
-		})
-		once.Cancel()
-		if err == nil {
-			return marked, nil
-		}
-		if !isContextError(err) {
-			reason = err
-		}
-		if errors.Is(err, ErrNotHeld) {
-			h.revoke(err)
-		}
-		if grace.final(&c.check, h.attempt.TTL(), err) || !task.Sleep(requests, c.tasks.Backoff(fails)) {
-			break
-		}
-	}
-	switch {
-	case lock.Err() != nil:
-		return false, lock.Err()
-	case held.Err() != nil:
-		return false, h.wrap("once", newWaitError(contextError(held), reason))
-	case reason != nil && isContextError(err):
-		err = fmt.Errorf("%w; previous error: %w", err, reason)
-	}
-	return false, h.wrap("once", classify(err))
-}

@@ -1,11 +1,14 @@
 package distlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
+	"example.com/distlock/internal/lib/core/clock"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/jobrecord"
 )
 
 // Repeat runs fn once in each period of a schedule, in one of the processes that call it. Call it in each
@@ -22,12 +25,15 @@ import (
 // "invoices/2026-12-17T03:00:00Z". So fn must return an error if it stops early, and must not call Unlock.
 //
 //   - If fn fails, or its process dies, another replica runs the period again. A second run must do no harm.
-//     A replica tries again after a pause that grows from a second to about five minutes.
+//     The server counts the attempts of all replicas. The pause between them grows to about five minutes after
+//     errors, and to four hours after crashes. [WithMaxAttempts] limits them.
 //   - Repeat does not catch up. A period that has ended without a successful run is skipped:
 //     after failures, an outage, or a run that took too long. The replica that goes on reports it with
 //     [EventSkipped] and a warning in the log.
 //   - A replica that starts late runs the present period, unless it is done. But a job whose last 100 periods
 //     have no mark counts as new. It logs a warning, and begins with the next period.
+//   - A changed schedule begins with its next time. While replicas have different schedules, the times of both run.
+//     If a change costs a run, that is reported as skipped.
 //   - A period begins by the clock that is furthest ahead. Clocks may differ by up to ten minutes.
 //
 // Repeat logs the errors of fn and of the marks, and does not recover a panic. It returns an error only if ctx
@@ -35,29 +41,46 @@ import (
 // has no further period. The options are those of Lock, without WithWait and WithFixedLease. [WithMaxHold]
 // limits a run.
 //
-// A period must be longer than ten round trips to the server. Otherwise many periods are skipped.
+// Like [Lead], Repeat outlasts missing tables and late credentials once the server has accepted its Client.
+//
+// A period must be longer than twenty round trips to the server. Otherwise many periods are skipped.
 func Repeat(ctx context.Context, l Locker, name string, s Schedule, fn func(ctx context.Context, lock *Lock, due time.Time) error, opts ...LockOption) error {
 	j := job{locker: l, name: name, schedule: s, fn: fn, opts: opts, clock: time.Now}
 	return j.repeat(ctx)
 }
 
-// maxNap limits a sleep. Timers notice neither a suspend nor a change of the wall clock.
-const maxNap = 10 * time.Second
+const (
+	// maxNap limits a sleep. Timers notice neither a suspend nor a change of the wall clock.
+	maxNap = 10 * time.Second
+	// maxAbsence limits the time between visits. So soon after a deploy, the record has the schedule that has remained.
+	maxAbsence = 5 * time.Minute
+)
 
-// A job is one call of Repeat. At the start of each period, it takes the job's lock and calls settle.
+// A job is one call of Repeat. It takes the job's lock for a visit whenever a period or an attempt is due.
 type job struct {
-	locker   Locker
-	name     string
-	schedule Schedule
-	fn       func(context.Context, *Lock, time.Time) error
-	opts     []LockOption
-	clock    func() time.Time // replaced only by tests
+	locker      Locker
+	name        string
+	schedule    Schedule
+	fn          func(context.Context, *Lock, time.Time) error
+	opts        []LockOption
+	maxAttempts int
+	clock       func() time.Time // replaced only by tests
 
-	started  time.Time
-	settled  time.Time // the periods until then are settled; zero until the server has said so
-	finished time.Time // the last period that fn has finished here, even if its mark is missing
-	failure  error     // of fn's last run, unless that was interrupted
+	started time.Time
+	warning error            // about the schedule, until it is reported
+	settled time.Time        // the periods until then are settled; zero until the server has said so
+	known   jobrecord.Record // as last read or written
+	last    outcome          // of this replica's last attempt
+	unsaved bool             // the record lacks that outcome
+
+	waitsAfter jobrecord.Attempt // the last one that this replica has found failed
+	waitsUntil time.Time
 }
+
+// since returns the time after which this replica knows that the periods of its schedule were due.
+func (j *job) since() time.Time { return cmp.Or(j.settled, j.started) }
+
+func (j *job) witnessed(due time.Time) bool { return due.After(j.since()) }
 
 func (j *job) now() time.Time { return j.clock().UTC() }
 
@@ -72,9 +95,11 @@ func (j *job) prepare() (err error) {
 	if j.opts, err = standbyOptions("Repeat", j.opts); err != nil {
 		return err
 	}
-	if cfg, _ := new(config).forCall(j.opts); cfg.fixed > 0 { // it could end before fn is called, again and again
+	cfg, _ := new(config).forCall(j.opts)
+	if cfg.fixed > 0 { // it could end before fn is called, again and again
 		return invalid("WithFixedLease", "is not for Repeat: to limit a run, use WithMaxHold")
 	}
+	j.maxAttempts, j.opts = cfg.maxAttempts, append(j.opts, noMaxAttempts())
 	j.started = j.now()
 	return checkSchedule(j.schedule, j.started)
 }
@@ -83,8 +108,9 @@ func (j *job) repeat(ctx context.Context) error {
 	if err := j.prepare(); err != nil {
 		return &Error{Op: "lock", Name: j.name, Err: err}
 	}
-	const minPause, maxPause = time.Second, 5 * time.Minute
-	for pause := minPause; ; {
+	j.warning = checkDaylightSaving(j.schedule, j.started)
+	const minPause = time.Second
+	for pause := minPause; ; { // after a visit that has failed
 		lock, err := standBy(ctx, j.locker, j.name, j.opts)
 		switch {
 		case ctx.Err() != nil && isContextError(err):
@@ -92,31 +118,35 @@ func (j *job) repeat(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
-		began := j.now()
-		j.failure = nil
-		settleErr := j.settle(ctx, lock, began)
-		next, more := nextPeriod(j.schedule, began)
+		v := j.newVisit(ctx, lock)
+		retry, err := v.do()
+		next, _ := nextPeriod(j.schedule, v.began)
+		if err == nil || !j.last.ended.Before(v.began) { // attempts have their own pauses
+			pause = minPause
+		}
 		switch {
 		case ctx.Err() != nil:
-			return j.failure
-		case settleErr == nil && !more:
+			return v.failure
+		case isWrongCall(err):
+			return err
+		case isStalled(err):
+			retry = j.now().Add(task.Jitter(reportGap))
+		case err != nil:
+			retry, pause = j.now().Add(task.About(pause)), min(2*pause, maxErrorPause)
+		case retry.IsZero() && next.IsZero():
 			return nil
-		case settleErr == nil:
-			pause = minPause
-		case j.failure == nil && (errors.Is(settleErr, ErrInvalid) || errors.Is(settleErr, ErrUnsupported)):
-			return settleErr
-		default:
-			if retry := j.now().Add(task.About(pause)); !more || retry.Before(next) {
-				next, pause = retry, min(2*pause, maxPause)
-			} else {
-				pause = minPause
-			}
 		}
-		if !j.sleep(ctx, lock, began, next) {
+		if !next.IsZero() && next.Before(retry) { // each period begins afresh
+			pause = minPause
+		}
+		next = clock.Earlier(clock.Earlier(next, retry), j.now().Add(task.Jitter(maxAbsence)))
+		if !j.sleep(ctx, lock, v.began, next) {
 			return nil
 		}
 	}
 }
+
+func isWrongCall(err error) bool { return errors.Is(err, ErrInvalid) || errors.Is(err, ErrUnsupported) }
 
 // sleep waits until the wall clock shows the time until, or is set back before since. It also returns when
 // lock's Client is closed, which the next call of Lock reports. It returns false if ctx has ended.

@@ -89,6 +89,7 @@ func TestRepeatWithCrashes(t *testing.T) {
 	if *crashTime == 0 {
 		t.Skip("use make crashes")
 	}
+	t.Parallel()
 	bed, err := testbed.Open(t.Context(), testbed.Config{})
 	expect.NoError(t, err)
 	t.Cleanup(func() { expect.NoError(t, bed.Close()) })
@@ -132,6 +133,7 @@ func crashReplicas(t *testing.T, url string) *crashHistory {
 			expect.NoError(t, err)
 			h.marks[mark.Name] = mark.Metadata
 		}
+		delete(h.marks, jobRecord)
 	}
 	var kill [3]func()
 	start := func(i int) {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/memserver"
 )
 
@@ -26,10 +27,17 @@ type fleet struct {
 	schedule distlock.Schedule
 	work     func(ctx context.Context, minute int) error // nil succeeds at once
 
+	// If work returns errCrash, its replica panics and restarts.
+	killed       bool          // without releasing its locks
+	restartAfter time.Duration // doubles up to five minutes, as under Kubernetes
+	down         atomic.Int32
+
 	mu      sync.Mutex
 	journal []string
 	working *distlock.Lock
 }
+
+var errCrash = errors.New("crash")
 
 // A replica is a call of Repeat with a Client of its own.
 type replica struct {
@@ -57,12 +65,14 @@ func (f *fleet) observe(_ context.Context, ev distlock.Event) {
 		f.note("skip %d: %v", minute, ev.Err)
 	case ev.Kind == distlock.EventSkipped:
 		f.note("skip %d", minute)
-	case ev.Kind == distlock.EventWarning && strings.Contains(ev.Err.Error(), "a new job"):
-		f.note("new %d", minute)
-	case ev.Kind == distlock.EventWarning && strings.Contains(ev.Err.Error(), "counts as done"):
-		f.note("late %d", minute)
-	case ev.Kind == distlock.EventWarning && strings.Contains(ev.Err.Error(), "so long"):
-		f.note("long %d", minute)
+	case ev.Kind == distlock.EventWarning:
+		for text, entry := range map[string]string{
+			"a new job": "new", "counts as done": "late", "so long": "long", "has changed": "change", "given up": "give up",
+		} {
+			if strings.Contains(ev.Err.Error(), text) {
+				f.note("%s %d", entry, minute)
+			}
+		}
 	}
 }
 
@@ -80,7 +90,9 @@ func (f *fleet) job(ctx context.Context, lock *distlock.Lock, due time.Time) (er
 	if f.work != nil {
 		err = f.work(ctx, minute)
 	}
-	if err != nil {
+	if errors.Is(err, errCrash) {
+		f.note("crash %d", minute)
+	} else if err != nil {
 		f.note("fail %d", minute)
 	}
 	return err
@@ -92,11 +104,45 @@ func (f *fleet) start(name string, skew time.Duration, opts ...distlock.LockOpti
 	now := func() time.Time { return time.Now().Add(time.Duration(r.skew.Load())) }
 	ctx, cancel := context.WithCancel(bg)
 	var running sync.WaitGroup
-	running.Go(func() { f.is(distlock.RepeatAt(ctx, now, r.client, "job", f.schedule, f.job, opts...), nil) })
+	schedule := f.schedule
+	running.Go(func() {
+		for pause := f.restartAfter; ctx.Err() == nil; pause = min(2*pause, 5*time.Minute) {
+			restart := f.untilCrash(name, func(job func(context.Context, *distlock.Lock, time.Time) error) {
+				f.is(distlock.RepeatAt(ctx, now, r.client, "job", schedule, job, opts...), nil)
+			})
+			if restart == nil {
+				return
+			}
+			task.Sleep(ctx, pause)
+			restart()
+		}
+	})
 	r.stop = func() { cancel(); running.Wait() }
 	f.Cleanup(r.stop)
 	synctest.Wait()
 	return r
+}
+
+// untilCrash calls repeat with the job. After a crash, the replica is down until restart is called.
+func (f *fleet) untilCrash(name string, repeat func(func(context.Context, *distlock.Lock, time.Time) error)) (restart func()) {
+	defer func() {
+		if restart != nil {
+			_ = recover()
+		}
+	}()
+	repeat(func(ctx context.Context, lock *distlock.Lock, due time.Time) error {
+		err := f.job(ctx, lock, due)
+		if !errors.Is(err, errCrash) {
+			return err
+		}
+		heal := func() {}
+		if f.down.Add(1); f.killed {
+			heal = f.s.Partition(name)
+		}
+		restart = func() { heal(); f.down.Add(-1) }
+		panic(err)
+	})
+	return nil
 }
 
 // until sleeps until a time in minutes, and checks the journal since the last call.
@@ -117,11 +163,13 @@ func (f *fleet) journalUntil(minutes float64) []string {
 	return journal
 }
 
-func (f *fleet) loseMarks() {
+func (f *fleet) loseMarks() { f.forget("") }
+
+func (f *fleet) forget(prefix string) {
 	admin, err := memserver.New(f.s, nil)
 	f.is(err, nil)
 	defer admin.Close()
-	for mark := range admin.Marks(bg, "") {
+	for mark := range admin.Marks(bg, prefix) {
 		_, err = admin.Forget(bg, mark.Name)
 		f.is(err, nil)
 	}
@@ -337,7 +385,7 @@ func TestRepeatAfterALossOfAllMarks(t *testing.T) {
 	}
 }
 
-// Replica a is cut off while it releases the lock of the period, just before the run.
+// Replica a is cut off while it releases the lock of the record, just before the run.
 func TestRepeatStartsNoRunWithoutItsLock(t *testing.T) {
 	bubble(t, kind{}, func(e *env) {
 		f := e.fleet(nil)
@@ -348,20 +396,20 @@ func TestRepeatStartsNoRunWithoutItsLock(t *testing.T) {
 		f.start("a", 0)
 		f.until(0.5, "new 0")
 		f.start("b", -time.Second)
-		cut := e.inject(memserver.Fault{Op: memserver.Release, Locker: "a", Lock: firstPeriod, Kind: memserver.FailBefore, Times: -1})
+		cut := e.inject(memserver.Fault{Op: memserver.Release, Locker: "a", Lock: jobRecord, Skip: 1, Kind: memserver.FailBefore, Times: -1})
 		<-cut.Reached()
 		defer e.s.Partition("a")()
 		f.until(1.9, "run 1, ctx <nil>", "done 1")
 	})
 }
 
-// The shutdown comes during the release of the period's lock.
+// The shutdown comes during the release of the record's lock, just before the run.
 func TestRepeatStartsNoRunAfterShutdown(t *testing.T) {
 	bubble(t, kind{}, func(e *env) {
 		f := e.fleet(nil)
 		a := f.start("a", 0)
 		f.until(0.5, "new 0")
-		<-e.inject(memserver.Fault{Op: memserver.Release, Lock: firstPeriod, Kind: memserver.SlowReply, Delay: 50 * time.Millisecond}).Reached()
+		<-e.inject(memserver.Fault{Op: memserver.Release, Lock: jobRecord, Skip: 1, Kind: memserver.SlowReply, Delay: 50 * time.Millisecond}).Reached()
 		a.stop()
 		f.until(1.9)
 	})
@@ -503,7 +551,7 @@ func TestRepeatDoesNotRunAgainForAMissingMark(t *testing.T) {
 		f := e.fleet(func(context.Context, int) error { runs.Add(1); return nil })
 		f.start("a", 0)
 		f.until(0.5, "new 0")
-		refusal := e.inject(memserver.Fault{Op: memserver.Mark, Kind: memserver.FailBefore, Times: -1})
+		refusal := e.inject(memserver.Fault{Op: memserver.Mark, Lock: firstPeriod, Kind: memserver.FailBefore, Times: -1})
 		f.until(2.1)
 		refusal.Remove()
 		f.until(2.99, "done 1", "done 2")
@@ -627,6 +675,7 @@ func TestRepeatRefusesWrongCalls(t *testing.T) {
 			"at most 512 bytes":          distlock.Repeat(bg, distlock.Namespaced(l, strings.Repeat("n", 500)), "job", hourly, job),
 			"WithWait is not for Repeat": distlock.Repeat(bg, l, "job", hourly, job, distlock.WithWait(time.Second)),
 			"WithFixedLease is not for":  distlock.Repeat(bg, l, "job", at(1), job, distlock.WithFixedLease(time.Minute)),
+			"WithMaxAttempts must be":    distlock.Repeat(bg, l, "job", hourly, job, distlock.WithMaxAttempts(0)),
 			"need the lock alone":        distlock.Repeat(bg, l, "job", hourly, job, distlock.Shared()),
 		} {
 			if !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), want) {

@@ -10,7 +10,8 @@ import (
 //
 // All replicas must get the same times, whenever they have started. So Repeat refuses a schedule that counts
 // from the time that it is given, such as cron's "@every 1h". For the same reason, it passes times in UTC. For
-// another zone, name it in the schedule, as in "CRON_TZ=Europe/Berlin 30 4 * * *".
+// another zone, name it in the schedule, as in "CRON_TZ=Europe/Berlin 30 4 * * *". Repeat logs a warning at its start
+// if daylight saving time makes a daily or weekly schedule omit or repeat a run.
 type Schedule interface {
 	// Next returns the first time of the schedule after t, or the zero Time if there is none.
 	// t may be in the past or in the future.
@@ -38,7 +39,7 @@ func checkSchedule(s Schedule, now time.Time) error {
 		return invalid("Every", "must be at least %v, got %v", minInterval, time.Duration(d))
 	}
 	next, ok := nextPeriod(s, now)
-	if !ok && len(latestPeriods(s, time.Time{}, now)) == 0 {
+	if !ok && len(latestPeriods(s, time.Time{}, now, 1)) == 0 {
 		return invalid("Schedule", "has no times")
 	}
 	for range 3 { // near a change of the clocks, even a fixed schedule may contradict itself
@@ -62,20 +63,20 @@ func nextPeriod(s Schedule, t time.Time) (next time.Time, ok bool) {
 }
 
 // latestPeriods returns the times of s after the time since and until now, in order, but only the last
-// recorded ones. A Schedule cannot count backwards, so it goes back in steps that double.
-func latestPeriods(s Schedule, since, now time.Time) (periods []time.Time) {
-	for to, back := now, time.Second; to.After(since) && len(periods) < recorded && back < maxKeep; back *= 2 {
+// n. A Schedule cannot count backwards, so it goes back in steps that double.
+func latestPeriods(s Schedule, since, now time.Time, n int) (periods []time.Time) {
+	for to, back := now, time.Second; to.After(since) && len(periods) < n && back < maxKeep; back *= 2 {
 		from := now.Add(-back)
 		if from.Before(since) {
 			from = since
 		}
 		var step []time.Time
 		for t, ok := nextPeriod(s, from); ok && !t.After(to); t, ok = nextPeriod(s, t) {
-			step = append(step[max(0, len(step)-recorded):], t)
+			step = append(step[max(0, len(step)-n):], t)
 		}
 		periods, to = slices.Concat(step, periods), from
 	}
-	return periods[max(0, len(periods)-recorded):]
+	return periods[max(0, len(periods)-n):]
 }
 
 // keepFor returns how long the mark of the period due must last, as long as latestPeriods can return it.

@@ -43,17 +43,7 @@ type standbyCall struct {
 	answered   atomic.Bool            // the server had worked during the call
 }
 
-func (*standbyCall) applyLock(*lockConfig) {}
-
-// standbyCallIn returns nil unless opts come from standBy.
-func standbyCallIn(opts []LockOption) *standbyCall {
-	for _, o := range opts {
-		if call, ok := o.(*standbyCall); ok {
-			return call
-		}
-	}
-	return nil
-}
+func (s *standbyCall) applyLock(c *lockConfig) { c.standbyCall = s }
 
 // A recoverer is a driver or a URL that knows which permanent errors can pass. See driver.PermanentError.
 type recoverer interface {
@@ -62,14 +52,14 @@ type recoverer interface {
 
 // willRetry reports whether err is permanent, and standBy will call Lock again all the same.
 func (a *acquisition) willRetry(err error) bool {
-	return a.standby != nil && task.IsPermanent(err) && a.c.check.passed.Load() &&
+	return a.cfg.standbyCall != nil && task.IsPermanent(err) && a.c.check.passed.Load() &&
 		slices.ContainsFunc(a.c.recoverers, func(r recoverer) bool { return r.MayRecover(err) })
 }
 
 // askForRetry tells standBy to call again, and returns the error of this call.
 func (a *acquisition) askForRetry(err error) error {
-	a.standby.answered.Store(a.admitted)
-	a.standby.recovering.Store(a.c)
+	a.cfg.standbyCall.answered.Store(a.admitted)
+	a.cfg.standbyCall.recovering.Store(a.c)
 	return stalledError{err}
 }
 
@@ -77,7 +67,7 @@ func (a *acquisition) askForRetry(err error) error {
 // outage: a provider fails, or etcd or ZooKeeper refuses a certificate.
 func (a *acquisition) reportOutage(err error) {
 	switch {
-	case a.standby == nil:
+	case a.cfg.standbyCall == nil:
 	case a.failingSince.IsZero():
 		a.failingSince = time.Now()
 	case time.Since(a.failingSince) >= reportGap:

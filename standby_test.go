@@ -182,6 +182,8 @@ func TestStandbyForgetsRefusals(t *testing.T) {
 }
 
 func TestRefusedFleetSparesTheServer(t *testing.T) {
+	slow(t)
+	oneThread(t)
 	const clients, minutes = 200, 2
 	for _, name := range []string{"poll", "shared"} {
 		bubble(t, kinds[name], func(e *env) {

@@ -126,6 +126,12 @@ func once() []Case {
 			waits: true,
 			run:   (*env).repeat,
 		},
+		{
+			Name:  "once/shared-attempts",
+			Rule:  "The attempts of Repeat are counted across Clients, and a period that has used up those of WithMaxAttempts is reported as skipped.",
+			needs: all(marks, lists),
+			run:   (*env).shareAttempts,
+		},
 	}
 }
 
@@ -203,6 +209,45 @@ func (e *env) repeat() {
 	}
 	if !skipped[nameOf(failing)] {
 		e.Errorf("%s has failed, but was not reported as skipped", nameOf(failing))
+	}
+}
+
+// times is a schedule that ends.
+type times []time.Time
+
+func (s times) Next(t time.Time) time.Time {
+	if i := slices.IndexFunc(s, t.Before); i >= 0 {
+		return s[i]
+	}
+	return time.Time{}
+}
+
+// shareAttempts starts one Client after the other. Each shuts down during its attempt, after which there is no pause.
+func (e *env) shareAttempts() {
+	const limit = 2
+	name, now := e.name("job"), time.Now().UTC()
+	schedule := times{now.Add(-time.Hour), now.Add(-time.Minute)}
+	e.once(e.locker(), name+"/"+schedule[0].Format(time.RFC3339Nano), time.Hour) // so the job is not new
+	var skipped atomic.Bool
+	observer := distlock.WithObserver(func(_ context.Context, ev distlock.Event) {
+		if ev.Kind == distlock.EventSkipped {
+			skipped.Store(true)
+		}
+	})
+	attempts := 0
+	for range limit + 1 {
+		ctx, stop := e.withTimeout()
+		err := distlock.Repeat(ctx, e.locker(observer), name, schedule, func(context.Context, *distlock.Lock, time.Time) error {
+			attempts++
+			stop()
+			return ctx.Err()
+		}, distlock.WithMaxAttempts(limit))
+		if stop(); err != nil {
+			e.Errorf("Repeat: %v", err)
+		}
+	}
+	if attempts != limit || !skipped.Load() {
+		e.unlessStalledInWait().Fatalf("%d attempts with a limit of %d; reported as skipped: %v", attempts, limit, skipped.Load())
 	}
 }
 

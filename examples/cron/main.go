@@ -10,7 +10,7 @@
 //
 // If the job fails, or its replica dies or gets SIGTERM, another replica runs it again from the
 // start, unless the next period has begun. See [distlock.Repeat] for the rules. A job that panics
-// ends one replica after the other, so recover in the job if it might.
+// ends its replica, and is tried again after pauses that grow quickly.
 //
 // To make this your program, copy the folder, adjust the replace line in go.mod, set the
 // constants, and put your work into sendReport. If your service already schedules with gocron,
@@ -39,7 +39,7 @@ const (
 
 	// spec is in UTC, and its first field, the seconds, is optional. For another time zone, write
 	// "CRON_TZ=Europe/Berlin 30 4 * * *". Avoid the hour in which the clocks change: a job at 2:30 in
-	// Berlin does not run on that day in spring, and runs twice in autumn.
+	// Berlin does not run on that day in spring, and runs twice in autumn. Repeat warns of that.
 	spec = "*/10 * * * * *"
 )
 

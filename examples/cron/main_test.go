@@ -22,13 +22,13 @@ func TestMain(m *testing.M) {
 }
 
 // repeat runs a job for d of virtual time, and returns the times of its runs in UTC.
-func repeat(t *testing.T, spec string, d time.Duration) (runs []string, err error) {
+func repeat(t *testing.T, spec string, d time.Duration, opts ...distlock.Option) (runs []string, err error) {
 	t.Helper()
 	schedule, err := parser.Parse(spec)
 	if err != nil {
 		t.Fatal(err)
 	}
-	client, err := membackend.New(membackend.NewStore())
+	client, err := membackend.New(membackend.NewStore(), opts...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,6 +72,36 @@ func TestDaylightSavingTime(t *testing.T) {
 					t.Errorf("got the runs %q and the error %v, want %q", got, err, test.want)
 				}
 			})
+		})
+	}
+}
+
+func TestWarningOfDaylightSavingTime(t *testing.T) {
+	for spec, want := range map[string]string{
+		"America/New_York 30 2 * * *":    "omits its run at about 2027-03-14T07:30:00Z",
+		"America/New_York 30 1 * * *":    "repeats its run of 2027-11-07T05:30:00Z",
+		"America/New_York 30 2 * * 1-5":  "",
+		"America/New_York 0 3 * * *":     "",
+		"Europe/Berlin 0 2 * * 0":        "omits its run at about 2027-03-28T01:00:00Z",
+		"Europe/Berlin 0 2,14 * * *":     "omits",
+		"Europe/Berlin 0 * * * *":        "",
+		"Europe/Berlin 0 9-11 * * *":     "",
+		"Europe/Berlin 30 4 1-20 * *":    "",
+		"Australia/Lord_Howe 45 1 * * *": "repeats",
+		"America/Santiago 0 0 * * *":     "omits",
+		"UTC 30 2 * * *":                 "",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			time.Sleep(time.Until(time.Date(2027, time.January, 1, 12, 1, 0, 0, time.UTC)))
+			got := ""
+			_, err := repeat(t, "CRON_TZ="+spec, time.Second, distlock.WithObserver(func(_ context.Context, ev distlock.Event) {
+				if ev.Kind == distlock.EventWarning && strings.Contains(ev.Err.Error(), "daylight saving") {
+					got = ev.Err.Error()
+				}
+			}))
+			if err != nil || !strings.Contains(got, want) || want == "" && got != "" {
+				t.Errorf("%s: got the warning %q and the error %v, want %q", spec, got, err, want)
+			}
 		})
 	}
 }

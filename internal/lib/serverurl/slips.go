@@ -2,6 +2,7 @@ package serverurl
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"unicode"
 )
@@ -64,4 +65,10 @@ func CutPassword(text string) string {
 		}
 	}
 	return text
+}
+
+// WithoutPasswords leaves out what may be the password of a URL in text.
+func WithoutPasswords(text string) string {
+	text = regexp.MustCompile(`://[^\s"/@:]*:\S*@`).ReplaceAllString(text, "://...@")
+	return regexp.MustCompile(`(?i)(password=)[^\s"]*`).ReplaceAllString(text, "$1...")
 }

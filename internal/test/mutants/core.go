@@ -282,7 +282,7 @@ var core = []mutant{
 		bug:  "Once sends a mark after the end of its lock.",
 		pkg:  ".", test: "TestOnceSendsNothingAfterTheEndOfTheLock",
 		edits: []edit{{
-			file: "once.go",
+			file: "mark.go",
 			old:  `for fails := 0; held.Err() == nil; fails++`,
 			new:  `for fails := 0; ; fails++`,
 		}},
@@ -292,8 +292,8 @@ var core = []mutant{
 		bug:  "Repeat counts a run as finished although its lock was lost.",
 		pkg:  ".", test: "TestRepeatAfterForceUnlock",
 		edits: []edit{{
-			file: "periods.go",
-			old:  `cmp.Or(err, lock.Err())`,
+			file: "attempts.go",
+			old:  `cmp.Or(err, v.lock.Err())`,
 			new:  `err`,
 		}},
 	},
@@ -302,8 +302,8 @@ var core = []mutant{
 		bug:  "Repeat calls its function after it has lost the job's lock.",
 		pkg:  ".", test: "TestRepeatStartsNoRunWithoutItsLock",
 		edits: []edit{{
-			file: "periods.go",
-			old:  `cmp.Or(lock.Err(), ctx.Err())`,
+			file: "visit.go",
+			old:  `cmp.Or(v.lock.Err(), v.ctx.Err())`,
 			new:  `nil`,
 		}},
 	},
@@ -313,8 +313,58 @@ var core = []mutant{
 		pkg:  ".", test: "TestRepeatWithSkewedClocks",
 		edits: []edit{{
 			file: "periods.go",
-			old:  `j.setMark(ctx, lock, periodName(j.name, due), due, notRun)`,
+			old:  `v.markSkipped(due)`,
 			new:  `nil`,
+		}},
+	},
+	{
+		name: "core/repeat-crashes-count-as-errors",
+		bug:  "A job that crashes is tried again as often as one that fails.",
+		pkg:  ".", test: "TestServiceOutlivesAJobThatCrashes",
+		edits: []edit{{
+			file: "outcomes.go",
+			old:  `crashPause(v.record.Crashes)`,
+			new:  `0`,
+		}},
+	},
+	{
+		name: "core/repeat-ignores-a-late-result",
+		bug:  "A run that returns after the loss of its lock counts as a crash.",
+		pkg:  ".", test: "TestRunThatExceedsMaxHoldIsNoCrash",
+		edits: []edit{{
+			file: "outcomes.go",
+			old:  `max(v.record.Crashes-1, 0)`,
+			new:  `max(v.record.Crashes, 0)`,
+		}},
+	},
+	{
+		name: "core/repeat-ignores-the-shared-pause",
+		bug:  "Each replica of a failing job adds attempts.",
+		pkg:  ".", test: "TestPauseOutlastsRestarts",
+		edits: []edit{{
+			file: "attempts.go",
+			old:  `clock.Earlier(a.Retry, now.Add(pause))`,
+			new:  `clock.Earlier(a.Retry, now)`,
+		}},
+	},
+	{
+		name: "core/repeat-trusts-an-outdated-plan",
+		bug:  "A replica defers a run because of a record that an old release has outdated.",
+		pkg:  ".", test: "TestOutdatedRecordProvesNothing",
+		edits: []edit{{
+			file: "reschedule.go",
+			old:  `earlier[len(earlier)-1].After(v.record.Plan.At)`,
+			new:  `false`,
+		}},
+	},
+	{
+		name: "core/repeat-drops-a-run-silently",
+		bug:  "A change of the schedule costs a run without a report.",
+		pkg:  ".", test: "TestChangedSchedule",
+		edits: []edit{{
+			file: "reschedule.go",
+			old:  `v.record.Dropped = planned`,
+			new:  `_ = planned`,
 		}},
 	},
 	{

@@ -1,0 +1,153 @@
+package distlock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"example.com/distlock/internal/lib/core/clock"
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/jobrecord"
+)
+
+// This file runs the present period of Repeat. Attempts are counted in the job's record before the function is called,
+// so the pauses between them grow across replicas and restarts.
+
+const (
+	maxErrorPause = 5 * time.Minute
+	maxCrashPause = 4 * time.Hour
+)
+
+// errorPause returns the pause after the nth attempt: none, 2 s, 4 s and so on.
+func errorPause(n int) time.Duration { return growingPause(n, 2*time.Second, 2, maxErrorPause) }
+
+// crashPause returns the pause after the nth crash: none, 1 min, 4 min and so on. Each may have cost a replica.
+func crashPause(n int) time.Duration { return growingPause(n, time.Minute, 4, maxCrashPause) }
+
+func growingPause(n int, pause time.Duration, factor int, limit time.Duration) time.Duration {
+	if n <= 1 {
+		return 0
+	}
+	for ; n > 2 && pause < limit; n-- {
+		pause = min(pause*time.Duration(factor), limit)
+	}
+	return pause - rand.N(pause/10) // jobs that fail together should not retry in step
+}
+
+// try makes an attempt at the present period if it is time for one. It returns the time of the next, or zero if the
+// period is settled.
+func (v *visit) try(due time.Time) (retry time.Time, err error) {
+	a := &v.record.Attempt
+	switch { // the attempt on record may be that of another schedule
+	case a.Period.After(due): // its replicas go on with a new count
+		*a = jobrecord.Attempt{}
+	case a.Period.Before(due) && !a.Period.IsZero(): // its period ends now
+		if err := v.skip(a.Period); err != nil {
+			return retry, err
+		}
+	}
+	if !v.exhausted() && !v.nextAttempt().After(v.now()) {
+		if done, err := v.attempt(due); done || err != nil {
+			return retry, err
+		}
+	}
+	if v.exhausted() && v.stopped() == nil {
+		return retry, v.giveUp(due)
+	}
+	return v.nextAttempt(), nil
+}
+
+func (v *visit) exhausted() bool {
+	return v.maxAttempts > 0 && v.record.Attempt.Number >= v.maxAttempts
+}
+
+func (v *visit) giveUp(due time.Time) error {
+	err := fmt.Errorf("the period is given up after attempt %d, because of WithMaxAttempts; the last error was: %s",
+		v.record.Attempt.Number, v.record.Failure.Error)
+	v.record.Failure.Error = err.Error()
+	v.report(EventWarning, due, err)
+	return v.skip(due)
+}
+
+// nextAttempt returns when this replica may follow the attempt on record.
+//
+// A failure may be the fault of one replica, so all must get their turn. One whose clock is behind waits no longer than
+// the pause itself, and one that has failed in this period waits a little longer.
+func (v *visit) nextAttempt() time.Time {
+	a, now := v.record.Attempt, v.now()
+	if a.Number == 0 {
+		return now
+	}
+	if v.waitsAfter != a {
+		pause := max(a.Retry.Sub(v.record.Failure.At), 0)
+		v.waitsAfter, v.waitsUntil = a, clock.Earlier(a.Retry, now.Add(pause))
+		if v.last.err != nil && v.last.attempt.Period.Equal(a.Period) {
+			v.waitsUntil = v.waitsUntil.Add(task.Jitter(max(pause/20, 3*time.Second/2)))
+		}
+	}
+	return v.waitsUntil
+}
+
+// attempt records an attempt, calls the function, and records the outcome. The error is not that of the function.
+func (v *visit) attempt(due time.Time) (done bool, err error) {
+	a := &v.record.Attempt
+	a.Period, a.Number, a.Began, a.By, a.Running, a.Retry = due, a.Number+1, v.now(), v.holder(), true, time.Time{}
+	if a.Number == 1 && !due.After(v.record.Dropped) { // this run takes its place
+		v.record.Dropped = time.Time{}
+	}
+	v.last, v.unsaved = outcome{attempt: *a}, true
+	if err := cmp.Or(v.save(v.ctx), v.stopped()); err != nil {
+		return false, cmp.Or(err, v.saveOutcome()) // takes the attempt back
+	}
+	if err := v.run(); err != nil && v.last.succeeded() { // the next visit sets the mark
+		return false, err
+	}
+	return v.last.succeeded(), v.saveOutcome()
+}
+
+// run calls the function for this replica's attempt, unless it has succeeded before, and marks the period as done.
+func (v *visit) run() error {
+	due := v.last.attempt.Period
+	v.lock.restartMaxHold()
+	v.reported = v.lock.work(v.ctx, periodName(v.lock.Name(), due), func(context.Context, *Lock) error {
+		if v.last.ended.IsZero() {
+			v.call(due)
+		}
+		if v.last.err != nil {
+			return v.last.err
+		}
+		late := v.ctx.Err() != nil // only the function knows whether it has stopped early
+		if err := v.markDone(due); err != nil {
+			return fmt.Errorf("not marked as done: %w", err)
+		}
+		v.succeed()
+		if late {
+			v.report(EventWarning, due, errDoneLate)
+		}
+		return nil
+	}, EventDone)
+	return v.reported
+}
+
+// call calls the function. The outcome is a success only if that returns nil, and the lock is still held.
+func (v *visit) call(due time.Time) {
+	next, _ := nextPeriod(v.schedule, v.now())
+	if end, ok := nextPeriod(v.schedule, next); ok && !next.IsZero() { // if it hangs, nobody else would notice
+		defer time.AfterFunc(end.Sub(v.now()), func() { v.report(EventWarning, due, errLongRun) }).Stop()
+	}
+	v.lock.beginScope()
+	defer v.lock.endScope() // waiting for the server afterwards is no overrun
+	err := v.fn(v.ctx, v.lock, due)
+	if !interrupted(v.ctx, err) {
+		v.failure = err
+	}
+	v.last.ended, v.last.err = v.now(), cmp.Or(err, v.lock.Err())
+	if shutdown := interrupted(v.ctx, err) && v.lock.Err() == nil; !shutdown {
+		v.last.pause = errorPause(v.last.attempt.Number)
+	}
+}
+
+var errLongRun = errors.New("the run takes so long that later periods are skipped")

@@ -1,0 +1,95 @@
+package distlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/attempt"
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/jobrecord"
+)
+
+// maxKeep is a limit that all servers allow.
+const maxKeep = 100 * 365 * 24 * time.Hour
+
+func setMark(ctx context.Context, lock *Lock, keep time.Duration) error {
+	_, err := mark(ctx, lock, func(m driver.Marker, ctx context.Context) (bool, error) { return true, m.Mark(ctx, keep) })
+	return err
+}
+
+var errNoList = fmt.Errorf("%w: the driver cannot list marks, so it cannot read the record of a job", ErrUnsupported)
+
+// markMetadata returns the metadata of each copy of lock's mark.
+func markMetadata(ctx context.Context, lock *Lock) ([]string, error) {
+	return mark(ctx, lock, func(m driver.Marker, ctx context.Context) ([]string, error) {
+		if r, ok := m.(jobrecord.Reader); ok {
+			return r.MarkMetadata(ctx)
+		}
+		lister, ok := lock.h.c.d.(driver.Lister)
+		if !ok {
+			return nil, &driver.PermanentError{Err: errNoList}
+		}
+		for next := lister.Marks(lock.Name()); ; {
+			page, more, err := next(ctx)
+			for _, found := range page {
+				if found.Name == lock.Name() {
+					return []string{found.Metadata}, err
+				}
+			}
+			if !more || err != nil {
+				return nil, err
+			}
+		}
+	})
+}
+
+// mark calls f, a method of lock's driver.Marker. It retries after network errors until ctx
+// ends or the lock is lost, but not longer than a TTL.
+func mark[T bool | []string](ctx context.Context, lock *Lock, f func(driver.Marker, context.Context) (T, error)) (none T, err error) {
+	if lock.isZero() {
+		return none, &Error{Op: "once", Err: ErrNotHeld}
+	}
+	h, c := lock.h, lock.h.c
+	m, ok := h.attempt.Marker()
+	if !ok {
+		return none, h.wrap("once", ErrUnsupported)
+	}
+	held := lock.Context(ctx)
+	requests := c.tasks.Request(held, time.Now().Add(h.attempt.TTL()))
+	defer requests.Cancel()
+	var grace loginGrace
+	var reason error                             // the last error that says more than a timeout
+	for fails := 0; held.Err() == nil; fails++ { // the driver needs the lock
+		once := requests.Until(time.Now().Add(attempt.Timeout(h.attempt.TTL())))
+		var reply T
+		_, err = c.tasks.Call(once, func(ctx context.Context) (err error) {
+			reply, err = f(m, ctx)
+			return err
+		})
+		once.Cancel()
+		if err == nil {
+			return reply, nil
+		}
+		if !isContextError(err) {
+			reason = err
+		}
+		if errors.Is(err, ErrNotHeld) {
+			h.revoke(err)
+		}
+		if grace.final(&c.check, h.attempt.TTL(), err) || !task.Sleep(requests, c.tasks.Backoff(fails)) {
+			break
+		}
+	}
+	switch {
+	case lock.Err() != nil:
+		return none, lock.Err()
+	case held.Err() != nil:
+		return none, h.wrap("once", newWaitError(contextError(held), reason))
+	case reason != nil && isContextError(err):
+		err = fmt.Errorf("%w; previous error: %w", err, reason)
+	}
+	return none, h.wrap("once", classify(err))
+}
