@@ -55,13 +55,13 @@ groups:
           summary: "Calls wait in the group {{ $labels.distlock_group }}, and none has got a lock for ten minutes."
           description: "Ask Inspect who has the lock. If that holder does not work any more, take the lock away with ForceUnlock."
 
-      # Copy this rule for each job, with its group and a time that is longer than its period plus one run.
-      # The range must be longer than that time.
+      # Copy this rule for each job of Repeat, with its name and a time that is longer than its period plus one run.
+      # The range must be longer than that time. For Once, use distlock_job_last_done_seconds and distlock_group.
       #
       # - alert: DistlockJobNotDone
-      #   expr: time() - max by (distlock_group) (max_over_time(distlock_job_last_done_seconds{distlock_group="invoices"}[7d])) > 26 * 3600
+      #   expr: time() - max by (distlock_job) (max_over_time(distlock_job_last_success_seconds{distlock_job="invoices"}[7d])) > 26 * 3600
       #   labels:
       #     severity: warning
       #   annotations:
-      #     summary: "The job {{ $labels.distlock_group }} has not been done for 26 hours."
-      #     description: "Check that a replica is running, and look in the logs for a run that fails or hangs."
+      #     summary: "The job {{ $labels.distlock_job }} has not been done for 26 hours."
+      #     description: "Check that a replica is running, and ask distlock inspect for the present attempt and the last failure."

@@ -137,6 +137,7 @@ func checkQueries(t *testing.T, queries []string) {
 		time.AfterFunc(time.Second, func() { _ = lock.Unlock() })
 		_ = e.lock(e.Context(), e.client, "job").Unlock()
 		_, _ = distlock.Once(e.Context(), e.client, "job", time.Hour, func(context.Context, *distlock.Lock) error { return nil })
+		e.repeat(e.client, succeed)()
 		metrics := e.labels()
 		for _, query := range queries {
 			query = quoted.ReplaceAllString(query, "")

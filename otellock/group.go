@@ -2,6 +2,7 @@ package otellock
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync"
 
@@ -81,4 +82,22 @@ func (o *observer) startCounters(ctx context.Context, backend string, g *group) 
 	for _, t := range []string{lockFailed, lockDelayed, renewalFailed, releaseDelayed, jobFailed, warning} {
 		o.errors.Add(ctx, 0, metric.WithAttributes(backendKey.String(backend), errorKey.String(t)))
 	}
+}
+
+// jobs are the names of the jobs that have a series. Further jobs get none: in a shared series, one job's success would
+// hide the failures of the others.
+type jobs struct {
+	mu    sync.Mutex
+	names []string
+}
+
+const maxJobs = 100
+
+func (j *jobs) admit(name string) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if len(j.names) < maxJobs && !slices.Contains(j.names, name) {
+		j.names = append(j.names, name)
+	}
+	return slices.Contains(j.names, name)
 }

@@ -4,15 +4,16 @@
 //
 // # Metrics
 //
-//	distlock.wait.duration  histogram, s  time from the call of Lock or TryLock to its return
-//	distlock.wait.active                  calls of Lock that are waiting now
-//	distlock.hold.duration  histogram, s  time that locks were held
-//	distlock.hold.active                  locks that are held now
-//	distlock.losses         counter       lost locks
-//	distlock.overruns       counter       reports of work that goes on although its lock is lost
-//	distlock.errors         counter       failures, most of them of the server
-//	distlock.job.last_done  gauge, s      Unix time at which a job of Once or Repeat was last known to be done
-//	distlock.job.skipped    counter       periods of Repeat that were skipped
+//	distlock.wait.duration     histogram, s  time from the call of Lock or TryLock to its return
+//	distlock.wait.active                     calls of Lock that are waiting now
+//	distlock.hold.duration     histogram, s  time that locks were held
+//	distlock.hold.active                     locks that are held now
+//	distlock.losses            counter       lost locks
+//	distlock.overruns          counter       reports of work that goes on although its lock is lost
+//	distlock.errors            counter       failures, most of them of the server
+//	distlock.job.last_done     gauge, s      Unix time at which a job of Once or Repeat was last known to be done
+//	distlock.job.last_success  gauge, s      Unix time at which a job of Repeat has last succeeded in any replica
+//	distlock.job.skipped       counter       periods of Repeat that were skipped or given up
 //
 // All have the attribute distlock.backend, such as "redis", and all but distlock.errors have
 // distlock.group; see [Options]. The other attributes are:
@@ -27,6 +28,9 @@
 //
 // distlock.overruns grows by one for each lost lock every 5 s while the work goes on; see
 // [distlock.EventOverrun]. It does not see work under a plain Lock or TryLock.
+//
+// distlock.job.last_success has the job's name in the attribute distlock.job, and covers the first 100 jobs. Each replica
+// reads it from the server, so it survives restarts. Until the first success, it is the time of the job's first start.
 //
 // With Repeat, only the replica that has run a period sets distlock.job.last_done. Likewise, only the replica
 // that goes on after a gap counts it in distlock.job.skipped. If it was running before the gap, it counts
@@ -77,6 +81,7 @@ const scope = "example.com/distlock/otellock"
 const (
 	backendKey = attribute.Key("distlock.backend")
 	groupKey   = attribute.Key("distlock.group")
+	jobKey     = attribute.Key("distlock.job")
 	outcomeKey = attribute.Key("distlock.outcome")
 	errorKey   = attribute.Key("error.type")
 )
@@ -134,7 +139,9 @@ type observer struct {
 	errors       metric.Int64Counter
 	skipped      metric.Int64Counter
 	lastDone     metric.Float64Gauge
+	lastSuccess  metric.Float64Gauge
 	groups       groups
+	jobs         jobs
 }
 
 func newObserver(opts *Options) *observer {
@@ -173,6 +180,8 @@ func newObserver(opts *Options) *observer {
 			metric.WithDescription("Failures, most of them of the server."))),
 		lastDone: usable(m.Float64Gauge("distlock.job.last_done", metric.WithUnit("s"),
 			metric.WithDescription("Unix time at which a job of Once or Repeat was last known to be done."))),
+		lastSuccess: usable(m.Float64Gauge("distlock.job.last_success", metric.WithUnit("s"),
+			metric.WithDescription("Unix time at which a job of Repeat has last succeeded in any replica, or else has first started."))),
 		groups: groups{of: o.Group, known: map[groupID]*group{}},
 	}
 }
@@ -200,6 +209,9 @@ func (o *observer) observe(ctx context.Context, ev distlock.Event) {
 		if ev.Err != nil {
 			o.countError(ctx, ev, jobFailed)
 		}
+		if ev.Level() >= slog.LevelError { // the server refuses the marks of Repeat
+			o.countError(ctx, ev, lockFailed)
+		}
 		return
 	}
 	g := o.group(ctx, ev)
@@ -226,6 +238,11 @@ func (o *observer) observe(ctx context.Context, ev distlock.Event) {
 		o.span(ctx, "distlock.wait", ev, ev.Waited, outcome, errorType)
 	case distlock.EventDone:
 		o.lastDone.Record(ctx, float64(ev.At.UnixMilli())/1000, g.record...)
+	case distlock.EventLastSuccess:
+		if o.jobs.admit(ev.Name) {
+			o.lastSuccess.Record(ctx, float64(ev.At.UnixMilli())/1000,
+				metric.WithAttributes(backendKey.String(ev.Backend), groupKey.String(g.name), jobKey.String(ev.Name)))
+		}
 	case distlock.EventSkipped:
 		o.skipped.Add(ctx, 1, g.add...)
 	case distlock.EventOverrun:

@@ -68,7 +68,29 @@ func TestSkippedPeriodsAreNotDone(t *testing.T) {
 	})
 }
 
-// A mark does not say whether its period was done or skipped, so a replica that finds one reports neither.
+func TestLastSuccessComesFromTheServer(t *testing.T) {
+	const lastSuccess = "distlock.job.last_success backend=memory group=invoices job=invoices"
+	fail := func() error { return errors.New("disk full") }
+	bubble(t, nil, func(e *env) {
+		start := time.Now()
+		e.repeat(e.rival, fail)()
+		time.Sleep(2 * time.Second)
+		e.repeat(e.client, fail)()
+		e.expectValue(lastSuccess, gaugeTime(start)) // so the alert also fires for a job that never succeeds
+
+		time.Sleep(time.Second)
+		e.repeat(e.rival, succeed)()
+		time.Sleep(2 * time.Second)
+		e.repeat(e.client, fail)()
+		e.expectValue(lastSuccess, gaugeTime(start.Add(3*time.Second)))
+
+		time.Sleep(time.Second)
+		e.repeat(e.client, succeed)()
+		e.expectValue(lastSuccess, gaugeTime(time.Now()))
+	})
+}
+
+// A period counts once, in the replica that has run or skipped it.
 func TestReplicaThatFindsAMarkReportsNothing(t *testing.T) {
 	bubble(t, nil, func(e *env) {
 		stop := e.repeat(e.rival, succeed)

@@ -73,3 +73,17 @@ func keepsTrying(t *testing.T, ttl time.Duration, failure error, errorType strin
 		t.Errorf("%s calls still count as waiting", n)
 	}
 }
+
+func TestAlertFiresWhileMarksAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, store := &env{T: t, reader: metric.NewManualReader()}, memserver.NewStore()
+		c, err := memserver.New(store, nil, otellock.Observe(&otellock.Options{MeterProvider: metric.NewMeterProvider(metric.WithReader(e.reader))}))
+		expect.NoError(t, err)
+		defer c.Close()
+		store.Inject(memserver.Fault{Op: memserver.Marked, Kind: memserver.FailBefore, Times: 20, Err: &driver.PermanentError{Err: errOutage}})
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		expect.NoError(t, distlock.Repeat(ctx, c, "job", distlock.Every(time.Hour), func(context.Context, *distlock.Lock, time.Time) error { return nil }))
+		e.expectValue("distlock.errors backend=memory error.type=lock_failed", "20")
+	})
+}

@@ -12,6 +12,8 @@ const forgetHelp = `usage: distlock forget [flags] name
 distlock forget removes the mark that says that a job is done. The next distlock run -once with
 this name, or the next call of Once, runs the job again. distlock list -marks shows the names.
 
+For a periodic job of Repeat, forget name/.repeat resets the count of attempts, and ends their pause.
+
 -json prints name and removed.
 `
 

@@ -4,22 +4,27 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/jobrecord"
 )
 
 const inspectHelp = `usage: distlock inspect [flags] name
 
 distlock inspect shows who holds a lock, since when, with which token, and how many clients wait.
 For a shared lock, it shows the limit and all holders. If the name is a job that is marked as done,
-it shows who did it and when the mark expires. It warns if no client has ever used the URL's prefix.
-On PostgreSQL, it warns only if no client has used the database and schema.
+it shows who did it and when the mark expires. For a periodic job of Repeat, it shows the last
+success, the present attempt and the last failure. It warns if no client has ever used the URL's
+prefix. On PostgreSQL, it warns only if no client has used the database and schema.
 
 -json prints name, held, holder, since, token and waiters. A shared lock also has sharers (the
 number of holders), limit if it has one, and others (holder, since and token of each further holder).
 A job that is done has mark, with the fields of list -marks. An unused prefix adds unused_prefix.
+A periodic job has job, with last_success, attempt, last_failure and next_period.
 Tokens are strings, and times are in the format of RFC 3339. Unknown values are left out.
 `
 
@@ -34,13 +39,15 @@ func runInspect(ctx context.Context, env env, args []string) error {
 	}
 	defer closeSoon(client)
 	found := a.find(ctx, holders[0])
+	job := a.findJob(ctx, holders[0])
 	if a.json {
 		out := struct {
 			lockJSON
 			Others []holderJSON `json:"others,omitzero"`
 			Mark   markJSON     `json:"mark,omitzero"`
+			Job    jobJSON      `json:"job,omitzero"`
 			Unused bool         `json:"unused_prefix,omitzero"`
-		}{lockJSON: lockToJSON(a.name, holders[0]), Unused: !found.Used}
+		}{lockJSON: lockToJSON(a.name, holders[0]), Job: job, Unused: !found.Used}
 		if found.Mark != nil {
 			out.Mark = markToJSON(distlock.Mark(*found.Mark))
 		}
@@ -55,10 +62,20 @@ func runInspect(ctx context.Context, env env, args []string) error {
 			_, err = fmt.Fprintf(env.stdout, "\n%s", describeHolder(h))
 		}
 	}
-	if m := found.Mark; m != nil && err == nil {
-		_, err = fmt.Fprintf(env.stdout, "done by  %s\nexpires  %s; until then, the job does not run again\n", cell(m.Metadata), relative(m.Expires, time.Now()))
+	if err == nil {
+		_, err = io.WriteString(env.stdout, describeMark(found.Mark)+job.describe())
 	}
 	return err
+}
+
+func describeMark(m *driver.Mark) string {
+	switch {
+	case m == nil, strings.HasSuffix(m.Name, jobrecord.Suffix):
+		return ""
+	case m.Metadata == jobrecord.NotRun:
+		return fmt.Sprintf("done by  nobody: the period was skipped or given up\nexpires  %s\n", relative(m.Expires, time.Now()))
+	}
+	return fmt.Sprintf("done by  %s\nexpires  %s; until then, the job does not run again\n", cell(m.Metadata), relative(m.Expires, time.Now()))
 }
 
 // find reads the mark of the lock that info describes, and warns if no client has used the prefix. A failure is
@@ -108,7 +125,7 @@ func describe(w io.Writer, name string, info distlock.Info) (err error) {
 func describeHolder(info distlock.Info) string {
 	since := "unknown"
 	if t := info.Requested; !t.IsZero() {
-		since = t.Local().Format(time.DateTime+" MST") + ", " + relative(t, time.Now())
+		since = moment(t)
 	}
 	return fmt.Sprintf("holder   %s\nsince    %s\ntoken    %v\n", cell(info.Metadata), since, info.Token)
 }

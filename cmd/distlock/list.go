@@ -15,6 +15,7 @@ import (
 	"unique"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/jobrecord"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -59,6 +60,9 @@ func runList(ctx context.Context, env env, args []string) error {
 			json:   markToJSON,
 			titles: []string{"NAME", "EXPIRES", "DONE BY"},
 			row: func(m distlock.Mark) []string {
+				if strings.HasSuffix(m.Name, jobrecord.Suffix) {
+					m.Metadata = "(the record of a periodic job; see distlock inspect)"
+				}
 				return []string{cell(m.Name), relative(m.Expires, now), cell(m.Metadata)}
 			},
 			none: "no job" + under + " is marked as done" + where,

@@ -59,7 +59,7 @@ func (a *operatorArgs) parse(env env, args []string) error {
 	if slices.Contains(args[:len(args)-len(rest)], "--") {
 		return nil
 	}
-	if withoutPassword(a.name) != a.name {
+	if serverurl.WithoutPasswords(a.name) != a.name {
 		return usageError("%w, or put -- before the name", errPasswordInName)
 	}
 	if name, err := strconv.Unquote(a.name); err == nil && name != "" && cell(name) == a.name { // copied from a list

@@ -107,6 +107,44 @@ func TestFreeStuckLockAndRunJobAgain(t *testing.T) {
 	})
 }
 
+// twoPeriods is a schedule whose second period has begun at this time.
+type twoPeriods time.Time
+
+func (s twoPeriods) Next(t time.Time) time.Time {
+	for _, due := range []time.Time{time.Time(s).Add(-time.Hour), time.Time(s)} {
+		if due.After(t) {
+			return due
+		}
+	}
+	return time.Time{}
+}
+
+func TestInspectPeriodicJob(t *testing.T) {
+	t.Parallel()
+	together(t, serverURLs(t), schemeOf, func(t *testing.T, url string) {
+		server := ownURL(t, url)
+		c, do := dial(t, server), operator(t, server)
+		_, err := distlock.Once(t.Context(), c, "job/2020-12-17T02:00:00Z", time.Hour,
+			func(context.Context, *distlock.Lock) error { return nil }, distlock.WithMetadata("an old release"))
+		err = errors.Join(err, distlock.Repeat(t.Context(), c, "job", twoPeriods(time.Date(2020, 12, 17, 3, 0, 0, 0, time.UTC)),
+			func(context.Context, *distlock.Lock, time.Time) error {
+				do(exitOK, "attempt 1     running", "inspect", "job")
+				return errors.New("\x1b[2J postgres://app:secret@db")
+			}, distlock.WithMetadata("web-7"), distlock.WithMaxAttempts(1)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		do(exitOK, "period 2020-12-17T02:00:00Z, by an old release\nlast failure", "inspect", "job")
+		job := decode[struct{ Job jobJSON }](t, do(exitOK, "", "inspect", "-json", "job")).Job
+		if !strings.HasSuffix(job.Failure.Error, "WithMaxAttempts; the last error was: \x1b[2J postgres://...@db") || job.Failure.By != "web-7" || job.Attempt.Number != 0 {
+			t.Errorf("inspect -json: %+v", job)
+		}
+		do(exitOK, "skipped or given up", "inspect", "job/2020-12-17T03:00:00Z")
+		do(exitOK, "last failure", "inspect", "job/.repeat")
+		do(exitOK, "the record of a periodic job", "list", "-marks")
+	})
+}
+
 func TestUnlockAsks(t *testing.T) {
 	t.Parallel()
 	server := ownURL(t, redisURL(t))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // maxLimit is the largest argument of distlock.WithLimit.
@@ -93,7 +94,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		return nil, err
 	}
 
-	if withoutPassword(a.name) != a.name { // no error, since a job may be named after a URL
+	if serverurl.WithoutPasswords(a.name) != a.name { // no error, since a job may be named after a URL
 		env.warn("run", errPasswordInName)
 	}
 

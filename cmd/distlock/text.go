@@ -76,12 +76,6 @@ func writeJSON[T any](w io.Writer, v T) error {
 	return err
 }
 
-// withoutPassword leaves out what may be the password of a URL in text.
-func withoutPassword(text string) string {
-	text = regexp.MustCompile(`://[^\s"/@:]*:\S*@`).ReplaceAllString(text, "://...@")
-	return regexp.MustCompile(`(?i)(password=)[^\s"]*`).ReplaceAllString(text, "$1...")
-}
-
 // shorten prepares a misplaced argument for an error. It leaves out passwords, and the middle of a
 // long text.
 func shorten(text string) string {
@@ -100,6 +94,11 @@ func count(n int, noun string) string {
 		noun += "s"
 	}
 	return fmt.Sprint(n, " ", noun)
+}
+
+// moment returns t in the local zone, and its distance from now.
+func moment(t time.Time) string {
+	return t.Local().Format(time.DateTime+" MST") + ", " + relative(t, time.Now())
 }
 
 // relative returns the distance of t from now, in two units at most, as in "3m12s ago" or "in 1d23h".
