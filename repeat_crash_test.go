@@ -89,7 +89,6 @@ func TestRepeatWithCrashes(t *testing.T) {
 	if *crashTime == 0 {
 		t.Skip("use make crashes")
 	}
-	t.Parallel()
 	bed, err := testbed.Open(t.Context(), testbed.Config{})
 	expect.NoError(t, err)
 	t.Cleanup(func() { expect.NoError(t, bed.Close()) })

@@ -1,9 +1,12 @@
 //go:build deployments
 
-package distlock_test
+// Package deadlyjob tests Repeat with a job that ends its process. As a test of the root package, it would put pgx into
+// the go.sum of every user.
+package deadlyjob
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -18,7 +21,17 @@ import (
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/expect"
 	_ "example.com/distlock/pgbackend"
+	_ "example.com/distlock/redisbackend"
 )
+
+var crashTime = flag.Duration("crashes", 0, "how long the replicas run")
+
+// nightly is a schedule with this time of day.
+type nightly time.Duration
+
+func (s nightly) Next(t time.Time) time.Time {
+	return distlock.Every(24 * time.Hour).Next(t.Add(-time.Duration(s))).Add(time.Duration(s))
+}
 
 const deadlyArg, lastWords = "deadly", "the job ends its process"
 
@@ -35,13 +48,13 @@ func runDeadlyJob(url, death, first string) error {
 	if err != nil {
 		return err
 	}
-	client, err := distlock.Open(bg, url)
+	ctx := context.Background()
+	client, err := distlock.Open(ctx, url)
 	if err != nil {
 		return err
 	}
-	offset := due.Sub(due.Truncate(24 * time.Hour))
-	nightly := scheduleFunc(func(t time.Time) time.Time { return distlock.Every(24 * time.Hour).Next(t.Add(-offset)).Add(offset) })
-	return distlock.Repeat(bg, client, death, nightly, func(context.Context, *distlock.Lock, time.Time) error {
+	schedule := nightly(due.Sub(due.Truncate(24 * time.Hour)))
+	return distlock.Repeat(ctx, client, death, schedule, func(context.Context, *distlock.Lock, time.Time) error {
 		fmt.Println(lastWords)
 		if self, err := os.FindProcess(os.Getpid()); death == "kill" && err == nil {
 			_ = self.Kill()
@@ -56,13 +69,12 @@ func TestRepeatWithADeadlyJob(t *testing.T) {
 	if *crashTime < 2*time.Minute {
 		t.Skip("use make crashes, for at least two minutes")
 	}
-	t.Parallel()
 	bed, err := testbed.Open(t.Context(), testbed.Config{})
 	expect.NoError(t, err)
 	t.Cleanup(func() { expect.NoError(t, bed.Close()) })
-	redis, err := bed.RedisNodes(bg, 1)
+	redis, err := bed.RedisNodes(t.Context(), 1)
 	expect.NoError(t, err)
-	postgres, err := bed.Postgres(bg)
+	postgres, err := bed.Postgres(t.Context())
 	expect.NoError(t, err)
 	for backend, url := range map[string]string{
 		"redis":    "redis://" + testbed.Addrs(redis)[0] + "?ttl=3s",
