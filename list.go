@@ -30,7 +30,8 @@ func (c *Client) Locks(ctx context.Context, prefix string) iter.Seq2[Entry, erro
 	return paged(ctx, c, prefix, driver.Lister.Locks, func(e driver.Entry) Entry { return Entry{e.Name, infoOf(e.Info)} })
 }
 
-// Marks lists the marks of [Once] whose names begin with prefix, as [Client.Locks] lists locks.
+// Marks lists the marks of [Once] whose names begin with prefix, as [Client.Locks] lists locks. It includes those
+// of [Repeat]: one for each period, and the job's record, whose name ends in "/.repeat".
 func (c *Client) Marks(ctx context.Context, prefix string) iter.Seq2[Mark, error] {
 	return paged(ctx, c, prefix, driver.Lister.Marks, func(m driver.Mark) Mark { return Mark(m) })
 }

@@ -10,6 +10,8 @@ import (
 //
 // A list has each name at most once, in any order. It need not be a snapshot, but it must contain
 // everything that exists from its first page to its last. It skips data that distlock did not write.
+//
+// distlock.Repeat sets one mark again and again, and lists it by its whole name to read the latest metadata.
 type Lister interface {
 	Driver
 
