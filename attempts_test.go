@@ -255,7 +255,7 @@ func (d plainMarks) NewLock(r driver.Request) driver.Lock {
 
 func TestRepeatOnOtherDrivers(t *testing.T) {
 	for _, test := range []struct {
-		lists           bool
+		lists, refused  bool
 		limit           []distlock.LockOption
 		calls, warnings int
 		err             error
@@ -263,12 +263,16 @@ func TestRepeatOnOtherDrivers(t *testing.T) {
 		{lists: true, limit: []distlock.LockOption{distlock.WithMaxAttempts(2)}, calls: 2, warnings: 1},
 		{limit: []distlock.LockOption{distlock.WithMaxAttempts(2)}, err: distlock.ErrUnsupported},
 		{calls: 6, warnings: 1},
+		{lists: true, refused: true, calls: 6, warnings: 1},
 	} {
 		bubble(t, kind{}, func(e *env) {
 			d, err := memserver.NewDriver(e.s, &memserver.Options{Polling: true})
 			e.is(err, nil)
 			if d = (plainMarks{d.(driver.Lister)}); !test.lists {
 				d = struct{ driver.Driver }{d}
+			}
+			if test.refused {
+				e.inject(memserver.Fault{Op: memserver.List, Kind: memserver.FailBefore, Times: -1, Err: &driver.PermanentError{Err: errors.New("no permission")}})
 			}
 			var seen events
 			l, err := distlock.New(d, distlock.WithObserver(seen.observe))

@@ -34,6 +34,9 @@ func markMetadata(ctx context.Context, lock *Lock) ([]string, error) {
 		}
 		for next := lister.Marks(lock.Name()); ; {
 			page, more, err := next(ctx)
+			if task.IsPermanent(err) && !task.IsLogin(err) && !lock.h.c.mayRecover(err) { // a list may need its own permission
+				return nil, fmt.Errorf("%w: %w", errNoList, err)
+			}
 			for _, found := range page {
 				if found.Name == lock.Name() {
 					return []string{found.Metadata}, err

@@ -52,7 +52,7 @@ func Repeat(ctx context.Context, l Locker, name string, s Schedule, fn func(ctx 
 const (
 	// maxNap limits a sleep. Timers notice neither a suspend nor a change of the wall clock.
 	maxNap = 10 * time.Second
-	// maxAbsence limits the time between visits. So soon after a deploy, the record has the schedule that has remained.
+	// maxAbsence limits the time between visits, so that the record soon has the schedule that remains after a deploy.
 	maxAbsence = 5 * time.Minute
 )
 

@@ -52,8 +52,11 @@ type recoverer interface {
 
 // willRetry reports whether err is permanent, and standBy will call Lock again all the same.
 func (a *acquisition) willRetry(err error) bool {
-	return a.cfg.standbyCall != nil && task.IsPermanent(err) && a.c.check.passed.Load() &&
-		slices.ContainsFunc(a.c.recoverers, func(r recoverer) bool { return r.MayRecover(err) })
+	return a.cfg.standbyCall != nil && task.IsPermanent(err) && a.c.check.passed.Load() && a.c.mayRecover(err)
+}
+
+func (c *Client) mayRecover(err error) bool {
+	return slices.ContainsFunc(c.recoverers, func(r recoverer) bool { return r.MayRecover(err) })
 }
 
 // askForRetry tells standBy to call again, and returns the error of this call.
