@@ -53,13 +53,30 @@ func checkSchedule(s Schedule, now time.Time) error {
 
 // nextPeriod returns the first time of s after t. ok is false if there is none. Where the clocks are set back,
 // robfig/cron can return a time before t. That must not end the job, so nextPeriod then asks from a later time.
+// It bisects to find the earliest one that works. Otherwise it would skip a time for some t and not for others.
 func nextPeriod(s Schedule, t time.Time) (next time.Time, ok bool) {
-	for ahead := time.Duration(0); ahead < 24*time.Hour; ahead = 2*ahead + 1 {
-		if next = s.Next(t.Add(ahead)).UTC(); next.IsZero() || next.After(t) {
-			return next, !next.IsZero()
+	ask := func(ahead time.Duration) bool {
+		answer := s.Next(t.Add(ahead)).UTC()
+		works := answer.IsZero() || answer.After(t)
+		if works {
+			next = answer
+		}
+		return works
+	}
+	var early, late time.Duration
+	for ; !ask(late); early, late = late, 2*late+1 {
+		if late > 24*time.Hour {
+			return time.Time{}, false
 		}
 	}
-	return time.Time{}, false
+	for late-early > 1 {
+		if middle := (early + late) / 2; ask(middle) {
+			late = middle
+		} else {
+			early = middle
+		}
+	}
+	return next, !next.IsZero()
 }
 
 // latestPeriods returns the times of s after the time since and until now, in order, but only the last

@@ -61,7 +61,8 @@ func TestDaylightSavingTime(t *testing.T) {
 		{"a repeated time runs twice", "CRON_TZ=Europe/Berlin 30 2 * * *", autumn, 5, []string{"Oct 31 00:30", "Oct 31 01:30"}},
 		{"another time runs once in spring", "CRON_TZ=Europe/Berlin 30 4 * * *", spring, 5, []string{"Mar 28 02:30"}},
 		{"another time runs once in autumn", "CRON_TZ=Europe/Berlin 30 4 * * *", autumn, 5, []string{"Oct 31 03:30"}},
-		{"the job goes on where Next goes back", "CRON_TZ=Pacific/Chatham 0 3 * * *", chatham, 26, []string{"Apr 4 14:15"}},
+		{"the job goes on where Next goes back", "CRON_TZ=Pacific/Chatham 0 3 * * *", chatham, 26, []string{"Apr 3 14:15", "Apr 4 14:15"}},
+		{"the same for a replica that starts later", "CRON_TZ=Pacific/Chatham 0 3 * * *", chatham.Add(899 * time.Second), 1, []string{"Apr 3 14:15"}},
 		{"the default zone is UTC", "30 2 * * *", spring, 5, []string{"Mar 28 02:30"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
