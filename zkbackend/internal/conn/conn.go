@@ -27,6 +27,7 @@ type Conn struct {
 	ttl     time.Duration // the session timeout
 	proof   proof         // guarded by session.mu
 	down    chan struct{} // closed when the connection has ended
+	paused  chan struct{} // receives a value when the zk.Conn then waits to connect again
 
 	mu         sync.Mutex
 	unanswered int         // number of requests without a reply
@@ -35,7 +36,7 @@ type Conn struct {
 
 // newConn hands g's network connection to a new zk.Conn, or closes it if that fails.
 func newConn(s *Session, g greeting) (*Conn, error) {
-	c := &Conn{greeting: g, session: s, ttl: s.ttl, proof: newProof(g.sent, s.ttl), down: make(chan struct{})}
+	c := &Conn{greeting: g, session: s, ttl: s.ttl, proof: newProof(g.sent, s.ttl), down: make(chan struct{}), paused: make(chan struct{}, 1)}
 	c.timeout = time.AfterFunc(math.MaxInt64, func() {
 		s.ensemble.timeouts.Add(1)
 		c.Close()
@@ -55,6 +56,7 @@ func newConn(s *Session, g greeting) (*Conn, error) {
 	s.ensemble.Go(func() {
 		<-c.down
 		c.Batcher.Close()
+		<-c.paused // if the zk.Conn stopped before that, Close would wait a second for a reply
 		c.zk.Close()
 		for range events { // the zk.Conn closes events when it has ended
 		}
@@ -70,6 +72,11 @@ func (c *Conn) event(ev zk.Event) {
 		c.session.handler.NodeDeleted(ev.Path)
 	case ev.Type == zk.EventNodeDataChanged, ev.Type == zk.EventNodeChildrenChanged:
 		c.session.handler.NodeChanged(ev.Path)
+	case ev.Type == zk.EventSession && ev.State == zk.StateConnecting && c.Err() != nil:
+		select {
+		case c.paused <- struct{}{}:
+		default:
+		}
 	case ev.Type != zk.EventSession || ev.State != zk.StateDisconnected:
 	case c.Err() == nil:
 		close(c.down)
