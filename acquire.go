@@ -249,6 +249,7 @@ func (a *acquisition) checkServer() error {
 			return a.failed(err)
 		default:
 			a.waitsForServer(err)
+			a.reportOutage(err)
 			task.Sleep(a.wait, a.c.tasks.Backoff(a.failures-1))
 			if a.awaitBreaker(); a.wait.Err() != nil {
 				return errGaveUp

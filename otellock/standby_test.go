@@ -38,13 +38,17 @@ func TestAlertFiresWhileLeadKeepsTrying(t *testing.T) {
 	} {
 		for _, ttl := range []time.Duration{time.Second, time.Hour} {
 			t.Run(fmt.Sprint(failure, " ", ttl), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { keepsTrying(t, ttl, failure, errorType) })
+				synctest.Test(t, func(t *testing.T) { keepsTrying(t, ttl, failure, errorType, true) })
 			})
 		}
 	}
 }
 
-func keepsTrying(t *testing.T, ttl time.Duration, failure error, errorType string) {
+func TestAlertFiresIfLeadStartsInAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { keepsTrying(t, time.Minute, errOutage, "lock_delayed", false) })
+}
+
+func keepsTrying(t *testing.T, ttl time.Duration, failure error, errorType string, hasWorked bool) {
 	e, store := &env{T: t, reader: metric.NewManualReader()}, memserver.NewStore()
 	d, err := memserver.NewDriver(store, nil)
 	expect.NoError(t, err)
@@ -54,7 +58,9 @@ func keepsTrying(t *testing.T, ttl time.Duration, failure error, errorType strin
 		otellock.Observe(&otellock.Options{MeterProvider: metric.NewMeterProvider(metric.WithReader(e.reader))}))
 	expect.NoError(t, err)
 	defer c.Close()
-	expect.NoError(t, c.Ping(t.Context()))
+	if hasWorked {
+		expect.NoError(t, c.Ping(t.Context()))
+	}
 	fault, done := store.Inject(memserver.Fault{Times: -1, Kind: memserver.FailBefore, Err: failure}), make(chan error, 1)
 	go func() {
 		done <- distlock.Lead(t.Context(), c, "leader", func(context.Context, *distlock.Lock) error { return nil })
