@@ -183,6 +183,9 @@ func (a *acquisition) contend() (*Lock, error) {
 	}
 	pace := a.c.subscriptions.Waiter(a.name)
 	defer pace.Leave()
+	if a.pollsRarely() {
+		pace.SlowDown(a.ttl)
+	}
 	var grace loginGrace
 	var leftovers []*cleanup.Cleanup
 	if a.try {
@@ -339,6 +342,9 @@ func (a *acquisition) request() (err error) {
 		request := driver.Request{Name: a.name, TTL: a.ttl, Metadata: a.cfg.metadata, Waits: !a.try}
 		if a.attempt, err = a.c.attempts.New(a.wait, request, a.cfg.limit, a.cfg.fixed); err != nil {
 			return err
+		}
+		if a.pollsRarely() {
+			a.attempt.AvoidQueue()
 		}
 	}
 	asked, err := a.attempt.Ask(a.wait)

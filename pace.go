@@ -9,8 +9,8 @@ import (
 	"example.com/distlock/internal/lib/core/throttle"
 )
 
-// This file keeps the calls of a Client from burdening a server in trouble. First requests pass the throttle, and
-// retries pass the breaker.
+// This file keeps the calls of a Client from burdening a server. First requests pass the throttle, retries pass the
+// breaker, and standbys poll rarely.
 
 // throttledRequest makes a request when the throttle allows it.
 func (a *acquisition) throttledRequest() error {
@@ -65,4 +65,10 @@ func (a *acquisition) awaitBreaker() {
 	for ; a.refusedAt.IsZero() && a.wait.Err() == nil && !a.c.retries.Allow(a.failures); a.failures++ {
 		task.Sleep(a.wait, a.c.tasks.Backoff(a.failures))
 	}
+}
+
+// pollsRarely reports whether the call stands by for Repeat or Lead, perhaps for months, at a server that neither wakes
+// waiters nor promises their order. It then takes no place in a queue, which would cost writes and hold up the others.
+func (a *acquisition) pollsRarely() bool {
+	return a.cfg.standbyCall != nil && !a.c.caps.Push && !a.c.caps.FIFO
 }

@@ -75,11 +75,13 @@ func capabilities() []Case {
 					}
 					e.unlock(lk)
 					overtaken := false
-					if again, err := holder.TryLock(e.ctx, name); err == nil {
-						// A call that has not returned is still waiting, so TryLock has
-						// overtaken it.
-						overtaken = slices.ContainsFunc(ps, func(p *pending) bool { return !isClosed(p.done) })
-						e.unlock(again)
+					for try := 0; try < 20 && !overtaken; try++ { // the gaps between holders may be short
+						if again, err := holder.TryLock(e.ctx, name); err == nil {
+							// A call that has not returned is still waiting, so TryLock has
+							// overtaken it.
+							overtaken = slices.ContainsFunc(ps, func(p *pending) bool { return !isClosed(p.done) })
+							e.unlock(again)
+						}
 					}
 					for _, p := range ps {
 						p.got()

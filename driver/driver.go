@@ -280,7 +280,8 @@ type Queuer interface {
 // A Poller is a Lock whose waiters keep their places in the server's queue by polling. It suits
 // servers that do not act when a lock expires, such as Redis. distlock.Client.Lock calls Poll
 // instead of Acquire. TryLock still calls Acquire. If the driver is a Notifier, it needs to
-// notify only the first waiter.
+// notify only the first waiter. Otherwise it can set a short HeldError.Remaining to make that waiter
+// poll sooner. Without Push and FIFO, distlock.Repeat and distlock.Lead call Acquire too.
 type Poller interface {
 	Lock
 

@@ -17,6 +17,7 @@ type backend struct {
 	loginHook bool // the program supplies the credentials of each connection
 
 	nextSweep atomic.Int64 // in seconds since 1970
+	waiters   atomic.Int64 // that have a place in a queue
 }
 
 var (
@@ -25,6 +26,7 @@ var (
 	_ driver.Lister       = (*backend)(nil)
 	_ driver.Warner       = (*backend)(nil)
 	_ driver.Marker       = (*lock)(nil)
+	_ driver.Poller       = (*lock)(nil)
 )
 
 func (b *backend) Capabilities() driver.Capabilities {
@@ -50,7 +52,10 @@ func (b *backend) Check(ctx context.Context) error {
 }
 
 func (b *backend) NewLock(r driver.Request) driver.Lock {
-	return &lock{b: b, name: []byte(r.Name), owner: r.Owner, ttl: r.TTL, metadata: []byte(r.Metadata), waits: r.Waits}
+	return &lock{
+		b: b, name: []byte(r.Name), owner: r.Owner, ttl: r.TTL, metadata: []byte(r.Metadata), waits: r.Waits,
+		pace: pace{waiters: &b.waiters},
+	}
 }
 
 func (b *backend) OnWarning(warn func(error)) { b.warn = warn }

@@ -23,25 +23,25 @@ type lock struct {
 	number      uint64 // set by Acquire
 	mayArrive   bool   // an Acquire has got no reply, so the server may still run it
 	mayBeErased bool   // a Release has deleted the row, or has got no reply
+	mayBeQueued bool   // a Poll has been refused, or has got no reply
+	pace        pace
 }
 
-// acquireSQL has three steps:
+// grantIf returns the WITH queries that acquire the lock if it is free and condition holds:
 //
-//   - rival looks for another holder. If there is one, the statement writes nothing.
+//   - rival looks for another holder. If there is one, they write nothing.
 //   - drawn takes the next number from the name's bucket, whose row stays locked until the commit. Otherwise a rival
 //     could acquire and release the lock with a larger number before this one is stored. A number is never below the
 //     clock, in units of 10 µs, so it also grows on a promoted standby that has missed the last grants.
 //   - granted writes the lock. Its WHERE decides: unlike rival, it sees what was committed meanwhile.
-//
-// A waiter asks again and again, so its refusals are not confirmed.
-var acquireSQL = `
-	WITH rival AS (
-		SELECT metadata, extract(epoch FROM expires - clock_timestamp())::float8 AS seconds
-		FROM public.distlock_locks
-		WHERE prefix = $1 AND name = $2 AND owner <> $3 AND expires > clock_timestamp()
+func grantIf(condition string) string {
+	return `holder AS (
+		SELECT owner, metadata, expires FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND expires > clock_timestamp()
+	), rival AS (
+		SELECT metadata, extract(epoch FROM expires - clock_timestamp())::float8 AS seconds FROM holder WHERE owner <> $3
 	), drawn AS (
 		INSERT INTO public.distlock_buckets AS b (bucket, number)
-		SELECT $4, extract(epoch FROM clock_timestamp()) * 100000 WHERE NOT EXISTS (SELECT FROM rival)
+		SELECT $4, extract(epoch FROM clock_timestamp()) * 100000 WHERE NOT EXISTS (SELECT FROM rival) AND ` + condition + `
 		ON CONFLICT (bucket) DO UPDATE SET number = greatest(b.number + 1, excluded.number)
 		WHERE $3 <> ALL (b.aborted)
 		RETURNING number
@@ -54,16 +54,27 @@ var acquireSQL = `
 			number = CASE l.owner WHEN excluded.owner THEN l.number ELSE excluded.number END
 		WHERE l.owner = excluded.owner OR l.expires <= clock_timestamp()
 		RETURNING number
-	), ` + confirmIf("NOT $7 AND EXISTS (SELECT FROM rival)") + `
+	)`
+}
+
+// acquireSQL does not confirm the refusal of a waiter, who asks again and again.
+var acquireSQL = "WITH " + grantIf("true") + ", " + confirmIf("NOT $7 AND EXISTS (SELECT FROM rival)") + `
 	SELECT coalesce(number, 0), metadata, coalesce(seconds, 0)
 	FROM (SELECT) one LEFT JOIN granted ON true LEFT JOIN rival ON true`
 
+// A verdict is the reply to a request for the lock.
+type verdict struct {
+	Number  uint64  // 0 if it is refused
+	Rival   []byte  // the holder's metadata
+	Seconds float64 // until the holder's lock expires
+}
+
+func (v verdict) refusal() *driver.HeldError {
+	return &driver.HeldError{Remaining: time.Duration(max(0, v.Seconds) * float64(time.Second)), Metadata: string(v.Rival)}
+}
+
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
-	reply, err := queryRow[struct {
-		Number  uint64
-		Rival   []byte // its metadata
-		Seconds float64
-	}](ctx, l.b.db, acquireSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl, l.waits)
+	reply, err := queryRow[verdict](ctx, l.b.db, acquireSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl, l.waits)
 	switch {
 	case err != nil:
 		l.mayArrive = l.mayArrive || mayHaveRun(err)
@@ -76,7 +87,7 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 			return 0, err
 		}
 	}
-	return 0, &driver.HeldError{Remaining: time.Duration(max(0, reply.Seconds) * float64(time.Second)), Metadata: string(reply.Rival)}
+	return 0, reply.refusal()
 }
 
 // renewSQL returns the owners that hold their locks, and those that it has renewed. It skips a row that another
@@ -163,6 +174,13 @@ var releaseSQL = `
 type yes struct{ Yes bool }
 
 func (l *lock) Release(ctx context.Context) error {
+	l.pace.stop()
+	if l.mayBeQueued {
+		if err := l.leaveQueue(ctx); err != nil || l.number == 0 && !l.mayArrive {
+			return err
+		}
+		l.mayBeQueued = false
+	}
 	if l.mayArrive {
 		if _, err := queryRow[yes](ctx, l.b.db, abortSQL, l.bucket(), l.owner); err != nil {
 			return err

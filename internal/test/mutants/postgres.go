@@ -29,7 +29,7 @@ var postgres = []mutant{
 		name: "postgres/refusal-writes",
 		bug:  "Each refused poll writes its bucket.",
 		pkg:  "./pgbackend", test: "TestRefusalWritesNothing",
-		edits: []edit{{file: "pgbackend/lock.go", old: ` WHERE NOT EXISTS (SELECT FROM rival)`, new: ``}},
+		edits: []edit{{file: "pgbackend/lock.go", old: `NOT EXISTS (SELECT FROM rival) AND `, new: ``}},
 	},
 	{
 		name: "postgres/unconfirmed-no",

@@ -104,6 +104,9 @@ func (src *Source) New(wait *task.Request, r driver.Request, limit int, fixed ti
 	return a, nil
 }
 
+// AvoidQueue makes a new attempt ask without joining the server's queue.
+func (a *Attempt) AvoidQueue() { a.next = (*Attempt).acquire }
+
 // Name returns the name of the lock.
 func (a *Attempt) Name() string { return a.name }
 

@@ -23,6 +23,8 @@ const (
 	// maxFastRetries is how often such a waiter retries a failed poll after a short pause.
 	// After that it polls once per notifiedPause, so that waiters do not overload slow servers.
 	maxFastRetries = 7
+	// maxFastPolls is how often a waiter polls at the usual pace before SlowDown applies. That takes about a second.
+	maxFastPolls = 12
 	// failurePause begins each of these later pauses, and no notification ends it. A failed request
 	// can cause a notification itself, when it gives back what it has got.
 	failurePause = notifiedPause / 10
@@ -182,11 +184,16 @@ type Waiter struct {
 	quiet    bool            // a full pause has passed without a notification, so the next poll is not urgent
 
 	refusals, failures int
+	slowPause          time.Duration // see SlowDown
 }
 
 // Waiter returns a Waiter for name. It listens to a subscription that exists already, so it misses no
 // release after its first request. But only a refusal prolongs the subscription.
 func (s *Set) Waiter(name string) Waiter { return Waiter{set: s, name: name, sub: s.find(name)} }
+
+// SlowDown lets a waiter without notifications, after its first few refusals, poll about as rarely as one with them.
+// A short ttl asks for quick takeovers, and gets shorter pauses.
+func (w *Waiter) SlowDown(ttl time.Duration) { w.slowPause = min(notifiedPause, ttl/10) }
 
 // Asking is called before each request. It drops a notification: the request will see that release.
 func (w *Waiter) Asking() {
@@ -213,6 +220,8 @@ func (w *Waiter) AfterRefusal(ctx context.Context, held error) {
 		pause = notifiedPause / 4 // by then Subscribe has usually returned
 	case sub.ready():
 		pause = notifiedPause + rand.N(notifiedPause/4)
+	case w.slowPause > 0 && w.refusals >= maxFastPolls:
+		pause = max(w.set.Tasks.Backoff(w.refusals), w.slowPause-rand.N(w.slowPause/8+1))
 	default:
 		pause = w.set.Tasks.Backoff(w.refusals)
 	}
