@@ -36,7 +36,8 @@ import (
 // [WithTTL] overrides the URL's ttl. [Register] adds schemes.
 //
 // Open also takes valkey in place of redis, Azure's connection strings, and the usual parameters of
-// other Redis clients, such as ssl=true. For other forms, the error says what to write. If a prefix
+// other Redis clients, such as ssl=true. It takes PostgreSQL's key=value strings too, as in
+// "host=db dbname=shop prefix=billing". For other forms, the error says what to write. If a prefix
 // looks like a slip, such as an empty one or one in quotes, it counts as written, and the Client logs
 // a warning.
 //

@@ -43,7 +43,7 @@ func (u *URL) fixFor(text string, waited time.Duration) string {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
 	}
 	switch {
-	case u.Scheme.Opaque: // its errors and its settings are unknown
+	case u.Scheme.Opaque && strings.Contains(text, ":\n"): // the driver has added commands, which must stay fit to copy
 		return ""
 	case says("certificate signed by unknown authority", "certificate is not trusted"):
 		if u.Param("ca_file") != "" {
@@ -57,15 +57,21 @@ func (u *URL) fixFor(text string, waited time.Duration) string {
 		return "use a host that the certificate names, or give that name as server_name in the URL"
 	case says("tls: certificate required", "tls: bad certificate") && u.Param("cert_file") == "":
 		return "give the client's certificate as cert_file and key_file in the URL"
-	case says("needs a password", "user name is empty") && u.User != "" && u.Password() == "":
+	case says("needs a password", "user name is empty") && !u.Scheme.Opaque && u.User != "" && u.Password() == "":
 		return "the URL has a user but no password; a password needs a colon before it, even without a user"
 	case says("WRONGPASS", "invalid password", "authentication failed"):
 		return u.passwordFix()
+	case u.Scheme.Opaque && says("connection refused", "dial unix"):
+		return "check the host and the port, and that the server runs and listens there"
+	case u.Scheme.Opaque && says("no such host", "server misbehaving"):
+		return "check the name of the host, and that this machine can resolve it"
+	case u.Scheme.Opaque && len(u.Hosts) == 0: // the driver may have no server
+		return ""
 	case u.Socket() && says("not a directory"):
 		return "after the path of a socket, give the database as in ?db=1"
 	case u.Socket(), says("connection refused", "no such host"):
 		return ""
-	case says("frame too large"):
+	case says("frame too large") && !u.Scheme.Opaque:
 		return "check the port, since this is no etcd server"
 	case says(" EOF", "connection reset by peer", "broken pipe", "closed the connection", "does not look like a TLS handshake"):
 		return u.portFix()
@@ -77,6 +83,9 @@ func (u *URL) fixFor(text string, waited time.Duration) string {
 
 // portFix is for a server that may speak another protocol.
 func (u *URL) portFix() string {
+	if u.Scheme.Opaque { // its setting for TLS is unknown
+		return "check the port, and whether the server uses TLS there"
+	}
 	on, off := "begin the URL with "+u.Scheme.secureName()+"://", "begin the URL with "+u.Scheme.Name+"://"
 	if matches(`[?&,]\s*ssl\s*=`, string(u.source.Text)) {
 		on, off = "set ssl=True", "set ssl=False"
@@ -101,6 +110,12 @@ func silent(text string) bool {
 // passwordFix names what may have changed a password on its way through the URL.
 func (u *URL) passwordFix() string {
 	switch text := string(u.source.Text); {
+	case u.keywords && matches(`password\s*=`, text):
+		return quotingFix
+	case u.Scheme.Opaque && matches(`[?&]password=.*[&%+#\s]`, text):
+		return "in a parameter, write the & % + # and spaces of a password as %26 %25 %2B %23 and %20"
+	case u.Scheme.Opaque && trim(u.password) != u.password:
+		return "write the spaces of a password as %20"
 	case matches(`[?&][\w-]*password=[^&]*[+#]`, text):
 		return "in a parameter, write the + and # of a password as %2B and %23"
 	case matches(`(://[^/?#]*|[?&][\w-]*password=[^&]*)%[0-9a-f]{2}`, text):

@@ -57,6 +57,10 @@ func TestAdviceFitsTheURL(t *testing.T) {
 		{"redis://a?ssl=true", "no answer", "no answer; the server may be down or slow; if not, check the port, and if the server has no TLS there, use its TLS port, or set ssl=False"},
 		{"rediss://a?ca_file=" + ca, "certificate signed by unknown authority", "ca_file lacks the authority of the server's certificate"},
 		{"etcd://a", "deadline exceeded; previous error: etcdserver: no leader", "no leader"}, // a member has answered
+		{"store://a", "lookup a: no such host", "can resolve it"},
+		{"store://a", "i/o timeout", "the server may be down or slow; if not, check the port, and whether the server uses TLS there"},
+		{"store:///file", "read: EOF", "EOF"},
+		{"store://a", "run:\nGRANT ALL TO \"no reply\";", ";"},
 		{"unix:///a.sock/0", "not a directory", "?db=1"},
 		{"redis://:a%20b@a", "WRONGPASS user is disabled.", "disabled; if the password itself has a %, write it as %25"},
 	} {

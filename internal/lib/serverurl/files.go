@@ -48,7 +48,7 @@ func readFiles[T any](u *URL, parse func(texts ...[]byte) (T, error), params ...
 		}
 		texts[i] = files[i].first
 	}
-	s := &fromFiles[T]{files: files, parse: parse, warn: u.warn}
+	s := &fromFiles[T]{files: files, parse: parse, warn: u.Warn}
 	if s.value, err = parse(texts...); err != nil {
 		return nil, s.named(err)
 	}

@@ -131,6 +131,9 @@ func (s *Scheme) splitParams(query string) (ours, theirs string, err error) {
 		case name == pair && matches(`password`, strings.Join(their, "&")+pair):
 			return "", "", errors.New("has a parameter without = at a password; write an & of the password as %26")
 		case s.hidesParam(value), matches(`\?\s*[\w-]+\s*=`, value):
+			if strings.HasSuffix(name, "password") {
+				return "", "", fmt.Errorf("%w; in a password, write ? = & as %%3F %%3D %%26", errSeparator)
+			}
 			return "", "", errSeparator
 		case !slices.Contains(s.known(), paramName(name)):
 			their = append(their, pair)

@@ -88,7 +88,7 @@ func TestInvalidRegisteredURL(t *testing.T) {
 		"store://a/db?schema=s?sslmode=require": "wrong place",
 		"Host=a;Port=1;Password=hunter2":        "postgres://",
 		"store://a?ttl=soon":                    "ttl must be",
-		"host=a user=u password=hunter2":        "postgres://",
+		"host=a user=u password=hunter2":        "distlock/pgbackend",
 		"jdbc:postgresql://a/db?password=x":     "postgres://",
 		"stores://a":                            "store, zookeeper",
 	} {

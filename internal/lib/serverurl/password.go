@@ -21,7 +21,7 @@ func (u *URL) LogIn(name string, try func(password string) error, refused func(e
 		p.accept(current)
 	} else if previous := p.before(current); previous != "" && refused(err) {
 		if err = try(previous); err == nil && p.firstRefusal(current) {
-			u.warn(fmt.Errorf("%s_file: a server refuses the new password, so the previous one is used", name))
+			u.Warn(fmt.Errorf("%s_file: a server refuses the new password, so the previous one is used", name))
 		}
 	}
 	return err
@@ -74,7 +74,7 @@ func (u *URL) readPassword(name, file string) error {
 	}
 	u.secrets.passwords[name] = &passwordFile{fromFiles: s, accepted: s.value}
 	if strings.TrimSpace(s.value) != s.value {
-		u.warn(fmt.Errorf("%s: the line begins or ends with white space, which counts as part of the password", file))
+		u.Warn(fmt.Errorf("%s: the line begins or ends with white space, which counts as part of the password", file))
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ const otherLocks = "this client can hold a lock at the same time as clients with
 // warnOfSlips reports what would silently choose other locks or another password. empty has the
 // parameters without a value, and fragment is what follows a #.
 func (u *URL) warnOfSlips(empty map[string]bool, fragment string) {
-	warn := func(format string, args ...any) { u.warn(fmt.Errorf(format, args...)) }
+	warn := func(format string, args ...any) { u.Warn(fmt.Errorf(format, args...)) }
 	for _, name := range []string{"prefix", "db"} {
 		if empty[name] {
 			warn("%s is empty and has no effect; if a variable is not set, %s", name, otherLocks)
@@ -58,17 +58,18 @@ func slipIn(value string) string {
 // CutPassword returns text up to a password parameter. A wrong separator makes such a parameter a part of
 // the path or the prefix, and nothing tells where it ends.
 func CutPassword(text string) string {
-	const name = "password="
+	const name = "password"
 	for i := range len(text) - len(name) + 1 {
-		if strings.EqualFold(text[i:i+len(name)], name) {
-			return text[:i+len(name)] + "..."
+		if end := i + len(name); strings.EqualFold(text[i:end], name) && strings.HasPrefix(strings.TrimSpace(text[end:]), "=") {
+			return text[:end] + "=..."
 		}
 	}
 	return text
 }
 
-// WithoutPasswords leaves out what may be the password of a URL in text.
+// WithoutPasswords leaves out what may be the password of a URL or a key=value string in text.
 func WithoutPasswords(text string) string {
 	text = regexp.MustCompile(`://[^\s"/@:]*:\S*@`).ReplaceAllString(text, "://...@")
-	return regexp.MustCompile(`(?i)(password=)[^\s"]*`).ReplaceAllString(text, "$1...")
+	const quoted, bare = `'(\\.|[^'])*'?`, `(\\+.|"\w|[^\s"])*` // any other " ends a quotation in text
+	return regexp.MustCompile(`(?is)(password\s*=\s*)(`+quoted+`)?`+bare).ReplaceAllString(text, "$1...")
 }

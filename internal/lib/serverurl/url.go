@@ -57,6 +57,7 @@ type URL struct {
 	password  string            // before the hosts
 	secrets   secrets
 	forDriver string // the text that the driver of an Opaque scheme gets
+	keywords  bool   // the text is a key=value string
 	warnings  *warnings
 	source    source
 }
@@ -82,7 +83,10 @@ func parse(text string) (*URL, error) {
 	if len(text) > maxLength {
 		return nil, fmt.Errorf("must have at most %d bytes, got %d", maxLength, len(text))
 	}
-	text, err := fromOptionList(unquote(trim(text)))
+	if text = unquote(trim(text)); isKeywords(text) {
+		return parseKeywords(text)
+	}
+	text, err := fromOptionList(text)
 	if err != nil {
 		return nil, err
 	}

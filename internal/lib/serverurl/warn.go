@@ -25,8 +25,8 @@ func (u *URL) OnWarning(report func(error)) {
 	}
 }
 
-// warn reports err, or keeps it for OnWarning.
-func (u *URL) warn(err error) {
+// Warn reports err, or keeps it for OnWarning.
+func (u *URL) Warn(err error) {
 	w, err := u.warnings, fmt.Errorf("server URL: %w", err)
 	w.mu.Lock()
 	report := w.report
