@@ -26,6 +26,9 @@ type SQL struct {
 //		generation BIGINT NOT NULL,
 //		token      BIGINT NOT NULL
 //	)
+//
+// If a publication of PostgreSQL will cover the table, create it on the subscribers first. A
+// subscriber that lacks it stops replicating.
 func (f SQL) Schema() string { return f.shared().Schema() }
 
 // Do calls fn in a transaction that has claimed the data of the lock name with token. It commits

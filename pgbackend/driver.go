@@ -14,7 +14,9 @@ type backend struct {
 	prefix []byte
 	warn   func(error)
 
-	loginHook bool // the program supplies the credentials of each connection
+	loginHook        bool // the program supplies the credentials of each connection
+	allowPublication bool
+	configWarning    error // until OnWarning has reported it
 
 	nextSweep atomic.Int64 // in seconds since 1970
 	waiters   atomic.Int64 // that have a place in a queue
@@ -44,7 +46,7 @@ func (b *backend) Capabilities() driver.Capabilities {
 }
 
 func (b *backend) Check(ctx context.Context) error {
-	err := b.db.setUp(ctx)
+	err := b.db.setUp(ctx, b.allowPublication)
 	if err == nil {
 		b.db.wasReady.Store(true)
 	}
@@ -58,7 +60,13 @@ func (b *backend) NewLock(r driver.Request) driver.Lock {
 	}
 }
 
-func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
+func (b *backend) OnWarning(warn func(error)) {
+	b.warn = warn
+	if b.configWarning != nil {
+		warn(b.configWarning)
+		b.configWarning = nil
+	}
+}
 
 func (b *backend) String() string { return b.db.hosts }
 

@@ -45,22 +45,28 @@ func (e serverError) Error() string {
 
 func refusesTLS(text string) bool { return strings.HasSuffix(text, "server refused TLS connection") }
 
-// explain adds the server to err, and marks it as permanent if retrying cannot help.
+// explain adds the server and the fix to err, and marks it as permanent if retrying cannot help.
 func (db *database) explain(err error) error {
 	err = serverError{db.hosts, err}
+	advised := db.withAdvice(err)
 	switch {
 	case misconfigured(err):
-		return &driver.PermanentError{Err: db.withRepair(err)}
+		return &driver.PermanentError{Err: advised}
 	case refusesLogin(err):
-		return &driver.PermanentError{Err: fmt.Errorf("%w: %w", driver.ErrLogin, err)}
+		return &driver.PermanentError{Err: fmt.Errorf("%w: %w", driver.ErrLogin, advised)}
 	}
-	return err
+	return advised
 }
 
 // misconfigured reports whether the database, the schema, a table, a right or a parameter is missing.
 func misconfigured(err error) bool {
-	return lacksTables(err) || lacksRights(err) || hasCode(err, "42703", "42704", "42602") ||
-		fromPgBouncer(err, "unsupported startup parameter")
+	return lacksTables(err) || lacksRights(err) || hasCode(err, "42703", "42704", "42602") || unknownParameter(err)
+}
+
+// unknownParameter reports whether the server refuses the name of a parameter at the login.
+func unknownParameter(err error) bool {
+	_, connecting := errors.AsType[*pgconn.ConnectError](err)
+	return connecting && hasCode(err, "42704", "42602") || fromPgBouncer(err, "unsupported startup parameter")
 }
 
 func lacksTables(err error) bool {
@@ -69,14 +75,25 @@ func lacksTables(err error) bool {
 
 func lacksRights(err error) bool { return hasCode(err, "42501") }
 
+// serverFull reports whether the server or PgBouncer has reached a limit of connections.
+func serverFull(err error) bool {
+	return hasCode(err, "53300") || fromPgBouncer(err, "no more connections allowed", "client connections exceeded")
+}
+
+func wrongPassword(err error) bool {
+	return hasCode(err, "28P01") || fromPgBouncer(err, "authentication failed", "no such user")
+}
+
+func demandsTLS(err error) bool { return fromPgBouncer(err, "SSL required") }
+
 // refusesLogin looks at all attempts of pgx, which tries each host with and without TLS. One that has failed for another
 // reason may succeed the next time, unless the password is wrong.
 func refusesLogin(err error) bool {
-	return hasCode(err, "28P01") || fromPgBouncer(err, "authentication failed", "no such user") ||
+	return wrongPassword(err) ||
 		!slices.ContainsFunc(attempts(err), func(err error) bool {
 			_, badName := errors.AsType[*tls.CertificateVerificationError](err)
 			_, badAuthority := errors.AsType[x509.UnknownAuthorityError](err)
-			return !badName && !badAuthority && !hasCode(err, "28000") && !refusesTLS(err.Error())
+			return !badName && !badAuthority && !hasCode(err, "28000") && !refusesTLS(err.Error()) && !demandsTLS(err)
 		})
 }
 

@@ -44,6 +44,7 @@ CREATE INDEX IF NOT EXISTS distlock_marks_expires ON public.distlock_marks (expi
 
 // CreateSQL returns the statements that create the tables in a schema, or in public if that is empty. Put them into a
 // migration if the program's role may not create tables. That role needs SELECT, INSERT, UPDATE and DELETE on them.
+// If a publication will cover the tables, run the statements on its subscribers first.
 func CreateSQL(schema string) string { return inSchema(createSQL, quote(cmp.Or(schema, "public"))) }
 
 // inSchema rewrites a statement of this package for a quoted schema.
@@ -71,25 +72,40 @@ type access struct {
 
 const grantSQL = "GRANT SELECT, INSERT, UPDATE, DELETE ON public.distlock_locks, public.distlock_buckets, public.distlock_marks"
 
+// beforeCreateSQL makes clients take turns, since IF NOT EXISTS fails if two start at once. Without the timeout, a
+// blocked client would occupy a connection of the server, and block whoever asks for the same locks after it.
+const beforeCreateSQL = "SELECT set_config('lock_timeout', '5s', true); SELECT pg_advisory_xact_lock(hashtext('distlock_locks'));"
+
+func (db *database) createTables(ctx context.Context, allowPublication bool) error {
+	if !allowPublication {
+		if err := db.checkUnpublished(ctx); err != nil {
+			return err
+		}
+	}
+	return db.execScript(ctx, beforeCreateSQL+inSchema(createSQL, db.schema))
+}
+
 // setUp creates the tables if they are missing, and checks that the role may use them.
-func (db *database) setUp(ctx context.Context) error {
-	create := inSchema(createSQL, db.schema)
+func (db *database) setUp(ctx context.Context, allowPublication bool) error {
 	var notCreated error
 	a, err := queryRow[access](ctx, db, accessSQL, db.schema)
 	if err == nil && !a.Exist {
-		// IF NOT EXISTS alone fails if two clients start at once. It also fails if another role was first, so look again.
-		notCreated = db.execScript(ctx, "SELECT pg_advisory_xact_lock(hashtext('distlock_locks'));"+create)
+		notCreated = db.createTables(ctx, allowPublication) // fails if another role was first, so look again
 		a, err = queryRow[access](ctx, db, accessSQL, db.schema)
 	}
+	create := fmt.Sprintf("CREATE SCHEMA IF NOT EXISTS %s;\n%s", db.schema, inSchema(createSQL, db.schema))
 	grant := fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;\n%s TO %[2]s;", db.schema, quote(a.Role), inSchema(grantSQL, db.schema))
 	switch {
 	case err != nil, a.Exist && a.Allowed:
 		return err
 	case a.Exist:
 		err = fmt.Errorf("the role may not use the tables in the database %q; let an administrator run:\n%s", a.Database, grant)
+	case errors.As(notCreated, new(publishedError)):
+		err = fmt.Errorf("will not create the tables in the database %q: %w; if all subscribers have the tables or need none, "+
+			"add allow_publication=true to the URL, or set Options.AllowPublication; otherwise let an administrator run:\n"+
+			"-- First on each subscriber, and then in this database:\n%s-- Only in this database:\n%s", a.Database, notCreated, create, grant)
 	case misconfigured(notCreated):
-		err = fmt.Errorf("cannot create the tables in the database %q: %w; let an administrator run:\nCREATE SCHEMA IF NOT EXISTS %s;\n%s%s",
-			a.Database, notCreated, db.schema, create, grant)
+		err = fmt.Errorf("cannot create the tables in the database %q: %w; let an administrator run:\n%s%s", a.Database, notCreated, create, grant)
 	default:
 		return cmp.Or(notCreated, errors.New("the tables were dropped just after they were created"))
 	}

@@ -67,3 +67,11 @@ func TestErrorHasTheSQL(t *testing.T) {
 		}
 	}
 }
+
+func TestCreateHasALockTimeout(t *testing.T) {
+	t.Parallel()
+	url, exec := newStore(t).newDatabase()
+	exec(`CREATE FUNCTION guard() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN ASSERT current_setting('lock_timeout') <> '0'; END $$;
+		CREATE EVENT TRIGGER guard ON ddl_command_start EXECUTE FUNCTION guard()`)
+	must(t, client(t, url).Ping(t.Context()))
+}

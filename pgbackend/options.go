@@ -18,12 +18,18 @@ type Options struct {
 	Prefix string
 
 	// Schema is the schema of the tables, without quotes. The search_path does not count, since two roles could
-	// then find different tables. Default: "public".
+	// then find different tables. If Schema is empty and the config's search_path suggests another schema, the
+	// Client logs a warning. Default: "public".
 	Schema string
 
 	// MaxConns limits the connections of the Client, of which one is kept free for renewals. It must be at
 	// least 2. Default: 4.
 	MaxConns int32
+
+	// AllowPublication lets the Client create its tables even if a publication for logical replication will cover
+	// them. Set it only if all subscribers have the tables or need none, since the others stop replicating. Tables
+	// that exist are used either way. Default: false.
+	AllowPublication bool
 }
 
 // New returns a [distlock.Client] that keeps its locks in the database of config. New sends no request. Before the
@@ -47,7 +53,8 @@ func New(config *pgxpool.Config, o *Options, opts ...distlock.Option) (*distlock
 }
 
 func newBackend(config *pgxpool.Config, o Options) (*backend, error) {
-	o = Options{cmp.Or(o.Prefix, "distlock"), cmp.Or(o.Schema, "public"), cmp.Or(o.MaxConns, 4)}
+	hasSchema := o.Schema != ""
+	o.Prefix, o.Schema, o.MaxConns = cmp.Or(o.Prefix, "distlock"), cmp.Or(o.Schema, "public"), cmp.Or(o.MaxConns, 4)
 	switch {
 	case config == nil || config.ConnConfig == nil:
 		return nil, errors.New("config must come from pgxpool.ParseConfig or Pool.Config")
@@ -62,5 +69,9 @@ func newBackend(config *pgxpool.Config, o Options) (*backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &backend{db: db, prefix: []byte(o.Prefix), warn: func(error) {}}, nil
+	b := &backend{db: db, prefix: []byte(o.Prefix), warn: func(error) {}, allowPublication: o.AllowPublication}
+	if !hasSchema && suggestsSchema(config.ConnConfig.RuntimeParams) {
+		b.configWarning = errSearchPath
+	}
+	return b, nil
 }

@@ -3,7 +3,6 @@ package pgbackend
 import (
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"strings"
 
 	"example.com/distlock/driver"
@@ -26,20 +25,4 @@ func certificateMayChange(c *tls.Config, err error) bool {
 		return c.Certificates == nil || c.GetClientCertificate != nil
 	}
 	return c.VerifyConnection != nil || c.VerifyPeerCertificate != nil && c.RootCAs == nil // pgx sets both for verify-ca
-}
-
-// withRepair adds what to do to err, if a Client has lost what it had at its start.
-//
-// The Client does not create its tables again. Former holders work until their deadlines, which it cannot know. And
-// it may have reached the wrong server, while other Clients still use the right one.
-func (db *database) withRepair(err error) error {
-	switch {
-	case !db.wasReady.Load():
-	case lacksTables(err):
-		return fmt.Errorf("%w; the lock tables are gone: check that this is the right server, wait for the longest TTL so that all "+
-			"holders have stopped, and then restore the database, or create the tables with distlock check or pgbackend.CreateSQL", err)
-	case lacksRights(err):
-		return fmt.Errorf("%w; the role has lost a right: distlock check prints the GRANT statements for the tables", err)
-	}
-	return err
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -31,23 +32,24 @@ func open(_ context.Context, c driver.Config) (driver.Driver, error) {
 }
 
 func fromURL(c driver.Config) (*backend, error) {
-	config, err := pgxpool.ParseConfig(c.URL)
-	if e, ok := errors.AsType[*pgconn.ParseConfigError](err); ok {
-		e.ConnString = "postgres://..." // pgx cannot always tell where the password is
-	}
+	config, err := parseConfig(c.URL)
 	if err != nil {
 		return nil, err
 	}
 	params := config.ConnConfig.RuntimeParams // those that pgx does not know, and would send to the server
 	schema, hasSchema := params["schema"]
+	allow, notBool := strconv.ParseBool(cmp.Or(params["allow_publication"], "false"))
 	delete(params, "schema")
-	o := Options{Prefix: c.Prefix, Schema: schema}
+	delete(params, "allow_publication")
+	o := Options{Prefix: c.Prefix, Schema: schema, AllowPublication: allow}
 	if strings.Contains(c.URL, "pool_max_conns=") { // pgx's default grows with the cores
 		o.MaxConns = config.MaxConns
 	}
 	switch {
 	case hasSchema && (schema == "" || schema[0] == '"'): // a slip that would choose other locks
 		return nil, errors.New("schema must be a name, without quotes")
+	case notBool != nil:
+		return nil, errors.New("allow_publication must be true or false")
 	case params["quarantine"] != "":
 		return nil, errors.New("PostgreSQL has no quarantine; a failover is safe only with a synchronous standby")
 	case c.TLS != nil && config.ConnConfig.TLSConfig == nil:
@@ -64,6 +66,31 @@ func fromURL(c driver.Config) (*backend, error) {
 		return nil
 	}
 	return newBackend(config, o)
+}
+
+var errEscape = errors.New("invalid; write each parameter as name=value, and in a password or value, " +
+	"write % & = / ? @ and a space as %25 %26 %3D %2F %3F %40 and %20")
+
+// parseConfig is pgxpool.ParseConfig, but keeps a password out of errors even if it is not escaped.
+func parseConfig(url string) (*pgxpool.Config, error) {
+	config, err := pgxpool.ParseConfig(url)
+	if e, ok := errors.AsType[*pgconn.ParseConfigError](err); ok {
+		e.ConnString = "postgres://..."
+		if strings.Contains(e.Error(), "failed to parse as URL") { // pgx quotes the part that is invalid
+			return nil, errEscape
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	for name, value := range config.ConnConfig.RuntimeParams {
+		// A password such as 1/a?b=c turns the real host into a part of a parameter. Settings that take any text have a _ or a dot.
+		_, rest, _ := strings.Cut(value, "@")
+		if strings.ContainsAny(rest, ":/") && !strings.ContainsAny(name, "_.") && !slices.Contains([]string{"options", "role", "schema"}, name) {
+			return nil, errEscape
+		}
+	}
+	return config, nil
 }
 
 // requireTLS makes conn verify all hosts with config, whatever its sslmode is. It changes pgx's configurations in

@@ -25,6 +25,7 @@ func TestInvalidURL(t *testing.T) {
 		"sslmode=maybe":                       "sslmode",
 		"password=hunter2&connect_timeout=x":  "connect_timeout",
 		"pool_max_conns=1":                    "at least 2",
+		"allow_publication=perhaps":           "true or false",
 		"schema=":                             "schema must be",
 		"quarantine=10s":                      "no quarantine",
 		"ttl=10ms":                            "at least 100ms",
@@ -117,7 +118,10 @@ func TestTLS(t *testing.T) {
 	s.exec("SELECT lo_from_bytea(1, $1)", text)
 	s.exec("SELECT lo_export(1, 'clients.pem')") // into the server's folder
 	s.exec("ALTER SYSTEM SET ssl_ca_file = 'clients.pem'")
+	s.exec("SELECT lo_from_bytea(2, $1)", []byte("hostssl all postgres all scram-sha-256\nhostssl all app all cert\n"))
+	s.exec("SELECT lo_export(2, current_setting('hba_file'))")
 	server.Restart(t, true)
+	s.wantAdviceOnTLS(t, authority)
 	file, cert := filepath.Join(t.TempDir(), "client.pem"), server.UserTLSConfig("app").Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
 	must(t, err)

@@ -1,0 +1,86 @@
+package pgbackend
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// This file says what to do about the errors that only PostgreSQL has. distlock.Open adds the advice that fits all
+// drivers: on hosts, ports, the server's certificate, and special characters in a password.
+
+// withAdvice adds the fix to err, if it is known.
+func (db *database) withAdvice(err error) error {
+	if unknownParameter(err) && parameterFollowsPassword(db.pool.Config().ConnString()) {
+		return fmt.Errorf("%s: %w", db.hosts, errParameterAfterPassword)
+	}
+	if fix := fixFor(err, db.wasReady.Load()); fix != "" {
+		return fmt.Errorf("%w; %s", err, fix)
+	}
+	return err
+}
+
+var errParameterAfterPassword = errors.New("the server refuses a parameter, whose name is not shown since it may be a part of the password; " +
+	"write an & of the password as %26 in a URL, use single quotes in a key=value string, and put the password last to see the name")
+
+func parameterFollowsPassword(connString string) bool {
+	return regexp.MustCompile(`(?is)password\s*=.*[&\s].*=`).MatchString(connString)
+}
+
+// fixFor returns "" if it knows no fix. wasReady means that the Client has worked before.
+//
+// MayRecover tells refused logins apart by the words "password" and "certificate". So a fix may have one of them only
+// if that is the cause.
+func fixFor(err error, wasReady bool) string {
+	says := func(parts ...string) bool {
+		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(err.Error(), part) })
+	}
+	connect, connecting := errors.AsType[*pgconn.ConnectError](err)
+	switch {
+	case wasReady && lacksTables(err):
+		// The Client does not create its tables again. Former holders work until their deadlines, which it cannot know. And
+		// it may have reached the wrong server, while other Clients still use the right one.
+		return "the lock tables are gone: check that this is the right server, wait for the longest TTL so that all " +
+			"holders have stopped, and then restore the database, or create the tables with distlock check or pgbackend.CreateSQL"
+	case wasReady && lacksRights(err):
+		return "the role has lost a right: distlock check prints the GRANT statements for the tables"
+	case serverFull(err):
+		return "close idle connections, lower pool_max_conns, or raise the limit: max_connections, a CONNECTION LIMIT, or PgBouncer's max_client_conn"
+	case says("valid client certificate", "certificate authentication failed", "tls: unknown certificate authority"):
+		return "give a certificate for this user, from an authority that the server trusts, as sslcert and sslkey"
+	case connecting && wrongPassword(err) && connect.Config.Password == "":
+		return "the server needs a password: give it in the URL, as password_file, or in PGPASSWORD"
+	case wrongPassword(err):
+		return "check the user and the password"
+	case connecting && lacksTables(err):
+		return "check the name of the database, which by default is that of the user, or run CREATE DATABASE"
+	case connecting && lacksRights(err):
+		return "grant the role CONNECT on the database, or remove a parameter that it may not set"
+	case errors.Is(err, errReadOnly), errors.Is(err, pgconn.ErrReadOnlyConnection):
+		return "locks need the primary: give its address, or list all hosts, as in postgres://db1,db2/shop; " +
+			"if this is the primary, turn default_transaction_read_only off"
+	case !connecting:
+		return ""
+	case unknownParameter(err):
+		return "correct or remove the parameter; for the schema of the tables, give schema in the URL of distlock.Open, or Options.Schema to pgbackend.New"
+	case says("legacy Common Name"):
+		return "add a subjectAltName to the server's certificate, or use sslmode=verify-ca with sslrootcert in place of ca_file"
+	case demandsTLS(err):
+		return "connect with TLS: set sslmode=verify-full"
+	case says("pg_hba.conf") && connect.Config.TLSConfig == nil:
+		return "if the server requires TLS, set sslmode=verify-full; otherwise let pg_hba.conf admit this address, user and database"
+	case says("pg_hba.conf"):
+		return "let pg_hba.conf admit this address, user and database, and reload the server's configuration"
+	case hasCode(err, "28000"):
+		return "check that the user exists and has LOGIN, and which method pg_hba.conf demands"
+	case refusesTLS(err.Error()):
+		return "check the port, and turn ssl on at the server; on a network that you trust, sslmode=disable connects without TLS"
+	case says("invalid body length", "invalid message length", "unknown message type", "received unexpected message") && !says("TLS handshake"):
+		return "check the port, since this is no PostgreSQL server"
+	}
+	return ""
+}

@@ -1,0 +1,91 @@
+package pgbackend
+
+import (
+	"io"
+	"net"
+	"strings"
+	"testing"
+
+	"example.com/distlock"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// wantAdvice checks the first error of each URL. All their passwords contain "hunter".
+func wantAdvice(t *testing.T, advice map[string]string) {
+	t.Helper()
+	for url, says := range advice {
+		c, err := distlock.Open(t.Context(), url)
+		if err == nil {
+			err = c.Ping(t.Context())
+			c.Close()
+		}
+		if t.Log(err); err == nil || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "hunter") {
+			t.Errorf("%s: want %q, and no password", url, says)
+		}
+	}
+}
+
+func TestAdviceOnLogin(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	role, url := s.newRole()
+	limited, limitedURL := s.newRole()
+	s.exec("ALTER ROLE " + limited + " CONNECTION LIMIT 0")
+	group, groupURL := s.newRole()
+	s.exec("ALTER ROLE " + group + " NOLOGIN")
+	wantAdvice(t, map[string]string{
+		url + "&dbname=absent":                    "check the name of the database",
+		url + "&default_transaction_read_only=on": "locks need the primary",
+		limitedURL: "pool_max_conns",
+		groupURL:   "LOGIN",
+	})
+	for _, server := range []*testbed.Server{s.server, testbed.PgBouncer(t, s.server)} {
+		url := "postgres://" + role + "@" + server.Addr() + "/postgres?"
+		wantAdvice(t, map[string]string{
+			url:                                 "the server needs a password",
+			url + "password=hunter3":            "check the user and the password",
+			url + "sslmode=require":             "sslmode=disable",
+			url + "prefx=a&password=hunter2":    "correct or remove",
+			url + "password=hunter2&hunter3=xy": "%26",
+		})
+	}
+
+	full := &store{t, testbed.PgBouncer(t, s.server, testbed.PostgresTLS(), testbed.PostgresSettings("max_client_conn=2")), s.schema}
+	wantAdvice(t, map[string]string{full.url() + "&sslmode=disable": "sslmode=verify-full"})
+	for range 2 {
+		must(t, client(t, full.url()).Ping(t.Context()))
+	}
+	wantAdvice(t, map[string]string{full.url(): "pool_max_conns"})
+}
+
+// wantAdviceOnTLS needs a server that admits the user app only with a certificate, and no user called other.
+func (s *store) wantAdviceOnTLS(t *testing.T, authority string) {
+	url := "postgres://app:hunter2@" + s.server.Addr() + "/postgres?"
+	wantAdvice(t, map[string]string{
+		url + "sslmode=verify-full":                    "as ca_file",
+		url + "sslmode=verify-ca":                      "as ca_file",
+		url + "server_name=other&ca_file=" + authority: "as server_name",
+		url + "sslmode=disable":                        "sslmode=verify-full",
+		url:                                            "as sslcert and sslkey",
+		url + "user=other":                             "; let pg_hba.conf admit",
+	})
+}
+
+func TestAdviceOnThePort(t *testing.T) {
+	t.Parallel()
+	wantAdvice(t, map[string]string{"postgres://app@127.0.0.1:1/shop": "check the host and the port"})
+	for _, reply := range []string{"", "HTTP/1.1 400 Bad Request\r\n\r\n", "SSH-2.0-OpenSSH\r\n", "J\x00\x00\x00\x0a8.0.36\x00"} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		must(t, err)
+		t.Cleanup(func() { l.Close() })
+		go func() {
+			for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+				conn.Read(make([]byte, 1024))
+				io.WriteString(conn, reply)
+				conn.Close()
+			}
+		}()
+		url := "postgres://app@" + l.Addr().String() + "/shop"
+		wantAdvice(t, map[string]string{url: "check the port", url + "?sslmode=require": "check the port"})
+	}
+}
