@@ -57,10 +57,20 @@ func parseServer(flag string) (*serverurl.URL, error) {
 // connect is distlock.Open for a parsed URL. It ignores the URL's TTL.
 func connect(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (client *distlock.Client, err error) {
 	err = u.Open(ctx, func(d driver.Driver) (err error) {
+		warnOfConfig(u, d)
 		client, err = distlock.New(d, opts...)
 		return err
 	})
 	return client, err
+}
+
+// warnOfConfig treats the warning of pgbackend about a search_path like the other slips in a URL, which the commands
+// print even if they discard the Client's log. That driver reports it only in its first OnWarning.
+func warnOfConfig(u *serverurl.URL, d driver.Driver) {
+	if w, ok := d.(driver.Warner); ok && isPostgres(u) {
+		w.OnWarning(u.Warn)
+		w.OnWarning(func(error) {})
+	}
 }
 
 // answerTimeout limits the first call, so that a command reports a dead server and ends within 5 s.
@@ -88,6 +98,7 @@ func explain(ctx context.Context, u *serverurl.URL, err error) error {
 func connectOperator(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (client *distlock.Client, d driver.Driver, err error) {
 	err = u.Open(ctx, func(opened driver.Driver) (err error) {
 		d = opened
+		warnOfConfig(u, d)
 		if pg, ok := d.(postgresDriver); ok && u.Visitor {
 			d = &postgresVisitor{postgresDriver: pg}
 		}

@@ -61,6 +61,8 @@ A time looks like 500ms or 1m30s, or is in seconds.
   node_timeout           Redlock: how long an attempt waits for a node
   acl                    ZooKeeper: ACL of new nodes, such as world:anyone:cdrwa
   schema                 PostgreSQL: the schema of the tables, whatever the search_path (default public)
+  allow_publication      PostgreSQL: true creates the tables even if a publication will cover them;
+                         a subscriber that lacks them then stops replicating
   pool_max_conns         PostgreSQL: most connections of one client; at least 2 (default 4)
   connect_timeout        PostgreSQL: whole seconds that a host has to accept a connection
                          (default 5, or 2 with several hosts)
@@ -71,5 +73,6 @@ ssl_keyfile. They ignore some that do not concern locks, such as family and deco
 
 PostgreSQL also takes pgx's parameters, such as sslmode and application_name, and its variables,
 such as PGPASSWORD. Of several hosts, as in postgres://host1,host2/database, it uses the one that
-accepts writes.
+accepts writes. In the value of a parameter, also write = and a space as %3D and %20. A key=value
+string works in place of the URL, with the same parameters: 'host=db dbname=shop prefix=billing'.
 `

@@ -19,7 +19,7 @@ distlock inspect shows who holds a lock, since when, with which token, and how m
 For a shared lock, it shows the limit and all holders. If the name is a job that is marked as done,
 it shows who did it and when the mark expires. For a periodic job of Repeat, it shows the last
 success, the present attempt and the last failure. It warns if no client has ever used the URL's
-prefix. On PostgreSQL, it warns only if no client has used the database and schema.
+prefix. On PostgreSQL, it warns only if the tables are missing.
 
 -json prints name, held, holder, since, token and waiters. A shared lock also has sharers (the
 number of holders), limit if it has one, and others (holder, since and token of each further holder).

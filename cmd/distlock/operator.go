@@ -100,8 +100,9 @@ func (a *operatorArgs) connect(ctx context.Context, first func(context.Context, 
 		return nil, operatorError(explain(ctx, u, err))
 	}
 	if v, ok := d.(*postgresVisitor); ok && v.unused {
-		a.warn(fmt.Errorf("%v has no tables of distlock, so no client has used this database and schema; "+
-			"check that the URL has those of your services, as in /shop?schema=billing", u))
+		a.warn(fmt.Errorf("%v has no tables of distlock: either they were dropped, or no client has used this database and schema; "+
+			"compare the URL with that of your services, as in /shop?schema=billing; if it is the same, wait for the longest TTL so that "+
+			"all holders have stopped, and then restore the tables, or create them with distlock check", u))
 	}
 	return client, nil
 }

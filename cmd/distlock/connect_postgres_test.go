@@ -1,0 +1,48 @@
+//go:build linux || darwin
+
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"example.com/distlock/internal/harness/testbed"
+)
+
+func TestCommandsWarnOfASearchPath(t *testing.T) {
+	t.Parallel()
+	const server, warning = "postgres://app@127.0.0.1:1/shop?search_path=staging&ttl=1s", "ignores the search_path"
+	operator(t, server)(exitError, warning, "list")
+	operator(t, server)(exitError, warning, "check")
+	startRun(t, server, "job", "--", "true").exits(exitServer, warning)
+}
+
+func TestKeywordsAndDroppedTables(t *testing.T) {
+	t.Parallel()
+	url := testbed.Postgres(t).PostgresURL()
+	c, err := pgx.ParseConfig(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	exec := postgresSession(t, url)
+	schema, _ := newSchema()
+	exec("CREATE SCHEMA " + schema)
+	server := fmt.Sprintf("host=%s port=%d user=%s password=%s schema='%s'", c.Host, c.Port, c.User, c.Password, strings.Trim(schema, `"`))
+	startRun(t, server, "job", "--", "true").exits(0, "")
+	exec("DROP SCHEMA " + schema + " CASCADE")
+	operator(t, server)(exitOK, "were dropped", "list")
+	operator(t, server)(exitOK, "longest TTL", "inspect", "job")
+}
+
+func TestMisplacedKeywordsShowNoPassword(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{"check", "inspect"} {
+		code, out, errs := program(t.Context(), command, "-server", "postgres://127.0.0.1:1", "host=db password = 'top secret'")
+		if code != exitUsage || strings.Contains(out+errs, "secret") {
+			t.Errorf("%s: exit %d\n%s%s", command, code, out, errs)
+		}
+	}
+}
