@@ -103,7 +103,7 @@ func (db *database) setUp(ctx context.Context, allowPublication bool) error {
 	case errors.As(notCreated, new(publishedError)):
 		err = fmt.Errorf("will not create the tables in the database %q: %w; if all subscribers have the tables or need none, "+
 			"add allow_publication=true to the URL, or set Options.AllowPublication; otherwise let an administrator run:\n"+
-			"-- First on each subscriber, and then in this database:\n%s-- Only in this database:\n%s", a.Database, notCreated, create, grant)
+			"/* First on each subscriber, and then in this database: */\n%s/* Only in this database: */\n%s", a.Database, notCreated, create, grant)
 	case misconfigured(notCreated):
 		err = fmt.Errorf("cannot create the tables in the database %q: %w; let an administrator run:\n%s%s", a.Database, notCreated, create, grant)
 	default:

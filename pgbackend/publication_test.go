@@ -46,9 +46,9 @@ func TestFirstLockKeepsLogicalReplication(t *testing.T) {
 		t.Fatal("the tables were created")
 	}
 	_, sql, _ := strings.Cut(err.Error(), "let an administrator run:\n")
-	everywhere, _, _ := strings.Cut(sql, "-- Only")
+	everywhere, _, _ := strings.Cut(sql, "/* Only")
 	subscriber(everywhere)
-	publisher(sql)
+	publisher(strings.ReplaceAll(sql, "\n", " ")) // as some logs show it
 	must(t, cycle(t.Context(), c))
 	publisher("INSERT INTO orders VALUES (1)")
 	eventually(t, "the order reaches the subscriber", func() bool { return subscriber("SELECT FROM orders") == 1 })
