@@ -149,6 +149,7 @@ linters:
             - example.com/distlock/internal/lib/core/task$ # for the time limit of a request
             - example.com/distlock/internal/harness/exclusion$
             - example.com/distlock/internal/harness/faultproxy$
+            - example.com/distlock/internal/harness/headroom$
             - example.com/distlock/internal/harness/worker$
             - example.com/distlock/internal/lib/serverurl$
         otellock: # programs bring their own SDK

@@ -37,7 +37,7 @@ func secondHolder(e *env) *pending {
 
 func recordInMemory(t *testing.T, run func(*env)) (failed bool, log string) {
 	r := newPlantedRun(t)
-	return record(t.Context(), Case{Name: "planted/case", run: run}, r.harness(r.newScope()))
+	return record(t.Context(), Case{Name: "planted/case", run: run}, r.harness(*r.newScope(), nil))
 }
 
 func TestTrials(t *testing.T) {

@@ -16,7 +16,8 @@ import (
 // The servers may be in production. The cases work under a random prefix inside the URL's, so they
 // need no more permissions than your locks, and cannot touch them. Partitions and delays happen
 // inside this process. RunURL leaves out the cases that restart a server, change credentials or start
-// a process. Except on Redis it runs fewer cases at once. ZooKeeper and etcd need about 30 connections.
+// a process. Except on Redis it runs fewer cases at once. ZooKeeper, etcd and PostgreSQL need about 30
+// connections. Make sure that they are free: only distlock check -conformance asks the server.
 //
 // On Redis, the URL's prefix may have at most 46 bytes, and the cleanup and each list or count walk through all keys.
 // If a list is refused or takes over 2 s, the cases that list or count do not run. On an overloaded machine, cases

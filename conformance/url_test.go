@@ -113,6 +113,31 @@ func TestRunStopsWithItsServer(t *testing.T) {
 	}
 }
 
+func TestCaseOverBudgetIsNoFailure(t *testing.T) {
+	t.Parallel()
+	r := newPlantedRun(t)
+	r.budget = &budget{size: minBudget, open: map[string]int{}}
+	r.url.Dial = func(context.Context, string, string) (net.Conn, error) {
+		conn, _ := net.Pipe()
+		return conn, nil
+	}
+	opens := func(n int) Case {
+		return Case{Name: "planted/connections", run: func(e *env) {
+			for range n {
+				conn, err := e.h.(*urlHarness).url.Dial(e.ctx, "pipe", "server")
+				if err != nil {
+					e.Fatal(err)
+				}
+				e.Cleanup(func() { conn.Close() })
+			}
+		}}
+	}
+	report, err := r.runCases(t.Context(), opens(minBudget+1), opens(minBudget))
+	if err != nil || report.Passed != 1 || report.Failed != 0 || !strings.Contains(strings.Join(report.Notes, "\n"), "1 that need more connections") {
+		t.Errorf("%+v, %v", report, err)
+	}
+}
+
 // A growing driver has more keys at each count.
 type growing struct {
 	driver.Driver

@@ -23,6 +23,8 @@ type urlHarness struct {
 	ttl  time.Duration
 	note func(string) // for the user
 
+	limit func(dialFunc) dialFunc // keeps connections within the run's budget
+
 	counted admin.Count // the last result; one goroutine counts
 
 	mu      sync.Mutex
@@ -47,8 +49,11 @@ var (
 	_ Delayer      = networkHarness{}
 )
 
-func (r *urlRun) harness(u *serverurl.URL) Harness {
-	h := &urlHarness{url: u, caps: r.caps, ttl: r.ttl, note: r.addLateNote, clients: map[*distlock.Client]urlClient{}}
+// harness returns the Harness for a case. It calls stop if the case would exceed the budget.
+func (r *urlRun) harness(u serverurl.URL, stop context.CancelCauseFunc) Harness {
+	limit := func(dial dialFunc) dialFunc { return r.budget.limit(dial, stop) }
+	u.Dial = limit(u.Dial)
+	h := &urlHarness{url: &u, limit: limit, caps: r.caps, ttl: r.ttl, note: r.addLateNote, clients: map[*distlock.Client]urlClient{}}
 	if u.Scheme.Port == "" && !u.Scheme.Opaque {
 		return h
 	}
@@ -61,7 +66,7 @@ func (h *urlHarness) TTL() time.Duration                { return h.ttl }
 func (h *urlHarness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
 	u, proxy := *h.url, faultproxy.NewDialer()
-	u.Dial = proxy.Dial
+	u.Dial = h.limit(proxy.Dial)
 	t.Cleanup(func() { _ = proxy.Close() })
 	var l *distlock.Client
 	var d driver.Driver

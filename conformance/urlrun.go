@@ -12,6 +12,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/headroom"
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -24,6 +25,7 @@ type urlRun struct {
 	unshared bool        // the driver claims Sharing, but the server is too old for it
 	listErr  error       // why the cases cannot list locks or count keys
 	dials    atomic.Bool // a driver has used the URL's Dial
+	budget   *budget
 	cases    []Case
 	notes    []string
 
@@ -48,6 +50,10 @@ func newURLRun(ctx context.Context, u *serverurl.URL, areas []string) (*urlRun, 
 	}
 	r := &urlRun{url: u.Without("quarantine", "min_idle_conns")}
 	r.url.Scope = admin.NewScope("test")
+	var err error
+	if r.budget, err = newBudget(headroom.Ask(ctx, r.url)); err != nil {
+		return nil, err
+	}
 	if err := r.measure(ctx); err != nil {
 		_, _ = r.wipe(ctx, answerTimeout/2) // probably nothing was written
 		return nil, fmt.Errorf("cannot use %s: %w", u, err)
@@ -57,6 +63,9 @@ func newURLRun(ctx context.Context, u *serverurl.URL, areas []string) (*urlRun, 
 			"to run the other cases, name their areas")
 	}
 	r.choose(areas)
+	if r.budget != nil {
+		r.notef("the cases keep within %d connections, to leave room for the server's other users", r.budget.size)
+	}
 	if u.Param("quarantine") != "" {
 		r.notef("the quarantine is off, since the prefix of each case would begin with one")
 	}
@@ -195,7 +204,7 @@ func (r *urlRun) checkPrefixes(ctx context.Context, l *distlock.Client, scope st
 
 // choose selects the cases that can run.
 func (r *urlRun) choose(areas []string) {
-	h := r.harness(r.url)
+	h := r.harness(*r.url, nil)
 	opaque := r.url.Scheme.Opaque
 	var foreign, unsupported, unlisted, undialed, unremoved int
 	for _, c := range Cases() {
@@ -243,20 +252,30 @@ func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Ha
 	case s.Name == "etcd": // each Client may cost it the slow check of a password
 		w = workers{waiting: 6, busy: 1}
 	}
+	w = workers{waiting: r.budget.atOnce(w.waiting, 4), busy: r.budget.atOnce(w.busy, 20)}
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var failed atomic.Bool
 	meter := startStallMeter()
 	defer meter.stop()
-	schedule(r.cases, w, func(c Case) {
-		if running.Err() != nil || runCase(running, c, r.harness(r.newScope())) || running.Err() != nil {
-			return
+	tooLarge := scheduleWithinBudget(r.cases, w, func(c Case) (fitted bool) {
+		ctx, stopCase := context.WithCancelCause(running)
+		defer stopCase(nil)
+		if running.Err() != nil || runCase(ctx, c, r.harness(*r.newScope(), stopCase)) || running.Err() != nil {
+			return true
+		}
+		if ctx.Err() != nil {
+			return false
 		}
 		failed.Store(true)
 		if err := persist(running, func() error { return r.probe(running, nil) }); err != nil {
 			stop(fmt.Errorf("%s no longer works: %w", r.url, err))
 		}
+		return true
 	})
+	if len(tooLarge) > 0 {
+		r.addLateNote(fmt.Sprintf("not run: %d that need more connections than %d", len(tooLarge), r.budget.size))
+	}
 	r.mu.Lock()
 	notes = r.lateNotes
 	r.mu.Unlock()
@@ -280,9 +299,9 @@ func (r *urlRun) wipe(ctx context.Context, timeout time.Duration) (note string, 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	if r.url.Scheme.Opaque {
-		err = wipeEach(ctx, r.scopes)
+		err = r.wipeEach(ctx)
 	} else if err = wipeScope(ctx, r.url); errors.Is(err, admin.ErrRestExpires) {
-		note, err = err.Error()+", within three minutes", wipeEach(ctx, r.scopes)
+		note, err = err.Error()+", within three minutes", r.wipeEach(ctx)
 	}
 	if err != nil {
 		return "", fmt.Errorf("data may be left under %s inside the URL's prefix: %w", r.url.Scope, err)
@@ -291,9 +310,9 @@ func (r *urlRun) wipe(ctx context.Context, timeout time.Duration) (note string, 
 }
 
 // wipeEach wipes scopes on a server that cannot search for them.
-func wipeEach(ctx context.Context, scopes []*serverurl.URL) error {
-	const parallel = 8
-	for some := range slices.Chunk(scopes, parallel) {
+func (r *urlRun) wipeEach(ctx context.Context) error {
+	parallel := r.budget.atOnce(8, 2)
+	for some := range slices.Chunk(r.scopes, parallel) {
 		errs := make([]error, len(some))
 		var wg sync.WaitGroup
 		for i, u := range some {

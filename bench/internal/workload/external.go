@@ -81,10 +81,16 @@ func (r *runner) checkServers(ctx context.Context) error {
 	failed := make([]bool, len(r.subjects))
 	err := target.AllAtOnce(len(r.subjects), func(i int) error {
 		s := r.subjects[i]
+		if s.URL == nil { // in memory
+			return nil
+		}
 		s.URL.OnWarning(func(err error) { r.progress.say("%s: %v", s.res.Label(), err) })
 		err := check(ctx, s.Target, r.cfg)
 		if failed[i] = err != nil; failed[i] {
 			return checkError{s.res.URL, s.URL.Scope, s.URL.Explain(err, checkLimit)}
+		}
+		if err := r.checkConnections(ctx, s); err != nil {
+			return checkError{s.res.URL, s.URL.Scope, err}
 		}
 		return nil
 	})
