@@ -28,3 +28,10 @@ func TestBenchRefusesServer(t *testing.T) {
 		}
 	}
 }
+
+func TestBenchWithMemoryURL(t *testing.T) {
+	t.Parallel()
+	if code, _, errs := program(t.Context(), "bench", "-out=", "-workloads=reentry", "-server=memory://"); code != exitOK {
+		t.Errorf("exit %d\n%s", code, errs)
+	}
+}

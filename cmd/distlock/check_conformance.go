@@ -2,13 +2,20 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"regexp"
 
 	_ "example.com/distlock/conformance" // sets admin.RunConformance
+	"example.com/distlock/internal/harness/headroom"
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/lib/serverurl"
 )
+
+// serverFull matches the errors with which PostgreSQL, PgBouncer and Redis refuse a connection at their limits.
+// A failed case reports only text.
+var serverFull = regexp.MustCompile(`SQLSTATE 53300|no more connections allowed|max number of clients`)
 
 // checkConformance runs the conformance suite on the servers of u, as conformance.RunURL does. When
 // ctx ends, it still removes its data.
@@ -29,19 +36,28 @@ func checkConformance(ctx context.Context, u *serverurl.URL, progress io.Writer)
 		}
 	})
 
-	level := admin.OK
-	if err != nil || r.Failed > 0 {
-		level = admin.Failure
+	const moreRoom = "run it when more connections are free, or on a copy of the server"
+	if errors.Is(err, headroom.ErrTooFew) {
+		return []admin.Finding{admin.Unknown.Finding(topic, "no case has run: %v", err).WithFix(moreRoom)}
 	}
-	findings := []admin.Finding{level.Finding(topic, "%d cases passed, %d failed, %d not run", r.Passed, r.Failed, r.NotRun)}
+	findings := []admin.Finding{admin.OK.Finding(topic, "%d cases passed, %d failed, %d not run", r.Passed, r.Failed, r.NotRun)}
+	fail := func(text string) {
+		f := admin.Failure.Finding(topic, "%s", text)
+		if serverFull.MatchString(text) {
+			f = admin.Unknown.Finding(topic, "the server had no connection left: %s", text).WithFix(moreRoom)
+		}
+		if findings = append(findings, f); findings[0].Level != admin.Failure {
+			findings[0].Level = f.Level
+		}
+	}
 	for _, f := range r.Failures {
-		findings = append(findings, admin.Failure.Finding(topic, "%s: %s Seen: %s", f.Name, f.Rule, f.Message))
+		fail(fmt.Sprintf("%s: %s Seen: %s", f.Name, f.Rule, f.Message))
 	}
 	for _, note := range r.Notes {
 		findings = append(findings, admin.Note.Finding(topic, "%s", note))
 	}
 	if err != nil {
-		findings = append(findings, admin.Failure.Finding(topic, "%v", err))
+		fail(err.Error())
 		if ctx.Err() != nil { // no report follows, and err may say that data is left
 			fmt.Fprintf(progress, "%s: %s\n", topic, printable(err.Error()))
 		}

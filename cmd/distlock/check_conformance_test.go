@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"io"
 	"strings"
 	"testing"
@@ -52,4 +53,15 @@ func TestConformanceFailure(t *testing.T) {
 		return admin.ConformanceReport{Passed: 1, Failed: 1, Failures: []admin.FailedCase{{Name: "a/b", Rule: "One holder.", Message: "two\n\x1b[2J"}}}, nil
 	}
 	operator(t, ownURL(t, redisURL(t)))(exitError, `FAILURE  conformance  a/b: One holder. Seen: two \x1b[2J`, "check", "-conformance")
+
+	// Others may take the free connections during the run.
+	const full = "FATAL: sorry, too many clients already (SQLSTATE 53300)"
+	admin.RunConformance = func(context.Context, *serverurl.URL, func(admin.ConformanceReport)) (admin.ConformanceReport, error) {
+		return admin.ConformanceReport{Failed: 1, Failures: []admin.FailedCase{{Name: "a/b", Message: full}}}, errors.New(full)
+	}
+	for _, f := range checkConformance(t.Context(), nil, io.Discard) {
+		if f.Level != admin.Unknown {
+			t.Errorf("a full server is blamed: %v", f)
+		}
+	}
 }

@@ -43,6 +43,8 @@ func (a *postgresAudit) Audit(ctx context.Context, _ time.Duration) []admin.Find
 		judgeRows(ctx, a.d, "version", versionSQL, postgresVersion.judge),
 		judgeRows(ctx, a.d, "persistence", durabilitySQL, durability.judge),
 		a.replicas,
+		judgeRows(ctx, a.d, "publication", publicationsSQL, publications.judge),
+		judgeRows(ctx, a.d, "access", writersSQL, writers.judge),
 		judgeRows(ctx, a.d, "autovacuum", autovacuumSQL, autovacuum.judge),
 		judgeRows(ctx, a.d, "snapshots", horizonSQL, horizon.judge),
 		judgeRows(ctx, a.d, "connections", connectionsSQL, connections.judge))
@@ -102,17 +104,20 @@ type durability struct {
 
 func (d durability) judge(topic string) admin.Finding {
 	var causes []string
+	var price string
 	if len(d.Fixes) > 0 {
 		causes = append(causes, "a crash or a failover empties the unlogged tables")
+		price += "; a publication of all tables or of their schema then covers them, so first create them on its subscribers"
 	}
 	if !d.Fsync {
 		causes = append(causes, "fsync is off, so a power failure can lose commits")
+		price += "; fsync slows all commits on this server"
 	}
 	if causes == nil {
 		return admin.OK.Finding(topic, "fsync is on and the tables are logged, so locks outlast a crash")
 	}
 	return admin.Warning.Finding(topic, "%s; held locks then get a second holder, and finished jobs run again", strings.Join(causes, ", and ")).
-		WithFix("%s", runAll(d.Fixes, map[string]bool{"fsync": d.Fsync}))
+		WithFix("%s%s", runAll(d.Fixes, map[string]bool{"fsync": d.Fsync}), price)
 }
 
 // runAll returns a fix that runs statements, and turns on the settings that are off.
@@ -189,11 +194,14 @@ func (r replication) judge(topic string) admin.Finding {
 	}
 	switch connected := len(confirming) + len(hidden); {
 	case needed == 0 && others == nil:
-		return admin.Note.Finding(topic, "no standby is connected, so nothing replaces the server when it fails").WithFix("add a synchronous standby; locks then stop while it is away")
+		return admin.Note.Finding(topic, "no standby is connected, so nothing replaces the server when it fails").WithFix("add a synchronous standby; while it is away, locks stop, and all other writes hang too unless their synchronous_commit is local")
 	case needed == 0:
 		return admin.Warning.Finding(topic, "replication to %s is asynchronous, so a promoted standby may lack the latest locks and marks; "+
 			"locks then get a second holder, and jobs run again", count(len(others), "standby server")).
-			WithFix("run `ALTER SYSTEM SET synchronous_standby_names = '*'`, then %s; locks then stop while no standby is connected", reloadSettings)
+			WithFix("a synchronous standby has a price: all writes on this server, your application's too, wait for it and hang while it is away; "+
+				"to spare them, first run `ALTER SYSTEM SET synchronous_commit = local` (unless it is off) and %s, and check that no role, database or session turns it on; "+
+				"then run `ALTER SYSTEM SET synchronous_standby_names = '*'` and %[1]s; "+
+				"distlock turns synchronous_commit on for itself, so only locks stop while no standby is connected", reloadSettings)
 	case connected < needed:
 		return admin.Failure.Finding(topic, "synchronous_standby_names is '%s', so %d must confirm each commit, but %d can; no lock is granted or renewed", r.Names, needed, connected).
 			WithFix("connect the missing standbys under these names, or change synchronous_standby_names")
@@ -218,8 +226,12 @@ func (v autovacuum) judge(topic string) admin.Finding {
 	if v.On && v.Counts && len(v.Fixes) == 0 {
 		return admin.OK.Finding(topic, "is on")
 	}
+	var price string
+	if !v.On || !v.Counts {
+		price = "; autovacuum then also catches up on all other tables, which loads the server"
+	}
 	return admin.Warning.Finding(topic, "does not clean all of distlock's tables, so dead rows pile up and locks get ever slower").
-		WithFix("%s", runAll(v.Fixes, map[string]bool{"autovacuum": v.On, "track_counts": v.Counts}))
+		WithFix("%s%s", runAll(v.Fixes, map[string]bool{"autovacuum": v.On, "track_counts": v.Counts}), price)
 }
 
 // horizonSQL finds what holds back the removal of dead rows. A snapshot counts only in this database, or if a standby
@@ -229,14 +241,14 @@ const horizonSQL = `
 	SELECT * FROM (
 		SELECT greatest(age(backend_xid), CASE WHEN datid IS NULL OR datname = current_database() THEN age(backend_xmin) END) AS age,
 			format('%s with pid %s', CASE WHEN datid IS NULL THEN 'the standby' ELSE 'the session' END, pid) AS holder,
-			CASE WHEN datid IS NULL THEN 'end the oldest query on that standby, or turn off its hot_standby_feedback'
-				ELSE 'end its transaction, if need be with pg_terminate_backend' END AS fix
+			CASE WHEN datid IS NULL THEN 'end the oldest query on that standby, or turn off its hot_standby_feedback, after which it may cancel long queries'
+				ELSE 'end its transaction, if need be with pg_terminate_backend, which rolls back its work' END AS fix
 		FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum)
 		UNION ALL
-		SELECT age(transaction), format('the prepared transaction %L', gid), format('commit it or roll it back, in the database %I', database)
+		SELECT age(transaction), format('the prepared transaction %L', gid), format('let its transaction manager commit it or roll it back, in the database %I', database)
 		FROM pg_prepared_xacts
 		UNION ALL
-		SELECT age(xmin), format('the replication slot %s', slot_name), 'end the oldest query on its standby, or drop the slot if that is gone'
+		SELECT age(xmin), format('the replication slot %s', slot_name), 'end the oldest query on its standby, or drop the slot if that is gone for good'
 		FROM pg_replication_slots
 		UNION ALL
 		SELECT 0, '', ''
@@ -284,8 +296,12 @@ func (c connections) judge(topic string) admin.Finding {
 	const perClient = 4 // the default of pool_max_conns
 	text := fmt.Sprintf("%d in use, of %d that %s leaves for clients", c.Used, c.Allowed, c.Setting)
 	if c.Allowed-c.Used < max(perClient, c.Allowed/10) {
+		raise := c.Setting
+		if raise == "max_connections" {
+			raise += ", which takes a restart, first of the standbys"
+		}
 		return admin.Warning.Finding(topic, "%s; a Client that cannot reconnect loses its locks", text).
-			WithFix("raise %s, or let the clients share connections through PgBouncer", c.Setting)
+			WithFix("raise %s, or let the clients share connections through PgBouncer", raise)
 	}
 	return admin.OK.Finding(topic, "%s", text)
 }

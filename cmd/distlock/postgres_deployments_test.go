@@ -3,13 +3,20 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"regexp"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/pgbackend"
 )
 
 // awaitFinding waits until check has a finding "level topic" with this text, since servers take up changes late.
@@ -140,8 +147,90 @@ func TestCheckDeployedPostgresSnapshots(t *testing.T) {
 	awaitFinding(t, server, "note snapshots", "the replication slot kept")
 }
 
+func TestCheckDeployedPostgresAdviceKeepsWrites(t *testing.T) {
+	t.Parallel()
+	s, exec, server := ownPostgres(t)
+	standby := testbed.PostgresStandby(t, s)
+	fixes, _ := wantCheck(t, server, exitDangerous, "warning replicas").fixes()
+	exec(fixes...)
+	awaitFinding(t, s.PostgresURL(), "note replicas", "1 of the synchronous standbys")
+	client := dial(t, server+"&ttl=3s")
+	standby.Stop(t)
+	awaitFinding(t, server, "failure replicas", "but 0 can")
+
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	if err := connectAndRun(ctx, server, "CREATE TABLE public.orders AS SELECT 1"); err != nil {
+		t.Errorf("the application cannot write without the standby: %v", err)
+	}
+	if _, err := client.TryLock(t.Context(), "job"); !errors.Is(err, distlock.ErrUnavailable) {
+		t.Errorf("TryLock without the standby: %v, want ErrUnavailable", err)
+	}
+}
+
+func connectAndRun(ctx context.Context, server, sql string) error {
+	conn, err := pgx.Connect(ctx, server)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	_, err = conn.Exec(ctx, sql)
+	return err
+}
+
+func TestCheckDeployedPostgresPublication(t *testing.T) {
+	t.Parallel()
+	s, exec, server := ownPostgres(t, "wal_level=logical")
+	subscriber, execThere, _ := ownPostgres(t, "wal_retrieve_retry_interval=100ms")
+	await := func(rows string) {
+		eventually(t, rows, func() bool {
+			return connectAndRun(t.Context(), subscriber.PostgresURL(), "SELECT 1 / count(*) FROM "+rows) == nil
+		})
+	}
+	const orders = "CREATE TABLE orders (id int)"
+	exec(orders, "CREATE PUBLICATION everything FOR ALL TABLES")
+	execThere(orders, "CREATE SUBSCRIPTION copy CONNECTION '"+s.PostgresURL()+"' PUBLICATION everything WITH (copy_data = false)")
+	postgresSession(t, server)(pgbackend.CreateSQL(""))
+	wantCheck(t, server, exitOK, "unknown publication").wantText(t, `"everything"`)
+	exec("INSERT INTO orders VALUES (1)")
+	await("pg_stat_subscription_stats WHERE apply_error_count > 0")
+	execThere(pgbackend.CreateSQL(""))
+	await("orders")
+}
+
+// The application can connect all the time.
 func TestCheckDeployedPostgresConformance(t *testing.T) {
 	t.Parallel()
-	_, _, server := ownPostgres(t)
-	t.Log(operator(t, server)(exitOK, " 0 failed", "check", "-conformance"))
+	for name, c := range map[string]struct {
+		limit  string
+		pooled bool
+	}{"default": {"100", false}, "small": {"24", false}, "pooled": {"100", true}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, _, server := ownPostgres(t, "max_connections="+c.limit)
+			if c.pooled {
+				pooler := testbed.PgBouncer(t, s, testbed.PostgresSettings("pool_mode=session", "max_client_conn=20"))
+				server = strings.Replace(server, s.Addr(), pooler.Addr(), 1)
+			}
+			ctx, stop := context.WithCancel(t.Context())
+			var application sync.WaitGroup
+			defer application.Wait()
+			defer stop()
+			application.Go(func() {
+				for tick := time.Tick(250 * time.Millisecond); ctx.Err() == nil; <-tick {
+					if err := connectAndRun(t.Context(), server, "SELECT 1"); err != nil {
+						t.Errorf("the application: %v", err)
+						stop()
+					}
+				}
+			})
+			code, out, _ := program(ctx, "check", "-conformance", "-server", server)
+			if t.Log(out); code != exitOK || !regexp.MustCompile(`ok +conformance +\d{3} cases passed, 0 failed`).MatchString(out) {
+				t.Errorf("exit %d, want 0 and at least 100 cases", code)
+			}
+			if name == "default" && strings.Contains(out, "need more connections") {
+				t.Error("a server with default settings must have room for all cases")
+			}
+		})
+	}
 }

@@ -202,3 +202,52 @@ func TestSynchronousStandbyNames(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckPostgresAccess(t *testing.T) {
+	t.Parallel()
+	s := testbed.Postgres(t)
+	exec := postgresSession(t, s.PostgresURL())
+	owner, asOwner := newRole(t, exec, s)
+	service, asService := newRole(t, exec, s)
+	schema, param := newSchema()
+	asOwner, asService = asOwner+param, asService+param
+	tables := " ON ALL TABLES IN SCHEMA " + schema
+	anonymous, group := pgx.Identifier{"anon`\"  \x1b;é" + rand.Text()}.Sanitize(), "group_"+rand.Text()
+	exec("CREATE SCHEMA "+schema+" AUTHORIZATION "+owner, "GRANT USAGE ON SCHEMA "+schema+" TO PUBLIC",
+		"CREATE ROLE "+anonymous+" ROLE "+owner, "CREATE ROLE api_"+rand.Text()+" LOGIN NOINHERIT IN ROLE "+anonymous,
+		"ALTER DEFAULT PRIVILEGES FOR ROLE "+owner+" IN SCHEMA "+schema+" GRANT ALL ON TABLES TO "+anonymous)
+	mend := func(server string) {
+		t.Helper()
+		fixes, _ := wantCheck(t, server, exitDangerous, "warning access").fixes()
+		exec(fixes...)
+		wantCheck(t, server, exitOK, "ok access", "ok permissions")
+	}
+	mend(asOwner)
+	exec("GRANT ALL" + tables + " TO PUBLIC")
+	mend(asService)
+
+	exec("CREATE ROLE "+group+" ROLE "+service, "GRANT ALL"+tables+" TO "+group, "GRANT SELECT"+tables+" TO PUBLIC")
+	wantCheck(t, asService, exitOK, "ok access")
+	if c := wantCheck(t, asOwner, exitOK, "note access"); strings.Contains(fmt.Sprint(c.Findings), "publication") {
+		t.Error("check reports a publication that does not exist")
+	}
+	exec("CREATE PUBLICATION " + schema + " FOR TABLE " + schema + ".distlock_marks")
+	wantCheck(t, asService, exitOK, "unknown publication")
+}
+
+func TestToolsRefuseWithFewConnections(t *testing.T) {
+	t.Parallel()
+	s := testbed.Postgres(t)
+	exec := postgresSession(t, s.PostgresURL())
+	role, server := newRole(t, exec, s)
+	schema, param := newSchema()
+	exec("CREATE SCHEMA "+schema+" AUTHORIZATION "+role, "ALTER ROLE "+role+" CONNECTION LIMIT 11")
+	small := testbed.Redis(t, testbed.Own(), testbed.Durable(), testbed.RedisArgs("--maxclients", "11"))
+	for _, server := range []string{server + param, "redis://" + small.Addr()} {
+		operator(t, server)(exitOK, "unknown  conformance  no case has run: too few connections", "check", "-conformance")
+		code, _, errs := program(t.Context(), "bench", "-short", "-out=", "-workloads=fleet", "-server", server)
+		if code != exitError || !strings.Contains(errs, "too few connections are free") {
+			t.Errorf("bench: exit %d\n%s", code, errs)
+		}
+	}
+}
