@@ -84,7 +84,7 @@ func TestInvalidKeywords(t *testing.T) {
 func TestSpecialCharactersInAPassword(t *testing.T) {
 	t.Parallel()
 	passwords := []string{"hunter%41", "hunter%00", "1/hunter?hunter=hunter", "a@hunter/hunter?hunter=hunter", "hunter?hunter=a", "a&hunter=%hunter", "a hunter=b", "a&hunter=b"}
-	for _, c := range strings.Split(" \t!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~é", "") {
+	for c := range strings.SplitSeq(" \t!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~é", "") {
 		passwords = append(passwords, c+"hunter", "hunter"+c+"hunter", "hunter"+c)
 	}
 	fix := regexp.MustCompile(`%2[056F]|single quotes`)
