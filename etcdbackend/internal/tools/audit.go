@@ -159,7 +159,7 @@ func clientAddr(m *pb.Member) string {
 	return fmt.Sprintf("%x", m.ID)
 }
 
-const shrink = "run `etcdctl compact` with the current revision, and `etcdctl defrag --cluster`"
+const shrink = "run `etcdctl compact` with the current revision, which drops the history of all keys, and `etcdctl defrag --cluster`, which blocks each member in turn"
 
 func auditAlarms(list *pb.AlarmResponse) admin.Finding {
 	const topic = "alarms"
@@ -251,5 +251,5 @@ func auditCompaction(compacted bool, revision int64) admin.Finding {
 		return admin.Unknown.Finding(topic, "none so far, at revision %d; by default there is none, and locks fill the quota", revision).WithFix(checkCompaction)
 	}
 	return admin.Warning.Finding(topic, "none in %d revisions, so each lock and release stays until the quota is full", revision).
-		WithFix("run all members with `--auto-compaction-retention=1h`; this warning ends with the first compaction")
+		WithFix("run all members with `--auto-compaction-retention=1h`, which drops the older history of all keys; this warning ends with the first compaction")
 }

@@ -77,7 +77,7 @@ func (field Info) Check(c redis.UniversalClient) (r Report, err error) {
 		return r, redisconn.Permanentf("the server is a node of a Redis Cluster: use a redis+cluster:// URL, with TLS rediss+cluster://, or pass a *redis.ClusterClient, not a %T", c)
 	}
 	if f := field.Eviction(); f.Level == admin.Warning {
-		r.Warnings = append(r.Warnings, f.Text+"; set noeviction")
+		r.Warnings = append(r.Warnings, f.Text+"; set noeviction, or move the locks if the server is a cache")
 	}
 	for _, f := range field.Flaws() {
 		r.Warnings = append(r.Warnings, f.Text+"; "+f.Fix)
@@ -107,7 +107,7 @@ func (field Info) Flaws() (findings []admin.Finding) {
 
 // Eviction judges the maxmemory-policy.
 func (field Info) Eviction() admin.Finding {
-	const topic, fix = "eviction", "set `maxmemory-policy noeviction`"
+	const topic, fix = "eviction", "set `maxmemory-policy noeviction`; a full server then refuses the writes of all its users, so move the locks instead if it is a cache"
 	switch policy := field["maxmemory_policy"]; {
 	case policy == "":
 		return admin.Unknown.Finding(topic, "the server does not say whether it evicts keys").

@@ -170,9 +170,11 @@ func almostFull(field redisnode.Info) bool {
 func (s *Server) persistence(q redisnode.Quarantine, enough time.Duration) admin.Finding {
 	const topic = "persistence"
 	var cause, fix string
+	price := "syncing slows all users of the server"
 	switch aof, fsync := s.info["aof_enabled"], s.config["appendfsync"]; {
 	case aof == "0":
 		cause, fix = "appendonly is off, so a restart", "`appendonly yes` and `appendfsync always`"
+		price += "; turn appendonly on with CONFIG SET and let its rewrite end, since a restart with only the file changed loses all data"
 	case fsync != "" && fsync != "always":
 		cause, fix = "appendfsync is "+fsync+", so a crash of the machine", "`appendfsync always`"
 	case s.config["no-appendfsync-on-rewrite"] == "yes":
@@ -188,10 +190,10 @@ func (s *Server) persistence(q redisnode.Quarantine, enough time.Duration) admin
 			WithFix("as an administrator, check that `CONFIG GET append*` says appendonly yes and appendfsync always")
 	}
 	if q > 0 {
-		return admin.Note.Finding(topic, "%.80s can lose the marks of Once; the quarantine protects locks", cause).WithFix("set %s", fix)
+		return admin.Note.Finding(topic, "%.80s can lose the marks of Once; the quarantine protects locks", cause).WithFix("set %s; %s", fix, price)
 	}
 	return admin.Warning.Finding(topic, "%.80s can lose held locks, which then get a second holder", cause).
-		WithFix("set %s, or %s", fix, QuarantineFix(enough, s))
+		WithFix("set %s, or %s; %s", fix, QuarantineFix(enough, s), price)
 }
 
 // QuarantineFix says how to give the clients of these servers a quarantine.

@@ -43,7 +43,7 @@ func (d detector) audit(value, ttl time.Duration) admin.Finding {
 	if longest < time.Second { // a busy server would be taken for dead
 		return f.WithFix("%s", longer)
 	}
-	return f.WithFix("run `%s %s %d` on all %s; or %s", d.command, d.setting, min(longest, 5*time.Second).Milliseconds(), d.servers, longer)
+	return f.WithFix("run `%s %s %d` on all %s; or %s; with the shorter timeout, any pause of that length causes a failover", d.command, d.setting, min(longest, 5*time.Second).Milliseconds(), d.servers, longer)
 }
 
 // auditFailover adds the findings on the time of a failover, and the obstacles to it. A short time

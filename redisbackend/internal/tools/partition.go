@@ -66,7 +66,7 @@ func auditEarlierReleases(lag, downAfter time.Duration) []admin.Finding {
 	if enough < 2*time.Second { // a healthy replica has a lag of 1 s
 		return []admin.Finding{f.WithFix("upgrade them, or add `replica_ack=1` to the URL of all clients")}
 	}
-	return []admin.Finding{f.WithFix("upgrade them, or set `min-replicas-max-lag %d` on all servers", enough/time.Second)}
+	return []admin.Finding{f.WithFix("upgrade them, or set `min-replicas-max-lag %d` on all servers, after which a longer lag stops all writes", enough/time.Second)}
 }
 
 // auditStragglers finds replicas that would follow the old primary for a while after a failover by this
@@ -86,7 +86,7 @@ func (dep *deployment) auditStragglers(v sentinelView, name string) []admin.Find
 			WithFix("as an administrator, check that `SENTINEL MASTER %s` has a parallel-syncs of at least %d", name, others)}
 	case others > 1 && v.parallel < others:
 		return []admin.Finding{admin.Warning.Finding(topic, "the Sentinel moves only %d of the replicas at a time; %s", v.parallel, danger).
-			WithFix("run `SENTINEL SET %s parallel-syncs %d` on all Sentinels", name, others)}
+			WithFix("run `SENTINEL SET %s parallel-syncs %d` on all Sentinels; after a failover, all replicas may then refuse reads at once", name, others)}
 	}
 	return nil
 }

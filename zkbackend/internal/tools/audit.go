@@ -187,7 +187,7 @@ func (m *member) number(setting string) (n int, known bool) {
 	return int(u), err == nil
 }
 
-const allowConf = "or add conf to 4lw.commands.whitelist"
+const allowConf = "or add conf to 4lw.commands.whitelist, which shows the settings without a login"
 
 func (m *member) settings(ttl time.Duration) []admin.Finding {
 	ms, _ := m.number("tickTime")
