@@ -3,8 +3,6 @@ package pgbackend
 import (
 	"cmp"
 	"context"
-	"errors"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -21,39 +19,44 @@ import (
 type database struct {
 	pool   *pgxpool.Pool
 	slots  chan struct{} // one fewer than the pool has connections
-	schema string        // quoted
+	pooler pooler
+	schema string // quoted
 	hosts  string
+
+	toRenewals, toCalls chan *pgxpool.Conn // see release
 
 	wasReady atomic.Bool // Check has found the tables
 
 	mayPrepare  bool // the user's config allows it
 	pingTimeout time.Duration
 	patient     sync.Mutex // held while a place in the pool waits for a slow server
+	retires     bool       // old connections are left to retire, not to the pool
+	retiring    sync.Mutex
 
 	open context.Context // until close
 	stop context.CancelFunc
 }
 
-// grace is how long a request may outlast its context. Giving up breaks its connection, and a new one costs a
-// busy server far more than the reply.
-const grace = time.Second
-
 // newDatabase changes config.
 func newDatabase(config *pgxpool.Config, o Options) (db *database, err error) {
 	c := config.ConnConfig
 	db = &database{slots: make(chan struct{}, o.MaxConns-1), schema: quote(o.Schema), hosts: hostsOf(c)}
+	db.toRenewals, db.toCalls = make(chan *pgxpool.Conn), make(chan *pgxpool.Conn)
 	db.mayPrepare = c.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement
 	config.PingTimeout = cmp.Or(config.PingTimeout, grace/4) // otherwise each dead idle connection would cost a renewal
 	config.MaxConns, config.MinConns, config.MinIdleConns = o.MaxConns, 0, 0
+	if config.MaxConnLifetime == lifetime { // any other is strict, since the credentials may end with it
+		db.retires, config.MaxConnLifetime = true, 0
+	}
 	if strings.Contains(db.hosts, ",") { // a call must have time left for the next host
 		c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 2*time.Second)
 	}
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 5*time.Second) // an attempt occupies its place in the pool
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec             // prepares nothing by itself
 	c.RuntimeParams["application_name"] = cmp.Or(c.RuntimeParams["application_name"], "distlock")
-	c.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite // finds the primary among several hosts
+	c.ValidateConnect = db.pooler.requirePrimary
 	c.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
-		return &pgconn.DeadlineContextWatcherHandler{Conn: conn.Conn(), DeadlineDelay: grace}
+		return &graceHandler{pgconn.DeadlineContextWatcherHandler{Conn: conn.Conn()}}
 	}
 	c.OnNotice = func(conn *pgconn.PgConn, n *pgconn.Notice) {
 		if n.Routine == "SyncRepWaitForLSN" { // the message may be translated
@@ -61,7 +64,7 @@ func newDatabase(config *pgxpool.Config, o Options) (db *database, err error) {
 		}
 	}
 	closeBrokenSoon(config)
-	paceConnects(config, db.connectPatiently)
+	db.paceConnects(config)
 	db.takeOverPings(config)
 	db.pingTimeout = config.PingTimeout
 	db.open, db.stop = context.WithCancel(context.Background())
@@ -85,63 +88,20 @@ func hostsOf(c *pgx.ConnConfig) string {
 	return strings.Join(slices.Compact(hosts), ",")
 }
 
-// connecting is the key of a context that gets a connection from the pool.
-type connecting struct{}
-
-// closeBrokenSoon frees the place of a broken connection within the grace time. pgx cancels its statement over a second
-// connection, and would wait 15 s for a silent server. Meanwhile no renewal could reach the next primary.
-func closeBrokenSoon(config *pgxpool.Config) {
-	dial, beforeClose := config.ConnConfig.DialFunc, config.BeforeClose
-	config.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-		if ctx.Value(connecting{}) != nil {
-			return dial(ctx, network, address)
-		}
-		end := time.Now().Add(grace)
-		ctx, cancel := context.WithDeadline(ctx, end)
-		defer cancel()
-		conn, err := dial(ctx, network, address)
-		if err == nil {
-			_ = conn.SetDeadline(end) // fails only if conn is closed
-		}
-		return conn, err
-	}
-	config.BeforeClose = func(conn *pgx.Conn) {
-		if beforeClose != nil {
-			beforeClose(conn)
-		}
-		if conn.IsClosed() {
-			conn.PgConn().Conn().Close()
-		}
-	}
-}
-
 // Borrow lends a connection to distlock check, which reads the server's settings. schema is quoted.
 func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string, err error) {
 	conn, err = b.db.acquire(ctx)
 	return conn, b.db.schema, err
 }
 
-// acquire returns an idle connection, or a new one as soon as the pacer allows.
-func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
-	ctx = context.WithValue(ctx, connecting{}, true)
-	for {
-		switch conn, err := db.pool.Acquire(ctx); {
-		case errors.Is(err, errPaced):
-			time.Sleep(poolPoll)
-		case err != nil:
-			return nil, db.explain(err)
-		case !stateOf(conn.Conn().PgConn()).pingDue || db.pingPatiently(ctx, conn):
-			return conn, nil
-		}
-	}
-}
-
 // A connState is what the driver has learnt about a connection.
 type connState struct {
 	loggedIn    time.Time
+	retireAt    time.Time
 	pingDue     bool // its new user has the patient place, and must call pingPatiently
 	unconfirmed bool // its commit has stopped waiting for the synchronous standby; the server only warns of that
-	direct      int  // requests that ran under the process ID of its login, which a pooler makes up
+	pooled      bool // it leads to a pooler
+	direct      int  // replies that have shown no sign of one
 }
 
 func stateOf(conn *pgconn.PgConn) *connState {

@@ -161,7 +161,7 @@ func TestRenewalPassesADeadConnection(t *testing.T) {
 	}), "x")
 	moved.Store(true)
 	old.Cut()
-	time.Sleep(1100 * time.Millisecond) // the pool pings a connection that has been idle for a second
+	idle()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	must(t, l.Renew(ctx))

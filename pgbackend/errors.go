@@ -23,6 +23,12 @@ func mayHaveRun(err error) bool {
 	return ok
 }
 
+// rolledBack reports whether the server has answered with an error that ends only the transaction.
+func rolledBack(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && e.SeverityUnlocalized == "ERROR"
+}
+
 // A serverError names the server, and gives each reason once. It leaves out a refusal of TLS after which pgx went on.
 type serverError struct {
 	hosts string

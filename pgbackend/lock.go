@@ -138,10 +138,10 @@ func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 		l := l.(*lock)
 		names[i], owners[i], ttls[i] = l.name, l.owner, l.ttl
 	}
-	type renewal struct{ Held, Renewed []string }
-	reply, err := one(queryFirst[renewal](ctx, b.db, renewSQL, b.prefix, names, owners, ttls))
+	type result struct{ Held, Renewed []string }
+	reply, err := one(queryFirst[result](ctx, b.db, renewSQL, b.prefix, names, owners, ttls))
 	if err == nil && len(reply.Renewed) == 0 && len(reply.Held) < len(locks) {
-		reply, err = one(queryFirst[renewal](ctx, b.db, confirmedRenewSQL, b.prefix, names, owners, ttls))
+		reply, err = one(queryFirst[result](ctx, b.db, confirmedRenewSQL, b.prefix, names, owners, ttls))
 	}
 	errs := make([]error, len(locks))
 	for i, owner := range owners {

@@ -50,8 +50,12 @@ func (db *database) takeOverPings(config *pgxpool.Config) {
 	hooked := config.PrepareConn != nil || config.BeforeAcquire != nil //nolint:staticcheck // users may still set it
 	config.ShouldPing = func(_ context.Context, p pgxpool.ShouldPingParams) bool {
 		// A second is the default of pgx. But the pool counts a slow login as idle time.
-		state := stateOf(p.Conn.PgConn())
+		conn := p.Conn.PgConn()
+		state := stateOf(conn)
 		due := min(p.IdleDuration, time.Since(state.loggedIn)) > time.Second
+		if due && state.pooled && db.pooler.vouchesFor(conn, p.IdleDuration) {
+			due = !isQuiet(conn)
+		}
 		state.pingDue = due && !hooked && db.takePatientPlace()
 		return due && !state.pingDue || p.Conn.IsClosed() // a hook that has failed may keep a closed one
 	}
@@ -77,7 +81,7 @@ func (db *database) pingPatiently(ctx context.Context, conn *pgxpool.Conn) bool 
 			case <-usual.Done():
 			}
 		}
-		conn.Release()
+		db.release(conn)
 	}()
 	select {
 	case <-answered:
@@ -104,7 +108,7 @@ func (db *database) connectPatiently() {
 			return
 		}
 		if conn, err := db.acquire(context.WithValue(db.open, patiently{}, true)); err == nil {
-			conn.Release()
+			db.release(conn)
 		}
 	}()
 }

@@ -18,6 +18,7 @@ import (
 type slowServer struct {
 	login, ping time.Duration
 	dials       atomic.Int32
+	refuses     atomic.Bool
 	prepareConn func(context.Context, *pgx.Conn) (bool, error) // the hook of the user's pool
 }
 
@@ -26,7 +27,9 @@ func (s *slowServer) database(t *testing.T) *database {
 	config, err := pgxpool.ParseConfig("postgres://127.0.0.1/shop?sslmode=disable")
 	must(t, err)
 	config.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) {
-		s.dials.Add(1)
+		if s.dials.Add(1); s.refuses.Load() {
+			return nil, net.ErrClosed
+		}
 		client, server := net.Pipe()
 		go s.serve(t.Context(), server)
 		return client, nil

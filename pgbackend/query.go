@@ -5,18 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Each request is one transaction, sent in one piece, and only its last statement locks rows. So a frozen client holds
-// up nobody. The first two statements override the defaults of the role and the database, for this transaction only.
+// Each request is one transaction. Only one statement locks rows, and it is sent together with the commit. So a frozen client
+// holds up nobody. These two statements override the defaults of the role and the database, for this transaction only.
 const (
 	readCommitted = "SET transaction_isolation = 'read committed'" // at a stricter level, requests fail under contention
 	settingsSQL   = `
-		SELECT current_setting('transaction_read_only') = 'on', pg_backend_pid(), ARRAY[
+		SELECT current_setting('transaction_read_only') = 'on', pg_backend_pid(), current_setting('synchronous_standby_names') <> '', ARRAY[
 			set_config('synchronous_commit', 'on', true), set_config('lock_timeout', '5s', true),
 			set_config('tcp_keepalives_idle', '5', true), set_config('tcp_keepalives_interval', '1', true), -- if the last bytes never arrive
 			set_config('client_min_messages', 'warning', true), -- for errUnconfirmed
@@ -37,66 +36,93 @@ func confirmIf(condition string) string {
 
 var (
 	errUnconfirmed = errors.New("the commit was canceled before the synchronous standby had confirmed it")
-	errReadOnly    = errors.New("the server has become read-only")
+	errReadOnly    = errors.New("the server is read-only")
 )
 
 // query runs a statement, and returns its rows once they are committed. The fields of Row match the columns in order.
 func query[Row any](ctx context.Context, db *database, sql string, args ...any) ([]Row, error) {
-	ctx = context.WithValue(ctx, pacedSince{}, time.Now())
+	ctx = paced(ctx)
 	select {
 	case db.slots <- struct{}{}:
 		defer func() { <-db.slots }()
-		return queryFirst[Row](ctx, db, sql, args...)
+		return send[Row](ctx, db, sql, args)
 	case <-ctx.Done():
 		return nil, db.explain(fmt.Errorf("all connections are busy: %w", ctx.Err()))
 	}
 }
 
-// queryFirst is like query, but goes before the statements that wait for a connection.
-func queryFirst[Row any](ctx context.Context, db *database, sql string, args ...any) (rows []Row, err error) {
-	conn, err := db.acquire(ctx)
+// queryFirst is query for renewals, which go before the statements that wait for a connection.
+func queryFirst[Row any](ctx context.Context, db *database, sql string, args ...any) ([]Row, error) {
+	rows, err := send[Row](context.WithValue(ctx, renewal{}, true), db, sql, args)
+	if err != nil && !rolledBack(err) {
+		db.pooler.doubt()
+	}
+	return rows, err
+}
+
+func send[Row any](ctx context.Context, db *database, sql string, args []any) (rows []Row, err error) {
+	conn, err := db.begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Release()
-	state := stateOf(conn.Conn().PgConn())
+	defer db.release(conn)
+	pgConn := conn.Conn().PgConn()
+	state := stateOf(pgConn)
 	state.unconfirmed = false
 
 	var batch pgx.Batch
-	var readOnly bool
-	var pid uint32
+	var s session
 	batch.Queue(readCommitted)
-	batch.Queue(settingsSQL).QueryRow(func(r pgx.Row) error { return r.Scan(&readOnly, &pid, nil) })
+	if state.pooled {
+		batch.Queue(readWrite)
+		batch.Queue(resetSQL)
+	}
+	batch.Queue(settingsSQL).QueryRow(func(r pgx.Row) error { return r.Scan(&s.readOnly, &s.pid, &s.synchronous, nil) })
 	batch.Queue(inSchema(sql, db.schema), args...).Query(func(r pgx.Rows) (err error) {
 		rows, err = pgx.CollectRows(r, pgx.RowToStructByPos[Row])
 		return err
 	})
+	if inTransaction(pgConn) {
+		batch.Queue("COMMIT")
+		defer rollBack(pgConn)
+	}
 	// Preparing halves the server's work. But it fails behind a pooler, and its round trips would slow down a short job.
-	if db.mayPrepare && state.direct >= 10 {
+	if db.mayPrepare && !state.pooled && state.direct >= 10 {
 		for _, q := range batch.QueuedQueries {
 			if _, err := conn.Conn().Prepare(ctx, q.SQL, q.SQL); err != nil { // pgx does it only once
 				return nil, db.explain(err)
 			}
 		}
 	}
-	err = conn.SendBatch(ctx, &batch).Close()
-	if pid == conn.Conn().PgConn().PID() {
-		state.direct++
-	}
+	err = conn.SendBatch(withGrace(ctx, pgConn), &batch).Close()
 	if state.unconfirmed {
 		err = cmp.Or(err, errUnconfirmed)
 	}
-	if readOnly { // a standby's data may be old, and a new connection may find the primary
-		err = errReadOnly
-		db.pool.Reset()
-	}
-	if err == nil {
+	switch {
+	case s.readOnly, s.pid == 0 && hasCode(err, "0A000"): // a standby refuses readWrite
+		db.leaveServer(ctx, pgConn)
+		return nil, db.explain(errReadOnly)
+	case err == nil:
+		db.pooler.answered(pgConn, s)
 		return rows, nil
-	}
-	if e, ok := errors.AsType[*pgconn.PgError](err); readOnly || ok && e.SeverityUnlocalized == "ERROR" {
-		return nil, db.explain(err) // the transaction was rolled back
+	case rolledBack(err):
+		return nil, db.explain(err)
 	}
 	return nil, unknownOutcome{db.explain(err)}
+}
+
+// A session is what a reply says about the server's process that has run the request.
+type session struct {
+	pid         uint32
+	readOnly    bool
+	synchronous bool // commits wait for a standby
+}
+
+// leaveServer closes conn and all others. A standby's data may be old, and a new connection may find the primary.
+func (db *database) leaveServer(ctx context.Context, conn *pgconn.PgConn) {
+	_ = conn.Close(ctx) // or a renewal could get it
+	db.pooler.doubt()
+	db.pool.Reset()
 }
 
 // execScript runs several statements without parameters, as one transaction.
@@ -105,7 +131,10 @@ func (db *database) execScript(ctx context.Context, sql string) error {
 	if err != nil {
 		return err
 	}
-	defer conn.Release()
+	defer db.release(conn)
+	if stateOf(conn.Conn().PgConn()).pooled {
+		sql = readWrite + ";" + resetSQL + ";" + sql
+	}
 	if err := conn.Conn().PgConn().Exec(ctx, readCommitted+";"+sql).Close(); err != nil {
 		return db.explain(err)
 	}

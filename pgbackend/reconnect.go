@@ -33,9 +33,14 @@ var errPaced = errors.New("still trying to connect")
 // pacedSince is the context key for the start of a request that waits for the pacer.
 type pacedSince struct{}
 
+func paced(ctx context.Context) context.Context {
+	return context.WithValue(ctx, pacedSince{}, time.Now())
+}
+
+func isPaced(ctx context.Context) bool { return ctx.Value(pacedSince{}) != nil }
+
 // paceConnects adds pacers to config. A large pool gets several, or calls would time out while it grows.
-// timedOut is called after an attempt has timed out.
-func paceConnects(config *pgxpool.Config, timedOut func()) {
+func (db *database) paceConnects(config *pgxpool.Config) {
 	const connsPerPacer, maxPacers = 4, 16
 	pacers := make([]pacer, min(max(config.MaxConns/connsPerPacer, 1), maxPacers))
 	beforeConnect := config.BeforeConnect
@@ -44,6 +49,7 @@ func paceConnects(config *pgxpool.Config, timedOut func()) {
 		if err != nil {
 			return err
 		}
+		a.db = db
 		if beforeConnect != nil {
 			if err := beforeConnect(ctx, c); err != nil {
 				a.end(err)
@@ -53,7 +59,6 @@ func paceConnects(config *pgxpool.Config, timedOut func()) {
 		if isPatient(ctx) {
 			c.ConnectTimeout = max(c.ConnectTimeout, patientConnect)
 		}
-		a.timedOut = timedOut
 		tracer := multitracer.New()
 		if c.Tracer != nil {
 			tracer = multitracer.New(c.Tracer)
@@ -86,11 +91,11 @@ func (p *pacer) begin(ctx context.Context) (*attempt, error) {
 
 // An attempt to connect is a pgx.ConnectTracer, since only a tracer learns the result after the caller has left.
 type attempt struct {
-	pacer    *pacer
-	timedOut func()
-	began    time.Time
-	next     time.Time // the earliest start of the next one
-	err      error     // once it has ended
+	pacer *pacer
+	db    *database
+	began time.Time
+	next  time.Time // the earliest start of the next one
+	err   error     // once it has ended
 }
 
 func (a *attempt) end(err error) {
@@ -98,6 +103,9 @@ func (a *attempt) end(err error) {
 	defer a.pacer.mu.Unlock()
 	if a.next, a.err = time.Now(), err; err != nil {
 		a.next = a.next.Add(rand.N(min(minPause+time.Since(a.began), maxPause)))
+	}
+	if a.db.mustShare(err) { // the application needs a place that becomes free more than this pool does
+		a.next = a.next.Add(maxPause)
 	}
 }
 
@@ -108,8 +116,9 @@ func (*attempt) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartDa
 func (a *attempt) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) {
 	switch a.end(end.Err); {
 	case end.Err == nil:
-		stateOf(end.Conn.PgConn()).loggedIn = time.Now()
+		state := stateOf(end.Conn.PgConn())
+		state.loggedIn, state.retireAt = time.Now(), time.Now().Add(lifetime-rand.N(lifetime/10))
 	case errors.Is(end.Err, context.DeadlineExceeded):
-		a.timedOut()
+		a.db.connectPatiently()
 	}
 }

@@ -20,6 +20,7 @@ import (
 // postgresSetup says how a deployment of pgbackend differs from one server with default settings.
 type postgresSetup struct {
 	program, bouncer program // default: the installed PostgreSQL and PgBouncer
+	bouncerSettings  []string
 
 	restricted bool // the server accepts only TLS and has defaults that do not suit locks; the role may not create tables
 	pooled     bool // clients know only the address of PgBouncer
@@ -61,7 +62,7 @@ func startPostgres(t *testing.T, setup postgresSetup, opts ...testbed.Option) *p
 	d.entrances = []*testbed.Server{d.primary}
 	switch {
 	case setup.pooled:
-		d.bouncer = testbed.PgBouncer(t, d.primary, testbed.PostgresProgram(setup.bouncer.path(t)))
+		d.bouncer = testbed.PgBouncer(t, d.primary, testbed.PostgresProgram(setup.bouncer.path(t)), testbed.PostgresSettings(setup.bouncerSettings...))
 		d.entrances = []*testbed.Server{d.bouncer}
 	case setup.standby:
 		d.standby = testbed.PostgresStandby(t, d.primary)

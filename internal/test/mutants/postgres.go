@@ -113,7 +113,7 @@ var postgres = []mutant{
 		name: "postgres/prepares-behind-a-pooler",
 		bug:  "Statements are prepared on a connection that a pooler shares.",
 		pkg:  "./pgbackend", test: "TestPreparesOnlyWithoutAPooler",
-		edits: []edit{{file: "pgbackend/query.go", old: `pid == conn.Conn().PgConn().PID()`, new: `pid != 0`}},
+		edits: []edit{{file: "pgbackend/pooler.go", old: `s.pid != conn.PID()`, new: `false`}},
 	},
 	{
 		name: "postgres/plan-scans-the-table",

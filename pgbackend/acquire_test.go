@@ -1,0 +1,73 @@
+package pgbackend
+
+import (
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/distlock/driver"
+)
+
+func TestFullServerSharesTheConnection(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	role, url := s.newRole()
+	s.exec("GRANT ALL ON SCHEMA " + s.schema + " TO " + role + "; ALTER ROLE " + role + " CONNECTION LIMIT 1")
+	b, err := fromURL(driver.Config{URL: url, Dial: new(net.Dialer).DialContext})
+	must(t, err)
+	t.Cleanup(b.db.close)
+	must(t, b.Check(t.Context()))
+	held, _ := s.take(b, "held")
+	for name, request := range map[string]func() error{
+		"Renew":   func() error { return held.Renew(t.Context()) },
+		"Acquire": func() error { return acquire(t.Context(), newLock(b, "free")) },
+	} {
+		conn, err := b.db.acquire(t.Context())
+		must(t, err)
+		before, done := b.db.pool.Stat().NewConnsCount(), start(request)
+		eventually(t, "the request has got no new connection", func() bool { return len(done) > 0 || b.db.pool.Stat().NewConnsCount() > before+1 })
+		b.db.release(conn)
+		want(t, name, <-done, nil)
+	}
+}
+
+func TestRenewalTakesAReleasedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := (&slowServer{login: 4 * time.Second}).database(t)
+		busy, err := db.acquire(t.Context())
+		must(t, err)
+		time.AfterFunc(time.Second, func() { db.release(busy) })
+		began := time.Now()
+		conn, err := db.acquireFirst(t.Context())
+		must(t, err)
+		if conn.Release(); time.Since(began) != time.Second {
+			t.Errorf("the renewal has waited for %v", time.Since(began))
+		}
+	})
+}
+
+func TestOldConnectionStaysUntilItIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := &slowServer{login: time.Second}
+		db := server.database(t)
+		renewFor := func(d time.Duration) (age time.Duration) {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Second) {
+				conn, err := db.acquireFirst(t.Context())
+				must(t, err)
+				age = time.Since(stateOf(conn.Conn().PgConn()).loggedIn)
+				db.release(conn)
+			}
+			return age
+		}
+		renewFor(time.Minute)
+		server.refuses.Store(true)
+		if renewFor(2 * lifetime); server.dials.Load() > 70 {
+			t.Errorf("%d attempts to replace it, want one a minute", server.dials.Load())
+		}
+		server.refuses.Store(false)
+		if age := renewFor(lifetime * 3 / 4); age > lifetime || db.conns() != 1 {
+			t.Errorf("there are %d connections, and one is %v old", db.conns(), age)
+		}
+	})
+}

@@ -1,0 +1,52 @@
+package pgbackend
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// A request in PgBouncer's queue cannot be canceled, and still runs after its client has left. If its commit then waits for
+// an absent standby, its process stays, and PgBouncer starts another. A fleet would fill the server within a minute.
+//
+// So where commits wait for a standby, only BEGIN waits in the queue. That costs a round trip.
+
+// The timeout frees the session if the client freezes.
+const beginSQL = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'"
+
+// begin returns a connection for one request. If that is inTransaction, the caller must commit.
+func (db *database) begin(ctx context.Context) (*pgxpool.Conn, error) {
+	acquire := db.acquire
+	if isRenewal(ctx) {
+		acquire = db.acquireFirst
+	}
+	conn, err := acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	pgConn := conn.Conn().PgConn()
+	if !stateOf(pgConn).pooled || !db.pooler.synchronous.Load() || db.pooler.statementMode.Load() {
+		return conn, nil
+	}
+	if err = pgConn.Exec(withGrace(ctx, pgConn), beginSQL).Close(); err == nil {
+		return conn, nil
+	}
+	db.release(conn)
+	if fromPgBouncer(err, "transaction blocks not allowed") {
+		db.pooler.statementMode.Store(true)
+		return acquire(ctx)
+	}
+	return nil, db.explain(err)
+}
+
+func inTransaction(conn *pgconn.PgConn) bool { return conn.TxStatus() != 'I' }
+
+// rollBack ends a transaction that has not committed. Otherwise both the pool and the pooler would have to log in again.
+func rollBack(conn *pgconn.PgConn) {
+	if inTransaction(conn) {
+		ctx, cancel := context.WithTimeout(context.Background(), grace/4)
+		defer cancel()
+		_ = conn.Exec(ctx, "ROLLBACK").Close() // if it fails, the pool closes conn
+	}
+}

@@ -1,0 +1,103 @@
+package pgbackend
+
+import (
+	"context"
+	"errors"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgtype"
+)
+
+// Behind a pooler such as PgBouncer, the driver shares sessions and a queue with the application.
+
+// These statements undo, for one transaction, what other clients have left in a session. NULL stands for the configured
+// value, so a database that an administrator has made read-only stays so. A role stays if the login lacks its rights.
+const (
+	readWrite = "SET transaction_read_only = off" // fails on a standby, and after the first query
+	resetSQL  = `
+		SELECT set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true),
+			set_config('statement_timeout', NULL, true), set_config('search_path', NULL, true),
+			set_config('row_security', NULL, true), set_config('enable_indexscan', NULL, true),
+			CASE WHEN pg_has_role(session_user, current_user, 'USAGE') THEN set_config('role', NULL, true) END`
+)
+
+// A pooler spares requests the pings and checks of their connections, as long as renewals get replies. Each of these
+// would wait in the pooler's queue, and use up the time of the request.
+type pooler struct {
+	synchronous   atomic.Bool // of the latest session
+	statementMode atomic.Bool // it has refused BEGIN
+
+	mu      sync.Mutex
+	address string    // where a pooler has last led to the primary; empty after doubt
+	doubted time.Time // connections that have been idle since then need a ping
+}
+
+func addressOf(conn *pgconn.PgConn) string { return conn.Conn().RemoteAddr().String() }
+
+// answered records that the primary has answered on conn.
+func (p *pooler) answered(conn *pgconn.PgConn, s session) {
+	state := stateOf(conn)
+	if state.pooled = state.pooled || s.pid != conn.PID(); !state.pooled { // a pooler makes up the ID of a login
+		state.direct++
+		return
+	}
+	p.synchronous.Store(s.synchronous)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.address = addressOf(conn)
+}
+
+// doubt is called when the pooler may be dead, or no longer lead to the primary.
+func (p *pooler) doubt() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.address, p.doubted = "", time.Now()
+}
+
+// vouchesFor reports whether a connection that has been idle for so long may be used unchecked.
+func (p *pooler) vouchesFor(conn *pgconn.PgConn, idle time.Duration) bool {
+	const maxIdle = time.Minute // a firewall may have dropped it after that
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.address != "" && p.address == addressOf(conn) && idle < min(maxIdle, time.Since(p.doubted))
+}
+
+const primarySQL = `
+	SELECT pg_is_in_recovery() OR set_config('default_transaction_read_only', NULL, true) = 'on',
+		pg_backend_pid(), current_setting('synchronous_standby_names') <> ''`
+
+// requirePrimary makes pgx try the next host if this one is read-only. Each request checks that again.
+func (p *pooler) requirePrimary(ctx context.Context, conn *pgconn.PgConn) error {
+	if isRenewal(ctx) && p.vouchesFor(conn, 0) {
+		stateOf(conn).pooled = true
+		return nil
+	}
+	reply := conn.ExecParams(ctx, primarySQL, nil, nil, nil, nil).Read()
+	row, err := one(reply.Rows, reply.Err)
+	if err != nil {
+		return err
+	}
+	var s session
+	if err := pgx.ScanRow(pgtype.NewMap(), reply.FieldDescriptions, row, &s.readOnly, &s.pid, &s.synchronous); err != nil {
+		return err
+	}
+	if s.readOnly {
+		return errReadOnly
+	}
+	p.answered(conn, s)
+	return nil
+}
+
+// isQuiet reports whether nothing has arrived on an idle connection, not even its end. It sends nothing.
+func isQuiet(conn *pgconn.PgConn) bool {
+	if conn.Conn().SetReadDeadline(time.Now().Add(2*time.Millisecond)) != nil {
+		return false
+	}
+	_, err := conn.ReceiveMessage(context.Background())
+	return conn.Conn().SetReadDeadline(time.Time{}) == nil && errors.Is(err, os.ErrDeadlineExceeded)
+}

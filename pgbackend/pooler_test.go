@@ -1,0 +1,156 @@
+package pgbackend
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// pooled returns the store behind a PgBouncer that has one session for all its clients.
+func (s *store) pooled(settings ...string) *store {
+	return &store{s.t, testbed.PgBouncer(s.t, s.server, testbed.PostgresSettings(append(settings, "default_pool_size=1")...)), s.schema}
+}
+
+// neighbor returns a function that runs statements as another client of a pooler.
+func (s *store) neighbor() func(sql string) {
+	conn, err := pgx.Connect(s.t.Context(), s.server.PostgresURL()+"&default_query_exec_mode=simple_protocol")
+	must(s.t, err)
+	s.t.Cleanup(func() { conn.Close(context.Background()) })
+	return func(sql string) {
+		s.t.Helper()
+		_, err := conn.Exec(s.t.Context(), sql)
+		must(s.t, err)
+	}
+}
+
+// idle lets so much time pass that the pool would ping a connection.
+func idle() { time.Sleep(1100 * time.Millisecond) }
+
+func brief(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func TestLeftoversInASession(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	role, _ := s.newRole()
+	s.exec("CREATE FUNCTION public.clock_timestamp() RETURNS timestamptz RETURN 'infinity'::timestamptz")
+	s = s.pooled()
+	run := s.neighbor()
+	run("SET default_transaction_read_only = on; SET statement_timeout = '1h'; SET search_path = " + s.schema + ", pg_catalog; SET ROLE " + role)
+	b := s.driver()
+	l, _ := s.take(b, "x")
+	must(t, l.Renew(t.Context()))
+	if reset, err := queryRow[yes](t.Context(), b.db, "SELECT current_setting('statement_timeout') = '0'"); !reset.Yes {
+		t.Errorf("the neighbor's timeout applies: %v", err)
+	}
+	run("DO $$ BEGIN ASSERT current_user <> session_user AND current_setting('transaction_read_only')::bool; END $$")
+}
+
+// A writeCounter counts the requests of a connection.
+type writeCounter struct {
+	net.Conn
+	writes *atomic.Int32
+}
+
+func (c writeCounter) Write(p []byte) (int, error) {
+	c.writes.Add(1)
+	return c.Conn.Write(p)
+}
+
+func TestPoolerIsPingedOnlyInDoubt(t *testing.T) {
+	t.Parallel()
+	s := newStore(t).pooled()
+	var writes atomic.Int32
+	var proxy atomic.Pointer[faultproxy.Proxy]
+	move := func() (old *faultproxy.Proxy) {
+		p := faultproxy.NewDialer()
+		t.Cleanup(func() { p.Close() })
+		return proxy.Swap(p)
+	}
+	move()
+	b := s.driverWith(func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := proxy.Load().Dial(ctx, network, address)
+		return writeCounter{conn, &writes}, err
+	})
+	l, _ := s.take(b, "x")
+	idle()
+	writes.Store(0)
+	if must(t, l.Renew(t.Context())); writes.Load() != 1 {
+		t.Errorf("a renewal waits in the pooler's queue %d times", writes.Load())
+	}
+
+	move().Close()
+	idle()
+	s.take(b, "after the pooler has closed the connection")
+
+	first, err := b.db.acquire(t.Context())
+	must(t, err)
+	must(t, borrow(t.Context(), b.db))
+	first.Release()
+	move().Cut()
+	if l.Renew(brief(t)) == nil {
+		t.Fatal("a dead connection has answered")
+	}
+	idle()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	must(t, l.Renew(ctx)) // passes the second dead connection
+}
+
+// The subtests take turns on a server of their own.
+func TestServerEventsBehindAPooler(t *testing.T) {
+	t.Parallel()
+	server := testbed.Postgres(t, testbed.Own(), unkind)
+
+	t.Run("read-only", func(t *testing.T) {
+		s := &store{t, server, "public"}
+		b := s.pooled().driver()
+		s.set("default_transaction_read_only", "on")
+		defer s.set("default_transaction_read_only", "off")
+		for range 2 { // on the old connection, and on a new one
+			want(t, "Acquire", acquire(t.Context(), newLock(b, "refused")), errReadOnly)
+		}
+	})
+
+	t.Run("absent-standby", func(t *testing.T) {
+		s := &store{t, server, "public"}
+		held, _ := s.take(s.driver(), "held")
+		s.set("synchronous_standby_names", "absent")
+		s.server.Restart(t, true)
+		s.pooled("pool_mode=statement").driver() // works without BEGIN
+		pooler := s.pooled()
+		b, run := pooler.driver(), pooler.neighbor()
+
+		waiter := newLock(b, "held")
+		want(t, "a poll, which waits for no standby", poll(t.Context(), waiter), driver.ErrHeld)
+		must(t, waiter.Release(t.Context()))
+		if _, err := queryRow[yes](t.Context(), b.db, "SELECT 1/0 = 1"); !rolledBack(err) || b.db.pool.Stat().IdleConns() != 1 {
+			t.Errorf("an error has cost the connection: %v", err)
+		}
+
+		ctx, cancel := context.WithCancel(t.Context())
+		granted := start(func() error { return poll(ctx, newLock(b, "at the server")) })
+		s.awaitWaiting(1, "SyncRep")
+		cancel()
+		<-granted
+		s.awaitWaiting(0, "SyncRep")
+
+		must(t, b.Check(t.Context()))
+		run("BEGIN") // occupies the session
+		held.b = b
+		if err := held.Renew(brief(t)); err == nil || mayHaveRun(err) {
+			t.Errorf("got %v, want a request that cannot run any more", err)
+		}
+	})
+}

@@ -1,0 +1,114 @@
+package pgbackend
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/test/listtest"
+)
+
+func poll(ctx context.Context, l *lock) error {
+	_, err := l.Poll(ctx)
+	return err
+}
+
+// line returns a holder and its waiters, whose places do not expire.
+func (s *store) line(b *backend, n int) (holder *lock, waiters []*lock) {
+	holder, _ = s.take(b, "x")
+	for range n {
+		l := newLock(b, "x")
+		want(s.t, "the first Poll", poll(s.t.Context(), l), driver.ErrHeld)
+		waiters = append(waiters, l)
+	}
+	s.expirePlaces(time.Hour)
+	return holder, waiters
+}
+
+func (s *store) expirePlaces(in time.Duration) int {
+	return s.exec("UPDATE public.distlock_locks SET expires = now() + $1::interval WHERE number = 0", in)
+}
+
+func TestWaitersAreServedInOrder(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	b, ctx := s.driver(), t.Context()
+	holder, waiters := s.line(b, 5)
+	listtest.Want(t, b.Locks(""), "x")
+	must(t, waiters[2].Release(ctx))
+	for waiters = slices.Delete(waiters, 2, 3); len(waiters) > 0; holder, waiters = waiters[0], waiters[1:] {
+		must(t, holder.Release(ctx))
+		newcomer := newLock(b, "x")
+		for _, l := range append([]*lock{newcomer}, waiters[1:]...) {
+			want(t, "Poll out of turn", poll(ctx, l), driver.ErrHeld)
+		}
+		must(t, newcomer.Release(ctx))
+		for range 2 { // the first reply may get lost
+			must(t, poll(ctx, waiters[0]))
+		}
+	}
+	if places := s.expirePlaces(0); places > 0 || b.waiters.Load() != 0 {
+		t.Errorf("%d places and %d waiters are left", places, b.waiters.Load())
+	}
+}
+
+func TestExpiredPlace(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	b, ctx := s.driver(), t.Context()
+	holder, waiters := s.line(b, 3)
+	s.expirePlaces(0)
+	must(t, holder.Release(ctx))
+	must(t, poll(ctx, waiters[1]))
+	want(t, "the third waiter", poll(ctx, waiters[2]), driver.ErrHeld)
+	want(t, "the first waiter, who is back", poll(ctx, waiters[0]), driver.ErrHeld)
+	must(t, waiters[1].Release(ctx))
+	must(t, poll(ctx, waiters[0]))
+}
+
+func TestPollWithAFreshPlaceWritesNothing(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	_, waiters := s.line(s.driver(), 1)
+	defer s.begin("SELECT FROM public.distlock_locks, public.distlock_buckets FOR UPDATE")() // a write would wait
+	want(t, "Poll", poll(t.Context(), waiters[0]), driver.ErrHeld)
+}
+
+func TestRemovedOwnerLeavesTheQueue(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	b := s.driver()
+	l, number := s.take(b, "x")
+	l.mayArrive = true // the reply was lost
+	must(t, b.Remove(t.Context(), "x", number))
+	want(t, "Poll", poll(t.Context(), l), driver.ErrNotHeld)
+}
+
+func TestPace(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		now        standing
+		others     int64
+		took, want time.Duration
+	}{
+		"alone":         {now: standing{1, false}, want: 16 * ms},
+		"first of many": {now: standing{1, true}, want: 2 * ms},
+		"far behind":    {now: standing{5, true}, want: 128 * ms},
+		"a slow server": {now: standing{1, true}, took: 40 * ms, want: 40 * ms},
+		"many names":    {now: standing{1, true}, others: 99, want: 100 * ms},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := pace{waiters: new(atomic.Int64)}
+			p.waiters.Store(c.others)
+			p.next(standing{Turns: c.now.Turns + 2}, 0)
+			time.Sleep(2 * 64 * ms)
+			if got := p.next(c.now, c.took); got != c.want {
+				t.Errorf("%s, with turns of 64 ms: a pause of %v, want %v", name, got, c.want)
+			}
+		})
+	}
+}
