@@ -2,6 +2,7 @@ package distlock_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/memserver"
+	"example.com/distlock/internal/test/expect"
 )
 
 // pollingDriver turns the Queuers of the in-memory server into Pollers. The test sends the
@@ -87,4 +89,44 @@ func TestGrantByNotification(t *testing.T) {
 			})
 		})
 	}
+}
+
+// unnotifiedDriver has Pollers, but neither notifications nor a promised order.
+type unnotifiedDriver struct {
+	driver.Driver
+	attempts *atomic.Int32
+}
+
+func (d unnotifiedDriver) Capabilities() driver.Capabilities {
+	c := d.Driver.Capabilities()
+	c.Push, c.FIFO = false, false
+	return c
+}
+
+func (d unnotifiedDriver) NewLock(r driver.Request) driver.Lock {
+	d.attempts.Add(1)
+	return poller{Lock: d.Driver.NewLock(r)}
+}
+
+// Outside the queue, each request is an attempt of its own.
+func TestStandbyPollsRarelyAndOutsideTheQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store, attempts := memserver.NewStore(), new(atomic.Int32)
+		open := func() *distlock.Client {
+			d, err := memserver.NewDriver(store, nil)
+			expect.NoError(t, err)
+			c, err := distlock.New(unnotifiedDriver{d, attempts})
+			expect.NoError(t, err)
+			t.Cleanup(func() { c.Close() })
+			return c
+		}
+		leader, err := open().Lock(t.Context(), "x")
+		expect.NoError(t, err)
+		began := time.Now()
+		time.AfterFunc(100*time.Second, func() { _ = leader.Unlock() })
+		expect.NoError(t, distlock.Lead(t.Context(), open(), "x", func(context.Context, *distlock.Lock) error { return nil }))
+		if n, took := attempts.Load(), time.Since(began); n < 100 || n > 130 || took > 101*time.Second {
+			t.Errorf("%d attempts in %v, want about one a second", n, took)
+		}
+	})
 }

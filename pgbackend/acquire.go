@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -76,6 +77,19 @@ func (db *database) acquireFirst(ctx context.Context) (*pgxpool.Conn, error) {
 	}
 }
 
+// takeOverReleases lets release bypass the pool as far as config allows. A lifetime stays the pool's business if the user
+// has chosen it, or if the credentials may end with it.
+func (db *database) takeOverReleases(config *pgxpool.Config, loginHook bool) {
+	db.toRenewals = make(chan *pgxpool.Conn)
+	if config.MaxConnLifetime != lifetime || loginHook || strings.Contains(config.ConnString(), "pool_max_conn_lifetime") {
+		return
+	}
+	db.retires, config.MaxConnLifetime = true, 0
+	if config.AfterRelease == nil && !preparesConns(config) { // calls could keep a connection from these hooks for ever
+		db.toCalls = make(chan *pgxpool.Conn)
+	}
+}
+
 // release gives conn to a request that waits for a new connection, or back to the pool.
 func (db *database) release(conn *pgxpool.Conn) {
 	switch c := conn.Conn().PgConn(); {
@@ -107,7 +121,10 @@ func (db *database) retire(old *pgxpool.Conn) {
 	defer db.retiring.Unlock()
 	defer db.release(old)
 	stateOf(old.Conn().PgConn()).retireAt = time.Now().Add(time.Minute) // if this attempt fails
-	ctx, cancel := context.WithTimeout(db.open, grace/4)                // a slower login serves the next attempt
+	if time.Since(time.Unix(db.lastFull.Load(), 0)) < time.Minute {
+		return
+	}
+	ctx, cancel := context.WithTimeout(db.open, grace/4) // a slower login serves the next attempt
 	defer cancel()
 	if other, err := db.acquire(paced(ctx)); err == nil {
 		db.release(other)

@@ -27,27 +27,29 @@ type database struct {
 
 	wasReady atomic.Bool // Check has found the tables
 
-	mayPrepare  bool // the user's config allows it
+	mayPrepare  bool   // the user's config allows it
+	resetSQL    string // for a pooler's session
 	pingTimeout time.Duration
 	patient     sync.Mutex // held while a place in the pool waits for a slow server
 	retires     bool       // old connections are left to retire, not to the pool
 	retiring    sync.Mutex
+	lastFull    atomic.Int64 // when the server has last refused to let the pool grow, in seconds since 1970
 
 	open context.Context // until close
 	stop context.CancelFunc
 }
 
 // newDatabase changes config.
-func newDatabase(config *pgxpool.Config, o Options) (db *database, err error) {
+func newDatabase(config *pgxpool.Config, o settings) (db *database, err error) {
 	c := config.ConnConfig
 	db = &database{slots: make(chan struct{}, o.MaxConns-1), schema: quote(o.Schema), hosts: hostsOf(c)}
-	db.toRenewals, db.toCalls = make(chan *pgxpool.Conn), make(chan *pgxpool.Conn)
 	db.mayPrepare = c.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement
 	config.PingTimeout = cmp.Or(config.PingTimeout, grace/4) // otherwise each dead idle connection would cost a renewal
 	config.MaxConns, config.MinConns, config.MinIdleConns = o.MaxConns, 0, 0
-	if config.MaxConnLifetime == lifetime { // any other is strict, since the credentials may end with it
-		db.retires, config.MaxConnLifetime = true, 0
+	if db.resetSQL = resetSQL; config.AfterConnect == nil && !preparesConns(config) { // a hook may set the role on purpose
+		db.resetSQL += resetRoleSQL
 	}
+	db.takeOverReleases(config, o.loginHook)
 	if strings.Contains(db.hosts, ",") { // a call must have time left for the next host
 		c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 2*time.Second)
 	}

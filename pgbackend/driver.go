@@ -19,7 +19,7 @@ type backend struct {
 	configWarning    error // until OnWarning has reported it
 
 	nextSweep atomic.Int64 // in seconds since 1970
-	waiters   atomic.Int64 // that have a place in a queue
+	polls     pollLimit
 }
 
 var (
@@ -54,10 +54,7 @@ func (b *backend) Check(ctx context.Context) error {
 }
 
 func (b *backend) NewLock(r driver.Request) driver.Lock {
-	return &lock{
-		b: b, name: []byte(r.Name), owner: r.Owner, ttl: r.TTL, metadata: []byte(r.Metadata), waits: r.Waits,
-		pace: pace{waiters: &b.waiters},
-	}
+	return &lock{b: b, name: []byte(r.Name), owner: r.Owner, ttl: r.TTL, metadata: []byte(r.Metadata), waits: r.Waits}
 }
 
 func (b *backend) OnWarning(warn func(error)) {

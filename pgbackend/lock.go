@@ -174,7 +174,6 @@ var releaseSQL = `
 type yes struct{ Yes bool }
 
 func (l *lock) Release(ctx context.Context) error {
-	l.pace.stop()
 	if l.mayBeQueued {
 		if err := l.leaveQueue(ctx); err != nil || l.number == 0 && !l.mayArrive {
 			return err

@@ -32,6 +32,12 @@ type Options struct {
 	AllowPublication bool
 }
 
+// settings are the Options, and what New or a URL adds to them.
+type settings struct {
+	Options
+	loginHook bool // the program supplies the credentials of each connection
+}
+
 // New returns a [distlock.Client] that keeps its locks in the database of config. New sends no request. Before the
 // first lock, the Client creates its tables if they are missing.
 //
@@ -40,11 +46,14 @@ type Options struct {
 //
 // If an argument is invalid, the error matches distlock.ErrInvalid.
 func New(config *pgxpool.Config, o *Options, opts ...distlock.Option) (*distlock.Client, error) {
-	b, err := newBackend(config, *cmp.Or(o, &Options{}))
+	if config == nil || config.ConnConfig == nil {
+		return nil, fmt.Errorf("%w: pgbackend: config must come from pgxpool.ParseConfig or Pool.Config", distlock.ErrInvalid)
+	}
+	loginHook := config.BeforeConnect != nil || config.ConnConfig.OAuthTokenProvider != nil
+	b, err := newBackend(config, settings{*cmp.Or(o, &Options{}), loginHook})
 	if err != nil {
 		return nil, fmt.Errorf("%w: pgbackend: %w", distlock.ErrInvalid, err)
 	}
-	b.loginHook = config.BeforeConnect != nil || config.ConnConfig.OAuthTokenProvider != nil
 	client, err := distlock.New(b, opts...)
 	if err != nil {
 		b.db.close()
@@ -52,12 +61,10 @@ func New(config *pgxpool.Config, o *Options, opts ...distlock.Option) (*distlock
 	return client, err
 }
 
-func newBackend(config *pgxpool.Config, o Options) (*backend, error) {
+func newBackend(config *pgxpool.Config, o settings) (*backend, error) {
 	hasSchema := o.Schema != ""
 	o.Prefix, o.Schema, o.MaxConns = cmp.Or(o.Prefix, "distlock"), cmp.Or(o.Schema, "public"), cmp.Or(o.MaxConns, 4)
 	switch {
-	case config == nil || config.ConnConfig == nil:
-		return nil, errors.New("config must come from pgxpool.ParseConfig or Pool.Config")
 	case len(o.Prefix) > 256:
 		return nil, fmt.Errorf("the prefix must have at most 256 bytes, got %d", len(o.Prefix))
 	case len(o.Schema) > 63 || strings.Contains(o.Schema, "\x00"): // PostgreSQL would shorten it
@@ -69,7 +76,7 @@ func newBackend(config *pgxpool.Config, o Options) (*backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &backend{db: db, prefix: []byte(o.Prefix), warn: func(error) {}, allowPublication: o.AllowPublication}
+	b := &backend{db: db, prefix: []byte(o.Prefix), warn: func(error) {}, loginHook: o.loginHook, allowPublication: o.AllowPublication}
 	if !hasSchema && suggestsSchema(config.ConnConfig.RuntimeParams) {
 		b.configWarning = errSearchPath
 	}

@@ -46,8 +46,7 @@ func (db *database) takeOverPings(config *pgxpool.Config) {
 	if config.ShouldPing != nil {
 		return
 	}
-	// These hooks run before pingPatiently could, and rely on the pool's own ping.
-	hooked := config.PrepareConn != nil || config.BeforeAcquire != nil //nolint:staticcheck // users may still set it
+	hooked := preparesConns(config) // such a hook runs before pingPatiently could, and relies on the pool's own ping
 	config.ShouldPing = func(_ context.Context, p pgxpool.ShouldPingParams) bool {
 		// A second is the default of pgx. But the pool counts a slow login as idle time.
 		conn := p.Conn.PgConn()
@@ -56,9 +55,16 @@ func (db *database) takeOverPings(config *pgxpool.Config) {
 		if due && state.pooled && db.pooler.vouchesFor(conn, p.IdleDuration) {
 			due = !isQuiet(conn)
 		}
+		if conn.IsClosed() { // isQuiet or a hook may have found that out
+			return true
+		}
 		state.pingDue = due && !hooked && db.takePatientPlace()
-		return due && !state.pingDue || p.Conn.IsClosed() // a hook that has failed may keep a closed one
+		return due && !state.pingDue
 	}
+}
+
+func preparesConns(config *pgxpool.Config) bool {
+	return config.PrepareConn != nil || config.BeforeAcquire != nil //nolint:staticcheck // users may still set it
 }
 
 // pingPatiently reports whether conn answers within the usual time. If not, conn no longer belongs to the caller.

@@ -35,7 +35,7 @@ func (s *slowServer) database(t *testing.T) *database {
 		return client, nil
 	}
 	config.PrepareConn = s.prepareConn
-	db, err := newDatabase(config, Options{MaxConns: 4})
+	db, err := newDatabase(config, settings{Options: Options{MaxConns: 4}})
 	must(t, err)
 	config.ConnConfig.ValidateConnect = nil
 	t.Cleanup(db.close)

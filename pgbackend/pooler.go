@@ -22,8 +22,8 @@ const (
 	resetSQL  = `
 		SELECT set_config('transaction_read_only', set_config('default_transaction_read_only', NULL, true), true),
 			set_config('statement_timeout', NULL, true), set_config('search_path', NULL, true),
-			set_config('row_security', NULL, true), set_config('enable_indexscan', NULL, true),
-			CASE WHEN pg_has_role(session_user, current_user, 'USAGE') THEN set_config('role', NULL, true) END`
+			set_config('row_security', NULL, true), set_config('enable_indexscan', NULL, true)`
+	resetRoleSQL = `, CASE WHEN pg_has_role(session_user, current_user, 'USAGE') THEN set_config('role', NULL, true) END`
 )
 
 // A pooler spares requests the pings and checks of their connections, as long as renewals get replies. Each of these

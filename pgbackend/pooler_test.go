@@ -92,7 +92,9 @@ func TestPoolerIsPingedOnlyInDoubt(t *testing.T) {
 
 	move().Close()
 	idle()
-	s.take(b, "after the pooler has closed the connection")
+	if s.take(b, "after the pooler has closed the connection"); len(b.db.slots) > 0 {
+		t.Error("the closed connection has kept a slot")
+	}
 
 	first, err := b.db.acquire(t.Context())
 	must(t, err)
@@ -148,6 +150,15 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 
 		must(t, b.Check(t.Context()))
 		run("BEGIN") // occupies the session
+		ctx = brief(t)
+		acquired := start(func() error { return acquire(ctx, newLock(b, "late")) })
+		<-ctx.Done()
+		run("COMMIT")
+		if err := <-acquired; err == nil || mayHaveRun(err) {
+			t.Errorf("got %v, want a request that was not sent", err)
+		}
+
+		run("BEGIN")
 		held.b = b
 		if err := held.Renew(brief(t)); err == nil || mayHaveRun(err) {
 			t.Errorf("got %v, want a request that cannot run any more", err)

@@ -75,7 +75,7 @@ func send[Row any](ctx context.Context, db *database, sql string, args []any) (r
 	batch.Queue(readCommitted)
 	if state.pooled {
 		batch.Queue(readWrite)
-		batch.Queue(resetSQL)
+		batch.Queue(db.resetSQL)
 	}
 	batch.Queue(settingsSQL).QueryRow(func(r pgx.Row) error { return r.Scan(&s.readOnly, &s.pid, &s.synchronous, nil) })
 	batch.Queue(inSchema(sql, db.schema), args...).Query(func(r pgx.Rows) (err error) {
@@ -93,6 +93,9 @@ func send[Row any](ctx context.Context, db *database, sql string, args []any) (r
 				return nil, db.explain(err)
 			}
 		}
+	}
+	if err := ctx.Err(); err != nil { // nothing that could commit has been sent
+		return nil, db.explain(err)
 	}
 	err = conn.SendBatch(withGrace(ctx, pgConn), &batch).Close()
 	if state.unconfirmed {
@@ -133,7 +136,7 @@ func (db *database) execScript(ctx context.Context, sql string) error {
 	}
 	defer db.release(conn)
 	if stateOf(conn.Conn().PgConn()).pooled {
-		sql = readWrite + ";" + resetSQL + ";" + sql
+		sql = readWrite + ";" + db.resetSQL + ";" + sql
 	}
 	if err := conn.Conn().PgConn().Exec(ctx, readCommitted+";"+sql).Close(); err != nil {
 		return db.explain(err)

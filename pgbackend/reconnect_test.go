@@ -23,7 +23,7 @@ func failingDatabase(t *testing.T, took time.Duration, maxConns int32) (db *data
 		time.Sleep(took)
 		return nil, net.ErrClosed
 	}
-	db, err = newDatabase(config, Options{MaxConns: maxConns})
+	db, err = newDatabase(config, settings{Options: Options{MaxConns: maxConns}})
 	must(t, err)
 	t.Cleanup(db.close)
 	return db, dials

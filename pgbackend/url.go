@@ -65,7 +65,7 @@ func fromURL(c driver.Config) (*backend, error) {
 		}
 		return nil
 	}
-	return newBackend(config, o)
+	return newBackend(config, settings{Options: o})
 }
 
 var errEscape = errors.New("invalid; write each parameter as name=value, and in a password or value, " +

@@ -61,7 +61,6 @@ func (l *lock) Poll(ctx context.Context) (uint64, error) {
 		return 0, err
 	case reply.Number != 0:
 		l.number, l.mayBeQueued = reply.Number, l.mayArrive
-		l.pace.stop()
 		return l.number, nil
 	}
 	l.mayBeQueued = true
@@ -69,7 +68,8 @@ func (l *lock) Poll(ctx context.Context) (uint64, error) {
 		return 0, driver.ErrNotHeld
 	}
 	held := reply.refusal()
-	if pause := l.pace.next(reply.standing, time.Since(sent)); held.Remaining == 0 || pause < held.Remaining {
+	least := max(time.Since(sent), l.b.polls.reserve()) // a slow server gets fewer polls
+	if pause := l.pace.next(reply.standing, least); held.Remaining == 0 || pause < held.Remaining {
 		held.Remaining = pause
 	}
 	return 0, held

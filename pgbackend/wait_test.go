@@ -3,7 +3,6 @@ package pgbackend
 import (
 	"context"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,8 +50,8 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 			must(t, poll(ctx, waiters[0]))
 		}
 	}
-	if places := s.expirePlaces(0); places > 0 || b.waiters.Load() != 0 {
-		t.Errorf("%d places and %d waiters are left", places, b.waiters.Load())
+	if places := s.expirePlaces(0); places > 0 {
+		t.Errorf("%d places are left", places)
 	}
 }
 
@@ -92,18 +91,15 @@ func TestPace(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
 		now        standing
-		others     int64
 		took, want time.Duration
 	}{
 		"alone":         {now: standing{1, false}, want: 16 * ms},
 		"first of many": {now: standing{1, true}, want: 2 * ms},
 		"far behind":    {now: standing{5, true}, want: 128 * ms},
 		"a slow server": {now: standing{1, true}, took: 40 * ms, want: 40 * ms},
-		"many names":    {now: standing{1, true}, others: 99, want: 100 * ms},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			p := pace{waiters: new(atomic.Int64)}
-			p.waiters.Store(c.others)
+			var p pace
 			p.next(standing{Turns: c.now.Turns + 2}, 0)
 			time.Sleep(2 * 64 * ms)
 			if got := p.next(c.now, c.took); got != c.want {
@@ -111,4 +107,18 @@ func TestPace(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPollLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var limit pollLimit
+		pauses := make([]time.Duration, 1000)
+		for i := range pauses {
+			pauses[i] = limit.reserve()
+		}
+		time.Sleep(time.Second / 4)
+		if later := limit.reserve(); pauses[0] != 0 || pauses[50] != time.Second/10 || later != 0 {
+			t.Errorf("the first waiter pauses for %v, the 51st for %v, and one after the crowd for %v", pauses[0], pauses[50], later)
+		}
+	})
 }
