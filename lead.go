@@ -21,7 +21,7 @@ import (
 // fn's context ends when ctx ends or the leadership is lost. If fn goes on after a loss, the Client
 // reports [EventOverrun] again and again. Lead waits until fn has returned:
 //
-//   - If ctx has ended, Lead hands over to the next leader at once, and returns.
+//   - If ctx has ended, Lead releases the lock for the next leader at once, and returns.
 //   - If the leadership was lost, or fn has failed, Lead pauses and then stands for election
 //     again. The pause is about a second. It grows to about half a minute if fn fails repeatedly.
 //   - If fn has returned nil for another reason, its work is done: Lead releases the lock and

@@ -9,10 +9,12 @@
 // its holder has stopped. A promoted standby has only the locks that have reached it. docs/deploying/postgres.md says what is
 // promised, and how to set up the database.
 //
-// The backend has exclusive locks, tokens, marks, Inspect and lists. It has no shared locks and no queue: waiters poll.
+// The backend has exclusive locks, tokens, marks, Inspect and lists. It has no shared locks. Waiters poll, and are served
+// in about their order.
 //
 // # For authors of drivers
 //
 // The package uses only distlock's public API, so you can copy its shape. Read url.go and driver.go first, and
-// then lock.go. These are the required part. mark.go, inspect.go and list.go each add an optional interface.
+// then lock.go. These are the required part. wait.go, mark.go, inspect.go and list.go each add an optional interface.
+// The other files deal with connections, set-up and errors.
 package pgbackend
