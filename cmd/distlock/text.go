@@ -79,7 +79,8 @@ func writeJSON[T any](w io.Writer, v T) error {
 // shorten prepares a misplaced argument for an error. It leaves out passwords, and the middle of a
 // long text.
 func shorten(text string) string {
-	text = regexp.MustCompile(`(?s)(://|:).*@`).ReplaceAllString(text, "$1...@") // also with spaces, or without a scheme
+	text = regexp.MustCompile(`(?is)(://|:).*password\s*=.*@.*`).ReplaceAllString(text, "$1...") // either side of the @ may be secret
+	text = regexp.MustCompile(`(?s)(://|:).*@`).ReplaceAllString(text, "$1...@")                 // also with spaces, or without a scheme
 	text = serverurl.CutPassword(text)
 	const keep = 80
 	if r := []rune(text); len(r) > 2*keep {

@@ -26,3 +26,16 @@ func TestJSONLeavesOutImpossibleTimes(t *testing.T) {
 		}
 	}
 }
+
+func TestShortenHidesPasswords(t *testing.T) {
+	for _, text := range []string{
+		"host=::1 password=hunter@hunter",
+		"postgres://db/shop?password=hunter@hunter",
+		"postgres://app:hunter@db/shop?password=hunter@hunter",
+		"postgres://app:hunterpassword=hunter@db",
+	} {
+		if got := shorten(text); strings.Contains(got, "hunter") {
+			t.Errorf("%s: got %s", text, got)
+		}
+	}
+}

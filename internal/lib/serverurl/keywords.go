@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -22,7 +23,8 @@ const (
 func isKeywords(text string) bool {
 	const key = `(?-i:host|port|dbname|database|user|service|sslmode)\s*=`
 	first, _, ok := strings.Cut(text, "=")
-	return ok && !strings.Contains(first, ":") && matches(`^([\w.-]+\s*=.*\s)?`+key, text) && !matches(`^\w+\s*=\s*["']?`+key, text)
+	assigned := matches(`^\w+\s*=\s*["']?`+key, text) && !matches(`^(?-i:[a-z_]+)=\s+`+key, text) // the latter lacks a value
+	return ok && !strings.Contains(first, ":") && matches(`^([\w.-]+\s*=.*\s)?`+key, text) && !assigned
 }
 
 func parseKeywords(text string) (*URL, error) {
@@ -66,6 +68,8 @@ func splitKeywords(text string) (query string, values map[string]string, err err
 			return "", nil, errors.New("a key=value string has only spaces between its pairs; " + quotingFix)
 		case matches(`^["\w+]+://`, value) && matches(`^(host|dbname|service)$`, key):
 			return "", nil, errors.New("has a URL inside a key=value string; give only the URL")
+		case key == "host" && slices.ContainsFunc(strings.Split(value, ","), hasLogin):
+			return "", nil, errors.New("a host has an @; give the login with the keys user and password")
 		case key == "user" && value == "": // pgx then takes the default, but not in a URL
 			continue
 		}
@@ -73,6 +77,11 @@ func splitKeywords(text string) (query string, values map[string]string, err err
 		params = append(params, key+"="+strings.ReplaceAll(url.QueryEscape(value), "+", "%20")) // for pgx, + is no space
 	}
 	return strings.Join(params, "&"), values, nil
+}
+
+// hasLogin reports whether host has an @ and is not the path of a socket.
+func hasLogin(host string) bool {
+	return strings.Contains(host, "@") && !matches(`^(/|[a-z]:\\)`, host)
 }
 
 // keywordHosts returns the hosts as a URL would have them. A single port applies to all.

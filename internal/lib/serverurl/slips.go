@@ -69,6 +69,7 @@ func CutPassword(text string) string {
 
 // WithoutPasswords leaves out what may be the password of a URL or a key=value string in text.
 func WithoutPasswords(text string) string {
+	text = regexp.MustCompile(`(?i)://[^\s"/@:]*:\S*(password=)\S*@`).ReplaceAllString(text, "://...$1") // either side of the @ may be secret
 	text = regexp.MustCompile(`://[^\s"/@:]*:\S*@`).ReplaceAllString(text, "://...@")
 	const quoted, bare = `'(\\.|[^'])*'?`, `(\\+.|"\w|[^\s"])*` // any other " ends a quotation in text
 	return regexp.MustCompile(`(?is)(password\s*=\s*)(`+quoted+`)?`+bare).ReplaceAllString(text, "$1...")
