@@ -3,10 +3,12 @@ package pgbackend
 import (
 	"errors"
 	"fmt"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
@@ -15,7 +17,7 @@ import (
 
 // withAdvice adds the fix to err, if it is known.
 func (db *database) withAdvice(err error) error {
-	if unknownParameter(err) && parameterFollowsPassword(db.pool.Config().ConnString()) {
+	if unknownParameter(err) && parameterFollowsPassword(db.pool.Config().ConnConfig) {
 		return fmt.Errorf("%s: %w", db.hosts, errParameterAfterPassword)
 	}
 	if fix := fixFor(err, db.wasReady.Load()); fix != "" {
@@ -27,9 +29,35 @@ func (db *database) withAdvice(err error) error {
 var errParameterAfterPassword = errors.New("the server refuses a parameter, whose name is not shown since it may be a part of the password; " +
 	"write an & of the password as %26 in a URL, use single quotes in a key=value string, and put the password last to see the name")
 
-func parameterFollowsPassword(connString string) bool {
-	return regexp.MustCompile(`(?is)password\s*=.*[&\s].*=`).MatchString(connString)
+// parameterFollowsPassword reports whether a key that pgx does not know comes directly after a password.
+func parameterFollowsPassword(config *pgx.ConnConfig) bool {
+	text, value := config.ConnString(), `\s*(?:'(?:[^'\\]|\\.)*'|(?:[^\s\v\\]|\\.)*)`
+	if strings.HasPrefix(text, "postgres://") || strings.HasPrefix(text, "postgresql://") {
+		value = `[^&]*&+`
+	}
+	nextKey := regexp.MustCompile(`(?s)^` + value + `([^=]*)`)
+	for _, at := range regexp.MustCompile(`(?i)password\s*=`).FindAllStringIndex(text, -1) {
+		if m := nextKey.FindStringSubmatch(text[at[1]:]); m != nil {
+			key := strings.TrimSpace(m[1])
+			decoded, _ := url.PathUnescape(key) // it fails only in a key=value string
+			for name := range config.RuntimeParams {
+				if name == key || name == decoded {
+					return true
+				}
+			}
+		}
+	}
+	return false
 }
+
+// allAttempts reports whether all attempts of pgx match, apart from refusals of TLS. With sslmode=prefer, pgx follows a
+// failed attempt with one in plaintext, whose refusal says nothing about the first failure.
+func allAttempts(err error, match func(error) bool) bool {
+	all := attempts(err)
+	return slices.ContainsFunc(all, match) && !slices.ContainsFunc(all, func(err error) bool { return !match(err) && !refusesTLS(err.Error()) })
+}
+
+func refusedByHBA(err error) bool { return strings.Contains(err.Error(), "pg_hba.conf") }
 
 // fixFor returns "" if it knows no fix. wasReady means that the Client has worked before.
 //
@@ -41,6 +69,8 @@ func fixFor(err error, wasReady bool) string {
 	}
 	connect, connecting := errors.AsType[*pgconn.ConnectError](err)
 	switch {
+	case fromPgBouncer(err, "no such database"):
+		return "check the name of the database, or add it to [databases] in PgBouncer's configuration"
 	case wasReady && lacksTables(err):
 		// The Client does not create its tables again. Former holders work until their deadlines, which it cannot know. And
 		// it may have reached the wrong server, while other Clients still use the right one.
@@ -69,13 +99,13 @@ func fixFor(err error, wasReady bool) string {
 		return "correct or remove the parameter; for the schema of the tables, give schema in the URL of distlock.Open, or Options.Schema to pgbackend.New"
 	case says("legacy Common Name"):
 		return "add a subjectAltName to the server's certificate, or use sslmode=verify-ca with sslrootcert in place of ca_file"
-	case demandsTLS(err):
+	case allAttempts(err, demandsTLS):
 		return "connect with TLS: set sslmode=verify-full"
-	case says("pg_hba.conf") && connect.Config.TLSConfig == nil:
+	case allAttempts(err, refusedByHBA) && connect.Config.TLSConfig == nil:
 		return "if the server requires TLS, set sslmode=verify-full; otherwise let pg_hba.conf admit this address, user and database"
-	case says("pg_hba.conf"):
+	case allAttempts(err, refusedByHBA):
 		return "let pg_hba.conf admit this address, user and database, and reload the server's configuration"
-	case hasCode(err, "28000"):
+	case allAttempts(err, func(err error) bool { return hasCode(err, "28000") }):
 		return "check that the user exists and has LOGIN, and which method pg_hba.conf demands"
 	case refusesTLS(err.Error()):
 		return "check the port, and turn ssl on at the server; on a network that you trust, sslmode=disable connects without TLS"

@@ -1,10 +1,15 @@
 package pgbackend
 
 import (
+	"context"
+	"errors"
 	"io"
 	"net"
 	"strings"
 	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
@@ -47,6 +52,8 @@ func TestAdviceOnLogin(t *testing.T) {
 			url + "sslmode=require":             "sslmode=disable",
 			url + "prefx=a&password=hunter2":    "correct or remove",
 			url + "password=hunter2&hunter3=xy": "%26",
+			url + "password=hunter2&hunter%33=x&hunter4=y":   "%26",
+			url + "password=hunter2&dbname=postgres&prefx=a": "prefx",
 		})
 	}
 
@@ -87,5 +94,49 @@ func TestAdviceOnThePort(t *testing.T) {
 		}()
 		url := "postgres://app@" + l.Addr().String() + "/shop"
 		wantAdvice(t, map[string]string{url: "check the port", url + "?sslmode=require": "check the port"})
+	}
+}
+
+func TestAdviceWeighsAllAttempts(t *testing.T) {
+	t.Parallel()
+	noEntry := &pgconn.PgError{Code: "28000", Message: "no pg_hba.conf entry"}
+	for _, c := range []struct {
+		withTLS, without error
+		want             string
+	}{
+		{io.EOF, noEntry, ""},
+		{io.EOF, &pgconn.PgError{Code: "08P01", Message: "SSL required"}, ""},
+		{&pgconn.PgError{Code: "28000", Message: "role is not permitted to log in"}, noEntry, "has LOGIN"},
+		{errors.New("server refused TLS connection"), noEntry, "let pg_hba.conf admit"},
+		{noEntry, noEntry, "let pg_hba.conf admit"},
+		{io.EOF, &pgconn.PgError{Code: "08P01", Message: "no such database: shop"}, "[databases]"},
+	} {
+		config, err := pgconn.ParseConfig("host=127.0.0.1 port=1 sslmode=prefer")
+		must(t, err)
+		next := c.withTLS
+		config.DialFunc = func(context.Context, string, string) (_ net.Conn, err error) {
+			err, next = next, c.without
+			return nil, err
+		}
+		_, err = pgconn.ConnectConfig(t.Context(), config)
+		if fix := fixFor(serverError{err: err}, false); !strings.Contains(fix, c.want) || c.want == "" && fix != "" {
+			t.Errorf("%v: got %q, want %q", err, fix, c.want)
+		}
+	}
+}
+
+func TestParameterFollowsPassword(t *testing.T) {
+	for text, want := range map[string]bool{
+		`password='x' dbname=shop search_path=app`: false,
+		`a=b password='x a=b'`:                     false,
+		`password = x\ y a=b dbname=shop`:          true,
+		`sslpassword=x password='x'a=b`:            true,
+		`postgres://db/?password=x&a+b%21=c`:       true,
+	} {
+		config, err := pgx.ParseConfig(text)
+		must(t, err)
+		if got := parameterFollowsPassword(config); got != want {
+			t.Errorf("%s: got %v", text, got)
+		}
 	}
 }

@@ -44,7 +44,8 @@ CREATE INDEX IF NOT EXISTS distlock_marks_expires ON public.distlock_marks (expi
 
 // CreateSQL returns the statements that create the tables in a schema, or in public if that is empty. Put them into a
 // migration if the program's role may not create tables. That role needs SELECT, INSERT, UPDATE and DELETE on them.
-// If a publication will cover the tables, run the statements on its subscribers first.
+// If a publication will cover the tables, run the statements on its subscribers first. Subscribers must take no locks
+// in those tables.
 func CreateSQL(schema string) string { return inSchema(createSQL, quote(cmp.Or(schema, "public"))) }
 
 // inSchema rewrites a statement of this package for a quoted schema.
@@ -101,8 +102,9 @@ func (db *database) setUp(ctx context.Context, allowPublication bool) error {
 	case a.Exist:
 		err = fmt.Errorf("the role may not use the tables in the database %q; let an administrator run:\n%s", a.Database, grant)
 	case errors.As(notCreated, new(publishedError)):
-		err = fmt.Errorf("will not create the tables in the database %q: %w; if all subscribers have the tables or need none, "+
-			"add allow_publication=true to the URL, or set Options.AllowPublication; otherwise let an administrator run:\n"+
+		err = fmt.Errorf("will not create the tables in the database %q: %w; subscribers must take no locks in those tables; "+
+			"if all subscribers have the tables or need none, add allow_publication=true to the URL, or set Options.AllowPublication; "+
+			"otherwise let an administrator run:\n"+
 			"/* First on each subscriber, and then in this database: */\n%s/* Only in this database: */\n%s", a.Database, notCreated, create, grant)
 	case misconfigured(notCreated):
 		err = fmt.Errorf("cannot create the tables in the database %q: %w; let an administrator run:\n%s%s", a.Database, notCreated, create, grant)

@@ -9,8 +9,8 @@ import (
 // The driver ignores the search_path, since two roles could otherwise find different tables. That surprises those who
 // separate staging and production by it, so they get a warning.
 var errSearchPath = errors.New("distlock ignores the search_path and uses the schema public, so programs that differ only in their " +
-	"search_path share locks and skip each other's jobs; set schema in the URL, or Options.Schema: public keeps the present locks, " +
-	"and another schema must reach all clients of these locks at once")
+	"search_path share locks and skip each other's jobs; set schema in the URL, or Options.Schema: public keeps the present locks; " +
+	"to use another schema, switch all clients at once")
 
 // suggestsSchema reports whether the parameters of a connection put another schema before public.
 func suggestsSchema(params map[string]string) bool {
