@@ -36,7 +36,7 @@ Exit codes:
   0  fit: no warning and no failure
   1  cannot be used: a failure, no answer, or a refused login
   2  wrong flags or URL
-  3  works, but has warnings
+  3  works, but has warnings, or -conformance could not run or finish
 
 `
 
@@ -75,7 +75,11 @@ func runCheck(ctx context.Context, env env, args []string) error {
 		err = checkServer(ctx, u, report)
 	}
 	if *conformance && err == nil && ctx.Err() == nil && report.count(admin.Failure) == 0 {
-		report.add(checkConformance(ctx, u, env.stderr)...)
+		if report.readOnly {
+			report.add(admin.Warning.Finding(conformanceTopic, "no case has run, since the cases would write to the published tables").WithFix(allowPublicationFix))
+		} else {
+			report.add(checkConformance(ctx, u, env.stderr)...)
+		}
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -143,7 +147,17 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 	if _, err := client.Inspect(first, t.name); err != nil { // the first call runs the driver's Check
 		return explain(first, u, withoutOp(err))
 	}
-	report.add(t.run(ctx, report.ttl)...)
+	if pg, ok := d.(postgresDriver); ok {
+		if report.readOnly, err = mayStopSubscribers(first, pg); err != nil {
+			return explain(first, u, err)
+		}
+	}
+	if report.readOnly {
+		report.add(admin.Unknown.Finding("trial", "no lock was tried, since the tables are published and still empty; "+
+			"their first row stops a subscriber that lacks them").WithFix(allowPublicationFix))
+	} else {
+		report.add(t.run(ctx, report.ttl)...)
+	}
 	if auditor != nil {
 		report.add(auditor.Audit(ctx, report.ttl)...)
 	}

@@ -13,6 +13,9 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
+// A warning with conformanceTopic means that the suite is incomplete. It says nothing against the server.
+const conformanceTopic = "conformance"
+
 // serverFull matches the errors with which PostgreSQL, PgBouncer and Redis refuse a connection at their limits.
 // A failed case reports only text.
 var serverFull = regexp.MustCompile(`SQLSTATE 53300|no more connections allowed|max number of clients`)
@@ -20,7 +23,7 @@ var serverFull = regexp.MustCompile(`SQLSTATE 53300|no more connections allowed|
 // checkConformance runs the conformance suite on the servers of u, as conformance.RunURL does. When
 // ctx ends, it still removes its data.
 func checkConformance(ctx context.Context, u *serverurl.URL, progress io.Writer) []admin.Finding {
-	const topic = "conformance"
+	const topic = conformanceTopic
 	var failed, tenths int
 	r, err := admin.RunConformance(ctx, u, func(r admin.ConformanceReport) {
 		for _, f := range r.Failures[failed:] {
@@ -38,13 +41,13 @@ func checkConformance(ctx context.Context, u *serverurl.URL, progress io.Writer)
 
 	const moreRoom = "run it when more connections are free, or on a copy of the server"
 	if errors.Is(err, headroom.ErrTooFew) {
-		return []admin.Finding{admin.Unknown.Finding(topic, "no case has run: %v", err).WithFix(moreRoom)}
+		return []admin.Finding{admin.Warning.Finding(topic, "no case has run: %v", err).WithFix(moreRoom)}
 	}
 	findings := []admin.Finding{admin.OK.Finding(topic, "%d cases passed, %d failed, %d not run", r.Passed, r.Failed, r.NotRun)}
 	fail := func(text string) {
 		f := admin.Failure.Finding(topic, "%s", text)
 		if serverFull.MatchString(text) {
-			f = admin.Unknown.Finding(topic, "the server had no connection left: %s", text).WithFix(moreRoom)
+			f = admin.Warning.Finding(topic, "the server had no connection left: %s", text).WithFix(moreRoom)
 		}
 		if findings = append(findings, f); findings[0].Level != admin.Failure {
 			findings[0].Level = f.Level

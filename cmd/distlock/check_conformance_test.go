@@ -60,8 +60,10 @@ func TestConformanceFailure(t *testing.T) {
 		return admin.ConformanceReport{Failed: 1, Failures: []admin.FailedCase{{Name: "a/b", Message: full}}}, errors.New(full)
 	}
 	for _, f := range checkConformance(t.Context(), nil, io.Discard) {
-		if f.Level != admin.Unknown {
+		if f.Level != admin.Warning {
 			t.Errorf("a full server is blamed: %v", f)
 		}
 	}
+	durable := testbed.Redis(t, testbed.Own(), testbed.Durable())
+	operator(t, "redis://"+durable.Addr())(exitDangerous, "No fault found", "check", "-conformance")
 }

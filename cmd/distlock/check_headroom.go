@@ -9,6 +9,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/headroom"
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -56,15 +57,19 @@ func behindPooler(ctx context.Context, d postgresDriver) bool {
 // redisHeadroom ignores the nodes that do not tell their limit. In a Cluster, it asks only one node.
 func redisHeadroom(ctx context.Context, nodes []redis.UniversalClient) (c headroom.Connections) {
 	free, errs := admin.AskAll(ctx, nodes, func(ctx context.Context, node redis.UniversalClient) (int, error) {
-		info := redis.NewInfoCmd(ctx, "info", "clients")
-		if err := node.Process(ctx, info); err != nil {
-			return 0, err
-		}
-		limit, err := strconv.Atoi(info.Item("Clients", "maxclients"))
+		text, err := node.Info(ctx, "clients").Result() // InfoMap panics on a reply without a section
 		if err != nil {
 			return 0, err
 		}
-		used, err := strconv.Atoi(info.Item("Clients", "connected_clients"))
+		info, err := redisnode.ParseInfo(text)
+		if err != nil {
+			return 0, err
+		}
+		limit, err := strconv.Atoi(info["maxclients"])
+		if err != nil {
+			return 0, err
+		}
+		used, err := strconv.Atoi(info["connected_clients"])
 		return max(0, limit-used+1), err // this connection is about to end
 	})
 	for i, n := range free {

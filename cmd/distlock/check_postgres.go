@@ -79,15 +79,14 @@ const versionSQL = `SELECT version() AS banner`
 type postgresVersion struct{ Banner string }
 
 func (v postgresVersion) judge(topic string) admin.Finding {
-	const tested = "15"
 	// Products that are derived from PostgreSQL add their name to its banner.
 	m := regexp.MustCompile(`^PostgreSQL (\d+)[\w.]*`).FindStringSubmatch(v.Banner)
 	switch {
 	case m == nil, regexp.MustCompile(`-YB-|Redshift|Greenplum|Materialize|RisingWave`).MatchString(v.Banner):
 		return admin.Warning.Finding(topic, "the server is not PostgreSQL, so nothing is promised, not even a single holder: %.100s", v.Banner).
 			WithFix("use PostgreSQL")
-	case m[1] != tested:
-		return admin.Note.Finding(topic, "%.40s; only version %s is tested", m[0], tested).WithFix("run `distlock check -conformance`")
+	case m[1] != "15" && m[1] != "18":
+		return admin.Note.Finding(topic, "%.40s; only versions 15 and 18 are tested", m[0]).WithFix("run `distlock check -conformance`")
 	}
 	return admin.OK.Finding(topic, "%.40s", m[0])
 }
@@ -171,11 +170,32 @@ func (r replication) synchronous() (needed int, names []string) {
 	return needed, names
 }
 
+// standbyNames returns an SQL string for synchronous_standby_names. A * would also match receivers that cannot be
+// promoted. It escapes unusual characters for the same reasons as [sqlName.String].
+func (r replication) standbyNames() string {
+	unusual := regexp.MustCompile(`[^\w"./-]`) // the server allows only ASCII
+	var names []string
+	for _, s := range r.Receivers {
+		if s.Standby {
+			quoted := `"` + strings.ReplaceAll(s.Name, `"`, `""`) + `"`
+			names = append(names, unusual.ReplaceAllStringFunc(quoted, func(c string) string { return fmt.Sprintf(`\x%x`, c) }))
+		}
+	}
+	list := "'" + strings.Join(slices.Compact(names), ", ") + "'"
+	if strings.Contains(list, `\`) {
+		return "E" + list
+	}
+	return list
+}
+
 func (r replication) judge(topic string) admin.Finding {
 	needed, names := r.synchronous()
-	var confirming, hidden, others []string
+	var confirming, hidden, others, nonStandbys []string
 	for _, s := range r.Receivers {
 		name, named := strconv.Quote(s.Name), slices.Contains(names, "*") || slices.Contains(names, strings.ToLower(s.Name))
+		if named && !s.Standby && s.State != "async" && s.Name != "pg_basebackup" { // a backup confirms nothing
+			nonStandbys = append(nonStandbys, name)
+		}
 		switch {
 		case s.State == "sync", s.State == "quorum":
 			confirming = append(confirming, name)
@@ -200,11 +220,15 @@ func (r replication) judge(topic string) admin.Finding {
 			"locks then get a second holder, and jobs run again", count(len(others), "standby server")).
 			WithFix("a synchronous standby has a price: all writes on this server, your application's too, wait for it and hang while it is away; "+
 				"to spare them, first run `ALTER SYSTEM SET synchronous_commit = local` (unless it is off) and %s, and check that no role, database or session turns it on; "+
-				"then run `ALTER SYSTEM SET synchronous_standby_names = '*'` and %[1]s; "+
-				"distlock turns synchronous_commit on for itself, so only locks stop while no standby is connected", reloadSettings)
+				"then run `ALTER SYSTEM SET synchronous_standby_names = %s` and %[1]s; "+
+				"distlock turns synchronous_commit on for itself, so only locks stop while no standby is connected", reloadSettings, r.standbyNames())
 	case connected < needed:
 		return admin.Failure.Finding(topic, "synchronous_standby_names is '%s', so %d must confirm each commit, but %d can; no lock is granted or renewed", r.Names, needed, connected).
 			WithFix("connect the missing standbys under these names, or change synchronous_standby_names")
+	case nonStandbys != nil:
+		return admin.Warning.Finding(topic, "synchronous_standby_names is '%s', so a receiver that is no standby (%s) can confirm commits; "+
+			"a promoted standby may then lack the latest locks and marks", r.Names, strings.Join(nonStandbys, ", ")).
+			WithFix("list only standbys in synchronous_standby_names, each by an application_name that no other receiver has; commits then hang while they are away")
 	case hidden != nil:
 		return admin.Unknown.Finding(topic, "synchronous_standby_names is '%s', but the role may not see the state of %s; %s%s", r.Names, strings.Join(hidden, ", "), safe, lagging).
 			WithFix("as a member of pg_monitor, run `SELECT application_name, sync_state FROM pg_stat_replication`")

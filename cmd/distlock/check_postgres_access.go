@@ -1,9 +1,13 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"example.com/distlock/internal/lib/admin"
 )
@@ -63,7 +67,31 @@ type publications struct{ Names []sqlName }
 func (p publications) judge(topic string) admin.Finding {
 	return admin.Unknown.Finding(topic, "distlock's tables are published by %s, so a subscriber that lacks them stops replicating your own tables too; "+
 		"the server does not say what its subscribers have", joinNames("", p.Names)).
-		WithFix("check that each subscriber has the tables, or else create them there; see docs/deploying/postgres.md#logical-replication")
+		WithFix("check that each subscriber has the tables, or else create them there; subscribers must take no locks in those tables; see docs/deploying/postgres.md#logical-replication")
+}
+
+const allowPublicationFix = "make sure that each subscriber has the tables or needs none, and then add allow_publication=true to the URL"
+
+// mayStopSubscribers reports whether a lock would write the first row of published tables, without the URL's consent.
+// A migration may have created them only here, and a subscriber stops at the first row of a table that it lacks.
+func mayStopSubscribers(ctx context.Context, d postgresDriver) (bool, error) {
+	if published, _ := askPostgres[publications](ctx, d, publicationsSQL); len(published) == 0 {
+		return false, ctx.Err() // the audit reports a view that the role may not read
+	}
+	conn, schema, err := d.Borrow(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer conn.Release()
+	config, err := pgconn.ParseConfig(conn.Conn().Config().ConnString()) // the driver's own copy lacks the parameter
+	if err == nil {
+		if allowed, _ := strconv.ParseBool(config.RuntimeParams["allow_publication"]); allowed {
+			return false, nil
+		}
+	}
+	var unused bool
+	err = conn.QueryRow(ctx, "SELECT NOT EXISTS (SELECT FROM "+schema+".distlock_buckets)").Scan(&unused)
+	return unused, err
 }
 
 // An sqlName is an identifier from the server. The empty one stands for all roles.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -19,6 +20,7 @@ type checkReport struct {
 	server   string // without secrets
 	ttl      time.Duration
 	scope    string // in which the check runs, if any
+	readOnly bool   // a write might stop logical replication
 	findings []admin.Finding
 }
 
@@ -81,8 +83,10 @@ func (r *checkReport) verdict() checkVerdict {
 	switch {
 	case r.count(admin.Failure) > 0:
 		return checkVerdict{"unusable", exitError, "Cannot be used for locks."}
-	case r.count(admin.Warning) > 0:
+	case slices.ContainsFunc(r.findings, func(f admin.Finding) bool { return f.Level == admin.Warning && f.Topic != conformanceTopic }):
 		return checkVerdict{"dangerous", exitDangerous, "Locks work, but are in danger: see the warnings."}
+	case r.count(admin.Warning) > 0:
+		return checkVerdict{"dangerous", exitDangerous, "No fault found, but the conformance suite could not run or finish: see the warnings."}
 	case r.count(admin.Unknown) > 0:
 		return checkVerdict{"fit", exitOK, "Fit for locks, as far as the server tells. Check the unknown items by hand."}
 	}

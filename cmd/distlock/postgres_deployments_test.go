@@ -191,11 +191,24 @@ func TestCheckDeployedPostgresPublication(t *testing.T) {
 	exec(orders, "CREATE PUBLICATION everything FOR ALL TABLES")
 	execThere(orders, "CREATE SUBSCRIPTION copy CONNECTION '"+s.PostgresURL()+"' PUBLICATION everything WITH (copy_data = false)")
 	postgresSession(t, server)(pgbackend.CreateSQL(""))
-	wantCheck(t, server, exitOK, "unknown publication").wantText(t, `"everything"`)
+	wantCheck(t, server, exitOK, "unknown trial", "unknown publication").wantText(t, `"everything"`)
+	if t.Failed() {
+		return // the whole suite would run
+	}
+	operator(t, server+"&allow_publication=false")(exitDangerous, "no case has run", "check", "-conformance")
 	exec("INSERT INTO orders VALUES (1)")
+	await("orders")
+
+	wantCheck(t, server+"&allow_publication=true", exitOK, "ok permissions")
+	wantCheck(t, server, exitOK, "ok permissions") // the tables are in use now
+	exec("INSERT INTO orders VALUES (2)")
 	await("pg_stat_subscription_stats WHERE apply_error_count > 0")
 	execThere(pgbackend.CreateSQL(""))
-	await("orders")
+	await("orders WHERE id = 2")
+
+	exec("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
+	awaitFinding(t, s.PostgresURL(), "warning replicas", `"copy"`)
+	awaitFinding(t, server, "warning replicas", `"copy"`)
 }
 
 // The application can connect all the time.

@@ -176,7 +176,8 @@ func TestCheckPostgresVersion(t *testing.T) {
 	t.Parallel()
 	for banner, want := range map[string]admin.Level{
 		"PostgreSQL 15.8 (Debian 15.8-0+deb12u1) on x86_64-pc-linux-gnu": admin.OK,
-		"PostgreSQL 18beta1 on aarch64-unknown-linux-musl":               admin.Note,
+		"PostgreSQL 18.1 on x86_64-pc-linux-gnu":                         admin.OK,
+		"PostgreSQL 19beta1 on aarch64-unknown-linux-musl":               admin.Note,
 		"PostgreSQL 15.2-YB-2.25.0.0-b0 on x86_64-pc-linux-gnu":          admin.Warning,
 		"CockroachDB CCL v24.1.0":                                        admin.Warning,
 	} {
@@ -199,6 +200,23 @@ func TestSynchronousStandbyNames(t *testing.T) {
 		needed, names := replication{Names: setting}.synchronous()
 		if got := fmt.Sprintf("%d %q", needed, names); got != want {
 			t.Errorf("%s: %s, want %s", setting, got, want)
+		}
+	}
+}
+
+func TestOnlyStandbysShouldConfirm(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ setting, standby, state, fix string }{
+		{"", "15/main", "async", `names = '"15/main"'`},
+		{"", "a'\"`\\ ", "async", `names = E'"a\x27""\x60\x5c\x20"'`},
+		{"*", "one", "sync", `only standbys`},
+		{"*", "one", "potential", `only standbys`},
+		{"*", "one", "", `only standbys`},
+	} {
+		r := decode[replication](t, fmt.Sprintf(`{"names": %q, "receivers": [
+			{"name": %q, "standby": true}, {"name": %[2]q, "standby": true}, {"name": "debezium", "state": %q}]}`, c.setting, c.standby, c.state))
+		if f := r.judge("replicas"); f.Level != admin.Warning || !strings.Contains(f.Fix, c.fix) {
+			t.Errorf("%+v: %+v", c, f)
 		}
 	}
 }
@@ -244,7 +262,7 @@ func TestToolsRefuseWithFewConnections(t *testing.T) {
 	exec("CREATE SCHEMA "+schema+" AUTHORIZATION "+role, "ALTER ROLE "+role+" CONNECTION LIMIT 11")
 	small := testbed.Redis(t, testbed.Own(), testbed.Durable(), testbed.RedisArgs("--maxclients", "11"))
 	for _, server := range []string{server + param, "redis://" + small.Addr()} {
-		operator(t, server)(exitOK, "unknown  conformance  no case has run: too few connections", "check", "-conformance")
+		operator(t, server)(exitDangerous, "WARNING  conformance  no case has run: too few connections", "check", "-conformance")
 		code, _, errs := program(t.Context(), "bench", "-short", "-out=", "-workloads=fleet", "-server", server)
 		if code != exitError || !strings.Contains(errs, "too few connections are free") {
 			t.Errorf("bench: exit %d\n%s", code, errs)
