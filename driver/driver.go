@@ -281,7 +281,8 @@ type Queuer interface {
 // servers that do not act when a lock expires, such as Redis. distlock.Client.Lock calls Poll
 // instead of Acquire. TryLock still calls Acquire. If the driver is a Notifier, it needs to
 // notify only the first waiter. Otherwise it can set a short HeldError.Remaining to make that waiter
-// poll sooner. Without Push and FIFO, distlock.Repeat and distlock.Lead call Acquire too.
+// poll sooner. Without FIFO, the place may come only with the second Poll. With neither FIFO nor Push,
+// distlock.Repeat and distlock.Lead call Acquire.
 type Poller interface {
 	Lock
 

@@ -23,9 +23,15 @@ type lock struct {
 	number      uint64 // set by Acquire
 	mayArrive   bool   // an Acquire has got no reply, so the server may still run it
 	mayBeErased bool   // a Release has deleted the row, or has got no reply
-	mayBeQueued bool   // a Poll has been refused, or has got no reply
+	mayBeQueued bool   // a Poll has been refused, and the place may still exist
 	pace        pace
 }
+
+const rivalSQL = `holder AS (
+		SELECT owner, metadata, expires FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND expires > clock_timestamp()
+	), rival AS (
+		SELECT metadata, extract(epoch FROM expires - clock_timestamp())::float8 AS seconds FROM holder WHERE owner <> $3
+	)`
 
 // grantIf returns the WITH queries that acquire the lock if it is free and condition holds:
 //
@@ -35,11 +41,7 @@ type lock struct {
 //     clock, in units of 10 µs, so it also grows on a promoted standby that has missed the last grants.
 //   - granted writes the lock. Its WHERE decides: unlike rival, it sees what was committed meanwhile.
 func grantIf(condition string) string {
-	return `holder AS (
-		SELECT owner, metadata, expires FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND expires > clock_timestamp()
-	), rival AS (
-		SELECT metadata, extract(epoch FROM expires - clock_timestamp())::float8 AS seconds FROM holder WHERE owner <> $3
-	), drawn AS (
+	return rivalSQL + `, drawn AS (
 		INSERT INTO public.distlock_buckets AS b (bucket, number)
 		SELECT $4, extract(epoch FROM clock_timestamp()) * 100000 WHERE NOT EXISTS (SELECT FROM rival) AND ` + condition + `
 		ON CONFLICT (bucket) DO UPDATE SET number = greatest(b.number + 1, excluded.number)
@@ -58,7 +60,9 @@ func grantIf(condition string) string {
 }
 
 // acquireSQL does not confirm the refusal of a waiter, who asks again and again.
-var acquireSQL = "WITH " + grantIf("true") + ", " + confirmIf("NOT $7 AND EXISTS (SELECT FROM rival)") + `
+var acquireSQL = "WITH " + grantIf("true") + ", " + confirmIf("NOT $7 AND EXISTS (SELECT FROM rival)") + verdictSQL
+
+const verdictSQL = `
 	SELECT coalesce(number, 0), metadata, coalesce(seconds, 0)
 	FROM (SELECT) one LEFT JOIN granted ON true LEFT JOIN rival ON true`
 
@@ -73,16 +77,21 @@ func (v verdict) refusal() *driver.HeldError {
 	return &driver.HeldError{Remaining: time.Duration(max(0, v.Seconds) * float64(time.Second)), Metadata: string(v.Rival)}
 }
 
+// record notes the result of a request for the lock. It returns false for a refusal.
+func (l *lock) record(reply verdict, err error) bool {
+	l.mayArrive = l.mayArrive || mayHaveRun(err)
+	if reply.Number != 0 {
+		l.number = reply.Number
+	}
+	return reply.Number != 0 || err != nil
+}
+
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 	reply, err := queryRow[verdict](ctx, l.b.db, acquireSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl, l.waits)
-	switch {
-	case err != nil:
-		l.mayArrive = l.mayArrive || mayHaveRun(err)
-		return 0, err
-	case reply.Number != 0:
-		l.number = reply.Number
-		return l.number, nil
-	case l.mayArrive: // no Release follows a refusal
+	if l.record(reply, err) {
+		return reply.Number, err
+	}
+	if l.mayArrive { // no Release follows a refusal
 		if err := l.Release(ctx); err != nil && !errors.Is(err, driver.ErrNotHeld) {
 			return 0, err
 		}

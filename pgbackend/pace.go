@@ -20,8 +20,8 @@ type pace struct {
 	crowded  bool          // there has been another waiter
 }
 
-// next returns the pause after a poll. distlock polls about six times a second in any case.
-func (p *pace) next(s standing, least time.Duration) time.Duration {
+// next returns the pause after a poll that has taken this long. distlock may poll sooner: its own pauses double up to 200 ms.
+func (p *pace) next(s standing, took time.Duration) time.Duration {
 	switch now := time.Now(); {
 	case p.moved.IsZero():
 		p.moved = now
@@ -30,9 +30,12 @@ func (p *pace) next(s standing, least time.Duration) time.Duration {
 	}
 	p.turns, p.crowded = s.Turns, p.crowded || s.Crowded
 
-	switch turn := max(p.lastTurn, time.Since(p.moved)); {
+	least := took * min(took/(2*time.Millisecond), 4) // a slow server may be overloaded
+	switch turn := max(p.lastTurn, time.Since(p.moved), 4*time.Millisecond); {
+	case s.Turns == 0:
+		return time.Microsecond
 	case s.Turns > 1:
-		return max(least, turn/2) * time.Duration(s.Turns-1)
+		return max(least, turn*time.Duration(s.Turns-1)/3)
 	case p.crowded:
 		return max(least, turn/32)
 	default:

@@ -142,7 +142,7 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 		}
 
 		ctx, cancel := context.WithCancel(t.Context())
-		granted := start(func() error { return poll(ctx, newLock(b, "at the server")) })
+		granted := start(func() error { _, err := newLock(b, "at the server").takeTurn(ctx); return err })
 		s.awaitWaiting(1, "SyncRep")
 		cancel()
 		<-granted

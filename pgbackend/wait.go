@@ -2,7 +2,6 @@ package pgbackend
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"example.com/distlock/driver"
@@ -17,71 +16,120 @@ import (
 // Waiters poll. NOTIFY would serialize the application's commits, LISTEN does not work through a pooler, and a wait at
 // the server would occupy a connection.
 
-// queue returns the start of the names of all places for the lock. The owner follows.
-func (l *lock) queue() []byte { return slices.Concat([]byte{0xff}, l.name, []byte{0xff}) }
+// The name of a place is the lock's name between two bytes 0xff, and then the owner.
+const (
+	queueNameSQL = `E'\\xff'::bytea || $2 || E'\\xff'`
+	placeNameSQL = queueNameSQL + ` || convert_to($3, 'UTF8')`
 
-func (l *lock) place() []byte { return append(l.queue(), l.owner...) }
+	fromPlacesSQL = "FROM public.distlock_locks WHERE prefix = $1 AND name > " + queueNameSQL + " AND name < " + queueNameSQL + ` || E'\\xff'`
+	fromPlaceSQL  = "FROM public.distlock_locks WHERE prefix = $1 AND name = " + placeNameSQL
+)
 
 // noWaitSQL lets a commit wait for neither the disk nor a standby. It is only for transactions that grant nothing.
 const noWaitSQL = "set_config('synchronous_commit', 'off', true)"
 
-// pollSQL grants the lock if nobody is ahead, or if an earlier poll has got it. Otherwise it keeps the place for two
-// seconds, but writes it only once a second. A place that has expired holds up nobody, and keeps its rank.
-var pollSQL = `
-	WITH places AS (
-		SELECT owner, acquired AS joined, expires FROM public.distlock_locks WHERE prefix = $1 AND name > $7 AND name < $8
+// A waiter sends the cheapest of three statements that can serve it.
+var (
+	// arriveSQL is its first. It grants the lock if nobody waits, or if an earlier copy has got it.
+	arriveSQL = "WITH " + grantIf(`(NOT EXISTS (SELECT `+fromPlacesSQL+` AND expires > now()) OR EXISTS (SELECT FROM holder))`) + verdictSQL
+
+	// standSQL joins the queue, and keeps the place while others are ahead. It grants nothing.
+	standSQL = "WITH " + rivalSQL + ", granted AS (SELECT 0 AS number WHERE false), " + queueSQL + ", " + placeSQL
+
+	// turnSQL is for the first in the queue.
+	turnSQL = "WITH " + queueSQL + ", " + grantIf("((SELECT ahead = 0 FROM queue) OR EXISTS (SELECT FROM holder))") + `, served AS (
+		DELETE ` + fromPlaceSQL + ` AND EXISTS (SELECT FROM granted)
+	), ` + placeSQL
+)
+
+const (
+	// A place that has expired holds up nobody, but keeps its rank.
+	queueSQL = `place AS (
+		SELECT acquired AS joined, expires ` + fromPlaceSQL + `
 	), queue AS (
-		SELECT count(*) AS others,
-			count(*) FILTER (WHERE joined < ALL (SELECT joined FROM places WHERE owner = $3)) AS ahead
-		FROM places WHERE owner <> $3 AND expires > clock_timestamp()
-	), ` + grantIf("((SELECT ahead = 0 FROM queue) OR EXISTS (SELECT FROM holder))") + `, served AS (
-		DELETE FROM public.distlock_locks WHERE prefix = $1 AND name = $9 AND EXISTS (SELECT FROM granted, places)
-	), placed AS (
+		SELECT count(*) AS others, count(*) FILTER (WHERE acquired < coalesce((SELECT joined FROM place), 'infinity')) AS ahead
+		` + fromPlacesSQL + ` AND owner <> $3 AND expires > now()
+	)`
+
+	// placeSQL keeps the place for two seconds, but writes it only once a second. It returns a verdict and a standing.
+	placeSQL = `placed AS (
 		INSERT INTO public.distlock_locks (prefix, name, owner, number, metadata, acquired, expires)
-		SELECT $1, $9, $3, 0, '', clock_timestamp(), clock_timestamp() + interval '2 s'
-		WHERE NOT EXISTS (SELECT FROM granted)
-			AND NOT EXISTS (SELECT FROM places WHERE owner = $3 AND expires > clock_timestamp() + interval '1 s')
+		SELECT $1, ` + placeNameSQL + `, $3, 0, '', now(), clock_timestamp() + interval '2 s'
+		WHERE NOT EXISTS (SELECT FROM granted) AND NOT EXISTS (SELECT FROM place WHERE expires > now() + interval '1 s')
 		ON CONFLICT (prefix, name) DO UPDATE SET expires = excluded.expires
 		RETURNING ` + noWaitSQL + `
 	)
 	SELECT coalesce(number, 0), metadata, coalesce(seconds, 0), ahead + (seconds IS NOT NULL)::int, others > 0
 	FROM queue LEFT JOIN granted ON true LEFT JOIN rival ON true`
+)
 
 func (l *lock) Poll(ctx context.Context) (uint64, error) {
-	sent := time.Now()
-	reply, err := queryRow[struct {
-		verdict
-		standing
-	}](ctx, l.b.db, pollSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl, l.queue(), append(l.queue(), 0xff), l.place())
 	switch {
-	case err != nil:
-		if mayHaveRun(err) {
-			l.mayArrive, l.mayBeQueued = true, true
-		}
-		return 0, err
-	case reply.Number != 0:
-		l.number, l.mayBeQueued = reply.Number, l.mayArrive
-		return l.number, nil
+	case !l.mayBeQueued:
+		return l.arrive(ctx)
+	case l.pace.turns > 1 && !l.mayArrive:
+		return 0, l.stand(ctx)
+	}
+	return l.takeTurn(ctx)
+}
+
+func (l *lock) arrive(ctx context.Context) (uint64, error) {
+	sent := time.Now()
+	reply, err := queryRow[verdict](ctx, l.b.db, arriveSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl)
+	if l.record(reply, err) {
+		return reply.Number, err
 	}
 	l.mayBeQueued = true
-	if reply.Turns == 0 && l.mayArrive { // ForceUnlock may have barred the owner, who would then block the queue
+	// If the caller's time ran out while it joins, it would not learn of the refusal. So a slow request is followed by a new Poll.
+	if time.Since(sent) > 20*time.Millisecond {
+		return 0, &driver.HeldError{Remaining: time.Millisecond, Metadata: string(reply.Rival)}
+	}
+	return 0, l.stand(ctx)
+}
+
+type pollReply struct {
+	verdict
+	standing
+}
+
+func (l *lock) stand(ctx context.Context) error {
+	sent := time.Now()
+	reply, err := queryRow[pollReply](ctx, l.b.db, standSQL, l.b.prefix, l.name, l.owner)
+	if err != nil {
+		return err
+	}
+	return l.pollAgain(reply, time.Since(sent))
+}
+
+func (l *lock) takeTurn(ctx context.Context) (uint64, error) {
+	sent := time.Now()
+	reply, err := queryRow[pollReply](ctx, l.b.db, turnSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl)
+	switch {
+	case l.record(reply.verdict, err):
+		l.mayBeQueued = err != nil
+		return reply.Number, err
+	case reply.Turns == 0 && l.mayArrive: // ForceUnlock may have barred the owner, who would then block the queue
 		return 0, driver.ErrNotHeld
 	}
+	return 0, l.pollAgain(reply, time.Since(sent))
+}
+
+// pollAgain returns a refusal that tells distlock when to poll again.
+func (l *lock) pollAgain(reply pollReply, took time.Duration) error {
 	held := reply.refusal()
-	least := max(time.Since(sent), l.b.polls.reserve()) // a slow server gets fewer polls
-	if pause := l.pace.next(reply.standing, least); held.Remaining == 0 || pause < held.Remaining {
+	if pause := max(l.pace.next(reply.standing, took), l.b.polls.reserve()); held.Remaining == 0 || pause < held.Remaining {
 		held.Remaining = pause
 	}
-	return 0, held
+	return held
 }
 
 func (*lock) Granted() (uint64, bool) { return 0, false }
 
 const leaveSQL = `
-	WITH place AS (DELETE FROM public.distlock_locks WHERE prefix = $1 AND name = $2)
+	WITH place AS (DELETE ` + fromPlaceSQL + `)
 	SELECT ` + noWaitSQL + ` = 'off'`
 
 func (l *lock) leaveQueue(ctx context.Context) error {
-	_, err := queryRow[yes](ctx, l.b.db, leaveSQL, l.b.prefix, l.place())
+	_, err := queryRow[yes](ctx, l.b.db, leaveSQL, l.b.prefix, l.name, l.owner)
 	return err
 }

@@ -2,6 +2,7 @@ package pgbackend
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -11,8 +12,12 @@ import (
 	"example.com/distlock/internal/test/listtest"
 )
 
+// poll calls Poll up to twice, since the first call may only find that the waiter must join, or is next.
 func poll(ctx context.Context, l *lock) error {
 	_, err := l.Poll(ctx)
+	if errors.Is(err, driver.ErrHeld) {
+		_, err = l.Poll(ctx)
+	}
 	return err
 }
 
@@ -21,7 +26,7 @@ func (s *store) line(b *backend, n int) (holder *lock, waiters []*lock) {
 	holder, _ = s.take(b, "x")
 	for range n {
 		l := newLock(b, "x")
-		want(s.t, "the first Poll", poll(s.t.Context(), l), driver.ErrHeld)
+		want(s.t, "a new waiter", poll(s.t.Context(), l), driver.ErrHeld)
 		waiters = append(waiters, l)
 	}
 	s.expirePlaces(time.Hour)
@@ -44,6 +49,8 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 		newcomer := newLock(b, "x")
 		for _, l := range append([]*lock{newcomer}, waiters[1:]...) {
 			want(t, "Poll out of turn", poll(ctx, l), driver.ErrHeld)
+			_, err := l.takeTurn(ctx)
+			want(t, "a waiter who believes to be first", err, driver.ErrHeld)
 		}
 		must(t, newcomer.Release(ctx))
 		for range 2 { // the first reply may get lost
@@ -95,8 +102,8 @@ func TestPace(t *testing.T) {
 	}{
 		"alone":         {now: standing{1, false}, want: 16 * ms},
 		"first of many": {now: standing{1, true}, want: 2 * ms},
-		"far behind":    {now: standing{5, true}, want: 128 * ms},
-		"a slow server": {now: standing{1, true}, took: 40 * ms, want: 40 * ms},
+		"far behind":    {now: standing{7, true}, want: 128 * ms},
+		"a slow server": {now: standing{1, true}, took: 10 * ms, want: 40 * ms},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var p pace

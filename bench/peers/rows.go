@@ -155,8 +155,8 @@ var backends = []backend{
 		},
 		contestants: postgresContestants,
 		rows: []row{
-			{"1 goroutine", alone, goal{times: 1.0, than: "pglock"}},
-			fleetRow(goal{times: 1.0, than: "pglock"}),
+			{"1 goroutine", alone, goal{times: 1.0, than: "pglock, no heartbeat"}},
+			fleetRow(goal{times: 1.0, than: "pglock, no heartbeat"}),
 		},
 	},
 }

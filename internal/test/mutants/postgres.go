@@ -193,7 +193,7 @@ var postgres = []mutant{
 		name: "postgres/dead-waiter-blocks",
 		bug:  "A place that has expired holds up the queue.",
 		pkg:  "./pgbackend", test: "TestExpiredPlace",
-		edits: []edit{{file: "pgbackend/wait.go", old: `owner <> $3 AND expires > clock_timestamp()`, new: `owner <> $3`}},
+		edits: []edit{{file: "pgbackend/wait.go", old: `owner <> $3 AND expires > now()`, new: `owner <> $3`}},
 	},
 	{
 		name: "postgres/removed-owner-blocks",

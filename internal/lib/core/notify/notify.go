@@ -226,7 +226,11 @@ func (w *Waiter) AfterRefusal(ctx context.Context, held error) {
 		pause = w.set.Tasks.Backoff(w.refusals)
 	}
 	if e, ok := errors.AsType[*driver.HeldError](held); ok && e.Remaining > 0 {
-		pause = min(pause, e.Remaining+time.Millisecond+rand.N(4*time.Millisecond))
+		jitter := 4 * time.Millisecond
+		if w.set.Notifier == nil { // only this poll can end the wait
+			jitter = min(jitter, e.Remaining)
+		}
+		pause = min(pause, e.Remaining+time.Millisecond+rand.N(jitter))
 	}
 	w.refusals, w.failures = w.refusals+1, 0
 	w.Pause(ctx, pause)
