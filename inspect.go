@@ -18,7 +18,7 @@ type Info struct {
 	Token     Token     // of the holder; after hand-offs, of the first one (see WithHandOff)
 	Metadata  string    // of the holder; see WithMetadata
 	Requested time.Time // when the holder asked for the lock; it may have waited since then
-	Waiters   int       // in the server's queue, where goroutines of one Client may count as one; 0 on Redlock and PostgreSQL
+	Waiters   int       // in the server's queue, where goroutines of one Client may count as one; 0 on Redlock
 	Sharers   int       // holders with Shared or WithLimit; 0 if the lock is exclusive or free
 	Limit     int       // of these holders; 0 with Shared
 }

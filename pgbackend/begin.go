@@ -2,6 +2,7 @@ package pgbackend
 
 import (
 	"context"
+	"errors"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -15,6 +16,15 @@ import (
 // The timeout frees the session if the client freezes.
 const beginSQL = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'"
 
+// noStandbySQL fails a request without BEGIN if a standby has become synchronous since the last reply.
+const noStandbySQL = "SELECT 1 / (current_setting('synchronous_standby_names') = '')::int"
+
+var errNeedsBegin = errors.New("a standby has become synchronous")
+
+func (db *database) mayNeedBegin(conn *pgconn.PgConn) bool {
+	return stateOf(conn).pooled && !db.pooler.statementMode.Load()
+}
+
 // begin returns a connection for one request. If that is inTransaction, the caller must commit.
 func (db *database) begin(ctx context.Context) (*pgxpool.Conn, error) {
 	acquire := db.acquire
@@ -26,7 +36,7 @@ func (db *database) begin(ctx context.Context) (*pgxpool.Conn, error) {
 		return nil, err
 	}
 	pgConn := conn.Conn().PgConn()
-	if !stateOf(pgConn).pooled || !db.pooler.synchronous.Load() || db.pooler.statementMode.Load() {
+	if !db.mayNeedBegin(pgConn) || !db.pooler.synchronous.Load() {
 		return conn, nil
 	}
 	if err = pgConn.Exec(withGrace(ctx, pgConn), beginSQL).Close(); err == nil {

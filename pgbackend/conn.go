@@ -58,14 +58,14 @@ func newDatabase(config *pgxpool.Config, o settings) (db *database, err error) {
 	c.RuntimeParams["application_name"] = cmp.Or(c.RuntimeParams["application_name"], "distlock")
 	c.ValidateConnect = db.pooler.requirePrimary
 	c.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
-		return &graceHandler{pgconn.DeadlineContextWatcherHandler{Conn: conn.Conn()}}
+		return &graceHandler{conn: conn.Conn(), open: db.open}
 	}
 	c.OnNotice = func(conn *pgconn.PgConn, n *pgconn.Notice) {
 		if n.Routine == "SyncRepWaitForLSN" { // the message may be translated
 			stateOf(conn).unconfirmed = true
 		}
 	}
-	closeBrokenSoon(config)
+	db.closeBrokenSoon(config)
 	db.paceConnects(config)
 	db.takeOverPings(config)
 	db.pingTimeout = config.PingTimeout

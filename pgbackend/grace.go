@@ -2,6 +2,8 @@ package pgbackend
 
 import (
 	"context"
+	"errors"
+	"io"
 	"net"
 	"time"
 
@@ -34,44 +36,93 @@ func withGrace(ctx context.Context, conn *pgconn.PgConn) context.Context {
 	return context.WithValue(ctx, queued{}, true)
 }
 
+// A graceHandler breaks a connection after the grace time, or as soon as the database is closed. The process may be
+// about to end then, and the statement must be canceled before that.
 type graceHandler struct {
-	pgconn.DeadlineContextWatcherHandler
+	conn net.Conn
+	open context.Context
+	stop func() bool
 }
 
 func (h *graceHandler) HandleCancel(ctx context.Context) {
-	if h.DeadlineDelay = grace; ctx.Value(queued{}) != nil {
-		h.DeadlineDelay = queuedGrace
+	delay := grace
+	if ctx.Value(queued{}) != nil {
+		delay = queuedGrace
 	}
-	h.DeadlineContextWatcherHandler.HandleCancel(ctx)
+	_ = h.conn.SetDeadline(time.Now().Add(delay)) // fails only if the connection is closed
+	h.stop = context.AfterFunc(h.open, func() { _ = h.conn.SetDeadline(time.Now()) })
+}
+
+func (h *graceHandler) HandleUnwatchAfterCancel() {
+	h.stop()
+	_ = h.conn.SetDeadline(time.Time{})
 }
 
 // closeBrokenSoon frees the place of a broken connection within the grace time. pgx cancels its statement over a second
 // connection, and would wait 15 s for a silent server. Meanwhile no renewal could reach the next primary.
-func closeBrokenSoon(config *pgxpool.Config) {
+func (db *database) closeBrokenSoon(config *pgxpool.Config) {
 	dial, beforeClose := config.ConnConfig.DialFunc, config.BeforeClose
 	config.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		if ctx.Value(connecting{}) != nil {
 			return dial(ctx, network, address)
 		}
-		end := time.Now().Add(grace)
-		ctx, cancel := context.WithDeadline(ctx, end)
-		defer cancel()
-		conn, err := dial(ctx, network, address)
-		if err == nil {
-			_ = conn.SetDeadline(end) // fails only if conn is closed
-		}
-		return conn, err
+		return db.dialCancel(ctx, dial, network, address)
 	}
 	config.BeforeClose = func(conn *pgx.Conn) {
 		if beforeClose != nil {
 			beforeClose(conn)
 		}
-		if conn.IsClosed() {
+		if !conn.IsClosed() {
+			return
+		}
+		if db.pooler.synchronous.Load() { // a pooler passes a cancel on only while the connection is open
 			select {
-			case <-conn.PgConn().CleanupDone(): // a pooler passes a cancel on only while the connection is open
+			case <-conn.PgConn().CleanupDone():
 			case <-time.After(grace):
-				conn.PgConn().Conn().Close()
 			}
 		}
+		conn.PgConn().Conn().Close()
 	}
 }
+
+// dialCancel opens the connection of a cancel request.
+//
+// PgBouncer 1.18 and 1.19.0 crash if a client closes that connection before they do. So a pooler gets a cancel only if the
+// statement might otherwise never end, and it gets as much time for it as pgx would allow.
+func (db *database) dialCancel(ctx context.Context, dial pgconn.DialFunc, network, address string) (net.Conn, error) {
+	pooled := db.pooler.present.Load()
+	if pooled && !db.pooler.synchronous.Load() {
+		return nil, errors.ErrUnsupported
+	}
+	end := time.Now().Add(grace)
+	ctx, cancel := context.WithDeadline(ctx, end)
+	defer cancel()
+	conn, err := dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	_ = conn.SetDeadline(end)
+	if pooled {
+		return lingeringConn{conn, db.open}, nil
+	}
+	return conn, nil
+}
+
+// A lingeringConn stays open after Close, until its peer closes it, 15 s have passed, or open ends.
+type lingeringConn struct {
+	net.Conn
+	open context.Context
+}
+
+func (c lingeringConn) Close() error {
+	go func() {
+		defer c.Conn.Close()
+		defer context.AfterFunc(c.open, func() { c.Conn.Close() })()
+		_ = c.SetDeadline(time.Now().Add(15 * time.Second))
+		_, _ = io.Copy(io.Discard, c.Conn)
+	}()
+	return nil
+}
+
+// SetWriteDeadline keeps the deadline that has passed. TLS would extend it, to tell the peer of the close.
+func (lingeringConn) SetWriteDeadline(time.Time) error { return nil }

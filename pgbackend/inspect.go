@@ -14,14 +14,18 @@ type holder struct {
 	Number   uint64
 	Metadata []byte
 	Acquired time.Time
+	Waiters  int
 }
 
 const holdersSQL = `
-	SELECT name, owner, number, metadata, acquired FROM public.distlock_locks
+	SELECT name, owner, number, metadata, acquired, (
+		SELECT count(*) FROM public.distlock_locks place WHERE place.prefix = $1 AND place.expires > now()
+			AND place.name > E'\\xff' || l.name || E'\\xff' AND place.name < E'\\xff' || l.name || E'\\xffff')
+	FROM public.distlock_locks l
 	WHERE prefix = $1 AND expires > clock_timestamp() AND `
 
 func (h holder) info() driver.Info {
-	return driver.Info{Number: h.Number, Metadata: string(h.Metadata), Requested: h.Acquired}
+	return driver.Info{Number: h.Number, Metadata: string(h.Metadata), Requested: h.Acquired, Waiters: h.Waiters}
 }
 
 const holderSQL = holdersSQL + "name = $2"

@@ -61,14 +61,14 @@ func (l *lock) bucket() int {
 
 // The catalog shows a table even to a role that may not use its schema.
 const accessSQL = `
-	SELECT current_user, current_database(), count(DISTINCT c.oid) = 3,
+	SELECT session_user, current_user, current_database(), count(DISTINCT c.oid) = 3,
 		coalesce(bool_and(has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, privilege)), false)
 	FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege
 	WHERE n.nspname = (parse_ident($1))[1] AND c.relname IN ('distlock_locks', 'distlock_buckets', 'distlock_marks')`
 
 type access struct {
-	Role, Database string
-	Exist, Allowed bool
+	Login, Role, Database string
+	Exist, Allowed        bool
 }
 
 const grantSQL = "GRANT SELECT, INSERT, UPDATE, DELETE ON public.distlock_locks, public.distlock_buckets, public.distlock_marks"
@@ -110,6 +110,9 @@ func (db *database) setUp(ctx context.Context, allowPublication bool) error {
 		err = fmt.Errorf("cannot create the tables in the database %q: %w; let an administrator run:\n%s%s", a.Database, notCreated, create, grant)
 	default:
 		return cmp.Or(notCreated, errors.New("the tables were dropped just after they were created"))
+	}
+	if a.Login != a.Role {
+		err = fmt.Errorf("the login %q acts as %q; if another client of a pooler has left that SET ROLE, use a separate login; otherwise: %w", a.Login, a.Role, err)
 	}
 	return &driver.PermanentError{Err: err}
 }

@@ -123,7 +123,7 @@ const (
 // confirmedRenewSQL repeats a renewal that has missed a lock and written nothing. The usual one must not depend on the buckets.
 var confirmedRenewSQL = renewStepsSQL + ", " + confirmIf("NOT EXISTS (SELECT FROM renewed)") + renewReplySQL
 
-var errRowLocked = errors.New("another transaction has locked the lock's row")
+var errRowLocked = errors.New("another transaction has locked the lock's row; its commit may be waiting for a standby")
 
 // Renew tries up to six times while the row is locked. A rival that has raced for the lock keeps the row locked until its
 // refusal is committed, which must not fail a holder's call. Automatic renewals use RenewAll, and distlock repeats them.

@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// usualPause is the longest pause that distlock makes between two polls. Its first ones are shorter.
+const usualPause = 200 * time.Millisecond
+
 // A standing is what a poll has seen of the queue.
 type standing struct {
 	Turns   int  // that come before the waiter's, including the holder's
@@ -20,7 +23,7 @@ type pace struct {
 	crowded  bool          // there has been another waiter
 }
 
-// next returns the pause after a poll that has taken this long. distlock may poll sooner: its own pauses double up to 200 ms.
+// next returns the pause after a poll that has taken this long.
 func (p *pace) next(s standing, took time.Duration) time.Duration {
 	switch now := time.Now(); {
 	case p.moved.IsZero():
@@ -43,7 +46,7 @@ func (p *pace) next(s standing, took time.Duration) time.Duration {
 	}
 }
 
-// A pollLimit keeps the waiters of one Client from asking for more than 500 polls a second together.
+// A pollLimit keeps the waiters of one Client from asking for more than 500 early polls a second together.
 type pollLimit struct {
 	mu   sync.Mutex
 	next time.Time
@@ -51,10 +54,10 @@ type pollLimit struct {
 
 // reserve returns the shortest pause before another poll.
 func (l *pollLimit) reserve() time.Duration {
-	const gap, longest = 2 * time.Millisecond, 200 * time.Millisecond
+	const gap = 2 * time.Millisecond
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	pause := min(max(0, time.Until(l.next)), longest)
+	pause := min(max(0, time.Until(l.next)), usualPause)
 	l.next = time.Now().Add(pause + gap)
 	return pause
 }

@@ -29,7 +29,8 @@ const (
 // A pooler spares requests the pings and checks of their connections, as long as renewals get replies. Each of these
 // would wait in the pooler's queue, and use up the time of the request.
 type pooler struct {
-	synchronous   atomic.Bool // of the latest session
+	present       atomic.Bool // the latest reply came through a pooler
+	synchronous   atomic.Bool // and its server has synchronous standbys
 	statementMode atomic.Bool // it has refused BEGIN
 
 	mu      sync.Mutex
@@ -42,11 +43,13 @@ func addressOf(conn *pgconn.PgConn) string { return conn.Conn().RemoteAddr().Str
 // answered records that the primary has answered on conn.
 func (p *pooler) answered(conn *pgconn.PgConn, s session) {
 	state := stateOf(conn)
-	if state.pooled = state.pooled || s.pid != conn.PID(); !state.pooled { // a pooler makes up the ID of a login
+	state.pooled = state.pooled || s.pid != conn.PID() // a pooler makes up the ID of a login
+	p.present.Store(state.pooled)
+	p.synchronous.Store(state.pooled && s.synchronous)
+	if !state.pooled {
 		state.direct++
 		return
 	}
-	p.synchronous.Store(s.synchronous)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.address = addressOf(conn)
@@ -95,9 +98,12 @@ func (p *pooler) requirePrimary(ctx context.Context, conn *pgconn.PgConn) error 
 
 // isQuiet reports whether nothing has arrived on an idle connection, not even its end. It sends nothing.
 func isQuiet(conn *pgconn.PgConn) bool {
-	if conn.Conn().SetReadDeadline(time.Now().Add(2*time.Millisecond)) != nil {
-		return false
+	for range 2 { // a goroutine that is delayed past the deadline does not read at all
+		_ = conn.Conn().SetReadDeadline(time.Now().Add(time.Millisecond)) // if that fails, so does the read
+		_, err := conn.ReceiveMessage(context.Background())
+		if conn.Conn().SetReadDeadline(time.Time{}) != nil || !errors.Is(err, os.ErrDeadlineExceeded) {
+			return false
+		}
 	}
-	_, err := conn.ReceiveMessage(context.Background())
-	return conn.Conn().SetReadDeadline(time.Time{}) == nil && errors.Is(err, os.ErrDeadlineExceeded)
+	return true
 }

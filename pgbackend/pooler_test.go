@@ -137,10 +137,11 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 		waiter := newLock(b, "held")
 		want(t, "a poll, which waits for no standby", poll(t.Context(), waiter), driver.ErrHeld)
 		must(t, waiter.Release(t.Context()))
-		if _, err := queryRow[yes](t.Context(), b.db, "SELECT 1/0 = 1"); !rolledBack(err) || b.db.pool.Stat().IdleConns() != 1 {
+		if _, err := queryRow[yes](t.Context(), b.db, "SELECT missing"); !rolledBack(err) || b.db.pool.Stat().IdleConns() != 1 {
 			t.Errorf("an error has cost the connection: %v", err)
 		}
 
+		b.db.pooler.synchronous.Store(false) // as if the setting were new
 		ctx, cancel := context.WithCancel(t.Context())
 		granted := start(func() error { _, err := newLock(b, "at the server").takeTurn(ctx); return err })
 		s.awaitWaiting(1, "SyncRep")

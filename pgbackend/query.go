@@ -60,7 +60,15 @@ func queryFirst[Row any](ctx context.Context, db *database, sql string, args ...
 	return rows, err
 }
 
-func send[Row any](ctx context.Context, db *database, sql string, args []any) (rows []Row, err error) {
+func send[Row any](ctx context.Context, db *database, sql string, args []any) ([]Row, error) {
+	rows, err := sendOnce[Row](ctx, db, sql, args)
+	if errors.Is(err, errNeedsBegin) {
+		return sendOnce[Row](ctx, db, sql, args)
+	}
+	return rows, err
+}
+
+func sendOnce[Row any](ctx context.Context, db *database, sql string, args []any) (rows []Row, err error) {
 	conn, err := db.begin(ctx)
 	if err != nil {
 		return nil, err
@@ -70,14 +78,8 @@ func send[Row any](ctx context.Context, db *database, sql string, args []any) (r
 	state := stateOf(pgConn)
 	state.unconfirmed = false
 
-	var batch pgx.Batch
 	var s session
-	batch.Queue(readCommitted)
-	if state.pooled {
-		batch.Queue(readWrite)
-		batch.Queue(db.resetSQL)
-	}
-	batch.Queue(settingsSQL).QueryRow(func(r pgx.Row) error { return r.Scan(&s.readOnly, &s.pid, &s.synchronous, nil) })
+	batch := db.preamble(pgConn, &s)
 	batch.Queue(inSchema(sql, db.schema), args...).Query(func(r pgx.Rows) (err error) {
 		rows, err = pgx.CollectRows(r, pgx.RowToStructByPos[Row])
 		return err
@@ -97,7 +99,7 @@ func send[Row any](ctx context.Context, db *database, sql string, args []any) (r
 	if err := ctx.Err(); err != nil { // nothing that could commit has been sent
 		return nil, db.explain(err)
 	}
-	err = conn.SendBatch(withGrace(ctx, pgConn), &batch).Close()
+	err = conn.SendBatch(withGrace(ctx, pgConn), batch).Close()
 	if state.unconfirmed {
 		err = cmp.Or(err, errUnconfirmed)
 	}
@@ -108,10 +110,28 @@ func send[Row any](ctx context.Context, db *database, sql string, args []any) (r
 	case err == nil:
 		db.pooler.answered(pgConn, s)
 		return rows, nil
+	case s.synchronous && hasCode(err, "22012"): // from noStandbySQL
+		db.pooler.answered(pgConn, s)
+		return nil, db.explain(errNeedsBegin)
 	case rolledBack(err):
 		return nil, db.explain(err)
 	}
 	return nil, unknownOutcome{db.explain(err)}
+}
+
+// preamble returns the statements that precede a request on conn. Their reply fills in s.
+func (db *database) preamble(conn *pgconn.PgConn, s *session) *pgx.Batch {
+	batch := new(pgx.Batch)
+	batch.Queue(readCommitted)
+	if stateOf(conn).pooled {
+		batch.Queue(readWrite)
+		batch.Queue(db.resetSQL)
+	}
+	batch.Queue(settingsSQL).QueryRow(func(r pgx.Row) error { return r.Scan(&s.readOnly, &s.pid, &s.synchronous, nil) })
+	if db.mayNeedBegin(conn) && !inTransaction(conn) {
+		batch.Queue(noStandbySQL)
+	}
+	return batch
 }
 
 // A session is what a reply says about the server's process that has run the request.

@@ -43,7 +43,7 @@ var (
 )
 
 const (
-	// A place that has expired holds up nobody, but keeps its rank.
+	// A place that has expired holds up nobody, but keeps its rank until it is swept.
 	queueSQL = `place AS (
 		SELECT acquired AS joined, expires ` + fromPlaceSQL + `
 	), queue AS (
@@ -108,7 +108,8 @@ func (l *lock) takeTurn(ctx context.Context) (uint64, error) {
 	case l.record(reply.verdict, err):
 		l.mayBeQueued = err != nil
 		return reply.Number, err
-	case reply.Turns == 0 && l.mayArrive: // ForceUnlock may have barred the owner, who would then block the queue
+	case reply.Turns == 0 && l.pace.turns == 0 && l.mayArrive:
+		// The lock stays free, and is still refused. ForceUnlock may have barred the owner, who would block the queue.
 		return 0, driver.ErrNotHeld
 	}
 	return 0, l.pollAgain(reply, time.Since(sent))
@@ -116,8 +117,11 @@ func (l *lock) takeTurn(ctx context.Context) (uint64, error) {
 
 // pollAgain returns a refusal that tells distlock when to poll again.
 func (l *lock) pollAgain(reply pollReply, took time.Duration) error {
-	held := reply.refusal()
-	if pause := max(l.pace.next(reply.standing, took), l.b.polls.reserve()); held.Remaining == 0 || pause < held.Remaining {
+	held, pause := reply.refusal(), l.pace.next(reply.standing, took)
+	if reply.Turns > 0 && pause < usualPause {
+		pause = max(pause, l.b.polls.reserve())
+	}
+	if held.Remaining == 0 || pause < held.Remaining {
 		held.Remaining = pause
 	}
 	return held

@@ -44,6 +44,9 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	holder, waiters := s.line(b, 5)
 	listtest.Want(t, b.Locks(""), "x")
 	must(t, waiters[2].Release(ctx))
+	if info, err := b.Inspect(ctx, "x"); info.Waiters != 4 {
+		t.Errorf("Inspect counts %d waiters, want 4: %v", info.Waiters, err)
+	}
 	for waiters = slices.Delete(waiters, 2, 3); len(waiters) > 0; holder, waiters = waiters[0], waiters[1:] {
 		must(t, holder.Release(ctx))
 		newcomer := newLock(b, "x")

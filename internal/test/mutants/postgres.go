@@ -101,7 +101,7 @@ var postgres = []mutant{
 		name: "postgres/broken-connections-stay",
 		bug:  "A silent server keeps the places of the pool.",
 		pkg:  "./pgbackend", test: "TestSilentServerFreesThePool",
-		edits: []edit{{file: "pgbackend/conn.go", old: "\tcloseBrokenSoon(config)\n", new: ``}},
+		edits: []edit{{file: "pgbackend/conn.go", old: "\tdb.closeBrokenSoon(config)\n", new: ``}},
 	},
 	{
 		name: "postgres/sweep-takes-live-locks",
@@ -211,7 +211,7 @@ var postgres = []mutant{
 		name: "postgres/request-waits-in-the-pooler",
 		bug:  "A request can commit after its client has left the queue of a pooler.",
 		pkg:  "./pgbackend", test: "TestServerEventsBehindAPooler/absent-standby",
-		edits: []edit{{file: "pgbackend/pooler.go", old: `Store(s.synchronous)`, new: `Store(false)`}},
+		edits: []edit{{file: "pgbackend/begin.go", old: `!db.pooler.statementMode.Load()`, new: `false`}},
 	},
 	{
 		name: "postgres/close-before-cancel",
