@@ -27,7 +27,7 @@ func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 			case <-time.After(poolPoll):
 			}
 		case db.mustShare(err):
-			ctx = paced(ctx)
+			return db.acquire(paced(ctx))
 		case err != nil:
 			return nil, db.explain(err)
 		case !stateOf(conn.Conn().PgConn()).pingDue || db.pingPatiently(ctx, conn):

@@ -33,7 +33,7 @@ func (p *pace) next(s standing, took time.Duration) time.Duration {
 	}
 	p.turns, p.crowded = s.Turns, p.crowded || s.Crowded
 
-	least := took * min(took/(2*time.Millisecond), 4) // a slow server may be overloaded
+	least := took * time.Duration(min(took.Milliseconds()/2, 4)) // a slow server may be overloaded
 	switch turn := max(p.lastTurn, time.Since(p.moved), 4*time.Millisecond); {
 	case s.Turns == 0:
 		return time.Microsecond
