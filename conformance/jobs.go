@@ -284,7 +284,10 @@ func lead() []Case {
 							if e.caps.Fencing {
 								f.next(e, lock.Token())
 							}
-							elected <- stop
+							select {
+							case elected <- stop:
+							case <-ctx.Done():
+							}
 							<-ctx.Done()
 							leaders.Leave()
 							return ctx.Err()
@@ -296,7 +299,13 @@ func lead() []Case {
 				}
 				rival := e.locker()
 				for range candidates {
-					stop := <-elected
+					var stop context.CancelFunc
+					select {
+					case stop = <-elected:
+					case <-e.ctx.Done():
+						wg.Wait()
+						e.Fatalf("no Client has become the leader")
+					}
 					// The other candidates may not have asked yet.
 					if lock, err := e.try(e.ctx, rival, name); err == nil {
 						e.reportOverlap(name, "a rival got the leader's lock")
