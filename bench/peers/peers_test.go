@@ -97,6 +97,19 @@ func TestOverlapIsAnError(t *testing.T) {
 	}
 }
 
+func TestTurnOutlastsASlowCycle(t *testing.T) {
+	wait := func(context.Context) error { time.Sleep(50 * ms); return nil }
+	slow := contestant{name: "slow", open: func([]string, workload) (*client, error) {
+		return &client{
+			mutex: func(string) (mutex, error) { return mutex{wait, wait}, nil },
+			close: func() error { return nil },
+		}, nil
+	}}
+	if turn, err := runTurn(t.Context(), slow, alone, nil, ms, ""); err != nil || turn.cycles <= 0 || turn.p99 < 50*ms {
+		t.Errorf("%+v, %v", turn, err)
+	}
+}
+
 func TestFleetLocksEachNameOnce(t *testing.T) {
 	var locked sync.Map
 	once := contestant{name: "once", open: func([]string, workload) (*client, error) {

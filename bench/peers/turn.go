@@ -44,8 +44,8 @@ const (
 	timeout = 20 * time.Second // for everything in a turn except the measurement
 )
 
-// runTurn runs one workload with new clients. If profile is not empty, it writes a CPU
-// profile of the measurement to that file.
+// runTurn runs one workload with new clients. It measures for the time d, but at least one whole
+// cycle. If profile is not empty, it writes a CPU profile of the measurement to that file.
 func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.Server, d time.Duration, profile string) (turn, error) {
 	runtime.GC() // the garbage of the last turn
 	ctx, cancel := context.WithTimeout(ctx, d+timeout)
@@ -94,6 +94,10 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	began, client, server := time.Now(), clientCPU(), serverCPU(servers)
 	phase.Store(measuring)
 	task.Sleep(ctx, d)
+	// One slow write to the disk can outlast a short turn.
+	for len(finished) == 0 && !slices.ContainsFunc(workers, (*worker).hasResult) {
+		time.Sleep(time.Millisecond)
+	}
 	phase.Store(done)
 	elapsed := time.Since(began)
 	client, server = clientCPU()-client, serverCPU(servers)-server
@@ -108,9 +112,6 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 		waits = append(waits, w.waits...)
 		cycles += w.cycles
 		passed += w.passed
-	}
-	if cycles == 0 || len(waits) == 0 {
-		return turn{}, errors.New("no cycle was completed")
 	}
 	slices.Sort(waits)
 	return turn{
@@ -176,8 +177,11 @@ type worker struct {
 
 	waits  []time.Duration
 	cycles int
-	passed int // cycles that followed one of another worker
+	passed int         // cycles that followed one of another worker
+	whole  atomic.Bool // a cycle was measured from its start to its end
 }
+
+func (w *worker) hasResult() bool { return w.whole.Load() }
 
 // loop ends when the turn is over. A worker that waits at that moment first gets the lock,
 // so that its wait counts in full.
@@ -211,6 +215,7 @@ func (w *worker) cycle(ctx context.Context) error {
 	}
 	if w.phase.Load() == measuring {
 		w.cycles++
+		w.whole.Store(measured)
 		if passed {
 			w.passed++
 		}
