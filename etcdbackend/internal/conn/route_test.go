@@ -24,7 +24,7 @@ func TestRouteThatAnswersAgainIsKept(t *testing.T) {
 	px := testbed.Etcd(t, 1).Servers()[0].Proxy(t)
 	c := open(t, px.Addr())
 	c.MinTimeout = time.Minute
-	grant(t, c)
+	awaitReady(t, c)
 	r, sent := c.transport.route.Load(), time.Now()
 	px.Cut()
 	c.suspect(r, sent)
@@ -86,8 +86,8 @@ func TestSearchPrefersAnotherMember(t *testing.T) {
 
 func TestSearchesInARowSlowDown(t *testing.T) {
 	c := online(t)
+	awaitReady(t, c)
 	c.MinTimeout = 20 * time.Millisecond
-	grant(t, c)
 	for n := range maxStreak + 2 {
 		r, began := c.transport.route.Load(), time.Now()
 		replaced(t, c, r)
@@ -102,6 +102,15 @@ func TestSearchesInARowSlowDown(t *testing.T) {
 	if c.searches.last = time.Now().Add(-2 * minStay); c.searches.count() != 0 {
 		t.Error("old searches still count")
 	}
+}
+
+// awaitReady connects c. A request would not do: its answer can come before gRPC reports the state Ready, and its timeout
+// would start a search.
+func awaitReady(t *testing.T, c *Conn) {
+	t.Helper()
+	cc := c.transport.route.Load().cc
+	cc.Connect()
+	expect.Within(15*time.Second, time.Millisecond)(t, "the connection is ready", func() bool { return cc.GetState() == connectivity.Ready })
 }
 
 func awaitSearch(t *testing.T, r *route) {
