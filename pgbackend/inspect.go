@@ -2,60 +2,51 @@ package pgbackend
 
 import (
 	"context"
-	"time"
+
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"example.com/distlock/driver"
 )
 
-// A holder is a row of distlock_locks.
-type holder struct {
-	Name     []byte
-	Owner    string
+// A lockState describes the holder of a lock, if there is one, and its queue.
+type lockState struct {
 	Number   uint64
 	Metadata []byte
-	Acquired time.Time
+	Acquired pgtype.Timestamptz
 	Waiters  int
 }
 
-const holdersSQL = `
-	SELECT name, owner, number, metadata, acquired, (
-		SELECT count(*) FROM public.distlock_locks place WHERE place.prefix = $1 AND place.expires > now()
-			AND place.name > E'\\xff' || l.name || E'\\xff' AND place.name < E'\\xff' || l.name || E'\\xffff')
-	FROM public.distlock_locks l
-	WHERE prefix = $1 AND expires > clock_timestamp() AND `
-
-func (h holder) info() driver.Info {
-	return driver.Info{Number: h.Number, Metadata: string(h.Metadata), Requested: h.Acquired, Waiters: h.Waiters}
+func (s lockState) info() driver.Info {
+	return driver.Info{Number: s.Number, Metadata: string(s.Metadata), Requested: s.Acquired.Time, Waiters: s.Waiters}
 }
 
-const holderSQL = holdersSQL + "name = $2"
-
-var confirmedHolderSQL = "WITH " + confirmIf("true") + holderSQL
-
-// holder returns the zero holder if the lock is free.
-func (b *backend) holder(ctx context.Context, sql, name string) (holder, error) {
-	rows, err := query[holder](ctx, b.db, sql, b.prefix, []byte(name))
-	if len(rows) == 0 {
-		return holder{}, err
-	}
-	return rows[0], nil
-}
+// inspectSQL also counts the waiters between two holders.
+const inspectSQL = `
+	SELECT coalesce(number, 0), metadata, acquired, (SELECT count(*) ` + fromPlacesSQL + ` AND expires > now())
+	FROM (SELECT) one LEFT JOIN public.distlock_locks ON prefix = $1 AND name = $2 AND expires > clock_timestamp()`
 
 // Inspect waits for no standby, so that operators can use it while one is away.
 func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error) {
-	h, err := b.holder(ctx, holderSQL, name)
-	return h.info(), err
+	s, err := queryRow[lockState](ctx, b.db, inspectSQL, b.prefix, []byte(name))
+	return s.info(), err
 }
+
+var ownerSQL = "WITH " + confirmIf("true") + `
+	SELECT owner, number FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND expires > clock_timestamp()`
 
 // Remove releases the lock in the name of its owner, of whom any request may still arrive.
 func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
-	h, err := b.holder(ctx, confirmedHolderSQL, name)
+	type holder struct {
+		Owner  string
+		Number uint64
+	}
+	holders, err := query[holder](ctx, b.db, ownerSQL, b.prefix, []byte(name))
 	switch {
 	case err != nil:
 		return err
-	case h.Number == 0 || h.Number != number:
+	case len(holders) == 0 || holders[0].Number != number:
 		return driver.ErrNotHeld
 	}
-	l := lock{b: b, name: h.Name, owner: h.Owner, mayArrive: true}
+	l := lock{b: b, name: []byte(name), owner: holders[0].Owner, mayArrive: true}
 	return l.Release(ctx)
 }

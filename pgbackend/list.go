@@ -13,6 +13,19 @@ const (
 	marksSQL = `SELECT name, metadata, expires FROM public.distlock_marks WHERE prefix = $1 AND expires > clock_timestamp() AND `
 )
 
+const holdersSQL = `
+	SELECT name, number, metadata, acquired, (
+		SELECT count(*) FROM public.distlock_locks place WHERE place.prefix = $1 AND place.expires > now()
+			AND place.name > E'\\xff' || l.name || E'\\xff' AND place.name < E'\\xff' || l.name || E'\\xffff')
+	FROM public.distlock_locks l
+	WHERE prefix = $1 AND expires > clock_timestamp() AND `
+
+// A heldLock is a row of holdersSQL.
+type heldLock struct {
+	Name []byte
+	lockState
+}
+
 // A mark is a row of distlock_marks.
 type mark struct {
 	Name, Metadata []byte
@@ -20,7 +33,7 @@ type mark struct {
 }
 
 func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
-	return pages(b, holdersSQL, prefix, func(h holder) ([]byte, driver.Entry) {
+	return pages(b, holdersSQL, prefix, func(h heldLock) ([]byte, driver.Entry) {
 		return h.Name, driver.Entry{Name: string(h.Name), Info: h.info()}
 	})
 }

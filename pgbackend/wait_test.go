@@ -49,6 +49,9 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	}
 	for waiters = slices.Delete(waiters, 2, 3); len(waiters) > 0; holder, waiters = waiters[0], waiters[1:] {
 		must(t, holder.Release(ctx))
+		if info, err := b.Inspect(ctx, "x"); info != (driver.Info{Waiters: len(waiters)}) {
+			t.Errorf("Inspect between two holders: %+v, %v; want %d waiters", info, err, len(waiters))
+		}
 		newcomer := newLock(b, "x")
 		for _, l := range append([]*lock{newcomer}, waiters[1:]...) {
 			want(t, "Poll out of turn", poll(ctx, l), driver.ErrHeld)
