@@ -80,10 +80,17 @@ func TestInvalidKeywords(t *testing.T) {
 	})
 }
 
+func TestParameterWithAnAtSign(t *testing.T) {
+	for _, param := range []string{"application_name=w@h:1", "app.worker=w@h:1", "ignored_by_pgbouncer=w%40h:1"} {
+		_, _, err := configOf(t, "postgres://db:5432/shop?"+param)
+		want(t, param, err, nil)
+	}
+}
+
 // A password that is not escaped reaches the server as it is, or else the error says how to write it.
 func TestSpecialCharactersInAPassword(t *testing.T) {
 	t.Parallel()
-	passwords := []string{"hunter%41", "hunter%00", "1/hunter?hunter=hunter", "a@hunter/hunter?hunter=hunter", "hunter?hunter=a", "a&hunter=%hunter", "a hunter=b", "a&hunter=b"}
+	passwords := []string{"hunter%41", "hunter%00", "1/hunter?hunter=hunter", "1/hunter?a_b=hunter", "a@hunter/hunter?hunter=hunter", "hunter?hunter=a", "a&hunter=%hunter", "a hunter=b", "a&hunter=b"}
 	for c := range strings.SplitSeq(" \t!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~é", "") {
 		passwords = append(passwords, c+"hunter", "hunter"+c+"hunter", "hunter"+c)
 	}

@@ -53,7 +53,7 @@ func fromURL(c driver.Config) (*backend, error) {
 	case params["quarantine"] != "":
 		return nil, errors.New("PostgreSQL has no quarantine; a failover is safe only with a synchronous standby")
 	case c.TLS != nil && config.ConnConfig.TLSConfig == nil:
-		return nil, errors.New("ca_file, cert_file and server_name need TLS; use sslmode=verify-full, and no unix socket")
+		return nil, errors.New("ca_file, cert_file and server_name need TLS; remove them, or use sslmode=verify-full and no unix socket")
 	}
 	config.ConnConfig.DialFunc = c.Dial
 	config.BeforeConnect = func(_ context.Context, conn *pgx.ConnConfig) error {
@@ -83,14 +83,25 @@ func parseConfig(url string) (*pgxpool.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	if _, query, _ := strings.Cut(url, "?"); !strings.Contains(query, "@") {
+		return config, nil
+	}
 	for name, value := range config.ConnConfig.RuntimeParams {
-		// A password such as 1/a?b=c turns the real host into a part of a parameter. Settings that take any text have a _ or a dot.
-		_, rest, _ := strings.Cut(value, "@")
-		if strings.ContainsAny(rest, ":/") && !strings.ContainsAny(name, "_.") && !slices.Contains([]string{"options", "role", "schema"}, name) {
+		// A password such as 1/a?b=c turns the real host into a part of a parameter.
+		if _, rest, _ := strings.Cut(value, "@"); strings.ContainsAny(rest, ":/") && !takesAnyText(name) {
 			return nil, errEscape
 		}
 	}
 	return config, nil
+}
+
+// takesAnyText reports whether a parameter's value is free text or a name. Those of extensions and programs have a dot.
+func takesAnyText(name string) bool {
+	known := []string{
+		"application_name", "fallback_application_name", "options", "role", "session_authorization",
+		"schema", "search_path", "default_tablespace", "temp_tablespaces",
+	}
+	return strings.Contains(name, ".") || slices.Contains(known, strings.ToLower(name))
 }
 
 // requireTLS makes conn verify all hosts with config, whatever its sslmode is. It changes pgx's configurations in
