@@ -107,7 +107,7 @@ type shortTTLError interface {
 func (j *job) warn(err error) { j.env.warn("run", err) }
 
 // lockAndRun runs the command under the lock, or skips it.
-func (j *job) lockAndRun(ctx context.Context) error {
+func (j *job) lockAndRun(ctx context.Context) (err error) {
 	logger := slog.New(slog.DiscardHandler)
 	if j.verbose {
 		logger = slog.New(slog.NewTextHandler(j.env.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
@@ -116,7 +116,12 @@ func (j *job) lockAndRun(ctx context.Context) error {
 	if err != nil {
 		return withCode(err, exitServer)
 	}
-	defer client.Close()
+	defer func() {
+		// The status of a command or a signal says nothing about the server.
+		if closeErr := client.Close(); closeErr != nil && err != nil && (j.ran || ctx.Err() != nil) && !j.result.Expired {
+			j.warn(fmt.Errorf("the lock may stay held until its TTL is over: %w", closeErr))
+		}
+	}()
 
 	info, nested := heldByCaller(ctx, client, j.name)
 	if nested {

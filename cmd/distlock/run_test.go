@@ -127,6 +127,17 @@ func TestRunOnceInterruptedFirst(t *testing.T) {
 	}
 }
 
+// The next runs are skipped until the lock has expired, and nothing else tells the operator why.
+func TestRunReportsAFailedReleaseAfterAFailedCommand(t *testing.T) {
+	t.Parallel()
+	proxy := testbed.Redis(t).Proxy(t)
+	r := startRun(t, "redis://"+proxy.Addr(), testbed.Name(t), "--", "sh", "-c", "echo ready; read line; exit 7")
+	r.ready()
+	proxy.Cut()
+	r.stdin.Close()
+	r.exits(7, "may stay held")
+}
+
 func TestRunStopsAfterLoss(t *testing.T) {
 	server, name := redisURL(t), testbed.Name(t)
 	r := startRun(t, server, append([]string{"-ttl", "1s", name}, holding...)...)
