@@ -27,7 +27,8 @@ import (
 // over, the error matches ErrHeld.
 //
 // The contexts, errors and options are those of [Do]. If Once returns true and an error, the next
-// caller may run fn again.
+// caller may run fn again. To avoid that, Once keeps trying to mark a finished job even after ctx has
+// ended: for up to one TTL, unless the lock is lost or the Client is closed.
 func Once(ctx context.Context, l Locker, name string, keep time.Duration, fn func(ctx context.Context, lock *Lock) error, opts ...LockOption) (ran bool, err error) {
 	switch {
 	case fn == nil:

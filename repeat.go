@@ -12,7 +12,7 @@ import (
 )
 
 // Repeat runs fn once in each period of a schedule, in one of the processes that call it. Call it in each
-// replica. It returns when ctx ends.
+// replica. It returns when ctx ends, but first tries to mark a run that has succeeded, as [Once] does.
 //
 //	err := distlock.Repeat(ctx, client, "invoices", distlock.Every(time.Hour),
 //		func(ctx context.Context, lock *distlock.Lock, due time.Time) error {
