@@ -58,6 +58,12 @@ func (db *database) acquireFirst(ctx context.Context) (*pgxpool.Conn, error) {
 	go func() {
 		conn, err := db.acquire(ctx)
 		if err != nil {
+			if db.conns() > 0 { // one of them may still work, and be released in a moment
+				select {
+				case <-time.After(grace / 4):
+				case <-ctx.Done():
+				}
+			}
 			failed <- err
 			return
 		}
@@ -121,7 +127,7 @@ func (db *database) retire(old *pgxpool.Conn) {
 	defer db.retiring.Unlock()
 	defer db.release(old)
 	stateOf(old.Conn().PgConn()).retireAt = time.Now().Add(time.Minute) // if this attempt fails
-	if time.Since(time.Unix(db.lastFull.Load(), 0)) < time.Minute {
+	if db.full.within(time.Minute) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(db.open, grace/4) // a slower login serves the next attempt

@@ -1,7 +1,9 @@
 package pgbackend
 
 import (
+	"fmt"
 	"net"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,21 +32,42 @@ func TestFullServerSharesTheConnection(t *testing.T) {
 		b.db.release(conn)
 		want(t, name, <-done, nil)
 	}
+
+	conn, err := b.db.acquire(t.Context())
+	must(t, err)
+	defer conn.Release()
+	if err := acquire(brief(t), newLock(b, "late")); !strings.Contains(fmt.Sprint(err), "CONNECTION LIMIT") {
+		t.Errorf("a timeout does not name the full server: %v", err)
+	}
 }
 
 func TestRenewalTakesAReleasedConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		db := (&slowServer{login: 4 * time.Second}).database(t)
-		busy, err := db.acquire(t.Context())
-		must(t, err)
-		time.AfterFunc(time.Second, func() { db.release(busy) })
-		began := time.Now()
-		conn, err := db.acquireFirst(t.Context())
-		must(t, err)
-		if conn.Release(); time.Since(began) != time.Second {
-			t.Errorf("the renewal has waited for %v", time.Since(began))
-		}
-	})
+	for name, c := range map[string]struct {
+		refuses     bool
+		busy, waits time.Duration
+		want        error
+	}{
+		"slow login":           {false, time.Second, time.Second, nil},
+		"refused":              {true, grace / 8, grace / 8, nil},
+		"refused, and no luck": {true, time.Second, grace / 4, net.ErrClosed},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := &slowServer{login: 4 * time.Second}
+			db := server.database(t)
+			busy, err := db.acquire(t.Context())
+			must(t, err)
+			server.refuses.Store(c.refuses)
+			time.AfterFunc(c.busy, func() { db.release(busy) })
+			began := time.Now()
+			conn, err := db.acquireFirst(t.Context())
+			if want(t, name, err, c.want); err == nil {
+				conn.Release()
+			}
+			if time.Since(began) != c.waits {
+				t.Errorf("%s: the renewal has waited for %v, want %v", name, time.Since(began), c.waits)
+			}
+		})
+	}
 }
 
 func TestOldConnectionStaysUntilItIsReplaced(t *testing.T) {

@@ -1,12 +1,14 @@
 package pgbackend
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/url"
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -23,8 +25,13 @@ func (db *database) withAdvice(err error) error {
 	if fix := fixFor(err, db.wasReady.Load()); fix != "" {
 		return fmt.Errorf("%w; %s", err, fix)
 	}
+	if errors.Is(err, context.DeadlineExceeded) && db.full.within(10*time.Second) {
+		return fmt.Errorf("%w; the server refuses further connections: %s", err, fullServerFix)
+	}
 	return err
 }
+
+const fullServerFix = "close idle connections, lower pool_max_conns, or raise the limit: max_connections, a CONNECTION LIMIT, or PgBouncer's max_client_conn"
 
 var errParameterAfterPassword = errors.New("the server refuses a parameter, whose name is not shown since it may be a part of the password; " +
 	"write an & of the password as %26 in a URL, use single quotes in a key=value string, and put the password last to see the name")
@@ -79,7 +86,7 @@ func fixFor(err error, wasReady bool) string {
 	case wasReady && lacksRights(err):
 		return "the role has lost a right: distlock check prints the GRANT statements for the tables"
 	case serverFull(err):
-		return "close idle connections, lower pool_max_conns, or raise the limit: max_connections, a CONNECTION LIMIT, or PgBouncer's max_client_conn"
+		return fullServerFix
 	case says("valid client certificate", "certificate authentication failed", "tls: unknown certificate authority"):
 		return "give a certificate for this user, from an authority that the server trusts, as sslcert and sslkey"
 	case connecting && wrongPassword(err) && connect.Config.Password == "":
@@ -95,8 +102,10 @@ func fixFor(err error, wasReady bool) string {
 			"if this is the primary, turn default_transaction_read_only off"
 	case !connecting:
 		return ""
-	case unknownParameter(err):
+	case unknownParameter(err) && says("search_path", "schema", "Schema", "options"):
 		return "correct or remove the parameter; for the schema of the tables, give schema in the URL of distlock.Open, or Options.Schema to pgbackend.New"
+	case unknownParameter(err):
+		return "correct or remove the parameter"
 	case says("legacy Common Name"):
 		return "add a subjectAltName to the server's certificate, or use sslmode=verify-ca with sslrootcert in place of ca_file"
 	case allAttempts(err, demandsTLS):

@@ -47,11 +47,12 @@ func TestAdviceOnLogin(t *testing.T) {
 	for _, server := range []*testbed.Server{s.server, testbed.PgBouncer(t, s.server)} {
 		url := "postgres://" + role + "@" + server.Addr() + "/postgres?"
 		wantAdvice(t, map[string]string{
-			url:                                 "the server needs a password",
-			url + "password=hunter3":            "check the user and the password",
-			url + "sslmode=require":             "sslmode=disable",
-			url + "prefx=a&password=hunter2":    "correct or remove",
-			url + "password=hunter2&hunter3=xy": "%26",
+			url:                                              "the server needs a password",
+			url + "password=hunter3":                         "check the user and the password",
+			url + "sslmode=require":                          "sslmode=disable",
+			url + "prefx=a&password=hunter2":                 "correct or remove",
+			url + "currentSchema=a&password=hunter2":         "give schema",
+			url + "password=hunter2&hunter3=xy":              "%26",
 			url + "password=hunter2&hunter%33=x&hunter4=y":   "%26",
 			url + "password=hunter2&dbname=postgres&prefx=a": "prefx",
 		})

@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -22,7 +23,7 @@ const noStandbySQL = "SELECT 1 / (current_setting('synchronous_standby_names') =
 var errNeedsBegin = errors.New("a standby has become synchronous")
 
 func (db *database) mayNeedBegin(conn *pgconn.PgConn) bool {
-	return stateOf(conn).pooled && !db.pooler.statementMode.Load()
+	return stateOf(conn).pooled && !db.pooler.refusedBegin.within(time.Hour) // each refusal costs a login
 }
 
 // begin returns a connection for one request. If that is inTransaction, the caller must commit.
@@ -44,7 +45,7 @@ func (db *database) begin(ctx context.Context) (*pgxpool.Conn, error) {
 	}
 	db.release(conn)
 	if fromPgBouncer(err, "transaction blocks not allowed") {
-		db.pooler.statementMode.Store(true)
+		db.pooler.refusedBegin.record()
 		return acquire(ctx)
 	}
 	return nil, db.explain(err)

@@ -33,7 +33,7 @@ type database struct {
 	patient     sync.Mutex // held while a place in the pool waits for a slow server
 	retires     bool       // old connections are left to retire, not to the pool
 	retiring    sync.Mutex
-	lastFull    atomic.Int64 // when the server has last refused to let the pool grow, in seconds since 1970
+	full        event // the server has refused to let the pool grow
 
 	open context.Context // until close
 	stop context.CancelFunc
@@ -94,6 +94,16 @@ func hostsOf(c *pgx.ConnConfig) string {
 func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string, err error) {
 	conn, err = b.db.acquire(ctx)
 	return conn, b.db.schema, err
+}
+
+// An event remembers when it has last happened.
+type event struct{ last atomic.Pointer[time.Time] }
+
+func (e *event) record() { e.last.Store(new(time.Now())) }
+
+func (e *event) within(d time.Duration) bool {
+	last := e.last.Load()
+	return last != nil && time.Since(*last) < d
 }
 
 // A connState is what the driver has learnt about a connection.

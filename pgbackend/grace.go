@@ -20,8 +20,9 @@ const (
 	grace = time.Second
 
 	// queuedGrace is for a request that may be in a pooler's queue. The pooler would still send it, and then replace its
-	// own connection to the server.
-	queuedGrace = 5 * time.Second
+	// own connection to the server. But the reply may also be lost, and Close has 4 s by default to release what the
+	// request has acquired.
+	queuedGrace = 3500 * time.Millisecond
 )
 
 // queued is the key of a context that gets queuedGrace.

@@ -29,9 +29,9 @@ const (
 // A pooler spares requests the pings and checks of their connections, as long as renewals get replies. Each of these
 // would wait in the pooler's queue, and use up the time of the request.
 type pooler struct {
-	present       atomic.Bool // the latest reply came through a pooler
-	synchronous   atomic.Bool // and its server has synchronous standbys
-	statementMode atomic.Bool // it has refused BEGIN
+	present      atomic.Bool // the latest reply came through a pooler
+	synchronous  atomic.Bool // and its server has synchronous standbys
+	refusedBegin event       // it is in statement mode
 
 	mu      sync.Mutex
 	address string    // where a pooler has last led to the primary; empty after doubt
@@ -99,7 +99,9 @@ func (p *pooler) requirePrimary(ctx context.Context, conn *pgconn.PgConn) error 
 // isQuiet reports whether nothing has arrived on an idle connection, not even its end. It sends nothing.
 func isQuiet(conn *pgconn.PgConn) bool {
 	for range 2 { // a goroutine that is delayed past the deadline does not read at all
-		_ = conn.Conn().SetReadDeadline(time.Now().Add(time.Millisecond)) // if that fails, so does the read
+		if conn.Conn().SetReadDeadline(time.Now().Add(time.Millisecond)) != nil { // an SSH tunnel has no deadlines
+			return false
+		}
 		_, err := conn.ReceiveMessage(context.Background())
 		if conn.Conn().SetReadDeadline(time.Time{}) != nil || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return false

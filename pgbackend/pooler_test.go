@@ -2,6 +2,7 @@ package pgbackend
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -108,6 +109,28 @@ func TestPoolerIsPingedOnlyInDoubt(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	must(t, l.Renew(ctx)) // passes the second dead connection
+}
+
+// A tunnelConn has no deadlines, like a connection through SSH.
+type tunnelConn struct{ net.Conn }
+
+func (tunnelConn) SetReadDeadline(time.Time) error { return errors.ErrUnsupported }
+
+func TestPoolerBehindATunnel(t *testing.T) {
+	t.Parallel()
+	s := newStore(t).pooled()
+	b := s.driverWith(func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		context.AfterFunc(t.Context(), func() { conn.Close() })
+		return tunnelConn{conn}, nil
+	})
+	idle()
+	acquired := start(func() error { return acquire(t.Context(), newLock(b, "x")) })
+	eventually(t, "the request on an idle connection returns", func() bool { return len(acquired) > 0 })
+	must(t, <-acquired)
 }
 
 // The subtests take turns on a server of their own.

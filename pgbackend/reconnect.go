@@ -106,7 +106,7 @@ func (a *attempt) end(err error) {
 	}
 	if a.db.mustShare(err) { // the application needs a place that becomes free more than this pool does
 		a.next = a.next.Add(maxPause)
-		a.db.lastFull.Store(time.Now().Unix())
+		a.db.full.record()
 	}
 }
 

@@ -4,7 +4,9 @@ package deployments
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +16,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
 // In these tests, the Clients share PostgreSQL and PgBouncer with an application.
@@ -143,6 +146,29 @@ func TestPostgresBusyPgBouncer(t *testing.T) {
 			t.Errorf("the calls that gave up have cost the server about %d logins", logins)
 		}
 	}, pooledPostgres)
+}
+
+// The Client cannot tell a lost reply from a long queue. The request occupies the only connection that calls may use.
+func TestPostgresCloseAfterALostReply(t *testing.T) {
+	onPostgres(t, func(t *testing.T, setup postgresSetup) {
+		d := startPostgres(t, setup)
+		proxy := d.entrances[0].Proxy(t)
+		c := openURL(t, strings.Replace(d.url(t), proxy.Target(), proxy.Addr(), 1)+"&pool_max_conns=2")
+		must(t, c.Ping(t.Context()))
+		held := func() (held bool) {
+			d.scan(t, "SELECT EXISTS (SELECT FROM distlock_locks)", &held)
+			return held
+		}
+
+		proxy.SwallowReplies(1)
+		called := make(chan error, 1)
+		go func() { called <- distlock.Do(t.Context(), c, "x", doNothing) }()
+		expect.Within(10*time.Second, 10*time.Millisecond)(t, "the server has granted the lock", held)
+		must(t, c.Close())
+		if err := <-called; !errors.Is(err, distlock.ErrClosed) || held() {
+			t.Errorf("the call has returned %v; the lock is still held: %v", err, held())
+		}
+	}, directPostgres, pooledPostgres)
 }
 
 // The application takes each connection that the server has left, or that becomes free.

@@ -211,7 +211,7 @@ var postgres = []mutant{
 		name: "postgres/request-waits-in-the-pooler",
 		bug:  "A request can commit after its client has left the queue of a pooler.",
 		pkg:  "./pgbackend", test: "TestServerEventsBehindAPooler/absent-standby",
-		edits: []edit{{file: "pgbackend/begin.go", old: `!db.pooler.statementMode.Load()`, new: `false`}},
+		edits: []edit{{file: "pgbackend/begin.go", old: `return stateOf(conn).pooled &&`, new: `return false &&`}},
 	},
 	{
 		name: "postgres/close-before-cancel",
@@ -235,7 +235,7 @@ var postgres = []mutant{
 		name: "postgres/full-server-fails-requests",
 		bug:  "A request fails at a full server, although the pool has a connection.",
 		pkg:  "./pgbackend", test: "TestFullServerSharesTheConnection",
-		edits: []edit{{file: "pgbackend/acquire.go", old: `db.conns() > 0`, new: `db.conns() < 0`}},
+		edits: []edit{{file: "pgbackend/acquire.go", old: `&& db.conns() > 0`, new: `&& false`}},
 	},
 	{
 		name: "postgres/renewal-waits-for-a-login",
