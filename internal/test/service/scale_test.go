@@ -59,7 +59,21 @@ func runCrowd(tb testing.TB, name string, n int) {
 	})
 }
 
+// reserveGoroutines runs n goroutines at once. The runtime keeps them for later.
+func reserveGoroutines(n int) {
+	var wg sync.WaitGroup
+	end := make(chan struct{})
+	for range n {
+		wg.Go(func() { <-end })
+	}
+	close(end)
+	wg.Wait()
+}
+
 func TestMemoryIsLinear(t *testing.T) {
+	// How many goroutines of a crowd exist at once is up to the scheduler. A new peak would count as the crowd's memory.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	reserveGoroutines(6000)
 	for name := range crowds {
 		allocated := func(n int) float64 {
 			var before, after runtime.MemStats
@@ -68,7 +82,7 @@ func TestMemoryIsLinear(t *testing.T) {
 			runtime.ReadMemStats(&after)
 			return float64(after.TotalAlloc - before.TotalAlloc)
 		}
-		allocated(2000) // the runtime keeps the goroutines for the next runs
+		allocated(2000) // fills the runtime's other caches
 		if ratio := allocated(2000) / allocated(200); ratio > 12 {
 			t.Errorf("10 times the %s take %.1f times the memory", name, ratio)
 		}
