@@ -117,8 +117,7 @@ func (j *job) lockAndRun(ctx context.Context) (err error) {
 		return withCode(err, exitServer)
 	}
 	defer func() {
-		// The status of a command or a signal says nothing about the server.
-		if closeErr := client.Close(); closeErr != nil && err != nil && (j.ran || ctx.Err() != nil) && !j.result.Expired {
+		if closeErr := client.Close(); closeErr != nil && j.omitsServer(ctx, err) {
 			j.warn(fmt.Errorf("the lock may stay held until its TTL is over: %w", closeErr))
 		}
 	}()
@@ -160,6 +159,15 @@ func (j *job) lockAndRun(ctx context.Context) (err error) {
 		return &statusError{j.skipCode, j.whySkipped(ctx, client)}
 	}
 	return &statusError{code: j.skipCode}
+}
+
+// omitsServer reports whether err is only about a signal or the command, and so hides that the server has failed too.
+func (j *job) omitsServer(ctx context.Context, err error) bool {
+	if !j.ran {
+		return ctx.Err() != nil
+	}
+	status, ok := errors.AsType[*statusError](err)
+	return ok && status.code != exitOK && !j.result.Expired
 }
 
 // checkNested decides what happens if a run around this one holds the lock, which info describes. It

@@ -17,6 +17,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
 // holding is a command that runs until its stdin is closed.
@@ -128,14 +129,39 @@ func TestRunOnceInterruptedFirst(t *testing.T) {
 }
 
 // The next runs are skipped until the lock has expired, and nothing else tells the operator why.
-func TestRunReportsAFailedReleaseAfterAFailedCommand(t *testing.T) {
+func TestRunReportsAFailedReleaseOnce(t *testing.T) {
 	t.Parallel()
-	proxy := testbed.Redis(t).Proxy(t)
-	r := startRun(t, "redis://"+proxy.Addr(), testbed.Name(t), "--", "sh", "-c", "echo ready; read line; exit 7")
-	r.ready()
+	for code, says := range map[int]string{0: "unlock", 7: "may stay held"} {
+		t.Run(strconv.Itoa(code), func(t *testing.T) {
+			t.Parallel()
+			proxy := testbed.Redis(t).Proxy(t)
+			r := startRun(t, "redis://"+proxy.Addr(), testbed.Name(t), "--", "sh", "-c", "echo ready; read line; exit "+strconv.Itoa(code))
+			r.ready()
+			proxy.Cut()
+			r.stdin.Close()
+			if r.exits(code, says); strings.Count(r.stderr.String(), "\n") != 1 {
+				t.Errorf("stderr %q, want one line", r.stderr)
+			}
+		})
+	}
+}
+
+// The server may still hand the lock to the waiter that has gone.
+func TestRunReportsAFailedReleaseAfterASignal(t *testing.T) {
+	t.Parallel()
+	server, name := testbed.Etcd(t, 1), testbed.Name(t)
+	holder, proxy := dial(t, "etcd://"+server.Addrs()[0]), server.Servers()[0].Proxy(t)
+	lock, err := holder.Lock(t.Context(), name)
+	expect.NoError(t, err)
+	defer lock.Unlock()
+	r := startRun(t, "etcd://"+proxy.Addr(), "-wait", "1m", name, "--", "true")
+	expect.Within(20*time.Second, 10*time.Millisecond)(t, "the run waits", func() bool {
+		info, err := holder.Inspect(t.Context(), name)
+		return err == nil && info.Waiters == 1
+	})
 	proxy.Cut()
-	r.stdin.Close()
-	r.exits(7, "may stay held")
+	r.Process.Signal(syscall.SIGTERM)
+	r.exits(exitInterrupted, "may stay held")
 }
 
 func TestRunStopsAfterLoss(t *testing.T) {
