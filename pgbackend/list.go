@@ -2,6 +2,7 @@ package pgbackend
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"example.com/distlock/driver"
@@ -13,10 +14,8 @@ const (
 	marksSQL = `SELECT name, metadata, expires FROM public.distlock_marks WHERE prefix = $1 AND expires > clock_timestamp() AND `
 )
 
-const holdersSQL = `
-	SELECT name, number, metadata, acquired, (
-		SELECT count(*) FROM public.distlock_locks place WHERE place.prefix = $1 AND place.expires > now()
-			AND place.name > E'\\xff' || l.name || E'\\xff' AND place.name < E'\\xff' || l.name || E'\\xffff')
+var holdersSQL = `
+	SELECT name, number, metadata, acquired, (SELECT count(*) ` + strings.ReplaceAll(fromPlacesSQL, "$2", "l.name") + ` AND expires > now())
 	FROM public.distlock_locks l
 	WHERE prefix = $1 AND expires > clock_timestamp() AND `
 
