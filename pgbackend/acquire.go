@@ -11,7 +11,7 @@ import (
 
 // This file shares out the connections. The server may have no more to give, so renewals go first on those that exist.
 
-// connecting is the key of a context that gets a connection from the pool.
+// connecting is the key of a context with which the driver itself dials. The cancel that pgx sends unasked lacks it.
 type connecting struct{}
 
 // acquire returns an idle connection, or a new one as soon as the pacer allows. If the server is full, it waits for one

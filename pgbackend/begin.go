@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -23,8 +24,20 @@ const noStandbySQL = "SELECT 1 / (current_setting('synchronous_standby_names') =
 var errNeedsBegin = errors.New("a standby has become synchronous")
 
 func (db *database) mayNeedBegin(conn *pgconn.PgConn) bool {
-	return stateOf(conn).pooled && !db.pooler.refusedBegin.within(time.Hour) // each refusal costs a login
+	return stateOf(conn).pooled && db.pooler.nextBegin.Load() == nil
 }
+
+// triesBegin reports whether a request through the pooler should start with BEGIN. In statement mode, the refusal costs the
+// connection. So it is left to a single call, not a renewal, to find out whether the mode has changed.
+func (p *pooler) triesBegin(ctx context.Context) bool {
+	if !p.synchronous.Load() {
+		return false
+	}
+	next := p.nextBegin.Load()
+	return next == nil || !isRenewal(ctx) && time.Now().After(*next) && p.nextBegin.CompareAndSwap(next, inAnHourOrTwo())
+}
+
+func inAnHourOrTwo() *time.Time { return new(time.Now().Add(time.Hour + rand.N(time.Hour))) }
 
 // begin returns a connection for one request. If that is inTransaction, the caller must commit.
 func (db *database) begin(ctx context.Context) (*pgxpool.Conn, error) {
@@ -37,15 +50,16 @@ func (db *database) begin(ctx context.Context) (*pgxpool.Conn, error) {
 		return nil, err
 	}
 	pgConn := conn.Conn().PgConn()
-	if !db.mayNeedBegin(pgConn) || !db.pooler.synchronous.Load() {
+	if !stateOf(pgConn).pooled || !db.pooler.triesBegin(ctx) {
 		return conn, nil
 	}
 	if err = pgConn.Exec(withGrace(ctx, pgConn), beginSQL).Close(); err == nil {
+		db.pooler.nextBegin.Store(nil)
 		return conn, nil
 	}
 	db.release(conn)
 	if fromPgBouncer(err, "transaction blocks not allowed") {
-		db.pooler.refusedBegin.record()
+		db.pooler.nextBegin.Store(inAnHourOrTwo())
 		return acquire(ctx)
 	}
 	return nil, db.explain(err)

@@ -3,7 +3,6 @@ package pgbackend
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"time"
 
@@ -31,10 +30,20 @@ type queued struct{}
 // withGrace returns the context for the next step on conn. A renewal keeps the short grace, since its retry may need
 // its place in the pool.
 func withGrace(ctx context.Context, conn *pgconn.PgConn) context.Context {
+	if ctx.Value(keptOpen{}) != nil {
+		return context.WithoutCancel(ctx)
+	}
 	if !stateOf(conn).pooled || inTransaction(conn) || isRenewal(ctx) {
 		return ctx
 	}
 	return context.WithValue(ctx, queued{}, true)
+}
+
+func graceOf(ctx context.Context) time.Duration {
+	if ctx.Value(queued{}) != nil {
+		return queuedGrace
+	}
+	return grace
 }
 
 // A graceHandler breaks a connection after the grace time, or as soon as the database is closed. The process may be
@@ -46,11 +55,7 @@ type graceHandler struct {
 }
 
 func (h *graceHandler) HandleCancel(ctx context.Context) {
-	delay := grace
-	if ctx.Value(queued{}) != nil {
-		delay = queuedGrace
-	}
-	_ = h.conn.SetDeadline(time.Now().Add(delay)) // fails only if the connection is closed
+	_ = h.conn.SetDeadline(time.Now().Add(graceOf(ctx))) // fails only if the connection is closed
 	h.stop = context.AfterFunc(h.open, func() { _ = h.conn.SetDeadline(time.Now()) })
 }
 
@@ -73,26 +78,16 @@ func (db *database) closeBrokenSoon(config *pgxpool.Config) {
 		if beforeClose != nil {
 			beforeClose(conn)
 		}
-		if !conn.IsClosed() {
-			return
+		if conn.IsClosed() {
+			conn.PgConn().Conn().Close()
 		}
-		if db.pooler.synchronous.Load() { // a pooler passes a cancel on only while the connection is open
-			select {
-			case <-conn.PgConn().CleanupDone():
-			case <-time.After(grace):
-			}
-		}
-		conn.PgConn().Conn().Close()
 	}
 }
 
-// dialCancel opens the connection of a cancel request.
-//
-// PgBouncer 1.18 and 1.19.0 crash if a client closes that connection before they do. So a pooler gets a cancel only if the
-// statement might otherwise never end, and it gets as much time for it as pgx would allow.
+// dialCancel opens the connection for that cancel. A pooler gets none, since PgBouncer 1.18 and 1.19.0 crash if a client
+// closes that connection before they do.
 func (db *database) dialCancel(ctx context.Context, dial pgconn.DialFunc, network, address string) (net.Conn, error) {
-	pooled := db.pooler.present.Load()
-	if pooled && !db.pooler.synchronous.Load() {
+	if db.pooler.present.Load() {
 		return nil, errors.ErrUnsupported
 	}
 	end := time.Now().Add(grace)
@@ -103,27 +98,5 @@ func (db *database) dialCancel(ctx context.Context, dial pgconn.DialFunc, networ
 		return nil, err
 	}
 	_ = conn.SetDeadline(end)
-	if pooled {
-		return lingeringConn{conn, db.open}, nil
-	}
 	return conn, nil
 }
-
-// A lingeringConn stays open after Close, until its peer closes it, 15 s have passed, or open ends.
-type lingeringConn struct {
-	net.Conn
-	open context.Context
-}
-
-func (c lingeringConn) Close() error {
-	go func() {
-		defer c.Conn.Close()
-		defer context.AfterFunc(c.open, func() { c.Conn.Close() })()
-		_ = c.SetDeadline(time.Now().Add(15 * time.Second))
-		_, _ = io.Copy(io.Discard, c.Conn)
-	}()
-	return nil
-}
-
-// SetWriteDeadline keeps the deadline that has passed. TLS would extend it, to tell the peer of the close.
-func (lingeringConn) SetWriteDeadline(time.Time) error { return nil }

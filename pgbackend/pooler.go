@@ -29,9 +29,10 @@ const (
 // A pooler spares requests the pings and checks of their connections, as long as renewals get replies. Each of these
 // would wait in the pooler's queue, and use up the time of the request.
 type pooler struct {
-	present      atomic.Bool // the latest reply came through a pooler
-	synchronous  atomic.Bool // and its server has synchronous standbys
-	refusedBegin event       // it is in statement mode
+	present     atomic.Bool // the latest reply came through a pooler
+	synchronous atomic.Bool // it came from a server with synchronous standbys, with or without a pooler
+
+	nextBegin atomic.Pointer[time.Time] // if it has refused BEGIN, when to try that again
 
 	mu      sync.Mutex
 	address string    // where a pooler has last led to the primary; empty after doubt
@@ -45,7 +46,7 @@ func (p *pooler) answered(conn *pgconn.PgConn, s session) {
 	state := stateOf(conn)
 	state.pooled = state.pooled || s.pid != conn.PID() // a pooler makes up the ID of a login
 	p.present.Store(state.pooled)
-	p.synchronous.Store(state.pooled && s.synchronous)
+	p.synchronous.Store(s.synchronous)
 	if !state.pooled {
 		state.direct++
 		return

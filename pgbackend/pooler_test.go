@@ -153,7 +153,6 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 		held, _ := s.take(s.driver(), "held")
 		s.set("synchronous_standby_names", "absent")
 		s.server.Restart(t, true)
-		s.pooled("pool_mode=statement").driver() // works without BEGIN
 		pooler := s.pooled()
 		b, run := pooler.driver(), pooler.neighbor()
 
@@ -186,6 +185,34 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 		held.b = b
 		if err := held.Renew(brief(t)); err == nil || mayHaveRun(err) {
 			t.Errorf("got %v, want a request that cannot run any more", err)
+		}
+	})
+
+	t.Run("statement-mode", func(t *testing.T) {
+		s := &store{t, server, "public"}
+		s.driver() // creates the tables
+		s.set("synchronous_standby_names", "absent")
+		s.server.Restart(t, true)
+		b := s.pooled("pool_mode=statement").driver()
+		logins := func(when string, want int64) {
+			t.Helper()
+			if got := b.db.pool.Stat().NewConnsCount(); got != want {
+				t.Errorf("%d logins after %s, want %d", got, when, want)
+			}
+		}
+		logins("the first calls", 2)
+		b.db.pooler.nextBegin.Store(new(time.Time))
+		_, err := queryFirst[yes](t.Context(), b.db, "SELECT true")
+		must(t, err)
+		logins("a renewal, hours later", 2)
+		must(t, errors.Join(b.Check(t.Context()), b.Check(t.Context())))
+		logins("two more calls", 3)
+
+		b = s.pooled().driver()
+		b.db.pooler.nextBegin.Store(new(time.Time)) // as if the mode had changed
+		must(t, b.Check(t.Context()))
+		if !b.db.pooler.triesBegin(context.WithValue(t.Context(), renewal{}, true)) {
+			t.Error("renewals still go without BEGIN")
 		}
 	})
 }

@@ -68,13 +68,23 @@ func send[Row any](ctx context.Context, db *database, sql string, args []any) ([
 	return rows, err
 }
 
-func sendOnce[Row any](ctx context.Context, db *database, sql string, args []any) (rows []Row, err error) {
+func sendOnce[Row any](ctx context.Context, db *database, sql string, args []any) ([]Row, error) {
 	conn, err := db.begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer db.release(conn)
-	pgConn := conn.Conn().PgConn()
+	var rows []Row
+	if err := db.use(ctx, conn, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		rows, err = sendOn[Row](ctx, db, conn, sql, args)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	return rows, nil
+}
+
+func sendOn[Row any](ctx context.Context, db *database, conn *pgx.Conn, sql string, args []any) (rows []Row, err error) {
+	pgConn := conn.PgConn()
 	state := stateOf(pgConn)
 	state.unconfirmed = false
 
@@ -91,7 +101,7 @@ func sendOnce[Row any](ctx context.Context, db *database, sql string, args []any
 	// Preparing halves the server's work. But it fails behind a pooler, and its round trips would slow down a short job.
 	if db.mayPrepare && !state.pooled && state.direct >= 10 {
 		for _, q := range batch.QueuedQueries {
-			if _, err := conn.Conn().Prepare(ctx, q.SQL, q.SQL); err != nil { // pgx does it only once
+			if _, err := conn.Prepare(ctx, q.SQL, q.SQL); err != nil { // pgx does it only once
 				return nil, db.explain(err)
 			}
 		}
@@ -113,7 +123,7 @@ func sendOnce[Row any](ctx context.Context, db *database, sql string, args []any
 	case s.synchronous && hasCode(err, "22012"): // from noStandbySQL
 		db.pooler.answered(pgConn, s)
 		return nil, db.explain(errNeedsBegin)
-	case rolledBack(err):
+	case rolledBack(err) && !state.unconfirmed:
 		return nil, db.explain(err)
 	}
 	return nil, unknownOutcome{db.explain(err)}
@@ -154,14 +164,15 @@ func (db *database) execScript(ctx context.Context, sql string) error {
 	if err != nil {
 		return err
 	}
-	defer db.release(conn)
 	if stateOf(conn.Conn().PgConn()).pooled {
 		sql = readWrite + ";" + db.resetSQL + ";" + sql
 	}
-	if err := conn.Conn().PgConn().Exec(ctx, readCommitted+";"+sql).Close(); err != nil {
-		return db.explain(err)
-	}
-	return nil
+	return db.use(ctx, conn, func(ctx context.Context, conn *pgx.Conn) error {
+		if err := conn.PgConn().Exec(withGrace(ctx, conn.PgConn()), readCommitted+";"+sql).Close(); err != nil {
+			return db.explain(err)
+		}
+		return nil
+	})
 }
 
 // queryRow is query for a statement that always returns one row.

@@ -216,8 +216,14 @@ var postgres = []mutant{
 	{
 		name: "postgres/close-before-cancel",
 		bug:  "A connection ends before the pooler has got the cancel.",
-		pkg:  "./pgbackend", test: "TestServerEventsBehindAPooler/absent-standby",
-		edits: []edit{{file: "pgbackend/grace.go", old: `time.After(grace)`, new: `time.After(0)`}},
+		pkg:  "./pgbackend", test: "TestAbandonedCommitIsCanceled/pooled-slow",
+		edits: []edit{{file: "pgbackend/cancel.go", old: `cancelTime = 15 * time.Second`, new: `cancelTime = grace`}},
+	},
+	{
+		name: "postgres/single-cancel",
+		bug:  "If its one cancel is lost, a commit waits for an absent standby after its client has gone.",
+		pkg:  "./pgbackend", test: "TestAbandonedCommitIsCanceled/direct-close",
+		edits: []edit{{file: "pgbackend/cancel.go", old: `await(ctx, ended, pause)`, new: `true`}},
 	},
 	{
 		name: "postgres/pooler-is-pinged",

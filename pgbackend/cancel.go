@@ -1,0 +1,89 @@
+package pgbackend
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// A commit that waits for an absent standby ignores all timeouts, and does not notice that its client has gone. Only a
+// cancel frees its process. pgx sends one when a connection breaks, but the server drops a cancel that arrives between two
+// messages, and a pooler drops it if the connection is closed. So where commits wait for a standby, the driver keeps the
+// connection of an abandoned request open, and cancels until the reply comes.
+
+// cancelTime is how long the driver tries that.
+const cancelTime = 15 * time.Second
+
+// keptOpen is the key of a context whose end must not break the connection.
+type keptOpen struct{}
+
+// use runs request on conn, and releases conn. If use returns an error, request may still be running.
+func (db *database) use(ctx context.Context, conn *pgxpool.Conn, request func(context.Context, *pgx.Conn) error) error {
+	c := conn.Conn()
+	if !db.pooler.synchronous.Load() {
+		defer db.release(conn)
+		return request(ctx, c)
+	}
+	delay, ended := graceOf(withGrace(ctx, c.PgConn())), make(chan struct{})
+	var err error
+	go func() {
+		defer close(ended)
+		err = request(context.WithValue(ctx, keptOpen{}, true), c)
+	}()
+	select {
+	case <-ended:
+	case <-ctx.Done():
+		if !await(db.open, ended, delay) {
+			go db.abandon(conn, ended)
+			return unknownOutcome{db.explain(ctx.Err())}
+		}
+	}
+	db.release(conn)
+	return err
+}
+
+// abandon cancels the request on conn, and then closes conn. It must not be used again: a late cancel could hit the next
+// request, and its standby may have become the primary.
+func (db *database) abandon(conn *pgxpool.Conn, ended <-chan struct{}) {
+	c, closed := conn.Conn(), make(chan struct{})
+	go func() {
+		defer close(closed)
+		cancelAndClose(c.PgConn(), ended)
+	}()
+	select {
+	case <-closed:
+		conn.Release()
+	case <-time.After(grace):
+		conn.Hijack() // a renewal may need its place in the pool
+		<-closed
+		db.pool.Config().BeforeClose(c)
+	}
+}
+
+func cancelAndClose(conn *pgconn.PgConn, ended <-chan struct{}) {
+	ctx, stop := context.WithTimeout(context.WithValue(context.Background(), connecting{}, true), cancelTime)
+	defer stop()
+	context.AfterFunc(ctx, func() { conn.Conn().Close() })
+	for pause := 100 * time.Millisecond; ctx.Err() == nil; pause *= 4 {
+		_ = conn.CancelRequest(ctx) // only the reply proves that it has worked
+		if await(ctx, ended, pause) {
+			break
+		}
+	}
+	<-ended
+	_ = conn.Close(ctx)
+}
+
+// await reports whether done is closed before d has passed and before ctx ends.
+func await(ctx context.Context, done <-chan struct{}, d time.Duration) bool {
+	select {
+	case <-done:
+		return true
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return false
+}

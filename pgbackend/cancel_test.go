@@ -1,0 +1,107 @@
+package pgbackend
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"example.com/distlock/internal/harness/testbed"
+)
+
+// The first cancel is lost.
+func TestAbandonedCommitIsCanceled(t *testing.T) {
+	t.Parallel()
+	server := testbed.Postgres(t, testbed.Own(), unkind)
+	s := &store{t, server, "public"}
+	s.driver() // creates the tables
+	s.set("synchronous_standby_names", "absent")
+	server.Restart(t, true)
+
+	for name, tt := range map[string]struct {
+		poolMode string
+		closes   bool
+		delay    time.Duration // of the second cancel
+	}{
+		"direct":         {},
+		"direct-close":   {closes: true},
+		"pooled":         {poolMode: "transaction"},
+		"pooled-slow":    {poolMode: "transaction", closes: true, delay: 2 * grace},
+		"statement-mode": {poolMode: "statement", closes: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := &store{t, server, "public"}
+			defer s.exec("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+			entrance := s
+			if tt.poolMode != "" {
+				entrance = s.pooled("pool_mode=" + tt.poolMode)
+			}
+			var abandoned, lost atomic.Bool
+			b := entrance.driverWith(func(ctx context.Context, network, address string) (net.Conn, error) {
+				if abandoned.Load() {
+					if !lost.Swap(true) {
+						return nil, net.ErrClosed
+					}
+					time.Sleep(tt.delay)
+				}
+				return new(net.Dialer).DialContext(ctx, network, address)
+			})
+			ctx, cancel := context.WithCancel(t.Context())
+			acquired := start(func() error { return acquire(ctx, newLock(b, name)) })
+			s.awaitWaiting(1, "SyncRep")
+			abandoned.Store(true)
+			if cancel(); tt.closes {
+				b.db.close()
+			}
+			if err := <-acquired; !errors.Is(err, context.Canceled) || !mayHaveRun(err) {
+				t.Errorf("got %v, want a canceled request that may have run", err)
+			}
+			s.awaitWaiting(0, "SyncRep")
+			eventually(t, "the driver leaves what may be a former primary", func() bool { return b.db.conns() == 0 })
+		})
+	}
+}
+
+func TestCancelsAreBounded(t *testing.T) {
+	for name, tt := range map[string]struct {
+		reply               time.Duration
+		pooled, synchronous bool
+		cancels, conns      int32
+	}{
+		"within the grace":           {reply: grace - 1, synchronous: true, conns: 1},
+		"after the first cancel":     {reply: grace + 1, synchronous: true, cancels: 1},
+		"never":                      {reply: time.Hour, synchronous: true, pooled: true, cancels: 5},
+		"a pooler without a standby": {reply: time.Hour, pooled: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := &slowServer{ping: tt.reply + time.Second}
+			db := server.database(t)
+			db.pooler.present.Store(tt.pooled)
+			db.pooler.synchronous.Store(tt.synchronous)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			conn, err := db.acquire(ctx)
+			must(t, err)
+			pgConn := conn.Conn().PgConn()
+
+			err = db.use(ctx, conn, func(ctx context.Context, _ *pgx.Conn) error { return pgConn.Ping(withGrace(ctx, pgConn)) })
+			if deadline, _ := ctx.Deadline(); time.Since(deadline) > grace || (err == nil) != (tt.reply < grace) {
+				t.Errorf("%s: got %v, %v after the deadline", name, err, time.Since(deadline))
+			}
+			if time.Sleep(grace + 1); db.conns() != tt.conns {
+				t.Errorf("%s: the pool has %d connections, want %d", name, db.conns(), tt.conns)
+			}
+			if closed := await(t.Context(), pgConn.CleanupDone(), cancelTime); closed != (tt.conns == 0) {
+				t.Errorf("%s: the connection is closed: %v", name, closed)
+			}
+			if got := server.dials.Load() - 1; got != tt.cancels {
+				t.Errorf("%s: %d cancels, want %d", name, got, tt.cancels)
+			}
+		})
+	}
+}
