@@ -14,8 +14,14 @@ import (
 // messages, and a pooler drops it if the connection is closed. So where commits wait for a standby, the driver keeps the
 // connection of an abandoned request open, and cancels until the reply comes.
 
-// cancelTime is how long the driver tries that.
-const cancelTime = 15 * time.Second
+const (
+	// cancelTime is how long the driver tries that. It is short, since the request keeps a place in a pooler's pool, which
+	// the next primary may need.
+	cancelTime = 4 * time.Second
+
+	// lingerTime is how much longer a cancel may wait for its answer. Leaving crashes PgBouncer 1.18 and 1.19.0.
+	lingerTime = 10 * time.Second
+)
 
 // keptOpen is the key of a context whose end must not break the connection.
 type keptOpen struct{}
@@ -37,11 +43,15 @@ func (db *database) use(ctx context.Context, conn *pgxpool.Conn, request func(co
 	case <-ended:
 	case <-ctx.Done():
 		if !await(db.open, ended, delay) {
-			go db.abandon(conn, ended)
+			db.abandoned.Go(func() { db.abandon(conn, ended) })
 			return unknownOutcome{db.explain(ctx.Err())}
 		}
 	}
-	db.release(conn)
+	if c.IsClosed() && stateOf(c.PgConn()).pooled { // the pooler's end may still be open
+		db.abandoned.Go(func() { db.abandon(conn, ended) })
+	} else {
+		db.release(conn)
+	}
 	return err
 }
 
@@ -51,7 +61,7 @@ func (db *database) abandon(conn *pgxpool.Conn, ended <-chan struct{}) {
 	c, closed := conn.Conn(), make(chan struct{})
 	go func() {
 		defer close(closed)
-		cancelAndClose(c.PgConn(), ended)
+		db.cancelAndClose(c.PgConn(), ended)
 	}()
 	select {
 	case <-closed:
@@ -60,15 +70,22 @@ func (db *database) abandon(conn *pgxpool.Conn, ended <-chan struct{}) {
 		conn.Hijack() // a renewal may need its place in the pool
 		<-closed
 		db.pool.Config().BeforeClose(c)
+		<-c.PgConn().CleanupDone()
 	}
 }
 
-func cancelAndClose(conn *pgconn.PgConn, ended <-chan struct{}) {
-	ctx, stop := context.WithTimeout(context.WithValue(context.Background(), connecting{}, true), cancelTime)
+func (db *database) cancelAndClose(conn *pgconn.PgConn, ended <-chan struct{}) {
+	lingering, leave := context.WithCancel(context.WithValue(context.Background(), connecting{}, true))
+	defer leave()
+	ctx, stop := context.WithTimeout(lingering, cancelTime)
 	defer stop()
-	context.AfterFunc(ctx, func() { conn.Conn().Close() })
-	for pause := 100 * time.Millisecond; ctx.Err() == nil; pause *= 4 {
-		_ = conn.CancelRequest(ctx) // only the reply proves that it has worked
+	context.AfterFunc(ctx, func() {
+		conn.Conn().Close() // ends the request
+		await(db.open, lingering.Done(), lingerTime)
+		leave()
+	})
+	for pause := 100 * time.Millisecond; ctx.Err() == nil; pause *= 2 {
+		_ = conn.CancelRequest(lingering) // only the reply proves that it has worked
 		if await(ctx, ended, pause) {
 			break
 		}

@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -14,7 +15,6 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 )
 
-// The first cancel is lost.
 func TestAbandonedCommitIsCanceled(t *testing.T) {
 	t.Parallel()
 	server := testbed.Postgres(t, testbed.Own(), unkind)
@@ -23,6 +23,7 @@ func TestAbandonedCommitIsCanceled(t *testing.T) {
 	s.set("synchronous_standby_names", "absent")
 	server.Restart(t, true)
 
+	// The first cancel is lost.
 	for name, tt := range map[string]struct {
 		poolMode string
 		closes   bool
@@ -31,7 +32,7 @@ func TestAbandonedCommitIsCanceled(t *testing.T) {
 		"direct":         {},
 		"direct-close":   {closes: true},
 		"pooled":         {poolMode: "transaction"},
-		"pooled-slow":    {poolMode: "transaction", closes: true, delay: 2 * grace},
+		"pooled-slow":    {poolMode: "transaction", closes: true, delay: grace * 3 / 2},
 		"statement-mode": {poolMode: "statement", closes: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -57,6 +58,9 @@ func TestAbandonedCommitIsCanceled(t *testing.T) {
 			abandoned.Store(true)
 			if cancel(); tt.closes {
 				b.db.close()
+				if s.exec("SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'") > 0 {
+					t.Error("the commit still waits after close")
+				}
 			}
 			if err := <-acquired; !errors.Is(err, context.Canceled) || !mayHaveRun(err) {
 				t.Errorf("got %v, want a canceled request that may have run", err)
@@ -65,6 +69,29 @@ func TestAbandonedCommitIsCanceled(t *testing.T) {
 			eventually(t, "the driver leaves what may be a former primary", func() bool { return b.db.conns() == 0 })
 		})
 	}
+
+	t.Run("reset-by-a-firewall", func(t *testing.T) {
+		s := &store{t, server, "public"}
+		pooler := s.pooled()
+		var firewall net.Conn // of the first connection
+		b := pooler.driverWith(func(ctx context.Context, _, _ string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", pooler.server.Addr())
+			if err != nil || firewall != nil {
+				return conn, err
+			}
+			t.Cleanup(func() { conn.Close() })
+			var ours net.Conn
+			ours, firewall = net.Pipe()
+			go io.Copy(conn, firewall)
+			go io.Copy(firewall, conn)
+			return ours, nil
+		})
+		acquired := start(func() error { return acquire(t.Context(), newLock(b, "reset")) })
+		s.awaitWaiting(1, "SyncRep")
+		firewall.Close()
+		<-acquired
+		s.awaitWaiting(0, "SyncRep")
+	})
 }
 
 func TestCancelsAreBounded(t *testing.T) {
@@ -75,7 +102,7 @@ func TestCancelsAreBounded(t *testing.T) {
 	}{
 		"within the grace":           {reply: grace - 1, synchronous: true, conns: 1},
 		"after the first cancel":     {reply: grace + 1, synchronous: true, cancels: 1},
-		"never":                      {reply: time.Hour, synchronous: true, pooled: true, cancels: 5},
+		"never":                      {reply: time.Hour, synchronous: true, pooled: true, cancels: 6},
 		"a pooler without a standby": {reply: time.Hour, pooled: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -101,6 +128,22 @@ func TestCancelsAreBounded(t *testing.T) {
 			}
 			if got := server.dials.Load() - 1; got != tt.cancels {
 				t.Errorf("%s: %d cancels, want %d", name, got, tt.cancels)
+			}
+		})
+	}
+}
+
+func TestCancelWaitsForASilentPooler(t *testing.T) {
+	for closedAfter, want := range map[time.Duration]time.Duration{0: cancelTime, time.Hour: cancelTime + lingerTime} {
+		synctest.Test(t, func(t *testing.T) {
+			db := (&slowServer{cancel: time.Hour}).database(t)
+			conn, err := db.acquire(t.Context())
+			must(t, err)
+			defer time.AfterFunc(closedAfter, db.stop).Stop()
+			began, ended := time.Now(), make(chan struct{})
+			close(ended)
+			if db.abandon(conn, ended); time.Since(began) != want {
+				t.Errorf("the pooler has had %v for the cancel, want %v", time.Since(began), want)
 			}
 		})
 	}

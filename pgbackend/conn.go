@@ -35,8 +35,9 @@ type database struct {
 	retiring    sync.Mutex
 	full        event // the server has refused to let the pool grow
 
-	open context.Context // until close
-	stop context.CancelFunc
+	open      context.Context // until close
+	stop      context.CancelFunc
+	abandoned sync.WaitGroup // requests that are being canceled
 }
 
 // newDatabase changes config.
@@ -78,6 +79,7 @@ func newDatabase(config *pgxpool.Config, o settings) (db *database, err error) {
 func (db *database) close() {
 	db.stop()
 	db.pool.Close()
+	db.abandoned.Wait()
 }
 
 func hostsOf(c *pgx.ConnConfig) string {

@@ -84,8 +84,8 @@ func (db *database) closeBrokenSoon(config *pgxpool.Config) {
 	}
 }
 
-// dialCancel opens the connection for that cancel. A pooler gets none, since PgBouncer 1.18 and 1.19.0 crash if a client
-// closes that connection before they do.
+// dialCancel opens the connection for that cancel. A pooler gets only the cancels of cancelAndClose, which can
+// wait for their answers.
 func (db *database) dialCancel(ctx context.Context, dial pgconn.DialFunc, network, address string) (net.Conn, error) {
 	if db.pooler.present.Load() {
 		return nil, errors.ErrUnsupported

@@ -14,9 +14,10 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// A slowServer knows only logins and pings, so that their timeouts can pass in virtual time.
+// A slowServer knows only logins, pings and cancels, so that their timeouts can pass in virtual time.
 type slowServer struct {
 	login, ping time.Duration
+	cancel      time.Duration
 	dials       atomic.Int32
 	refuses     atomic.Bool
 	prepareConn func(context.Context, *pgx.Conn) (bool, error) // the hook of the user's pool
@@ -51,8 +52,12 @@ func (s *slowServer) serve(ctx context.Context, conn net.Conn) {
 		case *pgproto3.StartupMessage:
 			delay = s.login
 			client.Send(new(pgproto3.AuthenticationOk))
+			client.Send(&pgproto3.BackendKeyData{SecretKey: make([]byte, 4)})
 		case *pgproto3.Query:
 			client.Send(new(pgproto3.EmptyQueryResponse))
+		case *pgproto3.CancelRequest:
+			await(ctx, nil, s.cancel)
+			return
 		default:
 			return
 		}

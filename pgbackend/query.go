@@ -168,6 +168,9 @@ func (db *database) execScript(ctx context.Context, sql string) error {
 		sql = readWrite + ";" + db.resetSQL + ";" + sql
 	}
 	return db.use(ctx, conn, func(ctx context.Context, conn *pgx.Conn) error {
+		if err := ctx.Err(); err != nil {
+			return db.explain(err)
+		}
 		if err := conn.PgConn().Exec(withGrace(ctx, conn.PgConn()), readCommitted+";"+sql).Close(); err != nil {
 			return db.explain(err)
 		}

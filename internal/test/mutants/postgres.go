@@ -217,7 +217,7 @@ var postgres = []mutant{
 		name: "postgres/close-before-cancel",
 		bug:  "A connection ends before the pooler has got the cancel.",
 		pkg:  "./pgbackend", test: "TestAbandonedCommitIsCanceled/pooled-slow",
-		edits: []edit{{file: "pgbackend/cancel.go", old: `cancelTime = 15 * time.Second`, new: `cancelTime = grace`}},
+		edits: []edit{{file: "pgbackend/cancel.go", old: `cancelTime = 4 * time.Second`, new: `cancelTime = grace`}},
 	},
 	{
 		name: "postgres/single-cancel",
