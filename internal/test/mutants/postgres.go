@@ -222,7 +222,7 @@ var postgres = []mutant{
 	{
 		name: "postgres/single-cancel",
 		bug:  "If its one cancel is lost, a commit waits for an absent standby after its client has gone.",
-		pkg:  "./pgbackend", test: "TestAbandonedCommitIsCanceled/direct-close",
+		pkg:  "./pgbackend", test: "TestAbandonedCommitIsCanceled/pooled",
 		edits: []edit{{file: "pgbackend/cancel.go", old: `await(ctx, ended, pause)`, new: `true`}},
 	},
 	{
