@@ -19,6 +19,9 @@ import (
 
 // withAdvice adds the fix to err, if it is known.
 func (db *database) withAdvice(err error) error {
+	if _, connecting := errors.AsType[*pgconn.ConnectError](err); connecting && db.hosts == hiddenHosts && !db.wasReady.Load() {
+		return errAmbiguousURL
+	}
 	if unknownParameter(err) && parameterFollowsPassword(db.pool.Config().ConnConfig) {
 		return fmt.Errorf("%s: %w", db.hosts, errParameterAfterPassword)
 	}
@@ -32,6 +35,12 @@ func (db *database) withAdvice(err error) error {
 }
 
 const fullServerFix = "close idle connections, lower pool_max_conns, or raise the limit: max_connections, a CONNECTION LIMIT, or PgBouncer's max_client_conn"
+
+// hiddenHosts stands for the hosts of a URL that isAmbiguous.
+const hiddenHosts = "the server"
+
+var errAmbiguousURL = errors.New("cannot connect, and the reason is not shown since it may quote a part of the password; " +
+	"write / and ? in a password as %2F and %3F, and @ in a parameter as %40")
 
 var errParameterAfterPassword = errors.New("the server refuses a parameter, whose name is not shown since it may be a part of the password; " +
 	"write an & of the password as %26 in a URL, use single quotes in a key=value string, and put the password last to see the name")

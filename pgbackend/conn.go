@@ -21,7 +21,7 @@ type database struct {
 	slots  chan struct{} // one fewer than the pool has connections
 	pooler pooler
 	schema string // quoted
-	hosts  string
+	hosts  string // for errors
 
 	toRenewals, toCalls chan *pgxpool.Conn // see release
 
@@ -53,6 +53,9 @@ func newDatabase(config *pgxpool.Config, o settings) (db *database, err error) {
 	db.takeOverReleases(config, o.loginHook)
 	if strings.Contains(db.hosts, ",") { // a call must have time left for the next host
 		c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 2*time.Second)
+	}
+	if o.ambiguousURL {
+		db.hosts = hiddenHosts
 	}
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 5*time.Second) // an attempt occupies its place in the pool
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec             // prepares nothing by itself

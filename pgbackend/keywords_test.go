@@ -81,16 +81,42 @@ func TestInvalidKeywords(t *testing.T) {
 }
 
 func TestParameterWithAnAtSign(t *testing.T) {
-	for _, param := range []string{"application_name=w@h:1", "app.worker=w@h:1", "ignored_by_pgbouncer=w%40h:1"} {
-		_, _, err := configOf(t, "postgres://db:5432/shop?"+param)
-		want(t, param, err, nil)
+	t.Parallel()
+	s := newStore(t)
+	pooled := s.pooled("ignore_startup_parameters=worker")
+	for _, url := range []string{s.url() + "&app.worker=w@h:1", pooled.url() + "&worker=w@h:1/a"} {
+		must(t, cycle(t.Context(), client(t, url)))
+	}
+	wantAdvice(t, map[string]string{
+		"postgres://127.0.0.1:1/shop?application_name=w@h:1": "connection refused",
+		"postgres://127.0.0.1:1/shop?user=me@corp":           "connection refused",
+		"host=127.0.0.1 port=1 app.worker='a?b=w@h'":         "connection refused",
+		"postgres://127.0.0.1:1/shop?worker=w%40h:1":         "connection refused",
+	})
+}
+
+// In these URLs, the password ends at the last @.
+func TestPasswordThatLooksLikeAHost(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	role, _ := s.newRole()
+	for _, url := range []string{
+		"postgres://127.0.0.1:1/hunter?hunter=hunter@db/shop",
+		"postgres://app:a@127.0.0.1:1/hunter?hunter=hunter@db",
+		"postgres://" + role + ":hunter2@" + s.server.Addr() + "/hunter?a.b=hunter@db/shop",
+	} {
+		wantAdvice(t, map[string]string{url: "%2F"})
+		u, _, err := configOf(t, url)
+		if must(t, err); u.String() != "postgres://..." {
+			t.Errorf("%s is shown as %s", url, u)
+		}
 	}
 }
 
 // A password that is not escaped reaches the server as it is, or else the error says how to write it.
 func TestSpecialCharactersInAPassword(t *testing.T) {
 	t.Parallel()
-	passwords := []string{"hunter%41", "hunter%00", "1/hunter?hunter=hunter", "1/hunter?a_b=hunter", "a@hunter/hunter?hunter=hunter", "hunter?hunter=a", "a&hunter=%hunter", "a hunter=b", "a&hunter=b"}
+	passwords := []string{"hunter%41", "hunter%00", "hunter?hunter=a", "a&hunter=%hunter", "a hunter=b", "a&hunter=b"}
 	for c := range strings.SplitSeq(" \t!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~é", "") {
 		passwords = append(passwords, c+"hunter", "hunter"+c+"hunter", "hunter"+c)
 	}

@@ -35,7 +35,8 @@ type Options struct {
 // settings are the Options, and what New or a URL adds to them.
 type settings struct {
 	Options
-	loginHook bool // the program supplies the credentials of each connection
+	loginHook    bool // the program supplies the credentials of each connection
+	ambiguousURL bool // see isAmbiguous
 }
 
 // New returns a [distlock.Client] that keeps its locks in the database of config. New sends no request. Before the
@@ -50,7 +51,7 @@ func New(config *pgxpool.Config, o *Options, opts ...distlock.Option) (*distlock
 		return nil, fmt.Errorf("%w: pgbackend: config must come from pgxpool.ParseConfig or Pool.Config", distlock.ErrInvalid)
 	}
 	loginHook := config.BeforeConnect != nil || config.ConnConfig.OAuthTokenProvider != nil
-	b, err := newBackend(config, settings{*cmp.Or(o, &Options{}), loginHook})
+	b, err := newBackend(config, settings{Options: *cmp.Or(o, &Options{}), loginHook: loginHook})
 	if err != nil {
 		return nil, fmt.Errorf("%w: pgbackend: %w", distlock.ErrInvalid, err)
 	}

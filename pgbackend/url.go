@@ -65,7 +65,7 @@ func fromURL(c driver.Config) (*backend, error) {
 		}
 		return nil
 	}
-	return newBackend(config, settings{Options: o})
+	return newBackend(config, settings{Options: o, ambiguousURL: isAmbiguous(c.URL)})
 }
 
 var errEscape = errors.New("invalid; write each parameter as name=value, and in a password or value, " +
@@ -80,28 +80,17 @@ func parseConfig(url string) (*pgxpool.Config, error) {
 			return nil, errEscape
 		}
 	}
-	if err != nil {
-		return nil, err
-	}
-	if _, query, _ := strings.Cut(url, "?"); !strings.Contains(query, "@") {
-		return config, nil
-	}
-	for name, value := range config.ConnConfig.RuntimeParams {
-		// A password such as 1/a?b=c turns the real host into a part of a parameter.
-		if _, rest, _ := strings.Cut(value, "@"); strings.ContainsAny(rest, ":/") && !takesAnyText(name) {
-			return nil, errEscape
-		}
-	}
-	return config, nil
+	return config, err
 }
 
-// takesAnyText reports whether a parameter's value is free text or a name. Those of extensions and programs have a dot.
-func takesAnyText(name string) bool {
-	known := []string{
-		"application_name", "fallback_application_name", "options", "role", "session_authorization",
-		"schema", "search_path", "default_tablespace", "temp_tablespaces",
-	}
-	return strings.Contains(name, ".") || slices.Contains(known, strings.ToLower(name))
+// isAmbiguous reports whether the host and the database in url may be parts of a password. One such as 1/a?b=c turns the
+// real host into a part of a parameter. But the URL may also be right, so it cannot be refused.
+func isAmbiguous(url string) bool {
+	_, query, _ := strings.Cut(url, "?")
+	return slices.ContainsFunc(strings.Split(query, "&"), func(pair string) bool {
+		name, value, _ := strings.Cut(pair, "=")
+		return strings.Contains(value, "@") && name != "user" && name != "password" && name != "application_name"
+	})
 }
 
 // requireTLS makes conn verify all hosts with config, whatever its sslmode is. It changes pgx's configurations in

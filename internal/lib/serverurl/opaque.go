@@ -102,6 +102,7 @@ func (u *URL) parseOpaque(rest string) error {
 	if theirs != "" {
 		u.forDriver += "?" + theirs
 	}
+	u.ambiguous = slices.ContainsFunc(strings.Split(theirs, "&"), mayEndLogin)
 	if err := u.setOpaqueHosts(hosts); err != nil {
 		return err
 	}
@@ -114,6 +115,11 @@ func (u *URL) parseOpaque(rest string) error {
 	}
 	u.warnOfSlips(empty, "")
 	return u.checkParams()
+}
+
+// mayEndLogin reports whether a parameter may be the end of a password such as 1/a?b=c, followed by the real host.
+func mayEndLogin(pair string) bool {
+	return strings.Contains(pair, "@") && !matches(`^(user|password|application_name)=`, pair)
 }
 
 // escapeLogin escapes the characters of a user or password on which parsers disagree.

@@ -57,6 +57,7 @@ type URL struct {
 	password  string            // before the hosts
 	secrets   secrets
 	forDriver string // the text that the driver of an Opaque scheme gets
+	ambiguous bool   // Hosts and Path may be parts of a password
 	keywords  bool   // the text is a key=value string
 	warnings  *warnings
 	source    source
@@ -267,6 +268,9 @@ func (u URL) String() string {
 		return "unix://" + (&url.URL{Path: CutPassword(u.Hosts[0])}).EscapedPath()
 	}
 	name := u.Scheme.Name
+	if u.ambiguous {
+		return name + "://..."
+	}
 	if u.TLS != nil && !u.Scheme.Opaque {
 		name = u.Scheme.secureName()
 	}
