@@ -21,11 +21,13 @@ import (
 
 // TestMembackend runs the suite on all kinds of backends in memory. It also checks that
 // distlock and the suite keep the rules of package driver.
+//
+// It is not parallel: its goroutines keep the process so busy that another test's requests over a
+// socket would time out.
 func TestMembackend(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: waits for leases in real time")
 	}
-	t.Parallel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	slots := make(chan struct{}, 4) // more than t.Parallel allows on a small machine, since the cases mostly wait

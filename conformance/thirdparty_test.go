@@ -27,7 +27,6 @@ func TestThirdParty(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: waits for leases in real time")
 	}
-	t.Parallel()
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newExample(t) })
 }
 
