@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
@@ -102,6 +105,32 @@ func TestServerEvents(t *testing.T) {
 		s.set("default_transaction_read_only", "off")
 		s.take(b, "x")
 	})
+}
+
+// If the server warns that it has stopped waiting for the standby, the transaction has committed, even if an error
+// follows. Here a raised warning stands in for the server's.
+func TestErrorAfterAnUnconfirmedCommit(t *testing.T) {
+	t.Parallel()
+	ctx, db := t.Context(), newStore(t).driver().db
+	config := db.pool.Config().ConnConfig
+	onNotice := config.OnNotice
+	config.OnNotice = func(conn *pgconn.PgConn, n *pgconn.Notice) {
+		n.Routine = n.Message
+		onNotice(conn, n)
+	}
+	conn, err := pgx.ConnectConfig(context.WithValue(ctx, connecting{}, true), config) // or it would get the deadline of a cancel
+	must(t, err)
+	defer conn.Close(ctx)
+
+	for _, c := range []struct {
+		routine    string
+		mayHaveRun bool
+	}{{"SyncRepWaitForLSN", true}, {"another", false}} {
+		_, err := sendOn[yes](ctx, db, conn, "DO $$ BEGIN RAISE WARNING '"+c.routine+"'; RAISE query_canceled; END $$", nil)
+		if !hasCode(err, "57014") || mayHaveRun(err) != c.mayHaveRun {
+			t.Errorf("after a warning from %s: %v; may have run: %t, want %t", c.routine, err, mayHaveRun(err), c.mayHaveRun)
+		}
+	}
 }
 
 func TestPreparesOnlyWithoutAPooler(t *testing.T) {
