@@ -38,6 +38,8 @@ Exit codes:
   2  wrong flags or URL
   3  works, but has warnings, or -conformance could not run or finish
 
+After Ctrl-C or SIGTERM, it cleans up, prints no report, and exits with 130.
+
 `
 
 func runCheck(ctx context.Context, env env, args []string) error {
@@ -48,7 +50,7 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	}
 	server := flags.String("server", "", serverUsage)
 	asJSON := flags.Bool("json", false, "print JSON: server, ttl_seconds, verdict (fit, unusable or dangerous) and findings. A finding\nhas topic, level, text, and sometimes fix and servers")
-	conformance := flags.Bool("conformance", false, "also run the cases of the conformance suite that are safe on a server in use. They have\ntheir own prefix, and their data is removed. That takes some minutes, and adds load. On\nPostgreSQL and Redis, they take at most half of the connections that the server reports\nas free. On ZooKeeper and etcd, they take about 30")
+	conformance := flags.Bool("conformance", false, "also run the cases of the conformance suite that are safe on a server in use. They have\ntheir own prefix, and their data is removed or expires. That takes some minutes, and adds\nload. On PostgreSQL and Redis, they take at most half of the connections that the server\nreports as free. On ZooKeeper and etcd, they take about 30")
 	var ttl duration
 	flags.Func("ttl", "judge the settings for locks with this `TTL` (default: the URL's ttl, or 30s)", func(text string) error {
 		if err := ttl.Set(text); err != nil || ttl > 0 {
