@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log"
 	"regexp"
 
 	_ "example.com/distlock/conformance" // sets admin.RunConformance
@@ -23,25 +22,22 @@ var serverFull = regexp.MustCompile(`SQLSTATE 53300|no more connections allowed|
 
 // checkConformance runs the conformance suite on the servers of u, as conformance.RunURL does. When
 // ctx ends, it still removes its data.
-func checkConformance(ctx context.Context, u *serverurl.URL, stderr io.Writer) []admin.Finding {
+func checkConformance(ctx context.Context, u *serverurl.URL, progress io.Writer) []admin.Finding {
 	const topic = conformanceTopic
-	progress := log.New(stderr, topic+": ", 0)
-	stop := announceCleanup(ctx, progress)
 	var failed, tenths int
 	r, err := admin.RunConformance(ctx, u, func(r admin.ConformanceReport) {
 		for _, f := range r.Failures[failed:] {
-			progress.Printf("%s failed", f.Name)
+			fmt.Fprintf(progress, "%s: %s failed\n", topic, f.Name)
 		}
 		failed = len(r.Failures)
 		switch done := r.Passed + r.Failed; {
 		case done == 0:
-			progress.Print(r.Notes[0]) // it names the prefix, in case the program is killed
+			fmt.Fprintf(progress, "%s: %s\n", topic, r.Notes[0]) // it names the prefix, in case the program is killed
 		case done*10/r.Planned > tenths:
 			tenths = done * 10 / r.Planned
-			progress.Printf("%d of %d cases done", done, r.Planned)
+			fmt.Fprintf(progress, "%s: %d of %d cases done\n", topic, done, r.Planned)
 		}
 	})
-	stop()
 
 	const moreRoom = "run it when more connections are free, or on a copy of the server"
 	if errors.Is(err, headroom.ErrTooFew) {
@@ -66,22 +62,8 @@ func checkConformance(ctx context.Context, u *serverurl.URL, stderr io.Writer) [
 	if err != nil {
 		fail(err.Error())
 		if ctx.Err() != nil { // no report follows, and err may say that data is left
-			progress.Print(printable(err.Error()))
+			fmt.Fprintf(progress, "%s: %s\n", topic, printable(err.Error()))
 		}
 	}
 	return findings
-}
-
-// announceCleanup says why the command does not exit as soon as ctx ends. It prints nothing after stop has returned.
-func announceCleanup(ctx context.Context, progress *log.Logger) (stop func()) {
-	printed := make(chan struct{})
-	cancel := context.AfterFunc(ctx, func() {
-		defer close(printed)
-		progress.Print("stopping and cleaning up; a second signal would leave the cases' data on the server")
-	})
-	return func() {
-		if !cancel() {
-			<-printed
-		}
-	}
 }

@@ -54,7 +54,17 @@ func main() {
 	// The first signal stops the command cleanly. A second one kills the program.
 	ctx, stop := signal.NotifyContext(context.Background(), notIgnored(os.Interrupt, syscall.SIGTERM)...)
 	context.AfterFunc(ctx, stop)
+	if len(os.Args) > 1 && (os.Args[1] == "check" || os.Args[1] == "bench") {
+		context.AfterFunc(ctx, announceCleanup)
+	}
 	os.Exit(run(ctx, env{os.Stdin, os.Stdout, os.Stderr}, os.Args[1:]))
+}
+
+// announceCleanup says why a command that writes test data does not exit at once.
+func announceCleanup() {
+	// Ctrl-C also ends a reader such as tee. A write to its pipe must not kill the program before it has cleaned up.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	fmt.Fprintln(os.Stderr, "distlock: cleaning up; a second signal may leave test data on the server")
 }
 
 // notIgnored returns signals without those that distlock was started to ignore: SIGHUP under
