@@ -105,7 +105,7 @@ func runBench(ctx context.Context, env env, args []string) error {
 	case *full:
 		write = report.WriteTerminal
 	}
-	if err := write(env.stdout); err != nil {
+	if err := write(env.stdout); err != nil && !report.Interrupted { // Ctrl-C may have ended the reader
 		return err
 	}
 	if *out != "" {

@@ -1,7 +1,10 @@
 package main
 
 import (
+	"context"
+	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -33,5 +36,18 @@ func TestBenchWithMemoryURL(t *testing.T) {
 	t.Parallel()
 	if code, _, errs := program(t.Context(), "bench", "-out=", "-workloads=reentry", "-server=memory://"); code != exitOK {
 		t.Errorf("exit %d\n%s", code, errs)
+	}
+}
+
+func TestBenchInterruptedWithABrokenPipe(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	reader, writer := io.Pipe()
+	reader.Close()
+	dir := t.TempDir()
+	code := run(ctx, env{stdout: writer, stderr: writer}, []string{"bench", "-backends", "memory", "-out", dir})
+	if _, err := os.Stat(filepath.Join(dir, "report.json")); err != nil || code != exitInterrupted {
+		t.Errorf("exit %d, %v; want %d and a report", code, err, exitInterrupted)
 	}
 }
