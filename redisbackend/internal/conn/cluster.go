@@ -19,22 +19,22 @@ import (
 // shards sends calls through a ClusterClient, and follows its failovers. go-redis learns of a new
 // primary from the old one. If that is dead, go-redis goes on sending to it for a minute.
 type shards struct {
-	c          *redis.ClusterClient
-	newBatcher func() *batcher
-	closed     context.Context
-	cancel     context.CancelCauseFunc
+	c       *redis.ClusterClient
+	newLane func(primary *redis.Client) *lane
+	closed  context.Context
+	cancel  context.CancelCauseFunc
 
-	mu       sync.Mutex
-	batchers map[*redis.Client]shardBatcher // for each primary, so that a silent one delays no other
+	mu    sync.Mutex
+	lanes map[*redis.Client]shardLane // for each primary, so that a silent one delays no other
 
 	reloads search
 
 	standalone, plainChannels atomic.Bool // see Topology
 }
 
-// A shardBatcher gathers the calls to one primary.
-type shardBatcher struct {
-	*batcher
+// A shardLane is the lane to one primary.
+type shardLane struct {
+	*lane
 	key string // one that the primary has had
 }
 
@@ -50,8 +50,8 @@ const (
 	reloadTimeout = 2 * time.Second
 )
 
-func newShards(c *redis.ClusterClient, newBatcher func() *batcher) *shards {
-	s := &shards{c: c, newBatcher: newBatcher, batchers: make(map[*redis.Client]shardBatcher)}
+func newShards(c *redis.ClusterClient, newLane func(*redis.Client) *lane) *shards {
+	s := &shards{c: c, newLane: newLane, lanes: make(map[*redis.Client]shardLane)}
 	s.closed, s.cancel = context.WithCancelCause(context.Background())
 	s.reloads = search{
 		look:    func(ctx context.Context) { _, _ = redisconn.Primaries(ctx, c) },
@@ -68,16 +68,6 @@ func (s *shards) sharded() bool { return s != nil && !s.standalone.Load() }
 // each message to all its nodes. s may be nil.
 func (s *shards) shardedChannels() bool { return s.sharded() && !s.plainChannels.Load() }
 
-// batch makes a call in one request with other calls to its shard.
-func (s *shards) batch(ctx context.Context, c *Call) redisconn.Reply {
-	primary := s.primary(ctx, c.Keys[0])
-	r, _, err := s.batcherFor(ctx, primary, c.Keys[0]).Do(ctx, c)
-	if err != nil {
-		return noAnswer(primary, err)
-	}
-	return r
-}
-
 // leadScript changes nothing, and fails only on a replica.
 var leadScript = redisconn.NewScript(redisconn.ReplicaSource + "return onReplica(KEYS[1]) or 0")
 
@@ -92,18 +82,19 @@ func (s *shards) sendBatch(ctx context.Context, calls []*Call) []redisconn.Reply
 	return s.send(ctx, slices.Insert(apart(calls), 0, lead))[1:]
 }
 
-// batcherFor returns the batcher for the primary that has key. When it sees a new primary, it forgets
-// the batchers of former ones.
-func (s *shards) batcherFor(ctx context.Context, primary *redis.Client, key string) *batcher {
+// laneFor returns the lane to the primary that has key. When it sees a new primary, it forgets
+// the lanes to former ones.
+func (s *shards) laneFor(ctx context.Context, key string) *lane {
+	primary := s.primary(ctx, key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, ok := s.batchers[primary]; !ok {
+	if _, ok := s.lanes[primary]; !ok {
 		if primary != nil { // so go-redis knows the slots, and asks no server
-			maps.DeleteFunc(s.batchers, func(node *redis.Client, b shardBatcher) bool { return s.primary(ctx, b.key) != node })
+			maps.DeleteFunc(s.lanes, func(node *redis.Client, l shardLane) bool { return s.primary(ctx, l.key) != node })
 		}
-		s.batchers[primary] = shardBatcher{s.newBatcher(), key}
+		s.lanes[primary] = shardLane{s.newLane(primary), key}
 	}
-	return s.batchers[primary].batcher
+	return s.lanes[primary].lane
 }
 
 // run sends a separate request to each shard, so that a silent shard does not make the calls to the
@@ -149,7 +140,7 @@ func (s *shards) try(ctx context.Context, calls []redisconn.Call) (_ []redisconn
 	key := calls[0].Keys[0]
 	primary := s.primary(ctx, key)
 	unanswered := func(err error) []redisconn.Reply {
-		return slices.Repeat([]redisconn.Reply{noAnswer(primary, err)}, len(calls))
+		return slices.Repeat([]redisconn.Reply{{Err: noAnswer(primary, err)}}, len(calls))
 	}
 	if err := cmp.Or(ctx.Err(), context.Cause(s.closed)); err != nil {
 		return unanswered(err), true
@@ -173,12 +164,12 @@ func (s *shards) try(ctx context.Context, calls []redisconn.Call) (_ []redisconn
 	}
 }
 
-// noAnswer returns the Reply for a caller that has stopped waiting. primary may be nil.
-func noAnswer(primary *redis.Client, err error) redisconn.Reply {
-	if primary != nil {
-		err = fmt.Errorf("no answer from %s: %w", primary.Options().Addr, err)
+// noAnswer returns the error for a caller that has stopped waiting. primary may be nil.
+func noAnswer(primary *redis.Client, err error) error {
+	if primary == nil {
+		return err
 	}
-	return redisconn.Reply{Err: err}
+	return fmt.Errorf("no answer from %s: %w", primary.Options().Addr, err)
 }
 
 // primary returns the node to which go-redis sends the requests for key, or nil if it knows none.

@@ -53,10 +53,10 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 				c.shards.reload()
 				return c.shards.primary(t.Context(), "key") != old
 			})
-			wantCopies(t.Context(), t, c, 1) // drops the batcher of the old primary
+			wantCopies(t.Context(), t, c, 1) // drops the lane to the old primary
 		})}
-		if wantCopies(ctx, t, c, 1); len(c.shards.batchers) != 1 {
-			t.Errorf("%d batchers, want only that of the new primary", len(c.shards.batchers))
+		if wantCopies(ctx, t, c, 1); len(c.shards.lanes) != 1 {
+			t.Errorf("%d lanes, want only that of the new primary", len(c.shards.lanes))
 		}
 		c.shards.close()
 		if _, err := send(t.Context(), c); !errors.Is(err, batch.ErrClosed) {

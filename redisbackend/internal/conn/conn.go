@@ -32,10 +32,9 @@ type Conn struct {
 	discovery  *discovery // nil unless Client uses Sentinels
 	successor  *search    // for that of a primary that refuses writes
 	subscriber *subscriber
-	direct     direct
 	merger     merger
-	plain      *batcher    // not used with shards, which has one for each primary
-	confirmed  *batcher    // for the calls that replicas must confirm
+	plain      *lane       // not used with shards, which has one for each primary
+	confirmed  *lane       // for the calls that replicas must confirm
 	asking     atomic.Bool // see AskReplicas
 }
 
@@ -52,10 +51,11 @@ func New(client redis.UniversalClient, ack Ack) *Conn {
 	c.closed, c.cancel = context.WithCancel(context.Background())
 	c.discovery, c.successor = c.newDiscovery(), c.newSuccessorSearch()
 	if cluster, ok := client.(*redis.ClusterClient); ok {
-		c.shards = newShards(cluster, c.newBatcher)
+		c.shards = newShards(cluster, c.newLane)
 	}
 	c.subscriber = newSubscriber(client, c.shards)
-	c.plain, c.confirmed = c.newBatcher(), c.newBatcher()
+	single, _ := client.(*redis.Client)
+	c.plain, c.confirmed = c.newLane(single), c.newLane(nil)
 	return c
 }
 
@@ -203,6 +203,6 @@ func (c *Conn) Close() {
 	if c.shards != nil {
 		c.shards.close()
 	}
-	c.plain.Close()
-	c.confirmed.Close()
+	c.plain.batcher.Close()
+	c.confirmed.batcher.Close()
 }
