@@ -95,6 +95,18 @@ func TestCallsGatherWhileRequestsAreInFlight(t *testing.T) {
 	})
 }
 
+// In a program that computes, each yield would cost a lone caller several time slices.
+func TestYieldsFirstOnlyAfterSharedRequest(t *testing.T) {
+	run(t, 1, 10, func(t *testing.T, _ *server, b *Batcher[string, string]) {
+		for _, calls := range [][]string{{"a"}, {"b", "c", "d"}, {"e"}} {
+			do(t, b, calls...).Wait()
+			if synctest.Wait(); b.gather != (len(calls) > 1) {
+				t.Errorf("after %q, the next request yields first: %t", calls, b.gather)
+			}
+		}
+	})
+}
+
 func TestEven(t *testing.T) {
 	run(t, 10, 10, func(t *testing.T, s *server, b *Batcher[string, string]) {
 		b.Even = true
