@@ -10,8 +10,8 @@
 //
 // "64 names" means 64 goroutines that each lock a name of their own. With "1 ms of work", each sleeps that long with
 // the lock, and again without it. "raw" is the server's bare commands. The Cluster has three primaries. etcd and
-// ZooKeeper have three members that write to disk. On ZooKeeper with 512 names, each library first practises for 15
-// s. PostgreSQL has its default settings, so it syncs each commit. Each of its clients has up to four connections.
+// ZooKeeper have three members that write to disk. On ZooKeeper, each library first warms the servers for
+// 15 s. PostgreSQL has its default settings, so it syncs each commit. Each of its clients has up to four connections.
 // docs/reference/benchmark.md#against-other-libraries has the results of one run.
 //
 // "fleet" is how the replicas of a service lock orders or jobs: 16 clients, each with its own connections and two
@@ -23,26 +23,24 @@
 // 10 µs more of the server than redislock, for the token, the queue and the tombstone, and 15 µs more of the client.
 // Scripts with only the bare commands for these would save the server 5 µs.
 //
-// Redis in a fleet: the client's CPU. Its two callers share requests, which saves system calls, but costs goroutine
-// switches and timers. If each sends its own requests, the rate is the same. Holders yield their core here, as real
-// work would, so their releases often miss a shared request. Without that pause, the ratio is 0.95.
+// Redis in a fleet: the CPU. The two callers of a client share requests, which saves about as much as the longer scripts
+// cost. On a Cluster they cannot share, so the ratio is near that of one goroutine. All holders yield their core once,
+// which stands for very short work. Callers that work for longer are seldom ready at the same time, and share less.
 //
 // Redis with many names: the server's one thread, at 10 to 12 µs for a cycle or 16 µs in a Cluster, and the
 // client's 14 to 21 µs. With 8 clients on one name, a cycle takes two requests and a message. With hand-off, 32
 // holders share one cycle at the server.
 //
-// Redlock: ten round trips, for which the nodes need a third more CPU time than with redsync. Goroutines that wait
-// for the next request, instead of a new one for each, would gain a tenth. With 8 clients on one name, a cycle takes
-// eleven requests and a message. A waiter that is not woken within 50 ms queues on all nodes, so with 64 clients it
-// takes about 22 requests, and with 200 two cores make only 85 cycles/s.
+// Redlock: ten round trips. The nodes need more CPU time than with redsync, since they also vote on the token, and
+// name their run_id in each reply. With 8 clients on one name, a cycle takes eleven requests and a message. A waiter
+// that is not woken within 50 ms queues on all nodes, so with 64 clients it takes about 22 requests.
 //
 // etcd and ZooKeeper with 8 clients on one name: a write to a majority, its event, and a read, one after the other.
-// The read proves that the waiter is first, and takes 30 % of the time. Even without it, which is unsafe, the ratios
-// were only 4.4 and 1.07.
+// The read proves that the waiter is first, and takes 30 % of the time. On ZooKeeper, a waiter also writes a twin
+// and watches its own node, which zk.Lock does not.
 //
-// etcd in a fleet: the CPU that the client shares with the servers. Two callers seldom have a call to batch. A cycle
-// takes about 6 % more of the servers than with concurrency, and 15 % more of the client, whose requests can be
-// repeated and abandoned safely.
+// etcd in a fleet: the CPU that the client shares with the servers. They have about as much work as with concurrency. The
+// client has a tenth more, since its requests can be repeated and abandoned safely.
 //
 // etcd otherwise: the disk, with two writes for a cycle. On one member, the same transactions without distlock reach
 // 0.97 to 0.99. ZooKeeper: for one goroutine the disk, and with many names the servers' work for each transaction.

@@ -108,11 +108,13 @@ func openRedlock(quarantine time.Duration) func([]string, workload) (*client, er
 // are those of a Cluster. The pool has the default size. One connection per goroutine is slower
 // for all contestants.
 func newRedis(addrs ...string) redis.UniversalClient {
-	return redis.NewUniversalClient(&redis.UniversalOptions{
-		Addrs:                 addrs,
-		ContextTimeoutEnabled: true,
-		DialTimeout:           2 * time.Second,
-	})
+	o := &redis.UniversalOptions{Addrs: addrs, ContextTimeoutEnabled: true, DialTimeout: 2 * time.Second}
+	if len(addrs) == 1 {
+		return redis.NewClient(o.Simple())
+	}
+	cluster := o.Cluster()
+	cluster.DisableRoutingPolicies = true
+	return redis.NewClusterClient(cluster)
 }
 
 var compareAndDelete = redis.NewScript(`

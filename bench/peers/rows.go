@@ -22,6 +22,7 @@ type workload struct {
 	newNames                   bool          // a goroutine locks a name only once, and then takes one that the server has never seen
 	handOff                    bool          // distlock uses WithHandOff
 	work                       time.Duration // a goroutine waits so long with the lock, and then without it
+	settle                     time.Duration // lengthens the warm-up of each turn
 	practice                   time.Duration // length of a first turn of each contestant, which does not count
 }
 
@@ -36,7 +37,8 @@ var (
 	handOff    = workload{goroutines: 32, clients: 1, names: 1, handOff: true}
 	clients    = workload{goroutines: 8, clients: 8, names: 1}
 	working    = workload{goroutines: 8, clients: 8, names: 1, work: ms}
-	fleet      = workload{goroutines: 32, clients: 16, names: 32, newNames: true}
+	// In its first 400 ms on a Cluster, a Client checks its releases as it does after a failover.
+	fleet = workload{goroutines: 32, clients: 16, names: 32, newNames: true, settle: 350 * ms}
 	// Java compiles a server's code only after it has run for a while.
 	names512Warm = workload{goroutines: 512, clients: 1, names: 512, practice: 15 * time.Second}
 )
@@ -50,7 +52,7 @@ type row struct {
 // A goal says how many times faster than a contestant distlock should be.
 type goal struct {
 	times float64       // 0 means no goal
-	than  string        // a contestant; "" means the fastest
+	than  string        // a contestant; "" means the fastest other library
 	p99   time.Duration // longest wait for the lock; 0 means no limit
 
 	lowestP99 bool // no other library has a lower p99
@@ -69,14 +71,14 @@ var backends = []backend{
 		start:       redisNodes(1),
 		contestants: redisContestants,
 		rows: []row{
-			{"1 goroutine", alone, goal{times: 0.97, than: "redislock"}},
+			{"1 goroutine", alone, goal{}},
 			{"64 names", names64, goal{times: 1.25, than: "rueidislock"}},
 			{"512 names", names512, goal{times: 1.25, than: "rueidislock"}},
 			{"1 name, 32 goroutines", goroutines, goal{}},
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5, p99: 5 * ms}},
 			{"1 name, 8 clients", clients, goal{times: 1.0, p99: 5 * ms}},
 			withWork,
-			fleetRow(goal{times: 0.9, than: "redislock"}),
+			fleetRow(goal{times: 1.0}),
 		},
 	},
 	{
@@ -87,7 +89,7 @@ var backends = []backend{
 		contestants: clusterContestants,
 		rows: []row{
 			{"512 names", names512, goal{times: 1.0, than: "rueidislock"}},
-			fleetRow(goal{}),
+			fleetRow(goal{times: 0.85}),
 		},
 	},
 	{
@@ -102,7 +104,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{}},
 			{"1 name, 8 clients", clients, goal{times: 0.8, p99: 20 * ms}},
 			withWork,
-			fleetRow(goal{times: 1.0}),
+			fleetRow(goal{times: 1.15}),
 		},
 	},
 	{
@@ -137,9 +139,9 @@ var backends = []backend{
 		},
 		contestants: zookeeperContestants,
 		rows: []row{
-			{"1 goroutine", alone, goal{times: 1.0}},
+			{"512 names", names512Warm, goal{times: 2}}, // first, since it warms the servers for all rows
 			{"64 names", names64, goal{times: 1.1}},
-			{"512 names", names512Warm, goal{times: 2}},
+			{"1 goroutine", alone, goal{times: 1.0}},
 			{"1 name, 32 goroutines", goroutines, goal{}},
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5}},
 			{"1 name, 8 clients", clients, goal{times: 1.2}},

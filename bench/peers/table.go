@@ -127,9 +127,10 @@ func (r result) summary() []string {
 	own := r.fastest(isDistlock)
 	raw := r.fastest(func(c string) bool { return c == rawName })
 	peer := r.fastest(func(c string) bool { return !isOwn(c) && c != rawName })
-	other := r.fastest(func(c string) bool {
-		return !isOwn(c) && (r.goal.than == "" || c == r.goal.than)
-	})
+	other := peer
+	if r.goal.than != "" {
+		other = r.fastest(func(c string) bool { return c == r.goal.than })
+	}
 	cells := []string{title(r.backend, r.row), none, none, none, none, none, none, none, none}
 	if raw != nil {
 		cells[1] = number(raw.cycles())

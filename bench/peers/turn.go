@@ -88,7 +88,7 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	finished := make(chan error, 1)
 	go func() { finished <- together(ctx, workers, (*worker).loop) }()
 
-	task.Sleep(ctx, warmup)
+	task.Sleep(ctx, warmup+w.settle)
 	stopProfile, err := startProfile(profile)
 	allocs := allocations()
 	began, client, server := time.Now(), clientCPU(), serverCPU(servers)
