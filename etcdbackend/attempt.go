@@ -61,8 +61,11 @@ func (l *lock) prepare(ctx context.Context) error {
 
 // begin reserves a key.
 func (l *lock) begin() {
-	lease := l.session.lease.Load()
-	key := l.session.keys.reserve(entry(l.dir, lease.id), l.limit)
+	lease, prefix := l.session.lease.Load(), l.dir
+	if l.limit == share.Unlimited {
+		prefix += readerPrefix
+	}
+	key := l.session.keys.reserve(entry(prefix, lease.id), l.limit)
 	l.attempt = attempt{phase: active, key: key, lease: lease, began: l.session.keys.latest()}
 }
 

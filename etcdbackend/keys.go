@@ -28,11 +28,14 @@ type keys struct {
 func (k *keys) reserve(prefix string, limit int) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	// A reader tries the keys of the session's other readers first. With one buffer, these tries allocate nothing.
+	buf, tag := append(make([]byte, 0, 128), prefix...), share.Tag("", limit)
 	for n := k.first; ; n++ {
-		key := share.Tag(prefix+strconv.Itoa(n), limit)
-		if k.reserved[key] {
+		buf = append(strconv.AppendInt(buf[:len(prefix)], int64(n), 10), tag...)
+		if k.reserved[string(buf)] {
 			continue
 		}
+		key := string(buf)
 		if k.reserved == nil {
 			k.reserved = map[string]bool{}
 		}

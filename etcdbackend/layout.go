@@ -2,6 +2,7 @@ package etcdbackend
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"strconv"
@@ -38,17 +39,25 @@ func (l layout) dir(name string) string {
 // has one key per session.
 func entry(dir string, lease clientv3.LeaseID) string { return fmt.Sprintf("%s%016x-", dir, lease) }
 
+// readerPrefix follows the directory in the keys of readers; see reader.go. Readers overlook all keys that have it, so
+// it is nothing that another program would choose.
+const readerPrefix = "+reader+"
+
 // leaseOf returns the lease with which an attempt has put key, or NoLease if key is not that of an attempt. The key
 // may have moved to another lease since.
 func (l layout) leaseOf(key string) clientv3.LeaseID {
 	rest, ok := strings.CutPrefix(key, l.locks())
 	_, base, _ := strings.Cut(rest, "/")
+	base = strings.TrimPrefix(base, readerPrefix)
 	var lease clientv3.LeaseID
 	if _, err := fmt.Sscanf(base, "%x", &lease); !ok || err != nil || !strings.HasPrefix(base, entry("", lease)) {
 		return clientv3.NoLease
 	}
 	return lease
 }
+
+// byAge is the order of a queue.
+func byAge(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) }
 
 // limitsOf returns the limit of holders that each contender has asked for.
 func limitsOf(queue []*mvccpb.KeyValue) []int {

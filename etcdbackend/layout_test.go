@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock/internal/lib/share"
 	"example.com/distlock/internal/test/wiredoc"
 )
 
@@ -33,6 +34,7 @@ func TestWireDocument(t *testing.T) {
 		"`"+l.version()+"` | none | `"+layoutVersion+"`",
 		fmt.Sprintf("a decimal number below %d", buckets),
 		"`"+entry(l.dir("job"), lease)+"3"+"`",
+		"`"+share.Tag(entry(l.dir("job")+readerPrefix, lease)+"3", share.Unlimited)+"`",
 		"`"+l.abort(lease, bucketOf("job"))+"`",
 		"`"+l.done("")+"`*name*",
 		"`"+entryValue(time.Date(2026, 7, 14, 9, 26, 53, 589_000_000, time.UTC), "host=web-7 pid=4711")+"`",

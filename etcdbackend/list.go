@@ -2,12 +2,9 @@ package etcdbackend
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"slices"
 	"strings"
-
-	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
@@ -44,7 +41,7 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 				}
 			}
 			if len(queue) > 0 {
-				slices.SortFunc(queue, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
+				slices.SortFunc(queue, byAge)
 				page = append(page, driver.Entry{Name: name, Info: holdersOf(queue)[0]})
 			}
 		}

@@ -40,16 +40,25 @@ func (b *backend) newLock(r driver.Request, limit int) *lock {
 
 // Acquire puts the key if the queue is empty. Keys without a lease do not count.
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
-	if _, err := l.put(ctx, conn.NoLeaseIn(l.dir), nil); err != nil {
+	if _, err := l.putAndRead(ctx, conn.NoLeaseIn(l.dir)); err != nil {
 		return 0, err
 	}
 	return l.grant(), nil
 }
 
-// put writes the key, and sets l.revision. It returns a HeldError if the condition free is not met. Otherwise it
-// returns the result of read, which is part of the same transaction, or nil if an earlier request has written the
-// key. free and read may be nil.
+// put is putAndRead for one read.
 func (l *lock) put(ctx context.Context, free *pb.Compare, read *pb.RangeRequest) (*pb.RangeResponse, error) {
+	results, err := l.putAndRead(ctx, free, conn.OpRange(read))
+	if results == nil {
+		return nil, err
+	}
+	return results[0].GetResponseRange(), err
+}
+
+// putAndRead writes the key, and sets l.revision. It returns a HeldError if the condition free is not met. Otherwise it
+// returns the results of reads, which are part of the same transaction, or nil if an earlier request has written the
+// key. free may be nil.
+func (l *lock) putAndRead(ctx context.Context, free *pb.Compare, reads ...*pb.RequestOp) ([]*pb.ResponseOp, error) {
 	if err := l.prepare(ctx); err != nil {
 		return nil, err
 	}
@@ -64,9 +73,7 @@ func (l *lock) put(ctx context.Context, free *pb.Compare, read *pb.RangeRequest)
 			txn.Compare = append(txn.Compare, free)
 			txn.Failure = append(txn.Failure, conn.OpRange(conn.Oldest(l.dir, 1)))
 		}
-		if read != nil {
-			txn.Success = append(txn.Success, conn.OpRange(read))
-		}
+		txn.Success = append(txn.Success, reads...)
 		before := l.b.numbers.Highest()
 		r, unanswered, err := l.send(ctx, txn)
 		l.maybePut = l.maybePut || unanswered
@@ -79,7 +86,7 @@ func (l *lock) put(ctx context.Context, free *pb.Compare, read *pb.RangeRequest)
 			if err := l.b.numbers.Record(before, l.revision); err != nil {
 				l.b.warn(err)
 			}
-			return r.Responses[len(r.Responses)-1].GetResponseRange(), l.catchUp(ctx)
+			return r.Responses[1:], l.catchUp(ctx)
 		}
 		if again, err := l.putRefused(ctx, r.Responses, lastAbort); !again {
 			return nil, err

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -21,7 +22,7 @@ import (
 type sharedLock struct {
 	*lock
 
-	// These are from the last read that has shown the key in the queue.
+	// These are from the last read that has shown the key in the queue. A reader may not have read the other readers.
 	ahead  []*mvccpb.KeyValue // the contenders before this one
 	behind int                // the number of keys after this one
 	cue    share.Cue
@@ -38,38 +39,58 @@ func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
 // Acquire joins the queue, and leaves it again if it may not enter. No condition of a transaction can
 // count keys. It reads the queue first: otherwise the keys of failing calls could fill all free places.
 func (s *sharedLock) Acquire(ctx context.Context) (uint64, error) {
-	held := &driver.HeldError{}
+	var queue []*mvccpb.KeyValue
 	if s.phase == idle {
-		queue, err := s.b.readQueue(ctx, s.req.Name)
-		if err != nil {
+		var err error
+		if queue, err = s.preview(ctx); err != nil {
 			return 0, err
-		}
-		if len(queue) > 0 {
-			_, held.Metadata = parseValue(queue[0].Value)
 		}
 		limits := limitsOf(queue)
 		if cue, _ := share.Await(s.limit, limits); cue != share.None {
-			return 0, cmp.Or[error](share.Check(s.limit, limits...), held)
+			return 0, cmp.Or[error](share.Check(s.limit, limits...), heldBy(queue))
 		}
 	}
 	number, granted, err := s.Enqueue(ctx)
 	if granted || err != nil {
 		return number, err
 	}
+	if s.limit == share.Unlimited && len(queue) == 0 { // a rival has come in between, and the holder is not known
+		queue, _ = s.preview(ctx) // after an error, the refusal names no holder
+	}
+	held := heldBy(slices.DeleteFunc(queue, s.owns))
 	return 0, s.leave(ctx, held)
+}
+
+// preview returns enough of the queue to tell whether s could enter, and if not, why.
+func (s *sharedLock) preview(ctx context.Context) ([]*mvccpb.KeyValue, error) {
+	if s.limit == share.Unlimited {
+		return s.previewRivals(ctx)
+	}
+	return s.b.readQueue(ctx, s.req.Name)
+}
+
+// heldBy returns a refusal that names the first in queue.
+func heldBy(queue []*mvccpb.KeyValue) error {
+	held := &driver.HeldError{}
+	if len(queue) > 0 {
+		_, held.Metadata = parseValue(queue[0].Value)
+	}
+	return held
 }
 
 // Enqueue puts the key, and reads the queue in the same transaction.
 func (s *sharedLock) Enqueue(ctx context.Context) (uint64, bool, error) {
-	r, err := s.put(ctx, nil, conn.Oldest(s.dir, 0))
+	if err := s.prepare(ctx); err != nil { // the reads need the key
+		return 0, false, err
+	}
+	results, err := s.putAndRead(ctx, nil, s.reads()...)
 	switch {
 	case err != nil:
 		return 0, false, err
-	case r != nil:
-		queue := contenders(r.Kvs)
-		err = s.place(queue, len(queue))
+	case results != nil:
+		err = s.placeIn(ctx, results)
 	default: // an earlier request has put the key
-		err = s.readWholeQueue(ctx)
+		err = s.readAgain(ctx)
 	}
 	switch {
 	case errors.Is(err, driver.ErrNotHeld): // which here would mean that the session has ended
@@ -83,6 +104,35 @@ func (s *sharedLock) Enqueue(ctx context.Context) (uint64, bool, error) {
 		return 0, false, s.leave(ctx, err)
 	}
 	return 0, false, nil
+}
+
+// reads returns the reads that show the key of s, and all who could keep s out.
+func (s *sharedLock) reads() conn.Ops {
+	if s.limit == share.Unlimited {
+		return append(s.rivalReads(), conn.OpGet(s.key))
+	}
+	return conn.Ops{conn.OpRange(conn.Oldest(s.dir, 0))}
+}
+
+// placeIn calls place with the results of s.reads.
+func (s *sharedLock) placeIn(ctx context.Context, results []*pb.ResponseOp) error {
+	queue := queueIn(results)
+	if err := s.place(queue, len(queue)); err != nil {
+		return err
+	}
+	if s.limit == share.Unlimited && s.checkLimit() != nil { // an older reader would decide the limit
+		return s.readWholeQueue(ctx)
+	}
+	return nil
+}
+
+// readAgain repeats the reads of Enqueue.
+func (s *sharedLock) readAgain(ctx context.Context) error {
+	r, _, err := s.b.conn.Txn(ctx, &pb.TxnRequest{Success: s.reads()})
+	if err != nil {
+		return err
+	}
+	return s.placeIn(ctx, r.Responses)
 }
 
 // Wait watches what the cue is about, until a read shows that s may enter.
@@ -166,9 +216,12 @@ func (s *sharedLock) onlyReadersAhead() (conds conn.Conds) {
 
 // readPlace reads the queue as far as s's key, and calls place.
 //
-// It first asks for the part in which it expects the key, and for no values. Such a reply may lack the leases, so it
-// counts only if all keys ahead are known to be contenders.
+// For a semaphore, it first asks for the part in which it expects the key, and for no values. Such a reply may lack
+// the leases, so it counts only if all keys ahead are known to be contenders.
 func (s *sharedLock) readPlace(ctx context.Context, woken bool) error {
+	if s.limit == share.Unlimited {
+		return s.readAgain(ctx)
+	}
 	ahead := len(s.ahead)
 	if woken && s.cue == share.Enters { // fewer than the limit are left before that owner
 		ahead -= max(slices.Index(s.ahead, s.about)-s.limit, 0)

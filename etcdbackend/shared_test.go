@@ -113,7 +113,12 @@ func TestSharerWaitsAgainAfterError(t *testing.T) {
 	holder, next := p.take("a"), p.queue("a")
 	s := r.joinShared(share.Unlimited)
 	w := r.waitShared(s)
-	r.tap.once("Range", fault{kind: loseRequest})
+	r.tap.set(func(_ string, req any) fault {
+		if txn, _ := req.(*pb.TxnRequest); len(txn.GetCompare()) > 0 { // a question about single keys
+			return fault{}
+		}
+		return fault{kind: loseRequest}
+	})
 	next.leave()
 	ended(t, w, soon, errLost)
 	w = r.waitShared(s)

@@ -35,8 +35,11 @@ func ModifiedAt(key string, revision int64) *pb.Compare {
 }
 
 // NoLeaseIn is the condition that no key in dir has a lease.
-func NoLeaseIn(dir string) *pb.Compare {
-	return &pb.Compare{Key: []byte(dir), RangeEnd: EndOf(dir), Target: pb.Compare_LEASE, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_Lease{}}
+func NoLeaseIn(dir string) *pb.Compare { return NoLeaseBetween([]byte(dir), EndOf(dir)) }
+
+// NoLeaseBetween is the condition that none of the keys from key to just before end has a lease.
+func NoLeaseBetween(key, end []byte) *pb.Compare {
+	return &pb.Compare{Key: key, RangeEnd: end, Target: pb.Compare_LEASE, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_Lease{}}
 }
 
 // If returns a transaction that applies ops if cond is met. Otherwise it reads the key of cond. Without that read, a

@@ -105,6 +105,8 @@ func testPair(t *testing.T, backend string, addrs []string, released, current ve
 	checkSharing(t, start(current), a, b, a2)
 	checkLimit(t, a, b, a2)
 	checkLimit(t, b, a, b2)
+	checkReaders(t, a, b)
+	checkReaders(t, b, a)
 	checkMixedWaiters(t, [2]*process{b, a}, a2, b2)
 	checkMixedWaiters(t, [2]*process{b, a}, b2, a2)
 }

@@ -114,6 +114,28 @@ func checkLimit(t *testing.T, first, second, third *process) {
 	third.expect("ok", "unlock %q", name)
 }
 
+// checkReaders checks that other sees the readers of another version: it is refused a semaphore, joins them without
+// waiting, counts them, and removes the oldest. Then it holds a semaphore, which refuses a reader.
+func checkReaders(t *testing.T, reader, other *process) {
+	name := testbed.Name(t)
+	reader.expect("ok", "limit none")
+	oldest := reader.ask("try %q", name)
+	other.expect("ok", "limit 2")
+	other.expect("other limit", "probe %q", name)
+	other.expect("ok", "limit none")
+	after(t, other.ask("try %q", name), token(t, oldest))
+	other.expect("2", "holders %q", name)
+	other.expect(oldest, "force %q", name)
+	other.expect("1", "holders %q", name)
+	other.expect("ok", "unlock %q", name)
+
+	name = testbed.Name(t)
+	other.expect("ok", "limit 2")
+	token(t, other.ask("try %q", name))
+	reader.expect("other limit", "probe %q", name)
+	other.expect("ok", "unlock %q", name)
+}
+
 // checkMixedWaiters checks that a waiter for a semaphore enters while the one before it, of the other
 // version, still holds the lock. Released versions neither announce their entry nor wait for that.
 func checkMixedWaiters(t *testing.T, holders [2]*process, waiters ...*process) {

@@ -7,7 +7,7 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestAttemptsOnOneLeaseExcludeEachOther",
 		edits: []edit{{
 			file: "etcdbackend/keys.go",
-			old:  `if k.reserved[key] {`,
+			old:  `if k.reserved[string(buf)] {`,
 			new:  `if false {`,
 		}},
 	},
@@ -119,6 +119,26 @@ var etcd = []mutant{
 			file: "etcdbackend/wait.go",
 			old:  `case local && r.Header.Revision < max(revision, l.revision):`,
 			new:  `case false:`,
+		}},
+	},
+	{
+		name: "etcd/reader-overlooks-early-key",
+		bug:  "A reader overlooks a contender whose key sorts before those of the readers.",
+		pkg:  "./etcdbackend", test: "TestReaderSeesEveryRival",
+		edits: []edit{{
+			file: "etcdbackend/reader.go",
+			old:  `Key: []byte(s.dir), RangeEnd`,
+			new:  `Key: []byte(s.dir + "+"), RangeEnd`,
+		}},
+	},
+	{
+		name: "etcd/reader-key-without-lease",
+		bug:  "The lease in a reader's key is not recognized, so a late request brings a removed reader back.",
+		pkg:  "./etcdbackend", test: "TestLatePutOfRemovedReader",
+		edits: []edit{{
+			file: "etcdbackend/layout.go",
+			old:  `base = strings.TrimPrefix(base, readerPrefix)`,
+			new:  ``,
 		}},
 	},
 	{
