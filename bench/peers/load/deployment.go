@@ -33,7 +33,7 @@ type deployment struct {
 	handOver func(ctx context.Context, leader, follower *testbed.Server) error
 	// promote replaces a leader that is switched off. It is nil if the servers do that themselves.
 	promote func(ctx context.Context, follower *testbed.Server) error
-	// logins returns their number so far. It is nil if each connection logs in once.
+	// logins returns their number so far. It is nil unless the servers count them.
 	logins func(context.Context) (float64, error)
 	// One of the spares may fail together with the leader.
 	spares []*testbed.Server

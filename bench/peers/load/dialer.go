@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"sync"
@@ -84,4 +85,39 @@ func (c *countedConn) Write(p []byte) (int, error) {
 func (c *countedConn) Close() error {
 	c.closed()
 	return c.Conn.Close()
+}
+
+// countLogins counts how often the Clients of t send the password to Redis or ZooKeeper. A connection does not get
+// that far if its server is frozen or in an election, or if another one has answered first.
+func countLogins(t *target.Target) func(context.Context) (float64, error) {
+	var logins atomic.Int64
+	u := *t.URL
+	if t.Backend == "zookeeper" { // its driver ignores Tap, so the dialer takes over TLS
+		t.URL.TLS = nil
+		t.URL.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := u.Dial(ctx, network, addr)
+			if err == nil {
+				conn, err = u.Secure(ctx, conn, addr)
+			}
+			if err != nil {
+				return nil, err
+			}
+			return loginConn{conn, &logins}, nil
+		}
+	} else {
+		t.URL.Tap = func(conn net.Conn) net.Conn { return loginConn{u.Tap(conn), &logins} }
+	}
+	return func(context.Context) (float64, error) { return float64(logins.Load()), nil }
+}
+
+type loginConn struct {
+	net.Conn
+	logins *atomic.Int64
+}
+
+func (c loginConn) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(password)) {
+		c.logins.Add(1)
+	}
+	return c.Conn.Write(p)
 }

@@ -28,17 +28,25 @@ const (
 
 // A fleet is many Clients that hold one lock each.
 type fleet struct {
-	deployment *deployment
-	target     *target.Target
-	dialer     *dialer
-	clients    []*distlock.Client
-	held       []*distlock.Lock
+	target  *target.Target
+	dialer  *dialer
+	logins  func(context.Context) (float64, error) // so far
+	clients []*distlock.Client
+	held    []*distlock.Lock
 }
 
 func startFleet(ctx context.Context, d *deployment, size int) (f *fleet, err error) {
-	f = &fleet{deployment: d, clients: make([]*distlock.Client, size), held: make([]*distlock.Lock, size)}
+	f = &fleet{clients: make([]*distlock.Client, size), held: make([]*distlock.Lock, size)}
 	if f.target, f.dialer, err = d.target(""); err != nil {
 		return nil, err
+	}
+	switch {
+	case d.logins != nil:
+		f.logins = d.logins
+	case f.target.Backend == "postgres": // its login does not show the password
+		f.logins = func(context.Context) (float64, error) { return float64(f.dialer.connected.Load()), nil }
+	default:
+		f.logins = countLogins(f.target)
 	}
 	var g errgroup.Group
 	g.SetLimit(2) // all logins at once would be a disturbance
@@ -80,6 +88,9 @@ func disturbFleet(ctx context.Context, d *deployment, p plan) (all []figure, _ e
 	f, err := startFleet(ctx, d, p.Clients)
 	if err != nil {
 		return nil, err
+	}
+	if n, err := f.logins(ctx); err != nil || n < float64(p.Clients) { // a blind count would meet any goal
+		return nil, errors.Join(fmt.Errorf("counted only %.0f logins of %d Clients", n, p.Clients), err)
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
@@ -146,14 +157,11 @@ func (f *fleet) contend(ctx context.Context) error {
 type demand struct{ requests, logins, connections float64 }
 
 func (f *fleet) demand(ctx context.Context) (d demand, err error) {
-	connections := float64(f.dialer.connected.Load())
-	d = demand{float64(f.target.Requests()), connections, connections}
+	d = demand{requests: float64(f.target.Requests()), connections: float64(f.dialer.connected.Load())}
 	if f.target.Backend == "postgres" {
 		d.requests = float64(f.dialer.writes.Load())
 	}
-	if f.deployment.logins != nil {
-		d.logins, err = f.deployment.logins(ctx)
-	}
+	d.logins, err = f.logins(ctx)
 	return d, err
 }
 
