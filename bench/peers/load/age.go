@@ -90,9 +90,10 @@ func (s *service) undergo(ctx context.Context, c change, r *rand.Rand) (figures 
 		overtaken.value, err = s.waitForRival(ctx, between(r, "holds for", 2500*time.Millisecond, 4*time.Second))
 		figures = append(figures, overtaken)
 	case failover, switchOff:
-		err = errors.Join(s.deployment.disturb(ctx, c, r), workload.Sleep(ctx, s.deployment.downtime))
+		_, err = s.deployment.disturb(ctx, c, r)
+		err = errors.Join(err, workload.Sleep(ctx, s.deployment.downtime))
 	case pause, fullShard, deadShard:
-		err = s.deployment.disturb(ctx, c, r)
+		_, err = s.deployment.disturb(ctx, c, r)
 	}
 	if err != nil {
 		return nil, err

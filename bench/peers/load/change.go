@@ -78,7 +78,8 @@ func between[T int | time.Duration](r *rand.Rand, what string, least, most T) T 
 }
 
 // disturb makes a change to the servers of a random shard.
-func (d *deployment) disturb(ctx context.Context, c change, r *rand.Rand) error {
+func (d *deployment) disturb(ctx context.Context, c change, r *rand.Rand) (incident, error) {
+	in := incident{change: c, frozen: c == pause}
 	shards := d.shards
 	if c == deadShard { // the second has the version key, without which no new Client could start for the comparison
 		shards = slices.Delete(slices.Clone(shards), 1, 2)
@@ -86,7 +87,7 @@ func (d *deployment) disturb(ctx context.Context, c change, r *rand.Rand) error 
 	shard := shuffled(r, d.running(shards[r.IntN(len(shards))]))
 	leader, err := d.leader(ctx, shard)
 	if err != nil {
-		return err
+		return in, err
 	}
 	another := func(list []*testbed.Server) *testbed.Server {
 		return list[slices.IndexFunc(list, func(s *testbed.Server) bool { return s != leader })]
@@ -94,30 +95,44 @@ func (d *deployment) disturb(ctx context.Context, c change, r *rand.Rand) error 
 	switch c {
 	case pause: // too short for a failover of Redis
 		length := between(r, "length", 2500*time.Millisecond, 3500*time.Millisecond)
-		return errors.Join(leader.Fault().Pause(ctx), workload.Sleep(ctx, length), leader.Fault().Resume(ctx))
+		err = errors.Join(leader.Fault().Pause(ctx), workload.Sleep(ctx, length), leader.Fault().Resume(ctx))
 	case failover:
-		return d.handOver(ctx, leader, another(shard))
+		if d.handOver == nil {
+			in.leaderless, err = d.restart(ctx, leader, shard)
+		} else {
+			err = d.handOver(ctx, leader, another(shard))
+		}
 	case fullShard:
 		for _, s := range shard {
 			err = errors.Join(err, s.Fault().Fill(ctx))
 		}
-		return err
 	case deadShard:
-		return d.switchOff(ctx, r, shard)
+		_, err = d.switchOff(ctx, r, shard)
 	default:
 		minority := []*testbed.Server{leader}
 		if d.spares != nil {
 			minority = append(minority, another(shuffled(r, d.spares)))
 		}
-		if err := d.switchOff(ctx, r, minority); err != nil {
-			return err
+		if in.frozen, err = d.switchOff(ctx, r, minority); err == nil {
+			in.leaderless, err = d.awaitLeader(ctx, d.running(shard))
 		}
-		return d.awaitLeader(ctx, d.running(shard))
 	}
+	return in, err
 }
 
-// awaitLeader logs how long a failover takes, since a slow one explains lost locks.
-func (d *deployment) awaitLeader(ctx context.Context, survivors []*testbed.Server) (err error) {
+// restart stops the leader and starts it again. It returns the length of the election.
+func (d *deployment) restart(ctx context.Context, leader *testbed.Server, shard []*testbed.Server) (time.Duration, error) {
+	if err := leader.Fault().Stop(ctx); err != nil {
+		return 0, err
+	}
+	restarted := make(chan error)
+	go func() { restarted <- leader.Fault().Restart(ctx, true) }()
+	election, err := d.awaitLeader(ctx, shard)
+	return election, errors.Join(err, <-restarted)
+}
+
+// awaitLeader returns and logs how long a failover takes, since a slow one explains lost locks.
+func (d *deployment) awaitLeader(ctx context.Context, survivors []*testbed.Server) (_ time.Duration, err error) {
 	start := time.Now()
 	if d.promote != nil {
 		err = d.promote(ctx, survivors[0])
@@ -125,12 +140,12 @@ func (d *deployment) awaitLeader(ctx context.Context, survivors []*testbed.Serve
 		_, err = d.leader(ctx, survivors)
 	}
 	log.Printf("  waited %.1f s for the failover", time.Since(start).Seconds())
-	return err
+	return time.Since(start), err
 }
 
 // switchOff silences servers for good. A machine that is shut down closes its connections first, and one that
 // loses power does not. The servers take turns at the two ways.
-func (d *deployment) switchOff(ctx context.Context, r *rand.Rand, servers []*testbed.Server) (err error) {
+func (d *deployment) switchOff(ctx context.Context, r *rand.Rand, servers []*testbed.Server) (firstLostPower bool, err error) {
 	first := r.IntN(2)
 	for i, s := range servers {
 		how, silence := "loses power", s.Fault().Pause
@@ -141,7 +156,7 @@ func (d *deployment) switchOff(ctx context.Context, r *rand.Rand, servers []*tes
 		d.off.Store(s.Addr(), true)
 		err = errors.Join(err, silence(ctx))
 	}
-	return err
+	return first != 0, err
 }
 
 func (d *deployment) isOff(addr string) bool {

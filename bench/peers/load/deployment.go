@@ -29,12 +29,14 @@ type deployment struct {
 
 	// leader returns the server of a shard whose failure matters most.
 	leader func(ctx context.Context, shard []*testbed.Server) (*testbed.Server, error)
-	// handOver makes a planned failover.
+	// handOver makes a planned failover. If it is nil, the leader is restarted.
 	handOver func(ctx context.Context, leader, follower *testbed.Server) error
 	// promote replaces a leader that is switched off. It is nil if the servers do that themselves.
 	promote func(ctx context.Context, follower *testbed.Server) error
 	// logins returns their number so far. It is nil unless the servers count them.
 	logins func(context.Context) (float64, error)
+	// allowance returns what an incident may add for each Client of a fleet. It is nil if that is always the usual.
+	allowance func(incident) demand
 	// One of the spares may fail together with the leader.
 	spares []*testbed.Server
 
@@ -66,12 +68,13 @@ func deploySentinel(ctx context.Context, bed *testbed.Bed) (*deployment, error) 
 		return nil, err
 	}
 	return &deployment{
-		url:      secureURL("rediss+sentinel", "", set.Sentinels()) + "/" + set.MasterName() + "?ttl=15s&quarantine=30s&sentinel_password=" + password,
-		shards:   [][]*testbed.Server{set.Servers()},
-		downtime: 30 * time.Second,
-		leader:   testbed.FindPrimary,
-		handOver: func(ctx context.Context, _, _ *testbed.Server) error { return set.StartFailover(ctx) },
-		spares:   set.Sentinels(),
+		url:       secureURL("rediss+sentinel", "", set.Sentinels()) + "/" + set.MasterName() + "?ttl=15s&quarantine=30s&sentinel_password=" + password,
+		shards:    [][]*testbed.Server{set.Servers()},
+		downtime:  30 * time.Second,
+		leader:    testbed.FindPrimary,
+		handOver:  func(ctx context.Context, _, _ *testbed.Server) error { return set.StartFailover(ctx) },
+		spares:    set.Sentinels(),
+		allowance: func(in incident) demand { return sentinelAllowance(len(set.Sentinels()), in) },
 	}, nil
 }
 
@@ -95,11 +98,10 @@ func deployRedlock(ctx context.Context, bed *testbed.Bed) (*deployment, error) {
 		return nil, err
 	}
 	return &deployment{
-		url:      secureURL("redlocks", "", nodes) + "?ttl=10s&quarantine=10s",
-		shards:   [][]*testbed.Server{nodes},
-		leader:   func(_ context.Context, nodes []*testbed.Server) (*testbed.Server, error) { return nodes[0], nil },
-		handOver: restartLeader,
-		spares:   nodes,
+		url:    secureURL("redlocks", "", nodes) + "?ttl=10s&quarantine=10s",
+		shards: [][]*testbed.Server{nodes},
+		leader: func(_ context.Context, nodes []*testbed.Server) (*testbed.Server, error) { return nodes[0], nil },
+		spares: nodes,
 	}, nil
 }
 
@@ -108,7 +110,7 @@ func deployZooKeeper(ctx context.Context, bed *testbed.Bed) (*deployment, error)
 	if err != nil {
 		return nil, err
 	}
-	return quorum("zookeepers", ensemble), nil
+	return quorum("zookeepers", ensemble, zooKeeperAllowance), nil
 }
 
 func deployEtcd(ctx context.Context, bed *testbed.Bed) (*deployment, error) {
@@ -116,7 +118,7 @@ func deployEtcd(ctx context.Context, bed *testbed.Bed) (*deployment, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := quorum("etcds", cluster)
+	d := quorum("etcds", cluster, etcdAllowance)
 	byProcess := map[int]float64{} // keeps the counts of members that were restarted or switched off
 	d.logins = func(ctx context.Context) (sum float64, err error) {
 		for _, s := range d.running(cluster.Servers()) {
@@ -143,20 +145,13 @@ func deployEtcd(ctx context.Context, bed *testbed.Bed) (*deployment, error) {
 	return d, errors.Join(addErr, grantErr, enableErr, admin.Close())
 }
 
-func quorum(scheme string, c *testbed.Cluster) *deployment {
+func quorum(scheme string, c *testbed.Cluster, allowance func(servers int, in incident) demand) *deployment {
 	return &deployment{
-		url:      secureURL(scheme, "root", c.Servers()),
-		shards:   [][]*testbed.Server{c.Servers()},
-		leader:   func(ctx context.Context, _ []*testbed.Server) (*testbed.Server, error) { return c.FindLeader(ctx) },
-		handOver: restartLeader,
+		url:       secureURL(scheme, "root", c.Servers()),
+		shards:    [][]*testbed.Server{c.Servers()},
+		leader:    func(ctx context.Context, _ []*testbed.Server) (*testbed.Server, error) { return c.FindLeader(ctx) },
+		allowance: func(in incident) demand { return allowance(len(c.Servers()), in) },
 	}
-}
-
-func restartLeader(ctx context.Context, leader, _ *testbed.Server) error {
-	if err := leader.Fault().Stop(ctx); err != nil {
-		return err
-	}
-	return leader.Fault().Restart(ctx, true)
 }
 
 func deployPostgres(ctx context.Context, bed *testbed.Bed) (*deployment, error) {

@@ -3,9 +3,11 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"example.com/distlock/bench/internal/target"
@@ -18,7 +20,7 @@ type dialer struct {
 	next  func(ctx context.Context, network, addr string) (net.Conn, error)
 	isOff func(addr string) bool // connecting to such a server always hangs
 
-	connected, writes atomic.Int64 // to all servers
+	connected, refused, writes atomic.Int64 // to all servers
 
 	mu                   sync.Mutex
 	outageEnd            time.Time
@@ -51,6 +53,9 @@ func (d *dialer) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	_ = workload.Sleep(ctx, hang) // next reports the end of ctx as a network error
 	conn, err := d.next(ctx, network, addr)
 	if err != nil {
+		if errors.Is(err, syscall.ECONNREFUSED) {
+			d.refused.Add(1)
+		}
 		closed()
 		return nil, err
 	}
@@ -87,8 +92,8 @@ func (c *countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// countLogins counts how often the Clients of t send the password to Redis or ZooKeeper. A connection does not get
-// that far if its server is frozen or in an election, or if another one has answered first.
+// countLogins counts the connections on which the Clients of t send the password to Redis or ZooKeeper. One does not
+// get that far if its server is frozen or in an election, or if another one has answered first.
 func countLogins(t *target.Target) func(context.Context) (float64, error) {
 	var logins atomic.Int64
 	u := *t.URL
@@ -102,21 +107,22 @@ func countLogins(t *target.Target) func(context.Context) (float64, error) {
 			if err != nil {
 				return nil, err
 			}
-			return loginConn{conn, &logins}, nil
+			return &loginConn{Conn: conn, logins: &logins}, nil
 		}
 	} else {
-		t.URL.Tap = func(conn net.Conn) net.Conn { return loginConn{u.Tap(conn), &logins} }
+		t.URL.Tap = func(conn net.Conn) net.Conn { return &loginConn{Conn: u.Tap(conn), logins: &logins} }
 	}
 	return func(context.Context) (float64, error) { return float64(logins.Load()), nil }
 }
 
 type loginConn struct {
 	net.Conn
-	logins *atomic.Int64
+	logins  *atomic.Int64
+	counted atomic.Bool
 }
 
-func (c loginConn) Write(p []byte) (int, error) {
-	if bytes.Contains(p, []byte(password)) {
+func (c *loginConn) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(password)) && !c.counted.Swap(true) {
 		c.logins.Add(1)
 	}
 	return c.Conn.Write(p)

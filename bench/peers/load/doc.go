@@ -73,10 +73,12 @@
 // fleet: a disturbance does not multiply the load. 200 Clients without proxies hold one lock each, and together make
 // 40 calls a second. Two of them also contend for 15 names a second. The minute that begins with a pause, failover or
 // switch-off may have three times the requests, logins and new connections of a quiet minute, plus three for each
-// Client. The quiet rates are measured for 20 s, in which 99 % of the calls must succeed. A request to PostgreSQL is a
-// write to its socket. Attempts to reach a silent machine are no connections. etcd counts its logins, and elsewhere each
-// connection counts as one. No lock may be lost. In the second half of the minute, the process may grow by one
-// goroutine and 100 kB of live heap for each Client.
+// Client. Sentinel, ZooKeeper and etcd need more connections after some changes, and allowance.go derives how many.
+// The quiet rates are measured for 20 s, in which 99 % of the calls must succeed. A request to PostgreSQL is a write to
+// its socket. Attempts to reach a silent machine are no connections. Those that a stopped ZooKeeper server refuses have
+// their own limit. etcd counts its logins, and on PostgreSQL each connection counts as one. Elsewhere a connection
+// counts once it has carried the password. No lock may be lost. In the second half of the minute, the process may grow
+// by one goroutine and 100 kB of live heap for each Client.
 //
 // minority: what the deployment tolerates, the Client tolerates. 20 Clients hold a lock each during a switch-off, and
 // for at least a TTL after it. When the servers grant locks again, 40 new Clients call TryLock once.

@@ -119,9 +119,13 @@ func disturbFleet(ctx context.Context, d *deployment, p plan) (all []figure, _ e
 	for _, c := range changes {
 		log.Print(c)
 		var middle, end footprint
+		var in incident
 		got, err := f.perMinute(ctx, func() error {
 			var g errgroup.Group
-			g.Go(func() error { return d.disturb(ctx, c, p.source(c)) })
+			g.Go(func() (err error) {
+				in, err = d.disturb(ctx, c, p.source(c))
+				return err
+			})
 			_ = workload.Sleep(ctx, 20*time.Second) // ctx is checked below
 			middle = leastFootprint(ctx, 10*time.Second)
 			_ = workload.Sleep(ctx, 20*time.Second)
@@ -131,14 +135,21 @@ func disturbFleet(ctx context.Context, d *deployment, p plan) (all []figure, _ e
 		if err != nil {
 			return all, fmt.Errorf("%s: %w", c, err)
 		}
+		each := usual
+		if d.allowance != nil {
+			each = d.allowance(in)
+		}
 		load := fmt.Sprintf("%d Clients, %s", p.Clients, c)
 		all = append(all,
-			againstQuiet(load, "requests", got.requests, quiet.requests, p.Clients),
-			againstQuiet(load, "logins", got.logins, quiet.logins, p.Clients),
-			againstQuiet(load, "new connections", got.connections, quiet.connections, p.Clients),
+			againstQuiet(load, "requests", got.requests, quiet.requests, each.requests, p.Clients),
+			againstQuiet(load, "logins", got.logins, quiet.logins, each.logins, p.Clients),
+			againstQuiet(load, "new connections", got.connections, quiet.connections, each.connections, p.Clients),
 			growth(atMost(load, "late growth of goroutines", float64(p.Clients), ""), middle.goroutines, end.goroutines),
 			growth(atMost(load, "late growth of memory", float64(p.Clients)/10, " MB"), middle.megabytes, end.megabytes),
 			f.lost(load))
+		if each.refusals > 0 { // otherwise they have no limit
+			all = append(all, againstQuiet(load, "refused connections", got.refusals, quiet.refusals, each.refusals, p.Clients))
+		}
 	}
 	return all, nil
 }
@@ -154,10 +165,10 @@ func (f *fleet) contend(ctx context.Context) error {
 }
 
 // A demand is the work that a fleet gives its servers.
-type demand struct{ requests, logins, connections float64 }
+type demand struct{ requests, logins, connections, refusals float64 }
 
 func (f *fleet) demand(ctx context.Context) (d demand, err error) {
-	d = demand{requests: float64(f.target.Requests()), connections: float64(f.dialer.connected.Load())}
+	d = demand{requests: float64(f.target.Requests()), connections: float64(f.dialer.connected.Load()), refusals: float64(f.dialer.refused.Load())}
 	if f.target.Backend == "postgres" {
 		d.requests = float64(f.dialer.writes.Load())
 	}
@@ -178,12 +189,13 @@ func (f *fleet) perMinute(ctx context.Context, period func() error) (demand, err
 	minutes := time.Since(start).Minutes()
 	after, err := f.demand(ctx)
 	return demand{
-		(after.requests - before.requests) / minutes, (after.logins - before.logins) / minutes, (after.connections - before.connections) / minutes,
+		(after.requests - before.requests) / minutes, (after.logins - before.logins) / minutes,
+		(after.connections - before.connections) / minutes, (after.refusals - before.refusals) / minutes,
 	}, err
 }
 
-func againstQuiet(load, quantity string, got, quiet float64, clients int) figure {
-	got, allowed := math.Round(got), math.Round(3*quiet+3*float64(clients))
+func againstQuiet(load, quantity string, got, quiet, each float64, clients int) figure {
+	got, allowed := math.Round(got), math.Round(3*quiet+each*float64(clients))
 	return figure{
 		goal:   atMost(load, quantity+", against those allowed", 100, percent),
 		value:  100 * got / allowed,

@@ -100,8 +100,26 @@ func TestOldClientIsJudgedByTheNewOne(t *testing.T) {
 }
 
 func TestAllowedLoad(t *testing.T) {
-	if !againstQuiet("", "", 900, 100, 200).met() || againstQuiet("", "", 901, 100, 200).met() {
+	if !againstQuiet("", "", 900, 100, usual.requests, 200).met() || againstQuiet("", "", 901, 100, usual.requests, 200).met() {
 		t.Error("a quiet minute of 100 does not allow exactly 900")
+	}
+}
+
+// These are the limits that docs/reference/capacity.md states for three servers.
+func TestAllowances(t *testing.T) {
+	for name, tt := range map[string]struct{ got, want demand }{
+		"Sentinel, failover":       {sentinelAllowance(3, incident{change: failover}), usual},
+		"Sentinel, pause":          {sentinelAllowance(3, incident{change: pause}), demand{3, 6, 6, 0}},
+		"Sentinel, switch-off":     {sentinelAllowance(3, incident{change: switchOff}), demand{3, 9, 9, 0}},
+		"ZooKeeper, pause":         {zooKeeperAllowance(3, incident{change: pause}), usual},
+		"ZooKeeper, failover":      {zooKeeperAllowance(3, incident{failover, time.Second, false}), demand{3, 3, 6, 3}},
+		"ZooKeeper, loss of power": {zooKeeperAllowance(3, incident{switchOff, 9 * time.Second, true}), demand{3, 3, 10, 0}},
+		"etcd, failover":           {etcdAllowance(3, incident{change: failover}), demand{3, 3, 7, 0}},
+		"etcd, switch-off":         {etcdAllowance(3, incident{change: switchOff}), usual},
+	} {
+		if tt.got != tt.want {
+			t.Errorf("%s: got %+v, want %+v", name, tt.got, tt.want)
+		}
 	}
 }
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -18,7 +17,10 @@ func minorityOff(ctx context.Context, d *deployment, p plan) ([]figure, error) {
 	}
 	r := p.source(switchOff)
 	// The wait lets the locks reach the replicas, and varies the time to their next renewal.
-	if err := errors.Join(workload.Sleep(ctx, between(r, "held for", 2*time.Second, 12*time.Second)), d.disturb(ctx, switchOff, r)); err != nil {
+	if err := workload.Sleep(ctx, between(r, "held for", 2*time.Second, 12*time.Second)); err != nil {
+		return nil, err
+	}
+	if _, err := d.disturb(ctx, switchOff, r); err != nil {
 		return nil, err
 	}
 	expiry := time.Now().Add(defaultTTL) // of any lock that is not renewed again
