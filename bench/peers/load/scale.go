@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,35 +21,79 @@ import (
 // A job takes and releases n locks.
 type job func(ctx context.Context, c *distlock.Client, n int) error
 
+// These limit the growth of a cost with ten times the size.
+const (
+	linear    = 12.0  // 10, and a fifth for sorting, caches and noise
+	quadratic = 100.0 // a*n + b*n*n stays below that, whatever a and b are
+)
+
+// scaleRounds is how often the sizes are compared. The CPU time of a single round varies by more than linear allows.
+const scaleRounds = 5
+
 // scale measures how the cost of a job grows with ten times its size.
 func scale(what string, do job) measurement {
 	return func(ctx context.Context, t *target.Target) ([]figure, error) {
-		ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 		defer cancel()
 		c, err := t.Dial(ctx)
 		if err != nil {
 			return nil, err
 		}
 		defer c.Close()
-		n := 200
-		if results.OnRedis(t.Backend) {
-			n = 1000
-		}
-		if err := do(ctx, c, n); err != nil { // opens the connections
-			return nil, fmt.Errorf("%d %s: %w", n, what, err)
-		}
-		var costs [2]cost
-		for i, n := range []int{n, 10 * n} {
-			if costs[i], err = meanCost(func() error { return do(ctx, c, n) }); err != nil {
-				return nil, fmt.Errorf("%d %s: %w", n, what, err)
+		cpu, bytes, err := costRatios(smallSize(t.Backend, what), func(n int) error {
+			if err := do(ctx, c, n); err != nil {
+				return fmt.Errorf("%d %s: %w", n, what, err)
 			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
 		}
-		load := "10 times the " + what
-		return []figure{
-			{goal: atMost(load, "client's CPU time", 12, times), value: costs[1].cpu / costs[0].cpu},
-			{goal: atMost(load, "allocated memory", 12, times), value: costs[1].bytes / costs[0].bytes},
-		}, nil
+		load, limit := "10 times the "+what, linear
+		if t.Backend == "zookeeper" && what == "readers" { // each must list all nodes to see whether one is a writer's
+			load, limit = load+", who each list the queue", quadratic
+		}
+		return []figure{medianOf(atMost(load, "client's CPU time", limit, times), cpu), medianOf(atMost(load, "allocated memory", limit, times), bytes)}, nil
 	}
+}
+
+// smallSize returns the size of the smaller job.
+func smallSize(backend, what string) int {
+	switch {
+	case backend == "redis" && what == "names":
+		// A release that waits for more than 10 ms begins to watch its context, which costs a fixed amount; see package
+		// batch. Redis answers 1,000 releases sooner. With only one size beyond that step, it would look like growth.
+		return 4000
+	case results.OnRedis(backend):
+		return 1000
+	}
+	return 200
+}
+
+// costRatios returns, for each round, the costs of do(10*n) divided by those of do(n).
+func costRatios(n int, do func(n int) error) (cpu, bytes []float64, err error) {
+	// The first job of a size pays for what later ones use again, such as connections and the room in maps.
+	if err := do(10 * n); err != nil {
+		return nil, nil, err
+	}
+	for range scaleRounds {
+		small, err := meanCost(func() error { return do(n) })
+		if err != nil {
+			return nil, nil, err
+		}
+		large, err := meanCost(func() error { return do(10 * n) })
+		if err != nil {
+			return nil, nil, err
+		}
+		cpu, bytes = append(cpu, large.cpu/small.cpu), append(bytes, large.bytes/small.bytes)
+	}
+	return cpu, bytes, nil
+}
+
+// medianOf returns a figure with the median of values, and their range.
+func medianOf(g goal, values []float64) figure {
+	slices.Sort(values)
+	return figure{goal: g, value: values[len(values)/2], detail: g.format(values[0]) + " to " + g.format(values[len(values)-1])}
 }
 
 type cost struct{ cpu, bytes float64 }
