@@ -125,6 +125,11 @@ type Load struct {
 	Rates     []float64 `json:"rates,omitempty"` // cycles per second in each round
 	Cores     Cores     `json:"cores"`
 
+	// ServerTimes and DiskBytes say what one cycle cost all servers together, in each round: their CPU
+	// time, and the bytes that they wrote to disk. A list is empty if the system does not tell.
+	ServerTimes []time.Duration `json:"server_cpu_ns,omitempty"`
+	DiskBytes   []float64       `json:"disk_bytes,omitempty"`
+
 	Violations []string `json:"violations,omitempty"`
 }
 

@@ -16,6 +16,8 @@ type Load struct {
 	OutOfTurn                         float64
 	Rates                             []float64
 	Cores                             Cores
+	ServerTimes                       []time.Duration
+	DiskBytes                         []float64
 	Violations                        []string
 }
 
@@ -25,6 +27,21 @@ func (l Load) QPS() float64 { return 2 * l.CyclesPerSecond }
 // ServerCPU returns the CPU time of all servers for each cycle.
 func (l Load) ServerCPU() time.Duration {
 	return time.Duration(l.Cores.Servers / l.CyclesPerSecond * float64(time.Second))
+}
+
+// MeanDiskBytes returns the bytes that all servers wrote to disk for each cycle, or 0 if a round lacks them.
+func (l Load) MeanDiskBytes() float64 {
+	if len(l.DiskBytes) != len(l.Rates) {
+		return 0
+	}
+	var bytes, cycles float64
+	for i, rate := range l.Rates {
+		bytes, cycles = bytes+rate*l.DiskBytes[i], cycles+rate
+	}
+	if cycles == 0 {
+		return 0
+	}
+	return bytes / cycles
 }
 
 // ByCallers returns the loads in which each caller has a name of its own.

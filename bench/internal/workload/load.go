@@ -28,7 +28,7 @@ type load struct {
 	duration   time.Duration     // time of the measurement
 	opTimeout  time.Duration     // limit of each Lock and each Unlock
 	requests   func() int64      // default: they are not counted
-	servers    []*testbed.Server // whose CPU time is measured
+	servers    []*testbed.Server // whose CPU time and writes to disk are measured
 	whileHeld  func()            // called by each holder between Lock and Unlock; default runtime.Gosched
 }
 
@@ -102,6 +102,9 @@ type measurement struct {
 	elapsed  time.Duration
 	requests int64 // 0 if they cannot be counted
 	cores    results.Cores
+
+	diskBytes int64
+	diskKnown bool
 }
 
 // measure opens the window after the warm-up, and closes it after the duration.
@@ -110,6 +113,7 @@ func (l load) measure(ctx context.Context, clock *window, contenders []*contende
 		return m, err
 	}
 	before := l.count()
+	diskBefore, knownBefore := testbed.DiskWrites(l.servers)
 	cpu := readCPU(l.servers)
 	start := clock.open()
 	if err := Sleep(ctx, l.duration); err != nil {
@@ -125,6 +129,8 @@ func (l load) measure(ctx context.Context, clock *window, contenders []*contende
 	}
 	m.elapsed = clock.close().Sub(start)
 	m.cores = readCPU(l.servers).cores(cpu, m.elapsed)
+	disk, known := testbed.DiskWrites(l.servers)
+	m.diskBytes, m.diskKnown = disk-diskBefore, known && knownBefore
 	m.requests = l.count() - before
 	return m, nil
 }

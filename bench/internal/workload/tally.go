@@ -3,6 +3,7 @@ package workload
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"example.com/distlock/bench/internal/results"
 )
@@ -69,6 +70,12 @@ func (t *tally) addRound(l load, m measurement, contenders []*contender) {
 	sum.Seconds += m.elapsed.Seconds()
 	sum.Rates = append(sum.Rates, float64(cycles)/m.elapsed.Seconds())
 	t.cores = append(t.cores, m.cores)
+	if cycles > 0 && m.cores.Servers > 0 {
+		sum.ServerTimes = append(sum.ServerTimes, time.Duration(m.cores.Servers*float64(m.elapsed)/float64(cycles)))
+	}
+	if cycles > 0 && m.diskKnown {
+		sum.DiskBytes = append(sum.DiskBytes, float64(m.diskBytes)/float64(cycles))
+	}
 	if m.requests > 0 {
 		t.requests, t.counted = t.requests+m.requests, t.counted+cycles
 	}

@@ -176,12 +176,32 @@ func TestFleetWithFsync(t *testing.T) {
 			t.Errorf("%v, %v", got, err)
 		}
 	}
+	if before, known := testbed.DiskWrites(on.Servers); known {
+		got, err := r.addRound(t.Context(), s, l, 0)
+		after, _ := testbed.DiskWrites(on.Servers)
+		// A file system in memory counts nothing.
+		if sum := got.MeanDiskBytes() * float64(got.Cycles); err != nil || sum > float64(after-before) || after > before && sum == 0 {
+			t.Errorf("the round reports %.0f of %d bytes, %v", sum, after-before, err)
+		}
+	}
 	// Redlock goes on without a node, but its rate is not that of five.
 	if err := on.Servers[0].Fault().Kill(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := r.addRound(t.Context(), s, l, 0); err == nil || !strings.Contains(err.Error(), "server 1 of 5") {
 		t.Errorf("with a dead node: %v", err)
+	}
+}
+
+func TestCostOfACycle(t *testing.T) {
+	sum, l, done := newTally(), load{contenders: 1}, []*contender{{cycles: 1000}}
+	sum.addRound(l, measurement{elapsed: 2 * time.Second, cores: results.Cores{Servers: 0.5}, diskBytes: 4e6, diskKnown: true}, done)
+	if got := sum.result(); got.MeanDiskBytes() != 4000 || !slices.Equal(got.ServerTimes, []time.Duration{time.Millisecond}) {
+		t.Errorf("%v bytes and %v, want 4000 and 1ms", got.MeanDiskBytes(), got.ServerTimes)
+	}
+	sum.addRound(l, measurement{elapsed: 2 * time.Second}, done)
+	if got := sum.result().MeanDiskBytes(); got != 0 {
+		t.Errorf("%v bytes, although those of a round are unknown", got)
 	}
 }
 
