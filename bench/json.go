@@ -15,9 +15,10 @@ func (r *Report) WriteJSON(w io.Writer) error {
 	enc.SetIndent("", "  ")
 	enc.SetEscapeHTML(false)
 	return enc.Encode(struct {
-		Title string `json:"title"`
+		Title    string `json:"title"`
+		Textbook string `json:"textbook"`
 		*Report
-	}{claims.Chapter, r})
+	}{claims.Title, claims.Textbook, r})
 }
 
 // MarshalJSON writes the value, the failure or null.

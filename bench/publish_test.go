@@ -113,14 +113,24 @@ func acrossRegions(r *results.Result) time.Duration {
 
 var publishedTables = map[string][]publishedRow{
 	"summary": {
-		{"writes to disk", onScreen("performance", "writes to disk")},
+		{"servers, and when they use fsync", func(r *results.Result) string {
+			return fmt.Sprint(r.Servers, map[string]string{results.InMemory: ", never", results.OnDisk: ", for every lock"}[r.Durability])
+		}},
 		{"locks/s in a fleet: 32 Clients, a new name for each lock", onScreen("performance", "fleet, new names")},
-		{"the same, if every server uses fsync", onScreen("performance", "fleet with fsync")},
+		{"the same [without distlock](docs/reference/benchmark.md#distlock-and-the-plain-recipes), by the server's documented lock", onScreen("performance", "without distlock")},
+		{"the same with distlock, if every server uses fsync", onScreen("performance", "fleet with fsync")},
 		{"locks/s in one busy Client, which reuses up to 256 names", onScreen("performance", "one busy client")},
 		{"locks/s of 8 Clients on one name, held for 1 ms", func(r *results.Result) string { return format.Rate(r.Work.Value) }},
+		{"CPU time for a lock in the fleet, summed over the servers", onScreen("performance", "servers' CPU/lock")},
+		{"the same at the lower rate of a single caller", func(r *results.Result) string {
+			return claims.ServerCPU(r.Alone.Value) + " at " + format.Count(r.Alone.Value.CyclesPerSecond) + "/s" + format.Spread(r.Alone.Value.Rates)
+		}},
+		{"written to disk for a lock in the fleet with fsync, summed likewise", func(r *results.Result) string {
+			return claims.DiskBytes(r.FleetFsync.Or(r.Fleet).Value, results.OnDisk)
+		}},
 		{"longest wait after a holder's crash", onScreen("client crash", "distlock")},
 		{"longest time with two holders when a server fails", onScreen("CAP tendency", "by default")},
-		{"the same, with a [quarantine](docs/deploying/redis.md#quarantine)", onScreen("CAP tendency", "with quarantine")},
+		{"the same, with a [quarantine](docs/deploying/redis.md#quarantine)", onScreen("CAP tendency", "quarantine option")},
 	},
 	"regions": {
 		{"round trips of Lock, measured", func(r *results.Result) string { return fmt.Sprintf("%.1f", roundTrips(r)) }},
@@ -147,6 +157,11 @@ func publishedTable(r *results.Report, name string) string {
 		fmt.Fprintf(&b, "\nA rate counts cycles of Lock and Unlock, and ± is the spread of three rounds. The servers ran as %s, and shared %d cores\n", s.Provider, s.Cores)
 		fmt.Fprintf(&b, "(%s) with the clients. An fsync took %s. In the last two rows, Redis fails over and a Redlock node restarts empty,\n", s.CPU, format.Duration(s.Fsync))
 		fmt.Fprintf(&b, "while the holders are cut off from some servers. ZooKeeper and etcd lose their leader. The TTL is %v, or %v where the leader fails.\n", s.CrashTTL, s.TTL)
+		last := r.Results[len(r.Results)-1]
+		cpu := last.Fleet.Value.ServerCPU()
+		cores := 5000 * cpu.Seconds()
+		fmt.Fprintf(&b, "\n**To size servers, multiply:** 5,000 locks/s × %s on %s keep %.1f cores busy, on average %.1f on each of its %d servers.\n",
+			format.Duration(cpu), last.Column(), cores, cores/float64(last.Servers), last.Servers)
 	}
 	return b.String()
 }

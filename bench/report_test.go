@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -88,12 +89,47 @@ func TestEmptyResultsAreWritten(t *testing.T) {
 	}
 }
 
-func TestFirstLineNamesChapter(t *testing.T) {
+func TestReportStandsByItself(t *testing.T) {
 	for name, write := range writers(full()) {
 		_, text, _ := strings.Cut(written(t, write), map[string]string{"JSON": "{\n", "HTML": "<h1>"}[name])
-		if first, _, _ := strings.Cut(text, "\n"); !strings.Contains(first, "Chapter 11: Distributed locks") {
+		if first, _, _ := strings.Cut(text, "\n"); !strings.Contains(first, "Lock backends compared") {
 			t.Errorf("%s begins with %q", name, first)
 		}
+		if n := strings.Count(text, "Chinese"); n != 1 {
+			t.Errorf("%s says %d times what the textbook is", name, n)
+		}
+		if name != "JSON" && !strings.Contains(text, "write late") {
+			t.Errorf("%s does not warn of a paused holder", name)
+		}
+	}
+}
+
+// Each change of the results must show in all forms of the report, and must not show before.
+func TestEveryFormShows(t *testing.T) {
+	for pattern, change := range map[string]func(redis, etcd *results.Result){
+		`622\Wµs\W±16`:            func(_, etcd *results.Result) { etcd.Fleet.Value.ServerTimes = []time.Duration{522e3, 622e3, 722e3} },
+		`3\.07 kB ±33`:            func(_, etcd *results.Result) { etcd.Fleet.Value.DiskBytes = []float64{2000, 3000, 4000} },
+		`(CPU|CPU/lock) +unknown`: func(redis, _ *results.Result) { redis.Fleet.Value.Cores.Servers = 0 },
+		`±67`:                     func(_, etcd *results.Result) { etcd.Latency.Near.Value.Medians = []time.Duration{1e6, 3e6, 5e6} },
+		`ZooKeeper\*|server\s+can\s+do\s+more`: func(redis, _ *results.Result) {
+			redis.Plain.Fleet.Value.Cores = results.Cores{Client: 1, Servers: 0.65, Idle: 0.25}
+		},
+	} {
+		r := resultstest.Full()
+		change(r.Results[0], r.Results[3])
+		shows, before := regexp.MustCompile(pattern).MatchString, writers(full())
+		for name, write := range writers(judged(r)) {
+			if was, is := shows(written(t, before[name])), shows(written(t, write)); was || !is {
+				t.Errorf("%s has %s: %v before the change, and %v after it", name, pattern, was, is)
+			}
+		}
+	}
+}
+
+// Reports of earlier releases have no bytes, as those of other systems than Linux.
+func TestUnknownWritesAreNotNothing(t *testing.T) {
+	if got := written(t, full().WriteSummary); !regexp.MustCompile(`disk writes/lock +nothing +nothing +unknown +unknown`).MatchString(got) {
+		t.Error(got)
 	}
 }
 

@@ -13,11 +13,32 @@ import (
 
 // Answers returns the main findings of r as plain sentences. They say nothing about what was not measured.
 func Answers(r *results.Report) []string {
+	return sentences(r, fastest(r.Results), clientLimit(r), afterCrash(r.Results), exclusive(r.Results),
+		notExclusive(r.Results)+quarantine(r.Results), errata(r.Table))
+}
+
+// BriefAnswers is like [Answers], but leaves the clients' limit and the quarantine to the rows of [Summary].
+func BriefAnswers(r *results.Report) []string {
+	return sentences(r, fastest(r.Results), afterCrash(r.Results), exclusive(r.Results), notExclusive(r.Results), errata(r.Table))
+}
+
+// PausedHolder keeps readers from taking "no lock had two holders" for "no write comes late".
+const PausedHolder = "On every backend, a holder that is paused for longer than its TTL can write late, after another one has got the lock. " +
+	"This run does not test that. To refuse such a write, the store must check the lock's fencing token."
+
+func sentences(r *results.Report, all ...string) []string {
 	if len(r.Violations) > 0 {
 		return []string{"A lock had two holders, or its token did not grow, where distlock promises otherwise. Draw no conclusions from this run."}
 	}
-	all := []string{fastest(r.Results), afterCrash(r.Results), exclusive(r.Results), notExclusive(r.Results), errata(r.Table)}
 	return slices.DeleteFunc(all, func(s string) bool { return s == "" })
+}
+
+func clientLimit(r *results.Report) string {
+	columns := where(r.Results, func(res *results.Result) bool { return judgedAtClientLimit(res, r.Setup.Cores) })
+	if len(columns) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(`On %s, the clients' CPU limits the fleet even without distlock, so its rate is not the most that a server can do. To size servers, use the row "server cost".`, columnList(columns))
 }
 
 // where returns the columns for which ok returns true.
@@ -38,9 +59,9 @@ func fastest(columns []*results.Result) string {
 	leading := where(columns, func(r *results.Result) bool {
 		return near(rate(first), rate(r)) || overlap(first.Fleet.Value.Rates, r.Fleet.Value.Rates)
 	})
-	figure := format.Count(rate(first)) + " locks/s"
+	figure := format.Count(rate(first)) + " locks/s" + format.Spread(first.Fleet.Value.Rates)
 	if results.Valid(first.FleetFsync) {
-		figure += fmt.Sprintf(" (%s with fsync)", format.Count(first.FleetFsync.Value.CyclesPerSecond))
+		figure += fmt.Sprintf(" (%s with fsync)", format.Rate(first.FleetFsync.Value))
 	}
 	fleet := fmt.Sprintf("For a fleet of %d clients", first.Fleet.Value.Lockers)
 	switch {
@@ -51,7 +72,7 @@ func fastest(columns []*results.Result) string {
 	case len(leading) > 1:
 		return fmt.Sprintf("%s, %s are about equally fast, with up to %s.", fleet, columnList(leading), figure)
 	}
-	return fmt.Sprintf("%s, %s is fastest, with %s.", fleet, first.Column(), figure)
+	return fmt.Sprintf("%s, %s is fastest: %s.", fleet, first.Column(), figure)
 }
 
 // overlap reports whether a round of the slower load was as fast as one of the faster load.
@@ -76,24 +97,29 @@ func exclusive(columns []*results.Result) string {
 	return fmt.Sprintf("When a server died, no lock had two holders on %s.", columnList(columns))
 }
 
+func hadTwoHolders(r *results.Result) bool { return twoHolders(r) != none && twoHolders(r) != "" }
+
 func notExclusive(columns []*results.Result) string {
-	columns = where(columns, func(r *results.Result) bool { return twoHolders(r) != none && twoHolders(r) != "" })
+	columns = where(columns, hadTwoHolders)
 	if len(columns) == 0 {
 		return ""
 	}
 	var faults []string
 	var worst time.Duration
-	guarded := true
 	for _, r := range columns {
 		faults = append(faults, map[string]string{"redis": "Redis failed over", "redlock": "a Redlock node restarted empty"}[r.Backend])
 		worst = max(worst, r.Forgotten().Value.Worst())
-		guarded = guarded && worstOverlap(r.Quarantined) == none
 	}
-	s := fmt.Sprintf("When %s, locks had two holders for up to %s.", strings.Join(faults, " or "), format.Duration(worst))
-	if guarded {
-		s += " The quarantine option prevented that: such a server then grants no locks for a TTL."
+	return fmt.Sprintf("When %s, locks had two holders for up to %s.", strings.Join(faults, " or "), format.Duration(worst))
+}
+
+// quarantine continues the sentence of notExclusive.
+func quarantine(columns []*results.Result) string {
+	columns = where(columns, hadTwoHolders)
+	if len(columns) == 0 || slices.ContainsFunc(columns, func(r *results.Result) bool { return worstOverlap(r.Quarantined) != none }) {
+		return ""
 	}
-	return s
+	return " The quarantine option prevented that: such a server then grants no locks for a TTL."
 }
 
 // errata says what was found instead of the first claims that do not hold.

@@ -43,8 +43,12 @@ func Summary(r *results.Report) (rows []SummaryRow) {
 		if row.Dimension == "acquire latency" {
 			line.Label = "textbook, at 2 ms"
 		}
-		for _, c := range row.Cells {
-			line.Cells = append(line.Cells, judgedClaim(briefs[i].claims[c.Backend], c.Verdict))
+		for j, c := range row.Cells {
+			claim := judgedClaim(briefs[i].claims[c.Backend], c.Verdict)
+			if row.Dimension == "performance" && judgedAtClientLimit(r.Results[j], r.Setup.Cores) {
+				claim, out.How = claim+"*", briefs[i].how+"; * bound by client CPU"
+			}
+			line.Cells = append(line.Cells, claim)
 		}
 		out.Lines = append(out.Lines, line)
 		rows = append(rows, out)
@@ -82,7 +86,7 @@ var briefs = []brief{
 	{
 		"longest time with two holders of one lock when a server fails (lower is better)",
 		map[string]string{"redis": "stays available", "zookeeper": "stays exclusive", "etcd": "stays exclusive"},
-		[]briefLine{{"by default", twoHolders}, {"with quarantine", func(r *results.Result) string {
+		[]briefLine{{"by default", twoHolders}, {"quarantine option", func(r *results.Result) string {
 			switch overlap := worstOverlap(r.Quarantined); {
 			case overlap == none:
 				return "none, but a pause"
@@ -94,12 +98,9 @@ var briefs = []brief{
 		}}},
 	},
 	{
-		"locks taken and released per second (higher is better)",
+		"locks/s (higher is better), and the cost of a fleet's lock",
 		map[string]string{"redis": "≥ 10 × ZooKeeper", "zookeeper": "≤ 1/10 of Redis", "etcd": "in between"},
 		[]briefLine{
-			{"writes to disk", func(r *results.Result) string {
-				return map[string]string{results.InMemory: "nothing", results.OnDisk: "every lock (fsync)"}[r.Durability]
-			}},
 			{"fleet, new names", func(r *results.Result) string { return ifValid(r.Fleet, format.Rate) }},
 			{withoutLibrary, func(r *results.Result) string { return ifValid(r.Plain.Fleet, format.Rate) }},
 			{"fleet with fsync", func(r *results.Result) string {
@@ -109,12 +110,16 @@ var briefs = []brief{
 				return ifValid(r.FleetFsync, format.Rate)
 			}},
 			{"one busy client", func(r *results.Result) string { return ifValid(results.Peak(r.ByCallers()), format.Rate) }},
+			{"servers' CPU/lock", func(r *results.Result) string { return fleetCost(r, ServerCPU) }},
+			{"disk writes/lock", func(r *results.Result) string {
+				return fleetCost(r, func(l results.Load) string { return DiskBytes(l, r.Durability) })
+			}},
 		},
 	},
 	{
-		"median time to lock, with 0 / 1 / 5 ms added per round trip (lower is better)",
+		"median ms to lock at +0/1/5 ms per round trip, widest spread (lower is better)",
 		map[string]string{"redis": "1–3 ms", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
-		[]briefLine{{"distlock", func(r *results.Result) string { return format.Medians(r.Latency) }}},
+		[]briefLine{{"distlock", func(r *results.Result) string { return format.BriefMedians(r.Latency) }}},
 	},
 	{
 		"longest wait for a lock whose holder was killed (lower is better)",

@@ -12,8 +12,16 @@ import (
 	"example.com/distlock/bench/internal/results"
 )
 
-// Chapter names the source of the claims. It is the first line of each report.
-const Chapter = `Claims of "Chapter 11: Distributed locks, with the Redlock debate", measured`
+// Title begins each report.
+const Title = "Lock backends compared"
+
+// Textbook says where the claims come from, and BriefTextbook does so in the rest of the title's line.
+const (
+	Textbook = `"The textbook" is chapter 11 of a teaching text in Chinese, whose author and title we do not know. ` +
+		`The chapter's heading translates as "Distributed locks, with the Redlock debate". ` +
+		`It compares locks on Redis, ZooKeeper and etcd, and this report tests its claims.`
+	BriefTextbook = `"the textbook" is a chapter on distributed locks in a Chinese teaching text`
+)
 
 // textbookRows are the eight rows of the textbook's table. Its claims are about servers, so the
 // results of the plain recipes decide, and not those of distlock.
@@ -234,6 +242,9 @@ func judgeLatency(r *results.Result) results.Cell {
 			ms := func(l results.Latency) float64 { return float64(l.Acquire.P50) / float64(time.Millisecond) }
 			at2ms := ms(near) + (ms(far)-ms(near))/4
 			c, how := claim.latency(at2ms)
+			if c.Verdict == results.Reproduced { // a figure at the end of the range is inside it in one run, and outside in the next
+				how = "within a factor of two of the claim"
+			}
 			c.Reason = fmt.Sprintf("at the round trip of 2 ms that the claim for Redis implies, the plain recipe would take %.1f ms, which is %s", at2ms, how)
 			if !near.Members && !results.OnRedis(r.Backend) {
 				c.Reason += "; no time was added between the external servers"

@@ -66,6 +66,11 @@ var impliedRows = []dimension{
 		},
 	},
 	{
+		name: "server cost",
+		how:  "what one cycle of distlock costs all servers together (lower is better): their CPU time, and the bytes that they write to disk. A cycle costs less under a heavier load, since requests then share wake-ups and writes",
+		cell: serverCost,
+	},
+	{
 		name: "cost",
 		how:  "cores in use in the row performance, and how many were idle while a process waited for the disk; CPU time of all servers and requests for each cycle",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
@@ -79,7 +84,7 @@ var impliedRows = []dimension{
 					return fmt.Sprintf("client %.2f, idle %.2f", c.Client, c.Idle)
 				}
 				return fmt.Sprintf("client %.2f, servers %.2f, idle %.2f (disk %.2f); %s and %.2g requests per cycle",
-					c.Client, c.Servers, c.Idle, c.Disk, format.Duration(l.ServerCPU()), l.RequestsPerCycle)
+					c.Client, c.Servers, c.Idle, c.Disk, ServerCPU(l), l.RequestsPerCycle)
 			}, nil)
 		},
 	},
@@ -143,27 +148,25 @@ var impliedRows = []dimension{
 	},
 	{
 		name:    "price of fairness",
-		how:     fmt.Sprintf("%s: cycles/s of distlock with its queue, against distlock with waiters that call TryLock every %v; median of the rounds. The verdict is for the load with work: the less work, the higher the price", competition, results.PollInterval),
+		how:     fmt.Sprintf("%s: cycles/s of distlock with its queue, against distlock with waiters that call TryLock every %v; median of the rounds, ± half their range. The less work, the higher the price", competition, results.PollInterval),
 		claims:  map[string]string{"redis": "30–50 % less throughput"},
-		instead: map[string]string{"redis": "a queue on Redis does not cost 30 to 50 % of the rate"},
+		instead: map[string]string{"redis": "a queue on Redis does not cost 30 to 50 % of the rate if holders do some work"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
-			if !r.Queues() {
-				return results.Cell{Verdict: results.NotComparable, Reason: "the backend promises no order of waiters"}
-			}
-			price := func(queue, polling results.Outcome[results.Load]) results.Cell {
-				return ofLoad(r, queue, func(queue results.Load) results.Cell {
-					return ofLoad(r, polling, func(polls results.Load) results.Cell { return priceOfFairness(queue, polls) })
-				})
-			}
-			idle := price(r.Hot, r.Polling)
-			if !r.Work.Ran {
-				return idle
-			}
-			c := price(r.Work, r.WorkPolling)
-			if marks[c.Verdict] != "" && marks[idle.Verdict] != "" {
-				c.Figure += "\nwithout work: " + idle.Figure
-			}
-			return c
+			return ofQueue(r, r.Contended(), r.WorkPolling.Or(r.Polling), priceOfFairness)
+		},
+	},
+	{
+		name:   "price of fairness, no work",
+		how:    "as above, but each holder releases the lock at once",
+		claims: map[string]string{"redis": "30–50 % less throughput"},
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			return ofQueue(r, r.Hot, r.Polling, func(queue, polls results.Load) results.Cell {
+				c := results.Cell{Figure: priceOfFairness(queue, polls).Figure}
+				if r.Backend == "redis" {
+					c.Verdict, c.Reason = results.NotComparable, "without work, the price can come close to the claim, but it varies too much between runs for a verdict"
+				}
+				return c
+			})
 		},
 	},
 	{
@@ -270,7 +273,7 @@ func sweep(loads []results.Outcome[results.Load]) string {
 	for _, l := range loads {
 		rate := "–"
 		if results.Valid(l) {
-			rate = format.Count(l.Value.CyclesPerSecond)
+			rate = format.Rate(l.Value)
 		}
 		rates = append(rates, rate)
 	}
@@ -284,7 +287,8 @@ func writeLimit(r *results.Result, reads results.Load) results.Cell {
 		knee := slices.IndexFunc(loads, func(l results.Outcome[results.Load]) bool { return results.Valid(l) && l.Value.QPS() >= 0.8*best.QPS() })
 		ratio := reads.CyclesPerSecond / best.QPS()
 		return results.Cell{
-			Figure:  fmt.Sprintf("%s writes/s, from %d callers on; %s reads/s", format.Count(best.QPS()), loads[knee].Value.Contenders, format.Count(reads.CyclesPerSecond)),
+			Figure: fmt.Sprintf("%s writes/s%s, from %d callers on; %s reads/s%s", format.Count(best.QPS()), format.Spread(best.Rates),
+				loads[knee].Value.Contenders, format.Count(reads.CyclesPerSecond), format.Spread(reads.Rates)),
 			Verdict: verdictOn(ratio > 1, near(ratio, 1)),
 			Reason:  fmt.Sprintf("the servers answer %.1f times as many reads as writes", ratio),
 		}
@@ -303,16 +307,29 @@ func contended(l results.Load) string {
 	return fmt.Sprintf("%s cycles/s%s, wait p50 %s, p99 %s", format.Count(l.CyclesPerSecond), format.Spread(l.Rates), format.Duration(l.Acquire.P50), format.Duration(l.Acquire.P99))
 }
 
-func priceOfFairness(queue, polls results.Load) results.Cell {
-	// The two loads run one after the other in each round, so these ratios vary less than the rates.
-	var ratios []float64
-	for i := range min(len(queue.Rates), len(polls.Rates)) {
-		ratios = append(ratios, queue.Rates[i]/polls.Rates[i])
+// ofQueue is ofLoad for a load with distlock's queue and the same load with waiters that poll.
+func ofQueue(r *results.Result, queue, polling results.Outcome[results.Load], cell func(queue, polls results.Load) results.Cell) results.Cell {
+	if !r.Queues() {
+		return results.Cell{Verdict: results.NotComparable, Reason: "the backend promises no order of waiters"}
 	}
-	less := 100 * (1 - results.Median(ratios))
+	return ofLoad(r, queue, func(queue results.Load) results.Cell {
+		return ofLoad(r, polling, func(polls results.Load) results.Cell { return cell(queue, polls) })
+	})
+}
+
+func priceOfFairness(queue, polls results.Load) results.Cell {
+	// The two loads run one after the other in each round, so these prices vary less than the rates.
+	var rounds []float64
+	for i := range min(len(queue.Rates), len(polls.Rates)) {
+		rounds = append(rounds, 100*(1-queue.Rates[i]/polls.Rates[i]))
+	}
+	less := results.Median(rounds)
 	c := results.Cell{Figure: fmt.Sprintf("%.0f %% less", less)}
 	if less < 0 {
 		c.Figure = fmt.Sprintf("%.0f %% more", -less)
+	}
+	if len(rounds) > 1 {
+		c.Figure += fmt.Sprintf(" ±%.0f points", (slices.Max(rounds)-slices.Min(rounds))/2)
 	}
 	c.Figure += fmt.Sprintf("; wait p99 %s instead of %s", format.Duration(queue.Acquire.P99), format.Duration(polls.Acquire.P99))
 	const noise = 5 // percentage points

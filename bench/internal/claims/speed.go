@@ -27,7 +27,11 @@ func (c *comparison) throughput(r *results.Result) func(results.Load) string {
 		} else {
 			s += "one client"
 		}
-		if limit := bound(l.Cores, r.Backend, c.cores); limit != "" {
+		switch limit := bound(l.Cores, r.Backend, c.cores); {
+		case (limit == clientCPU || limit == serverCPU) && l.Cores.Servers > 0 && saturated(l.Cores, c.cores):
+			// If both use about half, the larger one changes from run to run.
+			s += fmt.Sprintf(", bound by CPU, of which the clients use %.0f %%", 100*l.Cores.Client/(l.Cores.Client+l.Cores.Servers))
+		case limit != "":
 			s += ", bound by " + limit
 		}
 		return s
@@ -44,8 +48,8 @@ var speedLoads = []struct {
 	{"a single caller", func(p results.Plain) results.Outcome[results.Load] { return p.Alone }},
 }
 
-// rates has the cycles per second of each backend under one load.
-type rates map[string]float64
+// rates has the result of each backend under one load.
+type rates map[string]results.Load
 
 // byLoad judges a claim about r under each of speedLoads that has a figure for all of backends. judge
 // returns a verdict and what it has found.
@@ -59,7 +63,7 @@ func (c *comparison) byLoad(r *results.Result, backends []string, judge func(rat
 		measured := rates{}
 		for _, b := range backends {
 			if res := c.results[b]; res != nil && results.Valid(load.of(res.Plain)) {
-				measured[b] = load.of(res.Plain).Value.CyclesPerSecond
+				measured[b] = load.of(res.Plain).Value
 			}
 		}
 		if len(measured) == len(backends) {
@@ -71,6 +75,9 @@ func (c *comparison) byLoad(r *results.Result, backends []string, judge func(rat
 		return results.Cell{Verdict: results.NotMeasured, Reason: "needs the backends " + list(backends) + " in the same run"}
 	}
 	for _, b := range backends {
+		if judgedAtClientLimit(c.results[b], c.cores) {
+			findings = append(findings, "the fleet's rate on "+results.Title(b)+" is bound by the clients' CPU, so the server can do more")
+		}
 		if w := c.results[b].Warmup; w.Ran && !w.Value.Steady {
 			verdicts, findings = append(verdicts, results.Borderline), append(findings, results.Title(b)+" was not warmed up")
 		}
@@ -84,7 +91,7 @@ func (c *comparison) judgeThroughput(r *results.Result) results.Cell {
 	switch r.Backend {
 	case "redis", "zookeeper":
 		return c.byLoad(r, []string{"redis", "zookeeper"}, func(of rates) (results.Verdict, string) {
-			ratio := of["redis"] / of["zookeeper"]
+			ratio := of["redis"].CyclesPerSecond / of["zookeeper"].CyclesPerSecond
 			verdict, _ := span{10, infinity}.judge(ratio)
 			return verdict, fmt.Sprintf("Redis has %s times the rate of ZooKeeper", factor(ratio))
 		})
@@ -98,14 +105,15 @@ func (c *comparison) judgeThroughput(r *results.Result) results.Cell {
 func (c *comparison) rank(r *results.Result) results.Cell {
 	var ranks []string
 	cell := c.byLoad(r, claimed, func(of rates) (results.Verdict, string) {
-		order := slices.SortedStableFunc(slices.Values(claimed), func(a, b string) int { return cmp.Compare(of[b], of[a]) })
+		rate := func(backend string) float64 { return of[backend].CyclesPerSecond }
+		order := slices.SortedStableFunc(slices.Values(claimed), func(a, b string) int { return cmp.Compare(rate(b), rate(a)) })
 		at := slices.Index(order, r.Backend)
 		ranks = append(ranks, []string{"first", "second", "third"}[at])
 		tie := slices.ContainsFunc(order, func(b string) bool {
-			return b != r.Backend && near(max(of[b], of[r.Backend]), min(of[b], of[r.Backend]))
+			return b != r.Backend && near(max(rate(b), rate(r.Backend)), min(rate(b), rate(r.Backend)))
 		})
 		for i, b := range order {
-			order[i] = results.Title(b) + " " + format.Count(of[b])
+			order[i] = results.Title(b) + " " + format.Rate(of[b])
 		}
 		return verdictOn(claimed[at] == r.Backend, tie), strings.Join(order, " > ") + " cycles/s"
 	})
@@ -113,25 +121,41 @@ func (c *comparison) rank(r *results.Result) results.Cell {
 	return cell
 }
 
+// judgedAtClientLimit reports whether the verdicts on r's speed rest on a fleet that the clients' CPU limits.
+func judgedAtClientLimit(r *results.Result, cores int) bool {
+	return slices.Contains(claimed, r.Backend) && !r.Given() && results.Valid(r.Plain.Fleet) &&
+		bound(r.Plain.Fleet.Value.Cores, r.Backend, cores) == clientCPU
+}
+
+// Two of the results of bound.
+const (
+	clientCPU = "client CPU"
+	serverCPU = "server CPU"
+)
+
+// saturated reports whether the machine is short of CPU. Even then, clients and servers that wait for
+// each other leave up to a fifth of it idle, so the limit keeps its distance from that.
+func saturated(c results.Cores, cores int) bool { return c.Idle <= float64(cores)/3 }
+
 // bound names what limits a load on a machine with the given number of cores. It returns "" if
 // the measurements do not tell.
 func bound(c results.Cores, backend string, cores int) string {
 	const full = 0.75 // a resource that is this busy has a queue
 	used := c.Client + c.Servers
-	saturated := c.Idle <= (1-full)*float64(cores)
+	busy := saturated(c, cores)
 	switch {
 	case c.Client == 0:
 		return ""
 	case c.Client >= full*float64(cores):
-		return "client CPU"
+		return clientCPU
 	case c.Servers == 0:
 		return ""
-	case saturated && used < float64(cores)/2:
+	case busy && used < float64(cores)/2:
 		return "other processes"
-	case saturated && c.Client > c.Servers:
-		return "client CPU"
-	case saturated, results.OnRedis(backend) && c.Busiest >= full: // Redis runs commands on one core
-		return "server CPU"
+	case busy && c.Client > c.Servers:
+		return clientCPU
+	case busy, results.OnRedis(backend) && c.Busiest >= full: // Redis runs commands on one core
+		return serverCPU
 	case !results.OnRedis(backend) && c.Disk >= c.Idle/3:
 		return "disk"
 	}

@@ -156,8 +156,8 @@ func TestNoVerdictWithoutResults(t *testing.T) {
 
 func TestAnswers(t *testing.T) {
 	for want, change := range map[string]func(*results.Report, backends){
-		"Redis is fastest, with 9,000 locks/s (9,000 with fsync).":                func(*results.Report, backends) {},
-		"etcd is fastest, with 20,000 locks/s.":                                   func(_ *results.Report, b backends) { b.etcd.Fleet.Value = results.Load{CyclesPerSecond: 20_000} },
+		"Redis is fastest: 9,000 locks/s ±10 % (9,000 ±10 % with fsync).":         func(*results.Report, backends) {},
+		"etcd is fastest: 20,000 locks/s.":                                        func(_ *results.Report, b backends) { b.etcd.Fleet.Value = results.Load{CyclesPerSecond: 20_000} },
 		"Redis and etcd are about equally fast":                                   func(_ *results.Report, b backends) { b.etcd.Fleet.Value.CyclesPerSecond = 8000 },
 		"Redis and Redlock are about equally fast":                                func(_ *results.Report, b backends) { b.redlock.Fleet.Value.Rates[2] = 8500 },
 		"rows of the full report: write limit.":                                   func(_ *results.Report, b backends) { b.zk.Reads.Value.CyclesPerSecond = 300 },
@@ -186,7 +186,7 @@ func TestPriceOfFairness(t *testing.T) {
 		figure string
 		want   results.Verdict
 	}{
-		{[]float64{85, 160, 10}, "20 % less", results.Differs}, // one bad round does not decide
+		{[]float64{85, 160, 10}, "20 % less ±38 points", results.Differs}, // one bad round does not decide
 		{[]float64{60, 120, 60}, "40 % less", results.Reproduced},
 		{[]float64{72, 144, 72}, "28 % less", results.Borderline},
 		{[]float64{20, 40, 20}, "80 % less", results.Differs},
@@ -194,6 +194,18 @@ func TestPriceOfFairness(t *testing.T) {
 	} {
 		if got := priceOfFairness(results.Load{Rates: c.queue}, polls); got.Verdict != c.want || !strings.HasPrefix(got.Figure, c.figure) {
 			t.Errorf("%+v: %+v", c, got)
+		}
+	}
+}
+
+// A price of 29 % must not stand beside the verdict that it differs from 30 %.
+func TestPriceWithoutWorkIsNotJudged(t *testing.T) {
+	r, b := agreeing()
+	b.redis.Work.Value.Rates, b.redis.Hot.Value.Rates, b.redis.Polling.Value.Rates = []float64{9000}, []float64{71}, []float64{100}
+	rows := Compare(r.Results, 2)
+	for row, want := range map[string]results.Verdict{"price of fairness": results.Differs, "price of fairness, no work": results.NotComparable} {
+		if c := resultstest.CellOf(t, rows, row, "redis"); c.Verdict != want || strings.Contains(c.Figure, "29 %") == (want == results.Differs) {
+			t.Errorf("%s: %+v", row, c)
 		}
 	}
 }
@@ -229,6 +241,16 @@ func TestBound(t *testing.T) {
 	} {
 		if got := bound(c.used, c.backend, c.cores); got != c.want {
 			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}
+
+// On shared cores, clients and servers often use about half each.
+func TestBottleneckDoesNotFlip(t *testing.T) {
+	describe := newComparison(nil, 2).throughput(&results.Result{Backend: "redlock"})
+	for share, used := range map[string]results.Cores{"48 %": {Client: 0.83, Servers: 0.89, Idle: 0.1}, "52 %": {Client: 0.75, Servers: 0.7, Idle: 0.51}} {
+		if got := describe(results.Load{Cores: used}); !strings.HasSuffix(got, "bound by CPU, of which the clients use "+share) {
+			t.Errorf("%+v: %s", used, got)
 		}
 	}
 }

@@ -58,16 +58,28 @@ func Percent(v float64) string {
 }
 
 // Spread returns half the range of values, as a share of their mean.
-func Spread[T ~int64 | float64](values []T) string {
+func Spread[T ~int64 | float64](values []T) string { return plusMinus(spread(values)) }
+
+// noSpread is the spread of values that have none. It is less than any other.
+const noSpread = -1.0
+
+func spread[T ~int64 | float64](values []T) float64 {
 	var sum float64
 	for _, v := range values {
 		sum += float64(v)
 	}
 	if len(values) < 2 || sum == 0 {
-		return ""
+		return noSpread
 	}
 	half := float64(slices.Max(values)-slices.Min(values)) / 2
-	return fmt.Sprintf(" ±%.0f %%", 100*half*float64(len(values))/sum)
+	return half * float64(len(values)) / sum
+}
+
+func plusMinus(share float64) string {
+	if share == noSpread {
+		return ""
+	}
+	return fmt.Sprintf(" ±%.0f %%", 100*share)
 }
 
 // Rate formats the throughput of a load with the spread of its rounds.
@@ -85,7 +97,7 @@ func millis(d time.Duration) string {
 	}
 }
 
-// Medians formats the median at each distance.
+// Medians formats the median at each distance with the spread of its rounds.
 func Medians(l results.Latencies) string {
 	if !l.Direct.Ran {
 		return ""
@@ -94,11 +106,25 @@ func Medians(l results.Latencies) string {
 	for _, o := range []results.Outcome[results.Latency]{l.Direct, l.Near, l.Far} {
 		part := "–"
 		if o.Ran {
-			part = millis(o.Value.Acquire.P50)
+			part = millis(o.Value.Acquire.P50) + " ms" + Spread(o.Value.Medians)
 		}
 		parts = append(parts, part)
 	}
-	return strings.Join(parts, " / ") + " ms"
+	return strings.Join(parts, " / ")
+}
+
+// BriefMedians is like [Medians], but leaves out the unit, and has only the widest spread.
+func BriefMedians(l results.Latencies) string {
+	if !l.Direct.Ran {
+		return ""
+	}
+	parts, widest := []string{"–", "–", "–"}, noSpread
+	for i, o := range []results.Outcome[results.Latency]{l.Direct, l.Near, l.Far} {
+		if o.Ran {
+			parts[i], widest = millis(o.Value.Acquire.P50), max(widest, spread(o.Value.Medians))
+		}
+	}
+	return strings.Join(parts, "/") + plusMinus(widest)
 }
 
 // OrUnknown returns the version of a server, or says that it is unknown.

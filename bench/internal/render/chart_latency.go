@@ -26,9 +26,9 @@ func (r view) percentileFigure() (chartFigure, chart.Lines) {
 	var samples, rates []float64
 	for _, l := range r.chartLocks() {
 		q := l.latency.Direct.Value.Acquire
-		var readings []chartReading
-		for i, d := range []time.Duration{q.P50, q.P90, q.P99, q.Max} {
-			readings = append(readings, l.latencyReading(l.latency.Direct, float64(i), d))
+		readings := []chartReading{l.medianReading(l.latency.Direct, 0)}
+		for i, d := range []time.Duration{q.P90, q.P99, q.Max} {
+			readings = append(readings, l.latencyReading(l.latency.Direct, float64(i+1), d))
 		}
 		if readings[0].whyNot == "" {
 			samples, rates = append(samples, float64(q.Count)), append(rates, l.latency.Direct.Value.Rate)
@@ -52,7 +52,7 @@ func chartRange(counts []float64) string {
 func (r view) roundTripFigure() (chartFigure, chart.Lines) {
 	f := chartFigure{
 		Title:   "Time to lock against round trip",
-		Caption: "Lower is better; the steeper a line, the more round trips a lock needs, and the more a slow network costs.",
+		Caption: "Lower is better; the steeper a line, the more round trips a lock needs, and the more a slow network costs. Whiskers span the medians of the rounds.",
 		Columns: []string{"+0 ms", "+1 ms", "+5 ms"},
 	}
 	c := chart.Lines{X: chartTimeAxis("time added to each round trip", false), Y: chartTimeAxis("median time to lock", false)}
@@ -62,7 +62,7 @@ func (r view) roundTripFigure() (chartFigure, chart.Lines) {
 	for _, l := range r.chartLocks() {
 		var readings []chartReading
 		for i, o := range []results.Outcome[results.Latency]{l.latency.Direct, l.latency.Near, l.latency.Far} {
-			reading := l.latencyReading(o, c.X.Ticks[i], o.Value.Acquire.P50)
+			reading := l.medianReading(o, c.X.Ticks[i])
 			if i > 0 && reading.whyNot == "" {
 				delayed = true
 				if name := l.result.Column(); o.Value.Members && !slices.Contains(members, name) {
@@ -82,6 +82,16 @@ func (r view) roundTripFigure() (chartFigure, chart.Lines) {
 	}
 	f.Chart = c
 	return f, c
+}
+
+// medianReading returns the point for the median of o, with the spread of its rounds.
+func (l chartLock) medianReading(o results.Outcome[results.Latency], x float64) chartReading {
+	reading := l.latencyReading(o, x, o.Value.Acquire.P50)
+	if reading.whyNot == "" {
+		reading.point.Spread = chartTimes(time.Nanosecond, o.Value.Medians...)
+		reading.text += format.Spread(o.Value.Medians)
+	}
+	return reading
 }
 
 // latencyReading returns the point for d, which is a percentile of o.

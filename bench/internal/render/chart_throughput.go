@@ -26,7 +26,7 @@ func (r view) fleetFigure() chartFigure {
 			return
 		}
 		g, rate := cmp.Or(groups[durability], groups[""]), o.Value.CyclesPerSecond
-		g.Rows = append(g.Rows, chart.Row{Style: r.chartStyle(res), Label: res.Column(), Stack: []float64{rate}, Value: format.Count(rate)})
+		g.Rows = append(g.Rows, chart.Row{Style: r.chartStyle(res), Label: res.Column(), Stack: []float64{rate}, Value: format.Rate(o.Value)})
 		f.Values = append(f.Values, chartValues{name, []string{format.Rate(o.Value)}})
 	}
 	for _, res := range r.Results {
@@ -72,7 +72,7 @@ func (r view) throughputFigure() (chartFigure, chart.Lines) {
 			v := o.Value
 			if readings[i].whyNot = whyNotDrawn(l.result, o, v.Violations); readings[i].whyNot == "" {
 				readings[i].point = chart.Point{X: float64(v.Contenders), Y: v.CyclesPerSecond, Spread: v.Rates}
-				readings[i].text = format.Count(v.CyclesPerSecond)
+				readings[i].text = format.Rate(v)
 			}
 		}
 		f.addLine(&c, l, readings)

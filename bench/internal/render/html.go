@@ -63,11 +63,11 @@ func (r view) htmlPage() htmlPage {
 	percentiles, tails := r.percentileFigure()
 	roundTrips, medians := r.roundTripFigure()
 	return htmlPage{
-		Title:   claims.Chapter,
+		Title:   claims.Title,
 		Style:   template.CSS(chart.Stylesheet + htmlStylesheet),
 		Setup:   r.htmlSetup(),
 		Problem: r.Err(),
-		Answers: claims.Answers(r.Report),
+		Answers: r.opening(),
 
 		Textbook: r.newHTMLTable(textbook),
 		More:     r.newHTMLTable(more),

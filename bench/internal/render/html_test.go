@@ -106,7 +106,7 @@ func wantInOrder(t *testing.T, page string, parts ...string) {
 func TestHTMLOfCompleteReport(t *testing.T) {
 	r := chartedReport("redis", "redlock", "zookeeper", "etcd")
 	page, readme := writePages(t, r)
-	wantInOrder(t, page, "<title>Claims of", "<h1>Claims of", "some CPU", "Redis is fastest", "row one", "row eight",
+	wantInOrder(t, page, "<title>Lock backends compared", "<h1>Lock backends compared", "some CPU", "Redis is fastest", "row one", "row eight",
 		`id="throughput"`, `id="latency"`, `id="recovery"`, `id="fairness"`, "row nine", `id="method"`, `id="checks"`)
 	if n := strings.Count(page, `role="img"`); n != 10 {
 		t.Errorf("%d charts, want 10", n)

@@ -14,8 +14,8 @@ import (
 func Markdown(w io.Writer, report *results.Report) error {
 	r := view{report}
 	var b strings.Builder
-	b.WriteString("# " + claims.Chapter + "\n\n")
-	for _, line := range claims.Answers(report) {
+	b.WriteString("# " + claims.Title + "\n\n")
+	for _, line := range r.opening() {
 		fmt.Fprintf(&b, "%s\n\n", escape(line))
 	}
 	for _, line := range r.intro() {

@@ -16,6 +16,11 @@ import (
 // A view is a report with the methods that describe and draw it.
 type view struct{ *results.Report }
 
+// opening returns the paragraphs with which a whole report begins.
+func (r view) opening() []string {
+	return append(claims.Answers(r.Report), claims.Textbook, claims.PausedHolder)
+}
+
 // intro describes the set-up and the method.
 func (r view) intro() []string {
 	s := r.Setup
@@ -53,7 +58,7 @@ func (r view) intro() []string {
 		fmt.Sprintf("each main load is measured for %v and each other one for half of that or less, in %d rounds; the TTL of locks is %v, and %v for %s", s.Duration, results.Rounds, s.TTL, s.CrashTTL, faults),
 		"plain recipe: the lock of the server's documentation without distlock (SET NX on "+redis+", zk.Lock, etcd's concurrency.Mutex); the claims of the textbook's table are judged by it",
 		"latency at a distance is measured through proxies, "+distance,
-		"claims: the chapter compares locks on Redis, ZooKeeper and etcd; its table has no column for Redlock",
+		"claims: the textbook's table has no column for Redlock",
 		"verdicts: reproduced = the claim holds, ratios of rates and latencies within a factor of two; borderline = within 20 % of that limit; differs = the claim does not hold; depends on the load = it holds under one load, and not under another; not comparable = no claim, or one that this set-up cannot test")
 }
 

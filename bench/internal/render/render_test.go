@@ -79,7 +79,7 @@ func TestSummaryFitsOneScreen(t *testing.T) {
 				t.Errorf("%d columns: %s", n, line)
 			}
 		}
-		for _, answer := range claims.Answers(r) {
+		for _, answer := range claims.BriefAnswers(r) {
 			if before, _, _ := strings.Cut(out, "CAP tendency"); !strings.Contains(strings.Join(strings.Fields(before), " "), answer) {
 				t.Errorf("the screen does not begin with %q:\n%s", answer, out)
 			}

@@ -36,7 +36,7 @@ func Summary(w io.Writer, report *results.Report) error {
 		room = math.MaxInt
 	}
 	var answers strings.Builder
-	for _, text := range claims.Answers(report) {
+	for _, text := range claims.BriefAnswers(report) {
 		if lines := len(wrap(text, terminalWidth-2, false)); room-lines >= leastFooter {
 			hang(&answers, "", text)
 			room -= lines
@@ -63,7 +63,7 @@ func (r view) summaryHead() string {
 	if s.Duration <= time.Second { // as with -short
 		took = "rough run of"
 	}
-	lines := []string{claims.Chapter, clip(fmt.Sprintf("%s, %s %v, %s", s.Date.Format(time.DateOnly), took, s.Took, machine), terminalWidth)}
+	lines := []string{claims.Title + " (" + claims.BriefTextbook + ")", clip(fmt.Sprintf("%s, %s %v, %s", s.Date.Format(time.DateOnly), took, s.Took, machine), terminalWidth)}
 	for _, res := range r.Results {
 		if res.Given() {
 			lines = append(lines, clip(res.Column()+": "+res.URL, terminalWidth))

@@ -19,8 +19,8 @@ func Terminal(w io.Writer, report *results.Report) error {
 	r := view{report}
 	column := r.columnWidth(0)
 	var b strings.Builder
-	b.WriteString(claims.Chapter + "\n\n")
-	for _, line := range slices.Concat(claims.Answers(report), r.intro()) {
+	b.WriteString(claims.Title + "\n\n")
+	for _, line := range slices.Concat(r.opening(), r.intro()) {
 		hang(&b, "", line)
 	}
 	b.WriteByte('\n')

@@ -52,7 +52,7 @@ const (
 	rowHeight   = 34
 	groupMargin = 14
 	labelWidth  = 180
-	valueWidth  = 130
+	valueWidth  = 170
 )
 
 func (c Rows) values() []float64 {
