@@ -267,7 +267,8 @@ committed:
 .PHONY: readme
 readme: committed provider ## Run the comparison on a clean commit, and write its figures into the README and the docs
 	@$(GO) run ./cmd/distlock bench -out bench-results
-	@$(GO) test ./bench -count=1 -run '^TestPublished$$' -publish "$(CURDIR)/bench-results/report.json"
+	@$(GO) test ./bench -count=1 -run '^TestPublished' -publish "$(CURDIR)/bench-results/report.json"
+	@echo "The figures cite $$(git rev-parse --short HEAD). Commit them on top of it, and do not amend, squash or rebase it."
 
 .PHONY: bench-smoke
 bench-smoke: provider cc ## Run a short benchmark with the race detector, to check that it works (ARGS adds flags)
