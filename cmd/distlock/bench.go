@@ -32,7 +32,7 @@ func runBench(ctx context.Context, env env, args []string) error {
 			"a new prefix inside the URL's, and removes that in the end. On PostgreSQL, leftover locks expire.\n\n"+
 			"The exit code is 1 after a violation or a failed measurement, 2 for a wrong flag, and 130 after\n"+
 			"Ctrl-C. The reports are also written after 1 and 130. After Ctrl-C, those of the previous\n"+
-			"run are kept as earlier.*.\n\n")
+			"run are kept as earlier.*. SIGTERM and SIGHUP act like Ctrl-C. So does a closed pipe, but with 141.\n\n")
 		flags.PrintDefaults()
 	}
 	var cfg bench.Config
@@ -105,7 +105,7 @@ func runBench(ctx context.Context, env env, args []string) error {
 	case *full:
 		write = report.WriteTerminal
 	}
-	if err := write(env.stdout); err != nil && !report.Interrupted { // Ctrl-C may have ended the reader
+	if err := write(env.stdout); err != nil && !report.Interrupted && !errors.Is(err, errClosedPipe) { // the files need no reader
 		return err
 	}
 	if *out != "" {

@@ -38,7 +38,8 @@ Exit codes:
   2  wrong flags or URL
   3  works, but has warnings, or -conformance could not run or finish
 
-After Ctrl-C or SIGTERM, it cleans up, prints no report, and exits with 130.
+After Ctrl-C, SIGTERM or SIGHUP, it cleans up, prints no report, and exits with 130. After its
+output's pipe was closed, it does the same, but exits with 141.
 
 `
 

@@ -6,8 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/signal"
-	"syscall"
 
 	"example.com/distlock/cmd/distlock/internal/demo"
 )
@@ -53,28 +51,17 @@ func runDemo(ctx context.Context, env env, args []string) error {
 		return &statusError{code: exitUsage}
 	}
 
-	// The demo must also clean up after its terminal or pipe was closed. While SIGPIPE is caught, a
-	// write returns an error and does not end the program.
-	if !signal.Ignored(syscall.SIGHUP) {
-		var stop context.CancelFunc
-		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
-		defer stop()
-	}
-	pipe := make(chan os.Signal, 1)
-	signal.Notify(pipe, syscall.SIGPIPE)
-	defer signal.Stop(pipe)
-
 	var err error
 	if *web {
 		err = demo.Serve(ctx, cfg, *port, env.stdout)
 	} else {
 		err = demo.Run(ctx, cfg, env.stdout)
 	}
-	switch {
+	switch cause := context.Cause(ctx); {
 	case errors.Is(err, demo.ErrInvalid):
 		return &statusError{exitUsage, err}
-	case errors.Is(err, syscall.EPIPE):
-		return &statusError{code: exitError}
+	case errors.Is(cause, errClosedPipe), errors.As(cause, new(*os.PathError)): // the output has failed
+		return cause
 	case ctx.Err() != nil && *web: // the usual way to end it
 		return nil
 	case ctx.Err() != nil:

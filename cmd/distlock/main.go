@@ -54,17 +54,10 @@ func main() {
 	// The first signal stops the command cleanly. A second one kills the program.
 	ctx, stop := signal.NotifyContext(context.Background(), notIgnored(os.Interrupt, syscall.SIGTERM)...)
 	context.AfterFunc(ctx, stop)
-	if len(os.Args) > 1 && (os.Args[1] == "check" || os.Args[1] == "bench") {
-		context.AfterFunc(ctx, announceCleanup)
+	if len(os.Args) > 1 && slices.Contains([]string{"check", "bench", "demo"}, os.Args[1]) {
+		os.Exit(runWithCleanup(ctx, os.Args[1:]))
 	}
 	os.Exit(run(ctx, env{os.Stdin, os.Stdout, os.Stderr}, os.Args[1:]))
-}
-
-// announceCleanup says why a command that writes test data does not exit at once.
-func announceCleanup() {
-	// Ctrl-C also ends a reader such as tee. A write to its pipe must not kill the program before it has cleaned up.
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	fmt.Fprintln(os.Stderr, "distlock: cleaning up; a second signal may leave test data on the server")
 }
 
 // notIgnored returns signals without those that distlock was started to ignore: SIGHUP under
@@ -143,6 +136,8 @@ func code(env env, c command, err error) int {
 	switch {
 	case err == nil, errors.Is(err, flag.ErrHelp):
 		return exitOK
+	case errors.Is(err, errClosedPipe): // the reader has seen enough
+		return exitError
 	case errors.As(err, &status):
 		if status.err != nil {
 			env.warn(c.name, status.err)

@@ -109,9 +109,7 @@ func Run(ctx context.Context, cfg Config, out io.Writer) (err error) {
 	pool := newPool(cfg)
 	defer func() { err = errors.Join(err, pool.close()) }()
 
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	p := printer{cancelingWriter{out, cancel}}
+	p := printer{out}
 	var played []take
 	for _, st := range chosen {
 		p.beginStory(st)
@@ -136,20 +134,6 @@ func Run(ctx context.Context, cfg Config, out io.Writer) (err error) {
 		return fmt.Errorf("%d of %d scenes did not happen", n, len(played))
 	}
 	return nil
-}
-
-// A cancelingWriter ends the demo when nobody reads it any more.
-type cancelingWriter struct {
-	w      io.Writer
-	cancel context.CancelCauseFunc
-}
-
-func (c cancelingWriter) Write(p []byte) (int, error) {
-	n, err := c.w.Write(p)
-	if err != nil {
-		c.cancel(err)
-	}
-	return n, err
 }
 
 func failures(takes []take) (n int) {

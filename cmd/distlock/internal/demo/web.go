@@ -48,7 +48,6 @@ func Serve(ctx context.Context, cfg Config, port int, out io.Writer) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	out = cancelingWriter{out, cancel}
 	site := &site{cfg: cfg, stories: chosen, backends: backends, out: printer{out}}
 	server := &http.Server{
 		Handler:           site.handler(),
