@@ -123,7 +123,7 @@ func TestRegisteredDrivers(t *testing.T) {
 		{"fencing token", "redis+bare", "^none"},
 		{"price of fairness", "embedded", "% (less|more)"},
 		{"price of fairness", "redis+bare", "^: .*no order"},
-		{"acquire latency", "embedded", `\d / – / – ms: .*Config.Dial`},
+		{"acquire latency", "embedded", `\d ms ±\d+ % / – / –: .*Config.Dial`},
 		{"partition", "embedded", "^: .*Config.Dial"},
 		{"re-entry", "embedded", "^counted by the library;"},
 		{"complexity", "embedded", "^requests not counted: .*no claim"},
