@@ -2,6 +2,7 @@ package etcdbackend
 
 import (
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"sync"
@@ -28,14 +29,12 @@ type keys struct {
 func (k *keys) reserve(prefix string, limit int) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	// A reader tries the keys of the session's other readers first. With one buffer, these tries allocate nothing.
-	buf, tag := append(make([]byte, 0, 128), prefix...), share.Tag("", limit)
-	for n := k.first; ; n++ {
-		buf = append(strconv.AppendInt(buf[:len(prefix)], int64(n), 10), tag...)
-		if k.reserved[string(buf)] {
+	// The steps grow, or each of many readers would try the keys of all the others. Random ones leave no number out.
+	for n := k.first; ; n += 1 + rand.N(1+(n-k.first)/8) {
+		key := share.Tag(prefix+strconv.Itoa(n), limit)
+		if k.reserved[key] {
 			continue
 		}
-		key := string(buf)
 		if k.reserved == nil {
 			k.reserved = map[string]bool{}
 		}

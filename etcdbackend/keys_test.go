@@ -104,3 +104,15 @@ func TestKeysAreReused(t *testing.T) {
 	}
 	release(t, l)
 }
+
+// Each key that reserve tries is an allocation.
+func TestKeysOfManyReaders(t *testing.T) {
+	const readers = 2000
+	var k keys
+	if allocs := testing.AllocsPerRun(readers, func() { k.reserve("a-", 1) }); allocs > readers/4 {
+		t.Errorf("%v allocations for one of %d keys", allocs, readers)
+	}
+	if k.last > 3*readers {
+		t.Errorf("%d keys have numbers up to %d, so few of them will be used again", readers, k.last)
+	}
+}

@@ -40,25 +40,16 @@ func (b *backend) newLock(r driver.Request, limit int) *lock {
 
 // Acquire puts the key if the queue is empty. Keys without a lease do not count.
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
-	if _, err := l.putAndRead(ctx, conn.NoLeaseIn(l.dir)); err != nil {
+	if _, err := l.put(ctx, conn.NoLeaseIn(l.dir)); err != nil {
 		return 0, err
 	}
 	return l.grant(), nil
 }
 
-// put is putAndRead for one read.
-func (l *lock) put(ctx context.Context, free *pb.Compare, read *pb.RangeRequest) (*pb.RangeResponse, error) {
-	results, err := l.putAndRead(ctx, free, conn.OpRange(read))
-	if results == nil {
-		return nil, err
-	}
-	return results[0].GetResponseRange(), err
-}
-
-// putAndRead writes the key, and sets l.revision. It returns a HeldError if the condition free is not met. Otherwise it
+// put writes the key, and sets l.revision. It returns a HeldError if the condition free is not met. Otherwise it
 // returns the results of reads, which are part of the same transaction, or nil if an earlier request has written the
 // key. free may be nil.
-func (l *lock) putAndRead(ctx context.Context, free *pb.Compare, reads ...*pb.RequestOp) ([]*pb.ResponseOp, error) {
+func (l *lock) put(ctx context.Context, free *pb.Compare, reads ...*pb.RequestOp) ([]*pb.ResponseOp, error) {
 	if err := l.prepare(ctx); err != nil {
 		return nil, err
 	}

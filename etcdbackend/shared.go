@@ -83,7 +83,7 @@ func (s *sharedLock) Enqueue(ctx context.Context) (uint64, bool, error) {
 	if err := s.prepare(ctx); err != nil { // the reads need the key
 		return 0, false, err
 	}
-	results, err := s.putAndRead(ctx, nil, s.reads()...)
+	results, err := s.put(ctx, nil, s.reads()...)
 	switch {
 	case err != nil:
 		return 0, false, err

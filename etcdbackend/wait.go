@@ -29,11 +29,11 @@ var _ driver.Queuer = (*lock)(nil)
 // Enqueue puts the key at the end of the queue, and reads the last two keys. It grants the
 // lock if the reply shows this key and no other.
 func (l *lock) Enqueue(ctx context.Context) (uint64, bool, error) {
-	r, err := l.put(ctx, nil, conn.Newest(l.dir, 2))
+	r, err := l.put(ctx, nil, conn.OpRange(conn.Newest(l.dir, 2)))
 	if err != nil || r == nil {
 		return 0, false, err
 	}
-	switch last := r.Kvs; {
+	switch last := r[0].GetResponseRange().Kvs; {
 	case len(last) == 0 || !l.owns(last[0]):
 		return 0, false, l.b.conn.Wrap(conn.ErrReply)
 	case len(last) == 1:

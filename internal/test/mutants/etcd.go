@@ -7,7 +7,7 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestAttemptsOnOneLeaseExcludeEachOther",
 		edits: []edit{{
 			file: "etcdbackend/keys.go",
-			old:  `if k.reserved[string(buf)] {`,
+			old:  `if k.reserved[key] {`,
 			new:  `if false {`,
 		}},
 	},
