@@ -73,6 +73,46 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 	})
 }
 
+// A primary has gone silent, and has been replaced.
+func TestDirectCallsFollowNewPrimary(t *testing.T) {
+	const old, promoted = "127.0.0.1:1", "127.0.0.1:2" // the hooks keep requests from them
+	for idle, want := range map[time.Duration]time.Duration{0: patience + overdue, time.Second: overdue + overdue/4} {
+		synctest.Test(t, func(t *testing.T) {
+			var replaced atomic.Bool
+			client := redis.NewClusterClient(&redis.ClusterOptions{
+				ContextTimeoutEnabled: true, DisableRoutingPolicies: true,
+				ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+					addr := old
+					if replaced.Load() {
+						addr = promoted
+					}
+					time.Sleep(time.Millisecond)
+					return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{{Addr: addr}}}}, nil
+				},
+			})
+			client.OnNewNode(func(node *redis.Client) {
+				node.AddHook(redistest.Hook{Command: func(ctx context.Context, cmd redis.Cmder, _ func() error) error {
+					if strings.HasSuffix(old, node.Options().Addr) && replaced.Load() { // go-redis drops a loopback host
+						return silentServer(ctx)
+					}
+					cmd.(*redis.Cmd).SetVal("0")
+					return nil
+				}})
+			})
+			c := open(t, client)
+			for range 2 {
+				wantCopies(t.Context(), t, c, 0)
+			}
+			time.Sleep(idle)
+			replaced.Store(true)
+			began := time.Now()
+			if _, err := send(t.Context(), c); err != nil || time.Since(began) != want {
+				t.Errorf("idle for %v: %v after %v, want a reply after %v", idle, err, time.Since(began), want)
+			}
+		})
+	}
+}
+
 // The error of go-redis would not say which shard is silent, so the caller must leave before it gives up.
 func TestRequestToShardOutlastsCaller(t *testing.T) {
 	const addr = "127.0.0.1:1" // the hook keeps requests from it
