@@ -264,9 +264,10 @@ committed:
 	@changes=$$(git status --short) && [[ -z $$changes ]] || \
 		{ printf 'published figures must come from a commit; commit or stash these changes:\n%s\n' "$$changes" >&2; exit 1; }
 
+# With -trimpath in GOFLAGS, the benchmark would find neither its commit nor its source.
 .PHONY: readme
 readme: committed provider ## Run the comparison on a clean commit, and write its figures into the README and the docs
-	@$(GO) run ./cmd/distlock bench -out bench-results
+	@$(GO) run -trimpath=false ./cmd/distlock bench -out bench-results
 	@$(GO) test ./bench -count=1 -run '^TestPublished' -publish "$(CURDIR)/bench-results/report.json"
 	@echo "The figures cite $$(git rev-parse --short HEAD). Commit them on top of it, and do not amend, squash or rebase it."
 
