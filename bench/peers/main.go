@@ -23,8 +23,8 @@
 // 10 µs more of the server than redislock, for the token, the queue and the tombstone, and 15 µs more of the client.
 // Scripts with only the bare commands for these would save the server 5 µs.
 //
-// Redis in a fleet: the CPU. The two callers of a client share requests, which saves about as much as the longer scripts
-// cost. On a Cluster they cannot share, so the ratio is near that of one goroutine. All holders yield their core once,
+// Redis in a fleet: the CPU. The two callers of a client share some requests, which makes up for a part of the longer
+// scripts. On a Cluster they cannot share, so the ratio is near that of one goroutine. All holders yield their core once,
 // which stands for very short work. Callers that work for longer are seldom ready at the same time, and share less.
 //
 // Redis with many names: the server's one thread, at 10 to 12 µs for a cycle or 16 µs in a Cluster, and the
