@@ -9,6 +9,9 @@ import (
 	"example.com/distlock/bench/internal/claims"
 )
 
+// jsonTitle is part of the stored format, so it does not follow the title that people see.
+const jsonTitle = `Claims of "Chapter 11: Distributed locks, with the Redlock debate", measured`
+
 // WriteJSON writes the whole Report as JSON.
 func (r *Report) WriteJSON(w io.Writer) error {
 	enc := json.NewEncoder(w)
@@ -18,7 +21,7 @@ func (r *Report) WriteJSON(w io.Writer) error {
 		Title    string `json:"title"`
 		Textbook string `json:"textbook"`
 		*Report
-	}{claims.Title, claims.Textbook, r})
+	}{jsonTitle, claims.Textbook, r})
 }
 
 // MarshalJSON writes the value, the failure or null.

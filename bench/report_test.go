@@ -92,7 +92,7 @@ func TestEmptyResultsAreWritten(t *testing.T) {
 func TestReportStandsByItself(t *testing.T) {
 	for name, write := range writers(full()) {
 		_, text, _ := strings.Cut(written(t, write), map[string]string{"JSON": "{\n", "HTML": "<h1>"}[name])
-		if first, _, _ := strings.Cut(text, "\n"); !strings.Contains(first, "Lock backends compared") {
+		if first, _, _ := strings.Cut(text, "\n"); name != "JSON" && !strings.Contains(first, "Lock backends compared") { // see jsonTitle
 			t.Errorf("%s begins with %q", name, first)
 		}
 		if n := strings.Count(text, "Chinese"); n != 1 {
