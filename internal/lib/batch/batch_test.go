@@ -107,6 +107,22 @@ func TestYieldsFirstOnlyAfterSharedRequest(t *testing.T) {
 	})
 }
 
+// The slow callback stands for goroutines that keep the cores once they have their replies.
+func TestNoYieldAfterSlowOne(t *testing.T) {
+	run(t, 1, 10, func(t *testing.T, s *server, b *Batcher[string, string]) {
+		callers := do(t, b, "a", "b")
+		callers.Add(1)
+		if err := b.Go(time.Time{}, "c", func(string) { time.Sleep(timeSlice); callers.Done() }); err != nil {
+			t.Fatal(err)
+		}
+		callers.Wait()
+		s.want(t, "[a]", "[b c]")
+		if synctest.Wait(); b.gather {
+			t.Error("the next request yields first")
+		}
+	})
+}
+
 func TestEven(t *testing.T) {
 	run(t, 10, 10, func(t *testing.T, s *server, b *Batcher[string, string]) {
 		b.Even = true
