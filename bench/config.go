@@ -88,6 +88,10 @@ func (cfg Config) withDefaults() (Config, error) {
 	if err := fill(&cfg.Backends, Default, Backends, "backend"); err != nil {
 		return cfg, err
 	}
+	cfg.Provider = strings.ToLower(strings.TrimSpace(cfg.Provider))
+	if known := []string{"auto", "containers", "processes", "external"}; cfg.Provider != "" && !slices.Contains(known, cfg.Provider) {
+		return cfg, fmt.Errorf("unknown provider %.40q; choose from %s", cfg.Provider, strings.Join(known, ", "))
+	}
 	var workloads []string
 	for _, w := range Workloads {
 		workloads = append(workloads, w.Name)

@@ -116,6 +116,7 @@ func TestUsage(t *testing.T) {
 		{[]string{"bench", "-wings"}, exitUsage, "-wings"},
 		{[]string{"bench", "now"}, exitUsage, `unexpected argument "now"`},
 		{[]string{"bench", "-backends", "abacus"}, exitUsage, "choose from redis"},
+		{[]string{"bench", "-provider", "abacus", "-out", ""}, exitUsage, `unknown provider "abacus"`},
 		{[]string{"bench", "-backends", ","}, exitUsage, "the list is empty"},
 	} {
 		code, out, errs := program(t.Context(), c.args...)
