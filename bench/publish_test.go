@@ -148,14 +148,14 @@ var publishedTables = map[string][]publishedRow{
 		}},
 		{"locks/s in a fleet: 32 Clients, a new name for each lock", onScreen("performance", "fleet, new names")},
 		{"the same [without distlock](docs/reference/benchmark.md#distlock-and-the-plain-recipes), by the server's documented lock", onScreen("performance", "without distlock")},
-		{"the same with distlock, if every server uses fsync", onScreen("performance", "fleet with fsync")},
+		{"locks/s in the fleet with distlock, if every server uses fsync", onScreen("performance", "fleet with fsync")},
 		{"locks/s in one busy Client, which reuses up to 256 names", onScreen("performance", "one busy client")},
 		{"locks/s of 8 Clients on one name, held for 1 ms", func(r *results.Result) string { return format.Rate(r.Work.Value) }},
 		{"CPU time for a lock in the fleet, summed over the servers", onScreen("performance", "servers' CPU/lock")},
 		{"the same at the lower rate of a single caller", func(r *results.Result) string {
 			return claims.ServerCPU(r.Alone.Value) + " at " + format.Count(r.Alone.Value.CyclesPerSecond) + "/s" + format.Spread(r.Alone.Value.Rates)
 		}},
-		{"written to disk for a lock in the fleet with fsync, summed likewise", func(r *results.Result) string {
+		{"written to disk for a lock in the fleet with fsync, summed over the servers", func(r *results.Result) string {
 			return claims.DiskBytes(r.FleetFsync.Or(r.Fleet).Value, results.OnDisk)
 		}},
 		{"longest wait after a holder's crash", onScreen("client crash", "distlock")},

@@ -145,7 +145,7 @@ func errata(rows []results.Row) string {
 	case !judged:
 		return ""
 	case len(found)+len(others) == 0:
-		return "This run refutes no claim of the textbook outright."
+		return "This run refutes no claim of the textbook outright, among those that it has tested."
 	case len(found) == 0:
 		return "The textbook is wrong in these rows of the full report: " + list(others) + "."
 	case len(found) > named || len(others) > 0:
