@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // DoAll is like [Do] for several names. It waits until it holds all their locks, runs fn, and releases
@@ -168,15 +169,31 @@ func (s *lockSet) loss() *LostError {
 	return nil
 }
 
-// unlock releases all locks at the same time, so that an outage costs only one release timeout. It passes
-// the panic of an observer on to its caller, who may recover.
+// Each release needs a goroutine, and thousands of stacks would cost more than the requests. So only maxReleases run
+// at a time. After pacingTime all the others start, or an outage would cost a release timeout for each group.
+const (
+	maxReleases = 256
+	pacingTime  = time.Second
+)
+
+// unlock releases all locks concurrently. It passes the panic of an observer on to its caller, who may recover.
 func (s *lockSet) unlock() []error {
 	errs := make([]error, len(*s))
 	var panicked atomic.Pointer[any]
 	var wg sync.WaitGroup
+	released := make(chan struct{}, len(*s))
+	pacing, stop := context.WithTimeout(context.Background(), pacingTime)
+	defer stop()
 	for i, lock := range *s {
+		if i >= maxReleases {
+			select {
+			case <-released:
+			case <-pacing.Done():
+			}
+		}
 		wg.Go(func() {
 			defer func() {
+				released <- struct{}{}
 				if p := recover(); p != nil {
 					panicked.Store(&p)
 				}

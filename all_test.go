@@ -143,6 +143,33 @@ func TestDoAllWaitsForOneReleaseTimeout(t *testing.T) {
 	})
 }
 
+func TestDoAllPacesManyReleases(t *testing.T) {
+	var names []string
+	for i := range 1000 {
+		names = append(names, strconv.Itoa(i))
+	}
+	bubble(t, kinds["queue"], func(e *env) {
+		const pacing, timeout = time.Second, 2 * time.Second
+		c, start := e.locker("all", distlock.WithReleaseTimeout(timeout)), time.Now()
+		if err := distlock.DoAll(bg, c, names, func(context.Context, []*distlock.Lock) error { return nil }); err != nil {
+			e.Fatal(err)
+		}
+		e.took(start, 0, soon)
+
+		var held []*distlock.Lock
+		done := doAllInBackground(c, names, func(_ context.Context, locks []*distlock.Lock) error {
+			e.inject(memserver.Fault{Op: memserver.Release, Kind: memserver.FailBefore, Times: -1})
+			held = locks
+			return nil
+		})
+		if begun := slices.DeleteFunc(held, func(l *distlock.Lock) bool { return l.Err() == nil }); len(begun) != 256 {
+			e.Errorf("%d releases run at once, want 256", len(begun))
+		}
+		e.is(<-done, memserver.ErrInjected)
+		e.took(start, timeout, pacing+timeout+soon)
+	})
+}
+
 func TestDoAllReleasesAfterAPanic(t *testing.T) {
 	bubble(t, kinds["queue"], func(e *env) {
 		defer func() {

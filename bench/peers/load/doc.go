@@ -39,7 +39,7 @@
 // scale: one DoAll with n names, n waiters for one name, and n readers that hold one name together. The results
 // are the CPU time and the allocated heap bytes for 10n, divided by those for n. Each is the median of five rounds,
 // after a job of 10n that does not count. There are no proxies, since they would count too. n is 200 on the backends
-// that wait for a disk, 4,000 for the names on Redis, and otherwise 1,000. Growth must be linear, except for readers on
+// that wait for a disk, and otherwise 1,000. Growth must be linear, except for readers on
 // ZooKeeper. There each reader must list the whole queue, so growth may be quadratic.
 //
 // Redlock has no readers or semaphores, so those cells have a dash.

@@ -40,7 +40,7 @@ func scale(what string, do job) measurement {
 			return nil, err
 		}
 		defer c.Close()
-		cpu, bytes, err := costRatios(smallSize(t.Backend, what), func(n int) error {
+		cpu, bytes, err := costRatios(smallSize(t.Backend), func(n int) error {
 			if err := do(ctx, c, n); err != nil {
 				return fmt.Errorf("%d %s: %w", n, what, err)
 			}
@@ -58,13 +58,8 @@ func scale(what string, do job) measurement {
 }
 
 // smallSize returns the size of the smaller job.
-func smallSize(backend, what string) int {
-	switch {
-	case backend == "redis" && what == "names":
-		// A release that waits for more than 10 ms begins to watch its context, which costs a fixed amount; see package
-		// batch. Redis answers 1,000 releases sooner. With only one size beyond that step, it would look like growth.
-		return 4000
-	case results.OnRedis(backend):
+func smallSize(backend string) int {
+	if results.OnRedis(backend) {
 		return 1000
 	}
 	return 200
