@@ -174,6 +174,7 @@ func deployPostgres(ctx context.Context, bed *testbed.Bed) (*deployment, error) 
 		shards:     [][]*testbed.Server{{primary, standby}},
 		leader:     func(context.Context, []*testbed.Server) (*testbed.Server, error) { return primary, nil },
 		promote:    promote,
+		allowance:  func(incident) demand { return postgresAllowance(2) },
 		handOver: func(ctx context.Context, old, next *testbed.Server) error {
 			return errors.Join(old.Fault().Stop(ctx), promote(ctx, next), old.Fault().Follow(ctx, next), commitSynchronously(ctx, next))
 		},

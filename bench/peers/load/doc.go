@@ -75,7 +75,8 @@
 // fleet: a disturbance does not multiply the load. 200 Clients without proxies hold one lock each, and together make
 // 40 calls a second. Two of them also contend for 15 names a second. The minute that begins with a pause, failover or
 // switch-off may have three times the requests, logins and new connections of a quiet minute, plus three for each
-// Client. Sentinel, ZooKeeper and etcd need more connections after some changes, and allowance.go derives how many.
+// Client. Sentinel, ZooKeeper, etcd and PostgreSQL need more connections after some changes, and allowance.go derives
+// how many.
 // The quiet rates are measured for 20 s, in which 99 % of the calls must succeed. A request to PostgreSQL is a write to
 // its socket. Attempts to reach a silent machine are no connections. Those that a stopped ZooKeeper server refuses have
 // their own limit. etcd counts its logins, and on PostgreSQL each connection counts as one. Elsewhere a connection

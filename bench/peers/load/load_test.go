@@ -114,6 +114,7 @@ func TestAllowances(t *testing.T) {
 		"ZooKeeper, pause":         {zooKeeperAllowance(3, incident{change: pause}), usual},
 		"ZooKeeper, failover":      {zooKeeperAllowance(3, incident{failover, time.Second, false}), demand{3, 3, 6, 3}},
 		"ZooKeeper, loss of power": {zooKeeperAllowance(3, incident{switchOff, 9 * time.Second, true}), demand{3, 3, 10, 0}},
+		"PostgreSQL":               {postgresAllowance(2), demand{3, 6, 6, 0}},
 		"etcd, failover":           {etcdAllowance(3, incident{change: failover}), demand{3, 3, 7, 0}},
 		"etcd, switch-off":         {etcdAllowance(3, incident{change: switchOff}), usual},
 	} {
