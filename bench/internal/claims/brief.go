@@ -98,7 +98,7 @@ var briefs = []brief{
 		}}},
 	},
 	{
-		"locks/s (higher is better), and the cost of a lock in the first row",
+		"locks/s (higher is better), and a lock's cost in the first row",
 		map[string]string{"redis": "≥ 10 × ZooKeeper", "zookeeper": "≤ 1/10 of Redis", "etcd": "in between"},
 		[]briefLine{
 			{"fleet, new names", func(r *results.Result) string { return ifValid(r.Fleet, format.Rate) }},
