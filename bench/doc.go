@@ -14,5 +14,5 @@
 // [Held] measures what it costs to hold many locks.
 //
 // The manual explains how to run the benchmark, how to read its results and how each figure is
-// measured: see docs/reference/benchmark.md.
+// measured: see docs/reference/performance.md.
 package bench

@@ -155,7 +155,7 @@ func (h *urlHarness) Count(t testing.TB) int {
 func (h *urlHarness) excuseEmptyDirs(waited time.Duration) int {
 	if n := h.counted.EmptyDirs; n > 0 {
 		h.note(fmt.Sprintf("ZooKeeper has not removed the empty directories of %d names within %v, so it is set to keep them, or is behind; "+
-			"docs/reference/compatibility.md#hidden-nodes-on-zookeeper says what that costs", n, waited))
+			"docs/reference/upgrading.md#hidden-nodes-on-zookeeper says what that costs", n, waited))
 	}
 	return h.counted.EmptyDirs
 }

@@ -12,7 +12,7 @@
 // the lock, and again without it. "raw" is the server's bare commands. The Cluster has three primaries. etcd and
 // ZooKeeper have three members that write to disk. On ZooKeeper, each library first warms the servers for
 // 15 s. PostgreSQL has its default settings, so it syncs each commit. Each of its clients has up to four connections.
-// docs/reference/benchmark.md#against-other-libraries has the results of one run.
+// docs/reference/performance.md#against-other-libraries has the results of one run.
 //
 // "fleet" is how the replicas of a service lock orders or jobs: 16 clients, each with its own connections and two
 // goroutines, and a new name in each cycle. So a client has little to batch, and nothing to remember about a name.

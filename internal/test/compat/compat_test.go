@@ -1,7 +1,7 @@
 //go:build compat
 
 // Package compat compares the working tree with the releases. `make compat` runs it. It builds them all,
-// and checks the promises of docs/reference/compatibility.md.
+// and checks the promises of docs/reference/upgrading.md.
 //
 // The latest release has passed these checks against the earlier ones, so it stands for them all:
 //

@@ -30,7 +30,7 @@ func startCounted(t *testing.T, setup postgresSetup) (d *postgresDeployment, req
 }
 
 // Requests for one name arrive at random at four replicas, and keep it busy for 70 % of the time. They wait for up to a
-// second, as in docs/using/handlers.md. This is a measurement, which needs an idle machine.
+// second, as in docs/using/service.md. This is a measurement, which needs an idle machine.
 func TestPostgresBusyName(t *testing.T) {
 	if *handlerRequests == 0 {
 		t.Skip("ARGS=-requests=3000 runs this test")

@@ -1,4 +1,4 @@
-// Package guarantees generates docs/reference/conformance.md, which lists the capabilities of each
+// Package guarantees generates docs/internals/conformance.md, which lists the capabilities of each
 // backend and the conformance cases that it passes.
 //
 // Only the tests of a backend know its capabilities and the cases that they cannot run. So
@@ -184,7 +184,7 @@ Package driver states a few duties that the suite cannot observe from outside. I
 | A driver uses Config.Password and Config.TLS or refuses them, keeps the URL out of errors, and keeps the marks of different prefixes apart. | It has only one URL, and tries other prefixes only with locks. |
 `
 
-// tables returns the text of docs/reference/conformance.md.
+// tables returns the text of docs/internals/conformance.md.
 func tables(rs []record) string {
 	t := table{rs: rs}
 	t.WriteString(intro)

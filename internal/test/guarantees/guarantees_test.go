@@ -10,13 +10,13 @@ import (
 
 var backends = []string{"redis", "redlock", "zookeeper", "etcd", "postgres", "memory"}
 
-// TestTables checks docs/reference/conformance.md. With DISTLOCK_UPDATE=1, it writes the file.
+// TestTables checks docs/internals/conformance.md. With DISTLOCK_UPDATE=1, it writes the file.
 func TestTables(t *testing.T) {
 	rs, err := load(backends)
 	if err != nil {
 		t.Fatal(err)
 	}
-	file, err := inModule("docs", "reference", "conformance.md")
+	file, err := inModule("docs", "internals", "conformance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
