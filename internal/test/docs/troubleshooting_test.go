@@ -13,16 +13,19 @@ import (
 	"testing"
 )
 
-// foreignWords are the words in headings that come from a server, a client library or the system.
+// foreignWords are the parts of messages that come from a server, a client library or the system.
 var foreignWords = []string{
-	"connection refused", "authentication failed",
-	"WRONGPASS", "OOM command not allowed", "READONLY", "NOREPLICAS",
-	"session has been expired", "database space exceeded", "no leader", "SQLSTATE 53300",
+	"connection refused", "i/o timeout", "context deadline exceeded", "authentication failed",
+	"certificate signed by unknown authority", "failed to verify certificate", "certificate required",
+	"WRONGPASS", "NOAUTH", "NOPERM", "OOM command not allowed", "READONLY", "NOREPLICAS",
+	"session has been expired", "not authenticated",
+	"database space exceeded", "no leader", "permission denied",
+	"no pg_hba.conf entry", "server refused TLS connection", "remaining connection slots",
+	"SQLSTATE 28000", "SQLSTATE 28P01", "SQLSTATE 42501", "SQLSTATE 42P01", "SQLSTATE 53300",
 }
 
-// TestTroubleshooting keeps the page's messages in step with the code. The heading of an entry has the
-// fixed words of its messages in backticks. A code block without a language has the messages, with an
-// empty line between two.
+// TestTroubleshooting keeps the page's messages in step with the code. Under the heading "Messages", the first
+// cell of each table row has the fixed words of its messages in backticks, with " … " for what is left out.
 func TestTroubleshooting(t *testing.T) {
 	t.Parallel()
 	files := os.DirFS(root)
@@ -30,38 +33,24 @@ func TestTroubleshooting(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	cells := messageCells(string(text))
+	if len(cells) == 0 {
+		t.Fatal(`found no table under the heading "Messages"`)
+	}
 	literals := productLiterals(t, files)
-	entries := regexp.MustCompile(`(?m)^#+ `).Split(string(text), -1)
-	checked := 0
-	for _, entry := range entries {
-		heading, body, _ := strings.Cut(entry, "\n")
-		messages := quotedMessages(body)
-		var fixed []string
-		for _, span := range parse(heading).code {
-			fixed = append(fixed, span.text)
+	separator := regexp.MustCompile(`: | … `) // a wrapped error has a literal for each part
+	for _, cell := range cells {
+		messages := parse(cell).code
+		if len(messages) == 0 {
+			t.Errorf("%s: the row has no message in backticks", cell)
 		}
 		for _, message := range messages {
-			if !slices.ContainsFunc(fixed, func(words string) bool { return strings.Contains(message, words) }) {
-				t.Errorf("%s: the heading has no words of the message %q", heading, message)
-			}
-		}
-		for _, words := range fixed {
-			checked++
-			if !anyContains(messages, words) {
-				t.Errorf("%s: no message below the heading has %q", heading, words)
-			}
-			if slices.Contains(foreignWords, words) {
-				continue
-			}
-			for part := range strings.SplitSeq(words, ": ") { // a wrapped error has a literal for each part
-				if !anyContains(literals, part) {
-					t.Errorf("%s: no string in the code has %q; quote the message as it is printed now", heading, part)
+			for _, part := range separator.Split(message.text, -1) {
+				if !slices.Contains(foreignWords, part) && !anyContains(literals, part) {
+					t.Errorf("%s: no string in the code has %q; quote the message as it is printed now", cell, part)
 				}
 			}
 		}
-	}
-	if checked == 0 {
-		t.Error("found no heading with words in backticks")
 	}
 }
 
@@ -69,16 +58,21 @@ func anyContains(texts []string, words string) bool {
 	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(text, words) })
 }
 
-// quotedMessages returns the messages in the code blocks of an entry, each on one line.
-func quotedMessages(body string) (messages []string) {
-	for _, code := range parse(body).code {
-		if code.language == "" && strings.HasSuffix(code.text, "\n") { // a block, not a span
-			for message := range strings.SplitSeq(code.text, "\n\n") {
-				messages = append(messages, strings.Join(strings.Fields(message), " "))
+// messageCells returns the first cell of each table row under the heading "Messages", without the header rows.
+func messageCells(text string) (cells []string) {
+	inMessages := false
+	for line := range strings.Lines(text) {
+		if heading, ok := strings.CutPrefix(line, "## "); ok {
+			inMessages = strings.TrimSpace(heading) == "Messages"
+		}
+		if row, ok := strings.CutPrefix(line, "|"); ok && inMessages {
+			cell, _, _ := strings.Cut(row, "|")
+			if cell = strings.TrimSpace(cell); cell != "message" && cell != "---" {
+				cells = append(cells, cell)
 			}
 		}
 	}
-	return messages
+	return cells
 }
 
 // productLiterals returns the string literals of the library and the command. It leaves out the code that
