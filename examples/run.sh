@@ -1,12 +1,18 @@
 #!/usr/bin/env bash
-# run.sh NAME [FLAG...] runs three replicas of the example NAME until Ctrl-C. They use
-# DISTLOCK_SERVER or, without it, a throw-away Redis.
+# run.sh NAME [FLAG...] runs three replicas of an example until Ctrl-C. They use DISTLOCK_SERVER or,
+# without it, a throw-away Redis. The names leader, cron and orders all start examples/service, and
+# suggest what to try with that part of it.
 set -euo pipefail
 
-name=${1:?usage: run.sh leader|cron|cron/gocron|orders [FLAG...]}
+name=${1:?usage: run.sh leader|cron|orders|gocron [FLAG...]}
 shift
+case $name in
+leader | cron | orders | service) folder=service ;;
+gocron | cron/gocron) folder=gocron ;;
+*) echo "there is no example $name; choose leader, cron, orders or gocron" >&2; exit 2 ;;
+esac
 dir=$(mktemp -d)
-program=$dir/${name##*/}
+program=$dir/$folder
 redis= replicas= labels= # pids
 
 signal() { kill "$@" 2>/dev/null; }
@@ -65,8 +71,8 @@ start_redis() {
 	done
 }
 
-echo "building examples/$name"
-"${GO:-go}" build -C "$(dirname "$0")/$name" -o "$program" .
+echo "building examples/$folder"
+"${GO:-go}" build -C "$(dirname "$0")/$folder" -o "$program" .
 
 if [[ -n ${DISTLOCK_SERVER:-} ]]; then
 	echo "using DISTLOCK_SERVER; the TTL is 30s unless the URL sets one"
@@ -82,34 +88,31 @@ fi
 
 echo
 case $name in
-orders)
-	set -- -listen 127.0.0.1:0 -db "$dir/orders.db" "$@"
+orders | service)
 	echo 'Try these in another terminal. Each replica logs its URL, and the orders are 1 to 100.'
 	echo '  curl -i -X POST URL/orders/1/pay   pays in 5 s; meanwhile, any replica answers 409 for this order'
-	echo '  curl -i URL/readyz                 asks whether the lock server answers'
 	echo 'And these during a payment, with the PID of the replica that has logged "charging":'
 	echo '  kill -STOP PID   freezes it: after the TTL, another replica can pay the order'
 	echo '  kill -CONT PID   wakes it up: if another replica has taken over, it writes nothing and answers 503'
 	echo '  kill -TERM PID   shuts it down: it finishes the payment first'
 	;;
 *)
-	echo 'Try these in another terminal, with the PID of the replica that has logged "started" last:'
+	if [[ $name == leader ]]; then word=committed; else word=started; fi
+	echo "Try these in another terminal, with the PID of the replica that has logged \"$word\" last:"
 	echo '  kill -STOP PID   freezes it: another replica takes over after the TTL'
 	echo '  kill -CONT PID   wakes it up: it has lost its lock, and does no more work under it'
 	echo '  kill -KILL PID   crashes it: another replica takes over after the TTL'
 	echo '  kill -TERM PID   shuts it down: another replica takes over at once'
 	;;
 esac
-case $name in
-leader)
-	set -- -listen 127.0.0.1:0 -db "$dir/leader.db" "$@"
-	echo '  curl URL/leader  asks who leads; each replica logs its URL'
-	echo '  curl URL/readyz  asks whether the lock server answers'
-	echo '  curl URL/livez   fails only if work goes on after its lock was lost'
-	;;
-cron*) echo 'The job starts every 10 s and takes 5 s. A replica that takes over runs it from the start.' ;;
-esac
-if [[ -n $redis && $name != cron* ]]; then
+if [[ $name == *cron ]]; then
+	echo 'The job starts every 10 s and takes 5 s. A replica that takes over runs it from the start.'
+fi
+if [[ $folder == service ]]; then
+	set -- -listen 127.0.0.1:0 -db "$dir/service.db" "$@"
+	echo 'Each replica also answers GET /leader, /readyz, /livez and /metrics at the URL that it logs.'
+fi
+if [[ -n $redis && $folder == service ]]; then
 	echo "For an outage, freeze Redis with kill -STOP $redis: requests that need it get 503 until kill -CONT $redis."
 fi
 echo 'Ctrl-C shuts everything down. A second one does not wait for running work.'

@@ -1,6 +1,6 @@
 // Command gocron runs a job once in each period, although gocron starts it in every replica. It is
-// for a service that already schedules with gocron. Otherwise use [distlock.Repeat], as the command
-// in the parent folder does.
+// for a service that already schedules with gocron. Otherwise use [distlock.Repeat], as
+// examples/service does.
 //
 // In distlock's repository, this starts a Redis and three replicas:
 //

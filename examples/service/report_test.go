@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -14,12 +12,6 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/membackend"
 )
-
-func TestMain(m *testing.M) {
-	time.Local = time.FixedZone("Nepal", 345*60) // no schedule may depend on the machine's zone
-	slog.SetDefault(slog.New(slog.DiscardHandler))
-	os.Exit(m.Run())
-}
 
 // repeat runs a job for d of virtual time, and returns the times of its runs in UTC.
 func repeat(t *testing.T, spec string, d time.Duration, opts ...distlock.Option) (runs []string, err error) {
@@ -117,25 +109,5 @@ func TestRefusedSchedules(t *testing.T) {
 				t.Errorf("%q: got %v, want ErrInvalid", spec, err)
 			}
 		})
-	}
-}
-
-func TestBadServer(t *testing.T) {
-	for _, server := range []string{"", "memory://user:secret@name?ttl=soon"} {
-		t.Setenv("DISTLOCK_SERVER", server)
-		err := run(t.Context())
-		if err == nil || !strings.Contains(err.Error(), "DISTLOCK_SERVER") || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%q: got %v, want an error that names the variable and no password", server, err)
-		}
-	}
-}
-
-// This test also fails if the parser or Repeat refuses spec.
-func TestSignalAtStart(t *testing.T) {
-	t.Setenv("DISTLOCK_SERVER", "memory://")
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if err := run(ctx); err != nil {
-		t.Error(err)
 	}
 }

@@ -2,13 +2,11 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"errors"
+	"fmt"
+	"log/slog"
 	"net/http"
-	"net/http/httptest"
-	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,52 +22,6 @@ const (
 
 var errDown = errors.New("the secret host is down")
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// A fleet is a lock server and a database, which its replicas share.
-type fleet struct {
-	t       *testing.T
-	store   *membackend.Store
-	db      *sql.DB
-	charges atomic.Int32
-}
-
-// inFleet runs a test in virtual time, with a new Store and a new database.
-//
-// The two must have the same lifetime. Each new Store starts its tokens again, so a database that an
-// earlier test has used would refuse them as stale. If your tests share a database, let them share
-// one Store too, or run "UPDATE orders SET fence = 0" with each new Store. Only the second way works
-// with synctest, whose bubbles cannot share a Store, and with a database that outlives the test run.
-func inFleet(t *testing.T, test func(t *testing.T, f *fleet)) {
-	synctest.Test(t, func(t *testing.T) {
-		db, err := openDatabase(t.Context(), filepath.Join(t.TempDir(), "orders.db"))
-		must(t, err)
-		defer db.Close()
-		f := &fleet{t: t, store: membackend.NewStore(), db: db}
-		defer func() { f.store.SetError(nil) }() // lets the Clients close
-		test(t, f)
-	})
-}
-
-// replica returns a shop with its own Client. Its payment provider calls during, unless that is nil.
-func (f *fleet) replica(during func(ctx context.Context) error, opts ...distlock.Option) *shop {
-	client, err := membackend.New(f.store, opts...)
-	must(f.t, err)
-	f.t.Cleanup(func() { client.Close() })
-	return &shop{client: client, db: f.db, charge: func(ctx context.Context, _ int64) error {
-		f.charges.Add(1)
-		if during == nil {
-			return nil
-		}
-		return during(ctx)
-	}}
-}
-
 // hold locks the order in another Client.
 func (f *fleet) hold() *distlock.Lock {
 	lock, err := f.replica(nil).client.Lock(f.t.Context(), lockName)
@@ -78,19 +30,9 @@ func (f *fleet) hold() *distlock.Lock {
 	return lock
 }
 
-func (f *fleet) request(s *shop, method, path string, want int) http.Header {
+func (f *fleet) pay(s *service, want int) {
 	f.t.Helper()
-	w := httptest.NewRecorder()
-	s.handler().ServeHTTP(w, httptest.NewRequest(method, path, nil))
-	if w.Code != want || strings.Contains(w.Body.String(), "secret") {
-		f.t.Errorf("%s %.40s: got %d %q, want %d without the error's text", method, path, w.Code, w.Body, want)
-	}
-	return w.Header()
-}
-
-func (f *fleet) pay(s *shop, want int) {
-	f.t.Helper()
-	retry := f.request(s, http.MethodPost, payPath, want).Get("Retry-After")
+	retry := f.request(s, http.MethodPost, payPath, want).Header().Get("Retry-After")
 	if (retry != "") != (want == http.StatusServiceUnavailable) {
 		f.t.Errorf("got Retry-After %q, want it with status 503 only", retry)
 	}
@@ -196,22 +138,73 @@ func TestFenceRefusesStaleHolder(t *testing.T) {
 	})
 }
 
-// This test shows the trap that inFleet avoids, and the way out.
-func TestNewStoreWithOldDatabase(t *testing.T) {
+func decline(context.Context) error { return errors.New("declined") }
+
+// replaceStore changes to a new lock server that has granted the order's lock n times.
+func (f *fleet) replaceStore(n int) {
+	f.store = membackend.NewStore()
+	for range n {
+		must(f.t, f.hold().Unlock())
+	}
+}
+
+func TestRefusalLogsBothTokens(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 	inFleet(t, func(t *testing.T, f *fleet) {
-		declined := f.replica(func(context.Context) error { return errors.New("declined") })
-		for range 2 {
-			f.pay(declined, http.StatusInternalServerError)
-		}
-
-		f.store = membackend.NewStore()
-		f.pay(f.replica(nil), http.StatusServiceUnavailable)
-		f.want(false, 2)
-
-		f.store = membackend.NewStore()
-		_, err := f.db.Exec(`UPDATE orders SET fence = 0`)
+		_, err := f.db.Exec(`UPDATE orders SET fence = 5754484471529280`) // from another backend
 		must(t, err)
-		f.pay(f.replica(nil), http.StatusOK)
+		var ours distlock.Token
+		f.pay(f.replica(nil, distlock.WithObserver(func(_ context.Context, e distlock.Event) { ours = e.Token })), http.StatusServiceUnavailable)
+		f.want(false, 0)
+		for _, want := range []string{"FENCE_GENERATION", fmt.Sprintf("our token %v, latest token 5754484471529280", ours)} {
+			if !strings.Contains(log.String(), want) {
+				t.Errorf("want %q in the log:\n%s", want, &log)
+			}
+		}
+	})
+}
+
+func TestMoveToAnotherLockServer(t *testing.T) {
+	for name, grants := range map[string]int{"smaller tokens": 0, "larger tokens": 20} {
+		t.Run(name, func(t *testing.T) {
+			inFleet(t, func(_ *testing.T, f *fleet) {
+				f.replaceStore(10)
+				paused := f.replica(func(context.Context) error {
+					f.replaceStore(grants)
+					f.generation++
+					f.pay(f.replica(decline), http.StatusInternalServerError) // claims the order
+					return nil
+				})
+				f.pay(paused, http.StatusServiceUnavailable)
+				f.want(false, 2)
+				f.pay(f.replica(nil), http.StatusOK)
+				f.want(true, 3)
+			})
+		})
+	}
+}
+
+func TestMigrationKeepsTheFence(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		_, err := f.db.Exec(`ALTER TABLE orders DROP COLUMN fence_generation; UPDATE orders SET fence = 1000000 WHERE id = 7`)
+		must(t, err)
+		for range 2 {
+			must(t, f.db.transact(t.Context(), f.db.migrate))
+		}
+		f.pay(f.replica(nil), http.StatusServiceUnavailable)
+		f.request(f.replica(nil), http.MethodPost, "/orders/8/pay", http.StatusOK)
+	})
+}
+
+func TestSlowChargeIsInterrupted(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		began := time.Now()
+		f.pay(f.replica(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }), http.StatusServiceUnavailable)
+		if took := time.Since(began); took != maxPayment {
+			t.Errorf("took %v, want %v", took, maxPayment)
+		}
 	})
 }
 
@@ -224,21 +217,4 @@ func TestBadIDs(t *testing.T) {
 		}
 		f.request(s, http.MethodPost, "/orders/101/pay", http.StatusNotFound)
 	})
-}
-
-func TestSignalAtStart(t *testing.T) {
-	t.Setenv("DISTLOCK_SERVER", "memory://")
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	must(t, run(ctx, "127.0.0.1:0", filepath.Join(t.TempDir(), "orders.db")))
-}
-
-func TestBadServer(t *testing.T) {
-	for _, server := range []string{"", "memory://user:secret@name?ttl=soon"} {
-		t.Setenv("DISTLOCK_SERVER", server)
-		err := run(t.Context(), "127.0.0.1:0", filepath.Join(t.TempDir(), "orders.db"))
-		if err == nil || !strings.Contains(err.Error(), "DISTLOCK_SERVER") || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%q: got %v, want an error that names the variable and no password", server, err)
-		}
-	}
 }

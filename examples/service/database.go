@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	_ "github.com/jackc/pgx/v5/stdlib"
+	_ "github.com/ncruces/go-sqlite3/driver"
+
+	"example.com/distlock/fence"
+)
+
+// maxTransaction is long enough to wait until PostgreSQL has ended the transaction of a paused replica.
+const maxTransaction = 10 * time.Second
+
+// A database is PostgreSQL or SQLite. SQLite is only for trials and tests, since it has no server that
+// could end the transaction of a paused replica.
+type database struct {
+	*sql.DB
+	postgres bool
+}
+
+func openDatabase(ctx context.Context, source string) (*database, error) {
+	driver := "pgx"
+	switch source = strings.TrimSpace(source); {
+	case strings.HasPrefix(source, "postgres://"), strings.HasPrefix(source, "postgresql://"):
+	case source == "", strings.Contains(source, "://"), strings.Contains(source, "="):
+		return nil, errors.New("-db must be a postgres:// URL, or the name of an SQLite file")
+	default:
+		driver, source = "sqlite3", "file:"+url.PathEscape(source)+"?_txlock=immediate&_pragma=busy_timeout(10000)"
+	}
+	pool, err := sql.Open(driver, source)
+	if err != nil {
+		return nil, err
+	}
+	const connections = 10 // a burst of requests must not fill the server
+	pool.SetMaxOpenConns(connections)
+	pool.SetMaxIdleConns(connections)
+	db := &database{pool, driver == "pgx"}
+	if err := db.transact(ctx, db.migrate); err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return db, nil
+}
+
+// transact calls fn in a transaction, and commits it if fn returns nil.
+func (db *database) transact(ctx context.Context, fn func(context.Context, *sql.Tx) error) error {
+	ctx, cancel := context.WithTimeout(ctx, maxTransaction)
+	defer cancel()
+	tx, err := db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }()
+	if db.postgres { // a paused replica cannot roll back, so the server must do that
+		if _, err := tx.ExecContext(ctx, `SET LOCAL idle_in_transaction_session_timeout = '5s'`); err != nil {
+			return err
+		}
+	}
+	if err := fn(ctx, tx); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+// migrate stands for your migrations. It creates the tables, and the orders 1 to 100.
+func (db *database) migrate(ctx context.Context, tx *sql.Tx) error {
+	if db.postgres { // two replicas must not create a table at once
+		if _, err := tx.ExecContext(ctx, `SELECT pg_advisory_xact_lock(hashtext('example/migrate'))`); err != nil {
+			return err
+		}
+	}
+	_, err := tx.ExecContext(ctx, fence.SQL{}.Schema()+`;
+		CREATE TABLE IF NOT EXISTS progress (id INTEGER PRIMARY KEY, batch BIGINT NOT NULL);
+		INSERT INTO progress VALUES (1, 0) ON CONFLICT DO NOTHING;
+		CREATE TABLE IF NOT EXISTS orders (
+			id    BIGINT  PRIMARY KEY,
+			paid  BOOLEAN NOT NULL DEFAULT FALSE,
+			fence BIGINT  NOT NULL DEFAULT 0
+		);
+		WITH RECURSIVE n(id) AS (SELECT 1 UNION SELECT id + 1 FROM n WHERE id < 100)
+			INSERT INTO orders (id) SELECT id FROM n WHERE NOT EXISTS (SELECT 1 FROM orders)`)
+	if err != nil {
+		return err
+	}
+	// This step is separate, so that it also serves a table that has only the column fence.
+	columns, err := columnsOfOrders(ctx, tx)
+	if err == nil && !slices.Contains(columns, "fence_generation") {
+		_, err = tx.ExecContext(ctx, `ALTER TABLE orders ADD COLUMN fence_generation BIGINT NOT NULL DEFAULT 0`)
+	}
+	return err
+}
+
+func columnsOfOrders(ctx context.Context, tx *sql.Tx) ([]string, error) {
+	rows, err := tx.QueryContext(ctx, `SELECT * FROM orders LIMIT 0`)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	columns, err := rows.Columns()
+	return columns, errors.Join(err, rows.Err())
+}

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/fence"
+)
+
+const (
+	election = "example/leader" // the name of the lock
+	interval = 5 * time.Second  // between batches
+)
+
+// lead stands for election until ctx ends, and works while this replica leads.
+func (s *service) lead(ctx context.Context) error {
+	return distlock.Lead(ctx, s.client, election, s.processBatches, distlock.WithMetadata(s.self))
+}
+
+// processBatches works until ctx ends: at shutdown, or when the leadership is lost. If it fails,
+// Lead logs the error and lets another replica try.
+func (s *service) processBatches(ctx context.Context, lock *distlock.Lock) error {
+	ledger := fence.SQL{Generation: s.generation}
+	for tick := time.Tick(interval); ctx.Err() == nil; {
+		var batch int64
+		err := s.db.transact(ctx, func(ctx context.Context, tx *sql.Tx) (err error) {
+			// A leader that was paused can get here before ctx ends. If its successor has begun,
+			// the claim fails with fence.ErrStale.
+			if err := ledger.Claim(ctx, tx, lock.Name(), lock.Token()); err != nil {
+				return err
+			}
+			batch, err = processBatch(ctx, tx)
+			return err
+		})
+		if err == nil {
+			slog.Info("committed", "batch", batch)
+		} else if ctx.Err() == nil { // an interrupted batch is no failure
+			return err
+		}
+		select {
+		case <-ctx.Done():
+		case <-tick:
+		}
+	}
+	return ctx.Err()
+}
+
+// status is the answer to GET /leader. Leader is empty while nobody leads.
+type status struct {
+	Self   string         `json:"self"`
+	Leader string         `json:"leader"`
+	Token  distlock.Token `json:"token,omitzero"`
+}
+
+// serveLeader asks the lock server, so that all replicas give the same answer.
+func (s *service) serveLeader(w http.ResponseWriter, r *http.Request) {
+	info, err := s.client.Inspect(r.Context(), election)
+	if err != nil {
+		slog.Warn("cannot tell who leads", "error", err)
+		http.Error(w, "cannot ask the lock server who leads", http.StatusServiceUnavailable)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(status{s.self, info.Metadata, info.Token}) // fails if the caller has gone
+}
