@@ -5,7 +5,7 @@
 //   - Go blocks pass the type checker. A fragment may use names that it does not declare.
 //   - In code, the targets of make and the relative paths given to go exist.
 //   - Each page in docs is at most two links from README.md.
-//   - A page that a Go, Lua, shell or YAML file or the Makefile mentions exists, with its anchor.
+//   - A page that a Go, Lua, shell or YAML file or a makefile mentions exists, with its anchor.
 //   - The messages on the page about troubleshooting occur in the source.
 //
 // With the build tag install, it also follows the README and the walk for beginners in a new module, on a real Redis.

@@ -16,7 +16,8 @@ func planted(name, text string) fstest.MapFS {
 		"README.md":            "[near](docs/near.md) [how](docs/CONTRIBUTING.md)",
 		"docs/CONTRIBUTING.md": "",
 		"CHANGELOG.md":         "",
-		"Makefile":             "X := 1\n.PHONY: gone\ntest lint: cc ## help\n\techo: x\n",
+		"Makefile":             "X := 1\ninclude more.mk\n.PHONY: gone\ntest lint: cc ## help\n\techo: x\n",
+		"more.mk":              "included:\n",
 		"cmd/tool/main.go":     "package main",
 		"docs/a b.png":         "",
 		"docs/far.md":          "# Far",
@@ -69,6 +70,7 @@ func TestPlantedFaults(t *testing.T) {
 		{page, "´make gone´", "no target gone"},
 		{page, "´make\ntest echo´", "no target echo"},
 		{page, "´´´sh\nls\n$ ls && A=1 make test \\\n  gone\n´´´", ":3: the Makefile has no target gone"},
+		{page, "´make included´", ""},
 
 		{page, "´go test ./... ./cmd/...´ ´go build -o ./out ./cmd/tool´ ´go run ./cmd/tool ./out´ ´go doc ./cmd/tool.T.M´", ""},
 		{page, "´go test -C cmd ./tool´ ´go -C cmd test ./tool´ ´cd cmd && go run ./tool´ ´go build -C ../other ./gone´", ""},
@@ -93,6 +95,7 @@ func TestPlantedFaults(t *testing.T) {
 		{".ci/run", "#!/usr/bin/env bash\n# docs/gone.md", "docs/gone.md does not"},
 		{".github/a.yml", "# docs/gone.md", "docs/gone.md does not"},
 		{"Makefile", "test: # docs/gone.md", "docs/gone.md does not"},
+		{"more.mk", "included: # docs/gone.md", "docs/gone.md does not"},
 	} {
 		faults := check(planted(tt.file, tt.text)).faults
 		if tt.want == "" && len(faults) > 0 {
