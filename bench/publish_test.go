@@ -35,7 +35,7 @@ func TestPublished(t *testing.T) {
 	}
 	files := map[string]string{
 		"../docs/reference/comparison.json": written(t, report.WriteJSON),
-		"../docs/reference/comparison.md":   written(t, report.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). [The benchmark](performance.md#method) has the method.\n",
+		"../docs/reference/comparison.md":   written(t, report.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). See also [the method](../internals/benchmark.md).\n",
 		"../docs/reference/comparison.svg":  written(t, func(w io.Writer) error { return render.ReadmeChart(w, r) }),
 	}
 	for _, name := range []string{"../README.md", "../docs/reference/capacity.md"} {
@@ -147,7 +147,7 @@ var publishedTables = map[string][]publishedRow{
 			return fmt.Sprint(r.Servers, map[string]string{results.InMemory: ", never", results.OnDisk: ", for every lock"}[r.Durability])
 		}},
 		{"locks/s in a fleet: 32 Clients, a new name for each lock", onScreen("performance", "fleet, new names")},
-		{"the same [without distlock](docs/reference/performance.md#distlock-and-the-plain-recipes), by the server's documented lock", onScreen("performance", "without distlock")},
+		{"the same [without distlock](docs/internals/benchmark.md#distlock-and-the-plain-recipes), by the server's documented lock", onScreen("performance", "without distlock")},
 		{"locks/s in the fleet with distlock, if every server uses fsync", onScreen("performance", "fleet with fsync")},
 		{"locks/s in one busy Client, which reuses up to 256 names", onScreen("performance", "one busy client")},
 		{"locks/s of 8 Clients on one name, held for 1 ms", func(r *results.Result) string { return format.Rate(r.Work.Value) }},
