@@ -239,8 +239,8 @@ func TestInterruptEndsFrozenActor(t *testing.T) {
 }
 
 func TestDocs(t *testing.T) {
-	doc, err := os.ReadFile("../../../../docs/reference/guarantees.md")
+	doc, err := os.ReadFile("../../../../docs/reference/demo.md")
 	if want := table(attackRows(allTakes())) + "\n" + attackLegend; err != nil || !strings.Contains(string(doc), want) {
-		t.Errorf("docs/reference/guarantees.md#attacks (error: %v) must contain:\n%s", err, want)
+		t.Errorf("docs/reference/demo.md#attacks (error: %v) must contain:\n%s", err, want)
 	}
 }

@@ -15,7 +15,7 @@
 package demo
 
 // A scene stops at the first result that differs. The tests sabotage locks and the fence, and expect
-// scenes to fail. They also compare the table of attacks in docs/reference/guarantees.md#attacks with the outcomes that the
+// scenes to fail. They also compare the table of attacks in docs/reference/demo.md#attacks with the outcomes that the
 // scenes must reach.
 //
 // An actor is not a goroutine, which cannot be killed, and whose lock is still renewed while it sleeps.
