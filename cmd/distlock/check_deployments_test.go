@@ -64,11 +64,11 @@ func TestCheckDeployedSentinel(t *testing.T) {
 	wantCheck(t, server+params, exitDangerous, "warning sentinels", "warning servers").wantText(t, "`SENTINEL RESET "+set.MasterName()+"`")
 }
 
-// The steps of docs/deploying/redis.md#sentinel must satisfy check, and keep a lock through a slow failover: it begins
+// The steps of docs/deploying/redis-replicas.md#sentinel must satisfy check, and keep a lock through a slow failover: it begins
 // just before a renewal, and the other replica needs a full copy.
 func TestCheckDeployedSentinelRecipe(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/deploying/redis.md")
+	page, err := os.ReadFile("../../docs/deploying/redis-replicas.md")
 	if err != nil {
 		t.Fatal(err)
 	}

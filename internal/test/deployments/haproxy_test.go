@@ -39,9 +39,9 @@ func sentinelBehindHAProxy(t *testing.T, opts ...testbed.Option) deployment {
 	return d
 }
 
-// documentedChecks returns the health check from the configuration in docs/deploying/redis.md. testbed.Balancer has the rest.
+// documentedChecks returns the health check from the configuration in docs/deploying/redis-replicas.md. testbed.Balancer has the rest.
 func documentedChecks(t testing.TB) (lines []string) {
-	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "deploying", "redis.md"))
+	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "deploying", "redis-replicas.md"))
 	must(t, err)
 	for line := range strings.Lines(string(page)) {
 		if strings.HasPrefix(line, "    ") && (strings.Contains(line, "tcp-check") || strings.Contains(line, "default-server")) {
@@ -49,7 +49,7 @@ func documentedChecks(t testing.TB) (lines []string) {
 		}
 	}
 	if len(lines) == 0 {
-		t.Fatal("docs/deploying/redis.md has no configuration of HAProxy")
+		t.Fatal("docs/deploying/redis-replicas.md has no configuration of HAProxy")
 	}
 	return lines
 }
@@ -78,7 +78,7 @@ func (d haproxyDeployment) uses(count string) bool {
 	return len(changes) > 0 && changes[len(changes)-1][1] == count
 }
 
-// stopsAlone has the settings of docs/deploying/redis.md#sentinel that stop a primary without replicas.
+// stopsAlone has the settings of docs/deploying/redis-replicas.md#sentinel that stop a primary without replicas.
 func stopsAlone() testbed.Option {
 	return testbed.RedisArgs("--min-replicas-to-write", "1", "--min-replicas-max-lag", "2")
 }
