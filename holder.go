@@ -134,7 +134,7 @@ func (h *holder) unlock() {
 func (h *holder) reportLoss(send func(context.Context, Event)) {
 	lost := &h.loss.LostError
 	if h.loss.refused {
-		send(h.ctx, Event{Kind: EventRenewed, Name: lost.Name, Token: h.token, At: lost.At, Err: lost.Err})
+		send(h.ctx, Event{Kind: EventRenewed, Name: lost.Name, Token: h.token, At: lost.At, Held: lost.At.Sub(h.since), Err: lost.Err})
 	}
 	send(h.ctx, Event{Kind: EventLost, Name: lost.Name, Token: h.token, At: lost.At, Held: lost.At.Sub(h.since), Err: lost})
 }
@@ -157,7 +157,8 @@ func (h *holder) Renewed(err error) {
 	ended := h.ended
 	h.mu.Unlock()
 	if !ended {
-		h.c.outbox.post(h.ctx, Event{Kind: EventRenewed, Name: h.attempt.Name(), Token: h.token, At: time.Now(), Err: err})
+		now := time.Now()
+		h.c.outbox.post(h.ctx, Event{Kind: EventRenewed, Name: h.attempt.Name(), Token: h.token, At: now, Held: now.Sub(h.since), Err: err})
 	}
 }
 

@@ -45,6 +45,33 @@ groups:
           summary: "Lock calls or renewals on {{ $labels.instance }} keep failing: {{ $labels.error_type }}."
           description: "Read its log, and run distlock check with its URL. If the server works, the calls may be wrong, as with an invalid name. Those are logged only at level Debug."
 
+      # Lead tries again at least once a minute, so this also finds a leader that its fence refuses.
+      - alert: DistlockWorkFails
+        expr: increase(distlock_errors_total{error_type="job_failed"}[2m]) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A job or the leader's work keeps failing on {{ $labels.instance }}."
+          description: "Search its log for 'distlock: failed'. If a fence refuses the work after a change of the lock server, deploy with a larger generation."
+
+      # This counts the renewals of locks that were older than 600 s. You can also choose 30, 120, 300, 1800, 3600, 14400
+      # or 86400. Prometheus 3 adds ".0" to the label.
+      - record: distlock:old_renewals:count
+        expr: distlock_hold_age_seconds_count - ignoring (le) distlock_hold_age_seconds_bucket{le=~"600([.]0)?"}
+
+      # A leader's lock is old too, but the replicas that stand by neither wait nor give up.
+      - alert: DistlockLockHeldTooLong
+        expr: |
+          increase(distlock:old_renewals:count[5m]) > 0
+          and on (distlock_backend, distlock_group)
+          (increase(distlock_wait_duration_seconds_count{distlock_outcome="held"}[10m]) > 0 or distlock_wait_active > 0)
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has held a lock for ten minutes, and calls in its group {{ $labels.distlock_group }} wait or give up."
+          description: "Find the lock with distlock list. If the work hangs, restart {{ $labels.instance }}."
+
       - alert: DistlockLockStuck
         expr: |
           sum by (distlock_backend, distlock_group) (min_over_time(distlock_wait_active[10m]) and distlock_wait_active offset 10m) > 0
@@ -53,7 +80,7 @@ groups:
           severity: warning
         annotations:
           summary: "Calls wait in the group {{ $labels.distlock_group }}, and none has got a lock for ten minutes."
-          description: "Ask Inspect who has the lock. If that holder does not work any more, take the lock away with ForceUnlock."
+          description: "Find the holder with distlock list. If its work hangs, restart it, or else take the lock away with distlock unlock."
 
       # Copy this rule for each job of Repeat, with its name and a time that is longer than its period plus one run.
       # The range must be longer than that time. For Once, use distlock_job_last_done_seconds and distlock_group.

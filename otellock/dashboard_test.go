@@ -55,10 +55,11 @@ var (
 	quoted   = regexp.MustCompile(`"[^"]*"|\[[^\]]*\]|offset \w+`) // strings and durations
 	selector = regexp.MustCompile(`(\w+)\{([^}]*)\}`)
 	word     = regexp.MustCompile(`[a-z_]\w*`)
-	promql   = strings.Fields("and by histogram_quantile increase label_values last_over_time max max_over_time min_over_time or rate sum time unless")
+	promql   = strings.Fields("and by histogram_quantile ignoring increase irate label_values last_over_time max max_over_time min_over_time on or rate sum time unless")
 
 	// A rule of alerts.yml, also one in a comment, has its keys in this order.
 	rule          = regexp.MustCompile(`(?s)^ (\w+)\n[ #]*expr:(.+?)\n(?: *for: \w+\n)?[ #]*labels:.+annotations:(.+summary:.+description:.+)`)
+	recording     = regexp.MustCompile(`- record: (\S+)\n *expr: (.+)`)
 	templateLabel = regexp.MustCompile(`\$labels\.(\w+)`)
 	grouping      = regexp.MustCompile(`by \(([^)]*)\)`)
 )
@@ -114,6 +115,9 @@ func TestAlertsMatchMetrics(t *testing.T) {
 			t.Fatalf("want a name, expr, labels, and annotations with a summary and a description in:%s", alert)
 		}
 		name, query, annotations := parts[1], parts[2], parts[3]
+		for _, recorded := range recording.FindAllStringSubmatch(string(text), -1) {
+			query = strings.ReplaceAll(query, recorded[1], recorded[2])
+		}
 		for _, label := range templateLabel.FindAllStringSubmatch(annotations, -1) {
 			for _, by := range grouping.FindAllStringSubmatch(query, -1) {
 				if !slices.Contains(word.FindAllString(by[1], -1), label[1]) {
@@ -135,7 +139,9 @@ func checkQueries(t *testing.T, queries []string) {
 	bubble(t, nil, func(e *env) {
 		lock := e.lock(e.Context(), e.rival, "job")
 		time.AfterFunc(time.Second, func() { _ = lock.Unlock() })
-		_ = e.lock(e.Context(), e.client, "job").Unlock()
+		renewed := e.lock(e.Context(), e.client, "job")
+		time.Sleep(time.Minute)
+		_ = renewed.Unlock()
 		_, _ = distlock.Once(e.Context(), e.client, "job", time.Hour, func(context.Context, *distlock.Lock) error { return nil })
 		e.repeat(e.client, succeed)()
 		metrics := e.labels()

@@ -8,6 +8,7 @@
 //	distlock.wait.active                     calls of Lock that are waiting now
 //	distlock.hold.duration     histogram, s  time that locks were held
 //	distlock.hold.active                     locks that are held now
+//	distlock.hold.age          histogram, s  time that locks had been held so far, at each renewal
 //	distlock.losses            counter       lost locks
 //	distlock.overruns          counter       reports of work that goes on although its lock is lost
 //	distlock.errors            counter       failures, most of them of the server
@@ -69,8 +70,8 @@ import (
 // and keeps no state for each lock. For each lock, the metrics cost 0.4 µs and no allocations, and the
 // two spans some microseconds.
 //
-// The histograms contain only calls and locks that have ended, so only the two "active" metrics show a
-// stuck lock. The age of the oldest held lock would say more, but needs a list of all held locks.
+// The durations contain only calls and locks that have ended. A stuck lock shows in distlock.hold.age, since it is
+// renewed again and again. A gauge for the oldest lock would need a list of all held locks.
 //
 // An observer sees only events, so it makes a span when the wait or the hold is over. The spans of the
 // work are therefore siblings of distlock.hold, not children. A failed renewal has its own span, of
@@ -106,9 +107,12 @@ const (
 	warning        = "warning"
 )
 
-// durations are the boundaries of the histograms, in seconds. A free lock takes less than a
+// durations are the boundaries of the histograms of waits and holds, in seconds. A free lock takes less than a
 // millisecond on Redis. A job may hold one for hours.
 var durations = []float64{0.0003, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 120, 600, 3600, 4 * 3600}
+
+// ages are the boundaries of distlock.hold.age, in seconds. alerts.yml offers them as thresholds.
+var ages = []float64{30, 120, 300, 600, 1800, 3600, 4 * 3600, 24 * 3600}
 
 // Options configures [Observe]. The zero value has the defaults.
 type Options struct {
@@ -134,6 +138,7 @@ type observer struct {
 	waitActive   metric.Int64UpDownCounter
 	holdDuration metric.Float64Histogram
 	holdActive   metric.Int64UpDownCounter
+	holdAge      metric.Float64Histogram
 	losses       metric.Int64Counter
 	overruns     metric.Int64Counter
 	errors       metric.Int64Counter
@@ -170,6 +175,8 @@ func newObserver(opts *Options) *observer {
 			metric.WithDescription("Time that locks were held."))),
 		holdActive: usable(m.Int64UpDownCounter("distlock.hold.active", metric.WithUnit("{lock}"),
 			metric.WithDescription("Locks that are held now."))),
+		holdAge: usable(m.Float64Histogram("distlock.hold.age", metric.WithUnit("s"), metric.WithExplicitBucketBoundaries(ages...),
+			metric.WithDescription("Time that locks had been held so far, at each renewal."))),
 		losses: usable(m.Int64Counter("distlock.losses", metric.WithUnit("{lock}"),
 			metric.WithDescription("Lost locks."))),
 		overruns: usable(m.Int64Counter("distlock.overruns", metric.WithUnit("{report}"),
@@ -198,12 +205,6 @@ func (o *observer) observe(ctx context.Context, ev distlock.Event) {
 	switch ev.Kind {
 	case distlock.EventWarning: // is about no lock
 		o.countError(ctx, ev, warning)
-		return
-	case distlock.EventRenewed:
-		if ev.Err != nil {
-			o.countError(ctx, ev, renewalFailed)
-			o.span(ctx, "distlock.renew", ev, 0, failed, renewalFailed)
-		}
 		return
 	case distlock.EventStopped:
 		if ev.Err != nil {
@@ -236,6 +237,12 @@ func (o *observer) observe(ctx context.Context, ev distlock.Event) {
 		}
 		o.waitDuration.Record(ctx, ev.Waited.Seconds(), g.waited[outcome]...)
 		o.span(ctx, "distlock.wait", ev, ev.Waited, outcome, errorType)
+	case distlock.EventRenewed:
+		o.holdAge.Record(ctx, ev.Held.Seconds(), g.record...)
+		if ev.Err != nil {
+			o.countError(ctx, ev, renewalFailed)
+			o.span(ctx, "distlock.renew", ev, 0, failed, renewalFailed)
+		}
 	case distlock.EventDone:
 		o.lastDone.Record(ctx, float64(ev.At.UnixMilli())/1000, g.record...)
 	case distlock.EventLastSuccess:

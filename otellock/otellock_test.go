@@ -123,13 +123,14 @@ func (e *env) collect() []metricdata.Metrics {
 	return all.ScopeMetrics[0].Metrics
 }
 
-// expect compares all time series that are not 0 with want, one in each line.
+// expect compares all time series that are not 0 with want, one in each line. It leaves out distlock.hold.age,
+// since renewals come at random times.
 func (e *env) expect(want string) {
 	e.Helper()
 	var lines []string
 	series := e.series()
 	for _, name := range slices.Sorted(maps.Keys(series)) {
-		if series[name] != "0" {
+		if series[name] != "0" && !strings.HasPrefix(name, "distlock.hold.age ") {
 			lines = append(lines, name+": "+series[name])
 		}
 	}
@@ -144,6 +145,20 @@ func (e *env) expectValue(name, want string) {
 	if got := e.series()[name]; got != want {
 		e.Errorf("%s: %q, want %q", name, got, want)
 	}
+}
+
+func TestHeldLockShowsItsAge(t *testing.T) {
+	bubble(t, nil, func(e *env) {
+		lock := e.lock(e.Context(), e.client, "order/7", distlock.WithFixedLease(time.Hour))
+		defer lock.Unlock()
+		for range 2 {
+			time.Sleep(time.Minute)
+			if err := lock.Renew(e.Context()); err != nil {
+				e.Fatal(err)
+			}
+		}
+		e.expectValue("distlock.hold.age backend=memory group=order", "2 in 180s")
+	})
 }
 
 func TestWaitAndHold(t *testing.T) {
