@@ -22,7 +22,8 @@ import (
 //
 // DoAll takes the locks one after another, in the byte order of their names. So calls of DoAll never
 // wait for each other in a circle. If one of its locks is lost while it waits for the next, it releases
-// them all and starts again. Each name costs a round trip, but the releases go together.
+// them all and starts again. Each name costs a round trip, but the releases go together, 256 at a time.
+// After a second, all remaining releases start. Until its release, a lock is renewed and can be lost.
 //
 // The options apply to each lock, except that [WithWait] limits the whole wait. The times of [WithMaxHold]
 // and [WithFixedLease] run while DoAll waits for later locks. If they end then, the error matches ErrLost.
