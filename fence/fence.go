@@ -17,7 +17,8 @@
 //
 // [SQL] is for PostgreSQL and SQLite, [MySQL] for MySQL and MariaDB, and [Guard] for data in
 // memory. Package pgxfence is for pgx without database/sql, and packages redisfence and etcdfence
-// are for Redis and etcd. The locks can come from any backend.
+// are for Redis and etcd. The locks can come from any backend. If each lock protects one row, as
+// with a lock for each order, keep the claim in that row instead; see docs/using/fencing.md.
 //
 // # Generations
 //
@@ -42,7 +43,8 @@ import (
 )
 
 // ErrStale means that a later holder of the lock has claimed the data. Stop the work: its
-// lock is lost. The error is a [*StaleError].
+// lock is lost. The error is a [*StaleError]. Log it: if new holders get it too, the tokens have
+// started again, and the fence needs a larger Generation.
 var ErrStale = errors.New("fence: a later holder has claimed the data")
 
 // StaleError says which claim was refused, and which later one stands. It matches ErrStale.

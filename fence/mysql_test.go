@@ -40,6 +40,10 @@ func TestMySQL(t *testing.T) {
 				}
 			}
 		},
+		"documented column": func(t *testing.T) {
+			_, source := server.store(t, "clientFoundRows=true")
+			documentedColumn(t, open(t, "mysql", source), true)
+		},
 		"unfit tables":      func(t *testing.T) { unfitTables(t, server) },
 		"busy unfit table":  func(t *testing.T) { busyUnfitTable(t, server) },
 		"quoted table":      func(t *testing.T) { quotedTable(t, server) },

@@ -37,6 +37,10 @@ func TestPostgres(t *testing.T) {
 			s, _ := server.store(t, "read committed", "")
 			wantError(t, sqlClient{s.admin, newMySQL}.Do(t.Context(), "", "n", token(1), nothing), "use fence.SQL")
 		},
+		"pq, documented column": func(t *testing.T) {
+			s, _ := server.store(t, "read committed", "")
+			documentedColumn(t, s.admin, false)
+		},
 		"pgx, shared rows": func(t *testing.T) { sharedRows(t, server) },
 		"pgx, connections": func(t *testing.T) { pgxConnections(t, server) },
 	}

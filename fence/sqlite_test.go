@@ -17,6 +17,7 @@ func TestSQLite(t *testing.T) {
 	s := (&store{client: sqlClient{db, newSQL}, admin: db}).create(t)
 	testSQL(t, s)
 	t.Run("spoiled replies", func(t *testing.T) { spoiledReplies(t, s.reset(t), source, postgresReplies) })
+	t.Run("documented column", func(t *testing.T) { documentedColumn(t, db, false) })
 	t.Run("wrong fence", func(t *testing.T) {
 		wantError(t, sqlClient{db, newMySQL}.Do(t.Context(), "", "n", token(1), nothing), "use fence.SQL")
 	})

@@ -10,7 +10,7 @@ import (
 	"example.com/distlock/internal/test/torture"
 )
 
-// quarantinedHAProxy is the recipe of docs/deploying/redis.md#haproxy. Its quarantine is shorter, since a primary
+// quarantinedHAProxy is the recipe of docs/deploying/redis-replicas.md#haproxy. Its quarantine is shorter, since a primary
 // that is killed accepts no more writes.
 func quarantinedHAProxy(t *testing.T, opts ...testbed.Option) deployment {
 	d := sentinelBehindHAProxy(t, append(opts, stopsAlone(), testbed.Durable())...).(haproxyDeployment)

@@ -241,7 +241,7 @@ func (d clusterDeployment) moveSlot(s *torture.Step) {
 	d.set.Heal(t)
 }
 
-// quarantinedSentinel is the recipe of docs/deploying/redis.md#sentinel in about half the time. Held locks outlast a failover,
+// quarantinedSentinel is the recipe of docs/deploying/redis-replicas.md#sentinel in about half the time. Held locks outlast a failover,
 // and their keys expire on an old primary while it still accepts writes.
 func quarantinedSentinel(t *testing.T, opts ...testbed.Option) deployment {
 	const maxLag = 7 * time.Second

@@ -7,6 +7,7 @@
 //   - Each page in docs is at most two links from README.md.
 //   - A page that a Go, Lua, shell or YAML file or a makefile mentions exists, with its anchor.
 //   - The messages on the page about troubleshooting occur in the source.
+//   - The code that the pages quote from examples/service is still there.
 //
 // With the build tag install, it also follows the README and the walk for beginners in a new module, on a real Redis.
 package docs

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// answersHold is the promise of docs/deploying/redis.md#an-old-primary-that-still-answers.
+// answersHold is the promise of docs/deploying/redis-replicas.md#an-old-primary-that-still-answers.
 func (d deployment) answersHold() bool {
 	switch {
 	case d.credulous, d.maxLag == never, d.straggler:

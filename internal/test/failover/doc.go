@@ -6,7 +6,7 @@
 //
 // The second property is that no client believes a wrong "no" from the old primary: "somebody else has it", "not
 // yours" or "no mark", while the new primary would say otherwise. Its tests derive the conditions of
-// docs/deploying/redis.md#an-old-primary-that-still-answers in the same way.
+// docs/deploying/redis-replicas.md#an-old-primary-that-still-answers in the same way.
 //
 //	go test -v ./internal/test/failover   # prints the shortest way to each danger
 //	make model                            # all combinations instead of a sample
