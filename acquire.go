@@ -60,7 +60,7 @@ func (c *Client) acquire(ctx context.Context, op, name string, opts []LockOption
 	lk, err := a.run(opts)
 	if err != nil {
 		err = &Error{Op: op, Backend: c.caps.Backend, Name: name, Err: err}
-		c.emit(ctx, Event{Kind: EventFailed, Name: shortName(name), Waited: time.Since(a.started), Attempts: a.attempts, Waits: a.waits, Err: err})
+		c.emit(ctx, Event{Kind: EventFailed, Name: shortName(name), Waited: time.Since(a.started), Attempts: a.attempts, Waits: a.waits, Standby: a.cfg.standby, Err: err})
 	}
 	return lk, err
 }
@@ -388,7 +388,7 @@ func (a *acquisition) reportAcquired(lk *Lock) {
 			_ = lk.Unlock() // a release that fails goes on in the background
 		}
 	}()
-	a.c.emit(h.ctx, Event{Kind: EventAcquired, Name: a.name, Token: h.token, At: h.since, Waited: h.since.Sub(a.started), Attempts: a.attempts, Waits: a.waits})
+	a.c.emit(h.ctx, Event{Kind: EventAcquired, Name: a.name, Token: h.token, At: h.since, Waited: h.since.Sub(a.started), Attempts: a.attempts, Waits: a.waits, Standby: a.cfg.standby})
 	reported = true
 }
 
@@ -434,7 +434,7 @@ func (a *acquisition) reportWaiting(reported *bool, err error) {
 	if !*reported {
 		*reported = true
 		a.waits++
-		a.c.emit(a.ctx, Event{Kind: EventWaiting, Name: a.name, Waits: a.waits, Err: err})
+		a.c.emit(a.ctx, Event{Kind: EventWaiting, Name: a.name, Waits: a.waits, Standby: a.cfg.standby, Err: err})
 	}
 }
 

@@ -60,12 +60,16 @@ groups:
       - record: distlock:old_renewals:count
         expr: distlock_hold_age_seconds_count - ignoring (le) distlock_hold_age_seconds_bucket{le=~"600([.]0)?"}
 
-      # A leader's lock is old too, but the replicas that stand by neither wait nor give up.
+      # A leader's lock is old too, but the replicas that stand by neither wait nor give up. The last two lines find
+      # a count that has changed or is new.
       - alert: DistlockLockHeldTooLong
         expr: |
           increase(distlock:old_renewals:count[5m]) > 0
-          and on (distlock_backend, distlock_group)
-          (increase(distlock_wait_duration_seconds_count{distlock_outcome="held"}[10m]) > 0 or distlock_wait_active > 0)
+          and on (distlock_backend, distlock_group) (
+            distlock_wait_active > 0
+            or (distlock_wait_duration_seconds_count{distlock_outcome="held"}
+              unless distlock_wait_duration_seconds_count == distlock_wait_duration_seconds_count offset 10m)
+          )
         labels:
           severity: warning
         annotations:

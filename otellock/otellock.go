@@ -218,14 +218,14 @@ func (o *observer) observe(ctx context.Context, ev distlock.Event) {
 	g := o.group(ctx, ev)
 	switch ev.Kind {
 	case distlock.EventWaiting:
-		if ev.Waits == 1 {
+		if ev.Waits == 1 && !ev.Standby {
 			o.waitActive.Add(ctx, 1, g.add...)
 		}
 		if ev.Err != nil {
 			o.countError(ctx, ev, lockDelayed)
 		}
 	case distlock.EventAcquired, distlock.EventFailed:
-		if ev.Waits > 0 {
+		if ev.Waits > 0 && !ev.Standby {
 			o.waitActive.Add(ctx, -1, g.add...)
 		}
 		outcome, errorType := waitOutcome(ev)
@@ -282,6 +282,8 @@ func waitOutcome(ev distlock.Event) (outcome, errorType string) {
 	switch {
 	case ev.Level() >= slog.LevelWarn:
 		return failed, lockFailed
+	case ev.Standby && !errors.Is(ev.Err, context.DeadlineExceeded): // a replica that shuts down was not turned away
+		return canceled, ""
 	case errors.Is(ev.Err, distlock.ErrHeld):
 		return held, ""
 	}

@@ -93,3 +93,21 @@ func TestAlertFiresWhileMarksAreRefused(t *testing.T) {
 		e.expectValue("distlock.errors backend=memory error.type=lock_failed", "20")
 	})
 }
+
+// The alerts would otherwise take a healthy leader for a stuck holder.
+func TestStandbyNeitherWaitsNorGivesUp(t *testing.T) {
+	bubble(t, nil, func(e *env) {
+		defer e.lock(e.Context(), e.rival, "leader").Unlock()
+		ctx, shutDown := context.WithCancel(e.Context())
+		e.store.SetError(errOutage)
+		go distlock.Lead(ctx, e.client, "leader", func(context.Context, *distlock.Lock) error { return nil })
+		time.Sleep(time.Second)
+		e.store.SetError(nil)
+		time.Sleep(time.Minute)
+		e.expect("distlock.errors backend=memory error.type=lock_delayed: 1")
+		shutDown()
+		e.expect(`
+distlock.errors backend=memory error.type=lock_delayed: 1
+distlock.wait.duration backend=memory group=leader outcome=canceled: 1 in 61s`)
+	})
+}
