@@ -13,6 +13,6 @@
 //
 // [Held] measures what it costs to hold many locks.
 //
-// The manual explains how to run the benchmark, how to read its results and how each figure is
-// measured: see docs/reference/performance.md.
+// docs/reference/performance.md explains how to run the benchmark and read its results, and
+// docs/internals/benchmark.md how each figure is measured.
 package bench

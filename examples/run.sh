@@ -97,8 +97,8 @@ orders | service)
 	echo '  kill -TERM PID   shuts it down: it finishes the payment first'
 	;;
 *)
-	if [[ $name == leader ]]; then word=committed; else word=started; fi
-	echo "Try these in another terminal, with the PID of the replica that has logged \"$word\" last:"
+	if [[ $name == leader ]]; then event='committed a batch'; else event='started the report'; fi
+	echo "Try these in another terminal, with the PID of the replica that has $event last:"
 	echo '  kill -STOP PID   freezes it: another replica takes over after the TTL'
 	echo '  kill -CONT PID   wakes it up: it has lost its lock, and does no more work under it'
 	echo '  kill -KILL PID   crashes it: another replica takes over after the TTL'

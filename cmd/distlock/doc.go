@@ -2,5 +2,5 @@
 // servers, it also compares lock backends and shows how locks fail.
 //
 // "distlock help" lists the commands, and "distlock help <command>" explains one. docs/using/scripts.md
-// describes distlock run, and docs/deploying/monitoring.md the commands for operators.
+// describes distlock run, and docs/deploying/troubleshooting.md the commands for operators.
 package main

@@ -5,7 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"net/url"
-	"slices"
+	"regexp"
 	"strings"
 	"time"
 
@@ -25,12 +25,18 @@ type database struct {
 	postgres bool
 }
 
+var (
+	// An @ in any other place means that a part of the password would be read, and logged, as something else.
+	postgresURL = regexp.MustCompile(`^postgres(ql)?://([^@/?]*@)?[^@]*$`)
+	otherSource = regexp.MustCompile(`^$|://|:.*@|^\w+\s*=`)
+)
+
 func openDatabase(ctx context.Context, source string) (*database, error) {
 	driver := "pgx"
 	switch source = strings.TrimSpace(source); {
-	case strings.HasPrefix(source, "postgres://"), strings.HasPrefix(source, "postgresql://"):
-	case source == "", strings.Contains(source, "://"), strings.Contains(source, "="):
-		return nil, errors.New("-db must be a postgres:// URL, or the name of an SQLite file")
+	case postgresURL.MatchString(source):
+	case otherSource.MatchString(source):
+		return nil, errors.New("-db must be an SQLite file, or a postgres:// URL with percent-encoded special characters")
 	default:
 		driver, source = "sqlite3", "file:"+url.PathEscape(source)+"?_txlock=immediate&_pragma=busy_timeout(10000)"
 	}
@@ -48,7 +54,8 @@ func openDatabase(ctx context.Context, source string) (*database, error) {
 	return db, nil
 }
 
-// transact calls fn in a transaction, and commits it if fn returns nil.
+// transact calls fn in a transaction, and commits it if fn returns nil. The transaction fails after
+// maxTransaction, or after 5 s without a statement.
 func (db *database) transact(ctx context.Context, fn func(context.Context, *sql.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, maxTransaction)
 	defer cancel()
@@ -88,20 +95,20 @@ func (db *database) migrate(ctx context.Context, tx *sql.Tx) error {
 	if err != nil {
 		return err
 	}
-	// This step is separate, so that it also serves a table that has only the column fence.
-	columns, err := columnsOfOrders(ctx, tx)
-	if err == nil && !slices.Contains(columns, "fence_generation") {
-		_, err = tx.ExecContext(ctx, `ALTER TABLE orders ADD COLUMN fence_generation BIGINT NOT NULL DEFAULT 0`)
-	}
-	return err
+	return db.addGeneration(ctx, tx)
 }
 
-func columnsOfOrders(ctx context.Context, tx *sql.Tx) ([]string, error) {
-	rows, err := tx.QueryContext(ctx, `SELECT * FROM orders LIMIT 0`)
-	if err != nil {
-		return nil, err
+// addGeneration is a step of its own, so that it also serves a table in use that has only the column fence. It
+// looks first, since even ADD COLUMN IF NOT EXISTS would lock the table at each start.
+func (db *database) addGeneration(ctx context.Context, tx *sql.Tx) error {
+	query := `SELECT count(*) FROM pragma_table_info('orders') WHERE name = 'fence_generation'`
+	if db.postgres {
+		query = `SELECT count(*) FROM pg_attribute WHERE attrelid = 'orders'::regclass AND attname = 'fence_generation'`
 	}
-	defer rows.Close()
-	columns, err := rows.Columns()
-	return columns, errors.Join(err, rows.Err())
+	var found int
+	if err := tx.QueryRowContext(ctx, query).Scan(&found); err != nil || found > 0 {
+		return err
+	}
+	_, err := tx.ExecContext(ctx, `ALTER TABLE orders ADD COLUMN fence_generation BIGINT NOT NULL DEFAULT 0`)
+	return err
 }

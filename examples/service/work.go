@@ -32,7 +32,8 @@ func sendReport(ctx context.Context, lock *distlock.Lock, due time.Time) error {
 	return nil
 }
 
-// processBatch is the leader's work. The fence protects only what it does through tx.
+// processBatch is the leader's work. The fence protects only what it does through tx. Keep a batch and its
+// results small, since transact limits the time.
 func processBatch(ctx context.Context, tx *sql.Tx) (batch int64, err error) {
 	err = tx.QueryRowContext(ctx, `UPDATE progress SET batch = batch + 1 WHERE id = 1 RETURNING batch`).Scan(&batch)
 	return batch, err
