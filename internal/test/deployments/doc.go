@@ -3,8 +3,9 @@
 // build tag "deployments". Run them with `make test-deployments`.
 //
 // A deployment is a row of the table in rows_test.go. Each row must pass the conformance suite, except the
-// cases that call a driver, restart a server or start a process, and behind a DNS name those that need a proxy.
-// On PostgreSQL the suite runs on the URL, so it calls the driver too, but neither revokes credentials nor counts rows.
+// cases that restart a server or start a process. On ZooKeeper, etcd and PostgreSQL the suite runs on the URL. Of these,
+// only etcd revokes credentials, and PostgreSQL counts no rows. Redis needs a harness, since no URL gives a client with
+// RouteRandomly. So does ZooKeeper behind a DNS name, which runs without faults. These harnesses call no driver.
 // A program that knows only its URL must work. Then come its failovers, while locks are held, a client waits,
 // four clients take turns on a hot name, and except on Redis three run jobs. No lock may be lost, and no job
 // may run twice.
