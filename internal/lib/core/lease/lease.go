@@ -255,8 +255,9 @@ func (l *Lease) CanHandOff() bool {
 	return l.lastErr == nil && !l.short()
 }
 
-// short reports whether l lives, but has less left than a quarter of the TTL, less half the safety
-// margin. While the server responds, more is left on every backend.
+// short reports whether l lives, but has too little time left for a new holder. With a TTL of 30 s and the
+// default safety margin, a renewal is valid for 29.7 s, so l is short in its last 29.7/2 - 30/4 = 7.35 s. With the
+// largest margin, that is 20/2 - 30/4 = 2.5 s. While the server responds, more is left on every backend.
 func (l *Lease) short() bool {
 	return l.loss == nil && l.k.clock.Remaining(l.valid) < l.valid.Length/2-l.ttl/4
 }
