@@ -11,7 +11,7 @@ import (
 	"example.com/distlock/conformance"
 	"example.com/distlock/etcdbackend/internal/tools"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/test/admintest"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // urlAndKeys returns a URL with a new prefix, and a function that lists its keys.
@@ -33,14 +33,14 @@ func urlAndKeys(t *testing.T) (url string, keys func() []string) {
 func TestWipe(t *testing.T) {
 	t.Parallel()
 	url, keys := urlAndKeys(t)
-	admintest.Wipes(t, url, keys)
+	backendtest.Wipes(t, url, keys)
 }
 
 func TestWipeRevokesLeases(t *testing.T) {
 	t.Parallel()
 	addrs, prefix, ctx := testbed.Etcd(t, 1).Addrs(), testbed.Name(t), t.Context()
 	cli, url := connect(t, addrs, nil), "etcd://"+addrs[0]+"?prefix="+prefix
-	admintest.Fill(t, url, "run", time.Hour)
+	backendtest.FillScope(t, url, "run", time.Hour)
 	mark, err := cli.Get(ctx, prefix+"/run/done/job")
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func TestWipeRevokesLeases(t *testing.T) {
 		}
 	}
 
-	if err := admintest.Wipe(t, url, "run"); err != nil {
+	if err := backendtest.WipeScope(t, url, "run"); err != nil {
 		t.Fatal(err)
 	}
 	if r, err := cli.TimeToLive(ctx, clientv3.LeaseID(mark.Kvs[0].Lease)); err != nil || r.TTL != -1 {
@@ -86,5 +86,5 @@ func TestWipeSparesUnknownLease(t *testing.T) {
 func TestRunURLLeavesNothing(t *testing.T) {
 	t.Parallel()
 	url, keys := urlAndKeys(t)
-	admintest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })
+	backendtest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })
 }

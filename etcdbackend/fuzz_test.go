@@ -25,7 +25,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/internal/lib/pathname"
-	"example.com/distlock/internal/test/listtest"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // The targets in this file need no server. They use fakes, since a real one never sends most of
@@ -138,7 +138,7 @@ func FuzzListOfLocks(f *testing.F) {
 			}
 		}
 		sorted = slices.SortedFunc(maps.Values(stored), func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) })
-		for name, got := range listtest.Want(t, b.Locks(prefix), slices.Collect(maps.Keys(want))...) {
+		for name, got := range backendtest.WantList(t, b.Locks(prefix), slices.Collect(maps.Keys(want))...) {
 			if got.Info != want[name] {
 				t.Errorf("%q: %+v, want %+v", name, got.Info, want[name])
 			}

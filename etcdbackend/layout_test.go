@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/share"
-	"example.com/distlock/internal/test/wiredoc"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // TestWireDocument checks the examples in docs/wire.md against the code.
 func TestWireDocument(t *testing.T) {
-	doc := wiredoc.Read(t, "etcd")
+	doc := backendtest.ReadWireDoc(t, "etcd")
 	examples := regexp.MustCompile("(?m)^\\| `([^`]*)` \\| `(distlock/[^`]*/)` \\| ([0-9]+) \\|$").FindAllStringSubmatch(string(doc), -1)
 	if len(examples) < 6 {
 		t.Fatalf("docs/wire.md has %d examples, want at least 6", len(examples))

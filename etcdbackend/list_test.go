@@ -12,7 +12,7 @@ import (
 
 	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/test/listtest"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // putAll writes keys in this order, with the value of a contender and a lease that outlives the test.
@@ -60,8 +60,8 @@ func TestListSkipsForeignKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	listtest.Want(t, r.Locks(""), "job")
-	listtest.Want(t, r.Marks(""), "job")
+	backendtest.WantList(t, r.Locks(""), "job")
+	backendtest.WantList(t, r.Marks(""), "job")
 	if found, err := r.Forget(bounded(t), "overdue"); found || err != nil {
 		t.Errorf("Forget of an overdue mark: %v, %v", found, err)
 	}
@@ -80,7 +80,7 @@ func TestListQueuesAcrossPages(t *testing.T) {
 		}
 		r.putAll(keys...)
 	}
-	got := listtest.Want(t, r.Locks(""), append(names, "b", "c", "d")...)
+	got := backendtest.WantList(t, r.Locks(""), append(names, "b", "c", "d")...)
 	for _, name := range []string{"b", "c", "d"} {
 		if want, err := r.Inspect(bounded(t), name); got[name].Info != want || err != nil {
 			t.Errorf("the list has %+v, but Inspect returns %+v, %v", got[name], want, err)
@@ -110,8 +110,8 @@ func TestListSurvivesCompaction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	listtest.Want(t, next, names[conn.PageSize:]...)
-	listtest.Want(t, r.Locks(""))
+	backendtest.WantList(t, next, names[conn.PageSize:]...)
+	backendtest.WantList(t, r.Locks(""))
 	if found, err := r.Forget(bounded(t), names[0]); !found || err != nil {
 		t.Errorf("Forget: %v, %v", found, err)
 	}
@@ -121,7 +121,7 @@ func TestListRejectsShortPage(t *testing.T) {
 	t.Parallel()
 	r := newRigOn(t, testbed.Etcd(t, 1).Addrs(), rand.Text(), editReplies(func(r *etcdserverpb.RangeResponse) { r.Kvs = nil }))
 	r.take("a")
-	_, err := listtest.Read(t.Context(), r.Locks(""))
+	_, err := backendtest.ReadList(t.Context(), r.Locks(""))
 	wantErr(t, "Locks", err, conn.ErrReply)
 }
 
@@ -142,7 +142,7 @@ func TestLateForgetLeavesNewerMark(t *testing.T) {
 	r.putAll(r.done("job"))
 	close(arrive)
 	<-arrived
-	listtest.Want(t, r.Marks(""), "job")
+	backendtest.WantList(t, r.Marks(""), "job")
 }
 
 // BenchmarkList also reports how often the server has counted each key.
@@ -161,7 +161,7 @@ func BenchmarkList(b *testing.B) {
 				count := editReplies(func(r *etcdserverpb.RangeResponse) { counted += r.Count })
 				r := newDriver(b, testbed.Etcd(b, 1, testbed.Own(), testbed.Direct()).Addrs(), "distlock/", count)
 				r.hold(locks, names.name)
-				listtest.Benchmark(b, r.backend, locks)
+				backendtest.BenchmarkList(b, r.backend, locks)
 				b.ReportMetric(float64(counted)/float64(b.N*locks), "counts/lock")
 			})
 		}

@@ -17,7 +17,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/test/outagetest"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // If the connection stops working without being closed, Wait goes on until its context
@@ -332,7 +332,7 @@ func TestWaiterAfterLongOutage(t *testing.T) {
 
 func TestServersRefuseConnections(t *testing.T) {
 	t.Parallel()
-	outagetest.Run(t, testbed.Etcd(t, 1).Servers(), func(t *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
+	backendtest.RunOutages(t, testbed.Etcd(t, 1).Servers(), func(t *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
 		return New(connect(t, addrs, nil), &Options{Prefix: prefix}, opts...)
 	})
 }

@@ -11,7 +11,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/test/listtest"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // fill writes to the server until it refuses all further writes.
@@ -50,11 +50,11 @@ func TestServerAtItsQuota(t *testing.T) {
 		}
 	})
 	t.Run("marks are listed and forgotten", func(t *testing.T) {
-		listtest.Want(t, r.Marks(""), "done")
+		backendtest.WantList(t, r.Marks(""), "done")
 		if found, err := r.Forget(bounded(t), "done"); !found || err != nil {
 			t.Errorf("Forget: %v, %v", found, err)
 		}
-		listtest.Want(t, r.Marks(""))
+		backendtest.WantList(t, r.Marks(""))
 	})
 	t.Run("a new client removes a holder", func(t *testing.T) {
 		operator := newDriver(t, c.Addrs(), "x/")

@@ -4,14 +4,14 @@ import (
 	"strings"
 	"testing"
 
-	"example.com/distlock/internal/test/wiredoc"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 func TestWireDoc(t *testing.T) {
-	doc := wiredoc.Read(t, "PostgreSQL")
+	doc := backendtest.ReadWireDoc(t, "PostgreSQL")
 	doc.Want(t, CreateSQL(""))
 	for _, row := range doc.Examples(t, 2, 2) {
-		if got := newLock(&backend{prefix: []byte("distlock")}, row[0]).bucket(); int64(got) != wiredoc.Number(row[1]) {
+		if got := newLock(&backend{prefix: []byte("distlock")}, row[0]).bucket(); int64(got) != backendtest.CellNumber(row[1]) {
 			t.Errorf("%q has the bucket %d, want %s", row[0], got, row[1])
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/test/listtest"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // poll calls Poll up to twice, since the first call may only find that the waiter must join, or is next.
@@ -42,7 +42,7 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	s := newStore(t)
 	b, ctx := s.driver(), t.Context()
 	holder, waiters := s.line(b, 5)
-	listtest.Want(t, b.Locks(""), "x")
+	backendtest.WantList(t, b.Locks(""), "x")
 	must(t, waiters[2].Release(ctx))
 	if info, err := b.Inspect(ctx, "x"); info.Waiters != 4 {
 		t.Errorf("Inspect counts %d waiters, want 4: %v", info.Waiters, err)

@@ -13,7 +13,6 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/test/admintest"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )
@@ -149,7 +148,7 @@ func (h *clusterHarness) NewClient(t testing.TB, opts ...distlock.Option) *distl
 func (h *clusterHarness) Capabilities() driver.Capabilities { return capabilities }
 
 func (h *clusterHarness) Count(t testing.TB) int {
-	return backendtest.Count(t, admintest.Open(t, "redis+cluster://"+h.k.addrs[0]+"?prefix="+h.prefix, ""))
+	return backendtest.Count(t, backendtest.OpenDriver(t, "redis+cluster://"+h.k.addrs[0]+"?prefix="+h.prefix, ""))
 }
 
 func (h *clusterHarness) Expire(t testing.TB, name string) {

@@ -19,7 +19,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/test/outagetest"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -466,7 +466,7 @@ func TestRandomFaults(t *testing.T) {
 
 func TestServersRefuseConnections(t *testing.T) {
 	t.Parallel()
-	outagetest.Run(t, []*testbed.Server{testbed.Redis(t)}, func(t *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
+	backendtest.RunOutages(t, []*testbed.Server{testbed.Redis(t)}, func(t *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
 		c := redis.NewClient(&redis.Options{Addr: addrs[0]})
 		t.Cleanup(func() { _ = c.Close() })
 		return New(c, &Options{Prefix: prefix}, opts...)

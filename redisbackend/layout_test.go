@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
-	"example.com/distlock/internal/test/wiredoc"
 )
 
 // Other programs may rely on the examples in docs/wire.md, so they must match the code.
 func TestWireDocument(t *testing.T) {
-	doc, l := wiredoc.Read(t, "Redis"), redisnode.Layout{Prefix: "distlock"}
+	doc, l := backendtest.ReadWireDoc(t, "Redis"), redisnode.Layout{Prefix: "distlock"}
 	doc.Want(t, "Wire version `"+formatVersion+"`")
 	redistest.WantDocumentedKeys(t, doc, l, 5)
 	for _, row := range doc.Examples(t, 6, 2) {

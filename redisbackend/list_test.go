@@ -15,7 +15,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/test/listtest"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -58,7 +58,7 @@ func (n *node) firstPage() driver.Pager[driver.Entry] {
 
 func wantIncomplete(t *testing.T, next driver.Pager[driver.Entry], why string) {
 	t.Helper()
-	_, err := listtest.Read(t.Context(), next)
+	_, err := backendtest.ReadList(t.Context(), next)
 	if wantTransient(t, err); !strings.Contains(err.Error(), why) {
 		t.Errorf("%v, want %q in the error", err, why)
 	}
@@ -79,8 +79,8 @@ func TestListSkipsForeignKeys(t *testing.T) {
 		n.set(key("job")+" in the wrong bucket", value)
 		n.raw.LPush(t.Context(), key("list"), value)
 	}
-	listtest.Want(t, n.Locks(""), "job")
-	listtest.Want(t, n.Marks(""), "job")
+	backendtest.WantList(t, n.Locks(""), "job")
+	backendtest.WantList(t, n.Marks(""), "job")
 	for _, name := range []string{"text", "list"} {
 		_, err := n.Forget(t.Context(), name)
 		if wantPermanent(t, err); !n.exists(n.layout.Done(name)) {
@@ -121,7 +121,7 @@ func TestListPages(t *testing.T) {
 		earlier = append(earlier, reply[1].([]any)...)
 		return []any{reply[0], earlier}
 	}))
-	listtest.Want(t, n.Locks(""), names...)
+	backendtest.WantList(t, n.Locks(""), names...)
 
 	next := n.firstPage()
 	srv.Restart(t, true)
@@ -141,8 +141,8 @@ func TestListPermissions(t *testing.T) {
 	if wantPermanent(t, err); !strings.Contains(err.Error(), "+scan") {
 		t.Errorf("%v, want the missing rule in the error", err)
 	}
-	listtest.Want(t, login("+scan").Locks(name), name)
-	listtest.Want(t, login("+scan", "-info").Marks(name), name)
+	backendtest.WantList(t, login("+scan").Locks(name), name)
+	backendtest.WantList(t, login("+scan", "-info").Marks(name), name)
 	if found, err := n.Forget(t.Context(), name); !found || err != nil {
 		t.Errorf("Forget: %v, %v", found, err)
 	}
@@ -155,7 +155,7 @@ func TestLateForgetLeavesNewerMark(t *testing.T) {
 	if r := redisnode.Forget.Run(t.Context(), n.conn.Client, []string{n.layout.Done("job")}, "an-earlier-owner"); r.Err != nil {
 		t.Fatal(r.Err)
 	}
-	listtest.Want(t, n.Marks(""), "job")
+	backendtest.WantList(t, n.Marks(""), "job")
 }
 
 // The keys of a slot move from a primary that the list has not reached to one that it has left.
@@ -168,7 +168,7 @@ func TestListWhileSlotMoves(t *testing.T) {
 		names = append(names, k.nameOn(i, n.layout))
 		n.acquire(request(names[i]))
 	}
-	listtest.Want(t, n.Locks(""), names...)
+	backendtest.WantList(t, n.Locks(""), names...)
 
 	during, after := n.firstPage(), n.firstPage()
 	_, to := k.slot(n.layout.Server(0))
@@ -184,7 +184,7 @@ func TestListWhileSlotMoves(t *testing.T) {
 		k.do(i, "CLUSTER", "SETSLOT", slot, "NODE", k.ids[to])
 	}
 	wantIncomplete(t, after, "MOVED")
-	listtest.Want(t, n.Locks(""), names...)
+	backendtest.WantList(t, n.Locks(""), names...)
 }
 
 func TestListThroughSentinel(t *testing.T) {
@@ -207,7 +207,7 @@ func TestListThroughSentinel(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer d.Close(t.Context())
-		listtest.Want(t, d.Locks(""), "job")
+		backendtest.WantList(t, d.Locks(""), "job")
 	}
 
 	// After a failover, a client may still be connected to the old primary.
@@ -222,7 +222,7 @@ func BenchmarkList(b *testing.B) {
 		b.Run(fmt.Sprint("locks=", locks), func(b *testing.B) {
 			n := open(b, testbed.Redis(b, testbed.Own(), testbed.Direct()).Addr(), nil)
 			n.fill(locks)
-			listtest.Benchmark(b, n, locks)
+			backendtest.BenchmarkList(b, n, locks)
 		})
 	}
 }

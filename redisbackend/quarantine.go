@@ -20,7 +20,7 @@ import (
 // client takes over from an expired holder, the replicas must show that they still follow this primary.
 // Without that proof, the lock stays closed until an old primary would have stopped.
 //
-// Package internal/test/failover checks this rule. The alternatives are worse:
+// Package internal/test/model/redis checks this rule. The alternatives are worse:
 //
 //   - Grant nothing while INFO shows that the replicas lag. A primary that was frozen finds their old
 //     acknowledgements, and sees no lag. And the death of its only replica would stop all locks.

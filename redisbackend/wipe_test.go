@@ -10,7 +10,7 @@ import (
 	"example.com/distlock/conformance"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/test/admintest"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -18,14 +18,14 @@ func TestWipe(t *testing.T) {
 	t.Parallel()
 	addr, prefix := testbed.Redis(t).Addr(), testbed.Name(t)
 	server := "redis://" + addr + "?prefix=" + prefix
-	admintest.Fill(t, server+"ab", "run-1", time.Hour) // the next prefix would match it as a pattern
-	admintest.Wipes(t, server+url.QueryEscape(`*[a]?\`), redistest.Keys(t, prefix+"*", addr))
+	backendtest.FillScope(t, server+"ab", "run-1", time.Hour) // the next prefix would match it as a pattern
+	backendtest.Wipes(t, server+url.QueryEscape(`*[a]?\`), redistest.Keys(t, prefix+"*", addr))
 }
 
 func TestWipeCluster(t *testing.T) {
 	t.Parallel()
 	addrs := newCluster(t).addrs
-	admintest.Wipes(t, "redis+cluster://"+addrs[0], redistest.Keys(t, "*", addrs...))
+	backendtest.Wipes(t, "redis+cluster://"+addrs[0], redistest.Keys(t, "*", addrs...))
 }
 
 func TestWipeWithoutScan(t *testing.T) {
@@ -33,8 +33,8 @@ func TestWipeWithoutScan(t *testing.T) {
 	rules := append(redistest.DocumentedRules(t, "redis"), "-scan")
 	addr := testbed.Redis(t, testbed.Own(), testbed.RedisUser("app", "secret", rules...)).Addr()
 	server := "redis://app:secret@" + addr
-	admintest.Fill(t, server, "run-1", time.Hour)
-	if err := admintest.Wipe(t, server, "run-1"); !errors.Is(err, admin.ErrRestExpires) {
+	backendtest.FillScope(t, server, "run-1", time.Hour)
+	if err := backendtest.WipeScope(t, server, "run-1"); !errors.Is(err, admin.ErrRestExpires) {
 		t.Errorf("Wipe: %v, want ErrRestExpires", err)
 	}
 	if keys := redistest.Keys(t, "*", addr)(); len(keys) != 1 || !strings.HasSuffix(keys[0], ":done:job") {
@@ -46,7 +46,7 @@ func TestRunURLLeavesNothing(t *testing.T) {
 	t.Parallel()
 	addr, prefix := testbed.Redis(t).Addr(), testbed.Name(t)
 	server := "redis://" + addr + "?prefix=" + prefix
-	admintest.Harmless(t, server, redistest.Keys(t, prefix+"*", addr), func() {
+	backendtest.Harmless(t, server, redistest.Keys(t, prefix+"*", addr), func() {
 		conformance.RunURL(t, server+"&quarantine=1h", "lead")
 	})
 }

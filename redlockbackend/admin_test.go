@@ -7,7 +7,7 @@ import (
 
 	"example.com/distlock/conformance"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/test/admintest"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -20,18 +20,18 @@ func urlAndKeys(t *testing.T) (url string, keys func() []string) {
 	}
 	prefix := testbed.Name(t)
 	url = "redlock://" + strings.Join(addrs, ",") + "?prefix=" + prefix
-	admintest.Fill(t, url, "other", time.Hour)
+	backendtest.FillScope(t, url, "other", time.Hour)
 	return url, redistest.Keys(t, prefix+":[^{v]*", addrs...)
 }
 
 func TestWipe(t *testing.T) {
 	t.Parallel()
 	url, keys := urlAndKeys(t)
-	admintest.Wipes(t, url, keys)
+	backendtest.Wipes(t, url, keys)
 }
 
 func TestRunURLLeavesNothing(t *testing.T) {
 	t.Parallel()
 	url, keys := urlAndKeys(t)
-	admintest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })
+	backendtest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })
 }

@@ -18,7 +18,6 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
-	"example.com/distlock/internal/test/outagetest"
 )
 
 // openProxied returns a driver that connects to each of n servers through a proxy.
@@ -737,7 +736,7 @@ func TestCloseWaitsForRemove(t *testing.T) {
 
 func TestServersRefuseConnections(t *testing.T) {
 	t.Parallel()
-	outagetest.Run(t, testbed.RedisNodes(t, 3), func(t *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
+	backendtest.RunOutages(t, testbed.RedisNodes(t, 3), func(t *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
 		clients := newClients(addrs)
 		t.Cleanup(func() { closeAll(clients) })
 		return New(clients, &Options{Prefix: prefix, NodeTimeout: patientTimeout}, opts...)

@@ -6,18 +6,18 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
-	"example.com/distlock/internal/test/wiredoc"
 )
 
 // TestWireVectors compares the code with the test vectors in docs/wire.md, on which other
 // programs may rely.
 func TestWireVectors(t *testing.T) {
-	doc, l := wiredoc.Read(t, "Redlock"), redisnode.Layout{Prefix: defaultPrefix}
+	doc, l := backendtest.ReadWireDoc(t, "Redlock"), redisnode.Layout{Prefix: defaultPrefix}
 	doc.Want(t, "Wire version `"+formatVersion+"`")
 	redistest.WantDocumentedKeys(t, doc, l, 3)
 	for _, row := range doc.Examples(t, 8, 2) {
-		owner, try := row[0], uint64(wiredoc.Number(row[1]))
+		owner, try := row[0], uint64(backendtest.CellNumber(row[1]))
 		redistest.WantDocumentedValue(t, storedOwner(owner, try), row[2:])
 		if m := releaseMessage(owner, try, "job"); m != row[7] {
 			t.Errorf("message is %q, docs say %q", m, row[7])

@@ -11,7 +11,7 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/test/listtest"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // plant writes a lock or a mark with this number to some nodes.
@@ -34,23 +34,23 @@ func TestListNeedsMajorities(t *testing.T) {
 	r.plant(r.layout.Lock("no number"), 0, 0, 1, 2)
 	r.plant(r.layout.Done("one node"), 7, 2)
 	r.plant(r.layout.Done("all"), 7, 0, 1, 2)
-	listtest.Want(t, r.Locks(""), "all", "majority")
-	listtest.Want(t, r.Marks(""), "all", "one node")
+	backendtest.WantList(t, r.Locks(""), "all", "majority")
+	backendtest.WantList(t, r.Marks(""), "all", "one node")
 
 	ps[0].Refuse()
 	ps[0].Reset()
-	listtest.Want(t, r.Locks(""), "all", "majority")
-	listtest.Want(t, r.Marks(""), "all", "one node")
+	backendtest.WantList(t, r.Locks(""), "all", "majority")
+	backendtest.WantList(t, r.Marks(""), "all", "one node")
 
 	r.deleteKey(1, "majority") // now it depends on the node that is down
-	got, err := listtest.Read(t.Context(), r.Locks(""))
+	got, err := backendtest.ReadList(t.Context(), r.Locks(""))
 	if wantQuorum(t, err, false); len(got) != 1 || !strings.Contains(err.Error(), `"majority"`) {
 		t.Errorf("%+v, %v; want one lock, and then an error that names the other", got, err)
 	}
 
 	ps[1].Refuse()
 	ps[1].Reset()
-	_, err = listtest.Read(t.Context(), r.Marks(""))
+	_, err = backendtest.ReadList(t.Context(), r.Marks(""))
 	wantQuorum(t, err, false)
 }
 
@@ -77,7 +77,7 @@ func TestListOutlivesANode(t *testing.T) {
 	}
 	ps[0].Refuse()
 	ps[0].Reset()
-	listtest.Want(t, next, names...)
+	backendtest.WantList(t, next, names...)
 }
 
 func TestForgetNeedsAllNodes(t *testing.T) {
@@ -90,14 +90,14 @@ func TestForgetNeedsAllNodes(t *testing.T) {
 	if q := wantQuorum(t, err, false); q.Quorum != 3 || q.Agreed != 2 {
 		t.Errorf("%v, want 2 of the 3 nodes that are needed", err)
 	}
-	listtest.Want(t, r.Marks(""))
+	backendtest.WantList(t, r.Marks(""))
 
 	ps[0].Heal()
 	ps[0].Delay(10 * time.Millisecond) // other operations would not wait for a node that has just failed
 	if found, err := r.Forget(t.Context(), "job"); !found || err != nil {
 		t.Errorf("Forget after the node is back: %v, %v", found, err)
 	}
-	listtest.Want(t, r.Marks(""))
+	backendtest.WantList(t, r.Marks(""))
 }
 
 func TestListWithoutScan(t *testing.T) {
@@ -110,7 +110,7 @@ func TestListWithoutScan(t *testing.T) {
 		}
 		defer c.ACLDelUser(t.Context(), user)
 	}
-	_, err := listtest.Read(t.Context(), r.Locks(""))
+	_, err := backendtest.ReadList(t.Context(), r.Locks(""))
 	if wantQuorum(t, err, true); !strings.Contains(err.Error(), "+scan") {
 		t.Errorf("%v, want the missing rule in the error", err)
 	}

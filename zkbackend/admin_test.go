@@ -8,7 +8,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/conformance"
-	"example.com/distlock/internal/test/admintest"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // urlAndNodes returns a URL with a new chroot that is prepared as an operator would, and a function
@@ -35,7 +35,7 @@ func urlAndNodes(t *testing.T) (url string, nodes func() []string) {
 func TestWipe(t *testing.T) {
 	t.Parallel()
 	url, nodes := urlAndNodes(t)
-	admintest.Wipes(t, url, nodes)
+	backendtest.Wipes(t, url, nodes)
 }
 
 func TestWipeRemovesOnlyItsOwnParents(t *testing.T) {
@@ -43,10 +43,10 @@ func TestWipeRemovesOnlyItsOwnParents(t *testing.T) {
 	url, nodes := urlAndNodes(t)
 	before := nodes()
 	url += "/apps/billing"
-	admintest.Fill(t, url, "a", time.Hour)
-	admintest.Fill(t, url, "b", time.Hour)
+	backendtest.FillScope(t, url, "a", time.Hour)
+	backendtest.FillScope(t, url, "b", time.Hour)
 	for _, scope := range []string{"a", "b"} {
-		if err := admintest.Wipe(t, url, scope); err != nil {
+		if err := backendtest.WipeScope(t, url, scope); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -58,5 +58,5 @@ func TestWipeRemovesOnlyItsOwnParents(t *testing.T) {
 func TestRunURLLeavesNothing(t *testing.T) {
 	t.Parallel()
 	url, keys := urlAndNodes(t)
-	admintest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })
+	backendtest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })
 }

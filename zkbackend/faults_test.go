@@ -14,7 +14,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/test/outagetest"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
@@ -487,7 +487,7 @@ func testOverlappingHandshakes(t *testing.T, addresses int) {
 
 func TestServersRefuseConnections(t *testing.T) {
 	t.Parallel()
-	outagetest.Run(t, []*testbed.Server{patient(t)}, func(_ *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
+	backendtest.RunOutages(t, []*testbed.Server{patient(t)}, func(_ *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
 		return New(addrs, &Options{Root: "/" + prefix}, opts...)
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/test/wiredoc"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 func TestParseNode(t *testing.T) {
@@ -44,7 +44,7 @@ func TestParseNode(t *testing.T) {
 
 // The examples in docs/wire.md must match the code.
 func TestWireDocument(t *testing.T) {
-	doc := wiredoc.Read(t, "ZooKeeper")
+	doc := backendtest.ReadWireDoc(t, "ZooKeeper")
 	examples := regexp.MustCompile("(?m)^\\| `([^`]*)` \\| `([^`]*)` \\|$").FindAllStringSubmatch(string(doc), -1)
 	if len(examples) < 4 {
 		t.Fatalf("docs/wire.md has only %d examples", len(examples))

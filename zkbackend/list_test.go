@@ -10,7 +10,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/test/listtest"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // createAll creates persistent nodes, parents first.
@@ -44,8 +44,8 @@ func TestListSkipsForeignNodes(t *testing.T) {
 	addr, root := single(t), testRoot(t)+`[a]\*`
 	s := newSession(t, root, addr)
 	b, l := s.backend, s.tree.layout
-	listtest.Want(t, b.Locks(""))
-	listtest.Want(t, b.Marks(""))
+	backendtest.WantList(t, b.Locks(""))
+	backendtest.WantList(t, b.Marks(""))
 	for name, s := range map[string]*session{"job": s, "nested": newSession(t, root+"/check-1", addr)} {
 		if err := mustAcquire(t, s, name).Mark(soon(t), time.Hour); err != nil {
 			t.Fatal(err)
@@ -56,8 +56,8 @@ func TestListSkipsForeignNodes(t *testing.T) {
 		l.lock("empty"), l.lock("curator"), l.lock("curator")+"/lock-0000000000",
 		l.locks()+"/a.b", l.locks()+"/a.b/"+nodePrefix("owner")+"0000000000",
 		l.done()+"/foreign", l.marks("job")+"/foreign", l.marks("job")+"/"+markName("in the wrong directory", later))
-	listtest.Want(t, b.Locks(""), "job")
-	listtest.Want(t, b.Marks(""), "job")
+	backendtest.WantList(t, b.Locks(""), "job")
+	backendtest.WantList(t, b.Marks(""), "job")
 }
 
 func TestSeveralMarksOfAName(t *testing.T) {
@@ -68,7 +68,7 @@ func TestSeveralMarksOfAName(t *testing.T) {
 	dir, now := b.tree.marks(one), time.UnixMilli(time.Now().UnixMilli())
 	mark := func(name string, left time.Duration) string { return dir + "/" + markName(name, now.Add(left)) }
 	createAll(t, c, b.tree.done(), dir, mark(one, -time.Hour), mark(one, time.Hour), mark(one, 2*time.Hour), mark(two, -time.Hour))
-	if got := listtest.Want(t, b.Marks(""), one)[one]; !got.Expires.Equal(now.Add(2 * time.Hour)) {
+	if got := backendtest.WantList(t, b.Marks(""), one)[one]; !got.Expires.Equal(now.Add(2 * time.Hour)) {
 		t.Errorf("%+v, want the mark that expires last", got)
 	}
 	for name, want := range map[string]bool{one: true, two: false} {
@@ -76,7 +76,7 @@ func TestSeveralMarksOfAName(t *testing.T) {
 			t.Errorf("Forget(%q): %v, %v; want %v", name, found, err, want)
 		}
 	}
-	listtest.Want(t, b.Marks(""))
+	backendtest.WantList(t, b.Marks(""))
 }
 
 // The list has several pages, and loses its connection in one of them.
@@ -90,7 +90,7 @@ func TestListPages(t *testing.T) {
 		t.Fatalf("first page: %v, %v", more, err)
 	}
 	tp.once(opGetData, func() error { return errors.New("lost by the test") })
-	listtest.Want(t, next, names...)
+	backendtest.WantList(t, next, names...)
 
 	paths := []string{b.tree.done()}
 	names = names[:pageSize/4]
@@ -101,7 +101,7 @@ func TestListPages(t *testing.T) {
 		paths = append(paths, b.tree.marks(name)+"/"+markName(name, time.Now().Add(time.Hour)))
 	}
 	createAll(t, c, paths...)
-	listtest.Want(t, b.Marks(""), names...)
+	backendtest.WantList(t, b.Marks(""), names...)
 }
 
 // With 100,000 locks, the reply with their names is larger than the default of jute.maxbuffer.
@@ -111,7 +111,7 @@ func BenchmarkList(b *testing.B) {
 			addr := testbed.ZooKeeper(b, 1, testbed.Own(), testbed.Direct()).Addrs()[0]
 			d := newTestBackend(b, &Options{Root: "/distlock"}, addr)
 			hold(b, operator(b, addr), d.tree.layout, locks)
-			listtest.Benchmark(b, d, locks)
+			backendtest.BenchmarkList(b, d, locks)
 		})
 	}
 }

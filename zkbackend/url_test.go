@@ -14,7 +14,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/serverurl"
-	"example.com/distlock/internal/test/admintest"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/expect"
 )
 
@@ -37,7 +37,7 @@ func TestVisitorKeepsRootOpen(t *testing.T) {
 		if _, err := d.(driver.Inspector).Inspect(t.Context(), "job"); err != nil {
 			t.Error(err)
 		}
-		admintest.Fill(t, "zookeeper://"+single(t)+"?prefix="+root, "", time.Hour) // without credentials
+		backendtest.FillScope(t, "zookeeper://"+single(t)+"?prefix="+root, "", time.Hour) // without credentials
 		return nil
 	}); err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestVisitorKeepsRootOpen(t *testing.T) {
 func TestScopeKeepsRootPrivate(t *testing.T) {
 	t.Parallel()
 	c, chroot := operator(t, single(t)), testRoot(t)
-	admintest.Fill(t, "zookeeper://app:password@"+single(t)+chroot, "run", time.Hour)
+	backendtest.FillScope(t, "zookeeper://app:password@"+single(t)+chroot, "run", time.Hour)
 	if _, _, err := c.Children(chroot); err != nil {
 		t.Errorf("listing the chroot: %v", err)
 	}

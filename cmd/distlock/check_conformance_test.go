@@ -12,7 +12,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/lib/serverurl"
-	"example.com/distlock/internal/test/admintest"
+	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -33,7 +33,7 @@ func TestConformanceInterrupted(t *testing.T) {
 	t.Parallel()
 	addr, prefix := testbed.Redis(t).Addr(), testbed.Name(t)
 	server := "redis://" + addr + "?prefix=" + prefix
-	admintest.Harmless(t, server, redistest.Keys(t, prefix+"*", addr), func() {
+	backendtest.Harmless(t, server, redistest.Keys(t, prefix+"*", addr), func() {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		progress := interrupter{cancel: cancel}

@@ -13,7 +13,6 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/test/admintest"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )
@@ -101,7 +100,7 @@ func (h *harness) Restart(t testing.TB) {
 }
 
 func (h *harness) OpenDriver(t testing.TB) driver.Driver {
-	return admintest.Open(t, urlOf(h.servers.addrs()), "")
+	return backendtest.OpenDriver(t, urlOf(h.servers.addrs()), "")
 }
 
 func (h *harness) Count(t testing.TB) int { return backendtest.Count(t, h.OpenDriver(t)) }

@@ -1,4 +1,5 @@
-// Package backendtest has what the conformance harnesses for real servers have in common.
+// Package backendtest has what the backends' tests on real servers share: parts of their conformance
+// harnesses, and checks of outages, standbys, lists, tools and the examples in docs/wire.md.
 package backendtest
 
 import (

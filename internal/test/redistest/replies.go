@@ -12,7 +12,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/test/listtest"
+	"example.com/distlock/internal/test/backendtest"
 )
 
 // A Driver keeps each lock on a majority of its servers.
@@ -138,7 +138,7 @@ func read(r *trial) {
 			r.judge("Marked", err, marked != l.taken, false)
 		}
 	})
-	entries, err := listtest.Read(r.ctx, r.d.Locks(""))
+	entries, err := backendtest.ReadList(r.ctx, r.d.Locks(""))
 	r.judge("Locks", err, len(entries) == len(locks), false)
 	_, err = r.d.Forget(r.ctx, locks[0].name)
 	if err == nil && r.count(r.layout.Done(locks[0].name), "") > 0 {

@@ -15,7 +15,7 @@ import (
 // tokenWindow is how long a node that has lost its data may accept an old number: see lock.lua.
 const tokenWindow = 4 * time.Second
 
-// A node that fails over has two votes while its old primary answers; see package internal/test/failover.
+// A node that fails over has two votes while its old primary answers; see package internal/test/model/redis.
 const (
 	ReplicaDanger = "if a replica takes the place of its node, both can vote, each for another holder; no quarantine prevents that"
 	ReplicaFix    = "use servers without replicas"

@@ -1,4 +1,4 @@
-// Package failover is a model of one lock during the failover of a Redis primary. Its tests explore all
+// Package redis is a model of one lock during the failover of a Redis primary. Its tests explore all
 // states of the model, and so derive the conditions of docs/deploying/redis.md#quarantine: for each combination of
 // settings, they demand that the lock gets too many holders if, and only if, a condition is broken.
 //
@@ -8,8 +8,8 @@
 // yours" or "no mark", while the new primary would say otherwise. Its tests derive the conditions of
 // docs/deploying/redis.md#an-old-primary-that-still-answers in the same way.
 //
-//	go test -v ./internal/test/failover   # prints the shortest way to each danger
-//	make model                            # all combinations instead of a sample
+//	go test -v ./internal/test/model/redis   # prints the shortest way to each danger
+//	make model                               # all combinations instead of a sample
 //
 // There are an old primary and two replicas, of which the first may be promoted. Time passes in ticks,
 // and between two ticks anything can happen in any order. Replication may lag by any time, so a server
@@ -22,4 +22,4 @@
 // TTL, the longest. Only its owner writes and removes the record of a lease. The scripts do more, for
 // the sake of earlier releases: a waiter records the holder, and a grant removes the records that are left
 // over. They also ask for no proof on a server that has had no replica.
-package failover
+package redis

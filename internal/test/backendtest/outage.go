@@ -1,6 +1,4 @@
-// Package outagetest has the backends' tests of a Client whose servers refuse connections. The
-// partitions of package conformance are silent instead, and begin after the Client's first call.
-package outagetest
+package backendtest
 
 import (
 	"context"
@@ -12,7 +10,6 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/expect"
 )
 
@@ -23,17 +20,20 @@ type Opener func(t *testing.T, addrs []string, prefix string, opts ...distlock.O
 // lock that was left at the server makes a test fail.
 const patience = 8 * time.Second
 
-// Run runs the tests in parallel. testbed.Main checks that they leave no goroutines.
-func Run(t *testing.T, servers []*testbed.Server, open Opener) {
-	for name, test := range map[string]func(*env){
-		"FirstLock":      (*env).firstLock,
-		"CloseEndsWaits": (*env).closeEndsWaits,
-		"UnlockAndClose": (*env).unlockAndClose,
+// RunOutages tests a Client whose servers refuse connections. The partitions of package conformance
+// are silent instead, and begin after the Client's first call.
+//
+// The tests run in parallel. testbed.Main checks that they leave no goroutines.
+func RunOutages(t *testing.T, servers []*testbed.Server, open Opener) {
+	for name, test := range map[string]func(*outage){
+		"FirstLock":      (*outage).firstLock,
+		"CloseEndsWaits": (*outage).closeEndsWaits,
+		"UnlockAndClose": (*outage).unlockAndClose,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			proxies, through := backendtest.Proxies(t, servers)
-			e, prefix := &env{T: t, proxies: proxies, waiting: make(chan struct{}, 100)}, testbed.Name(t)
+			proxies, through := Proxies(t, servers)
+			e, prefix := &outage{T: t, proxies: proxies, waiting: make(chan struct{}, 100)}, testbed.Name(t)
 			var err error
 			e.client, err = open(t, through, prefix, distlock.WithReleaseTimeout(300*time.Millisecond), distlock.WithObserver(e.observe))
 			expect.NoError(t, err)
@@ -45,7 +45,7 @@ func Run(t *testing.T, servers []*testbed.Server, open Opener) {
 	}
 }
 
-type env struct {
+type outage struct {
 	*testing.T
 	client, rival *distlock.Client
 	proxies       []*faultproxy.Proxy // of client; rival has none
@@ -53,7 +53,7 @@ type env struct {
 }
 
 // No server is up at the first call. Lock ends at its deadline, and takes nothing later.
-func (e *env) firstLock() {
+func (e *outage) firstLock() {
 	e.down()
 	ctx, cancel := context.WithTimeout(e.Context(), 300*time.Millisecond)
 	defer cancel()
@@ -68,7 +68,7 @@ func (e *env) firstLock() {
 	e.lock(e.rival, "a")
 }
 
-func (e *env) closeEndsWaits() {
+func (e *outage) closeEndsWaits() {
 	var calls []<-chan error
 	for i := range 10 {
 		name := strconv.Itoa(i % 5) // half of the calls wait at the server
@@ -90,7 +90,7 @@ func (e *env) closeEndsWaits() {
 	}
 }
 
-func (e *env) unlockAndClose() {
+func (e *outage) unlockAndClose() {
 	held := e.lock(e.client, "a")
 	e.down()
 	if err := await(e.T, "Unlock", start(held.Unlock)); err == nil || errors.Is(err, distlock.ErrNotHeld) {
@@ -101,20 +101,20 @@ func (e *env) unlockAndClose() {
 	}
 }
 
-func (e *env) observe(_ context.Context, event distlock.Event) {
+func (e *outage) observe(_ context.Context, event distlock.Event) {
 	if event.Kind == distlock.EventWaiting && event.Err == nil {
 		e.waiting <- struct{}{}
 	}
 }
 
-func (e *env) down() {
+func (e *outage) down() {
 	for _, p := range e.proxies {
 		p.Refuse()
 		p.Reset()
 	}
 }
 
-func (e *env) lock(c *distlock.Client, name string) *distlock.Lock {
+func (e *outage) lock(c *distlock.Client, name string) *distlock.Lock {
 	e.Helper()
 	l, err := c.Lock(e.Context(), name, distlock.WithWait(patience))
 	if err != nil {

@@ -1,4 +1,4 @@
-package failover
+package redis
 
 // wrongNo reports whether a client would believe a "no" of the old primary that the new primary would not give. What
 // the new primary has lost is gone, so its own answers are right.

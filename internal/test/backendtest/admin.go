@@ -1,5 +1,4 @@
-// Package admintest checks that tools leave a server as they found it.
-package admintest
+package backendtest
 
 import (
 	"context"
@@ -40,25 +39,25 @@ func Harmless(t *testing.T, url string, keys func() []string, tool func()) {
 // Wipes checks that Wipe removes a scope with those inside it, and nothing else.
 func Wipes(t *testing.T, url string, keys func() []string) {
 	t.Helper()
-	Fill(t, url, "run-10", time.Hour)
+	FillScope(t, url, "run-10", time.Hour)
 	Harmless(t, url, keys, func() {
 		for _, scope := range []string{"", "/", "lock", "locks", "*"} {
-			if err := Wipe(t, url, scope); !errors.Is(err, admin.ErrNoScope) {
+			if err := WipeScope(t, url, scope); !errors.Is(err, admin.ErrNoScope) {
 				t.Errorf("Wipe of the scope %q: %v, want a refusal", scope, err)
 			}
 		}
-		Fill(t, url, "run-1", time.Hour)
-		Fill(t, url, "run-1/7", time.Hour)
-		if err := Wipe(t, url, "run-1"); err != nil {
+		FillScope(t, url, "run-1", time.Hour)
+		FillScope(t, url, "run-1/7", time.Hour)
+		if err := WipeScope(t, url, "run-1"); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// Fill does a job in a scope, which leaves a mark for the time keep.
-func Fill(t *testing.T, url, scope string, keep time.Duration) {
+// FillScope does a job in a scope, which leaves a mark for the time keep.
+func FillScope(t *testing.T, url, scope string, keep time.Duration) {
 	t.Helper()
-	client, err := distlock.New(Open(t, url, scope))
+	client, err := distlock.New(OpenDriver(t, url, scope))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,16 +67,16 @@ func Fill(t *testing.T, url, scope string, keep time.Duration) {
 	}
 }
 
-// Wipe wipes a scope.
-func Wipe(t *testing.T, url, scope string) error {
+// WipeScope wipes a scope.
+func WipeScope(t *testing.T, url, scope string) error {
 	t.Helper()
-	d := Open(t, url, scope)
+	d := OpenDriver(t, url, scope)
 	defer func() { _ = d.Close(t.Context()) }()
 	return d.(admin.Wiper).Wipe(t.Context())
 }
 
-// Open returns the driver of a URL, in a scope unless that is empty. The caller must close it.
-func Open(t testing.TB, url, scope string) (d driver.Driver) {
+// OpenDriver returns the driver of a URL, in a scope unless that is empty. The caller must close it.
+func OpenDriver(t testing.TB, url, scope string) (d driver.Driver) {
 	t.Helper()
 	u, err := serverurl.Parse(url)
 	if err == nil {

@@ -1,6 +1,4 @@
-// Package wiredoc reads docs/wire.md for the tests of the backends. Other programs may rely on its examples, so
-// they must match the code.
-package wiredoc
+package backendtest
 
 import (
 	"os"
@@ -11,11 +9,12 @@ import (
 	"example.com/distlock/internal/test/expect"
 )
 
-// A Section is the text below a heading.
-type Section string
+// A WireSection is the text below a heading of docs/wire.md. Other programs may rely on its examples, so
+// they must match the code.
+type WireSection string
 
-// Read returns a backend's section. The test must run in the folder of that backend.
-func Read(t *testing.T, heading string) Section {
+// ReadWireDoc returns a backend's section. The test must run in the folder of that backend.
+func ReadWireDoc(t *testing.T, heading string) WireSection {
 	t.Helper()
 	page, err := os.ReadFile("../docs/wire.md")
 	expect.NoError(t, err)
@@ -24,11 +23,11 @@ func Read(t *testing.T, heading string) Section {
 		t.Fatalf("docs/wire.md has no section %s", heading)
 	}
 	text, _, _ = strings.Cut(text, "\n## ")
-	return Section(text)
+	return WireSection(text)
 }
 
 // Want fails the test unless s contains all the texts.
-func (s Section) Want(t *testing.T, texts ...string) {
+func (s WireSection) Want(t *testing.T, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
 		if !strings.Contains(string(s), text) {
@@ -39,14 +38,14 @@ func (s Section) Want(t *testing.T, texts ...string) {
 
 // Examples returns the table rows that have n cells and a number in the second one, without the backticks
 // around each cell. The test fails unless there are want such rows.
-func (s Section) Examples(t *testing.T, n, want int) (rows [][]string) {
+func (s WireSection) Examples(t *testing.T, n, want int) (rows [][]string) {
 	t.Helper()
 	for line := range strings.Lines(string(s)) {
 		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), "|")
 		for i, cell := range cells {
 			cells[i] = strings.Trim(strings.TrimSpace(cell), "`")
 		}
-		if len(cells) == n && Number(cells[1]) > 0 {
+		if len(cells) == n && CellNumber(cells[1]) > 0 {
 			rows = append(rows, cells)
 		}
 	}
@@ -56,8 +55,8 @@ func (s Section) Examples(t *testing.T, n, want int) (rows [][]string) {
 	return rows
 }
 
-// Number returns the value of a cell, or 0 if it is no number.
-func Number(cell string) int64 {
+// CellNumber returns the value of a cell, or 0 if it is no number.
+func CellNumber(cell string) int64 {
 	n, _ := strconv.ParseInt(cell, 10, 64)
 	return n
 }

@@ -1,5 +1,4 @@
-// Package listtest has what the backends' tests of driver.Lister share.
-package listtest
+package backendtest
 
 import (
 	"context"
@@ -12,14 +11,14 @@ import (
 	"example.com/distlock/driver"
 )
 
-// Read returns the items of the remaining pages, or those before an error.
-func Read[T driver.Entry | driver.Mark](ctx context.Context, next driver.Pager[T]) (items []T, err error) {
-	err = each(ctx, next, func(page []T) { items = append(items, page...) })
+// ReadList returns the items of the remaining pages, or those before an error.
+func ReadList[T driver.Entry | driver.Mark](ctx context.Context, next driver.Pager[T]) (items []T, err error) {
+	err = eachPage(ctx, next, func(page []T) { items = append(items, page...) })
 	return items, err
 }
 
-// each calls f for each page, and gives each page as much time as distlock does.
-func each[T driver.Entry | driver.Mark](ctx context.Context, next driver.Pager[T], f func([]T)) error {
+// eachPage calls f for each page, and gives each page as much time as distlock does.
+func eachPage[T driver.Entry | driver.Mark](ctx context.Context, next driver.Pager[T], f func([]T)) error {
 	for {
 		once, cancel := context.WithTimeout(ctx, 5*time.Second)
 		page, more, err := next(once)
@@ -33,10 +32,10 @@ func each[T driver.Entry | driver.Mark](ctx context.Context, next driver.Pager[T
 	}
 }
 
-// Want checks that a list has exactly these names, and returns its items by name.
-func Want[T driver.Entry | driver.Mark](t testing.TB, next driver.Pager[T], names ...string) map[string]T {
+// WantList checks that a list has exactly these names, and returns its items by name.
+func WantList[T driver.Entry | driver.Mark](t testing.TB, next driver.Pager[T], names ...string) map[string]T {
 	t.Helper()
-	items, err := Read(t.Context(), next)
+	items, err := ReadList(t.Context(), next)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,15 +58,15 @@ func nameOf[T driver.Entry | driver.Mark](item T) string {
 	return any(item).(driver.Mark).Name
 }
 
-// Benchmark lists all n locks of d. It reports the time per lock, the number of pages, and the largest
+// BenchmarkList lists all n locks of d. It reports the time per lock, the number of pages, and the largest
 // heap after a page, garbage included.
-func Benchmark(b *testing.B, d driver.Lister, n int) {
+func BenchmarkList(b *testing.B, d driver.Lister, n int) {
 	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	var peak, pages uint64
 	runtime.GC()
 	for b.Loop() {
 		listed := 0
-		err := each(b.Context(), d.Locks(""), func(page []driver.Entry) {
+		err := eachPage(b.Context(), d.Locks(""), func(page []driver.Entry) {
 			metrics.Read(heap)
 			listed, pages, peak = listed+len(page), pages+1, max(peak, heap[0].Value.Uint64())
 		})
