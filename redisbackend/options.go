@@ -41,7 +41,7 @@ type Options struct {
 	// Give all clients of the prefix the same value: their longest TTL, plus the time for which an
 	// old primary may go on answering after a failover. Longer TTLs are an error. The server must
 	// be Redis 6.2 or newer, and allow INFO in scripts.
-	// docs/deploying/redis.md#quarantine has the exact conditions. Default: 0, which means off.
+	// docs/deploying/redis-replicas.md has the exact conditions. Default: 0, which means off.
 	Quarantine time.Duration
 }
 

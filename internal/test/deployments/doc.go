@@ -13,7 +13,7 @@
 // Sentinel has a primary, two replicas and three Sentinels, and a Cluster three primaries with a replica each. etcd
 // and ZooKeeper have three members with their usual timing. They are restarted one by one, and then their
 // leader is frozen. Behind HAProxy, the leader is also cut off from the other members, and a follower from its
-// clients. In front of Sentinel's servers, HAProxy has the check that docs/deploying/redis.md shows.
+// clients. In front of Sentinel's servers, HAProxy has the check that docs/deploying/redis-replicas.md shows.
 // A row without a version runs the installed server. docs/reference/guarantees.md lists the versions.
 //
 // PostgreSQL runs alone with TLS, a role that may not create tables, and defaults that do not suit locks; behind PgBouncer

@@ -33,7 +33,7 @@ type replicaFaults struct {
 	// names returns the names that a primary has now. It is nil if there is only one primary.
 	names func(t testing.TB, primary *testbed.Server) func(name string) bool
 
-	// writesAlone is how long a primary accepts writes after it is cut off, according to docs/deploying/redis.md#quarantine.
+	// writesAlone is how long a primary accepts writes after it is cut off, according to docs/deploying/redis-replicas.md.
 	writesAlone time.Duration
 }
 

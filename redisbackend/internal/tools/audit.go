@@ -31,7 +31,7 @@ type deployment struct {
 	outage    time.Duration   // from a primary's failure to the promotion; 0 if unknown
 	findings  []admin.Finding // those that only this kind of deployment has
 
-	// overlap is how long an old primary may answer after a promotion; see docs/deploying/redis.md#quarantine. If the
+	// overlap is how long an old primary may answer after a promotion; see docs/deploying/redis-replicas.md. If the
 	// servers do not say, it is the least that is certain, and checkOverlap says how to find out.
 	overlap      time.Duration
 	checkOverlap string

@@ -8,7 +8,7 @@ import (
 	"example.com/distlock/internal/lib/redistools"
 )
 
-// This file judges what an old primary does after the Sentinels have replaced it. docs/deploying/redis.md#quarantine has
+// This file judges what an old primary does after the Sentinels have replaced it. docs/deploying/redis-replicas.md has
 // the conditions.
 
 // lagDelay is how long after min-replicas-max-lag a primary may still accept writes. It counts whole

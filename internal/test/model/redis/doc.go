@@ -1,5 +1,5 @@
 // Package redis is a model of one lock during the failover of a Redis primary. Its tests explore all
-// states of the model, and so derive the conditions of docs/deploying/redis.md#quarantine: for each combination of
+// states of the model, and so derive the conditions of docs/deploying/redis-replicas.md#the-conditions-of-a-quarantine: for each combination of
 // settings, they demand that the lock gets too many holders if, and only if, a condition is broken.
 //
 // Further cases show that the uptime of the new primary must not shorten its quarantine.

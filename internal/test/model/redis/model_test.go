@@ -22,7 +22,7 @@ func (d deployment) overlap() ticks {
 	return min(d.demotion, d.maxLag-d.detection)
 }
 
-// meetsConditions is the promise of docs/deploying/redis.md#quarantine.
+// meetsConditions is the promise of docs/deploying/redis-replicas.md#the-conditions-of-a-quarantine.
 func (d deployment) meetsConditions() bool {
 	switch {
 	case d.replicaAck == 2:
