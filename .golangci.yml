@@ -137,7 +137,7 @@ linters:
         serverurl: # every program links it
           list-mode: strict
           files: ["${config-path}/internal/lib/serverurl/*.go", "!$test"]
-          allow: [$gostd, example.com/distlock/driver$]
+          allow: [$gostd, example.com/distlock/driver$, example.com/distlock/internal/lib/duration$]
         conformance:
           list-mode: strict
           files: ["${config-path}/conformance/*.go", "!$test"]

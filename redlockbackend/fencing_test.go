@@ -19,6 +19,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/duration"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
@@ -283,7 +284,7 @@ func chaosTime(t *testing.T) time.Duration {
 	d := 2 * time.Second
 	if v := os.Getenv("DISTLOCK_CHAOS"); v != "" {
 		var err error
-		if d, err = time.ParseDuration(v); err != nil {
+		if d, err = duration.Parse(v); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -48,16 +48,19 @@ import (
 
 	"example.com/distlock/bench"
 	"example.com/distlock/bench/internal/held"
+	"example.com/distlock/internal/lib/duration"
 )
 
 func main() {
 	log.SetFlags(0)
 	backends := flag.String("backends", strings.Join(bench.Default, ","), "`list` of backends")
 	locks := flag.Int("locks", 10000, "`number` of locks, and of clients up to 500")
-	duration := flag.Duration("duration", 5*time.Minute, "`time` to hold them on each backend; best a multiple of 10s, the time between renewals")
+	var hold time.Duration
+	duration.Var(flag.CommandLine, &hold, "duration", 5*time.Minute, duration.Lease, "`time` to hold them on each backend; best a multiple of 10s, the time between renewals")
 	cut := flag.Int("cut", 100000, "`number` of locks of the client that is cut off, on ZooKeeper up to 25000; 0 skips that")
 	flag.Parse()
-	if flag.NArg() > 0 || *locks < 1 || *cut < 0 || *duration <= 0 {
+	duration.Warn(flag.CommandLine, func(err error) { log.Print("held: ", err) })
+	if flag.NArg() > 0 || *locks < 1 || *cut < 0 || hold <= 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
@@ -65,9 +68,9 @@ func main() {
 	if err := os.Setenv("ETCD_ENABLE_PPROF", "true"); err != nil {
 		log.Fatal("held: ", err)
 	}
-	log.Printf("holding %d locks for %v on each of %s", *locks, *duration, *backends)
+	log.Printf("holding %d locks for %v on each of %s", *locks, hold, *backends)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := bench.Held(ctx, os.Stdout, strings.Split(*backends, ","), *locks, *duration)
+	err := bench.Held(ctx, os.Stdout, strings.Split(*backends, ","), *locks, hold)
 	if *cut > 0 && ctx.Err() == nil {
 		log.Printf("cutting off a client with up to %d locks", *cut)
 		err = errors.Join(err, held.CutOff(ctx, os.Stdout, strings.Split(*backends, ","), *cut))

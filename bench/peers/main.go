@@ -64,6 +64,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/duration"
 )
 
 func main() {
@@ -73,11 +74,12 @@ func main() {
 		cfg.rows, err = regexp.Compile(s)
 		return err
 	})
-	flag.DurationVar(&cfg.duration, "duration", time.Second, "`time` of each turn, without its warm-up")
+	duration.Var(flag.CommandLine, &cfg.duration, "duration", time.Second, duration.Timeout, "`time` of each turn, without its warm-up")
 	flag.IntVar(&cfg.rounds, "rounds", 5, "`number` of turns of each library in each row")
 	flag.StringVar(&cfg.profiles, "profile", "", "write a CPU profile of each turn to this `folder`")
 	out := flag.String("out", "", "also write the tables to this `file`")
 	flag.Parse()
+	duration.Warn(flag.CommandLine, func(err error) { log.Print("peers: ", err) })
 	if flag.NArg() > 0 || cfg.rounds < 1 || cfg.duration <= 0 {
 		flag.Usage()
 		os.Exit(2)

@@ -14,6 +14,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/bench"
+	"example.com/distlock/internal/lib/duration"
 )
 
 const (
@@ -48,10 +49,10 @@ func runBench(ctx context.Context, env env, args []string) error {
 		fmt.Fprintf(&workloads, "\n%-9s %s", w.Name, w.Does)
 	}
 	flags.Func("workloads", "`list` of workloads (default all), from"+workloads.String(), list(&cfg.Workloads))
-	flags.DurationVar(&cfg.Duration, "duration", 3*time.Second, "measured `time` of each main load, over three rounds; the other loads take half of it or less")
-	flags.DurationVar(&cfg.Warmup, "warmup", 0, "longest `time` to wait for a steady rate, for each backend (default 20 times -duration)")
-	flags.DurationVar(&cfg.TTL, "ttl", 10*time.Second, "TTL of the locks, except where -crash-ttl applies")
-	flags.DurationVar(&cfg.CrashTTL, "crash-ttl", 3*time.Second, "TTL of the locks in the workloads crash, partition, failover and restart")
+	duration.Var(flags, &cfg.Duration, "duration", 3*time.Second, duration.Timeout, "measured `time` of each main load, over three rounds; the other loads take half of it or less")
+	duration.Var(flags, &cfg.Warmup, "warmup", 0, duration.Lease, "longest `time` to wait for a steady rate, for each backend (default 20 times -duration)")
+	duration.Var(flags, &cfg.TTL, "ttl", 10*time.Second, duration.Lease, "`TTL` of the locks, except where -crash-ttl applies")
+	duration.Var(flags, &cfg.CrashTTL, "crash-ttl", 3*time.Second, duration.Lease, "`TTL` of the locks in the workloads crash, partition, failover and restart")
 	flags.IntVar(&cfg.Crashes, "crashes", 5, "`number` of holders to kill and to cut off, for each backend")
 	flags.StringVar(&cfg.Provider, "provider", "", "how to run the servers: auto, containers, processes or external\n(default $DISTLOCK_TESTBED, or auto). Set the host:port of external servers in\n"+
 		"DISTLOCK_TESTBED_REDIS, DISTLOCK_TESTBED_ZOOKEEPER and DISTLOCK_TESTBED_ETCD, or use -server")
@@ -68,9 +69,9 @@ func runBench(ctx context.Context, env env, args []string) error {
 	if err := parse(env, flags, args); err != nil {
 		return err
 	}
+	duration.Warn(flags, func(err error) { env.warn("bench", err) })
 	if *short {
-		given := map[string]bool{}
-		flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+		given := givenFlags(flags)
 		for name, value := range map[string]string{"duration": "1s", "warmup": "2s", "crash-ttl": "2s", "crashes": "1"} {
 			if !given[name] {
 				if err := flags.Set(name, value); err != nil {

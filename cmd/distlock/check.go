@@ -12,6 +12,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/duration"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -52,24 +53,29 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	server := flags.String("server", "", serverUsage)
 	asJSON := flags.Bool("json", false, "print JSON: server, ttl_seconds, verdict (fit, unusable or dangerous) and findings. A finding\nhas topic, level, text, and sometimes fix and servers")
 	conformance := flags.Bool("conformance", false, "also run the cases of the conformance suite that are safe on a server in use. They have\ntheir own prefix, and their data is removed or expires. That takes some minutes, and adds\nload. On PostgreSQL and Redis, they take at most half of the connections that the server\nreports as free. On ZooKeeper and etcd, they take about 30")
-	var ttl duration
-	flags.Func("ttl", "judge the settings for locks with this `TTL` (default: the URL's ttl, or 30s)", func(text string) error {
-		if err := ttl.Set(text); err != nil || ttl > 0 {
-			return err
-		}
-		return errors.New("must be more than 0")
-	})
+	var ttl time.Duration
+	duration.Var(flags, &ttl, "ttl", 0, duration.Lease, "judge the settings for locks with this `TTL` (default: the URL's ttl, or 30s)")
 	if err := parse(env, flags, args); err != nil {
 		return err
+	}
+	if ttl == 0 && givenFlags(flags)["ttl"] {
+		return usageError("-ttl must be more than 0")
 	}
 	u, err := parseServer(*server)
 	if err != nil {
 		return &statusError{exitUsage, err}
 	}
-	u.OnWarning(func(err error) { env.warn("check", err) })
-	u.TTL = cmp.Or(time.Duration(ttl), u.TTL)
+	u.TTL = cmp.Or(ttl, u.TTL)
 
 	report := &checkReport{server: u.String(), ttl: cmp.Or(u.TTL, defaultTTL)}
+	warn := func(err error) {
+		env.warn("check", err)                                        // even if it becomes a finding, since an error may prevent the report
+		if e, ok := errors.AsType[*duration.UnlikelyError](err); ok { // only from parsing, so in this goroutine
+			report.add(admin.Warning.Finding("units", "%s is read as %v", e.Name, e.Read).WithFix("%s", e.Fix))
+		}
+	}
+	duration.Warn(flags, warn)
+	u.OnWarning(warn)
 	// On ZooKeeper, a new root would be private to these credentials, even if they are mistyped.
 	// On PostgreSQL, the trial leaves nothing under its prefix.
 	if *conformance && !isPostgres(u) || u.Scheme.Name == "zookeeper" {

@@ -40,7 +40,8 @@ in them as %2F %3F %23 %25. Everybody can see the arguments of a process, so put
 
 Parameters follow the hosts, as in 'redis://host?prefix=billing&ttl=10s'. Quote the URL in a shell.
 Write + & @ # % in their values as %2B %26 %40 %23 %25.
-A time looks like 500ms or 1m30s, or is in seconds.
+A time looks like 500ms, 1m30s, 5min or 2d. A number alone means seconds, and gets a warning if it
+looks like milliseconds, as in ttl=30000.
 
   prefix                 where the locks are kept; give the Options.Prefix or Root of your services
   ttl                    time for which a crashed machine keeps a lock, unless the program sets one

@@ -162,6 +162,13 @@ func parse(env env, flags *flag.FlagSet, args []string) error {
 	return nil
 }
 
+// givenFlags returns the names of the flags that the user has set.
+func givenFlags(flags *flag.FlagSet) map[string]bool {
+	given := map[string]bool{}
+	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+	return given
+}
+
 // strayURL reports whether args has a URL that is not the value of -server.
 func strayURL(args []string) bool {
 	isServer := func(arg string) bool { return arg == "-server" || arg == "--server" }

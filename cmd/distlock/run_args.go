@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/duration"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -69,11 +70,11 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		fmt.Fprint(flags.Output(), runExitCodes)
 	}
 	flags.StringVar(&a.server, "server", "", serverUsage)
-	durationVar(flags, &a.wait, "wait", 0, "wait up to this `time` for the lock, and fail if it is still taken")
-	durationVar(flags, &a.once, "once", 0, "run the command only once for this name, and remember for this `time` that it is done.\nOther machines wait meanwhile, and one of them takes over if the command fails")
-	durationVar(flags, &a.ttl, "ttl", defaultTTL, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
-	durationVar(flags, &a.maxTime, "max-time", 0, "stop the command after this `time`")
-	durationVar(flags, &a.grace, "grace", 0, "`time` between SIGTERM and SIGKILL when the command is stopped. 0 kills it at once.\nAfter a lost lock, the time is at most a sixth of -ttl. A shorter time lets the\ncommand survive longer outages of the lock server (default: a sixth of -ttl)")
+	duration.Var(flags, &a.wait, "wait", 0, duration.Lease, "wait up to this `time` for the lock, and fail if it is still taken")
+	duration.Var(flags, &a.once, "once", 0, duration.Mark, "run the command only once for this name, and remember for this `time` that it is done.\nOther machines wait meanwhile, and one of them takes over if the command fails")
+	duration.Var(flags, &a.ttl, "ttl", defaultTTL, duration.Lease, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
+	duration.Var(flags, &a.maxTime, "max-time", 0, duration.Job, "stop the command after this `time`")
+	duration.Var(flags, &a.grace, "grace", 0, duration.Lease, "`time` between SIGTERM and SIGKILL when the command is stopped. 0 kills it at once.\nAfter a lost lock, the time is at most a sixth of -ttl. A shorter time lets the\ncommand survive longer outages of the lock server (default: a sixth of -ttl)")
 	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0)", func(text string) error {
 		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
 		if err != nil {
@@ -98,8 +99,9 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		env.warn("run", errPasswordInName)
 	}
 
-	given := map[string]bool{}
-	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+	duration.Warn(flags, func(err error) { env.warn("run", err) })
+
+	given := givenFlags(flags)
 	a.hasTTL, a.hasGrace = given["ttl"], given["grace"]
 	switch {
 	case a.once != 0 && a.once < time.Second:

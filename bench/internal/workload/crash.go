@@ -19,6 +19,7 @@ import (
 	"example.com/distlock/bench/internal/target"
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/worker"
+	"example.com/distlock/internal/lib/duration"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -174,8 +175,9 @@ func HoldMain(ctx context.Context, args []string, in io.Reader, out io.Writer) e
 		backend = flags.String("backend", "", "")
 		addrs   = flags.String("addrs", "", "")
 		name    = flags.String("name", "", "")
-		ttl     = flags.Duration("ttl", 0, "")
+		ttl     time.Duration
 	)
+	duration.Var(flags, &ttl, "ttl", 0, duration.Lease, "")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -186,7 +188,7 @@ func HoldMain(ctx context.Context, args []string, in io.Reader, out io.Writer) e
 	if err != nil {
 		return err
 	}
-	c, err := target.New(u).Dial(ctx, distlock.WithTTL(*ttl))
+	c, err := target.New(u).Dial(ctx, distlock.WithTTL(ttl))
 	if err != nil {
 		return err
 	}

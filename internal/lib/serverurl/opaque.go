@@ -99,6 +99,9 @@ func (u *URL) parseOpaque(rest string) error {
 	if err != nil {
 		return err
 	}
+	if opaquePackages[u.Scheme.Name] == "pgbackend" {
+		theirs = u.normalizePgxTimes(theirs)
+	}
 	if theirs != "" {
 		u.forDriver += "?" + theirs
 	}

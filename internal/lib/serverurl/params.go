@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 )
 
 var (
@@ -91,6 +90,7 @@ func (u *URL) checkParams() (err error) {
 			return u.needsTLS(name)
 		}
 	}
+	u.normalizeTimes()
 	if u.TTL, err = u.Duration("ttl"); err == nil && u.TTL == 0 && u.Param("ttl") != "" {
 		return errors.New("ttl must be more than 0")
 	}
@@ -119,22 +119,6 @@ func (u URL) Without(names ...string) *URL {
 		delete(u.params, name)
 	}
 	return &u
-}
-
-// Duration returns the value of a parameter, or 0. A number alone means seconds.
-func (u *URL) Duration(name string) (time.Duration, error) {
-	text := strings.ToLower(strings.ReplaceAll(u.Param(name), " ", ""))
-	if text == "" {
-		return 0, nil
-	}
-	if strings.Trim(text, digits+".") == "" {
-		text += "s"
-	}
-	d, err := time.ParseDuration(text)
-	if err != nil || d < 0 {
-		return 0, fmt.Errorf("%s must be a time such as 500ms, 30s or 5m", name)
-	}
-	return d, nil
 }
 
 // Count returns the value of a parameter, or 0.
