@@ -168,7 +168,7 @@ func TestCheckZooKeeper(t *testing.T) {
 	t.Parallel()
 	server := "zookeeper://" + testbed.ZooKeeper(t, 1).Addrs()[0] + "?ttl=1h"
 	_, params := wantCheck(t, server, exitDangerous, "ok version", "note servers", "warning session").fixes()
-	wantCheck(t, server+params, exitOK, "ok session")
+	wantCheck(t, server+params, exitOK, "ok session", "unknown disk")
 }
 
 func TestCheckEtcd(t *testing.T) {

@@ -5,6 +5,7 @@ package tools
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"slices"
@@ -63,7 +64,7 @@ func (a Auditor) Audit(ctx context.Context) []admin.Finding {
 		admin.Merge(up, func(m *member) []admin.Finding { return []admin.Finding{m.version()} }),
 		auditEnsemble(up, len(down)), down,
 		admin.Merge(up, func(m *member) []admin.Finding { return m.settings(a.TTL) }),
-		auditSameTimeouts(up),
+		auditSameTimeouts(up), []admin.Finding{auditPurging(up)},
 	)
 }
 
@@ -261,4 +262,22 @@ func auditSameTimeouts(up []*member) []admin.Finding {
 	}
 	return []admin.Finding{admin.Warning.Finding("session", "the servers grant different timeouts, so a Client that changes its server can lose its locks").
 		WithFix("give all servers the same minSessionTimeout and maxSessionTimeout")}
+}
+
+// auditPurging cannot judge: no four-letter word tells the autopurge settings, and a cron job may purge instead. conf and
+// dirs tell only the sizes of the directories, which may also be large on a busy server that purges.
+func auditPurging(up []*member) admin.Finding {
+	var largest uint64
+	for _, m := range up {
+		for _, dir := range []string{"dataDirSize", "dataLogSize"} { // often the same directory
+			if size, err := strconv.ParseUint(m.conf[dir], 10, 64); err == nil {
+				largest = max(largest, size)
+			}
+		}
+	}
+	f := admin.Unknown.Finding("disk", "ZooKeeper does not tell whether it purges old logs; by default it never does, and locks fill its disk")
+	if largest >= 1e6 {
+		f.Text += fmt.Sprintf("; the largest data directory has %d MB", largest/1e6)
+	}
+	return f.WithFix("check that each zoo.cfg has `autopurge.purgeInterval=1`; see docs/deploying/zookeeper.md#purging-old-logs")
 }

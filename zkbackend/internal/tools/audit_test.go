@@ -58,6 +58,17 @@ func TestAuditNamesTheTTLOfJobs(t *testing.T) {
 	}
 }
 
+func TestAuditNamesTheLargestDirectory(t *testing.T) {
+	t.Parallel()
+	full := &member{conf: map[string]string{"dataDirSize": "7000000", "dataLogSize": "35000000000"}}
+	if f := auditPurging([]*member{full, {}}); f.Level != admin.Unknown || !strings.HasSuffix(f.Text, " 35000 MB") {
+		t.Errorf("with conf: %+v", f)
+	}
+	if f := auditPurging([]*member{{}}); strings.Contains(f.Text, "MB") {
+		t.Errorf("without conf: %+v", f)
+	}
+}
+
 // An audit takes no setting from a line that is cut short, and repeats little of a reply.
 func FuzzFourLetterWords(f *testing.F) {
 	f.Add("Zookeeper version: 3.9.3-c26634f, built on 2024-10-17 23:21 UTC\nMode: leader\n",
