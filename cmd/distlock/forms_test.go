@@ -243,3 +243,26 @@ func TestInspectTellsWhyLockIsFree(t *testing.T) {
 		}
 	})
 }
+
+func TestSpaceInPasswordFile(t *testing.T) {
+	t.Parallel()
+	const fix = "password_file begins or ends with white space"
+	password := passwordWith("")
+	param := "password_file=" + writeFile(t, t.TempDir(), "password", password+" \n")
+	server := testbed.Redis(t, testbed.Own(), testbed.RedisPassword(password))
+	zooKeeper := ownURL(t, zooKeeperAddr(t))
+	mustLock(t, dial(t, "zookeeper://app:"+password+"@"+zooKeeper), "job") // makes the root private
+	for _, url := range []string{
+		"redis://" + server.Addr() + "?", "redlock://" + server.Addr() + "?", "zookeeper://app@" + zooKeeper + "&",
+		"postgres://app@" + testbed.Postgres(t).Addr() + "/postgres?",
+	} {
+		form{url + param, fix}.try(t)
+	}
+
+	admin := redis.NewClient(&redis.Options{Addr: server.Addr(), Password: password})
+	defer admin.Close()
+	if err := admin.ConfigSet(t.Context(), "requirepass", password+" ").Err(); err != nil {
+		t.Fatal(err)
+	}
+	form{text: "redis://" + server.Addr() + "?" + param}.try(t)
+}

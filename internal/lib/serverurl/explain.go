@@ -1,6 +1,7 @@
 package serverurl
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -60,7 +61,9 @@ func (u *URL) fixFor(text string, waited time.Duration) string {
 	case says("needs a password", "user name is empty") && !u.Scheme.Opaque && u.User != "" && u.Password() == "":
 		return "the URL has a user but no password; a password needs a colon before it, even without a user"
 	case says("WRONGPASS", "invalid password", "authentication failed"):
-		return u.passwordFix()
+		return cmp.Or(u.spaceFix("password"), u.spaceFix("sentinel_password"), u.passwordFix())
+	case says("check the credentials and the ACL"): // ZooKeeper accepts any password, as another identity
+		return u.spaceFix("password")
 	case u.Scheme.Opaque && says("connection refused", "dial unix"):
 		return "check the host and the port, and that the server runs and listens there"
 	case u.Scheme.Opaque && says("no such host", "server misbehaving"):
@@ -105,6 +108,14 @@ func silent(text string) bool {
 		}
 	}
 	return matches(`no answer|no reply|i/o timeout|deadline exceeded|context canceled|request abandoned`, text)
+}
+
+// spaceFix names white space around the password called name, if that comes from a file.
+func (u *URL) spaceFix(name string) string {
+	if password := u.Param(name); u.Param(name+"_file") == "" || trim(password) == password {
+		return ""
+	}
+	return "the line in " + name + "_file begins or ends with white space; remove that, unless it is part of the password"
 }
 
 // passwordFix names what may have changed a password on its way through the URL.

@@ -195,4 +195,23 @@ func testLogInFallsBack(t *testing.T) {
 	wantWarnings("password_file: a server refuses the new password")
 	writeFile(t, path, "hunter3")
 	logIn("hunter1", "hunter3", "hunter2")
+	writeFile(t, path, "hunter3 ")
+	logIn("hunter2", "hunter3 ", "hunter2")
+	wantWarnings("the line in password_file begins or ends with white space")
+}
+
+// The command's tests have the other backends, on real servers.
+func TestRefusalNamesWhiteSpace(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "password")
+	writeFile(t, path, "hunter\t\n")
+	for text, refusal := range map[string]string{
+		"etcd://u@a?password_file":                    "etcdserver: authentication failed, invalid user ID or password",
+		"redis+sentinel://a/m?sentinel_password_file": "no Sentinel has named the primary: WRONGPASS",
+	} {
+		u, _ := parseWithWarnings(t, text+"="+path)
+		_, param, _ := strings.Cut(text, "?")
+		if err := u.Explain(errors.New(refusal), 0); !strings.Contains(err.Error(), "the line in "+param) {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
 }
