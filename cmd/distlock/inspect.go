@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"time"
 
@@ -25,7 +26,8 @@ prefix. On PostgreSQL, it warns only if the tables are missing.
 number of holders), limit if it has one, and others (holder, since and token of each further holder).
 A job that is done has mark, with the fields of list -marks. An unused prefix adds unused_prefix.
 A periodic job has job, with last_success, attempt, last_failure and next_period.
-Tokens are strings, and times are in the format of RFC 3339. Unknown values are left out.
+Tokens are strings, and times are in the format of RFC 3339. Unknown values are left out,
+except that waiters is 0 on Redlock, which cannot count them.
 `
 
 func runInspect(ctx context.Context, env env, args []string) error {
@@ -56,7 +58,7 @@ func runInspect(ctx context.Context, env env, args []string) error {
 		}
 		return writeJSON(env.stdout, out)
 	}
-	err = describe(env.stdout, a.name, holders[0])
+	err = a.describe(env.stdout, holders[0])
 	for _, h := range holders[1:] {
 		if err == nil {
 			_, err = fmt.Fprintf(env.stdout, "\n%s", describeHolder(h))
@@ -110,16 +112,23 @@ func (a *operatorArgs) inspect(ctx context.Context) (client *distlock.Client, ho
 	return client, holders, err
 }
 
-func describe(w io.Writer, name string, info distlock.Info) (err error) {
+func (a *operatorArgs) describe(w io.Writer, info distlock.Info) (err error) {
 	if !info.Held {
-		_, err = fmt.Fprintf(w, "name     %s\nholder   nobody: the lock is free\nwaiters  %d\n", cell(name), info.Waiters)
+		_, err = fmt.Fprintf(w, "name     %s\nholder   nobody: the lock is free\nwaiters  %s\n", cell(a.name), a.waiters(info))
 		return err
 	}
-	_, err = fmt.Fprintf(w, "name     %s\n%swaiters  %d\n", cell(name), describeHolder(info), info.Waiters)
+	_, err = fmt.Fprintf(w, "name     %s\n%swaiters  %s\n", cell(a.name), describeHolder(info), a.waiters(info))
 	if err == nil && info.Sharers > 0 {
 		_, err = fmt.Fprintf(w, "shared   %s\n", sharersOf(info))
 	}
 	return err
+}
+
+func (a *operatorArgs) waiters(info distlock.Info) string {
+	if a.url.Scheme.Name == "redlock" { // it has no queue to count
+		return "unknown"
+	}
+	return strconv.Itoa(info.Waiters)
 }
 
 func describeHolder(info distlock.Info) string {

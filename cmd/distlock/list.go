@@ -8,7 +8,6 @@ import (
 	"iter"
 	"runtime/debug"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -78,7 +77,7 @@ func runList(ctx context.Context, env env, args []string) error {
 			if e.Sharers > 0 { // a new column would move the fields of exclusive locks
 				holder += "  (shared: " + sharersOf(e.Info) + ")"
 			}
-			return []string{cell(e.Name), relative(e.Requested, now), strconv.Itoa(e.Waiters), e.Token.String(), holder}
+			return []string{cell(e.Name), relative(e.Requested, now), a.waiters(e.Info), e.Token.String(), holder}
 		},
 		none: "no lock" + under + " is held" + where + "\n-marks lists the jobs that are done.",
 	}.print(env, a.json, client.Locks(ctx, a.name))

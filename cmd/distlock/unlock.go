@@ -56,9 +56,9 @@ func runUnlock(ctx context.Context, env env, args []string) error {
 	}
 	asks := info.Held && token == 0 && !*yes
 	if !a.json {
-		err = describe(env.stdout, a.name, info)
+		err = a.describe(env.stdout, info)
 	} else if asks && isTerminal(env) {
-		err = describe(env.stderr, a.name, info)
+		err = a.describe(env.stderr, info)
 	}
 	if err == nil && asks {
 		err = confirm(ctx, env, info)
