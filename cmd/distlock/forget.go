@@ -35,11 +35,12 @@ func runForget(ctx context.Context, env env, args []string) error {
 		err = writeJSON(env.stdout, struct {
 			Name    string `json:"name"`
 			Removed bool   `json:"removed"`
-		}{a.name, found})
+		}{shownName(a.name), found})
 	} else if found {
-		_, err = fmt.Fprintf(env.stdout, "removed the mark of %q, so the job can run again\n", a.name)
+		_, err = fmt.Fprintf(env.stdout, "removed the mark of %q, so the job can run again\n", shownName(a.name))
 	}
 	if err == nil && !found {
+		a.warnOfWildcard("list -marks")
 		return &statusError{exitNothing, fmt.Errorf("nothing removed: %q is not marked as done; see distlock list -marks", a.name)}
 	}
 	return err

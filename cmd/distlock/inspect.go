@@ -49,9 +49,10 @@ func runInspect(ctx context.Context, env env, args []string) error {
 			Mark   markJSON     `json:"mark,omitzero"`
 			Job    jobJSON      `json:"job,omitzero"`
 			Unused bool         `json:"unused_prefix,omitzero"`
-		}{lockJSON: lockToJSON(a.name, holders[0]), Job: job, Unused: !found.Used}
+		}{lockJSON: lockToJSON(shownName(a.name), holders[0]), Job: job, Unused: !found.Used}
 		if found.Mark != nil {
 			out.Mark = markToJSON(distlock.Mark(*found.Mark))
+			out.Mark.Name = out.Name
 		}
 		for _, h := range holders[1:] {
 			out.Others = append(out.Others, holderJSON{h.Metadata, jsonTime(h.Requested), h.Token})
@@ -89,6 +90,9 @@ func (a *operatorArgs) find(ctx context.Context, info distlock.Info) admin.Found
 	if err != nil {
 		a.warn(fmt.Errorf("cannot tell whether the job is done, or the prefix in use: %w", err))
 	}
+	if !info.Held && found.Mark == nil {
+		a.warnOfWildcard("list")
+	}
 	// A Redis that has lost its data gets the version key only from the next new client.
 	found.Used = found.Used || err != nil || found.Mark != nil || info.Held || info.Waiters > 0
 	if !found.Used && !isPostgres(a.url) { // there, connect has warned
@@ -114,10 +118,10 @@ func (a *operatorArgs) inspect(ctx context.Context) (client *distlock.Client, ho
 
 func (a *operatorArgs) describe(w io.Writer, info distlock.Info) (err error) {
 	if !info.Held {
-		_, err = fmt.Fprintf(w, "name     %s\nholder   nobody: the lock is free\nwaiters  %s\n", cell(a.name), a.waiters(info))
+		_, err = fmt.Fprintf(w, "name     %s\nholder   nobody: the lock is free\nwaiters  %s\n", cell(shownName(a.name)), a.waiters(info))
 		return err
 	}
-	_, err = fmt.Fprintf(w, "name     %s\n%swaiters  %s\n", cell(a.name), describeHolder(info), a.waiters(info))
+	_, err = fmt.Fprintf(w, "name     %s\n%swaiters  %s\n", cell(shownName(a.name)), describeHolder(info), a.waiters(info))
 	if err == nil && info.Sharers > 0 {
 		_, err = fmt.Fprintf(w, "shared   %s\n", sharersOf(info))
 	}

@@ -47,7 +47,7 @@ func runList(ctx context.Context, env env, args []string) error {
 
 	now, under, where := time.Now(), "", fmt.Sprintf(" on %v, under the prefix %q", a.url, serverurl.CutPassword(a.url.Param("prefix")))
 	if a.name != "" {
-		under = fmt.Sprintf(" whose name begins with %q", a.name)
+		under = fmt.Sprintf(" whose name begins with %q", shownName(a.name))
 	}
 	if a.url.Param("prefix") == "" {
 		where = fmt.Sprintf(" on %v\nIf your services set a prefix for their keys, add it to the URL, as in ?prefix=billing.", a.url)
@@ -64,8 +64,9 @@ func runList(ctx context.Context, env env, args []string) error {
 				}
 				return []string{cell(m.Name), relative(m.Expires, now), cell(m.Metadata)}
 			},
-			none: "no job" + under + " is marked as done" + where,
-		}.print(env, a.json, client.Marks(ctx, a.name))
+			command: "list -marks",
+			none:    "no job" + under + " is marked as done" + where,
+		}.print(env, a, client.Marks(ctx, a.name))
 	}
 	return listing[distlock.Entry, lockJSON]{
 		name:   func(e distlock.Entry) string { return e.Name },
@@ -79,8 +80,9 @@ func runList(ctx context.Context, env env, args []string) error {
 			}
 			return []string{cell(e.Name), relative(e.Requested, now), a.waiters(e.Info), e.Token.String(), holder}
 		},
-		none: "no lock" + under + " is held" + where + "\n-marks lists the jobs that are done.",
-	}.print(env, a.json, client.Locks(ctx, a.name))
+		command: "list",
+		none:    "no lock" + under + " is held" + where + "\n-marks lists the jobs that are done.",
+	}.print(env, a, client.Locks(ctx, a.name))
 }
 
 // ping asks the server about a lock that nobody needs to have.
@@ -99,16 +101,17 @@ func markToJSON(m distlock.Mark) markJSON { return markJSON{m.Name, m.Metadata, 
 
 // A listing says how to print locks or marks.
 type listing[T distlock.Entry | distlock.Mark, J lockJSON | markJSON] struct {
-	name   func(T) string
-	shrink func(*T) // makes the items share what they have in common
-	json   func(T) J
-	titles []string
-	row    func(T) []string
-	none   string // for stderr, if the list is empty
+	name    func(T) string
+	shrink  func(*T) // makes the items share what they have in common
+	json    func(T) J
+	titles  []string
+	row     func(T) []string
+	command string // that prints this list
+	none    string // for stderr, if the list is empty
 }
 
 // print prints all items by name, or none if there is an error.
-func (l listing[T, J]) print(env env, asJSON bool, all iter.Seq2[T, error]) error {
+func (l listing[T, J]) print(env env, a *operatorArgs, all iter.Seq2[T, error]) error {
 	defer debug.SetGCPercent(debug.SetGCPercent(30)) // otherwise garbage would double the memory of a long list
 	var items []T
 	for item, err := range all {
@@ -120,15 +123,16 @@ func (l listing[T, J]) print(env env, asJSON bool, all iter.Seq2[T, error]) erro
 	}
 	slices.SortFunc(items, func(a, b T) int { return strings.Compare(l.name(a), l.name(b)) })
 
+	if len(items) == 0 && !a.warnOfWildcard(l.command) && !a.json {
+		fmt.Fprintln(env.stderr, l.none)
+	}
 	w := bufio.NewWriter(env.stdout)
 	switch {
-	case asJSON:
+	case a.json:
 		if err := l.writeJSON(w, items); err != nil {
 			return err
 		}
-	case len(items) == 0:
-		fmt.Fprintln(env.stderr, l.none)
-	default:
+	case len(items) > 0:
 		l.writeTable(w, items)
 	}
 	return w.Flush()

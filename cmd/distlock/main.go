@@ -14,7 +14,6 @@ import (
 
 	"example.com/distlock/cmd/distlock/internal/demo"
 	"example.com/distlock/cmd/distlock/internal/supervise"
-	"example.com/distlock/internal/lib/serverurl"
 )
 
 // A command is one subcommand.
@@ -33,7 +32,7 @@ type env struct {
 // warn prints err on stderr. It escapes what a terminal would obey, since err may quote a server,
 // and hides the password in a name that is a URL.
 func (e env) warn(command string, err error) {
-	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, printable(serverurl.WithoutPasswords(err.Error())))
+	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, printable(hidePasswords(err.Error())))
 }
 
 var commands = []command{

@@ -62,13 +62,14 @@ func (a *operatorArgs) parse(env env, args []string) error {
 	if serverurl.WithoutPasswords(a.name) != a.name {
 		return usageError("%w, or put -- before the name", errPasswordInName)
 	}
+	if serverurl.NamesServer(a.name) {
+		a.warn(errURLAsName)
+	}
 	if name, err := strconv.Unquote(a.name); err == nil && name != "" && cell(name) == a.name { // copied from a list
 		a.name = name
 	}
 	return nil
 }
-
-var errPasswordInName = errors.New("the name looks like a URL with a password; give the server with -server")
 
 // parseWithName is parse for a command that needs a name.
 func (a *operatorArgs) parseWithName(env env, args []string) error {

@@ -110,7 +110,7 @@ func (j *job) warn(err error) { j.env.warn("run", err) }
 func (j *job) lockAndRun(ctx context.Context) (err error) {
 	logger := slog.New(slog.DiscardHandler)
 	if j.verbose {
-		logger = slog.New(slog.NewTextHandler(j.env.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		logger = slog.New(slog.NewTextHandler(j.env.stderr, &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: hidePasswordsInLog}))
 	}
 	client, err := connect(ctx, j.url, distlock.WithTTL(j.ttl), distlock.WithSafetyMargin(j.margin()), distlock.WithLogger(logger))
 	if err != nil {

@@ -95,8 +95,10 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		return nil, err
 	}
 
-	if serverurl.WithoutPasswords(a.name) != a.name { // no error, since a job may be named after a URL
+	if shownName(a.name) != a.name { // no error, since a job may be named after a URL
 		env.warn("run", errPasswordInName)
+	} else if serverurl.NamesServer(a.name) && slices.Index(args, a.name) < slices.Index(args, "--") {
+		env.warn("run", errURLAsName)
 	}
 
 	duration.Warn(flags, func(err error) { env.warn("run", err) })

@@ -71,7 +71,7 @@ func runUnlock(ctx context.Context, env env, args []string) error {
 		return errors.Join(err, writeJSON(env.stdout, struct {
 			lockJSON
 			Removed bool `json:"removed"`
-		}{lockToJSON(a.name, info), err == nil}))
+		}{lockToJSON(shownName(a.name), info), err == nil}))
 	case err == nil && info.Sharers > 1:
 		_, err = fmt.Fprintf(env.stdout, "removed this holder, which leaves %s\n", count(info.Sharers-1, "other holder"))
 	case err == nil:

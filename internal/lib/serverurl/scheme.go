@@ -72,6 +72,14 @@ func builtIn(written string) string {
 	return ""
 }
 
+// NamesServer reports whether text has the scheme of a lock server, or is a key=value string with a host and a database.
+func NamesServer(text string) bool {
+	text = unquote(trim(text))
+	scheme, _, isURL := strings.Cut(strings.ToLower(text), "://")
+	return isURL && cmp.Or(builtIn(scheme), opaquePackages[scheme]) != "" ||
+		isKeywords(text) && strings.Contains(text, "host=") && strings.Contains(text, "dbname=")
+}
+
 func lookUp(written string) (s *Scheme, secure bool, err error) {
 	plain := builtIn(written)
 	if found, ok := registered.Load(cmp.Or(plain, written)); ok {
