@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 var (
@@ -89,8 +90,8 @@ func (cfg Config) withDefaults() (Config, error) {
 		return cfg, err
 	}
 	cfg.Provider = strings.ToLower(strings.TrimSpace(cfg.Provider))
-	if known := []string{"auto", "containers", "processes", "external"}; cfg.Provider != "" && !slices.Contains(known, cfg.Provider) {
-		return cfg, fmt.Errorf("unknown provider %.40q; choose from %s", cfg.Provider, strings.Join(known, ", "))
+	if cfg.Provider != "" && !slices.Contains(testbed.Providers, cfg.Provider) {
+		return cfg, fmt.Errorf("unknown provider %.40q; choose from %s", cfg.Provider, strings.Join(testbed.Providers, ", "))
 	}
 	var workloads []string
 	for _, w := range Workloads {

@@ -15,6 +15,9 @@ import (
 	"time"
 )
 
+// Providers lists the values of Config.Provider.
+var Providers = []string{"auto", "containers", "processes", "external"}
+
 // Config configures a Bed. The zero value is what tests use.
 type Config struct {
 	// Provider chooses how to run the servers: auto, containers, processes or external.
@@ -150,7 +153,7 @@ func (b *Bed) choose(ctx context.Context) (describe string, err error) {
 			}
 		}
 	default:
-		return "", fmt.Errorf("testbed: DISTLOCK_TESTBED=%s: want auto, containers, processes or external", b.cfg.Provider)
+		return "", fmt.Errorf("testbed: DISTLOCK_TESTBED=%s: choose from %s", b.cfg.Provider, strings.Join(Providers, ", "))
 	}
 	b.slot = s
 	return cmp.Or(describe, b.provider.describe()), nil
