@@ -11,7 +11,7 @@ import (
 func TestCommandsPage(t *testing.T) {
 	const path = "../../docs/reference/commands.md"
 	var page strings.Builder
-	page.WriteString("# Commands\n\nThis page is generated from `distlock help`. [Operating](../deploying/monitoring.md) says how to install the command.\n")
+	page.WriteString("# Commands\n\nThis page is generated from `distlock help`. The [README](../../README.md#the-command) says how to install the command.\n")
 	section := func(topic string) {
 		code, out, errs := program(t.Context(), "help", topic)
 		if code != exitOK {
