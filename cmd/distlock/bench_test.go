@@ -32,6 +32,15 @@ func TestBenchRefusesServer(t *testing.T) {
 	}
 }
 
+// The limit depends on the backend, and the others are still measured. So this is no usage error.
+func TestBenchWithTooShortTTL(t *testing.T) {
+	t.Parallel()
+	code, _, errs := program(t.Context(), "bench", "-out=", "-workloads=reentry", "-backends=memory", "-ttl=1ms")
+	if code != exitError || !strings.Contains(errs, "at least 10ms") || strings.Contains(errs, "do not respond") {
+		t.Errorf("exit %d\n%s", code, errs)
+	}
+}
+
 func TestBenchWithMemoryURL(t *testing.T) {
 	t.Parallel()
 	if code, _, errs := program(t.Context(), "bench", "-out=", "-workloads=reentry", "-server=memory://"); code != exitOK {

@@ -199,6 +199,9 @@ func (r *runner) responding(ctx context.Context, s *subject) bool {
 	}()
 	if err != nil && ctx.Err() == nil {
 		s.res.Failure = fmt.Sprintf("the servers do not respond: %v", err)
+		if errors.Is(err, distlock.ErrInvalid) { // such as a TTL below this backend's limit
+			s.res.Failure = err.Error()
+		}
 		r.progress.say("%s: %s", s.res.Label(), s.res.Failure)
 	}
 	return err == nil
