@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"time"
 
@@ -25,7 +26,8 @@ prefix. On PostgreSQL, it warns only if the tables are missing.
 number of holders), limit if it has one, and others (holder, since and token of each further holder).
 A job that is done has mark, with the fields of list -marks. An unused prefix adds unused_prefix.
 A periodic job has job, with last_success, attempt, last_failure and next_period.
-Tokens are strings, and times are in the format of RFC 3339. Unknown values are left out.
+Tokens are strings, and times are in the format of RFC 3339. Unknown values are left out,
+except that waiters is 0 on Redlock, which cannot count them.
 `
 
 func runInspect(ctx context.Context, env env, args []string) error {
@@ -47,16 +49,17 @@ func runInspect(ctx context.Context, env env, args []string) error {
 			Mark   markJSON     `json:"mark,omitzero"`
 			Job    jobJSON      `json:"job,omitzero"`
 			Unused bool         `json:"unused_prefix,omitzero"`
-		}{lockJSON: lockToJSON(a.name, holders[0]), Job: job, Unused: !found.Used}
+		}{lockJSON: lockToJSON(shownName(a.name), holders[0]), Job: job, Unused: !found.Used}
 		if found.Mark != nil {
 			out.Mark = markToJSON(distlock.Mark(*found.Mark))
+			out.Mark.Name = out.Name
 		}
 		for _, h := range holders[1:] {
 			out.Others = append(out.Others, holderJSON{h.Metadata, jsonTime(h.Requested), h.Token})
 		}
 		return writeJSON(env.stdout, out)
 	}
-	err = describe(env.stdout, a.name, holders[0])
+	err = a.describe(env.stdout, holders[0])
 	for _, h := range holders[1:] {
 		if err == nil {
 			_, err = fmt.Fprintf(env.stdout, "\n%s", describeHolder(h))
@@ -87,6 +90,9 @@ func (a *operatorArgs) find(ctx context.Context, info distlock.Info) admin.Found
 	if err != nil {
 		a.warn(fmt.Errorf("cannot tell whether the job is done, or the prefix in use: %w", err))
 	}
+	if !info.Held && found.Mark == nil {
+		a.warnOfWildcard("list")
+	}
 	// A Redis that has lost its data gets the version key only from the next new client.
 	found.Used = found.Used || err != nil || found.Mark != nil || info.Held || info.Waiters > 0
 	if !found.Used && !isPostgres(a.url) { // there, connect has warned
@@ -110,16 +116,23 @@ func (a *operatorArgs) inspect(ctx context.Context) (client *distlock.Client, ho
 	return client, holders, err
 }
 
-func describe(w io.Writer, name string, info distlock.Info) (err error) {
+func (a *operatorArgs) describe(w io.Writer, info distlock.Info) (err error) {
 	if !info.Held {
-		_, err = fmt.Fprintf(w, "name     %s\nholder   nobody: the lock is free\nwaiters  %d\n", cell(name), info.Waiters)
+		_, err = fmt.Fprintf(w, "name     %s\nholder   nobody: the lock is free\nwaiters  %s\n", cell(shownName(a.name)), a.waiters(info))
 		return err
 	}
-	_, err = fmt.Fprintf(w, "name     %s\n%swaiters  %d\n", cell(name), describeHolder(info), info.Waiters)
+	_, err = fmt.Fprintf(w, "name     %s\n%swaiters  %s\n", cell(shownName(a.name)), describeHolder(info), a.waiters(info))
 	if err == nil && info.Sharers > 0 {
 		_, err = fmt.Fprintf(w, "shared   %s\n", sharersOf(info))
 	}
 	return err
+}
+
+func (a *operatorArgs) waiters(info distlock.Info) string {
+	if a.url.Scheme.Name == "redlock" { // it has no queue to count
+		return "unknown"
+	}
+	return strconv.Itoa(info.Waiters)
 }
 
 func describeHolder(info distlock.Info) string {

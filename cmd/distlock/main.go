@@ -14,7 +14,6 @@ import (
 
 	"example.com/distlock/cmd/distlock/internal/demo"
 	"example.com/distlock/cmd/distlock/internal/supervise"
-	"example.com/distlock/internal/lib/serverurl"
 )
 
 // A command is one subcommand.
@@ -33,7 +32,7 @@ type env struct {
 // warn prints err on stderr. It escapes what a terminal would obey, since err may quote a server,
 // and hides the password in a name that is a URL.
 func (e env) warn(command string, err error) {
-	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, printable(serverurl.WithoutPasswords(err.Error())))
+	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, printable(hidePasswords(err.Error())))
 }
 
 var commands = []command{
@@ -160,6 +159,13 @@ func parse(env env, flags *flag.FlagSet, args []string) error {
 		return usageError("unexpected argument %q; see -h", shorten(flags.Arg(0)))
 	}
 	return nil
+}
+
+// givenFlags returns the names of the flags that the user has set.
+func givenFlags(flags *flag.FlagSet) map[string]bool {
+	given := map[string]bool{}
+	flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+	return given
 }
 
 // strayURL reports whether args has a URL that is not the value of -server.
