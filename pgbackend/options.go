@@ -72,6 +72,8 @@ func newBackend(config *pgxpool.Config, o settings) (*backend, error) {
 		return nil, errors.New("the schema must have at most 63 bytes, and no NUL")
 	case o.MaxConns < 2:
 		return nil, fmt.Errorf("the pool needs at least 2 connections, got %d", o.MaxConns)
+	case config.HealthCheckPeriod <= 0: // pgx would panic in a goroutine
+		return nil, errors.New("pool_health_check_period must be more than 0")
 	}
 	db, err := newDatabase(config.Copy(), o)
 	if err != nil {

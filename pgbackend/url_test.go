@@ -24,6 +24,7 @@ func TestInvalidURL(t *testing.T) {
 	for params, says := range map[string]string{
 		"sslmode=maybe":                       "sslmode",
 		"password=hunter2&connect_timeout=x":  "connect_timeout",
+		"pool_health_check_period=0":          "more than 0",
 		"pool_max_conns=1":                    "at least 2",
 		"allow_publication=perhaps":           "true or false",
 		"schema=":                             "schema must be",
