@@ -52,6 +52,15 @@ func TestPasswordInName(t *testing.T) {
 	}
 }
 
+func TestPasswordInTooLongName(t *testing.T) {
+	t.Parallel()
+	name := "redis://app:" + passwordWith(strings.Repeat("x", 600)) + "@cache"
+	code, out, errs := program(t.Context(), "inspect", "-server", redisURL(t), "--", name)
+	if showsNoPassword(t, out+errs); code == exitOK {
+		t.Error("the name was accepted")
+	}
+}
+
 func TestWildcardInName(t *testing.T) {
 	t.Parallel()
 	const says = `distlock list "Order/"`
