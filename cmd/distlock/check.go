@@ -71,7 +71,7 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	warn := func(err error) {
 		env.warn("check", err)                                        // even if it becomes a finding, since an error may prevent the report
 		if e, ok := errors.AsType[*duration.UnlikelyError](err); ok { // only from parsing, so in this goroutine
-			report.add(admin.Warning.Finding("units", "%s is read as %v", e.Name, e.Read).WithFix("%s", e.Fix))
+			report.add(unitsFinding(e))
 		}
 	}
 	duration.Warn(flags, warn)
@@ -188,4 +188,13 @@ func limitTTL(u *serverurl.URL, d driver.Driver, report *checkReport) error {
 		report.ttl = limit
 	}
 	return nil
+}
+
+// unitsFinding changes the exit code only for a TTL with which a crash would block a lock for long.
+func unitsFinding(e *duration.UnlikelyError) admin.Finding {
+	level := admin.Note
+	if (e.Name == "ttl" || e.Name == "-ttl") && e.Read > 15*time.Minute {
+		level = admin.Warning
+	}
+	return level.Finding("units", "%s is read as %v", e.Name, e.Read).WithFix("%s", e.Fix)
 }

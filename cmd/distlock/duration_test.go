@@ -47,6 +47,8 @@ func TestTimesOfClientLibraries(t *testing.T) {
 	} {
 		operator(t, url)(exitOK, says, "list")
 	}
+	operator(t, redis+"?quarantine=%20")(exitOK, "", "list")
+	wantCheck(t, ownURL(t, "etcd://"+testbed.Etcd(t, 1).Addrs()[0])+"&ttl=1M", exitOK, "note units")
 }
 
 func TestTimesInFlags(t *testing.T) {

@@ -33,7 +33,7 @@ var (
 
 // Duration returns the value of a parameter, or 0. A new parameter also needs an entry in times.
 func (u *URL) Duration(name string) (time.Duration, error) {
-	d, err := duration.Parse(cmp.Or(u.Param(name), "0"))
+	d, err := duration.Parse(cmp.Or(strings.TrimSpace(u.Param(name)), "0"))
 	if err != nil || d < 0 {
 		return 0, fmt.Errorf("%s must be a time such as 500ms, 30s or 5m", name)
 	}
