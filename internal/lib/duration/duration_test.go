@@ -27,7 +27,7 @@ func TestDuration(t *testing.T) {
 
 func TestCheck(t *testing.T) {
 	for text, unlikely := range map[string]bool{
-		"1000": true, "1500": true, " 30000 ": true, "3600000": true,
+		"1000": true, "1500": true, "  30000  ": true, "3600000": true,
 		"999": false, "1200": false, "86400": false, "30000s": false, "-5000": false, "soon": false,
 	} {
 		if err := Lease.Check("ttl", text); (err != nil) != unlikely {
