@@ -53,7 +53,7 @@ groups:
           severity: critical
         annotations:
           summary: "A job or the leader's work keeps failing on {{ $labels.instance }}."
-          description: "Search its log for 'distlock: failed'. If a fence refuses the work after a change of the lock server, deploy with a larger generation."
+          description: "Search its log for 'distlock: failed'. If a fence refuses the work, check that all replicas have the same URL and prefix. After a change of the lock server, deploy with a larger generation."
 
       # This counts the renewals of locks that were older than 600 s. You can also choose 30, 120, 300, 1800, 3600, 14400
       # or 86400. Prometheus 3 adds ".0" to the label.

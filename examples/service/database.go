@@ -4,12 +4,14 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"log/slog"
 	"net/url"
 	"regexp"
 	"strings"
 	"time"
 
-	_ "github.com/jackc/pgx/v5/stdlib"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	_ "github.com/ncruces/go-sqlite3/driver"
 
 	"example.com/distlock/fence"
@@ -31,23 +33,31 @@ var (
 	otherSource = regexp.MustCompile(`^$|://|:.*@|^\w+\s*=`)
 )
 
-func openDatabase(ctx context.Context, source string) (*database, error) {
-	driver := "pgx"
-	switch source = strings.TrimSpace(source); {
+func connect(source string) (*database, error) {
+	switch {
 	case postgresURL.MatchString(source):
+		config, err := pgx.ParseConfig(source)
+		if err != nil {
+			return nil, err
+		}
+		config.DefaultQueryExecMode = pgx.QueryExecModeExec // prepares no statements, so it works behind any PgBouncer
+		return &database{DB: stdlib.OpenDB(*config), postgres: true}, nil
 	case otherSource.MatchString(source):
 		return nil, errors.New("-db must be an SQLite file, or a postgres:// URL with percent-encoded special characters")
-	default:
-		driver, source = "sqlite3", "file:"+url.PathEscape(source)+"?_txlock=immediate&_pragma=busy_timeout(10000)"
 	}
-	pool, err := sql.Open(driver, source)
+	slog.Warn("using SQLite, which is only for trials; all replicas must share this file", "file", source)
+	pool, err := sql.Open("sqlite3", "file:"+url.PathEscape(source)+"?_txlock=immediate&_pragma=busy_timeout(10000)")
+	return &database{DB: pool}, err
+}
+
+func openDatabase(ctx context.Context, source string) (*database, error) {
+	db, err := connect(strings.TrimSpace(source))
 	if err != nil {
 		return nil, err
 	}
 	const connections = 10 // a burst of requests must not fill the server
-	pool.SetMaxOpenConns(connections)
-	pool.SetMaxIdleConns(connections)
-	db := &database{pool, driver == "pgx"}
+	db.SetMaxOpenConns(connections)
+	db.SetMaxIdleConns(connections)
 	if err := db.transact(ctx, db.migrate); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}

@@ -53,10 +53,13 @@ type service struct {
 func main() {
 	listen := flag.String("listen", "localhost:8080", "`address` of the HTTP server")
 	source := flag.String("db", "service.db", "the `database` that all replicas share: a postgres:// URL, or an SQLite file for a trial")
-	flag.Parse()
+	if flag.Parse(); flag.NArg() > 0 {
+		slog.Error("unexpected argument; give the database with -db, and the lock server in DISTLOCK_SERVER")
+		os.Exit(2)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop) // a second signal ends the program at once
+	context.AfterFunc(ctx, func() { signal.Reset(os.Interrupt) }) // a second Ctrl-C ends the program at once
 	if err := run(ctx, *listen, *source); err != nil {
 		slog.Error("exiting", "error", err)
 		os.Exit(1)
@@ -111,7 +114,10 @@ func (s *service) serve(ctx context.Context, listen string) error {
 	}
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxPayment+maxTransaction+maxWait)
 	defer cancel()
-	return errors.Join(err, web.Shutdown(grace))
+	if late := web.Shutdown(grace); late != nil {
+		return errors.Join(err, fmt.Errorf("waiting for running requests: %w", late))
+	}
+	return err
 }
 
 func (s *service) routes() http.Handler {

@@ -38,7 +38,7 @@ func (s *service) servePay(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, errNoOrder):
 		http.Error(w, "no such order", http.StatusNotFound)
 	case errors.Is(err, fence.ErrStale): // the error has both tokens
-		slog.Error("payment refused by the fence; if this repeats, check FENCE_GENERATION", "order", id, "error", err)
+		slog.Error("refused by the fence; if this repeats, check FENCE_GENERATION and DISTLOCK_SERVER", "order", id, "error", err)
 		tryAgain(w)
 	// This case comes before ErrHeld, which also matches if the server fails during a wait.
 	case errors.Is(err, distlock.ErrUnavailable), errors.Is(err, distlock.ErrLost), ctx.Err() != nil:

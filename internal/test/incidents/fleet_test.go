@@ -36,15 +36,17 @@ func buildService(t *testing.T) (program string) {
 type fleet struct {
 	t          *testing.T
 	program    string
-	database   string
+	postgres   *testbed.Server
 	redis      *testbed.Server
-	server     string // the URL for new replicas
+	database   string // the URL of the data, for new replicas
+	server     string // that of their lock server
 	prometheus prometheus
 }
 
 func newFleet(t *testing.T, program string) *fleet {
-	f := &fleet{t: t, program: program, redis: testbed.Redis(t, testbed.Own()), prometheus: startPrometheus(t)}
-	f.database, f.server = testbed.Postgres(t, testbed.Own()).PostgresURL(), "redis://"+f.redis.Addr()
+	f := &fleet{t: t, program: program, prometheus: startPrometheus(t)}
+	f.postgres, f.redis = testbed.Postgres(t, testbed.Own()), testbed.Redis(t, testbed.Own())
+	f.database, f.server = f.postgres.PostgresURL(), "redis://"+f.redis.Addr()
 	return f
 }
 

@@ -144,6 +144,7 @@ func backendIsSwapped(t *testing.T, f *fleet) {
 	works(2)
 }
 
+// pausedInTransaction goes through PgBouncer, where a setting of the session would not last.
 func pausedInTransaction(t *testing.T, f *fleet) {
 	page, err := os.ReadFile(root + "/docs/deploying/troubleshooting.md")
 	must(t, err)
@@ -152,6 +153,7 @@ func pausedInTransaction(t *testing.T, f *fleet) {
 	must(t, err)
 	defer operator.Close(t.Context())
 
+	f.database = testbed.PgBouncer(t, f.postgres).PostgresURL()
 	f.server += "?ttl=3s" // the next leader arrives before PostgreSQL ends the transaction
 	paused := f.replica("FAULT=pause in a transaction")
 	paused.awaitLog("committed")
