@@ -236,7 +236,11 @@ func TestInspectTellsWhyLockIsFree(t *testing.T) {
 		if _, err := distlock.Once(t.Context(), c, "job", 49*time.Hour-time.Minute, func(context.Context, *distlock.Lock) error { return nil }, distlock.WithMetadata("web-7")); err != nil {
 			t.Fatal(err)
 		}
-		do(exitOK, "waiters  0\ndone by  web-7\nexpires  in 2d0h", "inspect", "job")
+		waiters := "0"
+		if schemeOf(url) == "redlock" {
+			waiters = "unknown"
+		}
+		do(exitOK, "waiters  "+waiters+"\ndone by  web-7\nexpires  in 2d0h", "inspect", "job")
 		do(exitOK, `"mark":{"name":"job","done_by":"web-7","expires":"`, "inspect", "-json", "job")
 		if out := do(exitOK, "free", "inspect", "jo"); strings.Contains(out, "done") {
 			t.Errorf("another name has the mark:\n%s", out)
