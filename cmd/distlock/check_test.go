@@ -188,6 +188,7 @@ func TestCheckUsage(t *testing.T) {
 		{"-h", exitOK, "3  works, but has warnings"},
 		{"-server memory://", exitUsage, "one process"},
 		{"-server " + server + " now", exitUsage, "unexpected argument"},
+		{server, exitUsage, "must follow -server"},
 		{"-server " + server + " -ttl 0", exitUsage, "more than 0"},
 		{"-server " + server + " -ttl 1ms", exitUsage, "at least 10ms"},
 		{"-server " + server + "?quarantine=5s -ttl 6s", exitUsage, "quarantine"},
