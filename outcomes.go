@@ -99,5 +99,5 @@ func (v *visit) succeed() {
 func (v *visit) fail(at time.Time, err error, pause time.Duration) {
 	a := &v.record.Attempt
 	a.Running, a.Retry = false, at.Add(pause)
-	v.record.Failure = jobrecord.Result{Period: a.Period, At: at, By: a.By, Error: serverurl.WithoutPasswords(fmt.Sprint(err))}
+	v.record.Failure = jobrecord.Result{Period: a.Period, At: at, By: a.By, Error: serverurl.RedactMessage(fmt.Sprint(err))}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 const forgetHelp = `usage: distlock forget [flags] name
@@ -35,9 +36,9 @@ func runForget(ctx context.Context, env env, args []string) error {
 		err = writeJSON(env.stdout, struct {
 			Name    string `json:"name"`
 			Removed bool   `json:"removed"`
-		}{shownName(a.name), found})
+		}{serverurl.RedactName(a.name), found})
 	} else if found {
-		_, err = fmt.Fprintf(env.stdout, "removed the mark of %q, so the job can run again\n", shownName(a.name))
+		_, err = fmt.Fprintf(env.stdout, "removed the mark of %q, so the job can run again\n", serverurl.RedactName(a.name))
 	}
 	if err == nil && !found {
 		a.warnOfWildcard("list -marks")

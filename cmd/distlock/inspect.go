@@ -12,6 +12,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/lib/jobrecord"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 const inspectHelp = `usage: distlock inspect [flags] name
@@ -49,7 +50,7 @@ func runInspect(ctx context.Context, env env, args []string) error {
 			Mark   markJSON     `json:"mark,omitzero"`
 			Job    jobJSON      `json:"job,omitzero"`
 			Unused bool         `json:"unused_prefix,omitzero"`
-		}{lockJSON: lockToJSON(shownName(a.name), holders[0]), Job: job, Unused: !found.Used}
+		}{lockJSON: lockToJSON(serverurl.RedactName(a.name), holders[0]), Job: job, Unused: !found.Used}
 		if found.Mark != nil {
 			out.Mark = markToJSON(distlock.Mark(*found.Mark))
 			out.Mark.Name = out.Name
@@ -118,10 +119,10 @@ func (a *operatorArgs) inspect(ctx context.Context) (client *distlock.Client, ho
 
 func (a *operatorArgs) describe(w io.Writer, info distlock.Info) (err error) {
 	if !info.Held {
-		_, err = fmt.Fprintf(w, "name     %s\nholder   nobody: the lock is free\nwaiters  %s\n", cell(shownName(a.name)), a.waiters(info))
+		_, err = fmt.Fprintf(w, "name     %s\nholder   nobody: the lock is free\nwaiters  %s\n", nameCell(a.name), a.waiters(info))
 		return err
 	}
-	_, err = fmt.Fprintf(w, "name     %s\n%swaiters  %s\n", cell(shownName(a.name)), describeHolder(info), a.waiters(info))
+	_, err = fmt.Fprintf(w, "name     %s\n%swaiters  %s\n", nameCell(a.name), describeHolder(info), a.waiters(info))
 	if err == nil && info.Sharers > 0 {
 		_, err = fmt.Fprintf(w, "shared   %s\n", sharersOf(info))
 	}

@@ -30,7 +30,8 @@ There are no wildcards. Names with unusual characters are shown in quotes, with 
 other commands accept them in that form. After --, a name is taken as it is.
 
 -json prints an array. Its objects have the same fields as in distlock inspect, except for the
-field "others". With -marks, the fields are name, done_by and expires.
+field "others". With -marks, the fields are name, done_by and expires. The table leaves out
+what looks like a password in a name, but -json has the exact names.
 `
 
 func runList(ctx context.Context, env env, args []string) error {
@@ -47,7 +48,7 @@ func runList(ctx context.Context, env env, args []string) error {
 
 	now, under, where := time.Now(), "", fmt.Sprintf(" on %v, under the prefix %q", a.url, serverurl.CutPassword(a.url.Param("prefix")))
 	if a.name != "" {
-		under = fmt.Sprintf(" whose name begins with %q", shownName(a.name))
+		under = fmt.Sprintf(" whose name begins with %q", serverurl.RedactName(a.name))
 	}
 	if a.url.Param("prefix") == "" {
 		where = fmt.Sprintf(" on %v\nIf your services set a prefix for their keys, add it to the URL, as in ?prefix=billing.", a.url)
@@ -62,7 +63,7 @@ func runList(ctx context.Context, env env, args []string) error {
 				if strings.HasSuffix(m.Name, jobrecord.Suffix) {
 					m.Metadata = "(the record of a periodic job; see distlock inspect)"
 				}
-				return []string{cell(m.Name), relative(m.Expires, now), cell(m.Metadata)}
+				return []string{nameCell(m.Name), relative(m.Expires, now), cell(m.Metadata)}
 			},
 			command: "list -marks",
 			none:    "no job" + under + " is marked as done" + where,
@@ -78,7 +79,7 @@ func runList(ctx context.Context, env env, args []string) error {
 			if e.Sharers > 0 { // a new column would move the fields of exclusive locks
 				holder += "  (shared: " + sharersOf(e.Info) + ")"
 			}
-			return []string{cell(e.Name), relative(e.Requested, now), a.waiters(e.Info), e.Token.String(), holder}
+			return []string{nameCell(e.Name), relative(e.Requested, now), a.waiters(e.Info), e.Token.String(), holder}
 		},
 		command: "list",
 		none:    "no lock" + under + " is held" + where + "\n-marks lists the jobs that are done.",

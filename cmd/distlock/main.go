@@ -14,6 +14,7 @@ import (
 
 	"example.com/distlock/cmd/distlock/internal/demo"
 	"example.com/distlock/cmd/distlock/internal/supervise"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // A command is one subcommand.
@@ -32,7 +33,7 @@ type env struct {
 // warn prints err on stderr. It escapes what a terminal would obey, since err may quote a server,
 // and hides the password in a name that is a URL.
 func (e env) warn(command string, err error) {
-	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, printable(hidePasswords(err.Error())))
+	fmt.Fprintf(e.stderr, "distlock %s: %s\n", command, printable(serverurl.RedactMessage(err.Error())))
 }
 
 var commands = []command{

@@ -52,6 +52,23 @@ func TestPasswordInName(t *testing.T) {
 	}
 }
 
+func TestPasswordInStoredName(t *testing.T) {
+	t.Parallel()
+	server := ownURL(t, redisURL(t))
+	name := "redis://app:" + passwordWith("") + "@cache"
+	startRun(t, server, "-once", "1h", name, "--", "true").exits(exitOK, "looks like")
+	mustLock(t, dial(t, server), name)
+	for _, marks := range []string{"-marks=false", "-marks"} {
+		_, table, _ := program(t.Context(), "list", marks, "-server", server)
+		if showsNoPassword(t, table); !strings.Contains(table, "redis://...@cache") {
+			t.Errorf("list %s lacks the name:\n%s", marks, table)
+		}
+		if _, exact, _ := program(t.Context(), "list", marks, "-json", "-server", server); !strings.Contains(exact, name) {
+			t.Errorf("list %s -json lacks the name that scripts pass to unlock and forget:\n%s", marks, exact)
+		}
+	}
+}
+
 func TestPasswordInTooLongName(t *testing.T) {
 	t.Parallel()
 	name := "redis://app:" + passwordWith(strings.Repeat("x", 600)) + "@cache"

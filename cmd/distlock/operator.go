@@ -59,7 +59,7 @@ func (a *operatorArgs) parse(env env, args []string) error {
 	if slices.Contains(args[:len(args)-len(rest)], "--") {
 		return nil
 	}
-	if serverurl.WithoutPasswords(a.name) != a.name {
+	if serverurl.HasPassword(a.name) {
 		return usageError("%w, or put -- before the name", errPasswordInName)
 	}
 	if serverurl.NamesServer(a.name) {

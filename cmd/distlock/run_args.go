@@ -95,7 +95,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		return nil, err
 	}
 
-	if shownName(a.name) != a.name { // no error, since a job may be named after a URL
+	if serverurl.RedactName(a.name) != a.name { // no error, since a job may be named after a URL
 		env.warn("run", errPasswordInName)
 	} else if serverurl.NamesServer(a.name) && slices.Index(args, a.name) < slices.Index(args, "--") {
 		env.warn("run", errURLAsName)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -79,9 +78,7 @@ func writeJSON[T any](w io.Writer, v T) error {
 // shorten prepares a misplaced argument for an error. It leaves out passwords, and the middle of a
 // long text.
 func shorten(text string) string {
-	text = regexp.MustCompile(`(?is)(://|:).*password\s*=.*@.*`).ReplaceAllString(text, "$1...") // either side of the @ may be secret
-	text = regexp.MustCompile(`(?s)(://|:).*@`).ReplaceAllString(text, "$1...@")                 // also with spaces, or without a scheme
-	text = serverurl.CutPassword(text)
+	text = serverurl.Redact(text)
 	const keep = 80
 	if r := []rune(text); len(r) > 2*keep {
 		return string(r[:keep]) + "..." + string(r[len(r)-keep:])

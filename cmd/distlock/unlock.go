@@ -12,6 +12,7 @@ import (
 	"golang.org/x/term"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 const unlockHelp = `usage: distlock unlock [flags] name
@@ -71,7 +72,7 @@ func runUnlock(ctx context.Context, env env, args []string) error {
 		return errors.Join(err, writeJSON(env.stdout, struct {
 			lockJSON
 			Removed bool `json:"removed"`
-		}{lockToJSON(shownName(a.name), info), err == nil}))
+		}{lockToJSON(serverurl.RedactName(a.name), info), err == nil}))
 	case err == nil && info.Sharers > 1:
 		_, err = fmt.Fprintf(env.stdout, "removed this holder, which leaves %s\n", count(info.Sharers-1, "other holder"))
 	case err == nil:

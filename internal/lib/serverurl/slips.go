@@ -2,7 +2,6 @@ package serverurl
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"unicode"
 )
@@ -53,24 +52,4 @@ func slipIn(value string) string {
 		return "includes a stray separator or control character"
 	}
 	return ""
-}
-
-// CutPassword returns text up to a password parameter. A wrong separator makes such a parameter a part of
-// the path or the prefix, and nothing tells where it ends.
-func CutPassword(text string) string {
-	const name = "password"
-	for i := range len(text) - len(name) + 1 {
-		if end := i + len(name); strings.EqualFold(text[i:end], name) && strings.HasPrefix(strings.TrimSpace(text[end:]), "=") {
-			return text[:end] + "=..."
-		}
-	}
-	return text
-}
-
-// WithoutPasswords leaves out what may be the password of a URL or a key=value string in text.
-func WithoutPasswords(text string) string {
-	text = regexp.MustCompile(`(?i)://[^\s"/@:]*:\S*(password=)\S*@`).ReplaceAllString(text, "://...$1") // either side of the @ may be secret
-	text = regexp.MustCompile(`://[^\s"/@:]*:\S*@`).ReplaceAllString(text, "://...@")
-	const quoted, bare = `'(\\.|[^'])*'?`, `(\\+.|"\w|[^\s"])*` // any other " ends a quotation in text
-	return regexp.MustCompile(`(?is)(password\s*=\s*)(`+quoted+`)?`+bare).ReplaceAllString(text, "$1...")
 }

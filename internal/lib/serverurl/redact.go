@@ -1,0 +1,95 @@
+package serverurl
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// This file leaves passwords out of text that was not parsed as a URL. Redact takes any value, and may hide more than
+// a password. RedactName and RedactMessage change only what looks like credentials.
+
+// Redact leaves out all that may be a password in value, also one with spaces or in a URL without a scheme.
+// Call it before you shorten a value, since it needs the @.
+func Redact(value string) string {
+	start, at := strings.Index(value, ":")+1, strings.LastIndex(value, "@")
+	if start == 0 || at < start {
+		return CutPassword(value)
+	}
+	if strings.HasPrefix(value[start:], "//") {
+		start += len("//")
+	}
+	if endOfPasswordKey(value[start:at]) >= 0 { // either side of the @ may be secret
+		at = len(value)
+	}
+	return CutPassword(value[:start] + "..." + value[at:])
+}
+
+// RedactName returns the name of a lock without the password that it may have.
+func RedactName(name string) string {
+	if !strings.ContainsAny(name, "@=") { // a list may have millions of names
+		return name
+	}
+	if HasPassword(name) || NamesServer(name) && looseCredentials().MatchString(name) {
+		return Redact(name)
+	}
+	return name
+}
+
+// RedactMessage leaves the passwords out of a message. Only the quotes around a URL tell where one with spaces ends.
+func RedactMessage(text string) string {
+	return redactWords(quotation().ReplaceAllStringFunc(text, func(quoted string) string {
+		if name, err := strconv.Unquote(quoted); err == nil && RedactName(name) != name {
+			return strconv.Quote(Redact(name))
+		}
+		return quoted
+	}))
+}
+
+// HasPassword reports whether text has a well-formed URL or key=value string with a password.
+func HasPassword(text string) bool { return redactWords(text) != text }
+
+// redactWords leaves out the passwords of well-formed URLs and key=value strings.
+func redactWords(text string) string {
+	text = ambiguousCredentials().ReplaceAllString(text, "://...$1")
+	text = urlCredentials().ReplaceAllString(text, "://...@")
+	return passwordParam().ReplaceAllString(text, "$1...")
+}
+
+const (
+	quotedValue = `'(\\.|[^'])*'?`
+	bareValue   = `(\\+.|"\w|[^\s"])*` // any other " ends a quotation in a message
+)
+
+var (
+	urlCredentials       = lazyRegexp(`://[^\s"/@:]*:\S*@`)
+	ambiguousCredentials = lazyRegexp(`(?i)://[^\s"/@:]*:\S*(password=)\S*@`)        // either side of the @ may be secret
+	looseCredentials     = lazyRegexp(`(?is)(://.*:|^\W*(redis|redlock|valkey)).*@`) // redis-cli needs no colon
+	passwordParam        = lazyRegexp(`(?is)(password\s*=\s*)(` + quotedValue + `)?` + bareValue)
+	quotation            = lazyRegexp(`"(\\.|[^"\\])*"`)
+)
+
+func lazyRegexp(pattern string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
+}
+
+// CutPassword returns text up to a password parameter. A wrong separator makes such a parameter a part of
+// the path or the prefix, and nothing tells where it ends.
+func CutPassword(text string) string {
+	if end := endOfPasswordKey(text); end >= 0 {
+		return text[:end] + "=..."
+	}
+	return text
+}
+
+// endOfPasswordKey returns the index after the name of the first password parameter, or -1.
+func endOfPasswordKey(text string) int {
+	const key = "password"
+	for i := range len(text) - len(key) + 1 {
+		if end := i + len(key); strings.EqualFold(text[i:end], key) && strings.HasPrefix(strings.TrimSpace(text[end:]), "=") {
+			return end
+		}
+	}
+	return -1
+}

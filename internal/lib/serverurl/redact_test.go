@@ -1,0 +1,37 @@
+package serverurl_test
+
+import (
+	"testing"
+
+	"example.com/distlock/internal/lib/serverurl"
+)
+
+func TestRedactMessage(t *testing.T) {
+	for text, want := range map[string]string{
+		`host=a password = 'b \' c' port=1`: `host=a password = ... port=1`,
+		`password=b\ c"d port=1`:            `password=... port=1`,
+		`pg://a:1/?password=b@c d`:          `pg://...password=... d`,
+		`password='b c`:                     `password=...`,
+		`lock "a?password=b": held`:         `lock "a?password=...": held`,
+		`parse "redis://a:b c@d": invalid`:  `parse "redis://...@d": invalid`,
+	} {
+		if got := serverurl.RedactMessage(text); got != want {
+			t.Errorf("%s: got %s, want %s", text, got, want)
+		}
+	}
+}
+
+func TestRedactName(t *testing.T) {
+	for name, want := range map[string]string{
+		"user:ann@example.com":     "user:ann@example.com",
+		"postgres://app@db/shop":   "postgres://app@db/shop",
+		"https://a:b@example.com":  "https://...@example.com",
+		"redis://b@cache":          "redis://...@cache",
+		"etcd://a:b c@db":          "etcd://...@db",
+		"redis://a:1?password=b@c": "redis://...",
+	} {
+		if got := serverurl.RedactName(name); got != want {
+			t.Errorf("%s: got %s, want %s", name, got, want)
+		}
+	}
+}
