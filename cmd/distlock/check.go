@@ -55,10 +55,10 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	conformance := flags.Bool("conformance", false, "also run the cases of the conformance suite that are safe on a server in use. They have\ntheir own prefix, and their data is removed or expires. That takes some minutes, and adds\nload. On PostgreSQL and Redis, they take at most half of the connections that the server\nreports as free. On ZooKeeper and etcd, they take about 30")
 	var ttl time.Duration
 	duration.Var(flags, &ttl, "ttl", 0, duration.Lease, "judge the settings for locks with this `TTL` (default: the URL's ttl, or 30s)")
-	if strayURL(args) {
-		return usageError("the URL must follow -server; see -h")
-	}
 	if err := parse(env, flags, args); err != nil {
+		if !errors.Is(err, flag.ErrHelp) && strayURL(args) {
+			return usageError("the URL must follow -server; see -h")
+		}
 		return err
 	}
 	if ttl == 0 && givenFlags(flags)["ttl"] {

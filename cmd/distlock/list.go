@@ -135,6 +135,9 @@ func (l listing[T, J]) print(env env, a *operatorArgs, all iter.Seq2[T, error]) 
 		}
 	case len(items) > 0:
 		l.writeTable(w, items)
+		if slices.ContainsFunc(items, func(item T) bool { return serverurl.RedactName(l.name(item)) != l.name(item) }) {
+			defer a.warn(errNamesRedacted) // after the table
+		}
 	}
 	return w.Flush()
 }

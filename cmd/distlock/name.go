@@ -15,6 +15,7 @@ import (
 var (
 	errPasswordInName = errors.New("the name looks like a URL with a password; give the server with -server")
 	errURLAsName      = errors.New("the name looks like a server's URL, but counts as a name; give the server with -server, or put -- before the name")
+	errNamesRedacted  = errors.New("passwords in names are left out; other commands need the exact names, which -json shows")
 )
 
 // nameCell is cell for the name of a lock.
@@ -24,7 +25,7 @@ func nameCell(name string) string { return cell(serverurl.RedactName(name)) }
 func hidePasswordsInLog(_ []string, a slog.Attr) slog.Attr {
 	switch a.Key {
 	case "name":
-		return slog.String(a.Key, serverurl.RedactName(a.Value.String()))
+		return slog.String(a.Key, serverurl.RedactMessage(serverurl.RedactName(a.Value.String())))
 	case "error":
 		return slog.String(a.Key, serverurl.RedactMessage(a.Value.String()))
 	}

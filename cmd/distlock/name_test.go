@@ -59,9 +59,9 @@ func TestPasswordInStoredName(t *testing.T) {
 	startRun(t, server, "-once", "1h", name, "--", "true").exits(exitOK, "looks like")
 	mustLock(t, dial(t, server), name)
 	for _, marks := range []string{"-marks=false", "-marks"} {
-		_, table, _ := program(t.Context(), "list", marks, "-server", server)
-		if showsNoPassword(t, table); !strings.Contains(table, "redis://...@cache") {
-			t.Errorf("list %s lacks the name:\n%s", marks, table)
+		_, table, errs := program(t.Context(), "list", marks, "-server", server)
+		if showsNoPassword(t, table); !strings.Contains(table, "redis://...@cache") || !strings.Contains(errs, "-json") {
+			t.Errorf("list %s lacks the name or the warning:\n%s%s", marks, table, errs)
 		}
 		if _, exact, _ := program(t.Context(), "list", marks, "-json", "-server", server); !strings.Contains(exact, name) {
 			t.Errorf("list %s -json lacks the name that scripts pass to unlock and forget:\n%s", marks, exact)

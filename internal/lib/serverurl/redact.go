@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"unicode"
 )
 
 // This file leaves passwords out of text that was not parsed as a URL. Redact takes any value, and may hide more than
@@ -26,12 +27,13 @@ func Redact(value string) string {
 	return CutPassword(value[:start] + "..." + value[at:])
 }
 
-// RedactName returns the name of a lock without the password that it may have.
+// RedactName returns the name of a lock without the password that it may have. Other names must stay usable, so a
+// mistyped URL counts only if it is that of a lock server.
 func RedactName(name string) string {
 	if !strings.ContainsAny(name, "@=") { // a list may have millions of names
 		return name
 	}
-	if HasPassword(name) || NamesServer(name) && looseCredentials().MatchString(name) {
+	if clearCredentials().MatchString(name) || looseCredentials().MatchString(name) && NamesServer(name) {
 		return Redact(name)
 	}
 	return name
@@ -39,6 +41,7 @@ func RedactName(name string) string {
 
 // RedactMessage leaves the passwords out of a message. Only the quotes around a URL tell where one with spaces ends.
 func RedactMessage(text string) string {
+	text = urlParseError().ReplaceAllString(text, `$start...": invalid $part "..."`)
 	return redactWords(quotation().ReplaceAllStringFunc(text, func(quoted string) string {
 		if name, err := strconv.Unquote(quoted); err == nil && RedactName(name) != name {
 			return strconv.Quote(Redact(name))
@@ -47,10 +50,10 @@ func RedactMessage(text string) string {
 	}))
 }
 
-// HasPassword reports whether text has a well-formed URL or key=value string with a password.
+// HasPassword reports whether text has what may be the password of a URL or a key=value string.
 func HasPassword(text string) bool { return redactWords(text) != text }
 
-// redactWords leaves out the passwords of well-formed URLs and key=value strings.
+// redactWords leaves out what may be the password of a URL without spaces, or of a key=value string.
 func redactWords(text string) string {
 	text = ambiguousCredentials().ReplaceAllString(text, "://...$1")
 	text = urlCredentials().ReplaceAllString(text, "://...@")
@@ -58,16 +61,26 @@ func redactWords(text string) string {
 }
 
 const (
+	inQuotes    = `(\\.|[^"\\])*`
 	quotedValue = `'(\\.|[^'])*'?`
 	bareValue   = `(\\+.|"\w|[^\s"])*` // any other " ends a quotation in a message
 )
 
+// These patterns are for a whole name.
+var (
+	clearCredentials = lazyRegexp(`(?i)://[^/?#@:]*:[^/?#]*@|[?&;,\s]password\s*=`)
+	looseCredentials = lazyRegexp(`(?is)(://.*:|^\W*(redis|redlock|valkey)).*@|password\s*=`) // redis-cli needs no colon
+)
+
+// These patterns are for parts of a message.
 var (
 	urlCredentials       = lazyRegexp(`://[^\s"/@:]*:\S*@`)
-	ambiguousCredentials = lazyRegexp(`(?i)://[^\s"/@:]*:\S*(password=)\S*@`)        // either side of the @ may be secret
-	looseCredentials     = lazyRegexp(`(?is)(://.*:|^\W*(redis|redlock|valkey)).*@`) // redis-cli needs no colon
+	ambiguousCredentials = lazyRegexp(`(?i)://[^\s"/@:]*:\S*(password=)\S*@`) // either side of the @ may be secret
 	passwordParam        = lazyRegexp(`(?is)(password\s*=\s*)(` + quotedValue + `)?` + bareValue)
-	quotation            = lazyRegexp(`"(\\.|[^"\\])*"`)
+	quotation            = lazyRegexp(`"` + inQuotes + `"`)
+
+	// url.Parse quotes a part of a password that has an unescaped /, ?, # or %.
+	urlParseError = lazyRegexp(`(?P<start>parse "[\w+.-]+://)` + inQuotes + `": invalid (?P<part>port|URL escape) "` + inQuotes + `"`)
 )
 
 func lazyRegexp(pattern string) func() *regexp.Regexp {
@@ -87,7 +100,8 @@ func CutPassword(text string) string {
 func endOfPasswordKey(text string) int {
 	const key = "password"
 	for i := range len(text) - len(key) + 1 {
-		if end := i + len(key); strings.EqualFold(text[i:end], key) && strings.HasPrefix(strings.TrimSpace(text[end:]), "=") {
+		end := i + len(key)
+		if strings.EqualFold(text[i:end], key) && strings.HasPrefix(strings.TrimLeftFunc(text[end:], unicode.IsSpace), "=") {
 			return end
 		}
 	}

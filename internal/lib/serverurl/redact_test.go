@@ -1,6 +1,8 @@
 package serverurl_test
 
 import (
+	"net/url"
+	"strings"
 	"testing"
 
 	"example.com/distlock/internal/lib/serverurl"
@@ -21,11 +23,27 @@ func TestRedactMessage(t *testing.T) {
 	}
 }
 
+func TestRedactMessageOfURLParse(t *testing.T) {
+	for _, special := range []string{" ", "/", "?", "#", "%", `"`} {
+		_, err := url.Parse("mysql://app:zzz" + special + "zzz@db")
+		if err == nil {
+			t.Fatalf("url.Parse accepts %q in a password", special)
+		}
+		if got := serverurl.RedactMessage(err.Error()); strings.Contains(got, "zz") || !strings.Contains(got, "mysql://") {
+			t.Errorf("%v: got %s", err, got)
+		}
+	}
+}
+
 func TestRedactName(t *testing.T) {
 	for name, want := range map[string]string{
 		"user:ann@example.com":     "user:ann@example.com",
 		"postgres://app@db/shop":   "postgres://app@db/shop",
 		"https://a:b@example.com":  "https://...@example.com",
+		"https://a:8443/ann@b.com": "https://a:8443/ann@b.com",
+		"reset-password=42":        "reset-password=42",
+		"host=db password=b":       "host=db password=...",
+		"redis://a:1/b@cache":      "redis://...@cache",
 		"redis://b@cache":          "redis://...@cache",
 		"etcd://a:b c@db":          "etcd://...@db",
 		"redis://a:1?password=b@c": "redis://...",
