@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -109,9 +110,54 @@ func TestFailedPartEndsTheOthers(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer taken.Close()
-	if err := run(t.Context(), taken.Addr().String(), newFile(t)); err == nil {
-		t.Error("got no error for a port that is taken")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := run(ctx, taken.Addr().String(), newFile(t)); err == nil || ctx.Err() != nil {
+		t.Errorf("got %v (context: %v), want a prompt error for a port that is taken", err, ctx.Err())
 	}
+}
+
+func TestShutdownLetsPaymentFinish(t *testing.T) {
+	db, err := openDatabase(t.Context(), newFile(t))
+	must(t, err)
+	defer db.Close()
+	f := &fleet{t: t, store: membackend.NewStore(), db: db}
+	ctx, terminate := context.WithCancel(t.Context())
+	defer terminate()
+	s := f.replica(func(ctx context.Context) error {
+		shuttingDown := make(chan struct{})
+		ctx.Value(http.ServerContextKey).(*http.Server).RegisterOnShutdown(func() { close(shuttingDown) })
+		terminate()
+		select {
+		case <-shuttingDown:
+		case <-ctx.Done():
+		}
+		return ctx.Err()
+	})
+
+	url, served := loggedURL(t), make(chan error, 1)
+	go func() { served <- s.serve(ctx, "127.0.0.1:0") }()
+	response, err := http.Post(<-url+payPath, "", nil)
+	must(t, err)
+	defer response.Body.Close()
+	must(t, <-served)
+	if response.StatusCode != http.StatusOK {
+		t.Errorf("got status %d", response.StatusCode)
+	}
+	f.want(true, 1)
+}
+
+// loggedURL returns a channel that receives the URL from the log of serve.
+func loggedURL(t *testing.T) <-chan string {
+	url, before := make(chan string, 1), slog.Default()
+	t.Cleanup(func() { slog.SetDefault(before) })
+	slog.SetDefault(slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == "url" {
+			url <- a.Value.String()
+		}
+		return a
+	}})))
+	return url
 }
 
 func TestBadSettings(t *testing.T) {
