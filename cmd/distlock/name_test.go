@@ -14,7 +14,7 @@ func TestURLAsName(t *testing.T) {
 	c := dial(t, server)
 	for name, warns := range map[string]bool{
 		"redis://cache": true, "ZK://a,b": true, "postgres://app@db/shop": true, "host=db dbname=shop": true,
-		"https://example.com/@a": false, "user=7": false, "redis": false,
+		"https://example.com/@a": false, "user=7": false, "redis": false, "reset-password = 7": false,
 	} {
 		mustLock(t, c, name)
 		for _, args := range [][]string{{"list", name}, {"inspect", name}, {"list", "--", name}, {"unlock", "-yes", name}} {

@@ -50,8 +50,12 @@ func RedactMessage(text string) string {
 	}))
 }
 
-// HasPassword reports whether text has what may be the password of a URL or a key=value string.
-func HasPassword(text string) bool { return redactWords(text) != text }
+// HasPassword reports whether text may have a password. The commands refuse such a name, so a wider match would
+// break scripts.
+func HasPassword(text string) bool {
+	return urlCredentials().MatchString(text) || strings.Contains(strings.ToLower(text), "password=") ||
+		endOfPasswordKey(text) >= 0 && isKeywords(text)
+}
 
 // redactWords leaves out what may be the password of a URL without spaces, or of a key=value string.
 func redactWords(text string) string {
@@ -68,7 +72,7 @@ const (
 
 // These patterns are for a whole name.
 var (
-	clearCredentials = lazyRegexp(`(?i)://[^/?#@:]*:[^/?#]*@|[?&;,\s]password\s*=`)
+	clearCredentials = lazyRegexp(`(?i)://[^/?#:]*:[^/?#]*@|[?&;,\s]password\s*=`)
 	looseCredentials = lazyRegexp(`(?is)(://.*:|^\W*(redis|redlock|valkey)).*@|password\s*=`) // redis-cli needs no colon
 )
 

@@ -44,6 +44,7 @@ func TestRedactName(t *testing.T) {
 		"reset-password=42":        "reset-password=42",
 		"host=db password=b":       "host=db password=...",
 		"redis://a:1/b@cache":      "redis://...@cache",
+		"mysql://a@corp:b@db":      "mysql://...@db",
 		"redis://b@cache":          "redis://...@cache",
 		"etcd://a:b c@db":          "etcd://...@db",
 		"redis://a:1?password=b@c": "redis://...",
