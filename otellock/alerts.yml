@@ -13,22 +13,24 @@ groups:
           description: "Restart {{ $labels.instance }}, since another process may be doing the same work. Then make the work stop when its context ends."
 
       # A replica that starts after an outage counts the skipped periods before its first sample, which
-      # increase cannot see. The second line finds such a counter.
+      # increase cannot see. The other lines find such a counter, also after its process has ended.
       - alert: DistlockPeriodSkipped
         expr: |
           increase(distlock_job_skipped_total[15m]) > 0
-          or (distlock_job_skipped_total > 0 unless distlock_job_skipped_total == last_over_time(distlock_job_skipped_total[1h] offset 15m))
+          or (max_over_time(distlock_job_skipped_total[15m]) > 0
+            unless max_over_time(distlock_job_skipped_total[15m]) == last_over_time(distlock_job_skipped_total[1h] offset 15m))
         labels:
           severity: warning
         annotations:
           summary: "A job in the group {{ $labels.distlock_group }} has skipped a period."
           description: "The log of {{ $labels.instance }} names the period. Find out whether the job failed, took too long or had no replica, and make up for the work if it is needed."
 
-      # The second line finds a loss before the first sample.
+      # The last two lines find a loss before the first sample.
       - alert: DistlockLockLost
         expr: |
           increase(distlock_losses_total[15m]) > 0
-          or (distlock_losses_total > 0 unless distlock_losses_total == last_over_time(distlock_losses_total[1h] offset 15m))
+          or (max_over_time(distlock_losses_total[15m]) > 0
+            unless max_over_time(distlock_losses_total[15m]) == last_over_time(distlock_losses_total[1h] offset 15m))
         labels:
           severity: warning
         annotations:

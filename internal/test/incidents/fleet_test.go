@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"sync"
 	"testing"
 	"time"
@@ -77,6 +78,17 @@ func (p *process) pay(order int, patience time.Duration) int {
 	return p.ask(http.MethodPost, fmt.Sprintf("/orders/%d/pay", order), patience)
 }
 
+// payUntilLog repeats a payment until the log has pattern, since the service waits only a second for its lock server.
+func (p *process) payUntilLog(order int, pattern string) (status int) {
+	p.t.Helper()
+	re := regexp.MustCompile(pattern)
+	eventually(p.t, "the log has "+pattern, func() bool {
+		status = p.pay(order, 5*time.Second)
+		return re.MatchString(p.log())
+	})
+	return status
+}
+
 // keepCalling begins a call at each interval, until the test ends.
 func (f *fleet) keepCalling(interval time.Duration, call func()) {
 	var calls sync.WaitGroup
@@ -100,7 +112,6 @@ const hangingOrder = 13
 
 func (f *fleet) hangingReplica() *process {
 	p := f.replica()
-	p.pay(hangingOrder, 5*time.Second)
-	p.awaitLog(fmt.Sprint("charging order=", hangingOrder))
+	p.payUntilLog(hangingOrder, fmt.Sprint("charging order=", hangingOrder))
 	return p
 }

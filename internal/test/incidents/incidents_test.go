@@ -101,6 +101,12 @@ func lockIsTakenAway(t *testing.T, f *fleet) {
 	if status := holder.ask(http.MethodGet, "/livez", time.Minute); status != http.StatusServiceUnavailable {
 		t.Errorf("the liveness probe answers %d", status)
 	}
+
+	must(t, holder.Process.Kill())
+	f.prometheus.awaitSeries(`up offset 30s == 0`)
+	if firing := f.prometheus.values("alertname", "ALERTS"); !slices.Contains(firing, "DistlockLockLost") {
+		t.Errorf("the alert for the loss has ended with its process; there are %v", firing)
+	}
 }
 
 func lockServerIsDown(t *testing.T, f *fleet) {
@@ -122,8 +128,7 @@ func jobFails(_ *testing.T, f *fleet) {
 func backendIsSwapped(t *testing.T, f *fleet) {
 	works := func(generation int) {
 		p := f.replica(fmt.Sprint("FENCE_GENERATION=", generation))
-		p.pay(7, time.Minute)
-		p.awaitLog("charging order=7")
+		p.payUntilLog(7, "charging order=7")
 		p.awaitLog("committed")
 		p.terminate()
 	}
@@ -132,10 +137,9 @@ func backendIsSwapped(t *testing.T, f *fleet) {
 	redis := f.server
 	f.useEtcd()
 	p := f.replica()
-	if status := p.pay(7, time.Minute); status != http.StatusServiceUnavailable {
+	if status := p.payUntilLog(7, `ERROR .*FENCE_GENERATION.*order/7.*our token \d+, latest token \d+`); status != http.StatusServiceUnavailable {
 		t.Errorf("with a smaller token, the answer is %d", status)
 	}
-	p.awaitLog(`ERROR .*FENCE_GENERATION.*order/7.*our token \d+, latest token \d+`)
 	f.prometheus.awaitAlerts("DistlockWorkFails")
 	p.terminate()
 	works(1)
