@@ -96,7 +96,13 @@ func testFailover(t *testing.T, d deployment, f failover, m *measurement) {
 		}
 	})
 	checks.Go(func() { others.checkRenewed(t, "after the failover") })
-	checkStillHeld(t, d.open(t), held)
+	observer := d.open(t)
+	for range f.limits.failedStarts {
+		if observer.Ping(t.Context()) == nil {
+			break
+		}
+	}
+	checkStillHeld(t, observer, held)
 	w.checkHandOver(t, held, f.limits.handOver)
 	if batch != nil {
 		batch.checkProgress(t)

@@ -98,5 +98,10 @@ func (d zooKeeperDeployment) failovers() []failover {
 		// A dialer always tries this address first, and a frozen server still accepts connections.
 		all = append(all, d.freeze("frozen-first-address", frozen, func(testing.TB) *testbed.Server { return d.cluster.Servers()[0] }))
 	}
-	return append(all, d.balancerFaults(frozen)...)
+	balanced := frozen
+	balanced.failedStarts = 2 // a call makes three connections, so about one in 27 fails
+	// A silent follower causes no election, so Unlock comes at once. The waiter notices the silence a second after its
+	// next heartbeat, which may be 5 s away. Each connection that reaches the same follower costs another second.
+	balanced.handOver = 9 * time.Second
+	return append(all, d.balancerFaults(balanced)...)
 }
