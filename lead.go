@@ -54,12 +54,15 @@ func Lead(ctx context.Context, l Locker, name string, fn func(ctx context.Contex
 			return err
 		}
 		began := time.Now()
-		var failed error
-		err = lock.run(ctx, func(ctx context.Context, lock *Lock) error {
-			failed = lock.work(ctx, lock.Name(), func(ctx context.Context, lock *Lock) error {
-				err := fn(ctx, lock)
-				if interrupted(ctx, err) {
+		var failed, failedInShutdown error
+		err = lock.run(ctx, func(term context.Context, lock *Lock) error {
+			failed = lock.work(term, lock.Name(), func(term context.Context, lock *Lock) error {
+				err := fn(term, lock)
+				if interrupted(term, err) {
 					return nil
+				}
+				if ctx.Err() != nil {
+					failedInShutdown = err
 				}
 				return err
 			}, EventStopped)
@@ -68,7 +71,7 @@ func Lead(ctx context.Context, l Locker, name string, fn func(ctx context.Contex
 		lost := errors.Is(err, ErrLost) // even if fn has not noticed it
 		switch {
 		case ctx.Err() != nil:
-			return failed
+			return failedInShutdown
 		case failed == nil && !lost:
 			return nil
 		case lost || time.Since(began) > maxPause:

@@ -173,6 +173,19 @@ func TestLeadReportsErrors(t *testing.T) {
 	}
 }
 
+func TestLeadEndsCleanlyAfterAnEarlierFailure(t *testing.T) {
+	bubble(t, kinds["queue"], func(e *env) {
+		ctx, cancel := context.WithCancel(bg)
+		defer cancel()
+		l := e.locker("a", distlock.WithObserver(func(_ context.Context, ev distlock.Event) {
+			if ev.Kind == distlock.EventStopped { // before the release, which may be slow
+				cancel()
+			}
+		}))
+		e.is(distlock.Lead(ctx, l, "leader", func(context.Context, *distlock.Lock) error { return errors.New("disk full") }), nil)
+	})
+}
+
 // After a loss, Lead goes on, so it can only log fn's error.
 func TestLeadLogsErrorsAfterALoss(t *testing.T) {
 	for _, returned := range []error{context.Canceled, errors.New("disk full")} {
