@@ -3,16 +3,10 @@ package serverurl
 import (
 	"errors"
 	"net/url"
-	"regexp"
 	"strings"
 )
 
 // This file is about texts that platforms and other clients use in place of a URL.
-
-// matches compiles pattern at each call, so that programs with a usual URL never pay for it.
-func matches(pattern, text string) bool {
-	return regexp.MustCompile(`(?is)` + pattern).MatchString(text)
-}
 
 // fromOptionList returns the URL for a connection string of Azure and .NET, such as
 // "host:6380,password=key,ssl=True". It returns other texts unchanged. The port and ssl must be there,

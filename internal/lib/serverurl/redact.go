@@ -1,10 +1,8 @@
 package serverurl
 
 import (
-	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"unicode"
 )
 
@@ -33,7 +31,7 @@ func RedactName(name string) string {
 	if !strings.ContainsAny(name, "@=") { // a list may have millions of names
 		return name
 	}
-	if clearCredentials().MatchString(name) || looseCredentials().MatchString(name) && NamesServer(name) {
+	if matches(clearCredentials, name) || matches(looseCredentials, name) && NamesServer(name) {
 		return Redact(name)
 	}
 	return name
@@ -41,8 +39,8 @@ func RedactName(name string) string {
 
 // RedactMessage leaves the passwords out of a message. Only the quotes around a URL tell where one with spaces ends.
 func RedactMessage(text string) string {
-	text = urlParseError().ReplaceAllString(text, `$start...": invalid $part "..."`)
-	return redactWords(quotation().ReplaceAllStringFunc(text, func(quoted string) string {
+	text = compiled(urlParseError).ReplaceAllString(text, `$start...": invalid $part "..."`)
+	return redactWords(compiled(quotation).ReplaceAllStringFunc(text, func(quoted string) string {
 		if name, err := strconv.Unquote(quoted); err == nil && RedactName(name) != name {
 			return strconv.Quote(Redact(name))
 		}
@@ -53,15 +51,15 @@ func RedactMessage(text string) string {
 // HasPassword reports whether text may have a password. The commands refuse such a name, so a wider match would
 // break scripts.
 func HasPassword(text string) bool {
-	return urlCredentials().MatchString(text) || strings.Contains(strings.ToLower(text), "password=") ||
+	return matches(urlCredentials, text) || strings.Contains(strings.ToLower(text), "password=") ||
 		endOfPasswordKey(text) >= 0 && isKeywords(text)
 }
 
 // redactWords leaves out what may be the password of a URL without spaces, or of a key=value string.
 func redactWords(text string) string {
-	text = ambiguousCredentials().ReplaceAllString(text, "://...$1")
-	text = urlCredentials().ReplaceAllString(text, "://...@")
-	return passwordParam().ReplaceAllString(text, "$1...")
+	text = compiled(ambiguousCredentials).ReplaceAllString(text, "://...$1")
+	text = compiled(urlCredentials).ReplaceAllString(text, "://...@")
+	return compiled(passwordParam).ReplaceAllString(text, "$1...")
 }
 
 const (
@@ -71,25 +69,21 @@ const (
 )
 
 // These patterns are for a whole name.
-var (
-	clearCredentials = lazyRegexp(`(?i)://[^/?#:]*:[^/?#]*@|[?&;,\s]password\s*=`)
-	looseCredentials = lazyRegexp(`(?is)(://.*:|^\W*(redis|redlock|valkey)).*@|password\s*=`) // redis-cli needs no colon
+const (
+	clearCredentials = `://[^/?#:]*:[^/?#]*@|[?&;,\s]password\s*=`
+	looseCredentials = `(://.*:|^\W*(redis|redlock|valkey)).*@|password\s*=` // redis-cli needs no colon
 )
 
 // These patterns are for parts of a message.
-var (
-	urlCredentials       = lazyRegexp(`://[^\s"/@:]*:\S*@`)
-	ambiguousCredentials = lazyRegexp(`(?i)://[^\s"/@:]*:\S*(password=)\S*@`) // either side of the @ may be secret
-	passwordParam        = lazyRegexp(`(?is)(password\s*=\s*)(` + quotedValue + `)?` + bareValue)
-	quotation            = lazyRegexp(`"` + inQuotes + `"`)
+const (
+	urlCredentials       = `://[^\s"/@:]*:\S*@`
+	ambiguousCredentials = `://[^\s"/@:]*:\S*(password=)\S*@` // either side of the @ may be secret
+	passwordParam        = `(password\s*=\s*)(` + quotedValue + `)?` + bareValue
+	quotation            = `"` + inQuotes + `"`
 
 	// url.Parse quotes a part of a password that has an unescaped /, ?, # or %.
-	urlParseError = lazyRegexp(`(?P<start>parse "[\w+.-]+://)` + inQuotes + `": invalid (?P<part>port|URL escape) "` + inQuotes + `"`)
+	urlParseError = `(?P<start>parse "[\w+.-]+://)` + inQuotes + `": invalid (?P<part>port|URL escape) "` + inQuotes + `"`
 )
-
-func lazyRegexp(pattern string) func() *regexp.Regexp {
-	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
-}
 
 // CutPassword returns text up to a password parameter. A wrong separator makes such a parameter a part of
 // the path or the prefix, and nothing tells where it ends.
