@@ -27,8 +27,13 @@ type explained struct {
 
 func (e explained) Unwrap() error { return e.err }
 
+// failedCall matches the error of a call up to the end of the lock's name.
+const failedCall = `^(no answer [^"]*: )?\w+ (force )?\w+ "` + inQuotes
+
 func (e explained) Error() string {
-	text := CutPassword(e.err.Error())
+	text := e.err.Error()
+	call := compiled(failedCall).FindString(text)
+	text = CutPassword(call) + CutPassword(text[len(call):]) // a name must not cut off the cause
 	if e.fix == "" {
 		return text
 	}

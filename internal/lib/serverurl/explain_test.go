@@ -71,3 +71,18 @@ func TestAdviceFitsTheURL(t *testing.T) {
 		}
 	}
 }
+
+func TestExplainCutsPasswords(t *testing.T) {
+	u, err := serverurl.Parse("redis://a")
+	expect.NoError(t, err)
+	for text, want := range map[string]string{
+		`database "a,password=b": c" does not exist`:                             `database "a,password=...`,
+		`etcd force unlock "reset-password=b\": c": LOADING`:                     `etcd force unlock "reset-password=...": LOADING`,
+		`no answer from redis://a:1 within 4s: redis list "password=b": LOADING`: `no answer from redis://a:1 within 4s: redis list "password=...": LOADING`,
+		`redis lock "a": no key "b,password=c" d`:                                `redis lock "a": no key "b,password=...`,
+	} {
+		if got := u.Explain(errors.New(text), 0).Error(); got != want {
+			t.Errorf("%s: got %s, want %s", text, got, want)
+		}
+	}
+}
