@@ -99,7 +99,7 @@ func (d zooKeeperDeployment) failovers() []failover {
 		all = append(all, d.freeze("frozen-first-address", frozen, func(testing.TB) *testbed.Server { return d.cluster.Servers()[0] }))
 	}
 	balanced := frozen
-	balanced.failedStarts = 2 // a call makes three connections, so about one in 27 fails
+	balanced.failedStarts = 2 // a call fails if the balancer sends all three of its connections to the silent server
 	// A silent follower causes no election, so Unlock comes at once. The waiter notices the silence a second after its
 	// next heartbeat, which may be 5 s away. Each connection that reaches the same follower costs another second.
 	balanced.handOver = 9 * time.Second
