@@ -39,9 +39,9 @@ func TestKeywordsAndDroppedTables(t *testing.T) {
 
 func TestMisplacedKeywordsShowNoPassword(t *testing.T) {
 	t.Parallel()
-	for _, command := range []string{"check", "inspect"} {
+	for command, want := range map[string]int{"check": exitUsage, "inspect": exitError} { // inspect takes it for a name
 		code, out, errs := program(t.Context(), command, "-server", "postgres://127.0.0.1:1", "host=db password = 'top secret'")
-		if code != exitUsage || strings.Contains(out+errs, "secret") {
+		if code != want || strings.Contains(out+errs, "secret") || !strings.Contains(errs, "-server") {
 			t.Errorf("%s: exit %d\n%s%s", command, code, out, errs)
 		}
 	}

@@ -62,7 +62,7 @@ func (a *operatorArgs) parse(env env, args []string) error {
 	if serverurl.HasPassword(a.name) {
 		return usageError("%w, or put -- before the name", errPasswordInName)
 	}
-	if serverurl.NamesServer(a.name) {
+	if serverurl.NamesServer(a.name) || serverurl.RedactName(a.name) != a.name {
 		a.warn(errURLAsName)
 	}
 	if name, err := strconv.Unquote(a.name); err == nil && name != "" && cell(name) == a.name { // copied from a list

@@ -31,7 +31,7 @@ func RedactName(name string) string {
 	if !strings.ContainsAny(name, "@=") { // a list may have millions of names
 		return name
 	}
-	if matches(clearCredentials, name) || matches(looseCredentials, name) && NamesServer(name) {
+	if matches(userInfo+`|`+passwordKey, name) || matches(looseCredentials, name) && NamesServer(name) {
 		return Redact(name)
 	}
 	return name
@@ -39,7 +39,9 @@ func RedactName(name string) string {
 
 // RedactMessage leaves the passwords out of a message. Only the quotes around a URL tell where one with spaces ends.
 func RedactMessage(text string) string {
-	text = compiled(urlParseError).ReplaceAllString(text, `$start...": invalid $part "..."`)
+	text = compiled(urlParseError).ReplaceAllStringFunc(text, func(err string) string {
+		return compiled(quotedURL).ReplaceAllString(err, `"$scheme..."`)
+	})
 	return redactWords(compiled(quotation).ReplaceAllStringFunc(text, func(quoted string) string {
 		if name, err := strconv.Unquote(quoted); err == nil && RedactName(name) != name {
 			return strconv.Quote(Redact(name))
@@ -51,8 +53,7 @@ func RedactMessage(text string) string {
 // HasPassword reports whether text may have a password. The commands refuse such a name, so a wider match would
 // break scripts.
 func HasPassword(text string) bool {
-	return matches(urlCredentials, text) || strings.Contains(strings.ToLower(text), "password=") ||
-		endOfPasswordKey(text) >= 0 && isKeywords(text)
+	return matches(urlCredentials+`|password=`, text)
 }
 
 // redactWords leaves out what may be the password of a URL without spaces, or of a key=value string.
@@ -70,7 +71,8 @@ const (
 
 // These patterns are for a whole name.
 const (
-	clearCredentials = `://[^/?#:]*:[^/?#]*@|[?&;,\s]password\s*=`
+	userInfo         = `://[^/?#:]*:[^/?#]*@|://[^/?#:\[]*:\d*[^\d/?#].*@` // a port and a path may also end with an @
+	passwordKey      = `(^(pg)?|[?&;,\s]\w*)password\s*=`
 	looseCredentials = `(://.*:|^\W*(redis|redlock|valkey)).*@|password\s*=` // redis-cli needs no colon
 )
 
@@ -82,7 +84,8 @@ const (
 	quotation            = `"` + inQuotes + `"`
 
 	// url.Parse quotes a part of a password that has an unescaped /, ?, # or %.
-	urlParseError = `(?P<start>parse "[\w+.-]+://)` + inQuotes + `": invalid (?P<part>port|URL escape) "` + inQuotes + `"`
+	urlParseError = `parse "[\w+.-]+://` + inQuotes + `": invalid( (port|URL escape|character) ` + quotation + `)?`
+	quotedURL     = `"(?P<scheme>[\w+.-]+://)?` + inQuotes + `"`
 )
 
 // CutPassword returns text up to a password parameter. A wrong separator makes such a parameter a part of

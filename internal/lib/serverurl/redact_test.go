@@ -15,7 +15,7 @@ func TestRedactMessage(t *testing.T) {
 		`pg://a:1/?password=b@c d`:          `pg://...password=... d`,
 		`password='b c`:                     `password=...`,
 		`lock "a?password=b": held`:         `lock "a?password=...": held`,
-		`parse "redis://a:b c@d": invalid`:  `parse "redis://...@d": invalid`,
+		`open "redis://a:b c@d": invalid`:   `open "redis://...@d": invalid`,
 	} {
 		if got := serverurl.RedactMessage(text); got != want {
 			t.Errorf("%s: got %s, want %s", text, got, want)
@@ -24,7 +24,7 @@ func TestRedactMessage(t *testing.T) {
 }
 
 func TestRedactMessageOfURLParse(t *testing.T) {
-	for _, special := range []string{" ", "/", "?", "#", "%", `"`} {
+	for _, special := range []string{" ", "/", "?", "#", "%", `"`, "[#", ":1 #"} {
 		_, err := url.Parse("mysql://app:zzz" + special + "zzz@db")
 		if err == nil {
 			t.Fatalf("url.Parse accepts %q in a password", special)
@@ -41,7 +41,15 @@ func TestRedactName(t *testing.T) {
 		"postgres://app@db/shop":   "postgres://app@db/shop",
 		"https://a:b@example.com":  "https://...@example.com",
 		"https://a:8443/ann@b.com": "https://a:8443/ann@b.com",
+		"https://[::1]/ann@b.com":  "https://[::1]/ann@b.com",
+		"file://c:/ann@b.com":      "file://c:/ann@b.com",
+		"https://a:b/c@d":          "https://...@d",
+		"https://a:1b#c@d":         "https://...@d",
 		"reset-password=42":        "reset-password=42",
+		"reset_password=42":        "reset_password=42",
+		"password=b host=db":       "password=...",
+		"PGPASSWORD=b psql":        "PGPASSWORD=...",
+		"https://a?db_password=b":  "https://a?db_password=...",
 		"host=db password=b":       "host=db password=...",
 		"redis://a:1/b@cache":      "redis://...@cache",
 		"mysql://a@corp:b@db":      "mysql://...@db",
