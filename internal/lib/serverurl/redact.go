@@ -71,7 +71,7 @@ const (
 
 // These patterns are for a whole name.
 const (
-	userInfo         = `://[^/?#:]*:[^/?#]*@|://[^/?#:\[]*:\d*[^\d/?#].*@` // a port and a path may also end with an @
+	userInfo         = `://[^/?#:]*:[^/?#]*@|://[^/?#:@\[]*:\d*[^\d/?#,].*@` // a port and a path may also end with an @
 	passwordKey      = `(^(pg)?|[?&;,\s]\w*)password\s*=`
 	looseCredentials = `(://.*:|^\W*(redis|redlock|valkey)).*@|password\s*=` // redis-cli needs no colon
 )

@@ -43,6 +43,8 @@ func TestRedactName(t *testing.T) {
 		"https://a:8443/ann@b.com": "https://a:8443/ann@b.com",
 		"https://[::1]/ann@b.com":  "https://[::1]/ann@b.com",
 		"file://c:/ann@b.com":      "file://c:/ann@b.com",
+		"ssh://git@a:org/repo@v1":  "ssh://git@a:org/repo@v1",
+		"tcp://a:1,b:1/ann@b.com":  "tcp://a:1,b:1/ann@b.com",
 		"https://a:b/c@d":          "https://...@d",
 		"https://a:1b#c@d":         "https://...@d",
 		"reset-password=42":        "reset-password=42",
