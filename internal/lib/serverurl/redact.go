@@ -31,7 +31,7 @@ func RedactName(name string) string {
 	if !strings.ContainsAny(name, "@=") { // a list may have millions of names
 		return name
 	}
-	if matches(userInfo+`|`+passwordKey, name) || matches(looseCredentials, name) && NamesServer(name) {
+	if matches(userInfo+`|`+passwordKey+`|`+mysqlLogin, name) || matches(looseCredentials, name) && NamesServer(name) {
 		return Redact(name)
 	}
 	return name
@@ -72,7 +72,8 @@ const (
 // These patterns are for a whole name.
 const (
 	userInfo         = `://[^/?#:]*:[^/?#]*@|://[^/?#:@\[]*:\d*[^\d/?#,].*@` // a port and a path may also end with an @
-	passwordKey      = `(^(pg)?|[?&;,\s]\w*)password\s*=`
+	passwordKey      = `(^(?-i:[A-Z_]*)|[?&;,\s]-*\w*)password\s*=`
+	mysqlLogin       = `:.*@(tcp|unix)\(`
 	looseCredentials = `(://.*:|^\W*(redis|redlock|valkey)).*@|password\s*=` // redis-cli needs no colon
 )
 
