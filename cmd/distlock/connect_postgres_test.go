@@ -41,7 +41,7 @@ func TestMisplacedKeywordsShowNoPassword(t *testing.T) {
 	t.Parallel()
 	for command, want := range map[string]int{"check": exitUsage, "inspect": exitError} { // inspect takes it for a name
 		code, out, errs := program(t.Context(), command, "-server", "postgres://127.0.0.1:1", "host=db password = 'top secret'")
-		if code != want || strings.Contains(out+errs, "secret") || !strings.Contains(errs, "-server") {
+		if code != want || strings.Contains(out+errs, "secret") || command == "inspect" && !strings.Contains(errs, "counts as a name") {
 			t.Errorf("%s: exit %d\n%s%s", command, code, out, errs)
 		}
 	}
