@@ -90,6 +90,7 @@ linters:
             - example.com/distlock/driver$ # for its errors
             - example.com/distlock/internal/lib/batch$
             - example.com/distlock/internal/lib/core/task$
+            - example.com/distlock/internal/lib/core/throttle$ # one for each shard
             - example.com/distlock/internal/lib/redisconn$
             - example.com/distlock/internal/lib/serverurl$
             - github.com/go-zookeeper/zk$

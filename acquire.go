@@ -423,10 +423,10 @@ func (a *acquisition) waitsForServer(err error) {
 }
 
 // hungUp reports whether err says only that the call was canceled. An outage must not go unreported because all
-// callers hang up, so a second without any reply counts against the server.
+// callers hang up, so a second without any reply counts against the server, or against the name's shard.
 func (a *acquisition) hungUp(err error) bool {
 	return (canceled(a.ctx) || a.c.tasks.Closing()) &&
-		!errors.Is(err, throttle.ErrBusy) && max(a.c.check.pending(), a.c.throttle.Silence()) < time.Second
+		!errors.Is(err, throttle.ErrBusy) && max(a.c.check.pending(), a.c.throttleFor(a.wait, a.name).Silence()) < time.Second
 }
 
 // reportWaiting sends an EventWaiting, the first time.

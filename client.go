@@ -32,7 +32,7 @@ type Client struct {
 	tasks         *task.Group
 	check         serverCheck
 	queues        queue.Table[*holder]
-	throttle      throttle.Throttle
+	throttle      throttle.Throttle // see throttleFor
 	retries       task.Breaker
 	subscriptions notify.Set
 	attempts      attempt.Source

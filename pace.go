@@ -1,6 +1,8 @@
 package distlock
 
 import (
+	"cmp"
+	"context"
 	"errors"
 
 	"example.com/distlock/internal/lib/core/attempt"
@@ -11,6 +13,21 @@ import (
 
 // This file keeps the calls of a Client from burdening a server. First requests pass the throttle, retries pass the
 // breaker, and standbys poll rarely.
+
+// A sharder is a driver that may spread the names over several servers.
+type sharder interface {
+	// ShardThrottle returns the throttle for the server that has name, or nil if there are no shards. It needs no
+	// request once Check has succeeded.
+	ShardThrottle(ctx context.Context, name string) *throttle.Throttle
+}
+
+// throttleFor gives each shard its own throttle, so that a dead or slow one does not hold back the calls for the others.
+func (c *Client) throttleFor(ctx context.Context, name string) *throttle.Throttle {
+	if d, ok := c.d.(sharder); ok && c.check.passed.Load() {
+		return cmp.Or(d.ShardThrottle(ctx, name), &c.throttle)
+	}
+	return &c.throttle
+}
 
 // throttledRequest makes a request when the throttle allows it.
 func (a *acquisition) throttledRequest() error {
@@ -24,7 +41,8 @@ func (a *acquisition) throttledRequest() error {
 	} else if a.cfg.urgent {
 		kind = throttle.Further
 	}
-	slot, err := a.c.throttle.Enter(a.wait, timeout, kind)
+	t := a.c.throttleFor(a.wait, a.name)
+	slot, err := t.Enter(a.wait, timeout, kind)
 	if err != nil {
 		if clock.Passed(a.deadline()) { // the context is about to end, and the call must return its error
 			task.Sleep(a.wait, task.Grace)
@@ -33,7 +51,7 @@ func (a *acquisition) throttledRequest() error {
 	}
 	failure := errPanic
 	defer func() {
-		a.c.throttle.Leave(slot, failure, failure != nil && (a.wait.Err() != nil || isTimeout(failure)))
+		t.Leave(slot, failure, failure != nil && (a.wait.Err() != nil || isTimeout(failure)))
 	}()
 	err = a.request()
 	if failure = err; attempt.IsVerdict(err) {

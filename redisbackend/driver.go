@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/throttle"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/serverurl"
@@ -67,6 +68,14 @@ func (b *backend) String() string { return b.conn.String() }
 // MayRecover reports whether the program's client may get new credentials. distlock.Open knows that for a URL.
 func (b *backend) MayRecover(err error) bool {
 	return !b.ownsClient && redisconn.RotationOf(b.conn.Client).MayRecover(err)
+}
+
+// ShardThrottle lets the Client limit its requests to each shard of a Cluster separately.
+func (b *backend) ShardThrottle(ctx context.Context, name string) *throttle.Throttle {
+	if !b.conn.Sharded() {
+		return nil
+	}
+	return b.conn.Throttle(ctx, b.layout.Lock(name))
 }
 
 // OnWarning implements driver.Warner.

@@ -83,6 +83,16 @@ var load = []mutant{
 		}},
 	},
 	{
+		name: "load/shards-share-a-throttle",
+		bug:  "Requests to a silent shard use up the limit of all shards.",
+		pkg:  "./redisbackend", test: "TestSilentShardHoldsBackOnlyItsOwnCalls",
+		edits: []edit{{
+			file: "pace.go",
+			old:  `ok && c.check.passed.Load()`,
+			new:  `ok && false`,
+		}},
+	},
+	{
 		name: "load/limit-ignores-delay",
 		bug:  "The limit does not fall before callers time out.",
 		pkg:  "./internal/lib/core/throttle", test: "TestLimitFollowsDelay",

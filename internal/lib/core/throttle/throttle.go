@@ -19,7 +19,7 @@ const probe = 500 * time.Millisecond
 // ErrBusy is the error of a request that has not got a Slot.
 var ErrBusy = errors.New("not sent, since the server has not answered earlier requests")
 
-// A Throttle belongs to one Client. The zero Throttle is ready.
+// A Throttle belongs to one Client, or to its calls for one shard. The zero Throttle is ready.
 type Throttle struct {
 	mu       sync.Mutex
 	limit    limit
