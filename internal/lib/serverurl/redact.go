@@ -31,7 +31,7 @@ func RedactName(name string) string {
 	if !strings.ContainsAny(name, "@=") { // a list may have millions of names
 		return name
 	}
-	if matches(userInfo+`|`+passwordKey+`|`+mysqlLogin, name) || matches(looseCredentials, name) && NamesServer(name) {
+	if matches(clearCredentials, name) || matches(looseCredentials, name) && NamesServer(name) {
 		return Redact(name)
 	}
 	return name
@@ -71,9 +71,12 @@ const (
 
 // These patterns are for a whole name.
 const (
-	userInfo         = `://[^/?#:]*:[^/?#]*@|://[^/?#:@\[]*:\d*[^\d/?#,].*@` // a port and a path may also end with an @
-	passwordKey      = `(^(?-i:[A-Z_]*)|[?&;,\s]-*\w*)password\s*=`
-	mysqlLogin       = `:.*@(tcp|unix)\(`
+	userInfo          = `://[^/?#:]*:[^/?#]*@`
+	unescapedUserInfo = `://[^/?#:@\[]*:\d*[^\d/?#,].*@`             // https://a:b/c@d, but not https://a:443/c@d
+	passwordKey       = `(^(?-i:[A-Z_]*)|[?&;,\s]-*\w*)password\s*=` // PGPASSWORD= and --password=, but not reset-password=
+	mysqlLogin        = `:.*@(tcp|unix)\(`
+
+	clearCredentials = userInfo + `|` + unescapedUserInfo + `|` + passwordKey + `|` + mysqlLogin
 	looseCredentials = `(://.*:|^\W*(redis|redlock|valkey)).*@|password\s*=` // redis-cli needs no colon
 )
 
