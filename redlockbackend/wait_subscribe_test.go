@@ -113,16 +113,24 @@ func TestSubscribeWithoutMajority(t *testing.T) {
 	name := testbed.Name(t)
 	_, _, err := r.Subscribe(t.Context(), name)
 	wantQuorum(t, err, false)
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, _, err := r.Subscribe(ctx, name); !errors.Is(err, context.Canceled) {
-		t.Errorf("Subscribe with an ended context: %v", err)
-	}
 	ps[0].Heal()
 	ps[1].Heal()
 	released := r.mustSubscribe(name)
 	r.acquireAndRelease(name)
 	wantNotified(t, released)
+}
+
+// This call needs its own backend. It leaves checks of the nodes running, whose errors a later call would share.
+func TestSubscribeWithEndedContext(t *testing.T) {
+	r, ps := openProxied(t, 3, nil)
+	ps[0].Refuse()
+	ps[1].Refuse()
+	name := testbed.Name(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, _, err := r.Subscribe(ctx, name); !errors.Is(err, context.Canceled) {
+		t.Errorf("Subscribe with an ended context: %v", err)
+	}
 }
 
 // If a majority of the nodes refuses SUBSCRIBE, Subscribe returns the errors of the servers.
