@@ -46,6 +46,7 @@ var releases = []string{
 	"b419b02d4b69fa2b47785c3544a3c09c97095663",
 	"a91e0076ae944f93092b3b82cc730599efdd0247",
 	"a75b09c460427ad3c543dc95e160c9850b7ee39e",
+	"87d1214e708196a3e6002f02361c3a792a26a468",
 }
 
 // A feature is the minor version of the release that has added it.
