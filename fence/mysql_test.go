@@ -233,7 +233,7 @@ func mysqlOrMariaDB(t *testing.T) mysqlServer {
 		}
 	}
 	if program == "" {
-		missing(t, "no MariaDB: mariadbd is neither in PATH nor in /usr/sbin; run `make deps` (apt-get install mariadb-server-core)")
+		testbed.Missing(t, "no MariaDB: mariadbd is neither in PATH nor in /usr/sbin; run `make deps` (apt-get install mariadb-server-core)")
 	}
 	m := mysqlServer{source: "root@unix(" + serve(t, mysqlScript, program) + "/socket)/"}
 	m.root = open(t, "mysql", m.source)

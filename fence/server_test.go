@@ -42,12 +42,3 @@ func serve(t *testing.T, script, program string) (dir string) {
 	}
 	return strings.TrimSpace(dir)
 }
-
-// missing ends a test whose server is not installed.
-func missing(t *testing.T, message string) {
-	t.Helper()
-	if os.Getenv("DISTLOCK_REQUIRE_SERVERS") == "1" {
-		t.Fatal(message)
-	}
-	t.Skip(message)
-}

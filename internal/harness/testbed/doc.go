@@ -61,9 +61,8 @@
 //
 //	func TestMain(m *testing.M) { testbed.Main(m) }
 //
-// If a program that the server needs is not installed, the test is skipped. The message
-// says what is missing and how to install it. With DISTLOCK_REQUIRE_SERVERS=1, the test
-// fails instead. Under go test -short, it is always skipped; see [SkipIfShort].
+// If a program that the server needs is not installed, a test that was selected by name fails, and
+// any other is skipped; see [Missing]. Under go test -short, it is always skipped; see [SkipIfShort].
 //
 // [RedisSentinel] and [RedisCluster] return servers that replace a failed primary. Their Heal
 // method prepares the next failover, so a test can repeat these steps:

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -240,15 +241,27 @@ func startOwn(ctx context.Context, b *Bed, o options, start func(context.Context
 	return start(ctx, b, o)
 }
 
-// giveUp ends a test that cannot get its servers. If a program is not installed, it skips
-// the test, unless DISTLOCK_REQUIRE_SERVERS=1 is set. Otherwise it fails the test.
+// giveUp ends a test that cannot get its servers.
 func giveUp(t testing.TB, err error) {
 	t.Helper()
-	var missing *MissingError
-	if errors.As(err, &missing) && os.Getenv("DISTLOCK_REQUIRE_SERVERS") != "1" {
-		t.Skip(err)
+	if _, missing := errors.AsType[*MissingError](err); missing {
+		Missing(t, err.Error())
 	}
 	t.Fatal(err)
+}
+
+// Missing ends a test that needs a program that is not installed. The message should say how to
+// install it. The test fails if -run, -bench or -fuzz has selected it, because go test prints "ok"
+// after a skip. Otherwise it is skipped. DISTLOCK_REQUIRE_SERVERS=1 always fails it, and 0 always skips it.
+func Missing(t testing.TB, message string) {
+	t.Helper()
+	selected := slices.ContainsFunc([]string{"test.run", "test.bench", "test.fuzz"}, func(name string) bool {
+		return flag.Lookup(name).Value.String() != ""
+	})
+	if require := os.Getenv("DISTLOCK_REQUIRE_SERVERS"); require == "1" || selected && require != "0" {
+		t.Fatal(message)
+	}
+	t.Skip(message)
 }
 
 // Main is the body of TestMain for packages that use servers. It runs the tests, stops

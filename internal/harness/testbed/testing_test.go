@@ -9,13 +9,9 @@ import (
 	"testing"
 )
 
-// This test changes a flag, so it must not run in parallel.
 func TestShortStartsNoServer(t *testing.T) {
 	t.Setenv("DISTLOCK_REQUIRE_SERVERS", "1")
-	if !testing.Short() {
-		check(t, flag.Set("test.short", "true"))
-		defer func() { check(t, flag.Set("test.short", "false")) }()
-	}
+	setFlag(t, "test.short", "true")
 	b, err := Open(t.Context(), Config{Provider: "processes", Log: io.Discard})
 	if err == nil {
 		defer b.Close()
@@ -23,21 +19,48 @@ func TestShortStartsNoServer(t *testing.T) {
 	if !errors.Is(err, errShort) {
 		t.Errorf("Open returned %v, want %v", err, errShort)
 	}
-	test := &skipRecorder{TB: t}
-	var wg sync.WaitGroup
-	wg.Go(func() { Redis(test) })
-	if wg.Wait(); !test.skipped {
-		t.Error("Redis has not skipped the test")
+	if got := ending(t, func(t testing.TB) { Redis(t) }); got != "skip" {
+		t.Errorf("Redis has ended the test with %q, want a skip", got)
 	}
 }
 
-// A skipRecorder keeps an expected skip out of the summary of the run.
-type skipRecorder struct {
-	testing.TB
-	skipped bool
+func TestMissingServerFailsASelectedTest(t *testing.T) {
+	for _, c := range []struct{ run, bench, require, want string }{
+		{want: "skip"},
+		{require: "1", want: "failure"},
+		{run: "^TestConformance$", want: "failure"},
+		{bench: "Lock", want: "failure"},
+		{run: "^TestConformance$", require: "0", want: "skip"},
+	} {
+		setFlag(t, "test.run", c.run)
+		setFlag(t, "test.bench", c.bench)
+		t.Setenv("DISTLOCK_REQUIRE_SERVERS", c.require)
+		if got := ending(t, func(t testing.TB) { giveUp(t, &MissingError{}) }); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
 }
 
-func (r *skipRecorder) Skip(...any) {
-	r.skipped = true
-	runtime.Goexit()
+// setFlag sets a flag until the end of the test, which must not run in parallel.
+func setFlag(t *testing.T, name, value string) {
+	before := flag.Lookup(name).Value.String()
+	check(t, flag.Set(name, value))
+	t.Cleanup(func() { check(t, flag.Set(name, before)) })
 }
+
+// ending returns "skip" or "failure" if test ends in that way. Neither affects t.
+func ending(t *testing.T, test func(testing.TB)) string {
+	r := &endRecorder{TB: t}
+	var wg sync.WaitGroup
+	wg.Go(func() { test(r) })
+	wg.Wait()
+	return r.ending
+}
+
+type endRecorder struct {
+	testing.TB
+	ending string
+}
+
+func (r *endRecorder) Skip(...any)  { r.ending = "skip"; runtime.Goexit() }
+func (r *endRecorder) Fatal(...any) { r.ending = "failure"; runtime.Goexit() }

@@ -5,6 +5,8 @@ package deployments
 import (
 	"os"
 	"testing"
+
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // A program is the environment variable that contains the path of a server or a tool. For
@@ -30,11 +32,7 @@ func (p program) path(t testing.TB) string {
 	t.Helper()
 	path := os.Getenv(string(p))
 	if p != "" && path == "" {
-		giveUp := t.Skipf
-		if os.Getenv("DISTLOCK_REQUIRE_SERVERS") == "1" {
-			giveUp = t.Fatalf
-		}
-		giveUp("%s is not set; use make test-deployments", p)
+		testbed.Missing(t, string(p)+" is not set; use make test-deployments")
 	}
 	return path
 }

@@ -77,8 +77,8 @@ func playTake(t *testing.T, p *pool, tk take, sabotage func(*setup)) (timeline s
 	if _, err = s.play(tk.scene); err == nil && s.page != nil {
 		err = checkFrames(tk, frames)
 	}
-	if _, missing := errors.AsType[*testbed.MissingError](err); missing && os.Getenv("DISTLOCK_REQUIRE_SERVERS") != "1" {
-		t.Skip(err)
+	if _, missing := errors.AsType[*testbed.MissingError](err); missing {
+		testbed.Missing(t, err.Error())
 	}
 	return out.String(), err
 }

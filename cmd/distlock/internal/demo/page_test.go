@@ -21,6 +21,8 @@ import (
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+
+	"example.com/distlock/internal/harness/testbed"
 )
 
 var screenshots = flag.String("screenshots", "", "`directory` in which TestPage saves pictures")
@@ -214,11 +216,11 @@ func startBrowser(t *testing.T) context.Context {
 	}
 	names := []string{"chromium", "chromium-browser", "google-chrome"}
 	i := slices.IndexFunc(names, func(name string) bool { _, err := exec.LookPath(name); return err == nil })
-	if i < 0 && os.Getenv("DISTLOCK_REQUIRE_SERVERS") != "1" {
-		t.Skip("Chromium is missing: run make browser")
+	if i < 0 {
+		testbed.Missing(t, "Chromium is missing: run make browser")
 	}
 	ctx, cancel := chromedp.NewExecAllocator(context.WithoutCancel(t.Context()), append(chromedp.DefaultExecAllocatorOptions[:],
-		chromedp.ExecPath(names[max(i, 0)]), chromedp.DisableGPU,
+		chromedp.ExecPath(names[i]), chromedp.DisableGPU,
 		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"),
 		chromedp.Flag("force-prefers-reduced-motion", true), // transitions take CPU time from the scenes
 	)...)
