@@ -1,12 +1,10 @@
 package bench
 
 import (
-	"sync"
 	"testing"
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/bench/internal/target"
 	"example.com/distlock/bench/internal/target/targettest"
 	"example.com/distlock/bench/internal/workload"
@@ -14,49 +12,42 @@ import (
 	"example.com/distlock/driver"
 )
 
-// BenchmarkLock measures Lock and Unlock on every backend. It starts its own servers, with
-// the same settings and the same warm-up as Run.
+// BenchmarkLock measures Lock and Unlock on every backend. It starts its own servers, with the same
+// settings as Run. conformance.Bench explains the names of the loads, and the metrics.
 //
-//	go test -run '^$' -bench . ./bench
-//	go test -run '^$' -bench '/backend=(redis|etcd)$' -count 10 ./bench | benchstat -col /backend -
-//
-// See conformance.Bench for the workloads and the metrics.
+//	go test -run '^$' -bench Lock ./bench
 func BenchmarkLock(b *testing.B) {
 	for _, backend := range Backends {
 		b.Run("backend="+backend, func(b *testing.B) {
 			h := serve(b, backend)
-			conformance.Bench(b, func(b testing.TB) conformance.Harness {
-				h.warmUp(b)
-				return h
-			})
+			conformance.Bench(b, func(testing.TB) conformance.Harness { return h })
 		})
 	}
 }
 
 // harness connects the conformance suite to a target.
-type harness struct {
-	s      *target.Target
-	warmed func() (results.Warmup, error)
-}
+type harness struct{ s *target.Target }
 
+// warm has the backends whose servers have been warmed up. All benchmarks share these servers.
+var warm = map[string]bool{}
+
+// On two cores, ZooKeeper's JVM is close to its full rate within this limit. Run goes on for longer,
+// until it has seen the rate stay level.
+var warmUp = workload.Config{Warmup: 15 * time.Second, Duration: 3 * time.Second, TTL: target.DefaultTTL}
+
+// serve returns a harness with warm servers.
 func serve(b *testing.B, backend string) harness {
-	s := target.InMemory()
-	if backend != "memory" {
-		s = targettest.Serve(b, backend)
+	if backend == "memory" {
+		return harness{target.InMemory()}
 	}
-	return harness{s, sync.OnceValues(func() (results.Warmup, error) {
-		cfg, _ := Config{}.withDefaults()
-		return workload.WarmUp(b.Context(), s, workload.Config(cfg))
-	})}
-}
-
-// warmUp warms up the servers once, and only if a benchmark needs them.
-func (h harness) warmUp(t testing.TB) {
-	if w, err := h.warmed(); err != nil {
-		t.Fatal(err)
-	} else if !w.Steady {
-		t.Logf("the rate was not steady after %.0f s", w.Seconds)
+	s := targettest.Serve(b, backend)
+	if !warm[backend] {
+		if _, err := workload.WarmUp(b.Context(), s, warmUp); err != nil {
+			b.Fatal(err)
+		}
+		warm[backend] = true
 	}
+	return harness{s}
 }
 
 func (h harness) NewClient(t testing.TB, opts ...distlock.Option) *distlock.Client {

@@ -32,8 +32,7 @@ func BenchmarkSharing(b *testing.B) {
 			h := serve(b, backend)
 			for _, lockers := range []int{sharingWorkers, 1} {
 				b.Run(fmt.Sprint("lockers=", lockers), func(b *testing.B) {
-					h.warmUp(b)
-					b.ResetTimer()
+					b.N = max(b.N, 3*sharingWorkers) //nolint:staticcheck // with fewer cycles, the workers would hardly share
 					clients := make([]*distlock.Client, lockers)
 					for i := range clients {
 						clients[i] = h.NewClient(b)

@@ -17,17 +17,17 @@ import (
 	"example.com/distlock/internal/harness/exclusion"
 )
 
-// Bench measures how fast clients acquire and release locks. It runs with one client,
-// with many clients that each use their own lock, and with many clients that share a
-// lock.
+// Bench measures how fast locks are acquired and released, under seven loads. Their names are in the
+// format of benchstat:
 //
-// Besides ns/op it reports three metrics. cycles/s is the total number of acquisitions
-// per second. p50-ns and p99-ns are percentiles of the time that one client needs to
-// acquire and release a lock.
+//   - clients=N is the number of goroutines. Each locks, unlocks and starts over.
+//   - keys=N is the number of names that they use. With keys=new, each lock has a new name.
+//   - lockers=N is the number of [distlock.Client] values that they share. By default, each has its own.
+//   - work=1ms is the time for which each lock is held. By default, it is released at once.
 //
-// The benchmarks are called clients=N/keys=N[/lockers=1], in the format of benchstat. With
-// lockers=M, the clients are goroutines that share M [distlock.Client] values. keys=new is a fleet that
-// takes a new name in each cycle. With work=1ms, each holder keeps the lock for that time.
+// The metric cycles/s is the locks per second of all goroutines together, and ns/op is its inverse.
+// The latency is in p50-ns and p99-ns: percentiles of the time from the call of Lock until Unlock returns.
+// However short -benchtime is, a benchmark takes ten locks for each goroutine.
 //
 // A benchmark fails if a lock has two holders at once or, with Fencing, if a token is not
 // larger than the one before.
@@ -82,6 +82,7 @@ func (l load) bench(b *testing.B, h Harness) {
 	if _, err := l.cycles(b.Context(), lockers, 2*l.clients, h.Capabilities().Fencing); err != nil {
 		b.Fatal(err)
 	}
+	b.N = max(b.N, 10*l.clients) //nolint:staticcheck // with fewer cycles, many goroutines would be idle
 	b.ResetTimer()
 	times, err := l.cycles(b.Context(), lockers, b.N, h.Capabilities().Fencing)
 	b.StopTimer()

@@ -3,11 +3,13 @@ package conformance_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"sync"
 	"testing"
 
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/test/expect"
 )
 
 func BenchmarkMembackend(b *testing.B) {
@@ -16,6 +18,16 @@ func BenchmarkMembackend(b *testing.B) {
 
 func BenchmarkThirdParty(b *testing.B) {
 	conformance.Bench(b, func(tb testing.TB) conformance.Harness { return newExample(tb) })
+}
+
+// This test changes a flag, so it must not run in parallel.
+func TestShortBenchKeepsItsLoad(t *testing.T) {
+	benchtime := flag.Lookup("test.benchtime").Value
+	defer func(before string) { expect.NoError(t, benchtime.Set(before)) }(benchtime.String())
+	expect.NoError(t, benchtime.Set("1x"))
+	if r := testing.Benchmark(func(b *testing.B) { conformance.BenchOneName(b, newMemory(queueing)) }); r.N != 40 {
+		t.Errorf("4 clients ran %d cycles, want 40", r.N)
+	}
 }
 
 // TestBenchFailsOnBrokenBackend checks that a benchmark fails if a lock has two holders,

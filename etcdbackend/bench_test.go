@@ -22,6 +22,7 @@ func BenchmarkHandover(b *testing.B) {
 			for _, c := range rigs { // open the connections
 				release(b, c.take("warm-up"))
 			}
+			b.N = max(b.N, 10*n) //nolint:staticcheck // with fewer turns, many clients would be idle
 			var left atomic.Int64
 			left.Store(int64(b.N))
 			b.ResetTimer()
