@@ -83,9 +83,9 @@ type Plain struct {
 // Code is the size of a backend in lines of code, without blank lines, comments and tests.
 // All fields are 0 if it is unknown.
 type Code struct {
-	Own    int `json:"own"`    // Go code in the backend's package
+	Own    int `json:"own"`    // Go code in the backend's folder and its subfolders
 	Lua    int `json:"lua"`    // scripts that run in the server
-	Shared int `json:"shared"` // Go code in the internal packages that the backend uses
+	Shared int `json:"shared"` // Go code elsewhere that the backend needs, and package distlock does not
 }
 
 // Warmup reports how the throughput of freshly started servers has settled.

@@ -7,10 +7,9 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"runtime"
-	"slices"
-	"strconv"
 	"strings"
 
 	"example.com/distlock/bench/internal/results"
@@ -29,27 +28,35 @@ func CountCode(backend string) (c results.Code, ok bool) {
 
 // CountPackage is CountCode for the import path of a driver. It counts only the backends of this module: another
 // package may hold more than a driver, or only a part of one.
-func CountPackage(path string) (c results.Code, ok bool) {
+func CountPackage(importPath string) (c results.Code, ok bool) {
 	root, ok := sourceRoot()
-	dir, ours := strings.CutPrefix(path, module+"/")
+	dir, ours := strings.CutPrefix(importPath, module+"/")
 	if !ok || !ours || !strings.HasSuffix(dir, "backend") {
 		return results.Code{}, false
 	}
-	return countCode(root, dir)
+	c, err := countCode(os.DirFS(root), dir)
+	return c, err == nil && c.Own > 0
 }
 
-func countCode(root, dir string) (c results.Code, ok bool) {
-	shared, err := addCode(&c, filepath.Join(root, dir), &c.Own)
-	for i := 0; err == nil && i < len(shared); i++ { // the loop appends to shared
-		var more []string
-		more, err = addCode(&c, filepath.Join(root, "internal", shared[i]), &c.Shared)
-		for _, m := range more {
-			if !slices.Contains(shared, m) {
-				shared = append(shared, m)
-			}
+// countCode counts the package in the folder backend, and all packages of the module that it adds to a
+// program. Those that the root package needs are the same for all backends, and do not count.
+func countCode(source fs.FS, backend string) (c results.Code, err error) {
+	core, linked := map[string]size{}, map[string]size{}
+	if err := errors.Join(addPackage(core, source, "."), addPackage(linked, source, backend)); err != nil {
+		return c, err
+	}
+	for dir, s := range linked {
+		if _, common := core[dir]; common {
+			continue
+		}
+		c.Lua += s.luaLines
+		if strings.HasPrefix(dir+"/", backend+"/") {
+			c.Own += s.goLines
+		} else {
+			c.Shared += s.goLines
 		}
 	}
-	return c, err == nil && c.Own > 0
+	return c, nil
 }
 
 // sourceRoot returns the folder of the module that this program was built from. It
@@ -64,43 +71,53 @@ func sourceRoot() (root string, ok bool) {
 	return root, err == nil && info.IsDir()
 }
 
-const (
-	module         = "example.com/distlock"
-	internalPrefix = module + "/internal/"
-)
+const module = "example.com/distlock"
 
-// addCode adds the code in dir to c, and returns the internal packages that it imports.
-func addCode(c *results.Code, dir string, goLines *int) (internals []string, err error) {
-	files, err := os.ReadDir(dir)
-	if err != nil {
-		return nil, err
+// A size is that of one package.
+type size struct{ goLines, luaLines int }
+
+// addPackage adds the package in dir to sizes, with the packages of the module that it depends on.
+func addPackage(sizes map[string]size, source fs.FS, dir string) error {
+	if _, added := sizes[dir]; added {
+		return nil
 	}
-	for _, f := range files {
-		src, err := os.ReadFile(filepath.Join(dir, f.Name()))
-		switch {
-		case f.IsDir() || strings.HasSuffix(f.Name(), "_test.go"):
-			continue
-		case err != nil && !errors.Is(err, fs.ErrNotExist):
-			return nil, err
+	s, imports, err := readPackage(source, dir)
+	sizes[dir] = s
+	for _, imported := range imports {
+		if rest, ours := strings.CutPrefix(imported, module+"/"); ours && err == nil {
+			err = addPackage(sizes, source, rest)
 		}
-		switch filepath.Ext(f.Name()) {
-		case ".lua":
-			c.Lua += luaLines(string(src))
-		case ".go":
-			*goLines += goCodeLines(src)
-			file, err := parser.ParseFile(token.NewFileSet(), f.Name(), src, parser.ImportsOnly)
+	}
+	return err
+}
+
+// readPackage reads the files in dir, and the scripts in its subfolder lua.
+func readPackage(source fs.FS, dir string) (s size, imports []string, err error) {
+	for _, pattern := range []string{"*.go", "*.lua", "lua/*.lua"} {
+		names, _ := fs.Glob(source, path.Join(dir, pattern)) // the patterns are valid
+		for _, name := range names {
+			if strings.HasSuffix(name, "_test.go") {
+				continue
+			}
+			src, err := fs.ReadFile(source, name)
 			if err != nil {
-				return nil, err
+				return s, nil, err
 			}
-			for _, imp := range file.Imports {
-				path, _ := strconv.Unquote(imp.Path.Value)
-				if name, ok := strings.CutPrefix(path, internalPrefix); ok && !slices.Contains(internals, name) {
-					internals = append(internals, name)
-				}
+			if path.Ext(name) == ".lua" {
+				s.luaLines += luaLines(string(src))
+				continue
+			}
+			s.goLines += goCodeLines(src)
+			file, err := parser.ParseFile(token.NewFileSet(), name, src, parser.ImportsOnly)
+			if err != nil {
+				return s, nil, err
+			}
+			for _, spec := range file.Imports {
+				imports = append(imports, strings.Trim(spec.Path.Value, `"`))
 			}
 		}
 	}
-	return internals, nil
+	return s, imports, nil
 }
 
 // goCodeLines counts the lines that contain a token or a part of one.

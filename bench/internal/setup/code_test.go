@@ -1,9 +1,15 @@
 package setup
 
 import (
+	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
 	"testing"
+
+	"example.com/distlock/bench/internal/results"
 )
 
 func TestGoCodeLines(t *testing.T) {
@@ -16,20 +22,54 @@ func TestGoCodeLines(t *testing.T) {
 	}
 }
 
-func TestCountCode(t *testing.T) {
+// The go command knows which files a backend adds to a program, wherever they are.
+func TestCountCodeAgreesWithGoList(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: runs the go command")
+	}
 	root, ok := sourceRoot()
 	if _, file, _, _ := runtime.Caller(0); !filepath.IsAbs(file) { // built with -trimpath
 		root = "../../.."
 	} else if !ok {
 		t.Fatal("the source was not found")
 	}
-	for b := range packages {
-		c, ok := countCode(root, packages[b])
-		if !ok || c.Own+c.Shared < 100 {
-			t.Errorf("%s: %+v, %v", b, c, ok)
+	core := filesOf(t, module)
+	for _, dir := range packages {
+		var want results.Code
+		for _, name := range filesOf(t, module+"/"+dir) {
+			src, err := os.ReadFile(filepath.Join(root, name))
+			switch {
+			case err != nil:
+				t.Fatal(err)
+			case slices.Contains(core, name), strings.HasSuffix(name, "_test.go"):
+			case strings.HasSuffix(name, ".lua"):
+				want.Lua += luaLines(string(src))
+			case strings.HasPrefix(name, dir):
+				want.Own += goCodeLines(src)
+			default:
+				want.Shared += goCodeLines(src)
+			}
+		}
+		if got, err := countCode(os.DirFS(root), dir); got != want {
+			t.Errorf("%s: got %+v (%v), want %+v", dir, got, err, want)
 		}
 	}
-	if c, _ := countCode(root, "redisbackend"); c.Lua == 0 {
-		t.Errorf("redis: %+v: no Lua", c)
+}
+
+// filesOf lists the files of this module from which pkg is built on any system.
+func filesOf(t *testing.T, pkg string) (names []string) {
+	const format = `{{.ImportPath}} {{join .GoFiles " "}} {{join .IgnoredGoFiles " "}} {{join .EmbedFiles " "}}`
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", format, pkg).Output()
+	if err != nil {
+		t.Fatal(err)
 	}
+	for line := range strings.Lines(string(out)) {
+		if rest, ours := strings.CutPrefix(line, module); ours {
+			dir, files, _ := strings.Cut(rest, " ")
+			for file := range strings.FieldsSeq(files) {
+				names = append(names, filepath.Join(".", dir, file))
+			}
+		}
+	}
+	return names
 }
