@@ -60,10 +60,10 @@ type goal struct {
 
 const ms = time.Millisecond
 
-var withWork = row{"1 name, 8 clients, 1 ms of work", working, goal{times: 1.0, lowestP99: true}}
+var withWork = row{"1 name, 8 clients, 1 ms of work and 1 ms of pause", working, goal{times: 1.0, lowestP99: true}}
 
 // fleetRow is the last row of its backend, since some libraries leave something behind for each name.
-func fleetRow(g goal) row { return row{"fleet", fleet, g} }
+func fleetRow(g goal) row { return row{"fleet of 16 clients", fleet, g} }
 
 var backends = []backend{
 	{

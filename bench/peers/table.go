@@ -67,25 +67,25 @@ func (s *score) ratios(other *score) []float64 {
 }
 
 const intro = `
-raw, best peer, distlock: calls of Lock and Unlock per second, also called cycles/s. raw is the
+raw, best peer, distlock: locks per second, each with its Lock and Unlock. raw is the
 bare commands of the server, without renewal or waiting. best peer is the fastest other library.
-p99: 99th percentile of the time to lock. ratio: cycles/s of distlock divided by those of the other
-contestant in the same round. CPU: time per cycle of this process, and of all servers together. new
-holder: share of the cycles in which the lock passed to another goroutine. allocations: per cycle in
-this process; in a fleet, about five of them make the new name and its mutex. All values are medians
+p99: 99th percentile of the time to lock. ratio: locks/s of distlock divided by those of the other
+contestant in the same round. CPU: time per lock of this process, and of all servers together. new
+holder: share of the grants in which the lock passed to another goroutine. allocations: per lock in
+this process; with new names, about five of them make the name and its mutex. All values are medians
 of the rounds.
 
 `
 
 const priceOfFairness = `
-The price of fairness on Redis: with its queue, distlock makes %.0f %% fewer cycles/s than with waiters
+The price of fairness on Redis: with its queue, distlock makes %.0f %% fewer locks/s than with waiters
 that poll. The textbook claims 30 to 50 %%. p99 is %s with the queue, and %s without.
 `
 
 // render returns the results as Markdown that is readable in a terminal.
 func render(results []result) string {
 	goals := [][]string{{"workload", "raw", "best peer", "distlock", "p99 peer", "p99", "ratio", "goal", "reached"}}
-	details := [][]string{{"workload", "contestant", "cycles/s", "p99", "client CPU", "server CPU", "ratio (smallest–largest)", "new holder", "allocations"}}
+	details := [][]string{{"workload", "contestant", "locks/s", "p99", "client CPU", "server CPU", "ratio (smallest–largest)", "new holder", "allocations"}}
 	price := ""
 	for _, r := range results {
 		goals = append(goals, r.summary())
