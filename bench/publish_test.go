@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/bench/internal/claims"
 	"example.com/distlock/bench/internal/format"
 	"example.com/distlock/bench/internal/render"
 	"example.com/distlock/bench/internal/results"
+	"example.com/distlock/bench/internal/results/resultstest"
 )
 
 var publish = flag.String("publish", "", "report.json `file` whose figures TestPublished writes into the README and the docs")
@@ -33,10 +33,12 @@ func TestPublished(t *testing.T) {
 	if rev := r.Setup.Revision; rev == "" || strings.Contains(rev, "+") {
 		t.Fatalf("%s was measured on revision %q; commit all changes, and measure again", source, rev)
 	}
+	const chart = "\n![Throughput of a fleet, and time to lock against round trip](comparison.svg)\n"
+	page := strings.Replace(written(t, report.WriteMarkdown), "\n## ", chart+"\n## ", 1)
 	files := map[string]string{
 		"../docs/reference/comparison.json": written(t, report.WriteJSON),
-		"../docs/reference/comparison.md":   written(t, report.WriteMarkdown) + "\n`make readme` writes this page from [comparison.json](comparison.json). See also [the method](../internals/benchmark.md).\n",
-		"../docs/reference/comparison.svg":  written(t, func(w io.Writer) error { return render.ReadmeChart(w, r) }),
+		"../docs/reference/comparison.md":   page + "\n`make readme` writes this page from [comparison.json](comparison.json). See also [the method](../internals/benchmark.md).\n",
+		"../docs/reference/comparison.svg":  written(t, func(w io.Writer) error { return render.SVG(w, r) }),
 	}
 	for _, name := range []string{"../README.md", "../docs/reference/capacity.md"} {
 		text, err := os.ReadFile(name)
@@ -84,9 +86,10 @@ func TestPublishedCommitIsInTheHistory(t *testing.T) {
 
 // A run without root cannot see what containers write, and one on another system than Linux sees no costs at all.
 func TestPublishedCostsAreKnown(t *testing.T) {
-	for line := range strings.Lines(publishedTable(readReport(t, "../docs/reference/comparison.json").internal(), "summary")) {
-		if strings.Contains(line, "unknown") {
-			t.Errorf("run make readme on Linux, as root or with DISTLOCK_TESTBED=processes; the README has\n%s", line)
+	table := readReport(t, "../docs/reference/comparison.json").internal().Table
+	for _, backend := range Default {
+		if c := resultstest.CellOf(t, table, "server cost", backend); strings.Contains(c.Figure, "unknown") {
+			t.Errorf("run make readme on Linux, as root or with DISTLOCK_TESTBED=processes; %s has\n%s", backend, c.Figure)
 		}
 	}
 }
@@ -105,6 +108,11 @@ func readReport(t *testing.T, name string) *Report {
 	if r.Err() != nil || len(r.Results) != len(Default) {
 		t.Fatalf("%s must be a complete run of %v: %v", name, Default, r.Err())
 	}
+	for _, res := range r.Results {
+		if results.OnRedis(res.Backend) && !res.Quarantined.Ran { // the README says that it has worked
+			t.Fatalf("%s lacks the quarantine of %s", name, res.Backend)
+		}
+	}
 	for _, row := range r.Table {
 		if i := slices.IndexFunc(row.Cells, func(c Cell) bool { return c.Verdict == NotMeasured }); i >= 0 {
 			t.Fatalf("%s lacks %s of %s: %s", name, row.Dimension, row.Cells[i].Backend, row.Cells[i].Reason)
@@ -120,13 +128,16 @@ type publishedRow struct {
 	figure func(*results.Result) string
 }
 
-// onScreen returns the figures of a line of the summary.
-func onScreen(dimension, label string) func(*results.Result) string {
-	return func(r *results.Result) string {
-		rows := claims.Summary(&results.Report{Results: []*results.Result{r}})
-		lines := rows[slices.IndexFunc(rows, func(row claims.SummaryRow) bool { return row.Dimension == dimension })].Lines
-		return lines[slices.IndexFunc(lines, func(l claims.SummaryLine) bool { return l.Label == label })].Cells[0]
+func seconds(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }
+
+func twoHolders(r *results.Result) string {
+	switch {
+	case results.OnRedis(r.Backend):
+		return seconds(r.Forgotten().Value.Worst())
+	case r.Killed.Value.Lost > 0:
+		return "unknown"
 	}
+	return "none"
 }
 
 // region is the round trip between two regions that docs/reference/capacity.md calculates with.
@@ -143,29 +154,20 @@ func acrossRegions(r *results.Result) time.Duration {
 
 var publishedTables = map[string][]publishedRow{
 	"summary": {
-		{"servers, and when they use fsync", func(r *results.Result) string {
-			return fmt.Sprint(r.Servers, map[string]string{results.InMemory: ", never", results.OnDisk: ", for every lock"}[r.Durability])
+		{"servers", func(r *results.Result) string {
+			return fmt.Sprint(r.Servers, map[string]string{results.InMemory: ", in memory", results.OnDisk: ", on disk"}[r.Durability])
 		}},
-		{"locks/s in a fleet: 32 Clients, a new name for each lock", onScreen("performance", "fleet, new names")},
-		{"the same [without distlock](docs/internals/benchmark.md#distlock-and-the-plain-recipes), by the server's documented lock", onScreen("performance", "without distlock")},
-		{"locks/s in the fleet with distlock, if every server uses fsync", onScreen("performance", "fleet with fsync")},
-		{"locks/s in one busy Client, which reuses up to 256 names", onScreen("performance", "one busy client")},
-		{"locks/s of 8 Clients on one name, held for 1 ms", func(r *results.Result) string { return format.Rate(r.Work.Value) }},
-		{"CPU time for a lock in the fleet, summed over the servers", onScreen("performance", "servers' CPU/lock")},
-		{"the same at the lower rate of a single caller", func(r *results.Result) string {
-			return claims.ServerCPU(r.Alone.Value) + " at " + format.Count(r.Alone.Value.CyclesPerSecond) + "/s" + format.Spread(r.Alone.Value.Rates)
-		}},
-		{"written to disk for a lock in the fleet with fsync, summed over the servers", func(r *results.Result) string {
-			return claims.DiskBytes(r.FleetFsync.Or(r.Fleet).Value, results.OnDisk)
-		}},
-		{"longest wait after a holder's crash", onScreen("client crash", "distlock")},
-		{"longest time with two holders when a server fails", onScreen("CAP tendency", "by default")},
-		{"the same, with a [quarantine](docs/deploying/redis.md#quarantine)", onScreen("CAP tendency", "quarantine option")},
+		{"locks/s of 32 Clients, on new names", func(r *results.Result) string { return format.Count(r.Fleet.Value.CyclesPerSecond) }},
+		{"the same without distlock, as with `SET NX`", func(r *results.Result) string { return format.Count(r.Plain.Fleet.Value.CyclesPerSecond) }},
+		{"median time to lock, under a light load", func(r *results.Result) string { return format.Millis(r.Latency.Direct.Value.Acquire.P50) + " ms" }},
+		{"longest wait after a holder's crash", func(r *results.Result) string { return seconds(results.Longest(r.Crash.Value.Samples)) }},
+		{"waiters served out of order", func(r *results.Result) string { return fmt.Sprintf("%.0f %%", 100*r.Work.Value.OutOfTurn) }},
+		{"two holders when a server fails, at worst", twoHolders},
 	},
 	"regions": {
 		{"round trips of Lock, measured", func(r *results.Result) string { return fmt.Sprintf("%.1f", roundTrips(r)) }},
 		{"time to lock at 70 ms, calculated", func(r *results.Result) string { return format.Duration(acrossRegions(r)) }},
-		{"cycles/s of one caller, if Unlock takes as long", func(r *results.Result) string { return fmt.Sprintf("%.1f", 0.5/acrossRegions(r).Seconds()) }},
+		{"locks/s of one caller, if Unlock takes as long", func(r *results.Result) string { return fmt.Sprintf("%.1f", 0.5/acrossRegions(r).Seconds()) }},
 	},
 }
 
@@ -184,14 +186,8 @@ func publishedTable(r *results.Report, name string) string {
 		line(row)
 	}
 	if s := r.Setup; name == "summary" {
-		fmt.Fprintf(&b, "\nA rate counts cycles of Lock and Unlock, and ± is the spread of three rounds. The servers ran as %s, and shared %d cores\n", s.Provider, s.Cores)
-		fmt.Fprintf(&b, "(%s) with the clients. An fsync took %s. In the last two rows, Redis fails over and a Redlock node restarts empty,\n", s.CPU, format.Duration(s.Fsync))
-		fmt.Fprintf(&b, "while the holders are cut off from some servers. ZooKeeper and etcd lose their leader. The TTL is %v, or %v where the leader fails.\n", s.CrashTTL, s.TTL)
-		last := r.Results[len(r.Results)-1]
-		cpu := last.Fleet.Value.ServerCPU()
-		cores := 5000 * cpu.Seconds()
-		fmt.Fprintf(&b, "\n**To size servers, multiply:** 5,000 locks/s × %s on %s keep %.1f cores busy, on average %.1f on each of its %d servers.\n",
-			format.Duration(cpu), last.Column(), cores, cores/float64(last.Servers), last.Servers)
+		fmt.Fprintf(&b, "\nClients and servers shared %d cores (%s), and the lease in a crash was %g s. ", s.Cores, s.CPU, s.CrashTTL.Seconds())
+		b.WriteString("On Redis and Redlock, the option\n[quarantine](docs/deploying/redis.md#quarantine) prevented the two holders.\n")
 	}
 	return b.String()
 }

@@ -123,15 +123,15 @@ func TestRegisteredDrivers(t *testing.T) {
 		{"fencing token", "redis+bare", "^none"},
 		{"price of fairness", "embedded", "% (less|more)"},
 		{"price of fairness", "redis+bare", "^: .*no order"},
-		{"acquire latency", "embedded", `\d ms ±\d+ % / – / –: .*Config.Dial`},
+		{"acquire latency", "embedded", `\d / – / – ms.*: .*Config.Dial`},
 		{"partition", "embedded", "^: .*Config.Dial"},
-		{"re-entry", "embedded", "^counted by the library;"},
+		{"re-entry", "embedded", "^counted by the library: "},
 		{"complexity", "embedded", "^requests not counted: .*no claim"},
-		{"contended lock", "embedded", "cycles/s.*no claim"},
+		{"contended lock", "embedded", "locks/s.*no claim"},
 		{"operations", "redis+bare", "^unknown version"},
 	} {
 		cell := resultstest.CellOf(t, r.internal().Table, c.row, c.backend)
-		if !regexp.MustCompile(c.want).MatchString(cell.Figure + ": " + cell.Reason) {
+		if !regexp.MustCompile("(?s)" + c.want).MatchString(cell.Figure + ": " + cell.Reason) {
 			t.Errorf("%s: %+v, want %s", c.row, cell, c.want)
 		}
 	}

@@ -74,7 +74,7 @@ type Setup struct {
 	CrashTTL time.Duration `json:"crash_ttl_ns"` // requested TTL for crashes, partitions and the failover
 }
 
-// A Row is one line of the comparison.
+// A Row is one line of the comparison. In How and in the Figure of a cell, details may follow after an empty line.
 type Row struct {
 	Dimension string `json:"dimension"`
 	How       string `json:"how"`     // describes the measurement

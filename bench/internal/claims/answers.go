@@ -11,25 +11,44 @@ import (
 	"example.com/distlock/bench/internal/results"
 )
 
-// Answers returns the main findings of r as plain sentences. They say nothing about what was not measured.
-func Answers(r *results.Report) []string {
-	return sentences(r, fastest(r.Results), clientLimit(r), afterCrash(r.Results), exclusive(r.Results),
-		notExclusive(r.Results)+quarantine(r.Results), errata(r.Table))
-}
+// An Answer is one of the main findings of a run.
+type Answer struct{ Topic, Text string }
 
-// BriefAnswers is like [Answers], but leaves the clients' limit and the quarantine to the rows of [Summary].
-func BriefAnswers(r *results.Report) []string {
-	return sentences(r, fastest(r.Results), afterCrash(r.Results), exclusive(r.Results), notExclusive(r.Results), errata(r.Table))
+// Answers says which backends of r are fast, and which are safe. It says nothing about what was not measured.
+func Answers(r *results.Report) []Answer {
+	if len(r.Violations) > 0 {
+		return []Answer{{"Invalid", violated}}
+	}
+	return slices.DeleteFunc([]Answer{
+		{"Speed", fastest(r.Results)},
+		{"Safe", exclusive(r.Results)},
+		{"Not safe by default", notExclusive(r.Results) + quarantine(r.Results)},
+	}, func(a Answer) bool { return a.Text == "" })
 }
 
 // PausedHolder keeps readers from taking "no lock had two holders" for "no write comes late".
-const PausedHolder = "On every backend, a holder that is paused for longer than its TTL can write late, after another one has got the lock. " +
-	"This run does not test that. To refuse such a write, the store must check the lock's fencing token."
+var PausedHolder = Answer{"On every backend", "A paused holder can write late, unless your store checks the fencing token. This run does not test that."}
 
-func sentences(r *results.Report, all ...string) []string {
+// Findings returns the sentences that matter most after [Answers].
+func Findings(r *results.Report) []string {
 	if len(r.Violations) > 0 {
-		return []string{"A lock had two holders, or its token did not grow, where distlock promises otherwise. Draw no conclusions from this run."}
+		return nil
 	}
+	return sentences(clientLimit(r), afterCrash(r.Results), errata(r.Table))
+}
+
+// BriefAnswers has the texts of [Answers] and [Findings], but leaves the clients' limit and the quarantine to the
+// rows of [Summary].
+func BriefAnswers(r *results.Report) []string {
+	if len(r.Violations) > 0 {
+		return []string{violated}
+	}
+	return sentences(fastest(r.Results), afterCrash(r.Results), exclusive(r.Results), notExclusive(r.Results), errata(r.Table))
+}
+
+const violated = "A lock had two holders, or its token did not grow, where distlock promises otherwise. Draw no conclusions from this run."
+
+func sentences(all ...string) []string {
 	return slices.DeleteFunc(all, func(s string) bool { return s == "" })
 }
 
@@ -59,7 +78,7 @@ func fastest(columns []*results.Result) string {
 	leading := where(columns, func(r *results.Result) bool {
 		return near(rate(first), rate(r)) || overlap(first.Fleet.Value.Rates, r.Fleet.Value.Rates)
 	})
-	figure := format.Count(rate(first)) + " locks/s" + format.Spread(first.Fleet.Value.Rates)
+	figure := format.LocksPerSecond(first.Fleet.Value)
 	if results.Valid(first.FleetFsync) {
 		figure += fmt.Sprintf(" (%s with fsync)", format.Rate(first.FleetFsync.Value))
 	}
@@ -119,7 +138,7 @@ func quarantine(columns []*results.Result) string {
 	if len(columns) == 0 || slices.ContainsFunc(columns, func(r *results.Result) bool { return worstOverlap(r.Quarantined) != none }) {
 		return ""
 	}
-	return " The quarantine option prevented that: such a server then grants no locks for a TTL."
+	return " The quarantine option prevented that, by pausing new locks."
 }
 
 // errata says what was found instead of the first claims that do not hold.
@@ -147,9 +166,9 @@ func errata(rows []results.Row) string {
 	case len(found)+len(others) == 0:
 		return "This run refutes no claim of the textbook outright, among those that it has tested."
 	case len(found) == 0:
-		return "The textbook is wrong in these rows of the full report: " + list(others) + "."
+		return "The textbook's claims do not hold for: " + list(others) + "."
 	case len(found) > named || len(others) > 0:
-		return "Contrary to the textbook, " + strings.Join(found[:min(named, len(found))], ", and ") + ". It is wrong in more rows of the full report."
+		return "Contrary to the textbook, " + strings.Join(found[:min(named, len(found))], ", and ") + ". Some other claims do not hold either."
 	}
 	return "Contrary to the textbook, " + strings.Join(found, ", and ") + "."
 }

@@ -27,9 +27,10 @@ const (
 // results of the plain recipes decide, and not those of distlock.
 var textbookRows = []dimension{
 	{
-		name:   "CAP tendency",
-		how:    "whether clients still get locks when servers fail (AP), or exclusion comes first (CP). Redis: the primary dies while its replica lags, and the replica is promoted; the others: a minority of the servers is killed, then one more",
-		claims: map[string]string{"redis": "AP", "zookeeper": "CP", "etcd": "CP (Raft)"},
+		name:    "CAP tendency",
+		how:     "whether clients still get locks when servers fail (AP), or exclusion comes first (CP)",
+		details: "On Redis, the primary dies while its replica lags, and the replica is promoted. On the others, a minority of the servers is killed, and then one more.",
+		claims:  map[string]string{"redis": "AP", "zookeeper": "CP", "etcd": "CP (Raft)"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if r.Backend == "redis" {
 				return ofFailover(r, r.Failover, func(f results.Failover) results.Cell {
@@ -55,22 +56,28 @@ var textbookRows = []dimension{
 	},
 	{
 		name: "performance",
-		how: fmt.Sprintf("cycles of Lock and Unlock per second (higher is better) in a fleet: %d clients with their own connections, %d callers in all, and a new name for each cycle; a cycle counts as two queries; ± is half the range of the rounds. The verdicts also cover one busy client and a single caller, and judge only ratios: the textbook's 100k+ QPS for Redis and 10k for ZooKeeper are from unknown machines. On a new name, zk.Lock needs more requests than on a used one, and distlock does not",
-			results.FleetClients, results.ManyContenders),
+		how:  fmt.Sprintf("a fleet of %d clients with %d callers in all, and a new name for each lock (higher is better)", results.FleetClients, results.ManyContenders),
+		details: "Each client has its own connections. The verdicts also cover one busy client and a single caller. " +
+			"They judge only ratios, since the textbook's 100,000 queries a second for Redis and 10,000 for ZooKeeper are from unknown machines. " +
+			"On a new name, zk.Lock needs more requests than on a used one, and distlock does not.",
 		claims: map[string]string{"redis": "at least ten times ZooKeeper", "zookeeper": "low, at most a tenth of Redis: each write needs a majority", "etcd": "medium"},
 		cell: func(r *results.Result, all *comparison) results.Cell {
 			plain, library := headline(r)
 			c := ofBoth(r, plain, library, all.throughput(r), func(results.Load) results.Cell { return all.judgeThroughput(r) })
 			if c.Figure != "" && c.Verdict != results.Violated && r.Servers > 0 {
-				c.Figure += "\nserver: " + r.Durability
+				c.Figure = format.WithDetails(c.Figure, "server: "+r.Durability)
+			}
+			if library.Ran && !r.Fleet.Ran {
+				c.Figure = "one busy client instead of the fleet\n" + c.Figure
 			}
 			return c
 		},
 	},
 	{
 		name:     "acquire latency",
-		how:      "median time to acquire a free lock (lower is better) in an open loop, on loopback and with 1 and 5 ms added to each round trip, also between the servers; the verdict is for 2 ms",
-		howGiven: "median time to acquire a free lock (lower is better) in an open loop, as the network is, and with 1 and 5 ms added to each round trip between client and servers",
+		how:      "median time to lock with 0 / 1 / 5 ms added to each round trip; the verdict is for 2 ms (lower is better)",
+		howGiven: "median time to lock with 0 / 1 / 5 ms added to each round trip between client and servers (lower is better)",
+		details:  "Calls for free locks start at a fixed rate. If the benchmark starts the servers, it adds the time between them too.",
 		claims:   map[string]string{"redis": "1–3 ms (elsewhere: 1 ms)", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return outcome(r, r.Latency.Direct, nil, func(results.Latency) results.Cell {
@@ -85,7 +92,7 @@ var textbookRows = []dimension{
 	},
 	{
 		name: "client crash",
-		how:  "time from kill -9 of the process that holds the lock until a waiter gets the lock (lower is better)",
+		how:  "longest time from kill -9 of the holder until a waiter gets the lock (lower is better)",
 		claims: map[string]string{"redis": "by TTL expiry (coarse)", "zookeeper": "heartbeat lost, released at once (elsewhere: seconds)",
 			"etcd": "lease heartbeat"},
 		instead: map[string]string{"zookeeper": "ZooKeeper does not free a crashed holder's lock at once"},
@@ -94,7 +101,7 @@ var textbookRows = []dimension{
 				return results.Cell{Verdict: results.NotComparable, Reason: "the locks vanish with the process"}
 			}
 			return outcome(r, r.Crash, func(c results.Crash) []string { return c.Violations }, func(c results.Crash) results.Cell {
-				cell := results.Cell{Figure: "at worst " + ofTTL(results.Longest(c.Samples), c.TTL) + "; median " + format.Duration(c.Median())}
+				cell := results.Cell{Figure: format.WithDetails(ofTTL(results.Longest(c.Samples), c.TTL), "median "+format.Duration(c.Median()))}
 				atOnce := c.OfTTL() < 0.1
 				expiry := c.OfTTL() >= 0.5 && c.OfTTL() <= 1.5
 				switch {
@@ -112,9 +119,10 @@ var textbookRows = []dimension{
 		},
 	},
 	{
-		name:   "re-entry",
-		how:    "the holder calls Lock again for its own lock, with and without the option Reentrant; the requests are those of the second Lock and its Unlock",
-		claims: map[string]string{"redis": "do it yourself", "zookeeper": "do it yourself (count in the znode)", "etcd": "do it yourself"},
+		name:    "re-entry",
+		how:     "whether a holder can take its own lock again",
+		details: "It tries with and without the option Reentrant. The requests are those of the second Lock and its Unlock.",
+		claims:  map[string]string{"redis": "do it yourself", "zookeeper": "do it yourself (count in the znode)", "etcd": "do it yourself"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return outcome(r, r.Reentry, nil, func(re results.Reentry) results.Cell {
 				c := results.Cell{Figure: "not supported"}
@@ -122,10 +130,10 @@ var textbookRows = []dimension{
 					c.Figure = "counted by the library"
 				}
 				if re.Counted && re.Requests != results.NotCounted {
-					c.Figure += fmt.Sprintf(", %d requests", re.Requests)
+					c.Figure = format.WithDetails(c.Figure, fmt.Sprintf("%d requests", re.Requests))
 				}
 				if re.Refused {
-					c.Figure += "; refused without the option"
+					c.Figure = format.WithDetails(c.Figure, "refused without the option")
 				}
 				switch {
 				case !re.Counted:
@@ -143,12 +151,13 @@ var textbookRows = []dimension{
 	},
 	{
 		name: "fairness",
-		how: fmt.Sprintf("%s; out of turn = share of grants to a client that has had the lock once already while another one waits (lower is fairer; up to %s counts as first come, first served); Jain = Jain's fairness index, 1 if all clients got the lock equally often",
-			competition, format.Percent(fifoTolerance)),
+		how:  competition + " (lower is fairer)",
+		details: "A grant is out of turn if its client has had the lock once already while another one waits. " +
+			"Up to " + format.Percent(fifoTolerance) + " counts as first come, first served. Jain's index is 1 if all clients got the lock equally often.",
 		claims: map[string]string{"redis": "none by default; FIFO in Redisson", "zookeeper": "FIFO by design", "etcd": "possible with watch"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			figure := func(l results.Load) string {
-				return fmt.Sprintf("%s out of turn, Jain %.3f, longest wait %s", format.Percent(l.OutOfTurn), l.Jain, format.Duration(l.Acquire.Max))
+				return format.WithDetails(outOfTurn(l)+" out of turn", fmt.Sprintf("Jain %.3f, longest wait %s", l.Jain, format.Duration(l.Acquire.Max)))
 			}
 			return ofBoth(r, r.Plain.Contended(), r.Contended(), figure, func(l results.Load) results.Cell {
 				fifo := l.OutOfTurn <= fifoTolerance
@@ -165,14 +174,11 @@ var textbookRows = []dimension{
 	},
 	{
 		name:   "complexity",
-		how:    "requests per cycle (fewer is simpler) for a free lock and for one that must be waited for; lines of code of distlock's backend, without tests, comments and code that all backends share",
+		how:    "requests to take and release a free / a contended lock (fewer is simpler)",
 		claims: map[string]string{"redis": "simple (one command)", "zookeeper": "medium (needs Curator)", "etcd": "medium"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return ofLoad(r, r.Alone, func(results.Load) results.Cell {
 				library := cmp.Or(requestsPerCycle(r.Alone, r.Contended()), "requests not counted")
-				if r.Code.Own > 0 {
-					library += ", " + format.Thousands(r.Lines()) + " lines"
-				}
 				if !results.HasPlain(r.Backend) {
 					return results.Cell{Figure: library}
 				}
@@ -274,7 +280,7 @@ func judgeComplexity(backend string, requestsPerCycle float64) results.Cell {
 	simple := requestsPerCycle < 3
 	c := results.Cell{Verdict: results.Differs, Reason: "a waiter of the plain recipe needs several steps: it joins a queue, watches its predecessor and reads again"}
 	if simple {
-		c.Reason = "the plain recipe needs one request to lock and one to unlock; distlock's code adds token, renewal, loss signal and queue"
+		c.Reason = "the plain recipe needs one request to lock and one to unlock"
 	}
 	if simple == (backend == "redis") {
 		c.Verdict = results.Reproduced

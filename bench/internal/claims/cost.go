@@ -48,9 +48,9 @@ func serverCost(r *results.Result, _ *comparison) results.Cell {
 		})
 	}
 	return ofLoad(r, r.Fleet, func(results.Load) results.Cell {
-		return results.Cell{Figure: figure("fleet", r.Fleet, r.Durability) +
-			figure("\nfleet with fsync", r.FleetFsync, results.OnDisk) +
-			figure("\none busy client", results.Peak(r.ByCallers()), r.Durability) +
-			figure("\na single caller", r.Alone, r.Durability)}
+		return results.Cell{Figure: format.WithDetails(figure("fleet", r.Fleet, r.Durability),
+			figure("fleet with fsync", r.FleetFsync, results.OnDisk),
+			figure("one busy client", results.Peak(r.ByCallers()), r.Durability),
+			figure("a single caller", r.Alone, r.Durability))}
 	})
 }

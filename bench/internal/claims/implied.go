@@ -17,8 +17,11 @@ import (
 var impliedRows = []dimension{
 	{
 		name: "double hold",
-		how: "longest time for which a lock has two holders after a server fails (lower is better), until the first holder gets the loss signal. Redis fails over to a replica that lags. " +
-			"On Redlock, holders reach only three nodes, and one of those restarts empty. On ZooKeeper and etcd, it is the row server killed. The time that the failover or restart takes comes off the result, so a quicker one leaves almost a TTL. A quarantine is an option of distlock: a server that may have lost locks grants none for a TTL. How often such failures happen is not measured",
+		how:  "longest time for which a lock has two holders after a server fails (lower is better)",
+		details: "It ends when the first holder gets the loss signal. Redis fails over to a replica that lags. " +
+			"On Redlock, holders reach only three nodes, and one of those restarts empty. On ZooKeeper and etcd, the leader is killed. " +
+			"The time that the failover or restart takes comes off the result, so a quicker one leaves almost a TTL. " +
+			"A quarantine is an option of distlock: a server that may have lost locks grants none for a TTL. How often such failures happen is not measured.",
 		claims:  map[string]string{"redis": "lasts milliseconds"},
 		instead: map[string]string{"redis": "two holders on Redis last longer than milliseconds"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
@@ -35,7 +38,7 @@ var impliedRows = []dimension{
 	},
 	{
 		name: "performance with fsync",
-		how:  "distlock's cycles/s in the fleet if the servers sync each write to disk before they reply; on Redis, that is appendfsync always",
+		how:  "distlock's locks/s in the fleet if the servers sync each write to disk before they reply; on Redis, that is appendfsync always",
 		cell: func(r *results.Result, all *comparison) results.Cell {
 			switch {
 			case r.Durability == results.OnDisk:
@@ -48,15 +51,16 @@ var impliedRows = []dimension{
 	},
 	{
 		name: "one busy client",
-		how: fmt.Sprintf("the highest cycles/s of 1, %d, %d and %d goroutines that share one client and reuse one name each; distlock sends their requests in batches, which a fleet hardly can",
+		how: fmt.Sprintf("the highest locks/s of 1, %d, %d and %d goroutines that share one client and reuse one name each",
 			results.FewContenders, results.ManyContenders, results.MostContenders),
+		details: "Their requests go in batches with distlock, which those of a fleet hardly can.",
 		cell: func(r *results.Result, all *comparison) results.Cell {
 			return ofBoth(r, results.Peak(r.Plain.ByCallers()), results.Peak(r.ByCallers()), all.throughput(r), nil)
 		},
 	},
 	{
 		name:   "speed ranking",
-		how:    "rank among Redis, etcd and ZooKeeper, by the cycles/s of the plain recipes in the fleet / in one busy client / with a single caller",
+		how:    "rank among Redis, etcd and ZooKeeper, by the locks/s of the plain recipes in the fleet / in one busy client / with a single caller",
 		claims: map[string]string{"redis": "first", "etcd": "second", "zookeeper": "third"},
 		cell: func(r *results.Result, all *comparison) results.Cell {
 			if !slices.Contains(claimed, r.Backend) {
@@ -66,13 +70,15 @@ var impliedRows = []dimension{
 		},
 	},
 	{
-		name: "server cost",
-		how:  "what one cycle of distlock costs all servers together (lower is better): their CPU time, and the bytes that they write to disk. A cycle costs less under a heavier load, since requests then share wake-ups and writes",
-		cell: serverCost,
+		name:    "server cost",
+		how:     "CPU time and disk writes of all servers together for one lock of distlock (lower is better)",
+		details: "A lock costs less under a heavier load, since requests then share wake-ups and writes.",
+		cell:    serverCost,
 	},
 	{
-		name: "cost",
-		how:  "cores in use in the row performance, and how many were idle while a process waited for the disk; CPU time of all servers and requests for each cycle",
+		name:    "cost",
+		how:     "CPU time of all servers, and requests, for one lock in the row performance",
+		details: "Of the idle cores, the figure for the disk counts those on which a process waited for it.",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			plain, library := headline(r)
 			return ofBoth(r, plain, library, func(l results.Load) string {
@@ -81,16 +87,16 @@ var impliedRows = []dimension{
 				case c.Client == 0:
 					return "unknown on this system"
 				case c.Servers == 0:
-					return fmt.Sprintf("client %.2f, idle %.2f", c.Client, c.Idle)
+					return fmt.Sprintf("client %.2f cores, idle %.2f", c.Client, c.Idle)
 				}
-				return fmt.Sprintf("client %.2f, servers %.2f, idle %.2f (disk %.2f); %s and %.2g requests per cycle",
-					c.Client, c.Servers, c.Idle, c.Disk, ServerCPU(l), l.RequestsPerCycle)
+				return format.WithDetails(fmt.Sprintf("%s, %.1f requests", ServerCPU(l), l.RequestsPerCycle),
+					fmt.Sprintf("client %.2f cores, servers %.2f, idle %.2f (disk %.2f)", c.Client, c.Servers, c.Idle, c.Disk))
 			}, nil)
 		},
 	},
 	{
 		name: "callers",
-		how:  fmt.Sprintf("cycles/s of 1, %d, %d and %d goroutines of one client, with one lock each", results.FewContenders, results.ManyContenders, results.MostContenders),
+		how:  fmt.Sprintf("locks/s of 1 / %d / %d / %d goroutines of one client, with one name each", results.FewContenders, results.ManyContenders, results.MostContenders),
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return ofLoad(r, r.Most, func(results.Load) results.Cell {
 				return results.Cell{Figure: both(sweep(r.Plain.ByCallers()), sweep(r.ByCallers()))}
@@ -99,7 +105,7 @@ var impliedRows = []dimension{
 	},
 	{
 		name:   "write limit",
-		how:    fmt.Sprintf("most writes per second that the plain recipe reached, two for each cycle, and the fewest callers that reached 80 %% of it; reads per second of %d callers", results.ManyContenders),
+		how:    fmt.Sprintf("most writes per second that the plain recipe reached, two for each lock, and the fewest callers that reached 80 %% of it; reads per second of %d callers", results.ManyContenders),
 		claims: map[string]string{"zookeeper": "writes are the bottleneck"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return ofPlain(r, r.Reads, func(l results.Load) results.Cell { return writeLimit(r, l) })
@@ -111,14 +117,15 @@ var impliedRows = []dimension{
 		howGiven: "time to acquire a free lock in an open loop, counted from the intended start of the call",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return outcome(r, r.Latency.Direct, nil, func(l results.Latency) results.Cell {
-				return results.Cell{Figure: both(percentiles(r.Plain.Latency.Direct), percentiles(r.Latency.Direct)) +
-					fmt.Sprintf("\n%s calls at %s/s, which began %s late", format.Thousands(int(l.Acquire.Count)), format.Count(l.Rate), format.Duration(l.Late))}
+				return results.Cell{Figure: format.WithDetails(both(percentiles(r.Plain.Latency.Direct), percentiles(r.Latency.Direct)),
+					fmt.Sprintf("%s calls at %s/s", format.Thousands(int(l.Acquire.Count)), format.Count(l.Rate)), "calls began "+format.Duration(l.Late)+" late")}
 			})
 		},
 	},
 	{
-		name: "contended lock",
-		how:  competition + "; a waiter of etcd's plain recipe watches from a past revision, which the server serves only every 100 ms",
+		name:    "contended lock",
+		how:     competition,
+		details: "A waiter of etcd's plain recipe watches from a past revision, which the server serves only every 100 ms.",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return ofBoth(r, r.Plain.Contended(), r.Contended(), contended, nil)
 		},
@@ -148,7 +155,8 @@ var impliedRows = []dimension{
 	},
 	{
 		name:    "price of fairness",
-		how:     fmt.Sprintf("%s: cycles/s of distlock with its queue, against distlock with waiters that call TryLock every %v; median of the rounds, ± half their range. The less work, the higher the price", competition, results.PollInterval),
+		how:     fmt.Sprintf("distlock with its queue, against distlock with waiters that call TryLock every %v", results.PollInterval),
+		details: competition + ". The figure is the median of the rounds. The less work, the higher the price.",
 		claims:  map[string]string{"redis": "30–50 % less throughput"},
 		instead: map[string]string{"redis": "a queue on Redis does not cost 30 to 50 % of the rate if holders do some work"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
@@ -171,7 +179,7 @@ var impliedRows = []dimension{
 	},
 	{
 		name:    "wake-up cost",
-		how:     competition + "; distlock's requests per cycle, including renewals and heartbeats",
+		how:     competition + "; distlock's requests per lock, including renewals and heartbeats",
 		claims:  map[string]string{"redis": "pub/sub costs more than a watch", "zookeeper": "a watch costs less than Redis' pub/sub"},
 		instead: map[string]string{"zookeeper": "waiting on ZooKeeper is not cheaper than on Redis", "redis": "waiting on ZooKeeper is not cheaper than on Redis"},
 		cell: func(r *results.Result, all *comparison) results.Cell {
@@ -180,22 +188,23 @@ var impliedRows = []dimension{
 	},
 	{
 		name: "partition",
-		how:  "the holder is cut off from all servers: time at which it gets the loss signal minus time at which a rival gets the lock; below zero, they do not overlap, and lower is safer",
+		how:  "how long before a rival gets the lock a holder that is cut off from all servers gets the loss signal, at worst",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if r.Backend == "memory" {
 				return noServer
 			}
 			return outcome(r, r.Partition, func(p results.Partition) []string { return p.Violations }, func(p results.Partition) results.Cell {
 				overlaps := p.Overlaps()
-				worst := results.Longest(overlaps)
-				return results.Cell{Figure: fmt.Sprintf("at worst %s, %.2f × TTL; median %s of %d cuts", signed(worst), worst.Abs().Seconds()/p.TTL.Seconds(), signed(results.Median(overlaps)), len(overlaps))}
+				median := fmt.Sprintf("median of %d cuts: %s", len(overlaps), warning(results.Median(overlaps)))
+				return results.Cell{Figure: format.WithDetails(warning(results.Longest(overlaps)), median)}
 			})
 		},
 	},
 	{
 		name: "server killed",
-		how: fmt.Sprintf("the leader is killed, or any server if there is no leader; time from the kill until the slowest of %d clients has renewed its lock, released a lock, got a lock that another client released (hand-off), or connected and got a free lock (new lock); failed calls are repeated",
-			results.RecoveryClients),
+		how:  fmt.Sprintf("time from the kill until the slowest of %d clients has succeeded", results.RecoveryClients),
+		details: "The leader is killed, or any server if there is no leader. Clients renew a lock, release one, get one that another client has released (hand-off), " +
+			"or connect and get a free one (new lock). Failed calls are repeated.",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			c := ofRecovery(r, r.Killed, recoveryTimes)
 			if c.Figure != "" && r.Servers == 1 {
@@ -304,7 +313,7 @@ func percentiles(o results.Outcome[results.Latency]) string {
 }
 
 func contended(l results.Load) string {
-	return fmt.Sprintf("%s cycles/s%s, wait p50 %s, p99 %s", format.Count(l.CyclesPerSecond), format.Spread(l.Rates), format.Duration(l.Acquire.P50), format.Duration(l.Acquire.P99))
+	return format.WithDetails(format.LocksPerSecond(l), fmt.Sprintf("wait p50 %s, p99 %s", format.Duration(l.Acquire.P50), format.Duration(l.Acquire.P99)))
 }
 
 // ofQueue is ofLoad for a load with distlock's queue and the same load with waiters that poll.
@@ -324,14 +333,14 @@ func priceOfFairness(queue, polls results.Load) results.Cell {
 		rounds = append(rounds, 100*(1-queue.Rates[i]/polls.Rates[i]))
 	}
 	less := results.Median(rounds)
-	c := results.Cell{Figure: fmt.Sprintf("%.0f %% less", less)}
+	c := results.Cell{Figure: fmt.Sprintf("%.0f %% less throughput", less)}
 	if less < 0 {
-		c.Figure = fmt.Sprintf("%.0f %% more", -less)
+		c.Figure = fmt.Sprintf("none: %.0f %% more throughput", -less)
 	}
 	if len(rounds) > 1 {
-		c.Figure += fmt.Sprintf(" ±%.0f points", (slices.Max(rounds)-slices.Min(rounds))/2)
+		c.Figure = format.WithDetails(c.Figure, fmt.Sprintf("spread ±%.0f percentage points", (slices.Max(rounds)-slices.Min(rounds))/2))
 	}
-	c.Figure += fmt.Sprintf("; wait p99 %s instead of %s", format.Duration(queue.Acquire.P99), format.Duration(polls.Acquire.P99))
+	c.Figure = format.WithDetails(c.Figure, fmt.Sprintf("wait p99 %s instead of %s", format.Duration(queue.Acquire.P99), format.Duration(polls.Acquire.P99)))
 	const noise = 5 // percentage points
 	c.Verdict, c.Reason = verdictOn(less >= 30 && less <= 50, math.Abs(less-30) < noise || math.Abs(less-50) < noise), "the queue costs what is claimed"
 	switch {
@@ -355,10 +364,10 @@ func (c *comparison) wakeUpCost(r *results.Result, l results.Load) results.Cell 
 		}
 	}
 	requests[r.Backend] = l.RequestsPerCycle // r may not be the first of its backend
-	cell := results.Cell{Figure: fmt.Sprintf("%.1f requests/cycle", l.RequestsPerCycle), Verdict: results.NotMeasured, Reason: "needs Redis and ZooKeeper in the same run"}
+	cell := results.Cell{Figure: fmt.Sprintf("%.1f requests", l.RequestsPerCycle), Verdict: results.NotMeasured, Reason: "needs Redis and ZooKeeper in the same run"}
 	if redis, zk := requests["redis"], requests["zookeeper"]; redis > 0 && zk > 0 {
 		cell.Verdict = verdictOn(zk < redis, near(redis, zk))
-		cell.Reason = fmt.Sprintf("requests per cycle: Redis with pub/sub %.1f, ZooKeeper %.1f. The textbook says the same of polling, whose cost grows with the wait: one request for each %v", redis, zk, results.PollInterval)
+		cell.Reason = fmt.Sprintf("requests per lock: Redis with pub/sub %.1f, ZooKeeper %.1f. The textbook says the same of polling, whose cost grows with the wait: one request for each %v", redis, zk, results.PollInterval)
 	}
 	return cell
 }
@@ -367,8 +376,8 @@ func (c *comparison) wakeUpCost(r *results.Result, l results.Load) results.Cell 
 func doubleHold(f results.Failover, quarantined results.Outcome[results.Failover]) results.Cell {
 	const limit = 100 * time.Millisecond
 	return results.Cell{
-		Figure: fmt.Sprintf("%s; %s if the holder reaches all servers afterwards\nwith a quarantine: %s",
-			ofTTL(f.Worst(), f.TTL), format.Duration(results.Longest(f.Following)), cmp.Or(worstOverlap(quarantined), "no result")),
+		Figure: format.WithDetails(ofTTL(f.Worst(), f.TTL)+"\nwith a quarantine: "+cmp.Or(worstOverlap(quarantined), "no result"),
+			"without one, "+format.Duration(results.Longest(f.Following))+" if the holder reaches all servers afterwards"),
 		Verdict: verdictOn(f.Worst() < limit, near(float64(f.Worst()), float64(limit))),
 		Reason:  "it lasts until the holder's next renewal, up to a third of the TTL, or until its deadline if it cannot reach the new primary; a failover that takes longer leaves less of that time",
 	}
@@ -383,9 +392,10 @@ func recoveryTimes(rec results.Recovery) results.Cell {
 		format.Duration(results.Longest(rec.Renewal)), format.Duration(results.Longest(rec.Release)), format.Duration(results.Longest(rec.Handoff)), format.Duration(results.Longest(rec.Lock)))}
 }
 
-func signed(d time.Duration) string {
-	if d < 0 {
-		return "−" + format.Duration(-d)
+// warning says when a holder gets the loss signal. A negative overlap means that it comes in time.
+func warning(overlap time.Duration) string {
+	if overlap < 0 {
+		return format.Duration(-overlap) + " before"
 	}
-	return "+" + format.Duration(d)
+	return format.Duration(overlap) + " too late"
 }

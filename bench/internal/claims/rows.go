@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
+	"example.com/distlock/bench/internal/format"
 	"example.com/distlock/bench/internal/results"
 )
 
@@ -16,11 +18,13 @@ const NoClaim = "the textbook makes no claim here"
 
 // A dimension defines a row of the comparison.
 type dimension struct {
-	name, how string
-	howGiven  string // replaces how for the servers of Config.Servers
-	claims    map[string]string
-	instead   map[string]string                               // says what was found, if the claim about a backend does not hold
-	cell      func(*results.Result, *comparison) results.Cell // Compare sets Claim and Backend
+	name     string
+	how      string // says in one line what the figures are
+	details  string // whole sentences about the method
+	howGiven string // replaces how for the servers of Config.Servers
+	claims   map[string]string
+	instead  map[string]string                               // says what was found, if the claim about a backend does not hold
+	cell     func(*results.Result, *comparison) results.Cell // Compare sets Claim and Backend
 }
 
 var dimensions = slices.Concat(textbookRows, impliedRows)
@@ -57,9 +61,25 @@ func Compare(columns []*results.Result, cores int) []results.Row {
 			row.Claimed = row.Claimed || c.Claim != ""
 			row.Cells = append(row.Cells, c)
 		}
+		row.How = format.WithDetails(row.How, d.details, sayOnce(row.Cells))
 		rows = append(rows, row)
 	}
 	return rows
+}
+
+// sayOnce removes the details that all cells have, and returns them as a sentence.
+func sayOnce(cells []results.Cell) string {
+	if len(cells) < 2 {
+		return ""
+	}
+	figures := make([]*string, len(cells))
+	for i := range cells {
+		figures[i] = &cells[i].Figure
+	}
+	if common := format.TakeCommonDetails(figures...); len(common) > 0 {
+		return "In every column: " + strings.Join(common, "; ") + "."
+	}
+	return ""
 }
 
 // outcome returns the cell for a result, or a cell that says why there is none. A violation
@@ -80,10 +100,10 @@ func ofLoad(r *results.Result, o results.Outcome[results.Load], cell func(result
 	return outcome(r, o, func(l results.Load) []string { return l.Violations }, func(l results.Load) results.Cell {
 		c := cell(l)
 		if l.Lost > 0 {
-			c.Figure += fmt.Sprintf(" (%d locks lost while held)", l.Lost)
+			c.Figure = fmt.Sprintf("%d locks lost while held\n%s", l.Lost, c.Figure)
 		}
 		if l.Repeated > 0 {
-			c.Figure += fmt.Sprintf(" (%d calls of Unlock repeated)", l.Repeated)
+			c.Figure = format.WithDetails(c.Figure, fmt.Sprintf("%d calls of Unlock repeated", l.Repeated))
 		}
 		return c
 	})
@@ -126,7 +146,19 @@ func both(plain, library string) string {
 	if plain == "" {
 		return library
 	}
-	return "plain recipe: " + plain + "\ndistlock: " + library
+	common := format.TakeCommonDetails(&plain, &library)
+	library, libraryDetails := labeled("distlock: ", library)
+	plain, plainDetails := labeled("plain recipe: ", plain)
+	return format.WithDetails(library+"\n"+plain, slices.Concat(common, libraryDetails, plainDetails)...)
+}
+
+// labeled puts label before a figure, and before each of its details.
+func labeled(label, figure string) (brief string, details []string) {
+	brief, details = format.SplitDetails(figure)
+	for i := range details {
+		details[i] = label + details[i]
+	}
+	return label + brief, details
 }
 
 func ofLoss(r *results.Result, cell func(results.Loss) results.Cell) results.Cell {

@@ -21,20 +21,18 @@ func headline(r *results.Result) (plain, library results.Outcome[results.Load]) 
 // throughput returns a function that describes a load of r.
 func (c *comparison) throughput(r *results.Result) func(results.Load) string {
 	return func(l results.Load) string {
-		s := fmt.Sprintf("%s cycles/s%s, %s QPS, %d callers in ", format.Count(l.CyclesPerSecond), format.Spread(l.Rates), format.Count(l.QPS()), l.Contenders)
-		if l.Lockers > 1 {
-			s += fmt.Sprint(l.Lockers, " clients")
-		} else {
-			s += "one client"
+		var details []string
+		if l.Lockers == 1 {
+			details = append(details, fmt.Sprintf("%d callers", l.Contenders))
 		}
 		switch limit := bound(l.Cores, r.Backend, c.cores); {
 		case (limit == clientCPU || limit == serverCPU) && l.Cores.Servers > 0 && saturated(l.Cores, c.cores):
 			// If both use about half, the larger one changes from run to run.
-			s += fmt.Sprintf(", bound by CPU, of which the clients use %.0f %%", 100*l.Cores.Client/(l.Cores.Client+l.Cores.Servers))
+			details = append(details, "bound by CPU", fmt.Sprintf("clients use %.0f %% of the CPU time", 100*l.Cores.Client/(l.Cores.Client+l.Cores.Servers)))
 		case limit != "":
-			s += ", bound by " + limit
+			details = append(details, "bound by "+limit)
 		}
-		return s
+		return format.WithDetails(format.LocksPerSecond(l), details...)
 	}
 }
 
@@ -115,7 +113,7 @@ func (c *comparison) rank(r *results.Result) results.Cell {
 		for i, b := range order {
 			order[i] = results.Title(b) + " " + format.Rate(of[b])
 		}
-		return verdictOn(claimed[at] == r.Backend, tie), strings.Join(order, " > ") + " cycles/s"
+		return verdictOn(claimed[at] == r.Backend, tie), strings.Join(order, " > ") + " locks/s"
 	})
 	cell.Figure = strings.Join(ranks, " / ")
 	return cell

@@ -149,9 +149,18 @@ func TestNoVerdictWithoutResults(t *testing.T) {
 			}
 		}
 	}
-	if got := Answers(r); len(got) > 0 {
+	if got := opening(r); got != "" {
 		t.Errorf("%q", got)
 	}
+}
+
+// opening returns the answers and findings of r, one in each line.
+func opening(r *results.Report) string {
+	var lines []string
+	for _, a := range Answers(r) {
+		lines = append(lines, a.Topic+": "+a.Text)
+	}
+	return strings.Join(append(lines, Findings(r)...), "\n")
 }
 
 func TestAnswers(t *testing.T) {
@@ -160,10 +169,10 @@ func TestAnswers(t *testing.T) {
 		"etcd is fastest: 20,000 locks/s.":                                        func(_ *results.Report, b backends) { b.etcd.Fleet.Value = results.Load{CyclesPerSecond: 20_000} },
 		"Redis and etcd are about equally fast":                                   func(_ *results.Report, b backends) { b.etcd.Fleet.Value.CyclesPerSecond = 8000 },
 		"Redis and Redlock are about equally fast":                                func(_ *results.Report, b backends) { b.redlock.Fleet.Value.Rates[2] = 8500 },
-		"rows of the full report: write limit.":                                   func(_ *results.Report, b backends) { b.zk.Reads.Value.CyclesPerSecond = 300 },
+		"do not hold for: write limit.":                                           func(_ *results.Report, b backends) { b.zk.Reads.Value.CyclesPerSecond = 300 },
 		"blocks its lock for up to 7.00 s":                                        func(_ *results.Report, b backends) { b.etcd.Crash.Value.Samples = []time.Duration{1e9, 2e9, 7e9} },
 		"no lock had two holders on ZooKeeper and etcd.":                          func(_ *results.Report, b backends) { b.redlock.Restart.Ran = false },
-		"no lock had two holders on etcd.":                                        func(_ *results.Report, b backends) { b.zk.Killed.Value.Lost = 1 },
+		"Safe: When a server died, no lock had two holders on etcd.":              func(_ *results.Report, b backends) { b.zk.Killed.Value.Lost = 1 },
 		"restarted empty, locks had two holders for up to 2.50 s. The quarantine": func(*results.Report, backends) {},
 		"two holders for up to 2.50 s.\n":                                         func(_ *results.Report, b backends) { b.redlock.Quarantined.Ran = false },
 		"refutes no claim":                                                        func(*results.Report, backends) {},
@@ -173,7 +182,7 @@ func TestAnswers(t *testing.T) {
 		r, b := agreeing()
 		change(r, b)
 		r.Table = Compare(r.Results, 2)
-		if got := strings.Join(Answers(r), "\n"); !strings.Contains(got, want) {
+		if got := opening(r); !strings.Contains(got, want) {
 			t.Errorf("want %q in\n%s", want, got)
 		}
 	}
@@ -186,11 +195,11 @@ func TestPriceOfFairness(t *testing.T) {
 		figure string
 		want   results.Verdict
 	}{
-		{[]float64{85, 160, 10}, "20 % less ±38 points", results.Differs}, // one bad round does not decide
+		{[]float64{85, 160, 10}, "20 % less throughput\n\nspread ±38", results.Differs}, // one bad round does not decide
 		{[]float64{60, 120, 60}, "40 % less", results.Reproduced},
 		{[]float64{72, 144, 72}, "28 % less", results.Borderline},
 		{[]float64{20, 40, 20}, "80 % less", results.Differs},
-		{[]float64{150, 300, 150}, "50 % more", results.Differs},
+		{[]float64{150, 300, 150}, "none: 50 % more", results.Differs},
 	} {
 		if got := priceOfFairness(results.Load{Rates: c.queue}, polls); got.Verdict != c.want || !strings.HasPrefix(got.Figure, c.figure) {
 			t.Errorf("%+v: %+v", c, got)
@@ -249,9 +258,27 @@ func TestBound(t *testing.T) {
 func TestBottleneckDoesNotFlip(t *testing.T) {
 	describe := newComparison(nil, 2).throughput(&results.Result{Backend: "redlock"})
 	for share, used := range map[string]results.Cores{"48 %": {Client: 0.83, Servers: 0.89, Idle: 0.1}, "52 %": {Client: 0.75, Servers: 0.7, Idle: 0.51}} {
-		if got := describe(results.Load{Cores: used}); !strings.HasSuffix(got, "bound by CPU, of which the clients use "+share) {
+		if got := describe(results.Load{Cores: used}); !strings.HasSuffix(got, "bound by CPU\nclients use "+share+" of the CPU time") {
 			t.Errorf("%+v: %s", used, got)
 		}
+	}
+}
+
+func TestDetailsAreSaidOnce(t *testing.T) {
+	r, b := agreeing()
+	b.etcd.Plain.Fleet.Value.Cores.Client = 0.6
+	row := Compare(r.Results, 2)[1]
+	if !strings.HasSuffix(row.How, "\nIn every column: bound by CPU.") {
+		t.Errorf("the row says %q", row.How)
+	}
+	const want = `distlock: 2,250 locks/s ±10 %
+plain recipe: 1,000 locks/s ±10 %
+
+distlock: clients use 26 % of the CPU time
+plain recipe: clients use 30 % of the CPU time
+server: ` + results.OnDisk
+	if got := row.Cells[3].Figure; got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
 

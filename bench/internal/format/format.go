@@ -2,6 +2,7 @@
 package format
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -85,8 +86,13 @@ func plusMinus(share float64) string {
 // Rate formats the throughput of a load with the spread of its rounds.
 func Rate(l results.Load) string { return Count(l.CyclesPerSecond) + Spread(l.Rates) }
 
-// millis formats a duration in milliseconds with two significant digits, without the unit.
-func millis(d time.Duration) string {
+// LocksPerSecond is like [Rate], but has the unit.
+func LocksPerSecond(l results.Load) string {
+	return Count(l.CyclesPerSecond) + " locks/s" + Spread(l.Rates)
+}
+
+// Millis formats a duration in milliseconds with two significant digits, without the unit.
+func Millis(d time.Duration) string {
 	switch ms := float64(d) / float64(time.Millisecond); {
 	case ms < 0.995:
 		return fmt.Sprintf("%.2f", ms)
@@ -97,20 +103,18 @@ func millis(d time.Duration) string {
 	}
 }
 
-// Medians formats the median at each distance with the spread of its rounds.
+// Medians formats the median at each distance. The spreads of their rounds are a detail.
 func Medians(l results.Latencies) string {
 	if !l.Direct.Ran {
 		return ""
 	}
-	var parts []string
-	for _, o := range []results.Outcome[results.Latency]{l.Direct, l.Near, l.Far} {
-		part := "–"
+	medians, spreads := []string{"–", "–", "–"}, []string{" –", " –", " –"}
+	for i, o := range []results.Outcome[results.Latency]{l.Direct, l.Near, l.Far} {
 		if o.Ran {
-			part = millis(o.Value.Acquire.P50) + " ms" + Spread(o.Value.Medians)
+			medians[i], spreads[i] = Millis(o.Value.Acquire.P50), cmp.Or(Spread(o.Value.Medians), spreads[i])
 		}
-		parts = append(parts, part)
 	}
-	return strings.Join(parts, " / ")
+	return WithDetails(strings.Join(medians, " / ")+" ms", "spread"+strings.Join(spreads, " /"))
 }
 
 // BriefMedians is like [Medians], but leaves out the unit, and has only the widest spread.
@@ -121,7 +125,7 @@ func BriefMedians(l results.Latencies) string {
 	parts, widest := []string{"–", "–", "–"}, noSpread
 	for i, o := range []results.Outcome[results.Latency]{l.Direct, l.Near, l.Far} {
 		if o.Ran {
-			parts[i], widest = millis(o.Value.Acquire.P50), max(widest, spread(o.Value.Medians))
+			parts[i], widest = Millis(o.Value.Acquire.P50), max(widest, spread(o.Value.Medians))
 		}
 	}
 	return strings.Join(parts, "/") + plusMinus(widest)

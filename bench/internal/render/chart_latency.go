@@ -11,6 +11,33 @@ import (
 	"example.com/distlock/bench/internal/results"
 )
 
+// medianFigure shows distlock's median time to lock, near the servers and at a distance.
+func (r view) medianFigure() chartFigure {
+	f := chartFigure{
+		Title:   "Time to lock",
+		Caption: "Lower is better. It is distlock's median for a free lock under a light load.",
+		Columns: []string{"median"},
+	}
+	add := func(g *chart.Group, l chartLock, name string, o results.Outcome[results.Latency]) {
+		reading := l.medianReading(o, 0)
+		if reading.whyNot != "" {
+			f.omit(name, reading.whyNot)
+			return
+		}
+		g.Rows = append(g.Rows, chart.Row{Style: l.style(), Label: l.name(), Stack: []float64{reading.point.Y}, Value: format.Millis(o.Value.Acquire.P50) + " ms"})
+		f.Values = append(f.Values, chartValues{name, []string{reading.text}})
+	}
+	direct, near := chart.Group{Heading: "no delay added"}, chart.Group{Heading: "1 ms added to each round trip"}
+	for _, l := range r.chartLocks() {
+		if !l.plain {
+			add(&direct, l, l.name(), l.latency.Direct)
+			add(&near, l, l.name()+" at +1 ms", l.latency.Near)
+		}
+	}
+	f.Chart = chart.Rows{X: chartTimeAxis("median time to lock", false), Groups: []chart.Group{direct, near}}
+	return f
+}
+
 // percentileFigure shows the percentiles of the time to lock. There are too few samples for p99.9.
 func (r view) percentileFigure() (chartFigure, chart.Lines) {
 	names := []string{"p50", "p90", "p99", "max"}

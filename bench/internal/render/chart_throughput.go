@@ -10,12 +10,12 @@ import (
 	"example.com/distlock/bench/internal/results"
 )
 
-// fleetFigure shows the cycles per second of a fleet.
+// fleetFigure shows the locks per second of a fleet.
 func (r view) fleetFigure() chartFigure {
 	f := chartFigure{
 		Title:   "Throughput of a fleet",
-		Caption: "Higher is better. Many clients take a new name in each cycle.",
-		Columns: []string{"cycles per second"},
+		Caption: "Higher is better. Many clients use distlock, with a new name for each lock.",
+		Columns: []string{"locks per second"},
 	}
 	groups := map[string]*chart.Group{
 		results.InMemory: {Heading: "nothing written to disk"}, results.OnDisk: {Heading: "each lock synced to disk (fsync)"}, "": {},
@@ -36,13 +36,13 @@ func (r view) fleetFigure() chartFigure {
 		}
 	}
 	f.Chart = chart.Rows{
-		X:      chart.Axis{Name: "cycles per second", Format: chartCount},
+		X:      chart.Axis{Name: "locks per second", Format: chartCount},
 		Groups: []chart.Group{*groups[""], *groups[results.InMemory], *groups[results.OnDisk]},
 	}
 	return f
 }
 
-// throughputFigure shows the cycles per second of one client against the number of its callers.
+// throughputFigure shows the locks per second of one client against the number of its callers.
 func (r view) throughputFigure() (chartFigure, chart.Lines) {
 	f := chartFigure{
 		Title:   "Throughput of one client",
@@ -50,7 +50,7 @@ func (r view) throughputFigure() (chartFigure, chart.Lines) {
 	}
 	c := chart.Lines{
 		X: chart.Axis{Name: "callers, each with its own lock (log scale)", Log: true, Format: format.Count},
-		Y: chart.Axis{Name: "cycles per second (log scale)", Log: true, Format: chartCount},
+		Y: chart.Axis{Name: "locks per second (log scale)", Log: true, Format: chartCount},
 	}
 	locks := r.chartLocks()
 	for i, callers := range []int{1, 8, 64, 256} { // only for loads that did not run

@@ -28,7 +28,7 @@ func HTML(w io.Writer, report *results.Report) error {
 	r := view{report}
 	// The template is parsed here, so that programs that write no report do not pay for it.
 	t, err := template.New("report").Funcs(template.FuncMap{
-		"svg": htmlChart, "swatch": htmlSwatch, "join": strings.Join,
+		"svg": htmlChart, "swatch": htmlSwatch, "join": strings.Join, "unbroken": htmlUnbroken,
 	}).Parse(htmlTemplate)
 	if err != nil {
 		return fmt.Errorf("parse the template of the report: %w", err)
@@ -47,8 +47,12 @@ type htmlPage struct {
 	Style   template.CSS
 	Setup   string
 	Problem error
-	Answers []string
 
+	Answers  []claims.Answer
+	Overview []chartFigure
+	Findings []string
+
+	Source, Terms  string
 	Textbook, More htmlTable
 
 	Throughput, Latency, Recovery, Fairness []chartFigure
@@ -67,12 +71,17 @@ func (r view) htmlPage() htmlPage {
 		Style:   template.CSS(chart.Stylesheet + htmlStylesheet),
 		Setup:   r.htmlSetup(),
 		Problem: r.Err(),
-		Answers: r.opening(),
 
+		Answers:  r.answers(),
+		Overview: []chartFigure{r.fleetFigure(), r.medianFigure()},
+		Findings: claims.Findings(r.Report),
+
+		Source:   claims.Textbook,
+		Terms:    terms,
 		Textbook: r.newHTMLTable(textbook),
 		More:     r.newHTMLTable(more),
 
-		Throughput:     []chartFigure{r.fleetFigure(), throughput},
+		Throughput:     []chartFigure{throughput},
 		ThroughputKeys: r.chartKeys(rates),
 		Latency:        []chartFigure{percentiles, roundTrips},
 		LatencyKeys:    r.chartKeys(tails, medians),

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"example.com/distlock/bench/internal/claims"
+	"example.com/distlock/bench/internal/format"
 	"example.com/distlock/bench/internal/render/chart"
 	"example.com/distlock/bench/internal/results"
 )
@@ -16,6 +17,7 @@ type htmlTable struct {
 
 type htmlRow struct {
 	Dimension, How string
+	Details        []string
 	Cells          []htmlCell
 }
 
@@ -25,7 +27,8 @@ type htmlCell struct {
 	Claim   string
 	Verdict string // empty if the textbook makes no claim
 	Class   string // CSS class of the verdict
-	Reason  string
+
+	Details []string // shown when the cell is opened, with the reason of the verdict
 }
 
 // An htmlPart is a line of a Cell's Figure.
@@ -39,7 +42,8 @@ type htmlPart struct {
 func (r view) newHTMLTable(rows []results.Row) htmlTable {
 	var t htmlTable
 	for i, row := range rows {
-		out := htmlRow{Dimension: row.Dimension, How: htmlUnbroken(row.How)}
+		out := htmlRow{Dimension: row.Dimension}
+		out.How, out.Details = format.SplitDetails(htmlUnbroken(row.How))
 		for j, c := range row.Cells {
 			res := r.Results[j]
 			if i == 0 {
@@ -53,19 +57,20 @@ func (r view) newHTMLTable(rows []results.Row) htmlTable {
 }
 
 func newHTMLCell(c results.Cell, column string) htmlCell {
-	out := htmlCell{Backend: column, Claim: htmlUnbroken(c.Claim)}
-	for line := range strings.Lines(htmlUnbroken(c.Figure)) {
+	brief, details := format.SplitDetails(htmlUnbroken(c.Figure))
+	out := htmlCell{Backend: column, Claim: htmlUnbroken(c.Claim), Details: details}
+	for _, line := range format.Lines(brief) {
 		var part htmlPart
 		if lock, rest, ok := strings.Cut(line, ": "); ok && (lock == "distlock" || lock == "plain recipe") {
 			part.Lock, line = lock, rest
 		}
-		part.Phrases = strings.Split(strings.NewReplacer(", ", ",\n", "; ", ";\n").Replace(strings.TrimSpace(line)), "\n")
+		part.Phrases = strings.Split(strings.NewReplacer(", ", ",\n", "; ", ";\n").Replace(line), "\n")
 		out.Parts = append(out.Parts, part)
 	}
 	if c.Reason == claims.NoClaim {
 		return out
 	}
-	out.Verdict, out.Reason = string(c.Verdict), htmlUnbroken(c.Reason)
+	out.Verdict, out.Details = string(c.Verdict), append(format.Lines(htmlUnbroken(c.Reason)), details...)
 	out.Class = strings.ToLower(strings.ReplaceAll(out.Verdict, " ", "-"))
 	if c.Direction != "" {
 		out.Verdict += ": " + c.Direction

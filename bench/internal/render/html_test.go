@@ -66,11 +66,11 @@ var (
 	htmlResource = regexp.MustCompile(`<(script|link|img|image|iframe)|\bsrc=|href="[^#]|url\(|@import`)
 )
 
-// writePages returns the page and the README's chart. It checks what must hold for any report.
-func writePages(t *testing.T, r *results.Report) (page, readme string) {
+// writePages returns the page and the SVG file. It checks what must hold for any report.
+func writePages(t *testing.T, r *results.Report) (page, picture string) {
 	t.Helper()
 	var a, b strings.Builder
-	if err := errors.Join(HTML(&a, r), ReadmeChart(&b, r)); err != nil {
+	if err := errors.Join(HTML(&a, r), SVG(&b, r)); err != nil {
 		t.Fatal(err)
 	}
 	both := a.String() + b.String()
@@ -105,31 +105,33 @@ func wantInOrder(t *testing.T, page string, parts ...string) {
 
 func TestHTMLOfCompleteReport(t *testing.T) {
 	r := chartedReport("redis", "redlock", "zookeeper", "etcd")
-	page, readme := writePages(t, r)
-	wantInOrder(t, page, "<title>Lock backends compared", "<h1>Lock backends compared", "some CPU", "Redis is fastest", "row one", "row eight",
+	page, picture := writePages(t, r)
+	wantInOrder(t, page, "<title>Lock backends compared", "<h1>Lock backends compared", "some CPU", "Redis is fastest",
+		"no lock had two holders on ZooKeeper and etcd", "Chart: Throughput of a fleet", "Chart: Time to lock.", "row one", "row eight",
 		`id="throughput"`, `id="latency"`, `id="recovery"`, `id="fairness"`, "row nine", `id="method"`, `id="checks"`)
-	if n := strings.Count(page, `role="img"`); n != 10 {
-		t.Errorf("%d charts, want 10", n)
+	if n := strings.Count(page, `role="img"`); n != 11 {
+		t.Errorf("%d charts, want 11", n)
 	}
 	for _, unwanted := range []string{"Not drawn", `class="problem"`, `class="verdict`} {
 		if strings.Contains(page, unwanted) {
 			t.Errorf("the page contains %q", unwanted)
 		}
 	}
-	wantInOrder(t, readme, "Throughput of a fleet", "8,000", "Redis", "etcd", "plain recipe")
-	if len(readme) > 25_000 {
-		t.Errorf("the README's chart has %d bytes", len(readme))
+	wantInOrder(t, picture, "Throughput of a fleet", "8,000", "Redis", "etcd", "plain recipe")
+	if len(picture) > 25_000 {
+		t.Errorf("the SVG file has %d bytes", len(picture))
 	}
-	if page2, readme2 := writePages(t, r); page2 != page || readme2 != readme {
+	if page2, picture2 := writePages(t, r); page2 != page || picture2 != picture {
 		t.Error("the output is not deterministic")
 	}
 }
 
 func TestHTMLCell(t *testing.T) {
 	r := chartedReport("redis")
-	r.Table[0].Cells[0] = results.Cell{Backend: "redis", Claim: "slow", Figure: "plain recipe: 1 ms\ndistlock: 2 ms", Verdict: results.Differs, Direction: "faster", Reason: "because"}
+	r.Table[0].Cells[0] = results.Cell{Backend: "redis", Claim: "slow", Figure: "plain recipe: 1 ms\ndistlock: 2 ms\n\na detail", Verdict: results.Differs, Direction: "faster", Reason: "because"}
 	page, _ := writePages(t, r)
-	wantInOrder(t, page, ">plain recipe<", ">1\u00a0ms<", "</p>", ">distlock<", ">2\u00a0ms<", "claim: slow", "differs: faster", "because")
+	wantInOrder(t, page, "row one", "<summary>", ">plain recipe<", ">1\u00a0ms<", ">distlock<", ">2\u00a0ms<", "claim: slow", "differs: faster",
+		"</summary>", "because", "a detail", "</details>", "row two")
 }
 
 func TestHTMLKeepsTextAsText(t *testing.T) {
@@ -137,9 +139,9 @@ func TestHTMLKeepsTextAsText(t *testing.T) {
 	r := chartedReport(text, "etcd")
 	r.Setup.CPU, r.Failures = text, []string{text}
 	r.Results[1].Few = results.Outcome[results.Load]{Failure: text}
-	r.Table[0] = results.Row{Dimension: text, How: text, Cells: []results.Cell{{Backend: text, Claim: text, Figure: text, Verdict: text, Direction: text, Reason: text}}}
-	page, readme := writePages(t, r)
-	if strings.Contains(page+readme, "<b ") {
+	r.Table[0] = results.Row{Dimension: text, How: text + "\n\n" + text, Cells: []results.Cell{{Backend: text, Claim: text, Figure: text + "\n\n" + text, Verdict: text, Direction: text, Reason: text}}}
+	page, picture := writePages(t, r)
+	if strings.Contains(page+picture, "<b ") {
 		t.Error("text became markup")
 	}
 	wantInOrder(t, page, results.ErrIncomplete.Error(), `id="textbook"`, "etcd (8 callers) – &lt;/text&gt;")
@@ -162,10 +164,10 @@ func TestHTMLOfPartialReports(t *testing.T) {
 	}{
 		"empty":         {&results.Report{Interrupted: true}, 0, "problem: interrupted"},
 		"no servers":    {&results.Report{Results: []*results.Result{{Backend: "etcd", Failure: "did not start"}}}, 0, "etcd; etcd, plain – did not start"},
-		"memory":        {chartedReport("memory"), 6, "in memory – it has no servers"},
-		"five backends": {chartedReport("memory", "redis", "redlock", "zookeeper", "etcd"), 10, "in memory"},
-		"zeros":         {zeros, 1, "Redis (1 caller) – " + chartZero},
-		"stalled round": {stalled, 10, "32,000"},
+		"memory":        {chartedReport("memory"), 7, "in memory – it has no servers"},
+		"five backends": {chartedReport("memory", "redis", "redlock", "zookeeper", "etcd"), 11, "in memory"},
+		"zeros":         {zeros, 2, "Redis (1 caller) – " + chartZero},
+		"stalled round": {stalled, 11, "32,000"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			page, _ := writePages(t, tt.report)
@@ -185,8 +187,8 @@ func TestChartsLeaveOutViolations(t *testing.T) {
 	}
 	res.Killed.Value.Violations, res.Silent.Value.Violations, res.Crash.Value.Violations, res.Partition.Value.Violations = bad, bad, bad, bad
 	res.Plain, res.Latency = results.Plain{}, results.Latencies{}
-	page, readme := writePages(t, r)
-	if strings.Contains(page, `role="img"`) || strings.Contains(page, "32,000") || strings.Contains(readme, `class="marker`) {
+	page, picture := writePages(t, r)
+	if strings.Contains(page, `role="img"`) || strings.Contains(page, "32,000") || strings.Contains(picture, `class="marker`) {
 		t.Error("an invalid result is shown")
 	}
 	if n := strings.Count(page, "violation: two holders"); n != 8 {
@@ -217,6 +219,8 @@ func TestChartsFollowTheData(t *testing.T) {
 
 	row := func(f chartFigure, i int) chart.Row { return f.Chart.(chart.Rows).Groups[0].Rows[i] }
 	for name, tt := range map[string]struct{ got, want []float64 }{
+		"median":          {row(r.medianFigure(), 0).Stack, []float64{2e5}},
+		"median at +1 ms": {r.medianFigure().Chart.(chart.Rows).Groups[1].Rows[0].Stack, []float64{12e5}},
 		"slowest renewal": {row(r.recoveryFigures()[0], 0).Markers, []float64{1e8}},
 		"crashes":         {row(r.crashFigure(), 0).Markers[:1], []float64{0.7}},
 		"rivals":          {row(r.partitionFigure(), 1).Markers[1:], []float64{0.7}},

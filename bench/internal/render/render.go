@@ -16,9 +16,17 @@ import (
 // A view is a report with the methods that describe and draw it.
 type view struct{ *results.Report }
 
-// opening returns the paragraphs with which a whole report begins.
-func (r view) opening() []string {
-	return append(claims.Answers(r.Report), claims.Textbook, claims.PausedHolder)
+// answers returns the findings with which a whole report begins.
+func (r view) answers() []claims.Answer { return append(claims.Answers(r.Report), claims.PausedHolder) }
+
+// terms explains the words and signs that all rows use.
+const terms = "The plain recipe is the lock of the server's documentation, without distlock. Where a cell shows both, the verdict is about the plain recipe. " +
+	"Each lock counts once, with its Lock and its Unlock, and ± is half the range of the rounds."
+
+// how describes the measurement of a row in one paragraph.
+func how(row results.Row) string {
+	brief, details := format.SplitDetails(row.How)
+	return strings.Join(append([]string{brief + "."}, details...), " ")
 }
 
 // intro describes the set-up and the method.
@@ -56,7 +64,7 @@ func (r view) intro() []string {
 	}
 	return append(lines,
 		fmt.Sprintf("each main load is measured for %v and each other one for half of that or less, in %d rounds; the TTL of locks is %v, and %v for %s", s.Duration, results.Rounds, s.TTL, s.CrashTTL, faults),
-		"plain recipe: the lock of the server's documentation without distlock (SET NX on "+redis+", zk.Lock, etcd's concurrency.Mutex); the claims of the textbook's table are judged by it",
+		"plain recipes: SET NX on "+redis+", zk.Lock, etcd's concurrency.Mutex",
 		"latency at a distance is measured through proxies, "+distance,
 		"claims: the textbook's table has no column for Redlock",
 		"verdicts: reproduced = the claim holds, ratios of rates and latencies within a factor of two; borderline = within 20 % of that limit; differs = the claim does not hold; depends on the load = it holds under one load, and not under another; not comparable = no claim, or one that this set-up cannot test")

@@ -53,8 +53,8 @@ func TestMarkdown(t *testing.T) {
 			}
 		}
 	}
-	if rows != len(r.Table)+2 {
-		t.Errorf("%d rows, want %d", rows, len(r.Table)+2)
+	if rows != len(r.Table)+4 { // two tables
+		t.Errorf("%d rows, want %d", rows, len(r.Table)+4)
 	}
 	if !strings.Contains(out, `a \| b c`) {
 		t.Error("the failure is not shown, or breaks the table")

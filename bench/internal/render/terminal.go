@@ -20,7 +20,10 @@ func Terminal(w io.Writer, report *results.Report) error {
 	column := r.columnWidth(0)
 	var b strings.Builder
 	b.WriteString(claims.Title + "\n\n")
-	for _, line := range slices.Concat(r.opening(), r.intro()) {
+	for _, a := range r.answers() {
+		hang(&b, "", a.Topic+": "+a.Text)
+	}
+	for _, line := range slices.Concat(claims.Findings(report), []string{claims.Textbook, terms}, r.intro()) {
 		hang(&b, "", line)
 	}
 	b.WriteByte('\n')
@@ -56,7 +59,7 @@ func Terminal(w io.Writer, report *results.Report) error {
 	}
 	b.WriteString("What the rows show\n")
 	for _, row := range r.Table {
-		hang(&b, "  ", row.Dimension+": "+row.How)
+		hang(&b, "  ", row.Dimension+": "+how(row))
 	}
 	b.WriteString("\nNotes\n")
 	for i, reason := range n.list {

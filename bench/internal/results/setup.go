@@ -25,9 +25,6 @@ type Code struct {
 	Own, Lua, Shared int
 }
 
-// Lines returns the number of lines of r's backend.
-func (r *Result) Lines() int { return r.Code.Own + r.Code.Lua + r.Code.Shared }
-
 var titles = map[string]string{
 	"memory": "in memory", "redis": "Redis", "redlock": "Redlock", "zookeeper": "ZooKeeper", "etcd": "etcd",
 	"redis+sentinel": "Redis Sentinel", "redis+cluster": "Redis Cluster", "postgres": "PostgreSQL", "postgresql": "PostgreSQL",

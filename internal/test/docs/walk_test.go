@@ -54,8 +54,9 @@ func TestInstalledWalk(t *testing.T) {
 
 	m = newModule(t, server.Addr())
 	m.save(blocks(t, "README.md", "go")[0])
-	m.shell("go mod init withdraw\n" + blocks(t, "README.md", "sh")[1] + "go build")
-	m.start("result: <nil>")
+	if out := m.shell(blocks(t, "README.md", "sh")[1]); strings.Count(out, "result: <nil>") != 2 {
+		t.Errorf("the README's program must succeed in memory and on Redis:\n%s", out)
+	}
 }
 
 // blocks returns the code blocks of a page that are in the given language.
@@ -85,20 +86,24 @@ func newModule(t *testing.T, redis string) module {
 	return m
 }
 
+// addr is the address of Redis on the pages. The tests replace it with that of their own server.
+const addr = "localhost:6379"
+
 func (m module) save(program string) {
-	const addr = "localhost:6379"
 	if !strings.Contains(program, addr) {
 		m.t.Fatalf("the program does not name %s, so it would not use the test's server:\n%s", addr, program)
 	}
 	must(m.t, os.WriteFile(filepath.Join(m.dir, "main.go"), []byte(strings.ReplaceAll(program, addr, m.redis)), 0o600))
 }
 
-func (m module) shell(script string) {
-	cmd := exec.CommandContext(m.t.Context(), "sh", "-ec", script)
+func (m module) shell(script string) string {
+	cmd := exec.CommandContext(m.t.Context(), "sh", "-ec", strings.ReplaceAll(script, addr, m.redis))
 	cmd.Dir = m.dir
-	if out, err := cmd.CombinedOutput(); err != nil {
+	out, err := cmd.CombinedOutput()
+	if err != nil {
 		m.t.Fatalf("%s: %v\n%s", script, err, out)
 	}
+	return string(out)
 }
 
 // start starts the program, and waits until it has printed want.

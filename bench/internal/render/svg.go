@@ -7,8 +7,8 @@ import (
 	"example.com/distlock/bench/internal/results"
 )
 
-// ReadmeChart writes an SVG file with the throughput of a fleet and the time to lock.
-func ReadmeChart(w io.Writer, report *results.Report) error {
+// SVG writes an SVG file with the throughput of a fleet and the time to lock.
+func SVG(w io.Writer, report *results.Report) error {
 	r := view{report}
 	left := r.fleetFigure()
 	right, times := r.roundTripFigure()
