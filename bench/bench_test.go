@@ -33,7 +33,7 @@ var warm = map[string]bool{}
 
 // On two cores, ZooKeeper's JVM is close to its full rate within this limit. Run goes on for longer,
 // until it has seen the rate stay level.
-var warmUp = workload.Config{Warmup: 15 * time.Second, Duration: 3 * time.Second, TTL: target.DefaultTTL}
+var warmUpConfig = workload.Config{Warmup: 15 * time.Second, Duration: 3 * time.Second, TTL: target.DefaultTTL}
 
 // serve returns a harness with warm servers.
 func serve(b *testing.B, backend string) harness {
@@ -42,7 +42,7 @@ func serve(b *testing.B, backend string) harness {
 	}
 	s := targettest.Serve(b, backend)
 	if !warm[backend] {
-		if _, err := workload.WarmUp(b.Context(), s, warmUp); err != nil {
+		if _, err := workload.WarmUp(b.Context(), s, warmUpConfig); err != nil {
 			b.Fatal(err)
 		}
 		warm[backend] = true

@@ -109,8 +109,8 @@ func readReport(t *testing.T, name string) *Report {
 		t.Fatalf("%s must be a complete run of %v: %v", name, Default, r.Err())
 	}
 	for _, res := range r.Results {
-		if results.OnRedis(res.Backend) && !res.Quarantined.Ran { // the README says that it has worked
-			t.Fatalf("%s lacks the quarantine of %s", name, res.Backend)
+		if onRedis := results.OnRedis(res.Backend); onRedis && !res.Quarantined.Ran || !onRedis && res.Killed.Value.Lost > 0 {
+			t.Fatalf("%s does not show what summaryNote says about %s", name, res.Backend)
 		}
 	}
 	for _, row := range r.Table {
@@ -131,11 +131,8 @@ type publishedRow struct {
 func seconds(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }
 
 func twoHolders(r *results.Result) string {
-	switch {
-	case results.OnRedis(r.Backend):
+	if results.OnRedis(r.Backend) {
 		return seconds(r.Forgotten().Value.Worst())
-	case r.Killed.Value.Lost > 0:
-		return "unknown"
 	}
 	return "none"
 }
@@ -157,12 +154,12 @@ var publishedTables = map[string][]publishedRow{
 		{"servers", func(r *results.Result) string {
 			return fmt.Sprint(r.Servers, map[string]string{results.InMemory: ", in memory", results.OnDisk: ", on disk"}[r.Durability])
 		}},
-		{"locks/s of 32 Clients, on new names", func(r *results.Result) string { return format.Count(r.Fleet.Value.CyclesPerSecond) }},
-		{"the same without distlock, as with `SET NX`", func(r *results.Result) string { return format.Count(r.Plain.Fleet.Value.CyclesPerSecond) }},
+		{"locks/s of 64 goroutines in 32 Clients", func(r *results.Result) string { return format.Count(r.Fleet.Value.CyclesPerSecond) }},
+		{"without distlock: `SET NX`, `zk.Lock`, `Mutex`", func(r *results.Result) string { return format.Count(r.Plain.Fleet.Value.CyclesPerSecond) }},
 		{"median time to lock, under a light load", func(r *results.Result) string { return format.Millis(r.Latency.Direct.Value.Acquire.P50) + " ms" }},
 		{"longest wait after a holder's crash", func(r *results.Result) string { return seconds(results.Longest(r.Crash.Value.Samples)) }},
 		{"waiters served out of order", func(r *results.Result) string { return fmt.Sprintf("%.0f %%", 100*r.Work.Value.OutOfTurn) }},
-		{"two holders when a server fails, at worst", twoHolders},
+		{"longest time with two holders", twoHolders},
 	},
 	"regions": {
 		{"round trips of Lock, measured", func(r *results.Result) string { return fmt.Sprintf("%.1f", roundTrips(r)) }},
@@ -170,6 +167,12 @@ var publishedTables = map[string][]publishedRow{
 		{"locks/s of one caller, if Unlock takes as long", func(r *results.Result) string { return fmt.Sprintf("%.1f", 0.5/acrossRegions(r).Seconds()) }},
 	},
 }
+
+const summaryNote = `
+Clients and servers shared %d cores (%s), so no rate is a server's limit. A crash blocks a lock for about
+one lease, here %g s. Two holders can last as long when Redis fails over or a Redlock node restarts empty. The option
+[quarantine](docs/deploying/redis.md#quarantine) prevented that. ZooKeeper and etcd lost their leader, and kept their locks.
+`
 
 func publishedTable(r *results.Report, name string) string {
 	var b strings.Builder
@@ -186,8 +189,7 @@ func publishedTable(r *results.Report, name string) string {
 		line(row)
 	}
 	if s := r.Setup; name == "summary" {
-		fmt.Fprintf(&b, "\nClients and servers shared %d cores (%s), and the lease in a crash was %g s. ", s.Cores, s.CPU, s.CrashTTL.Seconds())
-		b.WriteString("On Redis and Redlock, the option\n[quarantine](docs/deploying/redis.md#quarantine) prevented the two holders.\n")
+		fmt.Fprintf(&b, summaryNote, s.Cores, s.CPU, s.CrashTTL.Seconds())
 	}
 	return b.String()
 }

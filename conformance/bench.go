@@ -27,7 +27,7 @@ import (
 //
 // The metric cycles/s is the locks per second of all goroutines together, and ns/op is its inverse.
 // The latency is in p50-ns and p99-ns: percentiles of the time from the call of Lock until Unlock returns.
-// However short -benchtime is, a benchmark takes ten locks for each goroutine.
+// However short -benchtime is, a benchmark takes at least ten locks for each goroutine.
 //
 // A benchmark fails if a lock has two holders at once or, with Fencing, if a token is not
 // larger than the one before.

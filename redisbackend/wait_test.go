@@ -377,9 +377,11 @@ func BenchmarkHotName(b *testing.B) {
 			o := redis.Options{Addr: addr, ContextTimeoutEnabled: true}
 			newUser(b, addr, "hot", "~*", "&*", "+@all", rule)(&o)
 			name := testbed.Name(b)
+			const clients = 8
+			b.N = max(b.N, 10*clients) //nolint:staticcheck // with fewer cycles, the clients would hardly compete
 			var cycles atomic.Int64
 			var wg sync.WaitGroup
-			for range 8 {
+			for range clients {
 				l := newClient(b, redis.NewClient(&o), nil, distlock.WithLogger(slog.New(slog.DiscardHandler)))
 				wg.Go(func() {
 					for cycles.Add(1) <= int64(b.N) {

@@ -105,7 +105,7 @@ func afterCrash(columns []*results.Result) string {
 		return ""
 	}
 	worst := slices.MaxFunc(columns, func(a, b *results.Result) int { return cmp.Compare(crashWait(a), crashWait(b)) })
-	return fmt.Sprintf("A crashed holder blocks its lock for up to %s, with a TTL (the lease that it renews) of %g s.", format.Duration(crashWait(worst)), worst.Crash.Value.TTL.Seconds())
+	return fmt.Sprintf("A crashed holder blocked its lock for up to %s, with a TTL (the lease that it renews) of %g s.", format.Duration(crashWait(worst)), worst.Crash.Value.TTL.Seconds())
 }
 
 func exclusive(columns []*results.Result) string {

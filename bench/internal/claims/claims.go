@@ -57,7 +57,7 @@ var textbookRows = []dimension{
 	{
 		name: "performance",
 		how:  fmt.Sprintf("a fleet of %d clients with %d callers in all, and a new name for each lock (higher is better)", results.FleetClients, results.ManyContenders),
-		details: "Each client has its own connections. The verdicts also cover one busy client and a single caller. " +
+		details: "Each client has its own connections, and with distlock its two callers can share a request. The verdicts also cover one busy client and a single caller. " +
 			"They judge only ratios, since the textbook's 100,000 queries a second for Redis and 10,000 for ZooKeeper are from unknown machines. " +
 			"On a new name, zk.Lock needs more requests than on a used one, and distlock does not.",
 		claims: map[string]string{"redis": "at least ten times ZooKeeper", "zookeeper": "low, at most a tenth of Redis: each write needs a majority", "etcd": "medium"},
@@ -77,7 +77,7 @@ var textbookRows = []dimension{
 		name:     "acquire latency",
 		how:      "median time to lock with 0 / 1 / 5 ms added to each round trip; the verdict is for 2 ms (lower is better)",
 		howGiven: "median time to lock with 0 / 1 / 5 ms added to each round trip between client and servers (lower is better)",
-		details:  "Calls for free locks start at a fixed rate. If the benchmark starts the servers, it adds the time between them too.",
+		details:  "Calls for free locks start at a fixed rate. If the benchmark starts the servers, it also delays the traffic between them.",
 		claims:   map[string]string{"redis": "1–3 ms (elsewhere: 1 ms)", "zookeeper": "10–50 ms", "etcd": "5–20 ms"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			return outcome(r, r.Latency.Direct, nil, func(results.Latency) results.Cell {
@@ -101,7 +101,7 @@ var textbookRows = []dimension{
 				return results.Cell{Verdict: results.NotComparable, Reason: "the locks vanish with the process"}
 			}
 			return outcome(r, r.Crash, func(c results.Crash) []string { return c.Violations }, func(c results.Crash) results.Cell {
-				cell := results.Cell{Figure: format.WithDetails(ofTTL(results.Longest(c.Samples), c.TTL), "median "+format.Duration(c.Median()))}
+				cell := results.Cell{Figure: format.WithDetails(ofTTL(results.Longest(c.Samples), c.TTL), fmt.Sprintf("median of %d kills: %s", len(c.Samples), format.Duration(c.Median())))}
 				atOnce := c.OfTTL() < 0.1
 				expiry := c.OfTTL() >= 0.5 && c.OfTTL() <= 1.5
 				switch {

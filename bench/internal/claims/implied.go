@@ -53,7 +53,7 @@ var impliedRows = []dimension{
 		name: "one busy client",
 		how: fmt.Sprintf("the highest locks/s of 1, %d, %d and %d goroutines that share one client and reuse one name each",
 			results.FewContenders, results.ManyContenders, results.MostContenders),
-		details: "Their requests go in batches with distlock, which those of a fleet hardly can.",
+		details: "distlock batches the requests of one client. In the fleet, it can batch only those of two callers.",
 		cell: func(r *results.Result, all *comparison) results.Cell {
 			return ofBoth(r, results.Peak(r.Plain.ByCallers()), results.Peak(r.ByCallers()), all.throughput(r), nil)
 		},
@@ -77,8 +77,8 @@ var impliedRows = []dimension{
 	},
 	{
 		name:    "cost",
-		how:     "CPU time of all servers, and requests, for one lock in the row performance",
-		details: "Of the idle cores, the figure for the disk counts those on which a process waited for it.",
+		how:     "cores in use in the row performance",
+		details: "Disk is the part of the idle time in which a process waited for the disk.",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			plain, library := headline(r)
 			return ofBoth(r, plain, library, func(l results.Load) string {
@@ -87,10 +87,10 @@ var impliedRows = []dimension{
 				case c.Client == 0:
 					return "unknown on this system"
 				case c.Servers == 0:
-					return fmt.Sprintf("client %.2f cores, idle %.2f", c.Client, c.Idle)
+					return fmt.Sprintf("client %.2f, idle %.2f", c.Client, c.Idle)
 				}
-				return format.WithDetails(fmt.Sprintf("%s, %.1f requests", ServerCPU(l), l.RequestsPerCycle),
-					fmt.Sprintf("client %.2f cores, servers %.2f, idle %.2f (disk %.2f)", c.Client, c.Servers, c.Idle, c.Disk))
+				return format.WithDetails(fmt.Sprintf("client %.2f, servers %.2f", c.Client, c.Servers),
+					fmt.Sprintf("idle %.2f (disk %.2f); %s of server CPU and %.1f requests per lock", c.Idle, c.Disk, ServerCPU(l), l.RequestsPerCycle))
 			}, nil)
 		},
 	},
@@ -187,8 +187,9 @@ var impliedRows = []dimension{
 		},
 	},
 	{
-		name: "partition",
-		how:  "how long before a rival gets the lock a holder that is cut off from all servers gets the loss signal, at worst",
+		name:    "partition",
+		how:     "shortest warning time (higher is safer)",
+		details: "The holder is cut off from all servers. The warning time runs from its loss signal until a rival gets the lock. Other cuts may leave less, down to about the safety margin.",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if r.Backend == "memory" {
 				return noServer
@@ -386,16 +387,16 @@ func doubleHold(f results.Failover, quarantined results.Outcome[results.Failover
 func recoveryTimes(rec results.Recovery) results.Cell {
 	held := "locks kept, renewal"
 	if rec.Lost > 0 {
-		held = fmt.Sprintf("%d of %d locks lost, holders notified after", rec.Lost, results.RecoveryClients)
+		held = fmt.Sprintf("%d of %d locks lost, Renew said so after", rec.Lost, results.RecoveryClients)
 	}
 	return results.Cell{Figure: fmt.Sprintf("%s %s, release %s, hand-off %s, new lock %s", held,
 		format.Duration(results.Longest(rec.Renewal)), format.Duration(results.Longest(rec.Release)), format.Duration(results.Longest(rec.Handoff)), format.Duration(results.Longest(rec.Lock)))}
 }
 
-// warning says when a holder gets the loss signal. A negative overlap means that it comes in time.
+// warning formats a warning time. A negative overlap means that the loss signal came in time.
 func warning(overlap time.Duration) string {
 	if overlap < 0 {
-		return format.Duration(-overlap) + " before"
+		return format.Duration(-overlap)
 	}
 	return format.Duration(overlap) + " too late"
 }

@@ -21,7 +21,7 @@ func (r view) answers() []claims.Answer { return append(claims.Answers(r.Report)
 
 // terms explains the words and signs that all rows use.
 const terms = "The plain recipe is the lock of the server's documentation, without distlock. Where a cell shows both, the verdict is about the plain recipe. " +
-	"Each lock counts once, with its Lock and its Unlock, and ± is half the range of the rounds."
+	"A rate counts pairs of Lock and Unlock, and ± is half the range of the rounds."
 
 // how describes the measurement of a row in one paragraph.
 func how(row results.Row) string {
