@@ -34,7 +34,7 @@ func crashes(ctx context.Context, t *target.Target, holder []string, ttl time.Du
 		return res, err
 	}
 	var mu sync.Mutex
-	err = eachHolder("crash", n, func(i int, name string) error {
+	err = eachHolder(ctx, "crash", n, func(i int, name string) error {
 		d, violation, err := crash(ctx, t, holder, name, ttl, phase(ttl, i, n))
 		mu.Lock()
 		defer mu.Unlock()
@@ -57,12 +57,19 @@ func crashes(ctx context.Context, t *target.Target, holder []string, ttl time.Du
 // default ZooKeeper allows 60 connections from one address.
 const holdersAtOnce = 10
 
-// eachHolder calls f concurrently for n names, and joins the errors.
-func eachHolder(prefix string, n int, f func(i int, name string) error) error {
+// expiryTick is how often etcd and the benchmark's ZooKeeper look for expired sessions.
+const expiryTick = 500 * time.Millisecond
+
+// eachHolder calls f concurrently for n names, and joins the errors. It spreads the starts over an
+// expiryTick. Holders that start together also expire together, so all would wait equally long for the tick.
+func eachHolder(ctx context.Context, prefix string, n int, f func(i int, name string) error) error {
 	errs := make([]error, n)
 	running := make(chan struct{}, holdersAtOnce)
 	var wg sync.WaitGroup
 	for i, name := range Numbered(prefix, n) {
+		if i > 0 {
+			_ = Sleep(ctx, expiryTick/time.Duration(min(n, holdersAtOnce))) // if ctx ends, f fails
+		}
 		running <- struct{}{}
 		wg.Go(func() {
 			errs[i] = f(i, name)

@@ -26,7 +26,7 @@ func partitions(ctx context.Context, t *target.Target, ttl time.Duration, n int)
 		return res, err
 	}
 	violations := make([][]string, n)
-	err = eachHolder("partition", n, func(i int, name string) (err error) {
+	err = eachHolder(ctx, "partition", n, func(i int, name string) (err error) {
 		res.Told[i], res.Rival[i], violations[i], err = partition(ctx, t, name, ttl, phase(ttl, i, n))
 		return err
 	})

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"example.com/distlock/bench/internal/claims"
@@ -91,6 +92,19 @@ func TestDistance(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestHoldersAreSpreadOverATick(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start, got := time.Now(), make([]int64, 5)
+		err := eachHolder(t.Context(), "n", len(got), func(i int, _ string) error {
+			got[i] = time.Since(start).Milliseconds()
+			return Sleep(t.Context(), time.Second)
+		})
+		if want := []int64{0, 100, 200, 300, 400}; err != nil || !slices.Equal(got, want) {
+			t.Errorf("the holders started after %v ms, want %v; error: %v", got, want, err)
+		}
+	})
 }
 
 func TestPartition(t *testing.T) {
