@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -110,15 +112,17 @@ func recovery(ctx context.Context, t *target.Target, ttl time.Duration, pause bo
 		return res, err
 	}
 	server := t.Fault(order[0])
-	fail := server.Kill
+	ended := func() error { return nil }
 	if pause {
-		fail = server.Pause
+		err = server.Pause(ctx)
+	} else {
+		ended, err = startKill(ctx, order[0], server.Kill)
 	}
-	if err := fail(ctx); err != nil {
+	if err != nil {
 		return res, err
 	}
 	failed = time.Now()
-	restart := sync.OnceValue(func() error { return server.Restart(ctx, true) })
+	restart := sync.OnceValue(func() error { return errors.Join(ended(), server.Restart(ctx, true)) })
 	if len(order) == 1 { // no other server can take over
 		wg.Go(func() { _ = restart() }) // the error is reported below
 	}
@@ -143,6 +147,22 @@ func recovery(ctx context.Context, t *target.Target, ttl time.Duration, pause bo
 		res.Violations = append(res.Violations, w.violations(name)...)
 	}
 	return res, err
+}
+
+// startKill calls kill, and returns as soon as the server at addr drops its connections. For a
+// container, kill itself returns 100 ms or more after that. Call wait once to get its result.
+func startKill(ctx context.Context, addr string, kill func(context.Context) error) (wait func() error, err error) {
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	result := make(chan error, 1)
+	go func() {
+		defer c.Close()
+		result <- kill(ctx)
+	}()
+	_, _ = io.Copy(io.Discard, c) // a reset also ends the connection
+	return func() error { return <-result }, nil
 }
 
 // Persist repeats call until it succeeds or returns distlock.ErrNotHeld.

@@ -3,6 +3,7 @@ package workload
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -398,6 +399,34 @@ func TestRecovery(t *testing.T) {
 			t.Errorf("pausing the only server: %v, want errOnlyServer", err)
 		}
 	})
+}
+
+func TestRecoveryCountsFromTheServersDeath(t *testing.T) {
+	server, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	var dead atomic.Bool
+	wait, err := startKill(ctx, server.Addr().String(), func(ctx context.Context) error {
+		c, err := server.Accept()
+		if err != nil {
+			return err
+		}
+		dead.Store(true)
+		c.Close()
+		<-ctx.Done() // the engine cleans up after the container
+		return ctx.Err()
+	})
+	if err != nil || !dead.Load() {
+		t.Fatalf("startKill returned before the server died; error: %v", err)
+	}
+	cancel()
+	if err := wait(); !errors.Is(err, context.Canceled) {
+		t.Errorf("startKill waited for the cleanup: %v", err)
+	}
 }
 
 // A rival that cannot ask the servers proves nothing.
