@@ -19,14 +19,11 @@ type window struct {
 func (w *window) open() time.Time  { now := time.Now(); w.start.Store(&now); return now }
 func (w *window) close() time.Time { now := time.Now(); w.end.Store(&now); return now }
 
-func (w *window) has(t time.Time) bool {
-	start, end := w.start.Load(), w.end.Load()
-	return start != nil && !t.Before(*start) && (end == nil || t.Before(*end))
-}
+func (w *window) has(t time.Time) bool { return w.overlaps(t, t) }
 
-func (w *window) opensAfter(t time.Time) bool {
-	start := w.start.Load()
-	return start != nil && t.Before(*start)
+func (w *window) overlaps(from, to time.Time) bool {
+	start, end := w.start.Load(), w.end.Load()
+	return start != nil && !to.Before(*start) && (end == nil || from.Before(*end))
 }
 
 // A contender is one goroutine of a closed loop.
@@ -35,7 +32,6 @@ type contender struct {
 	lock      lockFunc
 	name      string
 	newNames  bool // name is only a prefix
-	mayStarve bool
 	checker   *checker
 	timeout   time.Duration
 	clock     *window
@@ -74,7 +70,7 @@ func (c *contender) loop(ctx context.Context) error {
 			if ctx.Err() == nil {
 				return err
 			}
-			if c.clock.has(called) || c.mayStarve && c.clock.opensAfter(called) {
+			if c.clock.overlaps(called, granted) {
 				c.record(sample{acquire: granted.Sub(called)})
 			}
 			return nil
@@ -95,7 +91,7 @@ func (c *contender) loop(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
-		if c.clock.has(called) {
+		if c.clock.overlaps(called, granted) {
 			c.record(sample{granted.Sub(called), max(1, released.Sub(unlocking)), seen})
 		}
 		if c.clock.has(released) {

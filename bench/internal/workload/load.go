@@ -65,7 +65,7 @@ func (l load) round(ctx context.Context, t *tally) error {
 	for i := range contenders {
 		c := &contender{
 			seat: i / len(l.names), lock: l.lockers[i%len(l.lockers)],
-			name: l.names[i%len(l.names)], checker: checkers[i%len(l.names)], newNames: l.newNames, mayStarve: l.mayStarve,
+			name: l.names[i%len(l.names)], checker: checkers[i%len(l.names)], newNames: l.newNames,
 			timeout: l.opTimeout, clock: clock, whileHeld: whileHeld, tally: t,
 		}
 		contenders[i] = c

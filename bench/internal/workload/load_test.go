@@ -92,6 +92,31 @@ func TestLoad(t *testing.T) {
 	}
 }
 
+// The longest waits are the most likely to have begun before the measurement.
+func TestWaitSinceTheWarmUpCounts(t *testing.T) {
+	for _, wait := range []time.Duration{500 * time.Millisecond, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			secondTakes := func(d time.Duration) lockFunc {
+				calls := 0
+				return func(ctx context.Context, _ string) (hold, error) {
+					takes := time.Millisecond
+					if calls++; calls == 2 {
+						takes = d
+					}
+					return &plainHold{func() error { return nil }}, Sleep(ctx, takes)
+				}
+			}
+			got, err := load{
+				contenders: 2, lockers: []lockFunc{secondTakes(time.Millisecond), secondTakes(wait)}, names: Numbered("n", 2),
+				duration: time.Second, opTimeout: time.Minute,
+			}.run(t.Context())
+			if least := min(wait, time.Second); err != nil || got.Acquire.Max < least {
+				t.Errorf("the longest wait is %v, want at least %v; error: %v", got.Acquire.Max, least, err)
+			}
+		})
+	}
+}
+
 // brokenDriver grants every lock to every client at once.
 type brokenDriver struct {
 	number atomic.Uint64
