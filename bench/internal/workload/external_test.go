@@ -83,6 +83,9 @@ func TestGivenServers(t *testing.T) {
 		if res.Title != fmt.Sprint("Redis #", i+1) || res.Crash.Value.TTL != ttl || !res.Plain.Alone.Ran || res.Alone.Value.RequestsPerCycle == 0 {
 			t.Errorf("%+v", res)
 		}
+		if want := (bench.Reentry{Counted: true, Refused: true, Requests: 0}); res.Reentry.Value != want {
+			t.Errorf("re-entry: %+v, want %+v", res.Reentry.Value, want)
+		}
 	}
 	if keys := keysUnder(t, addr, "quarantined"); len(keys) > 0 {
 		t.Errorf("left behind: %q", keys)

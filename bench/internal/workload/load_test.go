@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -64,31 +65,56 @@ func TestLostHolderReportedLateIsNotAViolation(t *testing.T) {
 	}
 }
 
+// On a fake clock, each figure follows from the time that a turn takes.
 func TestLoad(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: measures in real time")
+	const grant, work, release = 2 * time.Millisecond, 7 * time.Millisecond, time.Millisecond
+	const turn = grant + work + release
+	for _, c := range []struct {
+		contenders, names int
+		wait, handoff     time.Duration
+	}{{1, 1, grant, 0}, {8, 8, grant, 0}, {8, 1, 7*turn + grant, release + grant}} {
+		synctest.Test(t, func(t *testing.T) {
+			var requests atomic.Int64
+			request := func(takes time.Duration) { requests.Add(1); time.Sleep(takes) }
+			l := load{
+				contenders: c.contenders, names: Numbered("n", c.names), requests: requests.Load,
+				warmup:   100*turn + time.Microsecond, // no call ends just as the window opens or closes
+				duration: 200 * turn, opTimeout: time.Minute, whileHeld: func() { time.Sleep(work) },
+			}
+			for range c.names {
+				held := make(chan struct{}, 1) // serves its senders in order
+				l.lockers = append(l.lockers, func(context.Context, string) (hold, error) {
+					held <- struct{}{}
+					request(grant)
+					return &plainHold{func() error { request(release); <-held; return nil }}, nil
+				})
+			}
+			sum := newTally()
+			err := errors.Join(l.round(t.Context(), sum), l.round(t.Context(), sum))
+			got := sum.result()
+			if err != nil || len(got.Violations) > 0 {
+				t.Fatalf("%+v: %v, %v", c, err, got.Violations)
+			}
+			near := func(got, want time.Duration) bool { return (got - want).Abs() <= want/1000 }
+			cycles, rate := int64(400*c.names), float64(100*c.names)
+			switch {
+			case got.Cycles != cycles, got.Seconds != 4, got.CyclesPerSecond != rate, !slices.Equal(got.Rates, []float64{rate, rate}),
+				!slices.Equal(got.Shares, slices.Repeat([]int64{cycles / int64(c.contenders)}, c.contenders)),
+				got.RequestsPerCycle != 2, got.Jain != 1, got.OutOfTurn != 0, got.Lost != 0,
+				!near(got.Acquire.P50, c.wait), !near(got.Acquire.Max, c.wait), !near(got.Release.P50, release), !near(got.Handoff.P50, c.handoff):
+				t.Errorf("%+v: %+v", c, got)
+			}
+		})
 	}
-	for _, c := range []struct{ contenders, lockers, names int }{{1, 1, 1}, {8, 8, 1}, {8, 1, 1}, {8, 1, 8}} {
-		l := load{
-			contenders: c.contenders, lockers: waiting(memory(t, memserver.NewStore(), c.lockers)...), names: Numbered("n", c.names),
-			warmup: 20 * time.Millisecond, duration: 300 * time.Millisecond, opTimeout: 10 * time.Second,
-		}
-		got, err := l.run(t.Context())
-		if err != nil || len(got.Violations) > 0 {
-			t.Fatalf("%+v: %v, %v", c, err, got.Violations)
-		}
-		var shares int64
-		for _, s := range got.Shares {
-			shares += s
-		}
-		switch {
-		case got.Cycles == 0 || shares != got.Cycles || len(got.Shares) != c.contenders,
-			got.Acquire.Count == 0 || got.Release.Count == 0,
-			got.Acquire.P50 > got.Acquire.P99 || got.Acquire.P99 > got.Acquire.Max,
-			got.Seconds < 0.3, got.Lost != 0,
-			(got.Handoff.Count > 0) != (c.contenders > c.names):
-			t.Errorf("%+v: %+v", c, got)
-		}
+}
+
+func TestShareOutOfTurn(t *testing.T) {
+	sum := newTally()
+	early, late := sample{release: 1, grant: grant{outOfTurn: true}}, sample{release: 1, grant: grant{overtaken: true}}
+	sum.addSamples([]sample{early, early, early, late, {acquire: 1}}) // the last one got no grant
+	sum.addRound(load{contenders: 1}, measurement{elapsed: time.Second}, []*contender{{cycles: 4}})
+	if got := sum.result(); got.OutOfTurn != 0.75 || got.Overtaken != 0.25 {
+		t.Errorf("%v out of turn and %v overtaken, want 0.75 and 0.25", got.OutOfTurn, got.Overtaken)
 	}
 }
 

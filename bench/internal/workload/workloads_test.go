@@ -174,7 +174,7 @@ func TestFleetWithFsync(t *testing.T) {
 	r, s := quick(t, targettest.Serve(t, "redlock"))
 	r.servers = &target.Servers{Log: t.Output()}
 	defer r.servers.Close()
-	l := results.ClosedLoop{Recipe: results.WithFsync, Contenders: 1, Lockers: 1, Outcome: func(r *results.Result) *results.Outcome[results.Load] { return &r.FleetFsync }}
+	l := results.ClosedLoop{Recipe: results.WithFsync, Contenders: 1, Lockers: 1, Share: results.Whole, Outcome: func(r *results.Result) *results.Outcome[results.Load] { return &r.FleetFsync }}
 	on, err := r.serversFor(t.Context(), s, l)
 	if err != nil {
 		t.Fatal(err)
@@ -194,8 +194,10 @@ func TestFleetWithFsync(t *testing.T) {
 	if before, known := testbed.DiskWrites(on.Servers); known {
 		got, err := r.addRound(t.Context(), s, l, 0)
 		after, _ := testbed.DiskWrites(on.Servers)
-		// A file system in memory counts nothing.
-		if sum := got.MeanDiskBytes() * float64(got.Cycles); err != nil || sum > float64(after-before) || after > before && sum == 0 {
+		// A file system in memory counts nothing. On others, each Lock and Unlock writes a page on a majority
+		// of the nodes. The first cycle may have done so before the measurement.
+		least := max(1, float64(got.Cycles-1)*2*3*4096)
+		if sum := got.MeanDiskBytes() * float64(got.Cycles); err != nil || sum > float64(after-before) || after > before && sum < least {
 			t.Errorf("the round reports %.0f of %d bytes, %v", sum, after-before, err)
 		}
 	}
@@ -205,6 +207,16 @@ func TestFleetWithFsync(t *testing.T) {
 	}
 	if _, err := r.addRound(t.Context(), s, l, 0); err == nil || !strings.Contains(err.Error(), "server 1 of 5") {
 		t.Errorf("with a dead node: %v", err)
+	}
+}
+
+func TestCores(t *testing.T) {
+	before := cpuTimes{client: 10, idle: 20, disk: 5, servers: []float64{1, 2}}
+	after := cpuTimes{client: 11, idle: 28, disk: 7, servers: []float64{5, 4}}
+	round := after.cores(before, 2*time.Second)
+	want := results.Cores{Client: 0.5, Servers: 3, Busiest: 2, Idle: 4, Disk: 1}
+	if got := meanCores([]results.Cores{round, round}); got != want {
+		t.Errorf("%+v, want %+v", got, want)
 	}
 }
 
@@ -326,18 +338,25 @@ func TestRequestsAreCounted(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		l := load{
-			contenders: 1, lockers: waiting(c), names: []string{testbed.Name(t)},
-			warmup: 50 * time.Millisecond, duration: 2 * time.Second, opTimeout: 20 * time.Second, requests: s.Requests,
+		least, most := int64(2), int64(2)
+		if s.Backend == "redlock" { // a call waits for only three nodes
+			least, most = 2*3, 2*5
 		}
-		got, err := l.run(t.Context())
-		if err != nil {
-			t.Fatal(err)
+		// Handshakes and heartbeats add requests to some cycles. On ZooKeeper, so does a name that was new a moment ago.
+		name, n := testbed.Name(t), most+1
+		for start := time.Now(); n > most && time.Since(start) < 20*time.Second; {
+			before := s.Requests()
+			lk, err := c.Lock(t.Context(), name)
+			if err == nil {
+				err = lk.Unlock()
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			n = s.Requests() - before
 		}
-		least := map[string]float64{"redis": 1.9, "redlock": 5.9, "zookeeper": 1.9, "etcd": 1.9}[s.Backend]
-		least -= 1 / float64(got.Cycles)                               // the first cycle may have called Lock before the measurement
-		if got.RequestsPerCycle < least || got.RequestsPerCycle > 50 { // the limit is high: with few cycles, heartbeats add much to the average
-			t.Errorf("%.2f requests per cycle", got.RequestsPerCycle)
+		if n < least || n > most {
+			t.Errorf("a cycle took %d requests, want %d to %d", n, least, most)
 		}
 		if v, err := s.Version(t.Context()); err != nil || !strings.ContainsAny(v, "0123456789") {
 			t.Errorf("version %q, %v", v, err)
