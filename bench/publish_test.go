@@ -155,7 +155,7 @@ var publishedTables = map[string][]publishedRow{
 			return fmt.Sprint(r.Servers, map[string]string{results.InMemory: ", in memory", results.OnDisk: ", on disk"}[r.Durability])
 		}},
 		{"locks/s of 64 goroutines in 32 Clients", func(r *results.Result) string { return format.Count(r.Fleet.Value.CyclesPerSecond) }},
-		{"without distlock: `SET NX`, `zk.Lock`, `Mutex`", func(r *results.Result) string { return format.Count(r.Plain.Fleet.Value.CyclesPerSecond) }},
+		{"the same [without distlock](docs/internals/benchmark.md#distlock-and-the-plain-recipes)", func(r *results.Result) string { return format.Count(r.Plain.Fleet.Value.CyclesPerSecond) }},
 		{"median time to lock, under a light load", func(r *results.Result) string { return format.Millis(r.Latency.Direct.Value.Acquire.P50) + " ms" }},
 		{"longest wait after a holder's crash", func(r *results.Result) string { return seconds(results.Longest(r.Crash.Value.Samples)) }},
 		{"waiters served out of order", func(r *results.Result) string { return fmt.Sprintf("%.0f %%", 100*r.Work.Value.OutOfTurn) }},
@@ -170,8 +170,9 @@ var publishedTables = map[string][]publishedRow{
 
 const summaryNote = `
 Clients and servers shared %d cores (%s), so no rate is a server's limit. A crash blocks a lock for about
-one lease, here %g s. Two holders can last as long when Redis fails over or a Redlock node restarts empty. The option
-[quarantine](docs/deploying/redis.md#quarantine) prevented that. ZooKeeper and etcd lost their leader, and kept their locks.
+one lease, here %g s. A lock can have two holders for up to a lease if Redis fails over to a replica, or a Redlock node
+restarts empty. The option [quarantine](docs/deploying/redis.md#quarantine) prevented that. ZooKeeper and etcd lost
+their leader, and kept their locks.
 `
 
 func publishedTable(r *results.Report, name string) string {

@@ -21,6 +21,7 @@ func Answers(r *results.Report) []Answer {
 	}
 	return slices.DeleteFunc([]Answer{
 		{"Speed", fastest(r.Results)},
+		{"Rough figures", notWarm(r.Results)},
 		{"Safe", exclusive(r.Results)},
 		{"Not safe by default", notExclusive(r.Results) + quarantine(r.Results)},
 	}, func(a Answer) bool { return a.Text == "" })
@@ -37,8 +38,8 @@ func Findings(r *results.Report) []string {
 	return sentences(clientLimit(r), afterCrash(r.Results), errata(r.Table))
 }
 
-// BriefAnswers has the texts of [Answers] and [Findings], but leaves the clients' limit and the quarantine to the
-// rows of [Summary].
+// BriefAnswers has the texts of [Answers] and [Findings], but leaves the warm-up, the clients' limit and the
+// quarantine to the rest of the summary.
 func BriefAnswers(r *results.Report) []string {
 	if len(r.Violations) > 0 {
 		return []string{violated}
@@ -50,6 +51,14 @@ const violated = "A lock had two holders, or its token did not grow, where distl
 
 func sentences(all ...string) []string {
 	return slices.DeleteFunc(all, func(s string) bool { return s == "" })
+}
+
+func notWarm(columns []*results.Result) string {
+	columns = where(columns, func(r *results.Result) bool { return r.Warmup.Ran && !r.Warmup.Value.Steady })
+	if len(columns) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("The warm-up was too short for %s, which may be much faster than shown.", columnList(columns))
 }
 
 func clientLimit(r *results.Report) string {

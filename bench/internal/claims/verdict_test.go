@@ -170,14 +170,15 @@ func TestAnswers(t *testing.T) {
 		"Redis and etcd are about equally fast":                                   func(_ *results.Report, b backends) { b.etcd.Fleet.Value.CyclesPerSecond = 8000 },
 		"Redis and Redlock are about equally fast":                                func(_ *results.Report, b backends) { b.redlock.Fleet.Value.Rates[2] = 8500 },
 		"do not hold for: write limit.":                                           func(_ *results.Report, b backends) { b.zk.Reads.Value.CyclesPerSecond = 300 },
-		"blocked its lock for up to 7.00 s":                                        func(_ *results.Report, b backends) { b.etcd.Crash.Value.Samples = []time.Duration{1e9, 2e9, 7e9} },
+		"blocked its lock for up to 7.00 s":                                       func(_ *results.Report, b backends) { b.etcd.Crash.Value.Samples = []time.Duration{1e9, 2e9, 7e9} },
 		"no lock had two holders on ZooKeeper and etcd.":                          func(_ *results.Report, b backends) { b.redlock.Restart.Ran = false },
 		"Safe: When a server died, no lock had two holders on etcd.":              func(_ *results.Report, b backends) { b.zk.Killed.Value.Lost = 1 },
 		"restarted empty, locks had two holders for up to 2.50 s. The quarantine": func(*results.Report, backends) {},
 		"two holders for up to 2.50 s.\n":                                         func(_ *results.Report, b backends) { b.redlock.Quarantined.Ran = false },
-		"refutes no claim":                                                        func(*results.Report, backends) {},
-		"Contrary to the textbook, ZooKeeper does not free":                       func(_ *results.Report, b backends) { b.zk.Crash = b.etcd.Crash },
-		"Draw no conclusions":                                                     func(r *results.Report, _ backends) { r.Violations = []string{"two holders"} },
+		"Rough figures: The warm-up was too short for ZooKeeper,":                 func(_ *results.Report, b backends) { b.zk.Warmup.Value.Steady = false },
+		"refutes no claim": func(*results.Report, backends) {},
+		"Contrary to the textbook, ZooKeeper does not free": func(_ *results.Report, b backends) { b.zk.Crash = b.etcd.Crash },
+		"Draw no conclusions":                               func(r *results.Report, _ backends) { r.Violations = []string{"two holders"} },
 	} {
 		r, b := agreeing()
 		change(r, b)

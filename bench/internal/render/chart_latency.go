@@ -27,7 +27,7 @@ func (r view) medianFigure() chartFigure {
 		g.Rows = append(g.Rows, chart.Row{Style: l.style(), Label: l.name(), Stack: []float64{reading.point.Y}, Value: format.Millis(o.Value.Acquire.P50) + " ms"})
 		f.Values = append(f.Values, chartValues{name, []string{reading.text}})
 	}
-	direct, near := chart.Group{Heading: "no delay added"}, chart.Group{Heading: "1 ms added to each round trip"}
+	direct, near := chart.Group{Heading: "no network delay added"}, chart.Group{Heading: "1 ms added to each round trip"}
 	for _, l := range r.chartLocks() {
 		if !l.plain {
 			add(&direct, l, l.name(), l.latency.Direct)

@@ -20,7 +20,7 @@ type view struct{ *results.Report }
 func (r view) answers() []claims.Answer { return append(claims.Answers(r.Report), claims.PausedHolder) }
 
 // terms explains the words and signs that all rows use.
-const terms = "The plain recipe is the lock of the server's documentation, without distlock. Where a cell shows both, the verdict is about the plain recipe. " +
+const terms = "The plain recipe is the usual lock without distlock, such as SET NX. Where a cell shows both, the verdict is about the plain recipe. " +
 	"A rate counts pairs of Lock and Unlock, and ± is half the range of the rounds."
 
 // how describes the measurement of a row in one paragraph.
