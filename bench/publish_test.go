@@ -170,8 +170,8 @@ var publishedTables = map[string][]publishedRow{
 
 const summaryNote = `
 Clients and servers shared %d cores (%s), so no rate is a server's limit. A crash blocks a lock for about
-one lease, here %g s. A lock can have two holders for up to a lease if Redis fails over to a replica, or a Redlock node
-restarts empty. The option [quarantine](docs/deploying/redis.md#quarantine) prevented that. ZooKeeper and etcd lost
+one lease, here %g s. Locks had two holders for most of a lease when Redis failed over to a replica, or a Redlock node
+restarted empty. The option [quarantine](docs/deploying/redis.md#quarantine) prevented that. ZooKeeper and etcd lost
 their leader, and kept their locks.
 `
 
