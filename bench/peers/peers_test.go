@@ -180,8 +180,8 @@ func TestRender(t *testing.T) {
 	}})
 	for _, want := range []string{
 		"| Redis, 64 names | 2 000 | 2 500 other | 3 000    | 2.0 ms   | 2.0 ms | 1.20 × other | ≥ 1.2 × best | yes     |",
-		"| Redis, 64 names | other      | 2 500    | 2.0 ms | –          | –          | 1.20 (1.00–2.00)         |",
-		"| Redis, 64 names | broken     | failed   |",
+		"| Redis, 64 names | other      | 2 500   | 2.0 ms | –          | –          | 1.20 (1.00–2.00)         |",
+		"| Redis, 64 names | broken     | failed  |",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("missing %q in:\n%s", want, text)
