@@ -1,0 +1,142 @@
+package distlock
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"example.com/distlock/internal/lib/core/clock"
+)
+
+// This file runs the caller's function under a lock, for Do and the like. It reports the start and the end of that
+// work, and work that goes on after a loss.
+
+// run calls fn and releases l.
+func (l *Lock) run(ctx context.Context, fn func(context.Context, *Lock) error) (err error) {
+	defer func() { err = withUnlockErrors(err, l.Unlock()) }()
+	l.beginScope()
+	if err = fn(l.Context(ctx), l); err != nil && ctx.Err() != nil {
+		l.wasted(ctx)
+	}
+	return err
+}
+
+// withUnlockErrors joins err, which fn has returned, and the errors of Unlock that say something new.
+func withUnlockErrors(err error, unlockErrs ...error) error {
+	var news unlockErrors
+	for _, unlockErr := range unlockErrs {
+		if unlockErr == nil || errors.Is(unlockErr, ErrNotHeld) && !errors.Is(unlockErr, ErrLost) { // fn has released the lock
+			continue
+		}
+		lost, ok := errors.AsType[*LostError](unlockErr)
+		if !ok || !errors.Is(err, lost) { // fn may have returned the loss, as the cause of its context
+			news = append(news, unlockErr)
+		}
+	}
+	switch {
+	case len(unlockErrs) == 0:
+		return err
+	case len(news) > maxUnlockErrors:
+		return errors.Join(err, news)
+	}
+	return errors.Join(append([]error{err}, news...)...)
+}
+
+// unlockErrors matches many errors, but has the text of only maxUnlockErrors.
+type unlockErrors []error
+
+const maxUnlockErrors = 3
+
+func (e unlockErrors) Error() string {
+	return fmt.Sprintf("%v\nand %d more", errors.Join(e[:maxUnlockErrors]...), len(e)-maxUnlockErrors)
+}
+
+func (e unlockErrors) Unwrap() []error { return e }
+
+// work calls fn, the function of Once, Repeat or Lead, and reports its start and end under name. success is
+// the kind of the event after fn has returned nil.
+func (l *Lock) work(ctx context.Context, name string, fn func(context.Context, *Lock) error, success EventKind) error {
+	began := time.Now()
+	l.report(Event{Kind: EventStarted, Name: name})
+	end := Event{Kind: EventStopped, Name: name, Err: errPanic}
+	defer func() {
+		end.Held = max(time.Since(began), 1)
+		l.report(end)
+	}()
+	if end.Err = fn(ctx, l); end.Err == nil {
+		end.Kind = success
+	}
+	return end.Err
+}
+
+var errPanic = errors.New("distlock: the function panicked or called runtime.Goexit")
+
+// report sends an event about the work, unless the Client is closed.
+func (l *Lock) report(ev Event) {
+	if l.isZero() {
+		return
+	}
+	c := l.h.c
+	c.tasks.Add()
+	defer c.tasks.Done()
+	if !c.tasks.Closing() {
+		ev.Name, ev.Token = cmp.Or(ev.Name, l.Name()), l.Token()
+		c.emit(l.h.ctx, ev)
+	}
+}
+
+func errNoFunc(name string) error {
+	return &Error{Op: "lock", Name: name, Err: invalid("fn", "must not be nil")}
+}
+
+const (
+	firstOverrun = time.Second     // after the loss
+	nextOverrun  = 5 * time.Second // after the last report
+)
+
+// An overrun is a holder as the clock.Sleeper that reports work which goes on after the loss. It watches only
+// the functions of Do and the like. A caller of Lock may have stopped its work without calling Unlock.
+type overrun holder
+
+// beginScope records that the work under l goes on until l's Unlock, or endScope.
+func (l *Lock) beginScope() {
+	if !l.isZero() {
+		l.scoped.Store(true)
+	}
+}
+
+func (l *Lock) endScope() {
+	if !l.isZero() {
+		l.scoped.Store(false)
+	}
+}
+
+// checkIn is called with the mutex held.
+func (o *overrun) checkIn(d time.Duration) {
+	o.loss.checkAt = time.Now().Add(d)
+	o.c.clock.Set(&o.loss.overrun, o, o.loss.checkAt)
+}
+
+// Wake implements clock.Sleeper.
+func (o *overrun) Wake() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !clock.Passed(o.loss.checkAt) || !o.working() {
+		return
+	}
+	lost := &o.loss.LostError
+	err := fmt.Errorf("%v ago: %w", time.Since(lost.At).Round(time.Second), lost)
+	o.c.outbox.post(o.ctx, Event{Kind: EventOverrun, Name: lost.Name, Token: o.token, At: time.Now(), Err: err})
+	o.checkIn(nextOverrun)
+}
+
+func (o *overrun) working() bool {
+	for l := range o.others {
+		if l.scoped.Load() {
+			return true
+		}
+	}
+	return o.first.scoped.Load() && !o.first.unlocked
+}
