@@ -1,6 +1,7 @@
 package distlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -114,6 +115,21 @@ func (c *Client) Ping(ctx context.Context) error {
 // A pinger is a driver whose Inspect needs fewer servers than a lock does.
 type pinger interface {
 	Ping(context.Context) error
+}
+
+// A sharder is a driver that may spread the names over several servers.
+type sharder interface {
+	// ShardThrottle returns the throttle for the server that has name, or nil if there are no shards. It needs no
+	// request once Check has succeeded.
+	ShardThrottle(ctx context.Context, name string) *throttle.Throttle
+}
+
+// throttleFor gives each shard its own throttle, so that a dead or slow one does not hold back the calls for the others.
+func (c *Client) throttleFor(ctx context.Context, name string) *throttle.Throttle {
+	if d, ok := c.d.(sharder); ok && c.check.passed.Load() {
+		return cmp.Or(d.ShardThrottle(ctx, name), &c.throttle)
+	}
+	return &c.throttle
 }
 
 // Close ends the Client. Holders lose their locks with ReasonClosed. Calls that wait for a

@@ -50,8 +50,8 @@ type recoverer interface {
 	MayRecover(err error) bool
 }
 
-// willRetry reports whether err is permanent, and standBy will call Lock again all the same.
-func (a *acquisition) willRetry(err error) bool {
+// standbyRetries reports whether err is permanent, and standBy will call Lock again all the same.
+func (a *acquisition) standbyRetries(err error) bool {
 	return a.cfg.standbyCall != nil && task.IsPermanent(err) && a.c.check.passed.Load() && a.c.mayRecover(err)
 }
 
@@ -69,13 +69,8 @@ func (a *acquisition) askForRetry(err error) error {
 // reportOutage repeats the EventWaiting of standBy while its requests fail. Late credentials can look like an
 // outage: a provider fails, or etcd or ZooKeeper refuses a certificate.
 func (a *acquisition) reportOutage(err error) {
-	switch {
-	case a.cfg.standbyCall == nil:
-	case a.failingSince.IsZero():
-		a.failingSince = time.Now()
-	case time.Since(a.failingSince) >= reportGap:
-		a.failingSince, a.reportedErr = time.Now(), false
-		a.reportWaiting(&a.reportedErr, stalledError{err})
+	if a.cfg.standbyCall != nil && a.why.stillFailing() {
+		a.reportWaiting(stalledError{err})
 	}
 }
 

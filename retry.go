@@ -1,0 +1,104 @@
+package distlock
+
+import (
+	"errors"
+	"fmt"
+
+	"example.com/distlock/internal/lib/core/attempt"
+	"example.com/distlock/internal/lib/core/cleanup"
+	"example.com/distlock/internal/lib/core/notify"
+	"example.com/distlock/internal/lib/core/queue"
+	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/core/throttle"
+)
+
+// A retryState is what an acquisition needs to decide whether and when it asks again.
+type retryState struct {
+	polls     notify.Waiter
+	login     loginGrace
+	leftovers []*cleanup.Cleanup // of earlier calls, which may be in the way of a TryLock
+	failures  int                // requests in a row without a verdict, including skipped retries
+	losses    int                // of the session, or of the place in the server's queue
+}
+
+// begin is called when the call has got its turn.
+func (r *retryState) begin(a *arguments) {
+	r.polls = a.c.subscriptions.Waiter(a.name)
+	if a.pollsRarely() {
+		r.polls.SlowDown(a.ttl)
+	}
+	if a.try {
+		r.leftovers = a.c.cleanups.Leftovers(a.name)
+	}
+}
+
+// awaitRetry waits until it is time to ask again after err. It returns an error if the call must not ask again.
+func (a *acquisition) awaitRetry(err error) error {
+	switch r := &a.retry; {
+	case len(r.leftovers) > 0 && errors.Is(err, ErrHeld):
+		return a.awaitRemoval()
+	case a.standbyRetries(err), r.login.final(&a.c.check, a.ttl, err), errors.Is(err, errWaitOver), a.try && errors.Is(err, ErrHeld):
+		return err
+	case errors.Is(err, attempt.ErrQueued): // the next request waits in the server's queue
+		a.waitsForHolder(ErrHeld, &queue.Witness{Failure: a.attempt.Lease().Failure})
+	case errors.Is(err, ErrHeld):
+		a.waitsForHolder(err, new(queue.Witness))
+		r.polls.AfterRefusal(a.wait, err)
+	case errors.Is(err, ErrNotHeld): // the session or the place in the server's queue was lost
+		a.stopWitnessing()
+		a.why.failure = err
+		if r.losses > 0 {
+			r.polls.Pause(a.wait, a.c.tasks.Backoff(r.losses))
+		}
+		r.losses++
+	case a.try:
+		return a.failed(err)
+	default:
+		a.waitsForServer(err)
+		a.reportOutage(err)
+		r.polls.AfterFailure(a.wait)
+		a.awaitBreaker()
+	}
+	return nil
+}
+
+// awaitRemoval waits until the server no longer has what earlier calls of this Client have left. Before that, its
+// refusal does not prove that somebody else has the lock.
+func (a *acquisition) awaitRemoval() error {
+	for _, u := range a.retry.leftovers {
+		if err := u.Await(a.wait); err != nil {
+			return a.failed(leftoverError(err))
+		}
+	}
+	a.retry.leftovers = nil
+	return nil
+}
+
+func leftoverError(err error) error {
+	return fmt.Errorf("an earlier call of this Client may still have the lock: %w", err)
+}
+
+// countFailures records the result of a request, for the call and for the Client's breaker.
+func (a *acquisition) countFailures(err error) {
+	succeeded := attempt.IsVerdict(err)
+	if succeeded || a.serverFailed(err) {
+		a.c.retries.Record(a.retry.failures > 0, succeeded)
+	}
+	if a.retry.failures++; succeeded {
+		a.retry.failures = 0
+	}
+}
+
+// serverFailed reports whether err is a failure of the server. It is not if the request was held back, if its caller
+// has left, or if only a session or a place in a queue is gone.
+func (a *acquisition) serverFailed(err error) bool {
+	return !errors.Is(err, throttle.ErrBusy) && a.wait.Err() == nil && !errors.Is(err, ErrNotHeld)
+}
+
+// awaitBreaker skips the retries that the breaker does not allow. A call that has been refused skips none, since it
+// could lose its place at the server. The number of such calls does not grow in an outage.
+func (a *acquisition) awaitBreaker() {
+	for ; a.why.refusedAt.IsZero() && a.wait.Err() == nil && !a.c.retries.Allow(a.retry.failures); a.retry.failures++ {
+		task.Sleep(a.wait, a.c.tasks.Backoff(a.retry.failures))
+	}
+}
