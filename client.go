@@ -17,6 +17,7 @@ import (
 	"example.com/distlock/internal/lib/core/queue"
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/core/throttle"
+	"example.com/distlock/internal/lib/optional"
 )
 
 // Client acquires locks on one server or cluster. [Open] returns one, and so does the New
@@ -26,7 +27,7 @@ type Client struct {
 	caps driver.Capabilities
 	cfg  config
 
-	recoverers []recoverer // the driver if it is one, and the URL of Open
+	recoverers []optional.Recoverer // the driver if it is one, and the URL of Open
 
 	// The Client has no mutex. Each of these parts owns its state; see docs/internals/design.md.
 	clock         *clock.Clock
@@ -72,7 +73,7 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 	if d, ok := d.(driver.SessionDriver); ok {
 		c.attempts.Sessions = lease.NewPool(leases, d, c.cleanups)
 	}
-	if r, ok := d.(recoverer); ok {
+	if r, ok := d.(optional.Recoverer); ok {
 		c.recoverers = append(c.recoverers, r)
 	}
 	if w, ok := d.(driver.Warner); ok {
@@ -100,7 +101,7 @@ func (c *Client) TryLock(ctx context.Context, name string, opts ...LockOption) (
 func (c *Client) Ping(ctx context.Context) error {
 	_, err := inspect(ctx, c, "ping", "", nil, func(ctx context.Context, d driver.Driver) (none struct{}, err error) {
 		switch d := d.(type) {
-		case pinger:
+		case optional.Pinger:
 			err = d.Ping(ctx)
 		case driver.Inspector:
 			_, err = d.Inspect(ctx, "ping")
@@ -112,21 +113,9 @@ func (c *Client) Ping(ctx context.Context) error {
 	return err
 }
 
-// A pinger is a driver whose Inspect needs fewer servers than a lock does.
-type pinger interface {
-	Ping(context.Context) error
-}
-
-// A sharder is a driver that may spread the names over several servers.
-type sharder interface {
-	// ShardThrottle returns the throttle for the server that has name, or nil if there are no shards. It needs no
-	// request once Check has succeeded.
-	ShardThrottle(ctx context.Context, name string) *throttle.Throttle
-}
-
 // throttleFor gives each shard its own throttle, so that a dead or slow one does not hold back the calls for the others.
 func (c *Client) throttleFor(ctx context.Context, name string) *throttle.Throttle {
-	if d, ok := c.d.(sharder); ok && c.check.passed.Load() {
+	if d, ok := c.d.(optional.Sharder); ok && c.check.passed.Load() {
 		return cmp.Or(d.ShardThrottle(ctx, name), &c.throttle)
 	}
 	return &c.throttle

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/optional"
 )
 
 // Repeat and Lead run in every replica, so an error that ends them stops the work for good. This file lets them
@@ -45,18 +46,13 @@ type standbyCall struct {
 
 func (s *standbyCall) applyLock(c *lockConfig) { c.standbyCall = s }
 
-// A recoverer is a driver or a URL that knows which permanent errors can pass. See driver.PermanentError.
-type recoverer interface {
-	MayRecover(err error) bool
-}
-
 // standbyRetries reports whether err is permanent, and standBy will call Lock again all the same.
 func (a *acquisition) standbyRetries(err error) bool {
 	return a.cfg.standbyCall != nil && task.IsPermanent(err) && a.c.check.passed.Load() && a.c.mayRecover(err)
 }
 
 func (c *Client) mayRecover(err error) bool {
-	return slices.ContainsFunc(c.recoverers, func(r recoverer) bool { return r.MayRecover(err) })
+	return slices.ContainsFunc(c.recoverers, func(r optional.Recoverer) bool { return r.MayRecover(err) })
 }
 
 // askForRetry tells standBy to call again, and returns the error of this call.

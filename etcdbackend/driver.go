@@ -15,6 +15,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
+	"example.com/distlock/internal/lib/optional"
 	"example.com/distlock/internal/lib/rollback"
 )
 
@@ -36,6 +37,7 @@ type backend struct {
 var (
 	_ driver.SessionDriver = (*backend)(nil)
 	_ driver.Warner        = (*backend)(nil)
+	_ optional.Recoverer   = (*backend)(nil)
 )
 
 func newBackend(cli *clientv3.Client, o *Options) (*backend, error) {

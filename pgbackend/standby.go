@@ -8,6 +8,8 @@ import (
 	"example.com/distlock/driver"
 )
 
+var _ interface{ MayRecover(error) bool } = (*backend)(nil) // see driver.PermanentError
+
 // MayRecover keeps Repeat and Lead trying while an administrator restores the tables, or new credentials are on their way.
 func (b *backend) MayRecover(err error) bool {
 	if errors.Is(err, driver.ErrLogin) {

@@ -9,6 +9,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/throttle"
+	"example.com/distlock/internal/lib/optional"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/serverurl"
@@ -57,6 +58,10 @@ var (
 	_ driver.Notifier     = (*backend)(nil)
 	_ driver.Warner       = (*backend)(nil)
 	_ driver.Inspector    = (*backend)(nil)
+	_ optional.Explainer  = (*backend)(nil)
+	_ optional.Pinger     = (*backend)(nil)
+	_ optional.Recoverer  = (*backend)(nil)
+	_ optional.Sharder    = (*backend)(nil)
 )
 
 // Capabilities implements driver.Driver.

@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/optional"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
@@ -61,6 +62,10 @@ var (
 	_ driver.Warner       = (*backend)(nil)
 	_ driver.Inspector    = (*backend)(nil)
 	_ driver.Poller       = (*lock)(nil)
+	_ optional.Explainer  = (*backend)(nil)
+	_ optional.Guesser    = (*backend)(nil)
+	_ optional.Pinger     = (*backend)(nil)
+	_ optional.Recoverer  = (*backend)(nil)
 )
 
 // OnWarning implements driver.Warner.

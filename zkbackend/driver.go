@@ -8,17 +8,17 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/lease"
+	"example.com/distlock/internal/lib/optional"
 	"example.com/distlock/internal/lib/rollback"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
 var (
-	_ driver.SessionDriver = (*backend)(nil)
-	_ driver.Sharer        = (*backend)(nil)
-	_ driver.Warner        = (*backend)(nil)
-	_ lease.Announcer      = (*backend)(nil)
-	_ lease.Bounded        = (*session)(nil)
+	_ driver.SessionDriver    = (*backend)(nil)
+	_ driver.Sharer           = (*backend)(nil)
+	_ driver.Warner           = (*backend)(nil)
+	_ optional.Announcer      = (*backend)(nil)
+	_ optional.BoundedSession = (*session)(nil)
 )
 
 // A backend is the driver for one ensemble.
@@ -44,7 +44,7 @@ func (b *backend) Capabilities() driver.Capabilities { return capabilities }
 // OnWarning implements driver.Warner.
 func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 
-// AnnouncesLosses implements lease.Announcer, since holders watch their nodes. Inspecting a fixed lease
+// AnnouncesLosses implements optional.Announcer, since holders watch their nodes. Inspecting a fixed lease
 // as well would cost a second session, and a write each time.
 func (*backend) AnnouncesLosses() {}
 

@@ -212,7 +212,7 @@ const maxSessionSize = 2_000_000
 
 var errSessionFull = conn.Permanent("too many locks: the paths of one session would exceed %d bytes", maxSessionSize)
 
-// Reserve implements lease.Bounded. So a Client opens another session when this one is full.
+// Reserve implements optional.BoundedSession. So a Client opens another session when this one is full.
 func (s *session) Reserve(r driver.Request, limit int) bool {
 	return s.reserve(r.Owner, s.tree.lock(r.Name), share.Tag(r.Owner, limit))
 }

@@ -3,7 +3,6 @@
 package jobrecord
 
 import (
-	"context"
 	"encoding/json"
 	"strings"
 	"time"
@@ -17,13 +16,6 @@ const (
 
 	maxBytes = 1024 // of metadata
 )
-
-// A Reader is a driver.Marker that can read its mark without a list, which on some servers walks through all names.
-type Reader interface {
-	// MarkMetadata returns the metadata of each copy of the mark. If an earlier owner has set the mark, the copy of
-	// the latest one is among them.
-	MarkMetadata(ctx context.Context) ([]string, error)
-}
 
 // A Record is the state of a job. Only the holder of the job's lock changes it.
 type Record struct {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/optional"
 )
 
 type state uint8
@@ -113,7 +114,7 @@ func (l *lock) Marked(ctx context.Context) (bool, error) {
 	return len(copies) > 0, err
 }
 
-// MarkMetadata implements jobrecord.Reader.
+// MarkMetadata implements optional.MarkReader.
 func (l *lock) MarkMetadata(ctx context.Context) ([]string, error) {
 	s := l.d.s
 	var mark driver.Mark // a late request may still write to it, so read it only after a success
@@ -144,8 +145,9 @@ func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
 type queued struct{ *lock }
 
 var (
-	_ driver.Queuer = queued{}
-	_ driver.Marker = queued{}
+	_ driver.Queuer       = queued{}
+	_ driver.Marker       = queued{}
+	_ optional.MarkReader = queued{}
 )
 
 // Enqueue implements driver.Queuer.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/optional"
 )
 
 // A Scheme is a way to reach a backend.
@@ -112,19 +113,13 @@ func (u *URL) Open(ctx context.Context, use func(driver.Driver) error) error {
 	if err = use(d); err == nil {
 		return nil
 	}
-	if e, ok := d.(explainer); ok && !u.Scheme.Opaque {
+	if e, ok := d.(optional.Explainer); ok && !u.Scheme.Opaque {
 		err = e.Explain(err)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	_ = d.Close(ctx) // err says more
 	return urlError{err}
-}
-
-// An explainer is a driver whose options limit those of distlock.New.
-type explainer interface {
-	// Explain adds the option that has caused err, if one has.
-	Explain(err error) error
 }
 
 // A urlError names parameters where the error that it wraps names a backend's options.

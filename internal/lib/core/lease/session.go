@@ -13,6 +13,7 @@ import (
 	"example.com/distlock/internal/lib/core/cleanup"
 	"example.com/distlock/internal/lib/core/clock"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/optional"
 )
 
 // A Pool has the sessions of a Client. It opens them on demand, and ends them when they are lost or idle.
@@ -49,13 +50,6 @@ type Session struct {
 	members   map[Listener]struct{} // nil after the loss
 	timer     clock.Timer
 	idleUntil time.Time // the session ends then, if it has no members
-}
-
-// A Bounded is a driver.Session whose room for locks depends on their names.
-type Bounded interface {
-	// Reserve reports whether the session has room for the lock that r will ask for, with this limit of holders.
-	// If so, it keeps the room until the lock is released or refused. An empty session has room for any lock.
-	Reserve(r driver.Request, limit int) bool
 }
 
 // Join makes m a member of a session with room for r, and opens one if necessary. A session that comes too late for
@@ -106,7 +100,7 @@ func (s *Session) admit(r driver.Request, limit int, m Listener) bool {
 	if s.p.limit > 0 && len(s.members) >= s.p.limit || !s.alive() {
 		return false
 	}
-	if b, ok := s.Server.(Bounded); ok && !b.Reserve(r, limit) {
+	if b, ok := s.Server.(optional.BoundedSession); ok && !b.Reserve(r, limit) {
 		return false
 	}
 	s.members[m] = struct{}{}
@@ -145,7 +139,7 @@ func (p *Pool) add(server driver.Session, e driver.Expiry, ttl time.Duration) (e
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s.Lease.start(e)
-	_, bounded := server.(Bounded)
+	_, bounded := server.(optional.BoundedSession)
 	switch {
 	case !p.k.margin.Fits(e.TTL):
 		err = &driver.PermanentError{Err: shortTTLError{e.TTL, p.k.margin.For(e.TTL)}}

@@ -9,6 +9,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/clock"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/optional"
 )
 
 // A Watch finds out that the server has taken away a lock with a fixed lease. It reads the lock's
@@ -26,22 +27,13 @@ type Watch struct {
 	stopped bool
 }
 
-// An Announcer is a driver that soon reports each removed lock through Request.Lost. It needs no Watch.
-type Announcer interface{ AnnouncesLosses() }
-
-// A Guesser is a driver whose Inspect may have to choose between several numbers. A Watch must not rely on that choice.
-type Guesser interface {
-	// Candidates returns all numbers that the holder of a lock may have, and none if the lock is free.
-	Candidates(ctx context.Context, name string) ([]uint64, error)
-}
-
 // minWatched keeps the reads apart. On a session, a fixed lease has no minimum.
 const minWatched = 10 * time.Millisecond
 
 // Watch calls lost when the holder with this number no longer has the lock called name. It returns nil
-// if the driver cannot tell, or is an Announcer.
+// if the driver cannot tell, or is an optional.Announcer.
 func (k *Keeper) Watch(name string, number uint64, length time.Duration, lost func(error)) *Watch {
-	_, announces := k.d.(Announcer)
+	_, announces := k.d.(optional.Announcer)
 	if _, inspects := k.d.(driver.Inspector); !inspects || announces || number == 0 {
 		return nil
 	}
@@ -114,7 +106,7 @@ func (k *Keeper) read(watches []*Watch) {
 
 // candidates returns the numbers of all who may hold a lock.
 func (k *Keeper) candidates(ctx context.Context, name string) (numbers []uint64, _ error) {
-	if d, ok := k.d.(Guesser); ok {
+	if d, ok := k.d.(optional.Guesser); ok {
 		return d.Candidates(ctx, name)
 	}
 	holders, err := Holders(ctx, k.d.(driver.Inspector), name)

@@ -1,0 +1,62 @@
+// Package optional has the optional interfaces of drivers that package driver does not export, because they may still
+// change. The core finds them by type assertion, so a method with a wrong signature would silently turn its feature
+// off. Each backend therefore asserts those that it implements. The interfaces for the tools are in package admin.
+package optional
+
+import (
+	"context"
+
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/throttle"
+)
+
+// A Pinger is a driver whose Inspect needs fewer servers than a lock does.
+type Pinger interface {
+	Ping(context.Context) error
+}
+
+// A Sharder is a driver that may spread the names over several servers.
+type Sharder interface {
+	// ShardThrottle returns the throttle for the server that has name, or nil if there are no shards. It needs no
+	// request once Check has succeeded.
+	ShardThrottle(ctx context.Context, name string) *throttle.Throttle
+}
+
+// A Recoverer is a driver or a URL that knows which permanent errors can pass. Unlike the others, this method must not
+// change: driver.PermanentError documents it.
+type Recoverer interface {
+	MayRecover(err error) bool
+}
+
+// An Explainer is a driver whose options limit those of distlock.New.
+type Explainer interface {
+	// Explain adds the option that has caused err, if one has.
+	Explain(err error) error
+}
+
+// An Announcer is a driver that soon reports each removed lock through Request.Lost. So the core need not read its
+// fixed leases.
+type Announcer interface {
+	AnnouncesLosses()
+}
+
+// A Guesser is a driver whose Inspect may have to choose between several numbers. The reads of a fixed lease must not
+// rely on that choice.
+type Guesser interface {
+	// Candidates returns all numbers that the holder of a lock may have, and none if the lock is free.
+	Candidates(ctx context.Context, name string) ([]uint64, error)
+}
+
+// A BoundedSession is a driver.Session whose room for locks depends on their names.
+type BoundedSession interface {
+	// Reserve reports whether the session has room for the lock that r will ask for, with this limit of holders.
+	// If so, it keeps the room until the lock is released or refused. An empty session has room for any lock.
+	Reserve(r driver.Request, limit int) bool
+}
+
+// A MarkReader is a driver.Marker that can read its mark without a list, which on some servers walks through all names.
+type MarkReader interface {
+	// MarkMetadata returns the metadata of each copy of the mark. If an earlier owner has set the mark, the copy of
+	// the latest one is among them.
+	MarkMetadata(ctx context.Context) ([]string, error)
+}
