@@ -20,8 +20,8 @@ const reportGap = 30 * time.Second
 // standBy is Lock for Repeat and Lead. It calls Lock again after a permanent error from which the Client may recover.
 // It pauses outside of Lock, so that other callers for the same name get their turn.
 func standBy(ctx context.Context, l Locker, name string, opts []LockOption) (*Lock, error) {
-	const minPause = time.Second
-	for pause := minPause; ; pause = min(2*pause, reportGap) {
+	backoff := task.Backoff{First: time.Second, Max: reportGap, Factor: 2}
+	for pause := backoff.First; ; pause = backoff.Next(pause) {
 		call := new(standbyCall)
 		lock, err := l.Lock(ctx, name, append(slices.Clip(opts), call)...)
 		c := call.recovering.Load()
@@ -29,7 +29,7 @@ func standBy(ctx context.Context, l Locker, name string, opts []LockOption) (*Lo
 			return lock, err
 		}
 		if call.answered.Load() {
-			pause = minPause
+			pause = backoff.First
 		}
 		if !c.sleep(ctx, task.Jitter(pause)) {
 			return nil, ctx.Err()

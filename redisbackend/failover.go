@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/share"
@@ -136,7 +137,7 @@ func (m *monitor) look(s *server, buckets []int) {
 		return
 	}
 	// A new primary may refuse writes for long, for instance until it has a replica.
-	s.pause = min(max(2*s.pause, lookEvery), maxRepairPause)
+	s.pause = task.Backoff{First: lookEvery, Max: maxRepairPause, Factor: 2}.Next(s.pause)
 	s.retry = time.Now().Add(s.pause)
 }
 

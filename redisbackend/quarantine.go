@@ -77,7 +77,7 @@ func (w *takeoverWait) retry(ctx context.Context, l *lock, err error) bool {
 		return false
 	}
 	l.b.conn.AskReplicas(ctx, l.b.layout.Leases(l.Name), l.b.opt.Quarantine)
-	w.pause = min(max(2*w.pause, time.Millisecond), ackTime/10)
+	w.pause = task.Backoff{First: time.Millisecond, Max: ackTime / 10, Factor: 2}.Next(w.pause)
 	return task.Sleep(ctx, w.pause)
 }
 

@@ -168,5 +168,6 @@ func (p *pace) next(took time.Duration) (d time.Duration, ok bool) {
 	if d = min(took, stuckAfter); p.waits {
 		return d, p.pauses < maxWaiterRounds
 	}
-	return max(d, min(time.Millisecond<<(p.pauses-1), stuckAfter/2)), p.pauses < maxRounds
+	backoff := task.Backoff{First: time.Millisecond, Max: stuckAfter / 2, Factor: 2}
+	return max(d, backoff.Pause(p.pauses-1)), p.pauses < maxRounds
 }

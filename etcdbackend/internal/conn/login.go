@@ -18,13 +18,11 @@ import (
 // keep it from serving renewals. So a Conn logs in only when the server has refused its token. All callers wait for the
 // same login, which goes on without them.
 
-const (
-	// The pause between logins in a row doubles from minLoginPause to maxLoginPause.
-	minLoginPause = 100 * time.Millisecond
-	maxLoginPause = 4 * time.Second
-	// maxLoginTime ends a login that gets no answer although its route works.
-	maxLoginTime = 30 * time.Second
-)
+// loginBackoff has the pauses between logins in a row.
+var loginBackoff = task.Backoff{First: 100 * time.Millisecond, Max: 4 * time.Second, Factor: 2}
+
+// maxLoginTime ends a login that gets no answer although its route works.
+const maxLoginTime = 30 * time.Second
 
 // logins is the state of a Conn's logins.
 type logins struct {
@@ -45,7 +43,7 @@ type login struct {
 
 // nextPause returns the pause between l and a login that is needed now.
 func (l login) nextPause() time.Duration {
-	memory := 2 * maxLoginPause
+	memory := 2 * loginBackoff.Max
 	if l.err == nil {
 		memory = firstTimeout // a token that is refused so soon was of no use
 	}
@@ -53,9 +51,9 @@ func (l login) nextPause() time.Duration {
 	case time.Since(l.ended) > memory:
 		return 0
 	case l.free:
-		return max(l.pause, minLoginPause)
+		return max(l.pause, loginBackoff.First)
 	}
-	return min(max(2*l.pause, minLoginPause), maxLoginPause)
+	return loginBackoff.Next(l.pause)
 }
 
 // logIn waits for a new token, unless one has arrived since the refused request was sent.

@@ -36,7 +36,8 @@ const maxRefusedTokens = 3
 func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (unanswered bool, _ error) {
 	var reason error // the last error that was not a timeout
 	start, timeout, logins := time.Now(), c.timeout(), 0
-	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+	backoff := task.Backoff{First: 5 * time.Millisecond, Max: 100 * time.Millisecond, Factor: 2}
+	for pause := backoff.First; ; pause = backoff.Next(pause) {
 		if c.cli.Ctx().Err() != nil {
 			return unanswered, c.Wrap(errNotConnected) // the client library would retry for seconds
 		}

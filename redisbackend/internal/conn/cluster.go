@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 )
 
@@ -56,7 +57,7 @@ func newShards(c *redis.ClusterClient, newLane func(*redis.Client) *lane) *shard
 	s.reloads = search{
 		look:    func(ctx context.Context) { _, _ = redisconn.Primaries(ctx, c) },
 		timeout: reloadTimeout,
-		backoff: backoff{overdue, maxReloadPause},
+		backoff: task.Backoff{First: overdue, Max: maxReloadPause, Factor: 3},
 	}
 	return s
 }

@@ -9,23 +9,11 @@ import (
 	"example.com/distlock/internal/lib/core/task"
 )
 
-// A backoff gives the pauses between searches for a primary. Each is three times the one before, up to a limit.
-type backoff struct{ first, limit time.Duration }
-
-// pause returns a random pause after search n, from 1.
-func (b backoff) pause(n int32) time.Duration {
-	pause := b.first
-	for ; n > 1 && pause < b.limit; n-- {
-		pause *= 3
-	}
-	return task.Jitter(min(pause, b.limit))
-}
-
 // A search looks for a new primary on behalf of all requests that fail. It has no timer, so it ends with the failures.
 type search struct {
 	look    func(context.Context)
 	timeout time.Duration // of a look
-	backoff backoff
+	backoff task.Backoff
 	looks   atomic.Int32 // during the present trouble
 
 	running sync.Mutex    // held during a look; guards the fields below
@@ -39,13 +27,13 @@ func (s *search) start(ctx context.Context) {
 		return
 	}
 	if s.looks.Load() == 0 { // this is new trouble
-		s.pause = min(s.pause, s.backoff.first)
+		s.pause = min(s.pause, s.backoff.First)
 	}
 	switch since := time.Since(s.ended); {
 	case since < s.pause:
 		s.running.Unlock()
 		return
-	case since > 2*s.backoff.limit:
+	case since > 2*s.backoff.Max:
 		s.reset()
 	}
 	s.looks.Add(1)
@@ -54,7 +42,7 @@ func (s *search) start(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, s.timeout)
 		defer cancel()
 		s.look(ctx)
-		s.ended, s.pause = time.Now(), s.backoff.pause(s.looks.Load())
+		s.ended, s.pause = time.Now(), task.Jitter(s.backoff.Pause(int(s.looks.Load())-1))
 	}()
 }
 

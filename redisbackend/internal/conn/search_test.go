@@ -43,7 +43,7 @@ func TestFleetDoesNotSearchInStep(t *testing.T) {
 			s := new(Conn).newSuccessorSearch()
 			s.look = func(context.Context) { looks.Add(1) }
 			s.start(t.Context())
-			time.Sleep(s.backoff.first * 3 / 4)
+			time.Sleep(s.backoff.First * 3 / 4)
 			s.start(t.Context())
 		}
 		synctest.Wait()

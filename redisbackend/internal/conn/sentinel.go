@@ -33,7 +33,7 @@ const (
 )
 
 // discoveryBackoff spares the Sentinels while the primary is only slow, or while they cannot name it.
-var discoveryBackoff = backoff{time.Second, 5 * time.Second}
+var discoveryBackoff = task.Backoff{First: time.Second, Max: 5 * time.Second, Factor: 3}
 
 // newDiscovery returns nil if the Client uses no Sentinels, or hides its options.
 func (c *Conn) newDiscovery() *discovery {
@@ -90,12 +90,12 @@ func (d *discovery) run() {
 		return
 	}
 	defer d.running.Unlock()
-	for n, limit := int32(1), choiceTimeout; ; n, limit = n+1, max(limit, d.dialTimeout) {
+	for n, limit := 0, choiceTimeout; ; n, limit = n+1, max(limit, d.dialTimeout) {
 		err := d.tryOrAbandon(limit)
 		if err == nil {
-			n = 1
+			n = 0
 		}
-		if !task.Sleep(d.ctx, discoveryBackoff.pause(n)) || err == nil || redisconn.Permanent(err) {
+		if !task.Sleep(d.ctx, task.Jitter(discoveryBackoff.Pause(n))) || err == nil || redisconn.Permanent(err) {
 			return // the requests report their own errors
 		}
 	}

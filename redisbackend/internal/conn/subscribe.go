@@ -40,11 +40,10 @@ const (
 	// maxIdle is the time without a message after which the subscriber pings the server. If
 	// no reply comes within the same time, the subscriber replaces the connection.
 	maxIdle = 5 * time.Second
-
-	// reconnectAfter is the mean pause before the first new connection. The pause doubles
-	// with each connection that fails in a row, up to a second.
-	reconnectAfter = 25 * time.Millisecond
 )
+
+// reconnectBackoff has the mean pauses before a new connection, while connections fail in a row.
+var reconnectBackoff = task.Backoff{First: 25 * time.Millisecond, Max: time.Second, Factor: 2}
 
 // subscription is one caller's subscription to a channel. subscriber.mu guards ready and latest.
 type subscription struct {
@@ -205,7 +204,7 @@ func (n *subscriber) read(addr string, cn *listener) {
 	if time.Since(began) > time.Second {
 		n.failures = 0
 	}
-	pause := min(reconnectAfter<<min(n.failures, 6), time.Second)
+	pause := reconnectBackoff.Pause(n.failures)
 	n.failures++
 	failed := !cn.left
 	n.mu.Unlock()

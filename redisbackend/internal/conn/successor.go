@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 )
 
@@ -14,7 +15,7 @@ import (
 // that for no reason to leave. But the real primary says the same, perhaps for hours, if its replicas are down. So
 // the looks come after about 0, 1, 3, 10 and 30 s, and then every 45 s, until a write succeeds.
 func (c *Conn) newSuccessorSearch() *search {
-	return &search{look: c.findSuccessor, timeout: 5 * time.Second, backoff: backoff{time.Second, time.Minute}}
+	return &search{look: c.findSuccessor, timeout: 5 * time.Second, backoff: task.Backoff{First: time.Second, Max: time.Minute, Factor: 3}}
 }
 
 // findSuccessor asks the Sentinels or the Cluster for the primary. Without them, it can only connect again.

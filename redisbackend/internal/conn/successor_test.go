@@ -10,6 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
@@ -44,7 +45,7 @@ func TestPrimaryThatRefusesWrites(t *testing.T) {
 				return new(net.Dialer).DialContext(ctx, network, addr)
 			}})
 			c := open(t, client)
-			c.successor.backoff = backoff{time.Hour, time.Hour} // one look must do
+			c.successor.backoff = task.Backoff{First: time.Hour, Max: time.Hour} // one look must do
 			redistest.FillPool(t, client, 5)
 			redisconn.RunAll(t.Context(), client, test.calls, nil)
 			balanced.Store(true)
@@ -72,7 +73,7 @@ func TestRefusedBatchKeepsBackoff(t *testing.T) {
 	t.Parallel()
 	c := open(t, redis.NewClient(&redis.Options{Addr: testbed.Redis(t, testbed.Own()).Addr(), MaxRetries: -1}))
 	c.SetTopology(Topology{Single: true})
-	c.successor.backoff = backoff{time.Hour, time.Hour}
+	c.successor.backoff = task.Backoff{First: time.Hour, Max: time.Hour}
 	expect.NoError(t, c.Client.ConfigSet(t.Context(), "min-replicas-to-write", "1").Err())
 	script := Mergeable("local function remove(keys) return redis.call('DEL', keys[1]) end\n", "remove")
 	write := redisconn.Call{Script: script, Keys: []string{"key"}}

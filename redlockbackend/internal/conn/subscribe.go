@@ -26,11 +26,10 @@ type Subscriber interface {
 	OnSubscribed(channel string)
 }
 
-const (
-	pingAfter         = 3 * time.Second        // without a message, so that TCP notices a connection that is gone
-	reconnectPause    = 100 * time.Millisecond // the first pause between attempts to reach a node that is down
-	maxReconnectPause = time.Second
-)
+const pingAfter = 3 * time.Second // without a message, so that TCP notices a connection that is gone
+
+// reconnectBackoff has the pauses between attempts to reach a node that is down.
+var reconnectBackoff = task.Backoff{First: 100 * time.Millisecond, Max: time.Second, Factor: 2}
 
 // A listener is the connection for all subscriptions on one node. It is open while there is at least one. If
 // the connection breaks, go-redis replaces it. redisbackend cannot rely on that in a Cluster, and so has
@@ -101,7 +100,7 @@ func (n *Node) listen(ps *redis.PubSub, s Subscriber) {
 		if err == nil {
 			pause = 0
 		} else if task.Sleep(n.abandoned, task.About(pause)) {
-			pause = min(max(2*pause, reconnectPause), maxReconnectPause)
+			pause = reconnectBackoff.Next(pause)
 		} else {
 			return
 		}

@@ -309,7 +309,7 @@ func (u *Cleanup) answered(err error) {
 
 // pause plans the next try.
 func (u *Cleanup) pause() {
-	pause := min(u.lock.TTL/4, 5*time.Second, 20*time.Millisecond<<min(u.tries, 8))
+	pause := task.Backoff{First: 20 * time.Millisecond, Max: min(u.lock.TTL/4, 5*time.Second), Factor: 2}.Pause(u.tries)
 	if u.tried != nil { // an Unlock is waiting
 		pause = min(pause, 500*time.Millisecond)
 	}
