@@ -171,10 +171,10 @@ func (s *lockSet) loss() *LostError {
 }
 
 // Each release needs a goroutine, and thousands of stacks would cost more than the requests. So only maxReleases run
-// at a time. After pacingTime all the others start, or an outage would cost a release timeout for each group.
+// at a time. After staggerTime all the others start, or an outage would cost a release timeout for each group.
 const (
 	maxReleases = 256
-	pacingTime  = time.Second
+	staggerTime = time.Second
 )
 
 // unlock releases all locks concurrently. It passes the panic of an observer on to its caller, who may recover.
@@ -183,13 +183,13 @@ func (s *lockSet) unlock() []error {
 	var panicked atomic.Pointer[any]
 	var wg sync.WaitGroup
 	released := make(chan struct{}, len(*s))
-	pacing, stop := context.WithTimeout(context.Background(), pacingTime)
+	staggered, stop := context.WithTimeout(context.Background(), staggerTime)
 	defer stop()
 	for i, lock := range *s {
 		if i >= maxReleases {
 			select {
 			case <-released:
-			case <-pacing.Done():
+			case <-staggered.Done():
 			}
 		}
 		wg.Go(func() {

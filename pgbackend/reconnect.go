@@ -19,7 +19,7 @@ import (
 // wait for neither an attempt nor a pause, since their locks may not have the time.
 type pacer struct {
 	mu     sync.Mutex // also guards the attempts
-	latest *attempt   // nil before the first
+	latest *dial      // nil before the first
 }
 
 const (
@@ -69,8 +69,8 @@ func (db *database) paceConnects(config *pgxpool.Config) {
 	}
 }
 
-// begin returns an attempt if one may begin. One that fails answers all requests that were waiting when it began.
-func (p *pacer) begin(ctx context.Context) (*attempt, error) {
+// begin returns a dial if one may begin. One that fails answers all requests that were waiting when it began.
+func (p *pacer) begin(ctx context.Context) (*dial, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
@@ -82,15 +82,16 @@ func (p *pacer) begin(ctx context.Context) (*attempt, error) {
 			return nil, errPaced
 		}
 	}
-	a := &attempt{pacer: p, began: now, next: now.Add(overdue)}
+	d := &dial{pacer: p, began: now, next: now.Add(overdue)}
 	if !isPatient(ctx) { // that one may wait for a dead host, so it holds up no other
-		p.latest = a
+		p.latest = d
 	}
-	return a, nil
+	return d, nil
 }
 
-// An attempt to connect is a pgx.ConnectTracer, since only a tracer learns the result after the caller has left.
-type attempt struct {
+// A dial is an attempt to connect. It is a pgx.ConnectTracer, since only a tracer learns the result after the
+// caller has left.
+type dial struct {
 	pacer *pacer
 	db    *database
 	began time.Time
@@ -98,28 +99,28 @@ type attempt struct {
 	err   error     // once it has ended
 }
 
-func (a *attempt) end(err error) {
-	a.pacer.mu.Lock()
-	defer a.pacer.mu.Unlock()
-	if a.next, a.err = time.Now(), err; err != nil {
-		a.next = a.next.Add(rand.N(min(minPause+time.Since(a.began), maxPause)))
+func (d *dial) end(err error) {
+	d.pacer.mu.Lock()
+	defer d.pacer.mu.Unlock()
+	if d.next, d.err = time.Now(), err; err != nil {
+		d.next = d.next.Add(rand.N(min(minPause+time.Since(d.began), maxPause)))
 	}
-	if a.db.mustShare(err) { // the application needs a place that becomes free more than this pool does
-		a.next = a.next.Add(maxPause)
-		a.db.full.record()
+	if d.db.mustShare(err) { // the application needs a place that becomes free more than this pool does
+		d.next = d.next.Add(maxPause)
+		d.db.full.record()
 	}
 }
 
-func (*attempt) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartData) context.Context {
+func (*dial) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartData) context.Context {
 	return ctx
 }
 
-func (a *attempt) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) {
-	switch a.end(end.Err); {
+func (d *dial) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) {
+	switch d.end(end.Err); {
 	case end.Err == nil:
 		state := stateOf(end.Conn.PgConn())
 		state.loggedIn, state.retireAt = time.Now(), time.Now().Add(lifetime-rand.N(lifetime/10))
 	case errors.Is(end.Err, context.DeadlineExceeded):
-		a.db.connectPatiently()
+		d.db.connectPatiently()
 	}
 }

@@ -63,7 +63,7 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) { return l.acquire(c
 // acquire returns the number of the lock if a majority of the nodes grants the lock and accepts the number.
 // If contenders split the vote, it tries again.
 func (l *lock) acquire(ctx context.Context, mode queueMode) (uint64, error) {
-	pace := pace{waits: l.req.Waits}
+	retries := retrier{waits: l.req.Waits}
 	for i := 1; ; i++ {
 		l.try++
 		l.acquired = time.Time{}
@@ -92,12 +92,12 @@ func (l *lock) acquire(ctx context.Context, mode queueMode) (uint64, error) {
 			return l.number, nil
 		}
 		took := time.Since(start)
-		if next == retry && pace.beforeTry(ctx, took) {
+		if next == retry && retries.beforeTry(ctx, took) {
 			continue
 		}
 		l.undo(ctx)
 		if next == watch {
-			if err = l.watch(ctx, &pace, took, err); err == nil {
+			if err = l.watch(ctx, &retries, took, err); err == nil {
 				continue
 			}
 		}

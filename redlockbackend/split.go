@@ -99,9 +99,9 @@ func (l *lock) refused(votes *ballot, took time.Duration) (step, error) {
 
 // watch reads the nodes until no contender is at work. Then it returns nil, and the owner should try again.
 // Otherwise it returns the error of the attempt. err and took are the result and the duration of the try.
-func (l *lock) watch(ctx context.Context, pace *pace, took time.Duration, err error) error {
+func (l *lock) watch(ctx context.Context, retries *retrier, took time.Duration, err error) error {
 	const politeReads = 2 // a leader has finished by then, but on a busy name there is always a new contender
-	for reads := 1; pace.beforeRead(ctx, took); reads++ {
+	for reads := 1; retries.beforeRead(ctx, took); reads++ {
 		start := time.Now()
 		votes := l.readRivals(ctx)
 		took = time.Since(start)
@@ -138,9 +138,9 @@ func (l *lock) readRivals(ctx context.Context) *ballot {
 	return votes
 }
 
-// A pace limits the rounds of one attempt, and makes the pauses between them. Its methods take the duration of
+// A retrier limits the rounds of one attempt, and makes the pauses between them. Its methods take the duration of
 // the latest round, and return false if the attempt must end instead.
-type pace struct {
+type retrier struct {
 	waits  bool // see driver.Request
 	pauses int
 }
@@ -149,25 +149,25 @@ type pace struct {
 const maxWaiterRounds, maxRounds = 6, 16
 
 // beforeTry gives the other contenders the time to release their nodes, which takes them about one round.
-func (p *pace) beforeTry(ctx context.Context, took time.Duration) bool {
-	d, ok := p.next(took)
+func (r *retrier) beforeTry(ctx context.Context, took time.Duration) bool {
+	d, ok := r.next(took)
 	return ok && task.Sleep(ctx, d)
 }
 
 // beforeRead gives the leader the time for its pause and its next try. The random part keeps the readers from
 // all trying at once if there is no leader.
-func (p *pace) beforeRead(ctx context.Context, took time.Duration) bool {
-	d, ok := p.next(took)
+func (r *retrier) beforeRead(ctx context.Context, took time.Duration) bool {
+	d, ok := r.next(took)
 	return ok && task.Sleep(ctx, 2*d+rand.N(2*d))
 }
 
 // next counts a pause, and returns its length. The pauses of TryLock grow, since its rivals may be much farther
 // from the nodes than it is.
-func (p *pace) next(took time.Duration) (d time.Duration, ok bool) {
-	p.pauses++
-	if d = min(took, stuckAfter); p.waits {
-		return d, p.pauses < maxWaiterRounds
+func (r *retrier) next(took time.Duration) (d time.Duration, ok bool) {
+	r.pauses++
+	if d = min(took, stuckAfter); r.waits {
+		return d, r.pauses < maxWaiterRounds
 	}
 	backoff := task.Backoff{First: time.Millisecond, Max: stuckAfter / 2, Factor: 2}
-	return max(d, backoff.Pause(p.pauses-1)), p.pauses < maxRounds
+	return max(d, backoff.Pause(r.pauses-1)), r.pauses < maxRounds
 }

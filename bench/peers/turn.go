@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/harness/exclusion"
-	"example.com/distlock/internal/harness/pace"
+	"example.com/distlock/internal/harness/precise"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/task"
 )
@@ -227,7 +227,7 @@ func (w *worker) cycle(ctx context.Context) error {
 // pause stands for work that waits for a database. It leaves the cores to the other workers.
 func (w *worker) pause() {
 	if w.work > 0 {
-		pace.Until(time.Now().Add(w.work))
+		precise.SleepUntil(time.Now().Add(w.work))
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/bench/internal/results"
-	"example.com/distlock/internal/harness/pace"
+	"example.com/distlock/internal/harness/precise"
 )
 
 // An openLoop is one round of calls at a fixed rate. It times each call from the moment at which it
@@ -67,7 +67,7 @@ func (o openLoop) round(ctx context.Context) ([]timing, error) {
 	start := time.Now()
 	for i := 0; i < len(times) && ctx.Err() == nil; i++ {
 		intended := start.Add(time.Duration(float64(i+1) / o.rate * float64(time.Second)))
-		pace.Until(intended)
+		precise.SleepUntil(intended)
 		wg.Go(func() { times[i] = call(i, intended) })
 	}
 	if !waitFor(&wg, 2*o.opTimeout) {

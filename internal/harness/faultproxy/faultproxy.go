@@ -19,7 +19,7 @@ import (
 	"sync"
 	"time"
 
-	"example.com/distlock/internal/harness/pace"
+	"example.com/distlock/internal/harness/precise"
 )
 
 // direction is the direction in which data passes the proxy.
@@ -148,7 +148,7 @@ func (p *Proxy) Heal() {
 
 // Delay delays all data by d, in each direction. It does not limit the throughput. Delay(0)
 // ends the delay for data that is sent afterwards. Delays below a millisecond work too, with
-// the precision of [pace.Until].
+// the precision of [precise.SleepUntil].
 func (p *Proxy) Delay(d time.Duration) { p.update(func() { p.delay = d }) }
 
 // Jitter adds a random time of up to d to each delay. The data of a connection keeps its order.
@@ -439,8 +439,8 @@ func (p *Proxy) schedule(dir direction, ch chunk) time.Time {
 // connection is reset during the wait.
 func (c *conn) pass(dir direction, ch chunk) bool {
 	due := c.p.schedule(dir, ch)
-	if d := time.Until(due); d > pace.Window {
-		t := time.NewTimer(d - pace.Window)
+	if d := time.Until(due); d > precise.Window {
+		t := time.NewTimer(d - precise.Window)
 		defer t.Stop()
 		select {
 		case <-t.C:
@@ -448,7 +448,7 @@ func (c *conn) pass(dir direction, ch chunk) bool {
 			return false
 		}
 	}
-	pace.Until(due)
+	precise.SleepUntil(due)
 	for {
 		c.p.mu.Lock()
 		cut := c.p.cut[dir] || c.p.cutTags[c.tag] || c.p.cutHosts[c.host]

@@ -1,5 +1,5 @@
 // Package jobrecord defines what the replicas of a periodic job tell each other, and operators. The record is the
-// metadata of a mark; see docs/wire.md. It paces a job, but exclusion does not depend on it.
+// metadata of a mark; see docs/wire.md. It times the attempts of a job, but exclusion does not depend on it.
 package jobrecord
 
 import (

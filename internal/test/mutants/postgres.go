@@ -159,8 +159,8 @@ var postgres = []mutant{
 		pkg:  "./pgbackend", test: "TestPauseAfterAFailedAttempt",
 		edits: []edit{{
 			file: "pgbackend/reconnect.go",
-			old:  `a.next.Add(rand`,
-			new:  `a.next.Add(0 * rand`,
+			old:  `d.next.Add(rand`,
+			new:  `d.next.Add(0 * rand`,
 		}},
 	},
 	{

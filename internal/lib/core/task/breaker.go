@@ -14,7 +14,7 @@ const (
 	maxSkipped = 32          // retries of one caller
 )
 
-// A Breaker is a circuit breaker for retries. A backoff paces the retries of one call, but in a service new calls keep
+// A Breaker is a circuit breaker for retries. A backoff spreads the retries of one call, but in a service new calls keep
 // arriving, and together they would send a failing server many times its usual load. So once breakAfter retries have
 // failed in a row, callers skip theirs, except for these:
 //

@@ -1,27 +1,27 @@
-package pace
+package precise
 
 import (
 	"testing"
 	"time"
 )
 
-func TestUntilIsNeverEarly(t *testing.T) {
+func TestSleepUntilIsNeverEarly(t *testing.T) {
 	for _, d := range []time.Duration{-time.Hour, 0, 300 * time.Microsecond, Window, 3 * Window} {
 		end := time.Now().Add(d)
-		Until(end)
+		SleepUntil(end)
 		if early := time.Until(end); early > 0 {
 			t.Errorf("a wait of %v ended %v early", d, early)
 		}
 	}
-	Until(time.Time{})
+	SleepUntil(time.Time{})
 }
 
-// BenchmarkUntil reports how late Until returns.
-func BenchmarkUntil(b *testing.B) {
+// BenchmarkSleepUntil reports how late SleepUntil returns.
+func BenchmarkSleepUntil(b *testing.B) {
 	var late time.Duration
 	for b.Loop() {
 		end := time.Now().Add(500 * time.Microsecond)
-		Until(end)
+		SleepUntil(end)
 		late += time.Since(end)
 	}
 	b.ReportMetric(float64(late.Microseconds())/float64(b.N), "µs-late/op")
