@@ -1,0 +1,22 @@
+# The checks that take too long for each change. A new release of a client library can break the first without any commit.
+name: weekly
+on:
+  schedule:
+    - cron: "23 3 * * 1"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  check:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test-newest-clients, mutants]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - run: make deps ${{ matrix.target }} DISTLOCK_TESTBED=processes
