@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,6 +18,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/exclusion"
+	"example.com/distlock/internal/test/expect"
 )
 
 // isAcquire reports whether req contains a transaction of lock.put.
@@ -488,6 +488,7 @@ func TestExpiryCountsFromSendTime(t *testing.T) {
 // and their contexts end at random times. There must never be two holders, numbers must
 // grow from holder to holder, and no key may be left.
 func TestRandomFaults(t *testing.T) {
+	dice := expect.NewDice(t)
 	r := newRig(t)
 	var grants, abandons atomic.Int64
 	var holders exclusion.Holders
@@ -514,23 +515,23 @@ func TestRandomFaults(t *testing.T) {
 			t.Error(err)
 		}
 		grants.Add(1)
-		time.Sleep(time.Duration(rand.IntN(300)) * time.Microsecond)
+		time.Sleep(time.Duration(dice.IntN(300)) * time.Microsecond)
 		holders.Leave()
 		releaseWithRetry(l, true)
 	}
 	contend := func(b *rig) {
 		for ctx.Err() == nil {
 			l := b.lock("a")
-			actx, acancel := context.WithTimeout(t.Context(), time.Duration(rand.IntN(20)+1)*time.Millisecond)
+			actx, acancel := context.WithTimeout(t.Context(), time.Duration(dice.IntN(20)+1)*time.Millisecond)
 			var number uint64
 			var ok bool
 			var err error
-			if rand.IntN(4) == 0 {
+			if dice.IntN(4) == 0 {
 				number, err = l.Acquire(actx)
 				ok = err == nil
 			} else {
 				number, ok, err = l.Enqueue(actx)
-				if err != nil && actx.Err() == nil && rand.IntN(2) == 0 {
+				if err != nil && actx.Err() == nil && dice.IntN(2) == 0 {
 					number, ok, err = l.Enqueue(actx) // repeat the attempt
 				}
 				if err == nil && !ok {
@@ -554,7 +555,7 @@ func TestRandomFaults(t *testing.T) {
 	disturb := func(b *rig) { // keeps changing the abort key of "a"
 		for ctx.Err() == nil {
 			l := b.lock(other)
-			actx, acancel := context.WithTimeout(t.Context(), time.Duration(rand.IntN(5)+1)*time.Millisecond)
+			actx, acancel := context.WithTimeout(t.Context(), time.Duration(dice.IntN(5)+1)*time.Millisecond)
 			if _, err := l.Acquire(actx); !errors.Is(err, driver.ErrHeld) {
 				releaseWithRetry(l, err == nil)
 			}
@@ -570,15 +571,15 @@ func TestRandomFaults(t *testing.T) {
 			}
 			// The driver repeats a request after the first of these errors, but not after the
 			// second.
-			err := []error{status.Error(codes.Unavailable, "lost by the test"), errLost}[rand.IntN(2)]
-			switch rand.IntN(12) {
+			err := []error{status.Error(codes.Unavailable, "lost by the test"), errLost}[dice.IntN(2)]
+			switch dice.IntN(12) {
 			case 0:
 				return fault{kind: loseRequest, err: err}
 			case 1:
 				return fault{kind: loseReply, err: err}
 			case 2:
 				arrive := make(chan struct{})
-				time.AfterFunc(time.Duration(rand.IntN(100))*time.Millisecond, func() { close(arrive) })
+				time.AfterFunc(time.Duration(dice.IntN(100))*time.Millisecond, func() { close(arrive) })
 				return fault{kind: lateRequest, wait: arrive, done: make(chan struct{}), err: err}
 			}
 			return fault{}

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	mrand "math/rand/v2"
 	"net"
 	"strings"
 	"sync"
@@ -20,6 +19,7 @@ import (
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -392,6 +392,7 @@ func hook(visit func(redis.Cmder)) redis.Hook {
 // lost or arrive late. There must never be two holders, numbers must grow from holder to
 // holder, and the lock must be free at the end.
 func TestRandomFaults(t *testing.T) {
+	dice := expect.NewDice(t)
 	srv, o := testbed.Redis(t), &Options{Prefix: "t-" + rand.Text()}
 	end := time.Now().Add(4 * time.Second)
 	var grants, failures atomic.Int64
@@ -415,7 +416,7 @@ func TestRandomFaults(t *testing.T) {
 		for time.Now().Before(end) {
 			l := n.lock(request("a"))
 			ctx, cancel := context.WithCancel(t.Context())
-			timer := time.AfterFunc(mrand.N(200*time.Millisecond), cancel)
+			timer := time.AfterFunc(dice.Duration(200*time.Millisecond), cancel)
 			number, err := l.Acquire(ctx)
 			timer.Stop()
 			cancel()
@@ -425,7 +426,7 @@ func TestRandomFaults(t *testing.T) {
 					t.Error(err)
 				}
 				grants.Add(1)
-				time.Sleep(mrand.N(300 * time.Microsecond))
+				time.Sleep(dice.Duration(300 * time.Microsecond))
 				holders.Leave()
 				release(l, true)
 			case !errors.Is(err, driver.ErrHeld):
@@ -445,14 +446,14 @@ func TestRandomFaults(t *testing.T) {
 			faults := []func(){
 				proxy.Cut, proxy.CutReplies, proxy.CutRequests, proxy.Reset,
 				func() { proxy.SwallowReplies(1) }, func() { proxy.FailReplies(1) },
-				func() { proxy.Delay(mrand.N(50 * time.Millisecond)) },
+				func() { proxy.Delay(dice.Duration(50 * time.Millisecond)) },
 			}
 			for time.Now().Before(end) {
-				faults[mrand.IntN(len(faults))]()
-				time.Sleep(mrand.N(150 * time.Millisecond))
+				faults[dice.IntN(len(faults))]()
+				time.Sleep(dice.Duration(150 * time.Millisecond))
 				proxy.Heal()
 				proxy.Delay(0)
-				time.Sleep(mrand.N(50 * time.Millisecond))
+				time.Sleep(dice.Duration(50 * time.Millisecond))
 			}
 		})
 	}

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	mathrand "math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/expect"
 )
 
 // mustPoll gets a free lock. It retries as mustAcquire does.
@@ -152,10 +152,11 @@ func TestTicketsOrderAllQueues(t *testing.T) {
 
 // A long queue keeps the places with the lowest tickets, in order.
 func TestLongQueue(t *testing.T) {
+	dice := expect.NewDice(t)
 	r, name := openNodes(t, 1), testbed.Name(t)
 	r.occupy(0, name)
 	want := make([]string, 150)
-	for _, i := range mathrand.Perm(len(want)) {
+	for _, i := range dice.Perm(len(want)) {
 		l := r.lock(waiting(name))
 		l.waiter.ticket, want[i] = uint64(i+1), l.req.Owner
 		r.wantRefused(l)

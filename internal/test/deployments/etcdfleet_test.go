@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"regexp"
 	"strconv"
@@ -74,6 +73,7 @@ type etcdFleet struct {
 }
 
 func startEtcdFleet(t *testing.T) *etcdFleet {
+	dice := expect.NewDice(t)
 	f := &etcdFleet{etcdDeployment: etcdSetup{program: newestEtcd, login: byPassword}.start(t)}
 	f.routes = newRoutes(t, f.cluster.Servers())
 	config := f.config(appUser)
@@ -97,9 +97,9 @@ func startEtcdFleet(t *testing.T) *etcdFleet {
 	t.Cleanup(wg.Wait)
 	for _, c := range clients {
 		wg.Go(func() {
-			for task.Sleep(t.Context(), rand.N(4*time.Second)) {
+			for task.Sleep(t.Context(), dice.Duration(4*time.Second)) {
 				nothing := func(context.Context, *distlock.Lock) error { return nil }
-				if distlock.Do(t.Context(), c, fmt.Sprint(rand.N(fleetSize)), nothing, distlock.WithWait(5*time.Second)) != nil {
+				if distlock.Do(t.Context(), c, fmt.Sprint(dice.IntN(fleetSize)), nothing, distlock.WithWait(5*time.Second)) != nil {
 					f.failed.Add(1)
 				}
 			}

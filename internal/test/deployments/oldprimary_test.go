@@ -8,7 +8,6 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -21,6 +20,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend"
 )
@@ -77,6 +77,7 @@ func TestOldPrimary(t *testing.T) {
 }
 
 func (c oldPrimaryCase) round(t *testing.T, guarded, control *tally) {
+	dice := expect.NewDice(t)
 	opts := []testbed.Option{testbed.Zones(), testbed.DetectionTime(c.downAfter)}
 	if !c.planned {
 		opts = append(opts, testbed.RedisArgs("--min-replicas-to-write", "1", "--min-replicas-max-lag", fmt.Sprint(c.maxLag)))
@@ -102,7 +103,7 @@ func (c oldPrimaryCase) round(t *testing.T, guarded, control *tally) {
 		}
 	}
 	set.WaitReplicated(t)
-	time.Sleep(c.ttl/3 + rand.N(c.ttl/3))
+	time.Sleep(c.ttl/3 + dice.Duration(c.ttl/3))
 
 	expired := time.Now().Add(c.ttl)
 	if c.planned {

@@ -4,13 +4,13 @@ package deployments
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"testing"
 	"time"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
 // Readers that wait behind an idle writer cost little, and none costs more because the others are there.
@@ -56,6 +56,7 @@ func TestZooKeeperWaitingForSemaphore(t *testing.T) { testSemaphore(t, zooKeeper
 
 // A release of a semaphore wakes a few waiters, however many there are.
 func testSemaphore(t *testing.T, newQueue func(*testing.T) *meteredQueue) {
+	dice := expect.NewDice(t)
 	const clients, grants, maxEvents = 100, 200, 10
 	for _, limit := range []int{5, 50} {
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
@@ -78,7 +79,7 @@ func testSemaphore(t *testing.T, newQueue func(*testing.T) *meteredQueue) {
 					q.reset()
 				}
 				<-pace.C
-				h := &holders[rand.N(limit)]
+				h := &holders[dice.IntN(limit)]
 				must(t, h.lock.Unlock())
 				q.join(h.client, distlock.WithLimit(limit))
 				*h = q.nextHolder()
