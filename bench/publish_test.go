@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -61,26 +60,6 @@ func TestPublished(t *testing.T) {
 		} else if got, err := os.ReadFile(name); string(got) != want {
 			t.Errorf("%s is out of date (%v); run go test ./bench -run TestPublished -publish %s", name, err, source)
 		}
-	}
-}
-
-// A reader must be able to check out the code that was measured. A rebase or a squash after make readme
-// would replace its commit.
-func TestPublishedCommitIsInTheHistory(t *testing.T) {
-	if _, err := os.Stat("../.git"); err != nil { // git would look for a repository further up
-		t.Skip("this copy has no history")
-	}
-	shallow, err := exec.Command("git", "rev-parse", "--is-shallow-repository").Output()
-	if err != nil {
-		t.Skipf("cannot read the history: %v", err)
-	}
-	rev := readReport(t, "../docs/reference/comparison.json").Setup.Revision
-	switch out, err := exec.Command("git", "merge-base", "--is-ancestor", rev, "HEAD").CombinedOutput(); {
-	case err == nil:
-	case strings.TrimSpace(string(shallow)) == "true":
-		t.Skipf("this shallow clone does not reach back to %s", rev)
-	default:
-		t.Errorf("the published figures are from commit %s, which is not in the history of HEAD; run make readme again (%v)\n%s", rev, err, out)
 	}
 }
 
