@@ -5,7 +5,6 @@ package incidents
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/exec"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 )
 
 var web = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
@@ -102,8 +102,9 @@ func (f *fleet) keepCalling(interval time.Duration, call func()) {
 
 // usualTraffic competes for five orders. Its callers hang up after 1 ms to 4 s: before, in and after their wait.
 func (f *fleet) usualTraffic(replicas ...*process) {
+	dice := expect.NewDice(f.t)
 	for _, p := range replicas {
-		f.keepCalling(200*time.Millisecond, func() { p.pay(1+rand.N(5), time.Millisecond<<rand.N(13)) })
+		f.keepCalling(200*time.Millisecond, func() { p.pay(1+dice.IntN(5), time.Millisecond<<dice.IntN(13)) })
 	}
 }
 
