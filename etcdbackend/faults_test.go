@@ -590,7 +590,9 @@ func TestRandomFaults(t *testing.T) {
 		wg.Go(func() { disturb(b) })
 		wg.Go(func() { // each renewal also checks the keys of held locks
 			for ctx.Err() == nil {
-				if _, err := b.Renew(t.Context()); err != nil {
+				// After a check that has not succeeded, a renewal depends on its own; see TestRenewalsNeedTheKeys.
+				needsCheck := b.unchecked.Load()
+				if _, err := b.Renew(t.Context()); err != nil && !(needsCheck && errors.Is(err, errLost)) {
 					t.Errorf("Renew: %v", err)
 				}
 				time.Sleep(10 * time.Millisecond)
