@@ -203,7 +203,7 @@ func TestExpiredPlacesAreRemoved(t *testing.T) {
 // Redis 6.0 has no HRANDFIELD. The lengths lie on both sides of the bounds of the stand-in.
 func TestExpiredPlacesAreRemovedWithoutHRandField(t *testing.T) {
 	t.Parallel()
-	addr := testbed.Redis(t, testbed.RedisArgs("--rename-command", "HRANDFIELD", "")).Addr()
+	addr := testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--rename-command", "HRANDFIELD", "")).Addr()
 	for _, dead := range []int{1, 2, 7, 8} {
 		n := open(t, addr, nil)
 		n.acquire(request("n"))

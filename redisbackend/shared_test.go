@@ -214,7 +214,7 @@ func TestWaiterWithAnotherLimitLosesItsPlace(t *testing.T) {
 }
 
 func TestSharersOnAFullServer(t *testing.T) {
-	n := open(t, testbed.Redis(t, testbed.RedisArgs("--maxmemory-policy", "noeviction")).Addr(), nil)
+	n := open(t, testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--maxmemory-policy", "noeviction")).Addr(), nil)
 	a, b := n.acquire(sharerOf(3)), n.acquire(sharerOf(3))
 	n.wantRenewal(a, nil) // loads the script
 	n.release(n.acquire(sharerOf(3)))

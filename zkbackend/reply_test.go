@@ -17,9 +17,10 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/lease"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/test/expect"
 )
 
-var spoilSeeds = flag.Uint64("spoil.seeds", 2, "how often TestSpoiledReplies tries each kind of reply")
+var spoilSeeds = flag.Uint64("spoil.seeds", uint64(expect.Rounds(2)), "how often TestSpoiledReplies tries each kind of reply")
 
 // A trial makes the calls of a driver while replies are spoiled, and compares what they report
 // with the state of the server.

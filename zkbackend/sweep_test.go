@@ -100,7 +100,7 @@ func TestWhenSweepIsDue(t *testing.T) {
 func TestNewNamesStartSweeps(t *testing.T) {
 	t.Parallel()
 	const root = "/sweep"
-	addr := testbed.ZooKeeper(t, 1, testbed.ZooKeeperCounters(map[string]int32{root + "/locks": math.MaxInt32 - 3})).Addrs()[0]
+	addr := testbed.ZooKeeper(t, 1, testbed.Own(), testbed.ZooKeeperCounters(map[string]int32{root + "/locks": math.MaxInt32 - 3})).Addrs()[0]
 	gone, c := newSession(t, root, addr), operator(t, addr)
 	for i := range 5 {
 		useDir(t, gone, fmt.Sprint("old", i))

@@ -24,7 +24,7 @@ import (
 const asProgram = "DISTLOCK_TEST_PROGRAM"
 
 // noDelay keeps the race detector from sleeping for a second at the end of each process.
-const noDelay = "GORACE=atexit_sleep_ms=0"
+var noDelay = "GORACE=atexit_sleep_ms=0 " + os.Getenv("GORACE")
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asProgram) != "" {

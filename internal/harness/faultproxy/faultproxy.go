@@ -345,6 +345,11 @@ type chunk struct {
 	err  error     // set in the last chunk: why the stream ended
 }
 
+type buffer [32 << 10]byte
+
+// buffers are reused, since the tests open thousands of connections, and the race detector makes new memory costly.
+var buffers = sync.Pool{New: func() any { return new(buffer) }}
+
 // pump forwards data in one direction. It reads and writes in separate goroutines. So a
 // delay does not reduce the throughput, and data that arrives during a cut is kept even
 // if the sender closes its connection.
@@ -353,9 +358,10 @@ func (c *conn) pump(dir direction, from, to net.Conn) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		first := true
-		buf := make([]byte, 32<<10)
+		buf := buffers.Get().(*buffer)
+		defer buffers.Put(buf)
 		for {
-			n, err := from.Read(buf)
+			n, err := from.Read(buf[:])
 			if n > 0 {
 				data := bytes.Clone(buf[:n])
 				if dir == requests && c.p.inspect != nil {

@@ -28,6 +28,14 @@ func Within(limit, pause time.Duration) func(t testing.TB, what string, ok func(
 	}
 }
 
+// Rounds returns n, or a third of n with the race detector, which makes each round several times as slow.
+func Rounds(n int) int {
+	if RaceEnabled() {
+		return (n + 2) / 3
+	}
+	return n
+}
+
 // RaceEnabled reports whether the test was built with the race detector.
 func RaceEnabled() bool {
 	info, ok := debug.ReadBuildInfo()
