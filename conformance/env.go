@@ -80,14 +80,14 @@ type eventKey struct {
 	kind distlock.EventKind
 }
 
-// observe counts calls of Lock that have to wait, and renewals that have failed. It also records losses.
+// observe counts calls of Lock that wait for a holder, and renewals that have failed. It also records losses.
 func (c *eventCounter) observe(_ context.Context, ev distlock.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if lost, ok := errors.AsType[*distlock.LostError](ev.Err); ok && ev.Kind == distlock.EventLost {
 		c.losses[ev.Name] = cmp.Or(c.losses[ev.Name], lost.Reason)
 	}
-	if ev.Kind == distlock.EventWaiting || ev.Kind == distlock.EventRenewed && ev.Err != nil {
+	if ev.Kind == distlock.EventWaiting && ev.Err == nil || ev.Kind == distlock.EventRenewed && ev.Err != nil {
 		c.counts[eventKey{ev.Name, ev.Kind}]++
 	}
 }

@@ -55,6 +55,20 @@ func TestMembackend(t *testing.T) {
 	}
 }
 
+// On a busy machine, the first requests of a Client may time out. A call that waits for the server has no place in any
+// queue yet, so a case must not let the next caller arrive.
+func TestArrivalOutlastsFailedRequests(t *testing.T) {
+	for _, c := range conformance.Cases() {
+		if c.Name == "fairness/local-order" || c.Name == "fairness/arrival-order" {
+			t.Run(c.Name, func(t *testing.T) {
+				m := newMemory(queueing)
+				m.store.Inject(memserver.Fault{Op: memserver.Check, Skip: 1, Times: 6, Kind: memserver.FailBefore})
+				c.Run(t, m)
+			})
+		}
+	}
+}
+
 // kind describes a kind of backend.
 type kind struct {
 	memserver.Options

@@ -91,7 +91,7 @@ func (w *workerState) open(req workerRequest) error {
 }
 
 func (w *workerState) observe(_ context.Context, ev distlock.Event) {
-	if ev.Kind == distlock.EventWaiting {
+	if ev.Kind == distlock.EventWaiting && ev.Err == nil {
 		w.mu.Lock()
 		id := w.ids[ev.Name]
 		w.mu.Unlock()
