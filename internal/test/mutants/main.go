@@ -7,7 +7,7 @@
 // out or fails without it.
 //
 // To add a mutant, give it a name, a sentence, a quick test, and edits whose old text occurs once in its
-// file, which may be a Lua script. Check that the test fails because of that bug. `make test` checks that the
+// file, which may be a Lua script. Check that the test fails because of that bug. `make test-short` checks that the
 // edits still apply. If they do not, put the same bug into the new code. Remove a mutant only if its bug can
 // no longer exist.
 //
