@@ -47,18 +47,22 @@ func wantQuarantine(t *testing.T, acquire func(context.Context) (uint64, error))
 func TestQuarantine(t *testing.T) {
 	t.Parallel()
 	type fault func(t *testing.T, n *node, primary, replica *testbed.Server) (addr string)
+	restart := func(keepData bool) fault {
+		return func(t *testing.T, n *node, primary, _ *testbed.Server) string {
+			primary.Restart(t, keepData)
+			// Redis takes another replication ID when its first replica connects, and the quarantine then begins again.
+			eventually(t, "the replica is back", func() bool {
+				return strings.Contains(n.raw.Info(t.Context(), "replication").Val(), "connected_slaves:1")
+			})
+			return primary.Addr()
+		}
+	}
 	for name, test := range map[string]struct {
 		fault fault
 		keeps bool // the lock
 	}{
-		"empty restart": {func(t *testing.T, _ *node, primary, _ *testbed.Server) string {
-			primary.Restart(t, false)
-			return primary.Addr()
-		}, false},
-		"restart with data": {func(t *testing.T, _ *node, primary, _ *testbed.Server) string {
-			primary.Restart(t, true)
-			return primary.Addr()
-		}, true},
+		"empty restart":     {restart(false), false},
+		"restart with data": {restart(true), true},
 		"flush": {func(t *testing.T, n *node, primary, _ *testbed.Server) string {
 			n.raw.FlushAll(t.Context())
 			return primary.Addr()
