@@ -12,19 +12,19 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// A pacer lets a pool open one connection at a time. Each attempt costs the server a process and a login, even if the
+// A pacer lets a pool open one connection at a time. Each dial costs the server a process and a login, even if the
 // client gives up. After a failover, the pools of a fleet would otherwise keep it too busy to finish any.
 //
-// A failed attempt is followed by a random pause of up to about its length, so a busy server gets a longer rest. Renewals
-// wait for neither an attempt nor a pause, since their locks may not have the time.
+// A failed dial is followed by a random pause of up to about its length, so a busy server gets a longer rest. Renewals
+// wait for neither a dial nor a pause, since their locks may not have the time.
 type pacer struct {
-	mu     sync.Mutex // also guards the attempts
+	mu     sync.Mutex // also guards the dials
 	latest *dial      // nil before the first
 }
 
 const (
 	minPause, maxPause = 100 * time.Millisecond, 2 * time.Second
-	overdue            = 5 * time.Second       // an attempt that hangs for longer holds up no other
+	overdue            = 5 * time.Second       // a dial that hangs for longer holds up no other
 	poolPoll           = 20 * time.Millisecond // how often a request that may not connect asks the pool again
 )
 
