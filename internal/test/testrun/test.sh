@@ -5,8 +5,6 @@ set -euo pipefail
 
 # By default, a program with the race detector sleeps for a second at its end, and spends much time on page faults.
 export GORACE="atexit_sleep_ms=0 no_huge_pages_for_shadow=0 ${GORACE:-}"
-# The race detector makes a round of a property test several times as slow. Plain go test makes 100 of them.
-export RAPID_CHECKS="${RAPID_CHECKS:-20}"
 
 read -rd '' -a packages <<<"${1:?no packages}" || true # it fails at the end of the input
 events=$(mktemp)
