@@ -16,7 +16,7 @@ import (
 )
 
 // An acquisition is one running call of Lock or TryLock, and belongs to its goroutine. This file has its steps.
-// retry.go decides when it asks again, and waiting.go what it tells its caller and the observers.
+// retry.go decides when it asks again, and waitreason.go what it tells its caller and the observers.
 type acquisition struct {
 	arguments
 	wait *task.Request // ends when the call must give up
@@ -59,9 +59,9 @@ func (c *Client) acquire(ctx context.Context, op, name string, opts []LockOption
 // docs/internals/design.md.
 func (a *acquisition) contend() (lk *Lock, err error) {
 	a.wait, a.why = a.c.tasks.Request(a.ctx, a.waitLimit()), newWaitReason(&a.cfg)
-	defer a.leave() // 5. Clean up what no holder has taken over.
+	defer a.leave() // 5. Clean up. Once there is a holder, it does that, at Unlock or after a loss.
 
-	if err := a.checkServer(); err != nil {
+	if err := a.checkServer(); err != nil { // only until it has passed once
 		return nil, a.giveUp(err)
 	}
 	if err := a.enterQueue(); err != nil { // 1. Wait for the turn.
@@ -82,7 +82,7 @@ func (a *acquisition) contend() (lk *Lock, err error) {
 		if err == nil {
 			return lk, nil
 		}
-		if err := a.awaitRetry(err); err != nil {
+		if err := a.awaitRetry(err); err != nil { // Wait for a release, or for the server.
 			return nil, a.giveUp(err)
 		}
 	}

@@ -37,7 +37,9 @@ func (a *acquisition) awaitRetry(err error) error {
 	switch r := &a.retry; {
 	case len(r.leftovers) > 0 && errors.Is(err, ErrHeld):
 		return a.awaitRemoval()
-	case a.standbyRetries(err), r.login.final(&a.c.check, a.ttl, err), errors.Is(err, errWaitOver), a.try && errors.Is(err, ErrHeld):
+	case a.standbyRetries(err): // with a new call, after a pause
+		return err
+	case r.login.final(&a.c.check, a.ttl, err), errors.Is(err, errWaitOver), a.try && errors.Is(err, ErrHeld):
 		return err
 	case errors.Is(err, attempt.ErrQueued): // the next request waits in the server's queue
 		a.waitsForHolder(ErrHeld, &queue.Witness{Failure: a.attempt.Lease().Failure})

@@ -13,7 +13,7 @@ import (
 func (e *Env) Is(err error, want ...error) {
 	e.Helper()
 	for _, w := range want {
-		if err == nil && w == distlock.ErrHeld {
+		if err == nil && errors.Is(w, distlock.ErrHeld) {
 			e.Error("two holders at once: no error, want ErrHeld")
 		}
 		if !errors.Is(err, w) {
