@@ -2,7 +2,6 @@ package memserver
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
 
 	"example.com/distlock/internal/lib/core/task"
@@ -13,16 +12,19 @@ import (
 func Speed(roundTrip, cost time.Duration) StoreOption {
 	return func(s *Store) {
 		s.cost = cost
-		s.Move(roundTrip, 0)
+		s.Move(roundTrip, nil)
 	}
 }
 
-// Move changes the round trip of later requests. Their replies take a further random time, whose mean is jitter.
-func (s *Store) Move(roundTrip, jitter time.Duration) {
-	s.distance.Store(&distance{roundTrip, jitter})
+// Move changes the round trip of later requests. If delay is not nil, it says how much longer each reply takes.
+func (s *Store) Move(roundTrip time.Duration, delay func() time.Duration) {
+	s.distance.Store(&distance{roundTrip, delay})
 }
 
-type distance struct{ roundTrip, jitter time.Duration }
+type distance struct {
+	roundTrip time.Duration
+	delay     func() time.Duration
+}
 
 // atSpeed delays a request and its reply as Speed says. Like a real server, the Store also works on
 // requests whose callers have given up.
@@ -42,7 +44,11 @@ func (s *Store) atSpeed(ctx context.Context, op Op, apply func(context.Context) 
 		return context.Cause(ctx)
 	}
 	err := apply(ctx)
-	if !task.Sleep(ctx, d.roundTrip/2+time.Duration(rand.ExpFloat64()*float64(d.jitter))) {
+	back := d.roundTrip / 2
+	if d.delay != nil {
+		back += d.delay()
+	}
+	if !task.Sleep(ctx, back) {
 		return context.Cause(ctx)
 	}
 	return err

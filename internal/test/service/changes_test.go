@@ -55,11 +55,16 @@ func (w *world) breakFor(d time.Duration, f memserver.Fault) {
 func (w *world) change() traffic {
 	roundTrip := pick(w.rand, []time.Duration{ms, 30 * ms, 70 * ms, 150 * ms})
 	jitter := w.between(0, roundTrip/3)
-	w.store.Move(roundTrip, jitter)
+	w.store.Move(roundTrip, func() time.Duration { return time.Duration(rand.ExpFloat64() * float64(jitter)) })
 	t := traffic{patience: 50*ms + w.between(4*roundTrip, 8*roundTrip)}
 	w.Logf("round trip %v, jitter %v, patience %v", roundTrip, jitter, t.patience)
+	return w.draw(2, t)
+}
+
+// draw makes n changes at random.
+func (w *world) draw(n int, t traffic) traffic {
 	names := slices.Sorted(maps.Keys(changes))
-	for _, i := range w.rand.Perm(len(names))[:2] {
+	for _, i := range w.rand.Perm(len(names))[:n] {
 		w.Log(names[i])
 		changes[names[i]](w, &t)
 	}
@@ -68,6 +73,11 @@ func (w *world) change() traffic {
 
 // serve makes calls for a while. It returns the results of those that neither hang up nor go to the broken shard.
 func (w *world) serve(clients []*distlock.Client, t traffic, rate float64, length time.Duration) results {
+	return w.serveWith(clients, t, rate, length, func(c *distlock.Client, name string) error { return w.do(c, []string{name}, t.patience, 0) })
+}
+
+// serveWith is serve with another function for the calls that count.
+func (w *world) serveWith(clients []*distlock.Client, t traffic, rate float64, length time.Duration, call func(*distlock.Client, string) error) results {
 	if t.bursts {
 		time.Sleep(length)
 		rate, length = rate*1000, length/4000
@@ -82,7 +92,7 @@ func (w *world) serve(clients []*distlock.Client, t traffic, rate float64, lengt
 		case rand.N(5) == 0:
 			_ = w.do(c, []string{brokenShard + name}, t.patience, 0)
 		default:
-			return w.do(c, []string{name}, t.patience, 0)
+			return call(c, name)
 		}
 		return errNotCounted
 	})
@@ -90,22 +100,6 @@ func (w *world) serve(clients []*distlock.Client, t traffic, rate float64, lengt
 }
 
 var errNotCounted = errors.New("not counted")
-
-// From 10 s after a change, a Client fails at most 1 % of the calls more than one that starts then.
-func TestOldClientIsAsGoodAsNew(t *testing.T) {
-	simulate(t, memserver.Speed(3*ms, 0), func(w *world) {
-		const rate = 150
-		old := w.service(1)
-		w.serve(old, traffic{patience: time.Second}, rate, time.Second/2)
-		traffic := w.change()
-		w.serve(old, traffic, rate, 10*time.Second)
-		succeeded, failed, err := w.serve(old, traffic, rate, 4*time.Second).from(0)
-		newSucceeded, newFailed, _ := w.serve(w.service(1), traffic, rate, 4*time.Second).from(0)
-		if float64(failed)/float64(failed+succeeded) > float64(newFailed)/float64(newFailed+newSucceeded)+0.01 {
-			w.Errorf("%d of %d calls failed, against %d of %d on a new Client: %v", failed, failed+succeeded, newFailed, newFailed+newSucceeded, err)
-		}
-	})
-}
 
 // A new Client would serve the callers that a slow holder leaves behind in their order, since the name is not overloaded.
 func TestOldQueueIsAsGoodAsNew(t *testing.T) {

@@ -121,7 +121,7 @@ func TestHangUpsAfterIdleness(t *testing.T) {
 	simulate(t, memserver.Speed(ms, 0), func(w *world) {
 		clients := w.service(1)
 		w.hold(clients[0], "first")()
-		w.store.Move(500*ms, 0)
+		w.store.Move(500*ms, nil)
 		time.Sleep(5 * time.Second)
 		w.wantRecovery(w.serve(clients, traffic{patience: 1200 * ms, hangUps: 0.3}, 100, 2*time.Second), 0)
 	})
