@@ -27,12 +27,16 @@ const (
 	switchOff   change = "switch-off"
 	fullShard   change = "full-shard"
 	deadShard   change = "dead-shard"
+	wideJitter  change = "wide-jitter"
+	waves       change = "waves"
+	cpuQuota    change = "cpu-quota"
+	idle        change = "idle"
 )
 
 // stages limit the order of the changes. A deployment that has lost machines tolerates no further failure, and
 // a short round trip would hide what the other changes do.
 var stages = [][]change{
-	{latencyUp, jitter, hangUps, slowHolder, pause, failover},
+	{latencyUp, jitter, hangUps, slowHolder, pause, failover, wideJitter, waves, cpuQuota, idle},
 	{bursts, fullShard, switchOff},
 	{deadShard, latencyDown},
 }
@@ -80,11 +84,7 @@ func between[T int | time.Duration](r *rand.Rand, what string, least, most T) T 
 // disturb makes a change to the servers of a random shard.
 func (d *deployment) disturb(ctx context.Context, c change, r *rand.Rand) (incident, error) {
 	in := incident{change: c, frozen: c == pause}
-	shards := d.shards
-	if c == deadShard { // the second has the version key, without which no new Client could start for the comparison
-		shards = slices.Delete(slices.Clone(shards), 1, 2)
-	}
-	shard := shuffled(r, d.running(shards[r.IntN(len(shards))]))
+	shard := shuffled(r, d.running(d.shards[r.IntN(len(d.shards))]))
 	leader, err := d.leader(ctx, shard)
 	if err != nil {
 		return in, err

@@ -99,11 +99,8 @@ func countLogins(t *target.Target) func(context.Context) (float64, error) {
 	u := *t.URL
 	if t.Backend == "zookeeper" { // its driver ignores Tap, so the dialer takes over TLS
 		t.URL.TLS = nil
-		t.URL.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-			conn, err := u.Dial(ctx, network, addr)
-			if err == nil {
-				conn, err = u.Secure(ctx, conn, addr)
-			}
+		t.URL.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
+			conn, err := dialTLS(ctx, &u, addr)
 			if err != nil {
 				return nil, err
 			}

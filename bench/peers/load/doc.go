@@ -59,7 +59,8 @@
 //   - latency-up, latency-down: the round trip becomes 50 to 80 ms, or at most 5 ms.
 //   - jitter: data takes a random time longer in each direction, whose limit is 5 to 15 ms.
 //   - hang-ups: 20 to 30 % of the callers cancel within two round trips. Their calls never count as failed.
-//   - bursts: the Client is idle until the comparison, which has two bursts of 50 to 100 calls.
+//   - bursts: there are no calls until the comparison, which has two bursts of 50 to 100 calls.
+//   - idle: there are no calls until the comparison, which has only ten calls in 1 s.
 //   - slow-holder: another Client holds a name for 2.5 to 4 s. Callers that time out ask again, and wait for 30 s.
 //   - pause: the leader or primary freezes for 2.5 to 3.5 s. On Redlock, a random node stands for the leader.
 //   - failover: Redis and PostgreSQL make a planned failover. The others restart their leader.
@@ -67,10 +68,23 @@
 //     Their open connections either end, as in a shutdown, or get no more replies, as in a loss of power.
 //   - full-shard, dead-shard: both servers of a Cluster's shard run out of memory, or are switched off.
 //
-// age: an old Client is as good as a new one. One Client makes 100 calls a second on new names through all changes.
-// From 10 s after each change, or after the quarantine that it causes, that Client and a new one make the same calls for
-// 4 s. The new one has had 4 s to connect. The result is the difference between their shares of failed calls. On
-// PostgreSQL, each has up to 32 connections.
+// Three more changes replace the network's latency, and end after their comparison. On ZooKeeper and PostgreSQL, their
+// round trips are a fifth as long.
+//
+//   - wide-jitter: the round trip varies from 100 to 700 ms.
+//   - waves: the round trip is 300 ms for 3 s in every 12. The comparison takes 6 s, and spans the second wave.
+//   - cpu-quota: no data passes for 60 to 90 ms in every 100, as if the servers had used up a CPU quota.
+//
+// age: a Client is as good as the plain recipe. Each makes 100 calls a second on new names through all changes, over the
+// same network. Half of the Client's calls use Lock, and half TryLock. A call fails unless it gets its lock within 1 s, and
+// then releases it. From 10 s after each change, both make the same calls for 4 s. The result is the difference between
+// their shares of failed calls. If the recipe fails over 80 % of the callers that do not hang up, it excuses no failure.
+// Refusals for safety stay out of the comparison: the 10 s begin after a quarantine, and no change takes away a majority
+// or a needed replica.
+//
+// The plain recipes are SET NX PX and a compare-and-delete through redsync, zk.Lock, etcd's Mutex, and INSERT and DELETE
+// through pgxpool. go-redis has its defaults, except for a pool of up to 200 connections. On PostgreSQL, the Client and the
+// recipe each have up to 32.
 //
 // fleet: a disturbance does not multiply the load. 200 Clients without proxies hold one lock each, and together make
 // 40 calls a second. Two of them also contend for 15 names a second. The minute that begins with a pause, failover or

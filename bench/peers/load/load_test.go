@@ -10,6 +10,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/harness/faultproxy"
 )
 
 func TestJudging(t *testing.T) {
@@ -85,17 +88,61 @@ func TestSeedDecidesTheOrder(t *testing.T) {
 	}
 }
 
-func TestOldClientIsJudgedByTheNewOne(t *testing.T) {
+func TestClientIsJudgedByThePlainRecipe(t *testing.T) {
 	failing := func(n int) outcomes {
 		return append(make(outcomes, 100-n), slices.Repeat(outcomes{{err: "failed"}}, n)...)
 	}
 	for _, tt := range []struct {
-		old, young int
-		passes     bool
-	}{{34, 33, true}, {35, 33, false}, {0, 33, true}, {100, 100, false}} {
-		if f, err := excessFailures("", failing(tt.old), failing(tt.young)); (f.met() && err == nil) != tt.passes {
-			t.Errorf("%+v: got %v %% and error %v", tt, f.value, err)
+		ours, plain int
+		passes      bool
+	}{{34, 33, true}, {35, 33, false}, {0, 33, true}, {50, 50, true}, {75, 75, false}, {2, 75, false}, {1, 75, true}} {
+		if f := excessFailures("", failing(tt.ours), failing(tt.plain), 25); f.met() != tt.passes {
+			t.Errorf("%+v: got %v %%", tt, f.value)
 		}
+	}
+}
+
+func TestLateGrantFailsAndIsReleased(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, took := range []time.Duration{maxWait - 1, maxWait + 1} {
+			released := false
+			err := lockFunc(func(context.Context, string) (func(context.Context) error, error) {
+				time.Sleep(took)
+				return func(ctx context.Context) error {
+					time.Sleep(took)
+					released = ctx.Err() == nil
+					return nil
+				}, nil
+			}).cycle(t.Context(), "name")
+			if (err != nil) != (took > maxWait) || !released {
+				t.Errorf("grant after %v: got error %v, released: %v", took, err, released)
+			}
+		}
+	})
+}
+
+func TestConditionsEndAfterTheirComparison(t *testing.T) {
+	for _, c := range []change{wideJitter, waves, cpuQuota} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &service{target: target.InMemory(), network: faultproxy.NewDialer(), delay: time.Millisecond}
+			var err error
+			if s.client, err = s.target.Dial(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			defer s.client.Close()
+			s.plain = func(context.Context, string) (func(context.Context) error, error) {
+				if f := s.network.Faults(); f.RequestsCut || f.Delay > s.delay {
+					return nil, errors.New("slow")
+				}
+				return func(context.Context) error { return nil }, nil
+			}
+			if figures, err := s.undergo(t.Context(), c, plan{}.source(c)); err != nil || figures[0].detail == "" {
+				t.Errorf("%s: got %+v and error %v, want slow calls in the comparison", c, figures, err)
+			}
+			if got := s.network.Faults(); got != (faultproxy.Faults{Delay: s.delay}) {
+				t.Errorf("%s leaves %+v, want only the earlier delay", c, got)
+			}
+		})
 	}
 }
 

@@ -23,7 +23,7 @@ var rules = []struct {
 	check  func(context.Context, *deployment, plan) ([]figure, error)
 	weight int // its share of -parallel
 }{
-	{"age", oldAgainstNew, 1},
+	{"age", againstPlain, 1},
 	{"fleet", disturbFleet, 4}, // its handshakes after a failover need two cores
 	{"minority", minorityOff, 1},
 }
