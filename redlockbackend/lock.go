@@ -92,7 +92,7 @@ func (l *lock) acquire(ctx context.Context, mode queueMode) (uint64, error) {
 			return l.number, nil
 		}
 		took := time.Since(start)
-		if next == retry && retries.beforeTry(ctx, took) {
+		if next == retry && retries.pause(ctx, took) {
 			continue
 		}
 		l.undo(ctx)

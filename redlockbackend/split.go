@@ -2,7 +2,6 @@ package redlockbackend
 
 import (
 	"context"
-	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -19,9 +18,8 @@ import (
 //   - The contender that leads keeps its nodes, and tries again.
 //   - The others release their nodes, and only read. If they tried again, each would take back the node next to
 //     it before the leader's request arrives there.
-//   - A key that is still there in the next round counts as an orphan, since each try writes a new one. The
-//     choice of the leader ignores such keys, and a reader that finds no others tries again. So does one that has
-//     read for a while, and finds a majority free. The pauses grow, so that a distant leader gets its time.
+//   - A key that stays for the time of two rounds counts as an orphan, since each try writes a new one. The
+//     choice of the leader ignores such keys, and a reader that finds no others tries again.
 //   - If such keys stay, and leave no majority of working nodes, the attempt fails with a QuorumError.
 //
 // A waiter that does not lead is refused instead of reading, since it will ask again anyway.
@@ -83,6 +81,7 @@ func (l *lock) refused(votes *ballot, took time.Duration) (step, error) {
 		return stop, votes.refusal(b.quorum, took)
 	}
 	l.sightings = l.sightings.after(votes)
+	votes.orphanAge = min(2*took, stuckAfter)
 	err := b.noQuorum("acquire", tally{len(votes.granted), votes.refusals(), votes.failed})
 	if b.blocked(votes) || len(votes.failed) > b.spare {
 		return stop, err
@@ -100,8 +99,7 @@ func (l *lock) refused(votes *ballot, took time.Duration) (step, error) {
 // watch reads the nodes until no contender is at work. Then it returns nil, and the owner should try again.
 // Otherwise it returns the error of the attempt. err and took are the result and the duration of the try.
 func (l *lock) watch(ctx context.Context, retries *retrier, took time.Duration, err error) error {
-	const politeReads = 2 // a leader has finished by then, but on a busy name there is always a new contender
-	for reads := 1; retries.beforeRead(ctx, took); reads++ {
+	for retries.pause(ctx, took) {
 		start := time.Now()
 		votes := l.readRivals(ctx)
 		took = time.Since(start)
@@ -109,7 +107,7 @@ func (l *lock) watch(ctx context.Context, retries *retrier, took time.Duration, 
 		if next, err = l.refused(votes, took); next == stop {
 			break
 		}
-		if free := votes.answers - votes.refusals(); !votes.hasContender() || reads > politeReads && free >= l.b.quorum {
+		if !votes.hasContender() {
 			return nil
 		}
 	}
@@ -138,8 +136,7 @@ func (l *lock) readRivals(ctx context.Context) *ballot {
 	return votes
 }
 
-// A retrier limits the rounds of one attempt, and makes the pauses between them. Its methods take the duration of
-// the latest round, and return false if the attempt must end instead.
+// A retrier limits the rounds of one attempt, and makes the pauses between them.
 type retrier struct {
 	waits  bool // see driver.Request
 	pauses int
@@ -148,26 +145,17 @@ type retrier struct {
 // A waiter gives up sooner than TryLock, since it polls again. A try that follows a read does not count.
 const maxWaiterRounds, maxRounds = 6, 16
 
-// beforeTry gives the other contenders the time to release their nodes, which takes them about one round.
-func (r *retrier) beforeTry(ctx context.Context, took time.Duration) bool {
-	d, ok := r.next(took)
-	return ok && task.Sleep(ctx, d)
-}
-
-// beforeRead gives the leader the time for its pause and its next try. The random part keeps the readers from
-// all trying at once if there is no leader.
-func (r *retrier) beforeRead(ctx context.Context, took time.Duration) bool {
-	d, ok := r.next(took)
-	return ok && task.Sleep(ctx, 2*d+rand.N(2*d))
-}
-
-// next counts a pause, and returns its length. The pauses of TryLock grow, since its rivals may be much farther
-// from the nodes than it is.
-func (r *retrier) next(took time.Duration) (d time.Duration, ok bool) {
+// pause waits for the next round, or returns false if the attempt must end. took is the duration of the latest round.
+//
+// A waiter gives the other contenders one round to release their nodes. TryLock counts the round as a part of its
+// pause, since an idle leader blocks the name, and an idle reader misses short holders. Its pauses grow, since its
+// rivals may be much farther from the nodes than it is. A long round counts only in part: the farthest node may
+// not have answered yet, and another request to it would need a new connection.
+func (r *retrier) pause(ctx context.Context, took time.Duration) bool {
 	r.pauses++
-	if d = min(took, stuckAfter); r.waits {
-		return d, r.pauses < maxWaiterRounds
+	if took = min(took, stuckAfter); r.waits {
+		return r.pauses < maxWaiterRounds && task.Sleep(ctx, took)
 	}
 	backoff := task.Backoff{First: time.Millisecond, Max: stuckAfter / 2, Factor: 2}
-	return max(d, backoff.Pause(r.pauses-1)), r.pauses < maxRounds
+	return r.pauses < maxRounds && task.Sleep(ctx, max(took, backoff.Pause(r.pauses-1))-min(took, backoff.Max))
 }

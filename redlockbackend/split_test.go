@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -248,6 +249,54 @@ func TestLoserOnlyWatches(t *testing.T) {
 	_, err := l.Acquire(t.Context())
 	if wantQuorum(t, err, false); l.try != 1 {
 		t.Errorf("the loser has made %d tries", l.try)
+	}
+}
+
+// A free majority is no reason to try while a contender is at work, since its requests may be on their way there.
+func TestLoserLeavesFreeNodesToAContender(t *testing.T) {
+	t.Parallel()
+	r, _ := openProxied(t, 3, &Options{NodeTimeout: noNodeTimeout}, readTimeout(ttl))
+	r.mustRelease(r.mustAcquireOnAll("first"))
+	r.group.Wait()
+	var tries atomic.Int32
+	r.nodes[0].Client.AddHook(redistest.BeforeEach(func(redis.Cmder) {
+		r.raw[0].Set(context.Background(), r.layout.Lock("n"), fmt.Sprintf("dl1 a.%d 0 0 1 ", tries.Add(1)), ttl)
+	}))
+	wantQuorum(t, r.lock(request("n")).watch(t.Context(), new(retrier), 0, nil), false)
+}
+
+// A short holder could come and go during a pause. The clock of this test is virtual.
+func TestPauseAfterASplitVote(t *testing.T) {
+	const ms = time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		for what, c := range map[string]struct {
+			retrier
+			took, want time.Duration
+		}{
+			"distant nodes":               {retrier{}, 80 * ms, 0},
+			"very distant nodes":          {retrier{}, 300 * ms, 100 * ms},
+			"near nodes in a later round": {retrier{pauses: 5}, 2 * ms, 30 * ms},
+			"a waiter":                    {retrier{waits: true}, 80 * ms, 80 * ms},
+		} {
+			start := time.Now()
+			if ok := c.pause(t.Context(), c.took); !ok || time.Since(start) != c.want {
+				t.Errorf("%s: pause returned %v after %v, want true after %v", what, ok, time.Since(start), c.want)
+			}
+		}
+	})
+}
+
+// Rounds follow each other at once, so two of them can see the same try of a live contender.
+func TestKeyIsAnOrphanAfterTwoRounds(t *testing.T) {
+	const took = 40 * time.Millisecond
+	r := openWithScripts(t, 3)
+	for age, want := range map[time.Duration]step{took: watch, 3 * took: retry} {
+		var votes ballot
+		votes.add(r.nodes[0], vote{verdict: "accepted"})
+		votes.add(r.nodes[1], vote{verdict: "held", holder: "---", key: "---.1", age: age}) // this ID wins a tie
+		if next, _ := r.lock(request("n")).refused(&votes, took); next != want || votes.hasContender() != (want == watch) {
+			t.Errorf("a key that is %v old: step %d, want %d; contender: %v", age, next, want, votes.hasContender())
+		}
 	}
 }
 

@@ -131,6 +131,8 @@ type ballot struct {
 	held     map[string][]vote // votes of the nodes where others have the lock, by owner
 	left     []time.Duration   // for each of these nodes: time until the lock expires
 	failed   []conn.Failure
+
+	orphanAge time.Duration // after a split vote, older keys count as orphans
 }
 
 func (b *ballot) add(n *conn.Node, v vote) {
@@ -191,10 +193,10 @@ func (b *ballot) hasHolder(quorum int) bool {
 	return false
 }
 
-// isNew reports whether the previous round has not seen the rival's try.
-func (v vote) isNew() bool { return v.age == 0 }
+// isNew reports whether the rival may still be at work on the try.
+func (b *ballot) isNew(v vote) bool { return v.age <= b.orphanAge }
 
-func (b *ballot) hasContender() bool { return b.countKeys(vote.isNew) > 0 }
+func (b *ballot) hasContender() bool { return b.countKeys(b.isNew) > 0 }
 
 // stuck returns the number of nodes with a key that nobody is expected to remove.
 func (b *ballot) stuck() int { return b.countKeys(func(v vote) bool { return v.age >= stuckAfter }) }
@@ -241,7 +243,7 @@ func (b *ballot) leads(owner string, quorum int) bool {
 		return false
 	}
 	for other, votes := range b.held {
-		if slices.ContainsFunc(votes, vote.isNew) && (len(votes) > mine || len(votes) == mine && other < owner) {
+		if slices.ContainsFunc(votes, b.isNew) && (len(votes) > mine || len(votes) == mine && other < owner) {
 			return false
 		}
 	}

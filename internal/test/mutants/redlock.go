@@ -147,8 +147,8 @@ var redlock = []mutant{
 		pkg:  "./redlockbackend", test: "TestLoserOnlyWatches",
 		edits: []edit{{
 			file: "redlockbackend/split.go",
-			old:  `!votes.hasContender() ||`,
-			new:  `true ||`,
+			old:  `!votes.hasContender()`,
+			new:  `true`,
 		}},
 	},
 	{
