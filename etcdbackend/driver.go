@@ -32,6 +32,7 @@ type backend struct {
 	numbers   rollback.Detector
 	namespace string // of cli when New was called
 	started   sync.Once
+	aborting  chan struct{} // see maxAborting
 }
 
 var (
@@ -48,7 +49,10 @@ func newBackend(cli *clientv3.Client, o *Options) (*backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &backend{layout: l, cli: cli, conn: conn.New(cli, l.prefix), warn: func(error) {}, namespace: conn.Namespace(cli.KV)}, nil
+	return &backend{
+		layout: l, cli: cli, conn: conn.New(cli, l.prefix), warn: func(error) {}, namespace: conn.Namespace(cli.KV),
+		aborting: make(chan struct{}, maxAborting),
+	}, nil
 }
 
 var capabilities = driver.Capabilities{

@@ -257,6 +257,22 @@ func TestAbortKeyDelaysOtherAttempts(t *testing.T) {
 	}
 }
 
+func TestFewAttemptsGiveUpAtOnce(t *testing.T) {
+	r := newRig(t)
+	abandoned, held := r.lock("a"), r.take("b")
+	arrive := r.lateAttempt(abandoned, false)
+	defer arrive()
+	for range maxAborting {
+		r.aborting <- struct{}{}
+	}
+	release(t, held)
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	wantErr(t, "beside too many others", abandoned.Release(ctx), context.DeadlineExceeded)
+	<-r.aborting
+	wantErr(t, "after one of them", abandoned.Release(bounded(t)), driver.ErrNotHeld)
+}
+
 // The number of abort keys has a limit even if a Client abandons attempts at more and more
 // names, such as names that contain IDs. No abort key is left after the end of the lease.
 func TestAbortKeysAreBounded(t *testing.T) {

@@ -94,6 +94,10 @@ func (l *lock) grant() uint64 {
 // Renew is never called, since distlock renews the session instead.
 func (l *lock) Renew(context.Context) error { return errors.ErrUnsupported }
 
+// maxAborting limits the attempts that give up at the same time. Each makes the running puts of its bucket start again.
+// On a slow server, these would time out and give up in turn, and an overload would never end.
+const maxAborting = buckets / 8
+
 // Release deletes the key. If an unanswered transaction may still put the key, Release
 // also writes the abort key. Then that transaction fails, since it requires an older
 // revision of the abort key.
@@ -107,6 +111,14 @@ func (l *lock) Release(ctx context.Context) error {
 		return driver.ErrNotHeld
 	}
 	l.phase = leaving
+	if l.maybePut && l.revision == 0 {
+		select {
+		case l.b.aborting <- struct{}{}:
+			defer func() { <-l.b.aborting }()
+		case <-ctx.Done():
+			return l.b.conn.Wrap(ctx.Err())
+		}
+	}
 	ops := conn.Ops{conn.OpDelete(l.key)}
 	if l.maybePut {
 		ops = append(ops, conn.OpPut(l.abortKey(), "", l.lease.id))
