@@ -167,10 +167,6 @@ func (a *acquisition) enterThrottle() (throttlePass, error) {
 	if a.admitted {
 		return throttlePass{}, nil
 	}
-	timeout := attempt.Timeout(a.ttl)
-	if deadline := a.deadline(); !deadline.IsZero() {
-		timeout = min(timeout, deadline.Sub(a.started))
-	}
 	kind := throttle.First
 	if a.attempts > 0 {
 		kind = throttle.Retry
@@ -178,7 +174,7 @@ func (a *acquisition) enterThrottle() (throttlePass, error) {
 		kind = throttle.Further
 	}
 	t := a.c.throttleFor(a.wait, a.name)
-	slot, err := t.Enter(a.wait, timeout, kind)
+	slot, err := t.Enter(a.wait, attempt.Timeout(a.ttl), kind)
 	if err != nil && clock.Passed(a.deadline()) { // the context is about to end, and the call must return its error
 		task.Sleep(a.wait, task.Grace)
 	}

@@ -38,7 +38,7 @@ var rows = []row{
 	{"outage", sideBySide(outage(shortOutage, leadIn), outage(shortOutage, 0))},
 	{"long-outage", sideBySide(outage(longOutage, leadIn), outage(longOutage, 0), busyInOutage("lock", 1), busyInOutage("semaphore", 2))},
 	{"hot", inTurn(hot(1, 80), hot(5, 50))},
-	{"overload", inTurn(overload(1, 80), overload(5, 50))},
+	{"overload", inTurn(overload(1, 60), overload(5, 50))},
 	{"flood", flood},
 	{"scale", inTurn(scale("names", manyNames), scale("waiters", manyWaiters), scale("readers", manyReaders))},
 }

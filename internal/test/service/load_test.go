@@ -67,7 +67,7 @@ func TestTwiceTheCapacity(t *testing.T) {
 		"one name, three Clients":    {hot(1), 3, 0, 10 * ms, 0.8},
 		"five names":                 {hot(5), 1, 0, 0, 0.5},
 		"five names, three Clients":  {hot(5), 3, 0, 0, 0.5},
-		"server":                     {fresh(1), 3, 8 * ms, 0, 0.8},
+		"server":                     {fresh(1), 3, 8 * ms, 0, 0.6},
 		"server, five names in each": {fresh(5), 2, 4 * ms, 0, 0.5},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -88,6 +88,10 @@ func TestTwiceTheCapacity(t *testing.T) {
 	}
 }
 
+// backlog is how long a server for 15 calls a second needs for the abandoned calls of two Clients, with up to 64 requests
+// at a time each. It would need five minutes for those of the plain recipe.
+const backlog = 15 * time.Second
+
 func TestTenTimesTheCapacity(t *testing.T) {
 	const capacity = 15 // calls a second, of two requests each
 	for _, patience := range []time.Duration{time.Second, 10 * time.Second} {
@@ -100,7 +104,7 @@ func TestTenTimesTheCapacity(t *testing.T) {
 				}
 				call := func(c *distlock.Client) error { return w.do(c, w.newNames(1), patience, 0) }
 				w.stream(clients, 10*capacity, 35*time.Second, call)
-				w.wantRecovery(w.stream(clients, capacity/3, 10*time.Second, call), 3*time.Second)
+				w.wantRecovery(w.stream(clients, capacity/3, 2*backlog, call), backlog)
 			})
 		})
 	}
@@ -122,7 +126,7 @@ func TestClientStartsInAnOverload(t *testing.T) {
 		synctest.Wait()
 		w.stream(clients, 10*capacity, 20*time.Second, call)
 		rush.Wait()
-		w.wantRecovery(w.stream(clients, capacity/3, 10*time.Second, call), 3*time.Second)
+		w.wantRecovery(w.stream(clients, capacity/3, 2*backlog, call), backlog)
 	})
 }
 

@@ -1,98 +1,114 @@
 package throttle
 
-import (
-	"cmp"
-	"time"
-)
+import "time"
 
 const (
-	minLimit, restLimit = 1, 1024
+	restLimit  = 1024 // requests that a burst may send before the first reply
+	batchLimit = 64   // about what one request of a driver can carry
 
-	alpha    = 0.25            // what each Client adds to the server's queue, so that all get the same share
-	maxDelay = 2 * time.Second // of a reply; renewals wait in the same queue, and must not time out
+	evidence = 8                       // so many misses are no chance
+	weight   = 4                       // of a reply, in misses
+	maxStall = 1250 * time.Millisecond // of a server that is not overloaded
+
+	quickGrowth, slowGrowth = 2, 1.0 / 16 // of the window, for each reply
+
+	memory = 4 * time.Second
 )
 
-// A limit says how many requests may run at a time. It follows the window of FAST TCP, a descendant of TCP Vegas,
-// but aims at a delay that the callers can afford:
+// A limit says how many requests may run at a time. It does not try to tell a queue from distance or jitter. It acts on
+// misses: requests whose callers have given up, or that a high load has delayed until renewals are in danger.
 //
-//  1. Each reply sets the limit to load × target / delay + alpha. The load is the number of requests that ran with
-//     this one. The target is half the request's timeout, or the usual delay if that is longer (TestLimitFollowsDelay).
-//  2. The limit falls only while a queue stands at the server (TestLimitFallsOnlyWithAQueue). It rises in steps, or it
-//     would let in a burst: by alpha × target / delay, from at least the load to at most twice the load
-//     (TestLimitRisesInSteps).
-//  3. If most calls give up in such a queue, they have less time than their timeouts say. The limit is halved, and
-//     the target becomes a third of the time that they are seen to wait (TestLimitHalvesWhenMostCallsFail).
-//  4. All this is forgotten when no queue has stood for two windows (TestLimitForgets).
-//
-// For example, a server grants 100 locks a second, 200 calls arrive, and each has a timeout of 1 s. The queue
-// grows, until a request among 60 takes 600 ms. That gives a limit of 60 × 500 / 600 = 50. With 50 requests, each takes
-// 500 ms, and the other calls wait in the process. If the overload lasts, that delay comes to count as usual, and
-// the limit creeps up until the third rule shortens the queue. If instead the server moves 600 ms away, the limit
-// falls at first too. But within two windows, 600 ms is the usual delay, and the limit grows until nobody waits.
+//  1. When nearly all requests miss, the limit is cut to a window of one request, as in TCP after a timeout.
+//  2. Each reply widens the window, at first quickly. So the end of an outage costs only a few round trips.
+//  3. If the misses come back, the server is overloaded. The window is cut again, and now grows quickly only up to a
+//     quarter of the load that has failed.
+//  4. A flood would bury the renewals before the first cut. So there is also a ceiling, which is never below batchLimit.
+//  5. All this is forgotten when it has not been needed for a while.
 type limit struct {
-	size     float64
-	queue    serverQueue
-	failures failures
-	patience time.Duration // of the callers, for one reply; 0 until a halving
-	halvedAt time.Time
+	ceiling    float64
+	window     float64 // 0 until a cut
+	threshold  float64 // at which the window stops growing quickly
+	overloaded bool
+	cutAt      time.Time
+	servedAt   time.Time // when the newest request with a reply was sent
+	neededAt   time.Time // when the limit was last lowered, or has held a call back
+
+	misses              int // minus the weight of the replies between them
+	firstMiss, lastMiss time.Time
+	firstTook           time.Duration
 }
 
-func (l *limit) value() int { return max(minLimit, int(l.size)) }
+func (l *limit) value() int {
+	if l.window == 0 {
+		return int(l.ceiling)
+	}
+	return int(min(l.ceiling, l.window))
+}
 
-// answered records the reply to the request of s.
+// answered records a reply. After a slow one, the ceiling is the load at which it would have used its whole budget.
 func (l *limit) answered(now time.Time, s Slot) {
-	delay := max(now.Sub(s.sent), 1)
-	l.queue.answered(now, s.sent)
-	l.failures.end(now, s.kind, false)
-	if l.patience > 0 {
-		l.learnPatience(s, delay)
+	used := now.Sub(s.sent).Seconds() / s.budget.Seconds()
+	if l.ceiling = max(restLimit, s.load*9/8); used > 1.0/3 {
+		l.ceiling, l.neededAt = max(batchLimit, min(l.ceiling, s.load/used)), now
 	}
-	target := max(l.queue.usualDelay(), min(cmp.Or(l.patience/3, s.timeout/2), maxDelay))
-	room := target.Seconds() / delay.Seconds()
-	ceiling := min(max(l.size, s.load)+alpha*room, max(l.size, 2*s.load))
-	size := min(s.load*room+alpha, ceiling)
-	if (size > l.size || l.queue.stands()) && !s.sent.Before(l.halvedAt) { // an earlier request would undo the halving
-		l.size = size
-	}
-}
-
-// failed records an error reply. Its call will retry until it gives up, but not because of a queue. So the reply counts
-// like a call that was served.
-func (l *limit) failed(now time.Time) {
-	l.queue.endSilence(now)
-	l.failures.end(now, First, false)
-}
-
-// unanswered records that nobody waits for the reply to the request of s any more.
-func (l *limit) unanswered(now time.Time, s Slot) {
-	if !l.queue.unanswered(now, s.sent) {
+	if s.kind == Further { // its call has been counted
 		return
 	}
-	if l.failures.end(now, s.kind, true); l.queue.stands() && l.failures.most() {
-		l.size, l.halvedAt = min(l.size, s.load/2), now
-		l.learnPatience(s, now.Sub(s.sent))
+	if used > 1 && s.load > batchLimit/2 {
+		l.missed(now, s)
+		return
+	}
+	if l.misses = max(0, l.misses-weight); s.sent.After(l.servedAt) {
+		l.servedAt = s.sent
+	}
+	switch {
+	case l.window == 0, s.sent.Before(l.cutAt):
+	case l.window < l.threshold:
+		l.window = max(l.window, s.load) + quickGrowth
+	default:
+		l.window = max(l.window, s.load) + slowGrowth
 	}
 }
 
-// learnPatience takes the longest wait, since those that hang up early are the first to fail in a pause. But a Further
-// request belongs to a call that needs several replies, and so has less time for each.
-func (l *limit) learnPatience(s Slot, waited time.Duration) {
-	if s.kind == Further || waited > l.patience {
-		l.patience = waited
+// missed records a miss, if it can be a sign of a queue at the server.
+func (l *limit) missed(now time.Time, s Slot) {
+	took := now.Sub(s.sent)
+	switch {
+	case s.kind == Retry, // its call has been counted
+		s.sent.Before(l.cutAt),                       // the cut has dealt with it
+		s.kind == First && s.sent.Before(l.servedAt), // it was overtaken
+		s.waited > took/4:                            // the wait for the Slot is to blame
+		return
+	}
+	count, maxGap := 1, took // misses that are farther apart do not add up
+	if s.kind == Further {   // its call has waited for longer, and its first reply was in vain
+		count, maxGap = weight+2, maxStall
+	}
+	if l.misses == 0 || s.sent.Sub(l.lastMiss) > maxGap {
+		l.misses, l.firstMiss, l.firstTook = 0, now, took
+	}
+	l.misses, l.lastMiss = l.misses+count, now
+	switch stall := min(took, l.firstTook) + now.Sub(l.firstMiss); {
+	case l.misses >= evidence && (l.overloaded || stall > min(maxStall, s.budget)):
+		l.cut(now, s)
+	case l.misses >= batchLimit:
+		l.misses, l.ceiling, l.neededAt = batchLimit, batchLimit, now
 	}
 }
 
-// expire applies the last rule. While the limit is in use, it rises in steps instead: all waiting calls at once
-// might overload the server again.
-func (l *limit) expire(now time.Time, inUse bool) {
-	if now.Sub(l.queue.stoodAt) <= 2*window {
-		return
+func (l *limit) cut(now time.Time, s Slot) {
+	switch {
+	case l.window == 1: // the same trouble goes on
+	case l.window > 1, l.servedAt.After(l.firstMiss): // the server does answer, so this is no outage
+		l.threshold, l.overloaded = s.load/4, true
+	default:
+		l.threshold = max(batchLimit/4, min(s.load, batchLimit), s.load/8) // the calls that have piled up overstate the need
 	}
-	if l.patience = 0; inUse {
-		return
-	}
-	l.size = max(l.size, restLimit)
-	if l.queue.baseline.stale(now) {
-		l.queue.baseline = baseline{}
+	l.window, l.misses, l.cutAt, l.neededAt = 1, 0, now, now
+}
+
+func (l *limit) expire(now time.Time) {
+	if now.Sub(l.neededAt) > memory {
+		l.ceiling, l.window, l.overloaded = max(l.ceiling, restLimit), 0, false
 	}
 }

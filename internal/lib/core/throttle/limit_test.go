@@ -7,186 +7,112 @@ import (
 
 const ms = time.Millisecond
 
-// A trace feeds a limit with requests that have a timeout of 1 s. One ends every 10 ms.
-type trace struct {
-	*testing.T
+// A run gives a limit the ends of requests, 10 ms apart.
+type run struct {
 	limit
 	now time.Time
 }
 
-// newTrace begins with a server that answers in 1 ms.
-func newTrace(t *testing.T) *trace {
-	t.Helper()
-	tr := &trace{T: t, now: time.Now()}
-	tr.replies(1, 1, ms)
-	tr.now = tr.now.Add(time.Second)
-	return tr
+func newRun() *run {
+	r := &run{now: time.Now()}
+	r.expire(r.now)
+	return r
 }
 
-func (tr *trace) request(load float64, delay time.Duration) Slot {
-	tr.now = tr.now.Add(10 * ms)
-	tr.expire(tr.now, false)
-	return Slot{sent: tr.now.Add(-delay), timeout: time.Second, load: load}
+func (r *run) end(s Slot, took time.Duration) (time.Time, Slot) {
+	r.now = r.now.Add(10 * ms)
+	s.sent, s.budget = r.now.Add(-took), 3*time.Second
+	return r.now, s
 }
 
-func (tr *trace) replies(n int, load float64, delay time.Duration) {
-	for range n {
-		s := tr.request(load, delay)
-		tr.answered(tr.now, s)
+func (r *run) reply(s Slot, took time.Duration) { r.answered(r.end(s, took)) }
+func (r *run) miss(s Slot, took time.Duration)  { r.missed(r.end(s, took)) }
+
+// fail lets all requests at this load miss for two seconds.
+func (r *run) fail(load float64) {
+	for range 200 {
+		r.miss(Slot{load: load}, 5*ms)
 	}
 }
 
-func (tr *trace) giveUps(n int, load float64, delay time.Duration) {
-	for range n {
-		s := tr.request(load, delay)
-		tr.unanswered(tr.now, s)
+func TestWhichMissesCut(t *testing.T) {
+	for name, test := range map[string]struct {
+		requests int
+		step     func(r *run, i int)
+		cuts     bool
+	}{
+		"an outage":      {50, func(r *run, _ int) { r.miss(Slot{}, time.Second) }, true},
+		"a short stall":  {50, func(r *run, _ int) { r.miss(Slot{}, 200*ms) }, false},
+		"a few timeouts": {evidence - 1, func(r *run, _ int) { r.miss(Slot{}, 5*time.Second) }, false},
+		"rare hang-ups":  {500, func(r *run, _ int) { r.miss(Slot{}, ms) }, false},
+		"a slow link":    {500, func(r *run, _ int) { r.reply(Slot{load: 20}, 4*time.Second) }, false},
+		"a long queue":   {50, func(r *run, _ int) { r.reply(Slot{load: batchLimit}, 4*time.Second) }, true},
+		"retries":        {500, func(r *run, _ int) { r.miss(Slot{kind: Retry}, time.Second) }, false},
+		"delayed calls":  {500, func(r *run, _ int) { r.miss(Slot{waited: 500 * ms}, 500*ms) }, false},
+		"two of three hang up": {500, func(r *run, i int) {
+			if r.miss(Slot{}, 20*ms); i%2 == 0 {
+				r.reply(Slot{}, 100*ms)
+			}
+		}, false},
+		"most go to a dead shard": {500, func(r *run, i int) {
+			if r.miss(Slot{}, time.Second); i%20 == 0 {
+				r.reply(Slot{}, ms)
+			}
+		}, false},
+		"each DoAll gets only some of its locks": {500, func(r *run, _ int) {
+			r.reply(Slot{}, 400*ms)
+			r.reply(Slot{kind: Further}, 400*ms)
+			r.miss(Slot{kind: Further}, 200*ms)
+		}, true},
+	} {
+		r := newRun()
+		for i := range test.requests {
+			test.step(r, i)
+		}
+		if cut := !r.cutAt.IsZero(); cut != test.cuts {
+			t.Errorf("%s: the limit was cut: %t", name, cut)
+		}
 	}
 }
 
-func (tr *trace) want(size int, after string) {
-	tr.Helper()
-	if tr.value() != size {
-		tr.Errorf("after %s, the limit is %d, want %d", after, tr.value(), size)
+func TestWindowGrows(t *testing.T) {
+	r := newRun()
+	for cut, want := range []int{65, 26} {
+		if r.fail(100); r.value() != 1 {
+			t.Errorf("after cut %d, the limit is %d", cut+1, r.value())
+		}
+		for range 33 {
+			r.reply(Slot{load: 1}, ms)
+		}
+		if r.value() != want {
+			t.Errorf("33 replies after cut %d, the limit is %d, want %d", cut+1, r.value(), want)
+		}
 	}
 }
 
-func TestLimitFollowsDelay(t *testing.T) {
-	tr := newTrace(t)
-	tr.replies(30, 60, 600*ms)
-	tr.want(50, "replies beyond the target")
-	tr.replies(30, 50, 500*ms)
-	tr.want(50, "replies at the target")
-	tr.replies(1, 50, 400*ms)
-	tr.want(50, "one faster reply")
-	tr.replies(60, 50, 400*ms)
-	tr.want(62, "many faster replies")
-}
-
-func TestLimitFallsOnlyWithAQueue(t *testing.T) {
-	tr := newTrace(t)
-	tr.replies(10, 60, 600*ms)
-	tr.want(restLimit, "a short stall")
-	tr.replies(20, 60, 600*ms)
-	tr.want(50, "a lasting delay")
-}
-
-func TestLimitRisesInSteps(t *testing.T) {
-	tr := &trace{T: t, now: time.Now()}
-	tr.replies(1, 1, 250*ms)
-	tr.replies(30, 60, 600*ms)
-	tr.replies(2, 50, 250*ms)
-	tr.want(51, "two replies at half the target")
-	tr.replies(1, 50, 5*ms)
-	tr.want(76, "a reply at a hundredth of the target")
-	tr.replies(10, 50, 5*ms)
-	tr.want(100, "many such replies")
-	tr.replies(1, 200, 250*ms)
-	tr.want(200, "the reply to a probe beyond the limit")
-}
-
-func TestOnlyFurtherLocksShortenTheTarget(t *testing.T) {
-	for kind, size := range map[Kind]int{Retry: 15, Further: 10} {
-		tr := newTrace(t)
-		tr.giveUps(50, 60, 300*ms)
-		s := tr.request(30, 200*ms)
-		s.kind = kind
-		tr.answered(tr.now, s)
-		tr.replies(30, 30, 200*ms)
-		tr.want(size, "replies that take 200 ms")
+func TestCeiling(t *testing.T) {
+	r := newRun()
+	for _, step := range []struct {
+		load float64
+		took time.Duration
+		want int
+	}{{1, 900 * ms, restLimit}, {1, 2 * time.Second, batchLimit}, {100, 1500 * ms, 200}, {1000, ms, 1125}} {
+		if r.reply(Slot{load: step.load}, step.took); r.value() != step.want {
+			t.Errorf("after a reply in %v at a load of %v, the limit is %d, want %d", step.took, step.load, r.value(), step.want)
+		}
 	}
-}
-
-func TestLimitHalvesWhenMostCallsFail(t *testing.T) {
-	tr := newTrace(t)
-	tr.giveUps(50, 60, 300*ms)
-	tr.want(30, "all calls have given up")
-	tr.replies(1, 60, 50*ms)
-	tr.want(30, "the reply to an earlier request")
-	tr.replies(30, 30, 200*ms)
-	tr.want(15, "replies at twice the new target")
-
-	tr = newTrace(t)
-	for range 20 {
-		tr.replies(3, 60, 100*ms)
-		tr.giveUps(1, 60, 90*ms)
+	for range batchLimit {
+		r.miss(Slot{}, 10*ms)
 	}
-	tr.want(300, "a quarter of the callers have hung up")
-
-	tr = newTrace(t)
-	tr.giveUps(25, 60, 5*ms)
-	tr.want(restLimit, "all callers have hung up at once")
-	tr.replies(1, 60, ms)
-	tr.giveUps(50, 60, time.Second)
-	tr.want(restLimit, "the timeouts of a dead shard")
-}
-
-func TestEarlyHangUpsDoNotSetTheTarget(t *testing.T) {
-	tr := newTrace(t)
-	tr.giveUps(50, 10, 60*ms)
-	tr.replies(1, 10, 900*ms)
-	tr.replies(40, 5, 150*ms)
-	tr.want(10, "a pause that a caller has waited out")
-}
-
-func TestLimitHalvesInALongSilence(t *testing.T) {
-	tr := &trace{T: t, now: time.Now()}
-	tr.replies(1, 60, 190*ms)
-	tr.giveUps(100, 60, 200*ms)
-	tr.want(30, "a second of timeouts below the usual delay")
+	if r.value() != batchLimit {
+		t.Errorf("after many misses, the limit is %d", r.value())
+	}
 }
 
 func TestLimitForgets(t *testing.T) {
-	tr := newTrace(t)
-	tr.giveUps(50, 60, 300*ms)
-	tr.now = tr.now.Add(2*window + ms)
-	tr.expire(tr.now, true)
-	tr.want(30, "two windows in which callers were waiting")
-	tr.expire(tr.now, false)
-	tr.want(restLimit, "two windows")
-	tr.replies(1, 1, ms)
-	tr.replies(30, 60, 600*ms)
-	tr.want(50, "the next overload")
-}
-
-func TestFailuresAreForgotten(t *testing.T) {
-	for pause, most := range map[time.Duration]bool{window / 2: true, window: false} {
-		var f failures
-		now := time.Now()
-		for range evidence {
-			f.begin(now)
-			f.end(now, First, true)
-		}
-		if f.begin(now.Add(pause)); f.most() != most {
-			t.Errorf("%v after the last failure: most = %t", pause, !most)
-		}
+	r := newRun()
+	r.fail(100)
+	if r.expire(r.now.Add(memory + ms)); r.value() != restLimit {
+		t.Errorf("the limit is still %d", r.value())
 	}
-}
-
-func TestStandingQueue(t *testing.T) {
-	tr := newTrace(t)
-	for _, step := range []struct {
-		what          string
-		length, delay time.Duration
-		stands        bool
-	}{
-		{"noise", 2 * interval, 20 * ms, false},
-		{"a burst", interval / 2, 100 * ms, false},
-		{"a lasting delay", interval, 100 * ms, true},
-		{"one quick reply", 10 * ms, ms, false},
-		{"a new distance", 2 * window, 600 * ms, false},
-		{"a delay that endangers renewals", 3 * window, 3 * time.Second, true},
-	} {
-		if tr.replies(int(step.length/(10*ms)), 10, step.delay); tr.queue.stands() != step.stands {
-			t.Errorf("after %s: stands = %t", step.what, !step.stands)
-		}
-	}
-}
-
-func TestJitterOfAFewRequestsIsNoQueue(t *testing.T) {
-	tr := &trace{T: t, now: time.Now()}
-	for _, delay := range []time.Duration{500 * ms, 650 * ms, 700 * ms, 620 * ms, 680 * ms} {
-		tr.now = tr.now.Add(300 * ms)
-		tr.replies(1, 2, delay)
-	}
-	tr.want(restLimit, "four slow replies in a row")
 }
