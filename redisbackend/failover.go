@@ -41,10 +41,13 @@ type monitor struct {
 type server struct {
 	c redis.UniversalClient
 
-	mu      sync.Mutex // held during a look
-	pools   conn.Pools // before the last look
-	id      string     // its replication ID
-	repairs int        // how many are still due
+	mu       sync.Mutex // held during a look
+	pools    conn.Pools // before the last look
+	id       string     // its replication ID
+	repairs  int        // how many are still due
+	hits     uint32     // of its pool, at the last call of mayAsk
+	dueSince time.Time  // zero unless mayAsk has put off a look
+	failedAt time.Time  // when a look last got no ID
 
 	pause time.Duration // after the latest repair, if it has failed
 	retry time.Time     // when that pause ends
@@ -53,6 +56,7 @@ type server struct {
 const (
 	lookEvery      = 200 * time.Millisecond
 	lookTimeout    = 5 * time.Second
+	reconnectPause = time.Second
 	maxRepairPause = 10 * time.Second
 	repairs        = 2 // the second is for replies of the old server that arrive during the first
 )
@@ -117,10 +121,15 @@ func (m *monitor) look(s *server, buckets []int) {
 	if now == s.pools && (s.repairs == 0 || time.Now().Before(s.retry)) {
 		return
 	}
+	if s.dueSince = cmp.Or(s.dueSince, time.Now()); !s.mayAsk() {
+		return
+	}
+	s.dueSince = time.Time{}
 	ctx, cancel := context.WithTimeout(m.ctx, lookTimeout)
 	defer cancel()
 	id, err := redisnode.ReplicationID(ctx, s.c, m.b.layout)
 	if err != nil {
+		s.failedAt = time.Now()
 		_ = m.b.conn.Failure(err) // makes a Cluster look for a new primary
 		return
 	}
@@ -139,6 +148,18 @@ func (m *monitor) look(s *server, buckets []int) {
 	// A new primary may refuse writes for long, for instance until it has a replica.
 	s.pause = task.Backoff{First: lookEvery, Max: maxRepairPause, Factor: 2}.Next(s.pause)
 	s.retry = time.Now().Add(s.pause)
+}
+
+// mayAsk keeps the looks from opening connections to a server that is slow or gone. Each of them changes the pools, and
+// so would cause another look.
+func (s *server) mayAsk() bool {
+	pool := s.c.PoolStats()
+	if pool == nil || pool.TotalConns == 0 {
+		return time.Since(s.failedAt) > reconnectPause
+	}
+	moving := pool.Hits > s.hits+pool.TotalConns // a busy pool may never have an idle connection
+	s.hits = pool.Hits
+	return pool.IdleConns > 0 || moving || time.Since(s.dueSince) > lookTimeout // the program may block all its connections
 }
 
 func (m *monitor) close() {

@@ -34,7 +34,7 @@ type lock struct {
 	waiting       bool // the owner has polled, and knows of no grant
 	late          bool // a request of an earlier Acquire or Poll may still reach the server
 	tried         bool // the owner has called Acquire or Poll
-	maybeWritten  bool // not all their requests were refused by a server that takes no writes
+	maybeWritten  bool // one of their requests was sent, and not refused by a server that takes no writes
 	maybeReleased bool // a request of Release whose reply was lost may have removed the lock
 	lost          bool // a precheck has not found the lock
 	pace          pace
@@ -74,7 +74,7 @@ func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 		unknown := reply.Err != nil || errors.Is(err, redisconn.ErrUnexpected)
 		l.late = call.Sends.MayArriveLate() || unknown && call.Sends.Count() > 0
 		turnedAway := reply.Value == nil && redisconn.WritesStopped(reply.Err) && call.Sends.Count() == 1
-		l.tried, l.maybeWritten = true, l.maybeWritten || !turnedAway
+		l.tried, l.maybeWritten = true, l.maybeWritten || call.Sends.Count() > 0 && !turnedAway
 		switch {
 		case err == nil:
 			l.hold()
@@ -128,7 +128,7 @@ func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 
 // Release implements driver.Lock.
 func (l *lock) Release(ctx context.Context) error {
-	if l.tried && !l.maybeWritten { // the server would refuse the release too, and distlock would repeat it for a TTL
+	if l.tried && !l.maybeWritten { // a needless release would be repeated for as long as the server fails
 		return driver.ErrNotHeld
 	}
 	l.b.ledger.forget(l)

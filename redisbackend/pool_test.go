@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -26,6 +27,74 @@ func TestFewConnectionsAfterBurst(t *testing.T) {
 	t.Parallel()
 	addr := testbed.Redis(t, testbed.Own()).Addr()
 	redistest.FewConnections(t, clientFromURL(t, "redis://"+addr+"?client_name=burst"), clientFromURL(t, "redis://"+addr), open(t, addr, nil).raw)
+}
+
+func TestConnectionOutlivesCaller(t *testing.T) {
+	t.Parallel()
+	addr := testbed.Redis(t, testbed.Own()).Addr()
+	redistest.ConnectionOutlivesCaller(t, clientFromURL(t, "redis://"+addr+"?client_name=slow&pool_size=20"), open(t, addr, nil).raw)
+}
+
+// Close reports the releases that it could not make.
+func TestUnsentAttemptNeedsNoRelease(t *testing.T) {
+	t.Parallel()
+	proxy := testbed.Redis(t).Proxy(t)
+	c := clientFromURL(t, "redis://"+proxy.Addr()+"?conn_max_lifetime=1ns") // each request needs a new connection
+	expect.NoError(t, c.Ping(t.Context()))
+	proxy.Close()
+	if _, err := c.TryLock(t.Context(), "n"); err == nil {
+		t.Error("TryLock has succeeded without a server")
+	}
+	expect.NoError(t, c.Close())
+}
+
+func TestMonitorOpensFewConnections(t *testing.T) {
+	t.Parallel()
+	c := redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()})
+	defer c.Close()
+	s := server{c: c, dueSince: time.Now().Add(time.Hour)}
+	want := func(state string, asks bool) {
+		t.Helper()
+		if s.mayAsk() != asks {
+			t.Errorf("%s: the monitor asks: %t", state, !asks)
+		}
+	}
+	want("no connection", true)
+	s.failedAt = time.Now().Add(time.Hour)
+	want("no connection, after a failure", false)
+	expect.NoError(t, c.Ping(t.Context()).Err())
+	want("an idle connection", true)
+	for range 3 {
+		expect.NoError(t, c.Ping(t.Context()).Err())
+	}
+	taken := c.Conn()
+	defer taken.Close()
+	expect.NoError(t, taken.Ping(t.Context()).Err())
+	want("a busy connection", true)
+	want("a connection that hangs", false)
+	s.dueSince = time.Now().Add(-lookTimeout)
+	want("a connection that stays blocked", true)
+}
+
+func TestIdleConnectionsAreNotUsedAgain(t *testing.T) {
+	for _, url := range []string{"redis://127.0.0.1:1", "redis+sentinel://127.0.0.1:1/primary", "redis+cluster://127.0.0.1:1"} {
+		for query, want := range map[string]time.Duration{"": 3 * time.Minute, "?conn_max_idle_time=1h": time.Hour} {
+			u, err := serverurl.Parse(url + query)
+			expect.NoError(t, err)
+			c, err := clientFor(u)
+			expect.NoError(t, err)
+			var got time.Duration
+			switch c := c.(type) {
+			case *redis.Client:
+				got = c.Options().ConnMaxIdleTime
+			case *redis.ClusterClient:
+				got = c.Options().ConnMaxIdleTime
+			}
+			if expect.NoError(t, c.Close()); got != want {
+				t.Errorf("%s: the limit is %v, want %v", url+query, got, want)
+			}
+		}
+	}
 }
 
 func TestMaxClients(t *testing.T) {

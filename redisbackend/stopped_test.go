@@ -52,7 +52,8 @@ func TestRetriesReturnAfterStoppedWrites(t *testing.T) {
 	ctx, n := t.Context(), open(t, proxy.Addr(), nil)
 	redisconn.SpareStoppedPrimary(n.raw)
 	read := func() error {
-		return redisconn.RunAll(ctx, n.raw, []redisconn.Call{redisnode.ReadCall("key")}, nil)[0].Err
+		replies, _ := redisconn.RunAll(ctx, n.raw, []redisconn.Call{redisnode.ReadCall("key")}, nil)
+		return replies[0].Err
 	}
 	expect.NoError(t, read())
 	expect.NoError(t, n.raw.ConfigSet(ctx, "min-replicas-to-write", "1").Err())

@@ -45,14 +45,3 @@ func idleTLSConns(c any) (n int, ok bool) {
 	}
 	return n + int(stats.IdleConns), true
 }
-
-// AllFailed returns an error only if each call has lost its connection. A call that has a reply must not
-// be repeated for the sake of the others.
-func AllFailed(replies []Reply) (err error) {
-	for _, r := range replies {
-		if err = r.Err; !Disconnected(err) {
-			return nil
-		}
-	}
-	return err
-}

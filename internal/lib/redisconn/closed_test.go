@@ -5,9 +5,11 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
 )
 
@@ -22,9 +24,10 @@ func TestRefusedHandshakeIsNotRepeated(t *testing.T) {
 			conn.Close()
 		}
 	}()
-	c := redis.NewClient(&redis.Options{Addr: l.Addr().String(), TLSConfig: &tls.Config{}, MaxRetries: 1, DialerRetries: 1})
+	o := &redis.Options{Addr: l.Addr().String(), TLSConfig: &tls.Config{}, MaxRetries: 1, DialerRetries: 1, DialTimeout: time.Minute}
+	o.Dialer = newDialer(serverurl.URL{}, o)
+	c := redis.NewClient(o)
 	defer c.Close()
-	c.AddHook(maxClientsHook{tls: true})
 
 	requests := 0
 	SkipClosed(c, func() error {

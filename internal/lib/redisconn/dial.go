@@ -21,7 +21,7 @@ var ErrNotDialed = errors.New("no connection is needed")
 // newDialer returns a dialer with the timeout and the TLS settings of o, and with the certificates that the files of u have
 // at each call.
 func newDialer(u serverurl.URL, o *redis.Options) func(ctx context.Context, network, address string) (net.Conn, error) {
-	timeout := o.DialTimeout
+	timeout, handshakes := o.DialTimeout, new(handshakes)
 	if u.TLS = o.TLSConfig; u.Dial == nil {
 		u.Dial, u.Tap = redis.NewDialer(&redis.Options{DialTimeout: timeout}), nil
 	}
@@ -31,17 +31,25 @@ func newDialer(u serverurl.URL, o *redis.Options) func(ctx context.Context, netw
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
+		if h, ok := handshakes.overdue.Load(address); ok {
+			return h.(handshake).await(ctx)
+		}
 		conn, err := u.Dial(ctx, network, address)
 		if u.Dialed != nil {
 			u.Dialed(err)
 		}
-		if err == nil {
-			conn, err = u.Secure(ctx, conn, address)
+		if err != nil {
+			return nil, err
 		}
-		if err == nil && u.Tap != nil {
-			conn = u.Tap(conn)
-		}
-		return conn, err
+		return handshakes.run(ctx, address, func(ctx context.Context) (net.Conn, error) {
+			conn, err := u.Secure(ctx, conn, address)
+			if Disconnected(err) && !Permanent(err) {
+				err = fmt.Errorf("%w (%w)", err, errNoHandshake)
+			} else if err == nil && u.Tap != nil {
+				conn = u.Tap(conn)
+			}
+			return conn, err
+		})
 	}
 }
 

@@ -2,12 +2,19 @@ package redisconn
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
+	"net/http/httptest"
 	"os"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -25,5 +32,39 @@ func TestDialsExplainOnlyTheLastFailure(t *testing.T) {
 		if err := d.Explain(context.Canceled); err.Error() != context.Canceled.Error() {
 			t.Errorf("after a dial with the result %s: got %v, want no refusal", name, err)
 		}
+	}
+}
+
+// The server takes a while for its first handshake, and answers the others at once.
+func TestHandshakeOutlivesItsDial(t *testing.T) {
+	web := httptest.NewTLSServer(nil) // only for its certificate
+	web.Close()
+	web.TLS.SessionTicketsDisabled = true // nobody would read them
+	for delay, want := range map[time.Duration]int{dialTimeout + handshakeGrace - time.Millisecond: 1, time.Minute: 2} {
+		synctest.Test(t, func(t *testing.T) {
+			var connections int
+			var server sync.WaitGroup
+			defer server.Wait()
+			dial := newDialer(serverurl.URL{Dial: func(context.Context, string, string) (net.Conn, error) {
+				near, far := net.Pipe()
+				connections++
+				first := connections == 1
+				server.Go(func() {
+					if first {
+						time.Sleep(delay)
+					}
+					_ = tls.Server(far, web.TLS).Handshake() // the client reports a failure
+				})
+				return near, nil
+			}}, &redis.Options{DialTimeout: dialTimeout, TLSConfig: &tls.Config{InsecureSkipVerify: true}})
+			err := errors.New("not dialed")
+			for i := 0; i < 5 && err != nil; i++ { // as go-redis does
+				_, err = dial(t.Context(), "tcp", "server:1")
+				time.Sleep(100 * time.Millisecond)
+			}
+			if err != nil || connections != want {
+				t.Errorf("after a delay of %v: %d connections and the error %v, want %d and none", delay, connections, err, want)
+			}
+		})
 	}
 }

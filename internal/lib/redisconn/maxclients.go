@@ -3,8 +3,6 @@ package redisconn
 import (
 	"context"
 	"errors"
-	"fmt"
-	"net"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -12,21 +10,13 @@ import (
 // errMaxClients begins with the server's words, since go-redis retries after those. It is no redis.Error.
 var errMaxClients = errors.New("ERR max number of clients reached: raise the server's maxclients, or close other connections")
 
+// errNoHandshake is a guess. With TLS, the server hangs up before the handshake, and gives no reason.
 var errNoHandshake = errors.New("closed before the TLS handshake, as by a server at maxclients, or by a proxy without a server")
 
 // A maxClientsHook names the cause if a server at its maxclients turns a connection away.
-type maxClientsHook struct{ tls bool }
+type maxClientsHook struct{}
 
-// DialHook can only guess. With TLS, the server hangs up before the handshake, and gives no reason.
-func (h maxClientsHook) DialHook(next redis.DialHook) redis.DialHook {
-	return func(ctx context.Context, network, addr string) (net.Conn, error) {
-		conn, err := next(ctx, network, addr)
-		if h.tls && Disconnected(err) && !Permanent(err) {
-			err = fmt.Errorf("%w (%w)", err, errNoHandshake)
-		}
-		return conn, err
-	}
-}
+func (maxClientsHook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 // ProcessHook keeps the reason that the server gives without TLS. go-redis would repeat HELLO on the closed
 // connection, or take the reason for the reply of an old server, and report only its next failure.

@@ -1,6 +1,7 @@
 package redisconn
 
 import (
+	"context"
 	"strings"
 	"sync"
 	"testing"
@@ -20,7 +21,7 @@ func TestTrimmer(t *testing.T) {
 	defer admin.Close()
 	c := redis.NewClient(&redis.Options{Addr: addr, PoolSize: 20, ReadTimeout: time.Minute})
 	defer c.Close()
-	trim := &trimmer{c: c, period: minTrimPeriod, running: true}
+	trim := &trimmer{c: c, period: time.Hour, running: true}
 	c.AddHook(trim)
 	eventually := expect.Within(30*time.Second, time.Millisecond)
 
@@ -28,7 +29,6 @@ func TestTrimmer(t *testing.T) {
 	period := func(what string, n int, want uint32) {
 		t.Helper()
 		var requests sync.WaitGroup
-		trim.peak.Store(0)
 		for range n {
 			requests.Go(func() { c.BLPop(ctx, time.Minute, "list") })
 		}
@@ -39,31 +39,39 @@ func TestTrimmer(t *testing.T) {
 			admin.LPush(ctx, "list", "x")
 		}
 		requests.Wait()
-		trim.peak.Store(min(trim.peak.Load(), int32(n))) // a handshake counts too
-		trim.trim()
+		trim.peak = min(trim.peak, n) // a handshake counts too
+		trim.endPeriod()
 		if got := c.PoolStats().TotalConns; got != want {
 			t.Fatalf("%s: %d connections, want %d", what, got, want)
 		}
 	}
 	period("a burst", 10, 10)
-	period("a little less", 6, 10)
-	period("much less", 4, 4)
+	period("less", 4, 4)
 	period("no load", 0, keptConns)
 	eventually(t, "the server has only these and the admin's", func() bool {
 		return strings.Count(admin.ClientList(ctx).Val(), "\n") == keptConns+1
 	})
-	if opened := c.PoolStats().Misses; opened != 10 || trim.period != minTrimPeriod {
-		t.Errorf("%d connections were opened, and the period is %v", opened, trim.period)
+	if opened := c.PoolStats().Misses; opened != 10 {
+		t.Errorf("%d connections were opened, want 10", opened)
 	}
+	if period("still no load", 0, keptConns); trim.running {
+		t.Error("an idle client keeps its timer")
+	}
+}
 
-	period("the next wave", 10, 10)
-	if trim.period != 2*minTrimPeriod {
-		t.Errorf("the connections were missed, but the period is %v", trim.period)
-	}
-	period("no load", 0, keptConns)
-	trim.trimmed = trim.trimmed.Add(-time.Hour)
-	period("a burst much later", 10, 10)
-	if trim.period != minTrimPeriod {
-		t.Errorf("the period is still %v", trim.period)
+func TestLingeringLeavesHalfThePool(t *testing.T) {
+	t.Parallel()
+	c := redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr(), PoolSize: 4})
+	defer c.Close()
+	end := time.Now().Add(time.Minute)
+	ctx, cancel := context.WithDeadline(t.Context(), end)
+	defer cancel()
+	for i, want := range []time.Duration{readTimeout, readTimeout, 0, 0} {
+		taken := c.Conn()
+		defer taken.Close()
+		expect.NoError(t, taken.Ping(ctx).Err())
+		if got, _ := Linger(ctx, c).Deadline(); got.Sub(end) != want {
+			t.Errorf("request %d lingers for %v, want %v", i+1, got.Sub(end), want)
+		}
 	}
 }

@@ -104,14 +104,13 @@ func TestRunAll(t *testing.T) {
 		t.Fatal(err)
 	}
 	failing := NewScript("return redis.error_reply('NOPE no')")
-	pings := 0
-	replies := RunAll(t.Context(), c, []Call{
+	replies, pongs := RunAll(t.Context(), c, []Call{
 		{Script: known, Keys: []string{"k1"}, Args: []any{"a", &Sends{}}},
 		{Script: unknown, Args: []any{"x"}},
 		{Script: failing},
 		{Script: known, Keys: []string{"k2"}, Args: []any{"c", &Sends{TTL: time.Second, Before: true}}},
 		{Script: unknown, Args: []any{"y"}},
-	}, func(p redis.Pipeliner) { pings++; p.Ping(t.Context()) })
+	}, func(p redis.Pipeliner) *redis.Cmd { return p.Do(t.Context(), "PING") })
 	if got := fmt.Sprintf("%v %v %v %v", replies[0].Value, replies[1].Value, replies[3].Value, replies[4].Value); got != "[k1 a 0] x [k2 c 1000] y" {
 		t.Errorf("replies are %v", replies)
 	}
@@ -120,8 +119,8 @@ func TestRunAll(t *testing.T) {
 			t.Errorf("reply %d: error %v", i, r.Err)
 		}
 	}
-	if pings != 2 {
-		t.Errorf("then was called %d times, want once for each of 2 pipelines", pings)
+	if len(pongs) != 2 || pongs[1].Value != "PONG" {
+		t.Errorf("the extra replies are %v, want one for each of 2 pipelines", pongs)
 	}
 }
 
@@ -129,7 +128,8 @@ func TestRunAll(t *testing.T) {
 func TestRunAllWithWrongPassword(t *testing.T) {
 	c := redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr(), Username: "stranger", Password: "wrong"})
 	defer c.Close()
-	for _, r := range RunAll(t.Context(), c, []Call{{Script: echo(t)}, {Script: echo(t)}}, nil) {
+	replies, _ := RunAll(t.Context(), c, []Call{{Script: echo(t)}, {Script: echo(t)}}, nil)
+	for _, r := range replies {
 		if !redis.HasErrorPrefix(r.Err, "WRONGPASS") {
 			t.Errorf("reply is %v, want WRONGPASS", r)
 		}

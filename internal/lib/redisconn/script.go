@@ -4,6 +4,7 @@ import (
 	"context"
 	"embed"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
@@ -62,27 +63,28 @@ type Call struct {
 type Runner func(context.Context, ...Call) []Reply
 
 // RunAll makes all calls in one pipeline. If the server does not know some of the scripts,
-// RunAll repeats their calls in a second pipeline, with the text of the scripts. If then is
-// not nil, it can append commands to each pipeline. SkipClosed is then left to the caller, which has their replies.
-func RunAll(ctx context.Context, c redis.Cmdable, calls []Call, then func(redis.Pipeliner)) (replies []Reply) {
-	switch {
-	case then != nil:
-		return runPipeline(ctx, c, calls, then)
-	case len(calls) == 1: // go-redis opens extra connections for pipelines
-		return []Reply{calls[0].Script.Run(ctx, c, calls[0].Keys, calls[0].Args...)}
+// RunAll repeats their calls in a second pipeline, with the text of the scripts.
+//
+// If then is not nil, it appends commands to each pipeline, and returns the one whose reply goes into extra.
+func RunAll(ctx context.Context, c redis.Cmdable, calls []Call, then func(redis.Pipeliner) *redis.Cmd) (replies, extra []Reply) {
+	if len(calls) == 1 && then == nil { // go-redis opens extra connections for pipelines
+		return []Reply{calls[0].Script.Run(ctx, c, calls[0].Keys, calls[0].Args...)}, nil
 	}
 	SkipClosed(c, func() error {
-		replies = runPipeline(ctx, c, calls, nil)
-		return AllFailed(replies)
+		replies, extra = runPipeline(ctx, c, calls, then)
+		if slices.ContainsFunc(replies, func(r Reply) bool { return !Disconnected(r.Err) }) || len(replies) == 0 {
+			return nil // a call that has a reply must not be repeated for the sake of the others
+		}
+		return replies[0].Err
 	})
-	return replies
+	return replies, extra
 }
 
-func runPipeline(ctx context.Context, c redis.Cmdable, calls []Call, then func(redis.Pipeliner)) []Reply {
+func runPipeline(ctx context.Context, c redis.Cmdable, calls []Call, then func(redis.Pipeliner) *redis.Cmd) (replies, extra []Reply) {
 	cmds, p := make([]*redis.Cmd, len(calls)), c.Pipeline()
 	exec := func() {
 		if then != nil {
-			then(p)
+			cmds = append(cmds, then(p))
 		}
 		Exec(ctx, p)
 	}
@@ -99,11 +101,11 @@ func runPipeline(ctx context.Context, c redis.Cmdable, calls []Call, then func(r
 	if p.Len() > 0 {
 		exec()
 	}
-	replies := make([]Reply, len(calls))
+	replies = make([]Reply, len(cmds))
 	for i, cmd := range cmds {
 		replies[i] = ReplyTo(cmd)
 	}
-	return replies
+	return slices.Clip(replies[:len(calls)]), replies[len(calls):]
 }
 
 // unknown reports whether err says that the server does not know a script.

@@ -35,8 +35,11 @@ var (
 	ClusterParams = slices.Concat([]string{"skip_verify"}, clientParams)
 )
 
-// dialTimeout is well below the usual TTLs.
-const dialTimeout = 2 * time.Second
+// dialTimeout is well below the usual TTLs. With its grace, a handshake gets as much time as go-redis gives it.
+const dialTimeout, handshakeGrace = 2 * time.Second, 3 * time.Second
+
+// maxIdleTime is below the four minutes after which gateways drop a connection. Keepalives do not get past a proxy.
+const maxIdleTime = 3 * time.Minute
 
 // These are the defaults of go-redis.
 const readTimeout, poolTimeout = 5 * time.Second, 6 * time.Second
@@ -69,7 +72,7 @@ func NewSentinelClient(u *serverurl.URL) (*redis.Client, error) {
 	o.SentinelAddrs, o.MasterName = slices.Clone(u.Hosts), primary // go-redis reorders them
 	logInToSentinels(o, u)
 	o.CredentialsProviderContext, o.DB, o.TLSConfig = s.CredentialsProviderContext, s.DB, s.TLSConfig
-	o.Dialer, o.DialTimeout, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, true
+	o.Dialer, o.DialTimeout, o.ConnMaxIdleTime, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, s.ConnMaxIdleTime, true
 	// To dial the primary, go-redis dials the Sentinels, so its retries multiply, and a call would time
 	// out before it learns that they refuse. Two are needed: a silent Sentinel may use up the first.
 	o.DialerRetries, o.DialerRetryTimeout = 2, time.Millisecond
@@ -80,8 +83,7 @@ func NewSentinelClient(u *serverurl.URL) (*redis.Client, error) {
 	// While go-redis chooses a Sentinel, all dials wait for the silent ones. A dial that runs out of time meanwhile
 	// discards the choice, and under load that repeats itself. So Sentinels get less time than a dial.
 	o.ReadTimeout, o.PoolTimeout = o.DialTimeout/2, cmp.Or(o.PoolTimeout, poolTimeout)
-	c := redis.NewFailoverClient(o)
-	return addHooks(u, c.WithTimeout(readTimeout), c), nil
+	return addHooks(u, redis.NewFailoverClient(o).WithTimeout(readTimeout)), nil
 }
 
 // OptionsBehindSentinels returns the options for one server of a URL with Sentinels: for a Sentinel
@@ -114,7 +116,7 @@ func NewClusterClient(u *serverurl.URL) (*redis.ClusterClient, error) {
 	}
 	o.Addrs = slices.Clone(u.Hosts)
 	o.CredentialsProviderContext, o.TLSConfig = s.CredentialsProviderContext, s.TLSConfig
-	o.Dialer, o.DialTimeout, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, true
+	o.Dialer, o.DialTimeout, o.ConnMaxIdleTime, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, s.ConnMaxIdleTime, true
 	o.DisableRoutingPolicies = true // or the first command would wait for COMMAND from a random node, even a dead one
 	o.DialerRetries = 1             // a call must have time left for another node
 	o.NewClient = func(node *redis.Options) *redis.Client {
@@ -153,7 +155,7 @@ func serverOptions(u *serverurl.URL, db string) (*redis.Options, error) {
 	}
 	o.CredentialsProviderContext = func(context.Context) (string, string, error) { return u.User, u.Password(), nil }
 	o.DialTimeout, o.ContextTimeoutEnabled = cmp.Or(max(o.DialTimeout, 0), dialTimeout), true
-	o.Dialer = newDialer(*u, o)
+	o.Dialer, o.ConnMaxIdleTime = newDialer(*u, o), cmp.Or(o.ConnMaxIdleTime, maxIdleTime)
 	return o, nil
 }
 

@@ -14,7 +14,7 @@ import (
 
 // Find reads the version key and the mark of a name. See admin.Finder.
 func Find(ctx context.Context, c redis.UniversalClient, l redisnode.Layout, name string) (found admin.Found, err error) {
-	replies := redisconn.RunAll(ctx, c, append(l.Marks(name).Reads([]string{name}), redisnode.ReadCall(l.Version())), nil)
+	replies, _ := redisconn.RunAll(ctx, c, append(l.Marks(name).Reads([]string{name}), redisnode.ReadCall(l.Version())), nil)
 	marks, err := redisnode.Items(replies[:1])
 	if err = cmp.Or(err, replies[1].Err); err != nil {
 		return found, err

@@ -41,6 +41,7 @@ func TestRedisLimits(t *testing.T) {
 			}
 			url := d.url(t)
 			redistest.FewConnections(t, openURL(t, url+"&client_name=burst"), openURL(t, url), primaries...)
+			redistest.ConnectionOutlivesCaller(t, openURL(t, url+"&client_name=slow&pool_size=20"), primaries...)
 			redistest.FullServers(t, func() *distlock.Client { return openURL(t, url+"&quarantine=1h") }, d.prefix, d.backend == "redis", primaries...)
 		})
 	}

@@ -2,7 +2,9 @@ package redistest
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -11,8 +13,12 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/test/expect"
 )
+
+// Tests cannot wait for minutes until spare connections are closed.
+func init() { redisconn.TrimPeriod = 3 * time.Second }
 
 // FewConnections checks that c has at most four connections to each server soon after a burst, while a waiter
 // is subscribed. Its URL has client_name=burst. rival is another Client, and the servers are the primaries.
@@ -58,4 +64,36 @@ func FewConnections(t *testing.T, c, rival *distlock.Client, servers ...*redis.C
 	onAll("CLIENT", "UNPAUSE")
 	burst.Wait()
 	eventually(t, "at most four connections are left", func() bool { return most() <= 4 })
+}
+
+// ConnectionOutlivesCaller checks that calls that time out close no connection of c, and that their late grants are
+// released. Its URL has client_name=slow, and a pool_size, so that no connection counts as spare. The servers are
+// the primaries.
+func ConnectionOutlivesCaller(t *testing.T, c *distlock.Client, servers ...*redis.Client) {
+	ctx := t.Context()
+	held, err := c.Lock(ctx, "held", distlock.WithWait(time.Minute))
+	expect.NoError(t, err)
+	connections := func() (addrs []string) {
+		for _, s := range servers {
+			for line := range strings.Lines(s.ClientList(ctx).Val()) {
+				if strings.Contains(line, " name=slow ") {
+					addrs = append(addrs, strings.Fields(line)[1])
+				}
+			}
+		}
+		return addrs
+	}
+	before := connections()
+	for _, s := range servers {
+		expect.NoError(t, s.Do(ctx, "CLIENT", "PAUSE", 1500, "WRITE").Err())
+	}
+	if _, err := c.Lock(ctx, "late", distlock.WithWait(100*time.Millisecond)); err == nil {
+		t.Fatal("a paused server has granted a lock")
+	}
+	_, err = c.Lock(ctx, "late", distlock.WithWait(10*time.Second)) // less than the TTL
+	expect.NoError(t, errors.Join(err, held.Unlock()))
+	after := connections()
+	if len(before) == 0 || slices.ContainsFunc(before, func(addr string) bool { return !slices.Contains(after, addr) }) {
+		t.Errorf("the connections were %q, and are %q", before, after)
+	}
 }

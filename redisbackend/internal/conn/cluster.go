@@ -3,8 +3,10 @@ package conn
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,7 +25,6 @@ type shards struct {
 	c       *redis.ClusterClient
 	newLane func(primary *redis.Client) *lane
 	closed  context.Context
-	cancel  context.CancelCauseFunc
 
 	mu    sync.Mutex
 	lanes map[*redis.Client]shardLane // for each primary, so that a silent one delays no other
@@ -51,9 +52,8 @@ const (
 	reloadTimeout = 2 * time.Second
 )
 
-func newShards(c *redis.ClusterClient, newLane func(*redis.Client) *lane) *shards {
-	s := &shards{c: c, newLane: newLane, lanes: make(map[*redis.Client]shardLane)}
-	s.closed, s.cancel = context.WithCancelCause(context.Background())
+func newShards(closed context.Context, c *redis.ClusterClient, newLane func(*redis.Client) *lane) *shards {
+	s := &shards{c: c, newLane: newLane, closed: closed, lanes: make(map[*redis.Client]shardLane)}
 	s.reloads = search{
 		look:    func(ctx context.Context) { _, _ = redisconn.Primaries(ctx, c) },
 		timeout: reloadTimeout,
@@ -101,9 +101,6 @@ func (s *shards) laneFor(ctx context.Context, key string) *lane {
 // run sends a separate request to each shard, so that a silent shard does not make the calls to the
 // others fail. It returns when ctx ends, at the latest.
 func (s *shards) run(ctx context.Context, calls []redisconn.Call) []redisconn.Reply {
-	if len(calls) == 1 {
-		return s.send(ctx, calls)
-	}
 	indexes := make(map[*redis.Client][]int) // of each primary's calls
 	for i, c := range calls {
 		primary := s.primary(ctx, c.Keys[0])
@@ -137,7 +134,7 @@ func (s *shards) send(ctx context.Context, calls []redisconn.Call) []redisconn.R
 }
 
 // try sends calls to the present primary of their shard. It returns false if that is replaced before it answers.
-func (s *shards) try(ctx context.Context, calls []redisconn.Call) (_ []redisconn.Reply, ok bool) {
+func (s *shards) try(ctx context.Context, calls []redisconn.Call) (replies []redisconn.Reply, ok bool) {
 	key := calls[0].Keys[0]
 	primary := s.primary(ctx, key)
 	unanswered := func(err error) []redisconn.Reply {
@@ -149,11 +146,22 @@ func (s *shards) try(ctx context.Context, calls []redisconn.Call) (_ []redisconn
 	request, cancel := batch.RequestContext(ctx.Deadline())
 	defer cancel()
 	answered := make(chan []redisconn.Reply, 1)
-	go func() { answered <- redisconn.RunAll(request, s.c, calls, nil) }() // go-redis does not return at a cancellation
+	go func() {
+		replies, _ := redisconn.RunAll(redisconn.Linger(request, primary), s.c, calls, nil)
+		answered <- replies
+	}()
+	var reloaded <-chan struct{}
 	for pause := overdue; ; pause = overdue / 4 {
 		select {
-		case replies := <-answered:
-			return replies, true
+		case replies = <-answered:
+			if op, ok := errors.AsType[*net.OpError](replies[0].Err); !ok || op.Op != "dial" {
+				return replies, true
+			}
+			if reloaded = s.reload(); reloaded == nil { // a quiet Client may have missed a failover
+				return replies, s.primary(ctx, key) == primary
+			}
+		case <-reloaded:
+			return replies, s.primary(ctx, key) == primary
 		case <-ctx.Done():
 			return unanswered(ctx.Err()), true
 		case <-time.After(pause):
@@ -182,6 +190,4 @@ func (s *shards) primary(ctx context.Context, key string) *redis.Client {
 
 // reload makes go-redis ask for the primaries, in the background. ReloadState is not enough: it
 // asks one random node at a time, so a silent node would hold it up for the whole ReadTimeout.
-func (s *shards) reload() { s.reloads.start(s.closed) }
-
-func (s *shards) close() { s.cancel(batch.ErrClosed) }
+func (s *shards) reload() <-chan struct{} { return s.reloads.start(s.closed) }

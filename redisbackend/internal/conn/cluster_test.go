@@ -37,7 +37,7 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 		old = srv.Proxy(t)
 		var primary atomic.Value
 		primary.Store(old.Addr())
-		client := redis.NewClusterClient(&redis.ClusterOptions{ReadTimeout: maxWait, ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+		client := redis.NewClusterClient(&redis.ClusterOptions{ReadTimeout: maxWait, DialerRetries: 1, ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
 			return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{{Addr: primary.Load().(string)}}}}, nil
 		}})
 		c = open(t, client)
@@ -58,9 +58,17 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 		if wantCopies(ctx, t, c, 1); len(c.shards.lanes) != 1 {
 			t.Errorf("%d lanes, want only that of the new primary", len(c.shards.lanes))
 		}
-		c.shards.close()
+		c.Close()
 		if _, err := send(t.Context(), c); !errors.Is(err, batch.ErrClosed) {
 			t.Errorf("Send after Close: %v", err)
+		}
+	})
+	t.Run("while the Client is quiet", func(t *testing.T) {
+		c, old, promote := start(t)
+		old.Close()
+		promote()
+		if _, err := send(t.Context(), c); err != nil {
+			t.Error(err)
 		}
 	})
 	t.Run("while the request is in the network", func(t *testing.T) {

@@ -8,11 +8,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/lib/batch"
 	"example.com/distlock/internal/lib/redisconn"
 )
 
@@ -25,7 +27,7 @@ type Conn struct {
 	ProbeKey string           // a key that the user may write; likewise
 
 	closed context.Context
-	cancel context.CancelFunc
+	cancel context.CancelCauseFunc
 
 	ack        Ack
 	shards     *shards    // nil unless Client is a ClusterClient
@@ -48,10 +50,10 @@ type Ack struct {
 // New returns a Conn. It sends no request.
 func New(client redis.UniversalClient, ack Ack) *Conn {
 	c := &Conn{Client: client, ack: ack}
-	c.closed, c.cancel = context.WithCancel(context.Background())
+	c.closed, c.cancel = context.WithCancelCause(context.Background())
 	c.discovery, c.successor = c.newDiscovery(), c.newSuccessorSearch()
 	if cluster, ok := client.(*redis.ClusterClient); ok {
-		c.shards = newShards(cluster, c.newLane)
+		c.shards = newShards(c.closed, cluster, c.newLane)
 	}
 	c.subscriber = newSubscriber(client, c.shards)
 	single, _ := client.(*redis.Client)
@@ -101,59 +103,60 @@ func (c *Conn) Do(request func() error) error {
 	return c.Failure(err)
 }
 
-// Run makes calls in one round trip of their own.
+// Run makes calls in one round trip of their own. It returns when ctx ends, at the latest.
 func (c *Conn) Run(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
-	return c.run(ctx, calls, nil)
+	return c.await(ctx, calls, false)
 }
 
 // RunConfirmed is like Run, but also waits for the replicas. If too few confirm the writes, each Reply
 // has both a Value and an Err. That error is never permanent, since the caller may have to undo a write.
 func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
-	replies := c.runConfirmed(ctx, calls...)
+	replies := c.await(ctx, calls, true)
 	c.noticeWrites(replies...)
 	return replies
 }
 
-// runConfirmed also suits merged scripts, which succeed even if the server refuses all their writes.
-func (c *Conn) runConfirmed(ctx context.Context, calls ...redisconn.Call) (replies []redisconn.Reply) {
-	if c.ack.N == 0 {
-		return c.Run(ctx, calls...)
+// await lets the caller leave a request that lingers.
+func (c *Conn) await(ctx context.Context, calls []redisconn.Call, confirm bool) []redisconn.Reply {
+	if c.shards != nil { // shards.try does that, and keeps the replies of the other shards
+		return c.run(ctx, calls, confirm)
 	}
-	var waits []*redis.Cmd
-	redisconn.SkipClosed(c.Client, func() error {
-		waits = nil
-		replies = c.run(ctx, calls, func(p redis.Pipeliner) { // WAIT covers only the writes of its own connection
+	answered := make(chan []redisconn.Reply, 1)
+	go func() { answered <- c.run(ctx, calls, confirm) }()
+	select {
+	case replies := <-answered:
+		return replies
+	case <-ctx.Done():
+		return slices.Repeat([]redisconn.Reply{{Err: c.Failure(ctx.Err())}}, len(calls))
+	}
+}
+
+func (c *Conn) run(ctx context.Context, calls []redisconn.Call, confirm bool) (replies []redisconn.Reply) {
+	done := c.discovery.watch()
+	var waits []redisconn.Reply
+	switch {
+	case c.shards != nil:
+		replies = c.shards.run(ctx, calls)
+	case !confirm || c.ack.N == 0:
+		replies, _ = redisconn.RunAll(redisconn.Linger(ctx, c.Client), c.Client, calls, nil)
+	default: // WAIT covers only the writes of its own connection
+		replies, waits = redisconn.RunAll(redisconn.Linger(ctx, c.Client), c.Client, calls, func(p redis.Pipeliner) *redis.Cmd {
 			// On newer servers, WAIT returns at once after a script that has changed nothing. A message goes to
 			// the replicas too, even from a full server.
 			p.Do(ctx, "PUBLISH", c.ack.Channel, "")
-			waits = append(waits, p.Do(ctx, "WAIT", c.ack.N, c.ack.Timeout.Milliseconds()))
+			return p.Do(ctx, "WAIT", c.ack.N, c.ack.Timeout.Milliseconds())
 		})
-		return redisconn.AllFailed(replies)
-	})
-	var unconfirmed error
+	}
+	var unconfirmed, failed error
 	for _, wait := range waits {
-		n, err := redisconn.ReplyTo(wait).Count()
+		n, err := wait.Count()
 		if err == nil && n < c.ack.N {
 			err = fmt.Errorf("%d of %d replicas confirmed the write within %v", n, c.ack.N, c.ack.Timeout)
 		}
 		unconfirmed = errors.Join(unconfirmed, err)
 	}
 	for i, r := range replies {
-		replies[i].Err = cmp.Or(r.Err, unconfirmed)
-	}
-	return replies
-}
-
-func (c *Conn) run(ctx context.Context, calls []redisconn.Call, then func(redis.Pipeliner)) (replies []redisconn.Reply) {
-	done := c.discovery.watch()
-	if c.shards != nil {
-		replies = c.shards.run(ctx, calls)
-	} else {
-		replies = redisconn.RunAll(ctx, c.Client, calls, then)
-	}
-	var failed error
-	for i, r := range replies {
-		failed, replies[i].Err = cmp.Or(r.Err, failed), c.Failure(r.Err)
+		failed, replies[i].Err = cmp.Or(r.Err, failed), cmp.Or(c.Failure(r.Err), unconfirmed)
 	}
 	done(failed)
 	return replies
@@ -198,11 +201,8 @@ func PoolsOf(c redis.UniversalClient) (p Pools) {
 
 // Close ends the goroutines of c. It leaves the Client open.
 func (c *Conn) Close() {
-	c.cancel()
+	c.cancel(batch.ErrClosed)
 	c.subscriber.close()
-	if c.shards != nil {
-		c.shards.close()
-	}
 	c.plain.batcher.Close()
 	c.confirmed.batcher.Close()
 }

@@ -16,34 +16,38 @@ type search struct {
 	backoff task.Backoff
 	looks   atomic.Int32 // during the present trouble
 
-	running sync.Mutex    // held during a look; guards the fields below
+	mu      sync.Mutex
+	running chan struct{} // closed after the present look; nil if there is none
 	ended   time.Time     // of the latest look
 	pause   time.Duration // after it
 }
 
-// start looks in the background, unless a look is running, or the pause after the latest one is not over.
-func (s *search) start(ctx context.Context) {
-	if ctx.Err() != nil || !s.running.TryLock() {
-		return
-	}
+// start looks in the background, unless a look is running, or the pause after the latest one is not over. It returns a
+// channel that is closed after the look, or nil if there is none.
+func (s *search) start(ctx context.Context) <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if s.looks.Load() == 0 { // this is new trouble
 		s.pause = min(s.pause, s.backoff.First)
 	}
 	switch since := time.Since(s.ended); {
-	case since < s.pause:
-		s.running.Unlock()
-		return
+	case ctx.Err() != nil, s.running != nil, since < s.pause:
+		return s.running
 	case since > 2*s.backoff.Max:
 		s.reset()
 	}
 	s.looks.Add(1)
+	s.running = make(chan struct{})
 	go func() {
-		defer s.running.Unlock()
 		ctx, cancel := context.WithTimeout(ctx, s.timeout)
 		defer cancel()
 		s.look(ctx)
-		s.ended, s.pause = time.Now(), task.Jitter(s.backoff.Pause(int(s.looks.Load())-1))
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		close(s.running)
+		s.running, s.ended, s.pause = nil, time.Now(), task.Jitter(s.backoff.Pause(int(s.looks.Load())-1))
 	}()
+	return s.running
 }
 
 // reset goes back to the first pause, since the trouble is over.

@@ -90,6 +90,10 @@ func TestRefusedBatchKeepsBackoff(t *testing.T) {
 
 // wait returns when no look is running.
 func (s *search) wait() {
-	s.running.Lock()
-	defer s.running.Unlock()
+	s.mu.Lock()
+	running := s.running
+	s.mu.Unlock()
+	if running != nil {
+		<-running
+	}
 }

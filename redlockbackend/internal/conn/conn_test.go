@@ -76,9 +76,9 @@ func TestSilentNodeGetsFewPipelines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n Node
 		admit := func() (func(), bool) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			return n.admit(ctx)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer time.AfterFunc(time.Minute, cancel).Stop()
+			return cancel, n.admit(ctx)
 		}
 		n.silent.Store(true)
 		var running []func()
@@ -91,6 +91,7 @@ func TestSilentNodeGetsFewPipelines(t *testing.T) {
 			t.Fatalf("%d pipelines were sent, want %d", len(running), maxTrials)
 		}
 		running[0]()
+		synctest.Wait()
 		if _, ok := admit(); !ok {
 			t.Error("no pipeline has replaced the one that has failed")
 		}

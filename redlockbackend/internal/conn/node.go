@@ -76,10 +76,15 @@ func (n *Node) sendBatch(ctx context.Context, calls []redisconn.Call) (replies [
 
 // Run makes calls in one pipeline, and waits for the replies. It does not wait for Check, so Probe can use it.
 func (n *Node) Run(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
-	sent := n.recordSend()
-	replies := redisconn.RunAll(ctx, n.Client, calls, nil)
-	n.recordSpeed(sent, replies[0].Err)
+	replies, _ := n.run(ctx, calls, nil)
 	return replies
+}
+
+func (n *Node) run(ctx context.Context, calls []redisconn.Call, then func(redis.Pipeliner) *redis.Cmd) (replies, extra []redisconn.Reply) {
+	sent := n.recordSend()
+	replies, extra = redisconn.RunAll(redisconn.Linger(ctx, n.Client), n.Client, calls, then)
+	n.recordSpeed(sent, replies[0].Err)
+	return replies, extra
 }
 
 // Each pipeline to a silent node costs a new connection. Many of them would take the CPU just when the
@@ -92,11 +97,11 @@ const (
 // RunBulk is Voters.Run for background work that can come in masses. It asks for the calls when the node can take
 // them. It returns an error only if the node has answered none.
 func (n *Node) RunBulk(ctx context.Context, voters *Voters, calls func() []redisconn.Call) ([]redisconn.Reply, error) {
-	done, ok := n.admit(ctx)
-	if !ok {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if !n.admit(ctx) {
 		return nil, errNoAnswer
 	}
-	defer done()
 	replies := voters.Run(ctx, n, calls()...)
 	if !slices.ContainsFunc(replies, func(r redisconn.Reply) bool { return answered(r.Err) }) {
 		return nil, replies[0].Err
@@ -104,20 +109,21 @@ func (n *Node) RunBulk(ctx context.Context, voters *Voters, calls func() []redis
 	return replies, nil
 }
 
-// admit returns false if ctx ends before n can take a pipeline. Call done after the pipeline.
-func (n *Node) admit(ctx context.Context) (done func(), ok bool) {
+// admit returns false if ctx ends before n can take a pipeline. A trial ends with ctx, even if its pipeline lingers.
+func (n *Node) admit(ctx context.Context) bool {
 	if n.Silent() {
 		if n.trials.Add(1) <= maxTrials {
-			return func() { n.trials.Add(-1) }, true
+			context.AfterFunc(ctx, func() { n.trials.Add(-1) })
+			return true
 		}
 		n.trials.Add(-1)
 	}
 	for n.Silent() {
 		if !task.Sleep(ctx, trialPause) {
-			return nil, false
+			return false
 		}
 	}
-	return func() {}, true
+	return true
 }
 
 func (n *Node) recordSpeed(sent time.Time, err error) {

@@ -68,7 +68,9 @@ func (n *Node) runSigned(ctx context.Context, calls []redisconn.Call) []signedRe
 			signed[i].Reply = r
 		}
 	case plain && server.Single && len(calls) > 1:
-		replies, proofs := n.runWithProofs(ctx, calls)
+		// INFO costs a server about as much as a call. One for each pipeline is enough, since a redis.Client sends a
+		// pipeline on one connection, and repeats it only as a whole.
+		replies, proofs := n.run(ctx, calls, func(p redis.Pipeliner) *redis.Cmd { return onlyRunID.Eval(ctx, p, nil) })
 		runID, err := soleRunID(proofs)
 		for i, r := range replies {
 			if r.Err == nil && err != nil {
@@ -88,23 +90,10 @@ func (n *Node) runSigned(ctx context.Context, calls []redisconn.Call) []signedRe
 	return signed
 }
 
-// runWithProofs is like Run, but ends each pipeline with a script that reads the run_id. INFO costs a server about as
-// much as a call. One is enough, since a redis.Client sends a pipeline on one connection, and repeats it only as a whole.
-func (n *Node) runWithProofs(ctx context.Context, calls []redisconn.Call) (replies []redisconn.Reply, proofs []*redis.Cmd) {
-	sent := n.recordSend()
-	redisconn.SkipClosed(n.Client, func() error {
-		proofs = nil
-		replies = redisconn.RunAll(ctx, n.Client, calls, func(p redis.Pipeliner) { proofs = append(proofs, onlyRunID.Eval(ctx, p, nil)) })
-		return redisconn.AllFailed(replies)
-	})
-	n.recordSpeed(sent, replies[0].Err)
-	return replies, proofs
-}
-
 // soleRunID returns the run_id that all proofs name. There are two if the server did not know a script.
-func soleRunID(proofs []*redis.Cmd) (runID string, err error) {
-	for i, cmd := range proofs {
-		switch proof := parseSigned(redisconn.ReplyTo(cmd)); {
+func soleRunID(proofs []redisconn.Reply) (runID string, err error) {
+	for i, reply := range proofs {
+		switch proof := parseSigned(reply); {
 		case redisconn.IsAnswer(proof.Err): // it must not pass for a refusal of the calls, which have run
 			return "", redisconn.Unexpected(proof.Err)
 		case proof.Err != nil:
