@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"example.com/distlock/driver"
@@ -122,6 +123,9 @@ func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 		if errs[i] = confirmed(reply); errs[i] == nil {
 			b.ledger.renew(locks[i].(*lock))
 		}
+	}
+	if i := slices.IndexFunc(errs, redisconn.TimedOut); i >= 0 {
+		b.conn.Dials.RenewalTimedOut(b.conn.ClientFor(ctx, calls[i].Keys[0]))
 	}
 	return errs
 }

@@ -35,6 +35,11 @@ func TestConnectionOutlivesCaller(t *testing.T) {
 	redistest.ConnectionOutlivesCaller(t, clientFromURL(t, "redis://"+addr+"?client_name=slow&pool_size=20"), open(t, addr, nil).raw)
 }
 
+func TestRenewalPassesDeadConnections(t *testing.T) {
+	t.Parallel()
+	redistest.RenewalPassesDeadConnections(t, "redis://"+testbed.Redis(t, testbed.Own()).Addr())
+}
+
 // Close reports the releases that it could not make.
 func TestUnsentAttemptNeedsNoRelease(t *testing.T) {
 	t.Parallel()

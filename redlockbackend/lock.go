@@ -229,6 +229,11 @@ func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []err
 		}
 	}
 	report()
+	for _, f := range round.Failed {
+		if conn.TimedOut(f.Err) && !all(extended, b.decided) {
+			f.Node.Dials.RenewalTimedOut(f.Node.Client)
+		}
+	}
 	maps.DeleteFunc(missing, func(i int, _ []*conn.Node) bool { return !b.won(extended[i]) })
 	b.refill(ctx, start, locks, missing)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync/atomic"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -31,7 +32,7 @@ func newDialer(u serverurl.URL, o *redis.Options) func(ctx context.Context, netw
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		if h, ok := handshakes.overdue.Load(address); ok {
+		if h, ok := handshakes.overdue.Load(address); ok && (u.Urgent == nil || !u.Urgent()) {
 			return h.(handshake).await(ctx)
 		}
 		conn, err := u.Dial(ctx, network, address)
@@ -57,11 +58,13 @@ func newDialer(u serverurl.URL, o *redis.Options) func(ctx context.Context, netw
 // that has less time gets only the error of its context, as if the server were slow.
 type Dials struct {
 	failure atomic.Pointer[net.OpError] // nil after a success or a timeout
+	urgent  atomic.Int32                // recent calls of RenewalTimedOut
 }
 
 // Watch returns a copy of u whose clients report their dials to d.
 func (d *Dials) Watch(u *serverurl.URL) *serverurl.URL {
 	watched := *u
+	watched.Urgent = func() bool { return d.urgent.Load() > 0 }
 	watched.Dialed = func(err error) {
 		op, failed := errors.AsType[*net.OpError](err)
 		if failed && (op.Timeout() || errors.Is(op, context.Canceled)) {
@@ -70,6 +73,16 @@ func (d *Dials) Watch(u *serverurl.URL) *serverurl.URL {
 		d.failure.Store(op)
 	}
 	return &watched
+}
+
+// RenewalTimedOut keeps the next renewal from spare connections and an overdue handshake of c, which may all be dead.
+// It does nothing if d is nil, as for the program's own client.
+func (d *Dials) RenewalTimedOut(c redis.UniversalClient) {
+	if c, _ := c.(*redis.Client); c != nil && d != nil {
+		d.urgent.Add(1)
+		time.AfterFunc(readTimeout, func() { d.urgent.Add(-1) })
+		go trim(c, 0)
+	}
 }
 
 // Explain adds the failure of the last dial to err, which must say that a request was given up. It adds only the

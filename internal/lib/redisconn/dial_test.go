@@ -40,20 +40,27 @@ func TestHandshakeOutlivesItsDial(t *testing.T) {
 	web := httptest.NewTLSServer(nil) // only for its certificate
 	web.Close()
 	web.TLS.SessionTicketsDisabled = true // nobody would read them
-	for delay, want := range map[time.Duration]int{dialTimeout + handshakeGrace - time.Millisecond: 1, time.Minute: 2} {
+	const slow = dialTimeout + handshakeGrace - time.Millisecond
+	for _, test := range []struct {
+		delay  time.Duration
+		urgent bool
+		want   int
+	}{{slow, false, 1}, {slow, true, 2}, {time.Minute, false, 2}} {
 		synctest.Test(t, func(t *testing.T) {
 			var connections int
 			var server sync.WaitGroup
 			defer server.Wait()
-			dial := newDialer(serverurl.URL{Dial: func(context.Context, string, string) (net.Conn, error) {
+			defer time.Sleep(handshakeGrace)
+			dial := newDialer(serverurl.URL{Urgent: func() bool { return test.urgent }, Dial: func(context.Context, string, string) (net.Conn, error) {
 				near, far := net.Pipe()
 				connections++
 				first := connections == 1
 				server.Go(func() {
 					if first {
-						time.Sleep(delay)
+						time.Sleep(test.delay)
 					}
 					_ = tls.Server(far, web.TLS).Handshake() // the client reports a failure
+					far.Close()
 				})
 				return near, nil
 			}}, &redis.Options{DialTimeout: dialTimeout, TLSConfig: &tls.Config{InsecureSkipVerify: true}})
@@ -62,8 +69,8 @@ func TestHandshakeOutlivesItsDial(t *testing.T) {
 				_, err = dial(t.Context(), "tcp", "server:1")
 				time.Sleep(100 * time.Millisecond)
 			}
-			if err != nil || connections != want {
-				t.Errorf("after a delay of %v: %d connections and the error %v, want %d and none", delay, connections, err, want)
+			if err != nil || connections != test.want {
+				t.Errorf("%+v: %d connections and the error %v", test, connections, err)
 			}
 		})
 	}

@@ -12,12 +12,10 @@ import (
 
 func wrongPassword(err error) bool { return says(err, []string{"WRONGPASS", "invalid password"}) }
 
-// A loginHook passes the login of each handshake through URL.LogIn. A provider of credentials does not learn whether
+// loginHook passes the login of each handshake through URL.LogIn. A provider of credentials does not learn whether
 // the server has accepted them.
-type loginHook struct{ url *serverurl.URL }
-
-func (h loginHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
+func loginHook(u *serverurl.URL) commandHook {
+	return func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 		var password *any // among the arguments
 		switch args := cmd.Args(); {
 		case cmd.Name() == "hello" && len(args) > 4 && args[2] == "auth":
@@ -27,17 +25,11 @@ func (h loginHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 		default:
 			return next(ctx, cmd)
 		}
-		return h.url.LogIn("password", func(p string) error {
+		return u.LogIn("password", func(p string) error {
 			*password = p
 			return next(ctx, cmd)
 		}, wrongPassword)
 	}
-}
-
-func (loginHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (loginHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
 }
 
 // logInToSentinels sets the credentials for the Sentinels. go-redis takes only fixed ones, so a password from a file is

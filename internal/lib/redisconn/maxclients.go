@@ -13,28 +13,17 @@ var errMaxClients = errors.New("ERR max number of clients reached: raise the ser
 // errNoHandshake is a guess. With TLS, the server hangs up before the handshake, and gives no reason.
 var errNoHandshake = errors.New("closed before the TLS handshake, as by a server at maxclients, or by a proxy without a server")
 
-// A maxClientsHook names the cause if a server at its maxclients turns a connection away.
-type maxClientsHook struct{}
-
-func (maxClientsHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-// ProcessHook keeps the reason that the server gives without TLS. go-redis would repeat HELLO on the closed
-// connection, or take the reason for the reply of an old server, and report only its next failure.
-func (maxClientsHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		if cmd.Name() != "hello" {
-			return next(ctx, cmd)
-		}
-		err := next(ctx, sentOnce{cmd})
-		if redis.HasErrorPrefix(err, "max number of clients") {
-			return errMaxClients
-		}
-		return err
+// nameMaxClients keeps the reason that a server at its maxclients gives without TLS. go-redis would repeat HELLO on the
+// closed connection, or take the reason for the reply of an old server, and report only its next failure.
+func nameMaxClients(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+	if cmd.Name() != "hello" {
+		return next(ctx, cmd)
 	}
-}
-
-func (maxClientsHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
+	err := next(ctx, sentOnce{cmd})
+	if redis.HasErrorPrefix(err, "max number of clients") {
+		return errMaxClients
+	}
+	return err
 }
 
 // sentOnce is a command that go-redis does not repeat.

@@ -41,13 +41,26 @@ func newPooledClient(u *serverurl.URL, o *redis.Options) *redis.Client {
 // configures the pool, c also closes the connections that it no longer needs.
 func addHooks(u *serverurl.URL, c *redis.Client) *redis.Client {
 	if u.Param("password_file") != "" {
-		c.AddHook(loginHook{u})
+		c.AddHook(loginHook(u))
 	}
-	c.AddHook(maxClientsHook{})
+	c.AddHook(commandHook(nameMaxClients))
 	if !configuresPool(u) {
 		c.AddHook(&trimmer{c: c, period: TrimPeriod})
 	}
 	return c
+}
+
+// A commandHook is a hook for single commands.
+type commandHook func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error
+
+func (h commandHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error { return h(ctx, cmd, next) }
+}
+
+func (commandHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (commandHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
 }
 
 const keptConns = 2 // besides that of a subscription, which is not in the pool
@@ -102,19 +115,19 @@ func (t *trimmer) endPeriod() {
 		time.AfterFunc(t.period, t.endPeriod)
 	}
 	t.mu.Unlock()
-	t.trim(uint32(max(needed, keptConns)))
+	trim(t.c, needed)
 }
 
 // trim closes idle connections. go-redis has no method for that, but it closes a connection on which
 // it has failed to write a request. Closing one behind its back would look like a lost reply.
-func (t *trimmer) trim(needed uint32) {
+func trim(c *redis.Client, needed int) {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
-	for range t.c.PoolStats().IdleConns {
-		if s := t.c.PoolStats(); s.IdleConns == 0 || s.TotalConns <= needed {
+	for range c.PoolStats().IdleConns {
+		if s := c.PoolStats(); s.IdleConns == 0 || int(s.TotalConns) <= max(needed, keptConns) {
 			return
 		}
-		t.c.Do(ctx, "PING", unwritable{})
+		c.Do(ctx, "PING", unwritable{})
 	}
 }
 

@@ -81,15 +81,15 @@ func RunAll(ctx context.Context, c redis.Cmdable, calls []Call, then func(redis.
 }
 
 func runPipeline(ctx context.Context, c redis.Cmdable, calls []Call, then func(redis.Pipeliner) *redis.Cmd) (replies, extra []Reply) {
-	cmds, p := make([]*redis.Cmd, len(calls)), c.Pipeline()
+	cmds, p := make([]*redis.Cmd, 0, len(calls)+1), c.Pipeline()
 	exec := func() {
 		if then != nil {
 			cmds = append(cmds, then(p))
 		}
 		Exec(ctx, p)
 	}
-	for i, call := range calls {
-		cmds[i] = call.Script.EvalSha(ctx, p, call.Keys, call.Args...)
+	for _, call := range calls {
+		cmds = append(cmds, call.Script.EvalSha(ctx, p, call.Keys, call.Args...))
 	}
 	exec()
 	for i, call := range calls {

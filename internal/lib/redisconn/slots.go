@@ -101,12 +101,10 @@ type askedKey struct{}
 
 var errAsked = errors.New("a node of the Cluster has not yet answered")
 
-// An askOnceHook makes the lookups of one hedge pass over a node that one of them has asked. Without it, as with
+// askOnceHook makes the lookups of one hedge pass over a node that one of them has asked. Without it, as with
 // a user's client, it is only likely that one of them begins at a node that answers.
-type askOnceHook struct{ addr string }
-
-func (h askOnceHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
+func askOnceHook(addr string) commandHook {
+	return func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 		if _, ok := cmd.(*redis.ClusterSlotsCmd); !ok {
 			return next(ctx, cmd)
 		}
@@ -114,17 +112,11 @@ func (h askOnceHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 		if !hedged {
 			return next(ctx, cmd)
 		}
-		if earlier, ok := asked.LoadOrStore(h.addr, errAsked); ok {
+		if earlier, ok := asked.LoadOrStore(addr, errAsked); ok {
 			return earlier.(error)
 		}
 		err := next(ctx, cmd)
-		asked.Store(h.addr, cmp.Or(err, errAsked))
+		asked.Store(addr, cmp.Or(err, errAsked))
 		return err
 	}
-}
-
-func (askOnceHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (askOnceHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
 }

@@ -121,7 +121,7 @@ func NewClusterClient(u *serverurl.URL) (*redis.ClusterClient, error) {
 	o.DialerRetries = 1             // a call must have time left for another node
 	o.NewClient = func(node *redis.Options) *redis.Client {
 		c := newPooledClient(u, node)
-		c.AddHook(askOnceHook{node.Addr})
+		c.AddHook(askOnceHook(node.Addr))
 		return c
 	}
 	return redis.NewClusterClient(o), nil

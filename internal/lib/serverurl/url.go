@@ -53,6 +53,9 @@ type URL struct {
 	// Dialed gets the result of each Dial on Redis. Default: none.
 	Dialed func(error)
 
+	// Urgent reports whether a dial to Redis must not wait for an earlier one. It may be nil.
+	Urgent func() bool
+
 	params    map[string]string // none is empty
 	password  string            // before the hosts
 	secrets   secrets

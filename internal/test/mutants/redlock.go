@@ -2,6 +2,12 @@ package main
 
 var redlock = []mutant{
 	{
+		name: "redlock/dead-spares",
+		bug:  "Renewals try the dead connections of a burst one by one.",
+		pkg:  "./redlockbackend", test: "TestRenewalPassesDeadConnections",
+		edits: []edit{{file: "internal/lib/redisconn/dial.go", old: `go trim(c, 0)`, new: ``}},
+	},
+	{
 		name: "redlock/counter-not-stored",
 		bug:  "The second round does not write its number back to the counters.",
 		pkg:  "./redlockbackend", test: "TestNodeVotes",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -13,7 +14,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
 )
 
@@ -96,4 +99,40 @@ func ConnectionOutlivesCaller(t *testing.T, c *distlock.Client, servers ...*redi
 	if len(before) == 0 || slices.ContainsFunc(before, func(addr string) bool { return !slices.Contains(after, addr) }) {
 		t.Errorf("the connections were %q, and are %q", before, after)
 	}
+}
+
+// RenewalPassesDeadConnections checks that a holder keeps its lock if all the connections of a burst go silent, while
+// new ones work. url has no parameters.
+func RenewalPassesDeadConnections(t *testing.T, url string) {
+	u, err := serverurl.Parse(url + "?pool_size=30") // so that no trimmer helps
+	expect.NoError(t, err)
+	old := faultproxy.NewDialer()
+	defer old.Close()
+	u.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		if old.Faults().RequestsCut {
+			return new(net.Dialer).DialContext(ctx, network, address)
+		}
+		return old.Dial(ctx, network, address)
+	}
+	d, err := u.Scheme.Open(t.Context(), u)
+	expect.NoError(t, err)
+	c, err := distlock.New(d, distlock.WithTTL(6*time.Second))
+	expect.NoError(t, err)
+	defer c.Close()
+	lock, err := c.Lock(t.Context(), t.Name())
+	expect.NoError(t, err)
+
+	old.Delay(100 * time.Millisecond)
+	var burst sync.WaitGroup
+	for range 12 {
+		burst.Go(func() { _, _ = c.Inspect(t.Context(), "free") }) // only to connect
+		time.Sleep(20 * time.Millisecond)                          // or they could share a request
+	}
+	burst.Wait()
+	expect.NoError(t, lock.Renew(t.Context()))
+	old.Cut()
+	for lock.Renew(t.Context()) != nil {
+		expect.NoError(t, lock.Err())
+	}
+	old.Reset() // so that Close need not wait
 }
