@@ -20,21 +20,21 @@ const NoNetwork = "none"
 var ErrNotDialed = errors.New("no connection is needed")
 
 // newDialer returns a dialer with the timeout and the TLS settings of o, and with the certificates that the files of u have
-// at each call.
-func newDialer(u serverurl.URL, o *redis.Options) func(ctx context.Context, network, address string) (net.Conn, error) {
-	timeout, handshakes := o.DialTimeout, new(handshakes)
+// at each call. Its handshakes go through g.
+func newDialer(u serverurl.URL, o *redis.Options, g *gate) func(ctx context.Context, network, address string) (net.Conn, error) {
+	timeout := o.DialTimeout
 	if u.TLS = o.TLSConfig; u.Dial == nil {
 		u.Dial, u.Tap = redis.NewDialer(&redis.Options{DialTimeout: timeout}), nil
 	}
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		if network == NoNetwork {
+			if g.address.Swap(address) != address {
+				g.closedAt.Store(nil)
+			}
 			return nil, ErrNotDialed
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		if h, ok := handshakes.overdue.Load(address); ok && (u.Urgent == nil || !u.Urgent()) {
-			return h.(handshake).await(ctx)
-		}
 		conn, err := u.Dial(ctx, network, address)
 		if u.Dialed != nil {
 			u.Dialed(err)
@@ -42,15 +42,13 @@ func newDialer(u serverurl.URL, o *redis.Options) func(ctx context.Context, netw
 		if err != nil {
 			return nil, err
 		}
-		return handshakes.run(ctx, address, func(ctx context.Context) (net.Conn, error) {
-			conn, err := u.Secure(ctx, conn, address)
-			if Disconnected(err) && !Permanent(err) {
-				err = fmt.Errorf("%w (%w)", err, errNoHandshake)
-			} else if err == nil && u.Tap != nil {
-				conn = u.Tap(conn)
-			}
-			return conn, err
-		})
+		conn, err = g.handshake(ctx, &u, conn, address)
+		if Disconnected(err) && !Permanent(err) {
+			err = fmt.Errorf("%w (%w)", err, errNoHandshake)
+		} else if err == nil && u.Tap != nil {
+			conn = u.Tap(conn)
+		}
+		return conn, err
 	}
 }
 
@@ -75,7 +73,7 @@ func (d *Dials) Watch(u *serverurl.URL) *serverurl.URL {
 	return &watched
 }
 
-// RenewalTimedOut keeps the next renewal from spare connections and an overdue handshake of c, which may all be dead.
+// RenewalTimedOut keeps the next renewal from spare connections and slow handshakes of c, which may all be dead.
 // It does nothing if d is nil, as for the program's own client.
 func (d *Dials) RenewalTimedOut(c redis.UniversalClient) {
 	if c, _ := c.(*redis.Client); c != nil && d != nil {

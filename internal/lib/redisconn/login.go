@@ -14,7 +14,7 @@ func wrongPassword(err error) bool { return says(err, []string{"WRONGPASS", "inv
 
 // loginHook passes the login of each handshake through URL.LogIn. A provider of credentials does not learn whether
 // the server has accepted them.
-func loginHook(u *serverurl.URL) commandHook {
+func loginHook(u *serverurl.URL) hook {
 	return func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 		var password *any // among the arguments
 		switch args := cmd.Args(); {

@@ -25,8 +25,3 @@ func nameMaxClients(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook
 	}
 	return err
 }
-
-// sentOnce is a command that go-redis does not repeat.
-type sentOnce struct{ redis.Cmder }
-
-func (sentOnce) NoRetry() bool { return true }

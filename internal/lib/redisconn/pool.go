@@ -31,36 +31,30 @@ func joinPools(u *serverurl.URL, size, pipelineSize *int) {
 	}
 }
 
-// newPooledClient is redis.NewClient with joinPools and addHooks.
+// newPooledClient is redis.NewClient with joinPools, a gate and addHooks.
 func newPooledClient(u *serverurl.URL, o *redis.Options) *redis.Client {
 	joinPools(u, &o.PoolSize, &o.PipelinePoolSize)
-	return addHooks(u, redis.NewClient(o))
+	g := new(gate)
+	g.address.Store(o.Addr)
+	o.Dialer = newDialer(*u, o, g)
+	return addHooks(u, redis.NewClient(o), g)
 }
 
-// addHooks makes c follow a change of the password, and report a server that has no room for a connection. Unless u
-// configures the pool, c also closes the connections that it no longer needs.
-func addHooks(u *serverurl.URL, c *redis.Client) *redis.Client {
+// addHooks makes c wait at g, follow a change of the password, and report a server that has no room for a connection.
+// Unless u configures the pool, c also closes the connections that it no longer needs.
+func addHooks(u *serverurl.URL, c *redis.Client, g *gate) *redis.Client {
+	if u.TLS != nil {
+		c.AddHook(g.hook(c, u.Urgent))
+	}
 	if u.Param("password_file") != "" {
 		c.AddHook(loginHook(u))
 	}
-	c.AddHook(commandHook(nameMaxClients))
+	c.AddHook(hook(nameMaxClients))
 	if !configuresPool(u) {
-		c.AddHook(&trimmer{c: c, period: TrimPeriod})
+		t := &trimmer{c: c, period: TrimPeriod}
+		c.AddHook(hook(t.watch))
 	}
 	return c
-}
-
-// A commandHook is a hook for single commands.
-type commandHook func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error
-
-func (h commandHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error { return h(ctx, cmd, next) }
-}
-
-func (commandHook) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (commandHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
 }
 
 const keptConns = 2 // besides that of a subscription, which is not in the pool
@@ -68,7 +62,7 @@ const keptConns = 2 // besides that of a subscription, which is not in the pool
 // TrimPeriod is long, so that a load that comes in waves keeps its connections. Only tests change it.
 var TrimPeriod = time.Minute
 
-// A trimmer is a hook that closes the connections that a whole period has not needed.
+// A trimmer closes the connections that a whole period has not needed.
 // Its timer stops soon after the last request, so it needs no Close.
 type trimmer struct {
 	c      *redis.Client
@@ -80,22 +74,10 @@ type trimmer struct {
 	running bool // a period has begun
 }
 
-func (*trimmer) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (t *trimmer) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		t.count(1)
-		defer t.count(-1)
-		return next(ctx, cmd)
-	}
-}
-
-func (t *trimmer) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		t.count(1)
-		defer t.count(-1)
-		return next(ctx, cmds)
-	}
+func (t *trimmer) watch(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+	t.count(1)
+	defer t.count(-1)
+	return next(ctx, cmd)
 }
 
 func (t *trimmer) count(requests int) {

@@ -22,7 +22,7 @@ func TestTrimmer(t *testing.T) {
 	c := redis.NewClient(&redis.Options{Addr: addr, PoolSize: 20, ReadTimeout: time.Minute})
 	defer c.Close()
 	trim := &trimmer{c: c, period: time.Hour, running: true}
-	c.AddHook(trim)
+	c.AddHook(hook(trim.watch))
 	eventually := expect.Within(30*time.Second, time.Millisecond)
 
 	// period has n requests at a time, and must leave want connections.

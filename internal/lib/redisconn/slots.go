@@ -103,7 +103,7 @@ var errAsked = errors.New("a node of the Cluster has not yet answered")
 
 // askOnceHook makes the lookups of one hedge pass over a node that one of them has asked. Without it, as with
 // a user's client, it is only likely that one of them begins at a node that answers.
-func askOnceHook(addr string) commandHook {
+func askOnceHook(addr string) hook {
 	return func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 		if _, ok := cmd.(*redis.ClusterSlotsCmd); !ok {
 			return next(ctx, cmd)

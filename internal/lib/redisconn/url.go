@@ -72,18 +72,23 @@ func NewSentinelClient(u *serverurl.URL) (*redis.Client, error) {
 	o.SentinelAddrs, o.MasterName = slices.Clone(u.Hosts), primary // go-redis reorders them
 	logInToSentinels(o, u)
 	o.CredentialsProviderContext, o.DB, o.TLSConfig = s.CredentialsProviderContext, s.DB, s.TLSConfig
-	o.Dialer, o.DialTimeout, o.ConnMaxIdleTime, o.ContextTimeoutEnabled = s.Dialer, s.DialTimeout, s.ConnMaxIdleTime, true
+	g := new(gate)
+	o.Dialer, o.DialTimeout, o.ConnMaxIdleTime, o.ContextTimeoutEnabled = newDialer(*u, s, g), s.DialTimeout, s.ConnMaxIdleTime, true
 	// To dial the primary, go-redis dials the Sentinels, so its retries multiply, and a call would time
 	// out before it learns that they refuse. Two are needed: a silent Sentinel may use up the first.
 	o.DialerRetries, o.DialerRetryTimeout = 2, time.Millisecond
 	joinPools(u, &o.PoolSize, &o.PipelinePoolSize)
+	var c *redis.Client
 	if o.ReadTimeout != 0 || o.WriteTimeout != 0 {
-		return addHooks(u, redis.NewFailoverClient(o)), nil
+		c = redis.NewFailoverClient(o)
+	} else {
+		// While go-redis chooses a Sentinel, all dials wait for the silent ones. A dial that runs out of time meanwhile
+		// discards the choice, and under load that repeats itself. So Sentinels get less time than a dial.
+		o.ReadTimeout, o.PoolTimeout = o.DialTimeout/2, cmp.Or(o.PoolTimeout, poolTimeout)
+		c = redis.NewFailoverClient(o).WithTimeout(readTimeout)
 	}
-	// While go-redis chooses a Sentinel, all dials wait for the silent ones. A dial that runs out of time meanwhile
-	// discards the choice, and under load that repeats itself. So Sentinels get less time than a dial.
-	o.ReadTimeout, o.PoolTimeout = o.DialTimeout/2, cmp.Or(o.PoolTimeout, poolTimeout)
-	return addHooks(u, redis.NewFailoverClient(o).WithTimeout(readTimeout)), nil
+	g.locate = func(ctx context.Context) { _, _ = c.Options().Dialer(ctx, NoNetwork, FailoverAddr) } // always an error
+	return addHooks(u, c, g), nil
 }
 
 // OptionsBehindSentinels returns the options for one server of a URL with Sentinels: for a Sentinel
@@ -155,7 +160,7 @@ func serverOptions(u *serverurl.URL, db string) (*redis.Options, error) {
 	}
 	o.CredentialsProviderContext = func(context.Context) (string, string, error) { return u.User, u.Password(), nil }
 	o.DialTimeout, o.ContextTimeoutEnabled = cmp.Or(max(o.DialTimeout, 0), dialTimeout), true
-	o.Dialer, o.ConnMaxIdleTime = newDialer(*u, o), cmp.Or(o.ConnMaxIdleTime, maxIdleTime)
+	o.Dialer, o.ConnMaxIdleTime = newDialer(*u, o, new(gate)), cmp.Or(o.ConnMaxIdleTime, maxIdleTime)
 	return o, nil
 }
 

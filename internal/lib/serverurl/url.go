@@ -53,7 +53,7 @@ type URL struct {
 	// Dialed gets the result of each Dial on Redis. Default: none.
 	Dialed func(error)
 
-	// Urgent reports whether a dial to Redis must not wait for an earlier one. It may be nil.
+	// Urgent reports whether a renewal on Redis has just timed out. It may be nil.
 	Urgent func() bool
 
 	params    map[string]string // none is empty
