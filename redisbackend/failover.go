@@ -121,7 +121,7 @@ func (m *monitor) look(s *server, buckets []int) {
 	if now == s.pools && (s.repairs == 0 || time.Now().Before(s.retry)) {
 		return
 	}
-	if s.dueSince = cmp.Or(s.dueSince, time.Now()); !s.mayAsk() {
+	if !s.mayAsk() {
 		return
 	}
 	s.dueSince = time.Time{}
@@ -156,6 +156,9 @@ func (s *server) mayAsk() bool {
 	pool := s.c.PoolStats()
 	if pool == nil || pool.TotalConns == 0 {
 		return time.Since(s.failedAt) > reconnectPause
+	}
+	if s.dueSince.IsZero() { // earlier hits say nothing about the present
+		s.dueSince, s.hits = time.Now(), pool.Hits
 	}
 	moving := pool.Hits > s.hits+pool.TotalConns // a busy pool may never have an idle connection
 	s.hits = pool.Hits

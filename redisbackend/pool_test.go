@@ -79,6 +79,8 @@ func TestMonitorOpensFewConnections(t *testing.T) {
 	want("a connection that hangs", false)
 	s.dueSince = time.Now().Add(-lookTimeout)
 	want("a connection that stays blocked", true)
+	s.dueSince, s.hits = time.Time{}, 0
+	want("a connection that was busy only before the look was due", false)
 }
 
 func TestIdleConnectionsAreNotUsedAgain(t *testing.T) {
