@@ -102,7 +102,7 @@ func (l *limit) cut(now time.Time, s Slot) {
 	case l.window > 1, l.servedAt.After(l.firstMiss): // the server does answer, so this is no outage
 		l.threshold, l.overloaded = s.load/4, true
 	default:
-		l.threshold = max(batchLimit/4, min(s.load, batchLimit), s.load/8) // the calls that have piled up overstate the need
+		l.threshold = max(batchLimit, s.load/8) // the calls that have piled up overstate the need
 	}
 	l.window, l.misses, l.cutAt, l.neededAt = 1, 0, now, now
 }

@@ -77,8 +77,8 @@ func TestWhichMissesCut(t *testing.T) {
 
 func TestWindowGrows(t *testing.T) {
 	r := newRun()
-	for cut, want := range []int{65, 26} {
-		if r.fail(100); r.value() != 1 {
+	for cut, want := range []int{65, 12} { // the load in an outage may be below the later need
+		if r.fail(40); r.value() != 1 {
 			t.Errorf("after cut %d, the limit is %d", cut+1, r.value())
 		}
 		for range 33 {
