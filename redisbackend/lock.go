@@ -118,14 +118,14 @@ func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 		l := locks[i].(*lock)
 		calls[i] = l.extendCall(l.TTL)
 	}
-	errs := make([]error, len(locks))
+	errs, began := make([]error, len(locks)), time.Now()
 	for i, reply := range b.conn.RunConfirmed(ctx, calls...) {
 		if errs[i] = confirmed(reply); errs[i] == nil {
 			b.ledger.renew(locks[i].(*lock))
 		}
 	}
 	if i := slices.IndexFunc(errs, redisconn.TimedOut); i >= 0 {
-		b.conn.Dials.RenewalTimedOut(b.conn.ClientFor(ctx, calls[i].Keys[0]))
+		b.conn.Dials.RenewalTimedOut(b.conn.ClientFor(ctx, calls[i].Keys[0]), began)
 	}
 	return errs
 }

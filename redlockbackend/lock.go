@@ -231,7 +231,7 @@ func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []err
 	report()
 	for _, f := range round.Failed {
 		if conn.TimedOut(f.Err) && !all(extended, b.decided) {
-			f.Node.Dials.RenewalTimedOut(f.Node.Client)
+			f.Node.Dials.RenewalTimedOut(f.Node.Client, start)
 		}
 	}
 	maps.DeleteFunc(missing, func(i int, _ []*conn.Node) bool { return !b.won(extended[i]) })

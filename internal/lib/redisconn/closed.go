@@ -39,9 +39,12 @@ func idleTLSConns(c any) (n int, ok bool) {
 	if !ok || !hasPool {
 		return 0, false
 	}
-	stats := pooled.PoolStats()
-	if stats.PipelineStats != nil {
-		n = int(stats.PipelineStats.IdleConns)
+	return idleConns(pooled.PoolStats()), true
+}
+
+func idleConns(s *redis.PoolStats) int {
+	if s.PipelineStats == nil {
+		return int(s.IdleConns)
 	}
-	return n + int(stats.IdleConns), true
+	return int(s.IdleConns + s.PipelineStats.IdleConns)
 }

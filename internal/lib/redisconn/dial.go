@@ -20,20 +20,20 @@ const NoNetwork = "none"
 var ErrNotDialed = errors.New("no connection is needed")
 
 // newDialer returns a dialer with the timeout and the TLS settings of o, and with the certificates that the files of u have
-// at each call. Its handshakes go through g.
+// at each call.
 func newDialer(u serverurl.URL, o *redis.Options, g *gate) func(ctx context.Context, network, address string) (net.Conn, error) {
 	timeout := o.DialTimeout
 	if u.TLS = o.TLSConfig; u.Dial == nil {
 		u.Dial, u.Tap = redis.NewDialer(&redis.Options{DialTimeout: timeout}), nil
 	}
-	return func(ctx context.Context, network, address string) (net.Conn, error) {
+	return func(dial context.Context, network, address string) (net.Conn, error) {
 		if network == NoNetwork {
 			if g.address.Swap(address) != address {
-				g.closedAt.Store(nil)
+				g.closedAt.Store(0)
 			}
 			return nil, ErrNotDialed
 		}
-		ctx, cancel := context.WithTimeout(ctx, timeout)
+		ctx, cancel := context.WithTimeout(dial, timeout)
 		defer cancel()
 		conn, err := u.Dial(ctx, network, address)
 		if u.Dialed != nil {
@@ -42,7 +42,11 @@ func newDialer(u serverurl.URL, o *redis.Options, g *gate) func(ctx context.Cont
 		if err != nil {
 			return nil, err
 		}
-		conn, err = g.handshake(ctx, &u, conn, address)
+		if end, _ := ctx.Deadline(); u.TLS != nil && address == g.address.Load() {
+			conn, err = g.handshake(dial, end, &u, conn, address)
+		} else {
+			conn, err = u.Secure(ctx, conn, address)
+		}
 		if Disconnected(err) && !Permanent(err) {
 			err = fmt.Errorf("%w (%w)", err, errNoHandshake)
 		} else if err == nil && u.Tap != nil {
@@ -56,13 +60,16 @@ func newDialer(u serverurl.URL, o *redis.Options, g *gate) func(ctx context.Cont
 // that has less time gets only the error of its context, as if the server were slow.
 type Dials struct {
 	failure atomic.Pointer[net.OpError] // nil after a success or a timeout
-	urgent  atomic.Int32                // recent calls of RenewalTimedOut
+	renewal atomic.Pointer[time.Time]   // the start of one that has timed out, until Urgent takes it
 }
 
 // Watch returns a copy of u whose clients report their dials to d.
 func (d *Dials) Watch(u *serverurl.URL) *serverurl.URL {
 	watched := *u
-	watched.Urgent = func() bool { return d.urgent.Load() > 0 }
+	watched.Urgent = func(answered time.Time) bool {
+		began := d.renewal.Swap(nil)
+		return began != nil && began.After(answered)
+	}
 	watched.Dialed = func(err error) {
 		op, failed := errors.AsType[*net.OpError](err)
 		if failed && (op.Timeout() || errors.Is(op, context.Canceled)) {
@@ -75,10 +82,9 @@ func (d *Dials) Watch(u *serverurl.URL) *serverurl.URL {
 
 // RenewalTimedOut keeps the next renewal from spare connections and slow handshakes of c, which may all be dead.
 // It does nothing if d is nil, as for the program's own client.
-func (d *Dials) RenewalTimedOut(c redis.UniversalClient) {
+func (d *Dials) RenewalTimedOut(c redis.UniversalClient, began time.Time) {
 	if c, _ := c.(*redis.Client); c != nil && d != nil {
-		d.urgent.Add(1)
-		time.AfterFunc(readTimeout, func() { d.urgent.Add(-1) })
+		time.AfterFunc(time.Since(began)/4, func() { d.renewal.Store(&began) }) // about when the renewal is repeated
 		go trim(c, 0)
 	}
 }

@@ -3,6 +3,7 @@ package redisconn
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"sync/atomic"
 	"time"
@@ -14,40 +15,36 @@ import (
 )
 
 const (
-	slowHandshake = 250 * time.Millisecond
-	quickReply    = time.Second
-	maxClosed     = 15 * time.Second
+	slowHandshake = 250 * time.Millisecond // closes a gate
+	quickReply    = time.Second            // opens it
+	maxClosed     = 15 * time.Second       // after the latest slow handshake
+	redialPause   = 200 * time.Millisecond // covers the pause of go-redis between the tries of a dial
 )
 
 // A gate keeps a fleet from burying a slow server in TLS handshakes, which cost it far more than requests. go-redis dials
-// for each request that finds no idle connection. So a slow handshake closes the gate, and requests then wait for an
-// idle connection instead. A quick reply or a new primary opens it again.
+// for each request that finds no idle connection. While the gate is closed, requests wait for an idle one instead.
 type gate struct {
 	address atomic.Value          // of the server; behind Sentinels, each dial on NoNetwork updates it
 	locate  func(context.Context) // makes such a dial; nil without Sentinels
 
-	closedAt atomic.Pointer[time.Time] // nil while it is open
-	alive    atomic.Bool               // the server has answered since the gate was last open
-	busy     atomic.Int32              // requests and handshakes; each may leave an idle connection
+	closedAt   atomic.Int64 // in Unix nanoseconds; 0 after a quick reply, or for a new primary
+	answeredAt atomic.Int64 // likewise, for the latest reply or handshake
+	busy       atomic.Int32 // requests and handshakes, which may leave idle connections
 }
 
-func (g *gate) closed() bool {
-	at := g.closedAt.Load()
-	return at != nil && time.Since(*at) < maxClosed
-}
+func (g *gate) closed() bool { return time.Since(time.Unix(0, g.closedAt.Load())).Abs() < maxClosed }
 
-// hook lets the requests of c wait at the gate, but not those of a login, which has its connection. For urgent, see
-// serverurl.URL.
-func (g *gate) hook(c *redis.Client, urgent func() bool) hook {
+// hook lets the scripts and INFO of c wait at the gate. Other commands are rare, or belong to a login.
+func (g *gate) hook(u *serverurl.URL, c *redis.Client) hook {
 	return func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 		if cmd.Name() != "evalsha" && cmd.Name() != "info" {
 			return next(ctx, cmd)
 		}
-		for g.closed() && g.busy.Load() > 0 && c.PoolStats().IdleConns == 0 {
-			if urgent != nil && urgent() && !g.alive.Load() { // the connections and handshakes may all be dead
+		for g.closed() && g.busy.Load() > 0 && idleConns(c.PoolStats()) == 0 {
+			if u.Urgent != nil && u.Urgent(time.Unix(0, g.answeredAt.Load())) { // all that it waits for may be dead
 				break
 			}
-			if !task.Sleep(ctx, task.About(slowHandshake/5)) {
+			if !task.Sleep(ctx, task.About(50*time.Millisecond)) {
 				return ctx.Err()
 			}
 		}
@@ -56,43 +53,36 @@ func (g *gate) hook(c *redis.Client, urgent func() bool) hook {
 		began := time.Now()
 		err := next(ctx, cmd)
 		if err == nil || IsAnswer(err) {
-			if g.alive.Store(true); time.Since(began) < quickReply {
-				g.closedAt.Store(nil)
+			if g.answeredAt.Store(time.Now().UnixNano()); time.Since(began) < quickReply {
+				g.closedAt.Store(0)
 			}
 		}
 		return err
 	}
 }
 
-// handshake is u.Secure. With the server of g, it may outlast the deadline of the dial: go-redis would repeat it, and
-// the server would pay for both.
-func (g *gate) handshake(dial context.Context, u *serverurl.URL, tcp net.Conn, address string) (net.Conn, error) {
-	if u.TLS == nil || address != g.address.Load() {
-		return u.Secure(dial, tcp, address)
-	}
+// handshake is u.Secure for the server of g. It goes on for a while after end and after the deadline of dial, unless the
+// primary is replaced. Otherwise go-redis would repeat it, and the server would pay for both.
+func (g *gate) handshake(dial context.Context, end time.Time, u *serverurl.URL, tcp net.Conn, address string) (net.Conn, error) {
 	g.busy.Add(1)
-	defer time.AfterFunc(slowHandshake, func() { g.busy.Add(-1) }) // after the pause before go-redis's next try
-	slow := time.AfterFunc(slowHandshake, func() {
-		g.alive.Store(g.alive.Load() && g.closed())
-		g.closedAt.Store(new(time.Now()))
-	})
-	defer slow.Stop()
+	defer time.AfterFunc(redialPause, func() { g.busy.Add(-1) })
+	defer time.AfterFunc(slowHandshake, func() { g.closedAt.Store(time.Now().UnixNano()) }).Stop()
 
-	end, _ := dial.Deadline()
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(dial), end.Add(handshakeGrace))
 	defer cancel()
-	context.AfterFunc(dial, func() {
+	defer context.AfterFunc(dial, func() {
 		if TimedOut(dial.Err()) && g.locate != nil {
 			g.locate(ctx)
 		}
 		if !TimedOut(dial.Err()) || address != g.address.Load() {
 			cancel()
 		}
-	})
+	})()
 	conn, err := u.Secure(ctx, tcp, address)
-	if err != nil {
-		return nil, cmp.Or(dial.Err(), err)
+	if err == nil {
+		g.answeredAt.Store(time.Now().UnixNano())
+	} else if errors.Is(err, context.Canceled) {
+		err = cmp.Or(dial.Err(), err)
 	}
-	g.alive.Store(true)
-	return conn, nil
+	return conn, err
 }

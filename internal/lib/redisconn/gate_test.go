@@ -24,7 +24,7 @@ const (
 // A stall is a gate whose servers accept connections, but answer no handshake.
 type stall struct {
 	gate
-	urgent bool
+	dials Dials
 }
 
 // dial returns how long a dial takes.
@@ -35,6 +35,8 @@ func (s *stall) dial(ctx context.Context, network, address string) time.Duration
 		return near, nil
 	}}
 	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout) // as the pool of go-redis does
+	defer cancel()
 	_, _ = newDialer(u, &redis.Options{DialTimeout: dialTimeout, TLSConfig: new(tls.Config)}, &s.gate)(ctx, network, address) // always fails
 	return time.Since(began)
 }
@@ -42,7 +44,7 @@ func (s *stall) dial(ctx context.Context, network, address string) time.Duration
 // request returns how long a request waits at the gate. Its reply then takes the given time.
 func (s *stall) request(ctx context.Context, c *redis.Client, command string, takes time.Duration) time.Duration {
 	began := time.Now()
-	_ = s.hook(c, func() bool { return s.urgent })(ctx, redis.NewCmd(ctx, command), func(context.Context, redis.Cmder) error {
+	_ = s.hook(s.dials.Watch(new(serverurl.URL)), c)(ctx, redis.NewCmd(ctx, command), func(context.Context, redis.Cmder) error {
 		time.Sleep(takes)
 		return nil
 	})
@@ -76,27 +78,30 @@ func TestGate(t *testing.T) {
 	for name, test := range map[string]struct {
 		reply            time.Duration // to the first request
 		command, primary string
-		urgent           bool
+		renewal          time.Duration // when one that now times out began; 0 for none
 		passes           time.Duration // in whole seconds
 	}{
-		"silence":               {never, "evalsha", oldPrimary, false, maxClosed},
-		"silence, INFO":         {never, "info", oldPrimary, false, maxClosed},
-		"silence, login":        {never, "hello", oldPrimary, false, later},
-		"silence, new primary":  {never, "evalsha", newPrimary, false, later},
-		"silence, late renewal": {never, "evalsha", oldPrimary, true, later},
-		"slow, late renewal":    {quickReply, "evalsha", oldPrimary, true, longHandshake},
-		"slow":                  {quickReply, "evalsha", oldPrimary, false, longHandshake},
-		"quick":                 {quickReply - 1, "evalsha", oldPrimary, false, later},
+		"silence":               {never, "evalsha", oldPrimary, 0, maxClosed},
+		"silence, INFO":         {never, "info", oldPrimary, 0, maxClosed},
+		"silence, login":        {never, "hello", oldPrimary, 0, later},
+		"silence, new primary":  {never, "evalsha", newPrimary, 0, later},
+		"silence, late renewal": {never, "evalsha", oldPrimary, quickReply / 2, later},
+		"slow, late renewal":    {quickReply, "evalsha", oldPrimary, quickReply / 2, longHandshake},
+		"slow, then silence":    {quickReply, "evalsha", oldPrimary, quickReply + 1, later},
+		"slow":                  {quickReply, "evalsha", oldPrimary, 0, longHandshake},
+		"quick":                 {quickReply - 1, "evalsha", oldPrimary, 0, later},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			defer time.Sleep(never)
-			ctx, s := t.Context(), &stall{urgent: test.urgent}
+			ctx, s := t.Context(), new(stall)
 			s.dial(ctx, NoNetwork, oldPrimary)
-			s.request(ctx, c, "evalsha", 0) // this reply says nothing about the stall
 			go s.request(ctx, c, "evalsha", test.reply)
 			go s.dial(ctx, "tcp", oldPrimary)
 			time.Sleep(later)
 			s.dial(ctx, NoNetwork, test.primary)
+			if test.renewal > 0 {
+				s.dials.RenewalTimedOut(c, time.Now().Add(test.renewal-later))
+			}
 			if passed := later + s.request(ctx, c, test.command, 0); passed.Truncate(time.Second) != test.passes {
 				t.Errorf("%s: the request passes at %v, want %v", name, passed, test.passes)
 			}
@@ -107,11 +112,11 @@ func TestGate(t *testing.T) {
 func TestClosedGateLeadsToIdleConnections(t *testing.T) {
 	t.Parallel()
 	g := new(gate)
-	g.closedAt.Store(new(time.Now().Add(time.Hour)))
 	g.busy.Add(1)
 	c := addHooks(&serverurl.URL{TLS: new(tls.Config)}, redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()}), g)
 	defer c.Close()
 	info := func(timeout time.Duration) error {
+		g.closedAt.Store(time.Now().UnixNano())
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		_, err := c.Pipelined(ctx, func(p redis.Pipeliner) error { return p.Info(ctx).Err() })

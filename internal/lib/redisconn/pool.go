@@ -44,7 +44,7 @@ func newPooledClient(u *serverurl.URL, o *redis.Options) *redis.Client {
 // Unless u configures the pool, c also closes the connections that it no longer needs.
 func addHooks(u *serverurl.URL, c *redis.Client, g *gate) *redis.Client {
 	if u.TLS != nil {
-		c.AddHook(g.hook(c, u.Urgent))
+		c.AddHook(g.hook(u, c))
 	}
 	if u.Param("password_file") != "" {
 		c.AddHook(loginHook(u))
@@ -97,7 +97,7 @@ func (t *trimmer) endPeriod() {
 		time.AfterFunc(t.period, t.endPeriod)
 	}
 	t.mu.Unlock()
-	trim(t.c, needed)
+	trim(t.c, max(needed, keptConns))
 }
 
 // trim closes idle connections. go-redis has no method for that, but it closes a connection on which
@@ -106,7 +106,7 @@ func trim(c *redis.Client, needed int) {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
 	for range c.PoolStats().IdleConns {
-		if s := c.PoolStats(); s.IdleConns == 0 || int(s.TotalConns) <= max(needed, keptConns) {
+		if s := c.PoolStats(); s.IdleConns == 0 || int(s.TotalConns) <= needed {
 			return
 		}
 		c.Do(ctx, "PING", unwritable{})
