@@ -17,6 +17,7 @@ import (
 const (
 	slowHandshake = 250 * time.Millisecond // closes a gate
 	quickReply    = time.Second            // opens it
+	longQueue     = 4                      // with so many waiting requests, any reply opens it, since a login is quicker
 	maxClosed     = 15 * time.Second       // after the latest slow handshake
 	redialPause   = 200 * time.Millisecond // covers the pause of go-redis between the tries of a dial
 )
@@ -27,37 +28,41 @@ type gate struct {
 	address atomic.Value          // of the server; behind Sentinels, each dial on NoNetwork updates it
 	locate  func(context.Context) // makes such a dial; nil without Sentinels
 
-	closedAt   atomic.Int64 // in Unix nanoseconds; 0 after a quick reply, or for a new primary
+	closedAt   atomic.Int64 // in Unix nanoseconds; 0 when a reply or a new primary has opened it
 	answeredAt atomic.Int64 // likewise, for the latest reply or handshake
+	waiting    atomic.Int32 // requests
 	busy       atomic.Int32 // requests and handshakes, which may leave idle connections
 }
-
-func (g *gate) closed() bool { return time.Since(time.Unix(0, g.closedAt.Load())).Abs() < maxClosed }
 
 // hook lets the scripts and INFO of c wait at the gate. Other commands are rare, or belong to a login.
 func (g *gate) hook(u *serverurl.URL, c *redis.Client) hook {
 	return func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
-		if cmd.Name() != "evalsha" && cmd.Name() != "info" {
+		if name := cmd.Name(); name != "evalsha" && name != "eval" && name != "info" {
 			return next(ctx, cmd)
 		}
-		for g.closed() && g.busy.Load() > 0 && idleConns(c.PoolStats()) == 0 {
-			if u.Urgent != nil && u.Urgent(time.Unix(0, g.answeredAt.Load())) { // all that it waits for may be dead
-				break
-			}
-			if !task.Sleep(ctx, task.About(50*time.Millisecond)) {
-				return ctx.Err()
-			}
-		}
+		g.wait(ctx, u, c)
 		g.busy.Add(1)
 		defer g.busy.Add(-1)
 		began := time.Now()
 		err := next(ctx, cmd)
 		if err == nil || IsAnswer(err) {
-			if g.answeredAt.Store(time.Now().UnixNano()); time.Since(began) < quickReply {
+			if g.answeredAt.Store(time.Now().UnixNano()); time.Since(began) < quickReply || g.waiting.Load() >= longQueue {
 				g.closedAt.Store(0)
 			}
 		}
 		return err
+	}
+}
+
+// wait returns when a request may go on, or when ctx has ended. go-redis then refuses the request.
+func (g *gate) wait(ctx context.Context, u *serverurl.URL, c *redis.Client) {
+	g.waiting.Add(1)
+	defer g.waiting.Add(-1)
+	for time.Since(time.Unix(0, g.closedAt.Load())).Abs() < maxClosed && g.busy.Load() > 0 && idleConns(c.PoolStats()) == 0 {
+		mayBeDead := u.Urgent != nil && u.Urgent(time.Unix(0, g.answeredAt.Load())) // all that the request waits for
+		if mayBeDead || !task.Sleep(ctx, task.About(50*time.Millisecond)) {
+			return
+		}
 	}
 }
 

@@ -128,3 +128,23 @@ func TestClosedGateLeadsToIdleConnections(t *testing.T) {
 	expect.NoError(t, c.Ping(t.Context()).Err())
 	expect.NoError(t, info(10*time.Second))
 }
+
+// On a slow link, no reply is quick, and a busy Client needs more connections.
+func TestSlowReplyOpensGateForLongQueue(t *testing.T) {
+	c := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}) // only for its empty pool
+	defer c.Close()
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(time.Minute)
+		ctx, s := t.Context(), new(stall)
+		s.dial(ctx, NoNetwork, oldPrimary)
+		go s.request(ctx, c, "eval", 2*quickReply)
+		go s.dial(ctx, "tcp", oldPrimary)
+		time.Sleep(quickReply)
+		for range longQueue - 1 {
+			go s.request(ctx, c, "evalsha", 0)
+		}
+		if waited := s.request(ctx, c, "evalsha", 0); waited.Truncate(time.Second) != quickReply {
+			t.Errorf("the request has waited for %v, want %v", waited, quickReply)
+		}
+	})
+}
