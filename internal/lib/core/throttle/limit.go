@@ -31,6 +31,7 @@ type limit struct {
 	overloaded bool
 	cutAt      time.Time
 	servedAt   time.Time // when the newest request with a reply was sent
+	wastedAt   time.Time // when a Further request last missed
 	neededAt   time.Time // when the limit was last lowered, or has held a call back
 
 	misses              int // minus the weight of the replies between them
@@ -82,7 +83,7 @@ func (l *limit) missed(now time.Time, s Slot) {
 	}
 	count, maxGap := 1, took // misses that are farther apart do not add up
 	if s.kind == Further {   // its call has waited for longer, and its first reply was in vain
-		count, maxGap = weight+2, maxStall
+		count, maxGap, l.wastedAt = weight+2, maxStall, now
 	}
 	if l.misses == 0 || s.sent.Sub(l.lastMiss) > maxGap {
 		l.misses, l.firstMiss, l.firstTook = 0, now, took
@@ -99,7 +100,7 @@ func (l *limit) missed(now time.Time, s Slot) {
 func (l *limit) cut(now time.Time, s Slot) {
 	switch {
 	case l.window == 1: // the same trouble goes on
-	case l.window > 1, l.servedAt.After(l.firstMiss): // the server does answer, so this is no outage
+	case l.window > 1, l.servedAt.After(l.firstMiss) && l.wastedAt.After(l.firstMiss): // the server does answer, so this is no outage
 		l.threshold, l.overloaded = s.load/4, true
 	default:
 		l.threshold = max(batchLimit, s.load/8) // the calls that have piled up overstate the need

@@ -90,6 +90,29 @@ func TestWindowGrows(t *testing.T) {
 	}
 }
 
+// The cut can come just after the first reply.
+func TestEndOfPauseIsNoOverload(t *testing.T) {
+	r := newRun()
+	for range maxStall / (10 * ms) {
+		r.miss(Slot{}, 5*ms)
+	}
+	r.reply(Slot{}, 5*ms)
+	if r.miss(Slot{}, 12*ms); r.value() != 1 || r.overloaded {
+		t.Errorf("the limit is %d, and the server is overloaded: %t", r.value(), r.overloaded)
+	}
+}
+
+func TestWastedRepliesAreAnOverload(t *testing.T) {
+	r := newRun()
+	for range evidence {
+		r.reply(Slot{}, 5*ms)
+		r.miss(Slot{kind: Further}, 5*ms)
+	}
+	if r.fail(100); !r.overloaded {
+		t.Error("the cut was taken for an outage")
+	}
+}
+
 func TestCeiling(t *testing.T) {
 	r := newRun()
 	for _, step := range []struct {
