@@ -130,6 +130,24 @@ func TestClientStartsInAnOverload(t *testing.T) {
 	})
 }
 
+// The first copies may still be in the server's queue, and renewals would wait behind both.
+func TestFewReleasesAreRepeatedAfterTimeouts(t *testing.T) {
+	simulate(t, distant, func(w *world) {
+		const callers = 40
+		c := w.open("service", distlock.WithTTL(time.Minute))
+		w.breakFor(10*time.Second, memserver.Fault{Op: memserver.Release, Kind: memserver.SlowRequest})
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		for _, name := range w.newNames(callers) {
+			calls.Go(func() { _ = w.do(c, []string{name}, time.Second, 0) }) // the release times out after 5 s
+		}
+		time.Sleep(4 * time.Second)
+		if repeated := w.requestsOf(func() { time.Sleep(4 * time.Second) }); repeated == 0 || repeated > callers/2 {
+			w.Errorf("%d of %d releases were repeated at once, want a few", repeated, callers)
+		}
+	})
+}
+
 func TestReleaseTimeoutBelowRoundTrip(t *testing.T) {
 	simulate(t, distant, func(w *world) {
 		w.store.Inject(memserver.Fault{Kind: memserver.SlowRequest, Delay: 20 * ms, Times: -1})

@@ -101,6 +101,9 @@ func (s *Set) Release(l Lock) *Cleanup {
 		s.run()
 		return nil
 	}
+	if time.Since(began) >= s.patience() {
+		s.silent.Store(true)
+	}
 	u := s.add(l, began)
 	u.returned(late, err)
 	return u
