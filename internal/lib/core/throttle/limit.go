@@ -92,7 +92,7 @@ func (l *limit) missed(now time.Time, s Slot) {
 	switch stall := min(took, l.firstTook) + now.Sub(l.firstMiss); {
 	case l.misses >= evidence && (l.overloaded || stall > min(maxStall, s.budget)):
 		l.cut(now, s)
-	case l.misses >= batchLimit:
+	case l.misses >= batchLimit && s.kind == First: // one batch of first replies must not cancel all Further misses
 		l.misses, l.ceiling, l.neededAt = batchLimit, batchLimit, now
 	}
 }

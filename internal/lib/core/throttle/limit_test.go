@@ -64,6 +64,13 @@ func TestWhichMissesCut(t *testing.T) {
 			r.reply(Slot{kind: Further}, 400*ms)
 			r.miss(Slot{kind: Further}, 200*ms)
 		}, true},
+		"the same, with replies in batches": {500, func(r *run, i int) {
+			if i%40 < 20 {
+				r.reply(Slot{}, 400*ms)
+			} else {
+				r.miss(Slot{kind: Further}, 200*ms)
+			}
+		}, true},
 	} {
 		r := newRun()
 		for i := range test.requests {
