@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/redisconn"
@@ -118,14 +119,16 @@ func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 		l := locks[i].(*lock)
 		calls[i] = l.extendCall(l.TTL)
 	}
-	errs, began := make([]error, len(locks)), time.Now()
+	errs, began, silent := make([]error, len(locks)), time.Now(), map[*redis.Client]string{}
 	for i, reply := range b.conn.RunConfirmed(ctx, calls...) {
 		if errs[i] = confirmed(reply); errs[i] == nil {
 			b.ledger.renew(locks[i].(*lock))
+		} else if key := calls[i].Keys[0]; redisconn.TimedOut(errs[i]) {
+			silent[b.conn.Primary(ctx, key)] = key
 		}
 	}
-	if i := slices.IndexFunc(errs, redisconn.TimedOut); i >= 0 {
-		b.conn.Dials.RenewalTimedOut(b.conn.ClientFor(ctx, calls[i].Keys[0]), began)
+	for _, key := range silent { // one for each shard
+		b.conn.Dials.RenewalTimedOut(b.conn.ClientFor(ctx, key), began)
 	}
 	return errs
 }

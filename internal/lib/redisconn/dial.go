@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -59,16 +60,16 @@ func newDialer(u serverurl.URL, o *redis.Options, g *gate) func(ctx context.Cont
 // Dials remembers why a client's last dial has failed. go-redis repeats a refused dial for about 1.7 s. A request
 // that has less time gets only the error of its context, as if the server were slow.
 type Dials struct {
-	failure atomic.Pointer[net.OpError] // nil after a success or a timeout
-	renewal atomic.Pointer[time.Time]   // the start of one that has timed out, until Urgent takes it
+	failure  atomic.Pointer[net.OpError] // nil after a success or a timeout
+	renewals sync.Map                    // by address, the start of one that has timed out, until Urgent takes it
 }
 
 // Watch returns a copy of u whose clients report their dials to d.
 func (d *Dials) Watch(u *serverurl.URL) *serverurl.URL {
 	watched := *u
-	watched.Urgent = func(answered time.Time) bool {
-		began := d.renewal.Swap(nil)
-		return began != nil && began.After(answered)
+	watched.Urgent = func(address string, answered time.Time) bool {
+		began, ok := d.renewals.LoadAndDelete(address)
+		return ok && began.(time.Time).After(answered)
 	}
 	watched.Dialed = func(err error) {
 		op, failed := errors.AsType[*net.OpError](err)
@@ -84,7 +85,7 @@ func (d *Dials) Watch(u *serverurl.URL) *serverurl.URL {
 // It does nothing if d is nil, as for the program's own client.
 func (d *Dials) RenewalTimedOut(c redis.UniversalClient, began time.Time) {
 	if c, _ := c.(*redis.Client); c != nil && d != nil {
-		time.AfterFunc(time.Since(began)/4, func() { d.renewal.Store(&began) }) // about when the renewal is repeated
+		time.AfterFunc(time.Since(began)/4, func() { d.renewals.Store(c.Options().Addr, began) }) // about when it is repeated
 		go trim(c, 0)
 	}
 }

@@ -42,8 +42,8 @@ func TestRenewalTimeoutLeavesNoSpareAndAllowsOneDial(t *testing.T) {
 	urgent, eventually := d.Watch(new(serverurl.URL)).Urgent, expect.Within(10*time.Second, time.Millisecond)
 	d.RenewalTimedOut(c, time.Now())
 	eventually(t, "the spare connection is closed", func() bool { return c.PoolStats().TotalConns == 0 })
-	eventually(t, "a request is urgent", func() bool { return urgent(time.Time{}) })
-	if urgent(time.Time{}) {
+	eventually(t, "a request is urgent", func() bool { return !urgent("another:1", time.Time{}) && urgent(c.Options().Addr, time.Time{}) })
+	if urgent(c.Options().Addr, time.Time{}) {
 		t.Error("a second request is urgent too")
 	}
 }

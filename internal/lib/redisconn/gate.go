@@ -17,7 +17,7 @@ import (
 const (
 	slowHandshake = 250 * time.Millisecond // closes a gate
 	quickReply    = time.Second            // opens it
-	longQueue     = 4                      // with so many waiting requests, any reply opens it, since a login is quicker
+	longQueue     = 4                      // with so many waiting requests, any reply opens it, since a dial beats the queue
 	maxClosed     = 15 * time.Second       // after the latest slow handshake
 	redialPause   = 200 * time.Millisecond // covers the pause of go-redis between the tries of a dial
 )
@@ -59,7 +59,7 @@ func (g *gate) wait(ctx context.Context, u *serverurl.URL, c *redis.Client) {
 	g.waiting.Add(1)
 	defer g.waiting.Add(-1)
 	for time.Since(time.Unix(0, g.closedAt.Load())).Abs() < maxClosed && g.busy.Load() > 0 && idleConns(c.PoolStats()) == 0 {
-		mayBeDead := u.Urgent != nil && u.Urgent(time.Unix(0, g.answeredAt.Load())) // all that the request waits for
+		mayBeDead := u.Urgent != nil && u.Urgent(c.Options().Addr, time.Unix(0, g.answeredAt.Load())) // all that the request waits for
 		if mayBeDead || !task.Sleep(ctx, task.About(50*time.Millisecond)) {
 			return
 		}
@@ -71,7 +71,8 @@ func (g *gate) wait(ctx context.Context, u *serverurl.URL, c *redis.Client) {
 func (g *gate) handshake(dial context.Context, end time.Time, u *serverurl.URL, tcp net.Conn, address string) (net.Conn, error) {
 	g.busy.Add(1)
 	defer time.AfterFunc(redialPause, func() { g.busy.Add(-1) })
-	defer time.AfterFunc(slowHandshake, func() { g.closedAt.Store(time.Now().UnixNano()) }).Stop()
+	slow := time.AfterFunc(slowHandshake, func() { g.closedAt.Store(time.Now().UnixNano()) })
+	defer slow.Stop()
 
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(dial), end.Add(handshakeGrace))
 	defer cancel()
