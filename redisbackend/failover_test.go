@@ -305,10 +305,14 @@ func TestFailedRepairPauses(t *testing.T) {
 	n.acquire(request("n"))
 	n.raw.ConfigSet(t.Context(), "min-replicas-to-write", "1")
 	s := &server{c: n.conn.Client}
-	n.monitor.look(s, n.ledger.buckets())
+	look := func() bool { // it is put off while the search for a new primary has the only connection
+		n.monitor.look(s, n.ledger.buckets())
+		return s.dueSince.IsZero()
+	}
+	eventually(t, "the first look", look)
 	first := s.pause
 	s.retry = time.Now()
-	n.monitor.look(s, n.ledger.buckets())
+	eventually(t, "the second look", look)
 	if first == 0 || s.pause <= first || s.repairs != repairs {
 		t.Errorf("pauses of %v and %v, and %d repairs are due", first, s.pause, s.repairs)
 	}
