@@ -65,6 +65,7 @@ func TestHandshakeOutlivesItsDial(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
 		want(ctx, "a canceled dial", oldPrimary, time.Second)
+		synctest.Wait() // the earlier handshakes have read locate
 		s.locate = func(ctx context.Context) { s.dial(ctx, NoNetwork, newPrimary) }
 		want(t.Context(), "a replaced primary", oldPrimary, dialTimeout)
 	})
