@@ -255,7 +255,7 @@ func TestLoserOnlyWatches(t *testing.T) {
 // A free majority is no reason to try while a contender is at work, since its requests may be on their way there.
 func TestLoserLeavesFreeNodesToAContender(t *testing.T) {
 	t.Parallel()
-	r, _ := openProxied(t, 3, &Options{NodeTimeout: noNodeTimeout}, readTimeout(ttl))
+	r, _ := openProxied(t, 3, &Options{NodeTimeout: ttl}, readTimeout(ttl)) // each round must hear the contender's node
 	r.mustRelease(r.mustAcquireOnAll("first"))
 	r.group.Wait()
 	var tries atomic.Int32
@@ -323,7 +323,7 @@ func TestReleaseOnTheWayIsNoError(t *testing.T) {
 // The last node has been fast so far. Others may have seen that it completes the majority, and returned ErrHeld.
 func TestBlockedTryWaitsForLateNode(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: noNodeTimeout}, readTimeout(ttl))
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: defaultTimeouts}, readTimeout(ttl))
 	r.mustRelease(r.mustAcquireOnAll("first"))
 	r.group.Wait()
 	r.occupy(0, "n")
@@ -338,7 +338,7 @@ func TestBlockedTryWaitsForLateNode(t *testing.T) {
 // A distant node has died with a part of the holder's majority. TryLock does not wait for its timeout.
 func TestBlockedTryGivesUpSoon(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: noNodeTimeout}, readTimeout(ttl))
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: defaultTimeouts}, readTimeout(ttl))
 	r.warmUp()
 	ps[2].Delay(conn.SlowAnswer)
 	r.nodes[2].Run(t.Context(), redisnode.ReadCall(r.layout.Lock("n")))

@@ -28,7 +28,7 @@ func openWithDefaults(t *testing.T, far int) (*testDriver, []*faultproxy.Proxy) 
 		}
 		proxies, through = append(proxies, p), append(through, p.Addr())
 	}
-	r := open(t, servers, through, &Options{NodeTimeout: noNodeTimeout}, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
+	r := open(t, servers, through, &Options{NodeTimeout: defaultTimeouts}, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
 	return r, proxies
 }
 
