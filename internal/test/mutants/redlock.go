@@ -267,6 +267,6 @@ var redlock = []mutant{
 		name: "redlock/hung-ping-suspends-node",
 		bug:  "A node that is back stays suspended behind a PING that never ends.",
 		pkg:  "./redlockbackend/internal/conn", test: "TestPingThatHangsIsReplaced",
-		edits: []edit{{file: "redlockbackend/internal/conn/outage.go", old: ` && time.Since(n.pinging.began) < pingTimeout`, new: ``}},
+		edits: []edit{{file: "redlockbackend/internal/conn/check.go", old: ` && time.Since(c.began) < stale`, new: ``}},
 	},
 }

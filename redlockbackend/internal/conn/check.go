@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"example.com/distlock/internal/lib/batch"
@@ -40,7 +41,7 @@ func (n *Node) Check(ctx context.Context) error {
 	if n.server.Load() != nil {
 		return nil
 	}
-	c := n.startCheck()
+	c := n.share(&n.checking, staleCheck, max(CheckTimeout, n.group.config.NodeTimeout), n.identify)
 	select {
 	case <-c.done:
 		return c.err
@@ -51,36 +52,34 @@ func (n *Node) Check(ctx context.Context) error {
 	}
 }
 
-// startCheck starts a check in the background, unless one has begun less than staleCheck ago and has not failed.
-func (n *Node) startCheck() *check {
-	g := n.group
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if n.checking != nil && time.Since(n.checking.began) < staleCheck {
-		return n.checking
+// share returns the running check, unless it is stale or there is none. Then it starts request in the background.
+func (n *Node) share(running *atomic.Pointer[check], stale, timeout time.Duration, request func(context.Context) error) *check {
+	n.group.mu.Lock()
+	defer n.group.mu.Unlock()
+	if c := running.Load(); c != nil && time.Since(c.began) < stale {
+		return c
 	}
 	c := &check{began: n.recordSend(), done: make(chan struct{})}
-	n.checking = c
+	running.Store(c)
 	go func() {
 		defer close(c.done)
-		ctx, cancel := context.WithTimeout(n.abandoned, max(CheckTimeout, g.config.NodeTimeout))
+		ctx, cancel := context.WithTimeout(n.abandoned, timeout)
 		defer cancel()
-		server, err := g.config.Probe(ctx, n)
-		n.recordSpeed(c.began, err)
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		if err == nil {
-			err = n.identify(server)
-		}
-		if c.err = err; err != nil && n.checking == c {
-			n.checking = nil
-		}
+		c.err = request(ctx)
+		n.recordSpeed(c.began, c.err)
+		running.CompareAndSwap(c, nil)
 	}()
 	return c
 }
 
-// identify opens n for requests, unless another node has the same run_id. The mutex of the Group is held.
-func (n *Node) identify(s Server) error {
+// identify probes n, and opens it for requests unless another node has the same run_id.
+func (n *Node) identify(ctx context.Context) error {
+	s, err := n.group.config.Probe(ctx, n)
+	if err != nil {
+		return err
+	}
+	n.group.mu.Lock()
+	defer n.group.mu.Unlock()
 	if n.abandoned.Err() != nil {
 		return batch.ErrClosed
 	}

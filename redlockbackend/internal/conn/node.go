@@ -33,11 +33,11 @@ type Node struct {
 	warned   atomic.Bool  // Config.Warn was called for it
 
 	unansweredSince atomic.Pointer[time.Time] // the first send after its latest answer; nil if there was none
-	pinging         *check                    // nil unless it is running; guarded by Group.mu
+	pinging         atomic.Pointer[check]     // nil unless it is running
 	turn            chan struct{}             // full during a request that has waited for its return
 
 	server    atomic.Pointer[Server] // nil until Check has succeeded
-	checking  *check                 // running or successful, or else nil; guarded by Group.mu
+	checking  atomic.Pointer[check]  // nil unless it is running
 	abandoned context.Context        // ends if Close does not wait for the node; then Check never succeeds
 	abandon   context.CancelFunc
 }
@@ -95,10 +95,8 @@ const (
 )
 
 // RunBulk is Voters.Run for background work that can come in masses. It asks for the calls when the node can take
-// them. It returns an error only if the node has answered none.
+// them. It returns an error only if the node has answered none. ctx must end after the call, as that of Ask does.
 func (n *Node) RunBulk(ctx context.Context, voters *Voters, calls func() []redisconn.Call) ([]redisconn.Reply, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	if !n.admit(ctx) {
 		return nil, errNoAnswer
 	}

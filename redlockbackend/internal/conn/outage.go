@@ -75,7 +75,8 @@ func (n *Node) whenReady(ctx context.Context, urgent bool, request func() error)
 func (n *Node) awaitReturn(ctx context.Context) (done func(), err error) {
 	review := time.NewTicker(reviewPause)
 	defer review.Stop()
-	ping := n.startPing()
+	// A PING can outlast its timeout, since the user's client may ignore contexts and have no ReadTimeout.
+	ping := n.share(&n.pinging, pingTimeout, pingTimeout, func(ctx context.Context) error { return n.Client.Ping(ctx).Err() })
 	for pinged := ping.done; n.dispensable(); {
 		turn := n.turn
 		if n.suspended() {
@@ -96,30 +97,4 @@ func (n *Node) awaitReturn(ctx context.Context) (done func(), err error) {
 		}
 	}
 	return func() {}, nil
-}
-
-// startPing sends a PING in the background, unless one is running. It replaces one that has outlasted its timeout,
-// since the user's client may ignore contexts and have no ReadTimeout.
-func (n *Node) startPing() *check {
-	g := n.group
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if n.pinging != nil && time.Since(n.pinging.began) < pingTimeout {
-		return n.pinging
-	}
-	c := &check{began: time.Now(), done: make(chan struct{})}
-	n.pinging = c
-	go func() {
-		defer close(c.done)
-		ctx, cancel := context.WithTimeout(n.abandoned, pingTimeout)
-		defer cancel()
-		c.err = n.Client.Ping(ctx).Err()
-		n.recordSpeed(c.began, c.err)
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		if n.pinging == c {
-			n.pinging = nil
-		}
-	}()
-	return c
 }
