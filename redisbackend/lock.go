@@ -6,8 +6,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
@@ -119,16 +117,12 @@ func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 		l := locks[i].(*lock)
 		calls[i] = l.extendCall(l.TTL)
 	}
-	errs, began, silent := make([]error, len(locks)), time.Now(), map[*redis.Client]string{}
-	for i, reply := range b.conn.RunConfirmed(ctx, calls...) {
+	errs := make([]error, len(locks))
+	end, _ := ctx.Deadline()
+	for i, reply := range b.conn.RunConfirmed(redisconn.ForRenewal(ctx, end), calls...) {
 		if errs[i] = confirmed(reply); errs[i] == nil {
 			b.ledger.renew(locks[i].(*lock))
-		} else if key := calls[i].Keys[0]; redisconn.TimedOut(errs[i]) {
-			silent[b.conn.Primary(ctx, key)] = key
 		}
-	}
-	for _, key := range silent { // one for each shard
-		b.conn.Dials.RenewalTimedOut(b.conn.ClientFor(ctx, key), began)
 	}
 	return errs
 }

@@ -1,7 +1,6 @@
 package redisbackend
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -10,9 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
-	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
@@ -43,23 +40,9 @@ func TestRenewalPassesDeadConnections(t *testing.T) {
 	redistest.RenewalPassesDeadConnections(t, "redis://"+testbed.Redis(t, testbed.Own()).Addr())
 }
 
-func TestRenewalTimeoutClosesSparesOfAllShards(t *testing.T) {
+func TestRenewalPassesDeadConnectionsOfAShard(t *testing.T) {
 	t.Parallel()
-	c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: testbed.RedisCluster(t, 0).Addrs()})
-	defer c.Close()
-	expect.NoError(t, c.ForEachMaster(t.Context(), func(ctx context.Context, shard *redis.Client) error { return shard.Ping(ctx).Err() }))
-	b, err := newBackend(c, nil)
-	expect.NoError(t, err)
-	b.conn.Dials = new(redisconn.Dials)
-	b.conn.Close() // or a reload of the slots would connect again
-	var locks []driver.Lock
-	for i := range 30 {
-		locks = append(locks, b.NewLock(driver.Request{Name: fmt.Sprint(i), TTL: time.Minute}))
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), -time.Second)
-	defer cancel()
-	b.RenewAll(ctx, locks)
-	expect.Within(10*time.Second, time.Millisecond)(t, "no connection is left", func() bool { return c.PoolStats().TotalConns == 0 })
+	redistest.RenewalPassesDeadConnections(t, "redis+cluster://"+testbed.RedisCluster(t, 0).Addrs()[0])
 }
 
 // Close reports the releases that it could not make.

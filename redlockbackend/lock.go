@@ -194,15 +194,17 @@ func (b *backend) RenewAll(ctx context.Context, handles []driver.Lock) []error {
 // are known.
 func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []error) {
 	start, extended := time.Now(), make([]tally, len(locks))
-	var voters conn.Voters
-	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) ([]redisconn.Reply, error) {
-		return runForEach(ctx, &voters, n, locks, func(l *lock) redisconn.Call { return l.extendCall(l.req.TTL) })
-	})
 	// In a process that holds thousands of locks, many renewals are due at once and may be
 	// slow. They may take longer than an attempt to acquire a lock, since the locks are
 	// still valid in the meantime. An eighth of the TTL leaves time for several renewals.
 	shortest := slices.MinFunc(locks, func(x, y *lock) int { return cmp.Compare(x.req.TTL, y.req.TTL) })
-	round.Timeout = max(b.opt.NodeTimeout, shortest.timeout(), shortest.req.TTL/8)
+	timeout := max(b.opt.NodeTimeout, shortest.timeout(), shortest.req.TTL/8)
+	end := start.Add(min(timeout, shortest.req.TTL/4)) // a Client waits no longer
+	var voters conn.Voters
+	round := conn.Ask(redisconn.ForRenewal(ctx, end), b.group, func(ctx context.Context, n *conn.Node) ([]redisconn.Reply, error) {
+		return runForEach(ctx, &voters, n, locks, func(l *lock) redisconn.Call { return l.extendCall(l.req.TTL) })
+	})
+	round.Timeout = timeout
 	round.Undecided = func() bool { return !all(extended, b.decided) }
 	round.Urgent = slices.ContainsFunc(locks, func(l *lock) bool { return l.endangered.Load() })
 
@@ -229,11 +231,6 @@ func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []err
 		}
 	}
 	report()
-	for _, f := range round.Failed {
-		if conn.TimedOut(f.Err) && !all(extended, b.decided) {
-			f.Node.Dials.RenewalTimedOut(f.Node.Client, start)
-		}
-	}
 	maps.DeleteFunc(missing, func(i int, _ []*conn.Node) bool { return !b.won(extended[i]) })
 	b.refill(ctx, start, locks, missing)
 }

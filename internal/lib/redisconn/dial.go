@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -60,17 +58,12 @@ func newDialer(u serverurl.URL, o *redis.Options, g *gate) func(ctx context.Cont
 // Dials remembers why a client's last dial has failed. go-redis repeats a refused dial for about 1.7 s. A request
 // that has less time gets only the error of its context, as if the server were slow.
 type Dials struct {
-	failure  atomic.Pointer[net.OpError] // nil after a success or a timeout
-	renewals sync.Map                    // by address, the start of one that has timed out, until Urgent takes it
+	failure atomic.Pointer[net.OpError] // nil after a success or a timeout
 }
 
 // Watch returns a copy of u whose clients report their dials to d.
 func (d *Dials) Watch(u *serverurl.URL) *serverurl.URL {
 	watched := *u
-	watched.Urgent = func(address string, answered time.Time) bool {
-		began, ok := d.renewals.LoadAndDelete(address)
-		return ok && began.(time.Time).After(answered)
-	}
 	watched.Dialed = func(err error) {
 		op, failed := errors.AsType[*net.OpError](err)
 		if failed && (op.Timeout() || errors.Is(op, context.Canceled)) {
@@ -79,15 +72,6 @@ func (d *Dials) Watch(u *serverurl.URL) *serverurl.URL {
 		d.failure.Store(op)
 	}
 	return &watched
-}
-
-// RenewalTimedOut keeps the next renewal from spare connections and slow handshakes of c, which may all be dead.
-// It does nothing if d is nil, as for the program's own client.
-func (d *Dials) RenewalTimedOut(c redis.UniversalClient, began time.Time) {
-	if c, _ := c.(*redis.Client); c != nil && d != nil {
-		time.AfterFunc(time.Since(began)/4, func() { d.renewals.Store(c.Options().Addr, began) }) // about when it is repeated
-		go trim(c, 0)
-	}
 }
 
 // Explain adds the failure of the last dial to err, which must say that a request was given up. It adds only the

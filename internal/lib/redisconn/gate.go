@@ -30,21 +30,42 @@ type gate struct {
 
 	closedAt   atomic.Int64 // in Unix nanoseconds; 0 when a reply or a new primary has opened it
 	answeredAt atomic.Int64 // likewise, for the latest reply or handshake
+	overdue    atomic.Int64 // the start of a renewal that has timed out; if that is after answeredAt, one renewal may pass
 	waiting    atomic.Int32 // requests
 	busy       atomic.Int32 // requests and handshakes, which may leave idle connections
 }
 
+type renewalKey struct{}
+
+// ForRenewal marks the requests of ctx as renewals that time out at end, unless that is zero. After such a timeout, the
+// client of a URL keeps the next renewal from its spare connections and slow handshakes, which may all be dead.
+func ForRenewal(ctx context.Context, end time.Time) context.Context {
+	return context.WithValue(ctx, renewalKey{}, end)
+}
+
 // hook lets the scripts and INFO of c wait at the gate. Other commands are rare, or belong to a login.
-func (g *gate) hook(u *serverurl.URL, c *redis.Client) hook {
-	return func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
+func (g *gate) hook(c *redis.Client) hook {
+	return func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) (err error) {
 		if name := cmd.Name(); name != "evalsha" && name != "eval" && name != "info" {
 			return next(ctx, cmd)
 		}
-		g.wait(ctx, u, c)
+		end, renewal := ctx.Value(renewalKey{}).(time.Time)
+		if now := time.Now(); now.Before(end) {
+			timeout := time.AfterFunc(end.Sub(now), func() {
+				g.overdue.Store(now.UnixNano())
+				trim(c, 0)
+			})
+			defer func() {
+				if !TimedOut(err) && ctx.Err() == nil {
+					timeout.Stop()
+				}
+			}()
+		}
+		g.wait(ctx, c, renewal)
 		g.busy.Add(1)
 		defer g.busy.Add(-1)
 		began := time.Now()
-		err := next(ctx, cmd)
+		err = next(ctx, cmd)
 		if err == nil || IsAnswer(err) {
 			if g.answeredAt.Store(time.Now().UnixNano()); time.Since(began) < quickReply || g.waiting.Load() >= longQueue {
 				g.closedAt.Store(0)
@@ -55,12 +76,11 @@ func (g *gate) hook(u *serverurl.URL, c *redis.Client) hook {
 }
 
 // wait returns when a request may go on, or when ctx has ended. go-redis then refuses the request.
-func (g *gate) wait(ctx context.Context, u *serverurl.URL, c *redis.Client) {
+func (g *gate) wait(ctx context.Context, c *redis.Client, renewal bool) {
 	g.waiting.Add(1)
 	defer g.waiting.Add(-1)
-	for time.Since(time.Unix(0, g.closedAt.Load())).Abs() < maxClosed && g.busy.Load() > 0 && idleConns(c.PoolStats()) == 0 {
-		mayBeDead := u.Urgent != nil && u.Urgent(c.Options().Addr, time.Unix(0, g.answeredAt.Load())) // all that the request waits for
-		if mayBeDead || !task.Sleep(ctx, task.About(50*time.Millisecond)) {
+	for g.busy.Load() > 0 && time.Since(time.Unix(0, g.closedAt.Load())).Abs() < maxClosed && idleConns(c.PoolStats()) == 0 {
+		if renewal && g.overdue.Swap(0) > g.answeredAt.Load() || !task.Sleep(ctx, task.About(50*time.Millisecond)) {
 			return
 		}
 	}

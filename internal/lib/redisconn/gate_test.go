@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"io"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,10 +23,7 @@ const (
 )
 
 // A stall is a gate whose servers accept connections, but answer no handshake.
-type stall struct {
-	gate
-	dials Dials
-}
+type stall struct{ gate }
 
 // dial returns how long a dial takes.
 func (s *stall) dial(ctx context.Context, network, address string) time.Duration {
@@ -44,7 +42,7 @@ func (s *stall) dial(ctx context.Context, network, address string) time.Duration
 // request returns how long a request waits at the gate. Its reply then takes the given time.
 func (s *stall) request(ctx context.Context, c *redis.Client, command string, takes time.Duration) time.Duration {
 	began := time.Now()
-	_ = s.hook(s.dials.Watch(new(serverurl.URL)), c)(ctx, redis.NewCmd(ctx, command), func(context.Context, redis.Cmder) error {
+	_ = s.hook(c)(ctx, redis.NewCmd(ctx, command), func(context.Context, redis.Cmder) error {
 		time.Sleep(takes)
 		return nil
 	})
@@ -79,18 +77,14 @@ func TestGate(t *testing.T) {
 	for name, test := range map[string]struct {
 		reply            time.Duration // to the first request
 		command, primary string
-		renewal          time.Duration // when one that now times out began; 0 for none
 		passes           time.Duration // in whole seconds
 	}{
-		"silence":               {never, "evalsha", oldPrimary, 0, maxClosed},
-		"silence, INFO":         {never, "info", oldPrimary, 0, maxClosed},
-		"silence, login":        {never, "hello", oldPrimary, 0, later},
-		"silence, new primary":  {never, "evalsha", newPrimary, 0, later},
-		"silence, late renewal": {never, "evalsha", oldPrimary, quickReply / 2, later},
-		"slow, late renewal":    {quickReply, "evalsha", oldPrimary, quickReply / 2, longHandshake},
-		"slow, then silence":    {quickReply, "evalsha", oldPrimary, quickReply + 1, later},
-		"slow":                  {quickReply, "evalsha", oldPrimary, 0, longHandshake},
-		"quick":                 {quickReply - 1, "evalsha", oldPrimary, 0, later},
+		"silence":              {never, "evalsha", oldPrimary, maxClosed},
+		"silence, INFO":        {never, "info", oldPrimary, maxClosed},
+		"silence, login":       {never, "hello", oldPrimary, later},
+		"silence, new primary": {never, "evalsha", newPrimary, later},
+		"slow":                 {quickReply, "evalsha", oldPrimary, longHandshake},
+		"quick":                {quickReply - 1, "evalsha", oldPrimary, later},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			defer time.Sleep(never)
@@ -100,11 +94,76 @@ func TestGate(t *testing.T) {
 			go s.dial(ctx, "tcp", oldPrimary)
 			time.Sleep(later)
 			s.dial(ctx, NoNetwork, test.primary)
-			if test.renewal > 0 {
-				s.dials.RenewalTimedOut(c, time.Now().Add(test.renewal-later))
-			}
 			if passed := later + s.request(ctx, c, test.command, 0); passed.Truncate(time.Second) != test.passes {
 				t.Errorf("%s: the request passes at %v, want %v", name, passed, test.passes)
+			}
+		})
+	}
+}
+
+// A request and a handshake begin together. A renewal waits for them from 1.5 to 2.5 s, and times out.
+func TestOneRenewalPassesSilentGate(t *testing.T) {
+	c := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}) // only for its empty pool
+	defer c.Close()
+	const never = time.Minute
+	for reply, want := range map[time.Duration]int32{never: 1, time.Second: 1, 2 * time.Second: 0, 3 * time.Second: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			defer time.Sleep(2 * never)
+			ctx, s := t.Context(), new(stall)
+			var sent atomic.Int32
+			renew := func() {
+				end := time.Now().Add(time.Second)
+				ctx, cancel := context.WithDeadline(ForRenewal(ctx, end), end)
+				defer cancel()
+				_ = s.hook(c)(ctx, redis.NewCmd(ctx, "evalsha"), func(context.Context, redis.Cmder) error {
+					if ctx.Err() == nil {
+						sent.Add(1)
+					}
+					<-ctx.Done()
+					return ctx.Err()
+				})
+			}
+			s.dial(ctx, NoNetwork, oldPrimary)
+			go s.request(ctx, c, "evalsha", reply)
+			go s.dial(ctx, "tcp", oldPrimary)
+			time.Sleep(1500 * time.Millisecond)
+			renew()
+			go s.request(ctx, c, "evalsha", never) // must not take the renewal's turn
+			time.Sleep(time.Second)
+			go renew()
+			go renew()
+			synctest.Wait()
+			if n := sent.Load(); n != want {
+				t.Errorf("with a reply after %v, %d renewals have passed, want %d", reply, n, want)
+			}
+		})
+	}
+}
+
+// A reply on another connection says nothing about the spare ones.
+func TestRenewalThatTimesOutClosesSpares(t *testing.T) {
+	const timeout = time.Second
+	addr := testbed.Redis(t).Addr()
+	for name, test := range map[string]struct {
+		begins, takes time.Duration
+		spares        uint32
+	}{
+		"answered in time":       {0, timeout / 2, 1},
+		"answered late":          {0, 2 * timeout, 0},
+		"repeated after its end": {2 * timeout, timeout, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: -2, WriteTimeout: -2}) // sockets have the real clock
+			defer c.Close()
+			ctx, s := t.Context(), new(stall)
+			expect.NoError(t, c.Ping(ctx).Err())
+			renewal := ForRenewal(ctx, time.Now().Add(timeout))
+			go s.request(ctx, c, "evalsha", timeout/4)
+			time.Sleep(test.begins)
+			s.request(renewal, c, "evalsha", test.takes)
+			time.Sleep(timeout)
+			if n := c.PoolStats().IdleConns; n != test.spares {
+				t.Errorf("%s: %d spare connections are left, want %d", name, n, test.spares)
 			}
 		})
 	}
@@ -114,7 +173,7 @@ func TestClosedGateLeadsToIdleConnections(t *testing.T) {
 	t.Parallel()
 	g := new(gate)
 	g.busy.Add(1)
-	c := addHooks(&serverurl.URL{TLS: new(tls.Config)}, redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()}), g)
+	c := addHooks(new(serverurl.URL), redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()}), g)
 	defer c.Close()
 	info := func(timeout time.Duration) error {
 		g.closedAt.Store(time.Now().UnixNano())

@@ -43,9 +43,7 @@ func newPooledClient(u *serverurl.URL, o *redis.Options) *redis.Client {
 // addHooks makes c wait at g, follow a change of the password, and report a server that has no room for a connection.
 // Unless u configures the pool, c also closes the connections that it no longer needs.
 func addHooks(u *serverurl.URL, c *redis.Client, g *gate) *redis.Client {
-	if u.TLS != nil {
-		c.AddHook(g.hook(u, c))
-	}
+	c.AddHook(g.hook(c))
 	if u.Param("password_file") != "" {
 		c.AddHook(loginHook(u))
 	}

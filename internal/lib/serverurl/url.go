@@ -53,10 +53,6 @@ type URL struct {
 	// Dialed gets the result of each Dial on Redis. Default: none.
 	Dialed func(error)
 
-	// Urgent reports whether a renewal on a Redis server has timed out, and began after that server's latest answer. It
-	// reports each timeout only once. It may be nil.
-	Urgent func(address string, answered time.Time) bool
-
 	params    map[string]string // none is empty
 	password  string            // before the hosts
 	secrets   secrets

@@ -5,7 +5,7 @@ var redlock = []mutant{
 		name: "redlock/dead-spares",
 		bug:  "Renewals try the dead connections of a burst one by one.",
 		pkg:  "./redlockbackend", test: "TestRenewalPassesDeadConnections",
-		edits: []edit{{file: "internal/lib/redisconn/dial.go", old: `go trim(c, 0)`, new: ``}},
+		edits: []edit{{file: "internal/lib/redisconn/gate.go", old: `trim(c, 0)`, new: ``}},
 	},
 	{
 		name: "redlock/counter-not-stored",

@@ -94,8 +94,9 @@ func ConnectionOutlivesCaller(t *testing.T, c *distlock.Client, servers ...*redi
 		t.Fatal("a paused server has granted a lock")
 	}
 	_, err = c.Lock(ctx, "late", distlock.WithWait(10*time.Second)) // less than the TTL
+
+	after := connections() // before Unlock, which is a direct call, and so closes its connection if the machine stalls
 	expect.NoError(t, errors.Join(err, held.Unlock()))
-	after := connections()
 	if len(before) == 0 || slices.ContainsFunc(before, func(addr string) bool { return !slices.Contains(after, addr) }) {
 		t.Errorf("the connections were %q, and are %q", before, after)
 	}
@@ -125,8 +126,8 @@ func RenewalPassesDeadConnections(t *testing.T, url string) {
 	old.Delay(100 * time.Millisecond)
 	var burst sync.WaitGroup
 	for range 12 {
-		burst.Go(func() { _, _ = c.Inspect(t.Context(), "free") }) // only to connect
-		time.Sleep(20 * time.Millisecond)                          // or they could share a request
+		burst.Go(func() { _, _ = c.Inspect(t.Context(), t.Name()) }) // only to connect
+		time.Sleep(20 * time.Millisecond)                            // or they could share a request
 	}
 	burst.Wait()
 	expect.NoError(t, lock.Renew(t.Context()))

@@ -147,7 +147,7 @@ func (s *shards) try(ctx context.Context, calls []redisconn.Call) (replies []red
 	defer cancel()
 	answered := make(chan []redisconn.Reply, 1)
 	go func() {
-		replies, _ := redisconn.RunAll(redisconn.Linger(request, primary), s.c, calls, nil)
+		replies, _ := redisconn.RunAll(redisconn.Linger(withValues{request, ctx}, primary), s.c, calls, nil)
 		answered <- replies
 	}()
 	var reloaded <-chan struct{}

@@ -95,14 +95,6 @@ func (c *Conn) Primary(ctx context.Context, key string) *redis.Client {
 	return c.shards.primary(ctx, key)
 }
 
-// ClientFor returns the Primary, or else the Client.
-func (c *Conn) ClientFor(ctx context.Context, key string) redis.UniversalClient {
-	if primary := c.Primary(ctx, key); primary != nil {
-		return primary
-	}
-	return c.Client
-}
-
 // Do runs request, which uses the Client itself. If that gets no reply, c looks for a new primary.
 func (c *Conn) Do(request func() error) error {
 	done := c.discovery.watch()
@@ -178,7 +170,10 @@ func (c *Conn) AskReplicas(ctx context.Context, key string, expiry time.Duration
 		return
 	}
 	go func() {
-		p := c.ClientFor(ctx, key).Pipeline()
+		p := c.Client.Pipeline()
+		if primary := c.Primary(ctx, key); primary != nil {
+			p = primary.Pipeline()
+		}
 		p.PExpire(ctx, key, expiry)
 		p.Do(ctx, "WAIT", 1, 1)
 		_, err := p.Exec(ctx)
