@@ -110,6 +110,28 @@ func TestTenTimesTheCapacity(t *testing.T) {
 	}
 }
 
+// A renewal times out after 7.4 s. A lock survives if the first wave of a flood delays it that long, but not always if
+// the next wave does too.
+func TestFloodDoesNotComeBack(t *testing.T) {
+	const capacity = 15 // calls a second, of two requests each
+	simulate(t, memserver.Speed(2*ms, time.Second/capacity/2), func(w *world) {
+		var probes sync.WaitGroup
+		defer probes.Wait()
+		plain := w.bareDriver()
+		for at := 14 * time.Second; at < 24*time.Second; at += 2 * time.Second {
+			probes.Go(func() {
+				time.Sleep(at)
+				if err := plain(at.String(), 6*time.Second); err != nil {
+					w.Errorf("a request after %v of the flood: %v", at, err)
+				}
+			})
+		}
+		w.stream(w.service(2), 10*capacity, 24*time.Second, func(c *distlock.Client) error {
+			return w.do(c, w.newNames(1), 10*time.Second, 0)
+		})
+	})
+}
+
 // The first reply that a Client gets is already slow, so it has never seen the server at rest.
 func TestClientStartsInAnOverload(t *testing.T) {
 	const capacity = 15 // calls a second, of two requests each

@@ -21,6 +21,8 @@ import (
 // fewRunning is the limit after a request has timed out, or the retries would keep a server overloaded.
 const maxRunning, fewRunning = 64, 8
 
+const quickReply = time.Second // shows that the server has room for maxRunning again
+
 // ErrUnconfirmed is the error of a release before any request for it has returned.
 var ErrUnconfirmed = errors.New("distlock: the server has not confirmed the release yet")
 
@@ -30,7 +32,7 @@ type Set struct {
 	tasks   *task.Group
 	timeout time.Duration // of a caller that waits for a release
 	prompt  bool          // see driver.Capabilities
-	silent  atomic.Bool   // the last request has timed out
+	silent  atomic.Bool   // a request has timed out, so fewRunning applies
 	pending atomic.Int64  // the length of all
 	retries task.Breaker
 
@@ -96,13 +98,12 @@ func (s *Set) Release(l Lock) *Cleanup {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil { // the timeouts are over, or concern another shard
-		s.silent.Store(false)
+	if took := time.Since(began); err == nil || took >= s.patience() {
+		s.adjustLimit(took)
+	}
+	if err == nil {
 		s.run()
 		return nil
-	}
-	if time.Since(began) >= s.patience() {
-		s.silent.Store(true)
 	}
 	u := s.add(l, began)
 	u.returned(late, err)
@@ -232,6 +233,16 @@ func (u *Cleanup) start() {
 	u.set.run()
 }
 
+// adjustLimit records how long a request has taken. A slow reply lifts the limit only if no Cleanup waits for room.
+func (s *Set) adjustLimit(took time.Duration) {
+	switch {
+	case took >= s.patience():
+		s.silent.Store(true)
+	case took < quickReply, len(s.due) == 0:
+		s.silent.Store(false)
+	}
+}
+
 func (s *Set) hasRoom() bool {
 	return s.running < fewRunning || s.running < maxRunning && !s.silent.Load()
 }
@@ -258,7 +269,7 @@ func (s *Set) run() {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.running--
-				s.silent.Store(time.Since(began) >= s.patience())
+				s.adjustLimit(time.Since(began))
 				u.trying = false
 				u.returned(late, err)
 				s.run()

@@ -64,7 +64,7 @@ func (l *limit) answered(now time.Time, s Slot) {
 	}
 	switch {
 	case l.window == 0, s.sent.Before(l.cutAt):
-	case l.window < l.threshold:
+	case l.window < min(l.threshold, s.load/used): // beyond that load, renewals would be in danger again
 		l.window = max(l.window, s.load) + quickGrowth
 	default:
 		l.window = max(l.window, s.load) + slowGrowth
