@@ -117,7 +117,10 @@ func TestFloodDoesNotComeBack(t *testing.T) {
 	simulate(t, memserver.Speed(2*ms, time.Second/capacity/2), func(w *world) {
 		var probes sync.WaitGroup
 		defer probes.Wait()
-		plain := w.bareDriver()
+		clients, plain := w.service(2), w.bareDriver()
+		for _, c := range clients {
+			w.hold(c, "first")() // calls would pile up behind the check of the server, and make the first wave longer
+		}
 		for at := 14 * time.Second; at < 24*time.Second; at += 2 * time.Second {
 			probes.Go(func() {
 				time.Sleep(at)
@@ -126,7 +129,7 @@ func TestFloodDoesNotComeBack(t *testing.T) {
 				}
 			})
 		}
-		w.stream(w.service(2), 10*capacity, 24*time.Second, func(c *distlock.Client) error {
+		w.stream(clients, 10*capacity, 24*time.Second, func(c *distlock.Client) error {
 			return w.do(c, w.newNames(1), 10*time.Second, 0)
 		})
 	})
