@@ -12,27 +12,24 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
-// NoNetwork makes the dialer of a URL's client return ErrNotDialed. That of a Sentinel client first asks for the primary.
+// NoNetwork makes the dialer of a URL's Sentinel client only ask for the primary. It succeeds without a connection.
 const NoNetwork = "none"
-
-// ErrNotDialed is the result of a dial on NoNetwork.
-var ErrNotDialed = errors.New("no connection is needed")
 
 // newDialer returns a dialer with the timeout and the TLS settings of o, and with the certificates that the files of u have
 // at each call.
-func newDialer(u serverurl.URL, o *redis.Options, g *gate) func(ctx context.Context, network, address string) (net.Conn, error) {
+func newDialer(u serverurl.URL, o *redis.Options, g *gate) dialer {
 	timeout := o.DialTimeout
 	if u.TLS = o.TLSConfig; u.Dial == nil {
 		u.Dial, u.Tap = redis.NewDialer(&redis.Options{DialTimeout: timeout}), nil
 	}
-	return func(dial context.Context, network, address string) (net.Conn, error) {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		if network == NoNetwork {
 			if g.address.Swap(address) != address {
 				g.closedAt.Store(0)
 			}
-			return nil, ErrNotDialed
+			return nil, nil
 		}
-		ctx, cancel := context.WithTimeout(dial, timeout)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		conn, err := u.Dial(ctx, network, address)
 		if u.Dialed != nil {
@@ -41,8 +38,8 @@ func newDialer(u serverurl.URL, o *redis.Options, g *gate) func(ctx context.Cont
 		if err != nil {
 			return nil, err
 		}
-		if end, _ := ctx.Deadline(); u.TLS != nil && address == g.address.Load() {
-			conn, err = g.handshake(dial, end, &u, conn, address)
+		if u.TLS != nil && address == g.address.Load() {
+			conn, err = g.handshake(ctx, &u, conn, address)
 		} else {
 			conn, err = u.Secure(ctx, conn, address)
 		}

@@ -25,8 +25,8 @@ const (
 // A gate keeps a fleet from burying a slow server in TLS handshakes, which cost it far more than requests. go-redis dials
 // for each request that finds no idle connection. While the gate is closed, requests wait for an idle one instead.
 type gate struct {
-	address atomic.Value          // of the server; behind Sentinels, each dial on NoNetwork updates it
-	locate  func(context.Context) // makes such a dial; nil without Sentinels
+	address atomic.Value                // of the server; behind Sentinels, each dial on NoNetwork updates it
+	locate  func(context.Context) error // makes such a dial; nil without Sentinels
 
 	closedAt   atomic.Int64 // in Unix nanoseconds; 0 when a reply or a new primary has opened it
 	answeredAt atomic.Int64 // likewise, for the latest reply or handshake
@@ -86,19 +86,20 @@ func (g *gate) wait(ctx context.Context, c *redis.Client, renewal bool) {
 	}
 }
 
-// handshake is u.Secure for the server of g. It goes on for a while after end and after the deadline of dial, unless the
+// handshake is u.Secure for the server of g. It goes on for a while after the deadline of dial, unless the
 // primary is replaced. Otherwise go-redis would repeat it, and the server would pay for both.
-func (g *gate) handshake(dial context.Context, end time.Time, u *serverurl.URL, tcp net.Conn, address string) (net.Conn, error) {
+func (g *gate) handshake(dial context.Context, u *serverurl.URL, tcp net.Conn, address string) (net.Conn, error) {
 	g.busy.Add(1)
 	defer time.AfterFunc(redialPause, func() { g.busy.Add(-1) })
 	slow := time.AfterFunc(slowHandshake, func() { g.closedAt.Store(time.Now().UnixNano()) })
 	defer slow.Stop()
 
+	end, _ := dial.Deadline()
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(dial), end.Add(handshakeGrace))
 	defer cancel()
 	defer context.AfterFunc(dial, func() {
 		if TimedOut(dial.Err()) && g.locate != nil {
-			g.locate(ctx)
+			_ = g.locate(ctx) // after a failure, the address stays
 		}
 		if !TimedOut(dial.Err()) || address != g.address.Load() {
 			cancel()

@@ -64,7 +64,10 @@ func TestHandshakeOutlivesItsDial(t *testing.T) {
 		time.AfterFunc(time.Second, cancel)
 		want(ctx, "a canceled dial", oldPrimary, time.Second)
 		synctest.Wait() // the earlier handshakes have read locate
-		s.locate = func(ctx context.Context) { s.dial(ctx, NoNetwork, newPrimary) }
+		s.locate = func(ctx context.Context) error {
+			s.dial(ctx, NoNetwork, newPrimary)
+			return nil
+		}
 		want(t.Context(), "a replaced primary", oldPrimary, dialTimeout)
 	})
 }

@@ -73,21 +73,18 @@ func NewSentinelClient(u *serverurl.URL) (*redis.Client, error) {
 	logInToSentinels(o, u)
 	o.CredentialsProviderContext, o.DB, o.TLSConfig = s.CredentialsProviderContext, s.DB, s.TLSConfig
 	g := new(gate)
-	o.Dialer, o.DialTimeout, o.ConnMaxIdleTime, o.ContextTimeoutEnabled = newDialer(*u, s, g), s.DialTimeout, s.ConnMaxIdleTime, true
-	// To dial the primary, go-redis dials the Sentinels, so its retries multiply, and a call would time
-	// out before it learns that they refuse. Two are needed: a silent Sentinel may use up the first.
-	o.DialerRetries, o.DialerRetryTimeout = 2, time.Millisecond
+	o.Dialer, o.ConnMaxIdleTime, o.ContextTimeoutEnabled = newDialer(*u, s, g), s.ConnMaxIdleTime, true
+	// A dial includes a lookup, and both have limits of their own. Retries multiply, so with more of them a call would
+	// time out before it learns that the Sentinels refuse. Two are needed: a replaced primary may use up the first.
+	o.DialTimeout, o.DialerRetries, o.DialerRetryTimeout = 5*s.DialTimeout, 2, time.Millisecond
+	// While go-redis chooses a Sentinel, it waits for the silent ones. So they get less time than the primary.
+	o.ReadTimeout, o.WriteTimeout, o.PoolTimeout = s.DialTimeout/2, 0, cmp.Or(o.PoolTimeout, poolTimeout)
 	joinPools(u, &o.PoolSize, &o.PipelinePoolSize)
-	var c *redis.Client
-	if o.ReadTimeout != 0 || o.WriteTimeout != 0 {
-		c = redis.NewFailoverClient(o)
-	} else {
-		// While go-redis chooses a Sentinel, all dials wait for the silent ones. A dial that runs out of time meanwhile
-		// discards the choice, and under load that repeats itself. So Sentinels get less time than a dial.
-		o.ReadTimeout, o.PoolTimeout = o.DialTimeout/2, cmp.Or(o.PoolTimeout, poolTimeout)
-		c = redis.NewFailoverClient(o).WithTimeout(readTimeout)
-	}
-	g.locate = func(ctx context.Context) { _, _ = c.Options().Dialer(ctx, NoNetwork, FailoverAddr) } // always an error
+	base := redis.NewFailoverClient(o)
+	dial := shareLookups(base.Options().Dialer, o.Dialer, g, s.DialTimeout)
+	base.AddHook(dial) // for the pool, which the copy shares
+	c := base.WithTimeout(max(cmp.Or(s.ReadTimeout, readTimeout), 0))
+	c.Options().Dialer, c.Options().WriteTimeout = dial, max(cmp.Or(s.WriteTimeout, c.Options().ReadTimeout), 0)
 	return addHooks(u, c, g), nil
 }
 

@@ -103,7 +103,7 @@ func TestURLTimeoutsWithSentinels(t *testing.T) {
 	}
 
 	set.Sentinels()[0].Pause(t)
-	ctx, cancel := context.WithTimeout(t.Context(), o.DialTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
 	defer cancel()
 	conn, err := o.Dialer(ctx, o.Network, o.Addr)
 	must(t, err)

@@ -17,7 +17,7 @@ import (
 //
 // go-redis listens to one Sentinel, and asks it only when it needs a new connection. That Sentinel often
 // shares the primary's host. If the host fails, go-redis hears of no switch, and tries its idle connections
-// one by one. Then it asks the same silent Sentinel again and again; see sentinelContext.
+// one by one. Then it asks the same silent Sentinel again and again; see redisconn.AskSentinels.
 type discovery struct {
 	ask         func(context.Context) error
 	dialTimeout time.Duration   // of the client
@@ -26,10 +26,9 @@ type discovery struct {
 }
 
 const (
-	discoverAfter   = 500 * time.Millisecond // without a reply to a request
-	sentinelTimeout = time.Second            // for the present Sentinel
-	choiceTimeout   = 2 * time.Second        // to choose another; go-redis also waits for the silent one
-	hangTimeout     = 30 * time.Second       // beyond the limit of a try
+	discoverAfter = 500 * time.Millisecond // without a reply to a request
+	choiceTimeout = 2 * time.Second        // to choose another Sentinel; go-redis also waits for the silent one
+	hangTimeout   = 30 * time.Second       // beyond the limit of a try
 )
 
 // discoveryBackoff spares the Sentinels while the primary is only slow, or while they cannot name it.
@@ -61,12 +60,10 @@ func (c *Conn) askByDial(ctx context.Context, o *redis.Options) error {
 		network = redisconn.NoNetwork
 	}
 	conn, err := o.Dialer(ctx, network, o.Addr)
-	if err == nil {
+	if err == nil && conn != nil {
 		conn.Close()
-	} else if !errors.Is(err, redisconn.ErrNotDialed) {
-		return err
 	}
-	return nil
+	return err
 }
 
 // watch begins to watch a request. Call done with its result. If the caller has given up before the
@@ -101,30 +98,18 @@ func (d *discovery) run() {
 	}
 }
 
-// tryOrAbandon is try, but does not wait for one that hangs. The TLS handshake of go-redis ignores its
+// tryOrAbandon asks once, but does not wait for a try that hangs. The TLS handshake of go-redis ignores its
 // context, and has no limit unless the user sets DialTimeout. So a frozen primary would prevent all later
 // discoveries. The goroutine ends with its connection.
 func (d *discovery) tryOrAbandon(limit time.Duration) error {
 	result := make(chan error, 1)
-	go func() { result <- d.try(limit) }()
+	go func() { result <- redisconn.AskSentinels(d.ctx, d.ask, false, limit) }()
 	select {
 	case err := <-result:
 		return err
 	case <-time.After(limit + hangTimeout):
 		return context.DeadlineExceeded
 	}
-}
-
-// try asks the present Sentinel. If that fails, go-redis has limit to choose another one.
-func (d *discovery) try(limit time.Duration) error {
-	present := sentinelContext{parent: d.ctx}
-	defer present.stop()
-	if d.ask(&present) == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), limit) // the user's client needs one after close too
-	defer cancel()
-	return d.ask(ctx)
 }
 
 var errSentinelDropped = errors.New("the connection to a Sentinel was closed")
@@ -139,43 +124,4 @@ func sentinelDropped(c redis.UniversalClient, err error) bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel() // so nothing is sent; a closed client says ErrClosed all the same
 	return errors.Is(client.Ping(ctx).Err(), context.Canceled)
-}
-
-// A sentinelContext makes go-redis leave a Sentinel that is silent for sentinelTimeout.
-//
-// go-redis keeps the Sentinel after a failed request if the context says DeadlineExceeded, and with the usual
-// timeouts the context of a dial always does. Without a deadline, its retries would take 40 s. So this
-// context has another error, against the rule of package context.
-//
-// Its time begins at its first use. Before that, go-redis may wait for a goroutine that is choosing a
-// Sentinel, and the chosen one is not to blame for the wait.
-type sentinelContext struct {
-	parent context.Context
-	begin  sync.Once
-	timed  context.Context
-	cancel context.CancelFunc
-}
-
-var errSilentSentinel = errors.New("no reply in time")
-
-func (c *sentinelContext) use() context.Context {
-	c.begin.Do(func() { c.timed, c.cancel = context.WithTimeout(c.parent, sentinelTimeout) })
-	return c.timed
-}
-
-func (c *sentinelContext) Deadline() (time.Time, bool) { return c.use().Deadline() }
-func (c *sentinelContext) Done() <-chan struct{}       { return c.use().Done() }
-func (c *sentinelContext) Value(key any) any           { return c.use().Value(key) }
-
-func (c *sentinelContext) Err() error {
-	err := c.use().Err()
-	if errors.Is(err, context.DeadlineExceeded) {
-		return errSilentSentinel
-	}
-	return err
-}
-
-func (c *sentinelContext) stop() {
-	c.use()
-	c.cancel()
 }

@@ -36,11 +36,9 @@ type subscriber struct {
 	conns         map[string]*listener                  // by address of the shard; "" without a Cluster
 }
 
-const (
-	// maxIdle is the time without a message after which the subscriber pings the server. If
-	// no reply comes within the same time, the subscriber replaces the connection.
-	maxIdle = 5 * time.Second
-)
+// maxIdle is the time without a message after which the subscriber pings the server. If
+// no reply comes within the same time, the subscriber replaces the connection.
+const maxIdle = 5 * time.Second
 
 // reconnectBackoff has the mean pauses before a new connection, while connections fail in a row.
 var reconnectBackoff = task.Backoff{First: 25 * time.Millisecond, Max: time.Second, Factor: 2}

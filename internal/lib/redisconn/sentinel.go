@@ -1,0 +1,103 @@
+package redisconn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/batch"
+)
+
+// A dialer is also the hook that makes a client use it.
+type dialer func(ctx context.Context, network, address string) (net.Conn, error)
+
+func (d dialer) DialHook(redis.DialHook) redis.DialHook                                  { return redis.DialHook(d) }
+func (dialer) ProcessHook(h redis.ProcessHook) redis.ProcessHook                         { return h }
+func (dialer) ProcessPipelineHook(h redis.ProcessPipelineHook) redis.ProcessPipelineHook { return h }
+
+// shareLookups returns a replacement for failover, the dialer of a Sentinel client. That one asks a Sentinel for each dial,
+// so a burst needs as many connections to the Sentinel, and a dial that runs out of time can make go-redis drop it for all.
+// Here one lookup runs at a time. It serves all dials that began before it, and goes on if they give up.
+func shareLookups(failover, dial dialer, g *gate, timeout time.Duration) dialer {
+	ask := func(ctx context.Context) error {
+		_, err := failover(ctx, NoNetwork, FailoverAddr)
+		return err
+	}
+	var asked atomic.Bool
+	lookups := batch.New(1, 1<<10, func(_ context.Context, dials []struct{}) []error {
+		err := AskSentinels(context.Background(), ask, !asked.Swap(true), 2*timeout) // a choice includes a subscription
+		return slices.Repeat([]error{err}, len(dials))
+	})
+	lookups.Slow = sentinelTimeout + 3*timeout // longer than any lookup
+	g.locate = func(ctx context.Context) error {
+		failure, _, err := lookups.Do(ctx, struct{}{})
+		return cmp.Or(err, failure)
+	}
+	return func(ctx context.Context, network, _ string) (net.Conn, error) {
+		if err := g.locate(ctx); err != nil {
+			return nil, err
+		}
+		return dial(ctx, network, g.address.Load().(string))
+	}
+}
+
+const sentinelTimeout = time.Second
+
+// AskSentinels calls ask, which makes go-redis ask its present Sentinel for the primary. If that fails, a second call gives
+// go-redis limit to choose another. The first lookup of a client has no present Sentinel, and so makes only that call.
+func AskSentinels(ctx context.Context, ask func(context.Context) error, first bool, limit time.Duration) error {
+	present := sentinelContext{parent: ctx}
+	defer present.stop()
+	if !first && ask(&present) == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), limit) // the user's client needs one after Close too
+	defer cancel()
+	return ask(ctx)
+}
+
+// A sentinelContext makes go-redis leave a Sentinel that is silent for sentinelTimeout.
+//
+// go-redis keeps the Sentinel after a failed request if the context says DeadlineExceeded, and with the usual
+// timeouts the context of a dial always does. Without a deadline, its retries would take 40 s. So this
+// context has another error, against the rule of package context.
+//
+// Its time begins at its first use. Before that, go-redis may wait for a goroutine that is choosing a
+// Sentinel, and the chosen one is not to blame for the wait.
+type sentinelContext struct {
+	parent context.Context
+	begin  sync.Once
+	timed  context.Context
+	cancel context.CancelFunc
+}
+
+var errSilentSentinel = errors.New("no reply in time")
+
+func (c *sentinelContext) use() context.Context {
+	c.begin.Do(func() { c.timed, c.cancel = context.WithTimeout(c.parent, sentinelTimeout) })
+	return c.timed
+}
+
+func (c *sentinelContext) Deadline() (time.Time, bool) { return c.use().Deadline() }
+func (c *sentinelContext) Done() <-chan struct{}       { return c.use().Done() }
+func (c *sentinelContext) Value(key any) any           { return c.use().Value(key) }
+
+func (c *sentinelContext) Err() error {
+	err := c.use().Err()
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errSilentSentinel
+	}
+	return err
+}
+
+func (c *sentinelContext) stop() {
+	c.use()
+	c.cancel()
+}
