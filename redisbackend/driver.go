@@ -47,6 +47,10 @@ type backend struct {
 	monitor    *monitor
 	version    atomic.Pointer[redisnode.Version] // of the server; nil until Check has succeeded
 
+	// A merged acquire in a bucket without a clock must be repeated alone, and all calls of its request wait for that
+	// round trip. So calls are merged only in the buckets in which this Client has been granted a lock.
+	granted [redisnode.Buckets]atomic.Bool
+
 	// These are set only if a URL has opened the driver.
 	ownsClient bool           // Close closes the client
 	sentinels  *serverurl.URL // for Audit; nil without Sentinels

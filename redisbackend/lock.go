@@ -68,6 +68,7 @@ func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 	var takeover takeoverWait
 	for {
 		call := l.acquireCall(waiter)
+		call.Mergeable = call.Mergeable && l.b.granted[redisnode.Bucket(l.Name)].Load()
 		reply := l.b.conn.Send(ctx, call)
 		number, ahead, err := parseAcquire(reply)
 		l.pace.observe(ahead)
@@ -90,6 +91,7 @@ func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 // hold records a grant.
 func (l *lock) hold() {
 	l.acquired = time.Since(origin)
+	l.b.granted[redisnode.Bucket(l.Name)].Store(true)
 	l.b.ledger.hold(l)
 }
 
@@ -163,6 +165,7 @@ func (l *lock) precheck(ctx context.Context) error {
 // remove runs release in lock.lua.
 func (l *lock) remove(ctx context.Context) error {
 	call := l.releaseCall()
+	call.Mergeable = call.Mergeable && l.acquired != 0 // a merged release that finds no lock must be repeated alone
 	removed, err := redisnode.Owned(l.b.conn.Send(ctx, call))
 	unanswered := err != nil && !redisconn.IsAnswer(err)
 	l.maybeReleased = l.maybeReleased || call.Sends.Count() > 1 || unanswered && call.Sends.Count() > 0

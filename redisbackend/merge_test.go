@@ -15,6 +15,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/test/redistest"
@@ -109,6 +110,45 @@ func TestMergedCallsShareScripts(t *testing.T) {
 	}
 	if left := n.raw.Keys(t.Context(), n.opt.Prefix+"*:lock:*").Val(); len(left) > 0 || trips != (roundTrips{commands: 2}) {
 		t.Errorf("%+v, want two commands; the locks %q are left", trips, left)
+	}
+}
+
+// A call that must be repeated alone costs all calls of its request a second round trip.
+func TestMergedCallsAreNotRepeated(t *testing.T) {
+	proxy := faultproxy.NewDialer()
+	defer proxy.Close()
+	n := open(t, testbed.Redis(t).Addr(), nil, func(o *redis.Options) { o.Dialer = proxy.Dial })
+	n.merging()
+	var merged, repeated atomic.Int32
+	count := func(cmds ...redis.Cmder) {
+		for _, cmd := range cmds {
+			if script, ok := cmd.(*redis.Cmd); ok {
+				merged.Add(int32(strings.Count(fmt.Sprint(script.Val()), "merged")))
+				repeated.Add(int32(strings.Count(fmt.Sprint(script.Val()), "alone")))
+			}
+		}
+	}
+	n.conn.Client.AddHook(redistest.Hook{
+		Command: func(_ context.Context, cmd redis.Cmder, send func() error) error { defer count(cmd); return send() },
+		Pipeline: func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+			defer count(cmds...)
+			return send()
+		},
+	})
+	proxy.Delay(10 * time.Millisecond)     // so that calls gather
+	for _, names := range []int{50, 100} { // the second round has both used and new buckets
+		var calls sync.WaitGroup
+		for i := range names {
+			calls.Go(func() {
+				holder, unknown := n.lock(request(fmt.Sprint(i))), n.lock(request(fmt.Sprint(i)))
+				_, err := holder.Acquire(t.Context())
+				wantErrors(t, []error{err, unknown.Release(t.Context()), holder.Release(t.Context())}, "", driver.ErrNotHeld.Error(), "")
+			})
+		}
+		calls.Wait()
+	}
+	if merged.Load() == 0 || repeated.Load() > 0 {
+		t.Errorf("%d scripts had merged calls, and %d calls were repeated; want some and none", merged.Load(), repeated.Load())
 	}
 }
 

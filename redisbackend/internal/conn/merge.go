@@ -95,7 +95,7 @@ func groupCalls(calls []*Call) (groups []group) {
 }
 
 func (c *Call) mergesWith(o *Call) bool {
-	return c.Mergeable && c.Script == o.Script && len(c.Keys) == len(o.Keys) && len(c.Args) == len(o.Args)
+	return c.Mergeable && o.Mergeable && c.Script == o.Script && len(c.Keys) == len(o.Keys) && len(c.Args) == len(o.Args)
 }
 
 // merge returns a run of the script that makes all calls of g.
