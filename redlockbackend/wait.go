@@ -34,14 +34,18 @@ import (
 
 // Poll is like Acquire, but the nodes that refuse the owner give it a place in their queues.
 func (l *lock) Poll(ctx context.Context) (uint64, error) {
-	woken, gate := notWoken, gate{}
+	woken, gate, free := notWoken, gate{}, false
 	l.b.subscriptions.visit(l.keys.hints, l.req.Name, func(s *subscription) {
-		woken, gate = s.woken, s.gate
+		woken, gate, free = s.woken, s.gate, s.free
 		s.woken, s.waiter = notWoken, l.req.Owner
 	})
 	w := &l.waiter
 	mode, rival := w.nextMode(woken, gate), w.rival
+	if free { // the gate would only cost a round trip
+		mode.gate = nil
+	}
 	number, err := l.acquire(ctx, mode)
+	l.b.subscriptions.visit(l.keys.hints, l.req.Name, func(s *subscription) { s.free = err == nil && w.polls == 0 })
 	w.polls++
 	w.refused, w.stalled = errors.Is(err, driver.ErrHeld), w.rival == rival
 	if err == nil && gate.recent() {
@@ -271,6 +275,7 @@ type subscription struct {
 	gate      gate
 	waiter    string // owner of the latest poll
 	woken     wakeUp // since that poll
+	free      bool   // that poll was the owner's first, and got the lock
 }
 
 // maxPublished limits the releases that a subscription remembers while it hears only a minority of the nodes.

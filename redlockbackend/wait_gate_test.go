@@ -106,8 +106,29 @@ func TestGateMoves(t *testing.T) {
 		}
 		r.mustRelease(l)
 		r.group.Wait()
+		r.subscription(name, func(s *subscription) { s.free = false })
 	}
 	t.Error("40 holders in a row have kept the gate")
+}
+
+// The gate costs a round trip, so it is not asked about a name that was free at the last try.
+func TestGateOnlyForBusyNames(t *testing.T) {
+	r, name := openPatient(t), testbed.Name(t)
+	r.subscribeWithGate(name)
+	r.mustRelease(r.mustPoll(r.lock(waiting(name))))
+	r.keepGate(name)
+	r.occupy(0, name) // the gate would now refuse
+	r.mustPoll(r.lock(waiting(name)))
+	r.group.Wait()
+
+	refused := r.lock(waiting(name))
+	r.wantRefused(refused)
+	r.mustRelease(refused)
+	r.keepGate(name)
+	for _, c := range r.raw[1:] {
+		c.Del(t.Context(), r.layout.Lock(name))
+	}
+	r.wantRefused(r.lock(waiting(name))) // only the gate has a key
 }
 
 // A waiter that the gate refuses asks no other node. But a key that stays on the gate refuses it
