@@ -111,7 +111,7 @@ func (w *waiter) refusedBy(votes ...vote) {
 
 // The first poll for a contended lock is almost always refused. So it goes to one node, the gate,
 // and the waiter takes a place only in that node's queue. If its turn does not come soon, it asks
-// all nodes, and takes a place on each.
+// all nodes, and takes a place on each. A name no longer counts as contended once a first poll has got it.
 //
 // A holder that knows no recent gate, or one that has failed, wakes all waiters with its release.
 // It also chooses the next gate: a random node of its majority. The release message of that node

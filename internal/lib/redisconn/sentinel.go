@@ -30,12 +30,15 @@ func shareLookups(failover, dial dialer, g *gate, timeout time.Duration) dialer 
 		_, err := failover(ctx, NoNetwork, FailoverAddr)
 		return err
 	}
-	var asked atomic.Bool
+	var patience atomic.Int64 // with the present Sentinel; 0 if go-redis has none
 	lookups := batch.New(1, 1<<10, func(_ context.Context, dials []struct{}) []error {
-		err := AskSentinels(context.Background(), ask, !asked.Swap(true), 2*timeout) // a choice includes a subscription
+		err := AskSentinels(context.Background(), ask, time.Duration(patience.Swap(0)), 2*timeout)
+		if err == nil || TimedOut(err) {
+			patience.Store(int64(dialTimeout)) // a quiet client must first connect to it again
+		}
 		return slices.Repeat([]error{err}, len(dials))
 	})
-	lookups.Slow = sentinelTimeout + 3*timeout // longer than any lookup
+	lookups.Slow = dialTimeout + 3*timeout // longer than any lookup
 	g.locate = func(ctx context.Context) error {
 		failure, _, err := lookups.Do(ctx, struct{}{})
 		return cmp.Or(err, failure)
@@ -48,14 +51,15 @@ func shareLookups(failover, dial dialer, g *gate, timeout time.Duration) dialer 
 	}
 }
 
-const sentinelTimeout = time.Second
-
-// AskSentinels calls ask, which makes go-redis ask its present Sentinel for the primary. If that fails, a second call gives
-// go-redis limit to choose another. The first lookup of a client has no present Sentinel, and so makes only that call.
-func AskSentinels(ctx context.Context, ask func(context.Context) error, first bool, limit time.Duration) error {
-	present := sentinelContext{parent: ctx}
-	defer present.stop()
-	if !first && ask(&present) == nil {
+// AskSentinels calls ask, which makes go-redis ask for the primary. Its present Sentinel must answer within patience.
+// If that fails or patience is 0, another call gives go-redis limit to choose a Sentinel, and to subscribe there.
+func AskSentinels(ctx context.Context, ask func(context.Context) error, patience, limit time.Duration) error {
+	present := sentinelContext{parent: ctx, patience: patience}
+	defer func() {
+		present.use() // sets cancel
+		present.cancel()
+	}()
+	if patience > 0 && ask(&present) == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit) // the user's client needs one after Close too
@@ -63,7 +67,7 @@ func AskSentinels(ctx context.Context, ask func(context.Context) error, first bo
 	return ask(ctx)
 }
 
-// A sentinelContext makes go-redis leave a Sentinel that is silent for sentinelTimeout.
+// A sentinelContext makes go-redis leave a Sentinel that is silent for longer than patience.
 //
 // go-redis keeps the Sentinel after a failed request if the context says DeadlineExceeded, and with the usual
 // timeouts the context of a dial always does. Without a deadline, its retries would take 40 s. So this
@@ -72,16 +76,17 @@ func AskSentinels(ctx context.Context, ask func(context.Context) error, first bo
 // Its time begins at its first use. Before that, go-redis may wait for a goroutine that is choosing a
 // Sentinel, and the chosen one is not to blame for the wait.
 type sentinelContext struct {
-	parent context.Context
-	begin  sync.Once
-	timed  context.Context
-	cancel context.CancelFunc
+	parent   context.Context
+	patience time.Duration
+	begin    sync.Once
+	timed    context.Context
+	cancel   context.CancelFunc
 }
 
 var errSilentSentinel = errors.New("no reply in time")
 
 func (c *sentinelContext) use() context.Context {
-	c.begin.Do(func() { c.timed, c.cancel = context.WithTimeout(c.parent, sentinelTimeout) })
+	c.begin.Do(func() { c.timed, c.cancel = context.WithTimeout(c.parent, c.patience) })
 	return c.timed
 }
 
@@ -95,9 +100,4 @@ func (c *sentinelContext) Err() error {
 		return errSilentSentinel
 	}
 	return err
-}
-
-func (c *sentinelContext) stop() {
-	c.use()
-	c.cancel()
 }

@@ -74,17 +74,17 @@ func NewSentinelClient(u *serverurl.URL) (*redis.Client, error) {
 	o.CredentialsProviderContext, o.DB, o.TLSConfig = s.CredentialsProviderContext, s.DB, s.TLSConfig
 	g := new(gate)
 	o.Dialer, o.ConnMaxIdleTime, o.ContextTimeoutEnabled = newDialer(*u, s, g), s.ConnMaxIdleTime, true
-	// A dial includes a lookup, and both have limits of their own. Retries multiply, so with more of them a call would
-	// time out before it learns that the Sentinels refuse. Two are needed: a replaced primary may use up the first.
+	// The lookup and the dial have limits of their own. Two tries outlast a short stall; more would hide why they fail.
 	o.DialTimeout, o.DialerRetries, o.DialerRetryTimeout = 5*s.DialTimeout, 2, time.Millisecond
-	// While go-redis chooses a Sentinel, it waits for the silent ones. So they get less time than the primary.
-	o.ReadTimeout, o.WriteTimeout, o.PoolTimeout = s.DialTimeout/2, 0, cmp.Or(o.PoolTimeout, poolTimeout)
+	// While go-redis chooses a Sentinel, it waits for the silent ones. So these get less time than the primary.
+	read := max(cmp.Or(s.ReadTimeout, readTimeout), 0) // 0 is no limit
+	o.ReadTimeout, o.WriteTimeout, o.PoolTimeout = min(s.DialTimeout/2, cmp.Or(read, readTimeout)), 0, cmp.Or(o.PoolTimeout, poolTimeout)
 	joinPools(u, &o.PoolSize, &o.PipelinePoolSize)
 	base := redis.NewFailoverClient(o)
 	dial := shareLookups(base.Options().Dialer, o.Dialer, g, s.DialTimeout)
 	base.AddHook(dial) // for the pool, which the copy shares
-	c := base.WithTimeout(max(cmp.Or(s.ReadTimeout, readTimeout), 0))
-	c.Options().Dialer, c.Options().WriteTimeout = dial, max(cmp.Or(s.WriteTimeout, c.Options().ReadTimeout), 0)
+	c := base.WithTimeout(read)
+	c.Options().Dialer, c.Options().WriteTimeout = dial, max(cmp.Or(s.WriteTimeout, read), 0)
 	return addHooks(u, c, g), nil
 }
 

@@ -26,9 +26,10 @@ type discovery struct {
 }
 
 const (
-	discoverAfter = 500 * time.Millisecond // without a reply to a request
-	choiceTimeout = 2 * time.Second        // to choose another Sentinel; go-redis also waits for the silent one
-	hangTimeout   = 30 * time.Second       // beyond the limit of a try
+	discoverAfter   = 500 * time.Millisecond // without a reply to a request
+	sentinelTimeout = time.Second            // for the present Sentinel
+	choiceTimeout   = 2 * time.Second        // to choose another; go-redis also waits for the silent one
+	hangTimeout     = 30 * time.Second       // beyond the limit of a try
 )
 
 // discoveryBackoff spares the Sentinels while the primary is only slow, or while they cannot name it.
@@ -103,7 +104,7 @@ func (d *discovery) run() {
 // discoveries. The goroutine ends with its connection.
 func (d *discovery) tryOrAbandon(limit time.Duration) error {
 	result := make(chan error, 1)
-	go func() { result <- redisconn.AskSentinels(d.ctx, d.ask, false, limit) }()
+	go func() { result <- redisconn.AskSentinels(d.ctx, d.ask, sentinelTimeout, limit) }()
 	select {
 	case err := <-result:
 		return err

@@ -27,7 +27,7 @@ func TestDiscoveryOnlyWithoutReply(t *testing.T) {
 			var asked atomic.Int32
 			d := &discovery{ctx: t.Context(), ask: func(ctx context.Context) error {
 				asked.Add(1)
-				time.Sleep(choiceTimeout) // as if go-redis were choosing a Sentinel
+				time.Sleep(2 * sentinelTimeout) // as if go-redis were choosing a Sentinel
 				return ctx.Err()
 			}}
 			for range 10 {
