@@ -54,6 +54,7 @@ func TestRotation(t *testing.T) {
 			}
 
 			must(t, os.Remove(filepath.Join(r.dir, "..data")))
+			r.changePassword() // to the same one; that forces a login on etcd, whose tokens can survive a restart
 			r.reconnect("the files are missing")
 			for _, param := range []string{"password_file", "ca_file", "cert_file"} {
 				if !r.events.has(distlock.EventWarning, "", param+": no such file") {
