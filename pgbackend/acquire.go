@@ -3,100 +3,107 @@ package pgbackend
 import (
 	"context"
 	"errors"
-	"strings"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// This file shares out the connections. The server may have no more to give, so renewals go first on those that exist.
+// This file gets a working connection for a request.
+//
+// A silent server may be dead or only slow, and no timeout can tell which. A short one makes a fleet drop the connections
+// and logins that a slow server is about to serve, and a long one costs locks in a failover. So a request gives nothing up.
+// It asks the pool that has served the last request, and then logs in at each host in turn. Each step begins when the one
+// before has failed or used up its head start. The first connection wins, and any others stay in their pools.
 
-// connecting is the key of a context with which the driver itself dials. The cancel that pgx sends unasked lacks it.
-type connecting struct{}
+const headStart = time.Second
 
-// acquire returns an idle connection, or a new one as soon as the pacer allows. If the server is full, it waits for one
-// that is in use.
-func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
-	ctx = context.WithValue(ctx, connecting{}, true)
-	for {
-		switch conn, err := db.pool.Acquire(ctx); {
-		case errors.Is(err, errPaced), isPaced(ctx) && db.mustShare(err):
-			select {
-			case conn := <-db.toCalls:
-				return conn, nil
-			case <-time.After(poolPoll):
-			}
-		case db.mustShare(err):
-			return db.acquire(paced(ctx))
-		case err != nil:
-			return nil, db.explain(err)
-		case !stateOf(conn.Conn().PgConn()).pingDue || db.pingPatiently(ctx, conn):
-			return conn, nil
-		}
-	}
-}
-
-// mustShare reports whether err says that the pool cannot grow beyond the connections that it has.
-func (db *database) mustShare(err error) bool { return err != nil && serverFull(err) && db.conns() > 0 }
-
-func (db *database) conns() int32 {
-	s := db.pool.Stat()
-	return s.TotalConns() - s.ConstructingConns()
-}
-
-// renewal is the key of the context of a renewal.
-type renewal struct{}
+// These are keys of contexts.
+type (
+	renewal    struct{} // the request goes before all others
+	fresh      struct{} // the pool closes idle connections instead of pinging them
+	connecting struct{} // the driver itself dials; the cancel that pgx sends unasked lacks this key
+)
 
 func isRenewal(ctx context.Context) bool { return ctx.Value(renewal{}) != nil }
 
-// acquireFirst is like acquire, but takes the connection of another request if that ends sooner.
-func (db *database) acquireFirst(ctx context.Context) (*pgxpool.Conn, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // the pool finishes a login or a ping all the same
-	acquired, failed, served := make(chan *pgxpool.Conn), make(chan error, 1), make(chan struct{})
-	defer close(served)
-	go func() {
-		conn, err := db.acquire(ctx)
-		if err != nil {
-			if db.conns() > 0 { // one of them may still work, and be released in a moment
-				select {
-				case <-time.After(grace / 4):
-				case <-ctx.Done():
-				}
+// acquire returns a connection that has recently reached the primary.
+func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
+	latest, steps := db.latest.Load(), slices.Clone(db.hosts)
+	if latest.conns() == 0 {
+		return db.race(ctx, steps)
+	}
+	if latest.pool.Stat().IdleConns() == 0 { // then the first step is already a login
+		steps = slices.DeleteFunc(steps, func(h *host) bool { return h == latest })
+	}
+	return db.race(ctx, slices.Insert(steps, 0, latest))
+}
+
+// race asks the hosts one after the other. It also takes a connection that another request releases meanwhile.
+func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, error) {
+	type result struct {
+		step int
+		conn *pgxpool.Conn
+		err  error
+	}
+	running, stop := context.WithCancel(context.WithValue(context.WithoutCancel(ctx), connecting{}, true))
+	defer stop() // the pool finishes a login or a ping all the same
+	results, released := make(chan result), db.toCalls
+	if isRenewal(ctx) {
+		released = db.toRenewals
+	}
+	start := func(step int) {
+		ctx := running
+		if step > 0 {
+			ctx = context.WithValue(ctx, fresh{}, true)
+		}
+		conn, err := steps[step].acquire(ctx)
+		select {
+		case results <- result{step, conn, err}:
+		case <-running.Done():
+			if err == nil {
+				db.release(conn)
 			}
-			failed <- err
-			return
+		}
+	}
+
+	var errs []error // one for each step that has begun; nil while it runs
+	for ctx.Err() == nil {
+		var next <-chan time.Time
+		if len(errs) < len(steps) && !slices.ContainsFunc(errs, endsSearch) {
+			go start(len(errs))
+			errs, next = append(errs, nil), time.After(headStart)
+		} else if !slices.Contains(errs, nil) {
+			return nil, db.explain(errors.Join(errs...))
 		}
 		select {
-		case acquired <- conn:
-		case <-served:
-			db.release(conn)
+		case conn := <-released:
+			return conn, nil
+		case r := <-results:
+			if errs[r.step] = r.err; r.err == nil {
+				db.latest.Store(steps[r.step])
+				return r.conn, nil
+			}
+		case <-next:
+		case <-ctx.Done():
 		}
-	}()
-	select {
-	case conn := <-acquired:
-		return conn, nil
-	case conn := <-db.toRenewals:
-		return conn, nil
-	case err := <-failed:
-		return nil, err
 	}
+	if errors.Join(errs...) == nil {
+		return nil, db.explain(ctx.Err())
+	}
+	for i, err := range errs {
+		if err == nil {
+			errs[i] = fmt.Errorf("%s: %w", steps[i].address, ctx.Err())
+		}
+	}
+	return nil, db.explain(errors.Join(errs...))
 }
 
-// takeOverReleases lets release bypass the pool as far as config allows. A lifetime stays the pool's business if the user
-// has chosen it, or if the credentials may end with it.
-func (db *database) takeOverReleases(config *pgxpool.Config, loginHook bool) {
-	db.toRenewals = make(chan *pgxpool.Conn)
-	if config.MaxConnLifetime != lifetime || loginHook || strings.Contains(config.ConnString(), "pool_max_conn_lifetime") {
-		return
-	}
-	db.retires, config.MaxConnLifetime = true, 0
-	if config.AfterRelease == nil && !preparesConns(config) { // calls could keep a connection from these hooks for ever
-		db.toCalls = make(chan *pgxpool.Conn)
-	}
-}
+// endsSearch reports whether pgx would try no other host after err: the password, the database or a right is wrong.
+func endsSearch(err error) bool { return hasCode(err, "28P01", "3D000", "42501") }
 
-// release gives conn to a request that waits for a new connection, or back to the pool.
+// release gives conn to a request that waits for a connection, or back to its pool.
 func (db *database) release(conn *pgxpool.Conn) {
 	switch c := conn.Conn().PgConn(); {
 	case c.IsClosed() || c.IsBusy() || inTransaction(c):
@@ -121,18 +128,18 @@ func offer(waiters chan<- *pgxpool.Conn, conn *pgxpool.Conn) (taken bool) {
 // lifetime is pgx's default for the age at which a connection is replaced.
 const lifetime = time.Hour
 
-// retire closes an old connection once the pool has another. pgx would close it first, and a full server would then give
-// its place to somebody else.
+// retire closes an old connection once there is another. pgx would close it first, and a full server would then give
+// its place to somebody else. The search begins at the first host, so a Client returns to that.
 func (db *database) retire(old *pgxpool.Conn) {
 	defer db.retiring.Unlock()
 	defer db.release(old)
-	stateOf(old.Conn().PgConn()).retireAt = time.Now().Add(time.Minute) // if this attempt fails
-	if db.full.within(time.Minute) {
+	stateOf(old.Conn().PgConn()).retireAt = time.Now().Add(time.Minute) // if this search fails
+	if db.latest.Load().wasFull(time.Minute) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(db.open, grace/4) // a slower login serves the next attempt
+	ctx, cancel := context.WithTimeout(db.open, time.Duration(len(db.hosts)-1)*headStart+grace/4) // a slower login serves the next search
 	defer cancel()
-	if other, err := db.acquire(paced(ctx)); err == nil {
+	if other, err := db.race(paced(ctx), db.hosts); err == nil {
 		db.release(other)
 		_ = old.Conn().Close(ctx)
 	}

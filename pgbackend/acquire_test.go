@@ -1,12 +1,16 @@
 package pgbackend
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"example.com/distlock/driver"
 )
@@ -27,8 +31,8 @@ func TestFullServerSharesTheConnection(t *testing.T) {
 	} {
 		conn, err := b.db.acquire(t.Context())
 		must(t, err)
-		before, done := b.db.pool.Stat().NewConnsCount(), start(request)
-		eventually(t, "the request has got no new connection", func() bool { return len(done) > 0 || b.db.pool.Stat().NewConnsCount() > before+1 })
+		before, done := b.db.hosts[0].pool.Stat().NewConnsCount(), start(request)
+		eventually(t, "the request has got no new connection", func() bool { return len(done) > 0 || b.db.hosts[0].pool.Stat().NewConnsCount() > before+1 })
 		b.db.release(conn)
 		want(t, name, <-done, nil)
 	}
@@ -42,55 +46,176 @@ func TestFullServerSharesTheConnection(t *testing.T) {
 }
 
 func TestRenewalTakesAReleasedConnection(t *testing.T) {
-	for name, c := range map[string]struct {
-		refuses     bool
-		busy, waits time.Duration
-		want        error
-	}{
-		"slow login":           {false, time.Second, time.Second, nil},
-		"refused":              {true, grace / 8, grace / 8, nil},
-		"refused, and no luck": {true, time.Second, grace / 4, net.ErrClosed},
-	} {
+	for _, refuses := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			server := &slowServer{login: 4 * time.Second}
 			db := server.database(t)
 			busy, err := db.acquire(t.Context())
 			must(t, err)
-			server.refuses.Store(c.refuses)
-			time.AfterFunc(c.busy, func() { db.release(busy) })
+			server.refuses.Store(refuses)
+			time.AfterFunc(time.Second, func() { db.release(busy) })
 			began := time.Now()
-			conn, err := db.acquireFirst(t.Context())
-			if want(t, name, err, c.want); err == nil {
-				conn.Release()
-			}
-			if time.Since(began) != c.waits {
-				t.Errorf("%s: the renewal has waited for %v, want %v", name, time.Since(began), c.waits)
+			if err := borrow(asRenewal(t.Context()), db); err != nil || time.Since(began) != time.Second {
+				t.Errorf("logins are refused: %t; the renewal has got %v after %v", refuses, err, time.Since(began))
 			}
 		})
 	}
+}
+
+func TestSlowPingKeepsItsConnection(t *testing.T) {
+	for ping, conns := range map[time.Duration]int32{headStart / 2: 1, 4 * time.Second: 2, time.Hour: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			db := (&slowServer{ping: ping}).database(t)
+			fill(t, db, 1)
+			wantConn(t, db, "a ping of "+ping.String(), min(ping, headStart))
+			time.Sleep(2 * defaultTimeout)
+			if pool := db.hosts[0].pool.Stat(); pool.IdleConns() != conns || pool.TotalConns() != conns {
+				t.Errorf("with a ping of %v, %d of %d connections are idle; want %d", ping, pool.IdleConns(), pool.TotalConns(), conns)
+			}
+		})
+	}
+}
+
+func TestDeadConnectionsCostOneHeadStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := &slowServer{maxConns: 32}
+		db := server.database(t)
+		fill(t, db, 32)
+		server.silentUpTo.Store(32)
+		wantConn(t, db, "the first request", headStart)
+		wantConn(t, db, "the next one", 0)
+
+		began := time.Now()
+		if db.close(); time.Since(began) > 0 {
+			t.Errorf("close has waited for the ping for %v", time.Since(began))
+		}
+	})
+}
+
+func TestFailoverFromASilentHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		second := &slowServer{login: 2500 * time.Millisecond}
+		first := &slowServer{next: second}
+		db := first.database(t)
+		if fill(t, db, 4); second.dials.Load() > 0 {
+			t.Error("the second host was tried although the first one works")
+		}
+		first.silentUpTo.Store(1000)
+		wantConn(t, db, "after a ping and a login at the first host", 2*headStart+second.login)
+
+		busy, err := db.acquire(t.Context())
+		must(t, err)
+		wantConn(t, db, "a further connection", second.login)
+		busy.Release()
+
+		first.silentUpTo.Store(0)
+		if renewFor(t, db, lifetime+time.Minute).host != db.hosts[0] {
+			t.Error("the Client has not returned to the first host")
+		}
+	})
+}
+
+func TestSlowHostIsNotGivenUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first := &slowServer{login: 4 * time.Second, next: new(slowServer)}
+		first.next.noDatabase.Store(true)
+		wantConn(t, first.database(t), "a slow login", first.login)
+	})
+}
+
+// The next host could have other locks.
+func TestMissingDatabaseEndsTheSearch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first := &slowServer{next: new(slowServer)}
+		first.noDatabase.Store(true)
+		if err := borrow(t.Context(), first.database(t)); !isPermanent(err) || first.next.dials.Load() > 0 {
+			t.Errorf("got %v, after %d logins at the second host", err, first.next.dials.Load())
+		}
+	})
+}
+
+func TestTimeoutNamesAllHosts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first := &slowServer{login: time.Hour, next: new(slowServer)}
+		first.next.refuses.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*headStart)
+		defer cancel()
+		const says = "127.0.0.1:1: context deadline exceeded; 127.0.0.1:2 (127.0.0.1): dial error"
+		if err := borrow(ctx, first.database(t)); !errors.Is(err, context.DeadlineExceeded) || !strings.HasPrefix(err.Error(), says) {
+			t.Errorf("got %v, want %s", err, says)
+		}
+	})
+}
+
+// A ping could time out, and cost a busy server the next login.
+func TestSlowLoginNeedsNoPing(t *testing.T) {
+	for name, server := range map[string]*slowServer{"without a hook": {}, "with a hook": {prepareConn: acceptConn}} {
+		synctest.Test(t, func(t *testing.T) {
+			server.login, server.ping = 2*time.Second, 2*time.Second
+			start := time.Now()
+			must(t, borrow(t.Context(), server.database(t)))
+			if took := time.Since(start); took != server.login || server.dials.Load() != 1 {
+				t.Errorf("%s, the first connection took %v and %d attempts", name, took, server.dials.Load())
+			}
+		})
+	}
+}
+
+func acceptConn(context.Context, *pgx.Conn) (bool, error) { return true, nil }
+
+func TestHookGetsNoDeadConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var seen []*pgx.Conn
+		db := (&slowServer{ping: time.Hour, prepareConn: func(_ context.Context, conn *pgx.Conn) (bool, error) {
+			seen = append(seen, conn)
+			return true, nil
+		}}).database(t)
+		must(t, borrow(t.Context(), db))
+		time.Sleep(2 * time.Second)
+		must(t, borrow(t.Context(), db))
+		if len(seen) != 2 || seen[0] == seen[1] {
+			t.Error("the hook has got the idle connection before its ping")
+		}
+	})
+}
+
+// Retries would keep such a connection from ever being idle for long enough to get a ping.
+func TestHookCannotKeepAClosedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := (&slowServer{prepareConn: func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+			return true, conn.Ping(ctx)
+		}}).database(t)
+		conn, err := db.acquire(t.Context())
+		must(t, err)
+		must(t, conn.Conn().PgConn().Conn().Close())
+		conn.Release()
+		must(t, borrow(t.Context(), db))
+	})
+}
+
+// renewFor takes a connection every 10 s, and returns the state of the last.
+func renewFor(t *testing.T, db *database, d time.Duration) (last connState) {
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Second) {
+		conn, err := db.acquire(asRenewal(t.Context()))
+		must(t, err)
+		last = *stateOf(conn.Conn().PgConn())
+		db.release(conn)
+	}
+	return last
 }
 
 func TestOldConnectionStaysUntilItIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := &slowServer{login: time.Second}
 		db := server.database(t)
-		renewFor := func(d time.Duration) (age time.Duration) {
-			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Second) {
-				conn, err := db.acquireFirst(t.Context())
-				must(t, err)
-				age = time.Since(stateOf(conn.Conn().PgConn()).loggedIn)
-				db.release(conn)
-			}
-			return age
-		}
-		renewFor(time.Minute)
+		renewFor(t, db, time.Minute)
 		server.refuses.Store(true)
-		if renewFor(2 * lifetime); server.dials.Load() > 70 {
+		if renewFor(t, db, 2*lifetime); server.dials.Load() > 70 {
 			t.Errorf("%d attempts to replace it, want one a minute", server.dials.Load())
 		}
 		server.refuses.Store(false)
-		if age := renewFor(lifetime * 3 / 4); age > lifetime || db.conns() != 1 {
-			t.Errorf("there are %d connections, and one is %v old", db.conns(), age)
+		if age := time.Since(renewFor(t, db, lifetime*3/4).loggedIn); age > lifetime || db.hosts[0].conns() != 1 {
+			t.Errorf("there are %d connections, and one is %v old", db.hosts[0].conns(), age)
 		}
 	})
 }

@@ -19,16 +19,16 @@ import (
 
 // withAdvice adds the fix to err, if it is known.
 func (db *database) withAdvice(err error) error {
-	if _, connecting := errors.AsType[*pgconn.ConnectError](err); connecting && db.hosts == hiddenHosts && !db.wasReady.Load() {
+	if _, connecting := errors.AsType[*pgconn.ConnectError](err); connecting && db.addresses == hiddenHosts && !db.wasReady.Load() {
 		return errAmbiguousURL
 	}
-	if unknownParameter(err) && parameterFollowsPassword(db.pool.Config().ConnConfig) {
-		return fmt.Errorf("%s: %w", db.hosts, errParameterAfterPassword)
+	if unknownParameter(err) && parameterFollowsPassword(db.config.ConnConfig) {
+		return fmt.Errorf("%s: %w", db.addresses, errParameterAfterPassword)
 	}
 	if fix := fixFor(err, db.wasReady.Load()); fix != "" {
 		return fmt.Errorf("%w; %s", err, fix)
 	}
-	if errors.Is(err, context.DeadlineExceeded) && db.full.within(10*time.Second) {
+	if errors.Is(err, context.DeadlineExceeded) && db.latest.Load().wasFull(10*time.Second) {
 		return fmt.Errorf("%w; the server refuses further connections: %s", err, fullServerFix)
 	}
 	return err

@@ -41,11 +41,7 @@ func inAnHourOrTwo() *time.Time { return new(time.Now().Add(time.Hour + rand.N(t
 
 // begin returns a connection for one request. If that is inTransaction, the caller must commit.
 func (db *database) begin(ctx context.Context) (*pgxpool.Conn, error) {
-	acquire := db.acquire
-	if isRenewal(ctx) {
-		acquire = db.acquireFirst
-	}
-	conn, err := acquire(ctx)
+	conn, err := db.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +56,7 @@ func (db *database) begin(ctx context.Context) (*pgxpool.Conn, error) {
 	db.release(conn)
 	if fromPgBouncer(err, "transaction blocks not allowed") {
 		db.pooler.nextBegin.Store(inAnHourOrTwo())
-		return acquire(ctx)
+		return db.acquire(ctx)
 	}
 	return nil, db.explain(err)
 }

@@ -69,7 +69,7 @@ func (db *database) abandon(conn *pgxpool.Conn, ended <-chan struct{}) {
 	case <-time.After(grace):
 		conn.Hijack() // a renewal may need its place in the pool
 		<-closed
-		db.pool.Config().BeforeClose(c)
+		db.config.BeforeClose(c)
 		<-c.PgConn().CleanupDone()
 	}
 }

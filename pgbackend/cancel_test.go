@@ -66,7 +66,7 @@ func TestAbandonedCommitIsCanceled(t *testing.T) {
 				t.Errorf("got %v, want a canceled request that may have run", err)
 			}
 			s.awaitWaiting(0, "SyncRep")
-			eventually(t, "the driver leaves what may be a former primary", func() bool { return b.db.conns() == 0 })
+			eventually(t, "the driver leaves what may be a former primary", func() bool { return b.db.hosts[0].conns() == 0 })
 		})
 	}
 
@@ -120,8 +120,8 @@ func TestCancelsAreBounded(t *testing.T) {
 			if deadline, _ := ctx.Deadline(); time.Since(deadline) > grace || (err == nil) != (tt.reply < grace) {
 				t.Errorf("%s: got %v, %v after the deadline", name, err, time.Since(deadline))
 			}
-			if time.Sleep(grace + 1); db.conns() != tt.conns {
-				t.Errorf("%s: the pool has %d connections, want %d", name, db.conns(), tt.conns)
+			if time.Sleep(grace + 1); db.hosts[0].conns() != tt.conns {
+				t.Errorf("%s: the pool has %d connections, want %d", name, db.hosts[0].conns(), tt.conns)
 			}
 			if closed := await(t.Context(), pgConn.CleanupDone(), cancelTime); closed != (tt.conns == 0) {
 				t.Errorf("%s: the connection is closed: %v", name, closed)

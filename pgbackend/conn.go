@@ -17,23 +17,22 @@ import (
 
 // A database sends statements. It knows nothing of locks.
 type database struct {
-	pool   *pgxpool.Pool
-	slots  chan struct{} // one fewer than the pool has connections
-	pooler pooler
-	schema string // quoted
-	hosts  string // for errors
+	config    *pgxpool.Config
+	hosts     []*host              // in the order of the URL
+	latest    atomic.Pointer[host] // has served the last request
+	addresses string               // for errors
+	slots     chan struct{}        // one fewer than a pool has connections
+	pooler    pooler
+	schema    string // quoted
 
 	toRenewals, toCalls chan *pgxpool.Conn // see release
 
 	wasReady atomic.Bool // Check has found the tables
 
-	mayPrepare  bool   // the user's config allows it
-	resetSQL    string // for a pooler's session
-	pingTimeout time.Duration
-	patient     sync.Mutex // held while a place in the pool waits for a slow server
-	retires     bool       // old connections are left to retire, not to the pool
-	retiring    sync.Mutex
-	full        event // the server has refused to let the pool grow
+	mayPrepare bool   // the user's config allows it
+	resetSQL   string // for a pooler's session
+	retires    bool   // old connections are left to retire, not to the pool
+	retiring   sync.Mutex
 
 	open      context.Context // until close
 	stop      context.CancelFunc
@@ -41,24 +40,28 @@ type database struct {
 }
 
 // newDatabase changes config.
-func newDatabase(config *pgxpool.Config, o settings) (db *database, err error) {
-	c := config.ConnConfig
-	db = &database{slots: make(chan struct{}, o.MaxConns-1), schema: quote(o.Schema), hosts: hostsOf(c)}
+func newDatabase(config *pgxpool.Config, o settings) (*database, error) {
+	c, addresses := config.ConnConfig, addressesOf(config.ConnConfig)
+	db := &database{config: config, addresses: strings.Join(addresses, ","), slots: make(chan struct{}, o.MaxConns-1), schema: quote(o.Schema)}
+	if o.ambiguousURL {
+		db.addresses = hiddenHosts
+	}
 	db.mayPrepare = c.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement
-	config.PingTimeout = cmp.Or(config.PingTimeout, grace/4) // otherwise each dead idle connection would cost a renewal
-	config.MaxConns, config.MinConns, config.MinIdleConns = o.MaxConns, 0, 0
-	if db.resetSQL = resetSQL; config.AfterConnect == nil && !preparesConns(config) { // a hook may set the role on purpose
+	preparesConns := config.PrepareConn != nil || config.BeforeAcquire != nil //nolint:staticcheck // users may still set it
+	if db.resetSQL = resetSQL; config.AfterConnect == nil && !preparesConns { // a hook may set the role on purpose
 		db.resetSQL += resetRoleSQL
 	}
-	db.takeOverReleases(config, o.loginHook)
-	if strings.Contains(db.hosts, ",") { // a call must have time left for the next host
-		c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 2*time.Second)
+	// A lifetime stays the pool's business if the user has chosen it, or if the credentials may end with it.
+	if config.MaxConnLifetime == lifetime && !o.loginHook && !strings.Contains(config.ConnString(), "pool_max_conn_lifetime") {
+		db.retires, config.MaxConnLifetime = true, 0
 	}
-	if o.ambiguousURL {
-		db.hosts = hiddenHosts
+	db.toRenewals = make(chan *pgxpool.Conn)
+	if db.retires && config.AfterRelease == nil && !preparesConns { // calls could keep a connection from the pool for ever
+		db.toCalls = make(chan *pgxpool.Conn)
 	}
-	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, 5*time.Second) // an attempt occupies its place in the pool
-	c.DefaultQueryExecMode = pgx.QueryExecModeExec             // prepares nothing by itself
+	config.MaxConns, config.MinConns, config.MinIdleConns = o.MaxConns, 0, 0
+	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, defaultTimeout)
+	c.DefaultQueryExecMode = pgx.QueryExecModeExec // prepares nothing by itself
 	c.RuntimeParams["application_name"] = cmp.Or(c.RuntimeParams["application_name"], "distlock")
 	c.ValidateConnect = db.pooler.requirePrimary
 	c.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
@@ -70,29 +73,61 @@ func newDatabase(config *pgxpool.Config, o settings) (db *database, err error) {
 		}
 	}
 	db.closeBrokenSoon(config)
-	db.paceConnects(config)
-	db.takeOverPings(config)
-	db.pingTimeout = config.PingTimeout
 	db.open, db.stop = context.WithCancel(context.Background())
-	db.pool, err = pgxpool.NewWithConfig(context.Background(), config)
-	return db, err
+	for _, address := range addresses {
+		h, err := newHost(db, address)
+		if err != nil {
+			db.close()
+			return nil, err
+		}
+		db.hosts = append(db.hosts, h)
+	}
+	db.latest.Store(db.hosts[0])
+	return db, nil
 }
 
 // close waits for the requests that are running.
 func (db *database) close() {
 	db.stop()
-	db.pool.Close()
+	for _, h := range db.hosts {
+		h.pool.Close()
+	}
 	db.abandoned.Wait()
 }
 
-func hostsOf(c *pgx.ConnConfig) string {
-	_, first := pgconn.NetworkAddress(c.Host, c.Port)
-	hosts := []string{first}
-	for _, f := range c.Fallbacks {
-		_, address := pgconn.NetworkAddress(f.Host, f.Port)
-		hosts = append(hosts, address)
+// targetsOf returns what pgx would try in turn: each host with TLS, without it, or both.
+func targetsOf(c *pgx.ConnConfig) []*pgconn.FallbackConfig {
+	return append([]*pgconn.FallbackConfig{{Host: c.Host, Port: c.Port, TLSConfig: c.TLSConfig}}, c.Fallbacks...)
+}
+
+func targetAddress(t *pgconn.FallbackConfig) string {
+	_, address := pgconn.NetworkAddress(t.Host, t.Port)
+	return address
+}
+
+func addressesOf(c *pgx.ConnConfig) (addresses []string) {
+	for _, t := range targetsOf(c) {
+		addresses = append(addresses, targetAddress(t))
 	}
-	return strings.Join(slices.Compact(hosts), ",")
+	return slices.Compact(addresses)
+}
+
+// checkIdle is the pools' ShouldPing. It sends the ping itself, so that closing the database can end it. It returns true
+// only for a closed connection, which the pool then drops.
+func (db *database) checkIdle(ctx context.Context, p pgxpool.ShouldPingParams) bool {
+	conn := p.Conn.PgConn()
+	p.IdleDuration = min(p.IdleDuration, time.Since(stateOf(conn).loggedIn)) // the pool counts a slow login as idle time
+	stale := p.IdleDuration > time.Second                                    // as in pgx
+	due := stale && !db.pooler.sparesPing(ctx, conn, p.IdleDuration)
+	if db.config.ShouldPing != nil {
+		due = db.config.ShouldPing(ctx, p)
+	}
+	ping, cancel := context.WithTimeout(db.open, cmp.Or(db.config.PingTimeout, defaultTimeout))
+	defer cancel()
+	if stale && ctx.Value(fresh{}) != nil || due && conn.Ping(ping) != nil {
+		_ = conn.Close(ping) // an error reply leaves it open
+	}
+	return conn.IsClosed() // a hook may have closed it too
 }
 
 // Borrow lends a connection to distlock check, which reads the server's settings. schema is quoted.
@@ -101,21 +136,11 @@ func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string
 	return conn, b.db.schema, err
 }
 
-// An event remembers when it has last happened.
-type event struct{ last atomic.Pointer[time.Time] }
-
-func (e *event) record() { e.last.Store(new(time.Now())) }
-
-func (e *event) within(d time.Duration) bool {
-	last := e.last.Load()
-	return last != nil && time.Since(*last) < d
-}
-
 // A connState is what the driver has learnt about a connection.
 type connState struct {
+	host        *host
 	loggedIn    time.Time
 	retireAt    time.Time
-	pingDue     bool // its new user has the patient place, and must call pingPatiently
 	unconfirmed bool // its commit has stopped waiting for the synchronous standby; the server only warns of that
 	pooled      bool // it leads to a pooler
 	direct      int  // replies that have shown no sign of one

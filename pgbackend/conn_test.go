@@ -112,7 +112,7 @@ func TestServerEvents(t *testing.T) {
 func TestErrorAfterAnUnconfirmedCommit(t *testing.T) {
 	t.Parallel()
 	ctx, db := t.Context(), newStore(t).driver().db
-	config := db.pool.Config().ConnConfig
+	config := db.config.Copy().ConnConfig
 	onNotice := config.OnNotice
 	config.OnNotice = func(conn *pgconn.PgConn, n *pgconn.Notice) {
 		n.Routine = n.Message
@@ -226,5 +226,5 @@ func TestSilentServerFreesThePool(t *testing.T) {
 	if err := acquire(ctx, newLock(b, "x")); err == nil || errors.Is(err, driver.ErrHeld) {
 		t.Fatalf("Acquire: %v", err)
 	}
-	eventually(t, "the pool is empty", func() bool { return b.db.pool.Stat().TotalConns() == 0 })
+	eventually(t, "the pool is empty", func() bool { return b.db.hosts[0].pool.Stat().TotalConns() == 0 })
 }

@@ -65,7 +65,7 @@ func (b *backend) OnWarning(warn func(error)) {
 	}
 }
 
-func (b *backend) String() string { return b.db.hosts }
+func (b *backend) String() string { return b.db.addresses }
 
 func (b *backend) Close(ctx context.Context) error {
 	closed := make(chan struct{})

@@ -53,7 +53,7 @@ func refusesTLS(text string) bool { return strings.HasSuffix(text, "server refus
 
 // explain adds the server and the fix to err, and marks it as permanent if retrying cannot help.
 func (db *database) explain(err error) error {
-	err = serverError{db.hosts, err}
+	err = serverError{db.addresses, err}
 	advised := db.withAdvice(err)
 	switch {
 	case misconfigured(err):
@@ -103,12 +103,20 @@ func refusesLogin(err error) bool {
 		})
 }
 
-func attempts(err error) []error {
+// attempts splits an error that stands for several logins.
+func attempts(err error) (all []error) {
 	var joined interface{ Unwrap() []error }
-	if errors.As(err, &joined) {
-		return joined.Unwrap()
+	if !errors.As(err, &joined) {
+		return []error{err}
 	}
-	return []error{err}
+	for _, err := range joined.Unwrap() {
+		if _, ofHost := errors.AsType[*pgconn.ConnectError](err); ofHost {
+			all = append(all, attempts(err)...)
+		} else {
+			all = append(all, err)
+		}
+	}
+	return all
 }
 
 func hasCode(err error, codes ...string) bool {

@@ -26,7 +26,7 @@ func configOf(t *testing.T, text string) (*serverurl.URL, *pgx.ConnConfig, error
 		return nil, nil, err
 	}
 	defer d.Close(t.Context())
-	return u, d.(*backend).db.pool.Config().ConnConfig, nil
+	return u, d.(*backend).db.config.Copy().ConnConfig, nil
 }
 
 func TestKeywordsMeanWhatTheyDoInPgx(t *testing.T) {
@@ -47,7 +47,7 @@ func TestKeywordsMeanWhatTheyDoInPgx(t *testing.T) {
 		u, ours, err := configOf(t, text)
 		must(t, err)
 		parts := func(c *pgx.ConnConfig) []any {
-			return []any{hostsOf(c), c.User, c.Password, c.Database, c.RuntimeParams, c.TLSConfig == nil}
+			return []any{addressesOf(c), c.User, c.Password, c.Database, c.RuntimeParams, c.TLSConfig == nil}
 		}
 		if !reflect.DeepEqual(parts(ours), parts(theirs)) || u.String() != shown {
 			t.Errorf("%s: got %v, shown as %v; want %v and %s", text, parts(ours), u, parts(theirs), shown)
@@ -90,6 +90,7 @@ func TestParameterWithAnAtSign(t *testing.T) {
 	wantAdvice(t, map[string]string{
 		"postgres://127.0.0.1:1/shop?application_name=w@h:1": "connection refused",
 		"postgres://127.0.0.1:1/shop?user=me@corp":           "connection refused",
+		"postgres://127.0.0.1:1/shop?passfile=/home/me@corp": "connection refused",
 		"host=127.0.0.1 port=1 app.worker='a?b=w@h'":         "connection refused",
 		"postgres://127.0.0.1:1/shop?worker=w%40h:1":         "connection refused",
 	})

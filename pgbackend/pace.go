@@ -23,8 +23,8 @@ type pace struct {
 	crowded  bool          // there has been another waiter
 }
 
-// next returns the pause after a poll that has taken this long.
-func (p *pace) next(s standing, took time.Duration) time.Duration {
+// next returns the pause after a poll.
+func (p *pace) next(s standing) time.Duration {
 	switch now := time.Now(); {
 	case p.moved.IsZero():
 		p.moved = now
@@ -33,16 +33,15 @@ func (p *pace) next(s standing, took time.Duration) time.Duration {
 	}
 	p.turns, p.crowded = s.Turns, p.crowded || s.Crowded
 
-	least := took * time.Duration(min(took.Milliseconds()/2, 4)) // a slow server may be overloaded
 	switch turn := max(p.lastTurn, time.Since(p.moved), 4*time.Millisecond); {
 	case s.Turns == 0:
 		return time.Microsecond
 	case s.Turns > 1:
-		return max(least, turn*time.Duration(s.Turns-1)/3)
+		return turn * time.Duration(s.Turns-1) / 3
 	case p.crowded:
-		return max(least, turn/32)
+		return turn / 32
 	default:
-		return max(least, turn/4)
+		return turn / 4
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,18 +25,20 @@ const (
 	resetRoleSQL = `, CASE WHEN pg_has_role(session_user, current_user, 'USAGE') THEN set_config('role', NULL, true) END`
 )
 
-// A pooler spares requests the pings and checks of their connections, as long as renewals get replies. Each of these
-// would wait in the pooler's queue, and use up the time of the request.
+// A pooler is what the driver knows of the pooler in front of the server, if there is one.
+//
+// A ping, and the check of a new connection, would wait in its queue as long as the request itself. So renewals do without
+// them, and so do calls while replies are slow. That lasts until a renewal times out.
 type pooler struct {
 	present     atomic.Bool // the latest reply came through a pooler
 	synchronous atomic.Bool // it came from a server with synchronous standbys, with or without a pooler
+	busy        atomic.Bool // it took longer than slowReply
 
+	address   atomic.Pointer[string]    // where a pooler has last led to the primary; nil after doubt
 	nextBegin atomic.Pointer[time.Time] // if it has refused BEGIN, when to try that again
-
-	mu      sync.Mutex
-	address string    // where a pooler has last led to the primary; empty after doubt
-	doubted time.Time // connections that have been idle since then need a ping
 }
+
+const slowReply = 250 * time.Millisecond
 
 func addressOf(conn *pgconn.PgConn) string { return conn.Conn().RemoteAddr().String() }
 
@@ -51,24 +52,21 @@ func (p *pooler) answered(conn *pgconn.PgConn, s session) {
 		state.direct++
 		return
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.address = addressOf(conn)
+	p.address.Store(new(addressOf(conn)))
 }
 
 // doubt is called when the pooler may be dead, or no longer lead to the primary.
-func (p *pooler) doubt() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.address, p.doubted = "", time.Now()
+func (p *pooler) doubt() { p.address.Store(nil) }
+
+// vouchesFor reports whether the request of ctx may use conn unchecked.
+func (p *pooler) vouchesFor(ctx context.Context, conn *pgconn.PgConn) bool {
+	address := p.address.Load()
+	return (isRenewal(ctx) || p.busy.Load()) && address != nil && *address == addressOf(conn)
 }
 
-// vouchesFor reports whether a connection that has been idle for so long may be used unchecked.
-func (p *pooler) vouchesFor(conn *pgconn.PgConn, idle time.Duration) bool {
-	const maxIdle = time.Minute // a firewall may have dropped it after that
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.address != "" && p.address == addressOf(conn) && idle < min(maxIdle, time.Since(p.doubted))
+// sparesPing is vouchesFor for an idle connection. After a minute, a firewall may have dropped that.
+func (p *pooler) sparesPing(ctx context.Context, conn *pgconn.PgConn, idle time.Duration) bool {
+	return stateOf(conn).pooled && idle < time.Minute && p.vouchesFor(ctx, conn) && isQuiet(conn)
 }
 
 const primarySQL = `
@@ -77,7 +75,7 @@ const primarySQL = `
 
 // requirePrimary makes pgx try the next host if this one is read-only. Each request checks that again.
 func (p *pooler) requirePrimary(ctx context.Context, conn *pgconn.PgConn) error {
-	if isRenewal(ctx) && p.vouchesFor(conn, 0) {
+	if p.vouchesFor(ctx, conn) {
 		stateOf(conn).pooled = true
 		return nil
 	}

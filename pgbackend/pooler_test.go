@@ -85,30 +85,46 @@ func TestPoolerIsPingedOnlyInDoubt(t *testing.T) {
 		return writeCounter{conn, &writes}, err
 	})
 	l, _ := s.take(b, "x")
-	idle()
-	writes.Store(0)
-	if must(t, l.Renew(t.Context())); writes.Load() != 1 {
-		t.Errorf("a renewal waits in the pooler's queue %d times", writes.Load())
+	wantWrites := func(what string, busy bool, n int32, request func() error) {
+		t.Helper()
+		idle()
+		b.db.pooler.busy.Store(busy)
+		writes.Store(0)
+		if must(t, request()); writes.Load() != n {
+			t.Errorf("%s waits in the pooler's queue %d times, want %d", what, writes.Load(), n)
+		}
 	}
+	call := func() error { return acquire(t.Context(), newLock(b, newName())) }
+	wantWrites("a renewal", false, 1, func() error { return l.Renew(t.Context()) })
+	wantWrites("a call", false, 2, call)
+	if _, err := queryRow[yes](t.Context(), b.db, "SELECT true FROM pg_sleep($1)", slowReply.Seconds()); !b.db.pooler.busy.Load() {
+		t.Errorf("a slow reply has gone unnoticed: %v", err)
+	}
+	wantWrites("a call after a slow reply", true, 1, call)
 
 	move().Close()
 	idle()
-	if s.take(b, "after the pooler has closed the connection"); len(b.db.slots) > 0 {
-		t.Error("the closed connection has kept a slot")
-	}
+	want(t, "a renewal after the pooler has closed the connection", l.Renew(t.Context()), nil)
 
 	first, err := b.db.acquire(t.Context())
 	must(t, err)
 	must(t, borrow(t.Context(), b.db))
 	first.Release()
 	move().Cut()
-	if l.Renew(brief(t)) == nil {
-		t.Fatal("a dead connection has answered")
-	}
 	idle()
+	ctx := brief(t)
+	failed := start(func() error { return l.Renew(ctx) })
+	<-ctx.Done()
+	eventually(t, "the pooler is in doubt", func() bool { return b.db.pooler.address.Load() == nil })
+	if len(failed) > 0 {
+		t.Error("the doubt has come only after the grace")
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	must(t, l.Renew(ctx)) // passes the second dead connection
+	if <-failed == nil {
+		t.Error("a dead connection has answered")
+	}
 }
 
 // A tunnelConn has no deadlines, like a connection through SSH.
@@ -127,10 +143,11 @@ func TestPoolerBehindATunnel(t *testing.T) {
 		context.AfterFunc(t.Context(), func() { conn.Close() })
 		return tunnelConn{conn}, nil
 	})
+	l, _ := s.take(b, "x")
 	idle()
-	acquired := start(func() error { return acquire(t.Context(), newLock(b, "x")) })
-	eventually(t, "the request on an idle connection returns", func() bool { return len(acquired) > 0 })
-	must(t, <-acquired)
+	renewed := start(func() error { return l.Renew(t.Context()) })
+	eventually(t, "the request on an idle connection returns", func() bool { return len(renewed) > 0 })
+	must(t, <-renewed)
 }
 
 // The subtests take turns on a server of their own.
@@ -159,7 +176,7 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 		waiter := newLock(b, "held")
 		want(t, "a poll, which waits for no standby", poll(t.Context(), waiter), driver.ErrHeld)
 		must(t, waiter.Release(t.Context()))
-		if _, err := queryRow[yes](t.Context(), b.db, "SELECT missing"); !rolledBack(err) || b.db.pool.Stat().IdleConns() != 1 {
+		if _, err := queryRow[yes](t.Context(), b.db, "SELECT missing"); !rolledBack(err) || b.db.hosts[0].pool.Stat().IdleConns() != 1 {
 			t.Errorf("an error has cost the connection: %v", err)
 		}
 
@@ -196,7 +213,7 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 		b := s.pooled("pool_mode=statement").driver()
 		logins := func(when string, want int64) {
 			t.Helper()
-			if got := b.db.pool.Stat().NewConnsCount(); got != want {
+			if got := b.db.hosts[0].pool.Stat().NewConnsCount(); got != want {
 				t.Errorf("%d logins after %s, want %d", got, when, want)
 			}
 		}
@@ -211,7 +228,7 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 		b = s.pooled().driver()
 		b.db.pooler.nextBegin.Store(new(time.Time)) // as if the mode had changed
 		must(t, b.Check(t.Context()))
-		if !b.db.pooler.triesBegin(context.WithValue(t.Context(), renewal{}, true)) {
+		if !b.db.pooler.triesBegin(asRenewal(t.Context())) {
 			t.Error("renewals still go without BEGIN")
 		}
 	})

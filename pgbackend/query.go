@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -53,17 +54,21 @@ func query[Row any](ctx context.Context, db *database, sql string, args ...any) 
 
 // queryFirst is query for renewals, which go before the statements that wait for a connection.
 func queryFirst[Row any](ctx context.Context, db *database, sql string, args ...any) ([]Row, error) {
-	rows, err := send[Row](context.WithValue(ctx, renewal{}, true), db, sql, args)
-	if err != nil && !rolledBack(err) {
-		db.pooler.doubt()
+	ctx = context.WithValue(ctx, renewal{}, true)
+	if db.pooler.address.Load() != nil { // otherwise the checks themselves may use up the time
+		defer context.AfterFunc(ctx, db.pooler.doubt)() // the retry may begin before the grace is over
 	}
-	return rows, err
+	return send[Row](ctx, db, sql, args)
 }
 
 func send[Row any](ctx context.Context, db *database, sql string, args []any) ([]Row, error) {
+	began := time.Now()
 	rows, err := sendOnce[Row](ctx, db, sql, args)
 	if errors.Is(err, errNeedsBegin) {
-		return sendOnce[Row](ctx, db, sql, args)
+		rows, err = sendOnce[Row](ctx, db, sql, args)
+	}
+	if err == nil {
+		db.pooler.busy.Store(time.Since(began) > slowReply)
 	}
 	return rows, err
 }
@@ -151,11 +156,11 @@ type session struct {
 	synchronous bool // commits wait for a standby
 }
 
-// leaveServer closes conn and all others. A standby's data may be old, and a new connection may find the primary.
+// leaveServer closes all connections to the host of conn. A standby's data may be old, and a new connection may find the primary.
 func (db *database) leaveServer(ctx context.Context, conn *pgconn.PgConn) {
 	_ = conn.Close(ctx) // or a renewal could get it
 	db.pooler.doubt()
-	db.pool.Reset()
+	stateOf(conn).host.pool.Reset()
 }
 
 // execScript runs several statements without parameters, as one transaction.

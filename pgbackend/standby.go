@@ -13,7 +13,7 @@ var _ interface{ MayRecover(error) bool } = (*backend)(nil) // see driver.Perman
 // MayRecover keeps Repeat and Lead trying while an administrator restores the tables, or new credentials are on their way.
 func (b *backend) MayRecover(err error) bool {
 	if errors.Is(err, driver.ErrLogin) {
-		return b.loginHook || certificateMayChange(b.db.pool.Config().ConnConfig.TLSConfig, err)
+		return b.loginHook || certificateMayChange(b.db.config.ConnConfig.TLSConfig, err)
 	}
 	return lacksTables(err) || lacksRights(err) // a restore grants the rights after it has created the tables
 }

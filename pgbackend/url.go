@@ -83,13 +83,16 @@ func parseConfig(url string) (*pgxpool.Config, error) {
 	return config, err
 }
 
+// takeAtSign lists the parameters in whose values an @ is usual: names, and paths.
+var takeAtSign = []string{"user", "password", "application_name", "host", "passfile", "servicefile", "sslcert", "sslkey", "sslrootcert"}
+
 // isAmbiguous reports whether the host and the database in url may be parts of a password. One such as 1/a?b=c turns the
 // real host into a part of a parameter. But the URL may also be right, so it cannot be refused.
 func isAmbiguous(url string) bool {
 	_, query, _ := strings.Cut(url, "?")
 	return slices.ContainsFunc(strings.Split(query, "&"), func(pair string) bool {
 		name, value, _ := strings.Cut(pair, "=")
-		return strings.Contains(value, "@") && name != "user" && name != "password" && name != "application_name"
+		return strings.Contains(value, "@") && !slices.Contains(takeAtSign, name)
 	})
 }
 

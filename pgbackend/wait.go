@@ -16,13 +16,15 @@ import (
 // Waiters poll. NOTIFY would serialize the application's commits, LISTEN does not work through a pooler, and a wait at
 // the server would occupy a connection.
 
-// The name of a place is the lock's name between two bytes 0xff, and then the owner.
+// The name of a place is the lock's name between two bytes 0xff, the period of 10 s in which it was written, and the owner.
+// Polls read from the previous period on. Under an old snapshot, they would otherwise pass every place that was ever deleted.
 const (
 	queueNameSQL = `E'\\xff'::bytea || $2 || E'\\xff'`
-	placeNameSQL = queueNameSQL + ` || convert_to($3, 'UTF8')`
+	periodSQL    = `extract(epoch FROM now())::bigint / 10`
+	placeNameSQL = queueNameSQL + ` || int8send(` + periodSQL + `) || convert_to($3, 'UTF8')`
 
-	fromPlacesSQL = "FROM public.distlock_locks WHERE prefix = $1 AND name > " + queueNameSQL + " AND name < " + queueNameSQL + ` || E'\\xff'`
-	fromPlaceSQL  = "FROM public.distlock_locks WHERE prefix = $1 AND name = " + placeNameSQL
+	fromPlacesSQL = `FROM public.distlock_locks
+		WHERE prefix = $1 AND name > ` + queueNameSQL + ` || int8send(` + periodSQL + ` - 1) AND name < ` + queueNameSQL + ` || E'\\xff'`
 )
 
 // noWaitSQL lets a commit wait for neither the disk nor a standby. It is only for transactions that grant nothing.
@@ -37,27 +39,31 @@ var (
 	standSQL = "WITH " + rivalSQL + ", granted AS (SELECT 0 AS number WHERE false), " + queueSQL + ", " + placeSQL
 
 	// turnSQL is for the first in the queue.
-	turnSQL = "WITH " + queueSQL + ", " + grantIf("((SELECT ahead = 0 FROM queue) OR EXISTS (SELECT FROM holder))") + `, served AS (
-		DELETE ` + fromPlaceSQL + ` AND EXISTS (SELECT FROM granted)
-	), ` + placeSQL
+	turnSQL = "WITH " + queueSQL + ", " + grantIf("((SELECT ahead = 0 FROM queue) OR EXISTS (SELECT FROM holder))") + ", " + placeSQL
 )
 
 const (
-	// A place that has expired holds up nobody, but keeps its rank until it is swept.
-	queueSQL = `place AS (
-		SELECT acquired AS joined, expires ` + fromPlaceSQL + `
+	// A place that has expired holds up nobody, but keeps its rank while polls still read it.
+	queueSQL = `places AS (
+		SELECT name, owner, acquired, expires ` + fromPlacesSQL + `
+	), place AS (
+		SELECT min(acquired) AS joined, max(expires) > now() + interval '1 s' AS fresh FROM places WHERE owner = $3
 	), queue AS (
-		SELECT count(*) AS others, count(*) FILTER (WHERE acquired < coalesce((SELECT joined FROM place), 'infinity')) AS ahead
-		` + fromPlacesSQL + ` AND owner <> $3 AND expires > now()
+		SELECT count(*) AS others, count(*) FILTER (WHERE acquired < coalesce(joined, 'infinity')) AS ahead
+		FROM places, place WHERE owner <> $3 AND expires > now()
 	)`
 
-	// placeSQL keeps the place for two seconds, but writes it only once a second. It returns a verdict and a standing.
+	// placeSQL keeps the place for two seconds, but writes it only once a second. It deletes the place after a grant, and
+	// that of an earlier period after a write. It returns a verdict and a standing.
 	placeSQL = `placed AS (
 		INSERT INTO public.distlock_locks (prefix, name, owner, number, metadata, acquired, expires)
-		SELECT $1, ` + placeNameSQL + `, $3, 0, '', now(), clock_timestamp() + interval '2 s'
-		WHERE NOT EXISTS (SELECT FROM granted) AND NOT EXISTS (SELECT FROM place WHERE expires > now() + interval '1 s')
+		SELECT $1, ` + placeNameSQL + `, $3, 0, '', coalesce(joined, now()), clock_timestamp() + interval '2 s'
+		FROM place WHERE NOT EXISTS (SELECT FROM granted) AND fresh IS NOT true
 		ON CONFLICT (prefix, name) DO UPDATE SET expires = excluded.expires
-		RETURNING ` + noWaitSQL + `
+		RETURNING name, ` + noWaitSQL + `
+	), deleted AS (
+		DELETE FROM public.distlock_locks WHERE prefix = $1 AND name = ANY (ARRAY(
+			SELECT name FROM places WHERE owner = $3 AND (EXISTS (SELECT FROM granted) OR name <> (SELECT name FROM placed))))
 	)
 	SELECT coalesce(number, 0), metadata, coalesce(seconds, 0), ahead + (seconds IS NOT NULL)::int, others > 0
 	FROM queue LEFT JOIN granted ON true LEFT JOIN rival ON true`
@@ -93,16 +99,14 @@ type pollReply struct {
 }
 
 func (l *lock) stand(ctx context.Context) error {
-	sent := time.Now()
 	reply, err := queryRow[pollReply](ctx, l.b.db, standSQL, l.b.prefix, l.name, l.owner)
 	if err != nil {
 		return err
 	}
-	return l.pollAgain(reply, time.Since(sent))
+	return l.pollAgain(reply)
 }
 
 func (l *lock) takeTurn(ctx context.Context) (uint64, error) {
-	sent := time.Now()
 	reply, err := queryRow[pollReply](ctx, l.b.db, turnSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl)
 	switch {
 	case l.record(reply.verdict, err):
@@ -112,12 +116,12 @@ func (l *lock) takeTurn(ctx context.Context) (uint64, error) {
 		// The lock stays free, and is still refused. ForceUnlock may have barred the owner, who would block the queue.
 		return 0, driver.ErrNotHeld
 	}
-	return 0, l.pollAgain(reply, time.Since(sent))
+	return 0, l.pollAgain(reply)
 }
 
 // pollAgain returns a refusal that tells distlock when to poll again.
-func (l *lock) pollAgain(reply pollReply, took time.Duration) error {
-	held, pause := reply.refusal(), l.pace.next(reply.standing, took)
+func (l *lock) pollAgain(reply pollReply) error {
+	held, pause := reply.refusal(), l.pace.next(reply.standing)
 	if reply.Turns > 0 && pause < usualPause {
 		pause = max(pause, l.b.polls.reserve())
 	}
@@ -130,7 +134,7 @@ func (l *lock) pollAgain(reply pollReply, took time.Duration) error {
 func (*lock) Granted() (uint64, bool) { return 0, false }
 
 const leaveSQL = `
-	WITH place AS (DELETE ` + fromPlaceSQL + `)
+	WITH place AS (DELETE ` + fromPlacesSQL + ` AND owner = $3)
 	SELECT ` + noWaitSQL + ` = 'off'`
 
 func (l *lock) leaveQueue(ctx context.Context) error {

@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -82,6 +83,52 @@ func TestExpiredPlace(t *testing.T) {
 	must(t, poll(ctx, waiters[0]))
 }
 
+func TestPlacesOfEarlierPeriods(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	b, ctx := s.driver(), t.Context()
+	holder, waiters := s.line(b, 2)
+	rename := func(l *lock, period string) {
+		s.exec(`UPDATE public.distlock_locks SET name = E'\\xff78ff'::bytea || `+period+` || convert_to(owner, 'UTF8') WHERE owner = $1`, l.owner)
+	}
+	rename(waiters[0], "int8send("+periodSQL+" + 1000)") // the clock has stepped back; the previous period could end during the test
+	s.expirePlaces(0)
+	want(t, "the first waiter, who moves", poll(ctx, waiters[0]), driver.ErrHeld)
+	if places := s.expirePlaces(time.Hour); places != 2 {
+		t.Errorf("two waiters have %d places", places)
+	}
+	must(t, holder.Release(ctx))
+	want(t, "behind a place that has moved", poll(ctx, waiters[1]), driver.ErrHeld)
+	rename(waiters[0], "''")
+	want(t, "behind a place of release 0.4.0", poll(ctx, waiters[1]), driver.ErrHeld)
+	rename(waiters[0], "int8send("+periodSQL+" - 2)")
+	want(t, "behind a place that is too old to be read", poll(ctx, waiters[1]), nil)
+}
+
+// A distantConn delays each request.
+type distantConn struct{ net.Conn }
+
+const distance = 50 * time.Millisecond
+
+func (c distantConn) Write(p []byte) (int, error) {
+	time.Sleep(distance)
+	return c.Conn.Write(p)
+}
+
+func TestDistanceAddsNoPause(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	b := s.driverWith(func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		return distantConn{conn}, err
+	})
+	s.take(b, "x")
+	err := newLock(b, "x").stand(t.Context())
+	if held, ok := errors.AsType[*driver.HeldError](err); !ok || held.Remaining > distance {
+		t.Errorf("the first waiter has got %#v, want a short pause", err)
+	}
+}
+
 func TestPollWithAFreshPlaceWritesNothing(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
@@ -103,19 +150,18 @@ func TestRemovedOwnerLeavesTheQueue(t *testing.T) {
 func TestPace(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
-		now        standing
-		took, want time.Duration
+		now  standing
+		want time.Duration
 	}{
 		"alone":         {now: standing{1, false}, want: 16 * ms},
 		"first of many": {now: standing{1, true}, want: 2 * ms},
 		"far behind":    {now: standing{7, true}, want: 128 * ms},
-		"a slow server": {now: standing{1, true}, took: 10 * ms, want: 40 * ms},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var p pace
-			p.next(standing{Turns: c.now.Turns + 2}, 0)
+			p.next(standing{Turns: c.now.Turns + 2})
 			time.Sleep(2 * 64 * ms)
-			if got := p.next(c.now, c.took); got != c.want {
+			if got := p.next(c.now); got != c.want {
 				t.Errorf("%s, with turns of 64 ms: a pause of %v, want %v", name, got, c.want)
 			}
 		})

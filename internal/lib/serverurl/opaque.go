@@ -122,7 +122,7 @@ func (u *URL) parseOpaque(rest string) error {
 
 // mayEndLogin reports whether a parameter may be the end of a password such as 1/a?b=c, followed by the real host.
 func mayEndLogin(pair string) bool {
-	return strings.Contains(pair, "@") && !matches(`^(user|password|application_name)=`, pair)
+	return strings.Contains(pair, "@") && !matches(`^(user|password|application_name|host|passfile|servicefile|sslcert|sslkey|sslrootcert)=`, pair)
 }
 
 // escapeLogin escapes the characters of a user or password on which parsers disagree.

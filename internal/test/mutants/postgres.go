@@ -135,53 +135,51 @@ var postgres = []mutant{
 	},
 	{
 		name: "postgres/all-connect-at-once",
-		bug:  "Each waiting call opens a connection.",
+		bug:  "After a failed login, each waiting call opens a connection.",
 		pkg:  "./pgbackend", test: "TestFailingConnectsArePaced",
-		edits: []edit{{
-			file: "pgbackend/reconnect.go",
-			old:  `now.Before(last.next)`,
-			new:  `false`,
-		}},
+		edits: []edit{{file: "pgbackend/host.go", old: `l.began.Before(h.next)`, new: `false`}},
 	},
 	{
-		name: "postgres/renewal-waits-for-pacer",
+		name: "postgres/failure-is-never-forgotten",
+		bug:  "Logins go one at a time although they succeed.",
+		pkg:  "./pgbackend", test: "TestHealthyLoginsAreNotPaced",
+		edits: []edit{{file: "pgbackend/host.go", old: `h.failed, h.patient = nil,`, new: `h.failed, h.patient = h.failed,`}},
+	},
+	{
+		name: "postgres/renewal-waits-for-a-pause",
 		bug:  "A renewal waits for an attempt to connect that hangs.",
 		pkg:  "./pgbackend", test: "TestRenewalPassesAnAttemptThatHangs",
-		edits: []edit{{
-			file: "pgbackend/reconnect.go",
-			old:  `paced && p.latest`,
-			new:  `(paced || true) && p.latest`,
-		}},
+		edits: []edit{{file: "pgbackend/host.go", old: `case paced && l.began`, new: `case l.began`}},
 	},
 	{
 		name: "postgres/no-pause-after-failure",
 		bug:  "A failed attempt to connect is repeated at once.",
 		pkg:  "./pgbackend", test: "TestPauseAfterAFailedAttempt",
-		edits: []edit{{
-			file: "pgbackend/reconnect.go",
-			old:  `d.next.Add(rand`,
-			new:  `d.next.Add(0 * rand`,
-		}},
+		edits: []edit{{file: "pgbackend/host.go", old: `.Add(pause)`, new: `.Add(0 * pause)`}},
 	},
 	{
 		name: "postgres/pause-breaks-connections",
 		bug:  "A short pause of the server makes a fleet log in again.",
 		pkg:  "./pgbackend", test: "TestSlowPingKeepsItsConnection",
-		edits: []edit{{
-			file: "pgbackend/patience.go",
-			old:  `max(db.pingTimeout, patientPing)`,
-			new:  `db.pingTimeout`,
-		}},
+		edits: []edit{{file: "pgbackend/conn.go", old: `PingTimeout, defaultTimeout`, new: `PingTimeout, headStart`}},
+	},
+	{
+		name: "postgres/each-dead-connection-is-pinged",
+		bug:  "A request waits for all dead connections in turn.",
+		pkg:  "./pgbackend", test: "TestDeadConnectionsCostOneHeadStart",
+		edits: []edit{{file: "pgbackend/conn.go", old: `ctx.Value(fresh{}) != nil`, new: `false`}},
+	},
+	{
+		name: "postgres/hosts-wait-for-timeouts",
+		bug:  "The next host is tried only when a silent one has timed out.",
+		pkg:  "./pgbackend", test: "TestFailoverFromASilentHost",
+		edits: []edit{{file: "pgbackend/acquire.go", old: `time.After(headStart)`, new: `time.After(time.Hour)`}},
 	},
 	{
 		name: "postgres/logins-never-finish",
 		bug:  "No attempt to connect outlasts the queue at the server.",
-		pkg:  "./pgbackend", test: "TestOnePatientAttemptFollowsTimeouts",
-		edits: []edit{{
-			file: "pgbackend/reconnect.go",
-			old:  `max(c.ConnectTimeout, patientConnect)`,
-			new:  `min(c.ConnectTimeout, patientConnect)`,
-		}},
+		pkg:  "./pgbackend", test: "TestOnePatientLoginFollowsATimeout",
+		edits: []edit{{file: "pgbackend/host.go", old: `c.ConnectTimeout *= 4`, new: `c.ConnectTimeout *= 1`}},
 	},
 	{
 		name: "postgres/newcomers-overtake",
@@ -229,7 +227,7 @@ var postgres = []mutant{
 		name: "postgres/pooler-is-pinged",
 		bug:  "A renewal waits in a pooler's queue twice.",
 		pkg:  "./pgbackend", test: "TestPoolerIsPingedOnlyInDoubt",
-		edits: []edit{{file: "pgbackend/patience.go", old: `!isQuiet(conn)`, new: `true`}},
+		edits: []edit{{file: "pgbackend/pooler.go", old: `&& isQuiet(conn)`, new: `&& false`}},
 	},
 	{
 		name: "postgres/leftovers-apply",
@@ -241,7 +239,7 @@ var postgres = []mutant{
 		name: "postgres/full-server-fails-requests",
 		bug:  "A request fails at a full server, although the pool has a connection.",
 		pkg:  "./pgbackend", test: "TestFullServerSharesTheConnection",
-		edits: []edit{{file: "pgbackend/acquire.go", old: `&& db.conns() > 0`, new: `&& false`}},
+		edits: []edit{{file: "pgbackend/host.go", old: `refused && h.conns() > 0`, new: `refused && false`}},
 	},
 	{
 		name: "postgres/renewal-waits-for-a-login",
@@ -253,6 +251,6 @@ var postgres = []mutant{
 		name: "postgres/last-connection-retires",
 		bug:  "The only connection is closed before there is another.",
 		pkg:  "./pgbackend", test: "TestOldConnectionStaysUntilItIsReplaced",
-		edits: []edit{{file: "pgbackend/acquire.go", old: `= true, 0`, new: `= false, lifetime`}},
+		edits: []edit{{file: "pgbackend/conn.go", old: `= true, 0`, new: `= false, lifetime`}},
 	},
 }

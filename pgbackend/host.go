@@ -1,0 +1,166 @@
+package pgbackend
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/multitracer"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// A host is one server of the URL. Each has its own pool, so that a silent one cannot occupy the places of the others.
+//
+// The pool logs in as it likes until a login fails. Each costs the server a process, even if the client gives up. So from
+// then on, calls log in one at a time, with random pauses, until a login succeeds. Renewals do not wait, since their locks
+// may not have the time.
+type host struct {
+	db      *database
+	address string
+	pool    *pgxpool.Pool
+
+	mu      sync.Mutex
+	failed  *login    // the last to end, unless that has succeeded
+	next    time.Time // when a call may log in after that failure
+	patient bool      // a login has more time than usual
+}
+
+const (
+	defaultTimeout     = 5 * time.Second // of a login and of a ping
+	minPause, maxPause = 100 * time.Millisecond, 2 * time.Second
+)
+
+func newHost(db *database, address string) (h *host, err error) {
+	h = &host{db: db, address: address}
+	config := *db.config
+	config.BeforeConnect, config.ShouldPing = h.beforeConnect, db.checkIdle
+	h.pool, err = pgxpool.NewWithConfig(context.Background(), &config)
+	return h, err
+}
+
+func (h *host) conns() int32 {
+	s := h.pool.Stat()
+	return s.TotalConns() - s.ConstructingConns()
+}
+
+// acquire returns a connection of the pool. A failed login is no error while others are in use: the server may be full.
+func (h *host) acquire(ctx context.Context) (*pgxpool.Conn, error) {
+	for {
+		conn, err := h.pool.Acquire(ctx)
+		_, refused := errors.AsType[*pgconn.ConnectError](err)
+		if shares := refused && h.conns() > 0; !shares && !errors.Is(err, errPaused) {
+			return conn, err
+		}
+		if ctx.Value(pacedSince{}) == nil {
+			ctx = paced(ctx)
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+var errPaused = errors.New("logins pause after a failure")
+
+// pacedSince is the context key for the start of a request that waits for the pause after a failed login.
+type pacedSince struct{}
+
+func paced(ctx context.Context) context.Context {
+	return context.WithValue(ctx, pacedSince{}, time.Now())
+}
+
+// beforeConnect prepares c, which is a copy for one login.
+func (h *host) beforeConnect(ctx context.Context, c *pgx.ConnConfig) error {
+	l, err := h.beginLogin(ctx)
+	if err != nil {
+		return err
+	}
+	own := slices.DeleteFunc(targetsOf(c), func(t *pgconn.FallbackConfig) bool { return targetAddress(t) != h.address })
+	c.Host, c.Port, c.TLSConfig, c.Fallbacks = own[0].Host, own[0].Port, own[0].TLSConfig, own[1:]
+	if hook := h.db.config.BeforeConnect; hook != nil {
+		if err := hook(ctx, c); err != nil {
+			l.end(err)
+			return err
+		}
+	}
+	if l.patient {
+		c.ConnectTimeout *= 4
+	}
+	tracer := multitracer.New()
+	if c.Tracer != nil {
+		tracer = multitracer.New(c.Tracer)
+	}
+	tracer.ConnectTracers = append(tracer.ConnectTracers, l)
+	c.Tracer = tracer
+	return nil
+}
+
+// beginLogin returns a login if one may begin. One that fails answers all calls that were waiting when it began.
+//
+// After a timeout, one login at a time is patient. Otherwise a server that a fleet keeps busy might never finish any.
+func (h *host) beginLogin(ctx context.Context) (*login, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	l := &login{host: h, began: time.Now()}
+	if h.failed == nil {
+		return l, nil
+	}
+	switch since, paced := ctx.Value(pacedSince{}).(time.Time); {
+	case paced && !h.failed.began.Before(since):
+		return nil, h.failed.err
+	case paced && l.began.Before(h.next):
+		return nil, errPaused
+	}
+	h.next = l.began.Add(defaultTimeout) // a login that hangs for longer holds up no other
+	if errors.Is(h.failed.err, context.DeadlineExceeded) && !h.patient {
+		l.patient, h.patient = true, true
+	}
+	return l, nil
+}
+
+// wasFull reports whether the last login has met a limit of connections, and began at most d ago.
+func (h *host) wasFull(d time.Duration) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.failed != nil && serverFull(h.failed.err) && time.Since(h.failed.began) < d
+}
+
+// A login is a pgx.ConnectTracer, since only a tracer learns the result after the caller has left.
+type login struct {
+	host    *host
+	began   time.Time
+	patient bool
+	err     error
+}
+
+func (l *login) end(err error) {
+	h := l.host
+	pause := rand.N(min(minPause+time.Since(l.began), maxPause)) // a busy server gets a longer rest
+	if serverFull(err) && h.conns() > 0 {
+		pause += maxPause // the application needs a free place more than this pool does
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.failed, h.patient = nil, h.patient && !l.patient
+	if l.err = err; err != nil {
+		h.failed, h.next = l, time.Now().Add(pause)
+	}
+}
+
+func (*login) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartData) context.Context {
+	return ctx
+}
+
+func (l *login) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) {
+	if l.end(end.Err); end.Err != nil {
+		return
+	}
+	state := stateOf(end.Conn.PgConn())
+	state.host, state.loggedIn, state.retireAt = l.host, time.Now(), time.Now().Add(lifetime-rand.N(lifetime/10))
+	if latest := &l.host.db.latest; latest.Load().conns() == 0 { // the request may have left
+		latest.Store(l.host)
+	}
+}
