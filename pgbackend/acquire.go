@@ -73,7 +73,9 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 		var next <-chan time.Time
 		if len(errs) < len(steps) && !slices.ContainsFunc(errs, endsSearch) {
 			go start(len(errs))
-			errs, next = append(errs, nil), time.After(headStart)
+			if errs = append(errs, nil); len(errs) < len(steps) {
+				next = time.After(headStart)
+			}
 		} else if !slices.Contains(errs, nil) {
 			return nil, db.explain(errors.Join(errs...))
 		}
@@ -89,6 +91,9 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 		case <-ctx.Done():
 		}
 	}
+	if len(errs) < len(steps) && db.searching.TryLock() {
+		go db.search()
+	}
 	if errors.Join(errs...) == nil {
 		return nil, db.explain(ctx.Err())
 	}
@@ -100,6 +105,16 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 	return nil, db.explain(errors.Join(errs...))
 }
 
+// search goes through all steps for requests that have too little time for that. Otherwise they would never pass a silent host.
+func (db *database) search() {
+	defer db.searching.Unlock()
+	ctx, cancel := context.WithTimeout(db.open, time.Duration(len(db.hosts)+1)*headStart)
+	defer cancel()
+	if conn, err := db.acquire(paced(ctx)); err == nil {
+		db.release(conn)
+	}
+}
+
 // endsSearch reports whether pgx would try no other host after err: the password, the database or a right is wrong.
 func endsSearch(err error) bool { return hasCode(err, "28P01", "3D000", "42501") }
 
@@ -109,7 +124,7 @@ func (db *database) release(conn *pgxpool.Conn) {
 	case c.IsClosed() || c.IsBusy() || inTransaction(c):
 		conn.Release() // closes it
 	case offer(db.toRenewals, conn), offer(db.toCalls, conn):
-	case db.retires && time.Now().After(stateOf(c).retireAt) && db.retiring.TryLock():
+	case db.retires && time.Now().After(stateOf(c).retireAt) && db.searching.TryLock():
 		go db.retire(conn)
 	default:
 		conn.Release()
@@ -131,7 +146,7 @@ const lifetime = time.Hour
 // retire closes an old connection once there is another. pgx would close it first, and a full server would then give
 // its place to somebody else. The search begins at the first host, so a Client returns to that.
 func (db *database) retire(old *pgxpool.Conn) {
-	defer db.retiring.Unlock()
+	defer db.searching.Unlock()
 	defer db.release(old)
 	stateOf(old.Conn().PgConn()).retireAt = time.Now().Add(time.Minute) // if this search fails
 	if db.latest.Load().wasFull(time.Minute) {

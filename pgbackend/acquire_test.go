@@ -115,6 +115,28 @@ func TestFailoverFromASilentHost(t *testing.T) {
 	})
 }
 
+func TestImpatientCallsFindAWorkingConnection(t *testing.T) {
+	for name, c := range map[string]struct {
+		server *slowServer
+		silent int32
+		within time.Duration
+	}{
+		"dead connections": {new(slowServer), 4, headStart},
+		"a silent host":    {&slowServer{next: new(slowServer)}, 1000, 3 * headStart},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			db := c.server.database(t)
+			fill(t, db, 4)
+			c.server.silentUpTo.Store(c.silent)
+			for began := time.Now(); borrow(brief(t), db) != nil; {
+				if time.Since(began) > c.within {
+					t.Fatalf("%s: calls still fail after %v", name, c.within)
+				}
+			}
+		})
+	}
+}
+
 func TestSlowHostIsNotGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := &slowServer{login: 4 * time.Second, next: new(slowServer)}

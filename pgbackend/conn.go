@@ -27,12 +27,13 @@ type database struct {
 
 	toRenewals, toCalls chan *pgxpool.Conn // see release
 
+	searching sync.Mutex // held by search and retire
+
 	wasReady atomic.Bool // Check has found the tables
 
 	mayPrepare bool   // the user's config allows it
 	resetSQL   string // for a pooler's session
 	retires    bool   // old connections are left to retire, not to the pool
-	retiring   sync.Mutex
 
 	open      context.Context // until close
 	stop      context.CancelFunc
@@ -110,24 +111,6 @@ func addressesOf(c *pgx.ConnConfig) (addresses []string) {
 		addresses = append(addresses, targetAddress(t))
 	}
 	return slices.Compact(addresses)
-}
-
-// checkIdle is the pools' ShouldPing. It sends the ping itself, so that closing the database can end it. It returns true
-// only for a closed connection, which the pool then drops.
-func (db *database) checkIdle(ctx context.Context, p pgxpool.ShouldPingParams) bool {
-	conn := p.Conn.PgConn()
-	p.IdleDuration = min(p.IdleDuration, time.Since(stateOf(conn).loggedIn)) // the pool counts a slow login as idle time
-	stale := p.IdleDuration > time.Second                                    // as in pgx
-	due := stale && !db.pooler.sparesPing(ctx, conn, p.IdleDuration)
-	if db.config.ShouldPing != nil {
-		due = db.config.ShouldPing(ctx, p)
-	}
-	ping, cancel := context.WithTimeout(db.open, cmp.Or(db.config.PingTimeout, defaultTimeout))
-	defer cancel()
-	if stale && ctx.Value(fresh{}) != nil || due && conn.Ping(ping) != nil {
-		_ = conn.Close(ping) // an error reply leaves it open
-	}
-	return conn.IsClosed() // a hook may have closed it too
 }
 
 // Borrow lends a connection to distlock check, which reads the server's settings. schema is quoted.

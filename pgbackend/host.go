@@ -1,11 +1,13 @@
 package pgbackend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -23,6 +25,7 @@ type host struct {
 	db      *database
 	address string
 	pool    *pgxpool.Pool
+	pings   atomic.Int32 // that are running
 
 	mu      sync.Mutex
 	failed  *login    // the last to end, unless that has succeeded
@@ -38,7 +41,7 @@ const (
 func newHost(db *database, address string) (h *host, err error) {
 	h = &host{db: db, address: address}
 	config := *db.config
-	config.BeforeConnect, config.ShouldPing = h.beforeConnect, db.checkIdle
+	config.BeforeConnect, config.ShouldPing = h.beforeConnect, h.checkIdle
 	h.pool, err = pgxpool.NewWithConfig(context.Background(), &config)
 	return h, err
 }
@@ -59,8 +62,31 @@ func (h *host) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 		if ctx.Value(pacedSince{}) == nil {
 			ctx = paced(ctx)
 		}
-		time.Sleep(20 * time.Millisecond)
+		await(ctx, nil, 20*time.Millisecond)
 	}
+}
+
+// checkIdle is the pool's ShouldPing. It sends the ping itself, so that closing the database can end it. It returns true
+// only for a closed connection, which the pool then drops.
+func (h *host) checkIdle(ctx context.Context, p pgxpool.ShouldPingParams) bool {
+	db, conn := h.db, p.Conn.PgConn()
+	p.IdleDuration = min(p.IdleDuration, time.Since(stateOf(conn).loggedIn)) // the pool counts a slow login as idle time
+	stale := p.IdleDuration > time.Second                                    // as in pgx
+	due := stale && !db.pooler.sparesPing(ctx, conn, p.IdleDuration)
+	if db.config.ShouldPing != nil {
+		due = db.config.ShouldPing(ctx, p)
+	}
+	if !due {
+		return conn.IsClosed() // a hook may have closed it
+	}
+	ping, cancel := context.WithTimeout(db.open, cmp.Or(db.config.PingTimeout, defaultTimeout))
+	defer cancel()
+	defer h.pings.Add(-1)
+	last := h.pings.Add(1) == db.config.MaxConns // pings must leave a place for a login
+	if stale && (last || ctx.Value(fresh{}) != nil) || conn.Ping(ping) != nil {
+		_ = conn.Close(ping) // an error reply leaves it open
+	}
+	return conn.IsClosed()
 }
 
 var errPaused = errors.New("logins pause after a failure")

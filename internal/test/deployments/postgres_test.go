@@ -190,7 +190,7 @@ func (d *postgresDeployment) failovers() []failover {
 		all = append(all, event("pgbouncer-restart", quick, func(t testing.TB) { d.bouncer.Restart(t, true) }))
 	}
 	if d.standby != nil {
-		// The freeze comes while the primary is the first host of the URL. So each new connection waits for it.
+		// The freeze comes while the primary is the first host of the URL. So a new Client waits for it.
 		frozen := limits{firstCall: 20 * time.Second, hotPause: 20 * time.Second, handOver: 10 * time.Second}
 		all = slices.Concat(all, []failover{
 			event("frozen-primary", frozen, func(t testing.TB) { d.primary.Pause(t); d.promote(t) }),

@@ -161,19 +161,31 @@ var postgres = []mutant{
 		name: "postgres/pause-breaks-connections",
 		bug:  "A short pause of the server makes a fleet log in again.",
 		pkg:  "./pgbackend", test: "TestSlowPingKeepsItsConnection",
-		edits: []edit{{file: "pgbackend/conn.go", old: `PingTimeout, defaultTimeout`, new: `PingTimeout, headStart`}},
+		edits: []edit{{file: "pgbackend/host.go", old: `PingTimeout, defaultTimeout`, new: `PingTimeout, headStart`}},
 	},
 	{
 		name: "postgres/each-dead-connection-is-pinged",
 		bug:  "A request waits for all dead connections in turn.",
 		pkg:  "./pgbackend", test: "TestDeadConnectionsCostOneHeadStart",
-		edits: []edit{{file: "pgbackend/conn.go", old: `ctx.Value(fresh{}) != nil`, new: `false`}},
+		edits: []edit{{file: "pgbackend/host.go", old: `ctx.Value(fresh{}) != nil`, new: `false`}},
 	},
 	{
 		name: "postgres/hosts-wait-for-timeouts",
 		bug:  "The next host is tried only when a silent one has timed out.",
 		pkg:  "./pgbackend", test: "TestFailoverFromASilentHost",
 		edits: []edit{{file: "pgbackend/acquire.go", old: `time.After(headStart)`, new: `time.After(time.Hour)`}},
+	},
+	{
+		name: "postgres/search-ends-with-the-call",
+		bug:  "Calls with less time than a head start never pass a silent host.",
+		pkg:  "./pgbackend", test: "TestImpatientCallsFindAWorkingConnection",
+		edits: []edit{{file: "pgbackend/acquire.go", old: `len(steps) && db.searching`, new: `0 && db.searching`}},
+	},
+	{
+		name: "postgres/pings-fill-the-pool",
+		bug:  "Pings of dead connections leave no place for a login.",
+		pkg:  "./pgbackend", test: "TestImpatientCallsFindAWorkingConnection",
+		edits: []edit{{file: "pgbackend/host.go", old: `== db.config.MaxConns`, new: `== 0`}},
 	},
 	{
 		name: "postgres/logins-never-finish",
