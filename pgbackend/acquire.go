@@ -22,9 +22,11 @@ const headStart = time.Second
 // These are keys of contexts.
 type (
 	renewal    struct{} // the request goes before all others
-	fresh      struct{} // the pool closes idle connections instead of pinging them
+	freshSince struct{} // the pool closes connections from before this time instead of pinging them
 	connecting struct{} // the driver itself dials; the cancel that pgx sends unasked lacks this key
 )
+
+func asRenewal(ctx context.Context) context.Context { return context.WithValue(ctx, renewal{}, true) }
 
 func isRenewal(ctx context.Context) bool { return ctx.Value(renewal{}) != nil }
 
@@ -56,7 +58,7 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 	start := func(step int) {
 		ctx := running
 		if step > 0 {
-			ctx = context.WithValue(ctx, fresh{}, true)
+			ctx = context.WithValue(ctx, freshSince{}, time.Now())
 		}
 		conn, err := steps[step].acquire(ctx)
 		select {
@@ -124,7 +126,7 @@ func (db *database) release(conn *pgxpool.Conn) {
 	case c.IsClosed() || c.IsBusy() || inTransaction(c):
 		conn.Release() // closes it
 	case offer(db.toRenewals, conn), offer(db.toCalls, conn):
-	case db.retires && time.Now().After(stateOf(c).retireAt) && db.searching.TryLock():
+	case time.Now().After(stateOf(c).retireAt) && (db.retires || stateOf(c).host != db.hosts[0]) && db.searching.TryLock():
 		go db.retire(conn)
 	default:
 		conn.Release()
@@ -154,7 +156,7 @@ func (db *database) retire(old *pgxpool.Conn) {
 	}
 	ctx, cancel := context.WithTimeout(db.open, time.Duration(len(db.hosts)-1)*headStart+grace/4) // a slower login serves the next search
 	defer cancel()
-	if other, err := db.race(paced(ctx), db.hosts); err == nil {
+	if other, err := db.race(paced(asRenewal(ctx)), db.hosts); err == nil { // it may need the last place
 		db.release(other)
 		_ = old.Conn().Close(ctx)
 	}

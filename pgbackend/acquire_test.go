@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"example.com/distlock/driver"
 )
@@ -46,20 +47,41 @@ func TestFullServerSharesTheConnection(t *testing.T) {
 }
 
 func TestRenewalTakesAReleasedConnection(t *testing.T) {
-	for _, refuses := range []bool{false, true} {
+	for _, login := range []string{"slow", "refused", "refused by a hook"} {
 		synctest.Test(t, func(t *testing.T) {
 			server := &slowServer{login: 4 * time.Second}
+			server.configure = func(c *pgxpool.Config) {
+				c.BeforeConnect = func(context.Context, *pgx.ConnConfig) error {
+					if login == "refused by a hook" && server.dials.Load() > 0 {
+						return errors.New("no token")
+					}
+					return nil
+				}
+			}
 			db := server.database(t)
 			busy, err := db.acquire(t.Context())
 			must(t, err)
-			server.refuses.Store(refuses)
+			server.refuses.Store(login == "refused")
 			time.AfterFunc(time.Second, func() { db.release(busy) })
 			began := time.Now()
 			if err := borrow(asRenewal(t.Context()), db); err != nil || time.Since(began) != time.Second {
-				t.Errorf("logins are refused: %t; the renewal has got %v after %v", refuses, err, time.Since(began))
+				t.Errorf("the login is %s; the renewal has got %v after %v", login, err, time.Since(began))
 			}
 		})
 	}
+}
+
+func TestLoginsLeaveAPlaceForRenewals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := new(slowServer)
+		server.silentUpTo.Store(1000)
+		db := server.database(t)
+		for range 10 {
+			want(t, "a call", borrow(paced(brief(t)), db), context.DeadlineExceeded)
+		}
+		server.silentUpTo.Store(server.dials.Load())
+		want(t, "a renewal after the address has moved", borrow(asRenewal(brief(t)), db), nil)
+	})
 }
 
 func TestSlowPingKeepsItsConnection(t *testing.T) {
@@ -107,11 +129,31 @@ func TestFailoverFromASilentHost(t *testing.T) {
 		must(t, err)
 		wantConn(t, db, "a further connection", second.login)
 		busy.Release()
+	})
+}
 
-		first.silentUpTo.Store(0)
-		if renewFor(t, db, lifetime+time.Minute).host != db.hosts[0] {
-			t.Error("the Client has not returned to the first host")
-		}
+func TestClientReturnsToTheFirstHost(t *testing.T) {
+	for _, life := range []time.Duration{lifetime, lifetime / 2} {
+		synctest.Test(t, func(t *testing.T) {
+			first := &slowServer{next: new(slowServer), configure: func(c *pgxpool.Config) { c.MaxConnLifetime = life }}
+			first.refuses.Store(true)
+			db := first.database(t)
+			must(t, borrow(t.Context(), db))
+			first.refuses.Store(false)
+			if renewFor(t, db, 8*life).host != db.hosts[0] { // pgx may be first to close a connection
+				t.Errorf("with a lifetime of %v, it has stayed at the second", life)
+			}
+		})
+	}
+}
+
+func TestSlowHookAtTheSecondHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first := &slowServer{next: new(slowServer), configure: func(c *pgxpool.Config) {
+			c.AfterConnect = func(context.Context, *pgx.Conn) error { time.Sleep(2 * time.Second); return nil }
+		}}
+		first.refuses.Store(true)
+		wantConn(t, first.database(t), "a hook of 2 s", 2*time.Second)
 	})
 }
 
@@ -121,14 +163,14 @@ func TestImpatientCallsFindAWorkingConnection(t *testing.T) {
 		silent int32
 		within time.Duration
 	}{
-		"dead connections": {new(slowServer), 4, headStart},
+		"dead connections": {new(slowServer), 4, 2 * headStart},
 		"a silent host":    {&slowServer{next: new(slowServer)}, 1000, 3 * headStart},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			db := c.server.database(t)
 			fill(t, db, 4)
 			c.server.silentUpTo.Store(c.silent)
-			for began := time.Now(); borrow(brief(t), db) != nil; {
+			for began := time.Now(); borrow(paced(brief(t)), db) != nil; {
 				if time.Since(began) > c.within {
 					t.Fatalf("%s: calls still fail after %v", name, c.within)
 				}
@@ -167,11 +209,14 @@ func TestTimeoutNamesAllHosts(t *testing.T) {
 			t.Errorf("got %v, want %s", err, says)
 		}
 	})
+	if fix := fixFor(errors.Join(context.DeadlineExceeded, errReadOnly), true); fix != "" {
+		t.Errorf("a silent primary and its standby get the advice %q", fix)
+	}
 }
 
 // A ping could time out, and cost a busy server the next login.
 func TestSlowLoginNeedsNoPing(t *testing.T) {
-	for name, server := range map[string]*slowServer{"without a hook": {}, "with a hook": {prepareConn: acceptConn}} {
+	for name, server := range map[string]*slowServer{"without a hook": {}, "with a hook": {configure: prepareConn(acceptConn)}} {
 		synctest.Test(t, func(t *testing.T) {
 			server.login, server.ping = 2*time.Second, 2*time.Second
 			start := time.Now()
@@ -183,15 +228,19 @@ func TestSlowLoginNeedsNoPing(t *testing.T) {
 	}
 }
 
+func prepareConn(hook func(context.Context, *pgx.Conn) (bool, error)) func(*pgxpool.Config) {
+	return func(c *pgxpool.Config) { c.PrepareConn = hook }
+}
+
 func acceptConn(context.Context, *pgx.Conn) (bool, error) { return true, nil }
 
 func TestHookGetsNoDeadConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seen []*pgx.Conn
-		db := (&slowServer{ping: time.Hour, prepareConn: func(_ context.Context, conn *pgx.Conn) (bool, error) {
+		db := (&slowServer{ping: time.Hour, configure: prepareConn(func(_ context.Context, conn *pgx.Conn) (bool, error) {
 			seen = append(seen, conn)
 			return true, nil
-		}}).database(t)
+		})}).database(t)
 		must(t, borrow(t.Context(), db))
 		time.Sleep(2 * time.Second)
 		must(t, borrow(t.Context(), db))
@@ -204,9 +253,9 @@ func TestHookGetsNoDeadConnection(t *testing.T) {
 // Retries would keep such a connection from ever being idle for long enough to get a ping.
 func TestHookCannotKeepAClosedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		db := (&slowServer{prepareConn: func(ctx context.Context, conn *pgx.Conn) (bool, error) {
+		db := (&slowServer{configure: prepareConn(func(ctx context.Context, conn *pgx.Conn) (bool, error) {
 			return true, conn.Ping(ctx)
-		}}).database(t)
+		})}).database(t)
 		conn, err := db.acquire(t.Context())
 		must(t, err)
 		must(t, conn.Conn().PgConn().Conn().Close())
@@ -228,7 +277,7 @@ func renewFor(t *testing.T, db *database, d time.Duration) (last connState) {
 
 func TestOldConnectionStaysUntilItIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := &slowServer{login: time.Second}
+		server := &slowServer{login: time.Second, maxConns: 2}
 		db := server.database(t)
 		renewFor(t, db, time.Minute)
 		server.refuses.Store(true)

@@ -106,7 +106,7 @@ func fixFor(err error, wasReady bool) string {
 		return "check the name of the database, which by default is that of the user, or run CREATE DATABASE"
 	case connecting && lacksRights(err):
 		return "grant the role CONNECT on the database, or remove a parameter that it may not set"
-	case errors.Is(err, errReadOnly):
+	case errors.Is(err, errReadOnly) && !errors.Is(err, context.DeadlineExceeded): // the primary may be the silent host
 		return "locks need the primary: give its address, or list all hosts, as in postgres://db1,db2/shop; " +
 			"if this is the primary, turn default_transaction_read_only off"
 	case !connecting:

@@ -81,7 +81,10 @@ func (s *store) wantAdviceOnTLS(t *testing.T, authority string) {
 
 func TestAdviceOnThePort(t *testing.T) {
 	t.Parallel()
-	wantAdvice(t, map[string]string{"postgres://app@127.0.0.1:1/shop": "check the host and the port"})
+	wantAdvice(t, map[string]string{
+		"postgres://app@127.0.0.1:1/shop":                                      "check the host and the port",
+		"postgres:///shop?port=1&server_name=db&host=127.0.0.1," + t.TempDir(): "connection refused", // a socket has no TLS
+	})
 	for _, reply := range []string{"", "HTTP/1.1 400 Bad Request\r\n\r\n", "SSH-2.0-OpenSSH\r\n", "J\x00\x00\x00\x0a8.0.36\x00"} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)

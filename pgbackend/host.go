@@ -19,8 +19,8 @@ import (
 // A host is one server of the URL. Each has its own pool, so that a silent one cannot occupy the places of the others.
 //
 // The pool logs in as it likes until a login fails. Each costs the server a process, even if the client gives up. So from
-// then on, calls log in one at a time, with random pauses, until a login succeeds. Renewals do not wait, since their locks
-// may not have the time.
+// then on, calls log in one at a time, with random pauses, until a login succeeds. A renewal's first login does not wait,
+// since its locks may not have the time.
 type host struct {
 	db      *database
 	address string
@@ -56,6 +56,7 @@ func (h *host) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 	for {
 		conn, err := h.pool.Acquire(ctx)
 		_, refused := errors.AsType[*pgconn.ConnectError](err)
+		refused = refused || err != nil && ctx.Err() == nil && isRenewal(ctx) // perhaps by a hook
 		if shares := refused && h.conns() > 0; !shares && !errors.Is(err, errPaused) {
 			return conn, err
 		}
@@ -79,17 +80,21 @@ func (h *host) checkIdle(ctx context.Context, p pgxpool.ShouldPingParams) bool {
 	if !due {
 		return conn.IsClosed() // a hook may have closed it
 	}
-	ping, cancel := context.WithTimeout(db.open, cmp.Or(db.config.PingTimeout, defaultTimeout))
-	defer cancel()
+	timeout := defaultTimeout
 	defer h.pings.Add(-1)
-	last := h.pings.Add(1) == db.config.MaxConns // pings must leave a place for a login
-	if stale && (last || ctx.Value(fresh{}) != nil) || conn.Ping(ping) != nil {
+	if h.pings.Add(1) > db.config.MaxConns-2 { // a login and a renewal may need the last two places
+		timeout = grace / 4
+	}
+	ping, cancel := context.WithTimeout(db.open, cmp.Or(db.config.PingTimeout, timeout))
+	defer cancel()
+	since, _ := ctx.Value(freshSince{}).(time.Time)
+	if stale && stateOf(conn).loggedIn.Before(since) || conn.Ping(ping) != nil {
 		_ = conn.Close(ping) // an error reply leaves it open
 	}
 	return conn.IsClosed()
 }
 
-var errPaused = errors.New("logins pause after a failure")
+var errPaused = errors.New("no login may begin now")
 
 // pacedSince is the context key for the start of a request that waits for the pause after a failed login.
 type pacedSince struct{}
@@ -128,13 +133,17 @@ func (h *host) beforeConnect(ctx context.Context, c *pgx.ConnConfig) error {
 //
 // After a timeout, one login at a time is patient. Otherwise a server that a fleet keeps busy might never finish any.
 func (h *host) beginLogin(ctx context.Context) (*login, error) {
+	since, paced := ctx.Value(pacedSince{}).(time.Time)
+	if s := h.pool.Stat(); paced && !isRenewal(ctx) && s.TotalConns() == s.MaxConns() { // the last place is for renewals
+		return nil, errPaused
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	l := &login{host: h, began: time.Now()}
 	if h.failed == nil {
 		return l, nil
 	}
-	switch since, paced := ctx.Value(pacedSince{}).(time.Time); {
+	switch {
 	case paced && !h.failed.began.Before(since):
 		return nil, h.failed.err
 	case paced && l.began.Before(h.next):
@@ -184,8 +193,8 @@ func (l *login) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) 
 	if l.end(end.Err); end.Err != nil {
 		return
 	}
-	state := stateOf(end.Conn.PgConn())
-	state.host, state.loggedIn, state.retireAt = l.host, time.Now(), time.Now().Add(lifetime-rand.N(lifetime/10))
+	state, life := stateOf(end.Conn.PgConn()), cmp.Or(max(l.host.db.config.MaxConnLifetime, 0), lifetime)
+	state.host, state.loggedIn, state.retireAt = l.host, time.Now(), time.Now().Add(life-rand.N(life/10+1))
 	if latest := &l.host.db.latest; latest.Load().conns() == 0 { // the request may have left
 		latest.Store(l.host)
 	}

@@ -22,8 +22,8 @@ type Options struct {
 	// Client logs a warning. Default: "public".
 	Schema string
 
-	// MaxConns limits the connections of the Client, of which one is kept free for renewals. It must be at
-	// least 2. Default: 4.
+	// MaxConns limits the connections of the Client to each host, of which one is kept free for renewals.
+	// It must be at least 2. Default: 4.
 	MaxConns int32
 
 	// AllowPublication lets the Client create its tables even if a publication for logical replication will cover

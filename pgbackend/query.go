@@ -54,11 +54,10 @@ func query[Row any](ctx context.Context, db *database, sql string, args ...any) 
 
 // queryFirst is query for renewals, which go before the statements that wait for a connection.
 func queryFirst[Row any](ctx context.Context, db *database, sql string, args ...any) ([]Row, error) {
-	ctx = context.WithValue(ctx, renewal{}, true)
 	if db.pooler.address.Load() != nil { // otherwise the checks themselves may use up the time
 		defer context.AfterFunc(ctx, db.pooler.doubt)() // the retry may begin before the grace is over
 	}
-	return send[Row](ctx, db, sql, args)
+	return send[Row](asRenewal(ctx), db, sql, args)
 }
 
 func send[Row any](ctx context.Context, db *database, sql string, args []any) ([]Row, error) {

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
@@ -22,7 +21,7 @@ type slowServer struct {
 	maxConns    int32         // of the pool; default: 4
 	next        *slowServer   // the URL's second host
 
-	prepareConn func(context.Context, *pgx.Conn) (bool, error) // the hook of the user's pool
+	configure func(*pgxpool.Config) // sets the hooks of the user's pool
 
 	dials      atomic.Int32
 	refuses    atomic.Bool
@@ -52,7 +51,9 @@ func (s *slowServer) database(t *testing.T) *database {
 		go s.serve(t.Context(), server, dial)
 		return client, nil
 	}
-	config.PrepareConn = s.prepareConn
+	if s.configure != nil {
+		s.configure(config)
+	}
 	db, err := newDatabase(config, settings{Options: Options{MaxConns: cmp.Or(s.maxConns, 4)}})
 	must(t, err)
 	config.ConnConfig.ValidateConnect = nil
@@ -120,5 +121,3 @@ func wantConn(t *testing.T, db *database, what string, after time.Duration) {
 		t.Errorf("%s: got %v after %v, want a connection after %v", what, err, time.Since(began), after)
 	}
 }
-
-func asRenewal(ctx context.Context) context.Context { return context.WithValue(ctx, renewal{}, true) }

@@ -55,6 +55,9 @@ func fromURL(c driver.Config) (*backend, error) {
 	case c.TLS != nil && config.ConnConfig.TLSConfig == nil:
 		return nil, errors.New("ca_file, cert_file and server_name need TLS; remove them, or use sslmode=verify-full and no unix socket")
 	}
+	if conn := config.ConnConfig; c.TLS != nil {
+		conn.Fallbacks = slices.DeleteFunc(conn.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.TLSConfig == nil })
+	}
 	config.ConnConfig.DialFunc = c.Dial
 	config.BeforeConnect = func(_ context.Context, conn *pgx.ConnConfig) error {
 		if c.Password != nil {
@@ -107,7 +110,6 @@ func requireTLS(conn *pgx.ConnConfig, config *tls.Config) {
 		}
 	}
 	apply(conn.TLSConfig, conn.Host)
-	conn.Fallbacks = slices.DeleteFunc(conn.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.TLSConfig == nil })
 	for _, f := range conn.Fallbacks {
 		apply(f.TLSConfig, f.Host)
 	}

@@ -64,7 +64,7 @@ looks like milliseconds, as in ttl=30000.
   schema                 PostgreSQL: the schema of the tables, whatever the search_path (default public)
   allow_publication      PostgreSQL: true creates the tables even if a publication will cover them;
                          a subscriber that lacks them then stops replicating
-  pool_max_conns         PostgreSQL: most connections of one client; at least 2 (default 4)
+  pool_max_conns         PostgreSQL: most connections to one host; at least 2 (default 4)
   connect_timeout        PostgreSQL: whole seconds that a host has to accept a connection
                          (default 5, or 2 with several hosts)
 

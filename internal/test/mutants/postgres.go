@@ -161,13 +161,13 @@ var postgres = []mutant{
 		name: "postgres/pause-breaks-connections",
 		bug:  "A short pause of the server makes a fleet log in again.",
 		pkg:  "./pgbackend", test: "TestSlowPingKeepsItsConnection",
-		edits: []edit{{file: "pgbackend/host.go", old: `PingTimeout, defaultTimeout`, new: `PingTimeout, headStart`}},
+		edits: []edit{{file: "pgbackend/host.go", old: `timeout := defaultTimeout`, new: `timeout := headStart`}},
 	},
 	{
 		name: "postgres/each-dead-connection-is-pinged",
 		bug:  "A request waits for all dead connections in turn.",
 		pkg:  "./pgbackend", test: "TestDeadConnectionsCostOneHeadStart",
-		edits: []edit{{file: "pgbackend/host.go", old: `ctx.Value(fresh{}) != nil`, new: `false`}},
+		edits: []edit{{file: "pgbackend/host.go", old: `.Before(since) ||`, new: `.Before(since) && false ||`}},
 	},
 	{
 		name: "postgres/hosts-wait-for-timeouts",
@@ -185,7 +185,13 @@ var postgres = []mutant{
 		name: "postgres/pings-fill-the-pool",
 		bug:  "Pings of dead connections leave no place for a login.",
 		pkg:  "./pgbackend", test: "TestImpatientCallsFindAWorkingConnection",
-		edits: []edit{{file: "pgbackend/host.go", old: `== db.config.MaxConns`, new: `== 0`}},
+		edits: []edit{{file: "pgbackend/host.go", old: `MaxConns-2`, new: `MaxConns`}},
+	},
+	{
+		name: "postgres/logins-fill-the-pool",
+		bug:  "The logins of calls take the place of renewals.",
+		pkg:  "./pgbackend", test: "TestLoginsLeaveAPlaceForRenewals",
+		edits: []edit{{file: "pgbackend/host.go", old: `s.TotalConns() == s.MaxConns()`, new: `s.TotalConns() < 0`}},
 	},
 	{
 		name: "postgres/logins-never-finish",
