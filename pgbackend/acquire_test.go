@@ -74,8 +74,9 @@ func TestRenewalTakesAReleasedConnection(t *testing.T) {
 func TestLoginsLeaveAPlaceForRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := new(slowServer)
-		server.silentUpTo.Store(1000)
 		db := server.database(t)
+		fill(t, db, 1)
+		server.silentUpTo.Store(1000)
 		for range 10 {
 			want(t, "a call", borrow(paced(brief(t)), db), context.DeadlineExceeded)
 		}

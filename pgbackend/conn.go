@@ -31,9 +31,10 @@ type database struct {
 
 	wasReady atomic.Bool // Check has found the tables
 
-	mayPrepare bool   // the user's config allows it
-	resetSQL   string // for a pooler's session
-	retires    bool   // old connections are left to retire, not to the pool
+	mayPrepare  bool   // the user's config allows it
+	userTimeout bool   // it sets the timeout of a login
+	resetSQL    string // for a pooler's session
+	retires     bool   // old connections are left to retire, not to the pool
 
 	open      context.Context // until close
 	stop      context.CancelFunc
@@ -61,7 +62,7 @@ func newDatabase(config *pgxpool.Config, o settings) (*database, error) {
 		db.toCalls = make(chan *pgxpool.Conn)
 	}
 	config.MaxConns, config.MinConns, config.MinIdleConns = o.MaxConns, 0, 0
-	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, defaultTimeout)
+	db.userTimeout, c.ConnectTimeout = c.ConnectTimeout != 0, cmp.Or(c.ConnectTimeout, defaultTimeout)
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec // prepares nothing by itself
 	c.RuntimeParams["application_name"] = cmp.Or(c.RuntimeParams["application_name"], "distlock")
 	c.ValidateConnect = db.pooler.requirePrimary

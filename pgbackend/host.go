@@ -18,9 +18,9 @@ import (
 
 // A host is one server of the URL. Each has its own pool, so that a silent one cannot occupy the places of the others.
 //
-// The pool logs in as it likes until a login fails. Each costs the server a process, even if the client gives up. So from
-// then on, calls log in one at a time, with random pauses, until a login succeeds. A renewal's first login does not wait,
-// since its locks may not have the time.
+// A login costs the server a process, even if the client gives up. So while the pool is empty, and after a login has failed,
+// calls log in one at a time. A failure is followed by a random pause. A renewal's first login waits for neither, since its
+// locks may not have the time.
 type host struct {
 	db      *database
 	address string
@@ -29,7 +29,7 @@ type host struct {
 
 	mu      sync.Mutex
 	failed  *login    // the last to end, unless that has succeeded
-	next    time.Time // when a call may log in after that failure
+	next    time.Time // when it is the next call's turn to log in
 	patient bool      // a login has more time than usual
 }
 
@@ -131,27 +131,25 @@ func (h *host) beforeConnect(ctx context.Context, c *pgx.ConnConfig) error {
 
 // beginLogin returns a login if one may begin. One that fails answers all calls that were waiting when it began.
 //
-// After a timeout, one login at a time is patient. Otherwise a server that a fleet keeps busy might never finish any.
+// One login at a time is patient, or a server that a fleet keeps busy might never finish any. If the user has chosen the
+// timeout, that must have been too short first.
 func (h *host) beginLogin(ctx context.Context) (*login, error) {
 	since, paced := ctx.Value(pacedSince{}).(time.Time)
-	if s := h.pool.Stat(); paced && !isRenewal(ctx) && s.TotalConns() == s.MaxConns() { // the last place is for renewals
-		return nil, errPaused
-	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	l := &login{host: h, began: time.Now()}
-	if h.failed == nil {
-		return l, nil
-	}
-	switch {
-	case paced && !h.failed.began.Before(since):
+	switch s := h.pool.Stat(); {
+	case !paced:
+	case h.failed != nil && !h.failed.began.Before(since):
 		return nil, h.failed.err
-	case paced && l.began.Before(h.next):
+	case l.began.Before(h.next) && (h.failed != nil || h.conns() == 0):
+		return nil, errPaused
+	case s.TotalConns() == s.MaxConns() && !isRenewal(ctx): // the last place is for renewals
 		return nil, errPaused
 	}
 	h.next = l.began.Add(defaultTimeout) // a login that hangs for longer holds up no other
-	if errors.Is(h.failed.err, context.DeadlineExceeded) && !h.patient {
-		l.patient, h.patient = true, true
+	if timedOut := h.failed != nil && errors.Is(h.failed.err, context.DeadlineExceeded); timedOut || !h.db.userTimeout {
+		l.patient, h.patient = !h.patient, true
 	}
 	return l, nil
 }
@@ -179,7 +177,7 @@ func (l *login) end(err error) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.failed, h.patient = nil, h.patient && !l.patient
+	h.failed, h.next, h.patient = nil, time.Time{}, h.patient && !l.patient
 	if l.err = err; err != nil {
 		h.failed, h.next = l, time.Now().Add(pause)
 	}

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // failedDatabase returns a database whose dials fail after a second. One has, and its pause is over.
@@ -86,17 +88,35 @@ func TestPauseAfterAFailedAttempt(t *testing.T) {
 	})
 }
 
-func TestOnePatientLoginFollowsATimeout(t *testing.T) {
+func TestOneLoginIsPatient(t *testing.T) {
+	for _, timeout := range []time.Duration{0, defaultTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			server := &slowServer{login: 3 * defaultTimeout, configure: func(c *pgxpool.Config) { c.ConnConfig.ConnectTimeout = timeout }}
+			db := server.database(t)
+			if timeout != 0 {
+				want(t, "the first login with the user's timeout", borrow(t.Context(), db), context.DeadlineExceeded)
+				server.dials.Store(0)
+			}
+			patient := start(func() error { return borrow(t.Context(), db) })
+			time.Sleep(defaultTimeout)
+			want(t, "a call beside the patient login", borrow(paced(t.Context()), db), context.DeadlineExceeded)
+			want(t, "the patient login", <-patient, nil)
+			if server.dials.Load() != 2 {
+				t.Errorf("%d logins, want 2", server.dials.Load())
+			}
+		})
+	}
+}
+
+func TestEmptyPoolBeginsWithOneLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := &slowServer{login: 3 * defaultTimeout}
+		server := &slowServer{login: 4 * time.Second}
 		db := server.database(t)
-		want(t, "the first login", borrow(t.Context(), db), context.DeadlineExceeded)
-		patient := start(func() error { return borrow(t.Context(), db) })
-		time.Sleep(defaultTimeout)
-		want(t, "a call beside the patient login", borrow(paced(t.Context()), db), context.DeadlineExceeded)
-		want(t, "the patient login", <-patient, nil)
-		if server.dials.Load() != 3 {
-			t.Errorf("%d logins, want 3", server.dials.Load())
+		for range 10 {
+			want(t, "a call", borrow(paced(brief(t)), db), context.DeadlineExceeded)
+		}
+		if server.dials.Load() != 1 {
+			t.Errorf("%d logins, want 1", server.dials.Load())
 		}
 	})
 }

@@ -143,13 +143,13 @@ var postgres = []mutant{
 		name: "postgres/failure-is-never-forgotten",
 		bug:  "Logins go one at a time although they succeed.",
 		pkg:  "./pgbackend", test: "TestHealthyLoginsAreNotPaced",
-		edits: []edit{{file: "pgbackend/host.go", old: `h.failed, h.patient = nil,`, new: `h.failed, h.patient = h.failed,`}},
+		edits: []edit{{file: "pgbackend/host.go", old: `h.patient = nil, time.Time{},`, new: `h.patient = h.failed, h.next,`}},
 	},
 	{
 		name: "postgres/renewal-waits-for-a-pause",
 		bug:  "A renewal waits for an attempt to connect that hangs.",
 		pkg:  "./pgbackend", test: "TestRenewalPassesAnAttemptThatHangs",
-		edits: []edit{{file: "pgbackend/host.go", old: `case paced && l.began`, new: `case l.began`}},
+		edits: []edit{{file: "pgbackend/host.go", old: `case !paced:`, new: `case !paced && false:`}},
 	},
 	{
 		name: "postgres/no-pause-after-failure",
@@ -194,9 +194,15 @@ var postgres = []mutant{
 		edits: []edit{{file: "pgbackend/host.go", old: `s.TotalConns() == s.MaxConns()`, new: `s.TotalConns() < 0`}},
 	},
 	{
+		name: "postgres/empty-pools-storm",
+		bug:  "After a failover, each call of a fleet begins a login.",
+		pkg:  "./pgbackend", test: "TestEmptyPoolBeginsWithOneLogin",
+		edits: []edit{{file: "pgbackend/host.go", old: ` || h.conns() == 0`, new: ``}},
+	},
+	{
 		name: "postgres/logins-never-finish",
 		bug:  "No attempt to connect outlasts the queue at the server.",
-		pkg:  "./pgbackend", test: "TestOnePatientLoginFollowsATimeout",
+		pkg:  "./pgbackend", test: "TestOneLoginIsPatient",
 		edits: []edit{{file: "pgbackend/host.go", old: `c.ConnectTimeout *= 4`, new: `c.ConnectTimeout *= 1`}},
 	},
 	{
