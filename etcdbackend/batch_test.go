@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -154,6 +155,59 @@ func TestBatchReplyLost(t *testing.T) {
 		func() { release(t, ls[0]) },
 		func() { release(t, ls[1]) },
 		func() { release(t, ls[2]) })
+}
+
+// stall holds back all transactions until n have been sent or wait for a batch.
+func (r *rig) stall(n int) {
+	var sent atomic.Int32
+	r.tap.set(func(_ string, req any) fault {
+		tx, ok := req.(*etcdserverpb.TxnRequest)
+		if !ok {
+			return fault{}
+		}
+		if tx.Success[0].GetRequestTxn() == nil {
+			sent.Add(1)
+		} else {
+			sent.Add(int32(len(tx.Success)))
+		}
+		return fault{kind: slowRequest, between: func() {
+			for int(sent.Load())+r.conn.Batcher.Waiting() < n && r.t.Context().Err() == nil {
+				time.Sleep(time.Millisecond)
+			}
+		}}
+	})
+}
+
+// A server that is slow, or has no leader, must not get each transaction in its own request next.
+func TestRepeatsAreBatched(t *testing.T) {
+	for _, err := range []error{status.Error(codes.Unavailable, "lost by the test"), rpctypes.ErrGRPCNoLeader} {
+		r := newRig(t)
+		var calls []func()
+		for i := range 10 {
+			l := r.take(fmt.Sprint(i))
+			calls = append(calls, func() { _ = l.Release(bounded(t)) })
+		}
+		r.together(fault{kind: loseReply, err: err, between: func() { r.stall(len(calls)) }}, calls...)
+		if n, want := r.tap.counts()["Txn"], 2*(occupied+1); n > want {
+			t.Errorf("%v: %d requests, want at most %d", err, n, want)
+		}
+	}
+}
+
+// One after the other, the requests for a busy name would time out on a distant server, and so would their repeats.
+func TestRequestsOfBatchAreSentAtOnce(t *testing.T) {
+	r := newRig(t)
+	r.take("a")
+	free := r.occupy(fault{})
+	const n = 3
+	var wg sync.WaitGroup
+	for range n {
+		wg.Go(func() { r.refused("a") })
+	}
+	eventually(t, soon, "the calls wait", func() bool { return r.conn.Batcher.Waiting() == n })
+	r.stall(n)
+	free()
+	wg.Wait()
 }
 
 // A transaction that the server refuses does not affect the others in the same request.

@@ -22,13 +22,14 @@ func TestErrorContainsPreviousError(t *testing.T) {
 	r := newRig(t)
 	ctx, cancel := context.WithCancel(bounded(t))
 	defer cancel()
-	first := true
+	first, returned := true, make(chan struct{})
+	defer close(returned)
 	r.tap.set(func(string, any) fault {
 		if first {
 			first = false
 			return fault{kind: loseRequest, err: rpctypes.ErrGRPCNoLeader}
 		}
-		return fault{kind: slowRequest, between: cancel}
+		return fault{kind: slowRequest, between: func() { cancel(); <-returned }}
 	})
 	l := r.lock("a")
 	_, err := l.Acquire(ctx)

@@ -3,7 +3,7 @@ package conn
 import (
 	"cmp"
 	"context"
-	"slices"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -32,20 +32,20 @@ type result struct {
 // The server checks all conditions of a request before it applies the first transaction. So transactions that
 // could affect each other must have the same group, and then get separate requests.
 //
-// Only the first copy of req is batched. If the server refuses a batch, the reason may be any of its
-// transactions, so each caller sends its own again.
+// Repeats are batched too. But if the server refuses a batch for what may be the fault of one transaction, each
+// caller sends its own from then on.
 func (c *Conn) BatchTxn(ctx context.Context, group string, req *pb.TxnRequest) (r *pb.TxnResponse, unanswered bool, err error) {
-	first := true
+	alone := false
 	applied := false // the server may have applied the batch despite its error
 	unanswered, err = c.retry(ctx, func(ctx context.Context) (err error) {
-		if first {
-			first = false
+		if !alone {
 			got, sent, err := c.Batcher.Do(ctx, call{group, req})
 			if !sent {
 				return notSentError{err}
 			}
 			r, applied = got.reply, OutOfSpace(got.err)
-			if again := got.batched && got.err != nil && (applied || refused(got.err)); !again {
+			rejected := got.err != nil && refused(got.err) && !declined(got.err) && !c.transport.needsLogin(got.err)
+			if alone = got.batched && (applied || rejected); !alone {
 				return cmp.Or(err, got.err)
 			}
 		}
@@ -55,42 +55,54 @@ func (c *Conn) BatchTxn(ctx context.Context, group string, req *pb.TxnRequest) (
 	return r, unanswered || applied, err
 }
 
-// sendBatch sends calls in their order. It begins a new request whenever a group comes up again.
-func (c *Conn) sendBatch(ctx context.Context, calls []call) (results []result) {
-	for len(calls) > 0 {
-		n, groups := 0, map[string]bool{}
-		for ; n < len(calls) && !groups[calls[n].group]; n++ {
-			groups[calls[n].group] = true
+// sendBatch puts the first call of each group into one request, the second into another, and so on. It sends them at
+// once, or the calls for a busy name would time out on a distant server.
+func (c *Conn) sendBatch(ctx context.Context, calls []call) []result {
+	requests := [][]int{nil} // indexes in calls
+	seen := make(map[string]int, len(calls))
+	for i, call := range calls {
+		n := seen[call.group]
+		if seen[call.group]++; n == len(requests) {
+			requests = append(requests, nil)
 		}
-		results, calls = append(results, c.sendTogether(ctx, calls[:n])...), calls[n:]
+		requests[n] = append(requests[n], i)
 	}
+	results := make([]result, len(calls))
+	var wg sync.WaitGroup
+	for _, indexes := range requests[1:] {
+		wg.Go(func() { c.sendTogether(ctx, indexes, calls, results) })
+	}
+	c.sendTogether(ctx, requests[0], calls, results)
+	wg.Wait()
 	return results
 }
 
-// sendTogether nests the transactions of calls in one.
-func (c *Conn) sendTogether(ctx context.Context, calls []call) []result {
-	if len(calls) == 1 {
-		r, err := c.kv.Txn(ctx, calls[0].req, kvOptions...)
-		return []result{{reply: r, err: err}}
+// sendTogether nests the calls with these indexes in one transaction, and sets their results.
+func (c *Conn) sendTogether(ctx context.Context, indexes []int, calls []call, results []result) {
+	if len(indexes) == 1 {
+		r, err := c.kv.Txn(ctx, calls[indexes[0]].req, kvOptions...)
+		results[indexes[0]] = result{reply: r, err: err}
+		return
 	}
-	req := &pb.TxnRequest{Failure: quotaCheck(calls)}
-	for _, call := range calls {
-		req.Success = append(req.Success, OpTxn(call.req))
+	req := &pb.TxnRequest{}
+	for _, i := range indexes {
+		req.Success = append(req.Success, OpTxn(calls[i].req))
 	}
+	req.Failure = quotaCheck(req.Success)
 	r, err := c.kv.Txn(ctx, req, kvOptions...)
-	results := slices.Repeat([]result{{err: err, batched: true}}, len(calls))
-	for i, nested := range r.GetResponses() {
-		results[i].reply = nested.GetResponseTxn()
-		results[i].reply.Header = r.Header // only this header contains the revision
+	for n, i := range indexes {
+		if results[i] = (result{err: err, batched: true}); err == nil {
+			results[i].reply = r.Responses[n].GetResponseTxn()
+			results[i].reply.Header = r.Header // only this header contains the revision
+		}
 	}
-	return results
 }
 
-// quotaCheck returns the Else branch of a batch, which is never taken. It has a put if one of the calls has one.
+// quotaCheck returns the Else branch of a batch, which is never taken. It has a put if a nested transaction has one.
 // etcd 3.5.13 and 3.6.5 overlook nested puts when they check their quota, so a full database would go on growing.
-func quotaCheck(calls []call) Ops {
-	for _, call := range calls {
-		for _, op := range call.req.Success {
+func quotaCheck(nested Ops) Ops {
+	for _, txn := range nested {
+		for _, op := range txn.GetRequestTxn().Success {
 			if put := op.GetRequestPut(); put != nil {
 				return Ops{OpPut(string(put.Key), "", clientv3.NoLease)}
 			}

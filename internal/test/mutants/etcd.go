@@ -17,8 +17,8 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestAttemptsAtOneLockShareNoRequest",
 		edits: []edit{{
 			file: "etcdbackend/internal/conn/batch.go",
-			old:  ` && !groups[calls[n].group]`,
-			new:  ``,
+			old:  `n := seen[call.group]`,
+			new:  `n := 0`,
 		}},
 	},
 	{
