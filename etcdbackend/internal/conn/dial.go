@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/stats"
 
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -32,7 +33,7 @@ func NewClient(u *serverurl.URL) (*clientv3.Client, error) {
 		}))
 	}
 	if u.Sent != nil {
-		options = append(options, reportSent(u.Sent)...)
+		options = append(options, grpc.WithStatsHandler(reportSent(u.Sent)))
 	}
 	config := clientv3.Config{
 		Endpoints:            u.Hosts,
@@ -54,30 +55,15 @@ func NewClient(u *serverurl.URL) (*clientv3.Client, error) {
 	return cli, err
 }
 
-// reportSent returns the options with which gRPC calls sent for each request, and for each message on
-// a stream.
-func reportSent(sent func()) []grpc.DialOption {
-	return []grpc.DialOption{
-		grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-			sent()
-			return invoke(ctx, method, req, reply, cc, opts...)
-		}),
-		grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-			s, err := open(ctx, desc, cc, method, opts...)
-			if err != nil {
-				return nil, err
-			}
-			return reportingStream{s, sent}, nil
-		}),
+// reportSent is a gRPC stats.Handler that is called for each request, and for each message on a stream.
+type reportSent func()
+
+func (sent reportSent) HandleRPC(_ context.Context, s stats.RPCStats) {
+	if _, ok := s.(*stats.OutPayload); ok {
+		sent()
 	}
 }
 
-type reportingStream struct {
-	grpc.ClientStream
-	sent func()
-}
-
-func (s reportingStream) SendMsg(m any) error {
-	s.sent()
-	return s.ClientStream.SendMsg(m)
-}
+func (reportSent) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
+func (reportSent) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+func (reportSent) HandleConn(context.Context, stats.ConnStats)                       {}
