@@ -2,6 +2,7 @@ package etcdbackend
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"strings"
 	"sync"
@@ -232,6 +233,72 @@ func TestLoginWithOldPassword(t *testing.T) {
 	}
 	invalidateTokens(t, root) // which restores the password
 	eventually(t, soon, "the login succeeds", func() bool { _, err := r.Inspect(bounded(t), "a"); return err == nil })
+}
+
+// With JWT, each change of a user or a role outdates all tokens. Pauses between these logins would add up to minutes.
+func TestNoPauseAfterTokenHasWorked(t *testing.T) {
+	t.Parallel()
+	c, root := withAuth(t, testbed.EtcdArgs("--auth-token", jwt))
+	r, ctx := newRigOn(t, c.Addrs(), "x/", as("u")), bounded(t)
+	for i := range 20 {
+		if _, err := root.RoleAdd(ctx, fmt.Sprint("other", i)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := r.lock(fmt.Sprint(i)).Acquire(ctx); err != nil {
+			t.Fatalf("after %d new roles: %v", i+1, err)
+		}
+	}
+}
+
+// Some servers renew leases without looking at the token, so that is no sign that it works.
+func TestPauseAfterTokenHasNeverWorked(t *testing.T) {
+	t.Parallel()
+	c, _ := withAuth(t)
+	r := newRigOn(t, c.Addrs(), "x/", as("u"))
+	r.tap.reset()
+	r.tap.set(func(method string, _ any) fault {
+		if method == "Range" {
+			return fault{kind: loseRequest, err: rpctypes.ErrGRPCInvalidAuthToken}
+		}
+		return fault{}
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	for ctx.Err() == nil {
+		_, _ = r.conn.LeaseKeys(ctx, r.leaseID())
+		_, _ = r.conn.Term(ctx)
+	}
+	if n := r.tap.counts()["Authenticate"]; n > 5 { // five pauses take at least 1.5 s
+		t.Errorf("%d logins in a second", n)
+	}
+}
+
+// A server with a new Raft log does not answer requests with an old token. Nor does one that has paused.
+func TestLoginAfterRebuildButNotAfterPause(t *testing.T) {
+	t.Parallel()
+	c, root := withAuth(t)
+	for range 50 { // so that the new log stays shorter
+		invalidateTokens(t, root)
+	}
+	r, server := newDriver(t, c.Addrs(), "x/", as("u")), c.Servers()[0]
+	if err := r.Check(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
+	r.tap.reset()
+	server.Pause(t)
+	var call sync.WaitGroup
+	call.Go(func() { _, _, _ = r.conn.Get(bounded(t), "x/a") })
+	eventually(t, soon, "the request is sent for the fourth time", func() bool { return r.tap.counts()["Txn"] >= 4 })
+	server.Resume(t)
+	call.Wait()
+	if n := r.tap.counts()["Authenticate"]; n != 0 {
+		t.Errorf("%d logins after a pause", n)
+	}
+
+	server.Restart(t, false)
+	enableAuth(t, c)
+	ctx := bounded(t)
+	eventually(t, soon, "a call succeeds", func() bool { _, err := r.Inspect(ctx, "a"); return err == nil })
 }
 
 func TestAuthIsEnabledLater(t *testing.T) {

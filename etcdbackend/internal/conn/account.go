@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/credentials"
 	"google.golang.org/grpc"
+	grpccredentials "google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 )
 
@@ -39,7 +40,7 @@ func newAccount(cli *clientv3.Client) *account {
 	config.Username, config.Password, config.Token = "", "", ""
 	config.AutoSyncInterval, config.RejectOldCluster = 0, false // they would send requests
 	config.Context, config.Logger = cli.Ctx(), cli.GetLogger()
-	config.DialOptions = append([]grpc.DialOption{grpc.WithPerRPCCredentials(token.PerRPCCredentials())}, config.DialOptions...)
+	config.DialOptions = append([]grpc.DialOption{grpc.WithPerRPCCredentials(optionalToken{token.PerRPCCredentials()})}, config.DialOptions...)
 	passwordless, err := clientv3.New(config)
 	if err != nil {
 		return nil
@@ -48,6 +49,20 @@ func newAccount(cli *clientv3.Client) *account {
 	a := &account{original: cli, passwordless: passwordless, token: token}
 	a.followEndpoints()
 	return a
+}
+
+// optionalToken sends the token, except with requests whose context has the key withoutToken{}.
+type optionalToken struct {
+	grpccredentials.PerRPCCredentials
+}
+
+type withoutToken struct{}
+
+func (o optionalToken) GetRequestMetadata(ctx context.Context, uri ...string) (map[string]string, error) {
+	if ctx.Value(withoutToken{}) != nil {
+		return nil, nil
+	}
+	return o.PerRPCCredentials.GetRequestMetadata(ctx, uri...)
 }
 
 // private points to a private field of cli, or to a zero value if there is none with this name and type.

@@ -15,10 +15,10 @@ import (
 // This file decides when a Conn logs in.
 //
 // A login costs the server a bcrypt hash, which it finishes even if the client has given up. A few hundred at once
-// keep it from serving renewals. So a Conn logs in only when the server has refused its token. All callers wait for the
-// same login, which goes on without them.
+// keep it from serving renewals. So a Conn logs in only when the server does not accept its token. All callers wait for
+// the same login, which goes on without them.
 
-// loginBackoff has the pauses between logins in a row.
+// loginBackoff has the pauses after logins that have failed, or whose token has never worked.
 var loginBackoff = task.Backoff{First: 100 * time.Millisecond, Max: 4 * time.Second, Factor: 2}
 
 // maxLoginTime ends a login that gets no answer although its route works.
@@ -41,14 +41,10 @@ type login struct {
 	free  bool // it has failed before a server could compute the hash
 }
 
-// nextPause returns the pause between l and a login that is needed now.
-func (l login) nextPause() time.Duration {
-	memory := 2 * loginBackoff.Max
-	if l.err == nil {
-		memory = firstTimeout // a token that is refused so soon was of no use
-	}
+// nextPause returns the pause between l and a login that is needed now. worked says whether the token of l has worked.
+func (l login) nextPause(worked bool) time.Duration {
 	switch {
-	case time.Since(l.ended) > memory:
+	case l.err == nil && worked, time.Since(l.ended) > 2*loginBackoff.Max:
 		return 0
 	case l.free:
 		return max(l.pause, loginBackoff.First)
@@ -65,7 +61,7 @@ func (c *Conn) logIn(ctx context.Context, sent time.Time) error {
 		return nil
 	}
 	if c.logins.running == nil {
-		c.logins.running = &login{pause: last.nextPause(), done: make(chan struct{})}
+		c.logins.running = &login{pause: last.nextPause(c.transport.tokenWorked.Load()), done: make(chan struct{})}
 		go c.runLogin(c.logins.running, last.ended)
 	}
 	l := c.logins.running
@@ -94,6 +90,7 @@ func (c *Conn) runLogin(l *login, previous time.Time) {
 	defer c.logins.mu.Unlock()
 	l.ended, l.err, l.free = time.Now(), err, declined(err) || c.unreachable()
 	c.logins.running, c.logins.last = nil, *l
+	c.transport.tokenWorked.Store(false)
 }
 
 // sendLogin sends one login on r. A timeout cannot tell whether a login is slow or lost, but the reads of a
@@ -109,6 +106,30 @@ func (c *Conn) sendLogin(r *route) error {
 		}
 	}()
 	return c.account.logIn(ctx, c.transport, r)
+}
+
+// probe reports whether r works. It logs in if the token is what keeps r from answering.
+//
+// A simple token has the Raft index of its login, and a member waits until it has applied that. A restore begins a new
+// log, so the wait can be long. A server that has paused or is overloaded is silent too. But it does not answer
+// many later reads, which differ only in that they have no token.
+func (c *Conn) probe(ctx context.Context, r *route) bool {
+	if c.account == nil {
+		return c.works(ctx, r)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func(sent time.Time) {
+		defer cancel() // the next probe has the new token
+		anonymous := context.WithValue(ctx, withoutToken{}, true)
+		overtaken := func() bool { // an overloaded cluster gets only the first read
+			return c.reachesLeader(anonymous, r) && c.keepsWorking(anonymous, r, probePause/2)
+		}
+		if task.Sleep(ctx, c.MinTimeout) && poll(ctx, overtaken) {
+			_ = c.logIn(ctx, sent)
+		}
+	}(time.Now())
+	return c.works(ctx, r)
 }
 
 // firstLoginTimeout limits FirstLogin.

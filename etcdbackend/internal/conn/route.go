@@ -11,9 +11,12 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
+
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // This file leads requests around a member that is frozen or cut off.
@@ -32,9 +35,9 @@ const (
 	// minStay is how long a new route is kept in spite of relapses. In an overloaded cluster, each change
 	// would otherwise lead to the next.
 	minStay = 10 * time.Second
-	// loginReads is how many more reads a new route must answer if the change would cancel a login. While a fleet logs
-	// in, all members are slow, and chance decides which answers first. In a healthy cluster, they take milliseconds.
-	loginReads = 8
+	// steadyRounds is how many rounds of reads in a row must overtake a request to show that it is stuck. While a fleet
+	// logs in, all members are slow, and chance decides which answer comes first.
+	steadyRounds = 8
 )
 
 // A route is the connection that requests use. When it is replaced, its requests and streams fail, and are repeated.
@@ -109,24 +112,25 @@ func (c *Conn) detour(trial context.Context, old *route, endpoint string, cc *gr
 	context.AfterFunc(open, func() { cc.Close() })
 
 	r := newRoute(cc)
+	r.endpoint = endpoint
 	// The first answer can come before gRPC reports the state Ready, without which stay would return at once.
-	if !poll(trial, func() bool { return c.reachesLeader(trial, r) && cc.GetState() == connectivity.Ready }) {
+	if !poll(trial, func() bool { return c.probe(trial, r) && cc.GetState() == connectivity.Ready }) {
 		return
 	}
-	if old.loggingIn.Load() && !c.outpaces(trial, r) {
+	if old.loggingIn.Load() && !c.keepsWorking(trial, r, 0) { // the change would cancel the login
 		return
 	}
-	if r.endpoint, r.began = endpoint, time.Now(); c.replace(old, r) {
+	if r.began = time.Now(); c.replace(old, r) {
 		home := newRoute(c.cli.ActiveConnection())
 		c.stay(open, r, home)
 		c.replace(r, home)
 	}
 }
 
-// outpaces reports whether r answers loginReads reads in a row before trial ends. An answer of the old route ends it.
-func (c *Conn) outpaces(trial context.Context, r *route) bool {
-	for range loginReads {
-		if !c.reachesLeader(trial, r) {
+// keepsWorking reports whether r works steadyRounds times in a row, each after a pause, before ctx ends.
+func (c *Conn) keepsWorking(ctx context.Context, r *route, pause time.Duration) bool {
+	for range steadyRounds {
+		if !task.Sleep(ctx, pause) || !c.works(ctx, r) {
 			return false
 		}
 	}
@@ -178,10 +182,10 @@ func (c *Conn) works(ctx context.Context, r *route) bool {
 	return !failed.Load()
 }
 
-// reachesLeader sends one read on r. A member checks its token only after a majority has confirmed the leader.
+// reachesLeader sends one read on r. A member checks token and permission only after a majority has confirmed the leader.
 func (c *Conn) reachesLeader(ctx context.Context, r *route) bool {
 	err := c.transport.invoke(ctx, r, pb.KV_Range_FullMethodName, c.termRequest(), new(pb.RangeResponse), kvOptions...)
-	return err == nil || c.transport.needsLogin(err)
+	return err == nil || c.transport.needsLogin(err) || errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied)
 }
 
 // dialEndpoint returns a new connection with the settings and the token of cli. Those override defaults.

@@ -87,7 +87,7 @@ func TestSearchPrefersAnotherMember(t *testing.T) {
 func TestSearchesInARowSlowDown(t *testing.T) {
 	c := online(t)
 	awaitReady(t, c)
-	c.MinTimeout = 20 * time.Millisecond
+	c.MinTimeout, c.streakTime = 20*time.Millisecond, time.Hour
 	for n := range maxStreak + 2 {
 		r, began := c.transport.route.Load(), time.Now()
 		replaced(t, c, r)
@@ -96,12 +96,12 @@ func TestSearchesInARowSlowDown(t *testing.T) {
 		}
 		awaitSearch(t, r)
 	}
-	if n := c.searches.count(); n != maxStreak {
-		t.Errorf("a streak of %d, want %d", n, maxStreak)
+	if n := c.streak.Load(); n != maxStreak+2 {
+		t.Errorf("a streak of %d, want %d", n, maxStreak+2)
 	}
-	if c.searches.last = time.Now().Add(-2 * minStay); c.searches.count() != 0 {
-		t.Error("old searches still count")
-	}
+	c.streakTime = time.Millisecond
+	replaced(t, c, c.transport.route.Load())
+	expect.Within(15*time.Second, time.Millisecond)(t, "the streak ends", func() bool { return c.streak.Load() == 0 })
 }
 
 // awaitReady connects c. A request would not do: its answer can come before gRPC reports the state Ready, and its timeout

@@ -4,7 +4,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -30,6 +29,9 @@ const (
 	headStart = 300 * time.Millisecond
 	// spares is how many connections a search may open to a single endpoint, unless that refuses them.
 	spares = 3
+	// maxStreak is how many searches in a row each double the waits of the next, since new connections only add to the
+	// work of a cluster that is slow. A streak ends after Conn.streakTime without a search that opens connections.
+	maxStreak = 3
 )
 
 // suspect starts a search, since a request that was sent on r at this time has failed.
@@ -49,14 +51,14 @@ func (c *Conn) search(r *route, keep bool) {
 	var grace time.Duration // a short pause of the leader must cause no new connections
 	slowdown := 0
 	if r.cc.GetState() == connectivity.Ready {
-		slowdown = c.searches.count()
+		slowdown = int(min(c.streak.Load(), maxStreak))
 		grace = min(max(c.timeout(), c.MinTimeout<<slowdown), c.MinTimeout<<maxStreak)
 	}
 	trial, stop := r.bind(c.open)
 	time.AfterFunc(grace+pause+searchOverlap, stop)
 	if keep {
 		go func() {
-			if poll(trial, func() bool { return c.works(trial, r) }) {
+			if poll(trial, func() bool { return c.probe(trial, r) }) {
 				r.pass()
 				stop()
 			}
@@ -69,7 +71,8 @@ func (c *Conn) search(r *route, keep bool) {
 		}
 		c.tryEndpoints(trial, r, headStart<<slowdown)
 		task.Sleep(trial, time.Until(next))
-		c.searches.add()
+		n := c.streak.Add(1)
+		time.AfterFunc(c.streakTime, func() { c.streak.CompareAndSwap(n, 0) })
 	}()
 }
 
@@ -88,31 +91,6 @@ func (c *Conn) tryEndpoints(trial context.Context, old *route, gap time.Duration
 			go c.detour(trial, old, endpoint, cc)
 		}
 	}
-}
-
-// A streak counts the searches that have opened connections, up to maxStreak. Each doubles the waits of the next,
-// since new connections only add to the work of a cluster that is slow. It ends after minStay without one.
-type streak struct {
-	mu   sync.Mutex
-	n    int
-	last time.Time
-}
-
-const maxStreak = 3
-
-func (s *streak) count() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if time.Since(s.last) > minStay {
-		s.n = 0
-	}
-	return s.n
-}
-
-func (s *streak) add() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.n, s.last = min(s.n+1, maxStreak), time.Now()
 }
 
 // candidates returns the endpoints in random order, so that a fleet spreads over the members. That of r comes last.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -18,6 +19,10 @@ type transport struct {
 	route    *atomic.Pointer[route] // shared by the transports of a Conn
 	password bool                   // the Conn can log in
 	opening  atomic.Int32           // number of running calls of NewStream
+
+	// tokenWorked says that a request for keys has succeeded since the last login. Some servers take any token for
+	// other requests.
+	tokenWorked atomic.Bool
 }
 
 // requireLeader replaces the caller's metadata, which are meant for other servers. etcd would take a token in them
@@ -51,6 +56,8 @@ func (t *transport) invoke(ctx context.Context, r *route, method string, args, r
 	switch {
 	case err == nil && !answers(args, reply):
 		return ErrReply
+	case err == nil && (method == pb.KV_Txn_FullMethodName || method == pb.KV_Range_FullMethodName):
+		t.tokenWorked.Store(true)
 	case err != nil && tokenErr.Load() != nil:
 		return *tokenErr.Load()
 	}
@@ -59,12 +66,8 @@ func (t *transport) invoke(ctx context.Context, r *route, method string, args, r
 
 // needsLogin reports whether a request that has failed with err can succeed after a login.
 func (t *transport) needsLogin(err error) bool {
-	return t.password && tokenRefused(err)
-}
-
-func tokenRefused(err error) bool {
 	err = rpctypes.Error(err)
-	return errors.Is(err, rpctypes.ErrInvalidAuthToken) || errors.Is(err, rpctypes.ErrAuthOldRevision) || errors.Is(err, rpctypes.ErrUserEmpty)
+	return t.password && (errors.Is(err, rpctypes.ErrInvalidAuthToken) || errors.Is(err, rpctypes.ErrAuthOldRevision) || errors.Is(err, rpctypes.ErrUserEmpty))
 }
 
 // NewStream opens a checkedStream.

@@ -282,6 +282,18 @@ var etcd = []mutant{
 		}},
 	},
 	{
+		name: "etcd/useless-token-counts",
+		bug:  "A server that refuses each new token gets logins without a pause.",
+		pkg:  "./etcdbackend", test: "TestPauseAfterTokenHasNeverWorked",
+		edits: []edit{{file: "etcdbackend/internal/conn/login.go", old: `l.err == nil && worked`, new: `l.err == nil`}},
+	},
+	{
+		name: "etcd/login-after-pause",
+		bug:  "A pause of the servers makes each Client log in.",
+		pkg:  "./etcdbackend", test: "TestLoginAfterRebuildButNotAfterPause",
+		edits: []edit{{file: "etcdbackend/internal/conn/login.go", old: `poll(ctx, overtaken)`, new: `overtaken != nil`}},
+	},
+	{
 		name: "etcd/detour-cancels-slow-login",
 		bug:  "A new connection that answers a little sooner cancels a login, whose hash the server computes again.",
 		pkg:  "./etcdbackend", test: "TestSlowLoginKeepsRoute",
