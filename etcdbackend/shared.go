@@ -143,7 +143,7 @@ func (s *sharedLock) Wait(ctx context.Context) (uint64, error) {
 			enter, err = s.check(ctx, woken)
 			next, _ := s.watched()
 			return enter || next != watched, err
-		}, opts...)
+		}, s.stillBlocked, opts...)
 		if err != nil {
 			return 0, err
 		}

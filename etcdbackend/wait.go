@@ -55,12 +55,17 @@ func (l *lock) Wait(ctx context.Context) (_ uint64, err error) {
 		err = l.b.conn.Watch(ctx, watched, func(_ bool, revision int64) (gone bool, err error) {
 			err = l.findPredecessor(ctx, revision)
 			return string(l.predecessor.GetKey()) != watched, err
-		}, clientv3.WithFilterPut())
+		}, l.stillBehind, clientv3.WithFilterPut())
 	}
 	if err != nil {
 		return 0, err
 	}
 	return l.grant(), nil
+}
+
+// stillBehind returns the conditions under which l and its predecessor are both in the queue.
+func (l *lock) stillBehind() conn.Conds {
+	return conn.Conds{conn.CreatedAt(l.key, l.revision), conn.CreatedAt(string(l.predecessor.Key), l.predecessor.CreateRevision)}
 }
 
 // findPredecessor sets l.predecessor to the contender just before this one, or to nil if there is none.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/share"
 )
 
 // The watch notifies the next waiter, however the holder's key was removed.
@@ -251,20 +252,31 @@ func TestSilentStreamIsReplaced(t *testing.T) {
 	t.Log(r.tap.counts())
 }
 
-// A late reply may mean that a member has stopped responding. The watch may depend on that
-// member, so the waiter opens another stream.
-func TestLateReplyReplacesWatch(t *testing.T) {
+// Exclusive waiters and readers share polls. A poll that finds a change harms none of the others in it.
+func TestIdleWaitersSharePolls(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
-	p := r.peer()
-	l := r.take("a")
-	w := p.queue("a")
-	waiting(t, w)
-	p.tap.reset()
-	p.tap.once("Txn", fault{kind: slowRequest, between: func() { time.Sleep(firstTimeout * 3 / 2) }})
-	eventually(t, soon, "the waiter opens another stream", func() bool { return p.tap.counts()["Watch"] > 0 })
-	release(t, l)
-	granted(t, w, soon)
+	r := newRig(t).withQuickPolls()
+	held := r.peer().take("a")
+	r.tap.mute.Store(noEvents)
+	first, second, reader := r.queue("a"), r.queue("a"), r.queueShared(share.Unlimited)
+	for range 10 {
+		r.queue("a")
+	}
+	var shared atomic.Bool
+	r.tap.set(func(_ string, req any) fault {
+		if txn, _ := req.(*etcdserverpb.TxnRequest); len(txn.GetCompare()) > 2 { // each waiter has two
+			shared.Store(true)
+		}
+		return fault{}
+	})
+	eventually(t, soon, "one request checks several waiters", shared.Load)
+	r.remove(second.key)
+	ended(t, second, soon, driver.ErrNotHeld)
+	waiting(t, first)
+	release(t, held)
+	granted(t, first, soon)
+	release(t, first.lock)
+	granted(t, reader, soon)
 }
 
 // The predecessor leaves the queue, and the same client joins it again with the same key,
