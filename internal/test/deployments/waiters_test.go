@@ -40,7 +40,7 @@ func measureReaders(t *testing.T, n int) float64 {
 		}
 		q.awaitWaiters(q.joined)
 	}
-	rate := q.idleRate(n)
+	rate := q.idleRate(n / 25)
 
 	q.reset()
 	must(t, writer.Unlock())
@@ -158,20 +158,22 @@ func (q *meteredQueue) awaitWaiters(n int) {
 	})
 }
 
-// idleRate returns the bytes per second while nothing happens. Each waiter should send a request a second. If a busy
-// machine makes them slower, the result is the rate that they would have on an idle one.
-func (q *meteredQueue) idleRate(waiters int) float64 {
-	measure := func(rounds int) (seconds float64) {
+// idleRate returns the bytes per second while nothing happens. Each waiting Client should send at least a request a
+// second. If a busy machine makes them slower, the result is the rate that they would have on an idle one.
+func (q *meteredQueue) idleRate(clients int) float64 {
+	measure := func(seconds int) {
 		began := time.Now()
 		q.reset()
-		for round := 1; round <= rounds; round++ {
-			eventually(q.t, "the waiters check their places", func() bool { return q.requests.Load() >= int64(round*waiters) })
+		for round := 1; round <= seconds; round++ {
+			eventually(q.t, "the waiters check their places", func() bool {
+				return q.requests.Load() >= int64(round*clients) && time.Since(began) >= time.Duration(round)*time.Second
+			})
 		}
-		return min(time.Since(began).Seconds(), float64(rounds))
 	}
+	const seconds = 10
 	measure(3) // the last waiters start their watches
-	seconds := measure(10)
+	measure(seconds)
 	rate := float64(q.bytes.Load()) / seconds
-	q.t.Logf("%d idle waiters: %.0f requests/s, %.0f bytes/s", waiters, float64(q.requests.Load())/seconds, rate)
+	q.t.Logf("%d Clients with idle waiters: %.0f requests/s, %.0f bytes/s", clients, float64(q.requests.Load())/seconds, rate)
 	return rate
 }
