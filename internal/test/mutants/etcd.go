@@ -17,8 +17,8 @@ var etcd = []mutant{
 		pkg:  "./etcdbackend", test: "TestAttemptsAtOneLockShareNoRequest",
 		edits: []edit{{
 			file: "etcdbackend/internal/conn/batch.go",
-			old:  ` && !groups[calls[n].group]`,
-			new:  ``,
+			old:  `n := seen[call.group]`,
+			new:  `n := 0`,
 		}},
 	},
 	{
@@ -280,6 +280,18 @@ var etcd = []mutant{
 			old:  `task.Jitter(l.pause)-`,
 			new:  `-`,
 		}},
+	},
+	{
+		name: "etcd/useless-token-counts",
+		bug:  "A server that refuses each new token gets logins without a pause.",
+		pkg:  "./etcdbackend", test: "TestPauseAfterTokenHasNeverWorked",
+		edits: []edit{{file: "etcdbackend/internal/conn/login.go", old: `l.err == nil && worked`, new: `l.err == nil`}},
+	},
+	{
+		name: "etcd/login-after-pause",
+		bug:  "A pause of the servers makes each Client log in.",
+		pkg:  "./etcdbackend", test: "TestLoginAfterRebuildButNotAfterPause",
+		edits: []edit{{file: "etcdbackend/internal/conn/login.go", old: `poll(ctx, overtaken)`, new: `overtaken != nil`}},
 	},
 	{
 		name: "etcd/detour-cancels-slow-login",
