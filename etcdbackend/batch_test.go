@@ -194,6 +194,35 @@ func TestRepeatsAreBatched(t *testing.T) {
 	}
 }
 
+// Behind a proxy that balances requests, a batch with many would never get all its answers.
+func TestRepeatsForOneNameGoAlone(t *testing.T) {
+	r := newRig(t)
+	r.take("a")
+	free := r.occupy(fault{})
+	const n = 20
+	var wg sync.WaitGroup
+	for range n {
+		wg.Go(func() { r.refused("a") })
+	}
+	eventually(t, soon, "the calls wait", func() bool { return r.conn.Batcher.Waiting() == n })
+	var sent, batched atomic.Int32
+	r.tap.set(func(method string, _ any) fault {
+		if method == "Txn" && sent.Add(1) <= n {
+			return fault{kind: loseRequest, err: rpctypes.ErrGRPCNoLeader}
+		}
+		return fault{kind: slowRequest, between: func() { // the repeats occupy the Batcher until all are made
+			for int(sent.Load())+r.conn.Batcher.Waiting() < 2*n && t.Context().Err() == nil {
+				time.Sleep(time.Millisecond)
+			}
+			batched.Add(int32(r.conn.Batcher.Waiting()))
+		}}
+	})
+	free()
+	if wg.Wait(); batched.Load() > 0 {
+		t.Error("the repeats have waited for a batch")
+	}
+}
+
 // One after the other, the requests for a busy name would time out on a distant server, and so would their repeats.
 func TestRequestsOfBatchAreSentAtOnce(t *testing.T) {
 	r := newRig(t)

@@ -2,6 +2,7 @@ package etcdbackend
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -299,6 +300,26 @@ func TestLoginAfterRebuildButNotAfterPause(t *testing.T) {
 	enableAuth(t, c)
 	ctx := bounded(t)
 	eventually(t, soon, "a call succeeds", func() bool { _, err := r.Inspect(ctx, "a"); return err == nil })
+}
+
+func TestRebuildWithAnotherPasswordIsNoOutage(t *testing.T) {
+	t.Parallel()
+	c, root := withAuth(t)
+	for range 50 { // so that the new log stays shorter
+		invalidateTokens(t, root)
+	}
+	r := newDriver(t, c.Addrs(), "x/", as("u"))
+	if err := r.Check(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
+	c.Servers()[0].Restart(t, false)
+	enableAuth(t, c)
+	if _, err := connect(t, c.Addrs(), nil, as("root")).UserChangePassword(bounded(t), "u", "another"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.Inspect(bounded(t), "a"); !errors.Is(err, rpctypes.ErrAuthFailed) {
+		t.Errorf("got %v, want a wrong password", err)
+	}
 }
 
 func TestAuthIsEnabledLater(t *testing.T) {

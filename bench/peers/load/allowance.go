@@ -68,12 +68,12 @@ func etcdAllowance(members int, in incident) demand {
 	return a
 }
 
-// postgresAllowance follows from the head start of 1 s, after which a request also logs in elsewhere. A pause outlasts it.
-// So do some logins when a whole fleet arrives at a new primary on a small machine, since the server starts a process for each.
+// postgresAllowance follows from the connect_timeout of 2 s. A pause outlasts it. So do some logins when a whole fleet
+// arrives at a new primary on a small machine, since the server starts a process for each.
 func postgresAllowance(servers int) demand {
 	const (
-		requests = 2 // a renewal, and a call
-		attempts = 2 // the first may be overtaken
+		requests = 2 // a renewal, and the calls, which connect one at a time
+		attempts = 2 // the first may time out
 	)
 	a := usual
 	a.connections = float64(servers + requests*attempts) // while no primary answers, a Client tries each server in vain

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -16,6 +17,7 @@ const maxBatchesInFlight = 2
 type call struct {
 	group string
 	req   *pb.TxnRequest
+	extra *atomic.Bool // set if its batch has needed another request for it
 }
 
 // A result is a call's part of the reply.
@@ -33,13 +35,14 @@ type result struct {
 // could affect each other must have the same group, and then get separate requests.
 //
 // Repeats are batched too. But if the server refuses a batch for what may be the fault of one transaction, each
-// caller sends its own from then on.
+// caller sends its own from then on. So does one that has needed an extra request, since a batch waits for all of its
+// requests, and one of many would again meet a silent member.
 func (c *Conn) BatchTxn(ctx context.Context, group string, req *pb.TxnRequest) (r *pb.TxnResponse, unanswered bool, err error) {
-	alone := false
+	alone, extra := false, new(atomic.Bool)
 	applied := false // the server may have applied the batch despite its error
 	unanswered, err = c.retry(ctx, func(ctx context.Context) (err error) {
-		if !alone {
-			got, sent, err := c.Batcher.Do(ctx, call{group, req})
+		if !alone && !extra.Load() {
+			got, sent, err := c.Batcher.Do(ctx, call{group, req, extra})
 			if !sent {
 				return notSentError{err}
 			}
@@ -66,6 +69,7 @@ func (c *Conn) sendBatch(ctx context.Context, calls []call) []result {
 			requests = append(requests, nil)
 		}
 		requests[n] = append(requests[n], i)
+		call.extra.Store(n > 0)
 	}
 	results := make([]result, len(calls))
 	var wg sync.WaitGroup

@@ -125,8 +125,8 @@ func (c *Conn) probe(ctx context.Context, r *route) bool {
 		overtaken := func() bool { // an overloaded cluster gets only the first read
 			return c.reachesLeader(anonymous, r) && c.keepsWorking(anonymous, r, probePause/2)
 		}
-		if task.Sleep(ctx, c.MinTimeout) && poll(ctx, overtaken) {
-			_ = c.logIn(ctx, sent)
+		if task.Sleep(ctx, c.MinTimeout) && poll(ctx, overtaken) && errors.Is(c.logIn(ctx, sent), rpctypes.ErrAuthFailed) {
+			c.account.token.UpdateAuthToken("") // so that requests fail with that error, and no longer hang
 		}
 	}(time.Now())
 	return c.works(ctx, r)
