@@ -55,12 +55,12 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 	if isRenewal(ctx) {
 		released = db.toRenewals
 	}
-	start := func(step int) {
+	start := func(step int, h *host) {
 		ctx := running
 		if step > 0 {
 			ctx = context.WithValue(ctx, freshSince{}, time.Now())
 		}
-		conn, err := steps[step].acquire(ctx)
+		conn, err := h.acquire(ctx)
 		select {
 		case results <- result{step, conn, err}:
 		case <-running.Done():
@@ -72,12 +72,9 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 
 	var errs []error // one for each step that has begun; nil while it runs
 	for ctx.Err() == nil {
-		var next <-chan time.Time
 		if len(errs) < len(steps) && !slices.ContainsFunc(errs, endsSearch) {
-			go start(len(errs))
-			if errs = append(errs, nil); len(errs) < len(steps) {
-				next = time.After(headStart)
-			}
+			go start(len(errs), steps[len(errs)])
+			errs = append(errs, nil)
 		} else if !slices.Contains(errs, nil) {
 			return nil, db.explain(errors.Join(errs...))
 		}
@@ -89,7 +86,10 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 				db.latest.Store(steps[r.step])
 				return r.conn, nil
 			}
-		case <-next:
+		case <-time.After(headStart):
+			if h := db.latest.Load(); len(errs) == len(steps) && h.pool.Stat().IdleConns() > 0 { // its own request has left
+				steps = append(steps, h)
+			}
 		case <-ctx.Done():
 		}
 	}

@@ -62,13 +62,25 @@ func TestRenewalTakesAReleasedConnection(t *testing.T) {
 			busy, err := db.acquire(t.Context())
 			must(t, err)
 			server.refuses.Store(login == "refused")
-			time.AfterFunc(time.Second, func() { db.release(busy) })
+			time.AfterFunc(headStart/2, func() { db.release(busy) })
 			began := time.Now()
-			if err := borrow(asRenewal(t.Context()), db); err != nil || time.Since(began) != time.Second {
+			if err := borrow(asRenewal(t.Context()), db); err != nil || time.Since(began) != headStart/2 {
 				t.Errorf("the login is %s; the renewal has got %v after %v", login, err, time.Since(began))
 			}
 		})
 	}
+}
+
+func TestRenewalTakesTheLoginOfACallThatHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := (&slowServer{login: 4 * time.Second}).database(t)
+		want(t, "the call", borrow(brief(t), db), context.DeadlineExceeded)
+		time.Sleep(3 * time.Second)
+		began := time.Now()
+		if err := borrow(asRenewal(t.Context()), db); err != nil || time.Since(began) != headStart {
+			t.Errorf("got %v after %v", err, time.Since(began))
+		}
+	})
 }
 
 func TestLoginsLeaveAPlaceForRenewals(t *testing.T) {
@@ -128,6 +140,7 @@ func TestFailoverFromASilentHost(t *testing.T) {
 
 		busy, err := db.acquire(t.Context())
 		must(t, err)
+		second.login = headStart / 2
 		wantConn(t, db, "a further connection", second.login)
 		busy.Release()
 	})

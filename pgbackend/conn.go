@@ -62,7 +62,10 @@ func newDatabase(config *pgxpool.Config, o settings) (*database, error) {
 		db.toCalls = make(chan *pgxpool.Conn)
 	}
 	config.MaxConns, config.MinConns, config.MinIdleConns = o.MaxConns, 0, 0
-	db.userTimeout, c.ConnectTimeout = c.ConnectTimeout != 0, cmp.Or(c.ConnectTimeout, defaultTimeout)
+	if db.userTimeout = c.ConnectTimeout != 0; !db.userTimeout && len(addresses) > 1 {
+		c.ConnectTimeout = 2 * time.Second // in a failover, all logins of a fleet meet at one server
+	}
+	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, defaultTimeout)
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec // prepares nothing by itself
 	c.RuntimeParams["application_name"] = cmp.Or(c.RuntimeParams["application_name"], "distlock")
 	c.ValidateConnect = db.pooler.requirePrimary

@@ -35,6 +35,7 @@ type host struct {
 
 const (
 	defaultTimeout     = 5 * time.Second // of a login and of a ping
+	patientTimeout     = 20 * time.Second
 	minPause, maxPause = 100 * time.Millisecond, 2 * time.Second
 )
 
@@ -53,7 +54,7 @@ func (h *host) conns() int32 {
 
 // acquire returns a connection of the pool. A failed login is no error while others are in use: the server may be full.
 func (h *host) acquire(ctx context.Context) (*pgxpool.Conn, error) {
-	for {
+	for poll := 20 * time.Millisecond; ; poll = min(2*poll, headStart/2) {
 		conn, err := h.pool.Acquire(ctx)
 		_, refused := errors.AsType[*pgconn.ConnectError](err)
 		refused = refused || err != nil && ctx.Err() == nil && isRenewal(ctx) // perhaps by a hook
@@ -63,7 +64,7 @@ func (h *host) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 		if ctx.Value(pacedSince{}) == nil {
 			ctx = paced(ctx)
 		}
-		await(ctx, nil, 20*time.Millisecond)
+		await(ctx, nil, poll)
 	}
 }
 
@@ -80,15 +81,15 @@ func (h *host) checkIdle(ctx context.Context, p pgxpool.ShouldPingParams) bool {
 	if !due {
 		return conn.IsClosed() // a hook may have closed it
 	}
-	timeout := defaultTimeout
+	timeout, pings := defaultTimeout, h.pings.Add(1)
 	defer h.pings.Add(-1)
-	if h.pings.Add(1) > db.config.MaxConns-2 { // a login and a renewal may need the last two places
+	if pings > db.config.MaxConns-2 { // a login and a renewal may need the last two places
 		timeout = grace / 4
 	}
 	ping, cancel := context.WithTimeout(db.open, cmp.Or(db.config.PingTimeout, timeout))
 	defer cancel()
 	since, _ := ctx.Value(freshSince{}).(time.Time)
-	if stale && stateOf(conn).loggedIn.Before(since) || conn.Ping(ping) != nil {
+	if stale && pings > 1 && stateOf(conn).loggedIn.Before(since) || conn.Ping(ping) != nil {
 		_ = conn.Close(ping) // an error reply leaves it open
 	}
 	return conn.IsClosed()
@@ -118,7 +119,7 @@ func (h *host) beforeConnect(ctx context.Context, c *pgx.ConnConfig) error {
 		}
 	}
 	if l.patient {
-		c.ConnectTimeout *= 4
+		c.ConnectTimeout = max(c.ConnectTimeout, patientTimeout)
 	}
 	tracer := multitracer.New()
 	if c.Tracer != nil {
@@ -131,8 +132,8 @@ func (h *host) beforeConnect(ctx context.Context, c *pgx.ConnConfig) error {
 
 // beginLogin returns a login if one may begin. One that fails answers all calls that were waiting when it began.
 //
-// One login at a time is patient, or a server that a fleet keeps busy might never finish any. If the user has chosen the
-// timeout, that must have been too short first.
+// A server that a fleet keeps busy should finish one login for each Client, and no more. So one at a time is patient, if
+// the pool is empty or the usual timeout was too short.
 func (h *host) beginLogin(ctx context.Context) (*login, error) {
 	since, paced := ctx.Value(pacedSince{}).(time.Time)
 	h.mu.Lock()
@@ -148,7 +149,8 @@ func (h *host) beginLogin(ctx context.Context) (*login, error) {
 		return nil, errPaused
 	}
 	h.next = l.began.Add(defaultTimeout) // a login that hangs for longer holds up no other
-	if timedOut := h.failed != nil && errors.Is(h.failed.err, context.DeadlineExceeded); timedOut || !h.db.userTimeout {
+	timedOut := h.failed != nil && errors.Is(h.failed.err, context.DeadlineExceeded)
+	if h.conns() == 0 && !h.db.userTimeout || timedOut && h.pings.Load() == 0 {
 		l.patient, h.patient = !h.patient, true
 	}
 	return l, nil

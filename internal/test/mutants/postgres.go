@@ -161,7 +161,7 @@ var postgres = []mutant{
 		name: "postgres/pause-breaks-connections",
 		bug:  "A short pause of the server makes a fleet log in again.",
 		pkg:  "./pgbackend", test: "TestSlowPingKeepsItsConnection",
-		edits: []edit{{file: "pgbackend/host.go", old: `timeout := defaultTimeout`, new: `timeout := headStart`}},
+		edits: []edit{{file: "pgbackend/host.go", old: `pings := defaultTimeout,`, new: `pings := headStart,`}},
 	},
 	{
 		name: "postgres/each-dead-connection-is-pinged",
@@ -203,7 +203,7 @@ var postgres = []mutant{
 		name: "postgres/logins-never-finish",
 		bug:  "No attempt to connect outlasts the queue at the server.",
 		pkg:  "./pgbackend", test: "TestOneLoginIsPatient",
-		edits: []edit{{file: "pgbackend/host.go", old: `c.ConnectTimeout *= 4`, new: `c.ConnectTimeout *= 1`}},
+		edits: []edit{{file: "pgbackend/host.go", old: `max(c.ConnectTimeout, patientTimeout)`, new: `min(c.ConnectTimeout, patientTimeout)`}},
 	},
 	{
 		name: "postgres/newcomers-overtake",
