@@ -22,7 +22,7 @@ const headStart = time.Second
 // These are keys of contexts.
 type (
 	renewal    struct{} // the request goes before all others
-	freshSince struct{} // the pool closes connections from before this time instead of pinging them
+	freshSince struct{} // while a ping hangs, the pool closes idle connections from before this time
 	connecting struct{} // the driver itself dials; the cancel that pgx sends unasked lacks this key
 )
 
@@ -87,7 +87,7 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 				return r.conn, nil
 			}
 		case <-time.After(headStart):
-			if h := db.latest.Load(); len(errs) == len(steps) && h.pool.Stat().IdleConns() > 0 { // its own request has left
+			if h := db.latest.Load(); len(errs) == len(steps) && h.pool.Stat().IdleConns() > 0 { // from a request that has left
 				steps = append(steps, h)
 			}
 		case <-ctx.Done():
