@@ -55,8 +55,7 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 	if isRenewal(ctx) {
 		released = db.toRenewals
 	}
-	start := func(step int, h *host) {
-		ctx := running
+	start := func(ctx context.Context, step int, h *host) {
 		if step > 0 {
 			ctx = context.WithValue(ctx, freshSince{}, time.Now())
 		}
@@ -73,7 +72,7 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 	var errs []error // one for each step that has begun; nil while it runs
 	for ctx.Err() == nil {
 		if len(errs) < len(steps) && !slices.ContainsFunc(errs, endsSearch) {
-			go start(len(errs), steps[len(errs)])
+			go start(running, len(errs), steps[len(errs)])
 			errs = append(errs, nil)
 		} else if !slices.Contains(errs, nil) {
 			return nil, db.explain(errors.Join(errs...))
@@ -87,8 +86,12 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 				return r.conn, nil
 			}
 		case <-time.After(headStart):
-			if h := db.latest.Load(); len(errs) == len(steps) && h.pool.Stat().IdleConns() > 0 { // from a request that has left
-				steps = append(steps, h)
+			// A standby may have been promoted, or an earlier request may have left a connection.
+			for step, h := range steps[:len(errs)] {
+				if err := errs[step]; err != nil && !endsSearch(err) || h.pool.Stat().IdleConns() > 0 && len(errs) == len(steps) {
+					errs[step] = nil
+					go start(paced(running), step, h)
+				}
 			}
 		case <-ctx.Done():
 		}
@@ -101,7 +104,7 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 	}
 	for i, err := range errs {
 		if err == nil {
-			errs[i] = fmt.Errorf("%s: %w", steps[i].address, ctx.Err())
+			errs[i] = fmt.Errorf("%s: no answer: %w", steps[i].address, ctx.Err())
 		}
 	}
 	return nil, db.explain(errors.Join(errs...))
@@ -151,9 +154,6 @@ func (db *database) retire(old *pgxpool.Conn) {
 	defer db.searching.Unlock()
 	defer db.release(old)
 	stateOf(old.Conn().PgConn()).retireAt = time.Now().Add(time.Minute) // if this search fails
-	if db.latest.Load().wasFull(time.Minute) {
-		return
-	}
 	ctx, cancel := context.WithTimeout(db.open, time.Duration(len(db.hosts)-1)*headStart+grace/4) // a slower login serves the next search
 	defer cancel()
 	if other, err := db.race(paced(asRenewal(ctx)), db.hosts); err == nil { // it may need the last place

@@ -193,6 +193,15 @@ func TestImpatientCallsFindAWorkingConnection(t *testing.T) {
 	}
 }
 
+func TestPromotionWhileTheFirstHostIsSilent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first := &slowServer{login: time.Hour, next: new(slowServer)}
+		first.next.refuses.Store(true)
+		time.AfterFunc(5*headStart/2, func() { first.next.refuses.Store(false) })
+		wantConn(t, first.database(t), "a promotion after 2.5 s", 3*headStart)
+	})
+}
+
 func TestSlowHostIsNotGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := &slowServer{login: 4 * time.Second, next: new(slowServer)}
@@ -216,9 +225,9 @@ func TestTimeoutNamesAllHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := &slowServer{login: time.Hour, next: new(slowServer)}
 		first.next.refuses.Store(true)
-		ctx, cancel := context.WithTimeout(t.Context(), 2*headStart)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*headStart/2)
 		defer cancel()
-		const says = "127.0.0.1:1: context deadline exceeded; 127.0.0.1:2 (127.0.0.1): dial error"
+		const says = "127.0.0.1:1: no answer: context deadline exceeded; 127.0.0.1:2 (127.0.0.1): dial error"
 		if err := borrow(ctx, first.database(t)); !errors.Is(err, context.DeadlineExceeded) || !strings.HasPrefix(err.Error(), says) {
 			t.Errorf("got %v, want %s", err, says)
 		}

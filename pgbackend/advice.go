@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -28,7 +27,7 @@ func (db *database) withAdvice(err error) error {
 	if fix := fixFor(err, db.wasReady.Load()); fix != "" {
 		return fmt.Errorf("%w; %s", err, fix)
 	}
-	if errors.Is(err, context.DeadlineExceeded) && db.latest.Load().wasFull(10*time.Second) {
+	if errors.Is(err, context.DeadlineExceeded) && db.latest.Load().wasFull() {
 		return fmt.Errorf("%w; the server refuses further connections: %s", err, fullServerFix)
 	}
 	return err

@@ -110,11 +110,7 @@ func attempts(err error) (all []error) {
 		return []error{err}
 	}
 	for _, err := range joined.Unwrap() {
-		if _, ofHost := errors.AsType[*pgconn.ConnectError](err); ofHost {
-			all = append(all, attempts(err)...)
-		} else {
-			all = append(all, err)
-		}
+		all = append(all, attempts(err)...)
 	}
 	return all
 }

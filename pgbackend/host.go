@@ -156,11 +156,11 @@ func (h *host) beginLogin(ctx context.Context) (*login, error) {
 	return l, nil
 }
 
-// wasFull reports whether the last login has met a limit of connections, and began at most d ago.
-func (h *host) wasFull(d time.Duration) bool {
+// wasFull reports whether the last login has met a limit of connections, and was recent.
+func (h *host) wasFull() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.failed != nil && serverFull(h.failed.err) && time.Since(h.failed.began) < d
+	return h.failed != nil && serverFull(h.failed.err) && time.Since(h.failed.began) < 10*time.Second
 }
 
 // A login is a pgx.ConnectTracer, since only a tracer learns the result after the caller has left.
