@@ -30,7 +30,7 @@ const maxRefusedTokens = 3
 // has just died, or a member may stop responding. So after a timeout, retry sends the
 // request again, and searches for a better route. At first the timeout is half a second,
 // since an election takes one to two seconds. Later it grows. If the server is slow, the
-// first timeout is twice the duration of the last answered request.
+// first timeout is twice the duration of a recent request.
 //
 // If the server refuses the client's token, retry waits for a login, which the timeout does not limit.
 func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (unanswered bool, _ error) {
@@ -107,9 +107,9 @@ func (c *Conn) sendOnce(ctx context.Context, timeout time.Duration, send func(co
 	return once.Err() != nil, err
 }
 
-// answered records a reply that has taken this long.
+// answered records a reply that has taken this long. A slower one fades only gradually, or jitter would pass for lost requests.
 func (c *Conn) answered(took time.Duration) {
-	c.latency.Store(int64(took))
+	c.latency.Store(max(int64(took), min(c.latency.Load(), int64(firstTimeout))*31/32))
 	c.replies.Add(1)
 }
 

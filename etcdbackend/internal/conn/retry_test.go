@@ -37,3 +37,20 @@ func TestSilenceGivesNoMoreTime(t *testing.T) {
 		}
 	})
 }
+
+func TestTimeoutAllowsForJitter(t *testing.T) {
+	c := &Conn{MinTimeout: firstTimeout}
+	c.answered(4 * time.Second)
+	for range 5 {
+		c.answered(100 * time.Millisecond)
+	}
+	if got := c.timeout(); got < 700*time.Millisecond || got > time.Second {
+		t.Errorf("the timeout is %v after a slow reply and five quick ones, want 0.7 to 1 s", got)
+	}
+	for range 20 {
+		c.answered(time.Millisecond)
+	}
+	if got := c.timeout(); got != firstTimeout {
+		t.Errorf("the timeout is still %v", got)
+	}
+}
