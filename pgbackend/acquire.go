@@ -154,6 +154,7 @@ func (db *database) retire(old *pgxpool.Conn) {
 	defer db.searching.Unlock()
 	defer db.release(old)
 	stateOf(old.Conn().PgConn()).retireAt = time.Now().Add(time.Minute) // if this search fails
+
 	ctx, cancel := context.WithTimeout(db.open, time.Duration(len(db.hosts)-1)*headStart+grace/4) // a slower login serves the next search
 	defer cancel()
 	if other, err := db.race(paced(asRenewal(ctx)), db.hosts); err == nil { // it may need the last place

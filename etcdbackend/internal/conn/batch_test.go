@@ -2,6 +2,7 @@ package conn
 
 import (
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,7 +20,7 @@ func TestFullServerRefusesBatch(t *testing.T) {
 		full = OutOfSpace(err)
 	}
 	put := func(key string) call {
-		return call{key, &pb.TxnRequest{Success: Ops{OpPut(key, "", clientv3.NoLease)}}}
+		return call{key, &pb.TxnRequest{Success: Ops{OpPut(key, "", clientv3.NoLease)}}, new(atomic.Bool)}
 	}
 	for _, r := range c.sendBatch(bounded(t), []call{put("a"), put("b")}) {
 		if !OutOfSpace(r.err) {
