@@ -62,7 +62,7 @@ func (h *host) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 			return conn, err
 		}
 		if ctx.Value(pacedSince{}) == nil {
-			ctx = paced(ctx)
+			ctx = paced(ctx) //nolint:fatcontext // only once
 		}
 		await(ctx, nil, poll)
 	}
