@@ -55,11 +55,11 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 	if isRenewal(ctx) {
 		released = db.toRenewals
 	}
-	start := func(ctx context.Context, step int, h *host) {
+	start := func(ctx context.Context, step int) {
 		if step > 0 {
 			ctx = context.WithValue(ctx, freshSince{}, time.Now())
 		}
-		conn, err := h.acquire(ctx)
+		conn, err := steps[step].acquire(ctx)
 		select {
 		case results <- result{step, conn, err}:
 		case <-running.Done():
@@ -69,28 +69,30 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 		}
 	}
 
-	var errs []error // one for each step that has begun; nil while it runs
+	var errs []error   // one for each step that has begun; nil until it has failed
+	var pending []bool // whether it is running, for the first time or again
 	for ctx.Err() == nil {
 		if len(errs) < len(steps) && !slices.ContainsFunc(errs, endsSearch) {
-			go start(running, len(errs), steps[len(errs)])
-			errs = append(errs, nil)
-		} else if !slices.Contains(errs, nil) {
+			go start(running, len(errs))
+			errs, pending = append(errs, nil), append(pending, true)
+		} else if !slices.Contains(pending, true) {
 			return nil, db.explain(errors.Join(errs...))
 		}
 		select {
 		case conn := <-released:
 			return conn, nil
 		case r := <-results:
-			if errs[r.step] = r.err; r.err == nil {
+			if errs[r.step], pending[r.step] = r.err, false; r.err == nil {
 				db.latest.Store(steps[r.step])
 				return r.conn, nil
 			}
 		case <-time.After(headStart):
 			// A standby may have been promoted, or an earlier request may have left a connection.
 			for step, h := range steps[:len(errs)] {
-				if err := errs[step]; err != nil && !endsSearch(err) || h.pool.Stat().IdleConns() > 0 && len(errs) == len(steps) {
-					errs[step] = nil
-					go start(paced(running), step, h)
+				retry := !pending[step] && !endsSearch(errs[step]) && slices.Contains(errs, nil) // until each has failed once
+				if retry || h.pool.Stat().IdleConns() > 0 && len(errs) == len(steps) {
+					pending[step] = true
+					go start(paced(running), step)
 				}
 			}
 		case <-ctx.Done():

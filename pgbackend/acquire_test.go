@@ -163,11 +163,15 @@ func TestClientReturnsToTheFirstHost(t *testing.T) {
 
 func TestSlowHookAtTheSecondHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first := &slowServer{next: new(slowServer), configure: func(c *pgxpool.Config) {
+		first := &slowServer{next: &slowServer{ping: headStart / 10}, configure: func(c *pgxpool.Config) {
 			c.AfterConnect = func(context.Context, *pgx.Conn) error { time.Sleep(2 * time.Second); return nil }
 		}}
 		first.refuses.Store(true)
-		wantConn(t, first.database(t), "a hook of 2 s", 2*time.Second)
+		db := first.database(t)
+		for range 2 { // one new connection is checked during the other's ping
+			go wantConn(t, db, "a hook of 2 s", 2*time.Second+first.next.ping)
+		}
+		time.Sleep(2 * defaultTimeout)
 	})
 }
 
@@ -199,6 +203,30 @@ func TestPromotionWhileTheFirstHostIsSilent(t *testing.T) {
 		first.next.refuses.Store(true)
 		time.AfterFunc(5*headStart/2, func() { first.next.refuses.Store(false) })
 		wantConn(t, first.database(t), "a promotion after 2.5 s", 3*headStart)
+	})
+}
+
+func TestPromotionJustBeforeTheFirstHostFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first := &slowServer{refusal: 5 * headStart / 2, next: &slowServer{login: headStart}}
+		first.refuses.Store(true)
+		first.next.refuses.Store(true)
+		time.AfterFunc(3*headStart/2, func() { first.next.refuses.Store(false) })
+		wantConn(t, first.database(t), "a login from 2 s to 3 s", 3*headStart)
+	})
+}
+
+// Each host is asked again while the other has not answered.
+func TestHostsThatFailSlowly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first := &slowServer{refusal: 1500 * time.Millisecond, next: &slowServer{refusal: 1600 * time.Millisecond}}
+		first.refuses.Store(true)
+		first.next.refuses.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), defaultTimeout)
+		defer cancel()
+		if err := borrow(ctx, first.database(t)); ctx.Err() != nil || strings.Count(fmt.Sprint(err), "dial error") != 2 {
+			t.Errorf("got %v, want both reasons before the deadline", err)
+		}
 	})
 }
 

@@ -54,7 +54,7 @@ func (h *host) conns() int32 {
 
 // acquire returns a connection of the pool. A failed login is no error while others are in use: the server may be full.
 func (h *host) acquire(ctx context.Context) (*pgxpool.Conn, error) {
-	for poll := 20 * time.Millisecond; ; poll = min(2*poll, headStart/2) {
+	for poll := 20 * time.Millisecond; ; poll = min(2*poll, minPause) {
 		conn, err := h.pool.Acquire(ctx)
 		_, refused := errors.AsType[*pgconn.ConnectError](err)
 		refused = refused || err != nil && ctx.Err() == nil && isRenewal(ctx) // perhaps by a hook
