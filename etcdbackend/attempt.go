@@ -34,8 +34,9 @@ type attempt struct {
 	revision    int64            // create revision of key
 	predecessor *mvccpb.KeyValue // the key before key in the queue; nil if there is none or it is unknown
 
-	maybePut     bool // a put had no answer, so Release writes the abort key
-	maybeDeleted bool // a deletion had no answer, so Release does not take a missing key for a loss
+	maybePut     bool            // a put had no answer, so Release may have to write the abort key
+	straggler    *conn.Straggler // may still get that answer; nil if an earlier put had none either
+	maybeDeleted bool            // a deletion had no answer, so Release does not take a missing key for a loss
 }
 
 type phase int
@@ -101,11 +102,11 @@ func (l *lock) abortRevision() *atomic.Int64 { return &l.lease.aborts[bucketOf(l
 
 // send sends a transaction. A batch has at most one for each name, since two could both find the lock free.
 // Readers and semaphore holders stay out of batches, where they would wait for each other.
-func (l *lock) send(ctx context.Context, txn *pb.TxnRequest) (r *pb.TxnResponse, unanswered bool, err error) {
+func (l *lock) send(ctx context.Context, txn *pb.TxnRequest, late *conn.Straggler) (r *pb.TxnResponse, unanswered bool, err error) {
 	if l.limit != share.Exclusive {
-		return l.b.conn.Txn(ctx, txn)
+		return l.b.conn.BatchTxn(ctx, "", txn, late)
 	}
-	return l.b.conn.BatchTxn(ctx, l.dir, txn)
+	return l.b.conn.BatchTxn(ctx, l.dir, txn, late)
 }
 
 // putRefused handles a put whose conditions were not met. found has a read for each condition: the key, the abort key,

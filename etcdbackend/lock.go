@@ -66,7 +66,11 @@ func (l *lock) put(ctx context.Context, free *pb.Compare, reads ...*pb.RequestOp
 		}
 		txn.Success = append(txn.Success, reads...)
 		before := l.b.numbers.Highest()
-		r, unanswered, err := l.send(ctx, txn)
+		l.straggler = nil
+		if !l.maybePut {
+			l.straggler = new(conn.Straggler)
+		}
+		r, unanswered, err := l.send(ctx, txn, l.straggler)
 		l.maybePut = l.maybePut || unanswered
 		if err != nil {
 			return nil, l.putFailed(err)
@@ -102,6 +106,9 @@ const maxAborting = buckets / 8
 // also writes the abort key. Then that transaction fails, since it requires an older
 // revision of the abort key.
 //
+// That costs the other puts of the bucket a round trip. So if the caller has only left before the reply, Release
+// first looks for proof that the put has arrived: its key, or else that reply.
+//
 // A full server takes no abort key, but refuses that transaction too. If the transaction arrives
 // after the server was repaired, it leaves an orphan until the next renewal. A lease that has ended
 // needs no abort key either.
@@ -111,7 +118,14 @@ func (l *lock) Release(ctx context.Context) error {
 		return driver.ErrNotHeld
 	}
 	l.phase = leaving
-	if l.maybePut && l.revision == 0 {
+	if l.straggler.LeftBehind() && l.revision == 0 {
+		if r, err := l.deleteKey(ctx); err == nil && deleted(r) {
+			l.end()
+			return nil
+		}
+	}
+	abort := l.maybePut && !l.straggler.Answered(ctx)
+	if abort && l.revision == 0 {
 		select {
 		case l.b.aborting <- struct{}{}:
 			defer func() { <-l.b.aborting }()
@@ -119,21 +133,19 @@ func (l *lock) Release(ctx context.Context) error {
 			return l.b.conn.Wrap(ctx.Err())
 		}
 	}
-	ops := conn.Ops{conn.OpDelete(l.key)}
-	if l.maybePut {
+	var ops conn.Ops
+	if abort {
 		ops = append(ops, conn.OpPut(l.abortKey(), "", l.lease.id))
 	}
-	r, unanswered, err := l.send(ctx, &pb.TxnRequest{Success: ops})
-	l.maybeDeleted = l.maybeDeleted || unanswered
+	r, err := l.deleteKey(ctx, ops...)
 	if conn.OutOfSpace(err) || l.leaseReplaced(err) {
-		r, unanswered, err = l.send(ctx, &pb.TxnRequest{Success: ops[:1]})
-		l.maybeDeleted = l.maybeDeleted || unanswered
-	} else if err == nil && l.maybePut {
+		r, err = l.deleteKey(ctx)
+	} else if err == nil && abort {
 		l.abortRevision().Store(r.Header.Revision)
 	}
 	if err == nil {
 		l.end()
-		if r.Responses[0].GetResponseDeleteRange().Deleted == 0 {
+		if !deleted(r) {
 			err = driver.ErrNotHeld
 		}
 	}
@@ -142,3 +154,13 @@ func (l *lock) Release(ctx context.Context) error {
 	}
 	return err
 }
+
+// deleteKey deletes the key, and applies ops in the same transaction.
+func (l *lock) deleteKey(ctx context.Context, ops ...*pb.RequestOp) (*pb.TxnResponse, error) {
+	r, unanswered, err := l.send(ctx, &pb.TxnRequest{Success: append(conn.Ops{conn.OpDelete(l.key)}, ops...)}, nil)
+	l.maybeDeleted = l.maybeDeleted || unanswered
+	return r, err
+}
+
+// deleted reports whether deleteKey has found the key.
+func deleted(r *pb.TxnResponse) bool { return r.Responses[0].GetResponseDeleteRange().Deleted > 0 }

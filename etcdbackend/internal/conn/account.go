@@ -2,13 +2,11 @@ package conn
 
 import (
 	"context"
-	"errors"
 	"reflect"
 	"slices"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/credentials"
 	"google.golang.org/grpc"
@@ -90,20 +88,11 @@ func (a *account) wrapped() bool {
 // PasswordCanChange reports whether the program takes part in each login.
 func (c *Conn) PasswordCanChange() bool { return c.account != nil && c.account.wrapped() }
 
-// logIn sends the password on r, and stores the new token.
-func (a *account) logIn(ctx context.Context, t *transport, r *route) error {
-	reply, err := a.authenticate(ctx, t, r)
-	if err = rpctypes.Error(err); err != nil && !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
-		return err
-	}
-	a.token.UpdateAuthToken(reply.GetToken())
-	return nil
-}
-
+// authenticate sends the password on r.
 func (a *account) authenticate(ctx context.Context, t *transport, r *route) (*pb.AuthenticateResponse, error) {
 	cli := a.original
 	if r.endpoint == "" && a.wrapped() { // the wrapper knows nothing of detours
-		ctx, cancel := r.bind(ctx)
+		ctx, cancel := bind(ctx, r.ctx)
 		defer cancel()
 		reply, err := cli.Authenticate(ctx, cli.Username, cli.Password)
 		if err != nil && ctx.Err() != nil {

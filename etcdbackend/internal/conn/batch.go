@@ -29,18 +29,19 @@ type result struct {
 
 // BatchTxn is like Txn, but may send req in one request with the transactions of other callers. The server writes
 // them to its log together, which is much cheaper. A member that falls silent delays more callers, but none for
-// more than the usual timeout.
+// more than the usual timeout. late may be nil.
 //
 // The server checks all conditions of a request before it applies the first transaction. So transactions that
-// could affect each other must have the same group, and then get separate requests.
+// could affect each other must have the same group, and then get separate requests. Without a group, req is sent alone.
 //
 // Repeats are batched too. But if the server refuses a batch for what may be the fault of one transaction, each
 // caller sends its own from then on. So does one that has needed an extra request, since a batch waits for all of its
 // requests, and one of many would again meet a silent member.
-func (c *Conn) BatchTxn(ctx context.Context, group string, req *pb.TxnRequest) (r *pb.TxnResponse, unanswered bool, err error) {
-	alone, extra := false, new(atomic.Bool)
+func (c *Conn) BatchTxn(ctx context.Context, group string, req *pb.TxnRequest, late *Straggler) (_ *pb.TxnResponse, unanswered bool, err error) {
+	var r *pb.TxnResponse
+	alone, extra := group == "", new(atomic.Bool)
 	applied := false // the server may have applied the batch despite its error
-	unanswered, err = c.retry(ctx, func(ctx context.Context) (err error) {
+	unanswered, err = c.retryWith(ctx, late, func(ctx context.Context) (err error) {
 		if !alone && !extra.Load() {
 			got, sent, err := c.Batcher.Do(ctx, call{group, req, extra})
 			if !sent {
@@ -55,7 +56,11 @@ func (c *Conn) BatchTxn(ctx context.Context, group string, req *pb.TxnRequest) (
 		r, err = c.kv.Txn(ctx, req, kvOptions...)
 		return err
 	})
-	return r, unanswered || applied, err
+	if err != nil {
+		return nil, unanswered || applied, err // if unanswered, a Straggler may still write r and applied
+	}
+	c.term.Store(r.Header.RaftTerm)
+	return r, unanswered || applied, nil
 }
 
 // sendBatch puts the first call of each group into one request, the second into another, and so on. It sends them at

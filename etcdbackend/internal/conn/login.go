@@ -93,8 +93,8 @@ func (c *Conn) runLogin(l *login, previous time.Time) {
 	c.transport.tokenWorked.Store(false)
 }
 
-// sendLogin sends one login on r. A timeout cannot tell whether a login is slow or lost, but the reads of a
-// search can. If the search replaces r, the login fails.
+// sendLogin sends one login on r, and stores the new token. A timeout cannot tell whether a login is slow or lost, but
+// the reads of a search can. If the search replaces r, the login fails.
 func (c *Conn) sendLogin(r *route) error {
 	ctx, cancel := context.WithTimeout(c.open, maxLoginTime)
 	defer cancel()
@@ -105,7 +105,12 @@ func (c *Conn) sendLogin(r *route) error {
 			c.search(r, true)
 		}
 	}()
-	return c.account.logIn(ctx, c.transport, r)
+	reply, err := c.account.authenticate(ctx, c.transport, r)
+	if err = rpctypes.Error(err); err != nil && !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+		return err
+	}
+	c.account.token.UpdateAuthToken(reply.GetToken())
+	return nil
 }
 
 // probe reports whether r works. It logs in if the token is what keeps r from answering.

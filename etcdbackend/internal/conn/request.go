@@ -53,6 +53,11 @@ func OpPut(key, value string, lease clientv3.LeaseID) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: int64(lease)}}}
 }
 
+// OpTouch writes a key again, with the value and the lease that it has at the server. The key must exist.
+func OpTouch(key string) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), IgnoreValue: true, IgnoreLease: true}}}
+}
+
 // OpDelete deletes a key.
 func OpDelete(key string) *pb.RequestOp { return OpDeleteRange(key, nil) }
 

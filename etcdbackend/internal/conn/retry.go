@@ -33,7 +33,13 @@ const maxRefusedTokens = 3
 // first timeout is twice the duration of a recent request.
 //
 // If the server refuses the client's token, retry waits for a login, which the timeout does not limit.
-func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (unanswered bool, _ error) {
+func (c *Conn) retry(ctx context.Context, send func(context.Context) error) error {
+	_, err := c.retryWith(ctx, nil, send)
+	return err
+}
+
+// retryWith is like retry, and reports whether a copy got no answer. That may still be running, unless late is nil.
+func (c *Conn) retryWith(ctx context.Context, late *Straggler, send func(context.Context) error) (unanswered bool, _ error) {
 	var reason error // the last error that was not a timeout
 	start, timeout, logins := time.Now(), c.timeout(), 0
 	backoff := task.Backoff{First: 5 * time.Millisecond, Max: 100 * time.Millisecond, Factor: 2}
@@ -48,13 +54,15 @@ func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (una
 			c.account.followEndpoints()
 		}
 		route, sent := c.transport.route.Load(), time.Now()
-		timedOut, err := c.sendOnce(ctx, timeout, send)
+		timedOut, err := c.sendWith(ctx, late, timeout, send)
 		if err == nil {
 			c.answered(time.Since(sent))
 			return unanswered, nil
 		}
 		repeated := unanswered
-		unanswered = unanswered || !refused(err)
+		if !refused(err) {
+			unanswered, late = true, nil // the reply to a later copy says nothing about this one
+		}
 		if c.transport.needsLogin(err) && logins < maxRefusedTokens {
 			reason = err
 			if err = c.logIn(ctx, sent); err == nil {
@@ -67,7 +75,8 @@ func (c *Conn) retry(ctx context.Context, send func(context.Context) error) (una
 			reason = errUnreachable
 		}
 		unserved := timedOut || declined(err) || interrupted(err)
-		if unserved && (unreachable || time.Since(start) >= c.MinTimeout/2) { // callers may not wait for a whole timeout
+		overdue := time.Since(start) >= min(timeout/2, c.MinTimeout) // callers may not wait for a whole timeout
+		if unserved && (unreachable || overdue) {
 			c.suspect(route, sent)
 		}
 		switch {

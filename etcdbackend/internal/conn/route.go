@@ -66,10 +66,10 @@ func newRoute(cc *grpc.ClientConn) *route {
 	return r
 }
 
-// bind returns a context that also ends with r.
-func (r *route) bind(ctx context.Context) (context.Context, context.CancelFunc) {
+// bind returns a child of ctx that also ends with other.
+func bind(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(r.ctx, cancel)
+	stop := context.AfterFunc(other, cancel)
 	return ctx, func() { stop(); cancel() }
 }
 
@@ -106,9 +106,8 @@ func (r *route) pass() {
 // detour replaces old with cc, a new connection to endpoint, if that reaches a leader before trial ends. It
 // closes cc when that is no longer needed.
 func (c *Conn) detour(trial context.Context, old *route, endpoint string, cc *grpc.ClientConn) {
-	open, cancel := context.WithCancel(c.open)
+	open, cancel := bind(c.open, c.cli.Ctx())
 	defer cancel()
-	defer context.AfterFunc(c.cli.Ctx(), cancel)()
 	context.AfterFunc(open, func() { cc.Close() })
 
 	r := newRoute(cc)
@@ -144,7 +143,7 @@ func (c *Conn) replace(old, r *route) bool {
 
 // stay returns when r has broken or has been replaced, or when home works again.
 func (c *Conn) stay(ctx context.Context, r, home *route) {
-	ctx, stop := r.bind(ctx)
+	ctx, stop := bind(ctx, r.ctx)
 	defer stop()
 	for ctx.Err() == nil {
 		pause, cancel := context.WithTimeout(ctx, c.ReturnInterval)

@@ -39,6 +39,24 @@ func TestRouteThatAnswersAgainIsKept(t *testing.T) {
 	}
 }
 
+// Searches in a row would replace a route that works, and so fail the requests of other callers.
+func TestHangUpWithinTheUsualLatencyStartsNoSearch(t *testing.T) {
+	px := testbed.Etcd(t, 1).Servers()[0].Proxy(t)
+	c := open(t, px.Addr())
+	c.MinTimeout = 2 * time.Second
+	awaitReady(t, c)
+	px.Cut()
+	for _, latency := range []time.Duration{c.MinTimeout, 0} {
+		c.latency.Store(int64(latency))
+		ctx, cancel := context.WithTimeout(t.Context(), c.MinTimeout*11/20)
+		_, err := c.Term(ctx)
+		cancel()
+		if searching := c.transport.route.Load().searching.Load(); err == nil || searching != (latency == 0) {
+			t.Errorf("at a latency of %v: got %v, and searching is %t", latency, err, searching)
+		}
+	}
+}
+
 // A member may answer reads and nothing else. But a change of the route fails all requests, so an overloaded
 // cluster must not cause one after the other.
 func TestRelapses(t *testing.T) {

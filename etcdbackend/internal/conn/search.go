@@ -54,7 +54,7 @@ func (c *Conn) search(r *route, keep bool) {
 		slowdown = int(min(c.streak.Load(), maxStreak))
 		grace = min(max(c.timeout(), c.MinTimeout<<slowdown), c.MinTimeout<<maxStreak)
 	}
-	trial, stop := r.bind(c.open)
+	trial, stop := bind(c.open, r.ctx)
 	time.AfterFunc(grace+pause+searchOverlap, stop)
 	if keep {
 		go func() {

@@ -42,7 +42,7 @@ func (t *transport) Invoke(ctx context.Context, method string, args, reply any, 
 }
 
 func (t *transport) invoke(ctx context.Context, r *route, method string, args, reply any, opts ...grpc.CallOption) error {
-	ctx, cancel := r.bind(metadata.NewOutgoingContext(ctx, requireLeader))
+	ctx, cancel := bind(metadata.NewOutgoingContext(ctx, requireLeader), r.ctx)
 	defer cancel()
 	var tokenErr atomic.Pointer[error]
 	err := r.cc.Invoke(ctx, method, args, reply, append(slices.Clip(opts), grpc.OnFinish(func(err error) {
@@ -75,7 +75,7 @@ func (t *transport) NewStream(ctx context.Context, desc *grpc.StreamDesc, method
 	t.opening.Add(1)
 	defer t.opening.Add(-1)
 	r := t.route.Load()
-	ctx, cancel := r.bind(ctx)
+	ctx, cancel := bind(ctx, r.ctx)
 	s, err := r.cc.NewStream(ctx, desc, method, append(slices.Clip(opts), grpc.OnFinish(func(error) { cancel() }))...)
 	if err == nil {
 		return checkedStream{s, make(map[int64]bool)}, nil

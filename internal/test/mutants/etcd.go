@@ -32,6 +32,16 @@ var etcd = []mutant{
 		}},
 	},
 	{
+		name: "etcd/earlier-copy-forgotten",
+		bug:  "The reply to one copy of a put spares the abort key, although an earlier copy has had none.",
+		pkg:  "./etcdbackend", test: "TestLatePutAfterHangUpHasNoEffect",
+		edits: []edit{{
+			file: "etcdbackend/internal/conn/retry.go",
+			old:  `unanswered, late = true, nil`,
+			new:  `unanswered = true`,
+		}},
+	},
+	{
 		name: "etcd/permanent-after-lost-reply",
 		bug:  "An error is permanent although an earlier copy of the request may have been applied.",
 		pkg:  "./etcdbackend", test: "TestPermanentErrorAfterLostReply",

@@ -198,7 +198,7 @@ var sharing = []mutant{
 		bug:  "A holder's announcement takes its key off the lease, so that others no longer count it.",
 		pkg:  "./etcdbackend", test: "TestAnnouncementKeepsTheKey",
 		edits: []edit{{
-			file: "etcdbackend/internal/conn/cond.go",
+			file: "etcdbackend/internal/conn/request.go",
 			old:  `, IgnoreLease: true`,
 			new:  ``,
 		}},
