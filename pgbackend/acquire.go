@@ -87,9 +87,12 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 				return r.conn, nil
 			}
 		case <-time.After(headStart):
+			if !slices.Contains(errs, nil) { // each has failed once
+				return nil, db.explain(errors.Join(errs...))
+			}
 			// A standby may have been promoted, or an earlier request may have left a connection.
 			for step, h := range steps[:len(errs)] {
-				retry := !pending[step] && !endsSearch(errs[step]) && slices.Contains(errs, nil) // until each has failed once
+				retry := !pending[step] && !endsSearch(errs[step])
 				if retry || h.pool.Stat().IdleConns() > 0 && len(errs) == len(steps) {
 					pending[step] = true
 					go start(paced(running), step)

@@ -230,6 +230,21 @@ func TestHostsThatFailSlowly(t *testing.T) {
 	})
 }
 
+// The caller can then ask again, and find the second host promoted.
+func TestSearchEndsAlthoughARepeatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		first := &slowServer{login: time.Hour, next: &slowServer{refusal: 6 * headStart / 5}}
+		first.refuses.Store(true)
+		first.next.refuses.Store(true)
+		time.AfterFunc(headStart/2, func() { first.refuses.Store(false) })
+		ctx, cancel := context.WithTimeout(t.Context(), defaultTimeout)
+		defer cancel()
+		if err := borrow(ctx, first.database(t)); err == nil || ctx.Err() != nil {
+			t.Errorf("got %v, want an error before the deadline", err)
+		}
+	})
+}
+
 func TestSlowHostIsNotGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := &slowServer{login: 4 * time.Second, next: new(slowServer)}
