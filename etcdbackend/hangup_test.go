@@ -111,3 +111,22 @@ func TestLatePutAfterHangUpHasNoEffect(t *testing.T) {
 		})
 	}
 }
+
+// On a server that is too slow for two requests in one call, Release would otherwise never succeed.
+func TestRepeatedReleaseAfterHangUpSendsOneRequest(t *testing.T) {
+	r := distantRig(t)
+	l := r.lock("a")
+	ctx, cancel := context.WithCancel(t.Context())
+	left := make(chan struct{})
+	r.take("a")
+	r.tap.onAcquire(fault{kind: loseReply, between: func() { cancel(); <-left }})
+	_, err := l.Acquire(ctx)
+	wantErr(t, "Acquire", err, context.Canceled)
+	close(left)
+	wantErr(t, "the first Release", l.Release(ctx), context.Canceled)
+	r.tap.reset()
+	abandon(t, l)
+	if n := r.tap.counts()["Txn"]; n != 1 {
+		t.Errorf("the second Release has sent %d transactions", n)
+	}
+}

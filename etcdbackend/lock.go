@@ -106,8 +106,8 @@ const maxAborting = buckets / 8
 // also writes the abort key. Then that transaction fails, since it requires an older
 // revision of the abort key.
 //
-// That costs the other puts of the bucket a round trip. So if the caller has only left before the reply, Release
-// first looks for proof that the put has arrived: its key, or else that reply.
+// That costs the other puts of the bucket a round trip. So if the only unanswered put is one that the caller has
+// canceled, Release first looks for a sign that it has arrived: its key, or else its reply.
 //
 // A full server takes no abort key, but refuses that transaction too. If the transaction arrives
 // after the server was repaired, it leaves an orphan until the next renewal. A lease that has ended
@@ -117,8 +117,9 @@ func (l *lock) Release(ctx context.Context) error {
 	if l.phase == idle {
 		return driver.ErrNotHeld
 	}
+	first := l.phase == active // a slow server may leave no time for two requests
 	l.phase = leaving
-	if l.straggler.LeftBehind() && l.revision == 0 {
+	if first && l.straggler.LeftBehind() && l.revision == 0 {
 		if r, err := l.deleteKey(ctx); err == nil && deleted(r) {
 			l.end()
 			return nil

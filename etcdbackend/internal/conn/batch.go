@@ -29,7 +29,7 @@ type result struct {
 
 // BatchTxn is like Txn, but may send req in one request with the transactions of other callers. The server writes
 // them to its log together, which is much cheaper. A member that falls silent delays more callers, but none for
-// more than the usual timeout. late may be nil.
+// more than the usual timeout. If late is not nil, it keeps the request going after ctx has ended.
 //
 // The server checks all conditions of a request before it applies the first transaction. So transactions that
 // could affect each other must have the same group, and then get separate requests. Without a group, req is sent alone.

@@ -38,7 +38,7 @@ func (c *Conn) retry(ctx context.Context, send func(context.Context) error) erro
 	return err
 }
 
-// retryWith is like retry, and reports whether a copy got no answer. That may still be running, unless late is nil.
+// retryWith is like retry, and reports whether a copy got no answer. With late, send may outlast the call.
 func (c *Conn) retryWith(ctx context.Context, late *Straggler, send func(context.Context) error) (unanswered bool, _ error) {
 	var reason error // the last error that was not a timeout
 	start, timeout, logins := time.Now(), c.timeout(), 0
