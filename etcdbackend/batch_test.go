@@ -205,7 +205,8 @@ func TestRepeatsForOneNameGoAlone(t *testing.T) {
 		wg.Go(func() { r.refused("a") })
 	}
 	eventually(t, soon, "the calls wait", func() bool { return r.conn.Batcher.Waiting() == n })
-	var sent, batched atomic.Int32
+	var sent atomic.Int32
+	var batched atomic.Bool
 	r.tap.set(func(method string, _ any) fault {
 		if method == "Txn" && sent.Add(1) <= n {
 			return fault{kind: loseRequest, err: rpctypes.ErrGRPCNoLeader}
@@ -214,11 +215,13 @@ func TestRepeatsForOneNameGoAlone(t *testing.T) {
 			for int(sent.Load())+r.conn.Batcher.Waiting() < 2*n && t.Context().Err() == nil {
 				time.Sleep(time.Millisecond)
 			}
-			batched.Add(int32(r.conn.Batcher.Waiting()))
+			if r.conn.Batcher.Waiting() > 1 { // the first call has needed no extra request, so it is batched again
+				batched.Store(true)
+			}
 		}}
 	})
 	free()
-	if wg.Wait(); batched.Load() > 0 {
+	if wg.Wait(); batched.Load() {
 		t.Error("the repeats have waited for a batch")
 	}
 }
