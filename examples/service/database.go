@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/stdlib"
 	_ "github.com/ncruces/go-sqlite3/driver"
 
@@ -31,6 +32,14 @@ var (
 	// An @ in any other place means that a part of the password would be read, and logged, as something else.
 	postgresURL = regexp.MustCompile(`^postgres(ql)?://([^@/?]*@)?[^@]*$`)
 	otherSource = regexp.MustCompile(`^$|://|:.*@|^\w+\s*=`)
+	// Without the right escapes, such a password ends up in the name of a parameter, database, user or file.
+	loosePassword = regexp.MustCompile(`(?i)(password|pwd)\s*=|//[^:@]*%3a`)
+)
+
+// These errors replace those that may quote a password.
+var (
+	errSource = errors.New("-db must be an SQLite file, or a postgres:// URL with valid parameters and percent-encoded special characters")
+	errHidden = errors.New("cannot connect; to see the reason, move the password from -db to PGPASSWORD")
 )
 
 func connect(source string) (*database, error) {
@@ -38,12 +47,12 @@ func connect(source string) (*database, error) {
 	case postgresURL.MatchString(source):
 		config, err := pgx.ParseConfig(source)
 		if err != nil {
-			return nil, err
+			return nil, errSource
 		}
 		config.DefaultQueryExecMode = pgx.QueryExecModeExec // prepares no statements, so it works behind any PgBouncer
 		return &database{DB: stdlib.OpenDB(*config), postgres: true}, nil
-	case otherSource.MatchString(source):
-		return nil, errors.New("-db must be an SQLite file, or a postgres:// URL with percent-encoded special characters")
+	case otherSource.MatchString(source), loosePassword.MatchString(source):
+		return nil, errSource
 	}
 	slog.Warn("using SQLite, which is only for trials; all replicas must share this file", "file", source)
 	pool, err := sql.Open("sqlite3", "file:"+url.PathEscape(source)+"?_txlock=immediate&_pragma=busy_timeout(10000)")
@@ -59,6 +68,9 @@ func openDatabase(ctx context.Context, source string) (*database, error) {
 	db.SetMaxOpenConns(connections)
 	db.SetMaxIdleConns(connections)
 	if err := db.transact(ctx, db.migrate); err != nil {
+		if _, ok := errors.AsType[*pgconn.ConnectError](err); ok && loosePassword.MatchString(source) {
+			err = errHidden
+		}
 		return nil, errors.Join(err, db.Close())
 	}
 	return db, nil
