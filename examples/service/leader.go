@@ -15,6 +15,9 @@ import (
 const (
 	election = "example/leader" // the name of the lock
 	interval = 5 * time.Second  // between batches
+
+	// maxStall limits a batch and the pause after it. Only a batch that ignores its context reaches it.
+	maxStall = maxTransaction + interval + 15*time.Second
 )
 
 // lead stands for election until ctx ends, and works while this replica leads.
@@ -26,7 +29,11 @@ func (s *service) lead(ctx context.Context) error {
 // Lead logs the error and lets another replica try.
 func (s *service) processBatches(ctx context.Context, lock *distlock.Lock) error {
 	ledger := fence.SQL{Generation: s.generation}
-	for tick := time.Tick(interval); ctx.Err() == nil; {
+	// WithFixedLease and lock.Renew could set this limit too. But on Redis and PostgreSQL that lease replaces
+	// the TTL, so it decides how long a crash blocks the next leader, and it must fit into a quarantine.
+	watchdog := time.AfterFunc(maxStall, func() { s.resign(lock) })
+	defer watchdog.Stop()
+	for tick := time.Tick(interval); ctx.Err() == nil; watchdog.Reset(maxStall) {
 		var batch int64
 		err := s.db.transact(ctx, func(ctx context.Context, tx *sql.Tx) (err error) {
 			// A leader that was paused can get here before ctx ends. If its successor has begun,
@@ -34,7 +41,7 @@ func (s *service) processBatches(ctx context.Context, lock *distlock.Lock) error
 			if err := ledger.Claim(ctx, tx, lock.Name(), lock.Token()); err != nil {
 				return err
 			}
-			batch, err = processBatch(ctx, tx)
+			batch, err = s.batch(ctx, tx)
 			return err
 		})
 		if err == nil {
@@ -48,6 +55,22 @@ func (s *service) processBatches(ctx context.Context, lock *distlock.Lock) error
 		}
 	}
 	return ctx.Err()
+}
+
+// resign takes the lock from this replica's hung work, for which the Client would renew it for ever.
+// That is safe because the fence refuses the work's late writes.
+func (s *service) resign(lock *distlock.Lock) {
+	held := lock.Context(context.Background())
+	for retry := time.Tick(time.Second); held.Err() == nil; {
+		slog.Error("the leader hangs, and gives up its lock", "limit", maxStall)
+		if err := s.client.ForceUnlock(held, lock.Name(), lock.Token()); err != nil {
+			slog.Warn("cannot give up the lock", "error", err)
+		}
+		select {
+		case <-held.Done():
+		case <-retry:
+		}
+	}
 }
 
 // status is the answer to GET /leader. Leader is empty while nobody leads.

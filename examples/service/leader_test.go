@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"database/sql"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -18,17 +19,22 @@ import (
 func (f *fleet) candidate(name string) (s *service, stop func()) {
 	s = f.replica(nil)
 	s.self = name
+	return s, f.start(s.lead)
+}
+
+// start runs a part of a replica until stop is called or the test ends.
+func (f *fleet) start(part func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(f.t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := s.lead(ctx); err != nil {
-			f.t.Errorf("replica %s: %v", name, err)
+		if err := part(ctx); err != nil {
+			f.t.Error(err)
 		}
 	})
 	stop = func() { cancel(); running.Wait() }
 	f.t.Cleanup(stop)
 	synctest.Wait()
-	return s, stop
+	return stop
 }
 
 // wantLeader checks the leader that s names, and the number of batches.
@@ -63,6 +69,42 @@ func TestOneLeaderAndTakeover(t *testing.T) {
 		stopB()
 		stopC()
 		f.wantLeader(c, "", 7)
+	})
+}
+
+func TestHungLeaderIsReplaced(t *testing.T) {
+	for name, outage := range map[string]time.Duration{"at once": 0, "after an outage": 2 * interval} {
+		t.Run(name, func(t *testing.T) {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				hung := f.replica(nil)
+				hung.self = "hung"
+				hung.batch = func(context.Context, *sql.Tx) (int64, error) {
+					<-t.Context().Done()
+					return 0, nil
+				}
+				f.start(hung.lead)
+				next, _ := f.candidate("next")
+				time.Sleep(maxStall - time.Second)
+				f.wantLeader(next, "hung", 0)
+
+				f.store.SetError(errDown)
+				time.Sleep(outage)
+				f.store.SetError(nil)
+				time.Sleep(3 * time.Second)
+				f.wantLeader(next, "next", 1)
+				f.request(hung, http.MethodGet, "/livez", http.StatusServiceUnavailable)
+			})
+		})
+	}
+}
+
+func TestHealthyLeaderStays(t *testing.T) {
+	inFleet(t, func(_ *testing.T, f *fleet) {
+		f.candidate("a")
+		b, _ := f.candidate("b")
+		const term = maxStall + interval
+		time.Sleep(term)
+		f.wantLeader(b, "a", 1+int(term/interval))
 	})
 }
 

@@ -16,6 +16,7 @@ package main
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"flag"
 	"fmt"
@@ -48,6 +49,8 @@ type service struct {
 	live       liveness
 	metrics    http.Handler
 	charge     func(ctx context.Context, id int64) error
+	batch      func(ctx context.Context, tx *sql.Tx) (int64, error)
+	send       func(ctx context.Context, lock *distlock.Lock, due time.Time) error
 }
 
 func main() {
@@ -76,7 +79,7 @@ func run(ctx context.Context, listen, source string) error {
 	if err != nil {
 		return err
 	}
-	s := &service{generation: env.generation, self: env.self, metrics: metrics, charge: chargeCard}
+	s := &service{generation: env.generation, self: env.self, metrics: metrics, charge: chargeCard, batch: processBatch, send: sendReport}
 
 	start := context.WithoutCancel(ctx) // a signal during the start is no error
 	s.client, err = distlock.Open(start, env.server, observe, distlock.WithObserver(s.live.observe),

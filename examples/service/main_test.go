@@ -62,13 +62,14 @@ func inFleet(t *testing.T, test func(t *testing.T, f *fleet)) {
 func (f *fleet) replica(during func(ctx context.Context) error, opts ...distlock.Option) *service {
 	metrics, observe, err := newMetrics()
 	must(f.t, err)
-	s := &service{db: f.db, generation: f.generation, metrics: metrics, charge: func(ctx context.Context, _ int64) error {
+	s := &service{db: f.db, generation: f.generation, metrics: metrics, batch: processBatch, send: sendReport}
+	s.charge = func(ctx context.Context, _ int64) error {
 		f.charges.Add(1)
 		if during == nil {
 			return nil
 		}
 		return during(ctx)
-	}}
+	}
 	s.client, err = membackend.New(f.store, append(opts, observe, distlock.WithObserver(s.live.observe))...)
 	must(f.t, err)
 	f.t.Cleanup(func() { s.client.Close() })

@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,6 +37,30 @@ func repeat(t *testing.T, spec string, d time.Duration, opts ...distlock.Option)
 		return nil
 	})
 	return runs, err
+}
+
+func TestHungReportIsTakenOver(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		hung, next := f.replica(nil), f.replica(nil)
+		began, takenOver := make(chan struct{}), make(chan struct{})
+		hung.send = func(context.Context, *distlock.Lock, time.Time) error {
+			close(began)
+			<-t.Context().Done()
+			return nil
+		}
+		takeOver := sync.OnceFunc(func() { close(takenOver) })
+		next.send = func(context.Context, *distlock.Lock, time.Time) error { takeOver(); return nil }
+		f.start(hung.report)
+		<-began
+		f.start(next.report)
+		select {
+		case <-takenOver:
+		case <-time.After(2 * maxReport):
+			t.Error("no other replica has sent a report")
+		}
+		time.Sleep(2 * time.Second) // until the first report of the overrun
+		f.request(hung, http.MethodGet, "/livez", http.StatusServiceUnavailable)
+	})
 }
 
 func TestDaylightSavingTime(t *testing.T) {

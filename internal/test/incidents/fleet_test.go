@@ -74,6 +74,13 @@ func (p *process) ask(method, path string, patience time.Duration) int {
 	return response.StatusCode
 }
 
+func (p *process) awaitFailedLiveness() {
+	p.t.Helper()
+	eventually(p.t, "the liveness probe fails", func() bool {
+		return p.ask(http.MethodGet, "/livez", time.Minute) == http.StatusServiceUnavailable
+	})
+}
+
 func (p *process) pay(order int, patience time.Duration) int {
 	return p.ask(http.MethodPost, fmt.Sprintf("/orders/%d/pay", order), patience)
 }

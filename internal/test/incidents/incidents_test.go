@@ -41,6 +41,8 @@ func TestIncidents(t *testing.T) {
 		"lock is taken away":      lockIsTakenAway,
 		"lock server is down":     lockServerIsDown,
 		"job fails":               jobFails,
+		"job hangs":               jobHangs,
+		"leader hangs":            leaderHangs,
 		"backend is swapped":      backendIsSwapped,
 		"paused in a transaction": pausedInTransaction,
 	} {
@@ -98,9 +100,7 @@ func lockIsTakenAway(t *testing.T, f *fleet) {
 	must(t, err)
 	must(t, operator.ForceUnlock(t.Context(), name, info.Token))
 	f.prometheus.awaitAlerts("DistlockLockLost", "DistlockWorkWithoutLock")
-	if status := holder.ask(http.MethodGet, "/livez", time.Minute); status != http.StatusServiceUnavailable {
-		t.Errorf("the liveness probe answers %d", status)
-	}
+	holder.awaitFailedLiveness()
 
 	must(t, holder.Process.Kill())
 	f.prometheus.awaitSeries(`up offset 30s == 0`)
@@ -122,6 +122,22 @@ func lockServerIsDown(t *testing.T, f *fleet) {
 func jobFails(_ *testing.T, f *fleet) {
 	f.replica("FAULT=report fails")
 	f.prometheus.awaitAlerts("DistlockPeriodSkipped", "DistlockWorkFails", "DistlockJobNotDone")
+}
+
+func jobHangs(_ *testing.T, f *fleet) {
+	hung := f.replica("FAULT=report hangs")
+	hung.awaitLog("hanging")
+	f.replica().awaitLog("distlock: done")
+	hung.awaitFailedLiveness()
+	f.prometheus.awaitAlerts("DistlockLockLost", "DistlockWorkWithoutLock", "DistlockPeriodSkipped")
+}
+
+func leaderHangs(_ *testing.T, f *fleet) {
+	hung := f.replica("FAULT=batch hangs")
+	hung.awaitLog("hanging")
+	f.replica().awaitLog("committed batch=3")
+	hung.awaitFailedLiveness()
+	f.prometheus.awaitAlerts("DistlockLockLost", "DistlockWorkWithoutLock")
 }
 
 // backendIsSwapped moves to the smaller tokens of etcd, at first without a new generation, and back to Redis's larger ones.

@@ -28,7 +28,17 @@ func chargeCard(ctx context.Context, id int64) error {
 	}
 }
 
+func hang() {
+	slog.Info("hanging")
+	select {}
+}
+
+var reports int
+
 func sendReport(context.Context, *distlock.Lock, time.Time) error {
+	if reports++; reports == 2 && os.Getenv("FAULT") == "report hangs" {
+		hang()
+	}
 	if os.Getenv("FAULT") == "report fails" {
 		return errors.New("the mail server is down")
 	}
@@ -37,6 +47,9 @@ func sendReport(context.Context, *distlock.Lock, time.Time) error {
 
 func processBatch(ctx context.Context, tx *sql.Tx) (batch int64, err error) {
 	err = tx.QueryRowContext(ctx, `UPDATE progress SET batch = batch + 1 WHERE id = 1 RETURNING batch`).Scan(&batch)
+	if batch == 3 && os.Getenv("FAULT") == "batch hangs" {
+		hang()
+	}
 	if batch == 3 && os.Getenv("FAULT") == "pause in a transaction" {
 		slog.Info("pausing")
 		err = syscall.Kill(os.Getpid(), syscall.SIGSTOP)
