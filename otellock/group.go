@@ -2,6 +2,7 @@ package otellock
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -29,6 +30,7 @@ type groups struct {
 	of    func(name string) string
 	mu    sync.Mutex
 	known map[groupID]*group
+	full  sync.Once // for the warning
 }
 
 type groupID struct{ backend, name string }
@@ -49,6 +51,10 @@ func (o *observer) group(ctx context.Context, ev distlock.Event) *group {
 	defer o.groups.mu.Unlock()
 	g := o.groups.known[id]
 	if g == nil && len(o.groups.known) >= maxGroups {
+		o.groups.full.Do(func() {
+			slog.WarnContext(ctx, `distlock: too many groups of locks, so the metrics count further ones as "other"; `+
+				"set otellock's Options.Group to leave out the IDs in names", "name", ev.Name)
+		})
 		id.name = "other"
 		g = o.groups.known[id]
 	}

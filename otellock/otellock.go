@@ -121,7 +121,8 @@ type Options struct {
 
 	// Group returns the group of the lock called name. Metrics have the group instead of the
 	// name, since names often contain IDs. Locks after the first 100 groups are in the group
-	// "other". Group must be safe for concurrent use. Default: the name up to the first "/".
+	// "other", and the first of them causes a warning in [slog.Default]. Group must be safe for concurrent
+	// use. Default: the name up to the first "/", which suits neither "order:7" nor [distlock.Namespaced].
 	Group func(name string) string
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -427,6 +428,23 @@ func TestGroupsAreLimited(t *testing.T) {
 			e.Errorf("%d groups, want 101: %v", len(groups), groups)
 		}
 	})
+}
+
+func TestTooManyGroupsGiveOneWarning(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	bubble(t, nil, func(e *env) {
+		for i := 1; i <= 200; i++ {
+			_ = e.lock(e.Context(), e.client, fmt.Sprint("order:", i)).Unlock()
+			if got, want := strings.Count(log.String(), "Options.Group"), min(i/101, 1); got != want {
+				e.Fatalf("%d warnings after %d groups, want %d:\n%s", got, i, want, &log)
+			}
+		}
+	})
+	if got := log.String(); !strings.Contains(got, "level=WARN") || !strings.Contains(got, "name=order:101") {
+		t.Errorf("got %q, want a warning with the first name that has no group", got)
+	}
 }
 
 func TestGroupFunction(t *testing.T) {
