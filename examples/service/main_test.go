@@ -2,12 +2,15 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -93,6 +96,33 @@ func TestMetrics(t *testing.T) {
 		const want = `distlock_hold_duration_seconds_count{distlock_backend="memory",distlock_group="order"`
 		if got := f.request(s, http.MethodGet, "/metrics", http.StatusOK).Body.String(); !strings.Contains(got, want) {
 			t.Errorf("want %s in:\n%s", want, got)
+		}
+	})
+}
+
+// DistlockLockHeldTooLong would take a leader in the group of the orders for an order that hangs.
+func TestGroups(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		s := f.replica(nil)
+		use := func(l distlock.Locker, name string) {
+			must(t, distlock.Do(t.Context(), l, name, func(context.Context, *distlock.Lock) error { return nil }))
+		}
+		for id := range 200 {
+			use(s.client, fmt.Sprint("order:", id))
+		}
+		billing := distlock.Namespaced(s.client, "billing")
+		use(billing, "leader")
+		use(billing, "order/7")
+		use(billing, "order:8")
+		use(s.client, "backup")
+
+		var got []string
+		count := regexp.MustCompile(`distlock_hold_duration_seconds_count.*distlock_group="(.*?)".* (\d+)`)
+		for _, m := range count.FindAllStringSubmatch(f.request(s, http.MethodGet, "/metrics", http.StatusOK).Body.String(), -1) {
+			got = append(got, m[1]+" "+m[2])
+		}
+		if want := []string{"backup 1", "billing 1", "billing/order 2", "order 200"}; !slices.Equal(got, want) {
+			t.Errorf("got the groups and counts %q, want %q", got, want)
 		}
 	})
 }
