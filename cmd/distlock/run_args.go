@@ -24,8 +24,8 @@ distlock run runs a command while it holds the lock called name, so that only on
 runs it at a time. If somebody else has the lock, it skips the command. In a crontab:
 
   DISTLOCK_SERVER=redis://10.0.0.5:6379
-  */5 * * * *  /usr/local/bin/distlock run backup -- /usr/local/bin/backup --full
-  0 3 * * *    /usr/local/bin/distlock run -once 48h invoices/$(date +\%F) -- /usr/local/bin/invoices
+  */5 * * * *  /usr/local/bin/distlock run -max-time 1h backup -- /usr/local/bin/backup --full
+  0 3 * * *    /usr/local/bin/distlock run -max-time 1h -once 48h invoices/$(date +\%F) -- /usr/local/bin/invoices
 
 With -shared or -limit, several runs hold the lock together. A run without them holds it alone.
 With -once or -wait, distlock also waits while the lock server is down. With -v, it warns of that.
