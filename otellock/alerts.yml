@@ -25,7 +25,8 @@ groups:
           summary: "A job in the group {{ $labels.distlock_group }} has skipped a period."
           description: "The log of {{ $labels.instance }} names the period. Find out whether the job failed, took too long or had no replica, and make up for the work if it is needed."
 
-      # The last two lines find a loss before the first sample.
+      # The last two lines find a loss before the first sample. Like the rule above, this one misses an event if a restarted
+      # instance has its old count again by then, and repeats one after a gap of more than an hour in the samples.
       - alert: DistlockLockLost
         expr: |
           increase(distlock_losses_total[15m]) > 0
