@@ -110,19 +110,21 @@ func TestGroups(t *testing.T) {
 		for id := range 200 {
 			use(s.client, fmt.Sprint("order:", id))
 		}
-		billing := distlock.Namespaced(s.client, "billing")
-		use(billing, "leader")
-		use(billing, "order/7")
-		use(billing, "order:8")
+		example := distlock.Namespaced(s.client, "example")
+		use(example, "leader")
+		use(example, "order/7/pay")
+		use(example, "order:8")
 		use(s.client, "backup")
+		f.start(s.report)
+		time.Sleep(2 * time.Minute)
 
 		var got []string
-		count := regexp.MustCompile(`distlock_hold_duration_seconds_count.*distlock_group="(.*?)".* (\d+)`)
-		for _, m := range count.FindAllStringSubmatch(f.request(s, http.MethodGet, "/metrics", http.StatusOK).Body.String(), -1) {
-			got = append(got, m[1]+" "+m[2])
+		label := regexp.MustCompile(`distlock_hold_duration_seconds_count.*distlock_group="(.*?)"`)
+		for _, m := range label.FindAllStringSubmatch(f.request(s, http.MethodGet, "/metrics", http.StatusOK).Body.String(), -1) {
+			got = append(got, m[1])
 		}
-		if want := []string{"backup 1", "billing 1", "billing/order 2", "order 200"}; !slices.Equal(got, want) {
-			t.Errorf("got the groups and counts %q, want %q", got, want)
+		if want := []string{"backup", "example/leader", "example/order", "example/report", "order"}; !slices.Equal(got, want) {
+			t.Errorf("got the groups %q, want %q", got, want)
 		}
 	})
 }

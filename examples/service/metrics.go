@@ -25,10 +25,15 @@ func newMetrics() (http.Handler, distlock.Option, error) {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), observe, nil
 }
 
-// group cuts the last part off a lock's name, so put IDs there. "order:7" is in the group "order". In a
-// namespace, "billing/order/7" is in "billing/order", apart from "billing/leader" in "billing".
+// namespace begins the names of unrelated locks. If you use distlock.Namespaced, put its name here.
+const namespace = "example/"
+
+// group returns the first word of a lock's name, after the namespace. "order/7" and "order:7" are in the group "order".
 func group(name string) string {
-	if i := strings.LastIndexAny(name, "/:"); i > 0 {
+	if rest, ok := strings.CutPrefix(name, namespace); ok {
+		return namespace + group(rest)
+	}
+	if i := strings.IndexAny(name, "/:"); i > 0 {
 		return name[:i]
 	}
 	return name
