@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/optional"
 )
 
 // driverArea tests the rules of package driver. Its cases call the driver directly.
@@ -382,6 +383,15 @@ func driverArea() []Case {
 				next.release()
 				if last := a.take(name); !last.marked() {
 					e.Error("the next owner does not see the mark")
+				}
+				if reader, ok := next.Lock.(optional.MarkReader); ok { // an idle replica of Repeat has no lock and no session
+					if b.session != nil {
+						e.retry("End", func() error { return b.end(e.ctx) })
+					}
+					e.eventually("a former owner reads the mark", func() bool {
+						copies, err := reader.MarkMetadata(e.ctx)
+						return err == nil && len(copies) > 0
+					})
 				}
 			},
 		},

@@ -57,6 +57,6 @@ type BoundedSession interface {
 // A MarkReader is a driver.Marker that can read its mark without a list, which on some servers walks through all names.
 type MarkReader interface {
 	// MarkMetadata returns the metadata of each copy of the mark. If an earlier owner has set the mark, the copy of
-	// the latest one is among them.
+	// the latest one is among them. It also works after the release, but may then miss the latest copy.
 	MarkMetadata(ctx context.Context) ([]string, error)
 }
