@@ -13,6 +13,7 @@ import (
 	"example.com/distlock/internal/lib/core/queue"
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/core/throttle"
+	"example.com/distlock/internal/lib/repeat"
 )
 
 // An acquisition is one running call of Lock or TryLock, and belongs to its goroutine. This file has its steps.
@@ -70,11 +71,7 @@ func (a *acquisition) contend() (lk *Lock, err error) {
 	a.retry.begin(&a.arguments)
 	defer a.retry.polls.Leave()
 	for a.wait.Err() == nil {
-		a.retry.polls.Asking()
-		pass, err := a.enterThrottle() // 2. Hold back while the server is overloaded.
-		if err == nil {
-			err = a.ask(pass) // 3. Make an attempt.
-		}
+		err := a.askWhenAllowed() // 2. Hold back while the server is overloaded. 3. Make an attempt.
 		if err == nil {
 			lk, err = a.hold() // 4. Give the lease a holder.
 		}
@@ -154,6 +151,23 @@ func (a *acquisition) deadline() time.Time {
 	ours, _ := a.wait.Deadline()
 	callers, _ := a.ctx.Deadline()
 	return clock.Earlier(ours, callers)
+}
+
+// askWhenAllowed asks once the throttle allows it. A request of Repeat also passes the gate of the Client's jobs,
+// unless it waits in the server's queue, or is a retry, which the breaker limits.
+func (a *acquisition) askWhenAllowed() (err error) {
+	if a.cfg.job != 0 && a.retry.failures == 0 && (!a.admitted || a.pollsRarely()) {
+		if !a.c.jobGate.Enter(a.wait, a.cfg.job) {
+			return errWaitOver
+		}
+		defer func(sent time.Time) { a.c.jobGate.Leave(time.Since(sent), attempt.IsVerdict(err)) }(time.Now())
+	}
+	a.retry.polls.Asking()
+	pass, err := a.enterThrottle()
+	if err != nil {
+		return err
+	}
+	return a.ask(pass)
 }
 
 // A throttlePass lets one request pass a throttle. It is zero if no throttle applies.
@@ -287,6 +301,9 @@ func (a *arguments) prepare(opts []LockOption) (err error) {
 	}
 	if a.cfg, err = a.c.cfg.forCall(opts); err != nil {
 		return err
+	}
+	if a.cfg.job == repeat.ForJob && a.c.visits.Closing() {
+		return ErrClosed
 	}
 	if a.try && a.cfg.wait > 0 {
 		return invalid("WithWait", "is not for TryLock, which makes one attempt: use Lock")

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/attempt"
@@ -18,6 +19,7 @@ import (
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/core/throttle"
 	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/lib/repeat"
 )
 
 // Client acquires locks on one server or cluster. [Open] returns one, and so does the New
@@ -32,6 +34,8 @@ type Client struct {
 	// The Client has no mutex. Each of these parts owns its state; see docs/internals/design.md.
 	clock         *clock.Clock
 	tasks         *task.Group
+	visits        *task.Group // of Repeat, which Close ends before the other work
+	jobGate       *repeat.Gate
 	check         serverCheck
 	queues        queue.Table[*holder]
 	throttle      throttle.Throttle // see throttleFor
@@ -64,6 +68,7 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 		return nil, err
 	}
 	c.tasks, c.outbox.c, c.logLimit.c = task.NewGroup(c.clock, d), c, c
+	c.visits, c.jobGate = task.NewGroup(clock.New(), d), repeat.NewGate()
 	c.check = serverCheck{check: d.Check, tasks: c.tasks}
 	c.cleanups = cleanup.NewSet(c.clock, c.tasks, cfg.releaseTimeout, c.caps.Prompt)
 	notifier, _ := d.(driver.Notifier)
@@ -128,6 +133,9 @@ func (c *Client) throttleFor(ctx context.Context, name string) *throttle.Throttl
 // [WithSafetyMargin] is over. Then it releases the locks, which takes at most as long as
 // [WithReleaseTimeout] says. After that it returns an error, and the server frees the remaining
 // locks after their TTL. The same goes for the places of waiters in the server's queues.
+//
+// Before all this, Close stops the runs of [Repeat], and records that they have not crashed. That
+// takes at most 2 s, which count towards the time for the releases.
 func (c *Client) Close() error {
 	if c.closing.CompareAndSwap(false, true) {
 		defer close(c.closed)
@@ -140,9 +148,14 @@ func (c *Client) Close() error {
 
 func (c *Client) shutDown() error {
 	defer c.logLimit.endPeriod()
+	began := time.Now()
+	c.visits.BeginClose()
+	c.visits.Wait(began.Add(min(c.cfg.releaseTimeout, defaultReleaseTimeout) / 5 * 2))
+	left := c.cfg.releaseTimeout - time.Since(began)
+
 	c.tasks.BeginClose() // all leases are lost, and their holders are told
 	_, stopped, _ := c.cleanups.Pending()
-	end := stopped.Add(c.cfg.releaseTimeout)
+	end := stopped.Add(left)
 	c.outbox.flush()
 	c.tasks.Wait(end.Add(-c.cfg.releaseTimeout / 5)) // the rest is for closing the driver
 	c.outbox.flush()

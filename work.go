@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/core/clock"
+	"example.com/distlock/internal/lib/repeat"
 )
 
 // This file runs the caller's function under a lock, for Do and the like. It reports the start and the end of that
@@ -63,6 +64,9 @@ func (l *Lock) work(ctx context.Context, name string, fn func(context.Context, *
 	end := Event{Kind: EventStopped, Name: name, Err: errPanic}
 	defer func() {
 		end.Held = max(time.Since(began), 1)
+		if errors.Is(end.Err, repeat.ErrShutdown) { // is no failure
+			end.Err = nil
+		}
 		l.report(end)
 	}()
 	if end.Err = fn(ctx, l); end.Err == nil {

@@ -122,14 +122,14 @@ func TestLongGapOfARunningReplica(t *testing.T) {
 }
 
 func TestLongGapBeforeAReplicaStarts(t *testing.T) {
-	for gap, want := range map[int]struct{ skipped, warnings string }{98: {"98", "0"}, 99: {"0", "1"}, 150: {"0", "1"}} {
+	for gap, want := range map[int]string{98: "98", 99: "99", 150: "100"} {
 		t.Run(fmt.Sprint(gap), func(t *testing.T) {
 			bubble(t, nil, func(e *env) {
 				e.repeat(e.rival, succeed)()
 				time.Sleep(time.Duration(gap+1) * time.Second)
 				defer e.repeat(e.client, succeed)()
-				e.expectValue(jobSkipped, want.skipped)
-				e.expectValue(jobWarnings, want.warnings)
+				e.expectValue(jobSkipped, want)
+				e.expectValue(jobWarnings, "0")
 			})
 		})
 	}

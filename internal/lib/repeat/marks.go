@@ -16,7 +16,7 @@ import (
 const (
 	recorded   = 100                // how many periods a mark lasts
 	maxSkew    = 10 * time.Minute   // and how much longer, for replicas whose clocks are behind
-	keepRecord = 7 * 24 * time.Hour // how much longer than its period the record lasts
+	keepRecord = 7 * 24 * time.Hour // how much longer than the marks the record lasts
 
 	// newSuffix ends the name of the mark that says after which period a new job or schedule has begun.
 	newSuffix = "/new"
@@ -97,6 +97,7 @@ func (v *visit) hasBegunAfter(due time.Time) (marked bool, err error) {
 func (v *visit) load() error {
 	var copies []string
 	err := v.lock.ReadMark(v.ctx, jobrecord.Suffix, func(m Mark) (err error) {
+		v.stored = m
 		copies, err = m.Metadata(v.ctx)
 		return err
 	})
@@ -125,8 +126,8 @@ func (v *visit) save(ctx context.Context) error {
 	v.record.Version = max(v.record.Version+1, v.Now().UnixMicro())
 	text, err := v.record.Encode()
 	if err == nil {
-		period := min(max(v.record.Plan.End.Sub(v.record.Plan.At), 0), MaxKeep-keepRecord)
-		err = v.lock.SetMark(ctx, jobrecord.Suffix, period+keepRecord, text)
+		keep := min(keepFor(v.schedule, v.began, v.began), MaxKeep-keepRecord) + keepRecord
+		err = v.lock.SetMark(ctx, jobrecord.Suffix, keep, text)
 	}
 	if err == nil {
 		v.known = v.record
