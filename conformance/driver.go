@@ -11,8 +11,12 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/optional"
 )
+
+// A markReader is a lock of a built-in driver, through which Repeat reads a job's record.
+type markReader interface {
+	MarkMetadata(context.Context) ([]string, error)
+}
 
 // driverArea tests the rules of package driver. Its cases call the driver directly.
 func driverArea() []Case {
@@ -384,7 +388,7 @@ func driverArea() []Case {
 				if last := a.take(name); !last.marked() {
 					e.Error("the next owner does not see the mark")
 				}
-				if reader, ok := next.Lock.(optional.MarkReader); ok { // an idle replica of Repeat has no lock and no session
+				if reader, ok := next.Lock.(markReader); ok { // an idle replica of Repeat has no lock and no session
 					if b.session != nil {
 						e.retry("End", func() error { return b.end(e.ctx) })
 					}
