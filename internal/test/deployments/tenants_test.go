@@ -55,6 +55,7 @@ func runTenants(t *testing.T, url string) {
 		}))
 	must(t, err)
 	defer c.Close()
+	must(t, distlock.Do(t.Context(), c, "first", func(context.Context, *distlock.Lock) error { return nil })) // logs in, and creates the tables
 	ctx, stop := context.WithTimeout(t.Context(), 10*time.Minute)
 	var running sync.WaitGroup
 	due := time.Now().Add(3 * time.Minute).Truncate(time.Second)
