@@ -130,6 +130,7 @@ func TestJobsLeaveRoomForOtherCalls(t *testing.T) {
 // At a distant server, jobs are hardly held back. At a slow one, a visit must not use up WithMaxHold while it waits.
 func TestManyJobsAreDoneInTime(t *testing.T) {
 	coretest.OneThread(t)
+	tenants := expect.Rounds(200)
 	for _, test := range []struct{ roundTrip, jitter, cost, limit time.Duration }{
 		{roundTrip: 100 * time.Millisecond, limit: 3 * time.Second},
 		{roundTrip: 10 * time.Millisecond, jitter: 140 * time.Millisecond, limit: 4 * time.Second},
@@ -141,9 +142,9 @@ func TestManyJobsAreDoneInTime(t *testing.T) {
 			e.Store.Move(test.roundTrip, func() time.Duration { return rand.N(test.jitter + 1) })
 			time.Sleep(55 * time.Minute)
 			c := e.Locker("a", distlock.WithTTL(time.Hour), distlock.WithObserver(seen.Observe))
-			startTenants(e, c, 200, every{hour, 0}, func(context.Context) error { return nil }, distlock.WithMaxHold(6*time.Second))
+			startTenants(e, c, tenants, every{hour, 0}, func(context.Context) error { return nil }, distlock.WithMaxHold(6*time.Second))
 			time.Sleep(5*time.Minute + test.limit)
-			if done, lost := len(seen.Of(distlock.EventDone)), len(seen.Of(distlock.EventLost)); done != 200 || lost > 0 {
+			if done, lost := len(seen.Of(distlock.EventDone)), len(seen.Of(distlock.EventLost)); done != tenants || lost > 0 {
 				e.Errorf("%+v: %d runs are done, and %d locks were lost", test, done, lost)
 			}
 		})
