@@ -146,12 +146,15 @@ func ExampleClient_ForceUnlock() {
 }
 
 // One process takes a lock, and another one releases it. It needs only the name and the token.
-func ExampleClient_ForceUnlock_otherProcess() {
+func ExampleLock_Detach() {
 	ctx, store := context.Background(), membackend.NewStore()
 	web, _ := membackend.New(store)
-	defer web.Close() // would release the lock
-	lock, _ := web.Lock(ctx, "export/7", distlock.WithMaxHold(time.Hour))
+	lock, _ := web.Lock(ctx, "export/7", distlock.WithFixedLease(time.Hour))
+	if err := lock.Detach(); err != nil {
+		panic(err)
+	}
 	message, _ := lock.Token().MarshalText()
+	web.Close() // does not release the lock
 
 	worker, _ := membackend.New(store)
 	defer worker.Close()

@@ -118,6 +118,46 @@ func inspection() []Case {
 			},
 		},
 		{
+			Name:  "inspect/detach",
+			Rule:  "A detached lock outlives its Client, until ForceUnlock with its token frees it for any Client. With SharedSession, Detach returns ErrUnsupported and keeps the lock.",
+			needs: all(inspects),
+			run: func(e *env) {
+				a, b, c, name, fixed := e.locker(), e.locker(), e.locker(), e.name("x"), distlock.WithFixedLease(e.long)
+				first := e.take(a, name, fixed)
+				if e.caps.SharedSession {
+					e.wantErr("Detach on a session", first.Detach(), distlock.ErrUnsupported)
+					e.held(first)
+					return
+				}
+				detach := func(lk *distlock.Lock) {
+					if err := lk.Detach(); err != nil {
+						e.unlessStalled().Fatalf("Detach: %v", err)
+					}
+				}
+				detach(first)
+				e.wantErr("Unlock after Detach", first.Unlock(), distlock.ErrNotHeld)
+				e.close(a)
+				e.refused(b, name)
+				e.forceUnlock(b, name, first.Token())
+
+				second := e.take(c, name, fixed)
+				e.follows(second, first)
+				detach(second)
+				e.eventually("ForceUnlock with the old token returns ErrNotHeld", func() bool {
+					return errors.Is(b.ForceUnlock(e.ctx, name, first.Token()), distlock.ErrNotHeld)
+				})
+				e.refused(c, name)
+				e.forceUnlock(b, name, second.Token())
+				e.follows(e.take(c, name), second) // its own Client does not remember it either
+
+				if e.caps.Sharing {
+					reader := e.take(c, e.name("shared"), fixed, distlock.Shared())
+					e.wantErr("Detach of a shared lock", reader.Detach(), distlock.ErrInvalid)
+					e.held(reader)
+				}
+			},
+		},
+		{
 			Name:  "inspect/force-unlock-checks-the-token",
 			Rule:  "ForceUnlock with the token of an earlier holder returns ErrNotHeld and does not affect the current holder.",
 			needs: all(inspects),

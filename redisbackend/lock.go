@@ -146,6 +146,9 @@ func (l *lock) Release(ctx context.Context) error {
 	return err
 }
 
+// Detach implements optional.Detacher.
+func (l *lock) Detach() { l.b.ledger.forget(l) }
+
 // precheck asks whether the owner still has the lock; see redisnode.Prechecks. Unless it returns an
 // error, the release must follow.
 func (l *lock) precheck(ctx context.Context) error {

@@ -47,6 +47,12 @@ type Guesser interface {
 	Candidates(ctx context.Context, name string) ([]uint64, error)
 }
 
+// A Detacher is a driver.Lock whose driver remembers it until its release.
+type Detacher interface {
+	// Detach says that no Release will follow. It sends no request.
+	Detach()
+}
+
 // A BoundedSession is a driver.Session whose room for locks depends on their names.
 type BoundedSession interface {
 	// Reserve reports whether the session has room for the lock that r will ask for, with this limit of holders.

@@ -81,6 +81,9 @@ func testPair(t *testing.T, backend string, addrs []string, released, current ve
 		checkRepeat(t, a, b)
 		checkRepeat(t, b, a)
 	}
+	if backend != "zookeeper" && backend != "etcd" {
+		checkDetached(t, start(current), start(released))
+	}
 	switch backend {
 	case "redis", "redlock":
 		bothWays(t, a, current.startAfterQuarantine(t, backend, addrs), checkExclusion)
@@ -123,6 +126,20 @@ func checkExclusion(t *testing.T, holder, rival *process, name string) {
 		t.Fatalf("tokens out of order: %v got %v after %v", rival, second, first)
 	}
 	holder.expect("held", "try %q", name)
+	rival.expect("ok", "unlock %q", name)
+}
+
+// checkDetached checks that a release respects a detached lock, and can remove it. The rival must be new, since
+// a Client cleans up at its first Unlock.
+func checkDetached(t *testing.T, holder, rival *process) {
+	name, other := testbed.Name(t), testbed.Name(t)
+	detached := holder.ask("detach %q", name)
+	holder.worker.Kill()
+	refused(t, rival, name)
+	rival.ask("lock %q", other)
+	rival.expect("ok", "unlock %q", other)
+	rival.expect(detached, "force %q", name)
+	after(t, rival.ask("try %q", name), token(t, detached))
 	rival.expect("ok", "unlock %q", name)
 }
 

@@ -19,6 +19,7 @@ import (
 	"example.com/distlock/internal/lib/core/clock"
 	"example.com/distlock/internal/lib/core/lease"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/lib/optional"
 )
 
 // ErrQueued is the error of Ask when the attempt has joined the server's queue. The next Ask waits there.
@@ -115,6 +116,9 @@ func (a *Attempt) TTL() time.Duration { return a.ttl }
 
 // Limit returns how many owners may hold the lock together.
 func (a *Attempt) Limit() int { return a.limit }
+
+// Fixed reports whether the lock has a fixed lease.
+func (a *Attempt) Fixed() bool { return a.fixed > 0 }
 
 // Marker returns the lock's driver.Marker, if it is one.
 func (a *Attempt) Marker() (driver.Marker, bool) {
@@ -335,6 +339,14 @@ func (a *Attempt) ReleaseAfter(grace time.Duration) *cleanup.Cleanup {
 	l := a.remains()
 	l.SessionLost = a.session != nil && a.lease.Check() != nil
 	return a.src.Cleanups.Start(l, grace)
+}
+
+// Detach leaves a granted lock at the server for the rest of its lease.
+func (a *Attempt) Detach() {
+	a.leave()
+	if l, ok := a.lock.(optional.Detacher); ok {
+		l.Detach()
+	}
 }
 
 // Abandon removes in the background what the attempt may have left at the server, unless it is Over.

@@ -96,6 +96,11 @@ func (l *locker) handle(ctx context.Context, request string) (reply string, err 
 		return l.lock.Token().String(), err
 	case "unlock":
 		return "ok", l.lock.Unlock()
+	case "detach":
+		if l.lock, err = l.client.Lock(ctx, name, distlock.WithFixedLease(time.Minute)); err != nil {
+			return "", err
+		}
+		return l.lock.Token().String(), any(l.lock).(interface{ Detach() error }).Detach() // this file must also build with 0.4.0
 	case "holder":
 		info, err := l.client.Inspect(ctx, name)
 		return info.Token.String(), err
