@@ -80,7 +80,7 @@ type opener func(...distlock.Option) *distlock.Client
 // eachBackend runs a test for each backend, with Clients from Open and from New.
 func eachBackend(t *testing.T, test func(*testing.T, minis, opener)) {
 	for name, nodes := range backends {
-		for how, create := range map[string]func(*testing.T, []string, []distlock.Option) (*distlock.Client, error){"Open": byURL, "New": byClients} {
+		for how, create := range map[string]func(*testing.T, []string, []distlock.Option) (*distlock.Client, error){"Open": byURL, "New": byClients, "ClusterClient": byClusterClients} {
 			t.Run(name+"/"+how, func(t *testing.T) {
 				t.Parallel()
 				servers := startMinis(t, nodes)
@@ -105,6 +105,21 @@ func byClients(t *testing.T, addrs []string, opts []distlock.Option) (*distlock.
 	for _, addr := range addrs {
 		clients = append(clients, connect(t, addr, ""))
 	}
+	return newOn(clients, opts)
+}
+
+// Programs that use a Cluster have a ClusterClient in their tests too.
+func byClusterClients(t *testing.T, addrs []string, opts []distlock.Option) (*distlock.Client, error) {
+	var clients []redis.UniversalClient
+	for _, addr := range addrs {
+		c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{addr}})
+		t.Cleanup(func() { _ = c.Close() })
+		clients = append(clients, c)
+	}
+	return newOn(clients, opts)
+}
+
+func newOn(clients []redis.UniversalClient, opts []distlock.Option) (*distlock.Client, error) {
 	if len(clients) == 1 {
 		return redisbackend.New(clients[0], nil, opts...)
 	}

@@ -154,11 +154,13 @@ func needsVersion(err error) bool {
 // checkSlots returns an error unless c, whose server is in no Cluster, sends all slots to one primary.
 // Otherwise no server could tell a client that it has come to the wrong one.
 func checkSlots(ctx context.Context, c *redis.ClusterClient) error {
-	if load := c.Options().ClusterSlots; load != nil {
-		slots, err := load(ctx)
-		if err != nil || len(slots) == 1 && slots[0].Start == 0 && slots[0].End == 16383 {
-			return redisconn.Classify(err)
-		}
+	load := c.Options().ClusterSlots
+	if load == nil { // the server only acts like a Cluster, as miniredis does
+		load = func(ctx context.Context) ([]redis.ClusterSlot, error) { return c.ClusterSlots(ctx).Result() }
+	}
+	slots, err := load(ctx)
+	if err != nil || len(slots) == 1 && slots[0].Start == 0 && slots[0].End == 16383 {
+		return redisconn.Classify(err)
 	}
 	return errNoCluster
 }
