@@ -40,7 +40,7 @@ type settings struct {
 }
 
 // New returns a [distlock.Client] that keeps its locks in the database of config. New sends no request. Before the
-// first lock, the Client creates its tables if they are missing.
+// first lock, the Client creates its tables if they are missing. Create one Client and share it.
 //
 // The Client opens a small pool of its own, so that the program's queries cannot hold up its renewals. To give
 // it the settings and hooks of your pool, pass pool.Config(). Closing the Client closes its connections.

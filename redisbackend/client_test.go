@@ -61,3 +61,28 @@ func TestLockLeavesDataUnderItsNameAlone(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	redistest.LockLeavesDataAlone(t, n.client(), n.raw)
 }
+
+func TestIdleClientsAreCollected(t *testing.T) {
+	t.Parallel()
+	n := open(t, testbed.Redis(t).Addr(), nil)
+	redistest.IdleClientsAreCollected(t, func(opts ...distlock.Option) (*distlock.Client, error) { return New(n.raw, &n.opt, opts...) }, n.raw)
+}
+
+// Otherwise a Client that waits now and then would connect and log in each time.
+func TestClientInUseKeepsListening(t *testing.T) {
+	t.Parallel()
+	for _, fromURL := range []bool{false, true} {
+		n := open(t, testbed.Redis(t).Addr(), nil)
+		if n.ownsClient = fromURL; !fromURL {
+			n.acquireAndRelease("n")
+		}
+		for range 3 {
+			_, stop := n.mustSubscribe("n")
+			stop()
+			eventually(t, "the subscription has ended", func() bool { return n.raw.PubSubNumSub(t.Context(), n.inbox("n")).Val()[n.inbox("n")] == 0 })
+		}
+		if created := n.conn.Client.PoolStats().PubSubStats.Created; created != 1 {
+			t.Errorf("from a URL %t: %d connections for three subscriptions in a row", fromURL, created)
+		}
+	}
+}

@@ -62,6 +62,7 @@ var (
 	_ driver.Notifier     = (*backend)(nil)
 	_ driver.Warner       = (*backend)(nil)
 	_ driver.Inspector    = (*backend)(nil)
+	_ optional.Detacher   = (*lock)(nil)
 	_ optional.Explainer  = (*backend)(nil)
 	_ optional.Pinger     = (*backend)(nil)
 	_ optional.Recoverer  = (*backend)(nil)
@@ -132,7 +133,7 @@ func (b *backend) Close(ctx context.Context) error {
 	if b.quarantine > 0 { // let observeShards finish, or some buckets would begin their quarantine much later
 		waitFor(ctx, observeTime, func() { b.observed.Do(func() {}) })
 	}
-	b.monitor.close()
+	b.monitor.cancel()
 	b.conn.Close()
 	if b.ownsClient {
 		return b.conn.Client.Close()

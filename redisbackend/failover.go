@@ -27,13 +27,11 @@ import (
 // requests. The connection of a subscription says nothing, since go-redis does not move it when the
 // Sentinels switch.
 type monitor struct {
-	b       *backend
-	ctx     context.Context // canceled by close
-	cancel  context.CancelFunc
-	running sync.WaitGroup
+	b      *backend
+	ctx    context.Context // canceled when the driver closes
+	cancel context.CancelFunc
 
-	begin sync.Once
-
+	mu      sync.Mutex
 	servers map[*redis.Client]*server // the primaries of a ClusterClient; otherwise one, under nil
 }
 
@@ -67,32 +65,26 @@ func newMonitor(b *backend) *monitor {
 	return m
 }
 
-// start starts the monitor, unless it is running or closed. id is the replication ID of the present server.
+// start records the replication ID of the first server.
 func (m *monitor) start(id string) {
-	m.begin.Do(func() {
-		if !m.b.conn.Routed() {
-			m.servers[nil] = &server{c: m.b.conn.Client, pools: conn.PoolsOf(m.b.conn.Client), id: id}
-		}
-		m.running.Go(m.run)
-	})
-}
-
-func (m *monitor) run() {
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			m.lookAround()
-		case <-m.ctx.Done():
-			return
-		}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.b.conn.Routed() && m.servers[nil] == nil {
+		m.servers[nil] = &server{c: m.b.conn.Client, pools: conn.PoolsOf(m.b.conn.Client), id: id}
 	}
 }
 
+// schedule plans a call of lookAround. While the ledger is empty there is none, so an idle Client costs nothing.
+func (m *monitor) schedule() { time.AfterFunc(lookEvery, m.lookAround) }
+
 // lookAround looks at each primary that has locks of the ledger. It does not wait, so a silent
-// primary does not delay the others, and close does not wait for go-redis.
+// primary does not delay the others.
 func (m *monitor) lookAround() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.ctx.Err() != nil {
+		return
+	}
 	buckets := make(map[*redis.Client][]int)
 	for _, bucket := range m.b.ledger.buckets() {
 		var primary *redis.Client
@@ -112,6 +104,9 @@ func (m *monitor) lookAround() {
 				m.look(s, buckets)
 			}()
 		}
+	}
+	if len(buckets) > 0 {
+		m.schedule()
 	}
 }
 
@@ -163,12 +158,6 @@ func (s *server) mayAsk() bool {
 	moving := pool.Hits > s.hits+pool.TotalConns // a busy pool may never have an idle connection
 	s.hits = pool.Hits
 	return pool.IdleConns > 0 || moving || time.Since(s.dueSince) > lookTimeout // the program may block all its connections
-}
-
-func (m *monitor) close() {
-	m.begin.Do(func() {})
-	m.cancel()
-	m.running.Wait()
 }
 
 var errForgotten = errors.New("the server no longer has the lock after a restart or failover")

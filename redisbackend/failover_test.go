@@ -140,6 +140,27 @@ func TestRestartIsNoticedAtReconnect(t *testing.T) {
 	}
 }
 
+// The monitor stops with the last entry of the ledger. It must start again, and still know the server.
+func TestMonitorResumesAfterIdleTime(t *testing.T) {
+	t.Parallel()
+	srv := testbed.Redis(t, testbed.Own())
+	n := open(t, srv.Addr(), nil)
+	if err := n.check(); err != nil {
+		t.Fatal(err)
+	}
+	n.acquire(request("detached")).Detach()
+	eventually(t, "the Client is idle", func() bool { return !n.ledger.inUse() })
+	var lost atomic.Bool
+	req := request("n")
+	req.Lost = func(error) { lost.Store(true) }
+	n.acquire(req)
+	srv.Restart(t, false)
+	eventually(t, "the holder learns of the restart", func() bool {
+		n.conn.Client.Ping(t.Context())
+		return lost.Load()
+	})
+}
+
 func TestRepair(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	ctx := t.Context()
@@ -209,7 +230,7 @@ func TestRepairDuringRelease(t *testing.T) {
 }
 
 func TestLedgerIsBounded(t *testing.T) {
-	var g ledger
+	g := ledger{wake: func() {}}
 	for i := range 2 * maxReleases {
 		l := &lock{Request: driver.Request{Name: fmt.Sprint(i), TTL: time.Millisecond}}
 		g.hold(l)
@@ -220,7 +241,8 @@ func TestLedgerIsBounded(t *testing.T) {
 	if len(g.held) != 0 || len(g.released) != maxReleases {
 		t.Errorf("%d locks and %d releases, want 0 and %d", len(g.held), len(g.released), maxReleases)
 	}
-	eventually(t, "the releases have expired", func() bool { return len(g.buckets()) == 0 })
+	g.hold(&lock{Request: driver.Request{Name: "never released", TTL: time.Millisecond}})
+	eventually(t, "the entries have expired", func() bool { return len(g.buckets()) == 0 })
 }
 
 // The old primary stays up, and keeps the connection for subscriptions open.

@@ -11,7 +11,10 @@ import (
 // A ledger records what servers have confirmed to this client, and may lose in a failover: the
 // locks that it holds, and those that it has released.
 type ledger struct {
+	wake func() // called for the first entry, and for the first after buckets has found none
+
 	mu       sync.Mutex
+	awake    bool
 	held     map[*lock]time.Duration // since origin: until when the server would keep the lock
 	released []release               // oldest first
 	entries  [redisnode.Buckets]int32
@@ -40,6 +43,22 @@ var origin = time.Now()
 // confirms releases for another second or two, so that suffices for thousands of locks per second.
 const maxReleases = 1 << 14
 
+// count adds an entry to a bucket. The mutex is held.
+func (g *ledger) count(bucket int) {
+	g.entries[bucket]++
+	if !g.awake {
+		g.awake = true
+		g.wake()
+	}
+}
+
+// inUse reports whether g has entries, or had some at the last call of buckets.
+func (g *ledger) inUse() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.awake
+}
+
 // hold records that l was granted.
 func (g *ledger) hold(l *lock) {
 	g.mu.Lock()
@@ -48,7 +67,7 @@ func (g *ledger) hold(l *lock) {
 		g.held = make(map[*lock]time.Duration)
 	}
 	if _, ok := g.held[l]; !ok {
-		g.entries[redisnode.Bucket(l.Name)]++
+		g.count(redisnode.Bucket(l.Name))
 	}
 	g.held[l] = time.Since(origin) + l.TTL
 }
@@ -96,7 +115,7 @@ func (g *ledger) release(l *lock) {
 		g.dropReleases(maxReleases / 8) // several, since the others must move
 	}
 	g.released = append(g.released, r)
-	g.entries[r.bucket]++
+	g.count(int(r.bucket))
 }
 
 // dropReleases drops the n oldest releases. It reuses their memory, unless no others are left.
@@ -109,12 +128,19 @@ func (g *ledger) dropReleases(n int) {
 	}
 }
 
-// buckets returns the buckets that have entries, in order. It first drops the releases that have expired.
+// buckets returns the buckets that have entries, in order. It first drops entries that have expired:
+// after an outage, distlock may give up a lock without a call of Release.
 func (g *ledger) buckets() (buckets []int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	expired := 0
-	for now := time.Since(origin); expired < len(g.released) && now > g.released[expired].expires; {
+	now, expired := time.Since(origin), 0
+	for l, until := range g.held {
+		if now <= until {
+			break // the next call begins elsewhere in the map
+		}
+		g.remove(l)
+	}
+	for expired < len(g.released) && now > g.released[expired].expires {
 		expired++
 	}
 	g.dropReleases(expired)
@@ -123,11 +149,11 @@ func (g *ledger) buckets() (buckets []int) {
 			buckets = append(buckets, b)
 		}
 	}
+	g.awake = len(buckets) > 0
 	return buckets
 }
 
-// snapshot returns the entries in some buckets, which are sorted. It drops the locks that have
-// expired: after an outage, distlock may give up a lock without a call of Release.
+// snapshot returns the unexpired entries in some buckets, which are sorted.
 func (g *ledger) snapshot(buckets []int) (held []lease, released []release) {
 	wanted := func(name string) bool {
 		_, ok := slices.BinarySearch(buckets, redisnode.Bucket(name))
@@ -137,9 +163,7 @@ func (g *ledger) snapshot(buckets []int) (held []lease, released []release) {
 	defer g.mu.Unlock()
 	now := time.Since(origin)
 	for l, until := range g.held {
-		if now > until {
-			g.remove(l)
-		} else if wanted(l.Name) {
+		if wanted(l.Name) && now < until {
 			held = append(held, lease{l, until})
 		}
 	}

@@ -69,6 +69,7 @@ const defaultPrefix = "distlock"
 // request: the Client checks the server before the first lock. docs/deploying/redis.md recommends
 // settings for c.
 //
+// Create one Client and share it: each new one checks the server again, and needs its own connection to wait.
 // Keep c open until you have closed the Client. Closing the Client does not close c.
 //
 // If an argument is invalid, the error matches distlock.ErrInvalid.
@@ -105,7 +106,9 @@ func newBackend(c redis.UniversalClient, o *Options) (*backend, error) {
 	ack := conn.Ack{N: opt.ReplicaAck.N, Timeout: opt.ReplicaAck.Timeout, Channel: layout.Prefix + ":ack"}
 	b := &backend{conn: conn.New(c, ack), opt: opt, quarantine: quarantine, layout: layout, id: rand.Text(), warn: func(error) {}}
 	b.conn.ProbeKey = layout.Probe()
+	b.conn.KeepListening(func() bool { return b.ownsClient || b.ledger.inUse() })
 	b.monitor = newMonitor(b)
+	b.ledger.wake = b.monitor.schedule
 	return b, nil
 }
 

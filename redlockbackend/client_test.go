@@ -87,3 +87,10 @@ func TestLockLeavesDataUnderItsNameAlone(t *testing.T) {
 	r := openNodes(t, 2)
 	redistest.LockLeavesDataAlone(t, r.client(), r.raw...)
 }
+
+func TestIdleClientsAreCollected(t *testing.T) {
+	t.Parallel()
+	r := openNodes(t, 3)
+	nodes := []redis.UniversalClient{r.raw[0], r.raw[1], r.raw[2]}
+	redistest.IdleClientsAreCollected(t, func(opts ...distlock.Option) (*distlock.Client, error) { return New(nodes, &r.opt, opts...) }, nodes...)
+}

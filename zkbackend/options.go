@@ -68,7 +68,7 @@ const defaultRoot = "/distlock"
 // looks it up again each time it connects.
 //
 // distlock.WithTTL requests the session timeout. The servers may grant a different one: by
-// default, between 2 and 20 ticks.
+// default, between 2 and 20 ticks. Each Client has its own sessions, so create one and share it.
 func New(servers []string, o *Options, opts ...distlock.Option) (*distlock.Client, error) {
 	d, err := newBackend(servers, o)
 	if err != nil {

@@ -24,6 +24,7 @@ type subscriber struct {
 	c       redis.UniversalClient
 	shards  *shards // nil unless c is a ClusterClient
 	maxIdle time.Duration
+	keep    func() bool // see KeepListening
 	failed  atomic.Bool // the latest Subscribe has failed
 
 	ctx     context.Context // canceled by close
@@ -63,6 +64,7 @@ func newSubscriber(c redis.UniversalClient, s *shards) *subscriber {
 		c:             c,
 		shards:        s,
 		maxIdle:       maxIdle,
+		keep:          func() bool { return false },
 		subscriptions: make(map[string]map[*subscription]struct{}),
 		conns:         make(map[string]*listener),
 	}
@@ -113,6 +115,10 @@ func (c *Conn) Subscribe(ctx context.Context, channel string, wants func(message
 	}
 	return s.notified, stop, nil
 }
+
+// KeepListening keeps a connection without subscriptions open while keep returns true, since the next
+// waiter would need a new one. Call it before Subscribe.
+func (c *Conn) KeepListening(keep func() bool) { c.subscriber.keep = keep }
 
 // Latest calls f with the latest message that each subscription to a channel has wanted.
 func (c *Conn) Latest(channel string, f func(message string)) {
@@ -186,13 +192,16 @@ func (n *subscriber) listen(channel string) {
 	_ = n.subscribe(cn, channel)
 }
 
-// read handles the messages of a connection until it fails. Then it subscribes to the
-// channels again, on a new connection.
+// read handles the messages of a connection until it is no longer needed, or fails. After a failure,
+// it subscribes to the channels again, on a new connection.
 func (n *subscriber) read(addr string, cn *listener) {
 	began := time.Now()
 	var err error
-	for err == nil {
-		err = n.receive(cn)
+	for ; err == nil; err = n.receive(cn) {
+		if n.retire(addr, cn) {
+			_ = cn.ps.Close()
+			return
+		}
 	}
 	_ = cn.ps.Close()
 	n.mu.Lock()
@@ -220,6 +229,17 @@ func (n *subscriber) read(addr string, cn *listener) {
 	for channel := range cn.channels {
 		n.listen(channel)
 	}
+}
+
+// retire forgets cn if it is no longer needed, and reports that.
+func (n *subscriber) retire(addr string, cn *listener) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if len(cn.channels) > 0 || n.keep() {
+		return false
+	}
+	delete(n.conns, addr)
+	return true
 }
 
 // receive handles the next message.
