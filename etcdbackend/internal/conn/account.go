@@ -35,7 +35,7 @@ func newAccount(cli *clientv3.Client) *account {
 	if token == nil {
 		return nil
 	}
-	config.Username, config.Password, config.Token = "", "", ""
+	config.Username, config.Password = "", ""
 	config.AutoSyncInterval, config.RejectOldCluster = 0, false // they would send requests
 	config.Context, config.Logger = cli.Ctx(), cli.GetLogger()
 	config.DialOptions = append([]grpc.DialOption{grpc.WithPerRPCCredentials(optionalToken{token.PerRPCCredentials()})}, config.DialOptions...)
@@ -100,6 +100,5 @@ func (a *account) authenticate(ctx context.Context, t *transport, r *route) (*pb
 		}
 		return (*pb.AuthenticateResponse)(reply), err
 	}
-	reply := new(pb.AuthenticateResponse)
-	return reply, t.invoke(ctx, r, pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{Name: cli.Username, Password: cli.Password}, reply)
+	return rpcAuthenticate.sendOn(ctx, t, r, &pb.AuthenticateRequest{Name: cli.Username, Password: cli.Password})
 }

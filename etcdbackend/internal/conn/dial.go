@@ -3,8 +3,11 @@ package conn
 import (
 	"context"
 	"net"
+	"slices"
+	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -14,7 +17,7 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
-// NewClient returns a client with the settings that docs/deploying/etcd.md recommends. It does not connect, and
+// NewClient returns a client with the settings that docs/deploying/etcd.md recommends. It sends no request, and
 // leaves the login to Conn.FirstLogin, which can get around a member that is frozen or cut off.
 func NewClient(u *serverurl.URL) (*clientv3.Client, error) {
 	var options []grpc.DialOption
@@ -47,12 +50,21 @@ func NewClient(u *serverurl.URL) (*clientv3.Client, error) {
 	if u.User == "" || password == "" {
 		return clientv3.New(config)
 	}
-	config.Token = "none" // with a password, New would log in; with neither, the client could never send a token
-	cli, err := clientv3.New(config)
-	if err == nil {
-		cli.Username, cli.Password, cli.Token = u.User, password, ""
+	// Without a password, the client could never send a token. With one, New logs in, so that request gets a made-up reply.
+	config.Username, config.Password = u.User, password
+	config.DialOptions = slices.Insert(options, 0, grpc.WithChainUnaryInterceptor(skipFirstLogin()))
+	return clientv3.New(config)
+}
+
+func skipFirstLogin() grpc.UnaryClientInterceptor {
+	var skipped atomic.Bool
+	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		if login, ok := reply.(*pb.AuthenticateResponse); ok && !skipped.Swap(true) {
+			login.Token = "none"
+			return nil
+		}
+		return invoke(ctx, method, req, reply, cc, opts...)
 	}
-	return cli, err
 }
 
 // reportSent is a gRPC stats.Handler that is called for each request, and for each message on a stream.

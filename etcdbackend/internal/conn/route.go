@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
@@ -183,13 +182,14 @@ func (c *Conn) works(ctx context.Context, r *route) bool {
 
 // reachesLeader sends one read on r. A member checks token and permission only after a majority has confirmed the leader.
 func (c *Conn) reachesLeader(ctx context.Context, r *route) bool {
-	err := c.transport.invoke(ctx, r, pb.KV_Range_FullMethodName, c.termRequest(), new(pb.RangeResponse), kvOptions...)
+	_, err := rpcRange.sendOn(ctx, c.transport, r, c.termRequest(), kvOptions...)
 	return err == nil || c.transport.needsLogin(err) || errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied)
 }
 
 // dialEndpoint returns a new connection with the settings and the token of cli. Those override defaults.
 //
-// It dials with a copy of cli, since Dial reads the endpoints without their mutex.
+// It dials with a copy of cli, since Dial reads the endpoints without their mutex. A client of etcd 3.6 with
+// grpc.WithBlock waits for the connection.
 func dialEndpoint(cli *clientv3.Client, endpoint string, defaults ...grpc.DialOption) (*grpc.ClientConn, error) {
 	own := new(clientv3.Client)
 	withFixedEndpoints(cli, func() { reflect.ValueOf(own).Elem().Set(reflect.ValueOf(cli).Elem()) })
@@ -207,7 +207,7 @@ func dialEndpoint(cli *clientv3.Client, endpoint string, defaults ...grpc.DialOp
 	if !ok {
 		return nil, errors.ErrUnsupported
 	}
-	config.DialOptions = slices.Concat(defaults, config.DialOptions)
+	config.DialOptions, config.DialTimeout = slices.Concat(defaults, config.DialOptions), searchOverlap
 	return own.Dial(endpoint)
 }
 

@@ -102,6 +102,20 @@ func TestSearchPrefersAnotherMember(t *testing.T) {
 	}
 }
 
+// With grpc.WithBlock, etcd's client 3.6 returns from Dial only when the member has answered.
+func TestBlockingDialDoesNotDelaySearch(t *testing.T) {
+	server := testbed.Etcd(t, 1).Servers()[0]
+	healthy, frozen := server.Proxy(t), server.Proxy(t)
+	frozen.Cut()
+	c := open(t, healthy.Addr(), grpc.WithBlock()) //nolint:staticcheck // programs still use it
+	c.cli.SetEndpoints(healthy.Addr(), frozen.Addr())
+	r, began := c.transport.route.Load(), time.Now()
+	r.endpoint = healthy.Addr() // so that the search tries it last
+	if replaced(t, c, r); time.Since(began) >= searchOverlap {
+		t.Errorf("the search has taken %v", time.Since(began))
+	}
+}
+
 func TestSearchesInARowSlowDown(t *testing.T) {
 	c := online(t)
 	awaitReady(t, c)

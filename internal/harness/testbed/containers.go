@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"maps"
 	"net"
 	"os"
@@ -18,7 +19,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/client"
 	"github.com/testcontainers/testcontainers-go"
-	"github.com/testcontainers/testcontainers-go/log"
+	tclog "github.com/testcontainers/testcontainers-go/log"
 )
 
 // reachTimeout is the time in which a server that listens in a container must respond.
@@ -38,7 +39,7 @@ type containers struct {
 // be available. Containers are removed by this package, by the janitor, or by the next
 // Bed that uses the slot.
 var prepareLibrary = sync.OnceValue(func() error {
-	log.SetDefault(log.NewNoopLogger())
+	tclog.SetDefault(log.New(io.Discard, "", 0))
 	return os.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true")
 })
 
