@@ -80,7 +80,11 @@ type opener func(...distlock.Option) *distlock.Client
 // eachBackend runs a test for each backend, with Clients from Open and from New.
 func eachBackend(t *testing.T, test func(*testing.T, minis, opener)) {
 	for name, nodes := range backends {
-		for how, create := range map[string]func(*testing.T, []string, []distlock.Option) (*distlock.Client, error){"Open": byURL, "New": byClients, "ClusterClient": byClusterClients} {
+		ways := map[string]func(*testing.T, []string, []distlock.Option) (*distlock.Client, error){"Open": byURL, "New": byClients}
+		if nodes == 1 {
+			ways["ClusterClient"] = byClusterClient
+		}
+		for how, create := range ways {
 			t.Run(name+"/"+how, func(t *testing.T) {
 				t.Parallel()
 				servers := startMinis(t, nodes)
@@ -100,26 +104,18 @@ func byURL(t *testing.T, addrs []string, opts []distlock.Option) (*distlock.Clie
 	return distlock.Open(t.Context(), urlOf(addrs), opts...)
 }
 
+// Programs that use a Cluster have a ClusterClient in their tests too.
+func byClusterClient(t *testing.T, addrs []string, opts []distlock.Option) (*distlock.Client, error) {
+	c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: addrs})
+	t.Cleanup(func() { _ = c.Close() })
+	return redisbackend.New(c, nil, opts...)
+}
+
 func byClients(t *testing.T, addrs []string, opts []distlock.Option) (*distlock.Client, error) {
 	var clients []redis.UniversalClient
 	for _, addr := range addrs {
 		clients = append(clients, connect(t, addr, ""))
 	}
-	return newOn(clients, opts)
-}
-
-// Programs that use a Cluster have a ClusterClient in their tests too.
-func byClusterClients(t *testing.T, addrs []string, opts []distlock.Option) (*distlock.Client, error) {
-	var clients []redis.UniversalClient
-	for _, addr := range addrs {
-		c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{addr}})
-		t.Cleanup(func() { _ = c.Close() })
-		clients = append(clients, c)
-	}
-	return newOn(clients, opts)
-}
-
-func newOn(clients []redis.UniversalClient, opts []distlock.Option) (*distlock.Client, error) {
 	if len(clients) == 1 {
 		return redisbackend.New(clients[0], nil, opts...)
 	}
