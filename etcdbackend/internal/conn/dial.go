@@ -50,12 +50,13 @@ func NewClient(u *serverurl.URL) (*clientv3.Client, error) {
 	if u.User == "" || password == "" {
 		return clientv3.New(config)
 	}
-	// Without a password, the client could never send a token. With one, New logs in, so that request gets a made-up reply.
+	// With a password, New logs in. Without one, the client could never send a token.
 	config.Username, config.Password = u.User, password
 	config.DialOptions = slices.Insert(options, 0, grpc.WithChainUnaryInterceptor(skipFirstLogin()))
 	return clientv3.New(config)
 }
 
+// skipFirstLogin answers the first login itself, with a token that no server accepts.
 func skipFirstLogin() grpc.UnaryClientInterceptor {
 	var skipped atomic.Bool
 	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {

@@ -188,8 +188,8 @@ func (c *Conn) reachesLeader(ctx context.Context, r *route) bool {
 
 // dialEndpoint returns a new connection with the settings and the token of cli. Those override defaults.
 //
-// It dials with a copy of cli, since Dial reads the endpoints without their mutex. A client of etcd 3.6 with
-// grpc.WithBlock waits for the connection.
+// It dials with a copy of cli, since Dial reads the endpoints without their mutex. With etcd's client 3.6 and
+// grpc.WithBlock, it waits for the connection, for as long as searchOverlap.
 func dialEndpoint(cli *clientv3.Client, endpoint string, defaults ...grpc.DialOption) (*grpc.ClientConn, error) {
 	own := new(clientv3.Client)
 	withFixedEndpoints(cli, func() { reflect.ValueOf(own).Elem().Set(reflect.ValueOf(cli).Elem()) })
