@@ -111,6 +111,17 @@ func byClusterClient(t *testing.T, addrs []string, opts []distlock.Option) (*dis
 	return redisbackend.New(c, nil, opts...)
 }
 
+// Each miniredis claims all slots, so two Clients could take the same lock on different servers.
+func TestClusterClientOnSeveralMiniredis(t *testing.T) {
+	t.Parallel()
+	client, err := byClusterClient(t, startMinis(t, 2).addrs(), nil)
+	must(t, err)
+	defer client.Close()
+	if _, err := client.TryLock(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "not in a Redis Cluster") {
+		t.Errorf("TryLock: %v, want a refusal of the servers", err)
+	}
+}
+
 func byClients(t *testing.T, addrs []string, opts []distlock.Option) (*distlock.Client, error) {
 	var clients []redis.UniversalClient
 	for _, addr := range addrs {

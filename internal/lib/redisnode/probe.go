@@ -156,6 +156,9 @@ func needsVersion(err error) bool {
 func checkSlots(ctx context.Context, c *redis.ClusterClient) error {
 	load := c.Options().ClusterSlots
 	if load == nil { // the server only acts like a Cluster, as miniredis does
+		if len(c.Options().Addrs) > 1 { // each may claim all slots, and go-redis believes any one
+			return errNoCluster
+		}
 		load = func(ctx context.Context) ([]redis.ClusterSlot, error) { return c.ClusterSlots(ctx).Result() }
 	}
 	slots, err := load(ctx)
