@@ -15,12 +15,12 @@ import (
 )
 
 var (
-	_ admin.Auditor               = (*backend)(nil)
-	_ admin.Counter               = (*backend)(nil)
-	_ admin.Finder                = (*backend)(nil)
-	_ admin.Wiper                 = (*backend)(nil)
-	_ admin.Expirer               = (*backend)(nil)
-	_ admin.Raw[*clientv3.Client] = (*backend)(nil)
+	_ admin.Auditor              = (*backend)(nil)
+	_ admin.Counter              = (*backend)(nil)
+	_ admin.Finder               = (*backend)(nil)
+	_ admin.Wiper                = (*backend)(nil)
+	_ admin.Expirer              = (*backend)(nil)
+	_ admin.Raw[clientv3.Config] = (*backend)(nil)
 )
 
 // Audit implements admin.Auditor.
@@ -87,5 +87,5 @@ func (b *backend) Expire(ctx context.Context, name string) (ended bool, err erro
 	return err == nil, err
 }
 
-// Raw implements admin.Raw.
-func (b *backend) Raw() (*clientv3.Client, string) { return b.cli, b.prefix }
+// Raw implements admin.Raw, for a driver from a URL. Its own client would not log in as a plain one does.
+func (b *backend) Raw() (clientv3.Config, string) { return conn.Config(b.url), b.prefix }

@@ -1,16 +1,20 @@
 package etcdbackend
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // withAuth starts a server with authentication. User "u" with password "pw" may read and
@@ -125,6 +129,47 @@ func TestRenewDoesNotLogIn(t *testing.T) {
 		t.Errorf("%d logins for 5 renewals in %v", n, time.Since(began))
 	}
 	t.Log(r.tap.counts())
+}
+
+// etcd's client 3.6 connects as soon as it is made, so a client that only kept the password would double the connections.
+func TestOpenWithPasswordConnectsOnce(t *testing.T) {
+	t.Parallel()
+	c, _ := withAuth(t)
+	px := c.Servers()[0].Proxy(t)
+	u, err := serverurl.Parse("etcd://u:pw@" + px.Addr() + "?prefix=x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	d, err := openURL(bounded(t), u)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = d.Close(t.Context()) }()
+	if state := d.(*backend).cli.ActiveConnection().GetState(); state != connectivity.Ready || px.Stats().Conns != 1 {
+		t.Errorf("the client is %v, and there are %d connections; want only its own", state, px.Stats().Conns)
+	}
+}
+
+// etcd's client 3.6 heeds grpc.WithBlock, also for the connections that New opens.
+func TestNewWithBlockingDialDuringOutage(t *testing.T) {
+	t.Parallel()
+	c, _ := withAuth(t)
+	px := c.Servers()[0].Proxy(t)
+	cli := connect(t, []string{px.Addr()}, nil, as("u"), func(cfg *clientv3.Config) {
+		cfg.DialTimeout, cfg.DialOptions = 0, append(cfg.DialOptions, grpc.WithBlock()) //nolint:staticcheck // programs still use it
+	})
+	px.Refuse()
+	ctx := bounded(t)
+	defer context.AfterFunc(ctx, func() { cli.Close() })() // ends a New that hangs
+	client, err := New(cli, &Options{Prefix: "x"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	px.Heal()
+	if err := client.Ping(ctx); err != nil {
+		t.Error(err)
+	}
 }
 
 // The auth token of a watch stream becomes invalid while a waiter keeps the stream open.

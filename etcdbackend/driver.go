@@ -17,16 +17,17 @@ import (
 	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/internal/lib/optional"
 	"example.com/distlock/internal/lib/rollback"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // backend is the driver for one etcd cluster.
 type backend struct {
 	layout
-	cli        *clientv3.Client
-	ownsClient bool // Close closes cli
-	scoped     bool // Wipe is allowed
-	visitor    bool // Check does not write the version
-	conn       *conn.Conn
+	cli     *clientv3.Client
+	url     *serverurl.URL // if it is set, Close closes cli
+	scoped  bool           // Wipe is allowed
+	visitor bool           // Check does not write the version
+	conn    *conn.Conn
 
 	warn      func(error)
 	numbers   rollback.Detector
@@ -49,10 +50,14 @@ func newBackend(cli *clientv3.Client, o *Options) (*backend, error) {
 	if err != nil {
 		return nil, err
 	}
+	return backendOn(conn.New(cli, l.prefix), cli, l), nil
+}
+
+func backendOn(c *conn.Conn, cli *clientv3.Client, l layout) *backend {
 	return &backend{
-		layout: l, cli: cli, conn: conn.New(cli, l.prefix), warn: func(error) {}, namespace: conn.Namespace(cli.KV),
+		layout: l, cli: cli, conn: c, warn: func(error) {}, namespace: conn.Namespace(cli.KV),
 		aborting: make(chan struct{}, maxAborting),
-	}, nil
+	}
 }
 
 var capabilities = driver.Capabilities{
@@ -151,7 +156,7 @@ func (b *backend) checkNamespace() {
 // Close stops all streams, and the goroutines that send requests.
 func (b *backend) Close(context.Context) error {
 	err := b.conn.Close()
-	if b.ownsClient {
+	if b.url != nil {
 		b.cli.Close() // it returns context.Canceled if all is well
 	}
 	return err

@@ -20,21 +20,17 @@ func openURL(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
 	if u.Path != "" {
 		return nil, fmt.Errorf("%w: server URL: nothing may follow the hosts of etcd; for a prefix, write ?prefix=name", distlock.ErrInvalid)
 	}
-	o := &Options{Prefix: u.Prefix(defaultPrefix, "/")}
-	if _, err := o.layout(); err != nil {
+	l, err := (&Options{Prefix: u.Prefix(defaultPrefix, "/")}).layout()
+	if err != nil {
 		return nil, err
 	}
 	hosts := strings.Join(u.Hosts, ",")
-	cli, err := conn.NewClient(u)
+	c, cli, err := conn.Open(u, l.prefix)
 	if err != nil {
 		return nil, fmt.Errorf("etcd at %s: %w", hosts, err)
 	}
-	b, err := newBackend(cli, o)
-	if err != nil {
-		cli.Close()
-		return nil, err
-	}
-	b.ownsClient, b.scoped, b.visitor = true, u.Scoped(), u.Visitor
+	b := backendOn(c, cli, l)
+	b.url, b.scoped, b.visitor = u, u.Scoped(), u.Visitor
 	if err := b.conn.FirstLogin(ctx); err != nil {
 		_ = b.Close(ctx)
 		err = fmt.Errorf("etcd at %s: %w", hosts, err)

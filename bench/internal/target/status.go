@@ -98,7 +98,7 @@ func (t *Target) zooKeeperStatus(ctx context.Context) (string, error) {
 
 // etcdStatus returns the status of t's first server.
 func (t *Target) etcdStatus(ctx context.Context) (*clientv3.StatusResponse, error) {
-	etcd, err := OpenRaw[*clientv3.Client](ctx, t)
+	etcd, err := OpenEtcd(ctx, t)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock"
 	"example.com/distlock/bench/internal/results"
@@ -143,6 +144,24 @@ func OpenRaw[C any](ctx context.Context, t *Target) (r Raw[C], err error) {
 		return nil
 	})
 	return r, err
+}
+
+// OpenEtcd is OpenRaw for etcd, whose driver gives only the settings of a client.
+func OpenEtcd(ctx context.Context, t *Target) (r Raw[*clientv3.Client], err error) {
+	settings, err := OpenRaw[clientv3.Config](ctx, t)
+	if err != nil {
+		return r, err
+	}
+	_ = settings.Close()                          // the new client does not need the driver
+	settings.Client.DialTimeout = 5 * time.Second // for its login
+	if r.Client, err = clientv3.New(settings.Client); err != nil {
+		return r, err
+	}
+	r.Prefix, r.Close = settings.Prefix, func() error {
+		r.Client.Close() // it returns context.Canceled if all is well
+		return nil
+	}
+	return r, nil
 }
 
 // Limit returns the TTL closest to ttl that clients accept. They refuse one above the quarantine, or outside

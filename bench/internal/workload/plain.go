@@ -14,7 +14,6 @@ import (
 
 	"github.com/go-zookeeper/zk"
 	"github.com/redis/go-redis/v9"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"example.com/distlock"
@@ -150,7 +149,7 @@ func plainZooKeeper(ctx context.Context, t *target.Target, ttl time.Duration) (l
 
 // plainEtcd uses the mutex of the client library, with one lease for all locks.
 func plainEtcd(ctx context.Context, t *target.Target, ttl time.Duration) (locker, error) {
-	etcd, err := target.OpenRaw[*clientv3.Client](ctx, t)
+	etcd, err := target.OpenEtcd(ctx, t)
 	if err != nil {
 		return locker{}, err
 	}
@@ -189,7 +188,7 @@ func reading(ctx context.Context, t *target.Target, ttl time.Duration) (locker, 
 			return nothing, except(zk.ErrNoNode, err)
 		}, session.Close}, err
 	case "etcd":
-		etcd, err := target.OpenRaw[*clientv3.Client](ctx, t)
+		etcd, err := target.OpenEtcd(ctx, t)
 		return locker{func(ctx context.Context, name string) (hold, error) {
 			_, err := etcd.Client.Get(ctx, etcd.Prefix+name)
 			return nothing, err

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/bench/internal/target"
 	"example.com/distlock/internal/lib/admin"
@@ -63,7 +62,7 @@ func (r *runner) watchQuota(ctx context.Context, s *subject, run func(context.Co
 func (r *runner) dialMembers(ctx context.Context, t *target.Target) (members []pb.MaintenanceClient, closeAll func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.callLimit)
 	defer cancel()
-	etcd, err := target.OpenRaw[*clientv3.Client](ctx, t.Variant(func(u *serverurl.URL) { u.Sent = nil }))
+	etcd, err := target.OpenEtcd(ctx, t.Variant(func(u *serverurl.URL) { u.Sent = nil }))
 	if err != nil {
 		return nil, nil, err
 	}

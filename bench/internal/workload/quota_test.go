@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
 	"example.com/distlock/bench/internal/target"
 	"example.com/distlock/internal/harness/testbed"
 )
@@ -34,7 +32,7 @@ func TestGivenEtcdKeepsItsSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := subjects[0]
-	etcd, err := target.OpenRaw[*clientv3.Client](t.Context(), s.Target)
+	etcd, err := target.OpenEtcd(t.Context(), s.Target)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock"
 	"example.com/distlock/bench/internal/target"
@@ -135,7 +134,7 @@ func deployEtcd(ctx context.Context, bed *testbed.Bed) (*deployment, error) {
 	if err != nil {
 		return nil, err
 	}
-	admin, err := target.OpenRaw[*clientv3.Client](ctx, t)
+	admin, err := target.OpenEtcd(ctx, t)
 	if err != nil {
 		return nil, err
 	}

@@ -18,7 +18,7 @@ import (
 //
 // Such a client logs in for each new stream. No option prevents that, and its fields cannot be changed while others
 // may use it. So a Conn sends everything through a second client, which has the same settings and shares the token,
-// but has no password.
+// but has no password. Open needs only that second client, so it puts it in both fields.
 type account struct {
 	original, passwordless *clientv3.Client
 	token                  credentials.PerRPCCredentialsBundle
@@ -26,7 +26,7 @@ type account struct {
 }
 
 // newAccount returns nil if cli has no password. It also does so if a later library lacks the private fields. That
-// library then logs in by itself, and TestNewStreamsReuseToken fails.
+// library then logs in by itself, and TestNewStreamsReuseToken fails. So does a client whose blocking dial times out.
 func newAccount(cli *clientv3.Client) *account {
 	if cli.Username == "" || cli.Password == "" {
 		return nil
@@ -35,11 +35,10 @@ func newAccount(cli *clientv3.Client) *account {
 	if token == nil {
 		return nil
 	}
-	config.Username, config.Password = "", ""
 	config.AutoSyncInterval, config.RejectOldCluster = 0, false // they would send requests
 	config.Context, config.Logger = cli.Ctx(), cli.GetLogger()
-	config.DialOptions = append([]grpc.DialOption{grpc.WithPerRPCCredentials(optionalToken{token.PerRPCCredentials()})}, config.DialOptions...)
-	passwordless, err := clientv3.New(config)
+	config.DialTimeout = maxBlockingDial
+	passwordless, err := clientv3.New(withToken(config, token))
 	if err != nil {
 		return nil
 	}
@@ -47,6 +46,13 @@ func newAccount(cli *clientv3.Client) *account {
 	a := &account{original: cli, passwordless: passwordless, token: token}
 	a.followEndpoints()
 	return a
+}
+
+// withToken returns the settings of a client that sends token, and never logs in.
+func withToken(config clientv3.Config, token credentials.PerRPCCredentialsBundle) clientv3.Config {
+	config.Username, config.Password = "", ""
+	config.DialOptions = append([]grpc.DialOption{grpc.WithPerRPCCredentials(optionalToken{token.PerRPCCredentials()})}, config.DialOptions...)
+	return config
 }
 
 // optionalToken sends the token, except with requests whose context has the key withoutToken{}.

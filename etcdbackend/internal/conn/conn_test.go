@@ -163,12 +163,11 @@ func TestDialSaysWhyItCannotLogIn(t *testing.T) {
 		t.Fatal(err)
 	}
 	u.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("refused by the test") }
-	cli, err := NewClient(u)
+	c, cli, err := Open(u, "x/")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cli.Close()
-	c := New(cli, "x/")
 	defer c.Close()
 	if err := c.FirstLogin(t.Context()); err == nil || !strings.Contains(err.Error(), "refused by the test") {
 		t.Errorf("%v: want the dialer's error in it", err)

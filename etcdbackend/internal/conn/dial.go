@@ -3,12 +3,10 @@ package conn
 import (
 	"context"
 	"net"
-	"slices"
-	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	etcdcredentials "go.etcd.io/etcd/client/v3/credentials"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -17,13 +15,28 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
-// NewClient returns a client with the settings that docs/deploying/etcd.md recommends. It sends no request, and
-// leaves the login to Conn.FirstLogin, which can get around a member that is frozen or cut off.
-func NewClient(u *serverurl.URL) (*clientv3.Client, error) {
-	var options []grpc.DialOption
-	if u.Param("password_file") != "" {
-		options = append(options, grpc.WithChainUnaryInterceptor(currentPassword(u)))
+// Open returns a Conn for u, and the client that it uses. It sends no request, and leaves the login to FirstLogin,
+// which can get around a member that is frozen or cut off.
+func Open(u *serverurl.URL, prefix string) (*Conn, *clientv3.Client, error) {
+	config := Config(u)
+	if config.Password == "" {
+		cli, err := clientv3.New(config)
+		if err != nil {
+			return nil, nil, err
+		}
+		return New(cli, prefix), cli, nil
 	}
+	token := etcdcredentials.NewPerRPCCredentialBundle()
+	cli, err := clientv3.New(withToken(config, token))
+	if err != nil {
+		return nil, nil, err
+	}
+	return newConn(cli, &account{original: cli, passwordless: cli, token: token}, prefix), cli, nil
+}
+
+// Config returns the settings that docs/deploying/etcd.md recommends.
+func Config(u *serverurl.URL) clientv3.Config {
+	options := []grpc.DialOption{grpc.WithChainUnaryInterceptor(currentPassword(u))}
 	if u.TLS != nil {
 		options = append(options, grpc.WithTransportCredentials(currentTLS{credentials.NewTLS(u.TLS), u}))
 	}
@@ -46,26 +59,10 @@ func NewClient(u *serverurl.URL) (*clientv3.Client, error) {
 		DialOptions:          options,
 		Logger:               zap.NewNop(),
 	}
-	password := u.Password()
-	if u.User == "" || password == "" {
-		return clientv3.New(config)
+	if u.User != "" {
+		config.Username, config.Password = u.User, u.Password()
 	}
-	// With a password, New logs in. Without one, the client could never send a token.
-	config.Username, config.Password = u.User, password
-	config.DialOptions = slices.Insert(options, 0, grpc.WithChainUnaryInterceptor(skipFirstLogin()))
-	return clientv3.New(config)
-}
-
-// skipFirstLogin answers the first login itself, with a token that no server accepts.
-func skipFirstLogin() grpc.UnaryClientInterceptor {
-	var skipped atomic.Bool
-	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		if login, ok := reply.(*pb.AuthenticateResponse); ok && !skipped.Swap(true) {
-			login.Token = "none"
-			return nil
-		}
-		return invoke(ctx, method, req, reply, cc, opts...)
-	}
+	return config
 }
 
 // reportSent is a gRPC stats.Handler that is called for each request, and for each message on a stream.

@@ -140,7 +140,7 @@ func (c *Conn) probe(ctx context.Context, r *route) bool {
 // firstLoginTimeout limits FirstLogin.
 const firstLoginTimeout = 4 * time.Second
 
-// FirstLogin gets a token for a client from NewClient, if that has a password.
+// FirstLogin gets a token for a Conn from Open, if that has a password.
 func (c *Conn) FirstLogin(ctx context.Context) error {
 	if c.account == nil {
 		return nil

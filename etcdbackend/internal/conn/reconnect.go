@@ -14,7 +14,7 @@ import (
 // at Close. gRPC's own pauses grow to two minutes, and go on when the servers are back. The client belongs to the
 // user, and cannot be configured afterwards.
 func (c *Conn) StayConnected() {
-	if c.account != nil {
+	if c.account != nil && c.account.original != c.cli {
 		go stayConnected(c.open, c.account.original) // a wrapped Auth logs in there
 	}
 	stayConnected(c.open, c.cli)

@@ -37,6 +37,8 @@ const (
 	// steadyRounds is how many rounds of reads in a row must overtake a request to show that it is stuck. While a fleet
 	// logs in, all members are slow, and chance decides which answer comes first.
 	steadyRounds = 8
+	// maxBlockingDial limits the wait for a new connection. Only etcd's client 3.6 waits, and only with grpc.WithBlock.
+	maxBlockingDial = 5 * time.Second
 )
 
 // A route is the connection that requests use. When it is replaced, its requests and streams fail, and are repeated.
@@ -188,8 +190,7 @@ func (c *Conn) reachesLeader(ctx context.Context, r *route) bool {
 
 // dialEndpoint returns a new connection with the settings and the token of cli. Those override defaults.
 //
-// It dials with a copy of cli, since Dial reads the endpoints without their mutex. With etcd's client 3.6 and
-// grpc.WithBlock, it waits for the connection, for as long as searchOverlap.
+// It dials with a copy of cli, since Dial reads the endpoints without their mutex. It may block; see maxBlockingDial.
 func dialEndpoint(cli *clientv3.Client, endpoint string, defaults ...grpc.DialOption) (*grpc.ClientConn, error) {
 	own := new(clientv3.Client)
 	withFixedEndpoints(cli, func() { reflect.ValueOf(own).Elem().Set(reflect.ValueOf(cli).Elem()) })
@@ -207,7 +208,7 @@ func dialEndpoint(cli *clientv3.Client, endpoint string, defaults ...grpc.DialOp
 	if !ok {
 		return nil, errors.ErrUnsupported
 	}
-	config.DialOptions, config.DialTimeout = slices.Concat(defaults, config.DialOptions), searchOverlap
+	config.DialOptions, config.DialTimeout = slices.Concat(defaults, config.DialOptions), maxBlockingDial
 	return own.Dial(endpoint)
 }
 

@@ -111,7 +111,7 @@ func TestBlockingDialDoesNotDelaySearch(t *testing.T) {
 	c.cli.SetEndpoints(healthy.Addr(), frozen.Addr())
 	r, began := c.transport.route.Load(), time.Now()
 	r.endpoint = healthy.Addr() // so that the search tries it last
-	if replaced(t, c, r); time.Since(began) >= searchOverlap {
+	if replaced(t, c, r); time.Since(began) >= maxBlockingDial {
 		t.Errorf("the search has taken %v", time.Since(began))
 	}
 }

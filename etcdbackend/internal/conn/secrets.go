@@ -28,14 +28,18 @@ func (c currentTLS) ClientHandshake(ctx context.Context, authority string, tcp n
 
 func (c currentTLS) Clone() credentials.TransportCredentials { return c }
 
-// currentPassword puts the current password into each login.
+// currentPassword puts the user and the current password into each login.
 func currentPassword(u *serverurl.URL) grpc.UnaryClientInterceptor {
 	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		if method != string(rpcAuthenticate) {
 			return invoke(ctx, method, req, reply, cc, opts...)
 		}
-		return u.LogIn("password", func(password string) error {
+		try := func(password string) error {
 			return invoke(ctx, method, &pb.AuthenticateRequest{Name: u.User, Password: password}, reply, cc, opts...)
-		}, func(err error) bool { return errors.Is(rpctypes.Error(err), rpctypes.ErrAuthFailed) })
+		}
+		if u.Param("password_file") == "" {
+			return try(u.Password())
+		}
+		return u.LogIn("password", try, func(err error) bool { return errors.Is(rpctypes.Error(err), rpctypes.ErrAuthFailed) })
 	}
 }
