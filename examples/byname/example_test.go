@@ -1,4 +1,6 @@
-package distlock_test
+// Package byname_test puts distlock behind an interface that locks and unlocks by name.
+// Run it with go test -v ./examples/byname.
+package byname_test
 
 import (
 	"context"
@@ -35,8 +37,9 @@ func (b *byName) Lock(ctx context.Context, name string) error {
 	return nil
 }
 
-// Unlock cannot tell who calls it. It takes the oldest handle, so that a goroutine
-// that has lost its lock does not release that of its successor.
+// Unlock cannot tell who calls it. It takes the oldest handle, so that a goroutine that has lost
+// its lock does not release that of its successor. If the successor finishes first, it gets the
+// error of that loss, and its lock stays held until the other goroutine has called Unlock too.
 func (b *byName) Unlock(name string) error {
 	var lock *distlock.Lock // for nil, Unlock returns ErrNotHeld
 	b.mu.Lock()
@@ -51,8 +54,8 @@ func (b *byName) Unlock(name string) error {
 }
 
 // A program that locks and unlocks by name can keep its interface. Its work then has no fencing token,
-// and learns of a loss only from Unlock.
-func Example_lockByName() {
+// and does not learn of a loss while it runs.
+func Example() {
 	ctx, store := context.Background(), membackend.NewStore()
 	client, _ := membackend.New(store)
 	defer client.Close()
