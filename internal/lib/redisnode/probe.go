@@ -159,7 +159,7 @@ func checkSlots(ctx context.Context, c *redis.ClusterClient) error {
 		if len(c.Options().Addrs) > 1 { // each may claim all slots, and go-redis believes any one
 			return errNoCluster
 		}
-		load = func(ctx context.Context) ([]redis.ClusterSlot, error) { return c.ClusterSlots(ctx).Result() }
+		load = func(ctx context.Context) ([]redis.ClusterSlot, error) { return c.ClusterSlots(ctx).Result() } //nolint:staticcheck // go-redis routes by this command
 	}
 	slots, err := load(ctx)
 	if err != nil || len(slots) == 1 && slots[0].Start == 0 && slots[0].End == 16383 {
