@@ -3,9 +3,12 @@
 package testbed
 
 import (
+	"bytes"
+	"fmt"
 	"os"
 	"os/exec"
 	"syscall"
+	"time"
 )
 
 const supported = true
@@ -33,5 +36,18 @@ func detach(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 }
 
-func pauseProcess(p *os.Process) error  { return p.Signal(syscall.SIGSTOP) }
+// pauseProcess stops a process, and on Linux waits until it has stopped. On a busy machine, its other threads go on
+// answering requests until the main one has taken the signal.
+func pauseProcess(p *os.Process) error {
+	if err := p.Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	for began := time.Now(); time.Since(began) < 5*time.Second; time.Sleep(100 * time.Microsecond) {
+		if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Pid)); err != nil || bytes.Contains(stat, []byte(") T ")) {
+			break
+		}
+	}
+	return nil
+}
+
 func resumeProcess(p *os.Process) error { return p.Signal(syscall.SIGCONT) }
