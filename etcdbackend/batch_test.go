@@ -320,6 +320,7 @@ func TestCallerLeavesBatch(t *testing.T) {
 // A caller whose context ends before its transaction is sent has left nothing at the server.
 func TestCallerLeavesBeforeRequest(t *testing.T) {
 	r := newRig(t)
+	r.conn.Nearby = time.Hour // on a busy machine the server seems distant, and the call would go on without its caller
 	l := r.lock("a")
 	free := r.occupy(fault{})
 	ctx, cancel := context.WithCancel(t.Context())

@@ -25,8 +25,8 @@ type account struct {
 	following              sync.Mutex // held by followEndpoints
 }
 
-// newAccount returns nil if cli has no password. It also does so if a later library lacks the private fields. That
-// library then logs in by itself, and TestNewStreamsReuseToken fails. So does a client whose blocking dial times out.
+// newAccount returns nil if cli has no password. It also does so if a blocking dial times out, or if a later library
+// lacks the private fields, which TestNewStreamsReuseToken would show. The library then logs in by itself.
 func newAccount(cli *clientv3.Client) *account {
 	if cli.Username == "" || cli.Password == "" {
 		return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -266,12 +267,16 @@ type greeting struct {
 	tls  bool
 }
 
-// greeter returns a client whose endpoint has changed from first to later, and the greeting of its first connection.
+// greeter returns a client whose endpoint has changed from first to later, and the greeting of its first connection
+// to another address than first. etcd's client 3.6 connects to first at once.
 func greeter(t *testing.T, first, later string, config *tls.Config) (*clientv3.Client, <-chan greeting) {
 	t.Helper()
 	greetings := make(chan greeting, 1)
 	var once sync.Once
 	dial := grpc.WithContextDialer(func(_ context.Context, addr string) (net.Conn, error) {
+		if strings.HasSuffix(first, addr) {
+			return nil, errNotConnected
+		}
 		client, server := net.Pipe()
 		go func() {
 			defer server.Close()

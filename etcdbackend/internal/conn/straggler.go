@@ -5,9 +5,6 @@ import (
 	"time"
 )
 
-// nearby is the latency below which a Straggler is not worth its goroutine.
-const nearby = 10 * time.Millisecond
-
 // A Straggler lets the first copy of a request wait for its reply after the caller has left.
 type Straggler struct {
 	done     chan struct{} // nil unless the caller has left it behind
@@ -17,7 +14,7 @@ type Straggler struct {
 
 // sendWith is like sendOnce. But if ctx ends, s keeps the copy going until its timeout or Close. s may be nil.
 func (c *Conn) sendWith(ctx context.Context, s *Straggler, timeout time.Duration, send func(context.Context) error) (timedOut bool, err error) {
-	if s == nil || time.Duration(c.latency.Load()) < nearby {
+	if s == nil || time.Duration(c.latency.Load()) < c.Nearby {
 		return c.sendOnce(ctx, timeout, send)
 	}
 	done := make(chan struct{})
