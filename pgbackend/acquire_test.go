@@ -165,6 +165,7 @@ func TestSlowHookAtTheSecondHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := &slowServer{next: &slowServer{ping: headStart / 10}, configure: func(c *pgxpool.Config) {
 			c.AfterConnect = func(context.Context, *pgx.Conn) error { time.Sleep(2 * time.Second); return nil }
+			c.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return true } // newer pools see no idle time in the hook
 		}}
 		first.refuses.Store(true)
 		db := first.database(t)
