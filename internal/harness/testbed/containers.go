@@ -77,7 +77,8 @@ func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err
 		}
 	}
 	// Use one client for everything, so that closing it closes all connections.
-	lib, err := testcontainers.NewDockerProvider()
+	// Without the name of the bridge, older versions add a network, which conflicts with that of the host.
+	lib, err := testcontainers.NewDockerProvider(testcontainers.WithDefaultBridgeNetwork(testcontainers.Bridge))
 	if err != nil {
 		return nil, err
 	}
