@@ -42,12 +42,15 @@ func pauseProcess(p *os.Process) error {
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
-	for began := time.Now(); time.Since(began) < 5*time.Second; time.Sleep(100 * time.Microsecond) {
-		if stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Pid)); err != nil || bytes.Contains(stat, []byte(") T ")) {
-			break
-		}
+	for began := time.Now(); stillRuns(p.Pid) && time.Since(began) < 5*time.Second; {
+		time.Sleep(100 * time.Microsecond)
 	}
 	return nil
+}
+
+func stillRuns(pid int) bool {
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	return err == nil && !bytes.Contains(stat, []byte(") T "))
 }
 
 func resumeProcess(p *os.Process) error { return p.Signal(syscall.SIGCONT) }
