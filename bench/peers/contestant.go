@@ -15,6 +15,7 @@ const (
 	unfairName   = "distlock, unfair"     // polls with TryLock, and so stays out of the queue
 	safeName     = "distlock, quarantine" // with Options.Quarantine
 	rawName      = "raw"                  // the plain commands of a server
+	noLockName   = "no lock"
 )
 
 // ttl is the time after which a lock expires, for all contestants.
@@ -48,10 +49,22 @@ type client struct {
 // A mutex is the lock called name, as used by one goroutine.
 type mutex struct{ lock, unlock func(context.Context) error }
 
+// noLock shows what a service costs by itself.
+var noLock = contestant{name: noLockName, open: func([]string, workload) (*client, error) {
+	nothing := func(context.Context) error { return nil }
+	return &client{
+		mutex: func(string) (mutex, error) { return mutex{nothing, nothing}, nil },
+		close: func() error { return nil },
+	}, nil
+}}
+
 // takesPart reports whether c runs the workload w.
 func (c contestant) takesPart(w workload) bool {
-	if c.name == unfairName {
+	switch c.name {
+	case unfairName:
 		return w == clients
+	case noLockName:
+		return w.isService()
 	}
 	return c.waits || !w.contended()
 }

@@ -69,12 +69,13 @@ import (
 
 func main() {
 	log.SetFlags(0)
+	serveIfReplica()
 	var cfg config
 	flag.Func("rows", "run only the rows whose name matches this `regexp`, such as '^Redis, 64' (default all)", func(s string) (err error) {
 		cfg.rows, err = regexp.Compile(s)
 		return err
 	})
-	duration.Var(flag.CommandLine, &cfg.duration, "duration", time.Second, duration.Timeout, "`time` of each turn, without its warm-up")
+	duration.Var(flag.CommandLine, &cfg.duration, "duration", time.Second, duration.Timeout, "`time` of each turn, without its warm-up; that of a service is four times as long")
 	flag.IntVar(&cfg.rounds, "rounds", 5, "`number` of turns of each library in each row")
 	flag.StringVar(&cfg.profiles, "profile", "", "write a CPU profile of each turn to this `folder`")
 	out := flag.String("out", "", "also write the tables to this `file`")
@@ -178,17 +179,14 @@ func withServers(ctx context.Context, b backend, f func([]*testbed.Server) error
 func runRow(ctx context.Context, cfg config, b backend, r row, servers []*testbed.Server) result {
 	fmt.Fprintf(os.Stderr, "%s, %s\n", b.name, r.name)
 	res := result{backend: b.name, row: r}
-	var order []func(round int)
-	for _, c := range b.contestants {
-		if !c.takesPart(r.workload) {
-			continue
-		}
+	var turns []func(round int)
+	for _, c := range b.field(r.workload) {
 		s := &score{contestant: c.name}
 		res.scores = append(res.scores, s)
 		if r.practice > 0 {
 			_, s.err = runTurn(ctx, c, r.workload, servers, r.practice, "")
 		}
-		order = append(order, func(round int) {
+		turns = append(turns, func(round int) {
 			if s.err != nil {
 				return
 			}
@@ -196,15 +194,21 @@ func runRow(ctx context.Context, cfg config, b backend, r row, servers []*testbe
 			if cfg.profiles != "" {
 				profile = filepath.Join(cfg.profiles, fileName(b.name, r.name, c.name, strconv.Itoa(round))+".pprof")
 			}
-			t, err := runTurn(ctx, c, r.workload, servers, cfg.duration, profile)
-			s.turns, s.err = append(s.turns, t), err
+			var t turn
+			if r.isService() {
+				o := order{Backend: b.name, Contestant: c.name, Rate: r.rate, Seed: uint64(round * replicas), Profile: profile}
+				t, s.err = runService(ctx, o, servers, serviceTurn*cfg.duration)
+			} else {
+				t, s.err = runTurn(ctx, c, r.workload, servers, cfg.duration, profile)
+			}
+			s.turns = append(s.turns, t)
 		})
 	}
 	for round := range cfg.rounds {
-		for _, run := range order {
+		for _, run := range turns {
 			run(round + 1)
 		}
-		slices.Reverse(order)
+		slices.Reverse(turns)
 	}
 	return res
 }

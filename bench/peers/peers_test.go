@@ -12,7 +12,10 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 )
 
-func TestMain(m *testing.M) { testbed.Main(m) }
+func TestMain(m *testing.M) {
+	serveIfReplica()
+	testbed.Main(m)
+}
 
 // TestContestants runs a short turn of each contestant. It fails if a lock has two holders.
 func TestContestants(t *testing.T) {

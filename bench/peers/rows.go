@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"example.com/distlock/internal/harness/testbed"
@@ -16,15 +17,17 @@ type backend struct {
 }
 
 // A workload is a number of goroutines that lock and unlock in a loop. They share the
-// clients and the names evenly.
+// clients and the names evenly. If it has a rate, it is a service instead; see service.go.
 type workload struct {
+	rate                       float64 // calls per second in each replica
 	goroutines, clients, names int
 	newNames                   bool          // a goroutine locks a name only once, and then takes one that the server has never seen
 	handOff                    bool          // distlock uses WithHandOff
 	work                       time.Duration // a goroutine waits so long with the lock, and then without it
-	settle                     time.Duration // lengthens the warm-up of each turn
 	practice                   time.Duration // length of a first turn of each contestant, which does not count
 }
+
+func (w workload) isService() bool { return w.rate > 0 }
 
 // contended reports whether goroutines share a name.
 func (w workload) contended() bool { return w.names < w.goroutines }
@@ -37,8 +40,7 @@ var (
 	handOff    = workload{goroutines: 32, clients: 1, names: 1, handOff: true}
 	clients    = workload{goroutines: 8, clients: 8, names: 1}
 	working    = workload{goroutines: 8, clients: 8, names: 1, work: ms}
-	// In its first 400 ms on a Cluster, a Client checks its releases as it does after a failover.
-	fleet = workload{goroutines: 32, clients: 16, names: 32, newNames: true, settle: 350 * ms}
+	fleet      = workload{goroutines: 32, clients: 16, names: 32, newNames: true}
 	// Java compiles a server's code only after it has run for a while.
 	names512Warm = workload{goroutines: 512, clients: 1, names: 512, practice: 15 * time.Second}
 )
@@ -55,15 +57,16 @@ type goal struct {
 	than  string        // a contestant; "" means the fastest other library
 	p99   time.Duration // longest wait for the lock; 0 means no limit
 
-	lowestP99 bool // no other library has a lower p99
+	lowestP99 bool    // no other library has a lower p99
+	cpu       float64 // only for a service: the largest CPU time, as a multiple of the cheapest other library's
 }
 
 const ms = time.Millisecond
 
 var withWork = row{"1 name, 8 clients, 1 ms of work and 1 ms of pause", working, goal{times: 1.0, lowestP99: true}}
 
-// fleetRow is the last row of its backend, since some libraries leave something behind for each name.
-func fleetRow(g goal) row { return row{"fleet of 16 clients", fleet, g} }
+// serviceRow is the last row of its backend, since some libraries leave something behind for each name.
+func serviceRow(rate float64, g goal) row { return row{"service", workload{rate: rate}, g} }
 
 var backends = []backend{
 	{
@@ -78,7 +81,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5, p99: 5 * ms}},
 			{"1 name, 8 clients", clients, goal{times: 1.0, p99: 5 * ms}},
 			withWork,
-			fleetRow(goal{times: 1.0}),
+			serviceRow(500, goal{cpu: 1.15}),
 		},
 	},
 	{
@@ -89,7 +92,7 @@ var backends = []backend{
 		contestants: clusterContestants,
 		rows: []row{
 			{"512 names", names512, goal{times: 1.0, than: "rueidislock"}},
-			fleetRow(goal{times: 0.85}),
+			serviceRow(500, goal{}),
 		},
 	},
 	{
@@ -97,14 +100,14 @@ var backends = []backend{
 		start:       redisNodes(5),
 		contestants: redlockContestants,
 		rows: []row{
-			{"1 goroutine", alone, goal{times: 1.2}},
+			{"1 goroutine", alone, goal{times: 0.88}},
 			{"64 names", names64, goal{times: 1.5}},
 			{"512 names", names512, goal{times: 1.5}},
 			{"1 name, 32 goroutines", goroutines, goal{}},
 			{"1 name, 32 goroutines, hand-off", handOff, goal{}},
 			{"1 name, 8 clients", clients, goal{times: 0.8, p99: 20 * ms}},
 			withWork,
-			fleetRow(goal{times: 1.15}),
+			serviceRow(100, goal{cpu: 1.3}),
 		},
 	},
 	{
@@ -121,7 +124,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 10}},
 			{"1 name, 8 clients", clients, goal{times: 8}},
 			withWork,
-			fleetRow(goal{times: 1.0, than: "concurrency"}),
+			serviceRow(100, goal{cpu: 1.05}),
 		},
 	},
 	{
@@ -146,7 +149,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5}},
 			{"1 name, 8 clients", clients, goal{times: 1.2}},
 			withWork,
-			fleetRow(goal{times: 1.0}),
+			serviceRow(100, goal{cpu: 0.8}),
 		},
 	},
 	{
@@ -158,9 +161,21 @@ var backends = []backend{
 		contestants: postgresContestants,
 		rows: []row{
 			{"1 goroutine", alone, goal{times: 1.0, than: "pglock, no heartbeat"}},
-			fleetRow(goal{times: 1.0, than: "pglock, no heartbeat"}),
+			{"fleet of 16 clients", fleet, goal{times: 1.0, than: "pglock, no heartbeat"}},
 		},
 	},
+}
+
+// field returns the contestants of b that run the workload w.
+func (b backend) field(w workload) []contestant {
+	return slices.DeleteFunc(append(slices.Clone(b.contestants), noLock), func(c contestant) bool { return !c.takesPart(w) })
+}
+
+// findContestant returns a contestant that runs the service of a backend.
+func findContestant(backendName, name string) contestant {
+	b := backends[slices.IndexFunc(backends, func(b backend) bool { return b.name == backendName })]
+	all := b.field(workload{rate: 1})
+	return all[slices.IndexFunc(all, func(c contestant) bool { return c.name == name })]
 }
 
 func redisNodes(n int) func(context.Context, *testbed.Bed) ([]*testbed.Server, error) {

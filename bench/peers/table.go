@@ -84,6 +84,25 @@ that poll. The textbook claims 30 to 50 %%. p99 is %s with the queue, and %s wit
 
 // render returns the results as Markdown that is readable in a terminal.
 func render(results []result) string {
+	var services, loops []result
+	for _, r := range results {
+		if r.isService() {
+			services = append(services, r)
+		} else {
+			loops = append(loops, r)
+		}
+	}
+	var parts []string
+	if len(services) > 0 {
+		parts = append(parts, renderServices(services))
+	}
+	if len(loops) > 0 {
+		parts = append(parts, renderLoops(loops))
+	}
+	return strings.Join(parts, "\n")
+}
+
+func renderLoops(results []result) string {
 	goals := [][]string{{"workload", "raw", "best peer", "distlock", "p99 peer", "p99", "ratio", "goal", "reached"}}
 	details := [][]string{{"workload", "contestant", "locks/s", "p99", "client CPU", "server CPU", "ratio (smallest–largest)", "new holder", "allocations"}}
 	price := ""
@@ -120,13 +139,17 @@ func isDistlock(contestant string) bool { return contestant == distlockName }
 
 func isOwn(contestant string) bool { return strings.HasPrefix(contestant, distlockName) }
 
+func isOtherLibrary(contestant string) bool {
+	return !isOwn(contestant) && contestant != rawName && contestant != noLockName
+}
+
 func title(backend string, r row) string { return backend + ", " + r.name }
 
 // summary returns the row of the first table.
 func (r result) summary() []string {
 	own := r.fastest(isDistlock)
 	raw := r.fastest(func(c string) bool { return c == rawName })
-	peer := r.fastest(func(c string) bool { return !isOwn(c) && c != rawName })
+	peer := r.fastest(isOtherLibrary)
 	other := peer
 	if r.goal.than != "" {
 		other = r.fastest(func(c string) bool { return c == r.goal.than })

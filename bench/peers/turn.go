@@ -26,10 +26,11 @@ import (
 type turn struct {
 	cycles    float64       // calls of lock and unlock per second
 	passed    float64       // share of the cycles in which the lock had another holder than before
-	p99       time.Duration // 99th percentile of the time to lock
-	clientCPU time.Duration // CPU time of this process per cycle
+	p50       time.Duration // only in a service: median of the time to lock and unlock
+	p99       time.Duration // 99th percentile of that time, or outside a service of the time to lock
+	clientCPU time.Duration // CPU time of the clients per cycle
 	serverCPU time.Duration // CPU time of all servers per cycle; 0 if unknown
-	allocs    float64       // heap allocations of this process per cycle
+	allocs    float64       // heap allocations of the clients per cycle
 }
 
 // The phases of a turn. Workers count only what happens in the phase measuring.
@@ -88,7 +89,7 @@ func runTurn(ctx context.Context, c contestant, w workload, servers []*testbed.S
 	finished := make(chan error, 1)
 	go func() { finished <- together(ctx, workers, (*worker).loop) }()
 
-	task.Sleep(ctx, warmup+w.settle)
+	task.Sleep(ctx, warmup)
 	stopProfile, err := startProfile(profile)
 	allocs := allocations()
 	began, client, server := time.Now(), clientCPU(), serverCPU(servers)
