@@ -3,7 +3,6 @@ package memserver
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"example.com/distlock/driver"
@@ -48,7 +47,7 @@ func (d *memDriver) Capabilities() driver.Capabilities {
 
 // Check implements driver.Driver.
 func (d *memDriver) Check(ctx context.Context) error {
-	return d.send(ctx, call{op: Check}, func(context.Context) error { return nil })
+	return d.do(ctx, call{op: Check}, func() error { return nil })
 }
 
 // NewLock implements driver.Driver.
@@ -105,46 +104,26 @@ func (d *memDriver) Inspect(ctx context.Context, name string) (driver.Info, erro
 
 // Holders implements driver.Sharer.
 func (s sharer) Holders(ctx context.Context, name string) ([]driver.Info, error) {
-	var holders []driver.Info
-	store := s.d.s
-	err := s.d.send(ctx, call{op: Inspect, lock: name}, func(context.Context) error {
-		store.locked(func() {
-			if q := store.queues[name]; q != nil {
-				store.expireQueue(q) // may remove q
-			}
-			if q := store.queues[name]; q != nil {
-				for _, l := range q.holders.all() {
-					holders = append(holders, q.info(l))
-				}
-			}
-		})
-		return nil
+	return query(ctx, s.d, call{op: Inspect, lock: name}, func() (holders []driver.Info, _ error) {
+		q := s.d.s.find(name)
+		for _, l := range q.holders.all() {
+			holders = append(holders, q.info(l))
+		}
+		return holders, nil
 	})
-	if err != nil { // then a late request may still write to holders, so do not read it
-		return nil, err
-	}
-	return holders, nil
 }
 
 // Remove implements driver.Inspector.
 func (d *memDriver) Remove(ctx context.Context, name string, number uint64) error {
-	return d.send(ctx, call{op: Remove, lock: name}, func(context.Context) (err error) {
-		d.s.locked(func() {
-			var holders []*lock
-			if q := d.s.queues[name]; q != nil {
-				d.s.expireQueue(q)
-				holders = q.holders.all()
+	return d.do(ctx, call{op: Remove, lock: name}, func() error {
+		for _, l := range d.s.find(name).holders.all() {
+			if l.number == number {
+				l.over = true
+				d.s.remove(l, errRemoved)
+				return nil
 			}
-			i := slices.IndexFunc(holders, func(l *lock) bool { return l.number == number })
-			if i < 0 {
-				err = driver.ErrNotHeld
-				return
-			}
-			l := holders[i]
-			l.over = true
-			d.s.remove(l, errRemoved)
-		})
-		return err
+		}
+		return driver.ErrNotHeld
 	})
 }
 
@@ -159,6 +138,27 @@ func (d *memDriver) Close(context.Context) error {
 		d.closed = true
 	})
 	return nil
+}
+
+// do sends a request that the Store applies with its mutex held.
+func (d *memDriver) do(ctx context.Context, c call, apply func() error) error {
+	return d.send(ctx, c, func(context.Context) (err error) {
+		d.s.locked(func() { err = apply() })
+		return err
+	})
+}
+
+// query is like do, for a request with a result.
+func query[T any](ctx context.Context, d *memDriver, c call, apply func() (T, error)) (none T, err error) {
+	var result T // a late request may still write to it, so read it only after a success
+	err = d.do(ctx, c, func() (err error) {
+		result, err = apply()
+		return err
+	})
+	if err != nil {
+		return none, err
+	}
+	return result, nil
 }
 
 // send sends one request to the Store and returns the error of the reply. apply is what the

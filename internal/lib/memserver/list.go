@@ -38,27 +38,16 @@ func (d *memDriver) Marks(prefix string) driver.Pager[driver.Mark] {
 // onePage returns a Pager whose only page is the result of read, which runs with the Store's mutex held.
 func onePage[T driver.Entry | driver.Mark](d *memDriver, read func() []T) driver.Pager[T] {
 	return func(ctx context.Context) ([]T, bool, error) {
-		var page []T
-		err := d.send(ctx, call{op: List}, func(context.Context) error {
-			d.s.locked(func() { page = read() })
-			return nil
-		})
-		if err != nil { // then a late request may still write to page
-			return nil, false, err
-		}
-		return page, false, nil
+		page, err := query(ctx, d, call{op: List}, func() ([]T, error) { return read(), nil })
+		return page, false, err
 	}
 }
 
 // Forget implements driver.Lister.
 func (d *memDriver) Forget(ctx context.Context, name string) (bool, error) {
-	var found bool // a late request may still write to it, so read it only after a success
-	err := d.send(ctx, call{op: Forget, lock: name}, func(context.Context) error {
-		d.s.locked(func() {
-			found = time.Now().Before(d.s.marks[name].Expires)
-			delete(d.s.marks, name)
-		})
-		return nil
+	return query(ctx, d, call{op: Forget, lock: name}, func() (bool, error) {
+		found := time.Now().Before(d.s.marks[name].Expires)
+		delete(d.s.marks, name)
+		return found, nil
 	})
-	return err == nil && found, err
 }

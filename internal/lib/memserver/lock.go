@@ -43,8 +43,9 @@ type lock struct {
 	done    bool // Acquire must not be called again
 }
 
-// request sends a request for l. By the rules of package driver, no other one is under way.
-func (l *lock) request(ctx context.Context, op Op, apply func(context.Context) error) error {
+// begin describes a request for l, which is under way until end is called. By the rules of package driver, no
+// other one is.
+func (l *lock) begin(op Op) call {
 	s := l.d.s
 	s.locked(func() {
 		if l.running != "" {
@@ -56,9 +57,10 @@ func (l *lock) request(ctx context.Context, op Op, apply func(context.Context) e
 		l.running = op
 		l.done = l.done || op == Release
 	})
-	defer s.locked(func() { l.running = "" })
-	return l.d.send(ctx, call{op: op, lock: l.r.Name}, apply)
+	return call{op: op, lock: l.r.Name}
 }
+
+func (l *lock) end() { l.d.s.locked(func() { l.running = "" }) }
 
 // Acquire implements driver.Lock.
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
@@ -67,24 +69,19 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 }
 
 func (l *lock) acquire(ctx context.Context, op Op, join bool) (uint64, bool, error) {
-	s := l.d.s
-	var number uint64 // a late request may still write to it, so read it only after a success
-	var granted bool
-	err := l.request(ctx, op, func(context.Context) (err error) {
-		s.locked(func() {
-			if err = s.acquire(l, join); err == nil && l.state == held {
-				number, granted = l.number, true
-			}
-		})
-		return err
-	})
-	if err != nil {
-		if _, refused := err.(*driver.HeldError); refused { //nolint:errorlint // the Store returns it unwrapped
-			s.locked(func() { l.done = true })
-		}
-		return 0, false, err
+	type reply struct {
+		number  uint64
+		granted bool
 	}
-	return number, granted, nil
+	defer l.end()
+	r, err := query(ctx, l.d, l.begin(op), func() (reply, error) {
+		err := l.d.s.acquire(l, join)
+		return reply{l.number, l.state == held}, err
+	})
+	if _, refused := err.(*driver.HeldError); refused { //nolint:errorlint // the Store returns it unwrapped
+		l.d.s.locked(func() { l.done = true })
+	}
+	return r.number, r.granted, err
 }
 
 // Renew implements driver.Lock.
@@ -92,19 +89,17 @@ func (l *lock) Renew(ctx context.Context) error { return l.d.renewAll(ctx, []dri
 
 // Release implements driver.Lock.
 func (l *lock) Release(ctx context.Context) error {
-	s := l.d.s
-	return l.request(ctx, Release, func(context.Context) (err error) {
-		s.locked(func() {
-			l.over = true
-			switch {
-			case s.alive(l):
-				l.released = true
-				s.remove(l, nil)
-			case !l.released: // otherwise an earlier request has removed it, and its reply was lost
-				err = driver.ErrNotHeld
-			}
-		})
-		return err
+	defer l.end()
+	return l.d.do(ctx, l.begin(Release), func() error {
+		l.over = true
+		if l.d.s.alive(l) {
+			l.released = true
+			l.d.s.remove(l, nil)
+		}
+		if !l.released { // otherwise this request has removed it, or an earlier one whose reply was lost
+			return driver.ErrNotHeld
+		}
+		return nil
 	})
 }
 
@@ -116,12 +111,7 @@ func (l *lock) Marked(ctx context.Context) (bool, error) {
 
 // MarkMetadata implements optional.MarkReader.
 func (l *lock) MarkMetadata(ctx context.Context) ([]string, error) {
-	s := l.d.s
-	var mark driver.Mark // a late request may still write to it, so read it only after a success
-	err := l.d.send(ctx, call{op: Marked, lock: l.r.Name}, func(context.Context) error {
-		s.locked(func() { mark = s.marks[l.r.Name] })
-		return nil
-	})
+	mark, err := query(ctx, l.d, call{op: Marked, lock: l.r.Name}, func() (driver.Mark, error) { return l.d.s.marks[l.r.Name], nil })
 	if err != nil || !time.Now().Before(mark.Expires) {
 		return nil, err
 	}
@@ -130,14 +120,12 @@ func (l *lock) MarkMetadata(ctx context.Context) ([]string, error) {
 
 // Mark implements driver.Marker.
 func (l *lock) Mark(ctx context.Context, keep time.Duration) error {
-	s := l.d.s
-	return l.d.send(ctx, call{op: Mark, lock: l.r.Name}, func(context.Context) (err error) {
-		s.locked(func() {
-			if err = driver.ErrNotHeld; s.alive(l) && l.state == held {
-				s.marks[l.r.Name], err = driver.Mark{Name: l.r.Name, Metadata: l.r.Metadata, Expires: time.Now().Add(keep)}, nil
-			}
-		})
-		return err
+	return l.d.do(ctx, call{op: Mark, lock: l.r.Name}, func() error {
+		if !l.d.s.holds(l) {
+			return driver.ErrNotHeld
+		}
+		l.d.s.marks[l.r.Name] = driver.Mark{Name: l.r.Name, Metadata: l.r.Metadata, Expires: time.Now().Add(keep)}
+		return nil
 	})
 }
 
@@ -159,7 +147,8 @@ func (l queued) Enqueue(ctx context.Context) (uint64, bool, error) {
 func (l queued) Wait(ctx context.Context) (uint64, error) {
 	s := l.d.s
 	var number uint64
-	err := l.request(ctx, Wait, func(ctx context.Context) error {
+	defer l.end()
+	err := l.d.send(ctx, l.begin(Wait), func(ctx context.Context) error {
 		s.mu.Lock()
 		turn := l.turn
 		s.mu.Unlock()
@@ -175,7 +164,7 @@ func (l queued) Wait(ctx context.Context) (uint64, error) {
 		}
 		err := driver.ErrNotHeld
 		s.locked(func() {
-			if s.alive(l.lock) && l.state == held {
+			if s.holds(l.lock) {
 				number, err = l.number, nil
 			}
 		})

@@ -2,7 +2,7 @@ package memserver
 
 import (
 	"context"
-	"sync"
+	"slices"
 
 	"example.com/distlock/driver"
 )
@@ -26,23 +26,18 @@ func (sub *subscriber) notify() {
 // Subscribe implements driver.Notifier.
 func (n notifier) Subscribe(ctx context.Context, name string) (<-chan struct{}, func(), error) {
 	s, sub := n.d.s, &subscriber{d: n.d, released: make(chan struct{}, 1)}
-	err := n.d.send(ctx, call{op: Subscribe, lock: name}, func(context.Context) error {
-		s.locked(func() {
-			if s.subscribers[name] == nil {
-				s.subscribers[name] = map[*subscriber]struct{}{}
-			}
-			s.subscribers[name][sub] = struct{}{}
-		})
+	err := n.d.do(ctx, call{op: Subscribe, lock: name}, func() error {
+		s.subscribers[name] = append(s.subscribers[name], sub)
 		return nil
 	})
-	stop := sync.OnceFunc(func() {
+	stop := func() {
 		s.locked(func() {
-			delete(s.subscribers[name], sub)
+			s.subscribers[name] = slices.DeleteFunc(s.subscribers[name], func(other *subscriber) bool { return other == sub })
 			if len(s.subscribers[name]) == 0 {
 				delete(s.subscribers, name)
 			}
 		})
-	})
+	}
 	if err != nil {
 		stop()
 		return nil, nil, err

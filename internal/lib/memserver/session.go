@@ -31,12 +31,8 @@ type session struct {
 
 // OpenSession implements driver.SessionDriver.
 func (d sessions) OpenSession(ctx context.Context, ttl time.Duration) (driver.Session, driver.Expiry, error) {
-	var ss *session
 	sent := time.Now()
-	err := d.send(ctx, call{op: OpenSession}, func(context.Context) error {
-		d.s.locked(func() { ss = d.s.openSession(d.memDriver, ttl) })
-		return nil
-	})
+	ss, err := query(ctx, d.memDriver, call{op: OpenSession}, func() (*session, error) { return d.s.openSession(d.memDriver, ttl), nil })
 	if err != nil {
 		return nil, driver.Expiry{}, err
 	}
@@ -55,20 +51,17 @@ func (ss *session) expiry(sent time.Time) driver.Expiry {
 // Renew implements driver.Session.
 func (ss *session) Renew(ctx context.Context) (driver.Expiry, error) {
 	s, sent := ss.d.s, time.Now()
-	err := ss.d.send(ctx, call{op: Renew}, func(context.Context) (err error) {
-		s.locked(func() {
-			switch {
-			case ss.ended: // the Store may not know it yet, if it could not be reached
-				err = errEnded
-			case ss.expired():
-				s.endSession(ss, errExpired)
-				err = driver.ErrNotHeld
-			default:
-				ss.expires = time.Now().Add(ss.ttl)
-				ss.timer.Reset(ss.ttl)
-			}
-		})
-		return err
+	err := ss.d.do(ctx, call{op: Renew}, func() error {
+		switch {
+		case ss.ended: // the Store may not know it yet, if it could not be reached
+			return errEnded
+		case ss.expired():
+			s.endSession(ss, errExpired)
+			return driver.ErrNotHeld
+		}
+		ss.expires = time.Now().Add(ss.ttl)
+		ss.timer.Reset(ss.ttl)
+		return nil
 	})
 	if err != nil {
 		return driver.Expiry{}, err
@@ -79,11 +72,9 @@ func (ss *session) Renew(ctx context.Context) (driver.Expiry, error) {
 // End implements driver.Session.
 func (ss *session) End(ctx context.Context) error {
 	s := ss.d.s
-	s.locked(func() {
-		ss.ended = true
-	})
-	return ss.d.send(ctx, call{op: End}, func(context.Context) error {
-		s.locked(func() { s.endSession(ss, nil) })
+	s.locked(func() { ss.ended = true })
+	return ss.d.do(ctx, call{op: End}, func() error {
+		s.endSession(ss, nil)
 		return nil
 	})
 }

@@ -1,6 +1,7 @@
 package memserver
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -24,7 +25,7 @@ type Store struct {
 	callbacks   []func()  // to call once mu is unlocked
 	queues      map[string]*queue
 	sessions    map[*session]struct{}
-	subscribers map[string]map[*subscriber]struct{}
+	subscribers map[string][]*subscriber
 	number      uint64 // of the last grant
 	lockers     int
 	partitions  map[string]*partition
@@ -52,7 +53,7 @@ func NewStore(opts ...StoreOption) *Store {
 	s := &Store{
 		queues:      map[string]*queue{},
 		sessions:    map[*session]struct{}{},
-		subscribers: map[string]map[*subscriber]struct{}{},
+		subscribers: map[string][]*subscriber{},
 		partitions:  map[string]*partition{},
 		requests:    map[Op]int{},
 		owners:      map[string]bool{},
@@ -153,13 +154,20 @@ func (s *Store) queue(name string) *queue {
 	return q
 }
 
+// find returns the queue for name without what has expired. If the Store has none, the result is empty.
+func (s *Store) find(name string) *queue {
+	q := cmp.Or(s.queues[name], new(queue))
+	s.expireQueue(q)
+	return q
+}
+
 func (s *Store) grant(q *queue, l *lock) {
 	s.number++
 	l.number = s.number
 	q.holders.add(l)
 	if l.state == waiting {
 		close(l.turn)
-		for sub := range s.subscribers[q.name] {
+		for _, sub := range s.subscribers[q.name] {
 			if sub.d == l.d {
 				s.notify(sub.d, sub.notify)
 			}
@@ -227,7 +235,7 @@ func (s *Store) serve(q *queue) {
 		s.grant(q, l)
 	}
 	if q.waiters.Len() == 0 && (q.holders.Len() == 0 || q.holders.Len() < q.holders.first().limit) {
-		for sub := range s.subscribers[q.name] {
+		for _, sub := range s.subscribers[q.name] {
 			s.notify(sub.d, sub.notify)
 		}
 	}
@@ -291,6 +299,8 @@ func (s *Store) alive(l *lock) bool {
 	return l.state != absent
 }
 
+func (s *Store) holds(l *lock) bool { return s.alive(l) && l.state == held }
+
 func (ss *session) expired() bool { return ss.over || !time.Now().Before(ss.expires) }
 
 func (s *Store) openSession(d *memDriver, ttl time.Duration) *session {
@@ -323,12 +333,9 @@ func (s *Store) endSession(ss *session, why error) {
 // the session continues.
 func (s *Store) Expire(name string) (found bool) {
 	s.locked(func() {
-		if q := s.queues[name]; q != nil {
-			s.expireQueue(q)
-			found = q.holders.Len() > 0
-			for _, l := range q.holders.all() {
-				s.remove(l, errRemoved)
-			}
+		for _, l := range s.find(name).holders.all() {
+			s.remove(l, errRemoved)
+			found = true
 		}
 	})
 	return found
@@ -383,11 +390,7 @@ type LockInfo struct {
 // Inspect describes a lock and its queue.
 func (s *Store) Inspect(name string) (info LockInfo) {
 	s.locked(func() {
-		s.expireAll()
-		q := s.queues[name]
-		if q == nil {
-			return
-		}
+		q := s.find(name)
 		if q.holders.Len() > 0 {
 			l := q.holders.first()
 			info = LockInfo{
