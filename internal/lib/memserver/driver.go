@@ -191,9 +191,10 @@ func (d *memDriver) carry(ctx context.Context, op Op, f *Injected, apply func(co
 	case f.is(FailBefore), f.is(Late) && op == Wait: // a Wait changes nothing, so it cannot be late
 		return f.f.Err
 	case f.is(Late):
-		f.later(func() { _ = apply(context.WithoutCancel(ctx)) })
+		late := func() { _ = apply(context.WithoutCancel(ctx)) }
+		d.s.locked(func() { f.later(late) })
 		return f.f.Err
-	case f.before():
+	case f.is(SlowRequest, HangRequest):
 		if err := f.pause(ctx); err != nil {
 			return err
 		}
@@ -205,7 +206,7 @@ func (d *memDriver) carry(ctx context.Context, op Op, f *Injected, apply func(co
 	switch {
 	case f.is(LoseReply):
 		return f.f.Err
-	case f.afterwards():
+	case f.is(SlowReply, HangReply):
 		if late := f.pause(ctx); late != nil {
 			return late
 		}

@@ -1,6 +1,7 @@
 package memserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -82,19 +83,16 @@ type Injected struct {
 	seen    int
 	hits    int
 	reached chan struct{}
-	resume  chan struct{}
+	resumed context.Context // ends at Resume
+	resume  context.CancelFunc
 	late    []func()
 }
 
 // Inject adds a Fault. If several match a request, the oldest applies.
 func (s *Store) Inject(f Fault) *Injected {
-	if f.Times == 0 {
-		f.Times = 1
-	}
-	if f.Err == nil {
-		f.Err = ErrInjected
-	}
-	i := &Injected{s: s, f: f, reached: make(chan struct{}), resume: make(chan struct{})}
+	f.Times, f.Err = cmp.Or(f.Times, 1), cmp.Or(f.Err, ErrInjected)
+	i := &Injected{s: s, f: f, reached: make(chan struct{})}
+	i.resumed, i.resume = context.WithCancel(context.Background())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.faults = append(s.faults, i)
@@ -122,18 +120,10 @@ func (i *Injected) Remove() {
 // that are Late reach the Store in their original order. Resume does not affect a Late
 // Fault that has a Delay.
 func (i *Injected) Resume() {
-	i.s.mu.Lock()
-	select {
-	case <-i.resume:
-	default:
-		close(i.resume)
-	}
-	late := i.late
-	i.late = nil
-	i.s.mu.Unlock()
-	for _, apply := range late {
-		apply()
-	}
+	i.s.locked(func() {
+		i.resume()
+		i.s.callbacks, i.late = append(i.s.callbacks, i.late...), nil
+	})
 }
 
 // call describes a request, to find the Fault that matches it. A renewal of many locks is
@@ -163,20 +153,15 @@ func (s *Store) hit(d *memDriver, c call) *Injected {
 	return nil
 }
 
-// later runs apply after the Delay of the Fault, or at Resume.
+// later runs apply after the Delay of the Fault, or at Resume. The caller is in Store.locked, and apply is not.
 func (i *Injected) later(apply func()) {
-	if i.f.Delay > 0 {
+	switch {
+	case i.f.Delay > 0:
 		time.AfterFunc(i.f.Delay, apply)
-		return
-	}
-	i.s.mu.Lock()
-	select {
-	case <-i.resume:
-		i.s.mu.Unlock()
-		apply()
+	case i.resumed.Err() != nil:
+		i.s.callbacks = append(i.s.callbacks, apply)
 	default:
 		i.late = append(i.late, apply)
-		i.s.mu.Unlock()
 	}
 }
 
@@ -185,31 +170,20 @@ func (i *Injected) later(apply func()) {
 func (i *Injected) pause(ctx context.Context) error {
 	var delay <-chan time.Time
 	if i.f.Delay > 0 {
-		t := time.NewTimer(i.f.Delay)
-		defer t.Stop()
-		delay = t.C
+		delay = time.After(i.f.Delay)
 	}
 	done := ctx.Done()
-	if i.f.Kind == HangRequest || i.f.Kind == HangReply {
+	if i.is(HangRequest, HangReply) {
 		done = nil
 	}
 	select {
 	case <-delay:
-	case <-i.resume:
+	case <-i.resumed.Done():
 	case <-done:
 		return context.Cause(ctx)
 	}
 	return nil
 }
 
-// before reports whether the Fault delays the request.
-func (i *Injected) before() bool {
-	return i != nil && (i.f.Kind == SlowRequest || i.f.Kind == HangRequest)
-}
-
-// afterwards reports whether the Fault delays the reply.
-func (i *Injected) afterwards() bool {
-	return i != nil && (i.f.Kind == SlowReply || i.f.Kind == HangReply)
-}
-
-func (i *Injected) is(k Kind) bool { return i != nil && i.f.Kind == k }
+// is reports whether the Fault has one of these kinds. i may be nil.
+func (i *Injected) is(kinds ...Kind) bool { return i != nil && slices.Contains(kinds, i.f.Kind) }

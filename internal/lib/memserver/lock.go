@@ -218,7 +218,7 @@ func (d *memDriver) renewAll(ctx context.Context, locks []driver.Lock) []error {
 		for i, dl := range locks {
 			ls[i] = dl.(interface{ plain() *lock }).plain()
 			faults[i] = s.hit(d, call{op: Renew, lock: ls[i].r.Name, part: true})
-			if faults[i].before() || faults[i].afterwards() {
+			if faults[i].is(SlowRequest, HangRequest, SlowReply, HangReply) {
 				slow = faults[i] // a delay of one lock delays the whole request
 			}
 		}
@@ -255,7 +255,7 @@ func (s *Store) renew(l *lock, f *Injected) error {
 	case f.is(FailBefore):
 		return f.f.Err
 	case f.is(Late):
-		s.callbacks = append(s.callbacks, func() { f.later(func() { s.locked(func() { _ = extend() }) }) })
+		f.later(func() { s.locked(func() { _ = extend() }) })
 		return f.f.Err
 	}
 	err := extend()
