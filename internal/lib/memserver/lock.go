@@ -85,7 +85,9 @@ func (l *lock) acquire(ctx context.Context, op Op, join bool) (uint64, bool, err
 }
 
 // Renew implements driver.Lock.
-func (l *lock) Renew(ctx context.Context) error { return l.d.renewAll(ctx, []driver.Lock{l})[0] }
+func (l *lock) Renew(ctx context.Context) error {
+	return leases{l.d}.RenewAll(ctx, []driver.Lock{l})[0]
+}
 
 // Release implements driver.Lock.
 func (l *lock) Release(ctx context.Context) error {
@@ -199,14 +201,9 @@ type leases struct{ *memDriver }
 
 var _ driver.BatchRenewer = leases{}
 
-// RenewAll implements driver.BatchRenewer.
-func (d leases) RenewAll(ctx context.Context, locks []driver.Lock) []error {
-	return d.renewAll(ctx, locks)
-}
-
-// renewAll renews all locks in one request. A Fault can make the whole request fail, or the
+// RenewAll implements driver.BatchRenewer. A Fault can make the whole request fail, or the
 // renewal of single locks.
-func (d *memDriver) renewAll(ctx context.Context, locks []driver.Lock) []error {
+func (d leases) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 	s := d.s
 	ls := make([]*lock, len(locks))
 	faults := make([]*Injected, len(locks))
@@ -217,7 +214,7 @@ func (d *memDriver) renewAll(ctx context.Context, locks []driver.Lock) []error {
 		}
 		for i, dl := range locks {
 			ls[i] = dl.(interface{ plain() *lock }).plain()
-			faults[i] = s.hit(d, call{op: Renew, lock: ls[i].r.Name, part: true})
+			faults[i] = s.hit(d.memDriver, call{op: Renew, lock: ls[i].r.Name, part: true})
 			if faults[i].is(SlowRequest, HangRequest, SlowReply, HangReply) {
 				slow = faults[i] // a delay of one lock delays the whole request
 			}

@@ -141,7 +141,9 @@ func (s *Store) acquire(l *lock, join bool) error {
 // queue returns the queue for name, and creates it if there is none.
 func (s *Store) queue(name string) *queue {
 	if q := s.queues[name]; q != nil {
-		s.expireHolder(q)
+		for q.holders.Len() > 0 && q.holders.first().expired() { // its timer may not have fired yet
+			s.expire(q.holders.first())
+		}
 		for q.waiters.Len() > 0 && q.waiters.first().expired() { // it would keep sharers out
 			s.expire(q.waiters.first())
 		}
@@ -241,14 +243,6 @@ func (s *Store) serve(q *queue) {
 	}
 }
 
-// expireHolder removes the oldest holders if their locks have expired, even if the timers have not
-// fired yet. It does the same for the waiters that get the lock next.
-func (s *Store) expireHolder(q *queue) {
-	for q.holders.Len() > 0 && q.holders.first().expired() {
-		s.expire(q.holders.first())
-	}
-}
-
 // expireAll removes every lock, place in a queue and session that has expired.
 func (s *Store) expireAll() {
 	for ss := range s.sessions {
@@ -342,30 +336,17 @@ func (s *Store) Expire(name string) (found bool) {
 }
 
 // ExpireAll ends everything that the Clients called locker have at the Store: sessions,
-// locks and places in queues. It returns how many locks they held.
-func (s *Store) ExpireAll(locker string) (held int) {
+// locks and places in queues.
+func (s *Store) ExpireAll(locker string) {
 	s.locked(func() {
 		s.expireAll()
-		var locks []*lock
 		for _, q := range s.queues {
-			for _, l := range q.waiters.all() {
+			// Remove the waiters first, or they would get the locks that these Clients lose.
+			for _, l := range append(q.waiters.all(), q.holders.all()...) {
 				if l.d.opts.Name == locker {
-					locks = append(locks, l)
+					s.remove(l, errEnded)
 				}
 			}
-		}
-		// Remove the waiters first, or they would get the locks that these Clients lose.
-		waiters := len(locks)
-		for _, q := range s.queues {
-			for _, l := range q.holders.all() {
-				if l.d.opts.Name == locker {
-					locks = append(locks, l)
-				}
-			}
-		}
-		held = len(locks) - waiters
-		for _, l := range locks {
-			s.remove(l, errEnded)
 		}
 		for ss := range s.sessions {
 			if ss.d.opts.Name == locker {
@@ -373,7 +354,6 @@ func (s *Store) ExpireAll(locker string) (held int) {
 			}
 		}
 	})
-	return held
 }
 
 // LockInfo describes a lock, by its first holder, and its queue.
