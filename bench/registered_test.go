@@ -56,11 +56,11 @@ func (l bareLock) Renew(ctx context.Context) error {
 func init() {
 	sessions, leases := memserver.NewStore(), memserver.NewStore()
 	distlock.Register("embedded", func(context.Context, driver.Config) (driver.Driver, error) {
-		return memserver.NewDriver(sessions, &memserver.Options{Sessions: true})
+		return memserver.NewDriver(sessions, &memserver.Options{Sessions: true}), nil
 	})
 	// The name must not make it a Redis. With a path, it pings the echo server at that address.
 	distlock.Register("redis+bare", func(_ context.Context, c driver.Config) (driver.Driver, error) {
-		d, err := memserver.NewDriver(leases, &memserver.Options{Polling: true})
+		d := memserver.NewDriver(leases, &memserver.Options{Polling: true})
 		_, addr, dials := strings.Cut(c.URL, ":///")
 		return bare{d, func(ctx context.Context) error {
 			if !dials {
@@ -76,7 +76,7 @@ func init() {
 				_, err = conn.Read([]byte{0})
 			}
 			return err
-		}}, err
+		}}, nil
 	})
 }
 

@@ -189,10 +189,7 @@ func newMemory(b kind, opts ...memserver.StoreOption) *memory {
 func (m *memory) open(s *memserver.Store, name string) driver.Driver {
 	o := m.Options
 	o.Name = name
-	d, err := memserver.NewDriver(s, &o)
-	if err != nil {
-		panic(err) // cannot happen: the store is not nil
-	}
+	d := memserver.NewDriver(s, &o)
 	if m.wrap != nil {
 		d = m.wrap(d)
 	}

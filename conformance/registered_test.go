@@ -32,14 +32,14 @@ func init() {
 			key = c.URL
 		}
 		s, _ := stores.LoadOrStore(key, memserver.NewStore())
-		d, err := memserver.NewDriver(s.(*memserver.Store), nil)
+		d := memserver.NewDriver(s.(*memserver.Store), nil)
 		if strings.Contains(c.URL, "joins") {
 			d = joining{bare{d}, c.Prefix}
 		}
 		if strings.Contains(c.URL, "bare") {
 			d = bare{d}
 		}
-		return d, err
+		return d, nil
 	})
 }
 

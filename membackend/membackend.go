@@ -34,7 +34,7 @@ func NewStore() *Store { return &Store{server: memserver.NewStore()} }
 
 // New returns a Client that keeps its locks in s. Share one Client in the code that stands for one process.
 func New(s *Store, opts ...distlock.Option) (*distlock.Client, error) {
-	if s == nil {
+	if s == nil || s.server == nil {
 		return nil, fmt.Errorf("%w: membackend: Store must not be nil", distlock.ErrInvalid)
 	}
 	return memserver.New(s.server, nil, opts...)

@@ -14,6 +14,9 @@ func TestNewNeedsAStore(t *testing.T) {
 	if _, err := membackend.New(nil); !errors.Is(err, distlock.ErrInvalid) {
 		t.Errorf("New(nil): %v, want ErrInvalid", err)
 	}
+	if _, err := membackend.New(new(membackend.Store)); !errors.Is(err, distlock.ErrInvalid) {
+		t.Errorf("New with the zero Store: %v, want ErrInvalid", err)
+	}
 }
 
 func TestSetError(t *testing.T) {

@@ -32,5 +32,5 @@ func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
 	if named.stores[name] == nil {
 		named.stores[name] = memserver.NewStore()
 	}
-	return memserver.NewDriver(named.stores[name], nil)
+	return memserver.NewDriver(named.stores[name], nil), nil
 }

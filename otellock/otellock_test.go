@@ -397,10 +397,7 @@ func TestWarningAndGlobalProvider(t *testing.T) {
 	bubble(t, nil, func(e *env) {
 		e.reader = metric.NewManualReader()
 		otel.SetMeterProvider(metric.NewMeterProvider(metric.WithReader(e.reader)))
-		d, err := memserver.NewDriver(memserver.NewStore(), nil)
-		if err != nil {
-			e.Fatal(err)
-		}
+		d := memserver.NewDriver(memserver.NewStore(), nil)
 		client, err := distlock.New(&warner{Driver: d}, otellock.Observe(nil))
 		if err != nil {
 			e.Fatal(err)

@@ -50,8 +50,7 @@ func TestAlertFiresIfLeadStartsInAnOutage(t *testing.T) {
 
 func keepsTrying(t *testing.T, ttl time.Duration, failure error, errorType string, hasWorked bool) {
 	e, store := &env{T: t, reader: metric.NewManualReader()}, memserver.NewStore()
-	d, err := memserver.NewDriver(store, nil)
-	expect.NoError(t, err)
+	d := memserver.NewDriver(store, nil)
 	var logged recordCounter
 	c, err := distlock.New(recovering{d}, distlock.WithTTL(ttl),
 		distlock.WithLogger(slog.New(slog.NewTextHandler(&logged, &slog.HandlerOptions{Level: slog.LevelError}))),

@@ -2,7 +2,6 @@ package memserver
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"example.com/distlock/driver"
@@ -14,16 +13,6 @@ type memDriver struct {
 	s      *Store
 	opts   Options
 	closed bool // guarded by s.mu
-}
-
-func newDriver(s *Store, o Options) *memDriver {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.lockers++
-	if o.Name == "" {
-		o.Name = fmt.Sprintf("locker-%d", s.lockers)
-	}
-	return &memDriver{s: s, opts: o}
 }
 
 // Capabilities implements driver.Driver.

@@ -1,6 +1,7 @@
 package memserver
 
 import (
+	"cmp"
 	"fmt"
 
 	"example.com/distlock"
@@ -39,33 +40,24 @@ type Options struct {
 // New returns a Client that keeps its locks in s. It sends no request. Closing the Client
 // does not affect the other Clients of s.
 func New(s *Store, o *Options, opts ...distlock.Option) (*distlock.Client, error) {
-	d, err := NewDriver(s, o)
-	if err != nil {
-		return nil, err
-	}
-	return distlock.New(d, opts...)
+	return distlock.New(NewDriver(s, o), opts...)
 }
 
 // NewDriver returns the driver that a Client from New uses, for tests that call it
 // directly.
-func NewDriver(s *Store, o *Options) (driver.Driver, error) {
-	if s == nil {
-		return nil, fmt.Errorf("%w: memserver: Store must not be nil", distlock.ErrInvalid)
-	}
-	var opts Options
-	if o != nil {
-		opts = *o
-	}
-	d := newDriver(s, opts)
+func NewDriver(s *Store, o *Options) driver.Driver {
+	opts := *cmp.Or(o, new(Options))
+	opts.Name = cmp.Or(opts.Name, fmt.Sprintf("locker-%d", s.lockers.Add(1)))
+	d := &memDriver{s: s, opts: opts}
 	switch {
 	case opts.Sessions && opts.Polling:
-		return pollingSessions{sessions{d}, notifier{d}}, nil
+		return pollingSessions{sessions{d}, notifier{d}}
 	case opts.Sessions:
-		return queuedSessions{sessions{d}, sharer{d}}, nil
+		return queuedSessions{sessions{d}, sharer{d}}
 	case opts.PolledQueue:
-		return polledLeases{leases{d}, sharer{d}, notifier{d}}, nil
+		return polledLeases{leases{d}, sharer{d}, notifier{d}}
 	case opts.Polling:
-		return pollingLeases{leases{d}, notifier{d}}, nil
+		return pollingLeases{leases{d}, notifier{d}}
 	}
-	return queuedLeases{leases{d}, sharer{d}}, nil
+	return queuedLeases{leases{d}, sharer{d}}
 }

@@ -19,6 +19,7 @@ type Store struct {
 	violation func(string)             // nil unless Strict
 	distance  atomic.Pointer[distance] // nil if requests take no time
 	cost      time.Duration            // see Speed
+	lockers   atomic.Int64             // drivers so far
 
 	mu          sync.Mutex
 	busyUntil   time.Time // with the requests that were sent so far
@@ -27,7 +28,6 @@ type Store struct {
 	sessions    map[*session]struct{}
 	subscribers map[string][]*subscriber
 	number      uint64 // of the last grant
-	lockers     int
 	partitions  map[string]*partition
 	faults      []*Injected
 	requests    map[Op]int

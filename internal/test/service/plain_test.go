@@ -50,10 +50,7 @@ func (w *world) impose(c condition, patience time.Duration) {
 
 // bareDriver returns the plain recipe: one request takes a lock, and another releases it.
 func (w *world) bareDriver() func(name string, patience time.Duration) error {
-	d, err := memserver.NewDriver(w.store, &memserver.Options{Name: "service"})
-	if err != nil {
-		w.Fatal(err)
-	}
+	d := memserver.NewDriver(w.store, &memserver.Options{Name: "service"})
 	return func(name string, patience time.Duration) error {
 		l := d.NewLock(driver.Request{Name: name, Owner: name, TTL: time.Minute, Lost: func(error) {}})
 		defer func() { _ = l.Release(bg) }() // or it expires
