@@ -163,24 +163,14 @@ func (a *acquisition) askWhenAllowed() (err error) {
 		defer func(sent time.Time) { a.c.jobGate.Leave(time.Since(sent), attempt.IsVerdict(err)) }(time.Now())
 	}
 	a.retry.polls.Asking()
-	pass, err := a.enterThrottle()
-	if err != nil {
-		return err
-	}
-	return a.ask(pass)
-}
-
-// A throttlePass lets one request pass a throttle. It is zero if no throttle applies.
-type throttlePass struct {
-	throttle *throttle.Throttle
-	slot     throttle.Slot
-}
-
-// enterThrottle waits until the throttle allows a request.
-func (a *acquisition) enterThrottle() (throttlePass, error) {
 	if a.admitted {
-		return throttlePass{}, nil
+		return a.request()
 	}
+	return a.requestThrottled()
+}
+
+// requestThrottled waits until the throttle allows a request, makes it, and tells the throttle how that went.
+func (a *acquisition) requestThrottled() error {
 	kind := throttle.First
 	if a.attempts > 0 {
 		kind = throttle.Retry
@@ -189,22 +179,15 @@ func (a *acquisition) enterThrottle() (throttlePass, error) {
 	}
 	t := a.c.throttleFor(a.wait, a.name)
 	slot, err := t.Enter(a.wait, attempt.Timeout(a.ttl), kind)
-	if err != nil && clock.Passed(a.deadline()) { // the context is about to end, and the call must return its error
-		task.Sleep(a.wait, task.Grace)
-	}
-	return throttlePass{t, slot}, err
-}
-
-// ask asks for the lock once, and tells the throttle how that went.
-func (a *acquisition) ask(pass throttlePass) error {
-	if pass.throttle == nil {
-		return a.request()
+	if err != nil {
+		if clock.Passed(a.deadline()) { // the context is about to end, and the call must return its error
+			task.Sleep(a.wait, task.Grace)
+		}
+		return err
 	}
 	failure := errPanic
-	defer func() {
-		pass.throttle.Leave(pass.slot, failure, failure != nil && (a.wait.Err() != nil || isTimeout(failure)))
-	}()
-	err := a.request()
+	defer func() { t.Leave(slot, failure, failure != nil && (a.wait.Err() != nil || isTimeout(failure))) }()
+	err = a.request()
 	if failure = err; attempt.IsVerdict(err) {
 		a.admitted, failure = true, nil
 	}
