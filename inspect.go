@@ -44,10 +44,7 @@ func (c *Client) Inspect(ctx context.Context, name string) (Info, error) {
 	i, err := inspect(ctx, c, "inspect", name, checkName("Name", name), func(ctx context.Context, d driver.Inspector) (driver.Info, error) {
 		return d.Inspect(ctx, name)
 	})
-	if err != nil {
-		return Info{}, err
-	}
-	return infoOf(i), nil
+	return infoOf(i), err
 }
 
 // Holders is like [Client.Inspect], but returns an Info for each holder of a shared lock, with its
@@ -175,35 +172,31 @@ func (c *Client) Forget(ctx context.Context, name string) (found bool, err error
 func paged[D driver.Entry | driver.Mark, T Entry | Mark](
 	ctx context.Context, c *Client, prefix string, begin func(driver.Lister, string) driver.Pager[D], convert func(D) T,
 ) iter.Seq2[T, error] {
-	type page struct {
-		items []D
-		more  bool
-	}
 	var badPrefix error
 	if prefix != "" {
 		badPrefix = checkName("prefix", prefix)
 	}
 	return func(yield func(T, error) bool) {
 		var next driver.Pager[D]
-		for more := true; more; {
-			p, err := inspect(ctx, c, "list", prefix, badPrefix, func(ctx context.Context, d driver.Lister) (p page, err error) {
+		more := true
+		for more {
+			page, err := inspect(ctx, c, "list", prefix, badPrefix, func(ctx context.Context, d driver.Lister) (page []D, err error) {
 				if next == nil {
 					next = begin(d, prefix)
 				}
-				p.items, p.more, err = next(ctx)
-				return p, err
+				page, more, err = next(ctx) // nobody reads more after a late call
+				return page, err
 			})
 			if err != nil {
 				var none T
 				yield(none, err)
 				return
 			}
-			for _, item := range p.items {
+			for _, item := range page {
 				if !yield(convert(item), nil) {
 					return
 				}
 			}
-			more = p.more
 		}
 	}
 }

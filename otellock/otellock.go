@@ -52,6 +52,7 @@
 package otellock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -151,23 +152,14 @@ type observer struct {
 }
 
 func newObserver(opts *Options) *observer {
-	var o Options
-	if opts != nil {
-		o = *opts
-	}
-	if o.MeterProvider == nil {
-		o.MeterProvider = otel.GetMeterProvider()
-	}
-	if o.TracerProvider == nil {
-		o.TracerProvider = otel.GetTracerProvider()
-	}
+	o := *cmp.Or(opts, new(Options))
 	if o.Group == nil {
 		o.Group = beforeSlash
 	}
-	m := o.MeterProvider.Meter(scope)
+	m := cmp.Or(o.MeterProvider, otel.GetMeterProvider()).Meter(scope)
 	buckets := metric.WithExplicitBucketBoundaries(durations...)
 	return &observer{
-		tracer: o.TracerProvider.Tracer(scope),
+		tracer: cmp.Or(o.TracerProvider, otel.GetTracerProvider()).Tracer(scope),
 		waitDuration: usable(m.Float64Histogram("distlock.wait.duration", metric.WithUnit("s"), buckets,
 			metric.WithDescription("Time from the call of Lock or TryLock to its return."))),
 		waitActive: usable(m.Int64UpDownCounter("distlock.wait.active", metric.WithUnit("{call}"),
