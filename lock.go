@@ -289,20 +289,6 @@ func (l *Lock) wasted(ctx context.Context) {
 	}
 }
 
-// restartMaxHold lets the time of WithMaxHold begin again. It leaves the limit of a re-entered lock alone.
-func (l *Lock) restartMaxHold() {
-	if l.isZero() {
-		return
-	}
-	h := l.h
-	h.lock()
-	defer h.unlock()
-	if limits := h.limits; limits != nil && !h.ended && l == &h.first {
-		limits.max.From = time.Now()
-		h.c.clock.Urgent.Set(&limits.timer, h, limits.earlier(time.Time{}))
-	}
-}
-
 // closed reports whether l's Client is closed.
 func (l *Lock) closed() bool { return !l.isZero() && l.h.c.tasks.Closing() }
 

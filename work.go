@@ -58,7 +58,7 @@ func (e unlockErrors) Unwrap() []error { return e }
 
 // work calls fn, the function of Once, Repeat or Lead, and reports its start and end under name. success is
 // the kind of the event after fn has returned nil.
-func (l *Lock) work(ctx context.Context, name string, fn func(context.Context, *Lock) error, success EventKind) error {
+func (l *Lock) work(name string, success EventKind, fn func() error) error {
 	began := time.Now()
 	l.report(Event{Kind: EventStarted, Name: name})
 	end := Event{Kind: EventStopped, Name: name, Err: errPanic}
@@ -69,7 +69,7 @@ func (l *Lock) work(ctx context.Context, name string, fn func(context.Context, *
 		}
 		l.report(end)
 	}()
-	if end.Err = fn(ctx, l); end.Err == nil {
+	if end.Err = fn(); end.Err == nil {
 		end.Kind = success
 	}
 	return end.Err
@@ -104,16 +104,10 @@ const (
 // the functions of Do and the like. A caller of Lock may have stopped its work without calling Unlock.
 type overrun holder
 
-// beginScope records that the work under l goes on until l's Unlock, or endScope.
+// beginScope records that the work under l goes on until l's Unlock, or until scoped is reset.
 func (l *Lock) beginScope() {
 	if !l.isZero() {
 		l.scoped.Store(true)
-	}
-}
-
-func (l *Lock) endScope() {
-	if !l.isZero() {
-		l.scoped.Store(false)
 	}
 }
 
