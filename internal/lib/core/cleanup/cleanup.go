@@ -33,11 +33,10 @@ type Set struct {
 	timeout time.Duration // of a caller that waits for a release
 	prompt  bool          // see driver.Capabilities
 	silent  atomic.Bool   // a request has timed out, so fewRunning applies
-	pending atomic.Int64  // the length of all
+	pending atomic.Int64  // how many Cleanups byName has
 	retries task.Breaker
 
 	mu      sync.Mutex // also guards the Cleanups and Sessions
-	all     map[*Cleanup]struct{}
 	byName  map[string][]*Cleanup
 	due     []*Cleanup
 	running int
@@ -45,7 +44,7 @@ type Set struct {
 
 // NewSet returns an empty Set.
 func NewSet(c *clock.Clock, g *task.Group, timeout time.Duration, prompt bool) *Set {
-	return &Set{clock: c, tasks: g, timeout: timeout, prompt: prompt, all: map[*Cleanup]struct{}{}, byName: map[string][]*Cleanup{}}
+	return &Set{clock: c, tasks: g, timeout: timeout, prompt: prompt, byName: map[string][]*Cleanup{}}
 }
 
 // A Lock is something to release.
@@ -134,7 +133,6 @@ func (s *Set) add(l Lock, since time.Time) *Cleanup {
 		l.Session = &Session{gone: since.Add(l.TTL).Add(l.TTL)} // 2 * l.TTL may overflow
 	}
 	u := &Cleanup{set: s, lock: l, since: since, err: ErrUnconfirmed}
-	s.all[u] = struct{}{}
 	s.byName[l.Name] = append(s.byName[l.Name], u)
 	s.pending.Add(1)
 	if l.Session.cleanups != nil {
@@ -146,7 +144,6 @@ func (s *Set) add(l Lock, since time.Time) *Cleanup {
 }
 
 func (s *Set) remove(u *Cleanup) {
-	delete(s.all, u)
 	name := u.lock.Name
 	if s.byName[name] = slices.DeleteFunc(s.byName[name], func(other *Cleanup) bool { return other == u }); len(s.byName[name]) == 0 {
 		delete(s.byName, name)
@@ -160,13 +157,15 @@ func (s *Set) Pending() (names []string, stopped time.Time, why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	stopped, why = time.Now(), ErrUnconfirmed
-	for u := range s.all {
-		names = append(names, u.lock.Name)
-		if u.stopping && u.at.After(stopped) {
-			stopped = u.at
-		}
-		if errors.Is(why, ErrUnconfirmed) {
-			why = u.err
+	for name, cleanups := range s.byName {
+		for _, u := range cleanups {
+			names = append(names, name)
+			if u.stopping && u.at.After(stopped) {
+				stopped = u.at
+			}
+			if errors.Is(why, ErrUnconfirmed) {
+				why = u.err
+			}
 		}
 	}
 	return names, stopped, why

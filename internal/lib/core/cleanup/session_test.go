@@ -21,7 +21,7 @@ func TestSessionVisitsOnlyItsCleanups(t *testing.T) {
 		c := clock.New()
 		defer c.Close()
 		set := NewSet(c, task.NewGroup(c, nil), time.Second, true)
-		set.all[nil] = struct{}{} // stands for those of other sessions: a visit panics
+		set.byName["other"] = []*Cleanup{nil} // stands for those of other sessions: a visit panics
 		s := set.Session(endable{})
 		u := set.Start(Lock{Session: s, SessionLost: true}, time.Second)
 		s.End(time.Minute)
