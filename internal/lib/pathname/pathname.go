@@ -3,7 +3,7 @@ package pathname
 
 import (
 	"fmt"
-	"strings"
+	"net/url"
 	"unicode/utf8"
 )
 
@@ -38,27 +38,11 @@ func Escape(name string) string {
 // never returns this element: a byte is wrongly escaped or not escaped, or an escape has
 // lower-case digits.
 func Unescape(element string) (string, error) {
-	b := make([]byte, 0, len(element))
-	for i := 0; i < len(element); i++ {
-		c := element[i]
-		if c == '%' {
-			if i+2 >= len(element) {
-				return "", fmt.Errorf("pathname: %q: incomplete escape at byte %d", element, i)
-			}
-			hi := strings.IndexByte(digits, element[i+1])
-			lo := strings.IndexByte(digits, element[i+2])
-			if hi < 0 || lo < 0 || plain(byte(hi<<4|lo)) {
-				return "", fmt.Errorf("pathname: %q: invalid escape %q at byte %d", element, element[i:i+3], i)
-			}
-			b = append(b, byte(hi<<4|lo))
-			i += 2
-		} else if plain(c) {
-			b = append(b, c)
-		} else {
-			return "", fmt.Errorf("pathname: %q: byte %d must be escaped", element, i)
-		}
+	name, err := url.PathUnescape(element)
+	if err != nil || Escape(name) != element {
+		return "", fmt.Errorf("pathname: %q is not an escaped name", element)
 	}
-	return string(b), nil
+	return name, nil
 }
 
 // Name is like Unescape, but ok is also false if no lock can have the name.
