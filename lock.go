@@ -112,6 +112,16 @@ func (l *Lock) Context(ctx context.Context) context.Context {
 	return work
 }
 
+// contextUntilUnlock is a cheaper Context for a caller that is sure to call Unlock. So l need not forget it earlier.
+func (l *Lock) contextUntilUnlock(ctx context.Context) context.Context {
+	if l.isZero() {
+		return l.Context(ctx)
+	}
+	work, cancel := context.WithCancelCause(context.WithValue(ctx, heldKey{l.h.c, l.Name()}, l.h))
+	l.cancelAtEnd(cancel)
+	return work
+}
+
 // cancelAtEnd makes another context end with l, at the same moment as those of Context.
 func (l *Lock) cancelAtEnd(cancel context.CancelCauseFunc) {
 	l.h.lock()
@@ -286,20 +296,6 @@ func (l *Lock) endedErr() error {
 func (l *Lock) wasted(ctx context.Context) {
 	if !l.isZero() && l.h.waited > 0 {
 		l.h.c.queues.Wasted(l.Name(), l.h.waited+time.Since(l.h.since), canceled(ctx))
-	}
-}
-
-// restartMaxHold lets the time of WithMaxHold begin again. It leaves the limit of a re-entered lock alone.
-func (l *Lock) restartMaxHold() {
-	if l.isZero() {
-		return
-	}
-	h := l.h
-	h.lock()
-	defer h.unlock()
-	if limits := h.limits; limits != nil && !h.ended && l == &h.first {
-		limits.max.From = time.Now()
-		h.c.clock.Urgent.Set(&limits.timer, h, limits.earlier(time.Time{}))
 	}
 }
 

@@ -1,6 +1,7 @@
 package memserver
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -18,15 +19,15 @@ type Store struct {
 	violation func(string)             // nil unless Strict
 	distance  atomic.Pointer[distance] // nil if requests take no time
 	cost      time.Duration            // see Speed
+	lockers   atomic.Int64             // drivers so far
 
 	mu          sync.Mutex
 	busyUntil   time.Time // with the requests that were sent so far
 	callbacks   []func()  // to call once mu is unlocked
 	queues      map[string]*queue
 	sessions    map[*session]struct{}
-	subscribers map[string]map[*subscriber]struct{}
+	subscribers map[string][]*subscriber
 	number      uint64 // of the last grant
-	lockers     int
 	partitions  map[string]*partition
 	faults      []*Injected
 	requests    map[Op]int
@@ -52,7 +53,7 @@ func NewStore(opts ...StoreOption) *Store {
 	s := &Store{
 		queues:      map[string]*queue{},
 		sessions:    map[*session]struct{}{},
-		subscribers: map[string]map[*subscriber]struct{}{},
+		subscribers: map[string][]*subscriber{},
 		partitions:  map[string]*partition{},
 		requests:    map[Op]int{},
 		owners:      map[string]bool{},
@@ -140,7 +141,9 @@ func (s *Store) acquire(l *lock, join bool) error {
 // queue returns the queue for name, and creates it if there is none.
 func (s *Store) queue(name string) *queue {
 	if q := s.queues[name]; q != nil {
-		s.expireHolder(q)
+		for q.holders.Len() > 0 && q.holders.first().expired() { // its timer may not have fired yet
+			s.expire(q.holders.first())
+		}
 		for q.waiters.Len() > 0 && q.waiters.first().expired() { // it would keep sharers out
 			s.expire(q.waiters.first())
 		}
@@ -153,13 +156,20 @@ func (s *Store) queue(name string) *queue {
 	return q
 }
 
+// find returns the queue for name without what has expired. If the Store has none, the result is empty.
+func (s *Store) find(name string) *queue {
+	q := cmp.Or(s.queues[name], new(queue))
+	s.expireQueue(q)
+	return q
+}
+
 func (s *Store) grant(q *queue, l *lock) {
 	s.number++
 	l.number = s.number
 	q.holders.add(l)
 	if l.state == waiting {
 		close(l.turn)
-		for sub := range s.subscribers[q.name] {
+		for _, sub := range s.subscribers[q.name] {
 			if sub.d == l.d {
 				s.notify(sub.d, sub.notify)
 			}
@@ -227,17 +237,9 @@ func (s *Store) serve(q *queue) {
 		s.grant(q, l)
 	}
 	if q.waiters.Len() == 0 && (q.holders.Len() == 0 || q.holders.Len() < q.holders.first().limit) {
-		for sub := range s.subscribers[q.name] {
+		for _, sub := range s.subscribers[q.name] {
 			s.notify(sub.d, sub.notify)
 		}
-	}
-}
-
-// expireHolder removes the oldest holders if their locks have expired, even if the timers have not
-// fired yet. It does the same for the waiters that get the lock next.
-func (s *Store) expireHolder(q *queue) {
-	for q.holders.Len() > 0 && q.holders.first().expired() {
-		s.expire(q.holders.first())
 	}
 }
 
@@ -291,6 +293,8 @@ func (s *Store) alive(l *lock) bool {
 	return l.state != absent
 }
 
+func (s *Store) holds(l *lock) bool { return s.alive(l) && l.state == held }
+
 func (ss *session) expired() bool { return ss.over || !time.Now().Before(ss.expires) }
 
 func (s *Store) openSession(d *memDriver, ttl time.Duration) *session {
@@ -323,42 +327,26 @@ func (s *Store) endSession(ss *session, why error) {
 // the session continues.
 func (s *Store) Expire(name string) (found bool) {
 	s.locked(func() {
-		if q := s.queues[name]; q != nil {
-			s.expireQueue(q)
-			found = q.holders.Len() > 0
-			for _, l := range q.holders.all() {
-				s.remove(l, errRemoved)
-			}
+		for _, l := range s.find(name).holders.all() {
+			s.remove(l, errRemoved)
+			found = true
 		}
 	})
 	return found
 }
 
 // ExpireAll ends everything that the Clients called locker have at the Store: sessions,
-// locks and places in queues. It returns how many locks they held.
-func (s *Store) ExpireAll(locker string) (held int) {
+// locks and places in queues.
+func (s *Store) ExpireAll(locker string) {
 	s.locked(func() {
 		s.expireAll()
-		var locks []*lock
 		for _, q := range s.queues {
-			for _, l := range q.waiters.all() {
+			// Remove the waiters first, or they would get the locks that these Clients lose.
+			for _, l := range append(q.waiters.all(), q.holders.all()...) {
 				if l.d.opts.Name == locker {
-					locks = append(locks, l)
+					s.remove(l, errEnded)
 				}
 			}
-		}
-		// Remove the waiters first, or they would get the locks that these Clients lose.
-		waiters := len(locks)
-		for _, q := range s.queues {
-			for _, l := range q.holders.all() {
-				if l.d.opts.Name == locker {
-					locks = append(locks, l)
-				}
-			}
-		}
-		held = len(locks) - waiters
-		for _, l := range locks {
-			s.remove(l, errEnded)
 		}
 		for ss := range s.sessions {
 			if ss.d.opts.Name == locker {
@@ -366,7 +354,6 @@ func (s *Store) ExpireAll(locker string) (held int) {
 			}
 		}
 	})
-	return held
 }
 
 // LockInfo describes a lock, by its first holder, and its queue.
@@ -383,11 +370,7 @@ type LockInfo struct {
 // Inspect describes a lock and its queue.
 func (s *Store) Inspect(name string) (info LockInfo) {
 	s.locked(func() {
-		s.expireAll()
-		q := s.queues[name]
-		if q == nil {
-			return
-		}
+		q := s.find(name)
 		if q.holders.Len() > 0 {
 			l := q.holders.first()
 			info = LockInfo{
