@@ -65,8 +65,9 @@ local function acquire(KEYS, ARGV)
     return {'quarantine', wait, 1}
   end
   ticket = ticket == '0' and counter or tonumber(ticket)
-  local queue = yields and readQueue(queueKey, owner)
-  local ahead = queue and waiterAhead(queue, 1, owner, ticket)
+  local queues = yields and redis.call('PTTL', queueKey) ~= -2 and Queues()
+  local queue = queues and queues.read(queueKey, owner)
+  local ahead = queue and queues.waiterAhead(queue, 1, owner, ticket)
 
   -- The free lock. A node without memory refuses this write, but can still name the holder below.
   local set
@@ -80,7 +81,8 @@ local function acquire(KEYS, ARGV)
   -- refuse gives a waiter its place, and returns the reply for a lock that goes to a rival.
   local function refuse(rival, left, rivalMetadata)
     if client ~= '' then
-      joinQueue(queueKey, queue or readQueue(queueKey, owner), owner, ticket, client, now)
+      queues = queues or Queues()
+      queues.join(queueKey, queue or queues.read(queueKey, owner), owner, ticket, client, now)
     end
     if tombstoneLife ~= '0' then
       redis.call('SET', tombstoneKey, try, 'PX', tombstoneLife)
@@ -180,20 +182,21 @@ local function release(KEYS, ARGV)
     redis.call('DEL', lockKey)
   end
 
-  local queue, place
+  local queues, queue, place
   if queueKey then
-    queue, place = readQueue(queueKey, owner)
+    queues = Queues()
+    queue, place = queues.read(queueKey, owner)
   end
   local passesTurn = place == 1 and not value -- the first waiter gives up
-  if removed and queue and wakesOne and allHaveInboxes(hints, inboxes) then
+  if removed and queue and wakesOne and queues.allHaveInboxes(hints, inboxes) then
     passesTurn = true
   elseif removed then -- without a turn for the first waiter, which would then always win
     redis.pcall('PUBLISH', hints, owner .. '.' .. try .. gateSuffix .. ' ' .. name)
   end
   if passesTurn and queue ~= '' then
-    writeQueue(queueKey, wakeFirst(queue, inboxes, name))
+    queues.write(queueKey, queues.wakeFirst(queue, inboxes, name))
   elseif place then
-    writeQueue(queueKey, queue)
+    queues.write(queueKey, queue)
   end
   return removed and 1 or 0
 end
