@@ -1,7 +1,12 @@
 package redlockbackend
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -27,9 +32,19 @@ func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding 
 	return tools.Audit(ctx, b.group, b.layout, b.quarantine, ttl)
 }
 
+// Count counts the keys on the node that has most. Like a lock, it needs a majority of the nodes.
 func (b *backend) Count(ctx context.Context) (admin.Count, error) {
-	n, err := tools.Count(ctx, b.group, b.layout)
-	return admin.Count{Keys: n}, err
+	counts, errs := admin.AskAll(ctx, b.group.Nodes, func(ctx context.Context, n *conn.Node) (int, error) {
+		keys, err := redistools.Count(ctx, n.Client, b.layout)
+		if err != nil {
+			return 0, fmt.Errorf("%s: %w", n.Name, err)
+		}
+		return keys, nil
+	})
+	if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) > b.group.Spare() {
+		return admin.Count{}, errors.Join(errs...)
+	}
+	return admin.Count{Keys: slices.Max(counts)}, nil
 }
 
 // Find needs a majority of the nodes. As in Marked, one of them with a mark is enough.
@@ -51,11 +66,24 @@ func (b *backend) Find(ctx context.Context, name string) (found admin.Found, err
 	return found, nil
 }
 
+// Wipe fails if any node does, since a majority is not enough.
 func (b *backend) Wipe(ctx context.Context) error {
 	if !b.scoped {
 		return admin.ErrNoScope
 	}
-	return tools.Wipe(ctx, b.group, b.layout)
+	failed, incomplete := make([]error, len(b.group.Nodes)), make([]error, len(b.group.Nodes))
+	var wg sync.WaitGroup
+	for i, n := range b.group.Nodes {
+		wg.Go(func() {
+			if err := redistools.Wipe(ctx, n.Client, b.layout); errors.Is(err, admin.ErrRestExpires) {
+				incomplete[i] = err
+			} else if err != nil {
+				failed[i] = fmt.Errorf("%s: %w", n.Name, err)
+			}
+		})
+	}
+	wg.Wait()
+	return cmp.Or(errors.Join(failed...), cmp.Or(incomplete...))
 }
 
 // Raw returns a client for each node.

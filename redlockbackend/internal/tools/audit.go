@@ -1,9 +1,10 @@
-// Package tools audits Redlock's nodes, and counts and wipes their keys, for distlock's tools.
+// Package tools audits Redlock's nodes for distlock check.
 package tools
 
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
@@ -29,12 +30,7 @@ func Audit(ctx context.Context, g *conn.Group, layout redisnode.Layout, quaranti
 		}
 		return redistools.Examine(ctx, n.Addr, n.Client, layout)
 	})
-	var servers []*redistools.Server
-	for i, s := range answers {
-		if errs[i] == nil {
-			servers = append(servers, s)
-		}
-	}
+	servers := slices.DeleteFunc(answers, func(s *redistools.Server) bool { return s == nil })
 
 	findings := []admin.Finding{admin.Majority("nodes", "nodes", len(g.Nodes))}
 	for i, err := range errs {
