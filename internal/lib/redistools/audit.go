@@ -95,9 +95,6 @@ func (s *Server) NeededReplicas() (n int, known bool) {
 	return max(n, 0), err == nil
 }
 
-// IgnoresNeededReplicas reports whether scripts can write although the server lacks its NeededReplicas.
-func (s *Server) IgnoresNeededReplicas() bool { return s.Version().ScriptsIgnoreMinReplicas() }
-
 // SyncDelay returns how long the server waits before it sends a replica a full copy of its data.
 func (s *Server) SyncDelay() (d time.Duration, known bool) {
 	if s.config["repl-diskless-sync"] == "no" || s.config["repl-diskless-sync-max-replicas"] == "1" {

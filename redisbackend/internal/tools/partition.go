@@ -33,7 +33,7 @@ func (a *Auditor) auditPartition(dep *deployment, views []sentinelView) {
 	var longestLag time.Duration
 	dep.add(admin.Merge(dep.servers, func(s *redistools.Server) []admin.Finding {
 		switch needed, known := s.NeededReplicas(); {
-		case s.IgnoresNeededReplicas():
+		case s.Version().ScriptsIgnoreMinReplicas():
 			return []admin.Finding{goesOn.WithFix("update to Redis 6.2.7 or newer")}
 		case !known:
 			return []admin.Finding{admin.Unknown.Finding(topic, "the server does not say whether it stops when it is cut off").

@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
@@ -16,6 +17,41 @@ import (
 
 // wipeBatch is the number of keys that one request of Wipe or Count visits. Other clients wait meanwhile.
 const wipeBatch = 1000
+
+// Find reads the version key and the mark of a name. See admin.Finder.
+func Find(ctx context.Context, c redis.UniversalClient, l redisnode.Layout, name string) (found admin.Found, err error) {
+	replies, _ := redisconn.RunAll(ctx, c, append(l.Marks(name).Reads([]string{name}), redisnode.ReadCall(l.Version())), nil)
+	marks, err := redisnode.Items(replies[:1])
+	if err = cmp.Or(err, replies[1].Err); err != nil {
+		return found, err
+	}
+	found.Used = replies[1].Value != int64(0)
+	if m := marks[0]; m.Owner != "" {
+		found.Mark = &driver.Mark{Name: name, Metadata: m.Metadata, Expires: m.Expires}
+	}
+	return found, nil
+}
+
+// Count counts the keys of a prefix, except marks and the fixed set of keys that never expire. It takes a round
+// trip for each 1000 keys of the database.
+func Count(ctx context.Context, c redis.UniversalClient, l redisnode.Layout) (int, error) {
+	var mu sync.Mutex
+	found := map[string]bool{} // SCAN may repeat keys
+	err := search(ctx, c, l.Prefix+":", func(keys []string) error {
+		mu.Lock()
+		defer mu.Unlock()
+		for _, key := range keys {
+			if _, name, _ := strings.Cut(key, "}:done:"); key != l.Done(name) {
+				found[key] = true
+			}
+		}
+		return nil
+	})
+	for _, key := range l.Lasting() {
+		delete(found, key)
+	}
+	return len(found), err
+}
 
 // Wipe removes all keys of a prefix. It takes a round trip for each 1000 keys of the database. If the
 // server refuses SCAN, Wipe removes the keys that never expire, and returns admin.ErrRestExpires.
