@@ -256,6 +256,20 @@ func withPort(text, defaultPort string) (string, error) {
 	return net.JoinHostPort(host, strconv.FormatUint(n, 10)), nil
 }
 
+// Addresses returns the addresses of a "host:port", sorted, since a name server may shuffle them. If it finds none,
+// it returns hostPort, and leaves the error to the dialer.
+func Addresses(ctx context.Context, r *net.Resolver, hostPort string) (all []string) {
+	host, port, _ := net.SplitHostPort(hostPort)
+	ips, _ := r.LookupHost(ctx, host)
+	if len(ips) == 0 {
+		return []string{hostPort}
+	}
+	for _, ip := range slices.Sorted(slices.Values(ips)) {
+		all = append(all, net.JoinHostPort(ip, port))
+	}
+	return all
+}
+
 func isName(s string) bool {
 	return !slices.ContainsFunc([]rune(s), func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-._", r)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -93,33 +92,20 @@ func (a Address) String() string {
 func (e *Ensemble) LookUp(ctx context.Context, ttl time.Duration) []Address {
 	ctx, cancel := context.WithTimeout(ctx, e.headStart(ttl))
 	defer cancel()
-	found := make([][]Address, len(e.Servers))
+	found := make([][]string, len(e.Servers))
 	var wg sync.WaitGroup
 	for i, server := range e.Servers {
-		host, port, _ := net.SplitHostPort(server)
-		found[i] = []Address{{Host: host, HostPort: server}}
-		if _, err := netip.ParseAddr(host); err == nil || e.Resolver == nil {
-			continue
+		if found[i] = []string{server}; e.Resolver != nil {
+			wg.Go(func() { found[i] = serverurl.Addresses(ctx, e.Resolver, server) }) // Ensemble.server needs their fixed order
 		}
-		wg.Go(func() {
-			ips, err := e.Resolver.LookupHost(ctx, host)
-			if err != nil || len(ips) == 0 {
-				return
-			}
-			slices.Sort(ips) // name servers shuffle them, but Ensemble.server needs a fixed order
-			found[i] = nil
-			for _, ip := range ips {
-				found[i] = append(found[i], Address{Host: host, HostPort: net.JoinHostPort(ip, port)})
-			}
-		})
 	}
 	wg.Wait()
 	// The addresses of one name may belong to one machine, so the next server is another name's.
 	var all []Address
-	for i := range len(slices.MaxFunc(found, func(a, b []Address) int { return len(a) - len(b) })) {
-		for _, addrs := range found {
-			if i < len(addrs) {
-				all = append(all, addrs[i])
+	for n := range len(slices.MaxFunc(found, func(a, b []string) int { return len(a) - len(b) })) {
+		for i, server := range e.Servers {
+			if host, _, _ := net.SplitHostPort(server); n < len(found[i]) {
+				all = append(all, Address{Host: host, HostPort: found[i][n]})
 			}
 		}
 	}
