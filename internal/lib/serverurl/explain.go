@@ -17,30 +17,33 @@ func (u *URL) Explain(err error, waited time.Duration) error {
 	if err == nil {
 		return nil
 	}
-	return explained{err, u.fixFor(err.Error(), waited)}
+	return explained(err, u.fixFor(err.Error(), waited))
 }
 
-type explained struct {
-	err error
-	fix string
+// A reworded error stands for err, but has another text.
+type reworded struct {
+	err  error
+	text string
 }
 
-func (e explained) Unwrap() error { return e.err }
+func (e reworded) Error() string { return e.text }
+func (e reworded) Unwrap() error { return e.err }
 
 // failedCall matches the error of a call up to the end of the lock's name.
 const failedCall = `^(no answer [^"]*: )?\w+ (force )?\w+ "` + inQuotes
 
-func (e explained) Error() string {
-	text := e.err.Error()
+// explained cuts passwords out of err, and adds fix, which may be empty.
+func explained(err error, fix string) error {
+	text := err.Error()
 	call := compiled(failedCall).FindString(text)
 	text = CutPassword(call) + CutPassword(text[len(call):]) // a name must not cut off the cause
-	if e.fix == "" {
-		return text
+	if fix == "" {
+		return reworded{err, text}
 	}
 	if !strings.HasSuffix(text, "...") {
 		text = strings.TrimSuffix(text, ".") // of a server's sentence
 	}
-	return text + "; " + e.fix
+	return reworded{err, text + "; " + fix}
 }
 
 // fixFor goes by the text of an error, since gRPC keeps nothing else.

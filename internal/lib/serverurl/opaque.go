@@ -29,7 +29,7 @@ func RegisterOpaque(name string, open func(context.Context, driver.Config) (driv
 		d, err := open(ctx, u.config())
 		switch {
 		case err != nil:
-			return nil, withoutURL{err, u}
+			return nil, u.hideIn(err)
 		case d == nil:
 			return nil, fmt.Errorf("the backend of %s has returned neither a driver nor an error", name)
 		}
@@ -55,17 +55,10 @@ func (u *URL) config() driver.Config {
 	return c
 }
 
-// withoutURL hides the password in an error that quotes the URL, as those of url.Parse do.
-type withoutURL struct {
-	err error
-	u   *URL
-}
-
-func (e withoutURL) Unwrap() error { return e.err }
-
-func (e withoutURL) Error() string {
-	quoted := fmt.Sprintf("%q", e.u.forDriver)
-	return strings.NewReplacer(quoted, e.u.String(), e.u.forDriver, e.u.String()).Replace(e.err.Error())
+// hideIn hides the password in an error that quotes the URL, as those of url.Parse do.
+func (u *URL) hideIn(err error) error {
+	quoted := fmt.Sprintf("%q", u.forDriver)
+	return reworded{err, strings.NewReplacer(quoted, u.String(), u.forDriver, u.String()).Replace(err.Error())}
 }
 
 // parseOpaque parses what follows "://". It refuses a text in which a part of the password might count as

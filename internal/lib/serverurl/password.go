@@ -21,7 +21,7 @@ func (u *URL) LogIn(name string, try func(password string) error, refused func(e
 		p.accept(current)
 	} else if previous := p.before(current); previous != "" && refused(err) {
 		if err = try(previous); err == nil && p.firstRefusal(current) {
-			u.Warn(explained{fmt.Errorf("%s_file: a server refuses the new password, so the previous one is used", name), u.spaceFix(name)})
+			u.Warn(explained(fmt.Errorf("%s_file: a server refuses the new password, so the previous one is used", name), u.spaceFix(name)))
 		}
 	}
 	return err

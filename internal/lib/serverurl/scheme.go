@@ -108,7 +108,7 @@ func (u *URL) Open(ctx context.Context, use func(driver.Driver) error) error {
 	began := time.Now()
 	d, err := u.Scheme.Open(ctx, u)
 	if err != nil {
-		return urlError{u.Explain(err, time.Since(began))}
+		return withParamNames(u.Explain(err, time.Since(began)))
 	}
 	if err = use(d); err == nil {
 		return nil
@@ -119,14 +119,11 @@ func (u *URL) Open(ctx context.Context, use func(driver.Driver) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	_ = d.Close(ctx) // err says more
-	return urlError{err}
+	return withParamNames(err)
 }
 
-// A urlError names parameters where the error that it wraps names a backend's options.
-type urlError struct{ err error }
-
-func (e urlError) Error() string { return paramNames.Replace(e.err.Error()) }
-func (e urlError) Unwrap() error { return e.err }
+// withParamNames names parameters where err names a backend's options.
+func withParamNames(err error) error { return reworded{err, paramNames.Replace(err.Error())} }
 
 var paramNames = strings.NewReplacer(
 	"Options.Prefix", "the URL's prefix", "Options.Root", "the URL's prefix", "Options.Quarantine", "the URL's quarantine",

@@ -79,7 +79,10 @@ func (u *URL) readAuthorities() (err error) {
 		if u.secrets.authorities != nil && endsWithinPEM(texts[0]) {
 			return nil, errors.New("the file ends in the middle of a certificate")
 		}
-		return parseAuthorities(texts[0])
+		if pool := x509.NewCertPool(); pool.AppendCertsFromPEM(texts[0]) {
+			return pool, nil
+		}
+		return nil, errors.New("the file has no certificate in PEM format")
 	}
 	if u.secrets.authorities, err = readFiles(u, parse, "ca_file"); err == nil {
 		u.TLS.RootCAs = u.secrets.authorities.value
@@ -93,14 +96,6 @@ func endsWithinPEM(text []byte) bool {
 	_, rest := pem.Decode(text[max(0, bytes.LastIndex(text, begin)):])
 	lastLine := rest[bytes.LastIndexByte(rest, '\n')+1:]
 	return bytes.HasPrefix(rest, begin) || len(lastLine) > 0 && bytes.HasPrefix(begin, lastLine)
-}
-
-func parseAuthorities(text []byte) (*x509.CertPool, error) {
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(text) {
-		return nil, errors.New("the file has no certificate in PEM format")
-	}
-	return pool, nil
 }
 
 func (u *URL) readCertificate() (err error) {
