@@ -21,8 +21,11 @@ func (s *session) SetUp(c *conn.Conn) error {
 	if err := s.deleteOrphans(c); err != nil {
 		return err
 	}
-	s.wakeWaiters() // first, or a node that only this server has lost would let the next waiter in
 	s.mu.Lock()
+	// Waiters find their places again first, or a node that only this server has lost would let the next one in.
+	for path := range s.waiters {
+		s.wakeWaitersOf(path)
+	}
 	paths := slices.Collect(maps.Keys(s.nodes))
 	s.mu.Unlock()
 	return c.WatchAll(paths)

@@ -71,16 +71,10 @@ func parseNode(name string) (n node, ok bool) {
 	if !ok {
 		return node{}, false
 	}
-	escaped, digits, ok := strings.Cut(rest, ".")
-	if !ok {
-		return node{}, false
-	}
+	escaped, digits, _ := strings.Cut(rest, ".")
 	owner, err := pathname.Unescape(escaped)
-	if err != nil || owner == "" {
-		return node{}, false
-	}
 	seq, ok := conn.ParseSequence(digits)
-	if !ok {
+	if err != nil || owner == "" || !ok {
 		return node{}, false
 	}
 	return node{name: name, owner: owner, seq: seq}, true

@@ -78,10 +78,7 @@ func New(servers []string, o *Options, opts ...distlock.Option) (*distlock.Clien
 }
 
 func newBackend(list []string, opts *Options) (*backend, error) {
-	o := Options{}
-	if opts != nil {
-		o = *opts
-	}
+	o := *cmp.Or(opts, &Options{})
 	servers, chroot, err := parseServers(list)
 	if err != nil {
 		return nil, err

@@ -64,8 +64,6 @@ func departures(before, now *zk.Stat) int {
 	return creations - twins - int(now.NumChildren-before.NumChildren)
 }
 
-func byNumber(a, b node) int { return cmp.Compare(a.seq, b.seq) }
-
 // contenders returns the contenders' nodes in a lock's directory, or none if there is no directory.
 func contenders(c *conn.Conn, dir string) ([]node, error) {
 	children, err := c.Children(dir)
@@ -86,7 +84,7 @@ func readQueue(c *conn.Conn, list lister, dir string) ([]node, *zk.Stat, error) 
 		return nil, nil, err
 	}
 	nodes := parseNodes(names)
-	slices.SortFunc(nodes, byNumber)
+	slices.SortFunc(nodes, func(a, b node) int { return cmp.Compare(a.seq, b.seq) })
 	ordered := true
 	for i := 1; i < len(nodes); i++ {
 		ordered = ordered && nodes[i-1].before(nodes[i])

@@ -232,15 +232,6 @@ func (s *session) wakeWaitersOf(path string) {
 	delete(s.waiters, path)
 }
 
-// wakeWaiters makes all waiters find their places again, and set their watches on the next connection.
-func (s *session) wakeWaiters() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for path := range s.waiters {
-		s.wakeWaitersOf(path)
-	}
-}
-
 // stopWaiting removes l from the waiters of its session. The caller holds session.mu.
 func (l *lock) stopWaiting() {
 	waiters, path := l.session.waiters, l.watching

@@ -117,7 +117,7 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 				}
 				return
 			}
-			if err == nil || errors.Is(err, errExpired) || task.IsPermanent(err) || !pause(ctx, s.backoff(outage)) {
+			if err == nil || errors.Is(err, errExpired) || task.IsPermanent(err) || !task.Sleep(ctx, task.About(s.backoff(outage))) {
 				return
 			}
 		}
@@ -166,9 +166,6 @@ func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outag
 		}
 	}
 }
-
-// pause waits for a random time with this mean, and reports whether ctx still runs.
-func pause(ctx context.Context, mean time.Duration) bool { return task.Sleep(ctx, task.About(mean)) }
 
 const (
 	electionPause = time.Second

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A Handler has the state that depends on a Session.
@@ -156,7 +157,7 @@ func (s *Session) run() {
 			outage = time.Now()
 		}
 		for wait := s.pauseAfter(time.Since(outage)); s.conn.Err() != nil; wait = s.backoff(outage) {
-			if !pause(s.ctx, wait) {
+			if !task.Sleep(s.ctx, task.About(wait)) {
 				return
 			}
 			c, err := s.connect(s.ctx, outage)
