@@ -474,9 +474,7 @@ func testOverlappingHandshakes(t *testing.T, addresses int) {
 	for _, p := range proxies {
 		p.Delay(550 * time.Millisecond) // a round trip takes longer than the head start
 	}
-	broken := mustConn(t, s)
-	broken.Close()
-	receive(t, broken.Done())
+	hangUp(t, mustConn(t, s))
 	if _, err := s.heartbeat(mustConn(t, s)); err != nil {
 		t.Error(err)
 	}

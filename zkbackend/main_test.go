@@ -185,6 +185,13 @@ func receive[T any](t testing.TB, ch <-chan T) T {
 	}
 }
 
+// hangUp closes c, and returns when it has ended.
+func hangUp(t testing.TB, c *conn.Conn) {
+	t.Helper()
+	c.Close()
+	eventually(t, "the connection has ended", func() bool { return c.Err() != nil })
+}
+
 // mustFollow checks that the waiter got the lock, with a number above last.
 func mustFollow(t testing.TB, r waited, last int64) {
 	t.Helper()

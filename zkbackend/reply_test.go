@@ -219,8 +219,7 @@ func TestRefusedWatchesAfterReconnect(t *testing.T) {
 	for _, f := range []*fault{refusal(opSetWatches), {op: opSetWatches, spoil: func([]byte, int) []byte { return int32s(-2, 0, 0, 0) }}} { // the reply to a ping
 		before, hits := mustConn(t, s), p.hits.Load()
 		p.set(f, &fault{op: opSetWatches, spoil: func(r []byte, _ int) []byte { return r }})
-		before.Close()
-		<-before.Done()
+		hangUp(t, before)
 		if mustRenew(t, s); p.hits.Load()-hits != 2 {
 			t.Errorf("the session was renewed after %d requests for its watches, want 2", p.hits.Load()-hits)
 		}

@@ -179,9 +179,7 @@ func TestWaiterListsAgainOnNewConnection(t *testing.T) {
 	_, s, other := hidingSession(t)
 	useOnce(t, other, "a")
 	held, l := mustAcquire(t, other, "a"), mustEnqueue(t, s, "a")
-	before := mustConn(t, s)
-	before.Close()
-	<-before.Done()
+	hangUp(t, mustConn(t, s))
 	expect.NoError(t, operator(t, single(t)).Delete(held.path, -1))
 	expect.NoError(t, s.Do(soon(t), l.watchForCue))
 	if _, granted, err := l.grant(); granted || err != nil {

@@ -95,9 +95,6 @@ func (noLog) Printf(string, ...any) {}
 // Close closes the connection. Unanswered requests fail, and the session reconnects.
 func (c *Conn) Close() { c.tcp.Close() }
 
-// Done returns a channel that is closed when the connection has ended.
-func (c *Conn) Done() <-chan struct{} { return c.down }
-
 // Err returns nil until the connection has ended, and then an error that matches ErrDisconnected.
 func (c *Conn) Err() error {
 	select {
