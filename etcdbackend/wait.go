@@ -111,7 +111,11 @@ func (l *lock) searchQueue(ctx context.Context) error {
 	}
 	ahead := contenders(r.Kvs)
 	if len(ahead) == 0 {
-		if ahead, err = l.readPredecessors(ctx); err != nil {
+		queue, err := l.b.readQueue(ctx, l.req.Name)
+		if err != nil {
+			return err
+		}
+		if ahead, err = l.aheadIn(queue); err != nil {
 			return err
 		}
 	}
@@ -119,15 +123,6 @@ func (l *lock) searchQueue(ctx context.Context) error {
 		l.predecessor = ahead[len(ahead)-1]
 	}
 	return nil
-}
-
-// readPredecessors returns all contenders before this one, oldest first.
-func (l *lock) readPredecessors(ctx context.Context) ([]*mvccpb.KeyValue, error) {
-	queue, err := l.b.readQueue(ctx, l.req.Name)
-	if err != nil {
-		return nil, err
-	}
-	return l.aheadIn(queue)
 }
 
 // aheadIn returns the part of queue before the key, or ErrNotHeld if the key is missing.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
@@ -54,10 +55,8 @@ func (c *Conn) Wrap(err error) error {
 	if OutOfSpace(err) {
 		err = fmt.Errorf("%w: compact and defragment the cluster, then disarm its alarm", err)
 	}
-	for _, p := range permanent {
-		if errors.Is(err, p) {
-			return &driver.PermanentError{Err: err}
-		}
+	if slices.ContainsFunc(permanent, func(p error) bool { return errors.Is(err, p) }) {
+		return &driver.PermanentError{Err: err}
 	}
 	if status.Code(err) == codes.Unimplemented {
 		return &driver.PermanentError{Err: fmt.Errorf("not an etcd v3 server: %w", err)}
@@ -76,10 +75,7 @@ func withReason(err, reason error) error {
 
 // refused reports whether err proves that the server has not applied the request.
 func refused(err error) bool {
-	if _, ok := errors.AsType[notSentError](err); ok {
-		return true
-	}
-	if declined(err) {
+	if _, notSent := errors.AsType[notSentError](err); notSent || declined(err) {
 		return true
 	}
 	e, ok := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err))
