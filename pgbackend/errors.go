@@ -95,12 +95,11 @@ func demandsTLS(err error) bool { return fromPgBouncer(err, "SSL required") }
 // refusesLogin looks at all attempts of pgx, which tries each host with and without TLS. One that has failed for another
 // reason may succeed the next time, unless the password is wrong.
 func refusesLogin(err error) bool {
-	return wrongPassword(err) ||
-		!slices.ContainsFunc(attempts(err), func(err error) bool {
-			_, badName := errors.AsType[*tls.CertificateVerificationError](err)
-			_, badAuthority := errors.AsType[x509.UnknownAuthorityError](err)
-			return !badName && !badAuthority && !hasCode(err, "28000") && !refusesTLS(err.Error()) && !demandsTLS(err)
-		})
+	return wrongPassword(err) || allAttempts(err, func(err error) bool {
+		_, badName := errors.AsType[*tls.CertificateVerificationError](err)
+		_, badAuthority := errors.AsType[x509.UnknownAuthorityError](err)
+		return badName || badAuthority || hasCode(err, "28000") || refusesTLS(err.Error()) || demandsTLS(err)
+	})
 }
 
 // attempts splits an error that stands for several logins.
