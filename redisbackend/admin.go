@@ -3,30 +3,27 @@ package redisbackend
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/lib/redistools"
-	"example.com/distlock/redisbackend/internal/tools"
 )
 
 var (
-	_ admin.Auditor                      = (*backend)(nil)
+	_ redistools.Driver                  = (*backend)(nil)
 	_ admin.Counter                      = (*backend)(nil)
 	_ admin.Finder                       = (*backend)(nil)
 	_ admin.Wiper                        = (*backend)(nil)
 	_ admin.Raw[[]redis.UniversalClient] = (*backend)(nil)
 )
 
-// Audit implements admin.Auditor.
-func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
-	a := tools.Auditor{
-		Conn: b.conn, Sentinels: b.sentinels, Layout: b.layout,
-		Quarantine: b.quarantine, ReplicaAck: b.opt.ReplicaAck.N, Commands: queueCommands,
+// Settings implements redistools.Driver.
+func (b *backend) Settings() redistools.Settings {
+	return redistools.Settings{
+		Client: b.conn.Client, Address: b.conn.String(), Sharded: b.conn.Sharded(), Sentinels: b.sentinels,
+		Layout: b.layout, Quarantine: b.quarantine, ReplicaAck: b.opt.ReplicaAck.N, Commands: queueCommands,
 	}
-	return a.Audit(ctx, ttl)
 }
 
 // Count implements admin.Counter.

@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/cmd/distlock/internal/redisaudit"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/lib/duration"
+	"example.com/distlock/internal/lib/redistools"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -169,6 +171,9 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 			"their first row stops a subscriber that lacks them").WithFix(allowPublicationFix))
 	} else {
 		report.add(t.run(ctx, report.ttl)...)
+	}
+	if redis, ok := d.(redistools.Driver); ok {
+		auditor = new(redisaudit.Auditor(redis.Settings()))
 	}
 	if auditor != nil {
 		report.add(auditor.Audit(ctx, report.ttl)...)

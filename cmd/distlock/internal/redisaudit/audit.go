@@ -1,5 +1,5 @@
-// Package tools judges a deployment of Redis for distlock check. Locks do not need it.
-package tools
+// Package redisaudit judges a deployment of Redis for distlock check.
+package redisaudit
 
 import (
 	"context"
@@ -7,21 +7,11 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/redistools"
-	"example.com/distlock/internal/lib/serverurl"
-	"example.com/distlock/redisbackend/internal/conn"
 )
 
 // An Auditor judges the servers of a client with these settings.
-type Auditor struct {
-	Conn       *conn.Conn
-	Sentinels  *serverurl.URL // nil unless the client has come from a URL with Sentinels
-	Layout     redisnode.Layout
-	Quarantine redisnode.Quarantine
-	ReplicaAck int
-	Commands   []string // for redisnode.ProbeShard
-}
+type Auditor redistools.Settings
 
 // A deployment is what an audit has learned about the servers, and how they replace a primary.
 type deployment struct {
@@ -68,7 +58,7 @@ func (a *Auditor) Audit(ctx context.Context, ttl time.Duration) []admin.Finding 
 	switch {
 	case a.Sentinels != nil:
 		dep = a.examineSentinels(ctx, ttl)
-	case a.Conn.Sharded():
+	case a.Sharded:
 		dep = a.examineCluster(ctx, ttl)
 	default:
 		dep = a.examineServer(ctx)
@@ -87,9 +77,9 @@ func (a *Auditor) Audit(ctx context.Context, ttl time.Duration) []admin.Finding 
 func (a *Auditor) examineServer(ctx context.Context) (dep deployment) {
 	ctx, cancel := context.WithTimeout(ctx, admin.AnswerTimeout)
 	defer cancel()
-	s, err := redistools.Examine(ctx, a.Conn.String(), a.Conn.Client, a.Layout)
+	s, err := redistools.Examine(ctx, a.Address, a.Client, a.Layout)
 	if err != nil {
-		dep.add(admin.Failure.Unusable("servers", a.Conn.String(), err))
+		dep.add(admin.Failure.Unusable("servers", a.Address, err))
 		return dep
 	}
 	dep.addServer(s, true)

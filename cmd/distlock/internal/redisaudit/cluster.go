@@ -1,4 +1,4 @@
-package tools
+package redisaudit
 
 import (
 	"cmp"
@@ -16,13 +16,13 @@ import (
 
 // examineCluster examines all primaries and replicas of a Cluster.
 func (a *Auditor) examineCluster(ctx context.Context, ttl time.Duration) (dep deployment) {
-	c := a.Conn.Client.(*redis.ClusterClient)
+	c := a.Client.(*redis.ClusterClient)
 	lookup, cancel := context.WithTimeout(ctx, 2*admin.AnswerTimeout)
 	defer cancel()
 	primaries, err1 := redisconn.Primaries(lookup, c)
 	replicas, err2 := redisconn.Replicas(lookup, c)
 	if err := cmp.Or(err1, err2); err != nil {
-		dep.add(admin.Failure.Unusable("servers", a.Conn.String(), err))
+		dep.add(admin.Failure.Unusable("servers", a.Address, err))
 		return dep
 	}
 	nodes := slices.Concat(primaries, replicas)
