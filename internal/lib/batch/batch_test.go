@@ -232,8 +232,8 @@ func TestSlowRequestDoesNotCount(t *testing.T) {
 		close(dead)
 		wg.Wait()
 		synctest.Wait()
-		if b.inFlight != 0 {
-			t.Errorf("%d requests count as in flight, want 0", b.inFlight)
+		if len(b.inFlight) != 0 {
+			t.Errorf("%d requests count as in flight, want 0", len(b.inFlight))
 		}
 		b.Close()
 	})
@@ -301,7 +301,7 @@ func TestRequestEndsWhenItIsSlow(t *testing.T) {
 			callers.Wait()
 			for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
 				b.mu.Lock()
-				n := b.inFlight
+				n := len(b.inFlight)
 				b.mu.Unlock()
 				if n == 0 {
 					return

@@ -8,7 +8,7 @@ import (
 
 // A request carries the calls of several callers. They share its channels, so a call needs no
 // allocation. The mutex of the Batcher guards a request until it is sealed, and after that only
-// callers and counts.
+// callers.
 type request[C, R any] struct {
 	calls     []C
 	withdrawn []int         // indexes of the calls whose callers left before seal
@@ -18,7 +18,7 @@ type request[C, R any] struct {
 	unlimited bool          // a caller has no deadline
 
 	cancel context.CancelFunc // nil before seal
-	counts bool               // in inFlight
+	sent   time.Time          // the time of seal
 
 	replies  []R
 	answered chan struct{} // closed when replies is set; nil without callers of Do
@@ -56,6 +56,7 @@ func (r *request[C, R]) seal() (ctx context.Context) {
 	for _, i := range slices.Backward(r.withdrawn) {
 		r.calls = slices.Delete(r.calls, i, i+1)
 	}
+	r.sent = time.Now()
 	ctx, r.cancel = RequestContext(r.deadline, !r.unlimited)
 	return ctx
 }
