@@ -351,11 +351,11 @@ func TestChaosFindsBugs(t *testing.T) {
 		"nodes do not store the number": {"redis.call('SET', clockKey, proposal)", ""},
 	} {
 		t.Run(what, func(t *testing.T) {
-			if strings.Count(library, m.from) != 1 {
+			if strings.Count(acquireScript.Source, m.from) != 1 {
 				t.Fatalf("the script must contain %q exactly once", m.from)
 			}
 			good := acquireScript
-			acquireScript = redisconn.NewScript(strings.Replace(library, m.from, m.to, 1) + "return acquire(KEYS, ARGV)")
+			acquireScript = redisconn.NewScript(strings.Replace(good.Source, m.from, m.to, 1))
 			defer func() { acquireScript = good }()
 			for range 60 { // one run is enough, unless the machine is very busy
 				c := newChaos(t)

@@ -37,11 +37,11 @@ func (b *backend) keys(r driver.Request) keys {
 }
 
 // inboxes returns what the names of all inboxes in the bucket of name begin with. It is also the
-// channel by which lock.lua counts the clients that have an inbox.
+// channel by which release.lua counts the clients that have an inbox.
 func (b *backend) inboxes(name string) string { return b.layout.Inbox(name, "") }
 
 // channels returns the channels of a waiter for name. One command must subscribe to them all, so that
-// lock.lua never counts this client as one without an inbox.
+// release.lua never counts this client as one without an inbox.
 func (b *backend) channels(name string) []string {
 	return []string{b.layout.Hints(name), b.inboxes(name), b.layout.Inbox(name, b.id)}
 }

@@ -92,7 +92,7 @@ func TestWrittenValues(t *testing.T) {
 	check("accepted in the first round", number)
 }
 
-// releaseMessage returns the message that lock.lua publishes.
+// releaseMessage returns the message that release.lua publishes.
 func releaseMessage(owner string, try uint64, name string) string {
 	return storedOwner(owner, try) + " " + name
 }

@@ -27,7 +27,7 @@ import (
 //  6. To renew, extend the key on all nodes. A majority must still have it.
 //  7. To release, delete the key on all nodes.
 //
-// lua/lock.lua has what a node does in steps 2, 4 and 7, and wait.go how an owner waits. scripts.go sends each
+// The folder lua has what a node does in steps 2, 4 and 7, and wait.go how an owner waits. scripts.go sends each
 // step to one node, and votes.go counts the replies.
 
 // lock implements driver.Lock. One call of Acquire may need several tries. The nodes treat

@@ -16,12 +16,11 @@ import (
 var luaFiles embed.FS
 
 var (
-	lua     = redisconn.LuaReader(luaFiles)
-	library = redisnode.QuarantineSource + lua("format.lua", "queue.lua", "lock.lua")
+	lua = redisconn.LuaReader(luaFiles)
 
-	acquireScript = redisconn.NewScript(library + "return acquire(KEYS, ARGV)")
-	acceptScript  = redisconn.NewScript(library + "return accept(KEYS, ARGV)")
-	releaseScript = redisconn.NewScript(library + "return release(KEYS, ARGV)")
+	acquireScript = redisconn.NewScript(redisnode.QuarantineSource + lua("format.lua", "queue.lua", "acquire.lua"))
+	acceptScript  = redisconn.NewScript(lua("format.lua", "accept.lua"))
+	releaseScript = redisconn.NewScript(lua("queue.lua", "release.lua"))
 	refillScript  = redisconn.NewScript(lua("format.lua", "refill.lua"))
 )
 

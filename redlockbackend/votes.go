@@ -59,7 +59,7 @@ func (b *backend) outcome(op string, t tally) error {
 	return b.noQuorum(op, t)
 }
 
-// vote is a node's reply to acquire or accept in lock.lua.
+// vote is a node's reply to acquire.lua or accept.lua.
 type vote struct {
 	verdict  string // "accepted", "granted", "held", …: see the scripts
 	counter  uint64
@@ -153,7 +153,7 @@ func (b *ballot) add(n *conn.Node, v vote) {
 	}
 }
 
-// farAhead is 2 s, the tolerance of acquire in lock.lua.
+// farAhead is 2 s, the tolerance of acquire.lua.
 const farAhead = 200_000
 
 // refusals returns how many nodes have refused the lock for a rival.

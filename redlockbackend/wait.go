@@ -17,7 +17,7 @@ import (
 // How a waiter gets the lock:
 //
 //  1. Each node that refuses its Poll gives it a place in a queue. The core then calls Subscribe.
-//  2. At a release, each node publishes a message (lua/lock.lua). At first that wakes all waiters
+//  2. At a release, each node publishes a message (lua/release.lua). At first that wakes all waiters
 //     (onRelease), and names a gate: the one node that they should ask first.
 //  3. While there is a gate, each node wakes only the first waiter in its queue (onTurn).
 //  4. A woken waiter acquires the lock like any other client.

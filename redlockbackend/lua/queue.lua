@@ -1,4 +1,4 @@
--- The queue of a lock's waiters on this node, for lock.lua. See wait.go.
+-- The queue of a lock's waiters on this node, for acquire.lua and release.lua. See wait.go.
 --
 -- The queue is a string, since the ACL rules for Redlock allow no other type. It has a line for
 -- each place, in the order of tickets and then of owners:

@@ -12,7 +12,7 @@ var redlock = []mutant{
 		bug:  "The second round does not write its number back to the counters.",
 		pkg:  "./redlockbackend", test: "TestNodeVotes",
 		edits: []edit{{
-			file: "redlockbackend/lua/lock.lua",
+			file: "redlockbackend/lua/accept.lua",
 			old:  `redis.call('SET', clockKey, number)`,
 			new:  ``,
 		}},
@@ -22,7 +22,7 @@ var redlock = []mutant{
 		bug:  "The second round does not compare the owner.",
 		pkg:  "./redlockbackend", test: "TestNodeVotes",
 		edits: []edit{{
-			file: "redlockbackend/lua/lock.lua",
+			file: "redlockbackend/lua/accept.lua",
 			old:  `if holder ~= owner .. '.' .. try then`,
 			new:  `if not holder then`,
 		}},

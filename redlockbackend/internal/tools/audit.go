@@ -13,7 +13,7 @@ import (
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 
-// tokenWindow is how long a node that has lost its data may accept an old number: see lock.lua.
+// tokenWindow is how long a node that has lost its data may accept an old number: see acquire.lua.
 const tokenWindow = 4 * time.Second
 
 // A node that fails over has two votes while its old primary answers; see package internal/test/model/redis.

@@ -176,7 +176,7 @@ type vote struct {
 	TTL  time.Duration // of the key that the node has granted; 0 if it has refused
 }
 
-// A voteHook shows a node's replies to acquire in lock.lua of redlockbackend.
+// A voteHook shows a node's replies to acquire.lua of redlockbackend.
 type voteHook struct {
 	p    *process
 	node int

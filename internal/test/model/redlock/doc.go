@@ -1,6 +1,6 @@
 // Package redlock checks that Redlock's algorithm for fencing numbers is correct; see "Algorithm" in
 // redlockbackend/doc.go. It does not run the driver. Its tests have a small model of the two rounds in the
-// backend's lock.lua and lock.go, in which up to three attempts compete for one lock on three nodes.
+// backend's scripts and lock.go, in which up to three attempts compete for one lock on three nodes.
 //
 // A modelState describes one moment: what each node has stored, which messages are in the
 // network, and what each attempt knows. From a state, model.successors derives all states

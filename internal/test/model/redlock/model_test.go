@@ -330,7 +330,7 @@ func (m *model) deliver(s *modelState, attempt, node int, emit func(modelState, 
 	}
 }
 
-// handleFirst is acquire in lock.lua: node n receives the request of the first round. If the attempt
+// handleFirst is acquire.lua: node n receives the request of the first round. If the attempt
 // has started its second round by then, the model uses the second proposal instead of the
 // first. That is a simplification.
 func (m *model) handleFirst(s *modelState, attempt int, n *modelNode) {
@@ -352,7 +352,7 @@ func (m *model) handleFirst(s *modelState, attempt int, n *modelNode) {
 	e.counter = m.reportedCounter(s, n)
 }
 
-// handleSecond is accept in lock.lua: node n receives the request of the second round.
+// handleSecond is accept.lua: node n receives the request of the second round.
 func (m *model) handleSecond(s *modelState, attempt int, n *modelNode) {
 	e := &n.exchanges[attempt]
 	e.second = finished // a refusal changes nothing
