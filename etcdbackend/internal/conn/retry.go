@@ -102,9 +102,7 @@ func (c *Conn) retryWith(ctx context.Context, late *Straggler, send func(context
 // sendOnce sends one copy of a request. That gets twice its timeout if other replies have slowed down meanwhile: it
 // is then probably in a queue, which a second copy would make longer.
 func (c *Conn) sendOnce(ctx context.Context, timeout time.Duration, send func(context.Context) error) (timedOut bool, err error) {
-	ctx, stop := context.WithTimeout(ctx, 2*timeout)
-	defer stop()
-	once, cancel := context.WithCancel(ctx)
+	once, cancel := context.WithTimeout(ctx, 2*timeout)
 	defer cancel()
 	replies := c.replies.Load()
 	defer time.AfterFunc(timeout, func() {
