@@ -112,16 +112,6 @@ func (l *Lock) Context(ctx context.Context) context.Context {
 	return work
 }
 
-// contextUntilUnlock is a cheaper Context for a caller that is sure to call Unlock. So l need not forget it earlier.
-func (l *Lock) contextUntilUnlock(ctx context.Context) context.Context {
-	if l.isZero() {
-		return l.Context(ctx)
-	}
-	work, cancel := context.WithCancelCause(context.WithValue(ctx, heldKey{l.h.c, l.Name()}, l.h))
-	l.cancelAtEnd(cancel)
-	return work
-}
-
 // cancelAtEnd makes another context end with l, at the same moment as those of Context.
 func (l *Lock) cancelAtEnd(cancel context.CancelCauseFunc) {
 	l.h.lock()

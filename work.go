@@ -18,7 +18,7 @@ import (
 func (l *Lock) run(ctx context.Context, fn func(context.Context, *Lock) error) (err error) {
 	defer func() { err = withUnlockErrors(err, l.Unlock()) }()
 	l.beginScope()
-	if err = fn(l.contextUntilUnlock(ctx), l); err != nil && ctx.Err() != nil {
+	if err = fn(l.Context(ctx), l); err != nil && ctx.Err() != nil {
 		l.wasted(ctx)
 	}
 	return err
