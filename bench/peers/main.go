@@ -14,8 +14,11 @@
 // 15 s. PostgreSQL has its default settings, so it syncs each commit. Each of its clients has up to four connections.
 // docs/reference/performance.md#against-other-libraries has the results of one run.
 //
-// "fleet" is how the replicas of a service lock orders or jobs: 16 clients, each with its own connections and two
-// goroutines, and a new name in each cycle. So a client has little to batch, and nothing to remember about a name.
+// "service" has four processes, whose calls arrive at random and work under a new name; see service.go. It measures CPU
+// time and latency instead of a rate. Loops in one process would let callers share requests far more often.
+//
+// "fleet" has 16 clients, each with its own connections and two goroutines, and a new name in each cycle. It stands in for
+// the service on PostgreSQL, whose CPU time is spread over many processes.
 //
 // # What bounds each figure
 //
@@ -23,24 +26,24 @@
 // 10 µs more of the server than redislock, for the token, the queue and the tombstone, and 15 µs more of the client.
 // Scripts with only the bare commands for these would save the server 5 µs.
 //
-// Redis in a fleet: the CPU. The two callers of a client share some requests, which makes up for a part of the longer
-// scripts. On a Cluster they cannot share, so the ratio is near that of one goroutine. All holders yield their core once,
-// which stands for very short work. Callers that work for longer are seldom ready at the same time, and share less.
+// Redis in a service: the longer scripts, and on the client's side many small things. The largest is that the stack of a
+// new goroutine grows once more.
 //
 // Redis with many names: the server's one thread, at 10 to 12 µs for a cycle or 16 µs in a Cluster, and the
 // client's 14 to 21 µs. With 8 clients on one name, a cycle takes two requests and a message. With hand-off, 32
 // holders share one cycle at the server.
 //
-// Redlock: ten round trips. The nodes need more CPU time than with redsync, since they also vote on the token, and
-// name their run_id in each reply. With 8 clients on one name, a cycle takes eleven requests and a message. A waiter
-// that is not woken within 50 ms queues on all nodes, so with 64 clients it takes about 22 requests.
+// Redlock: ten round trips. The nodes need about twice the CPU time that they need with redsync, which locks without a
+// script. A quarter of the difference is for the run_id in each reply, and most of the rest for the token. With 8
+// clients on one name, a cycle takes eleven requests and a message. A waiter that is not woken within 50 ms queues on
+// all nodes, so with 64 clients it takes about 22 requests.
 //
 // etcd and ZooKeeper with 8 clients on one name: a write to a majority, its event, and a read, one after the other.
 // The read proves that the waiter is first, and takes 30 % of the time. On ZooKeeper, a waiter also writes a twin
 // and watches its own node, which zk.Lock does not.
 //
-// etcd in a fleet: the CPU that the client shares with the servers. They have about as much work as with concurrency. The
-// client has a tenth more, since its requests can be repeated and abandoned safely.
+// etcd in a service: the servers have about as much work as with concurrency. The client has a tenth more, since its
+// requests can be batched, repeated and abandoned safely.
 //
 // etcd otherwise: the disk, with two writes for a cycle. On one member, the same transactions without distlock reach
 // 0.97 to 0.99. ZooKeeper: for one goroutine the disk, and with many names the servers' work for each transaction.
@@ -75,7 +78,7 @@ func main() {
 		cfg.rows, err = regexp.Compile(s)
 		return err
 	})
-	duration.Var(flag.CommandLine, &cfg.duration, "duration", time.Second, duration.Timeout, "`time` of each turn, without its warm-up; that of a service is four times as long")
+	duration.Var(flag.CommandLine, &cfg.duration, "duration", time.Second, duration.Timeout, "`time` of each turn, without its warm-up; that of a service is three times as long")
 	flag.IntVar(&cfg.rounds, "rounds", 5, "`number` of turns of each library in each row")
 	flag.StringVar(&cfg.profiles, "profile", "", "write a CPU profile of each turn to this `folder`")
 	out := flag.String("out", "", "also write the tables to this `file`")
@@ -179,12 +182,21 @@ func withServers(ctx context.Context, b backend, f func([]*testbed.Server) error
 func runRow(ctx context.Context, cfg config, b backend, r row, servers []*testbed.Server) result {
 	fmt.Fprintf(os.Stderr, "%s, %s\n", b.name, r.name)
 	res := result{backend: b.name, row: r}
+	if r.isService() {
+		cfg.duration *= serviceTurn
+	}
 	var turns []func(round int)
 	for _, c := range b.field(r.workload) {
 		s := &score{contestant: c.name}
 		res.scores = append(res.scores, s)
-		if r.practice > 0 {
-			_, s.err = runTurn(ctx, c, r.workload, servers, r.practice, "")
+		run := func(round int, d time.Duration, profile string) (turn, error) {
+			if r.isService() {
+				return runService(ctx, order{Backend: b.name, Contestant: c.name, Rate: r.rate, Seed: uint64(round * replicas), Profile: profile}, servers, d)
+			}
+			return runTurn(ctx, c, r.workload, servers, d, profile)
+		}
+		if r.practice > 0 && c.name != noLockName {
+			_, s.err = run(0, r.practice, "")
 		}
 		turns = append(turns, func(round int) {
 			if s.err != nil {
@@ -194,14 +206,8 @@ func runRow(ctx context.Context, cfg config, b backend, r row, servers []*testbe
 			if cfg.profiles != "" {
 				profile = filepath.Join(cfg.profiles, fileName(b.name, r.name, c.name, strconv.Itoa(round))+".pprof")
 			}
-			var t turn
-			if r.isService() {
-				o := order{Backend: b.name, Contestant: c.name, Rate: r.rate, Seed: uint64(round * replicas), Profile: profile}
-				t, s.err = runService(ctx, o, servers, serviceTurn*cfg.duration)
-			} else {
-				t, s.err = runTurn(ctx, c, r.workload, servers, cfg.duration, profile)
-			}
-			s.turns = append(s.turns, t)
+			t, err := run(round, cfg.duration, profile)
+			s.turns, s.err = append(s.turns, t), err
 		})
 	}
 	for round := range cfg.rounds {

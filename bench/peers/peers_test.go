@@ -138,6 +138,52 @@ func TestFleetLocksEachNameOnce(t *testing.T) {
 	}
 }
 
+func TestService(t *testing.T) {
+	s := testbed.Redis(t, testbed.Own())
+	run := func(contestant string) (turn, error) {
+		return runService(t.Context(), order{Backend: "Redis", Contestant: contestant, Rate: 100}, []*testbed.Server{s}, 300*ms)
+	}
+	if turn, err := run(distlockName); err != nil || turn.cycles <= 0 || turn.clientCPU <= 0 || turn.p50 <= 0 {
+		t.Errorf("%+v, %v", turn, err)
+	}
+
+	c := newRedis(s.Addr())
+	defer c.Close()
+	if err := c.ConfigSet(t.Context(), "maxmemory", "1").Err(); err != nil {
+		t.Fatal(err)
+	}
+	if turn, err := run(rawName); err == nil {
+		t.Errorf("calls that the server has refused have the result %+v", turn)
+	}
+}
+
+func TestLatencyLeavesOutTheWork(t *testing.T) {
+	c, _ := noLock.open(nil, service)
+	began := time.Now()
+	latency, err := (&handler{client: c}).call("n")
+	if took := time.Since(began); err != nil || took-latency < serviceWork {
+		t.Errorf("a call that has taken %v has a latency of %v: %v", took, latency, err)
+	}
+}
+
+func TestRenderService(t *testing.T) {
+	costs := func(client, server time.Duration) []turn {
+		return []turn{{clientCPU: client, serverCPU: server, p50: client}}
+	}
+	text := render([]result{{backend: "Redis", row: serviceRow(service, goal{cpu: 1.15}), scores: []*score{
+		{contestant: rawName, turns: costs(ms, ms)},
+		{contestant: "lean client", turns: costs(ms, 5*ms)},
+		{contestant: "cheap", turns: costs(3*ms, 2*ms)},
+		{contestant: "broken", err: errors.New("failed")},
+		{contestant: distlockName, turns: costs(4*ms, 2*ms)},
+		{contestant: noLockName, turns: costs(ms, 0)},
+	}}})
+	const want = "| Redis, service | cheap         | 5 000 µs | 6 000 µs | 3 000 µs     | 4 000 µs | 1.20  | ≤ 1.15 | no      |"
+	if !strings.Contains(text, want) {
+		t.Errorf("missing %q in:\n%s", want, text)
+	}
+}
+
 func TestPriceOfFairness(t *testing.T) {
 	text := render([]result{{row: row{workload: clients}, scores: []*score{
 		{contestant: "other", turns: []turn{{cycles: 800, passed: 0.07}}},

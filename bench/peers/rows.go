@@ -33,16 +33,19 @@ func (w workload) isService() bool { return w.rate > 0 }
 func (w workload) contended() bool { return w.names < w.goroutines }
 
 var (
-	alone      = workload{goroutines: 1, clients: 1, names: 1}
-	names64    = workload{goroutines: 64, clients: 1, names: 64}
-	names512   = workload{goroutines: 512, clients: 1, names: 512}
-	goroutines = workload{goroutines: 32, clients: 1, names: 1}
-	handOff    = workload{goroutines: 32, clients: 1, names: 1, handOff: true}
-	clients    = workload{goroutines: 8, clients: 8, names: 1}
-	working    = workload{goroutines: 8, clients: 8, names: 1, work: ms}
-	fleet      = workload{goroutines: 32, clients: 16, names: 32, newNames: true}
+	alone       = workload{goroutines: 1, clients: 1, names: 1}
+	names64     = workload{goroutines: 64, clients: 1, names: 64}
+	names512    = workload{goroutines: 512, clients: 1, names: 512}
+	goroutines  = workload{goroutines: 32, clients: 1, names: 1}
+	handOff     = workload{goroutines: 32, clients: 1, names: 1, handOff: true}
+	clients     = workload{goroutines: 8, clients: 8, names: 1}
+	working     = workload{goroutines: 8, clients: 8, names: 1, work: ms}
+	fleet       = workload{goroutines: 32, clients: 16, names: 32, newNames: true}
+	service     = workload{rate: 100}
+	busyService = workload{rate: 500}
 	// Java compiles a server's code only after it has run for a while.
 	names512Warm = workload{goroutines: 512, clients: 1, names: 512, practice: 15 * time.Second}
+	serviceWarm  = workload{rate: 100, practice: 15 * time.Second}
 )
 
 type row struct {
@@ -66,7 +69,7 @@ const ms = time.Millisecond
 var withWork = row{"1 name, 8 clients, 1 ms of work and 1 ms of pause", working, goal{times: 1.0, lowestP99: true}}
 
 // serviceRow is the last row of its backend, since some libraries leave something behind for each name.
-func serviceRow(rate float64, g goal) row { return row{"service", workload{rate: rate}, g} }
+func serviceRow(w workload, g goal) row { return row{"service", w, g} }
 
 var backends = []backend{
 	{
@@ -81,7 +84,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5, p99: 5 * ms}},
 			{"1 name, 8 clients", clients, goal{times: 1.0, p99: 5 * ms}},
 			withWork,
-			serviceRow(500, goal{cpu: 1.15}),
+			serviceRow(busyService, goal{cpu: 1.15}),
 		},
 	},
 	{
@@ -92,7 +95,7 @@ var backends = []backend{
 		contestants: clusterContestants,
 		rows: []row{
 			{"512 names", names512, goal{times: 1.0, than: "rueidislock"}},
-			serviceRow(500, goal{}),
+			serviceRow(busyService, goal{}),
 		},
 	},
 	{
@@ -107,7 +110,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{}},
 			{"1 name, 8 clients", clients, goal{times: 0.8, p99: 20 * ms}},
 			withWork,
-			serviceRow(100, goal{cpu: 1.3}),
+			serviceRow(service, goal{cpu: 1.3}),
 		},
 	},
 	{
@@ -124,7 +127,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 10}},
 			{"1 name, 8 clients", clients, goal{times: 8}},
 			withWork,
-			serviceRow(100, goal{cpu: 1.05}),
+			serviceRow(service, goal{cpu: 1.05}),
 		},
 	},
 	{
@@ -133,7 +136,10 @@ var backends = []backend{
 			return members(bed.Etcd(ctx, 1, testbed.Durable()))
 		},
 		contestants: etcdContestants,
-		rows:        []row{{"1 goroutine", alone, goal{times: 0.97, than: "concurrency"}}},
+		rows: []row{
+			{"1 goroutine", alone, goal{times: 0.97, than: "concurrency"}},
+			serviceRow(service, goal{cpu: 1.05}),
+		},
 	},
 	{
 		name: "ZooKeeper",
@@ -149,7 +155,7 @@ var backends = []backend{
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5}},
 			{"1 name, 8 clients", clients, goal{times: 1.2}},
 			withWork,
-			serviceRow(100, goal{cpu: 0.8}),
+			serviceRow(serviceWarm, goal{cpu: 0.8}),
 		},
 	},
 	{
@@ -174,7 +180,7 @@ func (b backend) field(w workload) []contestant {
 // findContestant returns a contestant that runs the service of a backend.
 func findContestant(backendName, name string) contestant {
 	b := backends[slices.IndexFunc(backends, func(b backend) bool { return b.name == backendName })]
-	all := b.field(workload{rate: 1})
+	all := b.field(service)
 	return all[slices.IndexFunc(all, func(c contestant) bool { return c.name == name })]
 }
 

@@ -31,7 +31,7 @@ const (
 	replicas      = 4
 	serviceWork   = 2 * ms
 	serviceWarmup = 600 * ms // in its first 400 ms on a Cluster, a Client checks its releases as it does after a failover
-	serviceTurn   = 4        // times as long as other turns, which make many more locks
+	serviceTurn   = 3        // times as long as other turns, which make many more locks
 	orderVariable = "PEERS_REPLICA"
 )
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -14,29 +13,16 @@ medians of the rounds.
 
 `
 
-func (t turn) cpu() time.Duration { return t.clientCPU + t.serverCPU }
+// cpu returns the microseconds of CPU time that a call has cost the clients and the servers.
+func cpu(t turn) float64 { return (t.clientCPU + t.serverCPU).Seconds() * 1e6 }
 
 func (s *score) p50() time.Duration { return s.time(func(t turn) time.Duration { return t.p50 }) }
 
-// cpuRatios returns how many times the CPU time of other s has needed in each round.
-func (s *score) cpuRatios(other *score) []float64 {
-	var all []float64
-	for i, t := range s.turns {
-		all = append(all, float64(t.cpu())/float64(other.turns[i].cpu()))
-	}
-	return all
+func (r result) cheapest(choose func(contestant string) bool) *score {
+	return r.best(func(t turn) float64 { return -cpu(t) }, choose)
 }
 
-// cheapest is like fastest, but returns the contestant that needs the least CPU time.
-func (r result) cheapest(choose func(contestant string) bool) *score {
-	var best *score
-	for _, s := range r.scores {
-		if s.err == nil && choose(s.contestant) && (best == nil || s.time(turn.cpu) < best.time(turn.cpu)) {
-			best = s
-		}
-	}
-	return best
-}
+func micros(d time.Duration) string { return number(d.Seconds()*1e6) + " µs" }
 
 func renderServices(results []result) string {
 	goals := [][]string{{"workload", "cheapest peer", "CPU peer", "CPU", "latency peer", "latency", "ratio", "goal", "reached"}}
@@ -47,14 +33,13 @@ func renderServices(results []result) string {
 		for _, s := range r.scores {
 			cells := []string{title(r.backend, r.row), s.contestant, "failed", none, none, none, none, none, none}
 			if s.err == nil {
-				cells[2], cells[6], cells[7] = number(s.cycles()), short(s.p50()), short(s.p99())
-				cells[3] = short(s.time(func(t turn) time.Duration { return t.clientCPU }))
-				cells[4] = short(s.time(func(t turn) time.Duration { return t.serverCPU }))
+				cells[2], cells[6], cells[7] = number(s.cycles()), micros(s.p50()), short(s.p99())
+				cells[3] = micros(s.time(func(t turn) time.Duration { return t.clientCPU }))
+				cells[4] = micros(s.time(func(t turn) time.Duration { return t.serverCPU }))
 				cells[8] = number(median(s.all(func(t turn) float64 { return t.allocs })))
 			}
 			if s.err == nil && own != nil && own != s {
-				ratios := own.cpuRatios(s)
-				cells[5] = fmt.Sprintf("%.2f (%.2f–%.2f)", median(ratios), slices.Min(ratios), slices.Max(ratios))
+				cells[5] = withRange(own.ratios(s, cpu))
 			}
 			details = append(details, cells)
 		}
@@ -69,9 +54,9 @@ func (r result) serviceSummary() []string {
 	if own == nil || peer == nil {
 		return cells
 	}
-	ratio := median(own.cpuRatios(peer))
-	cells[1], cells[2], cells[3] = peer.contestant, short(peer.time(turn.cpu)), short(own.time(turn.cpu))
-	cells[4], cells[5], cells[6] = short(peer.p50()), short(own.p50()), fmt.Sprintf("%.2f", ratio)
+	ratio := median(own.ratios(peer, cpu))
+	cells[1], cells[2], cells[3] = peer.contestant, number(median(peer.all(cpu)))+" µs", number(median(own.all(cpu)))+" µs"
+	cells[4], cells[5], cells[6] = micros(peer.p50()), micros(own.p50()), fmt.Sprintf("%.2f", ratio)
 	if r.goal.cpu > 0 {
 		cells[7], cells[8] = fmt.Sprint("≤ ", r.goal.cpu), "no"
 		if ratio <= r.goal.cpu {

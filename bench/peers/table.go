@@ -23,7 +23,7 @@ type score struct {
 	err        error // if not nil, turns has no meaning
 }
 
-func (s *score) cycles() float64    { return median(s.all(func(t turn) float64 { return t.cycles })) }
+func (s *score) cycles() float64    { return median(s.all(speed)) }
 func (s *score) p99() time.Duration { return s.time(func(t turn) time.Duration { return t.p99 }) }
 
 func (s *score) time(of func(turn) time.Duration) time.Duration {
@@ -45,25 +45,33 @@ func median(values []float64) float64 {
 	return (sorted[(n-1)/2] + sorted[n/2]) / 2
 }
 
-// fastest returns the fastest contestant that has not failed and that choose accepts, or nil
-// if there is none.
-func (r result) fastest(choose func(contestant string) bool) *score {
+// best returns the contestant with the highest merit that has not failed and that choose accepts, or nil if there is none.
+func (r result) best(merit func(turn) float64, choose func(contestant string) bool) *score {
 	var best *score
 	for _, s := range r.scores {
-		if s.err == nil && choose(s.contestant) && (best == nil || s.cycles() > best.cycles()) {
+		if s.err == nil && choose(s.contestant) && (best == nil || median(s.all(merit)) > median(best.all(merit))) {
 			best = s
 		}
 	}
 	return best
 }
 
-// ratios returns how many times faster than other s was in each round.
-func (s *score) ratios(other *score) []float64 {
+func speed(t turn) float64 { return t.cycles }
+
+func (r result) fastest(choose func(contestant string) bool) *score { return r.best(speed, choose) }
+
+// ratios divides a value of s by that of other, for each round.
+func (s *score) ratios(other *score, value func(turn) float64) []float64 {
 	var all []float64
 	for i, t := range s.turns {
-		all = append(all, t.cycles/other.turns[i].cycles)
+		all = append(all, value(t)/value(other.turns[i]))
 	}
 	return all
+}
+
+// withRange formats the median, the smallest and the largest of some ratios.
+func withRange(ratios []float64) string {
+	return fmt.Sprintf("%.2f (%.2f–%.2f)", median(ratios), slices.Min(ratios), slices.Max(ratios))
 }
 
 const intro = `
@@ -121,8 +129,8 @@ func renderLoops(results []result) string {
 				cells[7] = fmt.Sprintf("%.0f %%", 100*median(s.all(func(t turn) float64 { return t.passed })))
 			}
 			if s.err == nil && own != nil && own != s {
-				ratios := own.ratios(s)
-				cells[6] = fmt.Sprintf("%.2f (%.2f–%.2f)", median(ratios), slices.Min(ratios), slices.Max(ratios))
+				ratios := own.ratios(s, speed)
+				cells[6] = withRange(ratios)
 				if s.contestant == unfairName {
 					price = fmt.Sprintf(priceOfFairness, 100*(1-median(ratios)), short(own.p99()), short(s.p99()))
 				}
@@ -176,7 +184,7 @@ func (r result) summary() []string {
 	if own == nil || other == nil {
 		return cells
 	}
-	ratio := median(own.ratios(other))
+	ratio := median(own.ratios(other, speed))
 	cells[6] = fmt.Sprintf("%.2f × %s", ratio, other.contestant)
 	if r.goal.times > 0 {
 		cells[8] = "no"
