@@ -72,8 +72,7 @@ func (h *host) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 // only for a closed connection, which the pool then drops.
 func (h *host) checkIdle(ctx context.Context, p pgxpool.ShouldPingParams) bool {
 	db, conn := h.db, p.Conn.PgConn()
-	p.IdleDuration = min(p.IdleDuration, time.Since(stateOf(conn).loggedIn)) // the pool counts a slow login as idle time
-	stale := p.IdleDuration > time.Second                                    // as in pgx
+	stale := p.IdleDuration > time.Second // as in pgx
 	due := stale && !db.pooler.sparesPing(ctx, conn, p.IdleDuration)
 	if db.config.ShouldPing != nil {
 		due = db.config.ShouldPing(ctx, p)

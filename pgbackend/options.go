@@ -43,12 +43,16 @@ type settings struct {
 // first lock, the Client creates its tables if they are missing. Create one Client and share it.
 //
 // The Client opens a small pool of its own, so that the program's queries cannot hold up its renewals. To give
-// it the settings and hooks of your pool, pass pool.Config(). Closing the Client closes its connections.
+// it the settings and hooks of your pool, pass pool.Config(), unless the pool is from pgxpool.New2. Closing the Client
+// closes its connections.
 //
 // If an argument is invalid, the error matches distlock.ErrInvalid.
 func New(config *pgxpool.Config, o *Options, opts ...distlock.Option) (*distlock.Client, error) {
 	if config == nil || config.ConnConfig == nil {
 		return nil, fmt.Errorf("%w: pgbackend: config must come from pgxpool.ParseConfig or Pool.Config", distlock.ErrInvalid)
+	}
+	if config.New2Options != nil {
+		return nil, fmt.Errorf("%w: pgbackend: pgx cannot reuse the config of a pool from New2: use pgxpool.ParseConfig or distlock.Open", distlock.ErrInvalid)
 	}
 	loginHook := config.BeforeConnect != nil || config.ConnConfig.OAuthTokenProvider != nil
 	b, err := newBackend(config, settings{Options: *cmp.Or(o, &Options{}), loginHook: loginHook})
@@ -72,7 +76,7 @@ func newBackend(config *pgxpool.Config, o settings) (*backend, error) {
 		return nil, errors.New("the schema must have at most 63 bytes, and no NUL")
 	case o.MaxConns < 2:
 		return nil, fmt.Errorf("the pool needs at least 2 connections, got %d", o.MaxConns)
-	case config.HealthCheckPeriod <= 0: // pgx would panic in a goroutine
+	case config.HealthCheckPeriod <= 0:
 		return nil, errors.New("pool_health_check_period must be more than 0")
 	}
 	db, err := newDatabase(config.Copy(), o)

@@ -168,3 +168,12 @@ func TestNewKeepsTheHooksOfAPool(t *testing.T) {
 	_, err = New(nil, nil)
 	want(t, "New(nil)", err, distlock.ErrInvalid)
 }
+
+// pgx cannot make a pool from such a config, which lacks the parsed settings.
+func TestNewRefusesAConfigOfNew2(t *testing.T) {
+	pool, err := pgxpool.New2(t.Context(), "postgres://app@127.0.0.1:1/db", pgxpool.Options{})
+	must(t, err)
+	defer pool.Close()
+	_, err = New(pool.Config(), nil)
+	want(t, "New", err, distlock.ErrInvalid)
+}
