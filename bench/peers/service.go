@@ -164,7 +164,7 @@ func serve(o order, input io.Reader, output io.Writer) error {
 	if err != nil {
 		return err
 	}
-	defer c.close()
+	defer func() { _ = c.close() }() // nothing is locked
 	h := &handler{client: c, prefix: rand.Text()[:12] + "-"}
 	h.handle(0) // opens the connections
 

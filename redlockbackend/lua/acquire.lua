@@ -61,7 +61,7 @@ if began then
   return {'quarantine', wait, 1}
 end
 ticket = ticket == '0' and counter or tonumber(ticket)
-local queues = yields and redis.call('PTTL', queueKey) ~= -2 and Queues()
+local queues = yields and redis.pcall('PTTL', queueKey) ~= -2 and Queues()
 local queue = queues and queues.read(queueKey, owner)
 local ahead = queue and queues.waiterAhead(queue, 1, owner, ticket)
 
