@@ -78,7 +78,7 @@ func main() {
 		cfg.rows, err = regexp.Compile(s)
 		return err
 	})
-	duration.Var(flag.CommandLine, &cfg.duration, "duration", time.Second, duration.Timeout, "`time` of each turn, without its warm-up; that of a service is three times as long")
+	duration.Var(flag.CommandLine, &cfg.duration, "duration", time.Second, duration.Timeout, "`time` of each turn, without its warm-up; that of a service is three times as long, and at least 1s")
 	flag.IntVar(&cfg.rounds, "rounds", 5, "`number` of turns of each library in each row")
 	flag.StringVar(&cfg.profiles, "profile", "", "write a CPU profile of each turn to this `folder`")
 	out := flag.String("out", "", "also write the tables to this `file`")
@@ -183,7 +183,7 @@ func runRow(ctx context.Context, cfg config, b backend, r row, servers []*testbe
 	fmt.Fprintf(os.Stderr, "%s, %s\n", b.name, r.name)
 	res := result{backend: b.name, row: r}
 	if r.isService() {
-		cfg.duration *= serviceTurn
+		cfg.duration = max(serviceTurn*cfg.duration, time.Second) // the servers' CPU time comes in steps of 10 ms
 	}
 	var turns []func(round int)
 	for _, c := range b.field(r.workload) {

@@ -178,7 +178,7 @@ func TestRenderService(t *testing.T) {
 		{contestant: distlockName, turns: costs(4*ms, 2*ms)},
 		{contestant: noLockName, turns: costs(ms, 0)},
 	}}})
-	const want = "| Redis, service | cheap         | 5 000 µs | 6 000 µs | 3 000 µs     | 4 000 µs | 1.20  | ≤ 1.15 | no      |"
+	const want = "| Redis, service | cheap         | 5 000 µs | 6 000 µs   | 3 000 µs    | 4 000 µs   | 1.20  | ≤ 1.15 | no      |"
 	if !strings.Contains(text, want) {
 		t.Errorf("missing %q in:\n%s", want, text)
 	}

@@ -92,7 +92,7 @@ func runService(ctx context.Context, o order, servers []*testbed.Server, d time.
 	}
 	calls := len(sum.Latencies)
 	if calls == 0 {
-		return turn{}, errors.New("no call has finished; use a longer -duration")
+		return turn{}, errors.New("no call has finished")
 	}
 	slices.Sort(sum.Latencies)
 	return turn{

@@ -25,7 +25,7 @@ func (r result) cheapest(choose func(contestant string) bool) *score {
 func micros(d time.Duration) string { return number(d.Seconds()*1e6) + " µs" }
 
 func renderServices(results []result) string {
-	goals := [][]string{{"workload", "cheapest peer", "CPU peer", "CPU", "latency peer", "latency", "ratio", "goal", "reached"}}
+	goals := [][]string{{"workload", "cheapest peer", "its CPU", "distlock's", "its latency", "distlock's", "ratio", "goal", "reached"}}
 	details := [][]string{{"workload", "contestant", "calls/s", "client CPU", "server CPU", "ratio (smallest–largest)", "latency", "p99", "allocations"}}
 	for _, r := range results {
 		goals = append(goals, r.serviceSummary())
