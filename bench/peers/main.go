@@ -30,8 +30,9 @@
 // new goroutine grows once more.
 //
 // Redis with many names: the server's one thread, at 10 to 12 µs for a cycle or 16 µs in a Cluster, and the
-// client's 14 to 21 µs. With 8 clients on one name, a cycle takes two requests and a message. With hand-off, 32
-// holders share one cycle at the server.
+// client's 14 to 21 µs. With 8 clients on one name, a cycle takes two requests and a message. The libraries that poll
+// are faster there, since nearly all their grants go to the last holder. With hand-off, 32 holders share one cycle at
+// the server.
 //
 // Redlock: ten round trips. The nodes need about twice the CPU time that they need with redsync, which locks without a
 // script. A quarter of the difference is for the run_id in each reply, and most of the rest for the token. With 8
