@@ -17,8 +17,9 @@ const Title = "Lock backends compared"
 
 // Textbook says where the claims come from, and BriefTextbook does so in the rest of the title's line.
 const (
-	Textbook = `"The textbook" is the chapter "Distributed locks, with the Redlock debate" of an unattributed Chinese teaching text. ` +
-		`It compares locks on Redis, ZooKeeper and etcd. You do not need it: each cell states the claim that it tests.`
+	Textbook = `"The textbook" is chapter 11 of a teaching text in Chinese, whose author and title we do not know. ` +
+		`The chapter's heading translates as "Distributed locks, with the Redlock debate". ` +
+		`It compares locks on Redis, ZooKeeper and etcd, and this report tests its claims.`
 	BriefTextbook = `"the textbook" is a chapter on distributed locks in a Chinese teaching text`
 )
 
