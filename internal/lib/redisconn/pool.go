@@ -55,6 +55,18 @@ func addHooks(u *serverurl.URL, c *redis.Client, g *gate) *redis.Client {
 	return c
 }
 
+// MustDial reports whether c has no idle connection for a RunAll of so many calls. It is false if c is a wrapper.
+func MustDial(c redis.UniversalClient, calls int) bool {
+	if _, single := c.(interface{ Options() *redis.Options }); !single {
+		return false // it may have a Cluster, whose statistics can cost a request
+	}
+	s := c.PoolStats()
+	if calls > 1 && s.PipelineStats != nil {
+		return s.PipelineStats.IdleConns == 0
+	}
+	return s.IdleConns == 0
+}
+
 const keptConns = 2 // besides that of a subscription, which is not in the pool
 
 // TrimPeriod is long, so that a load that comes in waves keeps its connections. Only tests change it.

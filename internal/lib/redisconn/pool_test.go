@@ -2,6 +2,7 @@ package redisconn
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -72,6 +73,25 @@ func TestLingeringLeavesHalfThePool(t *testing.T) {
 		expect.NoError(t, taken.Ping(ctx).Err())
 		if got, _ := Linger(ctx, c).Deadline(); got.Sub(end) != want {
 			t.Errorf("request %d lingers for %v, want %v", i+1, got.Sub(end), want)
+		}
+	}
+}
+
+func TestMustDial(t *testing.T) {
+	t.Parallel()
+	addr := testbed.Redis(t).Addr()
+	call := Call{Script: NewScript("return 1")}
+	for _, pipelinePoolSize := range []int{0, -1} { // with a pool for pipelines, and without
+		c := redis.NewClient(&redis.Options{Addr: addr, PipelinePoolSize: pipelinePoolSize})
+		defer c.Close()
+		for _, calls := range []int{1, 2, 1, 2} {
+			predicted, before := MustDial(c, calls), idleConns(c.PoolStats())
+			if replies, _ := RunAll(t.Context(), c, slices.Repeat([]Call{call}, calls), nil); replies[0].Err != nil {
+				t.Fatal(replies[0].Err)
+			}
+			if dialed := idleConns(c.PoolStats()) > before; predicted != dialed {
+				t.Errorf("PipelinePoolSize %d, %d calls: MustDial is %t, want %t", pipelinePoolSize, calls, predicted, dialed)
+			}
 		}
 	}
 }

@@ -30,6 +30,8 @@ type Node struct {
 	slow     atomic.Bool  // it has answered its latest pipeline, but late
 	down     atomic.Bool  // its latest pipeline has ended without an answer
 	trials   atomic.Int32 // calls of RunBulk in flight that were sent while it was silent
+	dialing  atomic.Int32 // batches in flight that have found no idle connection
+	refuses  atomic.Bool  // its latest batch has failed without an answer or a timeout
 	warned   atomic.Bool  // Config.Warn was called for it
 
 	unansweredSince atomic.Pointer[time.Time] // the first send after its latest answer; nil if there was none
@@ -52,10 +54,11 @@ func newNode(g *Group, i int, c redis.UniversalClient) *Node {
 		n.Name += " (" + n.Addr + ")"
 	}
 	// With one request in flight, a node that lags behind the majority catches up in one round trip. A
-	// call waits behind it for at most Slow, unless many calls wait or many requests are unanswered.
+	// call waits behind it for at most Slow, unless connections are scarce or many calls wait.
 	n.calls = batch.New(1, 256, n.sendBatch)
 	n.calls.Slow = min(n.calls.Slow, g.MinorityTimeout(0)/10) // the wait to be sent is part of the timeout
 	n.calls.Pooled = true
+	n.calls.Dialing = func(calls int) bool { return n.dialing.Load() > 0 && redisconn.MustDial(c, calls) }
 	return n
 }
 
@@ -63,6 +66,11 @@ func newNode(g *Group, i int, c redis.UniversalClient) *Node {
 func (n *Node) Silent() bool { return n.silent.Load() }
 
 func (n *Node) sendBatch(ctx context.Context, calls []redisconn.Call) (replies []signedReply) {
+	// A refused dial costs the node nothing, and go-redis needs many of them before it fails fast.
+	if !n.refuses.Load() && redisconn.MustDial(n.Client, len(calls)) {
+		n.dialing.Add(1)
+		defer n.dialing.Add(-1)
+	}
 	err := n.whenReady(ctx, false, func() error {
 		replies = n.runSigned(ctx, calls)
 		return nil
@@ -70,7 +78,9 @@ func (n *Node) sendBatch(ctx context.Context, calls []redisconn.Call) (replies [
 	if err != nil {
 		replies = slices.Repeat([]signedReply{{Reply: redisconn.Reply{Err: err}}}, len(calls))
 	}
-	n.silent.Store(!answered(replies[len(replies)-1].Err))
+	err = replies[len(replies)-1].Err
+	n.silent.Store(!answered(err))
+	n.refuses.Store(!answered(err) && !TimedOut(err))
 	return replies
 }
 

@@ -2,7 +2,9 @@ package conn
 
 import (
 	"context"
+	"net"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -141,5 +143,67 @@ func TestPingThatHangsIsReplaced(t *testing.T) {
 		if n := ask(); n != 3 {
 			t.Errorf("%d answers, although all nodes are on", n)
 		}
+	})
+}
+
+// In a stall, each request that finds no idle connection opens one.
+func TestStalledNodeGetsFewNewConnections(t *testing.T) {
+	for idle, want := range map[uint32]int32{
+		0: 3, // one a second, since the attempt to connect may be lost
+		1: 8, // each call uses up an idle connection, which may be dead
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := machine{Client: redis.NewClient(&redis.Options{Addr: neverDialed})}
+			defer m.Close()
+			m.AddHook(redistest.Hook{Command: m.serve, Pipeline: func(ctx context.Context, cmds []redis.Cmder, _ func() error) error {
+				return m.serve(ctx, cmds[0], nil)
+			}})
+			g := New([]redis.UniversalClient{&m}, Config{
+				Subscriber: noSubscriptions{}, Probe: func(context.Context, *Node) (Server, error) { return Server{}, nil },
+			})
+			defer g.Close(t.Context())
+			m.idle.Store(idle)
+			m.off.Store(true)
+			for range 8 {
+				g.Begin()
+				new(Voters).Send(g.Nodes[0], time.Now().Add(time.Minute), redisconn.Call{Script: onlyRunID}, func(redisconn.Reply) { g.End() })
+				time.Sleep(300 * time.Millisecond)
+			}
+			if n := m.running.Load(); n != want {
+				t.Errorf("%d idle connections: %d requests, want %d", idle, n, want)
+			}
+			m.off.Store(false)
+			back := time.Now()
+			g.Wait()
+			if took := time.Since(back); took > SlowAnswer {
+				t.Errorf("%d idle connections: the last reply came %v after the stall", idle, took)
+			}
+		})
+	}
+}
+
+// go-redis repeats a refused dial for over a second, and stops that only after as many failures as its pool has places.
+func TestRefusingNodeSoonFailsFast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := redis.NewClient(&redis.Options{Addr: neverDialed, PoolSize: 90, PipelinePoolSize: -1,
+			Dialer: func(context.Context, string, string) (net.Conn, error) {
+				return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+			},
+		})
+		defer time.Sleep(time.Minute) // for the goroutine with which go-redis keeps dialing
+		defer c.Close()
+		g := New([]redis.UniversalClient{c}, Config{Probe: func(context.Context, *Node) (Server, error) { return Server{}, nil }})
+		defer g.Close(t.Context())
+		for start := time.Now(); time.Since(start) < 8*time.Second; time.Sleep(20 * time.Millisecond) {
+			sent := time.Now()
+			g.Begin()
+			new(Voters).Send(g.Nodes[0], sent.Add(g.MajorityTimeout()), redisconn.Call{Script: onlyRunID}, func(redisconn.Reply) {
+				defer g.End()
+				if at, took := sent.Sub(start), time.Since(sent); at > 7*time.Second && took > time.Second {
+					t.Errorf("after %v, a call took %v to fail", at, took)
+				}
+			})
+		}
+		g.Wait()
 	})
 }
