@@ -84,7 +84,7 @@
 //
 // The plain recipes are SET NX PX and a compare-and-delete through redsync, zk.Lock, etcd's Mutex, and INSERT and DELETE
 // through pgxpool. go-redis has its defaults, except for a pool of up to 200 connections. On PostgreSQL, the Client and the
-// recipe each have up to 32.
+// recipe each have up to 32, and the recipe gives a statement 5 s more after its caller has given up.
 //
 // fleet: a disturbance does not multiply the load. 200 Clients without proxies hold one lock each, and together make
 // 40 calls a second. Two of them also contend for 15 names a second. The minute that begins with a pause, failover or

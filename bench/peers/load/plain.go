@@ -14,6 +14,8 @@ import (
 	redsyncredis "github.com/go-redsync/redsync/v4/redis"
 	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
 	"github.com/go-zookeeper/zk"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/redis/go-redis/v9"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -118,6 +120,11 @@ func plainPostgres(ctx context.Context, u *serverurl.URL, url string) (lockFunc,
 		return nil, err
 	}
 	config.ConnConfig.DialFunc = u.Dial
+	// By default, pgx closes a connection as soon as its caller gives up. On a busy machine, the logins that replace
+	// those connections starve the server, and the Client, which shares it, would fail through no fault of its own.
+	config.ConnConfig.BuildContextWatcherHandler = func(c *pgconn.PgConn) ctxwatch.Handler {
+		return &pgconn.DeadlineContextWatcherHandler{Conn: c.Conn(), DeadlineDelay: maxRelease}
+	}
 	pool, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
 		return nil, err
