@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -76,6 +77,8 @@ func FuzzFourLetterWords(f *testing.F) {
 	f.Add("srvr is not executed because it is not in the whitelist.\n", "tickTime=2000\nsyncLimit=1")
 	f.Add("Zookeeper version: "+strings.Repeat("9", 5000)+"\n", "tickTime=1048575\nsyncLimit=1048575\n")
 	f.Add("Mode: follower\n", "tickTime=9223372036854\nsyncLimit=-1\nmaxClientCnxns=-1\n")
+	f.Add("", "tickTime=1000\nsyncLimit=2\n") // the finding names a flag
+	negativeNumber := regexp.MustCompile(` -\d`)
 	f.Fuzz(func(t *testing.T, srvr, conf string) {
 		audit := func(srvr, conf string) []admin.Finding {
 			ask := func(reply, separator string) map[string]string {
@@ -99,7 +102,7 @@ func FuzzFourLetterWords(f *testing.F) {
 			t.Errorf("findings %v, but %v without the incomplete lines", findings, want)
 		}
 		for _, finding := range findings {
-			negative := finding.Topic != "version" && strings.Contains(finding.Text+finding.Fix, " -")
+			negative := finding.Topic != "version" && negativeNumber.MatchString(finding.Text+finding.Fix)
 			guessed := finding.Topic == "failover" && finding.Level == admin.OK && !(strings.Contains(conf, "syncLimit=") && strings.Contains(conf, "tickTime="))
 			if negative || guessed || len(finding.Text)+len(finding.Fix) > 500 {
 				t.Errorf("%+v", finding)
