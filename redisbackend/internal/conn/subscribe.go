@@ -259,15 +259,15 @@ func (n *subscriber) receive(cn *listener) error {
 		})
 	case *redis.Subscription:
 		ended := strings.HasSuffix(msg.Kind, "unsubscribe")
-		wanted := n.each(msg.Channel, func(s *subscription) {
-			if !ended {
-				s.answer(nil)
-			}
-		})
+		n.mu.Lock()
+		_, wanted := cn.channels[msg.Channel] // remove unsubscribes only from the channels that cn lists
+		n.mu.Unlock()
 		switch {
-		case !ended && !wanted:
+		case !ended && wanted:
+			n.each(msg.Channel, func(s *subscription) { s.answer(nil) })
+		case !ended:
 			return n.unsubscribe(cn, msg.Channel)
-		case ended && wanted:
+		case wanted:
 			// Either a new subscription began while remove unsubscribed, or the slot has
 			// moved to another shard. After a move, this connection fails, and read
 			// subscribes at the new shard.
@@ -277,14 +277,13 @@ func (n *subscriber) receive(cn *listener) error {
 	return nil
 }
 
-// each calls f for all subscriptions to a channel. It reports whether the channel has any.
-func (n *subscriber) each(channel string, f func(*subscription)) bool {
+// each calls f for all subscriptions to a channel.
+func (n *subscriber) each(channel string, f func(*subscription)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for s := range n.subscriptions[channel] {
 		f(s)
 	}
-	return len(n.subscriptions[channel]) > 0
 }
 
 // answer makes Subscribe return err. If Subscribe has already returned and err is nil, the

@@ -45,6 +45,30 @@ func TestServerEndsSubscription(t *testing.T) {
 	wantMessage()
 }
 
+// The reply for an earlier caller may arrive before listen has run for the next one.
+func TestLateReplyLeavesNoSubscription(t *testing.T) {
+	c := open(t, redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()}))
+	subscribe(t, c) // opens the connection
+	n := c.subscriber
+	for command, earlier := range map[string]func(*listener, string) error{"SUBSCRIBE": n.subscribe, "UNSUBSCRIBE": n.unsubscribe} {
+		channel, next := testbed.Name(t), &subscription{}
+		n.mu.Lock()
+		n.subscriptions[channel] = map[*subscription]struct{}{next: {}}
+		cn := n.conns[""]
+		n.mu.Unlock()
+		if err := earlier(cn, channel); err != nil {
+			t.Fatal(err)
+		}
+		subscribe(t, c) // returns after that reply
+		subscribe(t, c) // and after the reply to what the subscriber has sent in response
+		n.remove(channel, next)
+		eventually(t, "the subscription has ended after a late "+command, func() bool {
+			listeners, err := c.Client.PubSubNumSub(t.Context(), channel).Result()
+			return err == nil && listeners[channel] == 0
+		})
+	}
+}
+
 func TestSilentSubscriptionIsReplaced(t *testing.T) {
 	proxy := testbed.Redis(t).Proxy(t)
 	c := open(t, redis.NewClient(&redis.Options{Addr: proxy.Addr()}))
