@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
@@ -93,10 +94,12 @@ func (b *Bed) redisPair(ctx context.Context, o options) (*group, error) {
 	if err != nil {
 		return nil, err
 	}
-	replica := *g.servers[1]
-	replica.ready = replica.login.replicaInSync
-	if err := replica.waitReady(ctx); err != nil {
-		return nil, errors.Join(err, g.close())
+	for _, s := range g.servers { // the replica may report it before the primary
+		synced := *s
+		synced.ready = s.login.replicaInSync
+		if err := synced.waitReady(ctx); err != nil {
+			return nil, errors.Join(err, g.close())
+		}
 	}
 	return g, nil
 }
@@ -198,13 +201,14 @@ func (l redisLogin) ready(ctx context.Context, addr string) error {
 	return err
 }
 
+// replicaInSync returns nil if a replica, or its primary, reports that the replica is in sync.
 func (l redisLogin) replicaInSync(ctx context.Context, addr string) error {
 	info := redis.NewStringCmd(ctx, "INFO", "replication")
 	err := l.process(ctx, addr, info)
 	switch {
 	case needsPassword(err):
 		return nil // the test has set a password with RedisArgs, so the state cannot be checked
-	case err == nil && infoFields(info.Val())["master_link_status"] != "up":
+	case err == nil && infoFields(info.Val())["master_link_status"] != "up" && !strings.Contains(info.Val(), ",state=online,"):
 		return errors.New("the replica is not in sync")
 	}
 	return err
