@@ -19,7 +19,6 @@ import (
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/core/throttle"
 	"example.com/distlock/internal/lib/optional"
-	"example.com/distlock/internal/lib/repeat"
 )
 
 // Client acquires locks on one server or cluster. [Open] returns one, and so does the New
@@ -35,10 +34,10 @@ type Client struct {
 	clock         *clock.Clock
 	tasks         *task.Group
 	visits        *task.Group // of Repeat, which Close ends before the other work
-	jobGate       *repeat.Gate
 	check         serverCheck
 	queues        queue.Table[*holder]
 	throttle      throttle.Throttle // see throttleFor
+	background    *throttle.Background
 	retries       task.Breaker
 	subscriptions notify.Set
 	attempts      attempt.Source
@@ -68,7 +67,7 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 		return nil, err
 	}
 	c.tasks, c.outbox.c, c.logLimit.c = task.NewGroup(c.clock, d), c, c
-	c.visits, c.jobGate = task.NewGroup(clock.New(), d), repeat.NewGate()
+	c.visits, c.background = task.NewGroup(clock.New(), d), throttle.NewBackground()
 	c.check = serverCheck{check: d.Check, tasks: c.tasks}
 	c.cleanups = cleanup.NewSet(c.clock, c.tasks, cfg.releaseTimeout, c.caps.Prompt)
 	notifier, _ := d.(driver.Notifier)

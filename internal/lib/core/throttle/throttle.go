@@ -1,6 +1,6 @@
 // Package throttle limits how many requests for new locks a Client has at the server. An overloaded server
 // would otherwise work only for callers that have given up, and renewals would wait behind them. The package owns
-// the limit and the callers that wait for it. It calls neither the driver nor another part.
+// the limits and the callers that wait for them. It calls neither the driver nor another part.
 package throttle
 
 import (
