@@ -3,7 +3,6 @@ package conn
 import (
 	"context"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -45,16 +44,4 @@ func resetBackoff(cli *clientv3.Client) {
 			cc.ResetConnectBackoff()
 		}
 	})
-}
-
-// withFixedEndpoints calls f while it keeps SetEndpoints out, which only the client's private mutex can do. If a later
-// client lacks that, f is not called, and TestIdleClientReconnects fails.
-func withFixedEndpoints(cli *clientv3.Client, f func()) {
-	endpoints := *private[*sync.RWMutex](cli, "epMu")
-	if endpoints == nil {
-		return
-	}
-	endpoints.RLock()
-	defer endpoints.RUnlock()
-	f()
 }
