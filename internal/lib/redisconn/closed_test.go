@@ -25,7 +25,7 @@ func TestRefusedHandshakeIsNotRepeated(t *testing.T) {
 		}
 	}()
 	o := &redis.Options{Addr: l.Addr().String(), TLSConfig: &tls.Config{}, MaxRetries: 1, DialerRetries: 1, DialTimeout: time.Minute}
-	o.Dialer = newDialer(serverurl.URL{}, o, new(gate))
+	o.Dialer = newDialer(serverurl.URL{}, o, new(dialLimit))
 	c := redis.NewClient(o)
 	defer c.Close()
 

@@ -17,15 +17,15 @@ const NoNetwork = "none"
 
 // newDialer returns a dialer with the timeout and the TLS settings of o, and with the certificates that the files of u have
 // at each call.
-func newDialer(u serverurl.URL, o *redis.Options, g *gate) dialer {
+func newDialer(u serverurl.URL, o *redis.Options, lim *dialLimit) dialer {
 	timeout := o.DialTimeout
 	if u.TLS = o.TLSConfig; u.Dial == nil {
 		u.Dial, u.Tap = redis.NewDialer(&redis.Options{DialTimeout: timeout}), nil
 	}
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		if network == NoNetwork {
-			if g.address.Swap(address) != address {
-				g.closedAt.Store(0)
+			if lim.address.Swap(address) != address {
+				lim.slowAt.Store(0)
 			}
 			return nil, nil
 		}
@@ -38,8 +38,8 @@ func newDialer(u serverurl.URL, o *redis.Options, g *gate) dialer {
 		if err != nil {
 			return nil, err
 		}
-		if u.TLS != nil && address == g.address.Load() {
-			conn, err = g.handshake(ctx, &u, conn, address)
+		if u.TLS != nil && address == lim.address.Load() {
+			conn, err = lim.handshake(ctx, &u, conn, address)
 		} else {
 			conn, err = u.Secure(ctx, conn, address)
 		}

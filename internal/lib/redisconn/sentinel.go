@@ -25,7 +25,7 @@ func (dialer) ProcessPipelineHook(h redis.ProcessPipelineHook) redis.ProcessPipe
 // shareLookups returns a replacement for failover, the dialer of a Sentinel client. That one asks a Sentinel for each dial,
 // so a burst needs as many connections to the Sentinel, and a dial that runs out of time can make go-redis drop it for all.
 // Here one lookup runs at a time. It serves all dials that began before it, and goes on if they give up.
-func shareLookups(failover, dial dialer, g *gate, timeout time.Duration) dialer {
+func shareLookups(failover, dial dialer, lim *dialLimit, timeout time.Duration) dialer {
 	ask := func(ctx context.Context) error {
 		_, err := failover(ctx, NoNetwork, FailoverAddr)
 		return err
@@ -39,15 +39,15 @@ func shareLookups(failover, dial dialer, g *gate, timeout time.Duration) dialer 
 		return slices.Repeat([]error{err}, len(dials))
 	})
 	lookups.Slow = dialTimeout + 3*timeout // longer than any lookup
-	g.locate = func(ctx context.Context) error {
+	lim.locate = func(ctx context.Context) error {
 		failure, _, err := lookups.Do(ctx, struct{}{})
 		return cmp.Or(err, failure)
 	}
 	return func(ctx context.Context, network, _ string) (net.Conn, error) {
-		if err := g.locate(ctx); err != nil {
+		if err := lim.locate(ctx); err != nil {
 			return nil, err
 		}
-		return dial(ctx, network, g.address.Load().(string))
+		return dial(ctx, network, lim.address.Load().(string))
 	}
 }
 

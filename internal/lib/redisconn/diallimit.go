@@ -15,20 +15,20 @@ import (
 )
 
 const (
-	slowHandshake = 250 * time.Millisecond // closes a gate
-	quickReply    = time.Second            // opens it
-	longQueue     = 4                      // with so many waiting requests, any reply opens it, since a dial beats the queue
-	maxClosed     = 15 * time.Second       // after the latest slow handshake
+	slowHandshake = 250 * time.Millisecond // begins a dial limit
+	quickReply    = time.Second            // ends it
+	longQueue     = 4                      // with so many waiting requests, any reply ends it, since a dial beats the queue
+	maxLimited    = 15 * time.Second       // after the latest slow handshake
 	redialPause   = 200 * time.Millisecond // covers the pause of go-redis between the tries of a dial
 )
 
-// A gate keeps a fleet from burying a slow server in TLS handshakes, which cost it far more than requests. go-redis dials
-// for each request that finds no idle connection. While the gate is closed, requests wait for an idle one instead.
-type gate struct {
+// A dialLimit keeps a fleet from burying a slow server in TLS handshakes, which cost it far more than requests. go-redis dials
+// for each request that finds no idle connection. While the limit is in force, requests wait for an idle one instead.
+type dialLimit struct {
 	address atomic.Value                // of the server; behind Sentinels, each dial on NoNetwork updates it
 	locate  func(context.Context) error // makes such a dial; nil without Sentinels
 
-	closedAt   atomic.Int64 // in Unix nanoseconds; 0 when a reply or a new primary has opened it
+	slowAt     atomic.Int64 // in Unix nanoseconds; 0 when a reply or a new primary has ended the limit
 	answeredAt atomic.Int64 // likewise, for the latest reply or handshake
 	overdue    atomic.Int64 // the start of a renewal that has timed out; if that is after answeredAt, one renewal may pass
 	waiting    atomic.Int32 // requests
@@ -43,8 +43,8 @@ func ForRenewal(ctx context.Context, end time.Time) context.Context {
 	return context.WithValue(ctx, renewalKey{}, end)
 }
 
-// hook lets the scripts and INFO of c wait at the gate. Other commands are rare, or belong to a login.
-func (g *gate) hook(c *redis.Client) hook {
+// hook lets the scripts and INFO of c wait for the limit. Other commands are rare, or belong to a login.
+func (lim *dialLimit) hook(c *redis.Client) hook {
 	return func(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) (err error) {
 		if name := cmd.Name(); name != "evalsha" && name != "eval" && name != "info" {
 			return next(ctx, cmd)
@@ -52,7 +52,7 @@ func (g *gate) hook(c *redis.Client) hook {
 		end, renewal := ctx.Value(renewalKey{}).(time.Time)
 		if now := time.Now(); now.Before(end) {
 			timeout := time.AfterFunc(end.Sub(now), func() {
-				g.overdue.Store(now.UnixNano())
+				lim.overdue.Store(now.UnixNano())
 				trim(c, 0)
 			})
 			defer func() {
@@ -61,14 +61,14 @@ func (g *gate) hook(c *redis.Client) hook {
 				}
 			}()
 		}
-		g.wait(ctx, c, renewal)
-		g.busy.Add(1)
-		defer g.busy.Add(-1)
+		lim.wait(ctx, c, renewal)
+		lim.busy.Add(1)
+		defer lim.busy.Add(-1)
 		began := time.Now()
 		err = next(ctx, cmd)
 		if err == nil || IsAnswer(err) {
-			if g.answeredAt.Store(time.Now().UnixNano()); time.Since(began) < quickReply || g.waiting.Load() >= longQueue {
-				g.closedAt.Store(0)
+			if lim.answeredAt.Store(time.Now().UnixNano()); time.Since(began) < quickReply || lim.waiting.Load() >= longQueue {
+				lim.slowAt.Store(0)
 			}
 		}
 		return err
@@ -76,38 +76,38 @@ func (g *gate) hook(c *redis.Client) hook {
 }
 
 // wait returns when a request may go on, or when ctx has ended. go-redis then refuses the request.
-func (g *gate) wait(ctx context.Context, c *redis.Client, renewal bool) {
-	g.waiting.Add(1)
-	defer g.waiting.Add(-1)
-	for g.busy.Load() > 0 && time.Since(time.Unix(0, g.closedAt.Load())).Abs() < maxClosed && idleConns(c.PoolStats()) == 0 {
-		if renewal && g.overdue.Swap(0) > g.answeredAt.Load() || !task.Sleep(ctx, task.About(50*time.Millisecond)) {
+func (lim *dialLimit) wait(ctx context.Context, c *redis.Client, renewal bool) {
+	lim.waiting.Add(1)
+	defer lim.waiting.Add(-1)
+	for lim.busy.Load() > 0 && time.Since(time.Unix(0, lim.slowAt.Load())).Abs() < maxLimited && idleConns(c.PoolStats()) == 0 {
+		if renewal && lim.overdue.Swap(0) > lim.answeredAt.Load() || !task.Sleep(ctx, task.About(50*time.Millisecond)) {
 			return
 		}
 	}
 }
 
-// handshake is u.Secure for the server of g. It goes on for a while after the deadline of dial, unless the
+// handshake is u.Secure for the server of lim. It goes on for a while after the deadline of dial, unless the
 // primary is replaced. Otherwise go-redis would repeat it, and the server would pay for both.
-func (g *gate) handshake(dial context.Context, u *serverurl.URL, tcp net.Conn, address string) (net.Conn, error) {
-	g.busy.Add(1)
-	defer time.AfterFunc(redialPause, func() { g.busy.Add(-1) })
-	slow := time.AfterFunc(slowHandshake, func() { g.closedAt.Store(time.Now().UnixNano()) })
+func (lim *dialLimit) handshake(dial context.Context, u *serverurl.URL, tcp net.Conn, address string) (net.Conn, error) {
+	lim.busy.Add(1)
+	defer time.AfterFunc(redialPause, func() { lim.busy.Add(-1) })
+	slow := time.AfterFunc(slowHandshake, func() { lim.slowAt.Store(time.Now().UnixNano()) })
 	defer slow.Stop()
 
 	end, _ := dial.Deadline()
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(dial), end.Add(handshakeGrace))
 	defer cancel()
 	defer context.AfterFunc(dial, func() {
-		if TimedOut(dial.Err()) && g.locate != nil {
-			_ = g.locate(ctx) // after a failure, the address stays
+		if TimedOut(dial.Err()) && lim.locate != nil {
+			_ = lim.locate(ctx) // after a failure, the address stays
 		}
-		if !TimedOut(dial.Err()) || address != g.address.Load() {
+		if !TimedOut(dial.Err()) || address != lim.address.Load() {
 			cancel()
 		}
 	})()
 	conn, err := u.Secure(ctx, tcp, address)
 	if err == nil {
-		g.answeredAt.Store(time.Now().UnixNano())
+		lim.answeredAt.Store(time.Now().UnixNano())
 	} else if errors.Is(err, context.Canceled) {
 		err = cmp.Or(dial.Err(), err)
 	}

@@ -22,8 +22,8 @@ const (
 	longHandshake          = dialTimeout + handshakeGrace
 )
 
-// A stall is a gate whose servers accept connections, but answer no handshake.
-type stall struct{ gate }
+// A stall is a dialLimit whose servers accept connections, but answer no handshake.
+type stall struct{ dialLimit }
 
 // dial returns how long a dial takes.
 func (s *stall) dial(ctx context.Context, network, address string) time.Duration {
@@ -35,11 +35,11 @@ func (s *stall) dial(ctx context.Context, network, address string) time.Duration
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout) // as the pool of go-redis does
 	defer cancel()
-	_, _ = newDialer(u, &redis.Options{DialTimeout: dialTimeout, TLSConfig: new(tls.Config)}, &s.gate)(ctx, network, address) // always fails
+	_, _ = newDialer(u, &redis.Options{DialTimeout: dialTimeout, TLSConfig: new(tls.Config)}, &s.dialLimit)(ctx, network, address) // always fails
 	return time.Since(began)
 }
 
-// request returns how long a request waits at the gate. Its reply then takes the given time.
+// request returns how long a request waits for the limit. Its reply then takes the given time.
 func (s *stall) request(ctx context.Context, c *redis.Client, command string, takes time.Duration) time.Duration {
 	began := time.Now()
 	_ = s.hook(c)(ctx, redis.NewCmd(ctx, command), func(context.Context, redis.Cmder) error {
@@ -73,7 +73,7 @@ func TestHandshakeOutlivesItsDial(t *testing.T) {
 }
 
 // A request and a handshake begin together. Two seconds later, another request finds no idle connection.
-func TestGate(t *testing.T) {
+func TestDialLimit(t *testing.T) {
 	c := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}) // only for its empty pool
 	defer c.Close()
 	const later, never = 2 * time.Second, time.Minute
@@ -82,8 +82,8 @@ func TestGate(t *testing.T) {
 		command, primary string
 		passes           time.Duration // in whole seconds
 	}{
-		"silence":              {never, "evalsha", oldPrimary, maxClosed},
-		"silence, INFO":        {never, "info", oldPrimary, maxClosed},
+		"silence":              {never, "evalsha", oldPrimary, maxLimited},
+		"silence, INFO":        {never, "info", oldPrimary, maxLimited},
 		"silence, login":       {never, "hello", oldPrimary, later},
 		"silence, new primary": {never, "evalsha", newPrimary, later},
 		"slow":                 {quickReply, "evalsha", oldPrimary, longHandshake},
@@ -105,7 +105,7 @@ func TestGate(t *testing.T) {
 }
 
 // A request and a handshake begin together. A renewal waits for them from 1.5 to 2.5 s, and times out.
-func TestOneRenewalPassesSilentGate(t *testing.T) {
+func TestOneRenewalPassesDialLimit(t *testing.T) {
 	c := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}) // only for its empty pool
 	defer c.Close()
 	const never = time.Minute
@@ -172,14 +172,14 @@ func TestRenewalThatTimesOutClosesSpares(t *testing.T) {
 	}
 }
 
-func TestClosedGateLeadsToIdleConnections(t *testing.T) {
+func TestDialLimitLeadsToIdleConnections(t *testing.T) {
 	t.Parallel()
-	g := new(gate)
-	g.busy.Add(1)
-	c := addHooks(new(serverurl.URL), redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()}), g)
+	lim := new(dialLimit)
+	lim.busy.Add(1)
+	c := addHooks(new(serverurl.URL), redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()}), lim)
 	defer c.Close()
 	info := func(timeout time.Duration) error {
-		g.closedAt.Store(time.Now().UnixNano())
+		lim.slowAt.Store(time.Now().UnixNano())
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		_, err := c.Pipelined(ctx, func(p redis.Pipeliner) error { return p.Info(ctx).Err() })
@@ -193,7 +193,7 @@ func TestClosedGateLeadsToIdleConnections(t *testing.T) {
 }
 
 // On a slow link, no reply is quick, and a busy Client needs more connections.
-func TestSlowReplyOpensGateForLongQueue(t *testing.T) {
+func TestSlowReplyEndsDialLimitForLongQueue(t *testing.T) {
 	c := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"}) // only for its empty pool
 	defer c.Close()
 	synctest.Test(t, func(t *testing.T) {
