@@ -1,7 +1,6 @@
 package distlock
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 )
@@ -24,24 +23,25 @@ func (l *Lock) Detach() error {
 	h, now := l.h, time.Now()
 	h.c.tasks.Add() // Close waits for the event
 	defer h.c.tasks.Done()
-	h.lock()
-	if err := cmp.Or(l.endedErr(), h.checkDetach()); err != nil {
-		h.unlock()
+	h.checkLoss()
+	if err := h.detach(&l.handle); err != nil {
 		return h.wrap("detach", err)
 	}
-	h.end(errDetached)
-	h.mu.Unlock()
 	h.attempt.Detach()
 	h.queue.Pass()
-	h.c.emit(h.ctx, Event{Kind: EventReleased, Name: l.Name(), Token: h.token, At: now, Held: now.Sub(h.since)})
+	h.reportReleased(now, nil)
 	return nil
 }
 
 var errDetached = fmt.Errorf("%w from this Client by Detach", ErrReleased)
 
-// checkDetach returns why the lock needs its Client, or nil. The mutex is held.
-func (h *holder) checkDetach() error {
+// detach ends h, unless hd has ended or the lock needs its Client.
+func (h *holder) detach(hd *handle) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	switch {
+	case hd.err != nil:
+		return notHeldError(hd.err)
 	case h.c.attempts.Sessions != nil:
 		return fmt.Errorf("%w: a lock ends with the session of its Client", ErrUnsupported)
 	case !h.attempt.Fixed():
@@ -53,5 +53,6 @@ func (h *holder) checkDetach() error {
 	case len(h.others) > 0:
 		return invalid("the lock", "is re-entered, and another handle may rely on it")
 	}
+	h.endLocked(errDetached)
 	return nil
 }
