@@ -242,16 +242,6 @@ var etcd = []mutant{
 		}},
 	},
 	{
-		name: "etcd/stays-with-member",
-		bug:  "Behind one address, renewals stay with a member that has no leader.",
-		pkg:  "./etcdbackend", test: "TestOneAddressLeadsToMemberWithoutLeader",
-		edits: []edit{{
-			file: "etcdbackend/internal/conn/retry.go",
-			old:  `c.suspect(route, sent)`,
-			new:  `_ = route`,
-		}},
-	},
-	{
 		name: "etcd/term-of-reply",
 		bug:  "A lease counts as the new leader's if an election has come before the reply to its grant.",
 		pkg:  "./etcdbackend", test: "TestElectionDuringGrant",
@@ -260,73 +250,5 @@ var etcd = []mutant{
 			old:  `min(cmp.Or(before, after), after)`,
 			new:  `max(before, after)`,
 		}},
-	},
-	{
-		name: "etcd/login-for-each-stream",
-		bug:  "Each new stream costs a login.",
-		pkg:  "./etcdbackend", test: "TestNewStreamsReuseToken",
-		edits: []edit{{
-			file: "etcdbackend/internal/conn/conn.go",
-			old:  `c.cli = c.account.passwordless`,
-			new:  `c.cli = c.account.original`,
-		}},
-	},
-	{
-		name: "etcd/login-for-each-caller",
-		bug:  "Each caller whose token is refused logs in.",
-		pkg:  "./etcdbackend", test: "TestSlowLogin",
-		edits: []edit{{
-			file: "etcdbackend/internal/conn/login.go",
-			old:  `c.logins.running == nil`,
-			new:  `true`,
-		}},
-	},
-	{
-		name: "etcd/logins-without-pause",
-		bug:  "A wrong password is sent again at once.",
-		pkg:  "./etcdbackend", test: "TestLoginWithOldPassword",
-		edits: []edit{{
-			file: "etcdbackend/internal/conn/login.go",
-			old:  `task.Jitter(l.pause)-`,
-			new:  `-`,
-		}},
-	},
-	{
-		name: "etcd/useless-token-counts",
-		bug:  "A server that refuses each new token gets logins without a pause.",
-		pkg:  "./etcdbackend", test: "TestPauseAfterTokenHasNeverWorked",
-		edits: []edit{{file: "etcdbackend/internal/conn/login.go", old: `l.err == nil && worked`, new: `l.err == nil`}},
-	},
-	{
-		name: "etcd/login-after-pause",
-		bug:  "A pause of the servers makes each Client log in.",
-		pkg:  "./etcdbackend", test: "TestLoginAfterRebuildButNotAfterPause",
-		edits: []edit{{file: "etcdbackend/internal/conn/login.go", old: `poll(ctx, overtaken)`, new: `overtaken != nil`}},
-	},
-	{
-		name: "etcd/detour-cancels-slow-login",
-		bug:  "A new connection that answers a little sooner cancels a login, whose hash the server computes again.",
-		pkg:  "./etcdbackend", test: "TestSlowLoginKeepsRoute",
-		edits: []edit{{
-			file: "etcdbackend/internal/conn/login.go",
-			old:  `r.loggingIn.Store(true)`,
-			new:  `r.loggingIn.Store(false)`,
-		}},
-	},
-	{
-		name: "etcd/search-at-once",
-		bug:  "A short pause of the leader makes each Client open new connections.",
-		pkg:  "./etcdbackend/internal/conn", test: "TestRouteThatAnswersAgainIsKept",
-		edits: []edit{{
-			file: "etcdbackend/internal/conn/search.go",
-			old:  `task.Sleep(trial, grace)`,
-			new:  `task.Sleep(trial, 0)`,
-		}},
-	},
-	{
-		name: "etcd/resend-into-a-queue",
-		bug:  "A cluster that is slowing down gets each request twice.",
-		pkg:  "./etcdbackend/internal/conn", test: "TestRequestInAQueueGetsMoreTime",
-		edits: []edit{{file: "etcdbackend/internal/conn/retry.go", old: `c.timeout() <= timeout`, new: `true`}},
 	},
 }

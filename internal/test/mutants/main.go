@@ -6,10 +6,14 @@
 // test. If it is BROKEN, the trial shows nothing: the mutant does not compile, or the test is skipped, times
 // out or fails without it.
 //
+// A bug belongs in the list if it breaks exclusion, tokens, the loss signal or jobs, or if it gives a caller a
+// wrong answer. A bug of tuning, which only costs time, requests or connections, needs just its test. Most bugs
+// in logins, dials, pools, pauses and the handling of overload are of that kind.
+//
 // To add a mutant, give it a name, a sentence, a quick test, and edits whose old text occurs once in its
 // file, which may be a Lua script. Check that the test fails because of that bug. `make test-short` checks that the
 // edits still apply. If they do not, put the same bug into the new code. Remove a mutant only if its bug can
-// no longer exist.
+// no longer exist, or no longer does such harm.
 //
 // The command writes the overlay of one mutant, so that any test can be run against its bug:
 //
