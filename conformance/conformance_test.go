@@ -9,6 +9,7 @@ import (
 	"example.com/distlock/conformance"
 )
 
+// With -v, TestCases lists all cases with their rules.
 func TestCases(t *testing.T) {
 	cases := conformance.Cases()
 	if len(cases) < 60 {
@@ -17,6 +18,7 @@ func TestCases(t *testing.T) {
 	form := regexp.MustCompile(`^[a-z]+/[a-z][a-z0-9-]*$`)
 	names, areas := map[string]bool{}, map[string]int{}
 	for _, c := range cases {
+		fmt.Fprintf(t.Output(), "%s: %s\n", c.Name, c.Rule)
 		if !form.MatchString(c.Name) {
 			t.Errorf("name %q, want area/case", c.Name)
 		}

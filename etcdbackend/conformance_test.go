@@ -26,6 +26,19 @@ func TestConformanceOnCluster(t *testing.T) {
 		"exclusion", "fairness", "fencing", "loss")
 }
 
+// These cases are for backends without sessions, or without another capability of etcd.
+func TestConformanceSkips(t *testing.T) {
+	backendtest.ClaimsAsDocumented(t, capabilities)
+	backendtest.SkipsOnly(t, []string{
+		"loss/other-locks-unaffected", "loss/other-locks-unaffected-with-many-locks",
+		"ttl/per-client",
+		"sharing/unsupported",
+		"driver/renew-after-release", "driver/release-after-expiry", "driver/renew-checks-the-owner",
+		"driver/each-request-restores-the-ttl", "driver/abandoned-place-expires", "driver/expired-data-is-not-shown",
+		"capabilities/fencing-not-claimed", "capabilities/fifo-not-claimed", "capabilities/shared-session-not-claimed",
+	}, &harness{}, &restartHarness{}, &authHarness{})
+}
+
 func TestCount(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, testbed.Etcd(t, 1))

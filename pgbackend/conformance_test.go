@@ -11,7 +11,6 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
-	"example.com/distlock/internal/test/guarantees"
 )
 
 // TestConformance has a harness, for the cases that need more than a URL.
@@ -32,9 +31,25 @@ func TestConformanceAcrossRestarts(t *testing.T) {
 	})
 }
 
-func TestGuarantees(t *testing.T) {
-	h := newHarness(t)
-	guarantees.Check(t, h, restartHarness{h})
+// PostgreSQL has no sessions, notifications, FIFO or sharing. The other cases are for backends that lack one of its
+// capabilities.
+func TestConformanceSkips(t *testing.T) {
+	h := &harness{}
+	backendtest.ClaimsAsDocumented(t, h.Capabilities())
+	backendtest.SkipsOnly(t, []string{
+		"waiting/pushed",
+		"fairness/arrival-order", "fairness/cancelled-waiters", "fairness/last-holder-queues-again",
+		"fairness/trylock-does-not-overtake", "fairness/hand-offs-are-limited",
+		"loss/shared-session", "loss/shared-session-with-many-locks",
+		"ttl/per-client",
+		"sharing/readers-and-writers", "sharing/any-release-admits", "sharing/limit-under-contention",
+		"sharing/arrival-order", "sharing/other-limit", "sharing/tokens", "sharing/own-lease", "sharing/inspect",
+		"sharing/list",
+		"inspect/waiters",
+		"driver/one-seat-per-sharer", "driver/release-leaves-the-queue", "driver/release-is-announced",
+		"driver/session-end", "driver/nothing-extends-an-ended-session", "driver/abandoned-place-expires",
+		"capabilities/fencing-not-claimed",
+	}, h, restartHarness{h})
 }
 
 // All harnesses of a server share the tables in public.

@@ -21,6 +21,18 @@ func TestConformance(t *testing.T) {
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.Redis(t)) })
 }
 
+// Redis has no sessions. The other cases are for backends that lack one of its capabilities.
+func TestConformanceSkips(t *testing.T) {
+	backendtest.ClaimsAsDocumented(t, capabilities)
+	backendtest.SkipsOnly(t, []string{
+		"loss/shared-session", "loss/shared-session-with-many-locks",
+		"ttl/per-client",
+		"sharing/unsupported",
+		"driver/session-end", "driver/nothing-extends-an-ended-session",
+		"capabilities/fencing-not-claimed", "capabilities/fifo-not-claimed",
+	}, &harness{}, &restartHarness{})
+}
+
 func TestCount(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, testbed.Redis(t))

@@ -29,6 +29,24 @@ func TestConformance(t *testing.T) {
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.RedisNodes(t, 5)) })
 }
 
+// Redlock has no sessions, FIFO or sharing. The other cases are for backends that lack one of its capabilities.
+func TestConformanceSkips(t *testing.T) {
+	backendtest.ClaimsAsDocumented(t, capabilities)
+	backendtest.SkipsOnly(t, []string{
+		"fairness/arrival-order", "fairness/cancelled-waiters", "fairness/last-holder-queues-again",
+		"fairness/trylock-does-not-overtake", "fairness/hand-offs-are-limited",
+		"loss/shared-session", "loss/shared-session-with-many-locks",
+		"ttl/per-client",
+		"sharing/readers-and-writers", "sharing/any-release-admits", "sharing/limit-under-contention",
+		"sharing/arrival-order", "sharing/other-limit", "sharing/tokens", "sharing/own-lease", "sharing/inspect",
+		"sharing/list",
+		"inspect/waiters",
+		"driver/one-seat-per-sharer", "driver/release-leaves-the-queue", "driver/session-end",
+		"driver/nothing-extends-an-ended-session", "driver/abandoned-place-expires",
+		"capabilities/fencing-not-claimed",
+	}, &harness{}, &restartHarness{})
+}
+
 func TestCount(t *testing.T) {
 	t.Parallel()
 	h := newHarness(t, testbed.RedisNodes(t, 5))
