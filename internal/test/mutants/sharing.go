@@ -26,7 +26,7 @@ var sharing = []mutant{
 		bug:  "Re-entry gives a reader the exclusive lock.",
 		pkg:  ".", test: "TestReentryOfSharedLocks",
 		edits: []edit{{
-			file: "holder.go",
+			file: "handle.go",
 			old:  `cfg.limit < h.attempt.Limit()`,
 			new:  `false`,
 		}},
