@@ -83,7 +83,7 @@ func TestReleaseWakesFewOfManySharers(t *testing.T) {
 	}
 }
 
-// The first waiter never calls Wait, so it announces nothing, like one that has crashed or an older client.
+// The first waiter never calls Wait, so it announces nothing, like one that has crashed.
 func TestSilentWaiterDoesNotHoldUpSemaphore(t *testing.T) {
 	t.Parallel()
 	p := new(tap)

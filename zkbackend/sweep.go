@@ -18,8 +18,8 @@ import (
 // This file removes the directories of old locks if the servers cannot keep up. By default they look for
 // empty ones once a minute, and remove at most 10,000 a minute.
 //
-// A directory that returns soon after its removal can hide the nodes of older releases; see twin.go. So Release leaves it, and
-// a sweep removes it only after it has been empty for a minute.
+// A directory that returns soon after its removal can hide nodes, which can cost their holders the lock; see twin.go. So
+// Release leaves it, and a sweep removes it only after it has been empty for a minute.
 //
 // Clients that create directories take turns. A sweep begins with a write to the parent of all directories,
 // which succeeds for one client, at least a minute after the last. A directory is idle if its list has
@@ -129,7 +129,7 @@ func deletionIfIdle(c *conn.Conn, dir string, idleSince int64) ([]conn.Op, error
 		return nil, err
 	case stat.NumChildren > 0 || stat.Pzxid > idleSince:
 		return nil, nil
-	case stat.Version == 0 || len(data) > 0: // it is not a lock's
+	case stat.Version == 0 || len(data) > 0: // it is not a lock's; a .pin, for one, must stay
 		return nil, nil
 	}
 	return []conn.Op{conn.Delete(dir).IfUnchanged(stat)}, nil

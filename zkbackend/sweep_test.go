@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path"
 	"slices"
 	"sync"
 	"testing"
@@ -13,6 +14,8 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/expect"
 )
 
 // useDir locks a name once. Its directory is persistent, so that only a sweep removes it.
@@ -64,6 +67,26 @@ func TestSweepRemovesOnlyIdleDirectories(t *testing.T) {
 	}
 }
 
+// A root may have containers as parents, which only their pins keep from being removed; see docs/wire.md.
+func TestPinsAreLeftAlone(t *testing.T) {
+	t.Parallel()
+	s, c := newSession(t, testRoot(t), single(t)), operator(t, single(t))
+	pins := []string{s.tree.locks() + "/.pin", s.tree.done() + "/.pin"}
+	for _, pin := range pins {
+		_, err := c.CreateContainer(path.Dir(pin), nil, zk.FlagContainer, zk.WorldACL(zk.PermAll))
+		expect.NoError(t, err)
+	}
+	createAll(t, c, pins...)
+	useDir(t, s, "idle")
+	expect.NoError(t, mustAcquire(t, s, "job").Mark(soon(t), time.Hour))
+	expect.NoError(t, s.backend.sweep(soon(t), math.MaxInt64))
+	if got, want := dirsOf(t, c, s), []string{".pin", "job"}; !slices.Equal(got, want) {
+		t.Errorf("the sweep has left %q, want %q", got, want)
+	}
+	backendtest.WantList(t, s.backend.Locks(""), "job")
+	backendtest.WantList(t, s.backend.Marks(""), "job")
+}
+
 func TestWhenSweepIsDue(t *testing.T) {
 	t.Parallel()
 	addr, p := single(t), new(tap)
@@ -92,7 +115,7 @@ func TestWhenSweepIsDue(t *testing.T) {
 	if _, err := c.SetACL(locks, zk.WorldACL(zk.PermCreate|zk.PermRead|zk.PermAdmin), -1); err != nil {
 		t.Fatal(err)
 	}
-	check("with the ACL of docs/deploying/zookeeper.md", 1, time.Hour, false)
+	check("without permission to write", 1, time.Hour, false)
 	mustAcquire(t, s, "c")
 }
 
