@@ -220,15 +220,14 @@ func TestSilentGateIsSkipped(t *testing.T) {
 	r.mustPoll(r.lock(waiting(name)))
 }
 
-// After a release has woken all waiters, they ask the gate first. Otherwise they would split the vote,
-// and overtake clients without an inbox, which always ask it.
+// After a release has woken all waiters, they ask the gate first. Otherwise they would split the vote.
 func TestAllWokenAskGate(t *testing.T) {
 	r, name := openPatient(t), testbed.Name(t)
 	released := r.subscribeWithGate(name)
 	r.occupy(0, name)
 	l := r.lock(waiting(name))
 	r.wantRefused(l)
-	r.publish(1, name, "holder.1") // as such a client does
+	r.publish(1, name, "holder.1")
 	r.publish(2, name, "holder.1")
 	wantNotified(t, released)
 	r.wantRefused(l)

@@ -227,7 +227,7 @@ func TestAbandonedWaitsDuringOutageLeaveNoChannels(t *testing.T) {
 	}
 }
 
-// Between two commands, a release would take the client for one without an inbox.
+// Between two commands, a holder of distlock 0.5.0 would wake all waiters; see channels.
 func TestOneCommandSubscribes(t *testing.T) {
 	t.Parallel()
 	s := testbed.RedisNodes(t, 1, testbed.Own())
