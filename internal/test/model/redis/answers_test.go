@@ -19,7 +19,7 @@ func (d deployment) answersHold() bool {
 
 // answerDeployments returns all combinations of the settings and faults that may bear on answers.
 func answerDeployments() []deployment {
-	ds := []deployment{{clients: []version{current, current}, ttl: 2, marks: true}}
+	ds := []deployment{{clients: []rule{byAck, byAck}, ttl: 2, marks: true}}
 	limits := []ticks{0, 1, never}
 	ds = vary(ds, 2, func(d *deployment, i int) { d.quarantine = 3 * ticks(i) })
 	ds = vary(ds, 2, func(d *deployment, i int) { d.replicaAck = i })
@@ -40,7 +40,7 @@ func TestOldPrimaryReturns(t *testing.T) {
 		"no mark":              deployment.wrongNoMark,
 	} {
 		t.Run(answer, func(t *testing.T) {
-			d := deployment{clients: []version{current, current}, ttl: 2, quarantine: 2, demotion: 1, maxLag: 1, reboots: true, marks: true}
+			d := deployment{clients: []rule{byAck, byAck}, ttl: 2, quarantine: 2, demotion: 1, maxLag: 1, reboots: true, marks: true}
 			bad := func(s *state) bool { return wrong(d, s) }
 			if way, _ := explore(d, bad); way != nil {
 				t.Errorf("a client believes a wrong answer:\n%s", strings.Join(way, "\n"))

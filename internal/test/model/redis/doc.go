@@ -19,7 +19,7 @@
 //
 // The model leaves out tokens, queues and the errors of clocks. A request takes no time: a client counts
 // its lease from before the request, so a delay only makes it stop earlier. All clients have the same
-// TTL, the longest. Only its owner writes and removes the record of a lease. The scripts do more, for
-// the sake of earlier releases: a waiter records the holder, and a grant removes the records that are left
-// over. They also ask for no proof on a server that has had no replica.
+// TTL, the longest. Only its owner writes and removes the record of a lease. The scripts do more, since
+// clients without a quarantine keep no records: a waiter records the holder, and a grant removes the records
+// that are left over. They also ask for no proof on a server that has had no replica.
 package redis

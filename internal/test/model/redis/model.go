@@ -10,7 +10,7 @@ const never ticks = 100
 
 // A deployment has the settings of servers and clients, and the faults that can happen.
 type deployment struct {
-	clients    []version // in the order in which they acquire the lock, which has room for all but one
+	clients    []rule // in the order in which they acquire the lock, which has room for all but one
 	ttl        ticks
 	quarantine ticks
 	replicaAck int
@@ -28,17 +28,17 @@ type deployment struct {
 	reboots   bool // the old primary crashes, and may boot after the promotion; demotion then counts from the boot
 
 	marks     bool // holders may mark the name as done
-	credulous bool // clients believe a primary that refuses writes, as those up to release 0.3.0 do
+	credulous bool // clients believe a primary that refuses writes; this control shows why distlock does not
 }
 
-// A version is the rule by which a client's scripts grant a lock whose last holder has expired.
-type version int
+// A rule says when a client's scripts grant a lock whose last holder has expired.
+type rule int
 
 const (
-	// released grants it at once, and keeps no record of leases.
-	released version = iota
-	// current first lets the replicas acknowledge a write; see redisbackend/quarantine.go.
-	current
+	// atOnce grants it at once, and keeps no record of leases. It is the rule of Redlock, and the control for Redis.
+	atOnce rule = iota
+	// byAck first lets the replicas acknowledge a write; see redisbackend/quarantine.go.
+	byAck
 	// byLag is the simpler alternative: it grants a lock if an acknowledgement has just arrived.
 	byLag
 )
@@ -299,7 +299,7 @@ func (d deployment) hasRoom(s *state, server int) bool {
 
 func (d deployment) limit() int { return len(d.clients) - 1 }
 
-// mayTakeOver applies the rule of a client's version on the old primary.
+// mayTakeOver applies a client's rule on the old primary.
 func (d deployment) mayTakeOver(s *state, c int) bool {
 	if s.life == returned { // it has a new replication ID, and has had no replica
 		return s.back >= d.quarantine
@@ -307,7 +307,7 @@ func (d deployment) mayTakeOver(s *state, c int) bool {
 	switch d.clients[c] {
 	case byLag:
 		return s.hasReplica(0)
-	case current:
+	case byAck:
 		unconfirmed := count(s.replicas[:], func(r replica) bool { return r.link != closed && !r.confirmed })
 		return !s.hasExpiredRecord() || s.hasReplica(never) && unconfirmed == 0
 	}
@@ -345,7 +345,7 @@ func (d deployment) extend(s *state, c int, q quorum) bool {
 		}
 		s.keys[server][c] = d.ttl
 		if server == oldPrimary {
-			if d.clients[c] == current {
+			if d.clients[c] == byAck {
 				s.records[c] = d.quarantine
 			}
 			confirmed = d.wait(s)
