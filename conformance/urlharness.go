@@ -151,11 +151,11 @@ func (h *urlHarness) Count(t testing.TB) int {
 	return h.counted.Keys
 }
 
-// excuseEmptyDirs does not blame the server, since older releases need this setting on some versions.
+// excuseEmptyDirs does not blame the server, since it may only be behind.
 func (h *urlHarness) excuseEmptyDirs(waited time.Duration) int {
 	if n := h.counted.EmptyDirs; n > 0 {
 		h.note(fmt.Sprintf("ZooKeeper has not removed the empty directories of %d names within %v, so it is set to keep them, or is behind; "+
-			"docs/reference/upgrading.md#hidden-nodes-on-zookeeper says what that costs", n, waited))
+			"docs/deploying/zookeeper.md#a-name-for-each-order says what that costs", n, waited))
 	}
 	return h.counted.EmptyDirs
 }

@@ -14,7 +14,8 @@ import (
 // since the server visits all keys in the range of a read. So the keys of readers have a range to themselves, and a
 // reader reads the rest of the directory. It takes the contenders there, its rivals, for the queue.
 //
-// The readers of releases up to 0.3.0 are among the rivals. Their limit shows that they keep no reader out.
+// docs/wire.md also allows a reader's key outside the range. It is among the rivals, but its limit shows that it keeps
+// no reader out.
 
 // rivalReads returns the reads of the directory before the readers' range, and after it.
 func (s *sharedLock) rivalReads() conn.Ops {

@@ -120,7 +120,7 @@ func TestReaderWithoutRivalsNeedsItsKey(t *testing.T) {
 	}
 }
 
-// Remove writes the abort key for a reader too. Releases up to 0.3.0 only delete the key, so a late put brings it back.
+// Remove writes the abort key for a reader too. If an operator only deletes the key, a late put brings it back.
 // The reader must not take that key for its lock.
 func TestLatePutOfRemovedReader(t *testing.T) {
 	t.Parallel()

@@ -100,7 +100,7 @@ func TestPlacesOfEarlierPeriods(t *testing.T) {
 	must(t, holder.Release(ctx))
 	want(t, "behind a place that has moved", poll(ctx, waiters[1]), driver.ErrHeld)
 	rename(waiters[0], "''")
-	want(t, "behind a place of release 0.4.0", poll(ctx, waiters[1]), driver.ErrHeld)
+	want(t, "behind a place without a period", poll(ctx, waiters[1]), driver.ErrHeld)
 	rename(waiters[0], "int8send("+periodSQL+" - 2)")
 	want(t, "behind a place that is too old to be read", poll(ctx, waiters[1]), nil)
 }

@@ -24,7 +24,7 @@ func TestWaitersOnRedlock(t *testing.T) {
 	server := ownURL(t, "redlock://"+strings.Join(redlockAddrs(t), ","))
 	lock, do := mustLock(t, dial(t, server), "job"), operator(t, server)
 	do(exitOK, "  unknown  "+lock.Token().String(), "list")
-	do(exitOK, `"waiters":0`, "list", "-json") // as in the releases
+	do(exitOK, `"waiters":0`, "list", "-json") // scripts rely on a number
 	do(exitOK, "waiters  unknown", "unlock", "-yes", "job")
 	do(exitOK, "waiters  unknown", "inspect", "job")
 }

@@ -125,7 +125,7 @@ func TestInspectPeriodicJob(t *testing.T) {
 		server := ownURL(t, url)
 		c, do := dial(t, server), operator(t, server)
 		_, err := distlock.Once(t.Context(), c, "job/2020-12-17T02:00:00Z", time.Hour,
-			func(context.Context, *distlock.Lock) error { return nil }, distlock.WithMetadata("an old release"))
+			func(context.Context, *distlock.Lock) error { return nil }, distlock.WithMetadata("web-3"))
 		err = errors.Join(err, distlock.Repeat(t.Context(), c, "job", twoPeriods(time.Date(2020, 12, 17, 3, 0, 0, 0, time.UTC)),
 			func(context.Context, *distlock.Lock, time.Time) error {
 				do(exitOK, "attempt 1     running", "inspect", "job")
@@ -134,7 +134,7 @@ func TestInspectPeriodicJob(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		do(exitOK, "period 2020-12-17T02:00:00Z, by an old release\nlast failure", "inspect", "job")
+		do(exitOK, "period 2020-12-17T02:00:00Z, by web-3\nlast failure", "inspect", "job")
 		job := decode[struct{ Job jobJSON }](t, do(exitOK, "", "inspect", "-json", "job")).Job
 		if !strings.HasSuffix(job.Failure.Error, "WithMaxAttempts; the last error was: \x1b[2J postgres://...@db") || job.Failure.By != "web-7" || job.Attempt.Number != 0 {
 			t.Errorf("inspect -json: %+v", job)

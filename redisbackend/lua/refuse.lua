@@ -18,7 +18,7 @@ local function refuse(r)
       -- Begin a quarantine while the lock is still held, so that the two waits do not add up.
       local early, began = r.guard.quarantine()
       refusal = began and early or refusal
-      if not r.shared then -- a holder of an earlier release does not record its own lease
+      if not r.shared then -- a holder without a quarantine does not record its own lease
         r.guard.recordLease(holder, redis.call('PTTL', r.lock))
       end
     end

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// The releases have accepted these forms.
-func TestReleasedTimes(t *testing.T) {
+// Users' URLs may have these forms, so they must keep their meaning.
+func TestLenientTimes(t *testing.T) {
 	for text, want := range map[string]struct {
 		ttl      time.Duration
 		warnings []string
