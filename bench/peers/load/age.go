@@ -234,9 +234,12 @@ func (lock lockFunc) cycle(ctx context.Context, name string) error {
 func (s *service) waitForRival(ctx context.Context, hold time.Duration) (overtaken float64, err error) {
 	const interval = 150 * time.Millisecond
 	name := newName()
-	rival, err := occupy(ctx, s.target, name, 1)
+	rival, err := s.target.Dial(ctx)
 	if err != nil {
 		return 0, err
+	}
+	if _, err := rival.Lock(ctx, name, distlock.WithWait(time.Minute)); err != nil {
+		return 0, errors.Join(err, rival.Close())
 	}
 	time.AfterFunc(hold, func() { _ = rival.Close() }) // if the release fails, the lock expires
 	var mu sync.Mutex

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"sync"
 	"time"
 
 	"example.com/distlock"
@@ -51,41 +50,15 @@ func (c *client) close() {
 	c.proxies.Close()
 }
 
-// cycle returns a call that takes and releases the locks of names.
-func (c *client) cycle(names nameSource, wait time.Duration) call {
+// cycle returns a call that takes and releases the lock of a new name.
+func cycle(c *distlock.Client, wait time.Duration) call {
 	return func(ctx context.Context) error {
-		list := names()
-		if len(list) == 1 {
-			return distlock.Do(ctx, c.Client, list[0], noWork, distlock.WithWait(wait))
-		}
-		return distlock.DoAll(ctx, c.Client, list, noWork, distlock.WithWait(wait))
+		return distlock.Do(ctx, c, newName(), noWork, distlock.WithWait(wait))
 	}
 }
-
-// A nameSource returns the names for one call.
-type nameSource func() []string
-
-func fresh(n int) nameSource { return func() []string { return newNames(n) } }
-
-func same(n int) nameSource { return sync.OnceValue(fresh(n)) }
 
 func noWork[L *distlock.Lock | []*distlock.Lock](context.Context, L) error { return nil }
 
 func newName() string { return "load-" + rand.Text()[:12] }
 
 func newNames(n int) []string { return workload.Numbered(newName(), n) }
-
-// occupy returns a Client without proxies that holds name as often as limit allows.
-func occupy(ctx context.Context, t *target.Target, name string, limit int) (*distlock.Client, error) {
-	c, err := t.Dial(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for range limit {
-		if _, err := c.Lock(ctx, name, distlock.WithLimit(limit), distlock.WithWait(time.Minute)); err != nil {
-			_ = c.Close()
-			return nil, err
-		}
-	}
-	return c, nil
-}

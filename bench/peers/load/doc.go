@@ -2,8 +2,8 @@
 // backend, prints a Markdown table of results beside their goals, and fails if a goal is missed. A full run
 // takes about an hour, and needs an idle machine.
 //
-//	go run -C bench/peers ./load -backends redis,etcd -rows try,outage
-//	go run -C bench/peers ./load -rows age,fleet,minority -seed 7
+//	go run -C bench/peers ./load -backends redis,etcd -rows outage,flood
+//	go run -C bench/peers ./load -rows age,fleet -seed 7
 //
 // A service gets requests whether or not the last one is done. So the load generator, vegeta, starts calls at a
 // constant rate. Its HTTP requests become function calls, without a socket. The run fails if it starts less than
@@ -14,27 +14,18 @@
 //
 // # Rows
 //
-// try: 5,000 calls of TryDo a second, for 5 s, on a name that another Client holds. Their median time is
-// compared with that of a lone caller.
+// The rows measure what depends on real drivers and connections. Package internal/test/service simulates other loads.
 //
-// outage, long-outage: for 2 s or 60 s, the proxies hold back all data, and connecting hangs. The round trip
-// is 20 ms. Two Clients each make 200 calls a second on new names. One is cut off after 2 s, the other before
-// its first call. Recovery is the share of successes among the calls that begin 3 to 7 s after the outage.
-// Connections and attempts are counted for the server that gets most. In the long outage, two more Clients call
-// TryDo on a busy lock and a busy semaphore. From 10 s into the outage, all these calls must return an error.
+// outage: for 60 s, the proxies hold back all data, and connecting hangs. The round trip is 20 ms. Two Clients each
+// make 200 calls a second on new names. One is cut off after 2 s, the other before its first call. Recovery is the
+// share of successes among the calls that begin 3 to 7 s after the outage. Connections and attempts are counted for
+// the server that gets most.
 //
-// hot: all calls want the same name, or the same five. First 16 callers find the peak rate in a closed loop,
-// without timeouts. Then calls arrive at twice that rate for 15 s. The result is the rate of successes in the last
-// 12 s, as a share of the peak.
-//
-// overload: like hot, but with new names, so the servers are the limit. A small machine cannot overload Redis.
-// So the proxies pass only as many bytes of requests in a second as a lone caller sends for 300 locks. The
-// peak is the better rate of 16 and 160 callers. Larger batches can still raise the result above 100 %. Above
-// 180 % the run fails, since there was hardly an overload. On etcd, the Client uses only one member.
-//
-// flood: ten times the peak rate of those servers for 15 s, while the Client holds 100 locks with a TTL of 10 s.
-// Then the rate falls to half the peak, and recovery is measured as after an outage. A lock counts as lost if
-// the Client or, at Unlock, the server says so.
+// flood: calls for new names arrive at ten times the peak rate for 15 s, while the Client holds 100 locks with a TTL
+// of 10 s. Then the rate falls to half the peak, and recovery is measured as after an outage. A lock counts as lost if
+// the Client or, at Unlock, the server says so. A small machine cannot overload Redis. So the proxies pass only as
+// many bytes of requests in a second as a lone caller sends for 300 locks. The peak is the better rate of 16 and 160
+// callers in a closed loop, without timeouts. On etcd, the Client uses only one member.
 //
 // scale: one DoAll with n names, n waiters for one name, and n readers that hold one name together. The results
 // are the CPU time and the allocated heap bytes for 10n, divided by those for n. Each is the median of five rounds,
@@ -42,11 +33,11 @@
 // that wait for a disk, and otherwise 1,000. Growth must be linear, except for readers on
 // ZooKeeper. There each reader must list the whole queue, so growth may be quadratic.
 //
-// Redlock has no readers or semaphores, so those cells have a dash.
+// Redlock has no readers, so those cells have a dash.
 //
 // # Rules
 //
-// The rows age, fleet and minority check that small trouble stays small. Each starts its own deployment as local
+// The rows age and fleet check that small trouble stays small. Each starts its own deployment as local
 // processes, with passwords, TLS, and the TTL and quarantine that docs/deploying recommends. Here redis is three
 // servers with Sentinel. Only these rows have the backends redis+cluster, with three shards of two servers, and
 // postgres, with a synchronous standby. The Clients of each deployment run in a separate process, and -parallel says
@@ -54,7 +45,7 @@
 // the CPU from each other's handshakes and logins.
 //
 // -seed decides the order, sizes and victims of the changes, but not the timing of calls. -changes selects some of
-// them for age and fleet. Changes to the network, hang-ups and broken servers last until the row ends.
+// them. Changes to the network, hang-ups and broken servers last until the row ends.
 //
 //   - latency-up, latency-down: the round trip becomes 50 to 80 ms, or at most 5 ms.
 //   - jitter: data takes a random time longer in each direction, whose limit is 5 to 15 ms.
@@ -96,7 +87,5 @@
 // their own limit. etcd counts its logins, and on PostgreSQL each connection counts as one. Elsewhere a connection
 // counts once it has carried the password. No lock may be lost. In the second half of the minute, the process may grow
 // by one goroutine and 100 kB of live heap for each Client.
-//
-// minority: what the deployment tolerates, the Client tolerates. 20 Clients hold a lock each during a switch-off, and
-// for at least a TTL after it. When the servers grant locks again, 40 new Clients call TryLock once.
+// On Redlock, 40 new Clients each call TryLock once after the switch-off, and none of these calls may fail.
 package main

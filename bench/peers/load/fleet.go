@@ -150,8 +150,25 @@ func disturbFleet(ctx context.Context, d *deployment, p plan) (all []figure, _ e
 		if each.refusals > 0 { // otherwise they have no limit
 			all = append(all, againstQuiet(load, "refused connections", got.refusals, quiet.refusals, each.refusals, p.Clients))
 		}
+		if c == switchOff && f.target.Backend == "redlock" { // internal/test/deployments checks this for the other backends
+			all = append(all, f.firstCalls(ctx, load))
+		}
 	}
 	return all, nil
+}
+
+// firstCalls counts the new Clients whose first call fails.
+func (f *fleet) firstCalls(ctx context.Context, load string) figure {
+	all := inBatches(ctx, 40, 1, 400*time.Millisecond, func(int) error {
+		c, err := openClient(ctx, f.target)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		_, err = c.TryLock(ctx, newName())
+		return err
+	})
+	return figure{atMost(load, "failed first calls of new Clients", 0, ""), float64(all.failed()), fmt.Sprint("of ", len(all)), all.firstError()}
 }
 
 // contend makes one Client wait for a new name that another one holds briefly.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -99,13 +98,6 @@ func (all outcomes) begunIn(from, to time.Duration) outcomes {
 	return all.where(func(o outcome) bool { return from <= o.began && o.began < to })
 }
 
-// successRate returns the successes per second that ended in a period. Counting them by their start
-// would credit the period with a backlog that was cleared later.
-func (all outcomes) successRate(from, to time.Duration) float64 {
-	done := all.where(func(o outcome) bool { return o.err == "" && from <= o.began+o.took && o.began+o.took < to })
-	return float64(len(done)) / (to - from).Seconds()
-}
-
 func (all outcomes) failed() int { return len(all.where(func(o outcome) bool { return o.err != "" })) }
 
 // percentFailed returns NaN if there were no calls, which misses every goal.
@@ -118,11 +110,4 @@ func (all outcomes) firstError() string {
 		}
 	}
 	return ""
-}
-
-func (all outcomes) median() time.Duration {
-	if len(all) == 0 {
-		return 0
-	}
-	return slices.SortedFunc(slices.Values(all), func(a, b outcome) int { return cmp.Compare(a.took, b.took) })[len(all)/2].took
 }

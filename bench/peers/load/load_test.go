@@ -58,21 +58,14 @@ func TestRecoveryCountsCallsByTheirStart(t *testing.T) {
 	}
 }
 
-func TestSuccessRateLeavesOutTheBacklog(t *testing.T) {
-	all := outcomes{{0, time.Second, ""}, {0, time.Second, "failed"}, {time.Second, time.Minute, ""}}
-	if got := all.successRate(0, 2*time.Second); got != 0.5 {
-		t.Errorf("got %v/s, want 0.5/s", got)
-	}
-}
-
 func TestStreamDoesNotWaitForSlowCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all, err := stream(t.Context(), 100, time.Second, func(context.Context) error {
 			time.Sleep(5 * time.Second)
 			return errors.New("slow")
 		})
-		if n := all.failed(); err != nil || n < 99 || n > 101 || all.median() != 5*time.Second || all.firstError() != "slow" {
-			t.Errorf("%d calls failed with %q after %v, error %v; want 100 slow ones", n, all.firstError(), all.median(), err)
+		if n := all.failed(); err != nil || n < 99 || n > 101 || all[0].took != 5*time.Second || all.firstError() != "slow" {
+			t.Errorf("%d calls failed with %q after %v, error %v; want 100 slow ones", n, all.firstError(), all[0].took, err)
 		}
 	})
 }

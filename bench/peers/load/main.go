@@ -34,11 +34,7 @@ type row struct {
 }
 
 var rows = []row{
-	{"try", tryHeldName},
-	{"outage", sideBySide(outage(shortOutage, leadIn), outage(shortOutage, 0))},
-	{"long-outage", sideBySide(outage(longOutage, leadIn), outage(longOutage, 0), busyInOutage("lock", 1), busyInOutage("semaphore", 2))},
-	{"hot", inTurn(hot(1, 80), hot(5, 50))},
-	{"overload", inTurn(overload(1, 60), overload(5, 50))},
+	{"outage", sideBySide(outage("under load", 2*time.Second), outage("at the start", 0))},
 	{"flood", flood},
 	{"scale", inTurn(scale("names", manyNames), scale("waiters", manyWaiters), scale("readers", manyReaders))},
 }
@@ -63,7 +59,7 @@ func main() {
 	draws := plan{Changes: changeNames()}
 	flag.Uint64Var(&draws.Seed, "seed", 0, "`number` that decides the order, sizes and victims of the changes (default random)")
 	flag.IntVar(&draws.Clients, "clients", 200, "`number` of Clients in the row fleet")
-	parallel := flag.Int("parallel", 2*runtime.GOMAXPROCS(0), "`number` of deployments that run at a time in the rows age, fleet and minority; a fleet counts as four")
+	parallel := flag.Int("parallel", 2*runtime.GOMAXPROCS(0), "`number` of deployments that run at a time in the rows age and fleet; a fleet counts as four")
 	subsetFlag(flag.CommandLine, "changes", &draws.Changes)
 	subsetFlag(flag.CommandLine, "backends", &backends)
 	subsetFlag(flag.CommandLine, "rows", &names)
@@ -105,7 +101,7 @@ func main() {
 	verdicts, err := checkRules(ctx, backends, names, draws, *parallel)
 	verdicts.print()
 	if len(results)+len(verdicts) == 0 && ctx.Err() == nil {
-		err = errors.New("redis+cluster and postgres have only the rows age, fleet and minority")
+		err = errors.New("redis+cluster and postgres have only the rows age and fleet")
 	}
 	if err := errors.Join(results.misses(), verdicts.misses(), failures, err); err != nil {
 		log.Fatal("load: ", err)
@@ -165,7 +161,7 @@ func warmUp(ctx context.Context, t *target.Target) error {
 		return err
 	}
 	defer c.Close()
-	_, err = repeat(ctx, fewCallers, 2*time.Second, func(ctx context.Context) error { return manyNames(ctx, c, 1) })
+	_, err = repeat(ctx, fewCallers, 2*time.Second, cycle(c, time.Minute))
 	return err
 }
 

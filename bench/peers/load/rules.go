@@ -25,7 +25,6 @@ var rules = []struct {
 }{
 	{"age", againstPlain, 1},
 	{"fleet", disturbFleet, 4}, // its handshakes after a failover need two cores
-	{"minority", minorityOff, 1},
 }
 
 // workerVariable is set in the environment of a process that runs a trial.

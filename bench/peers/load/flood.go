@@ -21,53 +21,6 @@ const capacity = 300
 // The sizes of closed loops. Backends that batch requests need many callers to reach their peak.
 const fewCallers, manyCallers = 16, 160
 
-// hot measures twice the calls that the same n names can serve. want is a percentage of the peak rate.
-func hot(n int, want float64) measurement {
-	return func(ctx context.Context, t *target.Target) ([]figure, error) {
-		c, err := dial(ctx, t, nearRoundTrip)
-		if err != nil {
-			return nil, err
-		}
-		defer c.close()
-		return c.twiceThePeak(ctx, "twice the capacity of hot names", same(n), want, fewCallers)
-	}
-}
-
-// overload is like hot, but each call takes n new names on throttled servers.
-func overload(n int, want float64) measurement {
-	return func(ctx context.Context, t *target.Target) ([]figure, error) {
-		c, err := dialThrottled(ctx, t)
-		if err != nil {
-			return nil, err
-		}
-		defer c.close()
-		return c.twiceThePeak(ctx, "twice the servers' capacity", fresh(n), want, fewCallers, manyCallers)
-	}
-}
-
-func (c *client) twiceThePeak(ctx context.Context, load string, names nameSource, want float64, callers ...uint64) ([]figure, error) {
-	const from, to = 3 * time.Second, 15 * time.Second // timeouts begin after 2*maxWait
-	peak, err := c.peakRate(ctx, names, callers...)
-	if err != nil {
-		return nil, err
-	}
-	all, err := stream(ctx, 2*peak, to, c.cycle(names, maxWait))
-	rate := all.successRate(from, to)
-	if rate > 1.8*peak {
-		err = errors.Join(err, fmt.Errorf("no overload: %.0f calls/s succeeded, but the closed loop reached only %.0f", rate, peak))
-	}
-	function := "Do"
-	if n := len(names()); n > 1 {
-		function = fmt.Sprintf("DoAll of %d", n)
-	}
-	return []figure{{
-		goal:   atLeastPercent(load, function+": successes, against the peak rate", want),
-		value:  100 * rate / peak,
-		detail: "of " + format.Count(peak) + "/s",
-		cause:  all.begunIn(from, to).firstError(),
-	}}, err
-}
-
 // flood measures whether held locks and the Client survive ten times the servers' capacity.
 func flood(ctx context.Context, t *target.Target) ([]figure, error) {
 	const load, ttl, length = "ten times the servers' capacity", 10 * time.Second, 15 * time.Second
@@ -76,7 +29,7 @@ func flood(ctx context.Context, t *target.Target) ([]figure, error) {
 		return nil, err
 	}
 	defer c.close()
-	peak, err := c.peakRate(ctx, fresh(1), fewCallers, manyCallers)
+	peak, err := c.peakRate(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -88,11 +41,11 @@ func flood(ctx context.Context, t *target.Target) ([]figure, error) {
 	}
 	var g errgroup.Group
 	g.Go(func() error { // the light load must not wait for the last of these calls
-		_, err := stream(ctx, 10*peak, length, c.cycle(fresh(1), maxWait))
+		_, err := stream(ctx, 10*peak, length, cycle(c.Client, maxWait))
 		return err
 	})
 	_ = workload.Sleep(ctx, length) // the streams end with ctx too
-	after, err := stream(ctx, peak/2, recoveryTo, c.cycle(fresh(1), maxWait))
+	after, err := stream(ctx, peak/2, recoveryTo, cycle(c.Client, maxWait))
 	err = errors.Join(err, g.Wait())
 
 	c.set((*faultproxy.Proxy).Heal) // lets Unlock reach the servers
@@ -110,10 +63,10 @@ func flood(ctx context.Context, t *target.Target) ([]figure, error) {
 	return []figure{lost, recovery(load, after, 0)}, err
 }
 
-// peakRate returns the most successes per second in closed loops with these numbers of callers.
-func (c *client) peakRate(ctx context.Context, names nameSource, callers ...uint64) (peak float64, err error) {
-	for _, n := range callers {
-		all, err := repeat(ctx, n, 1500*time.Millisecond, c.cycle(names, time.Minute))
+// peakRate returns the most successes per second in closed loops with few and with many callers.
+func (c *client) peakRate(ctx context.Context) (peak float64, err error) {
+	for _, n := range []uint64{fewCallers, manyCallers} {
+		all, err := repeat(ctx, n, 1500*time.Millisecond, cycle(c.Client, time.Minute))
 		if err != nil {
 			return 0, fmt.Errorf("measuring the peak rate: %w", err)
 		}
