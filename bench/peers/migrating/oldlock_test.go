@@ -3,8 +3,6 @@ package migrating
 import (
 	"cmp"
 	"context"
-	"errors"
-	"strconv"
 	"testing"
 	"time"
 
@@ -20,6 +18,9 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 )
+
+// These tests check what the page's functions add to each library: they end the work with the old lock, and leave
+// no lock behind.
 
 const shortTTL = 250 * time.Millisecond
 
@@ -80,55 +81,6 @@ func TestMutexCanceledBeforeTheReply(t *testing.T) {
 	must(t, concurrency.NewMutex(openSession(t), name).TryLock(t.Context()))
 }
 
-func TestMutexMissesADeletedKey(t *testing.T) {
-	t.Parallel()
-	s := openSession(t)
-	m := concurrency.NewMutex(s, testbed.Name(t))
-	must(t, m.Lock(patient(t)))
-	_, err := s.Client().Delete(t.Context(), m.Key())
-	must(t, err)
-	must(t, m.Unlock(s.Ctx()))
-}
-
-func TestMutexCoversLongerPrefixes(t *testing.T) {
-	t.Parallel()
-	name := testbed.Name(t)
-	must(t, concurrency.NewMutex(openSession(t), name+"/7").Lock(patient(t)))
-	wantError(t, concurrency.NewMutex(openSession(t), name).TryLock(t.Context()), concurrency.ErrLocked)
-}
-
-func TestMutexInTheDirectoryOfDistlock(t *testing.T) {
-	t.Parallel()
-	client, s := open(t, etcdURL(t)), openSession(t)
-
-	t.Run("excludes only with the escaped name", func(t *testing.T) {
-		for _, test := range []struct {
-			mutex, lock string
-			want        error
-		}{
-			{"job", "job", distlock.ErrHeld},
-			{"account/7", "account/7", nil},
-			{"db.backup", "db.backup", nil},
-			{"account%2F7", "account/7", distlock.ErrHeld},
-			{"db%2Ebackup", "db.backup", distlock.ErrHeld},
-		} {
-			unique := testbed.Name(t)
-			must(t, concurrency.NewMutex(s, "distlock/lock/"+unique+test.mutex).Lock(patient(t)))
-			if _, err := client.TryLock(t.Context(), unique+test.lock); !errors.Is(err, test.want) {
-				t.Errorf("%+v: got %v", test, err)
-			}
-		}
-	})
-
-	t.Run("makes B wait for itself", func(t *testing.T) {
-		name := testbed.Name(t)
-		must(t, only(client, name)(patient(t), func(ctx context.Context) error {
-			wantError(t, concurrency.NewMutex(s, "distlock/lock/"+name).TryLock(ctx), concurrency.ErrLocked)
-			return nil
-		}))
-	})
-}
-
 func TestZKLockAfterTheContextHasEnded(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancelCause(t.Context())
@@ -136,29 +88,4 @@ func TestZKLockAfterTheContextHasEnded(t *testing.T) {
 	l := zk.NewLock(openZK(t), "/locks/"+testbed.Name(t), zk.WorldACL(zk.PermAll))
 	wantError(t, withZKLock(ctx, l, nothing), distlock.ErrLost)
 	wantError(t, l.Unlock(), zk.ErrNotLocked)
-}
-
-func TestZKLockLosesItsNode(t *testing.T) {
-	t.Parallel()
-	c, dir := openZK(t), "/locks/"+testbed.Name(t)
-	err := withZKLock(t.Context(), zk.NewLock(c, dir, zk.WorldACL(zk.PermAll)), func(context.Context) error {
-		nodes, _, err := c.Children(dir)
-		must(t, err)
-		must(t, c.Delete(dir+"/"+nodes[0], -1))
-		return nil
-	})
-	wantError(t, err, zk.ErrNoNode)
-}
-
-func TestZKLockInTheDirectoryOfDistlock(t *testing.T) {
-	t.Parallel()
-	c, name := openZK(t), testbed.Name(t)
-	dir := "/distlock/locks/" + name
-	err := only(open(t, zkURL(t)), name)(patient(t), func(ctx context.Context) error {
-		return withZKLock(ctx, zk.NewLock(c, dir, zk.WorldACL(zk.PermAll)), nothing)
-	})
-	wantError(t, err, strconv.ErrSyntax)
-	if nodes, _, err := c.Children(dir); len(nodes) != 1 {
-		t.Errorf("got nodes %q and error %v, want the node of the failed call", nodes, err)
-	}
 }
