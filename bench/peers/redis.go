@@ -17,6 +17,7 @@ import (
 	"github.com/redis/rueidis/rueidislock"
 
 	"example.com/distlock"
+	recipes "example.com/distlock/bench/internal/workload"
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend"
@@ -117,12 +118,6 @@ func newRedis(addrs ...string) redis.UniversalClient {
 	return redis.NewClusterClient(cluster)
 }
 
-var compareAndDelete = redis.NewScript(`
-if redis.call("GET", KEYS[1]) == ARGV[1] then
-	return redis.call("DEL", KEYS[1])
-end
-return 0`)
-
 // rawRedis sends the two commands of the Redis documentation, and nothing else.
 func rawRedis(addrs []string, _ workload) (*client, error) {
 	c := newRedis(addrs[0])
@@ -136,7 +131,7 @@ func rawRedis(addrs []string, _ workload) (*client, error) {
 					return c.SetArgs(ctx, name, value, redis.SetArgs{Mode: "NX", TTL: ttl}).Err()
 				},
 				unlock: func(ctx context.Context) error {
-					return compareAndDelete.Run(ctx, c, keys, value).Err()
+					return recipes.DeleteIfOwner.Run(ctx, c, keys, value).Err()
 				},
 			}, nil
 		},

@@ -60,7 +60,8 @@ func vote(nodes target.RedisNodes, request func(redis.UniversalClient) (bool, er
 	return yes > len(nodes)/2, errors.Join(errs...)
 }
 
-var deleteIfOwner = redis.NewScript(`return redis.call("GET", KEYS[1]) == ARGV[1] and redis.call("DEL", KEYS[1]) or 0`)
+// DeleteIfOwner is the release of the plain recipe on Redis. It returns 1 if it has deleted the key, and otherwise 0.
+var DeleteIfOwner = redis.NewScript(`return redis.call("GET", KEYS[1]) == ARGV[1] and redis.call("DEL", KEYS[1]) or 0`)
 
 // plainRedis locks with SET NX PX, and unlocks with a script that compares and deletes. On
 // several nodes, it needs a majority.
@@ -74,7 +75,7 @@ func plainRedis(ctx context.Context, t *target.Target, ttl time.Duration) (locke
 		owner := rand.Text()
 		release := func() (bool, error) {
 			return vote(nodes.Client, func(n redis.UniversalClient) (bool, error) {
-				return deleteIfOwner.Run(ctx, n, []string{key}, owner).Bool()
+				return DeleteIfOwner.Run(ctx, n, []string{key}, owner).Bool()
 			})
 		}
 		won, err := vote(nodes.Client, func(n redis.UniversalClient) (bool, error) { return n.SetNX(ctx, key, owner, ttl).Result() })
@@ -107,6 +108,17 @@ type zooKeeper struct {
 	acl []zk.ACL
 }
 
+// ConnectZooKeeper returns a connection of the client library, for its lock. It logs nothing.
+func ConnectZooKeeper(hosts []string, ttl time.Duration, dial func(ctx context.Context, addr string) (net.Conn, error)) (*zk.Conn, error) {
+	c, _, err := zk.Connect(hosts, ttl, zk.WithLogger(log.New(io.Discard, "", 0)),
+		zk.WithDialer(func(_, addr string, limit time.Duration) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(context.Background(), limit)
+			defer cancel()
+			return dial(ctx, addr)
+		}))
+	return c, err
+}
+
 // openZooKeeper connects to t's first server; see recipe.open.
 func openZooKeeper(ctx context.Context, t *target.Target, ttl time.Duration) (r target.Raw[zooKeeper], err error) {
 	options, err := target.OpenRaw[zkbackend.Options](ctx, t)
@@ -114,12 +126,7 @@ func openZooKeeper(ctx context.Context, t *target.Target, ttl time.Duration) (r 
 		return r, err
 	}
 	defer func() { _ = options.Close() }() // the result does not depend on it
-	c, _, err := zk.Connect(t.URL.Hosts[:1], ttl, zk.WithLogger(log.New(io.Discard, "", 0)),
-		zk.WithDialer(func(_, addr string, limit time.Duration) (net.Conn, error) {
-			ctx, cancel := context.WithTimeout(context.Background(), limit)
-			defer cancel()
-			return t.DialZooKeeper(ctx, addr)
-		}))
+	c, err := ConnectZooKeeper(t.URL.Hosts[:1], ttl, t.DialZooKeeper)
 	if err != nil {
 		return r, err
 	}

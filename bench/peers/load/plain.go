@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"io"
-	"log"
 	"net"
 	"slices"
 	"time"
@@ -23,6 +21,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
+	"example.com/distlock/bench/internal/workload"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -80,12 +79,9 @@ func plainRedis(u *serverurl.URL) lockFunc {
 }
 
 func plainZooKeeper(ctx context.Context, u *serverurl.URL) (lockFunc, error) {
-	c, _, err := zk.Connect(u.Hosts, defaultTTL, zk.WithLogger(log.New(io.Discard, "", 0)),
-		zk.WithDialer(func(_, addr string, limit time.Duration) (net.Conn, error) {
-			ctx, cancel := context.WithTimeout(ctx, limit)
-			defer cancel()
-			return dialTLS(ctx, u, addr)
-		}))
+	c, err := workload.ConnectZooKeeper(u.Hosts, defaultTTL, func(ctx context.Context, addr string) (net.Conn, error) {
+		return dialTLS(ctx, u, addr)
+	})
 	if err != nil {
 		return nil, err
 	}
