@@ -178,7 +178,7 @@ func TestRenderService(t *testing.T) {
 		{contestant: distlockName, turns: costs(4*ms, 2*ms)},
 		{contestant: noLockName, turns: costs(ms, 0)},
 	}}})
-	const want = "| Redis, service | cheap         | 5 000 µs | 6 000 µs   | 3 000 µs    | 4 000 µs   | 1.20  | ≤ 1.15 | no      |"
+	const want = "| Redis, service | cheap         | 5,000 µs | 6,000 µs   | 3,000 µs    | 4,000 µs   | 1.20  | ≤ 1.15 | no      |"
 	if !strings.Contains(text, want) {
 		t.Errorf("missing %q in:\n%s", want, text)
 	}
@@ -228,8 +228,8 @@ func TestRender(t *testing.T) {
 		},
 	}})
 	for _, want := range []string{
-		"| Redis, 64 names | 2 000 | 2 500 other | 3 000    | 2.0 ms   | 2.0 ms | 1.20 × other | ≥ 1.2 × best | yes     |",
-		"| Redis, 64 names | other      | 2 500   | 2.0 ms | –          | –          | 1.20 (1.00–2.00)         |",
+		"| Redis, 64 names | 2,000 | 2,500 other | 3,000    | 2.0 ms   | 2.0 ms | 1.20 × other | ≥ 1.2 × best | yes     |",
+		"| Redis, 64 names | other      | 2,500   | 2.0 ms | –          | –          | 1.20 (1.00–2.00)         |",
 		"| Redis, 64 names | broken     | failed  |",
 	} {
 		if !strings.Contains(text, want) {

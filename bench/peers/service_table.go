@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"time"
+
+	"example.com/distlock/bench/internal/markdown"
 )
 
 const serviceIntro = `
@@ -44,7 +46,7 @@ func renderServices(results []result) string {
 			details = append(details, cells)
 		}
 	}
-	return table(goals) + serviceIntro + table(details)
+	return markdown.Table(goals) + serviceIntro + markdown.Table(details)
 }
 
 // serviceSummary returns the row of the first table.

@@ -3,10 +3,13 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
+
+	"example.com/distlock/bench/internal/format"
+	"example.com/distlock/bench/internal/markdown"
 )
 
 // A result is a finished row.
@@ -138,7 +141,7 @@ func renderLoops(results []result) string {
 			details = append(details, cells)
 		}
 	}
-	return table(goals) + price + intro + table(details)
+	return markdown.Table(goals) + price + intro + markdown.Table(details)
 }
 
 const none = "–"
@@ -201,38 +204,8 @@ func (r result) quickEnough(p99 time.Duration) bool {
 	return (r.goal.p99 == 0 || p99 <= r.goal.p99) && (!r.goal.lowestP99 || !beaten)
 }
 
-// table returns a Markdown table with aligned columns.
-func table(rows [][]string) string {
-	widths := make([]int, len(rows[0]))
-	for _, row := range rows {
-		for i, cell := range row {
-			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
-		}
-	}
-	var b strings.Builder
-	for n, row := range rows {
-		for i, cell := range row {
-			b.WriteString("| " + cell + strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+1))
-		}
-		b.WriteString("|\n")
-		if n == 0 {
-			for _, w := range widths {
-				b.WriteString("|" + strings.Repeat("-", w+2))
-			}
-			b.WriteString("|\n")
-		}
-	}
-	return b.String()
-}
-
-// number formats a rate without decimals, with spaces between groups of three digits.
-func number(f float64) string {
-	s := fmt.Sprintf("%.0f", f)
-	for i := len(s) - 3; i > 0; i -= 3 {
-		s = s[:i] + " " + s[i:]
-	}
-	return s
-}
+// number formats a rate without decimals.
+func number(f float64) string { return format.Thousands(int(math.Round(f))) }
 
 // short formats a duration with three digits.
 func short(d time.Duration) string {

@@ -39,9 +39,9 @@ func TestJudging(t *testing.T) {
 
 func TestTableWithAMissingFigure(t *testing.T) {
 	f := figure{goal: atMost("readers", "CPU", 12, times), value: 10, detail: "1 s"}
-	const want = `| load | result | goal | Redlock | etcd |
-|---|---|---|---|---|
-| readers | CPU | ≤ 12× | – | 10× (1 s) |
+	const want = `| load    | result | goal  | Redlock | etcd      |
+|---------|--------|-------|---------|-----------|
+| readers | CPU    | ≤ 12× | –       | 10× (1 s) |
 `
 	if got := (table{{"redlock", nil}, {"etcd", []figure{f}}}).markdown(); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)

@@ -87,8 +87,7 @@ func costRatios(n int, do func(n int) error) (cpu, bytes []float64, err error) {
 
 // medianOf returns a figure with the median of values, and their range.
 func medianOf(g goal, values []float64) figure {
-	slices.Sort(values)
-	return figure{goal: g, value: values[len(values)/2], detail: g.format(values[0]) + " to " + g.format(values[len(values)-1])}
+	return figure{goal: g, value: results.Median(values), detail: g.format(slices.Min(values)) + " to " + g.format(slices.Max(values))}
 }
 
 type cost struct{ cpu, bytes float64 }

@@ -6,8 +6,8 @@ import (
 	"math"
 	"slices"
 	"strconv"
-	"strings"
 
+	"example.com/distlock/bench/internal/markdown"
 	"example.com/distlock/bench/internal/results"
 )
 
@@ -96,26 +96,25 @@ func (t table) print() {
 }
 
 func (t table) markdown() string {
-	var b strings.Builder
+	header := []string{"load", "result", "goal"}
 	var goals []goal
-	b.WriteString("| load | result | goal |")
 	for _, c := range t {
-		fmt.Fprintf(&b, " %s |", results.Title(c.backend))
+		header = append(header, results.Title(c.backend))
 		for _, f := range c.figures {
 			if !slices.Contains(goals, f.goal) {
 				goals = append(goals, f.goal)
 			}
 		}
 	}
-	fmt.Fprintf(&b, "\n|%s\n", strings.Repeat("---|", 3+len(t)))
+	lines := [][]string{header}
 	for _, g := range goals {
-		fmt.Fprintf(&b, "| %s | %s | %v |", g.load, g.quantity, g)
+		cells := []string{g.load, g.quantity, g.String()}
 		for _, c := range t {
-			fmt.Fprintf(&b, " %s |", c.cell(g))
+			cells = append(cells, c.cell(g))
 		}
-		b.WriteString("\n")
+		lines = append(lines, cells)
 	}
-	return b.String()
+	return markdown.Table(lines)
 }
 
 // misses returns an error that lists the missed goals, or nil.
