@@ -9,5 +9,7 @@
 //   - The messages on the page about troubleshooting occur in the source.
 //   - The code that the pages quote from examples/service is still there.
 //
+// Package compat uses [TypeCheck] for the pages of the last release.
+//
 // With the build tag install, it also follows the README and the walk for beginners in a new module, on a real Redis.
 package docs

@@ -119,7 +119,7 @@ func TestPlantedGo(t *testing.T) {
 	t.Parallel()
 	good := "´´´go\npackage good\n´´´\n´´´go\nerr := distlock.Do(ctx, client, name, work)\n´´´\n"
 	bad := "´´´go\npackage bad\nvar _ = gone\n´´´\n´´´go\nclient.Gone()\ndistlock.WithTTL(´1s´)\n´´´"
-	got := fmt.Sprint(check(planted("docs/far.md", good+bad)).typeCheck(t))
+	got := fmt.Sprint(check(planted("docs/far.md", good+bad)).goCode.typeCheck(t))
 	want := `^docs/far.md:9: undefined: gone\ndocs/far.md:12: client.Gone undefined.*\ndocs/far.md:13: cannot use .*$`
 	if !regexp.MustCompile(want).MatchString(got) {
 		t.Errorf("got\n%s\nwant %s", got, want)

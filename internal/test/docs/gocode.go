@@ -10,6 +10,7 @@ import (
 	"go/token"
 	"go/types"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"regexp"
@@ -20,13 +21,44 @@ import (
 	"example.com/distlock/internal/test/expect"
 )
 
+// root is the working tree, as seen from the tests of a package in internal/test.
+const root = "../../.."
+
+// TypeCheck checks the Go blocks on the pages of a repository against the packages of the working tree.
+func TypeCheck(t *testing.T, files fs.FS) error {
+	c := newGoCode()
+	for _, name := range pageNames(files) {
+		text, err := fs.ReadFile(files, name)
+		if err != nil {
+			return err
+		}
+		for _, code := range parse(string(text)).code {
+			if code.language != "go" {
+				continue
+			}
+			if err := c.add(name, code); err != nil {
+				return err
+			}
+		}
+	}
+	return c.typeCheck(t)
+}
+
+// goCode collects the Go blocks of pages.
+type goCode struct {
+	blocks    []goBlock
+	positions *token.FileSet
+}
+
+func newGoCode() *goCode { return &goCode{positions: token.NewFileSet()} }
+
 // A goBlock is a block of Go code in a page. Without a package clause, it is a fragment.
 type goBlock struct {
 	file     *ast.File
 	fragment bool
 }
 
-// prelude has what a fragment may use without declaring it.
+// prelude has what a fragment may use without declaring it. The use of any other name goes unchecked.
 const prelude = `package p
 
 import (
@@ -36,6 +68,7 @@ import (
 	"fmt"
 	"log"
 	"net/http"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -47,6 +80,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock"
+	"example.com/distlock/bench"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend"
@@ -54,6 +88,7 @@ import (
 	"example.com/distlock/fence/redisfence"
 	"example.com/distlock/membackend"
 	"example.com/distlock/otellock"
+	"example.com/distlock/pgbackend"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
 )
@@ -64,6 +99,7 @@ var (
 	db     *sql.DB
 	etcd   *clientv3.Client
 	ledger fence.SQL
+	lock   *distlock.Lock
 )
 `
 
@@ -71,8 +107,8 @@ var (
 // program, and leaves out the end of its function.
 var excused = regexp.MustCompile(`^undefined: \w+$|and not used|^missing return$`)
 
-// checkGo parses a Go block, and adds it to c.blocks.
-func (c *checker) checkGo(file string, code snippet) {
+// add parses a Go block, and adds it to c.blocks.
+func (c *goCode) add(file string, code snippet) error {
 	source := fmt.Sprintf("//line %s:%d\n%s", file, code.line, code.text) // errors name the page
 	parse := func(source string, fragment bool) error {
 		f, err := parser.ParseFile(c.positions, "", source, parser.SkipObjectResolution)
@@ -82,18 +118,21 @@ func (c *checker) checkGo(file string, code snippet) {
 		return err
 	}
 	if _, err := parser.ParseFile(token.NewFileSet(), "", source, parser.PackageClauseOnly); err == nil {
-		if err := parse(source, false); err != nil {
-			c.fault(file, code.line, "%v", err)
-		}
-	} else if declarations := parse(prelude+source, true); declarations != nil {
+		return parse(source, false)
+	}
+	if declarations := parse(prelude+source, true); declarations != nil {
 		if statements := parse(prelude+"func _() error {\n"+source+"}", true); statements != nil {
-			c.fault(file, code.line, "neither Go declarations (%v) nor statements (%v)", declarations, statements)
+			return fmt.Errorf("neither Go declarations (%w) nor statements (%w)", declarations, statements)
 		}
 	}
+	return nil
 }
 
 // typeCheck checks each of c.blocks as a package of this module, and returns the errors.
-func (c *checker) typeCheck(t *testing.T) error {
+func (c *goCode) typeCheck(t *testing.T) error {
+	if len(c.blocks) == 0 {
+		return errors.New("found no Go block, not even the README's example")
+	}
 	var errs []error
 	imports := c.importer(t)
 	for _, block := range c.blocks {
@@ -108,7 +147,7 @@ func (c *checker) typeCheck(t *testing.T) error {
 }
 
 // importer compiles the packages that c.blocks import.
-func (c *checker) importer(t *testing.T) types.Importer {
+func (c *goCode) importer(t *testing.T) types.Importer {
 	if testing.Short() {
 		t.Skip("-short: runs the compiler")
 	}

@@ -3,9 +3,18 @@ package docs
 import (
 	"fmt"
 	"html"
+	"io/fs"
 	"regexp"
+	"slices"
 	"strings"
 )
+
+// pageNames lists the pages of a repository.
+func pageNames(files fs.FS) []string {
+	top, _ := fs.Glob(files, "docs/*.md") // fails only for a bad pattern
+	inFolders, _ := fs.Glob(files, "docs/*/*.md")
+	return slices.Concat([]string{"README.md", "CHANGELOG.md"}, top, inFolders)
+}
 
 // A page has the parts of a Markdown file that the checks need.
 type page struct {
