@@ -7,6 +7,7 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -16,6 +17,8 @@ import (
 
 	"example.com/distlock/bench/internal/results"
 )
+
+const module = "example.com/distlock"
 
 // Describe returns the set-up of a run that begins at date, without its settings.
 func Describe(date time.Time) results.Setup {
@@ -60,6 +63,18 @@ func revision() string {
 		return info.Main.Version
 	}
 	return ""
+}
+
+// sourceRoot returns the folder of the module that this program was built from. It
+// returns false if the folder is not on this machine, or if -trimpath removed its name.
+func sourceRoot() (root string, ok bool) {
+	_, here, _, found := runtime.Caller(0)
+	root = filepath.Join(filepath.Dir(here), "..", "..", "..") // from bench/internal/setup
+	if !found || !filepath.IsAbs(root) {
+		return "", false
+	}
+	info, err := os.Stat(root)
+	return root, err == nil && info.IsDir()
 }
 
 // FsyncTime measures how long it takes to write 4 KiB to a file in dir and sync it to disk,

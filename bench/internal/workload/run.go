@@ -137,9 +137,7 @@ type subject struct {
 }
 
 func newSubject(backend string) *subject {
-	s := &subject{res: &results.Result{Backend: backend}, tallies: map[*results.Outcome[results.Load]]*tally{}, latencies: map[*results.Outcome[results.Latency]][]timing{}}
-	s.res.Code, _ = setup.CountCode(backend)
-	return s
+	return &subject{res: &results.Result{Backend: backend}, tallies: map[*results.Outcome[results.Load]]*tally{}, latencies: map[*results.Outcome[results.Latency]][]timing{}}
 }
 
 // prepare starts the servers of s unless they are running, and describes them.
@@ -164,7 +162,6 @@ func (r *runner) prepare(ctx context.Context, s *subject) {
 	s.res.Servers, s.res.Loopback = len(s.URL.Hosts), s.URL.Socket() || onLoopback(s.URL.Hosts)
 	if d := s.Driver; s.URL.Scheme.Opaque {
 		s.res.Loopback, s.res.Lacks = s.DialedLoopback(), results.Lacks{Fencing: !d.Fencing, FIFO: !d.FIFO}
-		s.res.Code, _ = setup.CountPackage(d.Package)
 	}
 	if s.Fault == nil {
 		s.URL.Scope = cmp.Or(s.URL.Scope, admin.NewScope("bench"))

@@ -15,7 +15,7 @@ import (
 func Full() *results.Report {
 	r := &results.Report{Setup: results.Setup{Date: time.Now(), CPU: "some CPU", Cores: 2, Go: runtime.Version()}}
 	for i, b := range []string{"redis", "redlock", "zookeeper", "etcd"} {
-		res := &results.Result{Backend: b, Servers: 3, Version: "v1", Durability: results.OnDisk, Loopback: true, Code: results.Code{Own: 900 + i, Lua: 100}}
+		res := &results.Result{Backend: b, Servers: 3, Version: "v1", Durability: results.OnDisk, Loopback: true}
 		q := results.Quantiles{Count: 1, P50: 1e6, P90: 2e6, P99: 3e6, P999: 4e6, Max: 5e6}
 		for _, l := range results.ClosedLoops {
 			if rate := 9000 / float64(i+1); l.Applies(res) {
