@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/jackc/pgx/v5"
 	_ "github.com/lib/pq"
 	_ "github.com/ncruces/go-sqlite3/driver"
 	"github.com/redis/go-redis/v9"
@@ -16,6 +17,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/fence"
 	"example.com/distlock/fence/etcdfence"
+	"example.com/distlock/fence/pgxfence"
 	"example.com/distlock/fence/redisfence"
 )
 
@@ -25,9 +27,6 @@ type claim struct {
 	generation uint32
 	token      distlock.Token
 }
-
-// openPgxFence is nil in the first release.
-var openPgxFence func(url string) (submit func(context.Context, claim) error, err error)
 
 func serveFence(store string, addrs []string) error {
 	submit, err := openFence(store, addrs)
@@ -66,7 +65,14 @@ func openFence(store string, addrs []string) (submit func(context.Context, claim
 			return tx.Commit()
 		}, err
 	case "pgx":
-		return openPgxFence(addrs[0])
+		db, err := pgx.Connect(context.Background(), addrs[0])
+		if err != nil {
+			return nil, err
+		}
+		_, err = db.Exec(context.Background(), pgxfence.Fence{}.Schema())
+		return func(ctx context.Context, c claim) error {
+			return pgxfence.Fence{Generation: c.generation}.Do(ctx, db, c.name, c.token, func(pgx.Tx) error { return nil })
+		}, err
 	case "redis":
 		server := redis.NewClient(&redis.Options{Addr: addrs[0]})
 		return func(ctx context.Context, c claim) error {
