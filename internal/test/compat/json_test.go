@@ -16,8 +16,9 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 )
 
-// testJSON lets both versions print the same locks, marks and servers. bench -json is left to testReport.
-func testJSON(t *testing.T, released, current version) {
+// missingInOutput lets both versions print the same locks, marks and servers, and returns what only the release
+// prints. bench -json is left to missingInReport.
+func missingInOutput(t *testing.T, released, current version) (gone []string) {
 	addrs := testbed.Addrs(testbed.RedisNodes(t, 3, testbed.Own()))
 	url := serverURL("redis", addrs[0])
 	holder, waiter := released.open(t, url), released.open(t, url)
@@ -59,8 +60,11 @@ func testJSON(t *testing.T, released, current version) {
 			}
 			return v.printJSON(t, c.command, c.server, strings.Fields(c.varying))
 		}
-		noneGone(t, printed(released), printed(current))
+		for _, item := range missing(t, printed(released), printed(current)) {
+			gone = append(gone, fmt.Sprintf("distlock %s -json: %s", c.command, item))
+		}
 	}
+	return gone
 }
 
 // printJSON runs a command with -json, and lists its exit code and the fields of its output. Fields whose
@@ -101,4 +105,20 @@ func jsonType(value string) string {
 		return "string"
 	}
 	return "number"
+}
+
+// fields lists the scalars in a JSON value as "path = value".
+func fields(path string, value json.RawMessage) (all []string) {
+	var object map[string]json.RawMessage
+	var array []json.RawMessage
+	if json.Unmarshal(value, &object) != nil && json.Unmarshal(value, &array) != nil {
+		return []string{fmt.Sprintf("%s = %s", path, value)}
+	}
+	for key, v := range object {
+		all = append(all, fields(path+"."+key, v)...)
+	}
+	for _, v := range array {
+		all = append(all, fields(path+"[]", v)...)
+	}
+	return all
 }
