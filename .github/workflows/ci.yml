@@ -12,7 +12,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # make compat builds the releases from the history
+          fetch-depth: 0 # make compat builds the last release from the history
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod

@@ -3,7 +3,6 @@ package target
 import (
 	"context"
 	"net"
-	"reflect"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/serverurl"
@@ -11,12 +10,6 @@ import (
 
 // This file is about the schemes of distlock.Register. Their protocol is unknown, and the hosts of their URLs may
 // be no addresses. So a target knows only what the driver says, and what it dials.
-
-// A Driver describes the driver of a registered backend.
-type Driver struct {
-	driver.Capabilities
-	Package string // import path
-}
 
 func registered(u *serverurl.URL) *Target {
 	t := &Target{Backend: u.Scheme.Name, URL: u, Durability: "persistence unknown"}
@@ -34,14 +27,10 @@ func registered(u *serverurl.URL) *Target {
 	return t
 }
 
-// Describe sets t.Driver.
+// Describe sets t.Capabilities.
 func (t *Target) Describe(ctx context.Context) error {
 	return t.withDriver(ctx, func(d driver.Driver) error {
-		typ := reflect.TypeOf(d)
-		if typ.Kind() == reflect.Pointer {
-			typ = typ.Elem()
-		}
-		t.Driver = Driver{d.Capabilities(), typ.PkgPath()}
+		t.Capabilities = d.Capabilities()
 		return nil
 	})
 }

@@ -121,7 +121,7 @@ func (r *runner) load(t *target.Target, l results.ClosedLoop, lockers []lockFunc
 		loop.names, loop.newNames = Numbered(rand.Text()[:8], l.Contenders), true
 	}
 	if results.Registered(t.Backend) && l.Names == 1 && l.Lockers > 1 {
-		loop.mayStarve = !t.Driver.FIFO || l.Recipe == results.WithPolling
+		loop.mayStarve = !t.Capabilities.FIFO || l.Recipe == results.WithPolling
 	}
 	if l.Work > 0 {
 		loop.whileHeld = func() { time.Sleep(l.Work) }

@@ -160,7 +160,7 @@ func (r *runner) prepare(ctx context.Context, s *subject) {
 		return
 	}
 	s.res.Servers, s.res.Loopback = len(s.URL.Hosts), s.URL.Socket() || onLoopback(s.URL.Hosts)
-	if d := s.Driver; s.URL.Scheme.Opaque {
+	if d := s.Capabilities; s.URL.Scheme.Opaque {
 		s.res.Loopback, s.res.Lacks = s.DialedLoopback(), results.Lacks{Fencing: !d.Fencing, FIFO: !d.FIFO}
 	}
 	if s.Fault == nil {
