@@ -16,7 +16,7 @@ type handle struct {
 	lost   atomic.Pointer[chan struct{}] // nil until somebody asks for it, or the lock is lost
 	scoped atomic.Bool                   // the function of Do or the like has begun; see overrun
 
-	// Only the holder uses these, under its mutex.
+	// Only the holder uses these, and calls end and keep. It does so under its mutex.
 	unlocked  bool                 // Unlock was called
 	releases  bool                 // that call has begun the release
 	confirmed bool                 // an Unlock has returned nil for the release

@@ -37,8 +37,8 @@ var sharing = []mutant{
 		pkg:  ".", test: "TestSharersOfOneClientKeepTheOrderOfArrival",
 		edits: []edit{{
 			file: "acquire.go",
-			old:  ` || a.cfg.shared() {`,
-			new:  ` {`,
+			old:  ` || a.cfg.shared() ||`,
+			new:  ` ||`,
 		}},
 	},
 	{
