@@ -67,7 +67,7 @@ import (
 	"example.com/distlock"
 )
 
-// This package is separate so that the core needs only the standard library. It is an ordinary observer,
+// This package is separate so that the core does not need OpenTelemetry. It is an ordinary observer,
 // and keeps no state for each lock. For each lock, the metrics cost 0.4 µs and no allocations, and the
 // two spans some microseconds.
 //
