@@ -63,7 +63,6 @@ var (
 	_ driver.Warner       = (*backend)(nil)
 	_ driver.Inspector    = (*backend)(nil)
 	_ optional.Detacher   = (*lock)(nil)
-	_ optional.Explainer  = (*backend)(nil)
 	_ optional.Pinger     = (*backend)(nil)
 	_ optional.Recoverer  = (*backend)(nil)
 	_ optional.Sharder    = (*backend)(nil)

@@ -43,6 +43,9 @@ type Options struct {
 	// be Redis 6.2 or newer, and allow INFO in scripts.
 	// docs/deploying/redis-replicas.md has the exact conditions. Default: 0, which means off.
 	Quarantine time.Duration
+
+	// NoQuarantine turns the quarantine off.
+	NoQuarantine bool
 }
 
 // ReplicaAck requires that N replicas confirm each acquire and each renewal within Timeout.

@@ -73,6 +73,3 @@ func clientFor(u *serverurl.URL) (redis.UniversalClient, error) {
 	}
 	return redisconn.NewClient(u, u.Hosts[0])
 }
-
-// Explain names the quarantine in an error of distlock.New that it has caused.
-func (b *backend) Explain(err error) error { return b.quarantine.Explain(err) }

@@ -62,7 +62,6 @@ var (
 	_ driver.Warner       = (*backend)(nil)
 	_ driver.Inspector    = (*backend)(nil)
 	_ driver.Poller       = (*lock)(nil)
-	_ optional.Explainer  = (*backend)(nil)
 	_ optional.Guesser    = (*backend)(nil)
 	_ optional.Pinger     = (*backend)(nil)
 	_ optional.Recoverer  = (*backend)(nil)

@@ -67,6 +67,3 @@ func closeClients(clients []redis.UniversalClient) (err error) {
 	}
 	return err
 }
-
-// Explain names the quarantine in an error of distlock.New that it has caused.
-func (b *backend) Explain(err error) error { return b.quarantine.Explain(err) }

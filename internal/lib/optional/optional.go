@@ -7,6 +7,7 @@ import (
 	"context"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/core/throttle"
 )
 
@@ -28,10 +29,13 @@ type Recoverer interface {
 	MayRecover(err error) bool
 }
 
-// An Explainer is a driver whose options limit those of distlock.New.
-type Explainer interface {
-	// Explain adds the option that has caused err, if one has.
-	Explain(err error) error
+// A Quarantiner is a driver whose server can lose locks. See package quarantine.
+type Quarantiner interface {
+	// Quarantine returns the same value each time. It sends no request.
+	Quarantine() quarantine.Policy
+
+	// OnHolding is called once, before Check. holding reports whether the Client holds any lock.
+	OnHolding(holding func() bool)
 }
 
 // An Announcer is a driver that soon reports each removed lock through Request.Lost. So the core need not read its

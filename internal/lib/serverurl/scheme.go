@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/optional"
 )
 
 // A Scheme is a way to reach a backend.
@@ -112,9 +111,6 @@ func (u *URL) Open(ctx context.Context, use func(driver.Driver) error) error {
 	}
 	if err = use(d); err == nil {
 		return nil
-	}
-	if e, ok := d.(optional.Explainer); ok && !u.Scheme.Opaque {
-		err = e.Explain(err)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
