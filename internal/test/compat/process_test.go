@@ -11,10 +11,14 @@ import (
 	"time"
 
 	"example.com/distlock/internal/harness/worker"
+	"example.com/distlock/internal/test/expect"
 )
 
 // patience limits each wait for a process.
 const patience = 30 * time.Second
+
+// eventually waits for much less than the TTL, so that no lock expires meanwhile.
+var eventually = expect.Within(10*time.Second, 10*time.Millisecond)
 
 // A process is a running worker. Its methods end the test if the worker fails.
 type process struct {
