@@ -25,6 +25,7 @@ func cluster(setup redisSetup) func(*testing.T, ...testbed.Option) deployment {
 			return redis.NewClusterClient(o.Cluster())
 		})
 		d.address.scheme, d.address.hosts = "redis+cluster", set.Addrs()
+		endQuarantine(t, d.prefix, d.servers...)
 		return clusterDeployment{d, set}
 	}
 }

@@ -22,8 +22,11 @@
 // leave a former primary running. RUN='Postgres|(Conformance|Failover)/postgres' selects all of these.
 // Root runs PostgreSQL as the user nobody, so the rows of PostgreSQL 18 then need a checkout that all users can read.
 //
-// RUN=Failover/cluster selects tests, ARGS='-losses 3' shortens the test of lost writes, and -old-primaries
-// that of old primaries.
+// Redis and Redlock have the default quarantine, but the tests skip its first pause. Only the failovers of Sentinel and
+// Cluster run without it, except for one deployment of each. TestQuarantine waits for each pause. Its servers lose locks
+// in restarts, flushes, promotions and evictions, and only quarantine=0 may give two holders.
+//
+// RUN=Failover/cluster selects tests, and ARGS='-old-primaries 3' shortens the test of old primaries.
 //
 // `make torture` runs package torture on the rows. The files torture*_test.go have the faults of their servers.
 // `make growth` and `make growth-postgres` check that the servers do not grow with the number of names.

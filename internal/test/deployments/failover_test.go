@@ -15,12 +15,7 @@ import (
 func TestFailover(t *testing.T) {
 	var results table
 	defer results.print()
-	// The outage only waits, so it runs beside the rows.
-	var outage sync.WaitGroup
-	defer outage.Wait()
-	outage.Go(func() { t.Run("etcd-outage", testEtcdOutage) })
-	eachRow(t, 4, func(t *testing.T, r row) {
-		d := r.start(t)
+	test := func(t *testing.T, r row, d deployment) {
 		version := d.version(t)
 		for i, f := range d.failovers() {
 			if i > 0 {
@@ -32,7 +27,47 @@ func TestFailover(t *testing.T) {
 				testFailover(t, d, f, m)
 			})
 		}
+	}
+
+	// The outage and the quarantines mostly wait, so they run beside the rows.
+	var waiting sync.WaitGroup
+	defer waiting.Wait()
+	waiting.Go(func() { t.Run("etcd-outage", testEtcdOutage) })
+	for _, r := range []row{{"sentinel-quarantine", sentinel(redisSetup{acl: "redis"})}, {"cluster-quarantine", cluster(redisSetup{acl: "cluster"})}} {
+		waiting.Go(func() { t.Run(r.name, func(t *testing.T) { test(t, r, pausingDeployment{r.start(t)}) }) })
+	}
+	eachRow(t, 4, func(t *testing.T, r row) {
+		d := r.start(t)
+		switch d.(type) {
+		case sentinelDeployment, haproxyDeployment, clusterDeployment:
+			d.(quarantiner).turnQuarantineOff() // the pause after a promotion would hide how soon the Clients recover
+		}
+		test(t, r, d)
 	})
+}
+
+// A pausingDeployment is Sentinel or a Cluster with the default quarantine. A promotion counts only when its pause is over.
+type pausingDeployment struct{ deployment }
+
+func (d pausingDeployment) failovers() []failover {
+	all := d.deployment.failovers()
+	for i, f := range all {
+		all[i].begin = func(t testing.TB, name string) progress {
+			p := f.begin(t, name)
+			promoted := p.promoted
+			p.promoted = func() {
+				if promoted != nil {
+					promoted()
+				}
+				time.Sleep(promotionPause)
+			}
+			return p
+		}
+		all[i].limits.firstCall = slack // the pause begins when the first Client finds the new primary
+		all[i].limits.hotPause = slack
+		all[i].limits.handOver = slack
+	}
+	return all
 }
 
 // testFailover causes a failover while one lock is held, a Client waits for it, and other Clients

@@ -36,6 +36,7 @@ func sentinelBehindHAProxy(t *testing.T, opts ...testbed.Option) deployment {
 	r.proxies, r.address.scheme, r.address.hosts = []*testbed.Server{haproxy}, "redis", []string{haproxy.Addr()}
 	d := haproxyDeployment{sentinelDeployment{r, set}}
 	d.waitRouted(t, set.Primary(t)) // until its first check, HAProxy also uses a replica
+	endQuarantine(t, d.prefix, d.servers...)
 	return d
 }
 
@@ -115,6 +116,7 @@ func (d haproxyDeployment) failovers() []failover {
 // the lock until that expires, and passes no message on.
 func TestHAProxyKeepsConnectionsToDemotedServer(t *testing.T) {
 	ctx, d := t.Context(), sentinelBehindHAProxy(t, testbed.DetectionTime(6*time.Second)).(haproxyDeployment)
+	d.turnQuarantineOff() // its pause would hide the answers of the demoted server
 	holder := d.open(t, distlock.WithTTL(5*time.Minute))
 	freed, err := holder.Lock(ctx, "freed")
 	must(t, err)
@@ -175,7 +177,8 @@ func oldPrimaryReturns(t *testing.T, keepData bool) {
 	// The pool uses its connections in turn, as that of a busy program does.
 	program := redis.NewClient(&redis.Options{Addr: d.proxies[0].Addr(), PoolSize: pooled, PoolFIFO: true, PipelinePoolSize: -1, ContextTimeoutEnabled: true})
 	t.Cleanup(func() { _ = program.Close() })
-	c, err := redisbackend.New(program, nil, distlock.WithTTL(5*time.Minute), distlock.WithLogger(slog.New(slog.DiscardHandler)))
+	// A quarantine stops grants, but not answers.
+	c, err := redisbackend.New(program, &redisbackend.Options{NoQuarantine: true}, distlock.WithTTL(5*time.Minute), distlock.WithLogger(slog.New(slog.DiscardHandler)))
 	must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	freed, err := c.Lock(ctx, "freed")
@@ -247,7 +250,7 @@ func (d haproxyDeployment) openWithPool(t *testing.T, n int) *distlock.Client {
 	r := redis.NewClient(&redis.Options{Addr: d.proxies[0].Addr(), PoolSize: n, ContextTimeoutEnabled: true})
 	t.Cleanup(func() { _ = r.Close() })
 	redistest.FillPool(t, r, n)
-	c, err := redisbackend.New(r, nil)
+	c, err := redisbackend.New(r, &redisbackend.Options{NoQuarantine: !d.quarantined()})
 	must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c

@@ -3,288 +3,298 @@
 package deployments
 
 import (
-	"context"
 	"errors"
-	"flag"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/redisbackend"
-	"example.com/distlock/redlockbackend"
 )
 
-var lossRounds = flag.Int("losses", 30, "how often TestLostWrites causes each fault")
+// chosenPause is much shorter than the TTL, so holders must stop before their leases end.
+const chosenPause = 10 * time.Second
 
-// lossTTL outlasts a failover, so that a holder can still be working when a replica is promoted.
-const lossTTL = 5 * time.Second
+var chosenQuarantine = fmt.Sprint("quarantine=", chosenPause)
 
-// A lossyServer loses the locks that it has granted.
-type lossyServer struct {
-	// open returns a new Client with the option Quarantine. dial is nil for a rival.
-	open func(t testing.TB, quarantine time.Duration, dial dialer) *distlock.Client
-
-	// lose causes the fault, and returns when clients can use a server again. It calls grant while
-	// the server grants a lock called name that it will lose.
-	lose func(t testing.TB, name string, grant func())
-
-	heal func(testing.TB) // optional
+// lostWriteCases let servers lose a held lock, and a rival ask for it.
+func lostWriteCases() cases {
+	all := cases{
+		"moved-address":                 testMovedAddress,
+		"long-ttl":                      func(t *testing.T) { testLongLease(t, distlock.WithTTL(time.Hour)) },
+		"long-fixed-lease":              func(t *testing.T) { testLongLease(t, distlock.WithFixedLease(time.Hour)) },
+		"redis,old-primary":             siteSetup{}.testOldPrimaryGoesOn,
+		"redis,6.0,old-primary":         siteSetup{program: redis60}.testOldPrimaryGoesOn,
+		"sentinel,planned":              func(t *testing.T) { testPlannedFailover(t, "") },
+		"sentinel,planned,quarantine=0": func(t *testing.T) { testPlannedFailover(t, noQuarantine) },
+	}
+	for _, l := range losses() {
+		all[l.name()] = l.test
+	}
+	for _, params := range []string{"", chosenQuarantine, noQuarantine} {
+		suffix := strings.TrimSuffix(","+params, ",")
+		all["sentinel,killed"+suffix] = func(t *testing.T) { testKilledPrimary(t, params) }
+		all["cluster,killed"+suffix] = func(t *testing.T) { testKilledShard(t, params) }
+		all["redlock,one-node"+suffix] = siteSetup{redlock: true, params: params}.testOneNodeEmptied
+	}
+	return all
 }
 
-type dialer = func(ctx context.Context, network, addr string) (net.Conn, error)
+// An event makes a majority of a site's servers lose a lock.
+type event string
 
-var losses = []struct {
-	name       string
-	quarantine time.Duration
-	start      func(*testing.T) lossyServer
-}{
-	{"empty-restart", lossTTL, emptyRestart},
-	{"empty-restart-of-a-redlock-node", lossTTL, emptyRestartOfNode},
-	{"planned-sentinel-failover", lossTTL + 3*time.Second, plannedFailover}, // the old primary answers a little longer
-	{"killed-sentinel-primary", lossTTL, killedPrimary},
-	{"killed-cluster-primary", lossTTL, killedShard},
+const (
+	emptyRestart event = "empty-restart"
+	slowRestart  event = "slow-restart" // empty, and long enough for clients to slow down their attempts to connect
+	oldSnapshot  event = "old-snapshot"
+	flush        event = "flush"
+	promotion    event = "promotion" // of a replica that lags
+)
+
+// A loss is an event at a site. In the worst case, which is the zero value, the holder is cut off and so learns nothing
+// before its deadline, and the rival has never seen the servers.
+type loss struct {
+	site                siteSetup
+	event               event
+	reachable, oldRival bool
 }
 
-// TestLostWrites lets a server lose a held lock, and a Client that has just started ask for it.
-func TestLostWrites(t *testing.T) {
-	var mu sync.Mutex
-	var lines []string
-	var wg sync.WaitGroup
-	for _, loss := range losses {
-		for _, quarantine := range []time.Duration{0, loss.quarantine} {
-			wg.Go(func() {
-				t.Run(fmt.Sprintf("%s/quarantine=%v", loss.name, quarantine), func(t *testing.T) {
-					c := countHarm(t, loss.start(t), quarantine)
-					switch {
-					case quarantine == 0 && c.overlaps == 0:
-						t.Error("no overlap without the option, so the test proves nothing")
-					case quarantine > 0 && c.overlaps > 0:
-						t.Errorf("two holders at once in %d rounds", c.overlaps)
-					case quarantine > 0 && c.early > 0:
-						t.Errorf("in %d rounds, only the loss signal prevented two holders at once", c.early)
-					case quarantine > 0 && c.falls > 0:
-						t.Errorf("tokens out of order in %d rounds", c.falls)
-					}
-					mu.Lock()
-					defer mu.Unlock()
-					lines = append(lines, fmt.Sprintf("%-32s %10v %6d %8d %12d %14d", loss.name, quarantine, *lossRounds, c.overlaps, c.early, c.falls))
-				})
-			})
+func losses() (all []loss) {
+	for _, e := range []event{emptyRestart, oldSnapshot, flush, promotion} {
+		for _, s := range []siteSetup{{}, {loopback: true}} {
+			all = append(all, loss{s, e, false, false}, loss{s, e, false, true}, loss{s, e, true, false}, loss{s, e, true, true})
+		}
+		all = append(all, loss{site: siteSetup{noInfoInScripts: true}, event: e, oldRival: true})
+		for _, s := range []siteSetup{{noInfoInScripts: true}, {program: redis60}, {rules: releasedRules}, {params: chosenQuarantine}, {params: noQuarantine}} {
+			all = append(all, loss{site: s, event: e})
+		}
+		if e != promotion {
+			all = append(all, loss{site: siteSetup{redlock: true}, event: e}, loss{site: siteSetup{redlock: true, params: noQuarantine}, event: e})
 		}
 	}
-	wg.Wait()
-	if len(lines) > 0 {
-		fmt.Printf("\n%-32s %10s %6s %8s %12s %14s\n", "fault", "quarantine", "rounds", "overlaps", "within lease", "falling tokens")
-		for _, line := range slices.Sorted(slices.Values(lines)) {
-			fmt.Println(line)
+	for _, s := range []siteSetup{
+		{program: redis8}, {program: valkey}, {redlock: true, program: redis60},
+		{policy: "volatile-lru", rules: releasedRules}, {policy: "volatile-lru", rules: releasedRules, redlock: true},
+		{rules: noInfoRules}, {loopback: true, params: chosenQuarantine},
+	} {
+		all = append(all, loss{site: s, event: emptyRestart})
+	}
+	localNodes := siteSetup{redlock: true, loopback: true}
+	all = append(all,
+		loss{site: siteSetup{loopback: true}, event: slowRestart, reachable: true},
+		loss{site: siteSetup{redlock: true}, event: flush, oldRival: true},
+		loss{site: localNodes, event: emptyRestart, reachable: true},
+		loss{site: localNodes, event: emptyRestart, oldRival: true},
+		loss{site: localNodes, event: flush, reachable: true})
+	return slices.DeleteFunc(all, loss.undecidable)
+}
+
+// undecidable reports whether the rival sees the same as a test suite on its own server, and no holder can tell it more.
+// The default quarantine promises nothing then.
+func (l loss) undecidable() bool {
+	return l.site.loopback && l.site.params == "" && !l.reachable && (l.event == flush || l.event == emptyRestart && !l.oldRival)
+}
+
+func (l loss) name() string {
+	return l.site.name(string(l.event), map[bool]string{true: "reachable-holder"}[l.reachable], map[bool]string{true: "old-rival"}[l.oldRival])
+}
+
+func (l loss) test(t *testing.T) {
+	var s *site
+	var replica *testbed.Server
+	pause := usualPause
+	if l.event == promotion {
+		s, replica = l.site.startPair(t)
+		pause = promotionPause
+	} else {
+		s = l.site.start(t)
+	}
+	if !s.loopback && s.params == "" {
+		s.age()
+	}
+	holder, rival := s.open(), s.open()
+	must(t, take(t, holder.Client, "earlier").Unlock())
+	if l.oldRival {
+		must(t, take(t, rival.Client, "earlier too").Unlock())
+	}
+
+	switch l.event {
+	case oldSnapshot:
+		do(t, s.servers, "SAVE")
+	case promotion:
+		waitInSync(t, s.servers[0], replica)
+		replica.Link().Cut()
+	default:
+	}
+	held := take(t, holder.Client, "job")
+	if s.redlock && s.params == noQuarantine { // or a late request could bring the lock back
+		s.waitAllHave("job")
+	}
+	if !l.reachable {
+		holder.link.Cut()
+	}
+	for _, server := range s.majority() {
+		switch l.event {
+		case emptyRestart, oldSnapshot:
+			server.Restart(t, l.event == oldSnapshot)
+		case slowRestart:
+			server.Kill(t)
+			time.Sleep(8 * time.Second)
+			server.Restart(t, false)
+		case flush:
+			must(t, admin(t, server).FlushAll(t.Context()).Err())
+		case promotion:
+			server.Kill(t)
+			replica.Promote(t)
+			s.move(replica)
 		}
+	}
+	checkLoss(t, s.params, held, rival.Client, pause)
+}
+
+// checkLoss checks what a rival gets with these parameters of its URL. pause is that of the default.
+func checkLoss(t *testing.T, params string, held *distlock.Lock, rival *distlock.Client, pause time.Duration) {
+	t.Helper()
+	switch params {
+	case noQuarantine:
+		checkTwoHolders(t, held, rival)
+	case chosenQuarantine:
+		checkOneHolder(t, held, rival, chosenPause)
+	default:
+		checkOneHolder(t, held, rival, pause)
 	}
 }
 
-// harm counts rounds.
-type harm struct {
-	overlaps int // the rival got the lock while the holder believed in it
-	early    int // the rival got it before the holder's deadline, even if the holder knew of the loss
-	falls    int // the rival's token was not larger
+// waitInSync waits until a replica has all that its primary has written so far.
+func waitInSync(t testing.TB, primary, replica *testbed.Server) {
+	key := testbed.Name(t)
+	must(t, admin(t, primary).Set(t.Context(), key, "", 0).Err())
+	c := admin(t, replica)
+	eventually(t, "the replica has caught up", func() bool { return c.Exists(t.Context(), key).Val() == 1 })
 }
 
-func countHarm(t *testing.T, s lossyServer, quarantine time.Duration) (h harm) {
-	// The worst case is a holder that cannot reconnect, and so learns nothing before its deadline.
-	var cutOff atomic.Bool
-	holder := s.open(t, quarantine, func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if cutOff.Load() {
-			return nil, errors.New("the holder is cut off")
-		}
-		return new(net.Dialer).DialContext(ctx, network, addr)
+// waitAllHave waits until each server has a lock. Redlock grants it as soon as a majority has.
+func (s *site) waitAllHave(name string) {
+	for _, server := range s.servers {
+		c := admin(s.t, server)
+		eventually(s.t, server.Addr()+" has the lock", func() bool { return len(c.Keys(s.t.Context(), "*:lock:"+name).Val()) > 0 })
+	}
+}
+
+// The holder reaches only two of three nodes, so the loss of one is enough.
+func (setup siteSetup) testOneNodeEmptied(t *testing.T) {
+	s := setup.start(t)
+	holder := s.openWithout(s.servers[2])
+	held := take(t, holder.Client, "job")
+	holder.link.Cut()
+	s.servers[1].Restart(t, false)
+	checkLoss(t, s.params, held, s.open().Client, usualPause)
+}
+
+func testKilledPrimary(t *testing.T, params string) {
+	d := sentinel(redisSetup{})(t).(sentinelDeployment)
+	loseInFailover(t, d.url(t), params, d.set, d.set.Primary(t))
+}
+
+func testKilledShard(t *testing.T, params string) {
+	d := cluster(redisSetup{})(t).(clusterDeployment)
+	rival := loseInFailover(t, d.url(t), params, d.set, d.set.Primary(t, d.key("", "job")))
+	for i := range 50 { // the other buckets have had their pause at the same time
+		checkAtOnce(t, rival, fmt.Sprint("other", i))
+	}
+}
+
+// loseInFailover kills the primary old, which has granted a lock that its replicas lack.
+func loseInFailover(t *testing.T, url, params string, set replicated, old *testbed.Server) (rival *distlock.Client) {
+	url += "&" + params
+	holder := openLinked(t, url)
+	must(t, take(t, holder.Client, "job").Unlock())
+	set.WaitReplicated(t)
+	old.StopReplication(t)
+	held := take(t, holder.Client, "job")
+	holder.link.Cut()
+	old.Kill(t)
+	set.WaitPromotion(t, old)
+	rival = openLinked(t, url).Client
+	checkLoss(t, params, held, rival, promotionPause)
+	return rival
+}
+
+// The holder misses the switch. The old primary grants the lock after the promotion, and renews it until it is demoted.
+func testPlannedFailover(t *testing.T, params string) {
+	d := sentinel(redisSetup{})(t, testbed.DetectionTime(6*time.Second)).(sentinelDeployment)
+	old := d.set.Primary(t)
+	holder := siteSetup{params: params}.on(t, old).open()
+	must(t, take(t, holder.Client, "earlier").Unlock())
+	d.set.Failover(t)
+	d.set.WaitPromotion(t, old)
+	held, err := holder.TryLock(t.Context(), "job")
+	must(t, err)
+	rival := openLinked(t, d.url(t)+"&"+params)
+	if params == noQuarantine {
+		checkTwoHolders(t, held, rival.Client)
+		return
+	}
+	_, err = rival.TryLock(t.Context(), "job")
+	checkPaused(t, err)
+	within(patience, func() bool {
+		time.Sleep(200 * time.Millisecond)
+		return held.Renew(t.Context()) != nil
 	})
-	for round := range *lossRounds {
-		name := fmt.Sprint("lock-", round)
-		// This waits for the quarantine of a server that is new, or has come back.
-		_, err := timeLock(t.Context(), holder, redisDeployment{}.neighbor(name, "before"))
-		must(t, err)
+	holder.link.Cut()
+	checkOneHolder(t, held, rival.Client, promotionPause)
+}
 
-		var first *distlock.Lock
-		var deadline func() time.Time
-		s.lose(t, name, func() {
-			first, err = holder.Lock(t.Context(), name, distlock.WithWait(patience), distlock.WithMaxHold(4*lossTTL)) // in case it is not lost
-			must(t, err)
-			deadline = lastDeadline(first)
-			cutOff.Store(true)
-		})
-		func() {
-			t := &scope{TB: t}
-			defer t.end()
-			second, err := s.open(t, quarantine, nil).Lock(t.Context(), name, distlock.WithWait(patience))
-			must(t, err)
-			granted := time.Now()
-			if first.Err() == nil {
-				h.overlaps++
-			}
-			if second.Token() <= first.Token() {
-				h.falls++
-			}
-			cutOff.Store(false)
-			_, _ = first.Unlock(), second.Unlock() // the first is lost
-			if granted.Before(deadline()) {
-				h.early++
-			}
-		}()
-		if s.heal != nil {
-			s.heal(t)
-		}
+// The address moves to a server that has been running for long. Only a rival that knew the former one can notice.
+func testMovedAddress(t *testing.T) {
+	s, next := siteSetup{}.start(t), siteSetup{}.start(t).age()
+	holder, rival := s.open(), s.open()
+	held := take(t, holder.Client, "job")
+	checkAtOnce(t, rival.Client, "earlier")
+	holder.link.Cut()
+	s.move(next.servers[0])
+	s.servers[0].Kill(t)
+	checkOneHolder(t, held, rival.Client, usualPause)
+}
+
+// The rival has the default TTL, and knows nothing of the holder's.
+func testLongLease(t *testing.T, lease distlock.LockOption) {
+	s := siteSetup{}.start(t).age()
+	holder := s.open()
+	held, err := holder.TryLock(t.Context(), "job", lease)
+	must(t, err)
+	if within(usualPause+slack, func() bool { return held.Err() != nil }) {
+		t.Fatalf("lost on a healthy server: %v", held.Err())
 	}
-	return h
-}
-
-// lastDeadline returns a function that waits until the lock has ended, and returns its last deadline.
-func lastDeadline(l *distlock.Lock) func() time.Time {
-	last := l.ValidUntil()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		within(2*patience, func() bool {
-			if deadline := l.ValidUntil(); deadline.After(last) {
-				last = deadline
-			}
-			return l.Err() != nil
-		})
-	}()
-	return func() time.Time { <-done; return last }
-}
-
-// A scope runs its cleanups before the test ends.
-type scope struct {
-	testing.TB
-	cleanups []func()
-}
-
-func (s *scope) Cleanup(f func()) { s.cleanups = append(s.cleanups, f) }
-
-func (s *scope) end() {
-	for _, f := range slices.Backward(s.cleanups) {
-		f()
+	holder.link.Cut()
+	s.servers[0].Restart(t, false)
+	checkOneHolder(t, held, s.open().Client, usualPause)
+	if err := held.Err(); !errors.Is(err, distlock.ErrLost) || !strings.Contains(err.Error(), "quarantine=") {
+		t.Errorf("the holder got %v, want a loss that names quarantine=", err)
 	}
 }
 
-// opener returns the function lossyServer.open for redisbackend.
-func opener(o redis.UniversalOptions) func(testing.TB, time.Duration, dialer) *distlock.Client {
-	o.ContextTimeoutEnabled = true
-	return func(t testing.TB, quarantine time.Duration, dial dialer) *distlock.Client {
-		o := o
-		o.Dialer = dial
-		server := redis.NewUniversalClient(&o)
-		t.Cleanup(func() { _ = server.Close() })
-		c, err := redisbackend.New(server, &redisbackend.Options{Quarantine: quarantine}, distlock.WithTTL(lossTTL))
-		must(t, err)
-		t.Cleanup(func() { _ = c.Close() })
-		return c
-	}
-}
+// The holder follows a planned failover. The rival stays with the old primary, where the lock expires.
+func (setup siteSetup) testOldPrimaryGoesOn(t *testing.T) {
+	const ttl = 9 * time.Second
+	s, replica := setup.startPair(t)
+	old, holder := s.servers[0], s.age().open()
+	held := take(t, holder.Client, "job", distlock.WithTTL(ttl))
+	waitInSync(t, old, replica)
+	replica.Promote(t)
+	s.move(replica)
+	holder.link.Reset()
 
-func emptyRestart(t *testing.T) lossyServer {
-	s := testbed.Redis(t, testbed.Own())
-	return lossyServer{
-		open: opener(redis.UniversalOptions{Addrs: []string{s.Addr()}}),
-		lose: func(t testing.TB, _ string, grant func()) {
-			grant()
-			s.Restart(t, false)
-		},
-	}
-}
-
-// The holder reaches only three of the five nodes.
-func emptyRestartOfNode(t *testing.T) lossyServer {
-	nodes := testbed.RedisNodes(t, 5, testbed.Own())
-	return lossyServer{
-		open: func(t testing.TB, quarantine time.Duration, dial dialer) *distlock.Client {
-			var servers []redis.UniversalClient
-			for i, n := range nodes {
-				addr := n.Addr()
-				if dial != nil && i >= 3 {
-					p := n.Proxy(t)
-					p.Refuse()
-					addr = p.Addr()
-				}
-				server := redis.NewClient(&redis.Options{Addr: addr, Dialer: dial, ContextTimeoutEnabled: true})
-				t.Cleanup(func() { _ = server.Close() })
-				servers = append(servers, server)
-			}
-			c, err := redlockbackend.New(servers, &redlockbackend.Options{Quarantine: quarantine}, distlock.WithTTL(lossTTL))
-			must(t, err)
-			t.Cleanup(func() { _ = c.Close() })
-			return c
-		},
-		lose: func(t testing.TB, _ string, grant func()) {
-			grant()
-			nodes[2].Restart(t, false)
-		},
-	}
-}
-
-// The old primary grants the lock after the replica has been promoted, before the Sentinels say so.
-func plannedFailover(t *testing.T) lossyServer {
-	set := testbed.RedisSentinel(t)
-	return lossyServer{
-		open: opener(redis.UniversalOptions{MasterName: set.MasterName(), Addrs: set.Addrs()}),
-		heal: set.Heal,
-		lose: func(t testing.TB, _ string, grant func()) {
-			old := set.Primary(t)
-			admins := &scope{TB: t}
-			defer admins.end()
-			var replicas []*redis.Client
-			for _, s := range set.Servers() {
-				if s != old {
-					replicas = append(replicas, admin(admins, s))
-				}
-			}
-			set.Failover(t)
-			eventually(t, "a replica is promoted", func() bool {
-				return slices.ContainsFunc(replicas, func(c *redis.Client) bool {
-					return strings.Contains(c.Info(t.Context(), "replication").Val(), "role:master")
-				})
-			})
-			grant()
-			set.WaitPromotion(t, old)
-		},
-	}
-}
-
-func killedPrimary(t *testing.T) lossyServer {
-	set := testbed.RedisSentinel(t, testbed.DetectionTime(time.Second))
-	return lossyServer{
-		open: opener(redis.UniversalOptions{MasterName: set.MasterName(), Addrs: set.Addrs()}),
-		heal: set.Heal,
-		lose: func(t testing.TB, _ string, grant func()) {
-			old := set.Primary(t)
-			old.StopReplication(t)
-			grant()
-			old.Kill(t)
-			set.WaitPromotion(t, old)
-		},
-	}
-}
-
-func killedShard(t *testing.T) lossyServer {
-	set := testbed.RedisCluster(t, 1, testbed.DetectionTime(time.Second))
-	return lossyServer{
-		open: opener(redis.UniversalOptions{Addrs: set.Addrs()}),
-		heal: set.Heal,
-		lose: func(t testing.TB, name string, grant func()) {
-			old := set.Primary(t, redisnode.Layout{Prefix: "distlock"}.Lock(name))
-			old.StopReplication(t)
-			grant()
-			old.Kill(t)
-			set.WaitPromotion(t, old)
-		},
+	_, err := setup.on(t, old).open().Lock(t.Context(), "job", distlock.WithWait(promotionPause-usualPause))
+	switch {
+	case held.Err() != nil:
+		t.Errorf("the failover has ended the lock: %v", held.Err())
+	case err == nil:
+		t.Error("two holders at once")
+	case admin(t, old).Exists(t.Context(), redisnode.Layout{Prefix: "distlock"}.Lock("job")).Val() == 1:
+		t.Error("the lock has not expired on the old primary, so the test proves nothing")
 	}
 }

@@ -5,6 +5,7 @@ package deployments
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -18,6 +19,8 @@ import (
 	"example.com/distlock/pgbackend"
 )
 
+var lossRounds = flag.Int("losses", 10, "how often TestPostgresAsynchronousStandby promotes a standby")
+
 // An asynchronous standby misses a grant, and is promoted. Nothing keeps a rival out then. But the first holder
 // learns of its loss at its next renewal, and a fence prefers the rival.
 func TestPostgresAsynchronousStandby(t *testing.T) {
@@ -25,7 +28,7 @@ func TestPostgresAsynchronousStandby(t *testing.T) {
 	d := startPostgres(t, postgresSetup{standby: true})
 	holder := d.open(t, distlock.WithTTL(ttl))
 	var overlaps, notices []time.Duration
-	for round := range min(*lossRounds, 10) {
+	for round := range *lossRounds {
 		if round > 0 {
 			d.standby.Follow(t, d.primary)
 		}

@@ -59,16 +59,8 @@ func TestRedis60RefusesSharedLocks(t *testing.T) {
 			t.Errorf("%v does not match ErrUnsupported", err)
 		}
 	}
-	if keys := admin(t, s).Keys(t.Context(), "*").Val(); !slices.Equal(keys, []string{"distlock:version"}) {
+	if keys := admin(t, s).Keys(t.Context(), "*:a").Val(); len(keys) > 0 {
 		t.Errorf("the server has the keys %q", keys)
-	}
-}
-
-func TestRedis60RefusesQuarantines(t *testing.T) {
-	nodes := testbed.Addrs([]*testbed.Server{startRedis60(t), startRedis60(t), startRedis60(t)})
-	for _, url := range []string{"redis://" + nodes[0], "redlock://" + strings.Join(nodes, ",")} {
-		_, err := openURL(t, url+"?quarantine=1h").Lock(t.Context(), "a", distlock.WithWait(patience))
-		wantPermanent(t, err, "a quarantine needs Redis 6.2", "is Redis 6.0.")
 	}
 }
 

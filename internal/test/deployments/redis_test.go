@@ -80,7 +80,7 @@ func (s redisSetup) deploy(servers []*testbed.Server, connect func(*redis.Univer
 		o.RouteRandomly = s.routed // RouteByLatency gives the same client, but has a data race in go-redis 9.23
 		c := connect(&o)
 		t.Cleanup(func() { _ = c.Close() })
-		return redisbackend.New(c, &redisbackend.Options{Prefix: prefix, ReplicaAck: redisbackend.ReplicaAck{N: s.replicaAck}}, opts...)
+		return redisbackend.New(c, &redisbackend.Options{Prefix: prefix, ReplicaAck: redisbackend.ReplicaAck{N: s.replicaAck}, NoQuarantine: !d.quarantined()}, opts...)
 	}
 	return d
 }
@@ -94,6 +94,7 @@ type redisDeployment struct {
 	proxies   []*testbed.Server // if there are any, clients know no other address
 	user      user
 	routed    bool
+	remote    bool    // to the workers of the torture test
 	program   program // redis60 if any server runs that
 	address   address // without the user
 
@@ -146,6 +147,28 @@ func (d redisDeployment) neighbor(name, base string) string {
 // key returns the key of a lock. An empty prefix means the default.
 func (d redisDeployment) key(prefix, name string) string {
 	return redisnode.Layout{Prefix: cmp.Or(prefix, d.prefix)}.Lock(name)
+}
+
+// quarantined reports whether the Clients have a quarantine.
+func (d redisDeployment) quarantined() bool { return d.address.params.Get("quarantine") != "0" }
+
+// turnQuarantineOff affects the Clients that are opened afterwards.
+func (d redisDeployment) turnQuarantineOff() { d.address.params.Set("quarantine", "0") }
+
+// endQuarantine spares a test the pause of a prefix on those of the servers that are primaries. TestQuarantine waits for it.
+func endQuarantine(t testing.TB, prefix string, servers ...*testbed.Server) {
+	t.Helper()
+	for _, s := range servers {
+		if infoItem(t, s, "Replication", "role") != "master" {
+			continue
+		}
+		c := admin(t, s)
+		var err error
+		if !within(patience, func() bool { err = redistest.EndQuarantine(t.Context(), c, prefix); return err == nil }) { // it may wait for replicas
+			t.Fatalf("ending the quarantine of %s: %v", s.Addr(), err)
+		}
+		c.Close()
+	}
 }
 
 // admin returns a client of one Redis server, with all permissions.

@@ -44,12 +44,9 @@ var (
 func (d redisDeployment) newHarness(t *testing.T, primaries func(t testing.TB, key string) []*testbed.Server) *redisHarness {
 	caps := capabilities(t, d.backend)
 	caps.Sharing = caps.Sharing && d.program != redis60
-	return &redisHarness{
-		d:         d,
-		prefix:    d.prefix + ":" + rand.Text(), // the documented ACL rules cover these keys
-		caps:      caps,
-		primaries: primaries,
-	}
+	prefix := d.prefix + ":" + rand.Text() // the documented ACL rules cover these keys
+	endQuarantine(t, prefix, d.servers...)
+	return &redisHarness{d: d, prefix: prefix, caps: caps, primaries: primaries}
 }
 
 func (h *redisHarness) Capabilities() driver.Capabilities { return h.caps }

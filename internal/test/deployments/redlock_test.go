@@ -3,6 +3,7 @@
 package deployments
 
 import (
+	"net/url"
 	"slices"
 	"testing"
 	"time"
@@ -21,7 +22,7 @@ type redlockDeployment struct{ redisDeployment }
 // redlock starts a node for each of the programs.
 func redlock(programs ...program) func(*testing.T, ...testbed.Option) deployment {
 	return func(t *testing.T, opts ...testbed.Option) deployment {
-		d := redisDeployment{backend: "redlock", prefix: "distlock-redlock", address: address{scheme: "redlock"}}
+		d := redisDeployment{backend: "redlock", prefix: "distlock-redlock", address: address{scheme: "redlock", params: url.Values{}}}
 		if slices.Contains(programs, redis60) {
 			d.program = redis60
 		}

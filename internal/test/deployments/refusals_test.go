@@ -39,13 +39,12 @@ func TestPrograms(t *testing.T) {
 		t.Run(name+"/quarantine", func(t *testing.T) {
 			s := testbed.Redis(t, testbed.Own(), testbed.RedisProgram(p.path(t)))
 			c := openRedis(t, redis.NewClient(&redis.Options{Addr: s.Addr()}), &redisbackend.Options{Quarantine: patience})
-			must(t, redistest.EndQuarantine(t.Context(), admin(t, s), "distlock"))
+			endQuarantine(t, "distlock", s)
 			_, err := timeLock(t.Context(), c, "n")
 			must(t, err)
 			s.Restart(t, true)
-			if _, err := c.TryLock(t.Context(), "n"); !errors.As(err, new(*redisnode.QuarantineError)) {
-				t.Errorf("TryLock after a restart: %v", err)
-			}
+			_, err = c.TryLock(t.Context(), "n")
+			checkPaused(t, err)
 		})
 	}
 }
@@ -56,6 +55,7 @@ func TestSlotMoveWithDocumentedRules(t *testing.T) {
 	c := openRedis(t, redis.NewClusterClient(&redis.ClusterOptions{
 		Addrs: set.Addrs(), Username: appUser.name, Password: appUser.password, ReadOnly: true, ClientName: "app",
 	}), nil)
+	endQuarantine(t, "distlock", set.Servers()...)
 	ctx, key := t.Context(), redisnode.Layout{Prefix: "distlock"}.Lock("n")
 	held, err := c.Lock(ctx, "n", distlock.WithWait(patience))
 	must(t, err)

@@ -74,6 +74,9 @@ func rotatingUser(t *testing.T, url, kind string, servers, sentinels []*testbed.
 		}
 	}
 	d.setPassword(appUser.password)
+	if kind != "redlock" {
+		endQuarantine(t, "distlock", servers...)
+	}
 	return d
 }
 

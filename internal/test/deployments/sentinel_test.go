@@ -38,6 +38,7 @@ func sentinel(setup redisSetup) func(*testing.T, ...testbed.Option) deployment {
 		d.address.scheme, d.address.hosts, d.address.path = "redis+sentinel", set.Addrs(), "/"+set.MasterName()
 		d.address.params.Set("sentinel_user", login.name)
 		d.address.params.Set("sentinel_password", login.password)
+		endQuarantine(t, d.prefix, d.servers...)
 		return sentinelDeployment{d, set}
 	}
 }

@@ -34,6 +34,7 @@ func TestSentinelFailsWithPrimary(t *testing.T) {
 func testSentinelFailsWithPrimary(t *testing.T, fail func(*testbed.Server, testing.TB)) {
 	set := testbed.RedisSentinel(t)
 	primary, sentinel := set.Primary(t), set.Sentinels()[0]
+	endQuarantine(t, "distlock", primary)
 	var failed atomic.Bool
 	dropping := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)

@@ -1,0 +1,13 @@
+package faultproxy
+
+import "strings"
+
+// No name server knows remoteHost.
+const loopbackHost, remoteHost = "127.0.0.1:", "remote.invalid:"
+
+// Remote makes the loopback addresses in a text look like those of another machine. Only a dialer that calls [Local] can
+// reach them. Redis clients treat servers on loopback differently.
+func Remote(text string) string { return strings.ReplaceAll(text, loopbackHost, remoteHost) }
+
+// Local undoes [Remote].
+func Local(text string) string { return strings.ReplaceAll(text, remoteHost, loopbackHost) }
