@@ -35,14 +35,20 @@ const tortureTTL = 3 * time.Second
 const outlastingTTL = 8 * time.Second
 
 // tortureRows add the faults and promises that the other rows lack. Those of make torture-smoke need no
-// further programs.
+// further programs, and have no default quarantine, whose pauses are longer than that test.
 var tortureRows = []row{
-	{"redis-durable", singleRedis(false)},
-	{"redis-quarantine", singleRedis(true)},
+	{"redis-default", singleRedis("")},
+	{"redis-evicting", singleRedis("", evicting())},
+	{"redis-durable", singleRedis("0", testbed.Durable())},
+	{"redis-quarantine", singleRedis(tortureTTL.String())},
+	{"sentinel-no-quarantine", withoutQuarantine(sentinel(redisSetup{}))},
 	{"sentinel-quarantine", quarantinedSentinel},
 	{"sentinel-returning", quarantinedHAProxy},
 	{"cluster-quarantine", quarantinedCluster},
-	{"redlock-quarantine", quarantinedRedlock},
+	{"cluster-no-quarantine", withoutQuarantine(cluster(redisSetup{}))},
+	{"redlock-default", threeNodes("")},
+	{"redlock-evicting", threeNodes("", evicting())},
+	{"redlock-quarantine", threeNodes("5s")}, // tokens need more than 4 s
 	{"zookeeper-partitions", zooKeeperWithPartitions},
 	{"etcd-partitions", etcd(etcdSetup{})},
 	{"etcd-full", etcd(etcdSetup{program: newestEtcd, args: []string{smallQuota, noSnapshots}})},

@@ -36,7 +36,7 @@ func (d haproxyDeployment) rebootPrimary(s *torture.Step) {
 	s.Then("old primary returns")
 	keepData := s.Rand.IntN(2) == 0 || old != d.servers[0] // without their files, the others would boot as replicas
 	s.Describe("%s, with its data: %t", old.Addr(), keepData)
-	time.Sleep(d.quarantine() + d.ttl())
+	time.Sleep(d.quarantine().Length + d.ttl())
 	old.Restart(s.T, keepData)
 	// A busy machine can take so long that the Sentinels have demoted the server.
 	within(d.ttl(), func() bool { return d.uses("2") })

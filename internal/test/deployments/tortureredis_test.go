@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -15,17 +14,21 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/torture"
 )
 
 // This file has the faults of all Redis servers, and those of independent ones.
 
-// quarantine returns the quarantine that the URL asks for, or 0.
-func (d redisDeployment) quarantine() time.Duration {
-	q, _ := time.ParseDuration(d.address.params.Get("quarantine"))
-	return q
+// quarantine returns the quarantine that the URL asks for.
+func (d redisDeployment) quarantine() quarantine.Policy {
+	if length, err := time.ParseDuration(d.address.params.Get("quarantine")); err == nil {
+		return quarantine.Policy{Length: length, Chosen: length > 0}
+	}
+	return quarantine.Policy{Length: quarantine.Default}
 }
 
 // ttl returns the TTL that the URL asks for, or tortureTTL.
@@ -36,7 +39,7 @@ func (d redisDeployment) ttl() time.Duration {
 
 // lostWrites returns the promises that end if a server loses writes that it has confirmed.
 func (d redisDeployment) lostWrites() torture.Promises {
-	if d.quarantine() > 0 {
+	if d.quarantined() {
 		return torture.Data
 	}
 	return torture.Data | torture.Exclusion
@@ -55,10 +58,14 @@ func (d redisDeployment) newTarget(t *testing.T, faults ...torture.Fault) tortur
 		}})
 	target := torture.Target{
 		URL: d.url(t), Servers: testbed.Addrs(slices.Concat(d.servers, d.sentinels)), TTL: d.ttl(),
-		Faults: faults, Recovery: d.quarantine(), Leftovers: d.leftovers,
+		Faults: faults, Recovery: d.quarantine().AfterPromotion(), Leftovers: d.leftovers,
 	}
 	for _, password := range ownPasswords[:torture.Workers] {
-		target.OwnURLs = append(target.OwnURLs, d.address.url(t, user{d.workerUser(), password}, d.servers[0]))
+		url := d.address.url(t, user{d.workerUser(), password}, d.servers[0])
+		if d.remote {
+			url = faultproxy.Remote(url)
+		}
+		target.OwnURLs = append(target.OwnURLs, url)
 	}
 	return target
 }
@@ -128,7 +135,7 @@ func (d redisDeployment) leftovers(t *testing.T) (left []string) {
 		keys, err := c.Keys(t.Context(), "*").Result()
 		must(t, err)
 		for _, key := range keys {
-			permanent := slices.ContainsFunc([]string{":version", "}:clock", "}:server"}, func(end string) bool { return strings.HasSuffix(key, end) })
+			permanent := slices.ContainsFunc([]string{":version", "}:clock", "}:history", "}:copies", "}:due"}, func(end string) bool { return strings.HasSuffix(key, end) })
 			tombstone := strings.Contains(key, "}:dead:") && c.PTTL(t.Context(), key).Val() != -1 // some last a minute
 			if !permanent && !tombstone && !strings.Contains(key, "}:done:") {
 				left = append(left, s.Addr()+" has "+key)
@@ -157,16 +164,17 @@ func (d independentServers) target(t *testing.T) torture.Target { return d.redis
 
 func (d redlockDeployment) target(t *testing.T) torture.Target { return d.independentTarget(t) }
 
-// independentTarget gives each server a lane. Servers lose their data only behind a quarantine, so locks
+// independentTarget gives each server a lane. Servers lose their data only if the quarantine covers that, so locks
 // must be exclusive at all times.
 func (d redisDeployment) independentTarget(t *testing.T) torture.Target {
+	emptied := d.quarantine().Chosen || d.remote
 	var faults []torture.Fault
 	for _, server := range d.servers {
 		lane := server.Addr()
 		faults = append(faults,
 			freezeServers("server frozen", lane, func(*torture.Step) []*testbed.Server { return []*testbed.Server{server} }),
 			torture.Fault{Kind: "server killed", Lane: lane, Cause: func(s *torture.Step) { restartServer(s, server, true) }})
-		if d.quarantine() > 0 {
+		if emptied {
 			faults = append(faults, torture.Fault{Kind: "server emptied", Lane: lane, Cause: func(s *torture.Step) {
 				s.Voids(d.lostWrites())
 				if s.Rand.IntN(2) == 0 {
@@ -189,31 +197,42 @@ func (d redisDeployment) independentTarget(t *testing.T) torture.Target {
 		}})
 	}
 	target := d.newTarget(t, faults...)
-	if d.quarantine() == 0 { // tokens do not survive a loss of data together with a clock that is set back
+	if !emptied { // tokens do not survive a loss of data together with a clock that is set back
 		target.Age = d.ageClock
 	}
 	return target
 }
 
-// singleRedis is one server that syncs each write, or one with a quarantine.
-func singleRedis(quarantine bool) func(*testing.T, ...testbed.Option) deployment {
+// singleRedis is one server. quarantine is the parameter of its URL, or empty.
+func singleRedis(quarantine string, more ...testbed.Option) func(*testing.T, ...testbed.Option) deployment {
 	return func(t *testing.T, opts ...testbed.Option) deployment {
 		setup := redisSetup{acl: "redis"}
-		if !quarantine {
-			opts = append(opts, testbed.Durable())
-		}
-		server := testbed.Redis(t, setup.serverOptions(t, append(opts, testbed.Own()))...)
+		server := testbed.Redis(t, setup.serverOptions(t, slices.Concat(opts, more, []testbed.Option{testbed.Own()}))...)
 		d := setup.deploy([]*testbed.Server{server}, nil)
 		d.address.scheme, d.address.hosts = "redis", []string{server.Addr()}
-		if quarantine {
-			d.address.params.Set("quarantine", tortureTTL.String())
-		}
-		return independentServers{redis: d}
+		return independentServers{redis: d.withQuarantine(t, quarantine)}
 	}
 }
 
-func quarantinedRedlock(t *testing.T, opts ...testbed.Option) deployment {
-	d := redlock(installedRedis, installedRedis, installedRedis)(t, redisSetup{acl: "redlock"}.serverOptions(t, opts)...).(redlockDeployment)
-	d.user, d.address.params = appUser, url.Values{"quarantine": {"5s"}} // tokens need more than 4 s
+// threeNodes is singleRedis for Redlock.
+func threeNodes(quarantine string, more ...testbed.Option) func(*testing.T, ...testbed.Option) deployment {
+	return func(t *testing.T, opts ...testbed.Option) deployment {
+		opts = redisSetup{acl: "redlock"}.serverOptions(t, slices.Concat(opts, more))
+		d := redlock(installedRedis, installedRedis, installedRedis)(t, opts...).(redlockDeployment)
+		d.user = appUser
+		return redlockDeployment{d.withQuarantine(t, quarantine)}
+	}
+}
+
+// withQuarantine sets the parameter of the URL. Without one, the servers seem remote, since the default promises less on loopback.
+func (d redisDeployment) withQuarantine(t testing.TB, quarantine string) redisDeployment {
+	if d.remote = quarantine == ""; d.remote {
+		endQuarantine(t, d.prefix, d.servers...)
+	} else {
+		d.address.params.Set("quarantine", quarantine)
+	}
 	return d
 }
+
+// evicting makes the fault "memory full" evict all locks and marks. That voids no promise.
+func evicting() testbed.Option { return testbed.RedisArgs("--maxmemory-policy", "volatile-lru") }

@@ -101,19 +101,20 @@ func (d replicaFaults) cutZone() torture.Fault {
 		if d.sentinels != nil && s.Rand.IntN(2) == 0 {
 			zone = append(zone, torture.Pick(s.Rand, d.sentinels))
 		}
+		began := time.Now()
 		healServers, healWorkers := d.set.Cut(s.T, zone...), s.Split(testbed.Addrs(zone))
 		s.Wait()
 		healServers()
 		healWorkers()
 		if replaced() {
-			s.Voids(d.answersFor(d.writesAlone))
+			s.Voids(d.answersFor(min(d.writesAlone, time.Since(began))))
 		}
 	}}
 }
 
 // answersFor returns the promises that end if a former primary accepts writes for this long.
 func (d redisDeployment) answersFor(stale time.Duration) torture.Promises {
-	if stale <= d.quarantine()-d.ttl() { // its last leases end within the quarantine
+	if stale <= d.quarantine().AfterPromotion()-d.ttl() { // its last leases end within the quarantine
 		return d.lostWrites()
 	}
 	return staleWrites
@@ -145,8 +146,8 @@ func (d sentinelDeployment) target(t *testing.T) torture.Target {
 	}
 	faults := append(replicas.all(),
 		torture.Fault{Kind: "SENTINEL FAILOVER", Lane: "servers", Cause: func(s *torture.Step) {
-			s.Voids(staleWrites)
-			old := d.set.Primary(s.T)
+			old, began := d.set.Primary(s.T), time.Now()
+			defer func() { s.Voids(d.answersFor(time.Since(began))) }()
 			s.Describe("from %s", old.Addr())
 			d.set.Failover(s.T)
 			d.set.WaitPromotion(s.T, old)
@@ -157,7 +158,7 @@ func (d sentinelDeployment) target(t *testing.T) torture.Target {
 			restartServer(s, torture.Pick(s.Rand, d.sentinels), true)
 			d.set.Heal(s.T)
 		}})
-	if d.quarantine() > 0 {
+	if d.quarantine().Chosen {
 		faults = favor(replicas.cutZone(), faults)
 	}
 	return d.newTarget(t, faults...)
@@ -239,6 +240,15 @@ func (d clusterDeployment) moveSlot(s *torture.Step) {
 	}
 	d.set.Primary(t, d.key("", name))
 	d.set.Heal(t)
+}
+
+// withoutQuarantine keeps the workers busy right after a failover, when a quarantine would stop all grants.
+func withoutQuarantine(start func(*testing.T, ...testbed.Option) deployment) func(*testing.T, ...testbed.Option) deployment {
+	return func(t *testing.T, opts ...testbed.Option) deployment {
+		d := start(t, opts...)
+		d.(quarantiner).turnQuarantineOff()
+		return d
+	}
 }
 
 // quarantinedSentinel is the recipe of docs/deploying/redis-replicas.md#sentinel in about half the time. Held locks outlast a failover,

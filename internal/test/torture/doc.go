@@ -11,6 +11,10 @@
 // The TTL is 3 s, or 4 s on ZooKeeper, so that many leases end. It is 8 s on sentinel-quarantine and
 // etcd-full, so that held locks outlast a failover.
 //
+// Redis, Redlock, Sentinel and Cluster have default URLs, so a round can end with a pause of up to 50 s. The rows whose
+// names end in "quarantine", and sentinel-returning, have a short quarantine or none, and redis-durable has none.
+// On the rows that end in "evicting", a full server evicts all locks and marks, which voids no promise.
+//
 // The package knows no server. Package deployments supplies each [Target], with the faults of its
 // servers. Only the history and its checks work on other systems than Linux.
 //
@@ -67,8 +71,8 @@
 // that are requested or held while it lasts. A conflict with such a lock must begin within a TTL after the
 // fault's end. The report counts such findings as explained:
 //
-//   - exclusion and tokens, if a former Redis primary can answer for longer than a quarantine allows
-//   - exclusion, if a primary is killed without a quarantine; tokens then only for a late reply or a hand-off
+//   - exclusion and tokens, if a former Redis primary can answer for longer than the pause minus the TTL
+//   - exclusion, if a primary is killed with quarantine=0; tokens then only for a late reply or a hand-off
 //   - marks and early drops, if a Redis loses data, or a former PostgreSQL primary still answers
 //   - retries, if credentials are changed
 //

@@ -20,7 +20,7 @@ import (
 
 // A Target is a deployment whose servers are running.
 type Target struct {
-	OwnURLs    []string // one for each of the Workers, if they have their own credentials
+	OwnURLs    []string // one for each of the Workers, if they have their own credentials; faultproxy.Remote may hide their hosts
 	URL        string
 	Servers    []string // each address to which a client may connect
 	NameServer string   // the UDP address for the URL's host names, if it has any

@@ -118,7 +118,9 @@ func (w *workerState) open() error {
 	if err != nil {
 		return err
 	}
-	u.Dial = w.Routes.Dial
+	u.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return w.Routes.Dial(ctx, network, faultproxy.Local(addr))
+	}
 	if w.NameServer != "" {
 		net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "udp", w.NameServer)
