@@ -47,7 +47,7 @@ func TestTimesOfClientLibraries(t *testing.T) {
 	} {
 		operator(t, url)(exitOK, says, "list")
 	}
-	operator(t, redis+"?quarantine=%20")(exitOK, "", "list")
+	operator(t, redis+"?quarantine=%20")(exitUsage, "quarantine has no value", "list")
 	wantCheck(t, ownURL(t, "etcd://"+testbed.Etcd(t, 1).Addrs()[0])+"&ttl=1M", exitOK, "note units")
 }
 

@@ -14,6 +14,7 @@ var (
 	commonParams = []string{"prefix", "ttl"}
 	serverParams = []string{"password_file"}
 	tlsParams    = []string{"ca_file", "cert_file", "key_file", "server_name"}
+	safetyParams = []string{"quarantine", "replica_ack"}
 )
 
 // known returns the parameters that the scheme takes.
@@ -66,8 +67,8 @@ func (u *URL) setParams(query string) (empty map[string]bool, err error) {
 		if value, err = url.QueryUnescape(trim(value)); err != nil {
 			return nil, errSpecial
 		}
-		if value == "" && strings.HasPrefix(name, "ssl") { // the default might be less safe than what was meant
-			return nil, fmt.Errorf("%s has no value", name)
+		if value == "" && strings.HasPrefix(name, "ssl") || trim(value) == "" && slices.Contains(safetyParams, name) {
+			return nil, fmt.Errorf("%s has no value", name) // the default might be less safe than what was meant
 		}
 		foreign[name] = foreign[name] || !slices.Contains(u.Scheme.known(), paramName(written))
 		if _, repeated := empty[name]; repeated && foreign[name] && value != u.params[name] {

@@ -57,6 +57,10 @@ func TestParse(t *testing.T) {
 func TestParseInvalid(t *testing.T) {
 	for text, says := range map[string]string{
 		" ":                               "is empty",
+		"redis://db?quarantine":           "quarantine has no value",
+		"redlock://a?quarantine=&ttl=5s":  "quarantine has no value",
+		"redis://db?quarantine=%20":       "quarantine has no value",
+		"redis://db?replica_ack=":         "replica_ack has no value",
 		"10.0.0.5:6379":                   "must start with a scheme",
 		":" + secret + "@a://":            "must start with a scheme",
 		"mysql://:" + secret + "@a":       `unknown scheme "mysql"; use etcd, memory, postgres, redis, redis+cluster, redis+sentinel, redlock`,
