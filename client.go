@@ -15,6 +15,7 @@ import (
 	"example.com/distlock/internal/lib/core/clock"
 	"example.com/distlock/internal/lib/core/lease"
 	"example.com/distlock/internal/lib/core/notify"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/core/queue"
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/core/throttle"
@@ -28,6 +29,7 @@ type Client struct {
 	caps driver.Capabilities
 	cfg  config
 
+	quarantine quarantine.Policy
 	recoverers []optional.Recoverer // the driver if it is one, and the URL of Open
 
 	// The Client has no mutex. Each of these parts owns its state; see docs/internals/design.md.
@@ -44,6 +46,7 @@ type Client struct {
 	cleanups      *cleanup.Set
 	outbox        outbox
 	logLimit      logLimit
+	usage         usage
 
 	closing  atomic.Bool
 	closed   chan struct{} // closed when Close is done
@@ -62,23 +65,30 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{d: d, caps: d.Capabilities(), cfg: cfg, clock: clock.New(), closed: make(chan struct{})}
+	c := &Client{d: d, caps: d.Capabilities(), cfg: cfg, quarantine: optional.QuarantineOf(d), clock: clock.New(), closed: make(chan struct{})}
 	if _, err := c.cfg.ttlFor(cfg.lockConfig, c.caps); err != nil {
 		return nil, err
 	}
-	c.tasks, c.outbox.c, c.logLimit.c = task.NewGroup(c.clock, d), c, c
+	if limit := c.quarantine.Length; limit > 0 && !cfg.margin.Fits(limit) {
+		return nil, invalid("WithSafetyMargin", "must be at most a third of the quarantine of %v, got %v; shorten it, or %s",
+			limit, cfg.margin.For(limit), quarantine.Lengthen)
+	}
+	c.tasks, c.outbox.c, c.logLimit.c, c.usage.origin = task.NewGroup(c.clock, d), c, c, time.Now()
 	c.visits, c.background = task.NewGroup(clock.New(), d), throttle.NewBackground()
 	c.check = serverCheck{check: d.Check, tasks: c.tasks}
 	c.cleanups = cleanup.NewSet(c.clock, c.tasks, cfg.releaseTimeout, c.caps.Prompt)
 	notifier, _ := d.(driver.Notifier)
 	c.subscriptions = notify.Set{Clock: c.clock, Tasks: c.tasks, Notifier: notifier, Warn: c.warn}
-	leases := lease.NewKeeper(c.clock, c.tasks, d, cfg.margin, cfg.ttl)
+	leases := lease.NewKeeper(c.clock, c.tasks, d, cfg.margin, cfg.ttl, c.quarantine.Length)
 	c.attempts = attempt.Source{Driver: d, Prompt: c.caps.Prompt, Clock: c.clock, Tasks: c.tasks, Leases: leases, Cleanups: c.cleanups}
 	if d, ok := d.(driver.SessionDriver); ok {
 		c.attempts.Sessions = lease.NewPool(leases, d, c.cleanups)
 	}
 	if r, ok := d.(optional.Recoverer); ok {
 		c.recoverers = append(c.recoverers, r)
+	}
+	if q, ok := d.(optional.Quarantiner); ok {
+		q.OnHolding(c.holding)
 	}
 	if w, ok := d.(driver.Warner); ok {
 		w.OnWarning(func(err error) { c.warn(context.Background(), err) })

@@ -87,7 +87,7 @@ func (h *holder) validUntil(hd *handle) time.Time {
 	if hd.err != nil {
 		return time.Time{}
 	}
-	return h.limits.earlier(h.attempt.Lease().Valid().End())
+	return h.limits.earlier(h.attempt.Lease().End())
 }
 
 // context returns a context that carries h, and ends with ctx or hd.

@@ -54,12 +54,12 @@ func (h *holder) endIfLost(r reporter) bool {
 	over := func(s clock.Span) bool { return s.Length > 0 && h.c.clock.Remaining(s) <= 0 }
 	switch lost := h.attempt.Check(); {
 	case lost != nil:
-		h.loseLocked(Reason(lost.Cause), lost.Err, lost.Refused, r)
+		h.loseLocked(Reason(lost.Cause), *lost, r)
 	case h.limits == nil:
 	case over(h.limits.fixed):
-		h.loseLocked(ReasonExpired, nil, false, r)
+		h.loseLocked(ReasonExpired, lease.Loss{}, r)
 	case over(h.limits.max):
-		h.loseLocked(ReasonMaxHold, nil, false, r)
+		h.loseLocked(ReasonMaxHold, lease.Loss{}, r)
 	}
 	return h.ended
 }
@@ -70,7 +70,7 @@ func (h *holder) revoke(err error) {
 	h.mu.Lock()
 	held := !h.ended
 	if held {
-		h.loseLocked(ReasonRevoked, err, false, byCaller)
+		h.loseLocked(ReasonRevoked, lease.Loss{Err: err}, byCaller)
 	}
 	h.mu.Unlock()
 	if held {
@@ -79,10 +79,10 @@ func (h *holder) revoke(err error) {
 }
 
 // loseLocked ends h with a LostError. Many other holders may be waiting for the same signal, so all else is left to
-// cleanUp. refused says that err is the result of a renewal.
-func (h *holder) loseLocked(reason Reason, err error, refused bool, r reporter) {
-	lost := LostError{Name: h.attempt.Name(), Token: h.token, Reason: reason, At: time.Now(), Err: err}
-	h.loss = &loss{LostError: lost, refused: refused, reporter: r}
+// cleanUp. details has all but the reason.
+func (h *holder) loseLocked(reason Reason, details lease.Loss, r reporter) {
+	lost := LostError{Name: h.attempt.Name(), Token: h.token, Reason: reason, At: time.Now(), Err: details.Err, limit: details.Limit}
+	h.loss = &loss{LostError: lost, refused: details.Refused, reporter: r}
 	h.endLocked(&h.loss.LostError)
 	h.releasing.Add(1)
 	h.c.clock.Soon(h.cleanUp)
@@ -103,7 +103,7 @@ func (h *holder) cleanUp() {
 	_, remains := errors.AsType[lease.RemainsError](h.loss.Err)
 	if margin := h.c.cfg.margin; h.loss.Reason != ReasonRevoked || remains {
 		// The margin for a long TTL is long, but stopping takes no longer because of it.
-		grace = max(time.Duration(margin), min(margin.For(h.attempt.TTL()), time.Second))
+		grace = max(time.Duration(margin), min(margin.For(h.c.attempts.Leases.Limited(h.attempt.TTL())), time.Second))
 	}
 	h.release = h.attempt.ReleaseAfter(grace)
 	h.queue.Pass()

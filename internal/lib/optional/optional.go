@@ -38,6 +38,14 @@ type Quarantiner interface {
 	OnHolding(holding func() bool)
 }
 
+// QuarantineOf returns the quarantine of d, which is zero unless d is a Quarantiner.
+func QuarantineOf(d driver.Driver) quarantine.Policy {
+	if q, ok := d.(Quarantiner); ok {
+		return q.Quarantine()
+	}
+	return quarantine.Policy{}
+}
+
 // An Announcer is a driver that soon reports each removed lock through Request.Lost. So the core need not read its
 // fixed leases.
 type Announcer interface {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/memserver"
 )
 
@@ -17,6 +18,7 @@ type Kind struct {
 	RenewalsPerTTL     int
 	LocksPerSession    int
 	MaxTTL, TTLQuantum time.Duration
+	Quarantine         time.Duration // the holders' limit; see also Env.Pause
 }
 
 // Kinds are the kinds of backends on which the core must behave the same.
@@ -97,6 +99,12 @@ func (d limited) Capabilities() driver.Capabilities {
 	}
 	return c
 }
+
+func (d limited) Quarantine() quarantine.Policy {
+	return quarantine.Policy{Length: d.k.Quarantine, Chosen: d.k.Quarantine > 0}
+}
+
+func (d limited) OnHolding(func() bool) {}
 
 func (d limited) Inspect(ctx context.Context, name string) (driver.Info, error) {
 	return d.Driver.(driver.Inspector).Inspect(ctx, name)

@@ -170,7 +170,7 @@ func (a *Attempt) acquire(wait *task.Request) error {
 // poll asks a driver.Poller for the lock, and keeps the place in its queue. If a notification has granted the
 // lock, its lease counts from the last poll. If that makes it too short, another poll gets the full TTL.
 func (a *Attempt) poll(wait *task.Request) error {
-	if number, ok := a.lock.(driver.Poller).Granted(); ok && a.fixed == 0 && time.Since(a.sent) < a.ttl/10 {
+	if number, ok := a.lock.(driver.Poller).Granted(); ok && a.fixed == 0 && time.Since(a.sent) < a.src.Leases.Limited(a.ttl)/10 {
 		a.number = number
 		return nil
 	}
@@ -271,7 +271,7 @@ func (a *Attempt) Hold(holder lease.Listener) error {
 		a.lease.Fix()
 	}
 	if a.fixed > 0 && (a.session == nil || a.fixed < a.lease.TTL()) { // otherwise the session's renewals come often enough
-		a.watch = a.src.Leases.Watch(a.name, a.number, a.fixed, a.revoke)
+		a.watch = a.lease.Watch(a.name, a.number, a.fixed, a.revoke)
 	}
 	return a.listen(holder)
 }

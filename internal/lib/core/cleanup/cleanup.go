@@ -360,7 +360,7 @@ func (u *Cleanup) HoldersStopped() {
 	}
 	until := time.Now().Add(u.set.timeout)
 	if u.set.clock.Remaining(u.lock.Valid) <= 0 && u.at.Before(until) {
-		until = u.at // by then the lease has expired at the server, too
+		until = u.at // by then the lease has expired at the server too, unless a quarantine has ended it early
 	}
 	u.stopped()
 	u.start()

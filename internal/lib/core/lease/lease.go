@@ -33,6 +33,8 @@ type Loss struct {
 	Cause   Cause
 	Err     error // may be nil
 	Refused bool  // Err is the result of a renewal, for which Renewed is not called
+
+	Limit time.Duration // the length of the quarantine, if that has ended the lease before its TTL
 }
 
 // A RemainsError is a driver's reason to revoke a lock that may still keep rivals out. So the holder gets
@@ -81,11 +83,13 @@ type Lease struct {
 	renewal  clock.Timer   // for renewAt
 	deadline clock.Timer   // urgent; runs until the listener knows of the loss, or until Stop
 	ttl      time.Duration // granted by the server
-	valid    clock.Span    // until its end the server is sure to keep the lease
+	kept     clock.Span    // until its end the lease does not expire at the server
 	renewAt  time.Time     // zero if no renewal is planned
 	waiters  []chan error  // receive the result of the next renewal
 	lastErr  error         // of the last renewal
 	loss     *Loss         // never reset
+
+	confirmed *confirmation // nil unless ttl is longer than the quarantine
 
 	manual, renewing, told bool
 }
@@ -106,18 +110,29 @@ func (l *Lease) start(e driver.Expiry) {
 
 // extend records that the server keeps l until e.TTL after e.From.
 func (l *Lease) extend(e driver.Expiry) {
-	valid := clock.Span{From: e.From, Length: e.TTL - l.k.margin.Among(int(l.k.Holders.Load()), e.TTL)}
-	if e.From.After(l.valid.From) {
-		if e.TTL == l.ttl { // more holders do not take back time that was promised
-			valid.Length = max(valid.Length, l.valid.End().Sub(e.From))
+	if e.From.After(l.kept.From) {
+		kept := l.k.span(e.From, e.TTL)
+		if e.TTL == l.ttl {
+			kept = atLeast(kept, l.kept)
 		}
-		l.ttl, l.valid = e.TTL, valid
+		l.ttl, l.kept = e.TTL, kept
 	}
-	l.setDeadline()
+	l.confirm(e.From)
+}
+
+// span returns the part of ttl that the margin leaves.
+func (k *Keeper) span(from time.Time, ttl time.Duration) clock.Span {
+	return clock.Span{From: from, Length: ttl - k.margin.Among(int(k.Holders.Load()), ttl)}
+}
+
+// atLeast lengthens s to the end of promised. More holders mean a larger margin, but do not take back time.
+func atLeast(s, promised clock.Span) clock.Span {
+	s.Length = max(s.Length, promised.End().Sub(s.From))
+	return s
 }
 
 func (l *Lease) setDeadline() {
-	l.k.clock.Urgent.Set(&l.deadline, l, time.Now().Add(l.k.clock.Remaining(l.valid)))
+	l.k.clock.Urgent.Set(&l.deadline, l, time.Now().Add(l.k.clock.Remaining(l.valid())))
 }
 
 // plan sets the time of the next renewal. The zero Time means none.
@@ -137,7 +152,7 @@ type renewer Lease
 func (r *renewer) Wake() {
 	l := (*Lease)(r)
 	l.mu.Lock()
-	due, deadline := l.check() == nil && clock.Passed(l.renewAt), l.valid.End()
+	due, deadline := l.check() == nil && clock.Passed(l.renewAt), l.valid().End()
 	if due {
 		l.plan(time.Time{})
 	}
@@ -157,8 +172,8 @@ func (l *Lease) Check() *Loss {
 func (l *Lease) check() *Loss {
 	switch {
 	case l.loss != nil:
-	case l.k.clock.Remaining(l.valid) <= 0:
-		l.lose(&Loss{Cause: Expired, Err: l.lastErr})
+	case l.k.clock.Remaining(l.valid()) <= 0:
+		l.lose(l.expiry())
 	case l.k.tasks.Closing():
 		l.lose(&Loss{Cause: Closed})
 	}
@@ -216,11 +231,22 @@ func (l *Lease) Wake() {
 	}
 }
 
-// Valid returns the time in which the server is sure to keep l.
+// Valid returns the time in which nobody else can get the locks of l.
 func (l *Lease) Valid() clock.Span {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.valid
+	return l.valid()
+}
+
+// End returns the time at which l ends unless it is renewed. For a fixed lease, it assumes that the reads go on
+// confirming it.
+func (l *Lease) End() time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.manual {
+		return l.kept.End()
+	}
+	return l.valid().End()
 }
 
 // TTL returns the TTL that the server has granted.
@@ -259,7 +285,8 @@ func (l *Lease) CanHandOff() bool {
 // default safety margin, a renewal is valid for 29.7 s, so l is short in its last 29.7/2 - 30/4 = 7.35 s. With the
 // largest margin, that is 20/2 - 30/4 = 2.5 s. While the server responds, more is left on every backend.
 func (l *Lease) short() bool {
-	return l.loss == nil && l.k.clock.Remaining(l.valid) < l.valid.Length/2-l.ttl/4
+	valid := l.valid()
+	return l.loss == nil && l.k.clock.Remaining(valid) < valid.Length/2-l.k.Limited(l.ttl)/4
 }
 
 // Refresh renews a session until it is not short, or is lost, or ctx ends. Acquiring a lock does not

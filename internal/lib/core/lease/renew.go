@@ -25,6 +25,7 @@ type Keeper struct {
 	tasks  *task.Group
 	d      driver.Driver
 	margin Margin
+	limit  time.Duration       // the length of the quarantine, or 0
 	perTTL int                 // renewals
 	batch  driver.BatchRenewer // nil if each lease needs a request
 	origin time.Time           // a random time before NewKeeper; see renewalAt
@@ -33,9 +34,9 @@ type Keeper struct {
 	reads    sender[*Watch] // separate, so that no renewal waits for them
 }
 
-// NewKeeper returns a Keeper for leases of d. Most of them have this ttl.
-func NewKeeper(c *clock.Clock, g *task.Group, d driver.Driver, m Margin, ttl time.Duration) *Keeper {
-	k := &Keeper{clock: c, tasks: g, d: d, margin: m, perTTL: max(3, d.Capabilities().RenewalsPerTTL), origin: time.Now().Add(-rand.N(ttl))}
+// NewKeeper returns a Keeper for leases of d. Most of them have this ttl. limit is the length of the quarantine, or 0.
+func NewKeeper(c *clock.Clock, g *task.Group, d driver.Driver, m Margin, ttl, limit time.Duration) *Keeper {
+	k := &Keeper{clock: c, tasks: g, d: d, margin: m, limit: limit, perTTL: max(3, d.Capabilities().RenewalsPerTTL), origin: time.Now().Add(-rand.N(ttl))}
 	k.renewals = sender[*Lease]{clock: c, tasks: g, size: 1, send: k.renew}
 	k.reads = sender[*Watch]{clock: c, tasks: g, size: math.MaxInt, send: k.read}
 	_, sessions := d.(driver.SessionDriver)
@@ -45,10 +46,13 @@ func NewKeeper(c *clock.Clock, g *task.Group, d driver.Driver, m Margin, ttl tim
 	return k
 }
 
-func (k *Keeper) interval(ttl time.Duration) time.Duration { return ttl / time.Duration(k.perTTL) }
+func (k *Keeper) interval(ttl time.Duration) time.Duration {
+	return k.Limited(ttl) / time.Duration(k.perTTL)
+}
 
 // retryPause returns the pause after a failed renewal. It allows several retries before the deadline.
 func (k *Keeper) retryPause(ttl time.Duration) time.Duration {
+	ttl = k.Limited(ttl)
 	return min(ttl/20+rand.N(ttl/20+1), k.interval(ttl))
 }
 
@@ -160,7 +164,7 @@ func (l *Lease) renewed(sent time.Time, e driver.Expiry, err error) (alive bool)
 		l.plan(l.k.renewalAt(sent, l.ttl))
 	default:
 		// The pauses shrink toward the deadline. Otherwise the last one could outlast both the outage and the lease.
-		pause := min(l.k.retryPause(l.ttl), max(l.k.clock.Remaining(l.valid)/2, l.ttl/100))
+		pause := min(l.k.retryPause(l.ttl), max(l.k.clock.Remaining(l.valid())/2, l.k.Limited(l.ttl)/100))
 		l.plan(time.Now().Add(pause))
 	}
 	l.renewing = false

@@ -13,9 +13,11 @@ import (
 )
 
 // A Watch finds out that the server has taken away a lock with a fixed lease. It reads the lock's
-// holders as often as a lease of that length would be renewed, and never extends it.
+// holders as often as a lease of that length would be renewed, and never extends it. If the
+// lease is longer than the quarantine, the reads are its confirmations.
 type Watch struct {
 	k      *Keeper
+	lease  *Lease // nil unless the reads confirm it
 	name   string
 	number uint64
 	length time.Duration
@@ -30,15 +32,20 @@ type Watch struct {
 // minWatched keeps the reads apart. On a session, a fixed lease has no minimum.
 const minWatched = 10 * time.Millisecond
 
-// Watch calls lost when the holder with this number no longer has the lock called name. It returns nil
-// if the driver cannot tell, or is an optional.Announcer.
-func (k *Keeper) Watch(name string, number uint64, length time.Duration, lost func(error)) *Watch {
+// Watch calls lost when the holder with this number no longer has the lock called name, which l carries. It returns
+// nil if the driver cannot tell, or is an optional.Announcer and l needs no confirmations.
+func (l *Lease) Watch(name string, number uint64, length time.Duration, lost func(error)) *Watch {
+	k := l.k
+	confirms := l.lock != nil && k.Limited(length) < length // the renewals of a session confirm its locks
 	_, announces := k.d.(optional.Announcer)
-	if _, inspects := k.d.(driver.Inspector); !inspects || announces || number == 0 {
+	if _, inspects := k.d.(driver.Inspector); !inspects || announces && !confirms || number == 0 {
 		return nil
 	}
-	w := &Watch{k: k, name: name, number: number, length: max(length, minWatched), lost: lost}
-	w.plan(k.renewalAt(time.Now(), w.length))
+	w, from := &Watch{k: k, name: name, number: number, length: max(k.Limited(length), minWatched), lost: lost}, time.Now()
+	if confirms {
+		w.lease, from = l, l.Valid().From
+	}
+	w.plan(k.renewalAt(from, w.length))
 	return w
 }
 
@@ -75,8 +82,7 @@ func (w *Watch) Wake() {
 	}
 }
 
-// read serves Watches of one name with one request. A read that fails proves nothing, and the deadline
-// does not depend on it.
+// read serves Watches of one name with one request. A read that fails proves nothing.
 func (k *Keeper) read(watches []*Watch) {
 	if watches = slices.DeleteFunc(watches, (*Watch).isStopped); len(watches) == 0 {
 		return
@@ -93,6 +99,9 @@ func (k *Keeper) read(watches []*Watch) {
 		return err
 	})
 	for _, w := range watches {
+		if w.lease != nil && (err != nil || holds[w.number]) {
+			w.lease.read(sent, err)
+		}
 		switch {
 		case err != nil:
 			w.plan(time.Now().Add(k.retryPause(w.length)))

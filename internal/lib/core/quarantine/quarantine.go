@@ -58,13 +58,19 @@ func (p Policy) AfterPromotion() time.Duration {
 }
 
 // An Error is the refusal of a server in quarantine. It does not match driver.ErrHeld: probably nobody has the lock, so
-// TryDo must not skip its work silently.
+// TryDo must not skip its work silently. It is for requests that may grant a lock, and not for the driver's Check.
 type Error struct {
 	Left  time.Duration
 	Cause string // such as "the server was flushed"
 
 	// Brief says that the pause is routine, and ends within two seconds. Even TryLock waits for it, and nobody is warned.
 	Brief bool
+}
+
+// In returns the Error that err wraps, or nil.
+func In(err error) *Error {
+	e, _ := errors.AsType[*Error](err)
+	return e
 }
 
 // Summary returns the text of e without its advice.
@@ -76,3 +82,6 @@ func (e *Error) Error() string { return e.Summary() + "; " + Advice }
 
 // Advice ends the text of an error that a quarantine has caused.
 const Advice = "the pause lets the holders of lost locks stop, and on a throw-away server you can turn it off with quarantine=0 in the URL, or Options.NoQuarantine"
+
+// Lengthen ends the text of an error that the first rule has caused.
+const Lengthen = "give all clients a longer quarantine= in the URL, or in the backend's Options"

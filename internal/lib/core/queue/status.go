@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/core/task"
 )
 
@@ -62,6 +63,9 @@ func (q *Queue[H]) Failed(err error) {
 	var none H
 	q.contend()
 	q.holder, q.failure = none, err
+	if quarantine.In(err) != nil { // the caller keeps the turn for the whole pause, so the TryLocks must look again
+		q.answerTries(nil, func(*try) bool { return true })
+	}
 }
 
 // Releasing records that the holder has begun to release the lock.

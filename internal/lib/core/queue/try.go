@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/share"
 )
 
@@ -41,7 +42,7 @@ func (t *Table[H]) TryEnter(ctx context.Context, name string, limit int, ttl tim
 		switch status, current := q.status(); {
 		case current && status.Held != nil:
 			return nil, status.Held
-		case current: // the Witness may make no request for a long time, so ask beside it
+		case current, quarantine.In(status.Failure) != nil: // the next request may be far off, so ask beside it
 			return s.seat(name), nil
 		case status.Held != nil && q.waiters.Len() > 0:
 			return nil, driver.ErrHeld
