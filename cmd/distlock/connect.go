@@ -54,16 +54,6 @@ func parseServer(flag string) (*serverurl.URL, error) {
 	return u, nil
 }
 
-// connect is distlock.Open for a parsed URL. It ignores the URL's TTL.
-func connect(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (client *distlock.Client, err error) {
-	err = u.Open(ctx, func(d driver.Driver) (err error) {
-		warnOfConfig(u, d)
-		client, err = distlock.New(d, opts...)
-		return err
-	})
-	return client, err
-}
-
 // warnOfConfig treats the warning of pgbackend about a search_path like the other slips in a URL, which the commands
 // print even if they discard the Client's log. That driver reports it only in its first OnWarning.
 func warnOfConfig(u *serverurl.URL, d driver.Driver) {
@@ -93,7 +83,7 @@ func explain(ctx context.Context, u *serverurl.URL, err error) error {
 	return u.Explain(fmt.Errorf("no answer from %v within %v: %w", u, answerTimeout, err), answerTimeout)
 }
 
-// connectOperator is connect for the commands that hold no lock for long. Any TTL will do for them,
+// connectOperator opens a Client for the commands that hold no lock for long. Any TTL will do for them,
 // so it chooses one that a quarantine allows.
 func connectOperator(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (client *distlock.Client, d driver.Driver, err error) {
 	err = u.Open(ctx, func(opened driver.Driver) (err error) {

@@ -155,7 +155,7 @@ func TestCloseClosesConnections(t *testing.T) {
 			return closeReporter{conn, sync.OnceFunc(func() { open.Add(-1) })}, nil
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		c, err := connect(ctx, u)
+		c, err := (&job{runArgs: &runArgs{ttl: defaultTTL}, url: u}).connect(ctx)
 		if cancel(); err != nil { // the Client must outlive ctx
 			t.Fatal(err)
 		}

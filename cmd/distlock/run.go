@@ -11,11 +11,15 @@ import (
 	"os/signal"
 	"runtime/debug"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"example.com/distlock"
 	"example.com/distlock/cmd/distlock/internal/supervise"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/lib/optional"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -43,6 +47,7 @@ type job struct {
 	runner *supervise.Runner
 	ran    bool
 	result supervise.Result
+	paused atomic.Bool // the wait for the lock has met a quarantine
 }
 
 func runRun(ctx context.Context, env env, args []string) error {
@@ -106,13 +111,34 @@ type shortTTLError interface {
 
 func (j *job) warn(err error) { j.env.warn("run", err) }
 
-// lockAndRun runs the command under the lock, or skips it.
-func (j *job) lockAndRun(ctx context.Context) (err error) {
+// connect returns the job's Client. Its safety margin depends on the driver's quarantine.
+func (j *job) connect(ctx context.Context) (client *distlock.Client, err error) {
 	logger := slog.New(slog.DiscardHandler)
 	if j.verbose {
 		logger = slog.New(slog.NewTextHandler(j.env.stderr, &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: hidePasswordsInLog}))
 	}
-	client, err := connect(ctx, j.url, distlock.WithTTL(j.ttl), distlock.WithSafetyMargin(j.margin()), distlock.WithLogger(logger))
+	err = j.url.Open(ctx, func(d driver.Driver) (err error) {
+		warnOfConfig(j.url, d)
+		j.quarantine = optional.QuarantineOf(d)
+		if err := j.checkGrace(); err != nil {
+			return err
+		}
+		client, err = distlock.New(d, distlock.WithTTL(j.ttl), distlock.WithSafetyMargin(j.margin()), distlock.WithLogger(logger), distlock.WithObserver(j.notePause))
+		return err
+	})
+	return client, err
+}
+
+// notePause tells the user why the command is late. A brief pause sends no such event.
+func (j *job) notePause(_ context.Context, ev distlock.Event) {
+	if pause := quarantine.In(ev.Err); ev.Kind == distlock.EventWaiting && pause != nil && !j.paused.Swap(true) {
+		j.warn(fmt.Errorf("waiting: the lock server is %w", pause))
+	}
+}
+
+// lockAndRun runs the command under the lock, or skips it.
+func (j *job) lockAndRun(ctx context.Context) (err error) {
+	client, err := j.connect(ctx)
 	if err != nil {
 		return withCode(err, exitServer)
 	}
@@ -136,7 +162,12 @@ func (j *job) lockAndRun(ctx context.Context) (err error) {
 	default:
 		try, cancel := context.WithTimeout(ctx, answerTimeout) // j.run ignores it
 		defer cancel()
-		if _, err = distlock.TryDo(try, client, j.name, j.run, j.sharing()); !j.ran && err != nil {
+		_, err = distlock.TryDo(try, client, j.name, j.run, j.sharing())
+		if !j.ran && quarantine.In(err) != nil { // the server answers, and TryDo waits if its context has the time
+			_, err = distlock.TryDo(ctx, client, j.name, j.run, j.sharing())
+			break
+		}
+		if !j.ran && err != nil {
 			err = explain(try, j.url, err)
 		}
 		if !j.ran && err != nil && errors.Is(try.Err(), context.DeadlineExceeded) {
@@ -218,7 +249,7 @@ func holderOf(info distlock.Info) string {
 // run runs the command until it has ended. Unless the command succeeds, run returns a statusError.
 func (j *job) run(_ context.Context, lock *distlock.Lock) error {
 	j.ran = true
-	grace := j.overrun()
+	grace := j.ttl / 6
 	if j.hasGrace {
 		grace = j.grace
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/duration"
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -29,6 +31,7 @@ runs it at a time. If somebody else has the lock, it skips the command. In a cro
 
 With -shared or -limit, several runs hold the lock together. A run without them holds it alone.
 With -once or -wait, distlock also waits while the lock server is down. With -v, it warns of that.
+It always waits for a server in quarantine, as after a restart of Redis, but not longer than -wait.
 The command finds the fencing token in DISTLOCK_TOKEN, and the name in DISTLOCK_NAME.
 Flags go before or after the name. A time looks like 30s, 5m, 1h30m or 2d, or is in seconds.
 
@@ -59,6 +62,8 @@ type runArgs struct {
 	skipCode                        int
 	limit                           int // 0 without -limit
 	shared, verbose                 bool
+
+	quarantine quarantine.Policy // of the server, once its driver is open
 }
 
 func parseRunArgs(env env, args []string) (*runArgs, error) {
@@ -74,7 +79,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	duration.Var(flags, &a.once, "once", 0, duration.Mark, "run the command only once for this name, and remember for this `time` that it is done.\nOther machines wait meanwhile, and one of them takes over if the command fails")
 	duration.Var(flags, &a.ttl, "ttl", defaultTTL, duration.Lease, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
 	duration.Var(flags, &a.maxTime, "max-time", 0, duration.Job, "stop the command after this `time`")
-	duration.Var(flags, &a.grace, "grace", 0, duration.Lease, "`time` between SIGTERM and SIGKILL when the command is stopped. 0 kills it at once.\nAfter a lost lock, the time is at most a sixth of -ttl. A shorter time lets the\ncommand survive longer outages of the lock server (default: a sixth of -ttl)")
+	duration.Var(flags, &a.grace, "grace", 0, duration.Lease, "`time` between SIGTERM and SIGKILL when the command is stopped. 0 kills it at once.\nAfter a lost lock, the time is at most a sixth of -ttl, and of the URL's quarantine\n(30s by default on Redis and Redlock). A shorter time lets the command survive\nlonger outages of the lock server (default: a sixth of -ttl)")
 	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0)", func(text string) error {
 		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
 		if err != nil {
@@ -190,12 +195,24 @@ func (a *runArgs) sharing() distlock.LockOption {
 	return distlock.WithLimit(max(a.limit, 1))
 }
 
+// lease returns how long the lock counts as held after a renewal.
+func (a *runArgs) lease() time.Duration { return min(a.ttl, cmp.Or(a.quarantine.Length, a.ttl)) }
+
+// checkGrace refuses a -grace that the quarantine would cut short after a loss, where -ttl alone would not.
+func (a *runArgs) checkGrace() error {
+	if a.hasGrace && min(a.grace, a.ttl/6) > a.overrun() {
+		return usageError("-grace %v does not fit: whatever -ttl says, a holder stops after %v without a confirmation, which leaves a grace of %v; "+
+			"shorten -grace, or give all clients quarantine=%v in the URL", a.grace, a.lease(), a.overrun(), (6 * min(a.grace, a.ttl/6)).Round(time.Millisecond))
+	}
+	return nil
+}
+
 // overrun returns how long the command may go on after a loss.
 func (a *runArgs) overrun() time.Duration {
 	if a.hasGrace {
-		return min(a.grace, a.ttl/6)
+		return min(a.grace, a.lease()/6)
 	}
-	return a.ttl / 6
+	return a.lease() / 6
 }
 
 // margin returns the safety margin, in which nobody else gets the lock. After the overrun, it has as much
@@ -203,6 +220,6 @@ func (a *runArgs) overrun() time.Duration {
 // a clock drift of 1 %, unless the margin would exceed the largest that a Client allows.
 func (a *runArgs) margin() time.Duration {
 	const killTime = 3 * time.Second
-	reserve := max(a.overrun(), killTime+a.ttl/100)
-	return min(a.overrun()+reserve, a.ttl/3)
+	reserve := max(a.overrun(), killTime+a.lease()/100)
+	return min(a.overrun()+reserve, a.lease()/3)
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"example.com/distlock/internal/lib/core/quarantine"
 )
 
 func TestRunArgs(t *testing.T) {
@@ -103,6 +105,35 @@ func TestRunMargin(t *testing.T) {
 			if left := margin - overrun - ttl/100; margin > ttl/3 || left < min(3*time.Second, ttl/7) {
 				t.Errorf("%q: a margin of %v leaves %v to kill the job", flags, margin, left)
 			}
+		}
+	}
+}
+
+func TestRunMarginInAQuarantine(t *testing.T) {
+	const ms = time.Millisecond
+	for flags, want := range map[string]struct {
+		overrun, margin time.Duration
+		refusal         string
+	}{
+		"":                   {5000 * ms, 10000 * ms, ""},
+		"-grace 1h":          {5000 * ms, 10000 * ms, ""}, // -ttl cuts it short, as without a quarantine
+		"-ttl 6s":            {1000 * ms, 2000 * ms, ""},
+		"-ttl 1h":            {5000 * ms, 10000 * ms, ""},
+		"-ttl 1h -grace 5s":  {5000 * ms, 10000 * ms, ""},
+		"-ttl 1h -grace 0":   {0, 3300 * ms, ""},
+		"-ttl 1h -grace 20s": {5000 * ms, 10000 * ms, "quarantine=2m0s"},
+		"-ttl 40s -grace 1h": {5000 * ms, 10000 * ms, "quarantine=40s"},
+	} {
+		a, err := parseRunArgs(env{stderr: io.Discard}, strings.Fields(flags+" job -- x"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.quarantine.Length = quarantine.Default
+		if a.overrun() != want.overrun || a.margin() != want.margin {
+			t.Errorf("%q: SIGKILL after %v of a margin of %v, want %v of %v", flags, a.overrun(), a.margin(), want.overrun, want.margin)
+		}
+		if err := a.checkGrace(); (err == nil) != (want.refusal == "") || err != nil && !strings.Contains(err.Error(), want.refusal) {
+			t.Errorf("%q: %v, want %q", flags, err, want.refusal)
 		}
 	}
 }

@@ -413,13 +413,30 @@ func TestRunOnceGivesUp(t *testing.T) {
 	}
 }
 
-// Nobody holds a lock during a quarantine, which may last longer than two TTLs. A new prefix begins with one.
-func TestRunOnceOutlastsQuarantine(t *testing.T) {
+// A new prefix begins with a chosen quarantine. This one is longer than answerTimeout, and than the patience of -once.
+func TestRunOutlastsQuarantine(t *testing.T) {
 	t.Parallel()
-	server := ownURL(t, redisURL(t)) + "&quarantine=7s"
-	if out := startRun(t, server, "-ttl", "3s", "-once", "1m", "job", "--", "echo", "sent").exits(0, ""); out != "sent\n" {
-		t.Errorf("output %q", out)
+	const says = "waiting: the lock server is in quarantine for another"
+	start := func(t *testing.T, flags string) *running {
+		return startRun(t, ownURL(t, redisURL(t))+"&quarantine=8s", strings.Fields(flags+" job -- echo sent")...)
 	}
+	modes := []string{"-ttl 1h", "-wait 1m", "-ttl 3s -once 1m", "-wait 1m -once 1m", "-wait 3s"}
+	together(t, modes, func(flags string) string { return flags }, func(t *testing.T, flags string) {
+		r := start(t, flags)
+		if flags == "-wait 3s" {
+			r.exits(exitServer, "while waiting: ")
+		} else if out := r.exits(0, says); out != "sent\n" || strings.Count(r.stderr.String(), "\n") != 1 {
+			t.Errorf("output %q, and on stderr:\n%s", out, r.stderr)
+		}
+	})
+}
+
+func TestRunWithALongTTL(t *testing.T) {
+	t.Parallel()
+	server := ownURL(t, redisURL(t))
+	startRun(t, server, "-ttl", "1h", "job", "--", "true").exits(0, "")
+	startRun(t, server, "-ttl", "1h", "-grace", "1m", "job", "--", "true").exits(exitUsage, "quarantine=6m")
+	startRun(t, server+"&quarantine=0", "-ttl", "1h", "-grace", "1m", "job", "--", "true").exits(0, "")
 }
 
 // A short outage must not cost the night's job.

@@ -70,10 +70,14 @@ func (j *job) runOnce(ctx context.Context, client *distlock.Client) error {
 	return j.url.Explain(err, 0) // not a timeout
 }
 
-// patience is two TTLs, plus the quarantine that may follow an outage, in which nobody has the lock.
+// patience is two TTLs. If the server turns out to be in quarantine, in which nobody has the lock, it grows by the
+// longest pause.
 func (j *job) patience() time.Duration {
-	quarantine, _ := j.url.Duration("quarantine") // the backend has checked it
-	return 2*min(j.ttl, math.MaxInt64/4) + quarantine
+	patience := 2 * min(j.ttl, math.MaxInt64/4)
+	if j.paused.Load() {
+		patience += min(j.quarantine.AfterPromotion(), math.MaxInt64/2)
+	}
+	return patience
 }
 
 // awaitSilence returns when ctx ends, or the server has reported no holder for the time of patience. The
