@@ -1,11 +1,14 @@
 package conformance
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/lib/optional"
 )
 
 func ttl() []Case {
@@ -49,10 +52,11 @@ func ttl() []Case {
 		},
 		{
 			Name:  "ttl/extremes",
-			Rule:  "A very long TTL either works or is refused with ErrInvalid.",
+			Rule:  "A very long TTL either works or is refused with ErrInvalid. With a quarantine, the lock is valid for no longer than that.",
 			needs: all(lockTTL),
 			run: func(e *env) {
 				a, b := e.locker(), e.locker()
+				least, most := e.holdersLimit()
 				for _, d := range []time.Duration{
 					24 * time.Hour, math.MaxInt32 * time.Millisecond, math.MaxInt32 * time.Second,
 					math.MaxInt64 / 2, math.MaxInt64 - 1, math.MaxInt64,
@@ -65,7 +69,7 @@ func ttl() []Case {
 					}
 					e.held(lk)
 					e.refused(b, name)
-					if lk.ValidUntil().Before(time.Now().Add(time.Hour)) {
+					if left := time.Until(lk.ValidUntil()); left < min(time.Hour, least/2) || left > most {
 						e.Errorf("TTL %v: ValidUntil is %v", d, lk.ValidUntil())
 					}
 					e.unlock(lk)
@@ -79,12 +83,13 @@ func ttl() []Case {
 			waits: true,
 			run: func(e *env) {
 				a, b := e.locker(), e.locker()
+				limit, _ := e.holdersLimit()
 				short := e.lock(a, e.name("short"), distlock.WithFixedLease(e.ttl))
 				long := e.lock(a, e.name("long"))
 				if short.ValidUntil().After(time.Now().Add(e.ttl)) {
 					e.Errorf("a lease of %v is valid for %v from now", e.ttl, time.Until(short.ValidUntil()))
 				}
-				if d := time.Until(long.ValidUntil()); d < e.long/2 {
+				if d := time.Until(long.ValidUntil()); d < min(e.long, limit)/2 {
 					e.Errorf("a TTL of %v is valid for %v from now", e.long, d)
 				}
 				e.lock(b, short.Name())
@@ -265,4 +270,18 @@ func roundUp(d, quantum time.Duration) time.Duration {
 		return d
 	}
 	return d - d%quantum + quantum
+}
+
+// holdersLimit returns the bounds for how long a holder may go on without a confirmation, whatever its TTL. They differ
+// if the Harness does not show its driver, which may then have the default quarantine.
+func (e *env) holdersLimit() (least, most time.Duration) {
+	e.Helper()
+	opener, ok := e.h.(DriverOpener)
+	if !ok {
+		return quarantine.Default, math.MaxInt64
+	}
+	d := opener.OpenDriver(e.unlessStalled())
+	defer d.Close(e.ctx)
+	limit := cmp.Or(optional.QuarantineOf(d).Length, math.MaxInt64)
+	return limit, limit
 }

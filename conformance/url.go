@@ -38,7 +38,8 @@ import (
 //
 // The TTL is at least 2 s, or 4 s on a backend with sessions. It grows to 60 round trips, and to what the
 // server grants.
-// RunURL ignores the URL's ttl, and a quarantine, with which the prefix of each case would begin.
+// RunURL ignores the URL's ttl. It turns the quarantine off if the prefix of each case would begin with a pause, as it
+// does with a chosen length, or on a server that was flushed or promoted. The log says so.
 func RunURL(t *testing.T, url string, areas ...string) {
 	t.Helper()
 	u, err := serverurl.Parse(url)

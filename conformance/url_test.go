@@ -12,6 +12,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/serverurl"
 	_ "example.com/distlock/membackend"
 )
@@ -66,6 +67,64 @@ func newPlantedRun(t *testing.T) *plantedRun {
 func (r *plantedRun) runCases(ctx context.Context, cases ...Case) (admin.ConformanceReport, error) {
 	r.cases = cases
 	return r.report(ctx, func(admin.ConformanceReport) {})
+}
+
+// A pausingDriver refuses its first request for a lock with pause, as a server does under a new prefix.
+type pausingDriver struct {
+	driver.Driver
+	pause *quarantine.Error
+}
+
+func (d *pausingDriver) NewLock(r driver.Request) driver.Lock {
+	l := pausingLock{d.Driver.NewLock(r), d.pause}
+	d.pause = nil
+	return l
+}
+
+type pausingLock struct {
+	driver.Lock
+	pause *quarantine.Error
+}
+
+func (l pausingLock) Acquire(ctx context.Context) (uint64, error) {
+	if l.pause != nil {
+		return 0, l.pause
+	}
+	return l.Lock.Acquire(ctx)
+}
+
+func TestRunKeepsTheQuarantineUnlessEachPrefixPauses(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		pause    quarantine.Error
+		prefixes int // that begin with it
+		want     string
+	}{
+		"no pause":       {},
+		"new server":     {quarantine.Error{Brief: true}, 2, ""},
+		"flushed server": {quarantine.Error{Brief: true}, 1000, "0"},
+		"long pause":     {quarantine.Error{Left: time.Minute}, 1000, "0"},
+	} {
+		u, err := serverurl.Parse("memory://" + rand.Text())
+		if err != nil {
+			t.Fatal(err)
+		}
+		open := u.Scheme.Open
+		u.Scheme = &serverurl.Scheme{Name: "memory", Open: func(ctx context.Context, u *serverurl.URL) (driver.Driver, error) {
+			d, err := open(ctx, u)
+			if c.prefixes--; c.prefixes >= 0 && u.Param("quarantine") != "0" {
+				d = &pausingDriver{d, &c.pause}
+			}
+			return d, err
+		}}
+		r, err := newURLRun(t.Context(), u, nil)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if got := r.url.Param("quarantine"); got != c.want || strings.Contains(strings.Join(r.notes, " "), "quarantine is off") != (got == "0") {
+			t.Errorf("%s: quarantine=%q, want %q; notes: %q", name, got, c.want, r.notes)
+		}
+	}
 }
 
 func TestReportHasFailures(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/headroom"
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -25,6 +26,7 @@ type urlRun struct {
 	unshared bool        // the driver claims Sharing, but the server is too old for it
 	listErr  error       // why the cases cannot list locks or count keys
 	dials    atomic.Bool // a driver has used the URL's Dial
+	waited   atomic.Bool // a probe has got its lock only after a brief pause
 	budget   *budget
 	cases    []Case
 	notes    []string
@@ -48,13 +50,13 @@ func newURLRun(ctx context.Context, u *serverurl.URL, areas []string) (*urlRun, 
 			return nil, fmt.Errorf("no case has the area %.40q", area)
 		}
 	}
-	r := &urlRun{url: u.Without("quarantine", "min_idle_conns")}
+	r := &urlRun{url: u.Without("min_idle_conns")}
 	r.url.Scope = admin.NewScope("test")
 	var err error
 	if r.budget, err = newBudget(headroom.Ask(ctx, r.url)); err != nil {
 		return nil, err
 	}
-	if err := r.measure(ctx); err != nil {
+	if err := r.measureWithoutPauses(ctx); err != nil {
 		_, _ = r.wipe(ctx, answerTimeout/2) // probably nothing was written
 		return nil, fmt.Errorf("cannot use %s: %w", u, err)
 	}
@@ -65,9 +67,6 @@ func newURLRun(ctx context.Context, u *serverurl.URL, areas []string) (*urlRun, 
 	r.choose(areas)
 	if r.budget != nil {
 		r.notef("the cases keep within %d connections, to leave room for the server's other users", r.budget.size)
-	}
-	if u.Param("quarantine") != "" {
-		r.notef("the quarantine is off, since the prefix of each case would begin with one")
 	}
 	return r, nil
 }
@@ -109,7 +108,7 @@ func (r *urlRun) probe(ctx context.Context, f func(*distlock.Client, driver.Driv
 			return new(net.Dialer).DialContext(ctx, network, address)
 		}
 	}
-	l, d, err := openClient(first, &u, quiet, distlock.WithReleaseTimeout(answerTimeout))
+	l, d, err := openClient(first, &u, quiet, distlock.WithReleaseTimeout(answerTimeout), distlock.WithObserver(r.noteWait))
 	if err != nil {
 		return err
 	}
@@ -123,6 +122,12 @@ func (r *urlRun) probe(ctx context.Context, f func(*distlock.Client, driver.Driv
 	return f(l, d)
 }
 
+func (r *urlRun) noteWait(_ context.Context, ev distlock.Event) {
+	if ev.Kind == distlock.EventAcquired && ev.Attempts > 1 {
+		r.waited.Store(true)
+	}
+}
+
 func lockAndUnlock(ctx context.Context, l *distlock.Client) error {
 	lk, err := l.TryLock(ctx, probeName)
 	if err == nil {
@@ -132,6 +137,23 @@ func lockAndUnlock(ctx context.Context, l *distlock.Client) error {
 		return e.Err // the lock's name means nothing to the user
 	}
 	return err
+}
+
+// measureWithoutPauses calls measure. It turns the quarantine off if each new prefix begins with a pause, as with a
+// chosen length, or on a server that was once flushed or promoted.
+func (r *urlRun) measureWithoutPauses(ctx context.Context) error {
+	for range 3 { // the brief pauses of a new server stop after a few seconds
+		err := r.measure(ctx)
+		if quarantine.In(err) != nil {
+			break
+		}
+		if !r.waited.Swap(false) || err != nil {
+			return err
+		}
+	}
+	r.url = r.url.With("quarantine", "0")
+	r.notef("the quarantine is off, since the prefix of each case would begin with one")
+	return r.measure(ctx)
 }
 
 // measure finds the capabilities and the TTL.
@@ -175,7 +197,7 @@ func (r *urlRun) measure(ctx context.Context) error {
 			}
 		}
 		if r.url.Scheme.Opaque {
-			return r.checkPrefixes(ctx, l, r.scopes[0].Scope) // that of the first probe
+			return r.checkPrefixes(ctx, l, r.scopes[len(r.scopes)-1].Scope) // that of this probe
 		}
 		return nil
 	})

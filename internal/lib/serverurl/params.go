@@ -122,6 +122,14 @@ func (u URL) Without(names ...string) *URL {
 	return &u
 }
 
+// With returns a copy of u in which a parameter has this value.
+func (u URL) With(name, value string) *URL {
+	params := map[string]string{}
+	maps.Copy(params, u.params)
+	params[name], u.params = value, params
+	return &u
+}
+
 // Count returns the value of a parameter, or 0.
 func (u *URL) Count(name string) (int, error) {
 	if u.Param(name) == "" {
