@@ -105,6 +105,7 @@ func TestCallsWaitForTheEndOfAPause(t *testing.T) {
 func TestPauseHoldsBackNoCall(t *testing.T) {
 	coretest.Bubble(t, kind{}, func(e *env) {
 		l, began := e.Locker("a"), time.Now()
+		blip := e.Inject(memserver.Fault{Lock: "late", Op: memserver.Enqueue, Kind: memserver.FailBefore, Times: 3})
 		e.Pause(longPause, false)
 		var calls sync.WaitGroup
 		for i := range 200 { // enough to trip the breaker
@@ -113,11 +114,16 @@ func TestPauseHoldsBackNoCall(t *testing.T) {
 				e.Took(began, longPause, longPause+soon)
 			})
 		}
+		time.Sleep(longPause / 2)
+		calls.Go(func() { e.Is(distlock.Do(bg, l, "late", doNothing), nil) })
+		if time.Sleep(soon); blip.Hits() != 3 {
+			e.Errorf("the breaker has allowed only %d requests after a network error", blip.Hits())
+		}
 		calls.Wait()
 	})
 }
 
-func TestPauseEndsTheBreakersOutage(t *testing.T) {
+func TestPauseAfterAnOutageIsReported(t *testing.T) {
 	coretest.Bubble(t, kind{}, func(e *env) {
 		var events coretest.Events
 		l := e.Locker("a", distlock.WithObserver(events.Observe))

@@ -99,9 +99,10 @@ func TestLongFixedLeaseKeepsItsEnd(t *testing.T) {
 		const valid = long - long/100 - 2*time.Millisecond
 		lk := e.Lock(e.Locker("a"), "x", longLeases["fixed"])
 		end := time.Now().Add(valid)
-		if e.NeverLost(lk, valid-1); !lk.ValidUntil().Equal(end) {
+		if e.NeverLost(lk, ttl); !lk.ValidUntil().Equal(end) {
 			e.Errorf("valid until %v, want %v", lk.ValidUntil(), end)
 		}
+		e.NeverLost(lk, time.Until(end)-1)
 		if lost := e.Lost(lk, 1, distlock.ReasonExpired); namesQuarantine(lost) || lost.Err != nil {
 			e.Errorf("the end of the lease is reported as %v", lost)
 		}
