@@ -110,8 +110,9 @@ func (c *Client) TryLock(ctx context.Context, name string, opts ...LockOption) (
 // probe, or to find a wrong URL at the start of a program. The error matches ErrUnavailable if the server
 // cannot be reached, or if a cluster has no majority. Ping does not retry, and takes at most 5 s.
 //
-// Ping reads a lock, and takes none. So it does not notice a server that is full or in quarantine. Of a
-// Redis Cluster, it asks one shard. On ZooKeeper, it costs a write and a second connection, as Inspect does.
+// Ping reads a lock, and takes none. So it returns nil for a server that is full, or in quarantine: that
+// one still renews and releases locks, and will soon grant them again. Of a Redis Cluster, Ping asks one
+// shard. On ZooKeeper, it costs a write and a second connection, as Inspect does.
 func (c *Client) Ping(ctx context.Context) error {
 	_, err := inspect(ctx, c, "ping", "", nil, func(ctx context.Context, d driver.Driver) (none struct{}, err error) {
 		switch d := d.(type) {
