@@ -22,7 +22,7 @@ var (
 func (b *backend) Settings() redistools.Settings {
 	return redistools.Settings{
 		Client: b.conn.Client, Address: b.conn.String(), Sharded: b.conn.Sharded(), Sentinels: b.sentinels,
-		Layout: b.layout, Quarantine: b.quarantine, ReplicaAck: b.opt.ReplicaAck.N, Commands: queueCommands,
+		Layout: b.layout, Quarantine: b.guard.Policy, Blind: b.guard.Blind(), ReplicaAck: b.opt.ReplicaAck.N, Commands: queueCommands,
 	}
 }
 
@@ -34,7 +34,7 @@ func (b *backend) Count(ctx context.Context) (admin.Count, error) {
 
 // Find implements admin.Finder.
 func (b *backend) Find(ctx context.Context, name string) (admin.Found, error) {
-	found, err := redistools.Find(ctx, b.conn.Client, b.layout, name)
+	found, err := redistools.Find(ctx, b.conn.Client, b.guard, b.layout, name)
 	return found, b.conn.Failure(err)
 }
 

@@ -4,11 +4,11 @@
 // Import it to let distlock.Open use the schemes redis, redis+sentinel and redis+cluster, or pass
 // your own client of go-redis to [New].
 //
-// The server must be Redis 6.0 or newer, or Valkey. Shared locks and Options.Quarantine need Redis 6.2.
+// The server must be Redis 6.0 or newer, or Valkey. Shared locks need Redis 6.2.
 //
-// A lock has one holder at a time as long as the server keeps its data and its clock does not step
-// forward. A restart or failover can lose a lock, and Options.Quarantine then keeps a second holder
-// out. docs/deploying/redis.md has the settings, the exact promises, and what happens when a server fails.
+// A restart, flush or failover can lose a lock. The server then grants none until the holders have
+// stopped; see Options.Quarantine. On a server that evicts keys, locks and marks get copies.
+// docs/deploying/redis.md has the settings, the exact promises, and what happens when a server fails.
 //
 // # Algorithm
 //

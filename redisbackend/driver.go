@@ -3,11 +3,11 @@ package redisbackend
 import (
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/core/throttle"
 	"example.com/distlock/internal/lib/optional"
 	"example.com/distlock/internal/lib/redisconn"
@@ -34,18 +34,16 @@ var capabilities = driver.Capabilities{
 
 // backend implements driver.Driver.
 type backend struct {
-	conn       *conn.Conn
-	opt        Options
-	layout     redisnode.Layout
-	id         string // of this client, in the names of its inboxes
-	warn       func(error)
-	quarantine redisnode.Quarantine
-	starter    redisnode.QuarantineStarter
-	observed   sync.Once // runs observeShards
-	prechecks  redisnode.Prechecks
-	ledger     ledger
-	monitor    *monitor
-	version    atomic.Pointer[redisnode.Version] // of the server; nil until Check has succeeded
+	conn      *conn.Conn
+	opt       Options
+	layout    redisnode.Layout
+	id        string // of this client, in the names of its inboxes
+	warn      func(error)
+	guard     *redisnode.Guard
+	prechecks redisnode.Prechecks
+	ledger    ledger
+	monitor   *monitor
+	version   atomic.Pointer[redisnode.Version] // of the server; nil until Check has succeeded
 
 	// A merged acquire in a bucket without a clock must be repeated alone, and all calls of its request wait for that
 	// round trip. So calls are merged only in the buckets in which this Client has been granted a lock.
@@ -58,25 +56,34 @@ type backend struct {
 }
 
 var (
-	_ driver.BatchRenewer = (*backend)(nil)
-	_ driver.Notifier     = (*backend)(nil)
-	_ driver.Warner       = (*backend)(nil)
-	_ driver.Inspector    = (*backend)(nil)
-	_ optional.Detacher   = (*lock)(nil)
-	_ optional.Pinger     = (*backend)(nil)
-	_ optional.Recoverer  = (*backend)(nil)
-	_ optional.Sharder    = (*backend)(nil)
+	_ driver.BatchRenewer  = (*backend)(nil)
+	_ driver.Notifier      = (*backend)(nil)
+	_ driver.Warner        = (*backend)(nil)
+	_ driver.Inspector     = (*backend)(nil)
+	_ optional.Detacher    = (*lock)(nil)
+	_ optional.Guesser     = (*backend)(nil)
+	_ optional.Pinger      = (*backend)(nil)
+	_ optional.Quarantiner = (*backend)(nil)
+	_ optional.Recoverer   = (*backend)(nil)
+	_ optional.Sharder     = (*backend)(nil)
 )
 
 // Capabilities implements driver.Driver.
-func (b *backend) Capabilities() driver.Capabilities { return b.quarantine.Limit(capabilities) }
+func (b *backend) Capabilities() driver.Capabilities { return capabilities }
+
+// Quarantine implements optional.Quarantiner.
+func (b *backend) Quarantine() quarantine.Policy { return b.guard.Policy }
+
+// OnHolding implements optional.Quarantiner.
+func (b *backend) OnHolding(holding func() bool) { b.guard.Holding = holding }
 
 // String names the server in the errors of the core.
 func (b *backend) String() string { return b.conn.String() }
 
-// MayRecover reports whether the program's client may get new credentials. distlock.Open knows that for a URL.
+// MayRecover reports whether the eviction policy may be changed, or the program's client may get new credentials.
+// distlock.Open knows the latter for a URL.
 func (b *backend) MayRecover(err error) bool {
-	return !b.ownsClient && redisconn.RotationOf(b.conn.Client).MayRecover(err)
+	return errors.Is(err, redisnode.ErrMarksEvicted) || !b.ownsClient && redisconn.RotationOf(b.conn.Client).MayRecover(err)
 }
 
 // ShardThrottle lets the Client limit its requests to each shard of a Cluster separately.
@@ -97,7 +104,7 @@ var queueCommands = []string{"ZADD 0 x", "ZRANGE 0 0", "ZREM x", "HSET x x", "HG
 func (b *backend) Check(ctx context.Context) error {
 	var report redisnode.Report
 	err := b.conn.Do(func() (err error) {
-		report, err = redisnode.Probe(ctx, b.conn.Client, b.layout, formatVersion, queueCommands...)
+		report, err = b.guard.Probe(ctx, formatVersion, queueCommands...)
 		if err == nil && b.opt.ReplicaAck.N > 0 {
 			_, err = redisconn.ReplyTo(b.conn.Client.Do(ctx, "WAIT", 0, 0)).Count() // fails if the user may not call WAIT
 		}
@@ -106,32 +113,18 @@ func (b *backend) Check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := b.quarantine.CheckServer(report.Version); err != nil {
-		return b.conn.At(err)
-	}
-	if b.quarantine > 0 {
-		first := b.firstBucket(ctx, b.layout.Version()) // so Check needs only one shard of a Cluster
-		if err := redisnode.Observe(ctx, b.conn.Run, b.layout, first, first); err != nil {
-			return err
-		}
-	}
 	for _, w := range report.Warnings {
 		b.warn(errors.New(w))
 	}
 	b.version.Store(&report.Version)
 	b.conn.SetTopology(conn.Topology{Standalone: report.Standalone, Single: report.Single, PlainChannels: !report.Version.HasShardedChannels()})
-	if b.quarantine > 0 && b.conn.Sharded() {
-		go b.observed.Do(b.observeShards) // a silent shard must not delay the locks of the others
-	}
 	b.monitor.start(report.ReplicationID)
 	return nil
 }
 
 // Close implements driver.Driver. It leaves the user's Redis client open.
 func (b *backend) Close(ctx context.Context) error {
-	if b.quarantine > 0 { // let observeShards finish, or some buckets would begin their quarantine much later
-		waitFor(ctx, observeTime, func() { b.observed.Do(func() {}) })
-	}
+	b.guard.Close(ctx)
 	b.monitor.cancel()
 	b.conn.Close()
 	if b.ownsClient {

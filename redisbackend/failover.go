@@ -89,7 +89,7 @@ func (m *monitor) lookAround() {
 	for _, bucket := range m.b.ledger.buckets() {
 		var primary *redis.Client
 		if m.b.conn.Routed() {
-			primary = m.b.conn.Primary(m.ctx, m.b.layout.Server(bucket))
+			primary = m.b.conn.Primary(m.ctx, m.b.layout.History(bucket))
 		}
 		buckets[primary] = append(buckets[primary], bucket)
 	}
@@ -164,12 +164,9 @@ var errForgotten = errors.New("the server no longer has the lock after a restart
 
 // repair brings a new primary up to date with the ledger. The buckets are on that primary.
 func (b *backend) repair(ctx context.Context, buckets []int) error {
-	var errs []error
-	if b.quarantine > 0 { // otherwise it would begin only when the held locks are released
-		errs = append(errs, redisnode.Observe(ctx, b.conn.Run, b.layout, buckets[0], b.firstBucket(ctx, b.layout.Server(buckets[0]))))
-	}
+	err := b.guard.Notice(ctx, buckets[0]) // otherwise the quarantine would begin only when the held locks are released
 	held, released := b.ledger.snapshot(buckets)
-	return errors.Join(append(errs, b.recheck(ctx, held), b.releaseAgain(ctx, released))...)
+	return errors.Join(err, b.recheck(ctx, held), b.releaseAgain(ctx, released))
 }
 
 // recheck tells holders whose locks are gone. The other locks get back the time of renewals that
@@ -177,7 +174,7 @@ func (b *backend) repair(ctx context.Context, buckets []int) error {
 func (b *backend) recheck(ctx context.Context, held []lease) (failure error) {
 	calls := make([]redisconn.Call, len(held))
 	for i, h := range held {
-		calls[i] = h.lock.extendCall(max(h.until-time.Since(origin), time.Millisecond))
+		calls[i] = h.lock.extendCall(max(h.until-time.Since(origin), time.Millisecond), false)
 	}
 	for i, r := range b.conn.RunConfirmed(ctx, calls...) {
 		switch owned, err := redisnode.Owned(r); {

@@ -21,9 +21,26 @@ func (b *backend) Inspect(ctx context.Context, name string) (driver.Info, error)
 	return info, err
 }
 
+// Candidates implements optional.Guesser. These reads confirm a fixed lease, so they wait for the replicas, as a renewal does.
+func (b *backend) Candidates(ctx context.Context, name string) (numbers []uint64, _ error) {
+	key := b.layout.Lock(name)
+	v, err := redisnode.Content(b.conn.RunConfirmed(ctx, b.guard.Read(name, key))[0], key)
+	if err != nil {
+		return nil, err
+	}
+	holders, err := b.holders(ctx, []string{name}, []redisnode.Value{v})
+	if err != nil {
+		return nil, err
+	}
+	for _, h := range holders[0] {
+		numbers = append(numbers, h.Number)
+	}
+	return numbers, nil
+}
+
 // Ping reads a lock. Unlike Inspect, it accepts a primary that refuses writes, since it does not use the answer.
 func (b *backend) Ping(ctx context.Context) error {
-	if _, err := b.read(ctx, b.layout.Lock("ping")); !redisconn.WritesStopped(err) {
+	if _, err := b.read(ctx, "ping", b.layout.Lock("ping")); !redisconn.WritesStopped(err) {
 		return err
 	}
 	return nil
@@ -47,7 +64,7 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 
 // readHolders returns the holders of a lock, ordered by their numbers.
 func (b *backend) readHolders(ctx context.Context, name string) ([]redisnode.Value, error) {
-	v, err := b.read(ctx, b.layout.Lock(name))
+	v, err := b.read(ctx, name, b.layout.Lock(name))
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +83,7 @@ func (b *backend) lockOf(name, owner string, ttl time.Duration) *lock {
 	return l
 }
 
-// read returns the Value in a key, or the zero Value if the key does not exist.
-func (b *backend) read(ctx context.Context, key string) (redisnode.Value, error) {
-	return redisnode.Content(b.conn.Run(ctx, redisnode.ReadCall(key))[0], key)
+// read returns the Value in a key of name, or the zero Value if the key does not exist.
+func (b *backend) read(ctx context.Context, name, key string) (redisnode.Value, error) {
+	return redisnode.Content(b.conn.Run(ctx, b.guard.Read(name, key))[0], key)
 }

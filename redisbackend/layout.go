@@ -6,8 +6,10 @@ package redisbackend
 //	<prefix>:version             string   "redis 1"
 //	<prefix>:{b}:lock:<name>     string   the lock; see redisnode.Value
 //	<prefix>:{b}:clock           string   the last number of a lock in the bucket
-//	<prefix>:{b}:server          string   for Options.Quarantine; see quarantine.lua in redisnode
-//	<prefix>:{b}:leases:<name>   zset     for Options.Quarantine; see takeover.lua in redisnode
+//	<prefix>:{b}:history         string   from when the server may grant locks; see redisnode.Guard
+//	<prefix>:{b}:copies          hash     locks and marks that the server may evict; see copies.lua in redisnode
+//	<prefix>:{b}:due             zset     these copies, by the time at which they expire
+//	<prefix>:{b}:leases:<name>   zset     holders beyond their expiry; see takeover.go
 //	<prefix>:{b}:dead:<owner>    string   a tombstone: the owner can no longer get the lock
 //	<prefix>:{b}:done:<name>     string   a mark: the work of the lock is done; a copy of the lock
 //	<prefix>:{b}:queue:<name>    zset     the owners that wait, by time of arrival

@@ -15,7 +15,7 @@ var _ driver.Lister = (*backend)(nil)
 func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 	keys := b.layout.Locks(prefix)
 	return pages(b, keys, func(ctx context.Context, names []string) (page []driver.Entry, err error) {
-		calls := slices.Grow(keys.Reads(names), len(names))
+		calls := slices.Grow(keys.Reads(b.guard, names), len(names))
 		for _, name := range names {
 			calls = append(calls, b.countWaiters(name))
 		}
@@ -49,7 +49,7 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
 	keys := b.layout.Marks(prefix)
 	return pages(b, keys, func(ctx context.Context, names []string) (page []driver.Mark, err error) {
-		marks, err := redisnode.Items(b.conn.Run(ctx, keys.Reads(names)...))
+		marks, err := redisnode.Items(b.conn.Run(ctx, keys.Reads(b.guard, names)...))
 		for i, m := range marks {
 			if m.Owner != "" {
 				page = append(page, driver.Mark{Name: names[i], Metadata: m.Metadata, Expires: m.Expires})
@@ -61,7 +61,7 @@ func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
 
 // pages returns a Pager that scans for some names, and passes them to read.
 func pages[T driver.Entry | driver.Mark](b *backend, keys *redisnode.Selection, read func(context.Context, []string) ([]T, error)) driver.Pager[T] {
-	scan := keys.Scan(b.conn.Client)
+	scan := keys.Scan(b.guard)
 	return func(ctx context.Context) (page []T, more bool, err error) {
 		var found []string
 		err = b.conn.Do(func() (err error) {
@@ -81,12 +81,11 @@ func pages[T driver.Entry | driver.Mark](b *backend, keys *redisnode.Selection, 
 // Forget implements driver.Lister. It runs its script even if it has read no mark, since only the
 // script notices that the server is a replica.
 func (b *backend) Forget(ctx context.Context, name string) (bool, error) {
-	key := b.layout.Done(name)
-	mark, err := b.read(ctx, key)
+	mark, err := b.read(ctx, name, b.layout.Done(name))
 	if err != nil {
 		return false, err
 	}
-	r := b.conn.RunConfirmed(ctx, redisconn.Call{Script: redisnode.Forget, Keys: []string{key}, Args: []any{mark.Owner}})[0]
+	r := b.conn.RunConfirmed(ctx, b.guard.Forget(name, mark.Owner))[0]
 	if _, err := r.Count(); err != nil {
 		return false, err
 	}

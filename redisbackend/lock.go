@@ -6,7 +6,10 @@ import (
 	"errors"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/share"
@@ -66,24 +69,26 @@ func (l *lock) Acquire(ctx context.Context) (uint64, error) {
 func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 	l.acquired = 0
 	var takeover takeoverWait
-	for {
+	for looks := 0; ; {
 		call := l.acquireCall(waiter)
 		call.Mergeable = call.Mergeable && l.b.granted[redisnode.Bucket(l.Name)].Load()
 		reply := l.b.conn.Send(ctx, call)
-		number, ahead, err := parseAcquire(reply)
+		number, ahead, err := l.b.parseAcquire(reply)
 		l.pace.observe(ahead)
 		unknown := reply.Err != nil || errors.Is(err, redisconn.ErrUnexpected)
 		l.late = call.Sends.MayArriveLate() || unknown && call.Sends.Count() > 0
 		turnedAway := reply.Value == nil && redisconn.WritesStopped(reply.Err) && call.Sends.Count() == 1
 		l.tried, l.maybeWritten = true, l.maybeWritten || call.Sends.Count() > 0 && !turnedAway
-		switch {
+		switch err = l.b.guard.Settle(ctx, l.Name, err); {
 		case err == nil:
 			l.hold()
 			return number, nil
 		case redisconn.WrongType(reply.Err):
 			return 0, redisconn.Permanentf("one of the keys %q holds foreign data; use another Prefix or remove the key", call.Keys)
+		case errors.Is(err, redisnode.ErrUnchecked) && looks == 0:
+			looks++
 		case !takeover.retry(ctx, l, err):
-			return 0, l.refused(ctx, err)
+			return 0, l.refused(err)
 		}
 	}
 }
@@ -96,11 +101,15 @@ func (l *lock) hold() {
 }
 
 // refused returns the caller's error for an error of parseAcquire.
-func (l *lock) refused(ctx context.Context, err error) error {
+func (l *lock) refused(err error) error {
 	if other, ok := errors.AsType[limitError](err); ok {
 		return cmp.Or(share.Check(l.limit(), int(other)), redisconn.Unexpected(int64(other)))
 	}
-	return l.b.noticeQuarantine(ctx, l.Name, err)
+	_, paused := errors.AsType[*quarantine.Error](err)
+	if _, takeover := errors.AsType[*takeoverError](err); paused || takeover {
+		return l.b.conn.At(err)
+	}
+	return err
 }
 
 // Renew implements driver.Lock.
@@ -114,19 +123,52 @@ func (b *backend) RenewAll(ctx context.Context, locks []driver.Lock) []error {
 		ctx, cancel = context.WithDeadline(ctx, end.Add(-time.Until(end)/4))
 		defer cancel()
 	}
+	end, _ := ctx.Deadline()
+	ctx = redisconn.ForRenewal(ctx, end)
 	calls := make([]redisconn.Call, len(locks))
 	for i := range locks {
 		l := locks[i].(*lock)
-		calls[i] = l.extendCall(l.TTL)
+		calls[i] = l.extendCall(l.TTL, i == 0 || b.conn.Sharded()) // one server has one eviction policy
 	}
-	errs := make([]error, len(locks))
-	end, _ := ctx.Deadline()
-	for i, reply := range b.conn.RunConfirmed(redisconn.ForRenewal(ctx, end), calls...) {
+	errs, again := make([]error, len(locks)), false
+	for i, reply := range b.extend(ctx, locks, calls) {
+		l := locks[i].(*lock)
 		if errs[i] = confirmed(reply); errs[i] == nil {
-			b.ledger.renew(locks[i].(*lock))
+			b.ledger.renew(l)
 		}
+		again = b.guard.Renewed(ctx, l.Name, reply) || again
+	}
+	if again {
+		for i := range locks {
+			l := locks[i].(*lock)
+			calls[i] = l.extendCall(l.TTL, false)
+		}
+		b.conn.Run(ctx, calls...) // the locks are renewed, and the next renewal repeats what fails here
 	}
 	return errs
+}
+
+// extend makes the calls that renew locks.
+//
+// While a slot moves, a Cluster refuses a script unless one server has all its keys. Those of the Guard may not even
+// exist. A slow move must not end the locks, so they are then renewed without these keys, unless the user has chosen the
+// length of the quarantine.
+func (b *backend) extend(ctx context.Context, locks []driver.Lock, calls []redisconn.Call) []redisconn.Reply {
+	replies := b.conn.RunConfirmed(ctx, calls...)
+	var moving []int
+	var plain []redisconn.Call
+	for i, r := range replies {
+		if l := locks[i].(*lock); redis.HasErrorPrefix(r.Err, "TRYAGAIN") && b.guard.On() && !b.guard.Policy.Chosen {
+			call := redisconn.Call{Script: redisnode.ExtendScript, Keys: []string{l.key()}, Args: []any{l.Owner, l.TTL.Milliseconds()}}
+			moving, plain = append(moving, i), append(plain, l.forKind(call))
+		}
+	}
+	if len(moving) > 0 {
+		for k, r := range b.conn.RunConfirmed(ctx, plain...) {
+			replies[moving[k]] = r
+		}
+	}
+	return replies
 }
 
 // Release implements driver.Lock.
@@ -157,7 +199,7 @@ func (l *lock) precheck(ctx context.Context) error {
 	}
 	ctx, cancel := redisnode.PrecheckContext(ctx)
 	defer cancel()
-	err := confirmed(l.b.conn.Send(ctx, &conn.Call{Call: l.extendCall(redisnode.PrecheckTTL)}))
+	err := confirmed(l.b.conn.Send(ctx, &conn.Call{Call: l.extendCall(redisnode.PrecheckTTL, false)}))
 	if redisconn.Disconnected(err) {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/redisbackend/internal/conn"
@@ -29,22 +30,21 @@ type Options struct {
 	// ReplicaAck makes replicas confirm each lock. Default: off.
 	ReplicaAck ReplicaAck
 
-	// Quarantine makes restarts and failovers safe. A server that may have lost locks, because it
-	// was restarted, flushed or promoted, grants none for this time. By then their holders have
-	// stopped. The server still renews the locks that it has. Meanwhile Lock waits, and TryLock
-	// returns an error that does not match distlock.ErrHeld. A new server or prefix also begins
-	// with a quarantine, since it looks like one that was flushed.
+	// Quarantine keeps a lock exclusive when the server loses it. A server that may have lost locks, because
+	// it was restarted, flushed or promoted, grants none for this time. And no holder goes on for longer
+	// without reaching the server, whatever its TTL. The server still renews the locks that it has.
+	// Meanwhile Lock waits, and TryLock returns an error that matches distlock.ErrUnavailable.
 	//
-	// A primary with replicas also asks them before it grants a lock that has expired, since its holder
-	// may have moved to a newer primary. While they do not answer, that lock stays in quarantine.
+	// Choose a longer one if locks must outlast longer outages, and give it to all clients of the prefix.
+	// It then counts from when a client first sees the server, so a new server or prefix begins with
+	// the whole pause too. docs/deploying/redis.md has the exact conditions.
 	//
-	// Give all clients of the prefix the same value: their longest TTL, plus the time for which an
-	// old primary may go on answering after a failover. Longer TTLs are an error. The server must
-	// be Redis 6.2 or newer, and allow INFO in scripts.
-	// docs/deploying/redis-replicas.md has the exact conditions. Default: 0, which means off.
+	// Default: 30 s, and 20 s more after a promotion. A restart counts from the server's start,
+	// and a new or flushed server on loopback pauses for only 1.5 s.
 	Quarantine time.Duration
 
-	// NoQuarantine turns the quarantine off.
+	// NoQuarantine chooses availability instead, as quarantine=0 does in a URL. No call pauses, but a
+	// restart, failover, flush or eviction can give a lock two holders. Default: false.
 	NoQuarantine bool
 }
 
@@ -81,8 +81,7 @@ func New(c redis.UniversalClient, o *Options, opts ...distlock.Option) (*distloc
 	if err != nil {
 		return nil, fmt.Errorf("%w: redisbackend: %w", distlock.ErrInvalid, err)
 	}
-	client, err := distlock.New(b, opts...)
-	return client, b.quarantine.Explain(err)
+	return distlock.New(b, opts...)
 }
 
 func newBackend(c redis.UniversalClient, o *Options) (*backend, error) {
@@ -102,12 +101,14 @@ func newBackend(c redis.UniversalClient, o *Options) (*backend, error) {
 	if err := opt.ReplicaAck.check(c); err != nil {
 		return nil, fmt.Errorf("Options.ReplicaAck%w", err)
 	}
-	quarantine := redisnode.Quarantine(opt.Quarantine)
-	if err := quarantine.Check(capabilities); err != nil {
+	policy, err := quarantine.New(opt.Quarantine, opt.NoQuarantine, capabilities)
+	if err != nil {
 		return nil, err
 	}
 	ack := conn.Ack{N: opt.ReplicaAck.N, Timeout: opt.ReplicaAck.Timeout, Channel: layout.Prefix + ":ack"}
-	b := &backend{conn: conn.New(c, ack), opt: opt, quarantine: quarantine, layout: layout, id: rand.Text(), warn: func(error) {}}
+	b := &backend{conn: conn.New(c, ack), opt: opt, layout: layout, id: rand.Text(), warn: func(error) {}}
+	b.guard = redisnode.NewGuard(policy, c, b.conn.Run, &b.layout)
+	b.guard.Takeovers = true
 	b.conn.ProbeKey = layout.Probe()
 	b.conn.KeepListening(func() bool { return b.ownsClient || b.ledger.inUse() })
 	b.monitor = newMonitor(b)

@@ -17,43 +17,63 @@ var luaFiles embed.FS
 
 // The scripts keep to what Lua 5.1, Lua 5.4 and gopher-lua agree on, since servers that stand in for Redis have these.
 var (
-	lua     = redisconn.LuaReader(luaFiles)
-	library = redisnode.QuarantineSource + redisnode.TakeoverSource + lua("time.lua", "guard.lua", "queue.lua", "refuse.lua", "lock.lua")
+	lua = redisconn.LuaReader(luaFiles)
 
-	acquireScript = conn.Mergeable(library, "acquire")
-	releaseScript = conn.Mergeable(library, "release")
-	waitersScript = redisconn.NewScript(library + lua("waiters.lua"))
+	basics  = redisnode.QuarantineSource + redisnode.LeasesSource + lua("token.lua")
+	rest    = redisnode.TakeoverSource + redisnode.CopiesSource + lua("guard.lua", "queue.lua", "refuse.lua")
+	sharing = redisconn.ReplicaSource + basics + rest + lua("sharers.lua")
+
+	acquireScript = quickFirst(basics, "acquire", "")
+	releaseScript = quickFirst("", "release", basics)
+	waitersScript = redisconn.NewScript(basics + lua("queue.lua", "waiters.lua"))
 	ownersScript  = redisconn.NewScript(lua("owners.lua"))
 
-	sharedAcquireScript = redisconn.NewScript(library + lua("sharers.lua", "shared_acquire.lua"))
-	sharedReleaseScript = redisconn.NewScript(library + lua("sharers.lua", "shared_release.lua"))
-	sharedExtendScript  = redisconn.NewScript(library + lua("sharers.lua", "shared_extend.lua"))
-	sharedReadScript    = redisconn.NewScript(redisconn.ReplicaSource + lua("shared_read.lua"))
+	sharedAcquireScript = redisconn.NewScript(sharing + lua("shared_acquire.lua"))
+	sharedReleaseScript = redisconn.NewScript(sharing + lua("shared_release.lua"))
+	sharedExtendScript  = redisconn.NewScript(sharing + redisnode.RenewalSource + lua("shared_extend.lua"))
+	sharedReadScript    = redisconn.NewScript(sharing + lua("shared_read.lua"))
 )
 
-// newCall returns a call with the keys of lock.lua, and no arguments yet.
+// quickFirst returns the script for a function of lock.lua. Lua creates functions anew in each run of a script, which costs
+// as much as seven commands. So the usual case comes first, with only the source that it needs. The other source
+// follows if that case has no answer.
+func quickFirst(needed, function, other string) *redisconn.Script {
+	return conn.Mergeable(needed+lua("quick_"+function+".lua")+`local full
+local function either(KEYS, ARGV, merged)
+  local reply = quick(KEYS, ARGV, merged)
+  if reply then
+    return reply
+  end
+  full = full or (function()
+`+other+rest+lua("lock.lua")+"return "+function+` end)()
+  return full(KEYS, ARGV, merged)
+end
+`, "either")
+}
+
+// newCall returns a call with the keys of lock.lua, except those for copies, and no arguments yet.
 func (l *lock) newCall(script *redisconn.Script) *conn.Call {
 	c := new(struct { // one allocation
 		conn.Call
-		keys [7]string
-		args [7]any
+		keys [9]string
+		args [6]any
 	})
 	c.Script, c.Mergeable = script, !l.shared()
 	c.Sends.TTL, c.Sends.Before = l.TTL, l.late
 	c.Keys, c.Args = l.b.layout.AppendKeys(c.keys[:0], l.Name, l.Owner), c.args[:0]
-	if l.b.quarantine > 0 {
-		c.Keys = append(c.Keys, l.b.layout.Server(redisnode.Bucket(l.Name)), l.b.layout.Leases(l.Name))
+	if l.b.guard.On() {
+		c.Keys = append(c.Keys, l.b.guard.Record(l.Name))
+	} else {
+		c.Keys = c.Keys[:len(c.Keys)-1] // no leases
 	}
 	return &c.Call
 }
 
 func (l *lock) acquireCall(waiter string) *conn.Call {
-	c := l.newCall(acquireScript)
-	c.Confirm = true
-	c.Args = append(c.Args, l.Owner, l.TTL.Milliseconds(), &c.Sends, l.Metadata, waiter)
-	if unsubscribed := waiter != "" && l.b.conn.Unsubscribed(); unsubscribed || l.b.quarantine > 0 {
-		c.Args = append(c.Args, l.b.quarantine.Milliseconds(), unsubscribed)
-	}
+	c, guard := l.newCall(acquireScript), l.b.guard
+	c.Confirm, c.Keys = true, guard.AppendCopies(c.Keys, l.Name)
+	unsubscribed := waiter != "" && l.b.conn.Unsubscribed()
+	c.Args = guard.AppendTerms(append(c.Args, l.Owner, l.TTL.Milliseconds(), &c.Sends, l.Metadata, waiter, unsubscribed))
 	if l.shared() {
 		c.Call = l.b.forSharers(sharedAcquireScript, l.Name, c.Call)
 	}
@@ -61,26 +81,30 @@ func (l *lock) acquireCall(waiter string) *conn.Call {
 }
 
 func (l *lock) releaseCall() *conn.Call {
-	c := l.newCall(releaseScript)
-	c.Args = append(c.Args, l.Owner, &c.Sends, l.b.conn.ShardedChannels())
-	if l.b.quarantine > 0 {
-		c.Args = append(c.Args, l.b.quarantine.Milliseconds())
+	c, guard := l.newCall(releaseScript), l.b.guard
+	if l.tried {
+		c.Keys = guard.AppendCopies(c.Keys, l.Name)
+	} else { // another owner's lock
+		c.Keys = guard.AppendAnyCopies(c.Keys, l.Name)
 	}
+	c.Args = guard.AppendTerms(append(c.Args, l.Owner, &c.Sends, l.b.conn.ShardedChannels()))
 	if l.shared() {
 		c.Call = l.b.forSharers(sharedReleaseScript, l.Name, c.Call)
 	}
 	return c
 }
 
-func (l *lock) extendCall(ttl time.Duration) redisconn.Call {
-	call := redisconn.Call{Script: redisnode.Extend, Keys: []string{l.key()}, Args: []any{l.Owner, ttl.Milliseconds()}}
-	if l.b.quarantine > 0 {
-		call.Keys, call.Args = append(call.Keys, l.b.layout.Leases(l.Name)), append(call.Args, l.b.quarantine.Milliseconds())
-	}
+// extendCall returns the call that renews l. See redisnode.Guard.Extend.
+func (l *lock) extendCall(ttl time.Duration, asksPolicy bool) redisconn.Call {
+	return l.forKind(l.b.guard.Extend(l.Name, l.Owner, ttl, asksPolicy))
+}
+
+// forKind adapts a call of redisnode.ExtendScript if l is shared.
+func (l *lock) forKind(extend redisconn.Call) redisconn.Call {
 	if l.shared() {
-		return l.b.forSharers(sharedExtendScript, l.Name, call)
+		return l.b.forSharers(sharedExtendScript, l.Name, extend)
 	}
-	return call
+	return extend
 }
 
 // A limitError is the limit of sharers that disagree with the caller.
@@ -90,10 +114,10 @@ func (limitError) Error() string { return driver.ErrLimit.Error() }
 
 // parseAcquire reads a reply of acquire in lock.lua. ahead is -1 unless the reply has it. If the reply has both a
 // value and an error, too few replicas have confirmed it. Then neither a grant nor a rival's lock counts.
-func parseAcquire(r redisconn.Reply) (number uint64, ahead int64, err error) {
+func (b *backend) parseAcquire(r redisconn.Reply) (number uint64, ahead int64, err error) {
 	text, _ := r.Value.(string)
 	list, _ := r.Value.([]any)
-	switch q, takeover := redisnode.ParseQuarantine(list), parseTakeover(list); {
+	switch q, takeover := b.guard.Refusal(list), parseTakeover(list); {
 	case text != "" && r.Err == nil:
 		if number, err := strconv.ParseUint(text, 10, 64); err == nil && number > 0 {
 			return number, -1, nil

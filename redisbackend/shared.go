@@ -73,7 +73,7 @@ func (b *backend) holders(ctx context.Context, names []string, values []redisnod
 			all[i] = values[i : i+1]
 		}
 		if share.LimitOf(v.Owner) != share.Exclusive {
-			call := redisconn.Call{Keys: []string{b.layout.Lock(names[i])}}
+			call := redisconn.Call{Keys: b.guard.AppendAnyCopies([]string{b.layout.Lock(names[i])}, names[i])}
 			shared, calls = append(shared, i), append(calls, b.forSharers(sharedReadScript, names[i], call))
 		}
 	}

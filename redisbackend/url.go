@@ -35,6 +35,7 @@ func driverFor(u *serverurl.URL) (_ *backend, err error) {
 	if o.Quarantine, err = u.Duration("quarantine"); err != nil {
 		return nil, err
 	}
+	o.NoQuarantine = o.Quarantine == 0 && u.Param("quarantine") != ""
 	if o.ReplicaAck.N, err = u.Count("replica_ack"); err != nil {
 		return nil, err
 	}

@@ -42,8 +42,11 @@ func (l *lock) Poll(ctx context.Context) (uint64, error) {
 	if l.polls++; l.polls > 1 {
 		l.b.ledger.forget(l) // distlock does not use a grant that has come too late
 	}
-	var digits [4]byte // saves an allocation
-	life := strconv.AppendInt(digits[:0], 3*heartbeat(l.TTL).Milliseconds(), 10)
+	life := make([]byte, 0, 5) // on the stack
+	if l.b.guard.KeepsCopies() && !l.shared() {
+		life = append(life, '0') // a release may then hand this waiter a lock with a copy
+	}
+	life = strconv.AppendInt(life, 3*heartbeat(l.TTL).Milliseconds(), 10)
 	number, err := l.acquire(ctx, string(life)+" "+strconv.Itoa(l.polls)+" "+l.b.id)
 	l.waiting = err != nil
 	if held, ok := errors.AsType[*driver.HeldError](err); ok {

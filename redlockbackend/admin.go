@@ -29,7 +29,7 @@ var (
 const replicaWarning = tools.ReplicaDanger + "; " + tools.ReplicaFix
 
 func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
-	return tools.Audit(ctx, b.group, b.layout, b.quarantine, ttl)
+	return tools.Audit(ctx, b.group, b.layout, b.Quarantine(), ttl)
 }
 
 // Count counts the keys on the node that has most. Like a lock, it needs a majority of the nodes.
@@ -50,7 +50,7 @@ func (b *backend) Count(ctx context.Context) (admin.Count, error) {
 // Find needs a majority of the nodes. As in Marked, one of them with a mark is enough.
 func (b *backend) Find(ctx context.Context, name string) (found admin.Found, err error) {
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (admin.Found, error) {
-		return redistools.Find(ctx, n.Client, b.layout, name)
+		return redistools.Find(ctx, n.Client, b.guards[n.Index], b.layout, name)
 	})
 	answers := 0
 	for _, f := range round.Answers(ctx) {

@@ -7,8 +7,8 @@
 // Import the package to let distlock.Open use the scheme redlock, or pass your own clients of
 // go-redis to [New]. If too many nodes fail, the error of a call contains a [QuorumError].
 //
-// A lock has one holder at a time as long as the nodes keep their data and their clocks do not step
-// forward. Options.Quarantine makes restarts safe. There are no shared locks.
+// A node that may have lost locks votes for none until their holders have stopped; see Options.Quarantine.
+// On a node that evicts keys, locks and marks get copies. There are no shared locks.
 // docs/deploying/redlock.md has the settings, the exact promises, and what happens when a node fails.
 //
 // # Algorithm

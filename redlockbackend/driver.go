@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/optional"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
@@ -47,36 +48,46 @@ type backend struct {
 	id            string                  // names the driver's inboxes
 	layout        redisnode.Layout
 	opt           Options
-	quarantine    redisnode.Quarantine
 	clock         func() time.Time // used only to propose numbers
 	warn          func(error)
 	subscriptions subscriptions
 	prechecks     redisnode.Prechecks
-	orphans       []orphans                     // by the index of the node
-	starters      []redisnode.QuarantineStarter // likewise
+	orphans       []orphans          // by the index of the node
+	guards        []*redisnode.Guard // likewise
 }
 
 var (
-	_ driver.BatchRenewer = (*backend)(nil)
-	_ driver.Notifier     = (*backend)(nil)
-	_ driver.Warner       = (*backend)(nil)
-	_ driver.Inspector    = (*backend)(nil)
-	_ driver.Poller       = (*lock)(nil)
-	_ optional.Guesser    = (*backend)(nil)
-	_ optional.Pinger     = (*backend)(nil)
-	_ optional.Recoverer  = (*backend)(nil)
+	_ driver.BatchRenewer  = (*backend)(nil)
+	_ driver.Notifier      = (*backend)(nil)
+	_ driver.Warner        = (*backend)(nil)
+	_ driver.Inspector     = (*backend)(nil)
+	_ driver.Poller        = (*lock)(nil)
+	_ optional.Guesser     = (*backend)(nil)
+	_ optional.Pinger      = (*backend)(nil)
+	_ optional.Quarantiner = (*backend)(nil)
+	_ optional.Recoverer   = (*backend)(nil)
 )
 
 // OnWarning implements driver.Warner.
 func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 
-func (b *backend) Capabilities() driver.Capabilities { return b.quarantine.Limit(capabilities) }
+func (b *backend) Capabilities() driver.Capabilities { return capabilities }
 
-// MayRecover reports whether the program's client of a failed node may get new credentials. distlock.Open knows that
-// for a URL.
+// Quarantine implements optional.Quarantiner.
+func (b *backend) Quarantine() quarantine.Policy { return b.guards[0].Policy }
+
+// OnHolding implements optional.Quarantiner.
+func (b *backend) OnHolding(holding func() bool) {
+	for _, g := range b.guards {
+		g.Holding = holding
+	}
+}
+
+// MayRecover reports whether the eviction policy may be changed, or the program's client of a failed node may get new
+// credentials. distlock.Open knows the latter for a URL.
 func (b *backend) MayRecover(err error) bool {
 	q, ok := errors.AsType[*QuorumError](err)
-	return ok && b.owned == nil && slices.ContainsFunc(q.Failed, func(e NodeError) bool {
+	return errors.Is(err, redisnode.ErrMarksEvicted) || ok && b.owned == nil && slices.ContainsFunc(q.Failed, func(e NodeError) bool {
 		return redisconn.RotationOf(b.group.Nodes[e.Index].Client).MayRecover(e)
 	})
 }
@@ -105,13 +116,7 @@ func (b *backend) Check(ctx context.Context) error {
 
 // probe fails if n cannot keep locks, and warns of settings that endanger them.
 func (b *backend) probe(ctx context.Context, n *conn.Node) (conn.Server, error) {
-	report, err := redisnode.Probe(ctx, n.Client, b.layout, formatVersion)
-	if err == nil {
-		err = b.quarantine.CheckServer(report.Version)
-	}
-	if err == nil && b.quarantine > 0 {
-		err = redisnode.Observe(ctx, n.Run, b.layout, 0, 0)
-	}
+	report, err := b.guards[n.Index].Probe(ctx, formatVersion)
 	if err != nil {
 		return conn.Server{}, err
 	}
@@ -127,6 +132,9 @@ func (b *backend) probe(ctx context.Context, n *conn.Node) (conn.Server, error) 
 // Close waits briefly for requests that are still running, such as a release on the slower nodes.
 func (b *backend) Close(ctx context.Context) error {
 	b.subscriptions.clear()
+	for _, g := range b.guards {
+		g.Close(ctx)
+	}
 	return errors.Join(b.group.Close(ctx), closeClients(b.owned))
 }
 

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
@@ -65,10 +64,9 @@ func (b *backend) Forget(ctx context.Context, name string) (found bool, err erro
 	key := b.layout.Done(name)
 	var voters conn.Voters
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
-		mark, err := read(ctx, &voters, n, key)
+		mark, err := b.read(ctx, &voters, n, name, key)
 		if err == nil && mark.Owner != "" {
-			forget := redisconn.Call{Script: redisnode.Forget, Keys: []string{key}, Args: []any{mark.Owner}}
-			_, err = voters.Run(ctx, n, forget)[0].Count()
+			_, err = voters.Run(ctx, n, b.guards[n.Index].Forget(name, mark.Owner))[0].Count()
 		}
 		return mark.Owner != "", err
 	})
@@ -99,7 +97,7 @@ type listing struct {
 func (b *backend) newListing(keys *redisnode.Selection) *listing {
 	l := &listing{b: b, keys: keys, live: slices.Clone(b.group.Nodes), open: slices.Clone(b.group.Nodes)}
 	for _, n := range b.group.Nodes {
-		l.scans = append(l.scans, keys.Scan(n.Client))
+		l.scans = append(l.scans, keys.Scan(b.guards[n.Index]))
 	}
 	return l
 }
@@ -115,9 +113,9 @@ func (l *listing) next(ctx context.Context, found func(name string, items []redi
 	const pageSize = 500
 	names := l.names[:min(len(l.names), pageSize)]
 	l.names = l.names[len(names):]
-	calls, items := l.keys.Reads(names), make([][]redisnode.Item, len(names))
+	items := make([][]redisnode.Item, len(names))
 	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) ([]redisnode.Item, error) {
-		return redisnode.Items(l.voters.Run(ctx, n, calls...))
+		return redisnode.Items(l.voters.Run(ctx, n, l.keys.Reads(l.b.guards[n.Index], names)...))
 	})
 	round.Nodes, round.All = l.live, true
 	for _, ofNode := range round.Answers(ctx) {
@@ -147,7 +145,7 @@ func (l *listing) scan(ctx context.Context) error {
 	l.begun = true
 	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) (p page, err error) {
 		if first { // SCAN is no script, so its reply does not tell whether two nodes are one server
-			if _, err := read(ctx, &l.voters, n, l.b.layout.Probe()); err != nil {
+			if _, err := l.b.read(ctx, &l.voters, n, "ping", l.b.layout.Lock("ping")); err != nil {
 				return p, err
 			}
 		}

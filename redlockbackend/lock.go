@@ -39,6 +39,7 @@ type lock struct {
 	try    uint64 // the latest try
 	number uint64 // the number that a majority has accepted
 	waiter waiter
+	forced bool // the lock is another client's, and only to be released
 
 	sightings sightings
 
@@ -137,7 +138,8 @@ func (l *lock) decide(ctx context.Context, votes *ballot, proposal uint64, start
 // that is larger than their counters.
 func (l *lock) agree(ctx context.Context, votes *ballot) (step, error) {
 	number, voters := votes.nextNumber(l.b.quorum)
-	round := conn.NewRound(l.b.group, send(l.acceptCall(l.try, number), parseAccepted))
+	try := l.try
+	round := conn.NewRound(l.b.group, send(func(n *conn.Node) redisconn.Call { return l.acceptCall(n, try, number) }, l.b.parseAccepted))
 	round.Nodes, round.Timeout = voters, l.timeout()
 	if accepted := count(ctx, round, l.b.won); !l.b.won(accepted) {
 		// A node refuses if another client has raised its counter since the first round.
@@ -202,7 +204,7 @@ func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []err
 	end := start.Add(min(timeout, shortest.req.TTL/4)) // a Client waits no longer
 	var voters conn.Voters
 	round := conn.Ask(redisconn.ForRenewal(ctx, end), b.group, func(ctx context.Context, n *conn.Node) ([]redisconn.Reply, error) {
-		return runForEach(ctx, &voters, n, locks, func(l *lock) redisconn.Call { return l.extendCall(l.req.TTL) })
+		return b.extend(ctx, &voters, n, locks)
 	})
 	round.Timeout = timeout
 	round.Undecided = func() bool { return !all(extended, b.decided) }
@@ -233,6 +235,16 @@ func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []err
 	report()
 	maps.DeleteFunc(missing, func(i int, _ []*conn.Node) bool { return !b.won(extended[i]) })
 	b.refill(ctx, start, locks, missing)
+}
+
+// extend renews the locks on one node. The first of them also asks for the eviction policy.
+func (b *backend) extend(ctx context.Context, voters *conn.Voters, n *conn.Node, locks []*lock) ([]redisconn.Reply, error) {
+	replies, err := runForEach(ctx, voters, n, locks, func(l *lock) redisconn.Call { return l.extendCall(n, l.req.TTL, l == locks[0]) })
+	if err == nil && b.guards[n.Index].Renewed(ctx, locks[0].req.Name, replies[0]) {
+		// The locks are renewed, and the next renewal repeats what fails here.
+		_, _ = runForEach(ctx, voters, n, locks, func(l *lock) redisconn.Call { return l.extendCall(n, l.req.TTL, false) })
+	}
+	return replies, err
 }
 
 // Release removes the lock from all nodes. It succeeds when a majority of the nodes no
@@ -278,7 +290,7 @@ func (l *lock) precheck(ctx context.Context) error {
 	}
 	ctx, cancel := redisnode.PrecheckContext(ctx)
 	defer cancel()
-	round := conn.NewRound(b.group, send(l.extendCall(redisnode.PrecheckTTL), redisnode.Owned))
+	round := conn.NewRound(b.group, send(func(n *conn.Node) redisconn.Call { return l.extendCall(n, redisnode.PrecheckTTL, false) }, redisnode.Owned))
 	round.All = true // a node whose connection was closed counts as silent, but its answer may decide
 	has := count(ctx, round, b.decided)
 	l.lost = b.lost(has)

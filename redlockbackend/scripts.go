@@ -18,10 +18,12 @@ var luaFiles embed.FS
 var (
 	lua = redisconn.LuaReader(luaFiles)
 
-	acquireScript = redisconn.NewScript(redisnode.QuarantineSource + lua("format.lua", "queue.lua", "acquire.lua"))
-	acceptScript  = redisconn.NewScript(lua("format.lua", "accept.lua"))
-	releaseScript = redisconn.NewScript(lua("queue.lua", "release.lua"))
-	refillScript  = redisconn.NewScript(lua("format.lua", "refill.lua"))
+	library = redisnode.QuarantineSource + redisnode.CopiesSource + lua("format.lua")
+
+	acquireScript = redisconn.NewScript(library + lua("queue.lua", "acquire.lua"))
+	acceptScript  = redisconn.NewScript(library + lua("accept.lua"))
+	releaseScript = redisconn.NewScript(library + lua("queue.lua", "release.lua"))
+	refillScript  = redisconn.NewScript(library + lua("refill.lua"))
 )
 
 // acquireRequest returns the request of the first round.
@@ -33,26 +35,24 @@ func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFu
 	call := redisconn.Call{
 		Script: acquireScript,
 		Keys:   []string{l.keys.lock, l.keys.clock, l.keys.dead, l.keys.queue},
-		Args: []any{
-			l.req.Owner, try, proposal, l.req.TTL.Milliseconds(), l.req.Metadata,
-			client, l.waiter.ticket, mode.yields, l.b.quarantine.Milliseconds(),
-		},
-	}
-	if l.b.quarantine > 0 {
-		call.Keys = append(call.Keys, l.b.layout.Server(redisnode.Bucket(l.req.Name)))
+		Args:   []any{l.req.Owner, try, proposal, l.req.TTL.Milliseconds(), l.req.Metadata, client, l.waiter.ticket, mode.yields},
 	}
 	var voters conn.Voters
 	return func(n *conn.Node, deadline time.Time, done func(vote, error)) {
-		sends := l.beginAcquire(n, try)
-		voters.Send(n, deadline, withArgs(call, sends), func(r redisconn.Reply) {
+		guard, sends := l.b.guards[n.Index], l.beginAcquire(n, try)
+		call := withArgs(call, sends)
+		if guard.On() {
+			call.Keys = guard.AppendCopies(append(call.Keys, guard.Record(l.req.Name)), l.req.Name)
+			call.Args = guard.AppendTerms(call.Args)
+		}
+		voters.Send(n, deadline, call, func(r redisconn.Reply) {
 			if redisconn.WrongType(r.Err) {
 				r.Err = redisnode.Conflict(l.keys.lock)
 			}
-			v, err := parseVote(r)
-			l.b.spreadQuarantine(n, err)
+			v, err := parseVote(guard, r)
 			answered := r.Err == nil && !errors.Is(err, redisconn.ErrUnexpected)
 			l.endAcquire(n, try, sends, answered, v.granted())
-			done(v, err)
+			l.settle(n, deadline, v, err, done)
 		})
 	}
 }
@@ -62,7 +62,7 @@ func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFu
 func (l *lock) releaseRequest(try uint64) conn.StartFunc[bool] {
 	call := redisconn.Call{
 		Script: releaseScript,
-		Keys:   []string{l.keys.lock, l.keys.dead},
+		Keys:   []string{l.keys.lock, l.keys.dead, l.keys.queue},
 		Args:   []any{l.req.Owner, try, l.req.Name, l.keys.hints},
 	}
 	var voters conn.Voters
@@ -71,7 +71,11 @@ func (l *lock) releaseRequest(try uint64) conn.StartFunc[bool] {
 		call := withArgs(call, rel.sends, rel.gateSuffix)
 		if rel.leavesQueue || rel.wakesOne {
 			call = withArgs(call, l.b.inboxes(l.req.Name), rel.wakesOne)
-			call.Keys = []string{l.keys.lock, l.keys.dead, l.keys.queue}
+		}
+		if l.forced {
+			call.Keys = l.b.guards[n.Index].AppendAnyCopies(call.Keys, l.req.Name)
+		} else {
+			call.Keys = l.b.guards[n.Index].AppendCopies(call.Keys, l.req.Name)
 		}
 		if rel.needed {
 			voters.Send(n, deadline, call, func(r redisconn.Reply) { done(l.endRelease(n, try, rel, r)) })
@@ -85,27 +89,24 @@ func (l *lock) releaseRequest(try uint64) conn.StartFunc[bool] {
 	}
 }
 
-func (l *lock) acceptCall(try, number uint64) redisconn.Call {
+func (l *lock) acceptCall(n *conn.Node, try, number uint64) redisconn.Call {
 	return redisconn.Call{
 		Script: acceptScript,
-		Keys:   []string{l.keys.lock, l.keys.clock},
+		Keys:   l.b.guards[n.Index].AppendCopies([]string{l.keys.lock, l.keys.clock}, l.req.Name),
 		Args:   []any{l.req.Owner, try, number},
 	}
 }
 
-func (l *lock) extendCall(ttl time.Duration) redisconn.Call {
-	return redisconn.Call{
-		Script: redisnode.Extend,
-		Keys:   []string{l.keys.lock},
-		Args:   []any{storedOwner(l.req.Owner, l.try), ttl.Milliseconds()},
-	}
+// extendCall returns the call that renews the lock on n. See redisnode.Guard.Extend.
+func (l *lock) extendCall(n *conn.Node, ttl time.Duration, asksPolicy bool) redisconn.Call {
+	return l.b.guards[n.Index].Extend(l.req.Name, storedOwner(l.req.Owner, l.try), ttl, asksPolicy)
 }
 
-func (l *lock) refillCall(renewed time.Time) redisconn.Call {
+func (l *lock) refillCall(n *conn.Node, renewed time.Time) redisconn.Call {
 	left := max(validity(l.req.TTL, time.Since(renewed)), time.Millisecond)
 	return redisconn.Call{
 		Script: refillScript,
-		Keys:   []string{l.keys.lock, l.keys.clock, l.keys.dead},
+		Keys:   l.b.guards[n.Index].AppendCopies([]string{l.keys.lock, l.keys.clock, l.keys.dead}, l.req.Name),
 		Args:   []any{l.req.Owner, l.try, l.number, l.req.TTL.Milliseconds(), l.req.Metadata, left.Milliseconds()},
 	}
 }
@@ -116,17 +117,17 @@ func withArgs(call redisconn.Call, args ...any) redisconn.Call {
 	return call
 }
 
-// send returns a request that makes the same call on each node.
-func send[T any](call redisconn.Call, parse func(redisconn.Reply) (T, error)) conn.StartFunc[T] {
+// send returns a request that makes a call on each node.
+func send[T any](call func(*conn.Node) redisconn.Call, parse func(redisconn.Reply) (T, error)) conn.StartFunc[T] {
 	var voters conn.Voters
 	return func(n *conn.Node, deadline time.Time, done func(T, error)) {
-		voters.Send(n, deadline, call, func(r redisconn.Reply) { done(parse(r)) })
+		voters.Send(n, deadline, call(n), func(r redisconn.Reply) { done(parse(r)) })
 	}
 }
 
-// read returns the content of a key on n, as redisnode.Read does.
-func read(ctx context.Context, voters *conn.Voters, n *conn.Node, key string) (redisnode.Value, error) {
-	return redisnode.Content(voters.Run(ctx, n, redisnode.ReadCall(key))[0], key)
+// read returns the content of a key of name on n.
+func (b *backend) read(ctx context.Context, voters *conn.Voters, n *conn.Node, name, key string) (redisnode.Value, error) {
+	return redisnode.Content(voters.Run(ctx, n, b.guards[n.Index].Read(name, key))[0], key)
 }
 
 // runForEach makes a call for each lock, all in one pipeline.

@@ -117,7 +117,8 @@ func (l *lock) watch(ctx context.Context, retries *retrier, took time.Duration, 
 // readRivals returns the refusals that a try would get. It takes no node.
 func (l *lock) readRivals(ctx context.Context) *ballot {
 	start, votes := time.Now(), new(ballot)
-	round := conn.NewRound(l.b.group, send(redisnode.ReadCall(l.keys.lock), func(r redisconn.Reply) (redisnode.Value, error) {
+	read := func(n *conn.Node) redisconn.Call { return l.b.guards[n.Index].Read(l.req.Name, l.keys.lock) }
+	round := conn.NewRound(l.b.group, send(read, func(r redisconn.Reply) (redisnode.Value, error) {
 		return redisnode.Content(r, l.keys.lock)
 	}))
 	round.Timeout = l.timeout()

@@ -32,6 +32,7 @@ func backendFor(u *serverurl.URL) (b *backend, err error) {
 	if o.Quarantine, err = u.Duration("quarantine"); err != nil {
 		return nil, err
 	}
+	o.NoQuarantine = o.Quarantine == 0 && u.Param("quarantine") != ""
 	if o.NodeTimeout, err = u.Duration("node_timeout"); err != nil {
 		return nil, err
 	}

@@ -72,7 +72,7 @@ type vote struct {
 
 func (v vote) granted() bool { return v.verdict == "accepted" || v.verdict == "granted" }
 
-func parseVote(r redisconn.Reply) (vote, error) {
+func parseVote(g *redisnode.Guard, r redisconn.Reply) (vote, error) {
 	if r.Err != nil {
 		return vote{}, r.Err
 	}
@@ -80,7 +80,7 @@ func parseVote(r redisconn.Reply) (vote, error) {
 	if len(f) < 2 {
 		return vote{}, redisconn.Unexpected(r.Value)
 	}
-	if q := redisnode.ParseQuarantine(f); q != nil {
+	if q := g.Refusal(f); q != nil {
 		return vote{}, q
 	}
 	var v vote
@@ -117,8 +117,8 @@ func parseVote(r redisconn.Reply) (vote, error) {
 	return vote{}, redisconn.Unexpected(r.Value)
 }
 
-func parseAccepted(r redisconn.Reply) (bool, error) {
-	v, err := parseVote(r)
+func (b *backend) parseAccepted(r redisconn.Reply) (bool, error) {
+	v, err := parseVote(b.guards[0], r)
 	return v.verdict == "accepted", err
 }
 

@@ -11,6 +11,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisnode"
 )
 
@@ -36,7 +37,7 @@ func (t trial) run(ctx context.Context, ttl time.Duration) []admin.Finding {
 	var findings []admin.Finding
 	what := "a lock with its release"
 	took, err := median(ctx, t.cycle)
-	if q, ok := errors.AsType[*redisnode.QuarantineError](err); ok {
+	if q, ok := errors.AsType[*quarantine.Error](err); ok {
 		findings = append(findings,
 			admin.OK.Finding("permissions", "the server accepts the commands that locks need"),
 			admin.Note.Finding("quarantine", "no locks under this prefix for another %v, since the prefix or the server is new, or the server was restarted, flushed or promoted", admin.Seconds(q.Left)))

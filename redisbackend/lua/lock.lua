@@ -1,28 +1,10 @@
--- The exclusive lock: its token, acquire and release. Redis runs one script at a time. So only one owner gets
+-- The exclusive lock: acquire and release. Redis runs one script at a time. So only one owner gets
 -- the lock, its number is larger than those of all earlier owners, and the lock cannot pass to another owner
 -- between a comparison and a removal.
 --
--- layout.go describes the keys. order is that of the queue. record and leases are given only with a quarantine.
+-- layout.go describes the keys. order is that of the queue. leases and record are given only with a quarantine,
+-- and hash and due only if locks need copies. The last arguments are the terms of quarantine.lua.
 -- merged says that other calls share this run of the script; see conn.Mergeable.
-
--- nextToken returns the number for a fencing token, and a value for the lock key that has this number.
--- It returns nil if the clock key has foreign data. last is the content of that key, if the caller has read it.
---
--- The number is the server's time in units of 10 µs, or the last number + 1 if that is larger. A counter
--- alone would start again after a loss of data.
-local function nextToken(clock, owner, ttl, metadata, last)
-  last = last or redis.call('GET', clock) or '0'
-  last = string.find(last, '^%d+$') and tonumber(last)
-  if not last or last >= 2 ^ 53 then
-    return nil
-  end
-  local number, since = string.sub(now(), 1, -2), string.sub(now(), 1, -4)
-  if last >= tonumber(number) then
-    number = string.format('%.0f', last + 1)
-  end
-  redis.call('SET', clock, number)
-  return number, 'dl1 ' .. owner .. ' ' .. number .. ' ' .. since .. ' ' .. ttl .. ' ' .. metadata
-end
 
 -- acquire takes a lock if it is free and no other waiter is first.
 --
@@ -32,7 +14,6 @@ end
 --               later; "withdrawn" if the client no longer wants the lock
 -- metadata      stored for people
 -- waiter        "<life> <poll> <client>" for a place in the queue; empty if the owner does not wait
--- length        of the quarantine, in milliseconds
 -- unsubscribed  1 if the waiter gets no notifications
 --
 -- reply  number         the owner now has the lock, or had it already
@@ -42,7 +23,7 @@ end
 local function acquire(KEYS, ARGV, merged)
   local places, order, lock, clock, tombstone = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
   local me, ttl, late, metadata, waiter = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
-  local record, leases, length, unsubscribed = KEYS[6], KEYS[7], ARGV[6], ARGV[7]
+  local leases, record, hash, due, unsubscribed = KEYS[6], KEYS[7], KEYS[8], KEYS[9], ARGV[6]
 
   local last = merged and redis.call('GET', clock)
   if merged and not last then -- only a call that was routed alone creates the clock, so this may be the wrong server
@@ -51,7 +32,7 @@ local function acquire(KEYS, ARGV, merged)
   if late == 'withdrawn' or redis.call('GET', tombstone) then
     return {'dead'}
   end
-  local guard = record and Guard(record, leases, length)
+  local guard = Guard{lock = lock, leases = leases, record = record, hash = hash, due = due, terms = Terms(ARGV, 7)}
   local value = redis.call('GET', lock)
   local queue, first, refusal
 
@@ -70,7 +51,7 @@ local function acquire(KEYS, ARGV, merged)
       end
       redis.call('SET', lock, grant, 'NX', 'PX', ttl)
       if guard then
-        guard.recordLease(me, ttl)
+        guard.granted(me, ttl)
       end
       return number
     end
@@ -87,7 +68,7 @@ local function acquire(KEYS, ARGV, merged)
       end
       redis.call('PEXPIRE', lock, math.max(tonumber(ttl), redis.call('PTTL', lock)))
       if guard then
-        guard.recordLease(me, ttl)
+        guard.granted(me, ttl)
       end
       return number
     end
@@ -106,7 +87,6 @@ end
 -- late     lifetime of a tombstone in milliseconds; 0 if no other request of the owner can arrive later;
 --          "withdrawn" if the client does not wait for the reply
 -- sharded  1 in a Cluster with sharded channels, which have their own commands
--- length   only with a quarantine: its milliseconds
 --
 -- reply  1  released
 --        0  the owner does not have the lock: the key does not exist, belongs to another owner, or
@@ -114,21 +94,25 @@ end
 local function release(KEYS, ARGV, merged)
   local places, order, lock, clock, tombstone = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
   local me, late, sharded = ARGV[1], ARGV[2], ARGV[3] == '1'
-  local record, leases, length = KEYS[6], KEYS[7], ARGV[4]
+  local leases, record, hash, due = KEYS[6], KEYS[7], KEYS[8], KEYS[9]
 
   if late == 'withdrawn' then
     return 0
   end
+  local guard = Guard{lock = lock, leases = leases, record = record, hash = hash, due = due, terms = Terms(ARGV, 4)}
   local value = redis.call('GET', lock)
   local mine = string.match(value or '', '^dl1 (%S+) ') == me
 
   -- A removal is the first write, since the server checks its memory limit only before that one, and
   -- allows removals.
-  if leases then -- also after the expiry, since the owner has stopped
+  if leases and not mine then -- even after the expiry, since the owner has stopped
     redis.pcall('ZREM', leases, me)
   end
   if mine then
-    redis.call('DEL', lock)
+    redis.call('DEL', lock, leases or lock)
+    if guard and guard.copies then
+      guard.copies.remove(lock)
+    end
   elseif merged then -- the lock may be on another server
     return nil
   else
@@ -152,16 +136,15 @@ local function release(KEYS, ARGV, merged)
   -- the subscribers on replicas.
   local inbox = queue.message(first)
   local listeners = redis.pcall('PUBSUB', sharded and 'SHARDNUMSUB' or 'NUMSUB', inbox)[2] or 0
-  local guard = record and Guard(record, leases, length)
   local number, grant
-  if free and first.age < 100 and listeners > 0 and (not guard or guard.allowsHandOver(first.ttl)) then
+  if free and first.age < 100 and listeners > 0 and (not guard or guard.allowsHandOver(first)) then
     number, grant = nextToken(clock, first.owner, first.ttl, first.metadata)
   end
   if number then
     redis.call('SET', lock, grant, 'NX', 'PX', first.ttl)
     queue.leave(first.owner)
     if guard then
-      guard.recordLease(first.owner, first.ttl)
+      guard.granted(first.owner, first.ttl)
     end
   end
   -- The message comes last, since it cannot be taken back.

@@ -18,7 +18,10 @@ local function Queue(places, order)
     if left <= 0 then
       return nil
     end
-    return {owner = owner, left = left, age = age, poll = poll, client = client, ttl = ttl, metadata = metadata}
+    return {
+      owner = owner, left = left, age = age, poll = poll, client = client, ttl = ttl, metadata = metadata,
+      keepsCopies = string.sub(life, 1, 1) == '0', -- older clients read the same number
+    }
   end
 
   -- find returns the waiter for an owner, or nil.

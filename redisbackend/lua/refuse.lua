@@ -16,8 +16,8 @@ local function refuse(r)
     local new = r.queue.join(r.me, r.waiter .. ' ' .. r.ttl .. ' ' .. r.metadata)
     if not new and r.guard and holder then
       -- Begin a quarantine while the lock is still held, so that the two waits do not add up.
-      local early, began = r.guard.quarantine()
-      refusal = began and early or refusal
+      local early = r.guard.quarantine()
+      refusal = early and early[3] == 'unchecked' and early or refusal
       if not r.shared then -- a holder without a quarantine does not record its own lease
         r.guard.recordLease(holder, redis.call('PTTL', r.lock))
       end

@@ -3,13 +3,15 @@
 local records, expiries, publish = KEYS[1], KEYS[2], ARGV[1]
 local places, order, lock, clock, tombstone = KEYS[3], KEYS[4], KEYS[5], KEYS[6], KEYS[7]
 local me, ttl, late, metadata, waiter = ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]
-local record, leases, length, unsubscribed = KEYS[8], KEYS[9], ARGV[7], ARGV[8]
+local leases, record, hash, due, unsubscribed = KEYS[8], KEYS[9], KEYS[10], KEYS[11], ARGV[7]
 
 if late == 'withdrawn' or redis.call('GET', tombstone) then
   return {'dead'}
 end
-local guard = record and Guard(record, leases, length)
-local sharers = Sharers{lock = lock, records = records, expiries = expiries, places = places, order = order, publish = publish}
+local guard = Guard{lock = lock, leases = leases, record = record, hash = hash, due = due, terms = Terms(ARGV, 8)}
+local sharers = Sharers{
+  lock = lock, records = records, expiries = expiries, places = places, order = order, publish = publish, copies = guard and guard.copies,
+}
 local value, agreed = sharers.value, sharers.agreed(me)
 if sharers.opened and not sharers.number(me) then -- the first sharer's own call will not know that it is the first
   sharers.wake(true)

@@ -1,14 +1,11 @@
 -- Renews a shared lock if the owner still has it. After those for sharers.lua, the keys, arguments and
--- reply are those of extend.lua. It uses only keys that exist while the lock is held.
-local records, expiries, lock, leases = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
-local me, ttl, length = ARGV[2], ARGV[3], ARGV[4]
+-- reply are those of extend.lua.
+local records, expiries, lock, me, ttl = KEYS[1], KEYS[2], KEYS[3], ARGV[2], ARGV[3]
 redis.call('ZREM', expiries, '') -- changes nothing, but fails on a replica, and lets a full server go on
-local sharers = Sharers{lock = lock, records = records, expiries = expiries}
+local renewal = Renewal(3, 3)
+local copies = restored(lock, renewal.hash, renewal.due)
+local sharers = Sharers{lock = lock, records = records, expiries = expiries, copies = copies}
 if not sharers.number(me) then
   return 0
 end
-sharers.extend(me, ttl)
-if leases then
-  recordLease(leases, length, me, ms() + ttl)
-end
-return 1
+return renewal.finish(me, sharers.renew(me, ttl) and ttl, copies)

@@ -1,10 +1,15 @@
--- Reads the holders of a shared lock, and changes nothing. sharers.lua describes the keys.
+-- Reads the holders of a shared lock, and changes nothing unless keys were evicted. sharers.lua describes the keys.
 --
 -- reply  the number of holders, and the record of each; that is the lock key if the records are void
-local records, expiries, lock = KEYS[1], KEYS[2], KEYS[3]
+local records, expiries, lock, hash, due = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local refusal = onReplica(lock)
 if refusal then
   return refusal
+end
+local copies = restored(lock, hash, due)
+if copies then
+  redis.call('ZREM', expiries, '') -- changes nothing, but lets a full server go on
+  Sharers{lock = lock, records = records, expiries = expiries, copies = copies}
 end
 local value = redis.call('GET', lock)
 if not value or redis.call('HGET', records, string.match(value, '^dl1 (%S+) ') or '') ~= value then

@@ -8,7 +8,8 @@
 -- exists for as long as any sharer holds the lock, and keeps out those who want it alone.
 --
 -- The lock key decides. Unless it has one of the records, they all are void. If it names a sharer without a
--- record, a release has granted it the lock, and that sharer is the only holder.
+-- record, a release has granted it the lock, and that sharer is the only holder. Or the records were evicted, and
+-- come back from their copies.
 
 local unlimited = 2147483647
 
@@ -21,7 +22,7 @@ end
 -- says that this script has recorded the first of them.
 local function Sharers(of)
   local lock, records, expiries, places, order = of.lock, of.records, of.expiries, of.places, of.order
-  local queue = Queue(places, order)
+  local queue, copies = Queue(places, order), of.copies
   local self = {queue = queue}
 
   -- show brings the lock key up to date.
@@ -40,19 +41,20 @@ local function Sharers(of)
     redis.call('PEXPIRE', expiries, life)
   end
 
-  -- extend keeps a sharer for at least ttl.
-  function self.extend(owner, ttl)
-    redis.call('ZADD', expiries, 'GT', string.format('%.0f', ms() + 1 + ttl), owner)
+  -- extend keeps a sharer for at least ttl. It reports whether that is longer than before.
+  local function extend(owner, ttl)
+    local longer = redis.call('ZADD', expiries, 'GT', 'CH', string.format('%.0f', ms() + 1 + ttl), owner) == 1
     show()
+    return longer
   end
 
-  -- add records a new sharer.
-  local function add(owner, record, ttl, alone)
-    if alone then
-      redis.call('DEL', records, expiries)
+  -- renew is extend for the caller itself, which also gets a copy. Another owner's client might never remove one.
+  function self.renew(me, ttl)
+    local longer = extend(me, ttl)
+    if copies then
+      copies.saveSharer(lock, me, redis.call('HGET', records, me), ttl)
     end
-    redis.call('HSET', records, owner, record)
-    self.extend(owner, ttl)
+    return longer
   end
 
   local function drop(owner)
@@ -68,6 +70,12 @@ local function Sharers(of)
   function self.remove(owner)
     drop(owner)
     show()
+    if copies then
+      copies.saveSharer(lock, owner, nil)
+    end
+    if copies and not self.value then
+      copies.remove(lock)
+    end
   end
 
   -- walk calls stop for each waiter with this limit that may enter, until it returns true. It returns nil
@@ -140,24 +148,27 @@ local function Sharers(of)
   -- enter gives the lock to an owner that may enter, or has it already. It returns the number, as nextToken does.
   function self.enter(clock, me, ttl, metadata)
     local number = self.number(me)
-    if number then -- a reply was lost, or a release has granted the lock
-      self.extend(me, ttl)
-    else
+    if not number then -- otherwise a reply was lost, or a release has granted the lock
       self.opened = self.opened or not self.limit
       local record
       number, record = nextToken(clock, me, ttl, metadata)
       if not number then
         return nil
       end
-      add(me, record, ttl, not self.limit)
+      if not self.limit then
+        redis.call('DEL', records, expiries)
+      end
+      redis.call('HSET', records, me, record)
     end
+    self.renew(me, ttl)
     queue.leave(me)
     self.wake(self.opened) -- the release of an exclusive lock notifies only one
     return number
   end
 
   self.value = redis.call('GET', lock)
-  local left = math.max(redis.call('PTTL', lock), 0) -- before the first ms(), so that their sum is not too small
+  local left = math.max(redis.call('PTTL', lock), 0)
+  time = nil -- the next ms() must come after that, so that their sum is not too small
   local owner = string.match(self.value or '', '^dl1 (%S+) %d+ %d+ %d+ ') or ''
   local record = redis.call('HGET', records, owner) -- like the next call, it fails if the key has foreign data
   local last = redis.call('ZRANGE', expiries, '-1', '-1', 'WITHSCORES')[2]
@@ -167,7 +178,13 @@ local function Sharers(of)
   self.limit = limitOf(owner)
   if record ~= self.value or not last then
     self.opened = true
-    add(owner, self.value, left, true)
+    redis.call('DEL', records, expiries)
+    for other, sharer in pairs(copies and copies.sharers(lock) or {}) do
+      redis.call('HSET', records, other, sharer.record)
+      redis.call('ZADD', expiries, sharer.expiry, other)
+    end
+    redis.call('HSET', records, owner, self.value)
+    extend(owner, left)
     return self
   end
 

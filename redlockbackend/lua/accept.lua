@@ -11,13 +11,14 @@
 --        behind, counter    the number is not larger than the counter
 --        lost, counter      this try does not have the lock, or no longer has it
 --        conflict, key      the key contains data of another program
-local lockKey, clockKey = KEYS[1], KEYS[2]
+local lockKey, clockKey, hash, due = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local owner, try, number = ARGV[1], ARGV[2], ARGV[3]
 
 local counter = readCounter(clockKey)
 if not counter then
   return {'conflict', clockKey}
 end
+local copies = restored(lockKey, hash, due)
 local holder, accepted, since, ttl, metadata =
   string.match(redis.call('GET', lockKey) or '', '^dl1 (%S+) (%d+) (%d+) (%d+) (.*)$')
 if holder ~= owner .. '.' .. try then
@@ -29,4 +30,7 @@ elseif tonumber(number) <= counter then
 end
 redis.call('SET', clockKey, number)
 redis.call('SET', lockKey, lockValue(owner, try, number, since, ttl, metadata), 'KEEPTTL')
+if copies then
+  copies.save(lockKey, ttl)
+end
 return {'accepted', number}

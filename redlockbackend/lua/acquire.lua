@@ -2,7 +2,8 @@
 -- Redis runs one script at a time. So a node grants a lock to one owner at a time, and each number that it
 -- accepts is larger than all numbers before.
 --
--- layout.go describes the keys. serverKey is given only with a quarantine. Durations are in milliseconds.
+-- layout.go describes the keys. record is given only with a quarantine, and hash and due only if locks need copies.
+-- The last arguments are the terms of quarantine.lua. Durations are in milliseconds.
 -- Numbers stay text where they can, since formatting one costs as much as a command.
 --
 -- proposal       the number that the client proposes
@@ -16,16 +17,15 @@
 --        held, counter, PTTL, key, metadata    the rival <owner>.<try> has the lock; PTTL < 0 if it never expires
 --        held, counter, 50, owner, ''          the lock is left to this waiter; ask again in 50 ms
 --        dead, counter                         this try was released, or a later try came first
---        quarantine, ms, began                 the node grants nothing yet; began is 1 if that is new
+--        quarantine, ms, cause                 the node grants nothing yet
 --        conflict, key                         the key contains data of another program
-local lockKey, clockKey, tombstoneKey, queueKey, serverKey = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
+local lockKey, clockKey, tombstoneKey, queueKey = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
+local record, hash, due = KEYS[5], KEYS[6], KEYS[7]
 local owner, try, proposal, ttl, metadata = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
-local client, ticket, yields = ARGV[6], ARGV[7], ARGV[8] == '1'
-local quarantineLength, tombstoneLife = ARGV[9], ARGV[10]
+local client, ticket, yields, tombstoneLife = ARGV[6], ARGV[7], ARGV[8] == '1', ARGV[9]
 
-local time = redis.call('TIME')
-local clock = tonumber(time[1]) * 100000 + math.floor(tonumber(time[2]) / 10) -- in the unit of numbers
-local now, since = math.floor(clock / 100), time[1] .. string.sub('00000' .. time[2], -6, -4)
+local clock, since = tonumber(string.sub(now(), 1, -2)), string.sub(now(), 1, -4) -- the first is in the unit of numbers
+local copies = restored(lockKey, hash, due)
 
 -- The counter is at least the clock - 2 s. So a node that has lost its data refuses old numbers,
 -- and a client whose clock is slow learns a better one. Beyond the clock + 2 s, only the counter + 1
@@ -41,6 +41,9 @@ local number = accepts and proposal or '0'
 
 -- vote returns the reply after the lock was written.
 local function vote()
+  if copies then
+    copies.save(lockKey, ttl)
+  end
   if not accepts then
     return {'granted', decimal(counter)}
   end
@@ -53,12 +56,9 @@ local tombstone = redis.call('GET', tombstoneKey)
 if tombstone and tonumber(tombstone) >= tonumber(try) then
   return {'dead', decimal(counter)}
 end
-local wait, began = 0, false
-if serverKey then -- even if the lock is held, so that the quarantine is over when it is released
-  wait, began = quarantine(serverKey, tonumber(quarantineLength), now, true)
-end
-if began then
-  return {'quarantine', wait, 1}
+local paused = record and quarantine(record, Terms(ARGV, 10), copies)
+if paused and paused[3] == 'unchecked' then -- even if the lock is held, so that the quarantine is over when it is released
+  return paused
 end
 ticket = ticket == '0' and counter or tonumber(ticket)
 local queues = yields and redis.pcall('PTTL', queueKey) ~= -2 and Queues()
@@ -67,7 +67,7 @@ local ahead = queue and queues.waiterAhead(queue, 1, owner, ticket)
 
 -- The free lock. A node without memory refuses this write, but can still name the holder below.
 local set
-if wait == 0 and not ahead then
+if not paused and not ahead then
   set = redis.pcall('SET', lockKey, lockValue(owner, try, number, since, ttl, metadata), 'NX', 'PX', ttl)
   if set and set.ok then
     return vote()
@@ -78,7 +78,7 @@ end
 local function refuse(rival, left, rivalMetadata)
   if client ~= '' then
     queues = queues or Queues()
-    queues.join(queueKey, queue or queues.read(queueKey, owner), owner, ticket, client, now)
+    queues.join(queueKey, queue or queues.read(queueKey, owner), owner, ticket, client, ms())
   end
   if tombstoneLife ~= '0' then
     redis.call('SET', tombstoneKey, try, 'PX', tombstoneLife)
@@ -90,7 +90,7 @@ end
 
 local value = redis.call('GET', lockKey)
 if not value then -- set is an error, or the write was not tried
-  return set or ahead and refuse(ahead, 50, '') or {'quarantine', wait, 0}
+  return set or ahead and refuse(ahead, 50, '') or paused
 end
 local holder, heldTry, heldNumber, heldSince, heldMetadata =
   string.match(value, '^dl1 (%S+)%.(%d+) (%d+) (%d+) %d+ (.*)$')
@@ -101,8 +101,8 @@ elseif holder ~= owner then
   return refuse(holder .. '.' .. heldTry, left, heldMetadata)
 elseif tonumber(heldTry) > tonumber(try) then
   return {'dead', decimal(counter)}
-elseif wait > 0 then
-  return {'quarantine', wait, 0}
+elseif paused then
+  return paused
 end
 
 -- The owner has the lock already. A later try replaces an earlier one. A repeated try keeps the
@@ -112,4 +112,9 @@ if heldTry == try then
   since, expiry, voted = heldSince, decimal(math.max(tonumber(ttl), left)), heldNumber ~= '0'
 end
 redis.call('SET', lockKey, lockValue(owner, try, voted and heldNumber or number, since, ttl, metadata), 'PX', expiry)
-return voted and {heldNumber == proposal and 'accepted' or 'granted', decimal(counter)} or vote()
+if not voted then
+  return vote()
+elseif copies then
+  copies.save(lockKey, expiry)
+end
+return {heldNumber == proposal and 'accepted' or 'granted', decimal(counter)}

@@ -4,17 +4,19 @@
 -- A refill that arrives late cannot bring a released lock back, since the release has left a
 -- tombstone. The script raises the bucket's clock to the lock's number, so that a node that
 -- has lost its data refuses older numbers.
-local lockKey, clockKey, tombstoneKey = KEYS[1], KEYS[2], KEYS[3]
+local lockKey, clockKey, tombstoneKey, hash, due = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local owner, try, number, ttl, metadata = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
 local left = ARGV[6] -- of the TTL, in milliseconds
 
 if tonumber(redis.call('GET', tombstoneKey) or -1) >= tonumber(try) then
   return 0
 end
-local time = redis.call('TIME')
-local since = decimal(tonumber(time[1]) * 1000 + math.floor(tonumber(time[2]) / 1000))
+local copies, since = restored(lockKey, hash, due), decimal(ms())
 if not redis.call('SET', lockKey, lockValue(owner, try, number, since, ttl, metadata), 'NX', 'PX', left) then
   return string.match(redis.call('GET', lockKey), '^dl1 (%S+) ') == owner .. '.' .. try and 1 or 0
+end
+if copies then
+  copies.save(lockKey, left)
 end
 local counter = readCounter(clockKey)
 if counter and counter < tonumber(number) then

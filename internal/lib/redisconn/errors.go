@@ -48,7 +48,6 @@ var (
 		"ERR Error compiling script",
 		"ERR This instance has cluster support disabled",
 		"tls: protocol version not supported", "tls: first record does not look like a TLS handshake",
-		"INFO has no master_replid", // from quarantine.lua
 	})
 )
 

@@ -76,9 +76,6 @@ func (field Info) Check(c redis.UniversalClient) (r Report, err error) {
 	if cluster, _ := c.(*redis.ClusterClient); !r.Standalone && cluster == nil {
 		return r, redisconn.Permanentf("the server is a node of a Redis Cluster: use a redis+cluster:// URL, with TLS rediss+cluster://, or pass a *redis.ClusterClient, not a %T", c)
 	}
-	if f := field.Eviction(); f.Level == admin.Warning {
-		r.Warnings = append(r.Warnings, f.Text+"; set noeviction, or move the locks if the server is a cache")
-	}
 	for _, f := range field.Flaws() {
 		r.Warnings = append(r.Warnings, f.Text+"; "+f.Fix)
 	}
@@ -105,8 +102,8 @@ func (field Info) Flaws() (findings []admin.Finding) {
 	return findings
 }
 
-// Eviction judges the maxmemory-policy.
-func (field Info) Eviction() admin.Finding {
+// Eviction judges the maxmemory-policy. copies says whether clients keep copies of locks and marks.
+func (field Info) Eviction(copies bool) admin.Finding {
 	const topic, fix = "eviction", "set `maxmemory-policy noeviction`; a full server then refuses the writes of all its users, so move the locks instead if it is a cache"
 	switch policy := field["maxmemory_policy"]; {
 	case policy == "":
@@ -114,8 +111,13 @@ func (field Info) Eviction() admin.Finding {
 			WithFix("as an administrator, check that `CONFIG GET maxmemory-policy` says noeviction")
 	case policy == "noeviction":
 		return admin.OK.Finding(topic, "maxmemory-policy is noeviction")
+	case copies && strings.HasPrefix(policy, "volatile-"):
+		return admin.OK.Finding(topic, "maxmemory-policy is %.40s, which does not evict the copies of locks and marks", policy)
 	case field["maxmemory"] == "0":
 		return admin.Note.Finding(topic, "maxmemory-policy is %.40s, which is harmless only while there is no maxmemory", policy).WithFix(fix)
+	case copies:
+		return admin.Warning.Finding(topic, "maxmemory-policy is %.40s: when memory runs out, the server may evict locks and marks "+
+			"with their copies, so that all locks pause, and Once and Repeat fail", policy).WithFix("set `maxmemory-policy volatile-lru` or `noeviction`")
 	default:
 		return admin.Warning.Finding(topic, "maxmemory-policy is %.40s: when memory runs out, the server may evict held locks "+
 			"and the marks of Once, so that a lock gets two holders or a job runs again", policy).WithFix(fix)

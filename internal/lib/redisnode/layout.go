@@ -31,7 +31,7 @@ const MaxPrefix = 64
 // always the braces around the bucket, even if the name contains braces.
 type Layout struct {
 	Prefix  string
-	Visitor bool // Probe and Observe do not set the prefix up
+	Visitor bool // Probe does not set the prefix up
 }
 
 // Check returns an error if the prefix is invalid.
@@ -70,11 +70,20 @@ func (l Layout) Lock(name string) string { return l.key(name, "lock:", name) }
 // Clock returns the clock key, which contains the last number of a lock in the bucket.
 func (l Layout) Clock(name string) string { return l.key(name, "clock", "") }
 
-// Server returns the key in which a bucket records its server, for a Quarantine.
+// History returns the record that says from when the server may grant locks; see Guard.
+func (l Layout) History(bucket int) string { return l.keyIn(bucket, "history", "") }
+
+// Server returns the key in which distlock 0.5.0 records the server for its quarantine.
 func (l Layout) Server(bucket int) string { return l.keyIn(bucket, "server", "") }
 
-// Sweep returns the key with which a client claims the sweep of the primary whose first bucket this is.
-func (l Layout) Sweep(bucket int) string { return l.keyIn(bucket, "sweep", "") }
+// Claim returns the key with which a client claims the sweep of the primary whose first bucket this is.
+func (l Layout) Claim(bucket int) string { return l.keyIn(bucket, "claim", "") }
+
+// Copies returns the hash with the copies of keys that the server may evict.
+func (l Layout) Copies(bucket int) string { return l.keyIn(bucket, "copies", "") }
+
+// Due returns the key that has the times at which these copies expire.
+func (l Layout) Due(bucket int) string { return l.keyIn(bucket, "due", "") }
 
 // Dead returns the key of the owner's tombstone. While the key exists, late requests of the
 // owner cannot acquire the lock.
@@ -95,19 +104,19 @@ func (l Layout) Sharers(name string) string { return l.key(name, "sharers:", nam
 // Expiries returns the key that has the times at which these holders expire.
 func (l Layout) Expiries(name string) string { return l.key(name, "expiries:", name) }
 
-// Leases returns the key that records a lock's holders beyond their expiry, for a Quarantine.
+// Leases returns the key that records a lock's holders beyond their expiry; see takeover.lua.
 func (l Layout) Leases(name string) string { return l.key(name, "leases:", name) }
 
-// AppendKeys appends the results of Places, Queue, Lock, Clock and Dead to keys. They share one
+// AppendKeys appends the results of Places, Queue, Lock, Clock, Dead and Leases to keys. They share one
 // allocation.
 func (l Layout) AppendKeys(keys []string, name, owner string) []string {
 	var buffer [512]byte
-	var ends [5]int
+	var ends [6]int
 	text := append(append(buffer[:0], l.Prefix...), ":{"...)
 	text = append(strconv.AppendInt(text, int64(Bucket(name)), 10), "}:"...)
 	bucket := text
 	text = text[len(text):]
-	for i, key := range [...][2]string{{"places:", name}, {"queue:", name}, {"lock:", name}, {"clock", ""}, {"dead:", owner}} {
+	for i, key := range [...][2]string{{"places:", name}, {"queue:", name}, {"lock:", name}, {"clock", ""}, {"dead:", owner}, {"leases:", name}} {
 		text = append(append(append(text, bucket...), key[0]...), key[1]...)
 		ends[i] = len(text)
 	}
@@ -131,7 +140,7 @@ func (l Layout) Version() string { return l.Prefix + ":version" }
 func (l Layout) Lasting() []string {
 	keys := []string{l.Version()}
 	for bucket := range Buckets {
-		keys = append(keys, l.keyIn(bucket, "clock", ""), l.Server(bucket))
+		keys = append(keys, l.keyIn(bucket, "clock", ""), l.History(bucket), l.Server(bucket), l.Copies(bucket), l.Due(bucket))
 	}
 	return keys
 }

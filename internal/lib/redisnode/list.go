@@ -54,13 +54,11 @@ func (s *Selection) Names(keys []string) (names []string) {
 	return names
 }
 
-var list = redisconn.NewScript(redisconn.ReplicaSource + lua("list.lua"))
-
-// Reads returns a call for each name that reads its key. Items reads the replies.
-func (s *Selection) Reads(names []string) []redisconn.Call {
+// Reads returns a call for each name that reads its key on the server of g. Items reads the replies.
+func (s *Selection) Reads(g *Guard, names []string) []redisconn.Call {
 	calls := make([]redisconn.Call, len(names))
 	for i, name := range names {
-		calls[i] = redisconn.Call{Script: list, Keys: []string{s.key(name)}}
+		calls[i] = redisconn.Call{Script: listScript, Keys: g.AppendAnyCopies([]string{s.key(name)}, name)}
 	}
 	return calls
 }

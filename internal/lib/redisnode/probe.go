@@ -22,6 +22,9 @@ type Report struct {
 	Version     Version
 	HasReplicas bool
 
+	info  Info // nil if the server refuses INFO
+	inUse bool // the prefix has a version key
+
 	// Standalone is true if the server says that it is not in a Cluster. The client may still be a
 	// ClusterClient, as that of redis.NewFailoverClusterClient is.
 	Standalone bool
@@ -54,13 +57,14 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 		if r, err = info.Check(c); err != nil {
 			return r, err
 		}
+		r.info = info
 		if isCluster && r.Standalone {
 			if err := checkSlots(ctx, cluster); err != nil {
 				return r, err
 			}
 		}
 	case redisconn.Refused(err):
-		r.Warnings = []string{"the server refuses INFO, so its version, role and maxmemory-policy were not checked"}
+		r.Warnings = []string{"the server refuses INFO, so its version, role and maxmemory-policy were not checked, and a failover that loses locks may go unnoticed"}
 	case redisconn.Disconnected(err) && redisconn.ClosesAtHello(ctx, primary):
 		return r, redisconn.Permanentf("the server answers PING, but closes the connection at HELLO, as twemproxy does; " +
 			"go-redis begins each connection with HELLO, so connect to Redis itself")
@@ -73,6 +77,7 @@ func Probe(ctx context.Context, c redis.UniversalClient, l Layout, wire string, 
 		write = ""
 	}
 	version, err := l.try(ctx, c, r.Version, []string{l.Version(), l.Probe()}, write, isCluster && !r.Standalone, more)
+	r.inUse = version == wire
 	if err == nil && version != wire && version != write {
 		err = redisconn.Permanentf("prefix %q is in use by version %.100q, but this client has version %q; use another Prefix, or stop all clients and delete the key %q", l.Prefix, version, wire, l.Version())
 	}

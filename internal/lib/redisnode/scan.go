@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/redis/go-redis/v9"
 
@@ -19,8 +20,7 @@ const scanCount = 1000
 // a new process nor a slot that has left makes it fail. So a Scan checks both itself. SCAN also works on a
 // primary that has been replaced, so a Scan deletes a key that does not exist, to see that the server takes writes.
 type Scan struct {
-	c       redis.UniversalClient
-	layout  Layout
+	guard   *Guard
 	pattern string
 	shards  []*shard // those that are not finished; nil before the first page
 }
@@ -31,16 +31,16 @@ type shard struct {
 	buckets []int  // in a Cluster, those that the primary must have
 	cursor  string // of the next call
 	runID   string // of the process that has returned the cursor
+
+	copies map[string]string // once the SCAN has ended: the cursor of each hash of copies that is not finished
 }
 
 const firstCursor = "0" // also the cursor that ends a SCAN
 
 var errNewServer = errors.New("the server was restarted or replaced during the list; list again")
 
-// Scan returns a Scan on the server of c. It sends no request.
-func (s *Selection) Scan(c redis.UniversalClient) *Scan {
-	return &Scan{c: c, layout: s.layout, pattern: s.pattern()}
-}
+// Scan returns a Scan on the server of g. It sends no request.
+func (s *Selection) Scan(g *Guard) *Scan { return &Scan{guard: g, pattern: s.pattern()} }
 
 // Next returns some keys for Selection.Names, and whether more may follow.
 func (s *Scan) Next(ctx context.Context) (keys []string, more bool, err error) {
@@ -50,6 +50,18 @@ func (s *Scan) Next(ctx context.Context) (keys []string, more bool, err error) {
 		}
 	}
 	sh := s.shards[0]
+	if sh.copies != nil {
+		keys, err = s.scanCopies(ctx, sh)
+	} else {
+		keys, err = s.scanKeys(ctx, sh)
+	}
+	if sh.copies != nil && len(sh.copies) == 0 {
+		s.shards = s.shards[1:]
+	}
+	return keys, len(s.shards) > 0, err
+}
+
+func (s *Scan) scanKeys(ctx context.Context, sh *shard) (keys []string, err error) {
 	if sh.cursor == firstCursor {
 		err = s.checkBuckets(ctx, sh)
 	}
@@ -57,15 +69,47 @@ func (s *Scan) Next(ctx context.Context) (keys []string, more bool, err error) {
 		keys, err = s.scan(ctx, sh)
 	}
 	if err == nil && sh.cursor == firstCursor {
-		s.shards, err = s.shards[1:], s.checkBuckets(ctx, sh)
+		sh.copies, err = make(map[string]string), s.checkBuckets(ctx, sh)
+		for _, hash := range s.guard.hashes(sh.buckets) {
+			sh.copies[hash] = firstCursor
+		}
 	}
-	return keys, len(s.shards) > 0, err
+	return keys, err
+}
+
+// scanCopies finds the keys that were evicted. For a user who may not call HSCAN, it finds none.
+func (s *Scan) scanCopies(ctx context.Context, sh *shard) (keys []string, _ error) {
+	const hashesPerPage = 128
+	p, cmds := sh.c.Pipeline(), make(map[string]*redis.Cmd)
+	for hash, cursor := range sh.copies {
+		if len(cmds) < hashesPerPage {
+			cmds[hash] = p.Do(ctx, "HSCAN", hash, cursor, "MATCH", s.pattern, "COUNT", scanCount/min(len(sh.copies), hashesPerPage))
+		}
+	}
+	redisconn.Exec(ctx, p)
+	for hash, cmd := range cmds {
+		pairs, cursor, err := parseScan(redisconn.ReplyTo(cmd))
+		if redisconn.Refused(err) {
+			clear(sh.copies)
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		for pair := range slices.Chunk(pairs, 2) {
+			keys = append(keys, pair[0])
+		}
+		if sh.copies[hash] = cursor; cursor == firstCursor {
+			delete(sh.copies, hash)
+		}
+	}
+	return keys, nil
 }
 
 func (s *Scan) findShards(ctx context.Context) ([]*shard, error) {
-	cluster, ok := s.c.(redisconn.Cluster)
+	cluster, ok := s.guard.client.(redisconn.Cluster)
 	if !ok {
-		return []*shard{{c: s.c, cursor: firstCursor}}, nil
+		return []*shard{{c: s.guard.client, cursor: firstCursor}}, nil
 	}
 	if _, err := redisconn.Primaries(ctx, cluster); err != nil { // to reload the slots
 		return nil, err
@@ -73,7 +117,7 @@ func (s *Scan) findShards(ctx context.Context) ([]*shard, error) {
 	var shards []*shard
 	of := make(map[*redis.Client]*shard)
 	for b := range Buckets {
-		primary, err := cluster.MasterForKey(ctx, s.layout.Server(b))
+		primary, err := cluster.MasterForKey(ctx, s.guard.layout.History(b))
 		if err != nil {
 			return nil, err
 		}
@@ -92,7 +136,7 @@ func (s *Scan) checkBuckets(ctx context.Context, sh *shard) error {
 	p := sh.c.Pipeline()
 	cmds := make([]*redis.Cmd, len(sh.buckets))
 	for i, b := range sh.buckets {
-		cmds[i] = p.Do(ctx, "DEL", s.layout.keyIn(b, "probe", ""))
+		cmds[i] = p.Do(ctx, "DEL", s.guard.layout.keyIn(b, "probe", ""))
 	}
 	redisconn.Exec(ctx, p)
 	for _, cmd := range cmds {
@@ -116,7 +160,7 @@ func (s *Scan) scan(ctx context.Context, sh *shard) ([]string, error) {
 		p := sh.c.Pipeline()
 		scan, info = p.Do(ctx, "SCAN", sh.cursor, "MATCH", s.pattern, "COUNT", scanCount), p.Do(ctx, "INFO")
 		if sh.buckets == nil { // otherwise checkBuckets writes
-			write = p.Do(ctx, "DEL", s.layout.Probe())
+			write = p.Do(ctx, "DEL", s.guard.layout.Probe())
 		}
 		redisconn.Exec(ctx, p)
 		return scan.Err()
@@ -153,7 +197,7 @@ func (s *Scan) identify(ctx context.Context, sh *shard, r redisconn.Reply) (stri
 		return "", r.Err
 	}
 	text, _ := r.Value.(string)
-	field, err := parsePrimaryInfo(ctx, sh.c, s.layout, text)
+	field, err := parsePrimaryInfo(ctx, sh.c, *s.guard.layout, text)
 	return field["run_id"], err
 }
 

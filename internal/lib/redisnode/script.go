@@ -1,11 +1,13 @@
 package redisnode
 
 import (
-	"context"
 	"embed"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
 
-	"github.com/redis/go-redis/v9"
-
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisconn"
 )
 
@@ -15,39 +17,81 @@ var luaFiles embed.FS
 var (
 	lua = redisconn.LuaReader(luaFiles)
 
-	// Extend renews a lock.
-	Extend = redisconn.NewScript(redisconn.ReplicaSource + TakeoverSource + lua("extend.lua"))
-	// Mark marks the name of a lock as done.
-	Mark = redisconn.NewScript(redisconn.ReplicaSource + lua("mark.lua"))
-	// Forget removes a mark.
-	Forget = redisconn.NewScript(redisconn.ReplicaSource + lua("forget.lua"))
+	// QuarantineSource defines the Lua functions that read the clock, and check the quarantine.
+	QuarantineSource = fmt.Sprintf("local defaultLength, overlap = %d, %d\n", quarantine.Default.Milliseconds(), quarantine.Overlap.Milliseconds()) +
+		lua("time.lua", "quarantine.lua")
+	// LeasesSource and TakeoverSource define those with which an old primary keeps expired locks closed. They need
+	// QuarantineSource.
+	LeasesSource, TakeoverSource = lua("leases.lua"), lua("takeover.lua")
+	// CopiesSource defines those that protect keys from eviction. It needs QuarantineSource too.
+	CopiesSource = lua("copies.lua")
+	// RenewalSource defines the part that all renewals have in common. It needs LeasesSource.
+	RenewalSource = lua("renewal.lua")
 
-	// read is a script, since a Cluster client may send a plain GET to a replica. It returns 0
-	// for a missing key, so that an empty reply does not look like one.
-	read = redisconn.NewScript(redisconn.ReplicaSource + "return onReplica(KEYS[1]) or redis.call('GET', KEYS[1]) or 0")
-	// find is like read, but believes any server that has the key.
-	find = redisconn.NewScript(redisconn.ReplicaSource + "return redis.call('GET', KEYS[1]) or onReplica(KEYS[1]) or 0")
+	library = redisconn.ReplicaSource + QuarantineSource + CopiesSource
+
+	// ExtendScript renews an exclusive lock.
+	ExtendScript = redisconn.NewScript(library + LeasesSource + RenewalSource + lua("extend.lua"))
+	markScript   = redisconn.NewScript(library + lua("mark.lua"))
+	forgetScript = redisconn.NewScript(library + lua("forget.lua"))
+	listScript   = redisconn.NewScript(library + lua("list.lua"))
+	// ReadScript reads a key.
+	ReadScript = redisconn.NewScript(library + lua("read.lua"))
 )
 
-// Read returns the content of a key that contains a Value, or the zero Value if the key does not
-// exist.
-func Read(ctx context.Context, c redis.Scripter, key string) (Value, error) {
-	return Content(read.Run(ctx, c, []string{key}), key)
+// Extend returns the call that renews an exclusive lock. If asksPolicy is true, pass its reply to Renewed.
+func (g *Guard) Extend(name, owner string, ttl time.Duration, asksPolicy bool) redisconn.Call {
+	t := g.traits.Load()
+	call := redisconn.Call{Script: ExtendScript, Keys: []string{g.layout.Lock(name)}, Args: []any{owner, ttl.Milliseconds()}}
+	if !t.off {
+		call.Keys = g.AppendCopies(call.Keys, name)
+		call.Args = g.AppendTerms(append(call.Args, asksPolicy && !t.blind && !t.bare))
+	}
+	if g.Takeovers && !t.off && !t.blind {
+		call.Keys = append(call.Keys, g.layout.Leases(name))
+	}
+	return call
 }
 
-// ReadCall returns the call that Read makes.
-func ReadCall(key string) redisconn.Call { return redisconn.Call{Script: read, Keys: []string{key}} }
+// Mark returns the call that marks the name of a lock as done. Owned reads its reply.
+func (g *Guard) Mark(name, owner string, keep time.Duration) redisconn.Call {
+	keys := g.AppendCopies([]string{g.layout.Lock(name), g.layout.Done(name)}, name)
+	return redisconn.Call{Script: markScript, Keys: keys, Args: []any{owner, keep.Milliseconds()}}
+}
 
-// FindCall is like ReadCall, but only a missing key needs a primary that takes writes.
-func FindCall(key string) redisconn.Call { return redisconn.Call{Script: find, Keys: []string{key}} }
+// Forget returns the call that removes the mark of an owner. Its reply is a count.
+func (g *Guard) Forget(name, owner string) redisconn.Call {
+	return redisconn.Call{Script: forgetScript, Keys: g.AppendAnyCopies([]string{g.layout.Done(name)}, name), Args: []any{owner}}
+}
 
-// Content reads the reply to ReadCall(key) or FindCall(key).
+// Read returns a call that reads key, which is the lock or the mark of name. Content reads its reply.
+func (g *Guard) Read(name, key string) redisconn.Call {
+	return redisconn.Call{Script: ReadScript, Keys: g.AppendAnyCopies([]string{key}, name)}
+}
+
+// ReadMark is Read for a caller that runs the job unless it finds the mark. So the call fails if the mark may have been
+// evicted. If anyServer is true, only a missing mark needs a primary that takes writes.
+func (g *Guard) ReadMark(name string, anyServer bool) redisconn.Call {
+	keys := g.AppendCopies([]string{g.layout.Done(name)}, name)
+	if len(keys) > 1 {
+		keys = append(keys, g.Record(name))
+	}
+	return redisconn.Call{Script: ReadScript, Keys: keys, Args: []any{anyServer}}
+}
+
+// ErrMarksEvicted is the permanent error of ReadMark. It passes when somebody changes the server's setting.
+var ErrMarksEvicted = errors.New("the server may have evicted the marks of finished jobs, so a job could run twice")
+
+// Content returns the Value that a call of ReadScript has found in key, or the zero Value if the key does not exist.
 func Content(r redisconn.Reply, key string) (Value, error) {
 	text, ok := r.Value.(string)
 	switch {
 	case redisconn.WrongType(r.Err):
 		return Value{}, Conflict(key)
 	case r.Err != nil:
+		if _, policy, evicted := strings.Cut(r.Err.Error(), "EVICTED "); evicted {
+			return Value{}, redisconn.Permanentf("%w: its maxmemory-policy is %.40s; set volatile-lru or noeviction, or accept the risk with quarantine=0", ErrMarksEvicted, policy)
+		}
 		return Value{}, r.Err
 	case r.Value == int64(0):
 		return Value{}, nil
@@ -61,6 +105,9 @@ func Content(r redisconn.Reply, key string) (Value, error) {
 	return v, nil
 }
 
+// needsCopy is the reply to a renewal that has succeeded on a server that may evict the lock; see renewal.lua.
+const needsCopy = int64(2)
+
 // Owned reads the reply of a script that returns 1 if the owner had the lock, and 0 if not. A key
 // with foreign data of another type has no owner.
 func Owned(r redisconn.Reply) (bool, error) {
@@ -71,7 +118,7 @@ func Owned(r redisconn.Reply) (bool, error) {
 		return false, r.Err
 	case r.Value == int64(0):
 		return false, nil
-	case r.Value == int64(1):
+	case r.Value == int64(1), r.Value == needsCopy:
 		return true, nil
 	}
 	return false, redisconn.Unexpected(r.Value)

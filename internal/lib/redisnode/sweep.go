@@ -2,68 +2,111 @@ package redisnode
 
 import (
 	"context"
-	"sync/atomic"
+	"slices"
+	"strings"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/redisconn"
 )
 
-// A sweep begins the quarantine in all buckets that need one. Otherwise each would begin with its next lock, which
-// may be days later. That is safe, so a sweep may fail or be left out.
+// Where each bucket has a record, a sweep looks at all those of a primary. Otherwise each pause would begin with the
+// bucket's next lock, which may be days later. That is safe, so a sweep may fail or be left out.
 //
 // After a failover, each client of a fleet may be the first in its bucket. So a client claims the sweep before it
 // sends it. Each primary has its own claim, in its first bucket, so no shard of a Cluster depends on another.
 
-// claimTime is how long a claim keeps others from sweeping. It is short, since its owner may have died.
-const claimTime = time.Second
+const (
+	claimTime     = time.Second // for which a claim keeps others from sweeping; its owner may have died
+	sweepPatience = time.Second // of a caller that waits for a sweep; a shard may be silent
+)
 
-var observeScript = redisconn.NewScript(QuarantineSource + lua("observe.lua"))
+// claimScript returns 1 if nobody has claimed the sweep for this ID. So a claim from before a promotion does not count.
+var claimScript = redisconn.NewScript(`if redis.call('GET', KEYS[1]) == ARGV[1] then return 0 end
+redis.call('DEL', KEYS[1]) -- a full server allows this first write, and then the next
+redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
+return 1`)
 
-// Observe shows a primary the record of a bucket. If a quarantine begins there, Observe sweeps. first is
-// the first bucket of that primary, so 0 outside a Cluster. For a visitor, it does nothing.
-func Observe(ctx context.Context, run redisconn.Runner, l Layout, bucket, first int) error {
-	if l.Visitor {
-		return nil
+var allBuckets = func() (buckets []int) {
+	for b := range Buckets {
+		buckets = append(buckets, b)
 	}
-	began, err := run(ctx, redisconn.Call{Script: observeScript, Keys: []string{l.Server(bucket)}})[0].Count()
-	switch {
-	case redisconn.WrongType(err):
-		return Conflict(l.Server(bucket))
-	case redisconn.Permanent(err):
-		return redisconn.Permanentf("Options.Quarantine needs INFO replication in scripts: %w", err)
-	case began > 0:
-		sweep(ctx, run, l, first)
+	return buckets
+}()
+
+// serverOf returns the client for the primary that has a bucket.
+func (g *Guard) serverOf(ctx context.Context, bucket int) redis.UniversalClient {
+	if cluster, ok := g.client.(*redis.ClusterClient); ok {
+		if primary, err := cluster.MasterForKey(ctx, g.layout.History(bucket)); err == nil {
+			return primary
+		}
 	}
-	return err
+	return g.client
 }
 
-// A QuarantineStarter sweeps in the background. After a restart, each of many concurrent calls
-// may be the first in its bucket, so it runs only one sweep at a time.
-type QuarantineStarter struct{ running atomic.Bool }
+// shards returns the buckets of each primary, in order.
+func (g *Guard) shards(ctx context.Context) (shards [][]int) {
+	if _, ok := g.client.(*redis.ClusterClient); !ok {
+		return [][]int{allBuckets}
+	}
+	index := make(map[redis.UniversalClient]int)
+	for b := range Buckets {
+		primary := g.serverOf(ctx, b)
+		if _, ok := index[primary]; !ok {
+			index[primary], shards = len(shards), append(shards, nil)
+		}
+		shards[index[primary]] = append(shards[index[primary]], b)
+	}
+	return shards
+}
 
-// Start sweeps in a goroutine from start, unless a sweep is running. first is the first bucket of the primary
-// on which a quarantine has begun.
-func (b *QuarantineStarter) Start(start func(func()), run redisconn.Runner, l Layout, first int) {
-	if b.running.CompareAndSwap(false, true) {
-		start(func() {
-			defer b.running.Store(false)
-			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-			defer cancel()
-			sweep(ctx, run, l, first)
-		})
+// sweepOnce sweeps the primary on which a bucket has got a new record, unless another client has claimed that.
+func (g *Guard) sweepOnce(ctx context.Context, bucket int, record string, args []any) {
+	shards := g.shards(ctx)
+	buckets := shards[slices.IndexFunc(shards, func(buckets []int) bool { return slices.Contains(buckets, bucket) })]
+	id, _, _ := strings.Cut(record, " ")
+	claim := redisconn.Call{Script: claimScript, Keys: []string{g.layout.Claim(buckets[0])}, Args: []any{id, claimTime.Milliseconds()}}
+	if won, err := g.run(ctx, claim)[0].Count(); err != nil || won > 0 {
+		g.sweep(ctx, buckets, args)
 	}
 }
 
-// sweep observes all buckets, unless the server says that another client has claimed that. The claim is a record
-// like those of the buckets, so one from before a restart or promotion does not count.
-func sweep(ctx context.Context, run redisconn.Runner, l Layout, first int) {
-	claim := redisconn.Call{Script: observeScript, Keys: []string{l.Sweep(first)}, Args: []any{claimTime.Milliseconds()}}
-	if won, err := run(ctx, claim)[0].Count(); err == nil && won == 0 {
-		return
+// sweep ends with the first bucket. So a client that finds a record there need not sweep for an upgrade.
+func (g *Guard) sweep(ctx context.Context, buckets []int, args []any) {
+	var calls []redisconn.Call
+	for _, b := range slices.Backward(buckets) {
+		calls = append(calls, g.lookCall(b, g.layout.History(b), args))
 	}
-	calls := make([]redisconn.Call, Buckets)
-	for b := range calls {
-		calls[b] = redisconn.Call{Script: observeScript, Keys: []string{l.Server(b)}}
+	if g.run(ctx, calls[0]); len(calls) > 1 { // the first call loads the script, or each would bring its text
+		g.run(ctx, calls[1:]...)
 	}
-	run(ctx, calls...)
+}
+
+// inBackground runs f in a goroutine for which Close waits. It waits for f too, but leaves the caller half of its time.
+func (g *Guard) inBackground(caller context.Context, f func(context.Context)) {
+	patience := sweepPatience
+	if end, ok := caller.Deadline(); ok {
+		patience = min(patience, time.Until(end)/2)
+	}
+	select {
+	case <-g.start(f):
+	case <-caller.Done():
+	case <-time.After(patience):
+	}
+}
+
+// start is inBackground, but returns at once. The channel is closed when f has returned.
+func (g *Guard) start(f func(context.Context)) <-chan struct{} {
+	ctx, cancel := context.WithTimeout(g.closed, lookTimeout)
+	if !g.mu.TryRLock() { // Close is waiting
+		cancel()
+		return ctx.Done()
+	}
+	defer g.mu.RUnlock()
+	g.sweeps.Go(func() {
+		defer cancel()
+		f(ctx)
+	})
+	return ctx.Done()
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 )
@@ -111,9 +112,9 @@ func (s *Server) Duration(setting string, unit time.Duration) (d time.Duration, 
 
 // Audit judges what matters on every kind of deployment. q is the client's quarantine, and enough
 // is the one that fixes should propose.
-func Audit(servers []*Server, q redisnode.Quarantine, enough time.Duration) []admin.Finding {
+func Audit(servers []*Server, q quarantine.Policy, enough time.Duration) []admin.Finding {
 	findings := admin.Merge(servers, func(s *Server) []admin.Finding {
-		findings := []admin.Finding{version(s.info, q), s.info.Eviction(), s.persistence(q, enough)}
+		findings := []admin.Finding{version(s.info), s.info.Eviction(q.Length > 0), s.persistence(q, enough)}
 		findings = append(findings, s.info.Flaws()...)
 		if _, known := s.Replicas(); !known {
 			findings = append(findings, admin.Unknown.Finding("replicas", "the server does not say whether it has any; a promoted one may lack locks").
@@ -135,7 +136,7 @@ func Audit(servers []*Server, q redisnode.Quarantine, enough time.Duration) []ad
 	return findings
 }
 
-func version(field redisnode.Info, q redisnode.Quarantine) admin.Finding {
+func version(field redisnode.Info) admin.Finding {
 	switch {
 	case field["valkey_version"] != "": // its redis_version is always 7.2.4
 		return admin.OK.Finding("version", "Valkey %.40s", field["valkey_version"])
@@ -144,7 +145,7 @@ func version(field redisnode.Info, q redisnode.Quarantine) admin.Finding {
 			WithFix("add the ACL rule `+info`, or run `INFO server` as an administrator")
 	}
 	v := field.Version()
-	if err := cmp.Or(v.Check(), q.CheckServer(v)); err != nil {
+	if err := v.Check(); err != nil {
 		return admin.Failure.Finding("version", "%v", err).WithFix("update the server")
 	}
 	if v.Limited() {
@@ -164,7 +165,7 @@ func almostFull(field redisnode.Info) bool {
 	return field["maxmemory_policy"] == "noeviction" && limit > 0 && used > 0.9*limit
 }
 
-func (s *Server) persistence(q redisnode.Quarantine, enough time.Duration) admin.Finding {
+func (s *Server) persistence(q quarantine.Policy, enough time.Duration) admin.Finding {
 	const topic = "persistence"
 	var cause, fix string
 	price := "syncing slows all users of the server"
@@ -180,13 +181,13 @@ func (s *Server) persistence(q redisnode.Quarantine, enough time.Duration) admin
 		return admin.OK.Finding(topic, "appendonly is on, and appendfsync is always")
 	default:
 		text := "the server does not say whether each write goes to disk"
-		if q > 0 {
+		if q.Length > 0 {
 			text += "; with the quarantine, only the marks of Once depend on that"
 		}
 		return admin.Unknown.Finding(topic, "%s", text).
 			WithFix("as an administrator, check that `CONFIG GET append*` says appendonly yes and appendfsync always")
 	}
-	if q > 0 {
+	if q.Length > 0 {
 		return admin.Note.Finding(topic, "%.80s can lose the marks of Once; the quarantine protects locks", cause).WithFix("set %s; %s", fix, price)
 	}
 	return admin.Warning.Finding(topic, "%.80s can lose held locks, which then get a second holder", cause).

@@ -19,8 +19,9 @@ import (
 const wipeBatch = 1000
 
 // Find reads the version key and the mark of a name. See admin.Finder.
-func Find(ctx context.Context, c redis.UniversalClient, l redisnode.Layout, name string) (found admin.Found, err error) {
-	replies, _ := redisconn.RunAll(ctx, c, append(l.Marks(name).Reads([]string{name}), redisnode.ReadCall(l.Version())), nil)
+func Find(ctx context.Context, c redis.UniversalClient, g *redisnode.Guard, l redisnode.Layout, name string) (found admin.Found, err error) {
+	version := redisconn.Call{Script: redisnode.ReadScript, Keys: []string{l.Version()}}
+	replies, _ := redisconn.RunAll(ctx, c, append(l.Marks(name).Reads(g, []string{name}), version), nil)
 	marks, err := redisnode.Items(replies[:1])
 	if err = cmp.Or(err, replies[1].Err); err != nil {
 		return found, err

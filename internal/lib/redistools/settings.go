@@ -3,6 +3,7 @@ package redistools
 import (
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -21,7 +22,8 @@ type Settings struct {
 	Sharded    bool           // the server is a Cluster
 	Sentinels  *serverurl.URL // nil unless the client has come from a URL with Sentinels
 	Layout     redisnode.Layout
-	Quarantine redisnode.Quarantine
+	Quarantine quarantine.Policy
+	Blind      bool // scripts may not call INFO
 	ReplicaAck int
 	Commands   []string // for redisnode.ProbeShard
 }

@@ -30,7 +30,7 @@ func FullServers(t *testing.T, open func() *distlock.Client, prefix string, shar
 	eachRecord := func(s *redis.Client, f func(p redis.Pipeliner, key string)) (n int) {
 		cmds, _ := s.Pipelined(ctx, func(p redis.Pipeliner) error {
 			for bucket := range redisnode.Buckets {
-				f(p, redisnode.Layout{Prefix: prefix}.Server(bucket))
+				f(p, redisnode.Layout{Prefix: prefix}.History(bucket))
 			}
 			return nil
 		})

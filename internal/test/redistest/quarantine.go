@@ -8,16 +8,26 @@ import (
 	"example.com/distlock/internal/lib/redisnode"
 )
 
-// EndQuarantine lets the present quarantine of a server end at once, by dating its start back.
+// EndQuarantine lets the present quarantine of a server end at once, by dating its start back. It also works before the
+// first use of the prefix.
 func EndQuarantine(ctx context.Context, c redis.Cmdable, prefix string) error {
 	l := redisnode.Layout{Prefix: prefix}
-	history, err := redisnode.ReplicationID(ctx, c, l)
+	text, err := c.Info(ctx).Result()
 	if err != nil {
 		return err
 	}
+	info, err := redisnode.ParseInfo(text)
+	if err != nil {
+		return err
+	}
+	id, runID := info["master_replid"], info["run_id"]
+	copies := "0"
+	if c.Exists(ctx, l.Copies(0)).Val() == 1 {
+		copies = "1"
+	}
 	_, err = c.Pipelined(ctx, func(p redis.Pipeliner) error {
 		for b := range redisnode.Buckets {
-			p.Set(ctx, l.Server(b), history+" 0", 0)
+			p.Set(ctx, l.History(b), id+" 0 0 "+copies+" started "+runID, 0)
 		}
 		return nil
 	})

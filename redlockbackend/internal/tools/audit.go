@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/redistools"
 	"example.com/distlock/redlockbackend/internal/conn"
@@ -23,7 +24,7 @@ const (
 )
 
 // Audit judges the nodes for a client with this quarantine and TTL.
-func Audit(ctx context.Context, g *conn.Group, layout redisnode.Layout, quarantine redisnode.Quarantine, ttl time.Duration) []admin.Finding {
+func Audit(ctx context.Context, g *conn.Group, layout redisnode.Layout, policy quarantine.Policy, ttl time.Duration) []admin.Finding {
 	answers, errs := admin.AskAll(ctx, g.Nodes, func(ctx context.Context, n *conn.Node) (*redistools.Server, error) {
 		if err := n.Check(ctx); err != nil {
 			return nil, err
@@ -45,8 +46,8 @@ func Audit(ctx context.Context, g *conn.Group, layout redisnode.Layout, quaranti
 	}
 
 	enough := max(ttl, admin.Seconds(tokenWindow+redistools.ClockSpread(servers)))
-	findings = append(findings, redistools.Audit(servers, quarantine, enough)...)
-	if q := time.Duration(quarantine); q > 0 && q < enough {
+	findings = append(findings, redistools.Audit(servers, policy, enough)...)
+	if q := policy.Length; q > 0 && q < enough {
 		findings = append(findings, admin.Warning.Finding("quarantine", "%v is too short to keep tokens in order when a node loses its data", q).
 			WithFix("put `quarantine=%v` in the URL of all clients", enough))
 	}

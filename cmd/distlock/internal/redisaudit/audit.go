@@ -107,7 +107,7 @@ func (a *Auditor) confirmedByAll(dep deployment) bool {
 // auditLostWrites judges what happens if a promoted replica lacks the latest locks.
 func (a *Auditor) auditLostWrites(dep deployment, ttl time.Duration) admin.Finding {
 	const topic = "replicas"
-	switch q := time.Duration(a.Quarantine); {
+	switch q := a.Quarantine.Length; {
 	case a.confirmedByAll(dep):
 		return admin.Note.Finding(topic, "all replicas confirm each lock, so a failover loses none; but while one is down, no lock is granted or renewed")
 	case q == 0:

@@ -1,25 +1,25 @@
 -- Renews a lock if the owner still has it.
 --
--- KEYS[1]  lock key
--- KEYS[2]  optional: the leases of takeover.lua
--- ARGV[1]  owner
--- ARGV[2]  TTL in milliseconds
--- ARGV[3]  with KEYS[2]: length of a quarantine in milliseconds
--- reply    1  renewed
---          0  the owner does not have the lock: the key does not exist, belongs to
---             another owner, or contains a string that is not a lock
+-- hash, due  optional: the keys of copies.lua
+-- leases     optional, with or without these: the key of takeover.lua
+-- ttl        in milliseconds
 --
--- The script never creates the key or shortens its expiry. A renewal always writes, so
--- that a later WAIT makes replicas confirm it. The script uses only keys that exist, so it
--- works while their slot moves to another shard of a Cluster, unless only one of two has moved.
-local owner = string.match(redis.call('GET', KEYS[1]) or '', '^dl1 (%S+) ')
-if owner ~= ARGV[1] then
-  return onReplica(KEYS[1]) or 0
+-- reply  1  renewed
+--        2  renewed, but the lock needs a copy; see renewal.lua
+--        0  the owner does not have the lock: the key does not exist, belongs to
+--           another owner, or contains a string that is not a lock
+--
+-- The script never shortens the key's expiry, and creates the key only from a copy. A renewal always writes, so
+-- that a later WAIT makes replicas confirm it.
+local lock, me, ttl = KEYS[1], ARGV[1], tonumber(ARGV[2])
+local renewal = Renewal(1, 2)
+local copies = restored(lock, renewal.hash, renewal.due)
+if string.match(redis.call('GET', lock) or '', '^dl1 (%S+) ') ~= me then
+  return onReplica(lock) or 0
 end
-local ttl, left = tonumber(ARGV[2]), redis.call('PTTL', KEYS[1])
-local time = KEYS[2] and redis.call('TIME')
-local renewed = redis.call('PEXPIRE', KEYS[1], math.max(ttl, left)) -- a full server allows this first write
-if time then
-  recordLease(KEYS[2], ARGV[3], owner, time[1] * 1000 + math.floor(time[2] / 1000) + ttl)
+local left = redis.call('PTTL', lock)
+redis.call('PEXPIRE', lock, math.max(ttl, left)) -- a full server allows this first write
+if copies then
+  copies.save(lock, math.max(ttl, left))
 end
-return renewed
+return renewal.finish(me, ttl >= left and ttl, copies)

@@ -1,10 +1,15 @@
 -- Removes the mark of an owner. So a request that arrives late leaves a newer mark alone.
 --
--- KEYS[1]  done key
--- ARGV[1]  owner
--- reply    1  removed
---          0  the key does not exist, or is not the owner's mark
-if string.match(redis.call('GET', KEYS[1]) or '', '^dl1 (%S+) ') ~= ARGV[1] then
-  return onReplica(KEYS[1]) or 0
+-- key        the done key
+-- hash, due  optional: the keys of copies.lua
+-- reply      1  removed
+--            0  the key does not exist, or is not the owner's mark
+local key, hash, due, owner = KEYS[1], KEYS[2], KEYS[3], ARGV[1]
+local copies = restored(key, hash, due)
+if string.match(redis.call('GET', key) or '', '^dl1 (%S+) ') ~= owner then
+  return onReplica(key) or 0
 end
-return redis.call('DEL', KEYS[1])
+if copies then
+  copies.remove(key)
+end
+return redis.call('DEL', key)

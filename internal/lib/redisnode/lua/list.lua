@@ -1,5 +1,12 @@
 -- Reads a lock or a mark for a list.
 --
--- KEYS[1]  lock key or done key
--- reply    {its content, or '' if it does not exist; its PTTL}
-return onReplica(KEYS[1]) or {redis.call('GET', KEYS[1]) or '', redis.call('PTTL', KEYS[1])}
+-- key        lock key or done key
+-- hash, due  optional: the keys of copies.lua
+-- reply      {its content, or '' if it does not exist; its PTTL}
+local key, hash, due = KEYS[1], KEYS[2], KEYS[3]
+local refusal = onReplica(key)
+if refusal then
+  return refusal
+end
+restored(key, hash, due)
+return {redis.call('GET', key) or '', redis.call('PTTL', key)}

@@ -1,38 +1,45 @@
--- The first part of the scripts that grant locks. See Quarantine in quarantine.go.
---
--- quarantine returns the milliseconds until the server may grant locks in a bucket, or 0.
---
--- record  the bucket's key for "<replication ID> <time at which a client first saw it>"
--- length  of a quarantine in milliseconds
--- now     the server's time in milliseconds
--- begin   whether a quarantine may begin; if it does, the second result is true
---
--- A server gets a new replication ID when it starts and when it is promoted. A flush removes the
--- record. If the clock was set back, counting from now is safe, and ends sooner.
-local id -- from INFO; it cannot change during a script
-local function quarantine(record, length, now, begin)
-  local seen = redis.call('GET', record) or ''
-  local recorded = string.sub(seen, 1, 40)
-  if id ~= recorded then
-    local info = redis.call('INFO', 'replication')
-    local _, at = string.find(info, 'master_replid:', 1, true)
-    if not at then
-      error('INFO has no master_replid')
-    end
-    if not string.find(info, 'role:master', 1, true) then -- a replica has the ID of its primary
-      redis.call('DEL', record) -- fails, unless the replica is writable
-      return tonumber(length)
-    end
-    id = string.sub(info, at + 1, at + 40)
+-- The check that comes before each grant. look.lua writes the record that it reads, and quarantine.go gives the reasons.
+-- Times are in milliseconds.
+
+-- Terms reads the arguments of Guard.AppendTerms, which begin at an index.
+local function Terms(args, at)
+  return {
+    chosen = args[at] ~= '0' and tonumber(args[at] or ''), -- the length that the user has chosen, if any
+    blind = args[at + 1] == '1', -- scripts may not call INFO, so the client checks the server's ID
+    bare = args[at + 2] == '1', -- the user may not keep copies
+  }
+end
+
+-- replicationHas reports whether the reply to INFO replication contains a text. It cannot change during a script.
+local replication
+local function replicationHas(text)
+  replication = replication or redis.call('INFO', 'replication')
+  return string.find(replication, text, 1, true)
+end
+
+-- readRecord returns the fields of a record, as docs/wire.md describes them.
+local function readRecord(record)
+  return string.match(redis.call('GET', record) or '', '^(%S+) (%d+) (%d+) ([01]) (%a+) (%S+)$')
+end
+
+-- quarantine returns nil if the server may grant locks, and otherwise the reply {'quarantine', time left, cause}. The
+-- cause "unchecked" asks the client for a look. copies says whether the caller honours the copies of evicted locks.
+local open -- a record that has passed; merged calls share it
+local function quarantine(record, terms, copies)
+  if open == record then
+    return nil
   end
-  local since = id == recorded and tonumber(string.match(seen, '^ (%d+)$', 41) or '')
-  if since and since <= now then
-    return math.max(since + length - now, 0)
+  local id, opens, seen, keepsCopies, cause = readRecord(record)
+  local time = ms()
+  if not id or tonumber(seen) > time or keepsCopies == '1' and not (copies or terms.bare)
+    or not terms.blind and (not replicationHas('master_replid:' .. id) or replicationHas('role:slave')) then
+    return {'quarantine', 0, 'unchecked'}
   end
-  if begin then
-    redis.call('DEL', record) -- a full server allows this first write, and then the next
-    redis.call('SET', record, id .. string.format(' %.0f', now))
+  local left = (terms.chosen and seen + terms.chosen or tonumber(opens)) - time
+  if left > 0 then
+    return {'quarantine', left, cause}
   end
-  return tonumber(length), begin
+  open = record
+  return nil
 end
 

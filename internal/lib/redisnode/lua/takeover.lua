@@ -1,32 +1,32 @@
--- A part of the scripts that grant or renew locks. redisbackend/quarantine.go gives the reason.
+-- A part of the scripts that grant locks. redisbackend/takeover.go gives the reason.
 --
 -- leases  sorted set: the owners that have not released the lock, by the time at which they expire
--- length  of a quarantine
+-- terms   see quarantine.lua
 --
 -- All times are in milliseconds.
-
--- recordLease adds an owner to leases. expiry must not be later than that of the lock, so the caller
--- reads the clock before it writes the lock.
-local function recordLease(leases, length, owner, expiry)
-  redis.call('ZADD', leases, 'GT', string.format('%.0f', expiry), owner)
-  redis.call('PEXPIRE', leases, length)
-end
 
 -- takeover returns nil if no owner that has expired here can still hold the lock on a newer primary.
 -- Otherwise it returns the reply {'takeover', the longest time for which it refuses, the number
 -- of replicas that could tell}.
 --
--- overlap  how long an old primary may answer after a promotion
--- free     whether the lock has no holder here
+-- ttl   that the caller wants; the rest of the pause after a promotion is the time for which an old primary may answer
+-- free  whether the lock has no holder here
 --
 -- The first call after an expiry adds the member "~<replication offset>", which sorts after the owner.
 -- A replica that acknowledges a later offset has still followed this server after the expiry.
-local replication -- the reply to INFO, which cannot change during a script
-local function takeover(leases, overlap, now, free)
-  if redis.call('PTTL', leases) == -2 then
+local function takeover(leases, terms, ttl, free)
+  local now, first = ms(), redis.call('ZRANGE', leases, '0', '0', 'WITHSCORES')[2]
+  if not first then
     return nil
   end
-  local expired = redis.call('ZRANGE', leases, '-inf', string.format('%.0f', now), 'BYSCORE', 'WITHSCORES')
+  local expired = {}
+  if first ~= 'inf' and tonumber(first) <= now then -- Redis 6.0 has no BYSCORE
+    expired = redis.call('ZRANGE', leases, '0', '-1', 'WITHSCORES')
+    while expired[#expired] == 'inf' or tonumber(expired[#expired]) > now do
+      table.remove(expired)
+      table.remove(expired)
+    end
+  end
   local expiry, asked -- of the last owner, and the offset after it
   for i = 1, #expired, 2 do
     asked = string.match(expired[i], '^~(%d+)$')
@@ -34,9 +34,10 @@ local function takeover(leases, overlap, now, free)
       expiry = expired[i + 1]
     end
   end
-  local left = expiry and tonumber(expiry) + overlap - now or 0
-  replication = replication or left > 0 and redis.call('INFO', 'replication')
-  if left > 0 and not string.find(replication, 'repl_backlog_active:0', 1, true) then -- 0: it has had no replica
+  local answers = (terms.chosen or defaultLength + overlap) - math.min(tonumber(ttl), terms.chosen or defaultLength)
+  local left = expiry and tonumber(expiry) + answers - now or 0
+  if left > 0 and not replicationHas('repl_backlog_active:0') -- 0: it has had no replica
+    and redis.call('ZRANGE', leases, '-1', '-1')[1] ~= solitude() then
     if not asked then
       asked = string.match(replication, 'master_repl_offset:(%d+)') or '0'
       redis.call('ZADD', leases, expiry, '~' .. asked)

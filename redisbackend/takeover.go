@@ -4,14 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
 )
 
 // A quarantine keeps a new primary from granting a lock that is held on the old one. This file covers the
@@ -76,64 +72,7 @@ func (w *takeoverWait) retry(ctx context.Context, l *lock, err error) bool {
 	} else if time.Since(w.began) >= ackTime {
 		return false
 	}
-	l.b.conn.AskReplicas(ctx, l.b.layout.Leases(l.Name), l.b.opt.Quarantine)
+	l.b.conn.AskReplicas(ctx, l.b.layout.Leases(l.Name), 2*l.b.guard.Policy.AfterPromotion()) // as in leases.lua
 	w.pause = task.Backoff{First: time.Millisecond, Max: ackTime / 10, Factor: 2}.Next(w.pause)
 	return task.Sleep(ctx, w.pause)
-}
-
-// noticeQuarantine adds the server's address to err if it is the refusal of a quarantine. If that has just
-// begun, it begins in the other buckets too. noticeQuarantine waits for that, since a program may exit at the error.
-func (b *backend) noticeQuarantine(ctx context.Context, name string, err error) error {
-	q, inQuarantine := errors.AsType[*redisnode.QuarantineError](err)
-	if inQuarantine && q.Began {
-		limit := observeTime
-		if end, ok := ctx.Deadline(); ok {
-			limit = min(limit, time.Until(end)/2) // the caller must get this error, and no timeout
-		}
-		b.starter.Start(func(f func()) { waitFor(ctx, limit, f) }, b.conn.Run, b.layout, b.firstBucket(ctx, b.layout.Lock(name)))
-	}
-	if _, takeover := errors.AsType[*takeoverError](err); inQuarantine || takeover {
-		return b.conn.At(err)
-	}
-	return err
-}
-
-// firstBucket returns the first bucket of the primary that has key, or 0 if it has none.
-func (b *backend) firstBucket(ctx context.Context, key string) int {
-	primary := b.conn.Primary(ctx, key)
-	for first := range redisnode.Buckets {
-		if b.conn.Primary(ctx, b.layout.Server(first)) == primary {
-			return first
-		}
-	}
-	return 0
-}
-
-// observeTime limits the wait for a quarantine to begin in all buckets, since a shard may be silent.
-const observeTime = time.Second
-
-// observeShards shows each primary of a Cluster one of its buckets. So any new client begins the quarantine after a
-// failover, and not only the next one that wants a lock on that shard. Errors only delay that.
-func (b *backend) observeShards() {
-	ctx, cancel := context.WithTimeout(context.Background(), observeTime)
-	defer cancel()
-	seen := map[*redis.Client]bool{b.conn.Primary(ctx, b.layout.Version()): true} // Check has observed that one
-	var shards sync.WaitGroup
-	for bucket := range redisnode.Buckets {
-		if primary := b.conn.Primary(ctx, b.layout.Server(bucket)); primary != nil && !seen[primary] {
-			seen[primary] = true
-			shards.Go(func() { _ = redisnode.Observe(ctx, b.conn.Run, b.layout, bucket, bucket) })
-		}
-	}
-	shards.Wait()
-}
-
-// waitFor runs f in a goroutine, and returns when f has returned, the limit is over, or ctx has ended.
-func waitFor(ctx context.Context, limit time.Duration, f func()) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	go func() {
-		defer cancel()
-		f()
-	}()
-	<-ctx.Done()
 }

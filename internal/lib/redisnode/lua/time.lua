@@ -13,3 +13,4 @@ end
 local function ms()
   return tonumber(string.sub(now(), 1, -4))
 end
+

@@ -1,0 +1,219 @@
+package redisnode
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/lib/redisconn"
+)
+
+// A new client cannot tell a new server from one that has lost everything. On loopback, that would hold up each first
+// program and each test suite. But there, holders can hardly be cut off. So they show themselves, and a server that no
+// holder has claimed by the end of a short grace counts as new.
+const (
+	testifyEvery = 250 * time.Millisecond
+	grace        = 1500 * time.Millisecond // after failed dials, go-redis may not try again for a second
+	youngSeconds = 3                       // by this uptime, the grace is surely over
+)
+
+const (
+	lookEvery   = 10 * time.Second // while locks are granted, to notice a new eviction policy and remove expired copies
+	lookTimeout = 5 * time.Second  // in the background
+)
+
+var (
+	lookScript = redisconn.NewScript(QuarantineSource + CopiesSource +
+		fmt.Sprintf("local grace, youngSeconds = %d, %d\n", grace.Milliseconds(), youngSeconds) + lua("look.lua"))
+
+	// openScript returns the record if it allows grants, and otherwise ''.
+	openScript = redisconn.NewScript(QuarantineSource + "return quarantine(KEYS[1], Terms(ARGV, 1), true) and '' or redis.call('GET', KEYS[1])")
+)
+
+// An evidence is what a client knows about the past of a server's address. look.lua describes the values.
+type evidence string
+
+const (
+	idle    evidence = "idle"
+	recent  evidence = "recent"
+	holder  evidence = "holder"
+	upgrade evidence = "upgrade"
+)
+
+func (g *Guard) evidence() evidence {
+	switch {
+	case g.traits.Load().sharded: // a slot that has moved would look like a server that was replaced
+		return idle
+	case g.used.isSet() && g.Holding():
+		return holder
+	case g.used.age() < quarantine.Recently:
+		return recent
+	}
+	return idle
+}
+
+// Look brings the record for a lock up to date. It returns a *quarantine.Error if the server grants nothing yet.
+func (g *Guard) Look(ctx context.Context, name string) error {
+	return g.look(ctx, g.bucket(name), g.layout.Lock(name), g.evidence())
+}
+
+// Notice is Look for a bucket, whether or not the server is in quarantine.
+func (g *Guard) Notice(ctx context.Context, bucket int) error {
+	if g.traits.Load().record != "" {
+		bucket = 0
+	}
+	return ignorePause(g.look(ctx, bucket, g.layout.History(bucket), g.evidence()))
+}
+
+func ignorePause(err error) error {
+	if _, paused := errors.AsType[*quarantine.Error](err); paused {
+		return nil
+	}
+	return err
+}
+
+// look runs look.lua on the server that has the key route. If that changes the record, it also sweeps.
+func (g *Guard) look(ctx context.Context, bucket int, route string, e evidence) error {
+	if !g.On() || g.layout.Visitor {
+		return nil
+	}
+	g.looked.set()
+	args, err := g.lookArgs(ctx, bucket, e)
+	if err != nil {
+		return err
+	}
+	r := g.run(ctx, g.lookCall(bucket, route, args))[0]
+	reply, _ := r.Value.([]any)
+	switch {
+	case redisconn.WrongType(r.Err):
+		return Conflict(g.layout.History(bucket))
+	case len(reply) < 2:
+		return cmp.Or(r.Err, redisconn.Unexpected(r.Value))
+	}
+	record, _ := reply[0].(string)
+	if g.learn(record); e == holder {
+		g.testified.Store(&record)
+	}
+	if reply[1] == int64(1) && g.traits.Load().record == "" {
+		g.inBackground(ctx, func(ctx context.Context) { g.sweepOnce(ctx, bucket, record, args) })
+	}
+	refusal, _ := reply[len(reply)-1].([]any)
+	return g.Refusal(refusal)
+}
+
+// learn takes the content of a record.
+func (g *Guard) learn(record string) {
+	if fields := strings.Fields(record); len(fields) > 3 && fields[3] == "1" && !g.traits.Load().bare {
+		g.copies.Store(true)
+	}
+}
+
+func (g *Guard) lookCall(bucket int, route string, args []any) redisconn.Call {
+	l := g.layout
+	return redisconn.Call{Script: lookScript, Keys: []string{route, l.History(bucket), l.Copies(bucket), l.Due(bucket), l.Server(bucket)}, Args: args}
+}
+
+// lookArgs returns the arguments of look.lua for the server that has a bucket.
+func (g *Guard) lookArgs(ctx context.Context, bucket int, e evidence) ([]any, error) {
+	t := g.traits.Load()
+	var told strings.Builder
+	if t.blind && t.hasInfo {
+		if err := await(ctx, func() error { return g.tell(ctx, bucket, &told) }); err != nil {
+			return nil, redisconn.Classify(err)
+		}
+	}
+	return g.AppendTerms([]any{string(e), t.loopback, told.String()}), nil
+}
+
+// tell writes the lines of INFO that look.lua needs, for a server whose scripts cannot ask.
+func (g *Guard) tell(ctx context.Context, bucket int, told *strings.Builder) error {
+	server := g.serverOf(ctx, bucket)
+	info, err := readInfo(ctx, server, *g.layout)
+	if err != nil {
+		return err
+	}
+	if id := info.id(); id != "" {
+		told.WriteString("\nmaster_replid:" + id)
+	}
+	for _, name := range []string{"second_repl_offset", "run_id", "uptime_in_seconds", "maxmemory_policy", "evicted_keys"} {
+		if value, ok := info[name]; ok {
+			fmt.Fprintf(told, "\n%s:%.40s", name, value)
+		}
+	}
+	stats, err := server.Info(ctx, "commandstats").Result()
+	for _, command := range []string{"cmdstat_flushall:", "cmdstat_flushdb:", "cmdstat_swapdb:"} {
+		if strings.Contains(stats, command) {
+			told.WriteString("\n" + command)
+		}
+	}
+	if redisconn.IsAnswer(err) { // not every service has that section
+		return nil
+	}
+	return err
+}
+
+// confirm does after a grant what the script could not do before it: it compares the record with the server's ID.
+func (g *Guard) confirm(ctx context.Context, name string) error {
+	calls := []redisconn.Call{{Script: openScript, Keys: []string{g.Record(name)}, Args: g.AppendTerms(nil)}}
+	var records, infos []redisconn.Reply
+	err := await(ctx, func() error {
+		records, infos = redisconn.RunAll(ctx, g.serverOf(ctx, g.bucket(name)), calls, func(p redis.Pipeliner) *redis.Cmd {
+			return p.Do(ctx, "INFO", g.traits.Load().idSection)
+		})
+		return infos[len(infos)-1].Err
+	})
+	if err != nil {
+		return err // never permanent, since the caller must release the lock
+	}
+	record, _ := records[0].Value.(string)
+	text, _ := infos[len(infos)-1].Value.(string)
+	if info, _ := ParseInfo(text); strings.HasPrefix(record, info.id()+" ") {
+		return nil
+	}
+	return g.Look(ctx, name)
+}
+
+// lookSometimes starts a look in the background if the last one was long ago.
+func (g *Guard) lookSometimes(name string) {
+	if g.looked.claim(lookEvery) {
+		go func() {
+			ctx, cancel := context.WithTimeout(g.closed, lookTimeout)
+			defer cancel()
+			_ = g.Look(ctx, name) // no grant depends on it
+		}()
+	}
+}
+
+func (g *Guard) noteUse() {
+	g.used.set()
+	if g.traits.Load().loopback && g.ticking.CompareAndSwap(false, true) {
+		time.AfterFunc(testifyEvery, g.testify)
+	}
+}
+
+// testify shows a server on loopback that a holder exists, if it has not done so for this record. It runs while the Client is in use.
+//
+// It asks Holding again after the read. Otherwise a test that unlocks and then flushes could seem to have lost its lock.
+func (g *Guard) testify() {
+	if g.closed.Err() != nil {
+		return
+	}
+	if g.Holding() {
+		ctx, cancel := context.WithTimeout(g.closed, grace)
+		defer cancel()
+		record, err := g.client.Get(ctx, g.Record("")).Result()
+		if known := g.testified.Load(); (errors.Is(err, redis.Nil) || err == nil && (known == nil || record != *known)) && g.Holding() {
+			_ = g.Notice(ctx, 0) // the next tick tries again
+		}
+	} else if g.used.age() > quarantine.Recently {
+		g.ticking.Store(false)
+		return
+	}
+	time.AfterFunc(testifyEvery, g.testify)
+}

@@ -1,0 +1,118 @@
+-- Brings a record up to date. It decides whether the server may have lost a lock, and whether locks need copies.
+--
+-- KEYS[1]   not used; a proxy sends the script to the server that has this key
+-- earlier   the record of distlock 0.5.0
+-- client    "holder" if it holds a lock, "recent" if it has used this address in the last minute, "upgrade" if it has
+--           found a prefix that only earlier releases have used, and otherwise "idle"
+-- loopback  1 if the server is on the client's machine, where holders show themselves several times a second
+-- told      lines of INFO, if the script may not ask for them
+--
+-- reply  the record, 1 if that is new, and the result of quarantine, if it has one
+local record, hash, due, earlier = KEYS[2], KEYS[3], KEYS[4], KEYS[5]
+local client, loopback, told, terms = ARGV[1], ARGV[2] == '1', ARGV[3], Terms(ARGV, 4)
+local time = ms()
+
+local sections = {}
+local function info(section, name)
+  sections[section] = sections[section] or terms.blind and told or redis.call('INFO', section)
+  return string.match(sections[section], '\n' .. name .. ':([^\r\n]*)')
+end
+
+if info('replication', 'role') == 'slave' then
+  return redis.error_reply('READONLY the server is a replica')
+end
+local serverID = info('replication', 'master_replid') or '-'
+local id, opens, seen, keepsCopies, cause, runID = readRecord(record)
+opens, seen = tonumber(opens or 0), tonumber(seen or 0)
+
+-- closeUntil keeps the server closed for at least so long.
+local function closeUntil(at, why)
+  if at > opens or not cause then
+    opens, cause = math.max(at, opens), why
+  end
+end
+
+-- judge handles a server that is not the one in the record. The first case that matches counts.
+local function judge()
+  local earlierID, earlierSeen = string.match(client == 'upgrade' and redis.call('GET', earlier) or '', '^(%S+) (%d+)$')
+  local upgraded = client == 'upgrade' and not id and (earlierID or serverID) == serverID
+  local promoted = not upgraded and (info('replication', 'second_repl_offset') or '-1') ~= '-1'
+  local sameProcess = id and runID == info('server', 'run_id')
+  local flushed = not upgraded and not id and (info('commandstats', 'cmdstat_flush%a+') or info('commandstats', 'cmdstat_swapdb'))
+  local inUse = client == 'holder' or client == 'recent'
+  local uptime = tonumber(info('server', 'uptime_in_seconds') or '')
+
+  opens = math.min(opens, time + defaultLength + overlap) -- the clock may have been set back
+  if sameProcess and not promoted then -- a first replica or a backup has changed the ID, and no write is lost
+    seen = math.min(seen, time)
+    return
+  end
+
+  seen = time
+  if promoted then -- the old primary may go on confirming locks
+    closeUntil(time + overlap + defaultLength, 'promoted')
+  elseif loopback and not id and client ~= 'holder' and (flushed or not inUse) then -- a holder would come, or have come
+    closeUntil((flushed or uptime < youngSeconds) and time + grace or 0, 'grace')
+  elseif flushed then
+    closeUntil(time + defaultLength, 'flushed')
+  elseif inUse then -- even if this server is old, the address may have led to another a moment ago
+    closeUntil(time + defaultLength, 'replaced')
+  elseif uptime then -- it is the difference of two times in whole seconds
+    closeUntil(math.min((math.floor(time / 1000) - uptime + 1) * 1000, time) + defaultLength, 'started')
+  else
+    closeUntil(upgraded and 0 or time + defaultLength, 'unknown')
+  end
+
+  if upgraded and earlierSeen then -- its quarantine goes on
+    seen = math.min(tonumber(earlierSeen), time)
+    closeUntil(seen + defaultLength, 'replaced')
+  end
+end
+
+-- keepCopies creates the hash of copies.lua if the server may evict keys, and removes it once it is needless.
+-- It reports whether the hash exists.
+local function keepCopies()
+  local policy = info('memory', 'maxmemory_policy') or 'unknown'
+  local copies = Copies(hash, due)
+  if copies then
+    copies.removeExpired(100)
+  end
+  if policy == 'noeviction' and not (copies and redis.call('ZRANGE', due, '0', '0')[1]) then
+    if copies then
+      redis.call('DEL', hash)
+    end
+    return false
+  end
+
+  local lossy = false
+  if string.find(policy, '^allkeys') and copies then
+    lossy = copies.lossy
+  elseif string.find(policy, '^allkeys') and (keepsCopies == '1' or info('stats', 'evicted_keys') ~= '0') then
+    lossy, seen = true, time -- the hash itself may have been evicted
+    closeUntil(time + defaultLength, 'evicted')
+  end
+  if not copies or copies.policy ~= policy then
+    redis.call('HDEL', hash, '') -- a full server allows this first write, and then the next
+    redis.call('HSET', hash, '', (lossy and 'lossy ' or 'complete ') .. policy)
+  end
+  return true
+end
+
+if not id or seen > time or serverID ~= '-' and serverID ~= id then
+  judge()
+  id, runID = serverID, info('server', 'run_id') or '-'
+end
+if cause == 'grace' and opens > time and client == 'holder' then -- so the server is not new
+  closeUntil(time + defaultLength, 'replaced')
+end
+if not terms.bare then
+  keepsCopies = keepCopies() and '1' or '0'
+end
+
+local content = string.format('%s %.0f %.0f %s %s %s', id, opens, seen, keepsCopies or '0', cause, runID)
+local changed = content ~= redis.call('GET', record)
+if changed then
+  redis.call('DEL', record) -- a full server allows this first write, and then the next
+  redis.call('SET', record, content)
+end
+return {content, changed and 1 or 0, quarantine(record, terms, true)}

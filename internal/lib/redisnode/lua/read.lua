@@ -1,0 +1,18 @@
+-- Reads a lock or a mark. It is a script, since a Cluster client may send a plain GET to a replica.
+--
+-- hash, due  optional: the keys of copies.lua
+-- record     given with these if the caller would run a job that has no mark
+-- anyServer  1 if only a missing key needs a primary that takes writes
+--
+-- reply  the content of the key, or 0, so that an empty reply does not look like a missing key
+local key, hash, due, record, anyServer = KEYS[1], KEYS[2], KEYS[3], KEYS[4], ARGV[1] == '1'
+local value = anyServer and redis.call('GET', key) or onReplica(key)
+if value then
+  return value
+end
+local copies = restored(key, hash, due)
+value = redis.call('GET', key)
+if not value and record and (copies and copies.lossy or not copies and select(4, readRecord(record)) ~= '0') then
+  return redis.error_reply('EVICTED ' .. (copies and copies.policy or 'allkeys-*'))
+end
+return value or 0
