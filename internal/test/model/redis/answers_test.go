@@ -21,7 +21,7 @@ func (d deployment) answersHold() bool {
 func answerDeployments() []deployment {
 	ds := []deployment{{clients: []rule{byAck, byAck}, ttl: 2, marks: true}}
 	limits := []ticks{0, 1, never}
-	ds = vary(ds, 2, func(d *deployment, i int) { d.quarantine = 3 * ticks(i) })
+	ds = vary(ds, 2, func(d *deployment, i int) { d.policy = []policy{{}, {length: 2, extra: 1}}[i] })
 	ds = vary(ds, 2, func(d *deployment, i int) { d.replicaAck = i })
 	ds = vary(ds, 2, func(d *deployment, i int) { d.detection = ticks(i) })
 	ds = vary(ds, len(limits), func(d *deployment, i int) { d.demotion = limits[i] })
@@ -40,13 +40,13 @@ func TestOldPrimaryReturns(t *testing.T) {
 		"no mark":              deployment.wrongNoMark,
 	} {
 		t.Run(answer, func(t *testing.T) {
-			d := deployment{clients: []rule{byAck, byAck}, ttl: 2, quarantine: 2, demotion: 1, maxLag: 1, reboots: true, marks: true}
+			d := deployment{clients: []rule{byAck, byAck}, ttl: 2, policy: chosen(2), demotion: 1, maxLag: 1, reboots: true, marks: true}
 			bad := func(s *state) bool { return wrong(d, s) }
-			if way, _ := explore(d, bad); way != nil {
+			if way, _ := d.explore(bad); way != nil {
 				t.Errorf("a client believes a wrong answer:\n%s", strings.Join(way, "\n"))
 			}
 			d.credulous = true
-			way, _ := explore(d, bad)
+			way, _ := d.explore(bad)
 			t.Logf("with credulous clients:\n%s", strings.Join(way, "\n"))
 			if !slices.ContainsFunc(way, func(step string) bool { return strings.Contains(step, "boots") }) {
 				t.Error("the old primary has not misled a credulous client")

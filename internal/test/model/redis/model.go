@@ -2,19 +2,14 @@ package redis
 
 import "fmt"
 
-// ticks is a length of time.
-type ticks int8
-
-// never is the length of a time without a limit.
-const never ticks = 100
-
 // A deployment has the settings of servers and clients, and the faults that can happen.
 type deployment struct {
-	clients    []rule // in the order in which they acquire the lock, which has room for all but one
-	ttl        ticks
-	quarantine ticks
+	clients []rule // in the order in which they acquire the lock, which has room for all but one
+	ttl     ticks
+	fixed   bool // holders read their leases instead of renewing them
+	policy
 	replicaAck int
-	start      start
+	without    safeguard
 
 	detection ticks // the least time from the loss of the replicas to the promotion
 	demotion  ticks // the old primary answers for at most this long after the promotion
@@ -22,8 +17,7 @@ type deployment struct {
 
 	straggler bool // the second replica may still follow the old primary after the promotion
 	lateAcks  bool // an acknowledgement may arrive long after it was sent, as at a primary that was frozen
-	standby   bool // clients may be switched to a server that has been started from a copy
-	forgetsID bool // a primary without replicas drops its former replication ID after repl-backlog-ttl
+	joins     bool // the first replica may connect again, or for the first time, before its promotion
 	redlock   bool // the primary is one of three nodes
 	reboots   bool // the old primary crashes, and may boot after the promotion; demotion then counts from the boot
 
@@ -43,18 +37,6 @@ const (
 	byLag
 )
 
-// A start is the rule for the time from which the new primary counts its quarantine.
-type start int
-
-const (
-	// firstSeen counts from the first request of a client, which comes at the promotion or later.
-	firstSeen start = iota
-	// byUptime counts from the start of the server. That would spare the first client after a restart its wait.
-	byUptime
-	// byUptimeUnlessPromoted does so only if the server has kept its data, and INFO shows no former replication ID.
-	byUptimeUnlessPromoted
-)
-
 const (
 	oldPrimary = iota
 	newPrimary // the first replica, until it is promoted
@@ -68,18 +50,19 @@ const maxClients = 3
 type state struct {
 	clients  [maxClients]client
 	keys     [thirdNode + 1][maxClients]ticks // on each server, until each client's lease expires
-	records  [maxClients]ticks                // on the old primary, until the record of each lease is void
+	records  [maxClients]leaseRecord          // on the old primary
 	replicas [2]replica
 	promoted bool
 	age      ticks // of the promotion
 	life     life
 	back     ticks                // how long ago the old primary has returned
 	marked   [newPrimary + 1]bool // on each primary
+}
 
-	// These describe the new primary, and are zero with firstSeen.
-	uptime    ticks
-	restarted bool // as a primary, from its copy of the data
-	formerID  bool // the promotion has left one in INFO
+// A leaseRecord is what takeover.lua remembers of a lease.
+type leaseRecord struct {
+	expires ticks // earlier than the key, if a renewal was not recorded
+	void    ticks // from then on it delays no grant
 }
 
 // A life is the state of the old primary's process.
@@ -112,12 +95,6 @@ const (
 	closed
 )
 
-// A step is something that can happen. do changes the state, and reports whether that was possible.
-type step struct {
-	name string
-	do   func(*state) bool
-}
-
 // A quorum is a set of servers whose answers suffice for a client.
 type quorum struct {
 	name    string
@@ -137,14 +114,18 @@ func (d deployment) quorums() []quorum {
 	}
 }
 
-func (d deployment) steps() (steps []step) {
-	add := func(name string, do func(*state) bool) { steps = append(steps, step{name, do}) }
+// explore returns the shortest way to a bad state, or nil, and the number of states that it has seen.
+func (d deployment) explore(bad func(*state) bool) (way []string, states int) {
+	return explore(state{}, d.steps(), d.forget, bad)
+}
+
+func (d deployment) steps() (steps []step[state]) {
+	add := func(name string, do func(*state) bool) { steps = append(steps, step[state]{name, do}) }
 	add("time passes", d.tick)
 	add("replica 1 catches up", replicate)
 	add("replica 1 is promoted", d.promote)
-	if d.start != firstSeen {
-		add("replica 1 restarts as a primary that no client uses yet", d.restart)
-		add("the new primary forgets its former replication ID", func(s *state) bool { s.formerID = false; return d.forgetsID })
+	if d.joins {
+		add("replica 1 connects", func(s *state) bool { s.replicas[0] = replica{}; return !s.promoted && s.life == running })
 	}
 	if d.reboots {
 		add("the old primary crashes", crash)
@@ -168,7 +149,11 @@ func (d deployment) steps() (steps []step) {
 		name := string(rune('A' + c))
 		for _, q := range d.quorums() {
 			add(name+" acquires on "+q.name, func(s *state) bool { return d.acquire(s, c, q) })
-			add(name+" renews on "+q.name, func(s *state) bool { return d.renew(s, c, q) })
+			if d.fixed {
+				add(name+" reads its lease on "+q.name, func(s *state) bool { return d.read(s, c, q) })
+			} else {
+				add(name+" renews on "+q.name, func(s *state) bool { return d.renew(s, c, q) })
+			}
 			add(name+" releases on "+q.name, func(s *state) bool { return d.release(s, c, q) })
 			if d.marks {
 				add(name+" marks on "+q.name, func(s *state) bool { return d.mark(s, c, q.servers[0]) })
@@ -183,13 +168,14 @@ func (d deployment) steps() (steps []step) {
 
 func (d deployment) tick(s *state) bool {
 	for c := range d.clients {
-		if s.keys[oldPrimary][c] == 1 {
+		if s.records[c].expires == 1 {
 			s.replicas[0].confirmed, s.replicas[1].confirmed = false, false
 		}
 		for server := range s.keys {
 			s.keys[server][c].fall()
 		}
-		s.records[c].fall()
+		s.records[c].expires.fall()
+		s.records[c].void.fall()
 		s.clients[c].lease.fall()
 	}
 	for i := range s.replicas {
@@ -198,28 +184,13 @@ func (d deployment) tick(s *state) bool {
 			r.lag.rise(1, d.maxLag+1)
 		}
 	}
-	if d.start != firstSeen {
-		s.uptime.rise(d.quarantine)
-	}
 	if s.promoted {
-		s.age.rise(d.quarantine, d.demotion+1)
+		s.age.rise(d.pause(), d.demotion+1)
 	}
 	if s.life == returned {
-		s.back.rise(d.quarantine, d.demotion+1)
+		s.back.rise(d.length, d.demotion+1)
 	}
 	return true
-}
-
-func (t *ticks) fall() { *t = max(*t-1, 0) }
-
-// rise counts a tick while that brings t nearer to one of the limits with which it is compared.
-func (t *ticks) rise(limits ...ticks) {
-	for _, limit := range limits {
-		if *t < limit && limit < never {
-			*t++
-			return
-		}
-	}
 }
 
 func replicate(s *state) bool {
@@ -240,7 +211,6 @@ func (r *replica) leave(how link) bool {
 // promote is the moment from which clients can use the new primary.
 func (d deployment) promote(s *state) bool {
 	left := func(r replica) bool { return r.link != following && r.gone >= d.detection }
-	s.formerID = s.formerID || d.start != firstSeen && !s.promoted && !s.restarted
 	s.promoted = true
 	return left(s.replicas[0]) && (left(s.replicas[1]) || d.straggler) && (!d.reboots || s.life == crashed)
 }
@@ -258,7 +228,7 @@ func boot(s *state) bool {
 }
 
 func (s *state) emptyOldPrimary() {
-	s.keys[oldPrimary], s.records, s.marked[oldPrimary] = [maxClients]ticks{}, [maxClients]ticks{}, false
+	s.keys[oldPrimary], s.records, s.marked[oldPrimary] = [maxClients]ticks{}, [maxClients]leaseRecord{}, false
 }
 
 // demoted reports whether the old primary has become a replica.
@@ -272,21 +242,9 @@ func (d deployment) demoted(s *state) bool {
 // posesAsPrimary reports whether the old primary answers, and does not say READONLY.
 func (d deployment) posesAsPrimary(s *state) bool { return s.life != crashed && !d.demoted(s) }
 
-func (d deployment) restart(s *state) bool {
-	s.uptime, s.restarted, s.replicas[0].link = 0, true, closed
-	return d.standby && !s.promoted
-}
-
-func (d deployment) inQuarantine(s *state) bool {
-	if d.start == byUptime || d.start == byUptimeUnlessPromoted && !s.formerID {
-		return s.uptime < d.quarantine
-	}
-	return s.age < d.quarantine
-}
-
 func (d deployment) acquire(s *state, c int, q quorum) bool {
 	for _, server := range q.servers {
-		if !d.hasRoom(s, server) || server == newPrimary && d.inQuarantine(s) || server == oldPrimary && !d.mayTakeOver(s, c) {
+		if !d.hasRoom(s, server) || server == newPrimary && s.age < d.pause() || server == oldPrimary && !d.mayTakeOver(s, c) {
 			return false
 		}
 	}
@@ -302,7 +260,7 @@ func (d deployment) limit() int { return len(d.clients) - 1 }
 // mayTakeOver applies a client's rule on the old primary.
 func (d deployment) mayTakeOver(s *state, c int) bool {
 	if s.life == returned { // it has a new replication ID, and has had no replica
-		return s.back >= d.quarantine
+		return s.back >= d.length
 	}
 	switch d.clients[c] {
 	case byLag:
@@ -315,12 +273,7 @@ func (d deployment) mayTakeOver(s *state, c int) bool {
 }
 
 func (s *state) hasExpiredRecord() bool {
-	for c, record := range s.records {
-		if record > 0 && s.keys[oldPrimary][c] == 0 {
-			return true
-		}
-	}
-	return false
+	return count(s.records[:], func(r leaseRecord) bool { return r.expires == 0 && r.void > 0 }) > 0
 }
 
 func (s *state) hasReplica(maxLag ticks) bool {
@@ -336,6 +289,46 @@ func (d deployment) renew(s *state, c int, q quorum) bool {
 	return s.clients[c].lease > 0 && d.extend(s, c, q)
 }
 
+// read confirms a fixed lease.
+func (d deployment) read(s *state, c int, q quorum) bool {
+	left := d.ttl
+	for _, server := range q.servers {
+		if d.without != readsNeedWrites && (!d.writable(s, server) || server == oldPrimary && !d.wait(s)) {
+			return false
+		}
+		if server == oldPrimary && !d.posesAsPrimary(s) || server == newPrimary && !s.promoted {
+			return false
+		}
+		left = min(left, s.keys[server][c])
+	}
+	held := s.clients[c].lease > 0
+	s.clients[c].lease = min(left, d.hold())
+	return held
+}
+
+// hold returns how long a holder goes on after a confirmation.
+func (d deployment) hold() ticks {
+	if d.length == 0 || d.without == holderLimit {
+		return d.ttl
+	}
+	return min(d.ttl, d.length)
+}
+
+// recordLease notes a grant or renewal on the old primary.
+func (d deployment) recordLease(s *state, c int) {
+	if d.clients[c] != byAck || !d.chosen && !s.hasReplica(never) {
+		return
+	}
+	overlap, kept := d.pause()-d.hold(), 2*d.pause()
+	switch d.without {
+	case overlapFromHold:
+		overlap = d.pause() - d.ttl
+	case keptTwice:
+		kept = d.pause()
+	}
+	s.records[c] = leaseRecord{expires: d.ttl, void: min(d.ttl+overlap, kept)}
+}
+
 // extend writes a lease of one TTL. The client counts it only if enough replicas confirm it.
 func (d deployment) extend(s *state, c int, q quorum) bool {
 	confirmed := true
@@ -345,15 +338,13 @@ func (d deployment) extend(s *state, c int, q quorum) bool {
 		}
 		s.keys[server][c] = d.ttl
 		if server == oldPrimary {
-			if d.clients[c] == byAck {
-				s.records[c] = d.quarantine
-			}
+			d.recordLease(s, c)
 			confirmed = d.wait(s)
 		}
 	}
 	s.clients[c].acquired = true
 	if confirmed {
-		s.clients[c].lease = d.ttl
+		s.clients[c].lease = d.hold()
 	}
 	return true
 }
@@ -383,7 +374,7 @@ func (d deployment) release(s *state, c int, q quorum) bool {
 		if d.writable(s, server) {
 			s.keys[server][c] = 0
 			if server == oldPrimary {
-				s.records[c] = 0
+				s.records[c] = leaseRecord{}
 			}
 		}
 	}
@@ -404,6 +395,11 @@ func (d deployment) refill(s *state, c int) bool {
 
 // forget clears what no later step can read, so that fewer states differ.
 func (d deployment) forget(s *state) {
+	for c, r := range s.records {
+		if r.void <= r.expires {
+			s.records[c] = leaseRecord{}
+		}
+	}
 	for i := range s.replicas {
 		r := &s.replicas[i]
 		r.confirmed = r.confirmed && r.link != closed && s.hasExpiredRecord()
