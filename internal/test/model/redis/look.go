@@ -163,9 +163,9 @@ func (s *scene) renew() bool {
 }
 
 func (t site) tick(s *scene) bool {
-	// On loopback, the holder reads the record several times in a tick, and looks if something is wrong.
+	// On loopback, the holder reads the record several times in a tick, and looks if it is missing or in its grace.
 	if t.place == loopback && !t.chosen && t.gap != absentHolder && s.lease > 0 {
-		if !s.record.valid || s.record.inGrace && t.without != holderEndsGrace {
+		if !s.record.exists || s.record.inGrace && t.without != holderEndsGrace {
 			return false
 		}
 	}

@@ -314,16 +314,14 @@ func (d deployment) hold() ticks {
 	return min(d.ttl, d.length)
 }
 
-// recordLease notes a grant or renewal on the old primary.
+// recordLease notes a grant or renewal on the old primary. By default, only a primary with a replica begins to do so.
 func (d deployment) recordLease(s *state, c int) {
-	if d.clients[c] != byAck || !d.chosen && !s.hasReplica(never) {
+	recording := s.records != [maxClients]leaseRecord{} && d.without != lastingRecords
+	if d.clients[c] != byAck || !d.chosen && !s.hasReplica(never) && !recording {
 		return
 	}
 	overlap, kept := d.pause()-d.hold(), 2*d.pause()
-	switch d.without {
-	case overlapFromHold:
-		overlap = d.pause() - d.ttl
-	case keptTwice:
+	if d.without == lastingRecords {
 		kept = d.pause()
 	}
 	s.records[c] = leaseRecord{expires: d.ttl, void: min(d.ttl+overlap, kept)}

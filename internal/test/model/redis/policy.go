@@ -19,8 +19,7 @@ const (
 	// These belong to the model of a failover.
 	holderLimit     // a holder stops after the length, even if its TTL is longer
 	readsNeedWrites // a read confirms a fixed lease only where a renewal would count
-	overlapFromHold // a TTL above the length does not shorten the time for which an expired lease delays a grant
-	keptTwice       // the record of a lease is kept for two pauses
+	lastingRecords  // a record is renewed without a replica too, and kept for two pauses; either would suffice
 
 	// These belong to the model of the look.
 	promotionCase    // a promotion begins a pause
