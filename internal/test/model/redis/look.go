@@ -38,7 +38,6 @@ const (
 	erasedTrace      gap = "INFO forgets a flush or promotion before the holders have stopped"
 	earlierVersion   gap = "a version key is older than the first record"
 	lateVersion      gap = "data is lost between a look and the write of the version key"
-	versionElsewhere gap = "the version key is on another shard"
 )
 
 // A scene is the state of a site.
@@ -242,7 +241,7 @@ func (t site) look(s *scene, v visitor) bool {
 // opens returns the time until a new record allows grants, and whether that time is a grace.
 func (t site) opens(s *scene, v visitor) (_ ticks, inGrace bool) {
 	old := s.record
-	upgrade := v == newcomer && !old.exists && (s.version || t.gap == versionElsewhere && t.place == cluster)
+	upgrade := v == newcomer && !old.exists && (s.version || t.without == sameShard)
 	promoted := s.promoted && !upgrade && t.without != promotionCase && !(t.without == promotionFirst && old.sameRun)
 	chosen := t.chosen && t.without != chosenFirstSight
 	switch {

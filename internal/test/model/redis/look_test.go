@@ -36,7 +36,6 @@ func checkLook(t *testing.T) {
 		{erasedTrace, places, places},
 		{earlierVersion, places, nil},
 		{lateVersion, places, nil},
-		{versionElsewhere, []place{cluster}, nil},
 	} {
 		t.Run(cmp.Or(string(test.gap), "no gap"), func(t *testing.T) {
 			for _, place := range places {
@@ -61,6 +60,7 @@ func TestLookSafeguards(t *testing.T) {
 		"the pause from the start":           {place: remote, without: startCase},
 		"the time of the old record":         {place: remote, without: neverEarlier},
 		"the order of record and version":    {place: remote, without: versionLast},
+		"the shard of the version key":       {place: cluster, without: sameShard},
 		"the first sight of a chosen length": {place: remote, chosen: true, without: chosenFirstSight},
 	} {
 		t.Run("without "+name, func(t *testing.T) { checkSite(t, s, true) })

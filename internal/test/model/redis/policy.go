@@ -34,5 +34,6 @@ const (
 	startCase        // any other pause counts from the server's start
 	neverEarlier     // a new record opens no earlier than the old one
 	versionLast      // the version key is written after the record
+	sameShard        // only the shard that has the version key can show an upgrade
 	chosenFirstSight // a chosen length counts from the first sight
 )
