@@ -214,7 +214,7 @@ func oldPrimaryReturns(t *testing.T, keepData bool) {
 	}
 
 	// If the servers take turns, each EVAL after a NOSCRIPT goes to the new primary. Other programs would load the scripts.
-	for _, script := range []*redisconn.Script{redisnode.Extend, redisnode.ReadCall("").Script} {
+	for _, script := range []*redisconn.Script{redisnode.ExtendScript, redisnode.ReadScript} {
 		must(t, script.Load(ctx, admin(t, old)).Err())
 	}
 

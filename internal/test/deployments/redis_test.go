@@ -164,7 +164,11 @@ func endQuarantine(t testing.TB, prefix string, servers ...*testbed.Server) {
 		}
 		c := admin(t, s)
 		var err error
-		if !within(patience, func() bool { err = redistest.EndQuarantine(t.Context(), c, prefix); return err == nil }) { // it may wait for replicas
+		ended := within(patience, func() bool { // a new primary may wait for its replicas
+			err = redistest.EndQuarantine(t.Context(), c, prefix)
+			return err == nil || redis.HasErrorPrefix(err, "MOVED") // a shard refuses the records of the others
+		})
+		if !ended {
 			t.Fatalf("ending the quarantine of %s: %v", s.Addr(), err)
 		}
 		c.Close()
