@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/expect"
 )
@@ -19,7 +20,7 @@ func TestShortLivedClientBeginsWholeQuarantine(t *testing.T) {
 	t.Parallel()
 	k := newCluster(t)
 	ctx, admin, layout := t.Context(), k.client(), redisnode.Layout{Prefix: "c"}
-	const former = "former 0"
+	const former = "former 0 0 0 started former"
 	shardOf := func(key string) *redis.Client {
 		shard, err := admin.MasterForKey(ctx, key)
 		expect.NoError(t, err)
@@ -36,14 +37,14 @@ func TestShortLivedClientBeginsWholeQuarantine(t *testing.T) {
 		ids := make(map[*redis.Client]string)
 		_, err := admin.Pipelined(ctx, func(p redis.Pipeliner) (err error) {
 			for bucket := 0; bucket < redisnode.Buckets && err == nil; bucket++ {
-				shard := shardOf(layout.Server(bucket))
+				shard := shardOf(layout.History(bucket))
 				if ids[shard] == "" {
 					ids[shard], err = redisnode.ReplicationID(ctx, shard, layout)
 				}
-				if p.Set(ctx, layout.Server(bucket), ids[shard]+" 0", 0); replaced(bucket) {
-					p.Set(ctx, layout.Server(bucket), former, 0)
+				if p.Set(ctx, layout.History(bucket), ids[shard]+" 0 0 0 started -", 0); replaced(bucket) {
+					p.Set(ctx, layout.History(bucket), former, 0)
 				}
-				p.Del(ctx, layout.Sweep(bucket))
+				p.Del(ctx, layout.Claim(bucket))
 			}
 			return err
 		})
@@ -52,7 +53,7 @@ func TestShortLivedClientBeginsWholeQuarantine(t *testing.T) {
 	begunEverywhere := func() bool {
 		cmds, err := admin.Pipelined(ctx, func(p redis.Pipeliner) error {
 			for bucket := range redisnode.Buckets {
-				p.Get(ctx, layout.Server(bucket))
+				p.Get(ctx, layout.History(bucket))
 			}
 			return nil
 		})
@@ -83,27 +84,19 @@ func TestShortLivedClientBeginsWholeQuarantine(t *testing.T) {
 		return err
 	}
 
-	t.Run("each primary has one claim", func(t *testing.T) {
-		n, claims := k.open(layout.Prefix), make(map[string]bool)
-		for bucket := range redisnode.Buckets {
-			claim := layout.Sweep(n.firstBucket(ctx, layout.Server(bucket)))
-			if claims[claim] = true; shardOf(claim) != shardOf(layout.Server(bucket)) || len(claims) > len(k.nodes) {
-				t.Fatalf("bucket %d has the claim %s, one of %d", bucket, claim, len(claims))
-			}
-		}
-	})
-
 	// A job waits only for a second, which a busy machine can exceed. So each part may take several tries.
 	name := nameOff(shardOf(layout.Version()))
 	failed := shardOf(layout.Lock(name))
 	eventually(t, "a job on a healthy shard begins the quarantine of another", func() bool {
-		replace(func(bucket int) bool { return shardOf(layout.Server(bucket)) == failed })
+		replace(func(bucket int) bool { return shardOf(layout.History(bucket)) == failed })
 		expect.NoError(t, job(nameOff(failed), true))
 		return begunEverywhere()
 	})
 	eventually(t, "a job that is refused in a moved slot begins the quarantine of the others", func() bool {
-		replace(func(bucket int) bool { return bucket == redisnode.Bucket(name) || bucket >= redisnode.Buckets/2 })
-		if _, ok := errors.AsType[*redisnode.QuarantineError](job(name, false)); !ok {
+		replace(func(bucket int) bool {
+			return bucket == redisnode.Bucket(name) || bucket >= redisnode.Buckets/2 && shardOf(layout.History(bucket)) == failed
+		})
+		if _, ok := errors.AsType[*quarantine.Error](job(name, false)); !ok {
 			t.Fatal("the server may have lost locks, but is not in quarantine")
 		}
 		return begunEverywhere()

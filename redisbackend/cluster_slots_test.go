@@ -23,7 +23,9 @@ import (
 func TestNewClientsPassOverDeadNodes(t *testing.T) {
 	t.Parallel()
 	const dead1, dead2 = "127.0.0.1:1", "127.0.0.1:2" // the dialer keeps requests from them
-	url := fmt.Sprintf("redis+cluster://%s,%s,%s?dial_timeout=1h", dead1, dead2, newCluster(t).addrs[0])
+	k := newCluster(t)
+	k.endQuarantine(defaultPrefix)
+	url := fmt.Sprintf("redis+cluster://%s,%s,%s?dial_timeout=1h", dead1, dead2, k.addrs[0])
 	ctx, cancel := context.WithTimeout(t.Context(), maxWait)
 	defer cancel()
 	joined := !strings.HasPrefix(redis.Version(), "9.23.")

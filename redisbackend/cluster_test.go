@@ -17,6 +17,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend/internal/conn"
 )
@@ -27,6 +28,8 @@ type cluster struct {
 	addrs []string
 	nodes []*redis.Client
 	ids   []string
+
+	guarded bool // its drivers have the default quarantine
 }
 
 const slots = 16384
@@ -65,7 +68,7 @@ func (k *cluster) open(prefix string) *node {
 
 func (k *cluster) openWith(c *redis.ClusterClient, prefix string) *node {
 	k.t.Helper()
-	d, err := newBackend(c, &Options{Prefix: prefix})
+	d, err := newBackend(c, &Options{Prefix: prefix, NoQuarantine: !k.guarded})
 	if err != nil {
 		k.t.Fatal(err)
 	}
@@ -75,6 +78,16 @@ func (k *cluster) openWith(c *redis.ClusterClient, prefix string) *node {
 		}
 	})
 	return &node{backend: d, t: k.t}
+}
+
+// endQuarantine ends that of the Cluster's start.
+func (k *cluster) endQuarantine(prefix string) {
+	k.t.Helper()
+	for _, n := range k.nodes {
+		if err := redistest.EndQuarantine(k.t.Context(), n, prefix); err != nil {
+			k.t.Fatal(err)
+		}
+	}
 }
 
 // slot returns the slot of a key and the index of its node.
@@ -220,7 +233,10 @@ func TestClusterSlotMoves(t *testing.T) {
 	t.Parallel()
 	k := newCluster(t)
 	ctx := t.Context()
+	k.guarded = true
+	k.endQuarantine("c")
 	d, waiter := k.open("c"), k.open("c")
+	expect.NoError(t, errors.Join(d.check(), waiter.check()))
 	name := k.nameOn(0, d.layout)
 	g := d.acquire(request(name))
 	released, stop := waiter.mustSubscribe(name)
@@ -255,11 +271,12 @@ func TestClusterSlotMoves(t *testing.T) {
 	if r := d.conn.SendBatch(ctx, []*conn.Call{moving, bystander}); r[0].Err == nil || r[1].Err != nil || bystander.Sends.Count() != 1 {
 		t.Errorf("replies %v; the other call was sent %d times, want once", r, bystander.Sends.Count())
 	}
-	k.do(from, "MIGRATE", host, port, d.layout.Clock(name), 0, 5000)
+	k.do(from, "MIGRATE", host, port, "", 0, 5000, "KEYS", d.layout.Clock(name), d.guard.Record(name))
 	for _, i := range []int{to, from, 2} {
 		k.do(i, "CLUSTER", "SETSLOT", slot, "NODE", k.ids[to])
 	}
 	renew("after the slot has moved")
+	k.endQuarantine("c") // the new shard is young
 	wantNotification(t, released, "after the slot has moved")
 	ch := waiter.inbox(name)
 	eventually(t, "the waiter has subscribed at the new shard", func() bool {
@@ -406,6 +423,7 @@ func TestSilentShardDoesNotLoseOtherLocks(t *testing.T) {
 			k := newCluster(t)
 			c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: k.addrs, ContextTimeoutEnabled: enabled})
 			t.Cleanup(func() { _ = c.Close() })
+			k.endQuarantine("c")
 			l, err := New(c, &Options{Prefix: "c"}, distlock.WithTTL(6*time.Second), distlock.WithReleaseTimeout(time.Second))
 			if err != nil {
 				t.Fatal(err)

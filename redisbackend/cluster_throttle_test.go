@@ -19,7 +19,7 @@ func TestSilentShardHoldsBackOnlyItsOwnCalls(t *testing.T) {
 	t.Parallel()
 	const healthy, silent = 0, 1
 	k := newCluster(t)
-	c, err := New(k.client(), &Options{Prefix: "c"}, distlock.WithLogger(slog.New(slog.DiscardHandler)))
+	c, err := New(k.client(), &Options{Prefix: "c", NoQuarantine: true}, distlock.WithLogger(slog.New(slog.DiscardHandler)))
 	expect.NoError(t, err)
 	defer c.Close()
 	expect.NoError(t, c.Ping(t.Context()))

@@ -137,7 +137,9 @@ func (h *restartHarness) Restart(t testing.TB) { h.srv.Restart(t, true) }
 func TestConformanceOnCluster(t *testing.T) {
 	k := newCluster(t)
 	conformance.Run(t, func(t *testing.T) conformance.Harness {
-		return &clusterHarness{k, "c-" + rand.Text()}
+		prefix := "c-" + rand.Text()
+		k.endQuarantine(prefix)
+		return &clusterHarness{k, prefix}
 	})
 }
 

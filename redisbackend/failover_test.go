@@ -1,6 +1,7 @@
 package redisbackend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,11 +23,11 @@ import (
 // neverRenewed is so long that no lock is renewed or expires during a test.
 var neverRenewed = distlock.WithTTL(time.Hour)
 
-// newClient returns a Client on c. Both close at the end of the test.
+// newClient returns a Client on c. Both close at the end of the test. Unless it gets options, it has no quarantine.
 func newClient(t testing.TB, c redis.UniversalClient, o *Options, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
 	t.Cleanup(func() { _ = c.Close() })
-	l, err := New(c, o, append(opts, distlock.WithReleaseTimeout(time.Second))...)
+	l, err := New(c, cmp.Or(o, &Options{NoQuarantine: true}), append(opts, distlock.WithReleaseTimeout(time.Second))...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/replytest"
@@ -26,7 +27,7 @@ func isDecimal(text string, n uint64) bool {
 
 func FuzzAcquireReply(f *testing.F) {
 	for _, seed := range []string{
-		`"178123456789012"`, `"0"`, `"+1"`, `"18446744073709551616"`, `1`, `null`, `["dead"]`, `["quarantine", 5, 1]`,
+		`"178123456789012"`, `"0"`, `"+1"`, `"18446744073709551616"`, `1`, `null`, `["dead"]`, `["quarantine", 5, "started"]`,
 		`["held", 30000, "host 7"]`, `["held", 0, "", 3]`, `["held", -5, ""]`, `["held", 9223372036855, ""]`,
 		`["conflict", "distlock:{988}:clock"]`, `["conflict", "` + replytest.Long + `"]`, `["held", 1, "` + replytest.Long + `"]`,
 	} {
@@ -40,7 +41,7 @@ func FuzzAcquireReply(f *testing.F) {
 		}
 		digits, _ := r.Value.(string)
 		list, _ := r.Value.([]any)
-		number, ahead, err := parseAcquire(r)
+		number, ahead, err := (&backend{guard: new(redisnode.Guard)}).parseAcquire(r)
 		replytest.WantShort(t, err)
 		held, isHeld := errors.AsType[*driver.HeldError](err)
 		switch {
@@ -87,7 +88,7 @@ func fuzzStored(f *testing.F, o *Options, seeds []string, run func(t *testing.T,
 	f.Fuzz(func(t *testing.T, stored string) {
 		n := &node{backend: shared.backend, raw: shared.raw, t: t}
 		l := n.layout
-		defer n.raw.Del(t.Context(), l.Lock("n"), l.Done("n"), l.Clock("n"), l.Queue("n"), l.Places("n"), l.Server(redisnode.Bucket("n")))
+		defer n.raw.Del(t.Context(), l.Lock("n"), l.Done("n"), l.Clock("n"), l.Queue("n"), l.Places("n"), l.History(redisnode.Bucket("n")))
 		run(t, n, stored)
 	})
 }
@@ -192,10 +193,10 @@ func FuzzStoredQuarantine(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.set(n.layout.Server(redisnode.Bucket("n")), history+" "+stored)
-		_, _, err = parseAcquire(n.conn.Run(t.Context(), n.lock(request("n")).acquireCall("").Call)[0])
+		n.set(n.guard.Record("n"), history+" 0 "+stored+" 0 started -")
+		_, _, err = n.parseAcquire(n.conn.Run(t.Context(), n.lock(request("n")).acquireCall("").Call)[0])
 		since, notTime := strconv.ParseUint(stored, 10, 63)
-		_, refused := errors.AsType[*redisnode.QuarantineError](err)
+		_, refused := errors.AsType[*quarantine.Error](err)
 		age := time.Now().UnixMilli() - int64(since)
 		switch {
 		case err == nil && (notTime != nil || age < time.Hour.Milliseconds()),

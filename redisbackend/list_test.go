@@ -152,7 +152,7 @@ func TestLateForgetLeavesNewerMark(t *testing.T) {
 	t.Parallel()
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	n.mark("job")
-	if r := redisnode.Forget.Run(t.Context(), n.conn.Client, []string{n.layout.Done("job")}, "an-earlier-owner"); r.Err != nil {
+	if r := n.conn.Run(t.Context(), n.guard.Forget("job", "an-earlier-owner"))[0]; r.Err != nil {
 		t.Fatal(r.Err)
 	}
 	backendtest.WantList(t, n.Marks(""), "job")
@@ -171,7 +171,7 @@ func TestListWhileSlotMoves(t *testing.T) {
 	backendtest.WantList(t, n.Locks(""), names...)
 
 	during, after := n.firstPage(), n.firstPage()
-	_, to := k.slot(n.layout.Server(0))
+	_, to := k.slot(n.layout.History(0))
 	from := (to + 1) % 3
 	key := n.layout.Lock(names[from])
 	slot, _ := k.slot(key)

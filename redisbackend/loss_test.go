@@ -130,7 +130,7 @@ func TestRenewalsAreNotMerged(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	n.conn.SetTopology(conn.Topology{Single: true})
 	held, free := n.acquire(request("held")), n.lock(request("free"))
-	r := n.conn.SendBatch(t.Context(), []*conn.Call{{Call: held.extendCall(ttl)}, {Call: free.extendCall(ttl)}})
+	r := n.conn.SendBatch(t.Context(), []*conn.Call{{Call: held.extendCall(ttl, false)}, {Call: free.extendCall(ttl, false)}})
 	if confirmed(r[0]) != nil || !errors.Is(confirmed(r[1]), driver.ErrNotHeld) {
 		t.Errorf("replies are %v, want 1 and 0", r)
 	}

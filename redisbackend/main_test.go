@@ -41,17 +41,31 @@ func (n *node) check() error {
 const ttl = 30 * time.Second
 
 // open returns a driver for the server at addr. The driver has a unique prefix unless o
-// contains one.
+// contains one, and no quarantine unless o has a length. See also openDefault.
 func open(t testing.TB, addr string, o *Options, tweak ...func(*redis.Options)) *node {
+	t.Helper()
+	if o == nil {
+		o = &Options{}
+	}
+	o.NoQuarantine = o.Quarantine == 0
+	return openExactly(t, addr, o, tweak...)
+}
+
+// openDefault returns a driver with the default quarantine, which has checked its server. prefix may be empty.
+func openDefault(t testing.TB, addr, prefix string, tweak ...func(*redis.Options)) *node {
+	t.Helper()
+	n := openExactly(t, addr, &Options{Prefix: prefix}, tweak...)
+	expect.NoError(t, n.check())
+	return n
+}
+
+func openExactly(t testing.TB, addr string, o *Options, tweak ...func(*redis.Options)) *node {
 	t.Helper()
 	opt := &redis.Options{Addr: addr}
 	for _, f := range tweak {
 		f(opt)
 	}
 	c := redis.NewClient(opt)
-	if o == nil {
-		o = &Options{}
-	}
 	if o.Prefix == "" {
 		o.Prefix = "t-" + rand.Text()
 	}

@@ -42,7 +42,7 @@ func (n *node) together(newCall func(*lock) *conn.Call, locks []*lock) []redisco
 func (n *node) acquireTogether(locks ...*lock) (errs []error) {
 	n.t.Helper()
 	for _, r := range n.together(func(l *lock) *conn.Call { return l.acquireCall("") }, locks) {
-		_, _, err := parseAcquire(r)
+		_, _, err := n.parseAcquire(r)
 		errs = append(errs, err)
 	}
 	return errs
@@ -310,7 +310,7 @@ func TestRefusalsOfMergedCalls(t *testing.T) {
 		n.conn.Client.AddHook(refuseMerged(func(send func() error) error { return cmp.Or[error](send(), text) }))
 		calls := []*conn.Call{locks[0].acquireCall(""), locks[1].acquireCall("")}
 		for i, r := range n.conn.SendBatch(t.Context(), calls) {
-			if _, _, err := parseAcquire(r); err != nil || calls[i].Sends.Count() != copies {
+			if _, _, err := n.parseAcquire(r); err != nil || calls[i].Sends.Count() != copies {
 				t.Errorf("%s: call %d: %v after %d copies, want %d", text, i, err, calls[i].Sends.Count(), copies)
 			}
 		}
@@ -356,7 +356,7 @@ func TestMergedCallsFollowNewPrimary(t *testing.T) {
 	calls := []*conn.Call{locks[0].acquireCall(""), locks[1].acquireCall("")}
 	there := open(t, next, &n.opt)
 	for i, r := range n.conn.SendBatch(t.Context(), calls) {
-		if number, _, err := parseAcquire(r); err != nil || there.value(locks[i].Name).Number != number {
+		if number, _, err := n.parseAcquire(r); err != nil || there.value(locks[i].Name).Number != number {
 			t.Errorf("call %d: number %d, %v", i, number, err)
 		}
 	}

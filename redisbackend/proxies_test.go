@@ -19,9 +19,12 @@ import (
 
 func nothing(context.Context, *distlock.Lock) error { return nil }
 
-// useConcurrently lets two Clients at addr take turns on some names, and run a job once.
+// useConcurrently lets two Clients at addr take turns on some names, and run a job once. addr leads to
+// the shared server.
 func useConcurrently(t *testing.T, addr string, names ...string) *distlock.Client {
-	o := &Options{Prefix: "t-" + rand.Text()}
+	direct := open(t, testbed.Redis(t).Addr(), nil)
+	direct.endQuarantine()
+	o := &Options{Prefix: direct.opt.Prefix}
 	var last *distlock.Client
 	var callers sync.WaitGroup
 	for range 2 {

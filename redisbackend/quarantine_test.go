@@ -12,7 +12,9 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -33,10 +35,10 @@ func (n *node) endQuarantine() {
 }
 
 // wantQuarantine makes a call of Acquire or Poll, which the quarantine must refuse.
-func wantQuarantine(t *testing.T, acquire func(context.Context) (uint64, error)) *redisnode.QuarantineError {
+func wantQuarantine(t *testing.T, acquire func(context.Context) (uint64, error)) *quarantine.Error {
 	t.Helper()
 	_, err := acquire(t.Context())
-	q, ok := errors.AsType[*redisnode.QuarantineError](err)
+	q, ok := errors.AsType[*quarantine.Error](err)
 	if !ok {
 		t.Fatalf("the server may have lost locks, but its answer is %v", err)
 	}
@@ -48,12 +50,8 @@ func TestQuarantine(t *testing.T) {
 	t.Parallel()
 	type fault func(t *testing.T, n *node, primary, replica *testbed.Server) (addr string)
 	restart := func(keepData bool) fault {
-		return func(t *testing.T, n *node, primary, _ *testbed.Server) string {
+		return func(t *testing.T, _ *node, primary, _ *testbed.Server) string {
 			primary.Restart(t, keepData)
-			// Redis takes another replication ID when its first replica connects, and the quarantine then begins again.
-			eventually(t, "the replica is back", func() bool {
-				return strings.Contains(n.raw.Info(t.Context(), "replication").Val(), "connected_slaves:1")
-			})
 			return primary.Addr()
 		}
 	}
@@ -81,13 +79,8 @@ func TestQuarantine(t *testing.T) {
 			first := before.acquire(req)
 
 			n := open(t, test.fault(t, before, primary, replica), &before.opt) // knows nothing of the past
-			if !wantQuarantine(t, n.lock(request("free")).Acquire).Began {
-				t.Error("the quarantine has begun before")
-			}
-			eventually(t, "the quarantine has begun in all buckets", func() bool {
-				last := n.raw.Get(t.Context(), n.layout.Server(redisnode.Buckets-1)).Val()
-				return last != "" && !strings.HasSuffix(last, " 0")
-			})
+			expect.NoError(t, n.check())
+			wantQuarantine(t, n.lock(request("free")).Acquire)
 			if test.keeps {
 				n.wantHeld(n.lock(request("held")))
 				wantQuarantine(t, n.lock(req).Acquire) // as after a lost reply
@@ -137,25 +130,17 @@ func TestQuarantineIsNeverReportedAsHeld(t *testing.T) {
 	}
 }
 
-func TestQuarantineBeginsOnce(t *testing.T) {
-	n := open(t, testbed.Redis(t).Addr(), &Options{Quarantine: time.Hour})
-	var runs []func()
-	n.starter.Start(func(f func()) { runs = append(runs, f) }, n.conn.Run, n.layout, 0)
-	wantQuarantine(t, n.lock(request("n")).Acquire)
-	n.starter.Start(func(f func()) { runs = append(runs, f) }, n.conn.Run, n.layout, 0)
-	if len(runs) != 1 || n.exists(n.layout.Server(0)) {
-		t.Errorf("%d calls go through all buckets at once", len(runs))
-	}
-}
-
 // A replica has the replication ID and the records of its primary.
 func TestQuarantineOnWritableReplica(t *testing.T) {
 	t.Parallel()
 	primary, replica := testbed.RedisPair(t, testbed.Own(), testbed.RedisArgs("--replica-read-only", "no"))
 	trusted := openTrusted(t, primary.Addr())
 	n := open(t, replica.Addr(), &trusted.opt)
-	eventually(t, "the replica has the records", func() bool { return n.exists(n.layout.Server(redisnode.Buckets - 1)) })
-	wantQuarantine(t, n.lock(request("n")).Acquire)
+	eventually(t, "the replica has the records", func() bool { return n.exists(n.layout.History(redisnode.Buckets - 1)) })
+	_, err := n.lock(request("n")).Acquire(t.Context())
+	if wantTransient(t, err); !strings.Contains(err.Error(), "replica") {
+		t.Error(err)
+	}
 }
 
 // A release would otherwise give the lock to the first waiter.
@@ -165,7 +150,7 @@ func TestQuarantineKeepsTheQueue(t *testing.T) {
 	released, stop := n.mustSubscribe("n")
 	defer stop()
 	first, second := n.join(request("n"), fresh), n.lock(request("n"))
-	n.raw.Del(t.Context(), n.layout.Server(redisnode.Bucket("n")))
+	n.raw.Del(t.Context(), n.guard.Record("n"))
 	n.release(held)
 	wantNotification(t, released, "of the release")
 	if _, granted := first.Granted(); granted || n.exists(held.key()) {
@@ -180,9 +165,9 @@ func TestQuarantineKeepsTheQueue(t *testing.T) {
 
 func TestQuarantineAfterClockIsSetBack(t *testing.T) {
 	n := openTrusted(t, testbed.Redis(t).Addr())
-	record := n.layout.Server(redisnode.Bucket("n"))
+	record := n.guard.Record("n")
 	id, _, _ := strings.Cut(n.raw.Get(t.Context(), record).Val(), " ")
-	n.set(record, fmt.Sprint(id, " ", time.Now().AddDate(1, 0, 0).UnixMilli()))
+	n.set(record, fmt.Sprint(id, " 0 ", time.Now().AddDate(1, 0, 0).UnixMilli(), " 0 started -"))
 	if q := wantQuarantine(t, n.lock(request("n")).Acquire); q.Left > n.opt.Quarantine {
 		t.Errorf("the quarantine lasts %v", q.Left)
 	}
@@ -197,7 +182,7 @@ func TestQuarantineBeginsWhileLockIsHeld(t *testing.T) {
 		t.Fatal(err)
 	}
 	held := n.acquire(request("n"))
-	record := n.layout.Server(redisnode.Bucket("n"))
+	record := n.guard.Record("n")
 	before := n.raw.Get(t.Context(), record).Val()
 	srv.Restart(t, true)
 	eventually(t, "the quarantine begins", func() bool {
@@ -209,7 +194,7 @@ func TestQuarantineBeginsWhileWaiting(t *testing.T) {
 	n := openTrusted(t, testbed.Redis(t).Addr())
 	n.acquire(request("n"))
 	waiter := n.join(request("n"), fresh)
-	n.raw.Del(t.Context(), n.layout.Server(redisnode.Bucket("n")))
+	n.raw.Del(t.Context(), n.guard.Record("n"))
 	wantQuarantine(t, waiter.Poll)
 	n.wantQueued(waiter)
 }
@@ -226,8 +211,8 @@ func TestQuarantineOutlastsLease(t *testing.T) {
 	o := &Options{Quarantine: ttl}
 	a := newClient(t, redis.NewClient(&redis.Options{Addr: primary.Addr()}), o, distlock.WithTTL(ttl))
 	b := newClient(t, redis.NewClient(&redis.Options{Addr: replica.Addr()}), o, distlock.WithTTL(ttl))
-	if ran, err := distlock.TryDo(t.Context(), a, "n", func(context.Context, *distlock.Lock) error { return nil }); ran || err == nil {
-		t.Errorf("TryDo on a new server: %t, %v; want an error", ran, err)
+	if _, err := a.TryLock(t.Context(), "n"); !errors.Is(err, distlock.ErrUnavailable) {
+		t.Errorf("TryLock on a new server: %v", err)
 	}
 	if err := mustLock(t, a, "first use").Unlock(); err != nil {
 		t.Log(err) // a busy machine
@@ -245,16 +230,13 @@ func TestQuarantineOutlastsLease(t *testing.T) {
 	}
 }
 
-func TestQuarantineLimitsTTL(t *testing.T) {
-	c := redis.NewClient(&redis.Options{Addr: testbed.Redis(t).Addr()})
-	for _, q := range []time.Duration{-1, time.Microsecond, 29 * time.Second} {
-		if _, err := New(c, &Options{Quarantine: q}); !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), "Options.Quarantine") {
-			t.Errorf("Quarantine %v with the default TTL: %v", q, err)
+func TestInvalidQuarantine(t *testing.T) {
+	c := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
+	defer c.Close()
+	for _, o := range []Options{{Quarantine: -1}, {Quarantine: time.Microsecond}, {Quarantine: time.Minute, NoQuarantine: true}} {
+		if _, err := New(c, &o); !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), "Options.Quarantine") {
+			t.Errorf("%+v: %v", o, err)
 		}
-	}
-	l := newClient(t, c, &Options{Quarantine: 30 * time.Second})
-	if _, err := l.TryLock(t.Context(), "n", distlock.WithTTL(time.Minute)); !errors.Is(err, distlock.ErrInvalid) {
-		t.Errorf("TryLock with a longer TTL: %v", err)
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
@@ -22,7 +21,7 @@ func TestStoppedPrimaryGetsEachScriptOnce(t *testing.T) {
 	t.Parallel()
 	server := testbed.Redis(t, testbed.Own())
 	ctx, admin := t.Context(), open(t, server.Addr(), nil).raw
-	u, err := serverurl.Parse("redis://" + server.Addr())
+	u, err := serverurl.Parse("redis://" + server.Addr() + "?quarantine=0")
 	expect.NoError(t, err)
 	b, err := driverFor(u)
 	expect.NoError(t, err)
@@ -52,7 +51,7 @@ func TestRetriesReturnAfterStoppedWrites(t *testing.T) {
 	ctx, n := t.Context(), open(t, proxy.Addr(), nil)
 	redisconn.SpareStoppedPrimary(n.raw)
 	read := func() error {
-		replies, _ := redisconn.RunAll(ctx, n.raw, []redisconn.Call{redisnode.ReadCall("key")}, nil)
+		replies, _ := redisconn.RunAll(ctx, n.raw, []redisconn.Call{n.guard.Read("n", "key")}, nil)
 		return replies[0].Err
 	}
 	expect.NoError(t, read())

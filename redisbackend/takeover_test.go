@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -197,4 +199,26 @@ func BenchmarkTakeover(b *testing.B) {
 			}
 		})
 	}
+}
+
+// By default, an expired lock is held back only if a replica may have copied it.
+func TestTakeoverWithoutReplica(t *testing.T) {
+	t.Parallel()
+	primary, replica := testbed.RedisPair(t, testbed.Own())
+	n := openDefault(t, primary.Addr(), "")
+	n.endQuarantine()
+	host, port, _ := strings.Cut(primary.Addr(), ":")
+	follow := func(host, port, want string) {
+		expect.NoError(t, open(t, replica.Addr(), nil).raw.Do(t.Context(), "REPLICAOF", host, port).Err())
+		eventually(t, want, func() bool { return strings.Contains(n.raw.Info(t.Context(), "replication").Val(), want) })
+	}
+	n.expire(request("copied"))
+	follow("NO", "ONE", "connected_slaves:0")
+	wantNoTakeover(t, n.lock(request("copied")).Acquire)
+
+	n.expire(request("n"))
+	n.expire(request("n"))
+	follow(host, port, "connected_slaves:1")
+	follow("NO", "ONE", "connected_slaves:0")
+	wantNoTakeover(t, n.lock(request("n")).Acquire)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/test/replytest"
 )
@@ -72,7 +73,7 @@ func FuzzReply(f *testing.F) {
 		`0`, `1`, `2`, `-1`, `1.0`, `"1"`, `true`, `null`, `[]`, `"` + replytest.Long + `"`,
 		`"dl1 o 1 2 3 m"`, `["dl1 o 1 2 3 m", 500]`, `["dl1 o 1 2 3 m", -1]`, `["dl1 o 1 2 3 m", 9223372036855]`, `["", -2]`,
 		`["17", ["distlock:{988}:lock:job"]]`, `["0", []]`, `["0", [1]]`,
-		`["quarantine", 30000, 1]`, `["quarantine", -1, 0]`, `["quarantine", 9223372036855, 0]`,
+		`["quarantine", 30000, "grace"]`, `["quarantine", -1, "started"]`, `["quarantine", 9223372036855, "flushed"]`,
 	} {
 		f.Add(seed, false)
 		f.Add(seed, true)
@@ -91,7 +92,7 @@ func FuzzReply(f *testing.F) {
 		}
 
 		owned, err := Owned(r)
-		if replytest.WantShort(t, err); owned != (r.Value == int64(1) && !failed) || (err == nil) != (owned || r.Value == int64(0) && !failed) {
+		if replytest.WantShort(t, err); owned != ((r.Value == int64(1) || r.Value == needsCopy) && !failed) || (err == nil) != (owned || r.Value == int64(0) && !failed) {
 			t.Errorf("Owned of %.200s (error %v) = %v, %v", text, r.Err, owned, err)
 		}
 
@@ -123,8 +124,8 @@ func FuzzReply(f *testing.F) {
 			return cursor != "" && reflect.DeepEqual(list, []any{cursor, found})
 		})
 
-		if q := ParseQuarantine(list); q != nil {
-			if list[0] != "quarantine" || q.Left < 0 || q.Left.Milliseconds() < min(list[1].(int64), math.MaxInt32) || q.Began != (list[2] == int64(1)) {
+		if q, ok := errors.AsType[*quarantine.Error](new(Guard).Refusal(list)); ok && q != ErrUnchecked {
+			if list[0] != "quarantine" || q.Left < 0 || q.Left.Milliseconds() < min(list[1].(int64), math.MaxInt32) || q.Brief != (list[2] == "grace") {
 				t.Errorf("%.200s was read as %+v", text, *q)
 			}
 		}

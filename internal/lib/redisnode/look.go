@@ -47,8 +47,10 @@ const (
 )
 
 func (g *Guard) evidence() evidence {
-	switch {
-	case g.traits.Load().sharded: // a slot that has moved would look like a server that was replaced
+	switch t := g.traits.Load(); {
+	case t.sharded: // a slot that has moved would look like a server that was replaced
+		return idle
+	case t.record == "" && g.probed.age() < lookTimeout: // so would a bucket that the first sweep has yet to reach
 		return idle
 	case g.used.isSet() && g.Holding():
 		return holder

@@ -35,6 +35,7 @@ type Guard struct {
 	copies    atomic.Bool            // some record has asked for copies; the scripts find out whether it still does
 	testified atomic.Pointer[string] // the record after the last look of a holder
 	used      moment                 // when the server last granted, renewed or refused a lock
+	probed    moment                 // when Probe found the traits
 	looked    moment                 // when the last look began
 	ticking   atomic.Bool            // see testify
 

@@ -81,7 +81,7 @@ func TestCheckInfo(t *testing.T) {
 		{"redis_version:7.0.7\r\ncluster_enabled:1\r\n", false, "pass a *redis.ClusterClient"},
 		{"role:master\r\n", false, ""},
 		{"redis_version:x.y\r\n", false, ""},
-		{"redis_version:7.0.0\r\nmaxmemory:1\r\nmaxmemory_policy:volatile-ttl\r\n", false, "warn:volatile-ttl"},
+		{"redis_version:7.0.0\r\nrole:active-replica\r\n", false, "warn:KeyDB"},
 	} {
 		field, err := ParseInfo("# Server\r\n" + test.info)
 		if err != nil {
@@ -104,7 +104,7 @@ func TestCheckInfo(t *testing.T) {
 func TestAppendKeys(t *testing.T) {
 	l := Layout{Prefix: "p"}
 	for _, name := range []string{"n", "a{1}b", strings.Repeat("x", 512)} {
-		want := []string{"first", l.Places(name), l.Queue(name), l.Lock(name), l.Clock(name), l.Dead(name, "o")}
+		want := []string{"first", l.Places(name), l.Queue(name), l.Lock(name), l.Clock(name), l.Dead(name, "o"), l.Leases(name)}
 		if got := l.AppendKeys([]string{"first"}, name, "o"); !slices.Equal(got, want) {
 			t.Errorf("keys are %q, want %q", got, want)
 		}

@@ -90,6 +90,7 @@ func (g *Guard) begin(ctx context.Context, t *traits, r Report) error {
 		return redisconn.Permanentf("Options.Quarantine needs INFO, which tells a restart or failover: add the ACL rule +info, or leave the option out")
 	}
 	g.traits.Store(t)
+	g.probed.set()
 	g.learn(record)
 	if g.layout.Visitor {
 		return nil

@@ -26,27 +26,8 @@ func FullServers(t *testing.T, open func() *distlock.Client, prefix string, shar
 			t.Fatalf("%s: %v", what, err)
 		}
 	}
-	// eachRecord returns how many of the quarantine's records f has accepted. A shard refuses those of the others.
-	eachRecord := func(s *redis.Client, f func(p redis.Pipeliner, key string)) (n int) {
-		cmds, _ := s.Pipelined(ctx, func(p redis.Pipeliner) error {
-			for bucket := range redisnode.Buckets {
-				f(p, redisnode.Layout{Prefix: prefix}.History(bucket))
-			}
-			return nil
-		})
-		for _, cmd := range cmds {
-			if cmd.Err() == nil {
-				n++
-			}
-		}
-		return n
-	}
 	for _, s := range servers {
-		id, err := redisnode.ReplicationID(ctx, s, redisnode.Layout{Prefix: prefix})
-		must("INFO", err)
-		if eachRecord(s, func(p redis.Pipeliner, key string) { p.Set(ctx, key, id+" 0", 0) }) == 0 {
-			t.Fatalf("%v is no primary", s)
-		}
+		must("EndQuarantine", EndQuarantine(ctx, s, prefix))
 	}
 
 	holder := open()
@@ -80,7 +61,12 @@ func FullServers(t *testing.T, open func() *distlock.Client, prefix string, shar
 	}
 
 	for _, s := range servers { // the next Client with a quarantine must begin one
-		eachRecord(s, func(p redis.Pipeliner, key string) { p.Del(ctx, key) })
+		_, _ = s.Pipelined(ctx, func(p redis.Pipeliner) error { // a shard refuses the records of the others
+			for bucket := range redisnode.Buckets {
+				p.Del(ctx, redisnode.Layout{Prefix: prefix}.History(bucket))
+			}
+			return nil
+		})
 	}
 	operator := open()
 	for _, l := range stuck {

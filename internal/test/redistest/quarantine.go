@@ -9,7 +9,7 @@ import (
 )
 
 // EndQuarantine lets the present quarantine of a server end at once, by dating its start back. It also works before the
-// first use of the prefix.
+// first use of the prefix. In a Cluster, call it for each primary.
 func EndQuarantine(ctx context.Context, c redis.Cmdable, prefix string) error {
 	l := redisnode.Layout{Prefix: prefix}
 	text, err := c.Info(ctx).Result()
@@ -25,11 +25,16 @@ func EndQuarantine(ctx context.Context, c redis.Cmdable, prefix string) error {
 	if c.Exists(ctx, l.Copies(0)).Val() == 1 {
 		copies = "1"
 	}
-	_, err = c.Pipelined(ctx, func(p redis.Pipeliner) error {
+	cmds, _ := c.Pipelined(ctx, func(p redis.Pipeliner) error {
 		for b := range redisnode.Buckets {
 			p.Set(ctx, l.History(b), id+" 0 0 "+copies+" started "+runID, 0)
 		}
 		return nil
 	})
-	return err
+	for _, cmd := range cmds {
+		if err := cmd.Err(); err != nil && !redis.HasErrorPrefix(err, "MOVED") {
+			return err
+		}
+	}
+	return nil
 }

@@ -1,0 +1,314 @@
+package redisbackend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/expect"
+)
+
+// remote hides that a server is on loopback.
+func remote(o *redis.Options) {
+	addr := o.Addr
+	o.Addr = "redis.invalid:6379"
+	o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+}
+
+// A scriptEditor is a hook that changes the text of all scripts, to imitate another server.
+type scriptEditor struct {
+	edit    *strings.Replacer
+	digests sync.Map // of the changed text, by that of the original
+}
+
+func editScripts(pairs ...string) *scriptEditor {
+	return &scriptEditor{edit: strings.NewReplacer(pairs...)}
+}
+
+// noInfoInScripts imitates a service that has INFO only as a direct command.
+func noInfoInScripts() *scriptEditor { return editScripts("'INFO'", "'NOSUCH'") }
+
+// dayOld makes a server seem to have run for a day.
+func dayOld() *scriptEditor { return editScripts("info('server', 'uptime_in_seconds')", "86400") }
+
+func (e *scriptEditor) change(cmd redis.Cmder) {
+	switch args := cmd.Args(); cmd.Name() {
+	case "eval":
+		text := args[1].(string)
+		args[1] = e.edit.Replace(text)
+		e.digests.Store(redis.NewScript(text).Hash(), redis.NewScript(e.edit.Replace(text)).Hash())
+	case "evalsha":
+		digest, _ := e.digests.LoadOrStore(args[1], strings.Repeat("0", 40))
+		args[1] = digest
+	}
+}
+
+func (e *scriptEditor) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (e *scriptEditor) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		e.change(cmd)
+		return next(ctx, cmd)
+	}
+}
+
+func (e *scriptEditor) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		for _, cmd := range cmds {
+			e.change(cmd)
+		}
+		return next(ctx, cmds)
+	}
+}
+
+// A site is a server of its own, and the way in which the clients of one prefix reach it.
+type site struct {
+	*testbed.Server
+	t      *testing.T
+	tweaks []func(*redis.Options)
+	editor func() *scriptEditor // may be nil
+}
+
+func (s *site) open(o Options) *node {
+	s.t.Helper()
+	o.Prefix = defaultPrefix
+	n := openExactly(s.t, s.Addr(), &o, s.tweaks...)
+	if s.editor != nil {
+		n.conn.Client.AddHook(s.editor())
+	}
+	expect.NoError(s.t, n.check())
+	return n
+}
+
+// busy returns a client that has just had a lock.
+func (s *site) busy() *node {
+	s.t.Helper()
+	n := s.open(Options{})
+	n.endQuarantine()
+	n.acquireAndRelease("earlier")
+	return n
+}
+
+func (s *site) do(args ...any) {
+	s.t.Helper()
+	expect.NoError(s.t, open(s.t, s.Addr(), nil).raw.Do(s.t.Context(), args...).Err())
+}
+
+// promote leaves the traces of a promotion, and keeps the data.
+func (s *site) promote() {
+	s.do("REPLICAOF", "127.0.0.1", "1")
+	s.do("REPLICAOF", "NO", "ONE")
+}
+
+// pause returns for how long n's server still refuses a free lock.
+func (n *node) pause(name string) time.Duration {
+	n.t.Helper()
+	l := n.lock(request(name))
+	_, err := l.Acquire(n.t.Context())
+	if q, ok := errors.AsType[*quarantine.Error](err); ok {
+		return q.Left
+	}
+	expect.NoError(n.t, err)
+	n.release(l)
+	return 0
+}
+
+// Each case returns the client that asks. The record says how long the pause is, however slow the machine.
+func TestLook(t *testing.T) {
+	t.Parallel()
+	const grace, full, promoted = 1500 * time.Millisecond, quarantine.Default, quarantine.Default + quarantine.Overlap
+	const sinceStart = -1
+	newcomer := func(s *site) *node { return s.open(Options{}) }
+	after := func(event func(*site)) func(*site) *node {
+		return func(s *site) *node { s.busy(); event(s); return newcomer(s) }
+	}
+	during := func(event func(*site)) func(*site) *node {
+		return func(s *site) *node { n := s.busy(); event(s); return n }
+	}
+	upgrade := func(before func(*site)) func(*site) *node {
+		return func(s *site) *node { before(s); s.open(Options{NoQuarantine: true}); return newcomer(s) }
+	}
+	flush, restart := func(s *site) { s.do("FLUSHDB") }, func(s *site) { s.Restart(s.t, false) }
+	backup := func(s *site) { s.do("DEBUG", "CHANGE-REPL-ID") }
+	promote := (*site).promote
+	far := []func(*redis.Options){remote}
+
+	for name, test := range map[string]struct {
+		site   site
+		client func(*site) *node
+		want   time.Duration
+	}{
+		"young server":         {site{tweaks: far}, newcomer, sinceStart},
+		"new prefix":           {site{tweaks: far, editor: dayOld}, newcomer, 0},
+		"long after a restart": {site{tweaks: far, editor: dayOld}, after(func(s *site) { s.Restart(s.t, true) }), 0},
+		"restart":              {site{tweaks: far}, after(restart), sinceStart},
+		"replaced while used":  {site{tweaks: far, editor: dayOld}, during(restart), full},
+		"flush":                {site{tweaks: far, editor: dayOld}, after(flush), full},
+		"swapped database":     {site{tweaks: far, editor: dayOld}, after(func(s *site) { s.do("SWAPDB", 0, 1) }), full},
+		"promotion":            {site{tweaks: far, editor: dayOld}, after(promote), promoted},
+		"backup":               {site{tweaks: far}, during(backup), 0},
+		"upgrade":              {site{tweaks: far, editor: dayOld}, upgrade(func(s *site) { promote(s); flush(s) }), 0},
+		"restart in a pause": {site{tweaks: far, editor: dayOld}, after(func(s *site) {
+			promote(s)
+			newcomer(s)
+			s.Restart(s.t, true)
+		}), promoted},
+
+		"loopback, new":             {site{editor: func() *scriptEditor { return editScripts("< youngSeconds", "< 600") }}, newcomer, grace},
+		"loopback, old":             {site{editor: dayOld}, newcomer, 0},
+		"loopback, flush":           {site{editor: dayOld}, during(flush), grace},
+		"loopback, restart":         {site{editor: dayOld}, during(restart), full},
+		"loopback, snapshot":        {site{}, after(func(s *site) { s.Restart(s.t, true) }), sinceStart},
+		"loopback, promotion":       {site{}, after(promote), promoted},
+		"loopback, flush, a holder": {site{}, func(s *site) *node { n := s.busy(); n.OnHolding(func() bool { return true }); flush(s); return n }, full},
+
+		"no INFO in scripts, young":     {site{editor: noInfoInScripts}, newcomer, sinceStart},
+		"no INFO in scripts, flush":     {site{editor: noInfoInScripts}, after(flush), full},
+		"no INFO in scripts, promotion": {site{editor: noInfoInScripts}, during(promote), promoted},
+		"no INFO in scripts, backup":    {site{editor: noInfoInScripts}, during(backup), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			began, s := time.Now(), &test.site
+			s.t, s.Server = t, testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--enable-debug-command", "yes"))
+			n := test.client(s)
+			most, least := test.want, test.want
+			if test.want == sinceStart {
+				most, least = full, full-time.Second
+			}
+			got := n.pause("job")
+			if least -= time.Since(began); got > most || got < least {
+				t.Errorf("the pause lasts %v, want %v to %v", got, least, most)
+			}
+			var opens, seen int64
+			record := n.raw.Get(t.Context(), n.guard.Record("job")).Val()
+			if _, err := fmt.Sscan(record, new(string), &opens, &seen); test.want == grace && (err != nil || opens-seen != grace.Milliseconds()) {
+				t.Errorf("the record is %q, want a grace", record)
+			}
+		})
+	}
+}
+
+func TestChosenLengthCountsFromFirstSight(t *testing.T) {
+	t.Parallel()
+	s := &site{Server: testbed.Redis(t, testbed.Own()), t: t, editor: dayOld}
+	if got := s.open(Options{Quarantine: time.Hour}).pause("job"); got < time.Hour-maxWait || got > time.Hour {
+		t.Errorf("the pause lasts %v", got)
+	}
+	if got := s.open(Options{}).pause("job"); got != 0 {
+		t.Errorf("the default pauses for %v", got)
+	}
+}
+
+// The record of 0.5.0 has the replication ID and the time of the first sight.
+func TestUpgradeContinuesPause(t *testing.T) {
+	t.Parallel()
+	for _, current := range []bool{true, false} {
+		s := &site{Server: testbed.Redis(t, testbed.Own()), t: t, editor: dayOld}
+		s.promote()
+		old, id := s.open(Options{NoQuarantine: true}), "former"
+		if current {
+			id, _ = redisnode.ReplicationID(t.Context(), old.raw, old.layout)
+		}
+		old.set(old.layout.Server(0), fmt.Sprint(id, " ", time.Now().Add(-time.Hour).UnixMilli()))
+		if got := s.open(Options{Quarantine: 2 * time.Hour}).pause("job"); (got <= time.Hour) != current || got < time.Hour-maxWait {
+			t.Errorf("current record: %t; the chosen pause lasts %v", current, got)
+		}
+		if got := s.open(Options{}).pause("job"); (got == 0) != current {
+			t.Errorf("current record: %t; the default pause lasts %v", current, got)
+		}
+	}
+}
+
+// The grace is so long that a busy machine cannot miss it.
+func TestHolderEndsGrace(t *testing.T) {
+	t.Parallel()
+	s := &site{Server: testbed.Redis(t, testbed.Own()), t: t, editor: func() *scriptEditor { return editScripts("time + grace", "time + 20000") }}
+	var holding sync.Mutex // locked while the holder is cut off
+	holder := openExactly(t, s.Addr(), &Options{Prefix: defaultPrefix})
+	holder.OnHolding(func() bool { holding.Lock(); defer holding.Unlock(); return true })
+	expect.NoError(t, holder.check())
+	holder.endQuarantine()
+	holder.acquire(request("job"))
+
+	holding.Lock()
+	s.do("FLUSHALL")
+	rival := s.open(Options{})
+	brief := wantQuarantine(t, rival.lock(request("job")).Acquire).Brief
+	if holding.Unlock(); !brief {
+		t.Fatal("there is no grace")
+	}
+	eventually(t, "the holder shows itself", func() bool { return !wantQuarantine(t, rival.lock(request("job")).Acquire).Brief })
+}
+
+func TestWithoutInfo(t *testing.T) {
+	t.Parallel()
+	srv := testbed.Redis(t, testbed.Own())
+	s := &site{Server: srv, t: t, tweaks: []func(*redis.Options){newUser(t, srv.Addr(), "app", "~*", "&*", "+@all", "-info")}}
+	s.open(Options{NoQuarantine: true})
+	n := s.open(Options{})
+	if got := n.pause("job"); got != 0 {
+		t.Errorf("an upgrade pauses for %v", got)
+	}
+	s.do("FLUSHALL")
+	if got := n.pause("job"); got == 0 || !n.guard.KeepsCopies() {
+		t.Errorf("a flush pauses for %v; copies: %t", got, n.guard.KeepsCopies())
+	}
+}
+
+// No sweep arrives here, so each client is the first in its bucket.
+func TestOneSweepForAllClients(t *testing.T) {
+	t.Parallel()
+	n := open(t, testbed.Redis(t).Addr(), nil)
+	var mu sync.Mutex
+	bucket, sweeps := 0, 0
+	nextClient := func() {
+		bucket++
+		g := redisnode.NewGuard(quarantine.Policy{Length: time.Hour, Chosen: true}, n.conn.Client, func(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
+			if len(calls) == 1 {
+				return n.conn.Run(ctx, calls...)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			sweeps++
+			return nil
+		}, &n.layout)
+		expect.NoError(t, g.Notice(t.Context(), bucket))
+		g.Close(t.Context())
+	}
+	count := func() int { mu.Lock(); defer mu.Unlock(); return sweeps }
+
+	n.set(n.layout.Claim(0), "former") // the claim on an earlier primary
+	began := time.Now()
+	for range 200 {
+		nextClient()
+	}
+	first := count()
+	if most := 1 + int(time.Since(began).Seconds()); first == 0 || first > most {
+		t.Errorf("%d sweeps, want 1 to %d", first, most)
+	}
+	eventually(t, "the claim expires", func() bool { return !n.exists(n.layout.Claim(0)) })
+	nextClient()
+	eventually(t, "somebody repeats the lost sweep", func() bool { return count() > first })
+}
+
+func TestSingleServerHasOneRecord(t *testing.T) {
+	n := openDefault(t, testbed.Redis(t).Addr(), "")
+	if keys := n.raw.Keys(t.Context(), n.opt.Prefix+":*").Val(); !slices.Equal(slices.Sorted(slices.Values(keys)), []string{n.layout.Version(), n.layout.History(0)}) {
+		t.Errorf("the first call has written %q", keys)
+	}
+}
