@@ -172,9 +172,9 @@ func TestCloseClosesConnections(t *testing.T) {
 
 func TestRunTakesTTLFromURL(t *testing.T) {
 	t.Parallel()
-	server := redisURL(t) + "?quarantine=5s&ttl=7s"
-	startRun(t, server, "job", "--", "true").exits(exitUsage, "got 7s")
-	startRun(t, server, "-ttl", "6", "job", "--", "true").exits(exitUsage, "got 6s")
+	server := redisURL(t) + "?ttl=3m" // the refusal of a long grace shows the TTL
+	startRun(t, server, "-grace", "1h", "job", "--", "true").exits(exitUsage, "quarantine=3m")
+	startRun(t, server, "-grace", "1h", "-ttl", "120", "job", "--", "true").exits(exitUsage, "quarantine=2m")
 }
 
 func TestServerMissing(t *testing.T) {
