@@ -43,6 +43,8 @@ type slot struct {
 	used map[int]bool
 	next int
 	base int
+
+	overflow *slot // lends its ports when all of these are used; nil until then
 }
 
 // janitorScript gets the slot's directory as its argument, and reads the label of its
@@ -150,6 +152,9 @@ func (s *slot) close() error {
 	} else {
 		err = os.RemoveAll(s.dir)
 	}
+	if s.overflow != nil {
+		err = errors.Join(err, s.overflow.close())
+	}
 	return errors.Join(err, s.guard.Close(), s.lock.Close())
 }
 
@@ -172,7 +177,13 @@ func (s *slot) port() (int, error) {
 		s.used[p] = true
 		return p, nil
 	}
-	return 0, fmt.Errorf("testbed: no free port between %d and %d", s.base, s.base+portsPerSlot-1)
+	if s.overflow == nil {
+		var err error
+		if s.overflow, err = takeSlot(); err != nil {
+			return 0, fmt.Errorf("testbed: no free port between %d and %d: %w", s.base, s.base+portsPerSlot-1, err)
+		}
+	}
+	return s.overflow.port()
 }
 
 func (s *slot) ports(n int) ([]int, error) {
@@ -193,5 +204,8 @@ func (s *slot) free(ports ...int) {
 	defer s.mu.Unlock()
 	for _, p := range ports {
 		delete(s.used, p)
+	}
+	if s.overflow != nil {
+		s.overflow.free(ports...)
 	}
 }

@@ -1,6 +1,9 @@
 package testbed
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 func TestSlotsOfDifferentDirectories(t *testing.T) {
 	bases := make(map[int]bool)
@@ -15,5 +18,19 @@ func TestSlotsOfDifferentDirectories(t *testing.T) {
 			t.Errorf("two slots have the ports from %d", s.base)
 		}
 		bases[s.base] = true
+	}
+}
+
+func TestSlotOverflows(t *testing.T) {
+	s, err := takeSlot()
+	check(t, err)
+	defer func() { check(t, s.close()) }()
+	ports, err := s.ports(portsPerSlot + 1)
+	check(t, err)
+	if slices.Sort(ports); len(slices.Compact(ports)) != portsPerSlot+1 {
+		t.Errorf("a port is given out twice: %v", ports)
+	}
+	if s.free(ports...); len(s.overflow.used) != 1 {
+		t.Errorf("the further slot still has the ports %v, want only its guard's", s.overflow.used)
 	}
 }
