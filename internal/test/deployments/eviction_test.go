@@ -66,10 +66,9 @@ func fill(t testing.TB, c *redis.Client) {
 	must(t, err)
 }
 
-// evict fills the servers until they have evicted all keys that match a pattern. Then it makes room again.
-func (s *site) evict(pattern string) {
+// evict makes the servers evict all keys that match a pattern, by calling press while they have this much memory.
+func (s *site) evict(pattern, memory string, press func(*redis.Client)) {
 	t := s.t
-	time.Sleep(2 * time.Second) // Redis counts idleness in seconds
 	for _, server := range s.servers {
 		c := admin(t, server)
 		left := func() bool {
@@ -80,32 +79,32 @@ func (s *site) evict(pattern string) {
 		if !left() {
 			t.Fatalf("%s has no key %s, so the test proves nothing", server.Addr(), pattern)
 		}
-		must(t, c.ConfigSet(t.Context(), "maxmemory", "3mb").Err())
-		eventually(t, "the server evicts "+pattern, func() bool {
-			for range 5 {
-				fill(t, c)
-			}
-			return !left()
-		})
+		must(t, c.ConfigSet(t.Context(), "maxmemory", memory).Err())
+		if !within(usualPause/2, func() bool { press(c); return !left() }) { // a lock must not expire instead
+			t.Fatalf("%s does not evict %s", server.Addr(), pattern)
+		}
 		must(t, c.ConfigSet(t.Context(), "maxmemory", "0").Err())
 	}
 }
 
-// evictAll makes the servers evict each key that their policy allows.
-func (s *site) evictAll() {
-	for _, server := range s.servers {
-		c := admin(s.t, server)
-		must(s.t, c.ConfigSet(s.t.Context(), "maxmemory", "1").Err())
-		eventually(s.t, "the server is empty", func() bool { return c.DBSize(s.t.Context()).Val() == 0 })
-		must(s.t, c.ConfigSet(s.t.Context(), "maxmemory", "0").Err())
-	}
+// crowdOut fills the servers' caches until the keys that match a pattern are gone.
+func (s *site) crowdOut(pattern string) {
+	time.Sleep(2 * time.Second) // Redis counts idleness in seconds
+	s.evict(pattern, "3mb", func(c *redis.Client) { fill(s.t, c) })
 }
+
+// squeezeOut makes the servers evict each key that their policy allows, which must include those that match a pattern.
+func (s *site) squeezeOut(pattern string) { s.evict(pattern, "1", func(*redis.Client) {}) }
 
 // evictLock evicts the keys of the lock "job". Meanwhile its holders cannot renew it, which would bring the keys back.
 func (s *site) evictLock(holder linkedClient) {
 	s.waitAllHave("job")
 	holder.link.Cut()
-	s.evict("*:job")
+	if strings.HasPrefix(s.policy, "allkeys") { // so that other keys may stay
+		s.crowdOut("*:job")
+	} else {
+		s.squeezeOut("*:job")
+	}
 }
 
 func (s *site) testLockSurvives() {
@@ -182,7 +181,7 @@ func (s *site) testAllEvicted() {
 	held := take(s.t, holder.Client, "job")
 	s.waitAllHave("job")
 	holder.link.Cut()
-	s.evictAll()
+	s.squeezeOut("*")
 	checkOneHolder(s.t, held, s.open().Client, usualPause)
 }
 
@@ -210,7 +209,7 @@ func (s *site) checkRuns(want int) {
 
 func (s *site) testMarksSurvive() {
 	s.checkRuns(invoices)
-	s.evict("*:done:*")
+	s.crowdOut("*:done:*")
 	if forgotten, err := s.open().Forget(s.t.Context(), "invoice/0"); !forgotten || err != nil {
 		s.t.Fatalf("Forget of an evicted mark = %t, %v", forgotten, err)
 	}
@@ -220,7 +219,7 @@ func (s *site) testMarksSurvive() {
 // Nobody can tell any more which jobs are done. Locks go on.
 func (s *site) testMarksLost() {
 	s.checkRuns(invoices)
-	s.evictAll()
+	s.squeezeOut("*")
 	runs, err := s.runInvoices()
 	if runs > 0 {
 		s.t.Fatalf("%d finished jobs have run again", runs)

@@ -3,6 +3,7 @@
 package deployments
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -202,8 +203,10 @@ func testKilledPrimary(t *testing.T, params string) {
 func testKilledShard(t *testing.T, params string) {
 	d := cluster(redisSetup{})(t).(clusterDeployment)
 	rival := loseInFailover(t, d.url(t), params, d.set, d.set.Primary(t, d.key("", "job")))
-	for i := range 50 { // the other buckets have had their pause at the same time
-		checkAtOnce(t, rival, fmt.Sprint("other", i))
+	ctx, cancel := context.WithTimeout(t.Context(), slack)
+	defer cancel()
+	for i := range 50 { // the other buckets have had their pause at about the same time
+		must(t, distlock.Do(ctx, rival, fmt.Sprint("other", i), doNothing))
 	}
 }
 

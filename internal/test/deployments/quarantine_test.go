@@ -53,7 +53,7 @@ func (c cases) run(t *testing.T) {
 }
 
 // starts spreads the cases over time, so that they do not all start their servers at once.
-var starts = time.NewTicker(200 * time.Millisecond)
+var starts = time.NewTicker(500 * time.Millisecond)
 
 // take waits for a lock, also through the longest pause.
 func take(t testing.TB, c *distlock.Client, name string, opts ...distlock.LockOption) *distlock.Lock {

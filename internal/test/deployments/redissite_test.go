@@ -229,7 +229,7 @@ func openWithDialer(t testing.TB, url string, dial dialer, opts []distlock.Optio
 }
 
 func quietly(opts []distlock.Option) []distlock.Option {
-	return append([]distlock.Option{distlock.WithLogger(slog.New(slog.DiscardHandler)), distlock.WithReleaseTimeout(2 * time.Second)}, opts...)
+	return append([]distlock.Option{distlock.WithLogger(slog.New(slog.DiscardHandler))}, opts...)
 }
 
 // hideInfoFromScripts returns a hook that makes scripts call an unknown command in place of INFO.
