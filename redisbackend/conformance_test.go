@@ -14,6 +14,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -132,7 +133,11 @@ func (h *harness) Worker(t testing.TB) *exec.Cmd {
 
 type restartHarness struct{ *harness }
 
-func (h *restartHarness) Restart(t testing.TB) { h.srv.Restart(t, true) }
+// Restart also ends the pause that follows, which the cases would not wait for.
+func (h *restartHarness) Restart(t testing.TB) {
+	h.srv.Restart(t, true)
+	expect.NoError(t, redistest.EndQuarantine(t.Context(), h.admin, h.prefix))
+}
 
 func TestConformanceOnCluster(t *testing.T) {
 	k := newCluster(t)

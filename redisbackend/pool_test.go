@@ -42,7 +42,7 @@ func TestRenewalPassesDeadConnections(t *testing.T) {
 
 func TestRenewalPassesDeadConnectionsOfAShard(t *testing.T) {
 	t.Parallel()
-	redistest.RenewalPassesDeadConnections(t, "redis+cluster://"+testbed.RedisCluster(t, 0).Addrs()[0]+"?quarantine=0")
+	redistest.RenewalPassesDeadConnections(t, "redis+cluster://"+testbed.RedisCluster(t, 0).Addrs()[0])
 }
 
 // Close reports the releases that it could not make.

@@ -19,13 +19,12 @@ var luaFiles embed.FS
 var (
 	lua = redisconn.LuaReader(luaFiles)
 
-	basics  = redisnode.QuarantineSource + redisnode.LeasesSource + lua("token.lua")
-	rest    = redisnode.TakeoverSource + redisnode.CopiesSource + lua("guard.lua", "queue.lua", "refuse.lua")
-	sharing = redisconn.ReplicaSource + basics + rest + lua("sharers.lua")
+	library = redisnode.GuardSource + lua("guard.lua", "queue.lua", "refuse.lua", "lock.lua")
+	sharing = redisconn.ReplicaSource + library + lua("sharers.lua")
 
-	acquireScript = quickFirst(basics, "acquire", "")
-	releaseScript = quickFirst("", "release", basics)
-	waitersScript = redisconn.NewScript(basics + lua("queue.lua", "waiters.lua"))
+	acquireScript = quickFirst("acquire")
+	releaseScript = quickFirst("release")
+	waitersScript = redisconn.NewScript(library + lua("waiters.lua"))
 	ownersScript  = redisconn.NewScript(lua("owners.lua"))
 
 	sharedAcquireScript = redisconn.NewScript(sharing + lua("shared_acquire.lua"))
@@ -35,17 +34,16 @@ var (
 )
 
 // quickFirst returns the script for a function of lock.lua. Lua creates functions anew in each run of a script, which costs
-// as much as seven commands. So the usual case comes first, with only the source that it needs. The other source
-// follows if that case has no answer.
-func quickFirst(needed, function, other string) *redisconn.Script {
-	return conn.Mergeable(needed+lua("quick_"+function+".lua")+`local full
+// as much as seven commands. So a function for the usual case comes first, and the library only if that has no answer.
+func quickFirst(function string) *redisconn.Script {
+	return conn.Mergeable(redisnode.LengthsSource+lua("quick_"+function+".lua")+`local full
 local function either(KEYS, ARGV, merged)
   local reply = quick(KEYS, ARGV, merged)
   if reply then
     return reply
   end
   full = full or (function()
-`+other+rest+lua("lock.lua")+"return "+function+` end)()
+`+library+"return "+function+` end)()
   return full(KEYS, ARGV, merged)
 end
 `, "either")
@@ -55,7 +53,7 @@ end
 func (l *lock) newCall(script *redisconn.Script) *conn.Call {
 	c := new(struct { // one allocation
 		conn.Call
-		keys [9]string
+		keys [7]string
 		args [6]any
 	})
 	c.Script, c.Mergeable = script, !l.shared()
@@ -74,6 +72,9 @@ func (l *lock) acquireCall(waiter string) *conn.Call {
 	c.Confirm, c.Keys = true, guard.AppendCopies(c.Keys, l.Name)
 	unsubscribed := waiter != "" && l.b.conn.Unsubscribed()
 	c.Args = guard.AppendTerms(append(c.Args, l.Owner, l.TTL.Milliseconds(), &c.Sends, l.Metadata, waiter, unsubscribed))
+	if last := len(c.Args) - 1; c.Args[last] == false { // each argument costs the server two thirds of a command
+		c.Args = c.Args[:last]
+	}
 	if l.shared() {
 		c.Call = l.b.forSharers(sharedAcquireScript, l.Name, c.Call)
 	}

@@ -25,7 +25,7 @@ func TestWipe(t *testing.T) {
 func TestWipeCluster(t *testing.T) {
 	t.Parallel()
 	addrs := newCluster(t).addrs
-	backendtest.Wipes(t, "redis+cluster://"+addrs[0]+"?quarantine=10ms&ttl=30s", redistest.Keys(t, "*", addrs...))
+	backendtest.Wipes(t, "redis+cluster://"+addrs[0]+"?quarantine=0", redistest.Keys(t, "*", addrs...))
 }
 
 func TestWipeWithoutScan(t *testing.T) {

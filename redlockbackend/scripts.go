@@ -18,7 +18,7 @@ var luaFiles embed.FS
 var (
 	lua = redisconn.LuaReader(luaFiles)
 
-	library = redisnode.QuarantineSource + redisnode.CopiesSource + lua("format.lua")
+	library = redisnode.NodeSource + lua("format.lua")
 
 	acquireScript = redisconn.NewScript(library + lua("queue.lua", "acquire.lua"))
 	acceptScript  = redisconn.NewScript(library + lua("accept.lua"))

@@ -1,10 +1,29 @@
--- The exclusive lock: acquire and release. Redis runs one script at a time. So only one owner gets
+-- The exclusive lock: its token, acquire and release. Redis runs one script at a time. So only one owner gets
 -- the lock, its number is larger than those of all earlier owners, and the lock cannot pass to another owner
 -- between a comparison and a removal.
 --
 -- layout.go describes the keys. order is that of the queue. leases and record are given only with a quarantine,
 -- and hash and due only if locks need copies. The last arguments are the terms of quarantine.lua.
 -- merged says that other calls share this run of the script; see conn.Mergeable.
+
+-- nextToken returns the number for a fencing token, and a value for the lock key that has this number.
+-- It returns nil if the clock key has foreign data. last is the content of that key, if the caller has read it.
+--
+-- The number is the server's time in units of 10 µs, or the last number + 1 if that is larger. A counter
+-- alone would start again after a loss of data.
+local function nextToken(clock, owner, ttl, metadata, last)
+  last = last or redis.call('GET', clock) or '0'
+  last = string.find(last, '^%d+$') and tonumber(last)
+  if not last or last >= 2 ^ 53 then
+    return nil
+  end
+  local number, since = string.sub(now(), 1, -2), string.sub(now(), 1, -4)
+  if last >= tonumber(number) then
+    number = string.format('%.0f', last + 1)
+  end
+  redis.call('SET', clock, number)
+  return number, 'dl1 ' .. owner .. ' ' .. number .. ' ' .. since .. ' ' .. ttl .. ' ' .. metadata
+end
 
 -- acquire takes a lock if it is free and no other waiter is first.
 --

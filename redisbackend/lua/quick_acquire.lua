@@ -1,27 +1,44 @@
--- quick grants a lock that nobody holds or waits for, and that needs no copy, as acquire in lock.lua would. In any other
--- case it writes nothing, and returns nil.
+-- quick grants a lock in the usual case: nobody holds it or waits for it, the server is open, and the lock needs no
+-- copy. It does what acquire in lock.lua would do then. In any other case it writes nothing, and returns nil.
+local clock, info, open -- merged calls share these
 local function quick(KEYS, ARGV, merged)
-  local order, lock, clock, tombstone, leases, record, hash = KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6], KEYS[7], KEYS[8]
-  local me, ttl, late, metadata = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-  if hash or late == 'withdrawn' or redis.call('GET', lock) or redis.call('PTTL', order) ~= -2 or redis.call('GET', tombstone) then
+  local call, find, sub = redis.call, string.find, string.sub
+  local order, lock, counter, tombstone, leases, record, hash = KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6], KEYS[7], KEYS[8]
+  local me, ttl, late, metadata, chosen, blind = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[7], ARGV[8] == '1'
+  if hash or blind or late == 'withdrawn' or call('PTTL', order) ~= -2 or call('GET', lock) or call('GET', tombstone) then
     return nil
   end
-  local terms = record and Terms(ARGV, 7)
-  if record and (quarantine(record, terms, false) or needsLeases(terms) and redis.call('PTTL', leases) ~= -2) then
+  if not clock then
+    local time = call('TIME')
+    clock = time[1] .. sub('00000' .. time[2], -6, -2) -- in the unit of numbers
+  end
+  local since = sub(clock, 1, -3)
+
+  if record and open ~= record then -- see quarantine.lua
+    info = info or call('INFO', 'replication')
+    local content = call('GET', record) or ''
+    local _, _, opens, seen = find(content, '^ (%d+) (%d+) 0', 41)
+    if not seen or since - (chosen and seen + chosen or opens) < 0 or since - seen < 0
+      or not find(info, 'master_replid:' .. sub(content, 1, 40), 1, true) or not find(info, 'role:master', 1, true) then
+      return nil
+    end
+    open = record
+  end
+  local recordsLease = record and (chosen or not find(info, 'backlog_active:0', 1, true)) -- see leases.lua
+  if recordsLease and (call('PTTL', leases) ~= -2 or not chosen and find(info, 'connected_slaves:0', 1, true)) then
+    return nil
+  end
+  local last = call('GET', counter) or not merged and '0' -- see nextToken
+  if not (last and find(last, '^%d+$')) or last - clock >= 0 then
     return nil
   end
 
-  local last = redis.call('GET', clock) or not merged and '0' -- see acquire
-  if not last then
-    return nil
+  call('SET', counter, clock)
+  call('SET', lock, 'dl1 ' .. me .. ' ' .. clock .. ' ' .. since .. ' ' .. ttl .. ' ' .. metadata, 'PX', ttl)
+  if recordsLease then
+    call('ZADD', leases, string.format('%.0f', since + ttl), me)
+    call('PEXPIRE', leases, string.format('%.0f', 2 * (chosen or defaultLength + overlap)))
   end
-  local number, grant = nextToken(clock, me, ttl, metadata, last)
-  if number then
-    redis.call('SET', lock, grant, 'PX', ttl)
-    if record then
-      recordLease(leases, terms, me, ms() + ttl)
-    end
-  end
-  return number
+  return clock
 end
 

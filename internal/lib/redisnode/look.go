@@ -29,11 +29,11 @@ const (
 )
 
 var (
-	lookScript = redisconn.NewScript(QuarantineSource + CopiesSource +
+	lookScript = redisconn.NewScript(NodeSource +
 		fmt.Sprintf("local grace, youngSeconds = %d, %d\n", grace.Milliseconds(), youngSeconds) + lua("look.lua"))
 
 	// openScript returns the record if it allows grants, and otherwise ''.
-	openScript = redisconn.NewScript(QuarantineSource + "return quarantine(KEYS[1], Terms(ARGV, 1), true) and '' or redis.call('GET', KEYS[1])")
+	openScript = redisconn.NewScript(NodeSource + "return quarantine(KEYS[1], Terms(ARGV, 1), true) and '' or redis.call('GET', KEYS[1])")
 )
 
 // An evidence is what a client knows about the past of a server's address. look.lua describes the values.

@@ -17,21 +17,19 @@ var luaFiles embed.FS
 var (
 	lua = redisconn.LuaReader(luaFiles)
 
-	// QuarantineSource defines the Lua functions that read the clock, and check the quarantine.
-	QuarantineSource = fmt.Sprintf("local defaultLength, overlap = %d, %d\n", quarantine.Default.Milliseconds(), quarantine.Overlap.Milliseconds()) +
-		lua("time.lua", "quarantine.lua")
-	// LeasesSource and TakeoverSource define those with which an old primary keeps expired locks closed. They need
-	// QuarantineSource.
-	LeasesSource, TakeoverSource = lua("leases.lua"), lua("takeover.lua")
-	// CopiesSource defines those that protect keys from eviction. It needs QuarantineSource too.
-	CopiesSource = lua("copies.lua")
-	// RenewalSource defines the part that all renewals have in common. It needs LeasesSource.
+	// LengthsSource defines the Lua constants of the default quarantine.
+	LengthsSource = fmt.Sprintf("local defaultLength, overlap = %d, %d\n", quarantine.Default.Milliseconds(), quarantine.Overlap.Milliseconds())
+	// NodeSource defines the Lua functions that read the clock, check the quarantine, and protect keys from eviction.
+	NodeSource = LengthsSource + lua("time.lua", "quarantine.lua", "copies.lua")
+	// GuardSource also has those with which an old primary keeps expired locks closed.
+	GuardSource = NodeSource + lua("leases.lua", "takeover.lua")
+	// RenewalSource defines the part that all renewals have in common. It needs GuardSource.
 	RenewalSource = lua("renewal.lua")
 
-	library = redisconn.ReplicaSource + QuarantineSource + CopiesSource
+	library = redisconn.ReplicaSource + NodeSource
 
 	// ExtendScript renews an exclusive lock.
-	ExtendScript = redisconn.NewScript(library + LeasesSource + RenewalSource + lua("extend.lua"))
+	ExtendScript = redisconn.NewScript(library + lua("leases.lua", "renewal.lua", "extend.lua"))
 	markScript   = redisconn.NewScript(library + lua("mark.lua"))
 	forgetScript = redisconn.NewScript(library + lua("forget.lua"))
 	listScript   = redisconn.NewScript(library + lua("list.lua"))
@@ -72,7 +70,7 @@ func (g *Guard) Read(name, key string) redisconn.Call {
 // ReadMark is Read for a caller that runs the job unless it finds the mark. So the call fails if the mark may have been
 // evicted. If anyServer is true, only a missing mark needs a primary that takes writes.
 func (g *Guard) ReadMark(name string, anyServer bool) redisconn.Call {
-	keys := g.AppendCopies([]string{g.layout.Done(name)}, name)
+	keys := g.AppendAnyCopies([]string{g.layout.Done(name)}, name)
 	if len(keys) > 1 {
 		keys = append(keys, g.Record(name))
 	}

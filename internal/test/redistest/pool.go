@@ -105,7 +105,7 @@ func ConnectionOutlivesCaller(t *testing.T, c *distlock.Client, servers ...*redi
 // RenewalPassesDeadConnections checks that a holder keeps its lock if all the connections of a burst go silent, while
 // new ones work. url has no parameters.
 func RenewalPassesDeadConnections(t *testing.T, url string) {
-	u, err := serverurl.Parse(url + "?pool_size=30") // so that no trimmer helps
+	u, err := serverurl.Parse(url + "?quarantine=0&pool_size=30") // so that no trimmer helps
 	expect.NoError(t, err)
 	old := faultproxy.NewDialer()
 	defer old.Close()

@@ -1,9 +1,3 @@
--- needsLeases reports whether the leases of takeover.lua are recorded. By default, a server that has had no replica
--- saves that work.
-local function needsLeases(terms)
-  return not terms.blind and (terms.chosen or not replicationHas('repl_backlog_active:0'))
-end
-
 -- solitude returns nil if a replica is connected, and otherwise a member for leases that changes when one has come.
 local function solitude()
   local stats = replicationHas('connected_slaves:0') and redis.call('INFO', 'stats') or ''
@@ -14,7 +8,7 @@ end
 -- recordLease adds an owner to leases. expiry must not be later than that of the lock, so the caller reads the clock
 -- before it writes the lock. If no replica can have copied the first lease, as after a backup, the set says so.
 local function recordLease(leases, terms, owner, expiry)
-  if not needsLeases(terms) then
+  if terms.blind or not terms.chosen and replicationHas('repl_backlog_active:0') then -- it has had no replica
     return
   end
   local alone = not terms.chosen and replicationHas('connected_slaves:0') and redis.call('PTTL', leases) == -2 and solitude()

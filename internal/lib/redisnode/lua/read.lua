@@ -12,7 +12,12 @@ if value then
 end
 local copies = restored(key, hash, due)
 value = redis.call('GET', key)
-if not value and record and (copies and copies.lossy or not copies and select(4, readRecord(record)) ~= '0') then
-  return redis.error_reply('EVICTED ' .. (copies and copies.policy or 'allkeys-*'))
+if not value and record then
+  local _, _, _, keepsCopies = readRecord(record)
+  if copies and copies.lossy or not copies and keepsCopies == '1' then
+    return redis.error_reply('EVICTED ' .. (copies and copies.policy or 'allkeys-*'))
+  elseif not copies and not keepsCopies then
+    return redis.error_reply('ERR the server has just lost keys, perhaps the mark too')
+  end
 end
 return value or 0
