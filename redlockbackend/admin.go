@@ -28,8 +28,8 @@ var (
 // replicaWarning lets a Client warn in the words of the audit.
 const replicaWarning = tools.ReplicaDanger + "; " + tools.ReplicaFix
 
-func (b *backend) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
-	return tools.Audit(ctx, b.group, b.layout, b.Quarantine(), ttl)
+func (b *backend) Audit(ctx context.Context, _ time.Duration) []admin.Finding {
+	return tools.Audit(ctx, b.group, b.layout, b.guards)
 }
 
 // Count counts the keys on the node that has most. Like a lock, it needs a majority of the nodes.

@@ -11,7 +11,6 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/cmd/distlock/internal/redisaudit"
-	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/lib/duration"
 	"example.com/distlock/internal/lib/redistools"
@@ -142,9 +141,6 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 		return err
 	}
 	defer closeSoon(client)
-	if err := limitTTL(u, d, report); err != nil {
-		return err
-	}
 	auditor, _ := d.(admin.Auditor)
 	if pg, ok := d.(postgresDriver); ok {
 		audit, err := beginPostgresAudit(first, pg)
@@ -177,23 +173,6 @@ func checkServer(ctx context.Context, u *serverurl.URL, report *checkReport) err
 	}
 	if auditor != nil {
 		report.add(auditor.Audit(ctx, report.ttl)...)
-	}
-	return nil
-}
-
-// limitTTL shortens the default TTL to what a quarantine allows, as connectOperator does. If the
-// user has asked for a longer one, it returns an error, as distlock.Open would.
-func limitTTL(u *serverurl.URL, d driver.Driver, report *checkReport) error {
-	switch limit := d.Capabilities().MaxTTL; {
-	case limit == 0 || report.ttl <= limit:
-	case u.Param("quarantine") == "":
-		return fmt.Errorf("%w: the TTL must be at most %v", distlock.ErrInvalid, limit)
-	case u.TTL > 0:
-		return fmt.Errorf("%w: the TTL must not be longer than the URL's quarantine, %v", distlock.ErrInvalid, limit)
-	default:
-		report.add(admin.Note.Finding("ttl", "the quarantine allows at most %v, so it refuses clients with the default of %v", limit, report.ttl).
-			WithFix("put `ttl=%v` in the URL", limit))
-		report.ttl = limit
 	}
 	return nil
 }

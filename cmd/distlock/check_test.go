@@ -4,6 +4,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"net"
 	"regexp"
 	"slices"
@@ -46,13 +47,20 @@ func wantCheck(t *testing.T, server string, code int, findings ...string) (c che
 	return c
 }
 
+func (c checked) wantText(t *testing.T, text string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(c.Findings), text) {
+		t.Errorf("no finding says %q", text)
+	}
+}
+
 // fixes returns what the fixes of the warnings tell the operator to type: settings or commands, and
 // parameters for the URL.
 func (c checked) fixes() (settings []string, params string) {
 	for _, f := range c.Findings {
 		for _, m := range regexp.MustCompile("`(.*?)`").FindAllStringSubmatch(f.Fix, -1) {
 			switch {
-			case f.Level != admin.Warning:
+			case f.Level != admin.Warning, m[1] == "quarantine=0": // which is to be removed
 			case strings.HasPrefix(m[1], "ttl="), strings.HasPrefix(m[1], "quarantine="):
 				params += "&" + m[1]
 			default:
@@ -92,22 +100,27 @@ func TestCheckRedisFixes(t *testing.T) {
 	t.Parallel()
 	s := testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--appendonly", "no", "--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"))
 	server := "redis://" + s.Addr()
-	settings, params := wantCheck(t, server, exitDangerous, "ok permissions", "ok version", "warning eviction", "warning persistence").fixes()
+	wantCheck(t, server, exitOK, "ok permissions", "ok version", "ok eviction", "note persistence").wantText(t, "locking, unlocking")
+	redisDo(t, s, "CONFIG SET maxmemory-policy allkeys-lru")
+	wantCheck(t, server, exitDangerous, "warning eviction")
+
+	off := server + "?quarantine=0"
+	settings, _ := wantCheck(t, off, exitDangerous, "warning eviction", "warning persistence").fixes()
 	for _, setting := range settings {
 		redisDo(t, s, "CONFIG SET "+setting)
 	}
+	wantCheck(t, off, exitOK, "ok eviction", "ok persistence")
 	wantCheck(t, server, exitOK, "ok eviction", "ok persistence")
 
 	keys := redisAdmin(t, s).Keys(t.Context(), "*").Val()
 	keys = slices.DeleteFunc(keys, func(key string) bool { return strings.Contains(key, ":dead:") }) // after a slow reply; they expire
-	if slices.Sort(keys); !slices.Equal(keys, []string{"distlock:version", "distlock:{0}:clock"}) {
-		t.Errorf("two checks have left the keys %q", keys)
+	if slices.Sort(keys); !slices.Equal(keys, []string{"distlock:version", "distlock:{0}:clock", "distlock:{0}:history"}) {
+		t.Errorf("the checks have left the keys %q", keys)
 	}
 
 	redisDo(t, s, "CONFIG SET appendfsync everysec")
-	wantCheck(t, server, exitDangerous, "warning persistence")
-	wantCheck(t, server+"?"+params, exitOK, "note persistence", "note quarantine", "ok round-trip")
-	wantCheck(t, server+"?quarantine=10s", exitOK, "note ttl")
+	wantCheck(t, off, exitDangerous, "warning persistence")
+	wantCheck(t, server+"?quarantine=10m&ttl=11m", exitOK, "note persistence", "note quarantine", "ok round-trip").wantText(t, "for another")
 	wantCheck(t, server+"?replica_ack=1&replica_ack_timeout=1ms", exitError, "failure locking", "failure replicas")
 }
 
@@ -160,7 +173,9 @@ func TestCheckRedlock(t *testing.T) {
 	wantCheck(t, "redlock://"+hostsOf(nodes[:2]...), exitOK, "note nodes")
 
 	server = "redis://" + primary.Addr()
-	wantCheck(t, server, exitDangerous, "warning replicas")
+	wantCheck(t, server, exitOK, "ok replicas")
+	wantCheck(t, server+"?quarantine=45s", exitOK, "note replicas").wantText(t, "stops within 15s")
+	wantCheck(t, server+"?quarantine=0", exitDangerous, "warning replicas")
 	wantCheck(t, server+"?replica_ack=1&replica_ack_timeout=2s", exitOK, "note replicas")
 }
 
@@ -191,7 +206,8 @@ func TestCheckUsage(t *testing.T) {
 		{server, exitUsage, "must follow -server"},
 		{"-server " + server + " -ttl 0", exitUsage, "more than 0"},
 		{"-server " + server + " -ttl 1ms", exitUsage, "at least 10ms"},
-		{"-server " + server + "?quarantine=5s -ttl 6s", exitUsage, "quarantine"},
+		{"-server " + server + " -ttl 4000d", exitUsage, "at most"},
+		{"-server " + server + "?quarantine=", exitUsage, "quarantine has no value"},
 	} {
 		code, out, errs := program(t.Context(), append([]string{"check"}, strings.Fields(c.args)...)...)
 		if code != c.code || out != "" || !strings.Contains(errs, c.says) {

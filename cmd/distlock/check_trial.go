@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -37,10 +36,10 @@ func (t trial) run(ctx context.Context, ttl time.Duration) []admin.Finding {
 	var findings []admin.Finding
 	what := "a lock with its release"
 	took, err := median(ctx, t.cycle)
-	if q, ok := errors.AsType[*quarantine.Error](err); ok {
+	if pause := quarantine.In(err); pause != nil { // TryLock has waited if it is brief
 		findings = append(findings,
 			admin.OK.Finding("permissions", "the server accepts the commands that locks need"),
-			admin.Note.Finding("quarantine", "no locks under this prefix for another %v, since the prefix or the server is new, or the server was restarted, flushed or promoted", admin.Seconds(q.Left)))
+			admin.Note.Finding("quarantine", "the trial got no lock: none is granted for another %v, since %s", admin.Seconds(pause.Left), pause.Cause))
 		what = "an inspection"
 		took, err = median(ctx, t.inspect)
 	} else if err == nil {

@@ -53,8 +53,9 @@ looks like milliseconds, as in ttl=30000.
   skip_verify            Redis, Redlock: true accepts any certificate, so whoever can intercept the
                          connection gets the password; prefer ca_file
   db                     Redis, Sentinel, Redlock: the database, in place of the path's
-  quarantine             Redis, Redlock: grant no lock for this time after a restart or failover;
-                         at least the TTL
+  quarantine             Redis, Redlock: the pause in new locks after a restart or failover, and the
+                         longest time that a holder goes on without the server (default 30s, and a
+                         pause of 50s after a failover); 0 turns it off, which can give two holders
   replica_ack            Redis, Sentinel: number of replicas that must confirm each lock
   replica_ack_timeout    time for that
   sentinel_user, sentinel_password, sentinel_password_file

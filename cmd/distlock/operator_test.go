@@ -219,8 +219,9 @@ func TestOperatorSetsNothingUp(t *testing.T) {
 		do(exitNothing, "not marked", "forget", "job")
 	}
 	prefix, addr := testbed.Name(t), testbed.Redis(t).Addr()
+	visit("redis://" + addr + "?prefix=" + prefix)
 	visit("redis://" + addr + "?quarantine=1m&prefix=" + prefix)
-	visit("redlock://" + addr + "?quarantine=1m&prefix=" + prefix)
+	visit("redlock://" + addr + "?prefix=" + prefix)
 	if keys := redistest.Keys(t, prefix+"*", addr)(); len(keys) > 0 {
 		t.Errorf("Redis has %d keys, such as %q", len(keys), keys[0])
 	}
@@ -235,12 +236,6 @@ func TestOperatorSetsNothingUp(t *testing.T) {
 	operator(t, "zookeeper://operator:a@"+url)(exitOK, "Fit", "check", "-ttl", "5")
 	mustLock(t, dial(t, "zookeeper://service:b@"+url), "job")
 	operator(t, "zookeeper://operator:a@"+url)(exitError, "no permission", "check")
-}
-
-// The default TTL is longer than this quarantine, which must not matter for commands that take no lock.
-func TestListWithQuarantine(t *testing.T) {
-	t.Parallel()
-	operator(t, ownURL(t, redisURL(t))+"&quarantine=5s")(exitOK, "no lock", "list")
 }
 
 // An operator gets one line that names the cause, and not the password.

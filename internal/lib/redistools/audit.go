@@ -4,7 +4,6 @@ package redistools
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -24,6 +23,14 @@ type Server struct {
 	config      map[string]string // lacks what the server does not tell
 	clock       *clockReading     // nil if the server refuses TIME
 	noSubscribe bool
+
+	Limits
+}
+
+// Limits say what the user of a quarantine may not do on a server. A Client finds that out at its first call.
+type Limits struct {
+	Blind bool // scripts may not call INFO
+	Bare  bool // the user may not keep copies of locks and marks
 }
 
 // A clockReading says that a server's clock is ahead of ours by at least low and at most high.
@@ -110,11 +117,14 @@ func (s *Server) Duration(setting string, unit time.Duration) (d time.Duration, 
 	return time.Duration(n) * unit, err == nil
 }
 
-// Audit judges what matters on every kind of deployment. q is the client's quarantine, and enough
-// is the one that fixes should propose.
-func Audit(servers []*Server, q quarantine.Policy, enough time.Duration) []admin.Finding {
+// Audit judges what matters on every kind of deployment. q is the client's quarantine.
+func Audit(servers []*Server, q quarantine.Policy) []admin.Finding {
 	findings := admin.Merge(servers, func(s *Server) []admin.Finding {
-		findings := []admin.Finding{version(s.info), s.info.Eviction(q.Length > 0), s.persistence(q, enough)}
+		findings := []admin.Finding{version(s.info), s.eviction(q), s.persistence(q)}
+		if s.Blind && s.Unprotected(q) == "" {
+			findings = append(findings, admin.Note.Finding("quarantine", "scripts may not call INFO, so each lock takes another round trip, "+
+				"and an old primary may grant a lock that has expired only there"))
+		}
 		findings = append(findings, s.info.Flaws()...)
 		if _, known := s.Replicas(); !known {
 			findings = append(findings, admin.Unknown.Finding("replicas", "the server does not say whether it has any; a promoted one may lack locks").
@@ -149,7 +159,7 @@ func version(field redisnode.Info) admin.Finding {
 		return admin.Failure.Finding("version", "%v", err).WithFix("update the server")
 	}
 	if v.Limited() {
-		return admin.Note.Finding("version", "Redis %.40s has exclusive locks and marks, but no quarantine and no shared locks", field["redis_version"]).
+		return admin.Note.Finding("version", "Redis %.40s has exclusive locks and marks, but no shared locks", field["redis_version"]).
 			WithFix("update to Redis 6.2.7 or newer if you need them")
 	}
 	return admin.OK.Finding("version", "Redis %.40s", field["redis_version"])
@@ -165,8 +175,31 @@ func almostFull(field redisnode.Info) bool {
 	return field["maxmemory_policy"] == "noeviction" && limit > 0 && used > 0.9*limit
 }
 
-func (s *Server) persistence(q quarantine.Policy, enough time.Duration) admin.Finding {
+// Unprotected returns what to do so that a quarantine follows each restart or failover of s, or "" if it does.
+func (s *Server) Unprotected(q quarantine.Policy) (fix string) {
+	switch {
+	case q.Length == 0:
+		return "remove `quarantine=0` from the URL of all clients"
+	case s.Blind && s.info["master_replid"] == "" && s.info["run_id"] == "":
+		return "add the ACL rule `+info`, without which the quarantine notices only a server that is empty"
+	}
+	return ""
+}
+
+func (s *Server) eviction(q quarantine.Policy) admin.Finding {
+	f := s.info.Eviction(q.Length > 0 && !s.Bare)
+	switch {
+	case s.info.Eviction(true).Level == f.Level: // copies would not help
+		return f
+	case s.Bare:
+		return f.WithFix("add the ACL rules `+hset +hget +hdel +zadd +zrange +zrem`, so that locks and marks get copies")
+	}
+	return f.WithFix("%s, or %s", s.Unprotected(q), f.Fix)
+}
+
+func (s *Server) persistence(q quarantine.Policy) admin.Finding {
 	const topic = "persistence"
+	unprotected := s.Unprotected(q)
 	var cause, fix string
 	price := "syncing slows all users of the server"
 	switch aof, fsync := s.info["aof_enabled"], s.config["appendfsync"]; {
@@ -181,26 +214,17 @@ func (s *Server) persistence(q quarantine.Policy, enough time.Duration) admin.Fi
 		return admin.OK.Finding(topic, "appendonly is on, and appendfsync is always")
 	default:
 		text := "the server does not say whether each write goes to disk"
-		if q.Length > 0 {
+		if unprotected == "" {
 			text += "; with the quarantine, only the marks of Once depend on that"
 		}
 		return admin.Unknown.Finding(topic, "%s", text).
 			WithFix("as an administrator, check that `CONFIG GET append*` says appendonly yes and appendfsync always")
 	}
-	if q.Length > 0 {
+	if unprotected == "" {
 		return admin.Note.Finding(topic, "%.80s can lose the marks of Once; the quarantine protects locks", cause).WithFix("set %s; %s", fix, price)
 	}
 	return admin.Warning.Finding(topic, "%.80s can lose held locks, which then get a second holder", cause).
-		WithFix("set %s, or %s; %s", fix, QuarantineFix(enough, s), price)
-}
-
-// QuarantineFix says how to give the clients of these servers a quarantine.
-func QuarantineFix(length time.Duration, servers ...*Server) string {
-	fix := fmt.Sprintf("add `quarantine=%v` to the URL of all clients", length)
-	if slices.ContainsFunc(servers, func(s *Server) bool { return s.Version().Limited() }) {
-		return "update to Redis 6.2.7 or newer and " + fix
-	}
-	return fix
+		WithFix("%s, or set %s; %s", unprotected, fix, price)
 }
 
 // ClockSpread returns the least by which the clocks of two servers differ, whatever the delays of

@@ -3,11 +3,13 @@ package redistools
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/replytest"
 )
@@ -16,31 +18,55 @@ func TestAudit(t *testing.T) {
 	t.Parallel()
 	at := func(low, high time.Duration) *Server { return &Server{clock: &clockReading{low, high}} }
 	for want, servers := range map[string][]*Server{
-		"version ok [] Valkey 8.1.1":               {{info: redisnode.Info{"redis_version": "7.2.4", "valkey_version": "8.1.1"}}},
-		"version failure":                          {{info: redisnode.Info{"redis_version": "5.0.14"}}},
-		"version note":                             {{info: redisnode.Info{"redis_version": "6.0.16"}}},
-		"6.2.7 or newer and add `quarantine=1m0s`": {{info: redisnode.Info{"redis_version": "6.0.16", "aof_enabled": "0"}}},
-		"eviction note":                            {{info: redisnode.Info{"maxmemory_policy": "allkeys-lru", "maxmemory": "0"}}},
-		"memory warning":                           {{info: redisnode.Info{"maxmemory_policy": "noeviction", "maxmemory": "100", "used_memory": "91"}}},
-		"persistence unknown":                      {{config: map[string]string{"appendfsync": "always"}}},
-		"persistence warning":                      {{info: redisnode.Info{"aof_enabled": "1"}, config: map[string]string{"appendfsync": "always", "no-appendfsync-on-rewrite": "yes"}}},
-		"clocks warning":                           {at(0, 0), at(2*time.Second, 2*time.Second)},
-		"clocks ok":                                {at(0, 0), at(0, 3*time.Second)}, // a slow reply
-		"clocks unknown":                           {at(0, 0), {}},
+		"version ok [] Valkey 8.1.1": {{info: redisnode.Info{"redis_version": "7.2.4", "valkey_version": "8.1.1"}}},
+		"version failure":            {{info: redisnode.Info{"redis_version": "5.0.14"}}},
+		"version note":               {{info: redisnode.Info{"redis_version": "6.0.16"}}},
+		"remove `quarantine=0`":      {{info: redisnode.Info{"aof_enabled": "0"}}},
+		"eviction note":              {{info: redisnode.Info{"maxmemory_policy": "allkeys-lru", "maxmemory": "0"}}},
+		"memory warning":             {{info: redisnode.Info{"maxmemory_policy": "noeviction", "maxmemory": "100", "used_memory": "91"}}},
+		"persistence unknown":        {{config: map[string]string{"appendfsync": "always"}}},
+		"persistence warning":        {{info: redisnode.Info{"aof_enabled": "1"}, config: map[string]string{"appendfsync": "always", "no-appendfsync-on-rewrite": "yes"}}},
+		"clocks warning":             {at(0, 0), at(2*time.Second, 2*time.Second)},
+		"clocks ok":                  {at(0, 0), at(0, 3*time.Second)}, // a slow reply
+		"clocks unknown":             {at(0, 0), {}},
 	} {
-		if got := fmt.Sprint(Audit(servers, 0, time.Minute)); !strings.Contains(got, want) {
+		if got := fmt.Sprint(Audit(servers, quarantine.Policy{})); !strings.Contains(got, want) {
 			t.Errorf("no %q in %s", want, got)
 		}
 	}
 }
 
-// A replica may be older than the primary that the Client has checked.
-func TestQuarantineOnRedis60(t *testing.T) {
+func TestAuditWithQuarantine(t *testing.T) {
 	t.Parallel()
-	servers := []*Server{{info: redisnode.Info{"redis_version": "6.0.16"}}}
-	const want = "version failure [] a quarantine needs Redis 6.2 or newer"
-	if got := fmt.Sprint(Audit(servers, redisnode.Quarantine(time.Minute), time.Minute)); !strings.Contains(got, want) {
-		t.Errorf("no %q in %s", want, got)
+	on := quarantine.Policy{Length: quarantine.Default}
+	server := func(policy string, limits Limits) *Server {
+		info := redisnode.Info{"redis_version": "6.0.16", "run_id": "1", "aof_enabled": "0", "maxmemory": "100", "maxmemory_policy": policy}
+		return &Server{info: info, Limits: limits}
+	}
+	withoutInfo := &Server{config: map[string]string{"appendfsync": "everysec"}, Limits: Limits{Blind: true}}
+	for _, c := range []struct {
+		server *Server
+		q      quarantine.Policy
+		want   string // the topic and level of a finding
+		fix    string
+		warns  bool
+	}{
+		{server("noeviction", Limits{}), on, "persistence note", "appendonly yes", false},
+		{server("noeviction", Limits{Bare: true}), on, "eviction ok", "", false},
+		{server("volatile-lru", Limits{}), on, "eviction ok", "", false},
+		{server("volatile-lru", Limits{Blind: true}), on, "quarantine note", "", false},
+		{server("volatile-lru", Limits{Bare: true}), on, "eviction warning", "+hset", true},
+		{server("volatile-lru", Limits{}), quarantine.Policy{}, "eviction warning", "quarantine=0", true},
+		{server("allkeys-lru", Limits{}), on, "eviction warning", "volatile-lru", true},
+		{withoutInfo, on, "persistence warning", "+info", true},
+	} {
+		findings := Audit([]*Server{c.server}, c.q)
+		found := slices.ContainsFunc(findings, func(f admin.Finding) bool {
+			return f.Topic+" "+string(f.Level) == c.want && strings.Contains(f.Fix, c.fix)
+		})
+		if warns := slices.ContainsFunc(findings, func(f admin.Finding) bool { return f.Level == admin.Warning }); !found || warns != c.warns {
+			t.Errorf("%+v, %+v: got %v, want %q with the fix %q, and a warning: %t", *c.server, c.q, findings, c.want, c.fix, c.warns)
+		}
 	}
 }
 
@@ -66,7 +92,7 @@ func TestFlaws(t *testing.T) {
 		if err != nil || (len(report.Warnings) == 0) != (test.want == "") || !strings.Contains(fmt.Sprint(report.Warnings), test.want) {
 			t.Errorf("%v: the Client gets %q, %v; want %q", test.info, report.Warnings, err, test.want)
 		}
-		audit := fmt.Sprint(Audit([]*Server{{info: test.info}}, 0, time.Minute))
+		audit := fmt.Sprint(Audit([]*Server{{info: test.info}}, quarantine.Policy{}))
 		if strings.Contains(audit, "warning") != (test.want != "") || !strings.Contains(audit, test.want) {
 			t.Errorf("%v: the audit is %s; want %q", test.info, audit, test.want)
 		}
@@ -88,7 +114,7 @@ func FuzzAudit(f *testing.F) {
 			"eviction":    strings.Contains(text, "maxmemory_policy:noeviction"),
 			"persistence": strings.Contains(text, "aof_enabled:1") && fsync == "always",
 		}
-		for _, finding := range Audit([]*Server{s}, 0, time.Minute) {
+		for _, finding := range Audit([]*Server{s}, quarantine.Policy{}) {
 			if replytest.WantShort(t, errors.New(finding.Text)); finding.Level == admin.OK && !said[finding.Topic] {
 				t.Errorf("%+v", finding)
 			}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/lib/redistools"
 	"example.com/distlock/redlockbackend/internal/conn"
@@ -23,13 +22,17 @@ const (
 	ReplicaFix    = "use servers without replicas"
 )
 
-// Audit judges the nodes for a client with this quarantine and TTL.
-func Audit(ctx context.Context, g *conn.Group, layout redisnode.Layout, policy quarantine.Policy, ttl time.Duration) []admin.Finding {
+// Audit judges the nodes for a client that has these guards, one for each node.
+func Audit(ctx context.Context, g *conn.Group, layout redisnode.Layout, guards []*redisnode.Guard) []admin.Finding {
 	answers, errs := admin.AskAll(ctx, g.Nodes, func(ctx context.Context, n *conn.Node) (*redistools.Server, error) {
 		if err := n.Check(ctx); err != nil {
 			return nil, err
 		}
-		return redistools.Examine(ctx, n.Addr, n.Client, layout)
+		s, err := redistools.Examine(ctx, n.Addr, n.Client, layout)
+		if err == nil {
+			s.Limits = redistools.Limits{Blind: guards[n.Index].Blind(), Bare: guards[n.Index].Bare()}
+		}
+		return s, err
 	})
 	servers := slices.DeleteFunc(answers, func(s *redistools.Server) bool { return s == nil })
 
@@ -45,8 +48,8 @@ func Audit(ctx context.Context, g *conn.Group, layout redisnode.Layout, policy q
 		}
 	}
 
-	enough := max(ttl, admin.Seconds(tokenWindow+redistools.ClockSpread(servers)))
-	findings = append(findings, redistools.Audit(servers, policy, enough)...)
+	policy, enough := guards[0].Policy, admin.Seconds(tokenWindow+redistools.ClockSpread(servers))
+	findings = append(findings, redistools.Audit(servers, policy)...)
 	if q := policy.Length; q > 0 && q < enough {
 		findings = append(findings, admin.Warning.Finding("quarantine", "%v is too short to keep tokens in order when a node loses its data", q).
 			WithFix("put `quarantine=%v` in the URL of all clients", enough))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redistools"
 )
 
@@ -21,10 +22,6 @@ type deployment struct {
 	outage    time.Duration   // from a primary's failure to the promotion; 0 if unknown
 	findings  []admin.Finding // those that only this kind of deployment has
 
-	// overlap is how long an old primary may answer after a promotion; see docs/deploying/redis-replicas.md. If the
-	// servers do not say, it is the least that is certain, and checkOverlap says how to find out.
-	overlap      time.Duration
-	checkOverlap string
 }
 
 func (dep *deployment) add(f ...admin.Finding) { dep.findings = append(dep.findings, f...) }
@@ -38,39 +35,26 @@ func (dep *deployment) addServer(s *redistools.Server, primary bool) {
 	dep.replicas = max(dep.replicas, n)
 }
 
-// enough returns the quarantine that fixes propose.
-func (dep *deployment) enough(ttl time.Duration) time.Duration {
-	if dep.replicas == 0 {
-		return ttl
-	}
-	if dep.checkOverlap != "" {
-		return ttl + max(dep.overlap, usualOverlap)
-	}
-	return ttl + dep.overlap
-}
-
-// usualOverlap is enough for Sentinel and for a Cluster with their default settings.
-const usualOverlap = 15 * time.Second
-
 // Audit implements admin.Auditor.
 func (a *Auditor) Audit(ctx context.Context, ttl time.Duration) []admin.Finding {
 	var dep deployment
+	t := terms{ttl, a.Quarantine}
 	switch {
 	case a.Sentinels != nil:
-		dep = a.examineSentinels(ctx, ttl)
+		dep = a.examineSentinels(ctx, t)
 	case a.Sharded:
-		dep = a.examineCluster(ctx, ttl)
+		dep = a.examineCluster(ctx, t)
 	default:
 		dep = a.examineServer(ctx)
 	}
-	if a.confirmedByAll(dep) {
-		dep.overlap, dep.checkOverlap = 0, ""
+	for _, s := range dep.servers {
+		s.Blind = a.Blind
 	}
 	dep.add(a.auditReplicaAck(dep)...)
-	if dep.replicas > 0 {
-		dep.add(a.auditLostWrites(dep, ttl))
+	if dep.replicas > 0 && len(dep.servers) > 0 {
+		dep.add(a.auditLostWrites(dep, t))
 	}
-	return slices.Concat(redistools.Audit(dep.servers, a.Quarantine, dep.enough(ttl)), dep.findings)
+	return slices.Concat(redistools.Audit(dep.servers, a.Quarantine), dep.findings)
 }
 
 // examineServer examines the one server that the client talks to.
@@ -83,7 +67,6 @@ func (a *Auditor) examineServer(ctx context.Context) (dep deployment) {
 		return dep
 	}
 	dep.addServer(s, true)
-	dep.checkOverlap = "ask whoever promotes the replicas how long an old primary may go on answering"
 	return dep
 }
 
@@ -105,21 +88,20 @@ func (a *Auditor) confirmedByAll(dep deployment) bool {
 }
 
 // auditLostWrites judges what happens if a promoted replica lacks the latest locks.
-func (a *Auditor) auditLostWrites(dep deployment, ttl time.Duration) admin.Finding {
+func (a *Auditor) auditLostWrites(dep deployment, t terms) admin.Finding {
 	const topic = "replicas"
-	switch q := a.Quarantine.Length; {
-	case a.confirmedByAll(dep):
+	if a.confirmedByAll(dep) {
 		return admin.Note.Finding(topic, "all replicas confirm each lock, so a failover loses none; but while one is down, no lock is granted or renewed")
-	case q == 0:
-		return admin.Warning.Finding(topic, "a promoted replica may lack the latest locks, which then get a second holder").
-			WithFix("%s", redistools.QuarantineFix(dep.enough(ttl), dep.servers...))
-	case q < ttl+dep.overlap:
-		return admin.Warning.Finding(topic, "a quarantine of %v is too short, since an old primary may still grant locks after a failover", q).
-			WithFix("put `ttl=%v&quarantine=%v` in the URL of all clients", ttl, dep.enough(ttl))
-	case dep.checkOverlap != "":
-		return admin.Unknown.Finding(topic, "the quarantine suffices if an old primary answers for at most %v after a failover", q-ttl).
-			WithFix("%s", dep.checkOverlap)
-	default:
-		return admin.OK.Finding(topic, "the quarantine of %v outlasts the locks that a failover loses", q)
 	}
+	for _, s := range dep.servers {
+		if fix := s.Unprotected(a.Quarantine); fix != "" {
+			return admin.Warning.Finding(topic, "a promoted replica may lack the latest locks, which then get a second holder").WithFix("%s", fix)
+		}
+	}
+	const text = "a promoted replica grants no locks for %v, which keeps a second holder out if the old primary stops within %v"
+	pause := a.Quarantine.AfterPromotion()
+	if a.Quarantine.Chosen {
+		return admin.Note.Finding(topic, text+"; the default allows %v", pause, pause-t.lease(), quarantine.Overlap)
+	}
+	return admin.OK.Finding(topic, text, pause, quarantine.Overlap)
 }

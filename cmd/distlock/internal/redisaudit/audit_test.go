@@ -9,25 +9,42 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/internal/test/replytest"
 )
 
+var (
+	off       = quarantine.Policy{}
+	byDefault = quarantine.Policy{Length: quarantine.Default}
+)
+
+func chosen(length time.Duration) quarantine.Policy {
+	return quarantine.Policy{Length: length, Chosen: true}
+}
+
 func TestAuditNodeTimeout(t *testing.T) {
 	t.Parallel()
+	const s = time.Second
 	for _, c := range []struct {
-		timeout, ttl time.Duration
-		fix          string // empty if there is no need for one
+		timeout time.Duration
+		terms   terms
+		fix     string // empty if there is no need for one
 	}{
-		{15 * time.Second, 30 * time.Second, "5000` on all nodes; or put `ttl=39s` in the URL, and make any quarantine 9s longer"},
-		{15 * time.Second, 39 * time.Second, ""},
-		{5 * time.Second, 9 * time.Second, "timeout 2000`"},
-		{2 * time.Second, 9 * time.Second, ""},
+		{15 * s, terms{30 * s, byDefault}, "5000` on all nodes; or put `ttl=39s&quarantine=59s` in the URL of all clients"},
+		{15 * s, terms{time.Hour, byDefault}, "`ttl=39s&quarantine=59s`"},
+		{15 * s, terms{39 * s, chosen(59 * s)}, ""},
+		{15 * s, terms{30 * s, chosen(120 * s)}, "`ttl=39s&quarantine=2m0s`"},
+		{15 * s, terms{30 * s, off}, "`ttl=39s`"},
+		{15 * s, terms{39 * s, off}, ""},
+		{60 * s, terms{30 * s, byDefault}, "`ttl=2m20s&quarantine=3m20s`"},
+		{5 * s, terms{9 * s, byDefault}, "timeout 2000` on all nodes; or put `ttl=16s`"},
+		{2 * s, terms{9 * s, byDefault}, ""},
 	} {
-		if f := nodeTimeout.audit(c.timeout, c.ttl); (f.Level == admin.OK) != (c.fix == "") || !strings.Contains(f.Fix, c.fix) {
-			t.Errorf("%v with a TTL of %v: %+v, want the fix %q", c.timeout, c.ttl, f, c.fix)
+		if f := nodeTimeout.audit(c.timeout, c.terms); (f.Level == admin.OK) != (c.fix == "") || !strings.Contains(f.Fix, c.fix) {
+			t.Errorf("%v with %+v: %+v, want the fix %q", c.timeout, c.terms, f, c.fix)
 		}
 	}
 }
@@ -36,9 +53,10 @@ func TestAuditFailoverWithReplicaAck(t *testing.T) {
 	t.Parallel()
 	var a Auditor
 	a.ReplicaAck = 1
+	long := terms{ttl: time.Minute}
 	for replicas, want := range map[int]admin.Level{1: admin.Note, 2: admin.OK} {
 		dep := deployment{replicas: replicas}
-		a.auditFailover(&dep, time.Minute, []admin.Finding{nodeTimeout.audit(time.Second, time.Minute)}, nil)
+		a.auditFailover(&dep, long, []admin.Finding{nodeTimeout.audit(time.Second, long)}, nil)
 		if len(dep.findings) != 1 || dep.findings[0].Level != want {
 			t.Errorf("%d replicas: %+v, want only one finding, %s", replicas, dep.findings, want)
 		}
@@ -47,9 +65,13 @@ func TestAuditFailoverWithReplicaAck(t *testing.T) {
 
 func TestAuditNamesTheTTLOfJobs(t *testing.T) {
 	t.Parallel()
-	for ttl, want := range map[time.Duration]string{26 * time.Second: "a TTL of 27s, or less with a shorter -grace", 27 * time.Second: "outlast a failover"} {
-		if f := nodeTimeout.audit(2*time.Second, ttl); f.Level != admin.OK || !strings.HasSuffix(f.Text, want) {
-			t.Errorf("with a TTL of %v: %+v, want %q", ttl, f, want)
+	for given, want := range map[terms]string{
+		{26 * time.Second, byDefault}:         "a TTL of 27s, or less with a shorter -grace",
+		{27 * time.Second, byDefault}:         "outlast a failover",
+		{time.Hour, chosen(26 * time.Second)}: "a TTL counts only up to the quarantine, which is 26s",
+	} {
+		if f := nodeTimeout.audit(2*time.Second, given); f.Level != admin.OK || !strings.HasSuffix(f.Text, want) {
+			t.Errorf("with %+v: %+v, want %q", given, f, want)
 		}
 	}
 }

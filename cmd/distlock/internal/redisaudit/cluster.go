@@ -15,7 +15,7 @@ import (
 )
 
 // examineCluster examines all primaries and replicas of a Cluster.
-func (a *Auditor) examineCluster(ctx context.Context, ttl time.Duration) (dep deployment) {
+func (a *Auditor) examineCluster(ctx context.Context, t terms) (dep deployment) {
 	c := a.Client.(*redis.ClusterClient)
 	lookup, cancel := context.WithTimeout(ctx, 2*admin.AnswerTimeout)
 	defer cancel()
@@ -63,24 +63,23 @@ func (a *Auditor) examineCluster(ctx context.Context, ttl time.Duration) (dep de
 			obstacles = append(obstacles, admin.Warning.Finding("failover", "the Cluster cannot replace a dead primary, since that takes the votes of a majority of the primaries").
 				WithFix("spread the slots over at least 3 primaries, or use Sentinel"))
 		}
-		a.auditFailover(&dep, ttl, dep.auditNodeTimeout(ttl), obstacles)
+		a.auditFailover(&dep, t, dep.auditNodeTimeout(t), obstacles)
 	}
 	return dep
 }
 
 // nodeTimeout counts from the first ping without an answer. Nodes may wait half of it before they send one.
-var nodeTimeout = detector{setting: "cluster-node-timeout", command: "CONFIG SET", servers: "nodes", factor: 1.5}
+var nodeTimeout = detector{setting: "cluster-node-timeout", command: "CONFIG SET", servers: "nodes", factor: 1.5, stopsPrimary: true}
 
-// auditNodeTimeout judges cluster-node-timeout, which is also the overlap.
-func (dep *deployment) auditNodeTimeout(ttl time.Duration) []admin.Finding {
+// auditNodeTimeout judges cluster-node-timeout.
+func (dep *deployment) auditNodeTimeout(t terms) []admin.Finding {
 	check := "as an administrator, compare with `CONFIG GET " + nodeTimeout.setting + "`"
 	return admin.Merge(dep.servers, func(s *redistools.Server) []admin.Finding {
 		timeout, known := s.Duration(nodeTimeout.setting, time.Millisecond)
 		if !known {
-			dep.overlap, dep.checkOverlap = max(dep.overlap, time.Millisecond), check
-			return []admin.Finding{admin.Unknown.Finding("failover", "held locks outlast a failover only if %s is at most %v", nodeTimeout.setting, nodeTimeout.longest(ttl)).WithFix("%s", check)}
+			return []admin.Finding{admin.Unknown.Finding("failover", "held locks outlast a failover only if %s is at most %v", nodeTimeout.setting, nodeTimeout.longest(t.lease())).WithFix("%s", check)}
 		}
-		dep.overlap, dep.outage = max(dep.overlap, timeout), max(dep.outage, nodeTimeout.outage(timeout))
-		return []admin.Finding{nodeTimeout.audit(timeout, ttl)}
+		dep.outage = max(dep.outage, nodeTimeout.outage(timeout))
+		return []admin.Finding{nodeTimeout.audit(timeout, t)}
 	})
 }

@@ -1,7 +1,6 @@
 package redisaudit
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -17,12 +16,13 @@ type detector struct {
 	setting          string
 	command, servers string  // the command changes the setting, on each of the servers
 	factor           float64 // detection takes up to this many times the setting
+	stopsPrimary     bool    // a primary that is cut off goes on for the time of the setting
 }
 
 // longest returns the longest setting with which held locks survive. A holder renews after a third of
-// the TTL, so it may have only the rest.
-func (d detector) longest(ttl time.Duration) time.Duration {
-	return time.Duration(float64(max(ttl*2/3-promotionTime, 0)) / d.factor).Truncate(time.Millisecond)
+// its lease, so it may have only the rest.
+func (d detector) longest(lease time.Duration) time.Duration {
+	return time.Duration(float64(max(lease*2/3-promotionTime, 0)) / d.factor).Truncate(time.Millisecond)
 }
 
 // outage returns how long a failover can take with a value of the setting.
@@ -31,15 +31,19 @@ func (d detector) outage(value time.Duration) time.Duration {
 }
 
 // audit judges a value of the setting.
-func (d detector) audit(value, ttl time.Duration) admin.Finding {
+func (d detector) audit(value time.Duration, t terms) admin.Finding {
 	const topic = "failover"
-	longest, outage := d.longest(ttl), d.outage(value)
+	longest, outage := d.longest(t.lease()), d.outage(value)
 	enough := admin.Seconds(outage * 3 / 2)
 	if value <= longest {
-		return admin.OK.Finding(topic, "%s is %v, so held locks outlast a failover%s", d.setting, value, admin.ForJobs(ttl, enough))
+		return admin.OK.Finding(topic, "%s is %v, so held locks outlast a failover%s", d.setting, value, t.forJobs(enough))
 	}
 	f := admin.Warning.Finding(topic, "%s is %v, so a failover can take %v, and held locks can expire meanwhile", d.setting, value, admin.Seconds(outage))
-	longer := fmt.Sprintf("put `ttl=%v` in the URL, and make any quarantine %v longer too", enough, enough-ttl)
+	var overlap time.Duration
+	if d.stopsPrimary {
+		overlap = value
+	}
+	longer := t.lengthen(enough, overlap)
 	if longest < time.Second { // a busy server would be taken for dead
 		return f.WithFix("%s", longer)
 	}
@@ -48,7 +52,7 @@ func (d detector) audit(value, ttl time.Duration) admin.Finding {
 
 // auditFailover adds the findings on the time of a failover, and the obstacles to it. A short time
 // helps only if there is no obstacle, and the new primary can renew locks.
-func (a *Auditor) auditFailover(dep *deployment, ttl time.Duration, timing, obstacles []admin.Finding) {
+func (a *Auditor) auditFailover(dep *deployment, t terms, timing, obstacles []admin.Finding) {
 	const topic = "failover"
 	needed, mayNeed := 0, a.ReplicaAck > 0
 	for _, s := range dep.servers {
@@ -64,7 +68,7 @@ func (a *Auditor) auditFailover(dep *deployment, ttl time.Duration, timing, obst
 		obstacles = append(obstacles, admin.Note.Finding(topic, "replica_ack is %d, but after the next failover the number of replicas would be %d: "+
 			"no lock would be granted or renewed until the old primary is back", a.ReplicaAck, left))
 	case mayNeed:
-		obstacles = append(obstacles, dep.auditSyncDelay(ttl)...)
+		obstacles = append(obstacles, dep.auditSyncDelay(t.lease())...)
 	}
 	if len(obstacles) > 0 {
 		timing = slices.DeleteFunc(timing, func(f admin.Finding) bool { return f.Level == admin.OK })
@@ -74,14 +78,14 @@ func (a *Auditor) auditFailover(dep *deployment, ttl time.Duration, timing, obst
 
 // auditSyncDelay judges how long a new primary can be without a replica. One that is ahead of the promoted
 // server needs a full copy, which that server delays.
-func (dep *deployment) auditSyncDelay(ttl time.Duration) []admin.Finding {
+func (dep *deployment) auditSyncDelay(lease time.Duration) []admin.Finding {
 	const topic = "failover"
 	return admin.Merge(dep.servers, func(s *redistools.Server) []admin.Finding {
 		switch delay, known := s.SyncDelay(); {
 		case !known:
 			return []admin.Finding{admin.Unknown.Finding(topic, "renewals may need a replica, and the server does not say how long it keeps one waiting after a failover").
 				WithFix("as an administrator, check that `CONFIG GET repl-diskless-sync-delay` says 0")}
-		case delay > 0 && dep.outage+delay > ttl*2/3:
+		case delay > 0 && dep.outage+delay > lease*2/3:
 			return []admin.Finding{admin.Warning.Finding(topic, "renewals need a replica, which the new primary may keep waiting for %v; "+
 				"held locks can expire meanwhile", delay).WithFix("set `repl-diskless-sync-delay 0` on all servers")}
 		}
