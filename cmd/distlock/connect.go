@@ -83,8 +83,7 @@ func explain(ctx context.Context, u *serverurl.URL, err error) error {
 	return u.Explain(fmt.Errorf("no answer from %v within %v: %w", u, answerTimeout, err), answerTimeout)
 }
 
-// connectOperator opens a Client for the commands that hold no lock for long. Any TTL will do for them,
-// so it chooses one that a quarantine allows.
+// connectOperator opens a Client for the commands that hold no lock for long.
 func connectOperator(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (client *distlock.Client, d driver.Driver, err error) {
 	err = u.Open(ctx, func(opened driver.Driver) (err error) {
 		d = opened
@@ -93,7 +92,6 @@ func connectOperator(ctx context.Context, u *serverurl.URL, opts ...distlock.Opt
 			d = &postgresVisitor{postgresDriver: pg}
 		}
 		ttl := cmp.Or(u.TTL, defaultTTL)
-		ttl = min(ttl, cmp.Or(d.Capabilities().MaxTTL, ttl))
 		client, err = distlock.New(d, append(opts, distlock.WithTTL(ttl), distlock.WithLogger(slog.New(slog.DiscardHandler)))...)
 		return err
 	})
