@@ -52,7 +52,7 @@ func TestConformanceFailure(t *testing.T) {
 	admin.RunConformance = func(context.Context, *serverurl.URL, func(admin.ConformanceReport)) (admin.ConformanceReport, error) {
 		return admin.ConformanceReport{Passed: 1, Failed: 1, Failures: []admin.FailedCase{{Name: "a/b", Rule: "One holder.", Message: "two\n\x1b[2J"}}}, nil
 	}
-	operator(t, ownURL(t, redisURL(t)))(exitError, `FAILURE  conformance  a/b: One holder. Seen: two \x1b[2J`, "check", "-conformance")
+	operator(t, ownURL(t, redisURL(t))+"&quarantine=0")(exitError, `FAILURE  conformance  a/b: One holder. Seen: two \x1b[2J`, "check", "-conformance")
 
 	// Others may take the free connections during the run.
 	const full = "FATAL: sorry, too many clients already (SQLSTATE 53300)"
@@ -65,5 +65,5 @@ func TestConformanceFailure(t *testing.T) {
 		}
 	}
 	durable := testbed.Redis(t, testbed.Own(), testbed.Durable())
-	operator(t, "redis://"+durable.Addr())(exitDangerous, "No fault found", "check", "-conformance")
+	operator(t, "redis://"+durable.Addr()+"?quarantine=0")(exitDangerous, "No fault found", "check", "-conformance")
 }

@@ -77,6 +77,18 @@ func redisAdmin(t *testing.T, s *testbed.Server) *redis.Client {
 	return c
 }
 
+// skipFirstPause saves the 1.5 s for which new servers grant no lock under the default prefixes.
+func skipFirstPause(t *testing.T, servers ...*testbed.Server) {
+	t.Helper()
+	for _, s := range servers {
+		for _, prefix := range []string{"distlock", "distlock-redlock"} {
+			if err := redistest.EndQuarantine(t.Context(), redisAdmin(t, s), prefix); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
 func redisDo(t *testing.T, s *testbed.Server, command string) {
 	t.Helper()
 	var args []any
@@ -130,6 +142,7 @@ func TestCheckRedisUser(t *testing.T) {
 	s := testbed.Redis(t, testbed.Own(), testbed.RedisUser("app", "secret", rules...),
 		testbed.RedisUser("blind", "secret", append(rules, "-info", "-subscribe")...),
 		testbed.RedisUser("weak", "secret", append(rules, "-del")...))
+	skipFirstPause(t, s)
 	wantCheck(t, "redis://app:secret@"+s.Addr(), exitOK, "ok version", "ok eviction", "unknown persistence")
 	wantCheck(t, "redis://blind:secret@"+s.Addr(), exitOK, "unknown version", "unknown eviction", "unknown persistence", "unknown replicas", "note waiting")
 	wantCheck(t, "redis://weak:secret@"+s.Addr(), exitError, "failure connection")
@@ -164,6 +177,7 @@ func TestCheckRedlock(t *testing.T) {
 	t.Parallel()
 	primary, replica := testbed.RedisPair(t, testbed.Own(), testbed.Durable())
 	nodes := append(testbed.RedisNodes(t, 2, testbed.Own(), testbed.Durable()), primary)
+	skipFirstPause(t, nodes...)
 	server := "redlock://" + hostsOf(nodes...)
 	c := wantCheck(t, server, exitDangerous, "ok nodes", "ok clocks", "ok persistence", "warning replicas")
 	if last := c.Findings[len(c.Findings)-1]; !slices.Equal(last.Servers, []string{primary.Addr()}) {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/go-zookeeper/zk"
 	"github.com/redis/go-redis/v9"
@@ -105,6 +106,7 @@ func TestURLMatchesOptions(t *testing.T) {
 func TestURLCredentials(t *testing.T) {
 	t.Parallel()
 	server := testbed.Redis(t, testbed.Own(), testbed.RedisMutualTLS(), testbed.RedisPassword("s/cret"))
+	skipFirstPause(t, server)
 	url, file := server.Addr()+"?"+server.TLSParams(t, "app").Encode(), writeFile(t, t.TempDir(), "password", "s/cret\r\n")
 	mustLock(t, dial(t, "rediss://:s%2Fcret@"+url), "a")
 	mustLock(t, dial(t, "redlocks://"+url+"&password_file="+file), "b")
@@ -155,7 +157,7 @@ func TestCloseClosesConnections(t *testing.T) {
 			return closeReporter{conn, sync.OnceFunc(func() { open.Add(-1) })}, nil
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		c, err := (&job{runArgs: &runArgs{ttl: defaultTTL}, url: u}).connect(ctx)
+		c, err := (&job{runArgs: &runArgs{ttl: 9 * time.Second}, url: u}).connect(ctx)
 		if cancel(); err != nil { // the Client must outlive ctx
 			t.Fatal(err)
 		}
@@ -172,9 +174,9 @@ func TestCloseClosesConnections(t *testing.T) {
 
 func TestRunTakesTTLFromURL(t *testing.T) {
 	t.Parallel()
-	server := redisURL(t) + "?quarantine=5s&ttl=7s"
-	startRun(t, server, "job", "--", "true").exits(exitUsage, "got 7s")
-	startRun(t, server, "-ttl", "6", "job", "--", "true").exits(exitUsage, "got 6s")
+	server := redisURL(t) + "?ttl=7ms"
+	startRun(t, server, "job", "--", "true").exits(exitUsage, "got 7ms")
+	startRun(t, server, "-ttl", "6ms", "job", "--", "true").exits(exitUsage, "got 6ms")
 }
 
 func TestServerMissing(t *testing.T) {

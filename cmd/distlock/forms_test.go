@@ -17,6 +17,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // Package deployments has the forms that need Sentinel, Cluster, or TLS on ZooKeeper and etcd.
@@ -154,13 +155,18 @@ func TestCommandsOnSocket(t *testing.T) {
 	t.Parallel()
 	plain, socket := socketServer(t)
 	server := "unix://:" + plain.Password() + "@" + socket + "?db=3"
+	db := redis.NewClient(&redis.Options{Addr: plain.Addr(), Password: plain.Password(), DB: 3})
+	defer db.Close()
+	if err := redistest.EndQuarantine(t.Context(), db, "distlock"); err != nil {
+		t.Fatal(err)
+	}
 	mustLock(t, dial(t, "redis://:"+plain.Password()+"@"+plain.Addr()+"/3"), "job")
 	do := operator(t, server)
 	do(exitOK, "job", "list")
 	do(exitOK, "removed", "unlock", "-yes", "job")
 	startRun(t, server, "-once", "1h", "job", "--", "true").exits(exitOK, "")
 	do(exitOK, "can run again", "forget", "job")
-	showsNoPassword(t, do(exitDangerous, `"server": "unix://`+socket+`"`, "check", "-json"))
+	showsNoPassword(t, do(exitOK, `"server": "unix://`+socket+`"`, "check", "-json"))
 }
 
 // A wrong prefix must keep its meaning, and cause a warning.
@@ -254,6 +260,7 @@ func TestSpaceInPasswordFile(t *testing.T) {
 	password := passwordWith("")
 	param := "password_file=" + writeFile(t, t.TempDir(), "password", password+" \n")
 	server := testbed.Redis(t, testbed.Own(), testbed.RedisPassword(password))
+	skipFirstPause(t, server)
 	zooKeeper := ownURL(t, zooKeeperAddr(t))
 	mustLock(t, dial(t, "zookeeper://app:"+password+"@"+zooKeeper), "job") // makes the root private
 	for _, url := range []string{

@@ -14,6 +14,7 @@ import (
 func TestCommandsOnFullRedis(t *testing.T) {
 	t.Parallel()
 	s := testbed.Redis(t, testbed.Own())
+	skipFirstPause(t, s)
 	for _, scheme := range []string{"redis", "redlock"} {
 		redisDo(t, s, "CONFIG SET maxmemory 0")
 		server := scheme + "://" + s.Addr()
