@@ -63,7 +63,7 @@ func (c checked) fixes() (settings []string, params string) {
 			case f.Level != admin.Warning, m[1] == "quarantine=0": // which is to be removed
 			case strings.HasPrefix(m[1], "ttl="), strings.HasPrefix(m[1], "quarantine="):
 				params += "&" + m[1]
-			default:
+			case strings.Contains(m[1], " "): // a single word is another value for the setting before it
 				settings = append(settings, m[1])
 			}
 		}
