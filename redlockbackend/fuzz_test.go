@@ -193,7 +193,7 @@ func FuzzStoredClock(f *testing.F) {
 
 		r.deleteKey(0, "n")
 		set()
-		refill := l.refillCall(time.Now())
+		refill := l.refillCall(r.nodes[0], time.Now())
 		_, err = refill.Script.Run(ctx, raw, refill.Keys, refill.Args...).Count()
 		check("refill", l.number, cmp.Or(err, foreign)) // a refill may ignore foreign data
 	})

@@ -100,7 +100,7 @@ func TestInspectWaitsForTheNumber(t *testing.T) {
 	setNumbers(t, r, "o.1", 9, 7, 7, 7, 9)
 	for i := 3; i < 5; i++ {
 		ps[i].Delay(conn.SlowAnswer * 2 / 3) // each way
-		r.nodes[i].Run(t.Context(), redisnode.ReadCall(r.layout.Lock("n")))
+		r.nodes[i].Run(t.Context(), r.guards[i].Read("n", r.layout.Lock("n")))
 		r.silence(i)
 	}
 	if info, err := r.Inspect(t.Context(), "n"); err != nil || info.Number != 7 {
@@ -180,7 +180,7 @@ func TestLateRequestsAfterRemove(t *testing.T) {
 	if !g.mayRefill(r.nodes[4]) {
 		t.Fatal("mayRefill returned false for a held lock")
 	}
-	refill := g.refillCall(time.Now())
+	refill := g.refillCall(r.nodes[4], time.Now())
 	remover := r.peer()
 	if err := remover.Remove(t.Context(), name, g.Number); err != nil {
 		t.Fatal(err)

@@ -139,7 +139,7 @@ func (l *lock) decide(ctx context.Context, votes *ballot, proposal uint64, start
 func (l *lock) agree(ctx context.Context, votes *ballot) (step, error) {
 	number, voters := votes.nextNumber(l.b.quorum)
 	try := l.try
-	round := conn.NewRound(l.b.group, send(func(n *conn.Node) redisconn.Call { return l.acceptCall(n, try, number) }, l.b.parseAccepted))
+	round := conn.NewRound(l.b.group, send(func(n *conn.Node) redisconn.Call { return l.acceptCall(n, try, number) }, parseAccepted))
 	round.Nodes, round.Timeout = voters, l.timeout()
 	if accepted := count(ctx, round, l.b.won); !l.b.won(accepted) {
 		// A node refuses if another client has raised its counter since the first round.

@@ -1,6 +1,7 @@
 package redlockbackend
 
 import (
+	"cmp"
 	"context"
 	"embed"
 	"errors"
@@ -49,7 +50,10 @@ func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFu
 			if redisconn.WrongType(r.Err) {
 				r.Err = redisnode.Conflict(l.keys.lock)
 			}
-			v, err := parseVote(guard, r)
+			v, err := parseVote(r)
+			if fields, _ := r.Value.([]any); err != nil {
+				err = cmp.Or(guard.Refusal(fields), err)
+			}
 			answered := r.Err == nil && !errors.Is(err, redisconn.ErrUnexpected)
 			l.endAcquire(n, try, sends, answered, v.granted())
 			l.settle(n, deadline, v, err, done)

@@ -18,7 +18,6 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redlockbackend/internal/conn"
@@ -341,7 +340,7 @@ func TestBlockedTryGivesUpSoon(t *testing.T) {
 	r, ps := openProxied(t, 3, &Options{NodeTimeout: defaultTimeouts}, readTimeout(ttl))
 	r.warmUp()
 	ps[2].Delay(conn.SlowAnswer)
-	r.nodes[2].Run(t.Context(), redisnode.ReadCall(r.layout.Lock("n")))
+	r.nodes[2].Run(t.Context(), r.guards[2].Read("n", r.layout.Lock("n")))
 	ps[2].Cut()
 	r.occupy(0, "n")
 	ctx, cancel := context.WithTimeout(t.Context(), r.group.MajorityTimeout())

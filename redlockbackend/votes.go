@@ -72,16 +72,13 @@ type vote struct {
 
 func (v vote) granted() bool { return v.verdict == "accepted" || v.verdict == "granted" }
 
-func parseVote(g *redisnode.Guard, r redisconn.Reply) (vote, error) {
+func parseVote(r redisconn.Reply) (vote, error) {
 	if r.Err != nil {
 		return vote{}, r.Err
 	}
 	f, _ := r.Value.([]any)
 	if len(f) < 2 {
 		return vote{}, redisconn.Unexpected(r.Value)
-	}
-	if q := g.Refusal(f); q != nil {
-		return vote{}, q
 	}
 	var v vote
 	v.verdict, _ = f[0].(string)
@@ -117,8 +114,8 @@ func parseVote(g *redisnode.Guard, r redisconn.Reply) (vote, error) {
 	return vote{}, redisconn.Unexpected(r.Value)
 }
 
-func (b *backend) parseAccepted(r redisconn.Reply) (bool, error) {
-	v, err := parseVote(b.guards[0], r)
+func parseAccepted(r redisconn.Reply) (bool, error) {
+	v, err := parseVote(r)
 	return v.verdict == "accepted", err
 }
 
