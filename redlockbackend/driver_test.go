@@ -208,7 +208,8 @@ func TestPermanentQuorumError(t *testing.T) {
 }
 
 func TestDocumentedRules(t *testing.T) {
-	if got, want := strings.Join(redistest.DocumentedRules(t, "redlock"), " "), (redisnode.Layout{Prefix: defaultPrefix}).Rules(false); got != want {
+	const forCopies = " +hset +hget +hdel +zadd +zrange +zrem" // optional, so a warning names them instead of the error
+	if got, want := strings.Join(redistest.DocumentedRules(t, "redlock"), " "), (redisnode.Layout{Prefix: defaultPrefix}).Rules(false); got != want+forCopies {
 		t.Errorf("the manual has the rules\n%s\nand the error\n%s", got, want)
 	}
 }

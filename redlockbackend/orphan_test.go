@@ -30,7 +30,7 @@ func scriptHook(h func(keys int, send func() error) error) redis.Hook {
 
 const (
 	acquireKeys = 4
-	releaseKeys = 2
+	releaseKeys = 3
 )
 
 // openWithScripts returns a driver on n nodes that have already loaded its scripts.
