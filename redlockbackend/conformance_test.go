@@ -60,7 +60,9 @@ func TestCount(t *testing.T) {
 func TestConformanceAcrossRestarts(t *testing.T) {
 	t.Parallel()
 	conformance.RunRestarts(t, capabilities, func(t *testing.T) conformance.Harness {
-		return &restartHarness{newHarness(t, testbed.RedisNodes(t, 5, testbed.Own()))}
+		h := &restartHarness{newHarness(t, testbed.RedisNodes(t, 5, testbed.Own()))}
+		endQuarantine(t, h.prefix, h.admin)
+		return h
 	})
 }
 
@@ -178,6 +180,7 @@ func (h *harness) Worker(t testing.TB) *exec.Cmd {
 
 type restartHarness struct{ *harness }
 
+// Restart skips the pause that follows, so that the cases need not wait for 30 s.
 func (h *restartHarness) Restart(t testing.TB) {
 	var wg sync.WaitGroup
 	for _, s := range h.servers {
@@ -188,4 +191,5 @@ func (h *restartHarness) Restart(t testing.TB) {
 		})
 	}
 	wg.Wait()
+	endQuarantine(t, h.prefix, h.admin)
 }

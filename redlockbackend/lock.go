@@ -78,7 +78,8 @@ func (l *lock) acquire(ctx context.Context, mode queueMode) (uint64, error) {
 			}
 		}
 		var votes ballot
-		round.Undecided, round.Patience = func() bool { return l.b.blocked(&votes) }, patience
+		round.Undecided = func() bool { return l.b.blocked(&votes) || l.b.mayBePaused(&votes, round.Failed) }
+		round.Patience = patience
 		for n, v := range round.Answers(ctx) {
 			if votes.add(n, l.sightings.date(v, start)); votes.accepted >= l.b.quorum {
 				break
@@ -237,14 +238,26 @@ func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []err
 	b.refill(ctx, start, locks, missing)
 }
 
-// extend renews the locks on one node. The first of them also asks for the eviction policy.
+// extend renews the locks on one node. One of them also asks for the eviction policy, which only a renewal that
+// succeeds can do.
 func (b *backend) extend(ctx context.Context, voters *conn.Voters, n *conn.Node, locks []*lock) ([]redisconn.Reply, error) {
-	replies, err := runForEach(ctx, voters, n, locks, func(l *lock) redisconn.Call { return l.extendCall(n, l.req.TTL, l == locks[0]) })
-	if err == nil && b.guards[n.Index].Renewed(ctx, locks[0].req.Name, replies[0]) {
-		// The locks are renewed, and the next renewal repeats what fails here.
-		_, _ = runForEach(ctx, voters, n, locks, func(l *lock) redisconn.Call { return l.extendCall(n, l.req.TTL, false) })
+	run := func(locks []*lock, asker *lock) ([]redisconn.Reply, error) {
+		return runForEach(ctx, voters, n, locks, func(l *lock) redisconn.Call { return l.extendCall(n, l.req.TTL, l == asker) })
 	}
-	return replies, err
+	replies, err := run(locks, locks[0])
+	i := slices.IndexFunc(replies, func(r redisconn.Reply) bool { owned, _ := redisnode.Owned(r); return owned })
+	if i < 0 {
+		return replies, err
+	}
+	// The locks are renewed, and the next renewal repeats what fails from here on.
+	asked := replies
+	if i > 0 {
+		asked, err = run(locks[i:i+1], locks[i])
+	}
+	if err == nil && b.guards[n.Index].Renewed(ctx, locks[i].req.Name, asked[0]) {
+		_, _ = run(locks, nil)
+	}
+	return replies, nil
 }
 
 // Release removes the lock from all nodes. It succeeds when a majority of the nodes no

@@ -33,18 +33,17 @@ func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFu
 	if mode.queues {
 		client = l.b.id
 	}
-	call := redisconn.Call{
-		Script: acquireScript,
-		Keys:   []string{l.keys.lock, l.keys.clock, l.keys.dead, l.keys.queue},
-		Args:   []any{l.req.Owner, try, proposal, l.req.TTL.Milliseconds(), l.req.Metadata, client, l.waiter.ticket, mode.yields},
-	}
+	keys := []string{l.keys.lock, l.keys.clock, l.keys.dead, l.keys.queue}
+	args := []any{l.req.Owner, try, proposal, l.req.TTL.Milliseconds(), l.req.Metadata, client, l.waiter.ticket, mode.yields}
 	var voters conn.Voters
 	return func(n *conn.Node, deadline time.Time, done func(vote, error)) {
 		guard, sends := l.b.guards[n.Index], l.beginAcquire(n, try)
-		call := withArgs(call, sends)
-		if guard.On() {
-			call.Keys = guard.AppendCopies(append(call.Keys, guard.Record(l.req.Name)), l.req.Name)
-			call.Args = guard.AppendTerms(call.Args)
+		call := func(*conn.Node) redisconn.Call {
+			c := redisconn.Call{Script: acquireScript, Keys: keys, Args: guard.AppendTerms(slices.Concat(args, []any{sends}))}
+			if guard.On() {
+				c.Keys = guard.AppendCopies(append(c.Keys, guard.Record(l.req.Name)), l.req.Name)
+			}
+			return c
 		}
 		voters.Send(n, deadline, call, func(r redisconn.Reply) {
 			if redisconn.WrongType(r.Err) {
@@ -56,7 +55,7 @@ func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFu
 			}
 			answered := r.Err == nil && !errors.Is(err, redisconn.ErrUnexpected)
 			l.endAcquire(n, try, sends, answered, v.granted())
-			l.settle(n, deadline, v, err, done)
+			l.settle(guard, deadline, v, err, done)
 		})
 	}
 }
@@ -64,23 +63,10 @@ func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFu
 // releaseRequest returns the request that removes a try. Its answer is whether the node had the lock, or
 // may have had it.
 func (l *lock) releaseRequest(try uint64) conn.StartFunc[bool] {
-	call := redisconn.Call{
-		Script: releaseScript,
-		Keys:   []string{l.keys.lock, l.keys.dead, l.keys.queue},
-		Args:   []any{l.req.Owner, try, l.req.Name, l.keys.hints},
-	}
 	var voters conn.Voters
 	return func(n *conn.Node, deadline time.Time, done func(bool, error)) {
 		rel := l.beginRelease(n, try)
-		call := withArgs(call, rel.sends, rel.gateSuffix)
-		if rel.leavesQueue || rel.wakesOne {
-			call = withArgs(call, l.b.inboxes(l.req.Name), rel.wakesOne)
-		}
-		if l.forced {
-			call.Keys = l.b.guards[n.Index].AppendAnyCopies(call.Keys, l.req.Name)
-		} else {
-			call.Keys = l.b.guards[n.Index].AppendCopies(call.Keys, l.req.Name)
-		}
+		call := func(n *conn.Node) redisconn.Call { return l.releaseCall(n, try, rel) }
 		if rel.needed {
 			voters.Send(n, deadline, call, func(r redisconn.Reply) { done(l.endRelease(n, try, rel, r)) })
 			return
@@ -91,6 +77,20 @@ func (l *lock) releaseRequest(try uint64) conn.StartFunc[bool] {
 		}
 		done(rel.repeated, nil)
 	}
+}
+
+func (l *lock) releaseCall(n *conn.Node, try uint64, rel nodeRelease) redisconn.Call {
+	guard, keys := l.b.guards[n.Index], []string{l.keys.lock, l.keys.dead, l.keys.queue}
+	if l.forced {
+		keys = guard.AppendAnyCopies(keys, l.req.Name)
+	} else {
+		keys = guard.AppendCopies(keys, l.req.Name)
+	}
+	args := []any{l.req.Owner, try, l.req.Name, l.keys.hints, rel.sends, rel.gateSuffix}
+	if rel.leavesQueue || rel.wakesOne {
+		args = append(args, l.b.inboxes(l.req.Name), rel.wakesOne)
+	}
+	return redisconn.Call{Script: releaseScript, Keys: keys, Args: args}
 }
 
 func (l *lock) acceptCall(n *conn.Node, try, number uint64) redisconn.Call {
@@ -115,17 +115,11 @@ func (l *lock) refillCall(n *conn.Node, renewed time.Time) redisconn.Call {
 	}
 }
 
-// withArgs returns a copy of call with the arguments that differ from node to node.
-func withArgs(call redisconn.Call, args ...any) redisconn.Call {
-	call.Args = slices.Concat(call.Args, args)
-	return call
-}
-
 // send returns a request that makes a call on each node.
 func send[T any](call func(*conn.Node) redisconn.Call, parse func(redisconn.Reply) (T, error)) conn.StartFunc[T] {
 	var voters conn.Voters
 	return func(n *conn.Node, deadline time.Time, done func(T, error)) {
-		voters.Send(n, deadline, call(n), func(r redisconn.Reply) { done(parse(r)) })
+		voters.Send(n, deadline, call, func(r redisconn.Reply) { done(parse(r)) })
 	}
 }
 

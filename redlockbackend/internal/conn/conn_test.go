@@ -57,7 +57,7 @@ func TestBatch(t *testing.T) {
 		for i := range 41 {
 			call := redisconn.Call{Script: redisconn.NewScript(""), Keys: []string{strconv.Itoa(i)}}
 			g.Begin()
-			new(Voters).Send(g.Nodes[0], time.Now().Add(time.Minute), call, func(r redisconn.Reply) {
+			new(Voters).Send(g.Nodes[0], time.Now().Add(time.Minute), always(call), func(r redisconn.Reply) {
 				defer g.End()
 				if r.Value != call.Keys[0] {
 					t.Errorf("call %d got %+v", i, r)
@@ -134,4 +134,8 @@ func TestPatienceIsForNodesThatMayAnswer(t *testing.T) {
 			}
 		})
 	}
+}
+
+func always(c redisconn.Call) func(*Node) redisconn.Call {
+	return func(*Node) redisconn.Call { return c }
 }

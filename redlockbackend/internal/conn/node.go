@@ -24,7 +24,7 @@ type Node struct {
 	Dials  *redisconn.Dials // of Client, if they are known; set it before the first request
 
 	group    *Group
-	calls    *batch.Batcher[redisconn.Call, signedReply]
+	calls    *batch.Batcher[func(*Node) redisconn.Call, signedReply]
 	listener listener
 	silent   atomic.Bool  // see Silent
 	slow     atomic.Bool  // it has answered its latest pipeline, but late
@@ -65,14 +65,18 @@ func newNode(g *Group, i int, c redis.UniversalClient) *Node {
 // Silent reports whether the node has failed to answer its previous request in time.
 func (n *Node) Silent() bool { return n.silent.Load() }
 
-func (n *Node) sendBatch(ctx context.Context, calls []redisconn.Call) (replies []signedReply) {
+func (n *Node) sendBatch(ctx context.Context, calls []func(*Node) redisconn.Call) (replies []signedReply) {
 	// A refused dial costs the node nothing, and go-redis needs many of them before it fails fast.
 	if !n.refuses.Load() && redisconn.MustDial(n.Client, len(calls)) {
 		n.dialing.Add(1)
 		defer n.dialing.Add(-1)
 	}
 	err := n.whenReady(ctx, false, func() error {
-		replies = n.runSigned(ctx, calls)
+		built := make([]redisconn.Call, len(calls))
+		for i, call := range calls {
+			built[i] = call(n)
+		}
+		replies = n.runSigned(ctx, built)
 		return nil
 	})
 	if err != nil {

@@ -166,7 +166,7 @@ func TestStalledNodeGetsFewNewConnections(t *testing.T) {
 			m.off.Store(true)
 			for range 8 {
 				g.Begin()
-				new(Voters).Send(g.Nodes[0], time.Now().Add(time.Minute), redisconn.Call{Script: onlyRunID}, func(redisconn.Reply) { g.End() })
+				new(Voters).Send(g.Nodes[0], time.Now().Add(time.Minute), always(redisconn.Call{Script: onlyRunID}), func(redisconn.Reply) { g.End() })
 				time.Sleep(300 * time.Millisecond)
 			}
 			if n := m.running.Load(); n != want {
@@ -197,7 +197,7 @@ func TestRefusingNodeSoonFailsFast(t *testing.T) {
 		for start := time.Now(); time.Since(start) < 8*time.Second; time.Sleep(20 * time.Millisecond) {
 			sent := time.Now()
 			g.Begin()
-			new(Voters).Send(g.Nodes[0], sent.Add(g.MajorityTimeout()), redisconn.Call{Script: onlyRunID}, func(redisconn.Reply) {
+			new(Voters).Send(g.Nodes[0], sent.Add(g.MajorityTimeout()), always(redisconn.Call{Script: onlyRunID}), func(redisconn.Reply) {
 				defer g.End()
 				if at, took := sent.Sub(start), time.Since(sent); at > 7*time.Second && took > time.Second {
 					t.Errorf("after %v, a call took %v to fail", at, took)

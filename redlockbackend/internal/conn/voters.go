@@ -30,8 +30,10 @@ type voter struct {
 
 // Send starts a call whose reply counts as a vote, and passes the reply to done, which must not block. Calls that
 // are made at about the same time go to a node in one batch.
-func (v *Voters) Send(n *Node, deadline time.Time, c redisconn.Call, done func(redisconn.Reply)) {
-	if err := n.calls.Go(deadline, c, func(r signedReply) { done(v.admit(n, r)) }); err != nil {
+//
+// Send asks for the call only after the node has passed Check, since keys and arguments depend on what that finds.
+func (v *Voters) Send(n *Node, deadline time.Time, call func(*Node) redisconn.Call, done func(redisconn.Reply)) {
+	if err := n.calls.Go(deadline, call, func(r signedReply) { done(v.admit(n, r)) }); err != nil {
 		done(redisconn.Reply{Err: err})
 	}
 }
