@@ -31,6 +31,6 @@ end
 redis.call('SET', clockKey, number)
 redis.call('SET', lockKey, lockValue(owner, try, number, since, ttl, metadata), 'KEEPTTL')
 if copies then
-  copies.save(lockKey, ttl)
+  copies.save(lockKey, redis.call('PTTL', lockKey))
 end
 return {'accepted', number}
