@@ -160,6 +160,7 @@ func TestLook(t *testing.T) {
 		"flush":                {site{tweaks: far, editor: dayOld}, after(flush), full},
 		"swapped database":     {site{tweaks: far, editor: dayOld}, after(func(s *site) { s.do("SWAPDB", 0, 1) }), full},
 		"promotion":            {site{tweaks: far, editor: dayOld}, after(promote), promoted},
+		"promotion while used": {site{tweaks: far}, during(promote), promoted},
 		"backup":               {site{tweaks: far}, during(backup), 0},
 		"upgrade":              {site{tweaks: far, editor: dayOld}, upgrade(func(s *site) { promote(s); flush(s) }), 0},
 		"restart in a pause": {site{tweaks: far, editor: dayOld}, after(func(s *site) {

@@ -110,3 +110,13 @@ func TestReplicaAckWithoutWaitPermission(t *testing.T) {
 func unconfirmed(err error) bool {
 	return strings.Contains(fmt.Sprint(err), "replicas confirmed")
 }
+
+// A primary that is cut off from its replicas may have been replaced, so its reads must not prolong a fixed lease.
+func TestFixedLeaseNeedsReplicaAck(t *testing.T) {
+	addr := testbed.Redis(t).Addr()
+	plain := open(t, addr, nil)
+	plain.acquire(request("n"))
+	n := open(t, addr, &Options{Prefix: plain.opt.Prefix, ReplicaAck: ReplicaAck{N: 1, Timeout: time.Millisecond}})
+	_, err := n.Candidates(t.Context(), "n")
+	wantTransient(t, err)
+}

@@ -53,7 +53,7 @@ end
 func (l *lock) newCall(script *redisconn.Script) *conn.Call {
 	c := new(struct { // one allocation
 		conn.Call
-		keys [7]string
+		keys [9]string
 		args [6]any
 	})
 	c.Script, c.Mergeable = script, !l.shared()

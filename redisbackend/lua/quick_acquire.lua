@@ -1,11 +1,12 @@
--- quick grants a lock in the usual case: nobody holds it or waits for it, the server is open, and the lock needs no
--- copy. It does what acquire in lock.lua would do then. In any other case it writes nothing, and returns nil.
+-- quick grants a lock in the usual case: nobody holds it or waits for it, and the server is open.
+-- It does what acquire in lock.lua would do then. In any other case it writes nothing, and returns nil.
 local clock, info, open -- merged calls share these
 local function quick(KEYS, ARGV, merged)
   local call, find, sub = redis.call, string.find, string.sub
-  local order, lock, counter, tombstone, leases, record, hash = KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6], KEYS[7], KEYS[8]
+  local order, lock, counter, tombstone, leases = KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6]
+  local record, hash, due = KEYS[7], KEYS[8], KEYS[9]
   local me, ttl, late, metadata, chosen, blind = ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[7], ARGV[8] == '1'
-  if hash or blind or late == 'withdrawn' or call('PTTL', order) ~= -2 or call('GET', lock) or call('GET', tombstone) then
+  if blind or late == 'withdrawn' or call('PTTL', order) ~= -2 or call('GET', lock) or call('GET', tombstone) then
     return nil
   end
   if not clock then
@@ -17,7 +18,7 @@ local function quick(KEYS, ARGV, merged)
   if record and open ~= record then -- see quarantine.lua
     info = info or call('INFO', 'replication')
     local content = call('GET', record) or ''
-    local _, _, opens, seen = find(content, '^ (%d+) (%d+) 0', 41)
+    local _, _, opens, seen = find(content, hash and '^ (%d+) (%d+) 1' or '^ (%d+) (%d+) 0', 41)
     if not seen or since - (chosen and seen + chosen or opens) < 0 or since - seen < 0
       or not find(info, 'master_replid:' .. sub(content, 1, 40), 1, true) or not find(info, 'role:master', 1, true) then
       return nil
@@ -28,16 +29,28 @@ local function quick(KEYS, ARGV, merged)
   if recordsLease and (call('PTTL', leases) ~= -2 or not chosen and find(info, 'connected_slaves:0', 1, true)) then
     return nil
   end
+  if hash then -- see copies.lua
+    local policy, soonest = call('HGET', hash, ''), call('ZRANGE', due, '0', '0', 'WITHSCORES')[2]
+    if not policy or find(policy, 'noeviction', 1, true) or soonest and since - soonest >= 0 or call('HGET', hash, lock) then
+      return nil
+    end
+  end
   local last = call('GET', counter) or not merged and '0' -- see nextToken
   if not (last and find(last, '^%d+$')) or last - clock >= 0 then
     return nil
   end
 
+  local grant = 'dl1 ' .. me .. ' ' .. clock .. ' ' .. since .. ' ' .. ttl .. ' ' .. metadata
+  local expiry = (recordsLease or hash) and string.format('%.0f', since + ttl)
   call('SET', counter, clock)
-  call('SET', lock, 'dl1 ' .. me .. ' ' .. clock .. ' ' .. since .. ' ' .. ttl .. ' ' .. metadata, 'PX', ttl)
+  call('SET', lock, grant, 'PX', ttl)
   if recordsLease then
-    call('ZADD', leases, string.format('%.0f', since + ttl), me)
+    call('ZADD', leases, expiry, me)
     call('PEXPIRE', leases, string.format('%.0f', 2 * (chosen or defaultLength + overlap)))
+  end
+  if hash then
+    call('HSET', hash, lock, expiry .. ' ' .. grant)
+    call('ZADD', due, expiry, lock)
   end
   return clock
 end

@@ -1,12 +1,16 @@
--- quick releases a lock that nobody waits for, and that has no copy, as release in lock.lua would. In any other case it
--- writes nothing, and returns nil. The grant has removed the leases of all other owners.
+-- quick releases a lock that nobody waits for, as release in lock.lua would. In any other case it writes nothing,
+-- and returns nil. The grant has removed the leases of all other owners.
 local function quick(KEYS, ARGV)
-  local order, lock, leases, hash = KEYS[2], KEYS[3], KEYS[6], KEYS[8]
+  local order, lock, leases, hash, due = KEYS[2], KEYS[3], KEYS[6], KEYS[8], KEYS[9]
   local start, late = 'dl1 ' .. ARGV[1] .. ' ', ARGV[2]
-  if hash or late ~= '0' or redis.call('PTTL', order) ~= -2 or string.sub(redis.call('GET', lock) or '', 1, #start) ~= start then
+  if late ~= '0' or redis.call('PTTL', order) ~= -2 or string.sub(redis.call('GET', lock) or '', 1, #start) ~= start then
     return nil
   end
   redis.call('DEL', lock, leases or lock)
+  if hash then
+    redis.call('HDEL', hash, lock)
+    redis.call('ZREM', due, lock)
+  end
   return 1
 end
 

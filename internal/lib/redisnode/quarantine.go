@@ -95,7 +95,7 @@ func (g *Guard) AppendCopies(keys []string, name string) []string {
 	if !g.KeepsCopies() {
 		return keys
 	}
-	return append(keys, g.layout.Copies(g.bucket(name)), g.layout.Due(g.bucket(name)))
+	return g.appendCopies(keys, name)
 }
 
 // AppendAnyCopies is AppendCopies for a call that follows no grant, and so cannot know. A Cluster gets no needless
@@ -104,7 +104,14 @@ func (g *Guard) AppendAnyCopies(keys []string, name string) []string {
 	if t := g.traits.Load(); t.off || t.bare || t.sharded {
 		return g.AppendCopies(keys, name)
 	}
-	return append(keys, g.layout.Copies(g.bucket(name)), g.layout.Due(g.bucket(name)))
+	return g.appendCopies(keys, name)
+}
+
+func (g *Guard) appendCopies(keys []string, name string) []string {
+	if t := g.traits.Load(); t.record != "" {
+		return append(keys, t.hash, t.due)
+	}
+	return append(keys, g.layout.Copies(Bucket(name)), g.layout.Due(Bucket(name)))
 }
 
 // hashes returns the hashes of copies for some buckets, or for all if buckets is nil.

@@ -16,10 +16,11 @@ import (
 
 // traits are what Guard.Probe has found out about a server. They decide how much protection is possible.
 type traits struct {
-	off      bool   // the user has turned the quarantine off, or the server is miniredis
-	record   string // the key of the only record; empty if each bucket has its own
-	sharded  bool   // the server is a Cluster
-	loopback bool   // it is on this machine, and the quarantine is the default
+	off      bool // the user has turned the quarantine off, or the server is miniredis
+	sharded  bool // the server is a Cluster
+	loopback bool // it is on this machine, and the quarantine is the default
+
+	record, hash, due string // the keys of the record and the copies; empty if each bucket has its own
 
 	blind     bool   // scripts may not call INFO
 	hasInfo   bool   // the client may
@@ -150,7 +151,8 @@ func (g *Guard) findTraits(ctx context.Context, t *traits, r Report, bucket int)
 	t.blind = fields[1] != int64(1)
 	switch id := r.info.id(); {
 	case !t.blind && single:
-		t.record, t.loopback = call.Keys[0], !g.Policy.Chosen && isLoopback(g.client)
+		t.record, t.hash, t.due = g.layout.History(0), g.layout.Copies(0), g.layout.Due(0)
+		t.loopback = !g.Policy.Chosen && isLoopback(g.client)
 	case !t.blind || id == "":
 	case id == r.ReplicationID:
 		t.idSection = "replication"

@@ -79,7 +79,7 @@ var sharing = []mutant{
 		pkg:  "./redisbackend", test: "TestSharersGoWithTheLockKey",
 		edits: []edit{{
 			file: "redisbackend/lua/sharers.lua",
-			old:  `if alone then`,
+			old:  `if not self.limit then`,
 			new:  `if false then`,
 		}},
 	},
