@@ -193,6 +193,17 @@ func TestCheckRedlock(t *testing.T) {
 	wantCheck(t, server+"?replica_ack=1&replica_ack_timeout=2s", exitOK, "note replicas")
 }
 
+// Without the rules for copies, a volatile policy can evict Redlock's locks.
+func TestCheckRedlockUser(t *testing.T) {
+	t.Parallel()
+	rules := redistest.DocumentedRules(t, "redlock")
+	s := testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"),
+		testbed.RedisUser("app", "secret", rules...), testbed.RedisUser("bare", "secret", append(rules, "-hset")...))
+	skipFirstPause(t, s)
+	wantCheck(t, "redlock://app:secret@"+s.Addr(), exitOK, "ok eviction")
+	wantCheck(t, "redlock://bare:secret@"+s.Addr(), exitDangerous, "ok permissions", "warning eviction").wantText(t, "+hset")
+}
+
 func TestCheckZooKeeper(t *testing.T) {
 	t.Parallel()
 	server := "zookeeper://" + testbed.ZooKeeper(t, 1).Addrs()[0] + "?ttl=1h"
