@@ -100,7 +100,11 @@ func (a *Auditor) auditLostWrites(dep deployment, t terms) admin.Finding {
 	}
 	const text = "a promoted replica grants no locks for %v, which keeps a second holder out if the old primary stops within %v"
 	pause := a.Quarantine.AfterPromotion()
-	if a.Quarantine.Chosen {
+	switch {
+	case pause == t.lease():
+		return admin.Warning.Finding(topic, "a quarantine of %v leaves no time for an old primary that still answers after a failover", pause).
+			WithFix("put `ttl=%v&quarantine=%v` in the URL of all clients", pause, pause+quarantine.Overlap)
+	case a.Quarantine.Chosen:
 		return admin.Note.Finding(topic, text+"; the default allows %v", pause, pause-t.lease(), quarantine.Overlap)
 	}
 	return admin.OK.Finding(topic, text, pause, quarantine.Overlap)

@@ -49,6 +49,17 @@ func TestAuditNodeTimeout(t *testing.T) {
 	}
 }
 
+func TestAuditLostWrites(t *testing.T) {
+	t.Parallel()
+	for policy, want := range map[quarantine.Policy]admin.Level{byDefault: admin.OK, chosen(45 * time.Second): admin.Note, chosen(30 * time.Second): admin.Warning} {
+		var a Auditor
+		a.Quarantine = policy
+		if f := a.auditLostWrites(deployment{replicas: 1}, terms{30 * time.Second, policy}); f.Level != want {
+			t.Errorf("with %+v: %+v, want %s", policy, f, want)
+		}
+	}
+}
+
 func TestAuditFailoverWithReplicaAck(t *testing.T) {
 	t.Parallel()
 	var a Auditor
