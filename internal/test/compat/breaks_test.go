@@ -16,7 +16,12 @@ var breaks = []struct {
 	step string // what users must do, in the words of the changelog
 }{
 	{"report.results[].code", "report.json no longer has `results[].code`. Remove that field from scripts that read it."},
+	{`distlock check -json on stock nodes: .findings[].level = "warning"`, stockRedisIsFit},
+	{`distlock check -json on stock nodes: .verdict = "dangerous"`, stockRedisIsFit},
+	{"distlock check -json on stock nodes: the exit code 3", stockRedisIsFit},
 }
+
+const stockRedisIsFit = "`distlock check` finds a stock Redis fit for locks."
 
 // missing returns the items that only before has.
 func missing(t *testing.T, before, after []string) []string {

@@ -28,13 +28,15 @@ func missingInOutput(t *testing.T, released, current version) (gone []string) {
 	holder.expect("ok", "limit 3")
 	holder.ask("lock %q", "shared")
 	holder.ask("lock %q", "shared")
-	durable := redis.NewClient(&redis.Options{Addr: addrs[0]}) // check finds it fit, and warns of the others
+	durable := redis.NewClient(&redis.Options{Addr: addrs[0]}) // check finds it fit, and without a quarantine warns of the others
 	defer durable.Close()
 	must(t, durable.ConfigSet(t.Context(), "appendfsync", "always").Err())
 
+	nodes := serverURL("redlock", addrs...) + "?node_timeout=5s"
 	const findings = "findings[].text findings[].fix"
 	for _, c := range []struct {
 		command, server string
+		label           string // sets a call apart from others of its command in the table breaks
 		prepare         string // a request to holder before each call
 		varying         string // fields of which only the type must stay
 	}{
@@ -50,7 +52,8 @@ func missingInOutput(t *testing.T, released, current version) (gone []string) {
 		{command: "forget nothing", server: url},
 		{command: "forget job", server: url, prepare: `once "job"`},
 		{command: "check", server: url, varying: findings},
-		{command: "check", server: serverURL("redlock", addrs...) + "?node_timeout=5s", varying: findings},
+		{command: "check", server: nodes, varying: findings, label: " on stock nodes"},
+		{command: "check", server: nodes + "&quarantine=0", varying: findings},
 		{command: "check", server: url + "/99", varying: findings}, // there is no such database
 	} {
 		t.Logf("distlock %s %s", c.command, c.server)
@@ -61,7 +64,7 @@ func missingInOutput(t *testing.T, released, current version) (gone []string) {
 			return v.printJSON(t, c.command, c.server, strings.Fields(c.varying))
 		}
 		for _, item := range missing(t, printed(released), printed(current)) {
-			gone = append(gone, fmt.Sprintf("distlock %s -json: %s", c.command, item))
+			gone = append(gone, fmt.Sprintf("distlock %s -json%s: %s", c.command, c.label, item))
 		}
 	}
 	return gone

@@ -132,7 +132,11 @@ func TestRedis60Permissions(t *testing.T) {
 		}
 		rules := redis60.accepted(redistest.DocumentedRules(t, backend))
 		_, err := openURL(t, url("+info")).TryLock(t.Context(), "a")
-		wantPermanent(t, err, "ACL rules "+strings.Join(rules, " "))
+		needed := strings.Join(rules, " ")
+		if backend == "redlock" { // locks work without the rules for copies
+			needed, _, _ = strings.Cut(needed, " +hset")
+		}
+		wantPermanent(t, err, "ACL rules "+needed)
 		must(t, lockListAndForget(t.Context(), url(append(rules, redistest.DocumentedRules(t, "list")...)...)))
 	}
 
