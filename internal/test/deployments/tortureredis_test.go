@@ -46,9 +46,13 @@ func (d redisDeployment) lostWrites() torture.Promises {
 }
 
 func (d redisDeployment) newTarget(t *testing.T, faults ...torture.Fault) torture.Target {
+	settings := torture.Often
+	if infoItem(t, d.servers[0], "Memory", "maxmemory_policy") != "noeviction" {
+		settings = torture.Always // the deployment exists for a full memory
+	}
 	faults = append(faults,
 		torture.Fault{Kind: "password changed", Lane: "credentials", Cause: d.changePassword},
-		torture.Fault{Kind: "scripts flushed", Lane: "settings", Cause: func(s *torture.Step) {
+		torture.Fault{Kind: "scripts flushed", Lane: "settings", Activity: settings, Cause: func(s *torture.Step) {
 			d.onAll(s, func(ctx context.Context, c *redis.Client) error { return c.ScriptFlush(ctx).Err() })
 		}},
 		torture.Fault{Kind: "memory full", Lane: "settings", Cause: func(s *torture.Step) {
