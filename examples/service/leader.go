@@ -30,7 +30,7 @@ func (s *service) lead(ctx context.Context) error {
 func (s *service) processBatches(ctx context.Context, lock *distlock.Lock) error {
 	ledger := fence.SQL{Generation: s.generation}
 	// WithFixedLease and lock.Renew could set this limit too. But on Redis and PostgreSQL that lease replaces
-	// the TTL, so it decides how long a crash blocks the next leader, and it must fit into a quarantine.
+	// the TTL, so it decides how long a crash blocks the next leader.
 	watchdog := time.AfterFunc(maxStall, func() { s.resign(lock) })
 	defer watchdog.Stop()
 	for tick := time.Tick(interval); ctx.Err() == nil; watchdog.Reset(maxStall) {

@@ -22,7 +22,7 @@ type role struct {
 	Margin       time.Duration // see distlock.WithSafetyMargin
 	NodeTimeout  time.Duration // of Redlock; default: 1 s, which allows for a busy machine
 	ReplicaAck   redisbackend.ReplicaAck
-	Quarantine   time.Duration // of Redis and Redlock
+	Quarantine   time.Duration // of Redis and Redlock; default: none, so that scenes can show what it prevents
 	Generation   uint32        // of the fence
 	Addrs        []string      // default: all servers of the scene
 	Cuttable     bool          // the actor has links that the scene can cut

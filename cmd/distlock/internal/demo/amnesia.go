@@ -13,7 +13,7 @@ var amnesia = story{
 	name:     "amnesia",
 	question: "What if a server restarts without its data?",
 	setting: `Redis without persistence forgets its locks in a restart. So does any server that loses its
-		disk. Redlock needs the key on 3 of 5 nodes. Leases last 30 s, and are renewed every 10 s.` + account,
+		disk. Redlock needs the key on 3 of 5 nodes. Leases last 30 s, and are renewed every 10 s.` + quarantineOff + account,
 	scenes: []scene{
 		{title: "The only server forgets", on: onlyRedis, holders: two, play: func(s *stage) string {
 			s.startServers(1)
@@ -63,7 +63,7 @@ var amnesia = story{
 		{title: "The same, but the node is in quarantine", on: onlyRedlock, holders: one, play: quarantinedNode},
 		{title: "A server restarts with appendfsync always", on: bothRedis, holders: one, play: durableRestart},
 	},
-	answer: "A server that forgets a lock can grant it twice, unless enough other servers remember it or it stays down or in quarantine until the lease is over; " +
+	answer: "A server that forgets a lock can grant it twice, unless enough other servers remember it or it stays down or in distlock's default quarantine until the lease is over; " +
 		"a server that syncs each change to disk keeps its locks through a restart.",
 }
 

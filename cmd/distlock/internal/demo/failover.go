@@ -19,7 +19,7 @@ var failover = story{
 		replicas, later. If it dies, a replica takes over.
 		With "WAIT 1 100" (distlock's option ReplicaAck), a
 		client waits up to 100 ms until one replica has the write. The other backends write to a majority
-		of their servers before they grant a lock.` + account,
+		of their servers before they grant a lock.` + quarantineOff + account,
 	scenes: []scene{
 		{title: "A server dies after the grant", on: onlyRedis, holders: two, play: func(s *stage) string {
 			s.note("Tokens come from the server's clock, so they keep growing unless the replica's clock is behind.")
@@ -101,7 +101,7 @@ var failover = story{
 		}},
 	},
 	answer: "A Redis failover can lose a lock, which WAIT and min-replicas-to-write make rarer but do not rule out; " +
-		"a quarantine then keeps the second holder out, and on Redlock, ZooKeeper and etcd the death of one server lets none in.",
+		"distlock's default quarantine then keeps the second holder out, and on Redlock, ZooKeeper and etcd the death of one server lets none in.",
 }
 
 var replicaAck = role{ReplicaAck: redisbackend.ReplicaAck{N: 1, Timeout: 100 * time.Millisecond}}

@@ -280,9 +280,11 @@ func (p *process) connect(ctx context.Context) (*distlock.Client, error) {
 	case onRedis:
 		server := dialRedis(p.Addrs[:1], false)[0]
 		p.redis = server.Conn()
-		return redisbackend.New(server, &redisbackend.Options{Prefix: p.Prefix, ReplicaAck: p.ReplicaAck, Quarantine: p.Quarantine}, opts...)
+		o := &redisbackend.Options{Prefix: p.Prefix, ReplicaAck: p.ReplicaAck, Quarantine: p.Quarantine, NoQuarantine: p.Quarantine == 0}
+		return redisbackend.New(server, o, opts...)
 	case onRedlock:
-		return redlockbackend.New(p.redlockNodes(ctx), &redlockbackend.Options{Prefix: p.Prefix, NodeTimeout: p.NodeTimeout, Quarantine: p.Quarantine}, opts...)
+		o := &redlockbackend.Options{Prefix: p.Prefix, NodeTimeout: p.NodeTimeout, Quarantine: p.Quarantine, NoQuarantine: p.Quarantine == 0}
+		return redlockbackend.New(p.redlockNodes(ctx), o, opts...)
 	}
 	// The scenes reach into the Redis clients, but not into those of ZooKeeper and etcd.
 	return distlock.Open(ctx, fmt.Sprintf("%s://%s?prefix=%s", p.Backend, strings.Join(p.Addrs, ","), consensusRoot), opts...)

@@ -2,11 +2,16 @@ package demo
 
 import "strings"
 
-// quarantined is the role of actors in the scenes about Options.Quarantine.
+// quarantined is the role of actors in the scenes about the quarantine. The default length would make them slow.
 var quarantined = role{TTL: shortTTL, Margin: timeToStop, Quarantine: shortTTL}
 
-const quarantineNote = "With distlock's option Quarantine, a server that may have lost locks grants none for one TTL, the length " +
-	"of a lease. That is 3 s here. A new server waits too, since it looks like one that has forgotten everything."
+const quarantineNote = "The quarantine is on by default: a server that may have lost locks grants none for 30 s, or for 50 s after a failover. " +
+	"This scene shortens it with quarantine=3s, to the length of its leases. With a length that you choose, a new server waits too."
+
+// quarantineOff ends the setting of a story that shows what the quarantine prevents.
+const quarantineOff = `
+		By default, distlock's quarantine protects Redis and Redlock from this. Unless a scene names it,
+		it is turned off here, with quarantine=0.`
 
 // waitOutQuarantine acquires a free lock on a server in quarantine, which is new, restarted or promoted.
 func (a *actor) waitOutQuarantine(server string) {
