@@ -12,9 +12,8 @@ import (
 
 const (
 	distlockName = "distlock"
-	unfairName   = "distlock, unfair"     // polls with TryLock, and so stays out of the queue
-	safeName     = "distlock, quarantine" // with Options.Quarantine
-	rawName      = "raw"                  // the plain commands of a server
+	unfairName   = "distlock, unfair" // polls with TryLock, and so stays out of the queue
+	rawName      = "raw"              // the plain commands of a server
 	noLockName   = "no lock"
 )
 

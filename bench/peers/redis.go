@@ -5,7 +5,9 @@ import (
 	"crypto/rand"
 	"errors"
 	"math"
+	"net"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/bsm/redislock"
@@ -18,6 +20,8 @@ import (
 
 	"example.com/distlock"
 	recipes "example.com/distlock/bench/internal/workload"
+	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend"
@@ -35,18 +39,8 @@ var redisContestants = []contestant{
 	{name: "redislock", waits: true, open: openRedislock},
 	{name: "rueidislock", waits: true, open: openRueidislock},
 	{name: distlockName, waits: true, open: openRedis},
-	{name: safeName, waits: true, open: func(addrs []string, w workload) (*client, error) {
-		c := newRedis(addrs[0])
-		o := &redisbackend.Options{Prefix: "distlock", Quarantine: ttl}
-		if err := redistest.EndQuarantine(context.Background(), c, o.Prefix); err != nil {
-			return nil, errors.Join(err, c.Close())
-		}
-		l, err := redisbackend.New(c, o, distlockOptions(w)...)
-		return distlockClient(l, err, c.Close)
-	}},
 	{name: unfairName, waits: true, open: func(addrs []string, w workload) (*client, error) {
-		c := newRedis(addrs[0])
-		l, err := redisbackend.New(c, nil, distlockOptions(w)...)
+		l, c, err := newDistlock(addrs, w)
 		return distlockClient(unfair{l}, err, c.Close)
 	}},
 }
@@ -59,9 +53,29 @@ var clusterContestants = []contestant{
 }
 
 func openRedis(addrs []string, w workload) (*client, error) {
-	c := newRedis(addrs...)
-	l, err := redisbackend.New(c, nil, distlockOptions(w)...)
+	l, c, err := newDistlock(addrs, w)
 	return distlockClient(l, err, c.Close)
+}
+
+// newDistlock has the default quarantine, but does not wait for that of a new server. For a Cluster, startCluster has waited.
+func newDistlock(addrs []string, w workload) (*distlock.Client, redis.UniversalClient, error) {
+	c := newRedis(addrs...)
+	if len(addrs) == 1 {
+		if err := redistest.EndQuarantine(context.Background(), c, "distlock"); err != nil {
+			return nil, c, err
+		}
+	}
+	l, err := redisbackend.New(c, nil, distlockOptions(w)...)
+	return l, c, err
+}
+
+// startCluster returns when the quarantine of the new servers is over.
+func startCluster(ctx context.Context, bed *testbed.Bed) ([]*testbed.Server, error) {
+	servers, err := bed.RedisCluster(ctx)
+	if err == nil {
+		task.Sleep(ctx, quarantine.Default)
+	}
+	return servers, err
 }
 
 // unfair waits for a lock as redsync and redislock do. It shows what the queue costs.
@@ -80,29 +94,23 @@ func (u unfair) Lock(ctx context.Context, name string, opts ...distlock.LockOpti
 // redlockContestants use five servers. The other libraries support only one.
 var redlockContestants = []contestant{
 	{name: "redsync", waits: true, open: openRedsync},
-	{name: distlockName, waits: true, open: openRedlock(0)},
-	{name: safeName, waits: true, open: openRedlock(ttl)},
+	{name: distlockName, waits: true, open: openRedlock},
 }
 
-func openRedlock(quarantine time.Duration) func([]string, workload) (*client, error) {
-	return func(addrs []string, w workload) (*client, error) {
-		// With this TTL, redsync waits as long for a node.
-		o := &redlockbackend.Options{Prefix: "distlock-redlock", NodeTimeout: 500 * time.Millisecond, Quarantine: quarantine}
-		var nodes []redis.UniversalClient
-		var opened closers
-		for _, addr := range addrs {
-			c := newRedis(addr)
-			nodes, opened = append(nodes, c), append(opened, c)
-			if quarantine == 0 {
-				continue
-			}
-			if err := redistest.EndQuarantine(context.Background(), c, o.Prefix); err != nil {
-				return nil, errors.Join(err, opened.Close())
-			}
+func openRedlock(addrs []string, w workload) (*client, error) {
+	// With this TTL, redsync waits as long for a node.
+	o := &redlockbackend.Options{Prefix: "distlock-redlock", NodeTimeout: 500 * time.Millisecond}
+	var nodes []redis.UniversalClient
+	var opened closers
+	for _, addr := range addrs {
+		c := newRedis(addr)
+		nodes, opened = append(nodes, c), append(opened, c)
+		if err := redistest.EndQuarantine(context.Background(), c, o.Prefix); err != nil {
+			return nil, errors.Join(err, opened.Close())
 		}
-		l, err := redlockbackend.New(nodes, o, distlockOptions(w)...)
-		return distlockClient(l, err, opened.Close)
 	}
+	l, err := redlockbackend.New(nodes, o, distlockOptions(w)...)
+	return distlockClient(l, err, opened.Close)
 }
 
 // newRedis returns a client with the settings that redisbackend recommends. Several addresses
@@ -111,7 +119,11 @@ func openRedlock(quarantine time.Duration) func([]string, workload) (*client, er
 func newRedis(addrs ...string) redis.UniversalClient {
 	o := &redis.UniversalOptions{Addrs: addrs, ContextTimeoutEnabled: true, DialTimeout: 2 * time.Second}
 	if len(addrs) == 1 {
-		return redis.NewClient(o.Simple())
+		// On a loopback address, distlock's holders would poll the server, which they do not in production.
+		single, dial := o.Simple(), redis.NewDialer(o.Simple())
+		single.Addr = strings.Replace(addrs[0], ":", ".invalid:", 1)
+		single.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) { return dial(ctx, network, addrs[0]) }
+		return redis.NewClient(single)
 	}
 	cluster := o.Cluster()
 	cluster.DisableRoutingPolicies = true

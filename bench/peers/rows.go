@@ -88,10 +88,8 @@ var backends = []backend{
 		},
 	},
 	{
-		name: "Redis Cluster",
-		start: func(ctx context.Context, bed *testbed.Bed) ([]*testbed.Server, error) {
-			return bed.RedisCluster(ctx)
-		},
+		name:        "Redis Cluster",
+		start:       startCluster,
 		contestants: clusterContestants,
 		rows: []row{
 			{"512 names", names512, goal{times: 1.0, than: "rueidislock"}},

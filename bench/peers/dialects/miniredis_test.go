@@ -135,6 +135,17 @@ func byClients(t *testing.T, addrs []string, opts []distlock.Option) (*distlock.
 
 var quiet = distlock.WithLogger(slog.New(slog.DiscardHandler))
 
+// TryLock would wait for the grace of a new server on loopback, which is 1.5 s.
+func TestMiniredisGrantsAtOnce(t *testing.T) {
+	eachBackend(t, func(t *testing.T, _ minis, open opener) {
+		ctx, cancel := context.WithTimeout(t.Context(), 1400*time.Millisecond)
+		defer cancel()
+		lock, err := open().TryLock(ctx, "job")
+		must(t, err)
+		must(t, lock.Unlock())
+	})
+}
+
 func TestMiniredisWaiters(t *testing.T) {
 	eachBackend(t, func(t *testing.T, _ minis, open opener) {
 		takeTurns(t, 3, func() (*distlock.Client, error) { return open(), nil })
@@ -266,7 +277,7 @@ func TestMiniredisHolderComesToRest(t *testing.T) {
 	})
 }
 
-func TestMiniredisRefusesQuarantine(t *testing.T) {
+func TestMiniredisRefusesChosenQuarantine(t *testing.T) {
 	t.Parallel()
 	c := openURL(t, "redis://"+miniredis.RunT(t).Addr()+"?quarantine=30s")
 	_, err := c.Lock(t.Context(), "job", distlock.WithWait(5*time.Second))

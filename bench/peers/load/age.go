@@ -37,7 +37,7 @@ type service struct {
 
 // againstPlain checks that a Client is as good as the plain recipe after each change.
 func againstPlain(ctx context.Context, d *deployment, p plan) (all []figure, failures error) {
-	t, via, err := d.target(d.busyParams)
+	t, via, err := d.target(ctx, d.busyParams)
 	if err != nil {
 		return nil, err
 	}

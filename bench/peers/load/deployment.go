@@ -15,6 +15,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/bench/internal/target"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/serverurl"
 	_ "example.com/distlock/pgbackend" // registers its URLs
 )
@@ -47,7 +48,10 @@ var deployments = map[string]func(context.Context, *testbed.Bed) (*deployment, e
 	"zookeeper": deployZooKeeper, "etcd": deployEtcd, "postgres": deployPostgres,
 }
 
-const defaultTTL = 30 * time.Second // of distlock.Open
+const (
+	defaultTTL         = 30 * time.Second                        // of distlock.Open
+	pauseAfterFailover = quarantine.Default + quarantine.Overlap // on Redis
+)
 
 var password = rand.Text()
 
@@ -67,9 +71,9 @@ func deploySentinel(ctx context.Context, bed *testbed.Bed) (*deployment, error) 
 		return nil, err
 	}
 	return &deployment{
-		url:       secureURL("rediss+sentinel", "", set.Sentinels()) + "/" + set.MasterName() + "?ttl=15s&quarantine=30s&sentinel_password=" + password,
+		url:       secureURL("rediss+sentinel", "", set.Sentinels()) + "/" + set.MasterName() + "?sentinel_password=" + password,
 		shards:    [][]*testbed.Server{set.Servers()},
-		downtime:  30 * time.Second,
+		downtime:  pauseAfterFailover,
 		leader:    testbed.FindPrimary,
 		handOver:  func(ctx context.Context, _, _ *testbed.Server) error { return set.StartFailover(ctx) },
 		spares:    set.Sentinels(),
@@ -83,9 +87,9 @@ func deployCluster(ctx context.Context, bed *testbed.Bed) (*deployment, error) {
 		return nil, err
 	}
 	return &deployment{
-		url:      secureURL("rediss+cluster", "", s[:3]) + "?ttl=30s&quarantine=35s",
+		url:      secureURL("rediss+cluster", "", s[:3]),
 		shards:   [][]*testbed.Server{{s[0], s[3]}, {s[1], s[4]}, {s[2], s[5]}},
-		downtime: 35 * time.Second,
+		downtime: pauseAfterFailover,
 		leader:   testbed.FindPrimary,
 		handOver: func(ctx context.Context, _, replica *testbed.Server) error { return replica.Fault().TakeOver(ctx) },
 	}, nil
@@ -97,7 +101,7 @@ func deployRedlock(ctx context.Context, bed *testbed.Bed) (*deployment, error) {
 		return nil, err
 	}
 	return &deployment{
-		url:    secureURL("redlocks", "", nodes) + "?ttl=10s&quarantine=10s",
+		url:    secureURL("redlocks", "", nodes),
 		shards: [][]*testbed.Server{nodes},
 		leader: func(_ context.Context, nodes []*testbed.Server) (*testbed.Server, error) { return nodes[0], nil },
 		spares: nodes,
@@ -130,7 +134,7 @@ func deployEtcd(ctx context.Context, bed *testbed.Bed) (*deployment, error) {
 		}
 		return sum, nil
 	}
-	t, _, err := d.target("")
+	t, _, err := d.target(ctx, "")
 	if err != nil {
 		return nil, err
 	}
@@ -192,7 +196,7 @@ func commitSynchronously(ctx context.Context, primary *testbed.Server) error {
 }
 
 // target returns a new target for d, and the dialer of its Clients.
-func (d *deployment) target(params string) (*target.Target, *dialer, error) {
+func (d *deployment) target(ctx context.Context, params string) (*target.Target, *dialer, error) {
 	u, err := serverurl.Parse(d.url + params)
 	if err != nil {
 		return nil, nil, err
@@ -201,6 +205,11 @@ func (d *deployment) target(params string) (*target.Target, *dialer, error) {
 		u.TLS = d.shards[0][0].TLSConfig()
 	}
 	t := target.New(u)
+	if t.Backend == "redlock" { // Sentinel and Cluster never count as loopback
+		if err := t.HideLoopback(ctx); err != nil {
+			return nil, nil, err
+		}
+	}
 	via := newDialer(t)
 	via.isOff = d.isOff
 	return t, via, nil

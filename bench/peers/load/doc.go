@@ -38,7 +38,7 @@
 // # Rules
 //
 // The rows age and fleet check that small trouble stays small. Each starts its own deployment as local
-// processes, with passwords, TLS, and the TTL and quarantine that docs/deploying recommends. Here redis is three
+// processes, with passwords, TLS, and the default TTL and quarantine. Here redis is three
 // servers with Sentinel. Only these rows have the backends redis+cluster, with three shards of two servers, and
 // postgres, with a synchronous standby. The Clients of each deployment run in a separate process, and -parallel says
 // how many of those run at a time. A fleet counts as four, so that by default it has two cores. With less, the fleets take

@@ -37,7 +37,7 @@ type fleet struct {
 
 func startFleet(ctx context.Context, d *deployment, size int) (f *fleet, err error) {
 	f = &fleet{clients: make([]*distlock.Client, size), held: make([]*distlock.Lock, size)}
-	if f.target, f.dialer, err = d.target(""); err != nil {
+	if f.target, f.dialer, err = d.target(ctx, ""); err != nil {
 		return nil, err
 	}
 	switch {
