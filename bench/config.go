@@ -33,10 +33,10 @@ var Workloads = []struct{ Name, Does string }{
 	{"recovery", "kill a server, then pause one; the leader if there is one"},
 	{"crash", "kill the process that holds a lock"},
 	{"partition", "cut a holder off from the servers"},
-	{"failover", "kill a Redis primary and promote a replica that lags, with and without a quarantine"},
+	{"failover", "kill a Redis primary and promote a replica that lags, with and without distlock"},
 	{"loss", "kill a minority of the servers, then the majority"},
 	{"fleet", "32 clients with 2 goroutines each use a new lock every time; on Redis also with fsync"},
-	{"restart", "restart a Redlock node without its data, with and without a quarantine"},
+	{"restart", "restart a Redlock node without its data, with and without distlock"},
 }
 
 const maxColumns = 7 // the charts have no more colors

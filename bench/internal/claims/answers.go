@@ -23,7 +23,7 @@ func Answers(r *results.Report) []Answer {
 		{"Speed", fastest(r.Results)},
 		{"Rough figures", notWarm(r.Results)},
 		{"Safe", exclusive(r.Results)},
-		{"Not safe by default", notExclusive(r.Results) + quarantine(r.Results)},
+		{"Not safe without a quarantine", notExclusive(r.Results) + quarantine(r.Results)},
 	}, func(a Answer) bool { return a.Text == "" })
 }
 
@@ -39,7 +39,7 @@ func Findings(r *results.Report) []string {
 }
 
 // BriefAnswers has the texts of [Answers] and [Findings], but leaves the warm-up, the clients' limit and the
-// quarantine to the rest of the summary.
+// pause to the rest of the summary.
 func BriefAnswers(r *results.Report) []string {
 	if len(r.Violations) > 0 {
 		return []string{violated}
@@ -122,10 +122,13 @@ func exclusive(columns []*results.Result) string {
 	if len(columns) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("When a server died, no lock had two holders on %s.", columnList(columns))
+	return fmt.Sprintf("When a server died, no lock of distlock had two holders on %s.", columnList(columns))
 }
 
-func hadTwoHolders(r *results.Result) bool { return twoHolders(r) != none && twoHolders(r) != "" }
+func hadTwoHolders(r *results.Result) bool {
+	overlap := worstOverlap(r.Unprotected())
+	return overlap != none && overlap != ""
+}
 
 func notExclusive(columns []*results.Result) string {
 	columns = where(columns, hadTwoHolders)
@@ -135,10 +138,10 @@ func notExclusive(columns []*results.Result) string {
 	var faults []string
 	var worst time.Duration
 	for _, r := range columns {
-		faults = append(faults, map[string]string{"redis": "Redis failed over", "redlock": "a Redlock node restarted empty"}[r.Backend])
-		worst = max(worst, r.Forgotten().Value.Worst())
+		faults = append(faults, map[string]string{"redis": "a Redis failover", "redlock": "a Redlock node's restart"}[r.Backend])
+		worst = max(worst, r.Unprotected().Value.Worst())
 	}
-	return fmt.Sprintf("When %s, locks had two holders for up to %s.", strings.Join(faults, " or "), format.Duration(worst))
+	return fmt.Sprintf("After %s, plain locks had two holders for up to %s.", strings.Join(faults, " or "), format.Duration(worst))
 }
 
 // quarantine continues the sentence of notExclusive.
@@ -147,7 +150,14 @@ func quarantine(columns []*results.Result) string {
 	if len(columns) == 0 || slices.ContainsFunc(columns, func(r *results.Result) bool { return worstOverlap(r.Quarantined) != none }) {
 		return ""
 	}
-	return " The quarantine option prevented that, by pausing new locks."
+	var longest time.Duration
+	for _, r := range columns {
+		longest = max(longest, r.Quarantined.Value.Pause)
+	}
+	if longest == 0 { // an old report
+		return " distlock's quarantine prevented that."
+	}
+	return fmt.Sprintf(" distlock's default quarantine prevented that, and paused new locks for up to %s.", format.Duration(longest))
 }
 
 // errata says what was found instead of the first claims that do not hold.

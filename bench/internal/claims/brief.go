@@ -84,18 +84,14 @@ const withoutLibrary = "without distlock"
 // briefs has an entry for each of textbookRows.
 var briefs = []brief{
 	{
-		"longest time with two holders of one lock when a server fails (lower is better)",
+		"time with two holders / without new locks when a server fails (lower is better)",
 		map[string]string{"redis": "stays available", "zookeeper": "stays exclusive", "etcd": "stays exclusive"},
-		[]briefLine{{"by default", twoHolders}, {"quarantine option", func(r *results.Result) string {
-			switch overlap := worstOverlap(r.Quarantined); {
-			case overlap == none:
-				return "none, but a pause"
-			case !results.OnRedis(r.Backend) && twoHolders(r) == none:
-				return "not needed"
-			default:
-				return overlap
-			}
-		}}},
+		[]briefLine{
+			{"distlock", func(r *results.Result) string { return briefFault(twoHolders(r), pause(r)) }},
+			{withoutLibrary, func(r *results.Result) string {
+				return briefFault(worstOverlap(r.Plain.Forgotten), pauseOf(r.Plain.Forgotten))
+			}},
+		},
 	},
 	{
 		"locks/s (higher is better), and a lock's cost in the first row",
@@ -186,7 +182,7 @@ const none = "none"
 // twoHolders returns the longest time with two holders after a server has failed, or "" if that is unknown.
 func twoHolders(r *results.Result) string {
 	if results.OnRedis(r.Backend) {
-		return worstOverlap(r.Forgotten())
+		return worstOverlap(r.ByDefault())
 	}
 	if k := r.Killed; !k.Ran || k.Value.Lost > 0 || len(k.Value.Violations) > 0 {
 		return ""
@@ -202,6 +198,32 @@ func worstOverlap(o results.Outcome[results.Failover]) string {
 		return none
 	}
 	return ofTTL(o.Value.Worst(), o.Value.TTL)
+}
+
+// pause returns the time without a new lock after a server has failed, or "" if that is unknown.
+func pause(r *results.Result) string {
+	if results.OnRedis(r.Backend) {
+		return pauseOf(r.ByDefault())
+	}
+	if k := r.Killed; k.Ran && len(k.Value.Violations) == 0 {
+		return format.Duration(results.Longest(k.Value.Lock))
+	}
+	return ""
+}
+
+func pauseOf(o results.Outcome[results.Failover]) string {
+	if worstOverlap(o) == "" || o.Value.Pause == 0 {
+		return ""
+	}
+	return format.Duration(o.Value.Pause)
+}
+
+func briefFault(twoHolders, pause string) string {
+	if twoHolders == "" && pause == "" {
+		return ""
+	}
+	twoHolders, _, _ = strings.Cut(twoHolders, ",") // without its share of the TTL
+	return cmp.Or(twoHolders, "–") + " / " + cmp.Or(pause, "–")
 }
 
 // crashWait returns the longest wait for the lock of a killed holder, or 0 if that is unknown.

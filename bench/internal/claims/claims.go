@@ -33,11 +33,11 @@ var textbookRows = []dimension{
 		claims:  map[string]string{"redis": "AP", "zookeeper": "CP", "etcd": "CP (Raft)"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if r.Backend == "redis" {
-				return ofFailover(r, r.Failover, func(f results.Failover) results.Cell {
+				return ofFailover(r, r.Unprotected(), func(f results.Failover) results.Cell {
 					if f.Worst() == 0 {
 						return results.Cell{Figure: "failover: one holder", Verdict: results.Differs, Reason: "the new primary granted no lock that was still held"}
 					}
-					return results.Cell{Figure: "failover: locks granted, even those that were held",
+					return results.Cell{Figure: "failover: without a quarantine, locks granted, even those that were held",
 						Verdict: results.Reproduced, Reason: "the promoted replica did not know the locks that it granted again: availability over consistency"}
 				})
 			}

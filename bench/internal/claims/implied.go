@@ -18,21 +18,36 @@ var impliedRows = []dimension{
 	{
 		name: "double hold",
 		how:  "longest time for which a lock has two holders after a server fails (lower is better)",
-		details: "It ends when the first holder gets the loss signal. Redis fails over to a replica that lags. " +
+		details: "It ends when the first holder gets the loss signal, or with the plain recipe when its TTL is over. Redis fails over to a replica that lags. " +
 			"On Redlock, holders reach only three nodes, and one of those restarts empty. On ZooKeeper and etcd, the leader is killed. " +
 			"The time that the failover or restart takes comes off the result, so a quicker one leaves almost a TTL. " +
-			"A quarantine is an option of distlock: a server that may have lost locks grants none for a TTL. How often such failures happen is not measured.",
+			"With distlock's quarantine, a server that may have lost locks grants none until their holders have stopped. How often such failures happen is not measured.",
 		claims:  map[string]string{"redis": "lasts milliseconds"},
 		instead: map[string]string{"redis": "two holders on Redis last longer than milliseconds"},
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if results.OnRedis(r.Backend) {
-				return ofFailover(r, r.Forgotten(), func(f results.Failover) results.Cell { return doubleHold(f, r.Quarantined) })
+				return ofFailover(r, r.Unprotected(), func(f results.Failover) results.Cell { return doubleHold(r, f) })
 			}
 			return ofRecovery(r, r.Killed, func(rec results.Recovery) results.Cell {
 				if rec.Lost > 0 {
 					return results.Cell{Figure: fmt.Sprintf("unknown: %d of %d locks were lost", rec.Lost, results.RecoveryClients)}
 				}
 				return results.Cell{Figure: fmt.Sprintf("none: all %d locks were kept", results.RecoveryClients)}
+			})
+		},
+	},
+	{
+		name: "pause",
+		how:  "time without a new lock after the same failures (lower is better)",
+		details: "A new client asks for a free name. On Redis and Redlock, the time counts from the end of the promotion or restart. " +
+			"On ZooKeeper and etcd, it counts from the kill, and so includes the election. " +
+			"Redlock's restarted node is in quarantine, but the other four are a majority.",
+		cell: func(r *results.Result, _ *comparison) results.Cell {
+			if !results.OnRedis(r.Backend) {
+				return ofRecovery(r, r.Killed, func(results.Recovery) results.Cell { return results.Cell{Figure: pause(r)} })
+			}
+			return ofFailover(r, r.ByDefault(), func(results.Failover) results.Cell {
+				return results.Cell{Figure: both(pauseOf(r.Plain.Forgotten), cmp.Or(pause(r), "no result"))}
 			})
 		},
 	},
@@ -209,7 +224,7 @@ var impliedRows = []dimension{
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			c := ofRecovery(r, r.Killed, recoveryTimes)
 			if c.Figure != "" && r.Servers == 1 {
-				c.Verdict, c.Reason = results.NotComparable, "there is no second server to take over; the server was restarted at once, but without its locks, since it keeps nothing on disk. Without a restart, holders would have been notified when their leases expired"
+				c.Verdict, c.Reason = results.NotComparable, "there is no second server to take over; the server was restarted at once, but without its locks, since it keeps nothing on disk. So the hand-off and the new lock include any quarantine. Without a restart, holders would have been notified when their leases expired"
 			}
 			return c
 		},
@@ -373,15 +388,19 @@ func (c *comparison) wakeUpCost(r *results.Result, l results.Load) results.Cell 
 	return cell
 }
 
-// doubleHold takes "milliseconds" to mean less than a tenth of a second.
-func doubleHold(f results.Failover, quarantined results.Outcome[results.Failover]) results.Cell {
+// doubleHold judges f, which is without a quarantine. It takes "milliseconds" to mean less than a tenth of a second.
+func doubleHold(r *results.Result, f results.Failover) results.Cell {
 	const limit = 100 * time.Millisecond
-	return results.Cell{
-		Figure: format.WithDetails(ofTTL(f.Worst(), f.TTL)+"\nwith a quarantine: "+cmp.Or(worstOverlap(quarantined), "no result"),
-			"without one, "+format.Duration(results.Longest(f.Following))+" if the holder reaches all servers afterwards"),
+	c := results.Cell{
+		Figure:  both(worstOverlap(r.Plain.Forgotten), cmp.Or(twoHolders(r), "no result")),
 		Verdict: verdictOn(f.Worst() < limit, near(float64(f.Worst()), float64(limit))),
-		Reason:  "it lasts until the holder's next renewal, up to a third of the TTL, or until its deadline if it cannot reach the new primary; a failover that takes longer leaves less of that time",
+		Reason:  "a holder that does not learn of the failover relies on its lock until the TTL is over; a failover that takes longer leaves less of that time",
 	}
+	if open := r.Forgotten(); worstOverlap(open) != "" {
+		c.Figure = format.WithDetails(c.Figure, fmt.Sprintf("distlock without its quarantine: %s, or %s if the holder reaches all servers afterwards",
+			format.Duration(open.Value.Worst()), format.Duration(results.Longest(open.Value.Following))))
+	}
+	return c
 }
 
 func recoveryTimes(rec results.Recovery) results.Cell {

@@ -63,7 +63,7 @@ func agreeing() (*results.Report, backends) {
 	b.redis.Plain.Work.Value.OutOfTurn = 0.9
 	b.redis.Work.Value.Rates, b.redis.Work.Value.RequestsPerCycle = []float64{5400}, 9
 	b.redis.WorkPolling.Value.Rates = []float64{9000}
-	b.redis.Failover.Value = results.Failover{TTL: 3e9, Following: []time.Duration{ms}, Stranded: []time.Duration{5 * ms}}
+	b.redis.Plain.Forgotten.Value.Stranded = []time.Duration{5 * ms}
 	return r, b
 }
 
@@ -92,7 +92,7 @@ func TestVerdicts(t *testing.T) {
 		want    results.Verdict
 		change  change
 	}{
-		{"CAP tendency", "redis", results.Differs, func(r *results.Result, _ backends) { r.Failover.Value = r.Quarantined.Value }},
+		{"CAP tendency", "redis", results.Differs, func(r *results.Result, _ backends) { r.Plain.Forgotten = r.Quarantined }},
 		{"CAP tendency", "zookeeper etcd", results.Differs, func(r *results.Result, _ backends) { r.Loss.Value.Granted = true }},
 		{"performance", "redis zookeeper", results.Differs, func(_ *results.Result, b backends) { setRate(b.zk, 4000) }},
 		{"performance", "redis zookeeper", results.Borderline, func(_ *results.Result, b backends) { setRate(b.zk, 1800) }},
@@ -118,7 +118,7 @@ func TestVerdicts(t *testing.T) {
 		{"write limit", "zookeeper", results.Differs, func(r *results.Result, _ backends) { r.Reads.Value.CyclesPerSecond = 300 }},
 		{"price of fairness", "redis", results.Differs, func(r *results.Result, _ backends) { r.Work.Value.Rates = []float64{9000} }},
 		{"wake-up cost", "redis zookeeper", results.Differs, func(_ *results.Result, b backends) { b.zk.Work.Value.RequestsPerCycle = 20 }},
-		{"double hold", "redis", results.Differs, func(r *results.Result, _ backends) { r.Failover.Value.Stranded = []time.Duration{ms, ms, 2550 * ms} }},
+		{"double hold", "redis", results.Differs, func(r *results.Result, _ backends) { r.Plain.Forgotten.Value.Stranded = []time.Duration{2550 * ms} }},
 	} {
 		for backend := range strings.FieldsSeq(c.of) {
 			r, b := agreeing()
@@ -165,17 +165,19 @@ func opening(r *results.Report) string {
 
 func TestAnswers(t *testing.T) {
 	for want, change := range map[string]func(*results.Report, backends){
-		"Redis is fastest: 9,000 locks/s ±10 % (9,000 ±10 % with fsync).":         func(*results.Report, backends) {},
-		"etcd is fastest: 20,000 locks/s.":                                        func(_ *results.Report, b backends) { b.etcd.Fleet.Value = results.Load{CyclesPerSecond: 20_000} },
-		"Redis and etcd are about equally fast":                                   func(_ *results.Report, b backends) { b.etcd.Fleet.Value.CyclesPerSecond = 8000 },
-		"Redis and Redlock are about equally fast":                                func(_ *results.Report, b backends) { b.redlock.Fleet.Value.Rates[2] = 8500 },
-		"do not hold for: write limit.":                                           func(_ *results.Report, b backends) { b.zk.Reads.Value.CyclesPerSecond = 300 },
-		"blocked its lock for up to 7.00 s":                                       func(_ *results.Report, b backends) { b.etcd.Crash.Value.Samples = []time.Duration{1e9, 2e9, 7e9} },
-		"no lock had two holders on ZooKeeper and etcd.":                          func(_ *results.Report, b backends) { b.redlock.Restart.Ran = false },
-		"Safe: When a server died, no lock had two holders on etcd.":              func(_ *results.Report, b backends) { b.zk.Killed.Value.Lost = 1 },
-		"restarted empty, locks had two holders for up to 2.50 s. The quarantine": func(*results.Report, backends) {},
-		"two holders for up to 2.50 s.\n":                                         func(_ *results.Report, b backends) { b.redlock.Quarantined.Ran = false },
-		"Rough figures: The warm-up was too short for ZooKeeper,":                 func(_ *results.Report, b backends) { b.zk.Warmup.Value.Steady = false },
+		"Redis is fastest: 9,000 locks/s ±10 % (9,000 ±10 % with fsync).":                           func(*results.Report, backends) {},
+		"etcd is fastest: 20,000 locks/s.":                                                          func(_ *results.Report, b backends) { b.etcd.Fleet.Value = results.Load{CyclesPerSecond: 20_000} },
+		"Redis and etcd are about equally fast":                                                     func(_ *results.Report, b backends) { b.etcd.Fleet.Value.CyclesPerSecond = 8000 },
+		"Redis and Redlock are about equally fast":                                                  func(_ *results.Report, b backends) { b.redlock.Fleet.Value.Rates[2] = 8500 },
+		"do not hold for: write limit.":                                                             func(_ *results.Report, b backends) { b.zk.Reads.Value.CyclesPerSecond = 300 },
+		"blocked its lock for up to 7.00 s":                                                         func(_ *results.Report, b backends) { b.etcd.Crash.Value.Samples = []time.Duration{1e9, 2e9, 7e9} },
+		"two holders on Redis, ZooKeeper and etcd.":                                                 func(_ *results.Report, b backends) { b.redlock.Quarantined.Ran = false },
+		"Safe: When a server died, no lock of distlock had two holders on Redis, Redlock and etcd.": func(_ *results.Report, b backends) { b.zk.Killed.Value.Lost = 1 },
+		"node's restart, plain locks had two holders for up to 2.90 s.":                             func(*results.Report, backends) {},
+		"default quarantine prevented that, and paused new locks for up to 50.00 s.":                func(*results.Report, backends) {},
+		"of distlock had two holders on Redlock, ZooKeeper and etcd.":                               func(_ *results.Report, b backends) { b.redis.Quarantined.Value.Pause = 0 }, // as in a report of 0.5.0
+		"two holders for up to 2.90 s.\n":                                                           func(_ *results.Report, b backends) { b.redlock.Quarantined.Ran = false },
+		"Rough figures: The warm-up was too short for ZooKeeper,":                                   func(_ *results.Report, b backends) { b.zk.Warmup.Value.Steady = false },
 		"refutes no claim": func(*results.Report, backends) {},
 		"Contrary to the textbook, ZooKeeper does not free": func(_ *results.Report, b backends) { b.zk.Crash = b.etcd.Crash },
 		"Draw no conclusions":                               func(r *results.Report, _ backends) { r.Violations = []string{"two holders"} },

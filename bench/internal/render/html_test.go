@@ -107,7 +107,7 @@ func TestHTMLOfCompleteReport(t *testing.T) {
 	r := chartedReport("redis", "redlock", "zookeeper", "etcd")
 	page, picture := writePages(t, r)
 	wantInOrder(t, page, "<title>Lock backends compared", "<h1>Lock backends compared", "some CPU", "Redis is fastest",
-		"no lock had two holders on ZooKeeper and etcd", "Chart: Throughput of a fleet", "Chart: Time to lock.", "row one", "row eight",
+		"no lock of distlock had two holders on ZooKeeper and etcd", "Chart: Throughput of a fleet", "Chart: Time to lock.", "row one", "row eight",
 		`id="throughput"`, `id="latency"`, `id="recovery"`, `id="fairness"`, "row nine", `id="method"`, `id="checks"`)
 	if n := strings.Count(page, `role="img"`); n != 11 {
 		t.Errorf("%d charts, want 11", n)

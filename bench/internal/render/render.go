@@ -39,7 +39,7 @@ func (r view) intro() []string {
 		distance = "on a second cluster whose ZooKeeper uses only the JVM's quick compiler and has a short warm-up"
 	)
 	if r.Given() {
-		cores, faults = "for the clients", "crashes and partitions, unless a quarantine or a server limits it"
+		cores, faults = "for the clients", "crashes and partitions, unless a server limits it"
 		redis, distance = "each Redis, without quarantine and replica_ack", "which add no time between the servers"
 	}
 	lines := []string{

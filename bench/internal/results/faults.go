@@ -58,10 +58,16 @@ func (p Partition) Overlaps() []time.Duration {
 //
 // In Result.Restart, the holders have three of Redlock's five nodes, and one of those restarts without its
 // data. Following holders then reach all nodes, and stranded ones still only those three.
+//
+// The plain recipe has one holder, which counts as stranded: it relies on its lock until the TTL is over.
 type Failover struct {
 	TTL       time.Duration   `json:"ttl_ns"`
 	Following []time.Duration `json:"following_ns"` // holders that connect to the new primary
 	Stranded  []time.Duration `json:"stranded_ns"`  // holders that do not
+
+	// Pause is how long a new client waited for a free name, from the end of the promotion or restart. It is 0 in
+	// reports of 0.5.0 and earlier.
+	Pause time.Duration `json:"pause_ns,omitempty"`
 
 	Violations []string `json:"violations,omitempty"`
 }
@@ -71,8 +77,19 @@ func (f Failover) Worst() time.Duration {
 	return Longest(slices.Concat(f.Following, f.Stranded))
 }
 
-// Forgotten returns the outcome of the fault in which a backend on Redis forgets locks.
+// Forgotten returns the outcome of the fault in which a backend on Redis forgets locks, for distlock without a quarantine.
 func (r *Result) Forgotten() Outcome[Failover] { return r.Failover.Or(r.Restart) }
+
+// ByDefault is Forgotten for distlock with its defaults. Up to 0.5.0, they had no quarantine.
+func (r *Result) ByDefault() Outcome[Failover] {
+	if r.Quarantined.Ran && r.Quarantined.Value.Pause == 0 {
+		return r.Forgotten()
+	}
+	return r.Quarantined
+}
+
+// Unprotected is Forgotten for the plain recipe, if the report has that.
+func (r *Result) Unprotected() Outcome[Failover] { return r.Plain.Forgotten.Or(r.Forgotten()) }
 
 // Recovery reports how long calls took after one server failed. Each list has one time
 // per client, in ascending order, counted from the failure. Calls that returned an error

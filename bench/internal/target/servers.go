@@ -75,8 +75,11 @@ func (s *Servers) Start(ctx context.Context, backend string, opts ...testbed.Opt
 	}
 	if s.Bed.Provider() == "external" {
 		t.Fault = nil
-	} else {
-		t.Cluster, t.Durability = cluster, durability
+		return t, nil
+	}
+	t.Cluster, t.Durability = cluster, durability
+	if err := t.HideLoopback(ctx); err != nil {
+		return nil, err
 	}
 	return t, nil
 }

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/bench/internal/target"
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -40,7 +42,7 @@ func subjectsFor(urls []string) (subjects []*subject, err error) {
 		s.Target, s.res.Title, s.res.URL = t, results.Title(u.Scheme.Name), shown(u)
 		why := errExternal.Error()
 		s.res.Killed.Skipped, s.res.Silent.Skipped, s.res.Failover.Skipped, s.res.Loss.Skipped = why, why, why, why
-		s.res.Restart.Skipped, s.res.Quarantined.Skipped = why, why
+		s.res.Restart.Skipped, s.res.Quarantined.Skipped, s.res.Plain.Forgotten.Skipped = why, why, why
 		columns[s.res.Title]++
 		subjects = append(subjects, s)
 	}
@@ -133,7 +135,11 @@ func check(ctx context.Context, t *target.Target, cfg Config) error {
 		return err
 	}
 	defer c.Close()
-	if err := t.AskEachServer(ctx); err != nil || t.Quarantine > 0 {
+	if err := t.AskEachServer(ctx); err != nil {
+		return err
+	}
+	if results.OnRedis(t.Backend) {
+		_, err := pauseLeft(ctx, c, "responding") // prepare waits for it
 		return err
 	}
 	return lockOnce(ctx, c)
@@ -151,17 +157,46 @@ func dialHosts(ctx context.Context, t *target.Target) error {
 	})
 }
 
-// awaitQuarantine returns when the quarantine is over with which each new prefix begins.
+// pauseLeft takes and releases a free lock. If a quarantine prevents that, it returns the rest of the pause.
+func pauseLeft(ctx context.Context, c *distlock.Client, name string) (time.Duration, error) {
+	for {
+		lk, err := c.TryLock(ctx, name)
+		if err == nil {
+			return 0, lk.Unlock()
+		}
+		if pause, ok := errors.AsType[*quarantine.Error](err); ok {
+			return pause.Left, nil
+		}
+		// As in Lock, a slow server gets another try.
+		if !errors.Is(err, distlock.ErrUnavailable) && !errors.Is(err, distlock.ErrHeld) || Sleep(ctx, results.PollInterval) != nil {
+			return 0, err
+		}
+	}
+}
+
+// awaitQuarantine returns when Redis servers grant locks under the run's new prefix. It tries many names, since each
+// shard of a Cluster has its own pause.
 func (r *runner) awaitQuarantine(ctx context.Context, s *subject) error {
-	r.progress.say("%s: the run's new prefix begins with the URL's quarantine of %v; a shorter one costs each lock the same", s.res.Label(), s.Quarantine)
+	if !results.OnRedis(s.Backend) {
+		return nil
+	}
 	c, err := s.Dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(ctx, s.Quarantine+r.callLimit)
-	defer cancel()
-	return lockOnce(ctx, c)
+	for _, name := range Numbered("first", 64) {
+		callCtx, cancel := context.WithTimeout(ctx, r.callLimit)
+		left, err := pauseLeft(callCtx, c, name)
+		cancel()
+		if left > time.Second {
+			r.progress.say("%s: waiting %v for the end of the quarantine of the run's new prefix", s.res.Label(), left.Round(time.Second))
+		}
+		if err := cmp.Or(err, Sleep(ctx, left)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // cleanUp removes what the run has written on external servers, even if ctx has ended.

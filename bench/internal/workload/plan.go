@@ -19,8 +19,8 @@ type job struct {
 
 // expected says how long some jobs take on a small machine. Only the progress uses it.
 var expected = map[string]struct{ start, warmup, recovery time.Duration }{
-	"redis":     {time.Second, 4 * time.Second, time.Second},
-	"redlock":   {time.Second, 4 * time.Second, time.Second},
+	"redis":     {2 * time.Second, 4 * time.Second, time.Second},
+	"redlock":   {2 * time.Second, 4 * time.Second, time.Second},
 	"zookeeper": {6 * time.Second, 40 * time.Second, 8 * time.Second},
 	"etcd":      {4 * time.Second, 7 * time.Second, 5 * time.Second},
 }
@@ -65,10 +65,16 @@ func (r *runner) plan() (jobs []job) {
 	}
 
 	if len(cfg.Servers) > 0 {
-		inTurn("prepare", func(s *subject) time.Duration { return s.Quarantine }, r.prepare)
+		inTurn("prepare", func(s *subject) time.Duration { return 0 }, r.prepare)
 	} else {
 		inTurn("start servers", func(s *subject) time.Duration { return expected[s.res.Backend].start }, r.prepare)
 	}
+	pauses := slices.ContainsFunc(r.subjects, func(s *subject) bool { return results.OnRedis(s.res.Backend) }) &&
+		(cfg.runs("failover") || cfg.runs("restart") || cfg.runs("recovery"))
+	if pauses { // now, so that the warm-up overlaps them
+		jobs = append(jobs, job{step{"let Redis servers lose their locks", 6*time.Second + r.strikeTime()}, r.startPauses})
+	}
+	pausesBegan := len(jobs)
 	if slices.ContainsFunc(results.ClosedLoops, func(l results.ClosedLoop) bool { return cfg.runs(l.Workload) }) {
 		inTurn("warm up until the rate is steady", func(s *subject) time.Duration { return min(cfg.Warmup, s.warmupTime()) },
 			func(ctx context.Context, s *subject) {
@@ -100,49 +106,23 @@ func (r *runner) plan() (jobs []job) {
 	if cfg.runs("recovery") { // after the loads, because a restarted server is cold
 		inTurn("kill a server, then pause one", func(s *subject) time.Duration { return 2 * expected[s.res.Backend].recovery },
 			func(ctx context.Context, s *subject) {
-				measure(ctx, r, s, &s.res.Killed, func() (results.Recovery, error) { return recovery(ctx, s.Target, cfg.TTL, false) })
+				if s.res.Backend != "redis" { // see killPause
+					measure(ctx, r, s, &s.res.Killed, func() (results.Recovery, error) { return recovery(ctx, s.Target, cfg.TTL, false) })
+				}
 				measure(ctx, r, s, &s.res.Silent, func() (results.Recovery, error) { return recovery(ctx, s.Target, cfg.TTL, true) })
 			})
 	}
-	if cfg.runs("failover") || cfg.runs("restart") || cfg.runs("loss") {
-		together("let servers lose their locks or their majority", 3*cfg.CrashTTL+refusalWait, r.lastFaults)
+	if pauses {
+		left := longestPause
+		for _, j := range jobs[pausesBegan:] {
+			left -= j.time
+		}
+		jobs = append(jobs, job{step{"wait for the end of the quarantines", max(0, left)}, r.awaitPauses})
+	}
+	if cfg.runs("loss") { // last, because it does not restart the servers
+		together("let servers lose their majority", refusalWait, r.loss)
 	}
 	return jobs
-}
-
-// lastFaults runs the faults that mostly wait. loss is the last, because it does not restart the servers.
-func (r *runner) lastFaults(ctx context.Context, s *subject) {
-	switch {
-	case s.res.Backend == "redis" && r.cfg.runs("failover"):
-		r.measureAmnesia(ctx, s, &s.res.Failover, func() (amnesia, error) {
-			primary, replica, err := r.servers.Bed.RedisPair(ctx)
-			if err != nil {
-				return amnesia{}, err
-			}
-			return failover(primary, replica)
-		})
-	case s.res.Backend == "redlock" && r.cfg.runs("restart"):
-		r.measureAmnesia(ctx, s, &s.res.Restart, func() (amnesia, error) { return emptyRestart(s.Target), nil })
-	}
-	if r.cfg.runs("loss") {
-		r.loss(ctx, s)
-	}
-}
-
-func (r *runner) measureAmnesia(ctx context.Context, s *subject, out *results.Outcome[results.Failover], prepare func() (amnesia, error)) {
-	var quarantined results.Failover
-	measure(ctx, r, s, out, func() (res results.Failover, err error) {
-		if s.Fault == nil {
-			return res, errExternal
-		}
-		a, err := prepare()
-		if err == nil {
-			res, quarantined, err = a.run(ctx, r.cfg.CrashTTL, r.cfg.Crashes)
-		}
-		return res, err
-	})
-	s.res.Quarantined = *out
-	s.res.Quarantined.Value = quarantined
 }
 
 // loss cannot use measure: in the end, the servers do not respond.

@@ -34,7 +34,7 @@ func recovery(ctx context.Context, t *target.Target, ttl time.Duration, pause bo
 	}
 	defer closeAll()
 
-	callCtx, cancel := context.WithTimeout(ctx, 4*ttl+electionLimit) // much longer than any lease lasts without renewal
+	callCtx, cancel := context.WithTimeout(ctx, 4*ttl+longestPause) // much longer than a lease, an election or the quarantine of a restart
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()

@@ -12,6 +12,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"example.com/distlock"
@@ -64,6 +65,7 @@ func Run(ctx context.Context, cfg Config) (*results.Report, error) {
 		r.progress.next()
 		j.run(ctx)
 	}
+	r.background.Wait() // after an interrupt
 	for _, s := range r.subjects {
 		s.dropUnfinished()
 	}
@@ -101,6 +103,9 @@ type runner struct {
 	progress  *progress
 	report    *results.Report
 	subjects  []*subject
+
+	pauses     []*pause
+	background sync.WaitGroup // of the pauses
 }
 
 func (r *runner) chooseSubjects(ctx context.Context) (err error) {
@@ -145,7 +150,10 @@ func (r *runner) prepare(ctx context.Context, s *subject) {
 	var err error
 	if !s.res.Given() {
 		s.Target, err = r.servers.Start(ctx, s.res.Backend)
-	} else if s.Quarantine > 0 {
+	}
+	if err == nil && s.URL != nil && s.Fault == nil {
+		s.URL.Scope = cmp.Or(s.URL.Scope, admin.NewScope("bench"))
+		r.progress.say("%s: writing under %s, inside the prefix", s.res.Label(), s.URL.Scope)
 		err = r.awaitQuarantine(ctx, s)
 	}
 	if err != nil {
@@ -163,10 +171,7 @@ func (r *runner) prepare(ctx context.Context, s *subject) {
 	if d := s.Capabilities; s.URL.Scheme.Opaque {
 		s.res.Loopback, s.res.Lacks = s.DialedLoopback(), results.Lacks{Fencing: !d.Fencing, FIFO: !d.FIFO}
 	}
-	if s.Fault == nil {
-		s.URL.Scope = cmp.Or(s.URL.Scope, admin.NewScope("bench"))
-		r.progress.say("%s: writing under %s, inside the prefix", s.res.Label(), s.URL.Scope)
-	} else {
+	if s.Fault != nil {
 		s.res.Settings = s.Servers[0].Settings()
 	}
 	if s.res.Version, err = s.Version(ctx); err != nil {

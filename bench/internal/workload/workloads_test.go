@@ -120,10 +120,15 @@ func TestPartition(t *testing.T) {
 	}
 }
 
+func newFailover(t *testing.T) (amnesia, error) {
+	primary, replica := testbed.RedisPair(t, testbed.Own())
+	return failover(t.Context(), primary, replica)
+}
+
 func TestAmnesia(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(*testing.T) (amnesia, error){
-		"failover": func(t *testing.T) (amnesia, error) { return failover(testbed.RedisPair(t, testbed.Own())) },
+		"failover": newFailover,
 		"restart": func(t *testing.T) (amnesia, error) {
 			return emptyRestart(targettest.Serve(t, "redlock", testbed.Own())), nil
 		},
@@ -134,7 +139,8 @@ func TestAmnesia(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got, quarantined, err := a.run(t.Context(), 4*time.Second, 2)
+			res, err := a.run(t.Context(), 4*time.Second, 2)
+			got, quarantined := res.open, res.quarantined
 			if errors.Is(err, errSlowFault) {
 				t.Skip(err)
 			}
@@ -147,6 +153,13 @@ func TestAmnesia(t *testing.T) {
 			if len(quarantined.Stranded) != 2 || quarantined.Worst() > 0 || len(quarantined.Violations) > 0 {
 				t.Errorf("with a quarantine: %+v", quarantined)
 			}
+			if res.plain.Worst() < time.Second || res.plain.Pause <= 0 || res.plain.Pause > 10*time.Second {
+				t.Errorf("plain recipe: %+v", res.plain)
+			}
+			want := map[string]time.Duration{"failover": longestPause, "restart": 0}[name] // four nodes are a majority
+			if (quarantined.Pause - want).Abs() > 10*time.Second {
+				t.Errorf("the pause took %v, want %v", quarantined.Pause, want)
+			}
 		})
 	}
 }
@@ -155,17 +168,15 @@ func TestAmnesia(t *testing.T) {
 func TestAmnesiaThatOutlastsTheLocks(t *testing.T) {
 	t.Parallel()
 	const ttl = time.Second
-	a, err := failover(testbed.RedisPair(t, testbed.Own()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	a := emptyRestart(targettest.Serve(t, "redlock", testbed.Own()))
 	strike := a.strike
 	a.strike = func(ctx context.Context) error { return errors.Join(strike(ctx), Sleep(ctx, ttl)) }
 	r, s := quick(t, targettest.Serve(t, "redis"))
 	r.cfg.CrashTTL, r.cfg.Crashes = ttl, 1
-	r.measureAmnesia(t.Context(), s, &s.res.Failover, func() (amnesia, error) { return a, nil })
-	if s.res.Failover.Skipped == "" || s.res.Quarantined.Skipped == "" {
-		t.Errorf("want no results: %+v, %+v", s.res.Failover, s.res.Quarantined)
+	p := r.amnesiaPause(t.Context(), s, &s.res.Restart, func() (amnesia, error) { return a, nil })
+	p.store(errors.Join(p.start(), p.strike()))
+	if s.res.Restart.Skipped == "" || s.res.Quarantined.Skipped == "" || s.res.Plain.Forgotten.Skipped == "" {
+		t.Errorf("want no results: %+v, %+v, %+v", s.res.Restart, s.res.Quarantined, s.res.Plain.Forgotten)
 	}
 }
 

@@ -31,7 +31,8 @@ func Full() *results.Report {
 		if forgotten := map[string]*results.Outcome[results.Failover]{"redis": &res.Failover, "redlock": &res.Restart}[b]; forgotten != nil {
 			res.Durability = results.InMemory
 			forgotten.Set(results.Failover{TTL: 3e9, Following: []time.Duration{5e8}, Stranded: []time.Duration{25e8}}, nil)
-			res.Quarantined.Set(results.Failover{TTL: 3e9, Following: []time.Duration{0}, Stranded: []time.Duration{0}}, nil)
+			res.Quarantined.Set(results.Failover{TTL: 3e9, Following: []time.Duration{0}, Stranded: []time.Duration{0}, Pause: 50e9}, nil)
+			res.Plain.Forgotten.Set(results.Failover{TTL: 3e9, Stranded: []time.Duration{29e8}, Pause: 2e6}, nil)
 		}
 		res.Crash.Set(results.Crash{TTL: 3 * time.Second, Samples: []time.Duration{2e9, 25e8, 3e9}}, nil)
 		res.Reentry.Set(results.Reentry{Counted: true, Refused: true}, nil)

@@ -24,6 +24,9 @@ func Serve(t testing.TB, backend string, opts ...testbed.Option) *target.Target 
 		list = testbed.Etcd(t, 3, append(slices.Clone(opts), testbed.Durable())...).Servers()
 	}
 	s, err := target.Of(backend, list)
+	if err == nil {
+		err = s.HideLoopback(t.Context())
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,50 @@
+package target
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"example.com/distlock"
+	"example.com/distlock/bench/internal/results"
+	"example.com/distlock/internal/lib/serverurl"
+)
+
+// HideLoopback makes the clients of new Redis servers behave as in production. If they saw a loopback address, holders
+// would poll the server, and some pauses would be shorter.
+//
+// It takes the first lock before that, since a new server elsewhere grants none for 30 s.
+func (t *Target) HideLoopback(ctx context.Context) error {
+	if !results.OnRedis(t.Backend) {
+		return nil
+	}
+	c, err := t.Dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	lk, err := c.Lock(ctx, "first", distlock.WithWait(time.Minute))
+	if err != nil {
+		return fmt.Errorf("first lock: %w", err)
+	}
+	t.hidden = true
+	return lk.Unlock()
+}
+
+// clientURL returns the URL that the clients of t get.
+func (t *Target) clientURL() *serverurl.URL {
+	if !t.hidden {
+		return t.URL
+	}
+	u := *t.URL
+	u.Hosts = nil
+	for _, addr := range t.URL.Hosts {
+		u.Hosts = append(u.Hosts, strings.Replace(addr, ":", ".invalid:", 1))
+	}
+	u.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return t.URL.Dial(ctx, network, strings.Replace(addr, ".invalid:", ":", 1))
+	}
+	return &u
+}
