@@ -3,6 +3,7 @@ package workload
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"example.com/distlock/bench/internal/results"
@@ -77,17 +78,21 @@ func (r *runner) strikeTime() time.Duration { return 3 * r.cfg.CrashTTL / 2 }
 
 // startPauses returns when only the waiting is left. It starts all servers before the first fault, which they would disturb.
 func (r *runner) startPauses(ctx context.Context) {
+	var starting sync.WaitGroup
 	for _, s := range r.subjects {
 		if s.res.Failure != "" {
 			continue
 		}
 		for _, p := range r.planPauses(ctx, s) {
-			if p.err = errExternal; s.Fault != nil {
-				p.err = p.start()
-			}
 			r.pauses = append(r.pauses, p)
+			if s.Fault == nil {
+				p.err = errExternal
+				continue
+			}
+			starting.Go(func() { p.err = p.start() })
 		}
 	}
+	starting.Wait()
 	ready := slices.DeleteFunc(slices.Clone(r.pauses), func(p *pause) bool { return p.err != nil })
 	for _, p := range ready {
 		r.background.Go(func() { p.err = p.strike() })

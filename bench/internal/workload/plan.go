@@ -72,7 +72,7 @@ func (r *runner) plan() (jobs []job) {
 	pauses := slices.ContainsFunc(r.subjects, func(s *subject) bool { return results.OnRedis(s.res.Backend) }) &&
 		(cfg.runs("failover") || cfg.runs("restart") || cfg.runs("recovery"))
 	if pauses { // now, so that the warm-up overlaps them
-		jobs = append(jobs, job{step{"let Redis servers lose their locks", 6*time.Second + r.strikeTime()}, r.startPauses})
+		jobs = append(jobs, job{step{"let Redis servers lose their locks", 3*time.Second + r.strikeTime()}, r.startPauses})
 	}
 	pausesBegan := len(jobs)
 	if slices.ContainsFunc(results.ClosedLoops, func(l results.ClosedLoop) bool { return cfg.runs(l.Workload) }) {
