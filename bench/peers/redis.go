@@ -7,7 +7,6 @@ import (
 	"math"
 	"net"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/bsm/redislock"
@@ -19,6 +18,7 @@ import (
 	"github.com/redis/rueidis/rueidislock"
 
 	"example.com/distlock"
+	"example.com/distlock/bench/internal/target"
 	recipes "example.com/distlock/bench/internal/workload"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/quarantine"
@@ -121,7 +121,7 @@ func newRedis(addrs ...string) redis.UniversalClient {
 	if len(addrs) == 1 {
 		// On a loopback address, distlock's holders would poll the server, which they do not in production.
 		single, dial := o.Simple(), redis.NewDialer(o.Simple())
-		single.Addr = strings.Replace(addrs[0], ":", ".invalid:", 1)
+		single.Addr = target.Disguise(addrs[0])
 		single.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) { return dial(ctx, network, addrs[0]) }
 		return redis.NewClient(single)
 	}

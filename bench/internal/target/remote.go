@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"strings"
+	"slices"
 	"time"
 
 	"example.com/distlock"
@@ -33,6 +33,13 @@ func (t *Target) HideLoopback(ctx context.Context) error {
 	return lk.Unlock()
 }
 
+// Disguise returns an address that stands for one on loopback. It is reserved for documentation, so never dial it.
+// With a name, each new client of go-redis would wait for a DNS lookup.
+func Disguise(addr string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	return net.JoinHostPort("192.0.2.1", port)
+}
+
 // clientURL returns the URL that the clients of t get.
 func (t *Target) clientURL() *serverurl.URL {
 	if !t.hidden {
@@ -41,10 +48,10 @@ func (t *Target) clientURL() *serverurl.URL {
 	u := *t.URL
 	u.Hosts = nil
 	for _, addr := range t.URL.Hosts {
-		u.Hosts = append(u.Hosts, strings.Replace(addr, ":", ".invalid:", 1))
+		u.Hosts = append(u.Hosts, Disguise(addr))
 	}
 	u.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		return t.URL.Dial(ctx, network, strings.Replace(addr, ".invalid:", ":", 1))
+		return t.URL.Dial(ctx, network, t.URL.Hosts[slices.Index(u.Hosts, addr)])
 	}
 	return &u
 }

@@ -375,6 +375,25 @@ func TestRequestsAreCounted(t *testing.T) {
 	})
 }
 
+// On loopback, a holder would send a request every 250 ms.
+func TestHolderDoesNotSeeLoopback(t *testing.T) {
+	t.Parallel()
+	on := targettest.Serve(t, "redis")
+	c, err := on.Dial(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := c.Lock(t.Context(), testbed.Name(t)); err != nil {
+		t.Fatal(err)
+	}
+	before := on.Requests()
+	time.Sleep(2 * time.Second)
+	if n := on.Requests() - before; n > 3 {
+		t.Errorf("an idle holder sent %d requests in 2 s", n)
+	}
+}
+
 // Redlock on five nodes grants locks after the loss of two nodes, but not of three.
 func TestLoss(t *testing.T) {
 	t.Parallel()
