@@ -39,7 +39,7 @@ var impliedRows = []dimension{
 	{
 		name: "pause",
 		how:  "time without a new lock after the same failures (lower is better)",
-		details: "A new client asks for a free name. On Redis and Redlock, the time counts from the end of the promotion or restart. " +
+		details: "A new client connects, and asks for a free name. On Redis and Redlock, the time counts from the end of the promotion or restart. " +
 			"On ZooKeeper and etcd, it counts from the kill, and so includes the election. " +
 			"Redlock's restarted node is in quarantine, but the other four are a majority.",
 		cell: func(r *results.Result, _ *comparison) results.Cell {

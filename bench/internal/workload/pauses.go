@@ -8,6 +8,7 @@ import (
 
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/lib/core/quarantine"
 )
 
 // A pause is a fault in which a Redis server loses its locks. The quarantine that follows lasts up to 50 s. So each
@@ -70,6 +71,18 @@ func (r *runner) killPause(ctx context.Context, s *subject) *pause {
 		store: func(err error) {
 			measure(ctx, r, s, &s.res.Killed, func() (results.Recovery, error) { return res, err })
 		},
+	}
+}
+
+// pauseTime returns the expected time of the longest pause, and whether the run has any.
+func (r *runner) pauseTime() (time.Duration, bool) {
+	switch on := func(backend string) bool { return slices.Contains(r.cfg.Backends, backend) }; {
+	case on("redis") && r.cfg.runs("failover"):
+		return longestPause, true
+	case on("redis") && r.cfg.runs("recovery"):
+		return quarantine.Default, true
+	default:
+		return 0, on("redlock") && r.cfg.runs("restart")
 	}
 }
 

@@ -69,8 +69,7 @@ func (r *runner) plan() (jobs []job) {
 	} else {
 		inTurn("start servers", func(s *subject) time.Duration { return expected[s.res.Backend].start }, r.prepare)
 	}
-	pauses := slices.ContainsFunc(r.subjects, func(s *subject) bool { return results.OnRedis(s.res.Backend) }) &&
-		(cfg.runs("failover") || cfg.runs("restart") || cfg.runs("recovery"))
+	pauseTime, pauses := r.pauseTime()
 	if pauses { // now, so that the warm-up overlaps them
 		jobs = append(jobs, job{step{"let Redis servers lose their locks", 3*time.Second + r.strikeTime()}, r.startPauses})
 	}
@@ -113,7 +112,7 @@ func (r *runner) plan() (jobs []job) {
 			})
 	}
 	if pauses {
-		left := longestPause
+		left := pauseTime
 		for _, j := range jobs[pausesBegan:] {
 			left -= j.time
 		}
