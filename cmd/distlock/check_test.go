@@ -4,6 +4,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"net"
 	"regexp"
 	"slices"
@@ -46,16 +47,23 @@ func wantCheck(t *testing.T, server string, code int, findings ...string) (c che
 	return c
 }
 
+func (c checked) wantText(t *testing.T, text string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(c.Findings), text) {
+		t.Errorf("no finding says %q", text)
+	}
+}
+
 // fixes returns what the fixes of the warnings tell the operator to type: settings or commands, and
 // parameters for the URL.
 func (c checked) fixes() (settings []string, params string) {
 	for _, f := range c.Findings {
 		for _, m := range regexp.MustCompile("`(.*?)`").FindAllStringSubmatch(f.Fix, -1) {
 			switch {
-			case f.Level != admin.Warning:
+			case f.Level != admin.Warning, m[1] == "quarantine=0": // which is to be removed
 			case strings.HasPrefix(m[1], "ttl="), strings.HasPrefix(m[1], "quarantine="):
 				params += "&" + m[1]
-			default:
+			case strings.Contains(m[1], " "): // a single word is another value for the setting before it
 				settings = append(settings, m[1])
 			}
 		}
@@ -67,6 +75,18 @@ func redisAdmin(t *testing.T, s *testbed.Server) *redis.Client {
 	c := redis.NewClient(&redis.Options{Addr: s.Addr(), Password: s.Password(), TLSConfig: s.TLSConfig()})
 	t.Cleanup(func() { c.Close() })
 	return c
+}
+
+// skipFirstPause saves the 1.5 s for which new servers grant no lock under the default prefixes.
+func skipFirstPause(t *testing.T, servers ...*testbed.Server) {
+	t.Helper()
+	for _, s := range servers {
+		for _, prefix := range []string{"distlock", "distlock-redlock"} {
+			if err := redistest.EndQuarantine(t.Context(), redisAdmin(t, s), prefix); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
 }
 
 func redisDo(t *testing.T, s *testbed.Server, command string) {
@@ -92,22 +112,27 @@ func TestCheckRedisFixes(t *testing.T) {
 	t.Parallel()
 	s := testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--appendonly", "no", "--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"))
 	server := "redis://" + s.Addr()
-	settings, params := wantCheck(t, server, exitDangerous, "ok permissions", "ok version", "warning eviction", "warning persistence").fixes()
+	wantCheck(t, server, exitOK, "ok permissions", "ok version", "ok eviction", "note persistence").wantText(t, "locking, unlocking")
+	redisDo(t, s, "CONFIG SET maxmemory-policy allkeys-lru")
+	wantCheck(t, server, exitDangerous, "warning eviction")
+
+	off := server + "?quarantine=0"
+	settings, _ := wantCheck(t, off, exitDangerous, "warning eviction", "warning persistence").fixes()
 	for _, setting := range settings {
 		redisDo(t, s, "CONFIG SET "+setting)
 	}
+	wantCheck(t, off, exitOK, "ok eviction", "ok persistence")
 	wantCheck(t, server, exitOK, "ok eviction", "ok persistence")
 
 	keys := redisAdmin(t, s).Keys(t.Context(), "*").Val()
 	keys = slices.DeleteFunc(keys, func(key string) bool { return strings.Contains(key, ":dead:") }) // after a slow reply; they expire
-	if slices.Sort(keys); !slices.Equal(keys, []string{"distlock:version", "distlock:{0}:clock"}) {
-		t.Errorf("two checks have left the keys %q", keys)
+	if slices.Sort(keys); !slices.Equal(keys, []string{"distlock:version", "distlock:{0}:clock", "distlock:{0}:history"}) {
+		t.Errorf("the checks have left the keys %q", keys)
 	}
 
 	redisDo(t, s, "CONFIG SET appendfsync everysec")
-	wantCheck(t, server, exitDangerous, "warning persistence")
-	wantCheck(t, server+"?"+params, exitOK, "note persistence", "note quarantine", "ok round-trip")
-	wantCheck(t, server+"?quarantine=10s", exitOK, "note ttl")
+	wantCheck(t, off, exitDangerous, "warning persistence")
+	wantCheck(t, server+"?quarantine=10m&ttl=11m", exitOK, "note persistence", "note quarantine", "ok round-trip").wantText(t, "for another")
 	wantCheck(t, server+"?replica_ack=1&replica_ack_timeout=1ms", exitError, "failure locking", "failure replicas")
 }
 
@@ -117,6 +142,7 @@ func TestCheckRedisUser(t *testing.T) {
 	s := testbed.Redis(t, testbed.Own(), testbed.RedisUser("app", "secret", rules...),
 		testbed.RedisUser("blind", "secret", append(rules, "-info", "-subscribe")...),
 		testbed.RedisUser("weak", "secret", append(rules, "-del")...))
+	skipFirstPause(t, s)
 	wantCheck(t, "redis://app:secret@"+s.Addr(), exitOK, "ok version", "ok eviction", "unknown persistence")
 	wantCheck(t, "redis://blind:secret@"+s.Addr(), exitOK, "unknown version", "unknown eviction", "unknown persistence", "unknown replicas", "note waiting")
 	wantCheck(t, "redis://weak:secret@"+s.Addr(), exitError, "failure connection")
@@ -151,6 +177,7 @@ func TestCheckRedlock(t *testing.T) {
 	t.Parallel()
 	primary, replica := testbed.RedisPair(t, testbed.Own(), testbed.Durable())
 	nodes := append(testbed.RedisNodes(t, 2, testbed.Own(), testbed.Durable()), primary)
+	skipFirstPause(t, nodes...)
 	server := "redlock://" + hostsOf(nodes...)
 	c := wantCheck(t, server, exitDangerous, "ok nodes", "ok clocks", "ok persistence", "warning replicas")
 	if last := c.Findings[len(c.Findings)-1]; !slices.Equal(last.Servers, []string{primary.Addr()}) {
@@ -160,7 +187,9 @@ func TestCheckRedlock(t *testing.T) {
 	wantCheck(t, "redlock://"+hostsOf(nodes[:2]...), exitOK, "note nodes")
 
 	server = "redis://" + primary.Addr()
-	wantCheck(t, server, exitDangerous, "warning replicas")
+	wantCheck(t, server, exitOK, "ok replicas")
+	wantCheck(t, server+"?quarantine=45s", exitOK, "note replicas").wantText(t, "stops within 15s")
+	wantCheck(t, server+"?quarantine=0", exitDangerous, "warning replicas")
 	wantCheck(t, server+"?replica_ack=1&replica_ack_timeout=2s", exitOK, "note replicas")
 }
 
@@ -191,7 +220,8 @@ func TestCheckUsage(t *testing.T) {
 		{server, exitUsage, "must follow -server"},
 		{"-server " + server + " -ttl 0", exitUsage, "more than 0"},
 		{"-server " + server + " -ttl 1ms", exitUsage, "at least 10ms"},
-		{"-server " + server + "?quarantine=5s -ttl 6s", exitUsage, "quarantine"},
+		{"-server " + server + " -ttl 4000d", exitUsage, "at most"},
+		{"-server " + server + "?quarantine=", exitUsage, "quarantine has no value"},
 	} {
 		code, out, errs := program(t.Context(), append([]string{"check"}, strings.Fields(c.args)...)...)
 		if code != c.code || out != "" || !strings.Contains(errs, c.says) {
