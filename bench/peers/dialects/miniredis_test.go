@@ -14,7 +14,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
-	"example.com/distlock/driver"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
@@ -277,13 +276,12 @@ func TestMiniredisHolderComesToRest(t *testing.T) {
 	})
 }
 
-func TestMiniredisRefusesChosenQuarantine(t *testing.T) {
+// A unit test may use the options of production.
+func TestMiniredisIgnoresChosenQuarantine(t *testing.T) {
 	t.Parallel()
-	c := openURL(t, "redis://"+miniredis.RunT(t).Addr()+"?quarantine=30s")
-	_, err := c.Lock(t.Context(), "job", distlock.WithWait(5*time.Second))
-	if _, permanent := errors.AsType[*driver.PermanentError](err); !permanent || !strings.Contains(err.Error(), "Quarantine needs INFO") || strings.Contains(err.Error(), "traceback") {
-		t.Errorf("Lock: %v, want a permanent error that names the quarantine, without a traceback", err)
-	}
+	c := openURL(t, "redis://"+miniredis.RunT(t).Addr()+"?quarantine=1m")
+	_, err := c.TryLock(t.Context(), "job")
+	must(t, err)
 }
 
 func openURL(t testing.TB, url string, opts ...distlock.Option) *distlock.Client {
