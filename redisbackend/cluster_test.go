@@ -235,7 +235,9 @@ func TestClusterSlotMoves(t *testing.T) {
 	ctx := t.Context()
 	k.guarded = true
 	k.endQuarantine("c")
-	d, waiter := k.open("c"), k.open("c")
+	c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: k.addrs, MaxRedirects: 4}) // so that ASK can be the last error
+	t.Cleanup(func() { _ = c.Close() })
+	d, waiter := k.openWith(c, "c"), k.open("c")
 	expect.NoError(t, errors.Join(d.check(), waiter.check()))
 	name := k.nameOn(0, d.layout)
 	g := d.acquire(request(name))

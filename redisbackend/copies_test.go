@@ -256,3 +256,31 @@ func TestEvictedHash(t *testing.T) {
 		t.Error("jobs are still refused")
 	}
 }
+
+// The policy may have been another when the hash was evicted.
+func TestEvictedHashUnderAnyPolicy(t *testing.T) {
+	t.Parallel()
+	for _, policy := range []string{"volatile-lru", "noeviction"} {
+		s := evicting(t, "allkeys-lru")
+		n := s.open(Options{})
+		n.raw.Del(t.Context(), n.acquire(request("job")).key(), n.layout.Copies(0))
+		s.do("CONFIG", "SET", "maxmemory-policy", policy)
+		wantQuarantine(t, s.open(Options{}).lock(request("job")).Acquire)
+	}
+}
+
+func TestOlderMarkGetsCopy(t *testing.T) {
+	t.Parallel()
+	s := evicting(t, "volatile-lru")
+	old := s.open(Options{NoQuarantine: true})
+	job := old.acquire(request("job"))
+	expect.NoError(t, job.Mark(t.Context(), time.Hour))
+	old.release(job)
+	n := s.open(Options{})
+	for job, tries := n.acquire(request("job")), 0; tries < 2; tries++ {
+		if marked, err := job.Marked(t.Context()); !marked || err != nil {
+			t.Errorf("Marked after %d evictions = %t, %v", tries, marked, err)
+		}
+		n.evict()
+	}
+}

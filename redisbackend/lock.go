@@ -158,7 +158,7 @@ func (b *backend) extend(ctx context.Context, locks []driver.Lock, calls []redis
 	var moving []int
 	var plain []redisconn.Call
 	for i, r := range replies {
-		if l := locks[i].(*lock); redis.HasErrorPrefix(r.Err, "TRYAGAIN") && b.guard.On() && !b.guard.Policy.Chosen {
+		if l := locks[i].(*lock); isMoving(r.Err) && b.guard.On() && !b.guard.Policy.Chosen {
 			call := redisconn.Call{Script: redisnode.ExtendScript, Keys: []string{l.key()}, Args: []any{l.Owner, l.TTL.Milliseconds()}}
 			moving, plain = append(moving, i), append(plain, l.forKind(call))
 		}
@@ -169,6 +169,11 @@ func (b *backend) extend(ctx context.Context, locks []driver.Lock, calls []redis
 		}
 	}
 	return replies
+}
+
+// isMoving reports whether go-redis has given up on a slot that is moving. The two shards answer in turn.
+func isMoving(err error) bool {
+	return redis.HasErrorPrefix(err, "TRYAGAIN") || redis.HasErrorPrefix(err, "ASK ")
 }
 
 // Release implements driver.Lock.

@@ -23,7 +23,7 @@ import (
 // remote hides that a server is on loopback.
 func remote(o *redis.Options) {
 	addr := o.Addr
-	o.Addr = "redis.invalid:6379"
+	o.Addr = "192.0.2.1:6379" // never dialed; go-redis would look a name up
 	o.Dialer = func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
@@ -162,7 +162,9 @@ func TestLook(t *testing.T) {
 		"promotion":            {site{tweaks: far, editor: dayOld}, after(promote), promoted},
 		"promotion while used": {site{tweaks: far}, during(promote), promoted},
 		"backup":               {site{tweaks: far}, during(backup), 0},
-		"upgrade":              {site{tweaks: far, editor: dayOld}, upgrade(func(s *site) { promote(s); flush(s) }), 0},
+		"promotion without a trace": {site{tweaks: far, editor: func() *scriptEditor { return editScripts("second_repl_offset", "no_such_field") }},
+			after(func(s *site) { s.Restart(s.t, true) }), promoted},
+		"upgrade": {site{tweaks: far, editor: dayOld}, upgrade(func(s *site) { promote(s); flush(s) }), 0},
 		"restart in a pause": {site{tweaks: far, editor: dayOld}, after(func(s *site) {
 			promote(s)
 			newcomer(s)
@@ -305,6 +307,32 @@ func TestOneSweepForAllClients(t *testing.T) {
 	eventually(t, "the claim expires", func() bool { return !n.exists(n.layout.Claim(0)) })
 	nextClient()
 	eventually(t, "somebody repeats the lost sweep", func() bool { return count() > first })
+}
+
+// Without INFO in scripts, each bucket has a record.
+func TestOneSweepForAnUpgrade(t *testing.T) {
+	t.Parallel()
+	const clients = 20
+	s := &site{Server: testbed.Redis(t, testbed.Own()), t: t, editor: noInfoInScripts}
+	old := s.open(Options{NoQuarantine: true})
+	began := time.Now()
+	var fleet sync.WaitGroup
+	for range clients {
+		n := openExactly(t, s.Addr(), &Options{Prefix: defaultPrefix})
+		n.conn.Client.AddHook(s.editor())
+		fleet.Go(func() {
+			if err := n.check(); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	fleet.Wait()
+	eventually(t, "the sweep is over", func() bool { return old.exists(old.layout.History(1)) })
+	var calls int
+	_, _ = fmt.Sscanf(old.raw.InfoMap(t.Context(), "commandstats").Item("Commandstats", "cmdstat_evalsha"), "calls=%d", &calls)
+	if sweeps := calls / redisnode.Buckets; sweeps > 2*(1+int(time.Since(began).Seconds())) {
+		t.Errorf("%d clients have sent %d sweeps in %v", clients, sweeps, time.Since(began))
+	}
 }
 
 func TestSingleServerHasOneRecord(t *testing.T) {

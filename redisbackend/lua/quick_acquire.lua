@@ -25,7 +25,7 @@ local function quick(KEYS, ARGV, merged)
     end
     open = record
   end
-  local recordsLease = record and (chosen or not find(info, 'backlog_active:0', 1, true)) -- see leases.lua
+  local recordsLease = record and (chosen or find(info, 'backlog_active:1', 1, true)) -- see leases.lua
   if recordsLease and (call('PTTL', leases) ~= -2 or not chosen and find(info, 'connected_slaves:0', 1, true)) then
     return nil
   end

@@ -2,8 +2,8 @@ package faultproxy
 
 import "strings"
 
-// No name server knows remoteHost.
-const loopbackHost, remoteHost = "127.0.0.1:", "remote.invalid:"
+// remoteHost is reserved for documentation. A name would not do, since go-redis looks it up in spite of a dialer.
+const loopbackHost, remoteHost = "127.0.0.1:", "192.0.2.1:"
 
 // Remote makes the loopback addresses in a text look like those of another machine. Only a dialer that calls [Local] can
 // reach them. Redis clients treat servers on loopback differently.

@@ -24,7 +24,7 @@ const (
 )
 
 const (
-	lookEvery   = 10 * time.Second // while locks are granted, to notice a new eviction policy and remove expired copies
+	lookEvery   = 10 * time.Second // while the Client is in use: for restarts, the eviction policy and expired copies
 	lookTimeout = 5 * time.Second  // in the background
 )
 
@@ -215,7 +215,9 @@ func (g *Guard) testify() {
 		}
 	} else if g.used.age() > quarantine.Recently {
 		g.ticking.Store(false)
-		return
+		if g.used.age() > quarantine.Recently || !g.ticking.CompareAndSwap(false, true) { // a use may have come just now
+			return
+		}
 	}
 	time.AfterFunc(testifyEvery, g.testify)
 }

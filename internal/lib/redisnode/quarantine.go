@@ -41,8 +41,10 @@ type Guard struct {
 
 	closed context.Context
 	cancel context.CancelFunc
-	mu     sync.RWMutex
-	sweeps sync.WaitGroup // those that Close waits for; mu keeps a new one from starting then
+	sweeps sync.WaitGroup // Close waits for them
+
+	mu      sync.Mutex
+	closing bool // no further sweep may start
 }
 
 // NewGuard returns a Guard for the server of c, on which run makes calls. It sends no request.
@@ -135,7 +137,7 @@ var ErrUnchecked = &quarantine.Error{Cause: "the server has changed, and is bein
 
 // causes explains those in look.lua.
 var causes = map[string]string{
-	"promoted": "the server was promoted, and may lack the last locks of the old primary",
+	"promoted": "the server was promoted or restarted, and may lack the last locks of the old primary",
 	"grace":    "the server is new, or was flushed",
 	"flushed":  "the server was flushed",
 	"replaced": "the server was restarted, flushed or replaced while it was in use",
@@ -184,7 +186,7 @@ func (g *Guard) Settle(ctx context.Context, name string, err error) error {
 	return err
 }
 
-// Answered records that the server has granted or refused a lock. Settle does that too.
+// Answered records that the server has granted, renewed or refused a lock. Settle and Renewed do that too.
 func (g *Guard) Answered(name string) {
 	if g.On() {
 		g.noteUse()
@@ -197,10 +199,7 @@ func (g *Guard) Renewed(ctx context.Context, name string, r redisconn.Reply) (ag
 	if owned, _ := Owned(r); !owned || !g.On() {
 		return false
 	}
-	g.noteUse()
-	if g.traits.Load().blind { // the script cannot ask for the policy
-		g.lookSometimes(name)
-	}
+	g.Answered(name)
 	if r.Value != needsCopy {
 		return false
 	}
@@ -211,7 +210,8 @@ func (g *Guard) Renewed(ctx context.Context, name string, r redisconn.Reply) (ag
 // Close ends the work in the background. It gives sweeps a moment, since a program may exit right after its first call.
 func (g *Guard) Close(ctx context.Context) {
 	g.mu.Lock()
-	defer g.mu.Unlock()
+	g.closing = true
+	g.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, sweepPatience)
 	defer cancel()
 	_ = await(ctx, func() error { g.sweeps.Wait(); return nil })

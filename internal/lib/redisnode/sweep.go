@@ -8,6 +8,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 )
 
@@ -66,9 +67,31 @@ func (g *Guard) sweepOnce(ctx context.Context, bucket int, record string, args [
 	shards := g.shards(ctx)
 	buckets := shards[slices.IndexFunc(shards, func(buckets []int) bool { return slices.Contains(buckets, bucket) })]
 	id, _, _ := strings.Cut(record, " ")
-	claim := redisconn.Call{Script: claimScript, Keys: []string{g.layout.Claim(buckets[0])}, Args: []any{id, claimTime.Milliseconds()}}
-	if won, err := g.run(ctx, claim)[0].Count(); err != nil || won > 0 {
+	if g.claim(ctx, buckets, id) {
 		g.sweep(ctx, buckets, args)
+	}
+}
+
+// claim reports whether this client should sweep the primary that has these buckets.
+func (g *Guard) claim(ctx context.Context, buckets []int, id string) bool {
+	claim := redisconn.Call{Script: claimScript, Keys: []string{g.layout.Claim(buckets[0])}, Args: []any{id, claimTime.Milliseconds()}}
+	won, err := g.run(ctx, claim)[0].Count()
+	return err != nil || won > 0
+}
+
+// sweepUpgrade returns when all buckets have their first records. A later look could not tell that it is an upgrade.
+func (g *Guard) sweepUpgrade(ctx context.Context, buckets []int) {
+	last := redisconn.Call{Script: ReadScript, Keys: []string{g.layout.History(buckets[0])}}
+	for g.run(ctx, last)[0].Value == int64(0) {
+		if g.claim(ctx, buckets, string(upgrade)) {
+			if args, err := g.lookArgs(ctx, buckets[0], upgrade); err == nil {
+				g.sweep(ctx, buckets, args)
+			}
+			return
+		}
+		if !task.Sleep(ctx, claimTime/10) {
+			return
+		}
 	}
 }
 
@@ -96,17 +119,18 @@ func (g *Guard) inBackground(caller context.Context, f func(context.Context)) {
 	}
 }
 
-// start is inBackground, but returns at once. The channel is closed when f has returned.
+// start is inBackground, but returns at once. The channel is closed when f has returned. After Close, f does not run.
 func (g *Guard) start(f func(context.Context)) <-chan struct{} {
 	ctx, cancel := context.WithTimeout(g.closed, lookTimeout)
-	if !g.mu.TryRLock() { // Close is waiting
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.closing {
 		cancel()
-		return ctx.Done()
+	} else {
+		g.sweeps.Go(func() {
+			defer cancel()
+			f(ctx)
+		})
 	}
-	defer g.mu.RUnlock()
-	g.sweeps.Go(func() {
-		defer cancel()
-		f(ctx)
-	})
 	return ctx.Done()
 }

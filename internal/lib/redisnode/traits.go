@@ -107,8 +107,14 @@ func (g *Guard) begin(ctx context.Context, t *traits, r Report) error {
 			return v.Err
 		}
 	}
-	if e == upgrade && t.record == "" { // a later look could not tell that it is one
-		g.inBackground(ctx, func(ctx context.Context) { g.sweepAll(ctx, shards) })
+	if e == upgrade && t.record == "" {
+		g.inBackground(ctx, func(ctx context.Context) {
+			var sweeps sync.WaitGroup
+			for _, buckets := range shards {
+				sweeps.Go(func() { g.sweepUpgrade(ctx, buckets) })
+			}
+			sweeps.Wait()
+		})
 	}
 	for i, buckets := range shards {
 		if i != home { // so that any new client begins the pause after a failover, and no silent shard delays it
@@ -161,19 +167,6 @@ func (g *Guard) findTraits(ctx context.Context, t *traits, r Report, bucket int)
 	}
 	record, _ = fields[0].(string)
 	return record, nil
-}
-
-// sweepAll sweeps all shards for an upgrade.
-func (g *Guard) sweepAll(ctx context.Context, shards [][]int) {
-	var sweeps sync.WaitGroup
-	for _, buckets := range shards {
-		sweeps.Go(func() {
-			if args, err := g.lookArgs(ctx, buckets[0], upgrade); err == nil {
-				g.sweep(ctx, buckets, args)
-			}
-		})
-	}
-	sweeps.Wait()
 }
 
 // id returns what identifies the history of the server's data, or at least its process. It is empty for a proxy that

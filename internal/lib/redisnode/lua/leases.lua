@@ -8,7 +8,7 @@ end
 -- recordLease adds an owner to leases. expiry must not be later than that of the lock, so the caller reads the clock
 -- before it writes the lock. If no replica can have copied the first lease, as after a backup, the set says so.
 local function recordLease(leases, terms, owner, expiry)
-  if terms.blind or not terms.chosen and replicationHas('repl_backlog_active:0') then -- it has had no replica
+  if terms.blind or not terms.chosen and not replicationHas('repl_backlog_active:1') then -- it has had no replica
     return
   end
   local alone = not terms.chosen and replicationHas('connected_slaves:0') and redis.call('PTTL', leases) == -2 and solitude()

@@ -27,7 +27,7 @@ opens, seen = tonumber(opens or 0), tonumber(seen or 0)
 
 -- closeUntil keeps the server closed for at least so long.
 local function closeUntil(at, why)
-  if at > opens or not cause then
+  if at >= opens then
     opens, cause = math.max(at, opens), why
   end
 end
@@ -36,8 +36,9 @@ end
 local function judge()
   local earlierID, earlierSeen = string.match(client == 'upgrade' and redis.call('GET', earlier) or '', '^(%S+) (%d+)$')
   local upgraded = client == 'upgrade' and not id and (earlierID or serverID) == serverID
-  local promoted = not upgraded and (info('replication', 'second_repl_offset') or '-1') ~= '-1'
   local sameProcess = id and runID == info('server', 'run_id')
+  local forkedAt = info('replication', 'second_repl_offset') -- a server that does not tell may have been promoted
+  local promoted = not upgraded and (forkedAt and forkedAt ~= '-1' or not forkedAt and id and not sameProcess)
   local flushed = not upgraded and not id and (info('commandstats', 'cmdstat_flush%a+') or info('commandstats', 'cmdstat_swapdb'))
   local inUse = client == 'holder' or client == 'recent'
   local uptime = tonumber(info('server', 'uptime_in_seconds') or '')
@@ -74,7 +75,12 @@ end
 local function keepCopies()
   local policy = info('memory', 'maxmemory_policy') or 'unknown'
   local copies = Copies(hash, due)
-  if copies then
+  local evictsAll = policy ~= 'noeviction' and not string.find(policy, '^volatile')
+  local evicted = not copies and (keepsCopies == '1' or evictsAll and (info('stats', 'evicted_keys') or '0') ~= '0')
+  if evicted then -- the hash itself may have been, and held locks with it
+    seen = time
+    closeUntil(time + defaultLength, 'evicted')
+  elseif copies then
     copies.removeExpired(100)
   end
   if policy == 'noeviction' and not (copies and redis.call('ZRANGE', due, '0', '0')[1]) then
@@ -84,13 +90,7 @@ local function keepCopies()
     return false
   end
 
-  local lossy = false
-  if string.find(policy, '^allkeys') and copies then
-    lossy = copies.lossy
-  elseif string.find(policy, '^allkeys') and (keepsCopies == '1' or info('stats', 'evicted_keys') ~= '0') then
-    lossy, seen = true, time -- the hash itself may have been evicted
-    closeUntil(time + defaultLength, 'evicted')
-  end
+  local lossy = evictsAll and (evicted or copies and copies.lossy)
   if not copies or copies.policy ~= policy then
     redis.call('HDEL', hash, '') -- a full server allows this first write, and then the next
     redis.call('HSET', hash, '', (lossy and 'lossy ' or 'complete ') .. policy)

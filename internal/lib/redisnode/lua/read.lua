@@ -6,12 +6,15 @@
 --
 -- reply  the content of the key, or 0, so that an empty reply does not look like a missing key
 local key, hash, due, record, anyServer = KEYS[1], KEYS[2], KEYS[3], KEYS[4], ARGV[1] == '1'
-local value = anyServer and redis.call('GET', key) or onReplica(key)
-if value then
-  return value
+local refusal = not (anyServer and redis.call('GET', key)) and onReplica(key)
+if refusal then
+  return refusal
 end
 local copies = restored(key, hash, due)
-value = redis.call('GET', key)
+local value = redis.call('GET', key)
+if value and record and copies and not redis.call('HGET', hash, key) then -- the mark is older than the copies
+  pcall(copies.save, key, redis.call('PTTL', key))
+end
 if not value and record then
   local _, _, _, keepsCopies = readRecord(record)
   if copies and copies.lossy or not copies and keepsCopies == '1' then
