@@ -19,6 +19,7 @@ import (
 )
 
 func TestConformance(t *testing.T) {
+	redistest.AwaitAge(t, testbed.Redis(t).Addr())
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.Redis(t)) })
 }
 

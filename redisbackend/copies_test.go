@@ -284,3 +284,16 @@ func TestOlderMarkGetsCopy(t *testing.T) {
 		n.evict()
 	}
 }
+
+// A cache evicts the keys that were not used for longest.
+func TestCopiesStayInUse(t *testing.T) {
+	t.Parallel()
+	s := evicting(t, "allkeys-lru")
+	s.tweaks = append(s.tweaks, remote)
+	n := s.open(Options{})
+	n.acquireAndRelease("n")
+	n.raw.ConfigResetStat(t.Context())
+	eventually(t, "a Client between two locks reads the copies", func() bool {
+		return n.raw.InfoMap(t.Context(), "commandstats").Item("Commandstats", "cmdstat_hget") != ""
+	})
+}

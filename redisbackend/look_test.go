@@ -174,6 +174,7 @@ func TestLook(t *testing.T) {
 		"loopback, new":             {site{editor: func() *scriptEditor { return editScripts("< youngSeconds", "< 600") }}, newcomer, grace},
 		"loopback, old":             {site{editor: dayOld}, newcomer, 0},
 		"loopback, flush":           {site{editor: dayOld}, during(flush), grace},
+		"loopback, deleted keys":    {site{editor: dayOld}, during(func(s *site) { s.do("DEL", "distlock:{0}:history", "distlock:version") }), grace},
 		"loopback, restart":         {site{editor: dayOld}, during(restart), full},
 		"loopback, snapshot":        {site{}, after(func(s *site) { s.Restart(s.t, true) }), sinceStart},
 		"loopback, promotion":       {site{}, after(promote), promoted},

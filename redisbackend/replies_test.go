@@ -15,6 +15,7 @@ import (
 )
 
 func TestSpoiledReplies(t *testing.T) {
+	redistest.AwaitAge(t, testbed.Redis(t).Addr())
 	redistest.SpoilReplies(t, []string{testbed.Redis(t).Addr()}, func(clients []redis.UniversalClient, prefix string) (redistest.Driver, error) {
 		return newBackend(clients[0], &Options{Prefix: prefix})
 	})

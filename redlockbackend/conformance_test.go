@@ -26,6 +26,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestConformance(t *testing.T) {
+	redistest.AwaitAge(t, testbed.Addrs(testbed.RedisNodes(t, 5))...)
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.RedisNodes(t, 5)) })
 }
 

@@ -14,7 +14,9 @@ import (
 
 func TestSpoiledReplies(t *testing.T) {
 	t.Parallel()
-	redistest.SpoilReplies(t, testbed.Addrs(testbed.RedisNodes(t, 3)), func(clients []redis.UniversalClient, prefix string) (redistest.Driver, error) {
+	addrs := testbed.Addrs(testbed.RedisNodes(t, 3))
+	redistest.AwaitAge(t, addrs...)
+	redistest.SpoilReplies(t, addrs, func(clients []redis.UniversalClient, prefix string) (redistest.Driver, error) {
 		return newBackend(clients, &Options{Prefix: prefix, NodeTimeout: ttl})
 	})
 }

@@ -202,7 +202,7 @@ func (a *runArgs) lease() time.Duration { return min(a.ttl, cmp.Or(a.quarantine.
 func (a *runArgs) checkGrace() error {
 	if a.hasGrace && min(a.grace, a.ttl/6) > a.overrun() {
 		return usageError("-grace %v does not fit: whatever -ttl says, a holder stops after %v without a confirmation, which leaves a grace of %v; "+
-			"shorten -grace, or give all clients quarantine=%v in the URL", a.grace, a.lease(), a.overrun(), (6 * min(a.grace, a.ttl/6)).Round(time.Millisecond))
+			"shorten -grace, or give all clients quarantine=%v in the URL", a.grace, a.lease(), a.overrun().Round(time.Millisecond), (6 * min(a.grace, a.ttl/6)).Round(time.Millisecond))
 	}
 	return nil
 }

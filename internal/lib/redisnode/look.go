@@ -14,15 +14,6 @@ import (
 	"example.com/distlock/internal/lib/redisconn"
 )
 
-// A new client cannot tell a new server from one that has lost everything. On loopback, that would hold up each first
-// program and each test suite. But there, holders can hardly be cut off. So they show themselves, and a server that no
-// holder has claimed by the end of a short grace counts as new.
-const (
-	testifyEvery = 250 * time.Millisecond
-	grace        = 1500 * time.Millisecond // after failed dials, go-redis may not try again for a second
-	youngSeconds = 3                       // by this uptime, the grace is surely over
-)
-
 const (
 	lookEvery   = 10 * time.Second // while the Client is in use: for restarts, the eviction policy and expired copies
 	lookTimeout = 5 * time.Second  // in the background
@@ -95,12 +86,15 @@ func (g *Guard) look(ctx context.Context, bucket int, route string, e evidence) 
 	switch {
 	case redisconn.WrongType(r.Err):
 		return Conflict(g.layout.History(bucket))
-	case len(reply) < 2:
+	case len(reply) < 3:
 		return cmp.Or(r.Err, redisconn.Unexpected(r.Value))
 	}
 	record, _ := reply[0].(string)
 	if g.learn(record); e == holder {
 		g.testified.Store(&record)
+	}
+	if g.evictable.Store(reply[2] == int64(1)); g.evictable.Load() {
+		g.startTicks() // also in a pause, which must not begin again
 	}
 	if reply[1] == int64(1) && g.traits.Load().record == "" {
 		g.inBackground(ctx, func(ctx context.Context) { g.sweepOnce(ctx, bucket, record, args) })
@@ -111,7 +105,11 @@ func (g *Guard) look(ctx context.Context, bucket int, route string, e evidence) 
 
 // learn takes the content of a record.
 func (g *Guard) learn(record string) {
-	if fields := strings.Fields(record); len(fields) > 3 && fields[3] == "1" && !g.traits.Load().bare {
+	fields := strings.Fields(record)
+	if len(fields) != 6 {
+		return
+	}
+	if g.runID.Store(&fields[5]); fields[3] == "1" && !g.traits.Load().bare {
 		g.copies.Store(true)
 	}
 }
@@ -130,7 +128,7 @@ func (g *Guard) lookArgs(ctx context.Context, bucket int, e evidence) ([]any, er
 			return nil, redisconn.Classify(err)
 		}
 	}
-	return g.AppendTerms([]any{string(e), t.loopback, told.String()}), nil
+	return g.AppendTerms([]any{string(e), t.loopback, *cmp.Or(g.runID.Load(), new("")), told.String()}), nil
 }
 
 // tell writes the lines of INFO that look.lua needs, for a server whose scripts cannot ask.
@@ -190,34 +188,4 @@ func (g *Guard) lookSometimes(name string) {
 			_ = g.Look(ctx, name) // no grant depends on it
 		}()
 	}
-}
-
-func (g *Guard) noteUse() {
-	g.used.set()
-	if g.traits.Load().loopback && g.ticking.CompareAndSwap(false, true) {
-		time.AfterFunc(testifyEvery, g.testify)
-	}
-}
-
-// testify shows a server on loopback that a holder exists, if it has not done so for this record. It runs while the Client is in use.
-//
-// It asks Holding again after the read. Otherwise a test that unlocks and then flushes could seem to have lost its lock.
-func (g *Guard) testify() {
-	if g.closed.Err() != nil {
-		return
-	}
-	if g.Holding() {
-		ctx, cancel := context.WithTimeout(g.closed, grace)
-		defer cancel()
-		record, err := g.client.Get(ctx, g.Record("")).Result()
-		if known := g.testified.Load(); (errors.Is(err, redis.Nil) || err == nil && (known == nil || record != *known)) && g.Holding() {
-			_ = g.Notice(ctx, 0) // the next tick tries again
-		}
-	} else if g.used.age() > quarantine.Recently {
-		g.ticking.Store(false)
-		if g.used.age() > quarantine.Recently || !g.ticking.CompareAndSwap(false, true) { // a use may have come just now
-			return
-		}
-	}
-	time.AfterFunc(testifyEvery, g.testify)
 }

@@ -33,11 +33,13 @@ type Guard struct {
 	traits atomic.Pointer[traits]
 
 	copies    atomic.Bool            // some record has asked for copies; the scripts find out whether it still does
+	evictable atomic.Bool            // the server may evict the copies too, by the last look
+	runID     atomic.Pointer[string] // at the last look
 	testified atomic.Pointer[string] // the record after the last look of a holder
 	used      moment                 // when the server last granted, renewed or refused a lock
 	probed    moment                 // when Probe found the traits
 	looked    moment                 // when the last look began
-	ticking   atomic.Bool            // see testify
+	ticking   atomic.Bool            // see tick.go
 
 	closed context.Context
 	cancel context.CancelFunc
@@ -141,9 +143,9 @@ var causes = map[string]string{
 	"grace":    "the server is new, or was flushed",
 	"flushed":  "the server was flushed",
 	"replaced": "the server was restarted, flushed or replaced while it was in use",
-	"started":  "the server was started, or the prefix is new",
+	"started":  "the server was started or restarted, or the prefix is new",
 	"unknown":  "the prefix is new, or has lost its keys",
-	"evicted":  "the server may have evicted held locks, as its maxmemory-policy allows",
+	"evicted":  "the server may have evicted held locks, which `maxmemory-policy volatile-lru` would prevent",
 }
 
 // Refusal returns the error for a reply of quarantine.lua, and nil for any other reply.
@@ -189,7 +191,8 @@ func (g *Guard) Settle(ctx context.Context, name string, err error) error {
 // Answered records that the server has granted, renewed or refused a lock. Settle and Renewed do that too.
 func (g *Guard) Answered(name string) {
 	if g.On() {
-		g.noteUse()
+		g.used.set()
+		g.startTicks()
 		g.lookSometimes(name)
 	}
 }

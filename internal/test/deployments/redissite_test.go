@@ -41,23 +41,23 @@ type siteSetup struct {
 
 const noQuarantine = "quarantine=0"
 
-func (s siteSetup) backend() string {
-	if s.redlock {
+func (setup siteSetup) backend() string {
+	if setup.redlock {
 		return "redlock"
 	}
 	return "redis"
 }
 
 // name returns the name of a subtest.
-func (s siteSetup) name(more ...string) string {
-	words := []string{s.backend(), s.policy, string(s.rules), s.params}
-	if s.loopback {
+func (setup siteSetup) name(more ...string) string {
+	words := []string{setup.backend(), setup.policy, string(setup.rules), setup.params}
+	if setup.loopback {
 		words = append(words, "loopback")
 	}
-	if s.program != installedRedis {
-		words = append(words, map[program]string{redis60: "6.0", redis8: "8", valkey: "valkey"}[s.program])
+	if setup.program != installedRedis {
+		words = append(words, map[program]string{redis60: "6.0", redis8: "8", valkey: "valkey"}[setup.program])
 	}
-	if s.noInfoInScripts {
+	if setup.noInfoInScripts {
 		words = append(words, "no-info-in-scripts")
 	}
 	return strings.Join(slices.DeleteFunc(append(words, more...), func(word string) bool { return word == "" }), ",")
@@ -72,29 +72,29 @@ const (
 	noInfoRules     acl = "rules-of-0.5.0-without-info"
 )
 
-func (s siteSetup) userRules(t testing.TB) []string {
-	if s.rules == documentedRules {
-		return redistest.DocumentedRules(t, s.backend())
+func (setup siteSetup) userRules(t testing.TB) []string {
+	if setup.rules == documentedRules {
+		return redistest.DocumentedRules(t, setup.backend())
 	}
 	rules := "resetchannels ~distlock:* &distlock:* +zadd +zrange +zrem +hset +hget +hdel +hvals +hrandfield"
-	if s.redlock {
+	if setup.redlock {
 		rules = "resetchannels ~distlock-redlock:* &distlock-redlock:*"
 	}
 	rules += " +eval +evalsha +get +set +del +pttl +pexpire +time +ping +info +@pubsub +select +client|setname"
-	if s.rules == noInfoRules {
+	if setup.rules == noInfoRules {
 		rules += " -info"
 	}
 	return strings.Fields(rules)
 }
 
 // serverOptions returns the options of a server that writes to disk only at SAVE.
-func (s siteSetup) serverOptions(t testing.TB) []testbed.Option {
+func (setup siteSetup) serverOptions(t testing.TB) []testbed.Option {
 	opts := []testbed.Option{
-		testbed.Own(), testbed.RedisProgram(s.program.path(t)),
-		testbed.RedisArgs("--appendonly", "no", "--maxmemory-policy", cmp.Or(s.policy, "noeviction")),
+		testbed.Own(), testbed.RedisProgram(setup.program.path(t)),
+		testbed.RedisArgs("--appendonly", "no", "--maxmemory-policy", cmp.Or(setup.policy, "noeviction")),
 	}
-	if s.rules != "" {
-		opts = append(opts, testbed.RedisUser(appUser.name, appUser.password, s.program.accepted(s.userRules(t))...))
+	if setup.rules != "" {
+		opts = append(opts, testbed.RedisUser(appUser.name, appUser.password, setup.program.accepted(setup.userRules(t))...))
 	}
 	return opts
 }
@@ -108,23 +108,23 @@ type site struct {
 }
 
 // start starts the servers.
-func (s siteSetup) start(t *testing.T) *site {
+func (setup siteSetup) start(t *testing.T) *site {
 	nodes := 1
-	if s.redlock {
+	if setup.redlock {
 		nodes = 3
 	}
-	return s.on(t, testbed.RedisNodes(t, nodes, s.serverOptions(t)...)...)
+	return setup.on(t, testbed.RedisNodes(t, nodes, setup.serverOptions(t)...)...)
 }
 
 // startPair starts one server, and returns its replica too.
-func (s siteSetup) startPair(t *testing.T) (*site, *testbed.Server) {
-	primary, replica := testbed.RedisPair(t, s.serverOptions(t)...)
-	return s.on(t, primary), replica
+func (setup siteSetup) startPair(t *testing.T) (*site, *testbed.Server) {
+	primary, replica := testbed.RedisPair(t, setup.serverOptions(t)...)
+	return setup.on(t, primary), replica
 }
 
 // on returns the site of running servers.
-func (s siteSetup) on(t *testing.T, servers ...*testbed.Server) *site {
-	return &site{siteSetup: s, t: t, servers: servers}
+func (setup siteSetup) on(t *testing.T, servers ...*testbed.Server) *site {
+	return &site{siteSetup: setup, t: t, servers: servers}
 }
 
 // majority returns the fewest servers that can grant a lock.

@@ -2,10 +2,14 @@ package redistest
 
 import (
 	"context"
+	"strconv"
+	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/expect"
 )
 
 // EndQuarantine lets the present quarantine of a server end at once, by dating its start back. It also works before the
@@ -37,4 +41,18 @@ func EndQuarantine(ctx context.Context, c redis.Cmdable, prefix string) error {
 		}
 	}
 	return nil
+}
+
+// AwaitAge waits until these servers are so old that a new prefix begins without the short pause on loopback. A Client
+// would wait for that pause, but a driver does not.
+func AwaitAge(t testing.TB, addrs ...string) {
+	t.Helper()
+	for _, addr := range addrs {
+		c := redis.NewClient(&redis.Options{Addr: addr})
+		expect.Within(time.Minute, 50*time.Millisecond)(t, "the server is 3 s old", func() bool {
+			uptime, _ := strconv.Atoi(c.InfoMap(t.Context(), "server").Item("Server", "uptime_in_seconds"))
+			return uptime >= 3
+		})
+		_ = c.Close()
+	}
 }

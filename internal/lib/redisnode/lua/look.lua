@@ -5,11 +5,12 @@
 -- client    "holder" if it holds a lock, "recent" if it has used this address in the last minute, "upgrade" if it has
 --           found a prefix that only earlier releases have used, and otherwise "idle"
 -- loopback  1 if the server is on the client's machine, where holders show themselves several times a second
+-- knownRun  the run ID at the client's last look, if any
 -- told      lines of INFO, if the script may not ask for them
 --
--- reply  the record, 1 if that is new, and the result of quarantine, if it has one
+-- reply  the record, 1 if that is new, 1 if the server may evict the copies, and the result of quarantine, if it has one
 local record, hash, due, earlier = KEYS[2], KEYS[3], KEYS[4], KEYS[5]
-local client, loopback, told, terms = ARGV[1], ARGV[2] == '1', ARGV[3], Terms(ARGV, 4)
+local client, loopback, knownRun, told, terms = ARGV[1], ARGV[2] == '1', ARGV[3], ARGV[4], Terms(ARGV, 5)
 local time = ms()
 
 local sections = {}
@@ -39,7 +40,8 @@ local function judge()
   local sameProcess = id and runID == info('server', 'run_id')
   local forkedAt = info('replication', 'second_repl_offset') -- a server that does not tell may have been promoted
   local promoted = not upgraded and (forkedAt and forkedAt ~= '-1' or not forkedAt and id and not sameProcess)
-  local flushed = not upgraded and not id and (info('commandstats', 'cmdstat_flush%a+') or info('commandstats', 'cmdstat_swapdb'))
+  local deleted = loopback and knownRun == info('server', 'run_id') -- as some test suites do in place of a flush
+  local flushed = not upgraded and not id and (deleted or info('commandstats', 'cmdstat_flush%a+') or info('commandstats', 'cmdstat_swapdb'))
   local inUse = client == 'holder' or client == 'recent'
   local uptime = tonumber(info('server', 'uptime_in_seconds') or '')
 
@@ -70,12 +72,13 @@ local function judge()
   end
 end
 
+local policy = info('memory', 'maxmemory_policy') or 'unknown'
+local evictsAll = policy ~= 'noeviction' and not string.find(policy, '^volatile')
+
 -- keepCopies creates the hash of copies.lua if the server may evict keys, and removes it once it is needless.
 -- It reports whether the hash exists.
 local function keepCopies()
-  local policy = info('memory', 'maxmemory_policy') or 'unknown'
   local copies = Copies(hash, due)
-  local evictsAll = policy ~= 'noeviction' and not string.find(policy, '^volatile')
   local evicted = not copies and (keepsCopies == '1' or evictsAll and (info('stats', 'evicted_keys') or '0') ~= '0')
   if evicted then -- the hash itself may have been, and held locks with it
     seen = time
@@ -115,4 +118,4 @@ if changed then
   redis.call('DEL', record) -- a full server allows this first write, and then the next
   redis.call('SET', record, content)
 end
-return {content, changed and 1 or 0, quarantine(record, terms, true)}
+return {content, changed and 1 or 0, evictsAll and not terms.bare and 1 or 0, quarantine(record, terms, true)}
