@@ -140,8 +140,9 @@ func (d redisDeployment) leftovers(t *testing.T) (left []string) {
 		must(t, err)
 		for _, key := range keys {
 			permanent := slices.ContainsFunc([]string{":version", "}:clock", "}:history", "}:copies", "}:due"}, func(end string) bool { return strings.HasSuffix(key, end) })
-			tombstone := strings.Contains(key, "}:dead:") && c.PTTL(t.Context(), key).Val() != -1 // some last a minute
-			if !permanent && !tombstone && !strings.Contains(key, "}:done:") {
+			// Some tombstones last a minute, and the lease record of a holder that never released lasts two pauses.
+			expiring := (strings.Contains(key, "}:dead:") || strings.Contains(key, "}:leases:")) && c.PTTL(t.Context(), key).Val() != -1
+			if !permanent && !expiring && !strings.Contains(key, "}:done:") {
 				left = append(left, s.Addr()+" has "+key)
 			}
 		}
