@@ -269,6 +269,25 @@ func TestEvictedHashUnderAnyPolicy(t *testing.T) {
 	}
 }
 
+// Some services evict keys, but do not tell their policy. No setting would end a refusal there.
+func TestHiddenPolicy(t *testing.T) {
+	t.Parallel()
+	s := evicting(t, "volatile-lru")
+	s.editor = func() *scriptEditor {
+		return editScripts("maxmemory_policy", "no_such_field", "info('stats', 'evicted_keys')", "'7'", "info('server', 'uptime_in_seconds')", "86400")
+	}
+	n := s.open(Options{})
+	job := n.acquire(request("job"))
+	if marked, err := job.Marked(t.Context()); marked || err != nil {
+		t.Fatalf("Marked before the job = %t, %v", marked, err)
+	}
+	expect.NoError(t, job.Mark(t.Context(), time.Hour))
+	n.evict()
+	if marked, err := job.Marked(t.Context()); !marked || err != nil {
+		t.Errorf("Marked after an eviction = %t, %v", marked, err)
+	}
+}
+
 func TestOlderMarkGetsCopy(t *testing.T) {
 	t.Parallel()
 	s := evicting(t, "volatile-lru")

@@ -73,7 +73,7 @@ local function judge()
 end
 
 local policy = info('memory', 'maxmemory_policy') or 'unknown'
-local evictsAll = policy ~= 'noeviction' and not string.find(policy, '^volatile')
+local evictsAll = policy ~= 'noeviction' and policy ~= 'unknown' and not string.find(policy, '^volatile')
 
 -- keepCopies creates the hash of copies.lua if the server may evict keys, and removes it once it is needless.
 -- It reports whether the hash exists.
