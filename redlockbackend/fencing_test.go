@@ -176,7 +176,7 @@ type chaos struct {
 
 	mu       sync.Mutex
 	grants   []grant
-	pause    sync.RWMutex // locked for writing to stop all clients
+	pause    sync.RWMutex // locked for writing to stop all grants
 	overlaps atomic.Int64 // grants while another client still held the lock
 	holders  exclusion.Holders
 }
@@ -195,27 +195,38 @@ func (c *chaos) client(ctx context.Context, r *testDriver, skew time.Duration) {
 	rng := rand.New(rand.NewPCG(uint64(skew), 7))
 	r.clock = func() time.Time { return time.Now().Add(skew) }
 	for ctx.Err() == nil {
-		c.pause.RLock()
 		req := request(c.name)
 		req.TTL = 4 * minTTL
-		start := time.Now()
 		l := r.NewLock(req)
+		c.pause.RLock()
+		start := time.Now()
 		number, err := l.Acquire(c.t.Context())
+		c.pause.RUnlock()
 		if err == nil {
-			c.mu.Lock()
-			c.grants = append(c.grants, grant{start, time.Now(), number})
-			c.mu.Unlock()
-			if c.holders.Enter() != nil {
-				c.overlaps.Add(1)
-			}
-			nap(time.Duration(rng.IntN(8000)) * time.Microsecond)
-			c.holders.Leave()
+			c.hold(ctx, rng, grant{start, time.Now(), number})
 		}
 		if !errors.Is(err, driver.ErrHeld) {
 			_ = l.Release(c.t.Context()) // if it fails on a busy machine, the lock expires
 		}
-		c.pause.RUnlock()
 		nap(time.Duration(rng.IntN(2000)) * time.Microsecond)
+	}
+}
+
+// hold records a grant, and keeps the lock for a few milliseconds. On a busy machine, a rival's attempt takes longer
+// than that. So every tenth holder stays until a rival has got in.
+func (c *chaos) hold(ctx context.Context, rng *rand.Rand, g grant) {
+	c.mu.Lock()
+	c.grants = append(c.grants, g)
+	stays := len(c.grants)%10 == 0
+	c.mu.Unlock()
+	if c.holders.Enter() != nil {
+		c.overlaps.Add(1)
+	}
+	defer c.holders.Leave()
+	before := c.overlaps.Load()
+	nap(time.Duration(rng.IntN(8000)) * time.Microsecond)
+	for stays && c.overlaps.Load() == before && ctx.Err() == nil {
+		nap(time.Millisecond)
 	}
 }
 
