@@ -181,6 +181,8 @@ type chaos struct {
 	holders  exclusion.Holders
 }
 
+const chaosTTL = 4 * minTTL
+
 type grant struct {
 	start, done time.Time
 	number      uint64
@@ -196,14 +198,14 @@ func (c *chaos) client(ctx context.Context, r *testDriver, skew time.Duration) {
 	r.clock = func() time.Time { return time.Now().Add(skew) }
 	for ctx.Err() == nil {
 		req := request(c.name)
-		req.TTL = 4 * minTTL
+		req.TTL = chaosTTL
 		l := r.NewLock(req)
 		c.pause.RLock()
 		start := time.Now()
 		number, err := l.Acquire(c.t.Context())
 		c.pause.RUnlock()
 		if err == nil {
-			c.hold(ctx, rng, grant{start, time.Now(), number})
+			c.hold(rng, grant{start, time.Now(), number})
 		}
 		if !errors.Is(err, driver.ErrHeld) {
 			_ = l.Release(c.t.Context()) // if it fails on a busy machine, the lock expires
@@ -213,8 +215,8 @@ func (c *chaos) client(ctx context.Context, r *testDriver, skew time.Duration) {
 }
 
 // hold records a grant, and keeps the lock for a few milliseconds. On a busy machine, a rival's attempt takes longer
-// than that. So every tenth holder stays until a rival has got in.
-func (c *chaos) hold(ctx context.Context, rng *rand.Rand, g grant) {
+// than that. So every tenth holder stays until a rival has got in, but leaves before its lock can expire.
+func (c *chaos) hold(rng *rand.Rand, g grant) {
 	c.mu.Lock()
 	c.grants = append(c.grants, g)
 	stays := len(c.grants)%10 == 0
@@ -225,7 +227,7 @@ func (c *chaos) hold(ctx context.Context, rng *rand.Rand, g grant) {
 	defer c.holders.Leave()
 	before := c.overlaps.Load()
 	nap(time.Duration(rng.IntN(8000)) * time.Microsecond)
-	for stays && c.overlaps.Load() == before && ctx.Err() == nil {
+	for stays && c.overlaps.Load() == before && time.Since(g.start) < chaosTTL*3/4 {
 		nap(time.Millisecond)
 	}
 }
