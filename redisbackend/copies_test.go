@@ -251,6 +251,10 @@ func TestEvictedHash(t *testing.T) {
 	if n.acquire(request("other")); !refusesJobs() {
 		t.Error("a job may run again after the pause")
 	}
+	openDefault(t, s.Addr(), n.opt.Prefix, newUser(t, s.Addr(), "app", "~*", "&*", "+@all", "-info"))
+	if s.open(Options{}); !refusesJobs() {
+		t.Error("a job may run again after the look of a user without INFO")
+	}
 	s.do("CONFIG", "SET", "maxmemory-policy", "volatile-lru")
 	if s.open(Options{}); refusesJobs() {
 		t.Error("jobs are still refused")
@@ -269,7 +273,7 @@ func TestEvictedHashUnderAnyPolicy(t *testing.T) {
 	}
 }
 
-// Some services evict keys, but do not tell their policy. No setting would end a refusal there.
+// Some services evict keys, but do not tell their policy. Locks pause on a suspicion, but jobs stop only on a proof.
 func TestHiddenPolicy(t *testing.T) {
 	t.Parallel()
 	s := evicting(t, "volatile-lru")
@@ -277,6 +281,8 @@ func TestHiddenPolicy(t *testing.T) {
 		return editScripts("maxmemory_policy", "no_such_field", "info('stats', 'evicted_keys')", "'7'", "info('server', 'uptime_in_seconds')", "86400")
 	}
 	n := s.open(Options{})
+	wantQuarantine(t, n.lock(request("job")).Acquire)
+	n.endQuarantine()
 	job := n.acquire(request("job"))
 	if marked, err := job.Marked(t.Context()); marked || err != nil {
 		t.Fatalf("Marked before the job = %t, %v", marked, err)
@@ -285,6 +291,11 @@ func TestHiddenPolicy(t *testing.T) {
 	n.evict()
 	if marked, err := job.Marked(t.Context()); !marked || err != nil {
 		t.Errorf("Marked after an eviction = %t, %v", marked, err)
+	}
+	n.raw.Del(t.Context(), n.layout.Copies(0), n.layout.Done("job"))
+	s.open(Options{})
+	if marked, err := job.Marked(t.Context()); !errors.Is(err, redisnode.ErrMarksEvicted) {
+		t.Errorf("Marked after the loss of the copies = %t, %v", marked, err)
 	}
 }
 

@@ -73,14 +73,15 @@ local function judge()
 end
 
 local policy = info('memory', 'maxmemory_policy') or 'unknown'
-local evictsAll = policy ~= 'noeviction' and policy ~= 'unknown' and not string.find(policy, '^volatile')
+local evictsAll = policy ~= 'noeviction' and not string.find(policy, '^volatile')
 
 -- keepCopies creates the hash of copies.lua if the server may evict keys, and removes it once it is needless.
 -- It reports whether the hash exists.
 local function keepCopies()
   local copies = Copies(hash, due)
-  local evicted = not copies and (keepsCopies == '1' or evictsAll and (info('stats', 'evicted_keys') or '0') ~= '0')
-  if evicted then -- the hash itself may have been, and held locks with it
+  local lost = not copies and keepsCopies == '1'
+  local mayBeLost = not copies and evictsAll and (info('stats', 'evicted_keys') or '0') ~= '0'
+  if lost or mayBeLost then -- held locks may have been evicted with the hash
     seen = time
     closeUntil(time + defaultLength, 'evicted')
   elseif copies then
@@ -93,7 +94,8 @@ local function keepCopies()
     return false
   end
 
-  local lossy = evictsAll and (evicted or copies and copies.lossy)
+  -- A lossy hash stops jobs until the policy changes. A server that hides its policy never shows that, so it needs a proof.
+  local lossy = evictsAll and (lost or mayBeLost and policy ~= 'unknown' or copies and copies.lossy)
   if not copies or copies.policy ~= policy then
     redis.call('HDEL', hash, '') -- a full server allows this first write, and then the next
     redis.call('HSET', hash, '', (lossy and 'lossy ' or 'complete ') .. policy)
