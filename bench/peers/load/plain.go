@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -70,7 +71,7 @@ func plainRedis(u *serverurl.URL) lockFunc {
 	return func(ctx context.Context, name string) (func(context.Context) error, error) {
 		key := fmt.Sprintf("plain:{%d}:%s", redisnode.Bucket(name), name) // on the same shard as distlock's
 		// The factor leaves the timeout to ctx.
-		m := locks.NewMutex(key, redsync.WithExpiry(u.TTL), redsync.WithFailFast(true), redsync.WithTimeoutFactor(1))
+		m := locks.NewMutex(key, redsync.WithExpiry(cmp.Or(u.TTL, defaultTTL)), redsync.WithFailFast(true), redsync.WithTimeoutFactor(1))
 		return func(ctx context.Context) error {
 			_, err := m.UnlockContext(ctx)
 			return err
