@@ -9,8 +9,8 @@ import (
 // The server keeps it until its lease ends, or until any process calls [Client.ForceUnlock] with its name
 // and token. Nobody renews it, and nobody learns of its loss. Detach sends no request.
 //
-// So a quarantine protects a detached lock only for its length, 30 s by default on Redis and Redlock. If the
-// server loses a longer lease, somebody else can get the lock before its ValidUntil. Fence the work with the token.
+// So a quarantine protects a detached lock only for its length, 30 s by default on Redis, Redlock and PostgreSQL.
+// If the server loses a longer lease, somebody else can get the lock before its ValidUntil. Fence the work with the token.
 //
 // The handle ends as it does at Unlock, so read ValidUntil first. A later Unlock releases nothing,
 // and returns ErrNotHeld.

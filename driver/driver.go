@@ -19,8 +19,8 @@
 // deleted. Draw the number only while no other Acquire for the name can run. An INSERT alone does
 // not ensure that: it computes its values first, and a rival can acquire and release the lock
 // with a larger number before the row is written. SQLite has only one writer at a time, so
-// the example below is safe. Package pgbackend shows how to do it on PostgreSQL. It is a complete backend on
-// the public API, and the one to read first.
+// the example below is safe. Package pgbackend shows how to do it on PostgreSQL. It is a complete backend,
+// and the one to read first.
 //
 // Then create a Client from the driver:
 //

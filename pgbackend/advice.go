@@ -108,6 +108,8 @@ func fixFor(err error, wasReady bool) string {
 	case errors.Is(err, errReadOnly) && !errors.Is(err, context.DeadlineExceeded): // the primary may be the silent host
 		return "locks need the primary: give its address, or list all hosts, as in postgres://db1,db2/shop; " +
 			"if this is the primary, turn default_transaction_read_only off"
+	case errors.Is(err, errFormerPrimary):
+		return "stop it, or make it a standby of the other; if that stays silent for a whole quarantine, the Client goes back to this one"
 	case !connecting:
 		return ""
 	case unknownParameter(err) && says("search_path", "schema", "Schema", "options"):

@@ -13,6 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"example.com/distlock/internal/lib/core/quarantine"
 )
 
 // A database sends statements. It knows nothing of locks.
@@ -23,7 +25,12 @@ type database struct {
 	addresses string               // for errors
 	slots     chan struct{}        // one fewer than a pool has connections
 	pooler    pooler
-	schema    string // quoted
+
+	schema      string // quoted
+	namesSchema bool   // the user has chosen it
+
+	quarantine quarantine.Policy
+	timelines  timelines
 
 	toRenewals, toCalls chan *pgxpool.Conn // see release
 
@@ -44,7 +51,9 @@ type database struct {
 // newDatabase changes config.
 func newDatabase(config *pgxpool.Config, o settings) (*database, error) {
 	c, addresses := config.ConnConfig, addressesOf(config.ConnConfig)
-	db := &database{config: config, addresses: strings.Join(addresses, ","), slots: make(chan struct{}, o.MaxConns-1), schema: quote(o.Schema)}
+	db := &database{config: config, addresses: strings.Join(addresses, ","), slots: make(chan struct{}, o.MaxConns-1), quarantine: o.quarantine}
+	db.schema, db.namesSchema = quote(cmp.Or(o.Schema, "public")), o.Schema != ""
+	db.timelines.patience = o.quarantine.AfterPromotion()
 	if o.ambiguousURL {
 		db.addresses = hiddenHosts
 	}
@@ -68,7 +77,7 @@ func newDatabase(config *pgxpool.Config, o settings) (*database, error) {
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, defaultTimeout)
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec // prepares nothing by itself
 	c.RuntimeParams["application_name"] = cmp.Or(c.RuntimeParams["application_name"], "distlock")
-	c.ValidateConnect = db.pooler.requirePrimary
+	c.ValidateConnect = db.requirePrimary
 	c.BuildContextWatcherHandler = func(conn *pgconn.PgConn) ctxwatch.Handler {
 		return &graceHandler{conn: conn.Conn(), open: db.open}
 	}
@@ -80,7 +89,7 @@ func newDatabase(config *pgxpool.Config, o settings) (*database, error) {
 	db.closeBrokenSoon(config)
 	db.open, db.stop = context.WithCancel(context.Background())
 	for _, address := range addresses {
-		h, err := newHost(db, address)
+		h, err := newHost(db, address, len(addresses) > 1 && o.quarantine.Length > 0)
 		if err != nil {
 			db.close()
 			return nil, err
@@ -95,7 +104,7 @@ func newDatabase(config *pgxpool.Config, o settings) (*database, error) {
 func (db *database) close() {
 	db.stop()
 	for _, h := range db.hosts {
-		h.pool.Close()
+		h.close()
 	}
 	db.abandoned.Wait()
 }
@@ -126,6 +135,7 @@ func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string
 // A connState is what the driver has learnt about a connection.
 type connState struct {
 	host        *host
+	started     int64 // of the server that has last answered on it
 	loggedIn    time.Time
 	retireAt    time.Time
 	unconfirmed bool // its commit has stopped waiting for the synchronous standby; the server only warns of that

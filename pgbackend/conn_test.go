@@ -126,7 +126,7 @@ func TestErrorAfterAnUnconfirmedCommit(t *testing.T) {
 		routine    string
 		mayHaveRun bool
 	}{{"SyncRepWaitForLSN", true}, {"another", false}} {
-		_, err := sendOn[yes](ctx, db, conn, "DO $$ BEGIN RAISE WARNING '"+c.routine+"'; RAISE query_canceled; END $$", nil)
+		_, err := sendOn[yes](ctx, db, conn, 0, "DO $$ BEGIN RAISE WARNING '"+c.routine+"'; RAISE query_canceled; END $$", nil)
 		if !hasCode(err, "57014") || mayHaveRun(err) != c.mayHaveRun {
 			t.Errorf("after a warning from %s: %v; may have run: %t, want %t", c.routine, err, mayHaveRun(err), c.mayHaveRun)
 		}

@@ -6,15 +6,15 @@
 //
 // A lock is a row with an owner and an expiry. Unlike an advisory lock, it belongs to no connection. So it
 // outlasts a restart of the server, works through PgBouncer in transaction mode, and is not given to a rival before
-// its holder has stopped. A promoted standby has only the locks that have reached it. docs/deploying/postgres.md says what is
-// promised, and how to set up the database.
+// its holder has stopped. A promoted standby may lack some locks, so it grants none until their holders have stopped.
+// docs/deploying/postgres.md says what is promised, and how to set up the database.
 //
 // The backend has exclusive locks, tokens, marks, Inspect and lists. It has no shared locks. Waiters poll, and are served
 // in about their order.
 //
 // # For authors of drivers
 //
-// The package uses only distlock's public API, so you can copy its shape. Read url.go and driver.go first, and
-// then lock.go. These are the required part. wait.go, mark.go, inspect.go and list.go each add an optional interface.
-// The other files deal with connections, set-up and errors.
+// Apart from its quarantine, the package uses only distlock's public API, so you can copy its shape. Read url.go and
+// driver.go first, and then lock.go. These are the required part. wait.go, mark.go, inspect.go and list.go each add an
+// optional interface. The other files deal with connections, failovers, set-up and errors.
 package pgbackend

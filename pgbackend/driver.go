@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/optional"
 )
 
 // backend implements driver.Driver.
@@ -16,7 +17,6 @@ type backend struct {
 
 	loginHook        bool // the program supplies the credentials of each connection
 	allowPublication bool
-	configWarning    error // until OnWarning has reported it
 
 	nextSweep atomic.Int64 // in seconds since 1970
 	polls     pollLimit
@@ -29,6 +29,8 @@ var (
 	_ driver.Warner       = (*backend)(nil)
 	_ driver.Marker       = (*lock)(nil)
 	_ driver.Poller       = (*lock)(nil)
+
+	_ optional.Quarantiner = (*backend)(nil)
 )
 
 func (b *backend) Capabilities() driver.Capabilities {
@@ -57,13 +59,7 @@ func (b *backend) NewLock(r driver.Request) driver.Lock {
 	return &lock{b: b, name: []byte(r.Name), owner: r.Owner, ttl: r.TTL, metadata: []byte(r.Metadata), waits: r.Waits}
 }
 
-func (b *backend) OnWarning(warn func(error)) {
-	b.warn = warn
-	if b.configWarning != nil {
-		warn(b.configWarning)
-		b.configWarning = nil
-	}
-}
+func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 
 func (b *backend) String() string { return b.db.addresses }
 

@@ -25,6 +25,7 @@ type host struct {
 	db      *database
 	address string
 	pool    *pgxpool.Pool
+	scout   *scout       // nil if there is nothing to compare
 	pings   atomic.Int32 // that are running
 
 	mu      sync.Mutex
@@ -39,12 +40,21 @@ const (
 	minPause, maxPause = 100 * time.Millisecond, 2 * time.Second
 )
 
-func newHost(db *database, address string) (h *host, err error) {
+func newHost(db *database, address string, compares bool) (h *host, err error) {
 	h = &host{db: db, address: address}
 	config := *db.config
 	config.BeforeConnect, config.ShouldPing = h.beforeConnect, h.checkIdle
-	h.pool, err = pgxpool.NewWithConfig(context.Background(), &config)
+	if h.pool, err = pgxpool.NewWithConfig(context.Background(), &config); err == nil && compares {
+		h.scout, err = newScout(h)
+	}
 	return h, err
+}
+
+func (h *host) close() {
+	h.pool.Close()
+	if h.scout != nil {
+		h.scout.pool.Close()
+	}
 }
 
 func (h *host) conns() int32 {
@@ -109,13 +119,9 @@ func (h *host) beforeConnect(ctx context.Context, c *pgx.ConnConfig) error {
 	if err != nil {
 		return err
 	}
-	own := slices.DeleteFunc(targetsOf(c), func(t *pgconn.FallbackConfig) bool { return targetAddress(t) != h.address })
-	c.Host, c.Port, c.TLSConfig, c.Fallbacks = own[0].Host, own[0].Port, own[0].TLSConfig, own[1:]
-	if hook := h.db.config.BeforeConnect; hook != nil {
-		if err := hook(ctx, c); err != nil {
-			l.end(err)
-			return err
-		}
+	if err := h.aim(ctx, c); err != nil {
+		l.end(err)
+		return err
 	}
 	if l.patient {
 		c.ConnectTimeout = max(c.ConnectTimeout, patientTimeout)
@@ -126,6 +132,16 @@ func (h *host) beforeConnect(ctx context.Context, c *pgx.ConnConfig) error {
 	}
 	tracer.ConnectTracers = append(tracer.ConnectTracers, l)
 	c.Tracer = tracer
+	return nil
+}
+
+// aim removes the other hosts from c, and calls the user's hook.
+func (h *host) aim(ctx context.Context, c *pgx.ConnConfig) error {
+	own := slices.DeleteFunc(targetsOf(c), func(t *pgconn.FallbackConfig) bool { return targetAddress(t) != h.address })
+	c.Host, c.Port, c.TLSConfig, c.Fallbacks = own[0].Host, own[0].Port, own[0].TLSConfig, own[1:]
+	if hook := h.db.config.BeforeConnect; hook != nil {
+		return hook(ctx, c)
+	}
 	return nil
 }
 

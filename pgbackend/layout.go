@@ -42,11 +42,36 @@ CREATE TABLE IF NOT EXISTS public.distlock_marks (
 CREATE INDEX IF NOT EXISTS distlock_marks_expires ON public.distlock_marks (expires);
 `
 
-// CreateSQL returns the statements that create the tables in a schema, or in public if that is empty. Put them into a
+// privateSQL runs the statements in place of %s. Default privileges may open new tables to all roles, or to those of an
+// HTTP API, as on Supabase. It takes those rights away, but only from the tables that it has created.
+const privateSQL = `
+DECLARE
+	old oid[] := ARRAY(SELECT oid FROM pg_class WHERE relname IN ('distlock_locks', 'distlock_buckets', 'distlock_marks'));
+	revocation text;
+BEGIN
+%s
+FOR revocation IN
+	SELECT DISTINCT format('REVOKE ALL ON %%s FROM %%s', c.oid::regclass, coalesce(rolname, 'PUBLIC'))
+	FROM pg_class c, aclexplode(relacl) a LEFT JOIN pg_roles r ON r.oid = grantee
+	WHERE relname IN ('distlock_locks', 'distlock_buckets', 'distlock_marks') AND c.oid <> ALL (old)
+		AND grantee <> relowner AND (grantee = 0 OR rolname IN ('anon', 'authenticated'))
+LOOP EXECUTE revocation; END LOOP;
+END `
+
+// createIn returns the statement that creates the tables in a quoted schema.
+func createIn(schema string) string {
+	tag := "$$"
+	for strings.Contains(schema, tag) {
+		tag = "$x" + tag[1:]
+	}
+	return "DO " + tag + fmt.Sprintf(privateSQL, strings.TrimSpace(inSchema(createSQL, schema))) + tag + ";\n"
+}
+
+// CreateSQL returns the statement that creates the tables in a schema, or in public if that is empty. Put it into a
 // migration if the program's role may not create tables. That role needs SELECT, INSERT, UPDATE and DELETE on them.
-// If a publication will cover the tables, run the statements on its subscribers first. Subscribers must take no locks
+// If a publication will cover the tables, run the statement on its subscribers first. Subscribers must take no locks
 // in those tables.
-func CreateSQL(schema string) string { return inSchema(createSQL, quote(cmp.Or(schema, "public"))) }
+func CreateSQL(schema string) string { return createIn(quote(cmp.Or(schema, "public"))) }
 
 // inSchema rewrites a statement of this package for a quoted schema.
 func inSchema(sql, schema string) string { return strings.ReplaceAll(sql, "public.", schema+".") }
@@ -61,14 +86,14 @@ func (l *lock) bucket() int {
 
 // The catalog shows a table even to a role that may not use its schema.
 const accessSQL = `
-	SELECT session_user, current_user, current_database(), count(DISTINCT c.oid) = 3,
+	SELECT session_user, current_user, current_database(), current_setting('search_path'), count(DISTINCT c.oid) = 3,
 		coalesce(bool_and(has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, privilege)), false)
 	FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege
 	WHERE n.nspname = (parse_ident($1))[1] AND c.relname IN ('distlock_locks', 'distlock_buckets', 'distlock_marks')`
 
 type access struct {
-	Login, Role, Database string
-	Exist, Allowed        bool
+	Login, Role, Database, Path string
+	Exist, Allowed              bool
 }
 
 const grantSQL = "GRANT SELECT, INSERT, UPDATE, DELETE ON public.distlock_locks, public.distlock_buckets, public.distlock_marks"
@@ -83,18 +108,38 @@ func (db *database) createTables(ctx context.Context, allowPublication bool) err
 			return err
 		}
 	}
-	return db.execScript(ctx, beforeCreateSQL+inSchema(createSQL, db.schema))
+	return db.execScript(ctx, beforeCreateSQL+createIn(db.schema))
+}
+
+// firstAccess saves a round trip, since a look is due anyway.
+func (db *database) firstAccess(ctx context.Context) (access, error) {
+	if db.quarantine.Length > 0 {
+		s, err := db.look(paced(ctx))
+		if err == nil {
+			err = db.checkRelated(s.server)
+		}
+		if err != nil {
+			return access{}, err
+		}
+		if s.failed == nil {
+			return s.access, nil
+		}
+	}
+	return queryRow[access](ctx, db, accessSQL, db.schema)
 }
 
 // setUp creates the tables if they are missing, and checks that the role may use them.
 func (db *database) setUp(ctx context.Context, allowPublication bool) error {
 	var notCreated error
-	a, err := queryRow[access](ctx, db, accessSQL, db.schema)
+	a, err := db.firstAccess(ctx)
+	if err == nil {
+		err = db.checkSearchPath(ctx, a.Path)
+	}
 	if err == nil && !a.Exist {
 		notCreated = db.createTables(ctx, allowPublication) // fails if another role was first, so look again
 		a, err = queryRow[access](ctx, db, accessSQL, db.schema)
 	}
-	create := fmt.Sprintf("CREATE SCHEMA IF NOT EXISTS %s;\n%s", db.schema, inSchema(createSQL, db.schema))
+	create := fmt.Sprintf("CREATE SCHEMA IF NOT EXISTS %s;\n%s", db.schema, createIn(db.schema))
 	grant := fmt.Sprintf("GRANT USAGE ON SCHEMA %s TO %s;\n%s TO %[2]s;", db.schema, quote(a.Role), inSchema(grantSQL, db.schema))
 	switch {
 	case err != nil, a.Exist && a.Allowed:

@@ -9,7 +9,7 @@ import (
 
 func TestWireDoc(t *testing.T) {
 	doc := backendtest.ReadWireDoc(t, "PostgreSQL")
-	doc.Want(t, CreateSQL(""))
+	doc.Want(t, inSchema(createSQL, quote("public")))
 	for _, row := range doc.Examples(t, 2, 2) {
 		if got := newLock(&backend{prefix: []byte("distlock")}, row[0]).bucket(); int64(got) != backendtest.CellNumber(row[1]) {
 			t.Errorf("%q has the bucket %d, want %s", row[0], got, row[1])
@@ -20,7 +20,7 @@ func TestWireDoc(t *testing.T) {
 func TestClientsCreateTheTablesAtOnce(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	s.schema = `Public."; --` + newName()
+	s.schema = `Public."; $$ $x$ %s --` + newName()
 	s.exec("CREATE SCHEMA " + quote(s.schema))
 	s.exec("GRANT ALL ON SCHEMA " + quote(s.schema) + " TO PUBLIC")
 	var checks []<-chan error
@@ -64,6 +64,27 @@ func TestErrorHasTheSQL(t *testing.T) {
 		s.exec(sql)
 		if err := cycle(t.Context(), c); err != nil {
 			t.Errorf("%s: after %s\n%v", name, sql, err)
+		}
+	}
+}
+
+func TestNewTablesArePrivate(t *testing.T) {
+	t.Parallel()
+	for name, create := range map[string]func(*store){
+		"Client":    func(s *store) { must(t, client(t, s.url()).Ping(t.Context())) },
+		"CreateSQL": func(s *store) { s.exec(CreateSQL(s.schema)) },
+	} {
+		s := newStore(t)
+		s.exec("DO 'BEGIN CREATE ROLE anon; CREATE ROLE authenticated; EXCEPTION WHEN duplicate_object THEN END'")
+		service, _ := s.newRole()
+		s.exec("ALTER DEFAULT PRIVILEGES IN SCHEMA " + s.schema + " GRANT ALL ON TABLES TO PUBLIC, anon, authenticated, " + service)
+		s.exec(createSQL + "DROP TABLE public.distlock_locks, public.distlock_marks")
+		create(s)
+		for role, want := range map[string]int{"public": 1, "anon": 1, "authenticated": 1, service: 3} {
+			open := s.exec("SELECT FROM pg_class WHERE relnamespace = $1::text::regnamespace AND relkind = 'r' AND has_table_privilege($2, oid, 'SELECT, DELETE')", s.schema, role)
+			if open != want {
+				t.Errorf("%s: %d tables are open to %s, want %d", name, open, role, want)
+			}
 		}
 	}
 }

@@ -27,10 +27,13 @@ type lock struct {
 	pace        pace
 }
 
-const rivalSQL = `holder AS (
-		SELECT owner, metadata, expires FROM public.distlock_locks WHERE prefix = $1 AND name = $2 AND expires > clock_timestamp()
+const rivalSQL = `found AS (
+		SELECT owner, metadata, extract(epoch FROM expires - clock_timestamp())::float8 AS seconds
+		FROM public.distlock_locks WHERE prefix = $1 AND name = $2
+	), holder AS (
+		SELECT FROM found WHERE seconds > 0
 	), rival AS (
-		SELECT metadata, extract(epoch FROM expires - clock_timestamp())::float8 AS seconds FROM holder WHERE owner <> $3
+		SELECT metadata, seconds FROM found WHERE seconds > 0 AND owner <> $3
 	)`
 
 // grantIf returns the WITH queries that acquire the lock if it is free and condition holds:
@@ -62,15 +65,17 @@ func grantIf(condition string) string {
 // acquireSQL does not confirm the refusal of a waiter, who asks again and again.
 var acquireSQL = "WITH " + grantIf("true") + ", " + confirmIf("NOT $7 AND EXISTS (SELECT FROM rival)") + verdictSQL
 
-const verdictSQL = `
-	SELECT coalesce(number, 0), metadata, coalesce(seconds, 0)
-	FROM (SELECT) one LEFT JOIN granted ON true LEFT JOIN rival ON true`
+const (
+	verdictSQL        = " SELECT " + verdictColumnsSQL + " FROM (SELECT) one LEFT JOIN granted ON true LEFT JOIN rival ON true"
+	verdictColumnsSQL = "coalesce(number, 0), metadata, coalesce((SELECT seconds FROM found), 0), " + startedSQL
+)
 
 // A verdict is the reply to a request for the lock.
 type verdict struct {
 	Number  uint64  // 0 if it is refused
 	Rival   []byte  // the holder's metadata
-	Seconds float64 // until the holder's lock expires
+	Seconds float64 // until the last holder's lock expires; negative if it has
+	Started int64   // of the server
 }
 
 func (v verdict) refusal() *driver.HeldError {
@@ -86,10 +91,18 @@ func (l *lock) record(reply verdict, err error) bool {
 	return reply.Number != 0 || err != nil
 }
 
+// accept returns the result of a request for the lock that was not refused.
+func (l *lock) accept(ctx context.Context, reply verdict, err error) (uint64, error) {
+	if err == nil && reply.Seconds < 0 {
+		err = l.b.db.checkTakeover(ctx, reply.Started, time.Now().Add(time.Duration(reply.Seconds*float64(time.Second))))
+	}
+	return reply.Number, err
+}
+
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
-	reply, err := queryRow[verdict](ctx, l.b.db, acquireSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl, l.waits)
+	reply, err := queryRow[verdict](asGrant(ctx), l.b.db, acquireSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl, l.waits)
 	if l.record(reply, err) {
-		return reply.Number, err
+		return l.accept(ctx, reply, err)
 	}
 	if l.mayArrive { // no Release follows a refusal
 		if err := l.Release(ctx); err != nil && !errors.Is(err, driver.ErrNotHeld) {

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/core/quarantine"
 )
 
 // Options configure New. The zero value and nil mean the defaults.
@@ -18,8 +20,8 @@ type Options struct {
 	Prefix string
 
 	// Schema is the schema of the tables, without quotes. The search_path does not count, since two roles could
-	// then find different tables. If Schema is empty and the config's search_path suggests another schema, the
-	// Client logs a warning. Default: "public".
+	// then find different tables. Schema is required if the search_path of the config or the role
+	// begins with another schema than public. Default: "public".
 	Schema string
 
 	// MaxConns limits the connections of the Client to each host, of which one is kept free for renewals.
@@ -30,6 +32,18 @@ type Options struct {
 	// them. Set it only if all subscribers have the tables or need none, since the others stop replicating. Tables
 	// that exist are used either way. Default: false.
 	AllowPublication bool
+
+	// Quarantine keeps a lock exclusive when a standby that lacks it is promoted. That server grants no lock for this
+	// time, counted from when a client notices the promotion. And no holder goes on for longer without reaching the
+	// server, whatever its TTL. Meanwhile Lock waits, and TryLock returns an error that matches distlock.ErrUnavailable.
+	//
+	// Choose a longer one if locks must outlast longer outages. Make it 20 s longer than the TTL, and give it to all
+	// clients of the prefix. Default: 30 s for holders, and a pause of 50 s.
+	Quarantine time.Duration
+
+	// NoQuarantine chooses availability instead, as quarantine=0 does in a URL. No call pauses, and the Client does not
+	// compare its hosts. A failover is then safe only with a synchronous standby. Default: false.
+	NoQuarantine bool
 }
 
 // settings are the Options, and what New or a URL adds to them.
@@ -37,6 +51,7 @@ type settings struct {
 	Options
 	loginHook    bool // the program supplies the credentials of each connection
 	ambiguousURL bool // see isAmbiguous
+	quarantine   quarantine.Policy
 }
 
 // New returns a [distlock.Client] that keeps its locks in the database of config. New sends no request. Before the
@@ -66,10 +81,13 @@ func New(config *pgxpool.Config, o *Options, opts ...distlock.Option) (*distlock
 	return client, err
 }
 
-func newBackend(config *pgxpool.Config, o settings) (*backend, error) {
-	hasSchema := o.Schema != ""
-	o.Prefix, o.Schema, o.MaxConns = cmp.Or(o.Prefix, "distlock"), cmp.Or(o.Schema, "public"), cmp.Or(o.MaxConns, 4)
-	switch {
+func newBackend(config *pgxpool.Config, o settings) (_ *backend, err error) {
+	o.Prefix, o.MaxConns = cmp.Or(o.Prefix, "distlock"), cmp.Or(o.MaxConns, 4)
+	switch o.quarantine, err = quarantine.New(o.Quarantine, o.NoQuarantine, new(backend).Capabilities()); {
+	case err != nil:
+		return nil, err
+	case o.Schema == "" && suggestsSchema(searchPath(config.ConnConfig.RuntimeParams)): // a pooler may hide it from Check
+		return nil, errSearchPath
 	case len(o.Prefix) > 256:
 		return nil, fmt.Errorf("the prefix must have at most 256 bytes, got %d", len(o.Prefix))
 	case len(o.Schema) > 63 || strings.Contains(o.Schema, "\x00"): // PostgreSQL would shorten it
@@ -83,9 +101,5 @@ func newBackend(config *pgxpool.Config, o settings) (*backend, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &backend{db: db, prefix: []byte(o.Prefix), warn: func(error) {}, loginHook: o.loginHook, allowPublication: o.AllowPublication}
-	if !hasSchema && suggestsSchema(config.ConnConfig.RuntimeParams) {
-		b.configWarning = errSearchPath
-	}
-	return b, nil
+	return &backend{db: db, prefix: []byte(o.Prefix), warn: func(error) {}, loginHook: o.loginHook, allowPublication: o.AllowPublication}, nil
 }

@@ -8,10 +8,12 @@ import (
 
 // sweepSQL deletes a batch of the expired locks and marks of all prefixes, and lets buckets forget the owners that were
 // aborted long ago. It reports whether more may be left. Unlike the clock, now() can use an index, and being early is safe here.
+//
+// A lock stays for as long as maxAge can be, so that its next grant still goes through checkTakeover.
 const sweepSQL = `
 	WITH locks AS (
 		DELETE FROM public.distlock_locks WHERE ctid = ANY (ARRAY(
-			SELECT ctid FROM public.distlock_locks WHERE expires < now() LIMIT 1000 FOR UPDATE SKIP LOCKED))
+			SELECT ctid FROM public.distlock_locks WHERE expires < now() - interval '10 s' LIMIT 1000 FOR UPDATE SKIP LOCKED))
 		RETURNING true
 	), marks AS (
 		DELETE FROM public.distlock_marks WHERE ctid = ANY (ARRAY(

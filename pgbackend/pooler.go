@@ -46,6 +46,7 @@ func addressOf(conn *pgconn.PgConn) string { return conn.Conn().RemoteAddr().Str
 func (p *pooler) answered(conn *pgconn.PgConn, s session) {
 	state := stateOf(conn)
 	state.pooled = state.pooled || s.pid != conn.PID() // a pooler makes up the ID of a login
+	state.started = s.started
 	p.present.Store(state.pooled)
 	p.synchronous.Store(s.synchronous)
 	if !state.pooled {
@@ -69,13 +70,14 @@ func (p *pooler) sparesPing(ctx context.Context, conn *pgconn.PgConn, idle time.
 	return stateOf(conn).pooled && idle < time.Minute && p.vouchesFor(ctx, conn) && isQuiet(conn)
 }
 
-const primarySQL = `
-	SELECT pg_is_in_recovery() OR set_config('default_transaction_read_only', NULL, true) = 'on',
-		pg_backend_pid(), current_setting('synchronous_standby_names') <> ''`
+const (
+	readOnlySQL = "pg_is_in_recovery() OR set_config('default_transaction_read_only', NULL, true) = 'on'"
+	primarySQL  = "SELECT " + readOnlySQL + ", " + sessionSQL
+)
 
-// requirePrimary makes pgx try the next host if this one is read-only. Each request checks that again.
-func (p *pooler) requirePrimary(ctx context.Context, conn *pgconn.PgConn) error {
-	if p.vouchesFor(ctx, conn) {
+// requirePrimary makes pgx try the next host if this one is read-only, or a former primary. Each request checks that again.
+func (db *database) requirePrimary(ctx context.Context, conn *pgconn.PgConn) error {
+	if db.pooler.vouchesFor(ctx, conn) {
 		stateOf(conn).pooled = true
 		return nil
 	}
@@ -85,13 +87,16 @@ func (p *pooler) requirePrimary(ctx context.Context, conn *pgconn.PgConn) error 
 		return err
 	}
 	var s session
-	if err := pgx.ScanRow(pgtype.NewMap(), reply.FieldDescriptions, row, &s.readOnly, &s.pid, &s.synchronous); err != nil {
+	if err := pgx.ScanRow(pgtype.NewMap(), reply.FieldDescriptions, row, &s.readOnly, &s.pid, &s.synchronous, &s.started); err != nil {
 		return err
 	}
-	if s.readOnly {
+	switch {
+	case s.readOnly:
 		return errReadOnly
+	case db.timelines.isFormer(s.started):
+		return errFormerPrimary
 	}
-	p.answered(conn, s)
+	db.pooler.answered(conn, s)
 	return nil
 }
 

@@ -16,13 +16,16 @@ import (
 const (
 	readCommitted = "SET transaction_isolation = 'read committed'" // at a stricter level, requests fail under contention
 	settingsSQL   = `
-		SELECT current_setting('transaction_read_only') = 'on', pg_backend_pid(), current_setting('synchronous_standby_names') <> '', ARRAY[
+		SELECT current_setting('transaction_read_only') = 'on', ` + sessionSQL + `, ARRAY[
+			CASE WHEN $1::bigint NOT IN (0, ` + startedSQL + `) THEN set_config('transaction_read_only', 'on', true) END, -- errOtherServer
 			set_config('synchronous_commit', 'on', true), set_config('lock_timeout', '5s', true),
 			set_config('tcp_keepalives_idle', '5', true), set_config('tcp_keepalives_interval', '1', true), -- if the last bytes never arrive
 			set_config('client_min_messages', 'warning', true), -- for errUnconfirmed
 			set_config('bytea_output', 'hex', true), set_config('DateStyle', 'ISO', true), -- pgx reads no others
 			set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)] -- a plan may date from an empty table`
 )
+
+const sessionSQL = "pg_backend_pid(), current_setting('synchronous_standby_names') <> '', " + startedSQL
 
 // confirmIf returns a WITH query for a statement that says "no", and writes nothing, if condition holds. On a server
 // with synchronous standbys, the query then locks a random bucket as a grant would, so that the commit waits for them.
@@ -60,11 +63,25 @@ func queryFirst[Row any](ctx context.Context, db *database, sql string, args ...
 	return send[Row](asRenewal(ctx), db, sql, args)
 }
 
-func send[Row any](ctx context.Context, db *database, sql string, args []any) ([]Row, error) {
+func send[Row any](ctx context.Context, db *database, sql string, args []any) (rows []Row, err error) {
+	for try := range 3 {
+		var started int64
+		if started, err = db.admit(ctx, try > 0); err != nil {
+			return nil, err
+		}
+		if rows, err = sendTo[Row](ctx, db, started, sql, args); !errors.Is(err, errOtherServer) {
+			break
+		}
+	}
+	return rows, err
+}
+
+// sendTo runs a statement on the server that has started at this time, or on any primary if that is 0.
+func sendTo[Row any](ctx context.Context, db *database, started int64, sql string, args []any) ([]Row, error) {
 	began := time.Now()
-	rows, err := sendOnce[Row](ctx, db, sql, args)
+	rows, err := sendOnce[Row](ctx, db, started, sql, args)
 	if errors.Is(err, errNeedsBegin) {
-		rows, err = sendOnce[Row](ctx, db, sql, args)
+		rows, err = sendOnce[Row](ctx, db, started, sql, args)
 	}
 	if err == nil {
 		db.pooler.busy.Store(time.Since(began) > slowReply)
@@ -72,14 +89,16 @@ func send[Row any](ctx context.Context, db *database, sql string, args []any) ([
 	return rows, err
 }
 
-func sendOnce[Row any](ctx context.Context, db *database, sql string, args []any) ([]Row, error) {
+func sendOnce[Row any](ctx context.Context, db *database, started int64, sql string, args []any) ([]Row, error) {
+	db.beginComparison(time.Now().Add(-db.maxAge() / 2)) // it runs beside a ping or a login
 	conn, err := db.begin(ctx)
 	if err != nil {
 		return nil, err
 	}
+	db.awaitComparison(ctx, time.Now().Add(-db.maxAge()))
 	var rows []Row
 	if err := db.use(ctx, conn, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		rows, err = sendOn[Row](ctx, db, conn, sql, args)
+		rows, err = sendOn[Row](ctx, db, conn, started, sql, args)
 		return err
 	}); err != nil {
 		return nil, err
@@ -87,13 +106,13 @@ func sendOnce[Row any](ctx context.Context, db *database, sql string, args []any
 	return rows, nil
 }
 
-func sendOn[Row any](ctx context.Context, db *database, conn *pgx.Conn, sql string, args []any) (rows []Row, err error) {
+func sendOn[Row any](ctx context.Context, db *database, conn *pgx.Conn, started int64, sql string, args []any) (rows []Row, err error) {
 	pgConn := conn.PgConn()
 	state := stateOf(pgConn)
 	state.unconfirmed = false
 
 	var s session
-	batch := db.preamble(pgConn, &s)
+	batch := db.preamble(pgConn, started, &s)
 	batch.Queue(inSchema(sql, db.schema), args...).Query(func(r pgx.Rows) (err error) {
 		rows, err = pgx.CollectRows(r, pgx.RowToStructByPos[Row])
 		return err
@@ -101,6 +120,13 @@ func sendOn[Row any](ctx context.Context, db *database, conn *pgx.Conn, sql stri
 	if inTransaction(pgConn) {
 		batch.Queue("COMMIT")
 		defer rollBack(pgConn)
+	}
+	switch {
+	case db.timelines.isFormer(state.started):
+		db.leaveServer(ctx, pgConn)
+		return nil, db.explain(errOtherServer)
+	case started != 0 && started != state.started && (!state.pooled || db.timelines.isFormer(started)): // a pooler may lead anywhere
+		return nil, db.explain(errOtherServer)
 	}
 	// Preparing halves the server's work. But it fails behind a pooler, and its round trips would slow down a short job.
 	if db.mayPrepare && !state.pooled && state.direct >= 10 {
@@ -118,11 +144,15 @@ func sendOn[Row any](ctx context.Context, db *database, conn *pgx.Conn, sql stri
 		err = cmp.Or(err, errUnconfirmed)
 	}
 	switch {
+	case started != 0 && s.started != 0 && s.started != started:
+		db.pooler.answered(pgConn, s)
+		return nil, db.explain(errOtherServer)
 	case s.readOnly, s.pid == 0 && hasCode(err, "0A000"): // a standby refuses readWrite
 		db.leaveServer(ctx, pgConn)
 		return nil, db.explain(errReadOnly)
 	case err == nil:
 		db.pooler.answered(pgConn, s)
+		db.timelines.answered(started)
 		return rows, nil
 	case s.synchronous && hasCode(err, "22012"): // from noStandbySQL
 		db.pooler.answered(pgConn, s)
@@ -134,14 +164,14 @@ func sendOn[Row any](ctx context.Context, db *database, conn *pgx.Conn, sql stri
 }
 
 // preamble returns the statements that precede a request on conn. Their reply fills in s.
-func (db *database) preamble(conn *pgconn.PgConn, s *session) *pgx.Batch {
+func (db *database) preamble(conn *pgconn.PgConn, started int64, s *session) *pgx.Batch {
 	batch := new(pgx.Batch)
 	batch.Queue(readCommitted)
 	if stateOf(conn).pooled {
 		batch.Queue(readWrite)
 		batch.Queue(db.resetSQL)
 	}
-	batch.Queue(settingsSQL).QueryRow(func(r pgx.Row) error { return r.Scan(&s.readOnly, &s.pid, &s.synchronous, nil) })
+	batch.Queue(settingsSQL, started).QueryRow(func(r pgx.Row) error { return r.Scan(&s.readOnly, &s.pid, &s.synchronous, &s.started, nil) })
 	if db.mayNeedBegin(conn) && !inTransaction(conn) {
 		batch.Queue(noStandbySQL)
 	}
@@ -151,11 +181,12 @@ func (db *database) preamble(conn *pgconn.PgConn, s *session) *pgx.Batch {
 // A session is what a reply says about the server's process that has run the request.
 type session struct {
 	pid         uint32
+	started     int64 // of the server
 	readOnly    bool
 	synchronous bool // commits wait for a standby
 }
 
-// leaveServer closes all connections to the host of conn. A standby's data may be old, and a new connection may find the primary.
+// leaveServer closes all connections to the host of conn. Its data may be old, and a new connection may find the primary.
 func (db *database) leaveServer(ctx context.Context, conn *pgconn.PgConn) {
 	_ = conn.Close(ctx) // or a renewal could get it
 	db.pooler.doubt()

@@ -1,53 +1,95 @@
 package pgbackend
 
 import (
-	"log/slog"
+	"context"
+	"errors"
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/testbed"
 )
 
-func TestSearchPathWarning(t *testing.T) {
+func TestSearchPathInTheConfig(t *testing.T) {
 	const url = "postgres://app@127.0.0.1:1/shop?"
-	var log strings.Builder
-	logger := distlock.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))
-	wantWarnings := func(what string, n int) {
+	wantRefusal := func(what string, c *distlock.Client, err error, refused bool) {
 		t.Helper()
-		if strings.Count(log.String(), "ignores the search_path") != n {
-			t.Errorf("%s: want %d warnings, got %q", what, n, &log)
+		if err == nil {
+			c.Close()
 		}
-		log.Reset()
+		if refused != (err != nil) || refused && !(errors.Is(err, distlock.ErrInvalid) && strings.Contains(err.Error(), "add schema=public")) {
+			t.Errorf("%s: %v; want a refusal: %t", what, err, refused)
+		}
 	}
-	for params, n := range map[string]int{
-		"search_path=staging":                             1,
-		"SEARCH_PATH=$user,staging,public":                1,
-		"search_path=public_api":                          1,
-		"search_path=%22Public%22":                        1,
-		"currentSchema=staging":                           1,
-		"options=-csearch_path%3Dstaging":                 1,
-		"options=-c%20jit%3Doff%20--search-path%3Dtenant": 1,
+	for params, refused := range map[string]bool{
+		"search_path=staging":                             true,
+		"SEARCH_PATH=$user,staging,public":                true,
+		"search_path=$user":                               true,
+		"search_path=public_api":                          true,
+		"search_path=%22Public%22":                        true,
+		"options=-csearch_path%3Dstaging":                 true,
+		"options=-c%20jit%3Doff%20--search-path%3Dtenant": true,
 
-		"":                                  0,
-		"search_path=":                      0,
-		"search_path=Public,extensions":     0,
-		"search_path=staging&schema=public": 0,
-		"options=-c%20search_path%3D%22$user%22,%5C%20public%20-cjit%3Doff": 0,
-		"options=-csearch_path%3Dstaging&search_path=public":                0,
+		"":                                  false,
+		"search_path=":                      false,
+		"search_path=Public,extensions":     false,
+		"search_path=staging&schema=public": false,
+		"options=-c%20search_path%3D%22$user%22,%5C%20public%20-cjit%3Doff": false,
+		"options=-csearch_path%3Dstaging&search_path=public":                false,
 	} {
-		client(t, url+params, logger)
-		wantWarnings(params, n)
+		c, err := distlock.Open(t.Context(), url+params)
+		wantRefusal(params, c, err, refused)
 	}
 
 	t.Setenv("PGOPTIONS", "-c search_path=staging")
 	config, err := pgxpool.ParseConfig(url)
 	must(t, err)
-	for schema, n := range map[string]int{"": 1, "public": 0} {
-		c, err := New(config, &Options{Schema: schema}, logger)
-		must(t, err)
-		must(t, c.Close())
-		wantWarnings("New with the schema "+schema, n)
+	for schema, refused := range map[string]bool{"": true, "public": false} {
+		c, err := New(config, &Options{Schema: schema})
+		wantRefusal("New with the schema "+schema, c, err, refused)
+	}
+}
+
+func TestSearchPathAtTheServer(t *testing.T) {
+	t.Parallel()
+	s := newStore(t)
+	pooler := testbed.PgBouncer(t, s.server)
+	db := newName()
+	s.exec("CREATE DATABASE " + db)
+	for _, c := range []struct {
+		setting, hook string
+		refused       bool
+	}{
+		{setting: "ALTER ROLE $role SET search_path = staging", refused: true},
+		{setting: "ALTER ROLE $role IN DATABASE $db SET search_path = $role, public", refused: true},
+		{hook: "SET search_path = staging", refused: true},
+		{}, // the server's path is elsewhere
+		{setting: `ALTER ROLE $role SET search_path = "$user", public; CREATE SCHEMA AUTHORIZATION $role`},
+		{setting: `ALTER ROLE $role SET search_path = "\$user", public, extensions`},
+		{setting: "ALTER DATABASE $db SET search_path = shop"},
+	} {
+		role, _ := s.newRole()
+		s.exec("ALTER ROLE " + role + " SUPERUSER;" + strings.NewReplacer("$role", role, "$db", db).Replace(c.setting))
+		for _, server := range []*testbed.Server{s.server, pooler} {
+			config, err := pgxpool.ParseConfig("postgres://" + role + ":hunter2@" + server.Addr() + "/" + db + "?sslmode=disable")
+			must(t, err)
+			if c.hook != "" {
+				if server == pooler {
+					continue // it keeps no settings
+				}
+				config.AfterConnect = func(ctx context.Context, conn *pgx.Conn) error { return conn.PgConn().Exec(ctx, c.hook).Close() }
+			}
+			for schema, refused := range map[string]bool{"": c.refused, "public": false} {
+				client, err := New(config, &Options{Schema: schema})
+				must(t, err)
+				if err := cycle(t.Context(), client); refused != (err != nil) || refused && !(isPermanent(err) && errors.Is(err, errSearchPath)) {
+					t.Errorf("%+v with the schema %q, pooled %t: %v", c, schema, server == pooler, err)
+				}
+				client.Close()
+			}
+		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -39,9 +40,12 @@ func fromURL(c driver.Config) (*backend, error) {
 	params := config.ConnConfig.RuntimeParams // those that pgx does not know, and would send to the server
 	schema, hasSchema := params["schema"]
 	allow, notBool := strconv.ParseBool(cmp.Or(params["allow_publication"], "false"))
-	delete(params, "schema")
-	delete(params, "allow_publication")
-	o := Options{Prefix: c.Prefix, Schema: schema, AllowPublication: allow}
+	length, hasLength := params["quarantine"] // distlock.Open has turned the other forms of a time into Go's
+	quarantine, notTime := time.ParseDuration(length)
+	for _, name := range []string{"schema", "allow_publication", "quarantine"} {
+		delete(params, name)
+	}
+	o := Options{Prefix: c.Prefix, Schema: schema, AllowPublication: allow, Quarantine: quarantine, NoQuarantine: hasLength && quarantine == 0}
 	if strings.Contains(c.URL, "pool_max_conns=") { // pgx's default grows with the cores
 		o.MaxConns = config.MaxConns
 	}
@@ -50,8 +54,8 @@ func fromURL(c driver.Config) (*backend, error) {
 		return nil, errors.New("schema must be a name, without quotes")
 	case notBool != nil:
 		return nil, errors.New("allow_publication must be true or false")
-	case params["quarantine"] != "":
-		return nil, errors.New("PostgreSQL has no quarantine; a failover is safe only with a synchronous standby")
+	case hasLength && (notTime != nil || quarantine < 0):
+		return nil, errors.New("quarantine must be a time such as 30s or 5m, or 0 for none")
 	case c.TLS != nil && config.ConnConfig.TLSConfig == nil:
 		return nil, errors.New("ca_file, cert_file and server_name need TLS; remove them, or use sslmode=verify-full and no unix socket")
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/optional"
 )
 
 // A postgresAudit judges a PostgreSQL server. Its queries need no rights.
@@ -25,7 +26,19 @@ func beginPostgresAudit(ctx context.Context, d postgresDriver) (*postgresAudit, 
 	if err != nil {
 		return nil, err
 	}
-	return &postgresAudit{d, tables, judgeRows(ctx, d, "replicas", replicationSQL, replication.judge)}, nil
+	judge := func(r replication, topic string) admin.Finding { return r.judge(topic, unprotected(ctx, d)) }
+	return &postgresAudit{d, tables, judgeRows(ctx, d, "replicas", replicationSQL, judge)}, nil
+}
+
+// unprotected returns why no quarantine follows a promotion, or "" if one does.
+func unprotected(ctx context.Context, d postgresDriver) string {
+	if optional.QuarantineOf(d).Length == 0 {
+		return "the URL has quarantine=0"
+	}
+	if _, err := askPostgres[struct{}](ctx, d, "SELECT pg_control_system(), pg_walfile_name(pg_current_wal_lsn())"); err != nil {
+		return fmt.Sprintf("the server does not tell its timeline (%v)", err)
+	}
+	return ""
 }
 
 // blocked reports whether commits wait for a standby. A trial would then leave sessions that wait at the server.
@@ -188,7 +201,7 @@ func (r replication) standbyNames() string {
 	return list
 }
 
-func (r replication) judge(topic string) admin.Finding {
+func (r replication) judge(topic, unprotected string) admin.Finding {
 	needed, names := r.synchronous()
 	var confirming, hidden, others, nonStandbys []string
 	for _, s := range r.Receivers {
@@ -216,8 +229,12 @@ func (r replication) judge(topic string) admin.Finding {
 	case needed == 0 && others == nil:
 		return admin.Note.Finding(topic, "no standby is connected, so nothing replaces the server when it fails").WithFix("add a synchronous standby; while it is away, locks stop, and all other writes hang too unless their synchronous_commit is local")
 	case needed == 0:
-		return admin.Warning.Finding(topic, "replication to %s is asynchronous, so a promoted standby may lack the latest locks and marks; "+
-			"locks then get a second holder, and jobs run again", count(len(others), "standby server")).
+		level, locks := admin.Note, "the quarantine protects locks"
+		if unprotected != "" {
+			level, locks = admin.Warning, "locks can get a second holder, since "+unprotected
+		}
+		return level.Finding(topic, "replication to %s is asynchronous, so a failover can lose the latest marks, and their jobs run again; %s",
+			count(len(others), "standby server"), locks).
 			WithFix("a synchronous standby has a price: all writes on this server, your application's too, wait for it and hang while it is away; "+
 				"to spare them, first run `ALTER SYSTEM SET synchronous_commit = local` (unless it is off) and %s, and check that no role, database or session turns it on; "+
 				"then run `ALTER SYSTEM SET synchronous_standby_names = %s` and %[1]s; "+

@@ -11,8 +11,8 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
-// Package pgbackend uses only the public API. So the command itself does for PostgreSQL what other drivers do
-// through package admin.
+// Package pgbackend is the example for other people's drivers, which cannot use package admin. So the command itself
+// does that work for PostgreSQL.
 
 func isPostgres(u *serverurl.URL) bool {
 	return u.Scheme.Name == "postgres" || u.Scheme.Name == "postgresql"

@@ -81,8 +81,10 @@ func TestCheckDeployedPostgresStandbys(t *testing.T) {
 	awaitFinding(t, server, "note replicas", "no standby")
 
 	testbed.PostgresStandby(t, s)
-	wantCheck(t, server, exitDangerous, "warning replicas")
-	fixes, _ := wantCheck(t, superuser, exitDangerous, "warning replicas").fixes()
+	wantCheck(t, server, exitOK, "note replicas").wantText(t, "the quarantine protects locks")
+	exec("REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC")
+	wantCheck(t, server, exitDangerous, "warning replicas").wantText(t, "does not tell its timeline")
+	fixes, _ := wantCheck(t, superuser+"&quarantine=0", exitDangerous, "warning replicas").fixes()
 	exec(fixes...)
 	awaitFinding(t, superuser, "note replicas", `1 of the synchronous standbys ("`+testbed.StandbyName)
 	wantCheck(t, server, exitOK, "unknown replicas")

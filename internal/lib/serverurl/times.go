@@ -26,7 +26,7 @@ var (
 		"idle_timeout": duration.Lease, "max_conn_age": duration.Lease,
 	}
 	pgxTimes = map[string]duration.Limit{
-		"connect_timeout": duration.Timeout, "pool_ping_timeout": duration.Timeout, "pool_health_check_period": duration.Lease,
+		"quarantine": duration.Lease, "connect_timeout": duration.Timeout, "pool_ping_timeout": duration.Timeout, "pool_health_check_period": duration.Lease,
 		"pool_max_conn_idle_time": duration.Lease, "pool_max_conn_lifetime": duration.Lease, "pool_max_conn_lifetime_jitter": duration.Lease,
 	}
 )

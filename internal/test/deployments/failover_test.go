@@ -39,7 +39,7 @@ func TestFailover(t *testing.T) {
 	eachRow(t, 4, func(t *testing.T, r row) {
 		d := r.start(t)
 		switch d.(type) {
-		case sentinelDeployment, haproxyDeployment, clusterDeployment:
+		case sentinelDeployment, haproxyDeployment, clusterDeployment, *postgresDeployment:
 			d.(quarantiner).turnQuarantineOff() // the pause after a promotion would hide how soon the Clients recover
 		}
 		test(t, r, d)

@@ -34,6 +34,8 @@ type postgresDeployment struct {
 	bouncer   *testbed.Server // may be nil
 	entrances []*testbed.Server
 	promoted  bool // since the last heal
+
+	quarantine string // for the URL; empty means the default
 }
 
 func postgres(setup postgresSetup) func(*testing.T, ...testbed.Option) deployment {
@@ -145,7 +147,17 @@ func (d *postgresDeployment) url(t testing.TB) string {
 	u, err := url.Parse(d.entrances[0].PostgresURL())
 	must(t, err)
 	u.User, u.Host = url.UserPassword(appUser.name, appUser.password), strings.Join(testbed.Addrs(d.entrances), ",")
+	if d.quarantine != "" {
+		u.RawQuery += "&quarantine=" + d.quarantine
+	}
 	return u.String()
+}
+
+// turnQuarantineOff is what the manual advises for a synchronous standby. It affects the Clients that are opened afterwards.
+func (d *postgresDeployment) turnQuarantineOff() {
+	if d.standby != nil {
+		d.quarantine = "0"
+	}
 }
 
 func (d *postgresDeployment) open(t testing.TB, opts ...distlock.Option) *distlock.Client {

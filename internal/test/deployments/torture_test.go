@@ -52,6 +52,7 @@ var tortureRows = []row{
 	{"zookeeper-partitions", zooKeeperWithPartitions},
 	{"etcd-partitions", etcd(etcdSetup{})},
 	{"etcd-full", etcd(etcdSetup{program: newestEtcd, args: []string{smallQuota, noSnapshots}})},
+	{"postgres-lagging", laggingPostgres},
 }
 
 // A tortured deployment has faults for the torture test.

@@ -14,6 +14,16 @@ import (
 const postgresLane = "servers"
 
 func (d *postgresDeployment) target(t *testing.T) torture.Target {
+	d.turnQuarantineOff()
+	target := d.plainTarget(t)
+	if d.standby != nil {
+		target.Faults = append(target.Faults, slices.Repeat(d.promotions(), 3)...) // three quarters of the lane
+	}
+	return target
+}
+
+// plainTarget has no promotions.
+func (d *postgresDeployment) plainTarget(t *testing.T) torture.Target {
 	_, err := timeLock(t.Context(), d.open(t), "first") // creates the tables
 	must(t, err)
 	target := torture.Target{
@@ -34,9 +44,31 @@ func (d *postgresDeployment) target(t *testing.T) torture.Target {
 			freezeServers("PgBouncer frozen", "PgBouncer", func(*torture.Step) []*testbed.Server { return d.entrances }),
 			torture.Fault{Kind: "PgBouncer killed", Lane: "PgBouncer", Cause: func(s *torture.Step) { restartServer(s, d.bouncer, true) }})
 	}
-	if d.standby != nil {
-		target.Faults = append(target.Faults, slices.Repeat(d.promotions(), 3)...) // three quarters of the lane
-	}
+	return target
+}
+
+// A laggingDeployment has an asynchronous standby, so only the quarantine keeps its locks exclusive.
+type laggingDeployment struct{ *postgresDeployment }
+
+func laggingPostgres(t *testing.T, opts ...testbed.Option) deployment {
+	d := startPostgres(t, postgresSetup{standby: true}, opts...)
+	d.quarantine = tortureTTL.String() // the old primary is killed, so the pause needs no time for it
+	return laggingDeployment{d}
+}
+
+func (d laggingDeployment) target(t *testing.T) torture.Target {
+	target := d.plainTarget(t)
+	d.waitCaughtUp(t)
+	target.Age, target.Recovery = nil, tortureTTL // tokens need the clock after lost commits
+	target.Faults = favor(torture.Fault{Kind: "lagging standby promoted", Lane: postgresLane, Cause: func(s *torture.Step) {
+		s.Describe("%s", d.primary.Addr())
+		s.Voids(torture.Data)
+		d.standby.Link().Cut()
+		s.Wait()
+		d.primary.Kill(s.T)
+		d.promote(s.T)
+		d.standby.Follow(s.T, d.primary)
+	}}, target.Faults)
 	return target
 }
 

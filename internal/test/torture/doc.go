@@ -44,7 +44,8 @@
 //
 // PostgreSQL also shuts down and terminates connections, and PgBouncer is frozen or killed. A synchronous standby
 // replaces a primary that is killed, frozen, or still running, or whose commits were canceled while they waited for the
-// standby. The former primary then becomes the standby.
+// standby. The former primary then becomes the standby. Those deployments have no quarantine. On postgres-lagging, an
+// asynchronous standby is cut off, and then replaces a killed primary.
 //
 // On sentinel-returning, the workers know only HAProxy. A primary is killed, and boots after the failover with its old
 // data or none. It then gets half of the new connections until it is demoted. That voids no promise, so a lock that

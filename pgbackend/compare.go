@@ -1,0 +1,148 @@
+package pgbackend
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"example.com/distlock/driver"
+)
+
+// A former primary that runs on, or boots again, does not know that it has been replaced. So while a Client is in use, it
+// asks the other hosts of its URL for their timelines. A busy Client does that in the background. An idle one waits for the
+// answers, but not for long, since a standby that is down must not stop the locks.
+
+const (
+	compareTimeout = time.Second // how long requests wait for an answer
+	silenceCounts  = time.Minute // for so long, they do not wait again for a host that has not answered
+)
+
+// maxAge is how old an answer may be. It leaves the former primary's holders time to stop within the pause.
+func (db *database) maxAge() time.Duration {
+	return min(10*time.Second, db.quarantine.AfterPromotion()/5)
+}
+
+// others returns the scouts of all hosts except the one in use.
+func (db *database) others() (scouts []*scout) {
+	if s := db.timelines.current(); s != nil && s.blind() {
+		return nil
+	}
+	for _, h := range db.hosts {
+		if h.scout != nil && h != db.latest.Load() {
+			scouts = append(scouts, h.scout)
+		}
+	}
+	return scouts
+}
+
+// beginComparison asks each other host that has not been asked since then.
+func (db *database) beginComparison(since time.Time) {
+	for _, s := range db.others() {
+		s.ask(since)
+	}
+}
+
+// awaitComparison waits for answers to questions that were sent since then. It leaves the request half of its time.
+func (db *database) awaitComparison(ctx context.Context, since time.Time) {
+	began, patience := time.Now(), compareTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = min(patience, deadline.Sub(began)/2)
+	}
+	for _, s := range db.others() {
+		for {
+			last, next := s.ask(since)
+			if !last.sent.Before(since) || last.silent && time.Since(last.sent) < silenceCounts ||
+				!await(ctx, next.done, min(patience-time.Since(began), compareTimeout-time.Since(next.sent))) {
+				break
+			}
+		}
+	}
+}
+
+// checkTakeover is for the grant of a lock whose last holder has not released it. That holder may have renewed it on a
+// newer primary. If so, the promotion came before the lock expired here, and any later answer shows it.
+func (db *database) checkTakeover(ctx context.Context, started int64, expired time.Time) error {
+	db.beginComparison(expired)
+	db.awaitComparison(ctx, expired)
+	if db.timelines.isFormer(started) {
+		return db.explain(errFormerPrimary)
+	}
+	return nil
+}
+
+// checkRelated refuses hosts that accept writes, but have never been standbys of each other.
+func (db *database) checkRelated(primary server) error {
+	for _, s := range db.others() {
+		if other, _ := s.ask(time.Time{}); other.Timeline != 0 && other.Identifier != primary.Identifier {
+			return &driver.PermanentError{Err: fmt.Errorf("%s: the hosts are separate servers, so each could grant the same lock; list only one primary "+
+				"and its standbys; to keep the present locks, keep the first host that accepts writes", db.addresses)}
+		}
+	}
+	return nil
+}
+
+// A scout asks one host for its timeline. It has a connection of its own, since the host's pool takes none to a standby.
+type scout struct {
+	db   *database
+	pool *pgxpool.Pool
+
+	mu         sync.Mutex
+	last, next question // next is zero unless one is running
+}
+
+type question struct {
+	sent   time.Time
+	done   chan struct{}
+	server      // the answer
+	silent bool // there was none, and not even a refusal in time
+}
+
+func newScout(h *host) (s *scout, err error) {
+	s = &scout{db: h.db}
+	config := h.db.config.Copy()
+	config.MaxConns, config.MaxConnIdleTime = 1, min(config.MaxConnIdleTime, time.Minute) // later, a firewall may have dropped it
+	config.ConnConfig.ValidateConnect, config.BeforeConnect = nil, h.aim
+	config.ShouldPing = func(context.Context, pgxpool.ShouldPingParams) bool { return false }
+	s.pool, err = pgxpool.NewWithConfig(context.Background(), config)
+	return s, err
+}
+
+// ask returns the last question that has ended. If that was sent before since, it also returns one that is running.
+func (s *scout) ask(since time.Time) (last, next question) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.last.sent.Before(since) && s.next.done == nil {
+		s.next = question{sent: time.Now(), done: make(chan struct{})}
+		go s.run(s.next)
+	}
+	return s.last, s.next
+}
+
+func (s *scout) run(q question) {
+	defer close(q.done)
+	ctx, cancel := context.WithTimeout(context.WithValue(s.db.open, connecting{}, true), s.db.config.ConnConfig.ConnectTimeout)
+	defer cancel()
+	var err error
+	idle := s.pool.Stat().IdleConns() > 0
+	if q.server, err = s.query(ctx); err != nil && idle { // the connection may be from before a restart
+		q.server, err = s.query(ctx)
+	}
+	q.silent = err != nil && time.Since(q.sent) >= compareTimeout
+	s.db.timelines.meet(q.server)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last, s.next = q, question{}
+}
+
+func (s *scout) query(ctx context.Context) (found server, err error) {
+	batch := new(pgx.Batch)
+	batch.Queue(readCommitted) // a standby refuses a default of serializable
+	batch.Queue(serverSQL).QueryRow(func(r pgx.Row) error { return r.Scan(&found.Started, &found.Identifier, &found.Timeline) })
+	err = s.pool.SendBatch(ctx, batch).Close()
+	return found, err
+}

@@ -1,0 +1,156 @@
+package pgbackend
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"example.com/distlock/internal/lib/core/quarantine"
+)
+
+// A promoted standby may lack locks whose holders are still working, so it grants none until those have stopped. Each
+// promotion begins a new timeline, and one row records since when Clients have seen the present one.
+//
+// Requests do not read that row. The driver looks at it once for each run of a server, and binds its requests to that
+// run by the time at which the server has started.
+
+// Quarantine and OnHolding implement an internal interface of distlock. The pause does not depend on holders.
+func (b *backend) Quarantine() quarantine.Policy { return b.db.quarantine }
+func (*backend) OnHolding(func() bool)           {}
+
+const (
+	startedSQL = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint"
+
+	// serverSQL returns a server. The name of a WAL file begins with the timeline.
+	serverSQL = `
+		SELECT ` + startedSQL + ` AS started, system_identifier AS identifier,
+			CASE WHEN ` + readOnlySQL + ` THEN 0 ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint END AS timeline
+		FROM pg_control_system()`
+
+	// lookSQL returns a sighting, and updates the record. $2 and $3 are the identifier and timeline that the Client comes
+	// from, and $4 says how many seconds ago the pause must have begun at the earliest, for the sake of holders there.
+	//
+	// A first record begins no pause. It is written only if $5 says that a grant follows, since those who only read
+	// must leave unused tables empty.
+	lookSQL = `
+	WITH here AS (
+		SELECT *, ARRAY[identifier, timeline]::text[] AS id, identifier = $2 AND timeline <> $3 AS moved,
+			(extract(epoch FROM clock_timestamp()) * 100000)::bigint AS clock
+		FROM (` + serverSQL + `) server
+	), due AS (
+		SELECT id, number, aborted, CASE
+			WHEN aborted = id THEN least(clock, greatest(number, CASE WHEN moved THEN clock - ($4::float8 * 100000)::bigint END))
+			WHEN aborted[1] = id[1] OR moved THEN clock
+			ELSE 0 END AS since
+		FROM here LEFT JOIN public.distlock_buckets ON bucket = -1
+	), written AS (
+		INSERT INTO public.distlock_buckets (bucket, number, aborted)
+		SELECT -1, since, id FROM due WHERE (number, aborted) IS DISTINCT FROM (since, id) AND (since > 0 OR $5)
+		ON CONFLICT (bucket) DO UPDATE SET number = excluded.number, aborted = excluded.aborted
+		RETURNING ` + noWaitSQL + `
+	)
+	SELECT started, identifier, timeline, access.*, aborted IS NOT DISTINCT FROM due.id OR EXISTS (SELECT FROM written), (clock - since)::float8 / 100000
+	FROM here, due, (` + accessSQL + `) access`
+)
+
+// A sighting is what the driver has learnt by a look at a server.
+type sighting struct {
+	server
+	access
+	Recorded bool    // the record names this timeline
+	Age      float64 // seconds since its pause has begun
+
+	at     time.Time
+	failed error // why there is only the server
+}
+
+// blind reports whether the server refuses to tell its timeline. It then has no pause, and requests are not bound to it.
+func (s *sighting) blind() bool { return s.Timeline == 0 }
+
+// pause returns how much of the pause was left at the time of the look.
+func (s *sighting) pause(q quarantine.Policy) time.Duration {
+	return time.Duration(max(0, q.AfterPromotion().Seconds()-s.Age) * float64(time.Second))
+}
+
+// suffices reports whether a request can do without another look.
+func (s *sighting) suffices(q quarantine.Policy, grants bool) bool {
+	switch age, pause := time.Since(s.at), s.pause(q); {
+	case s.blind():
+		return age < time.Hour // each refusal is an error in the server's log
+	case !grants:
+		return true
+	default:
+		return s.Recorded && (pause == 0 || age < min(pause, time.Second))
+	}
+}
+
+// granting is the context key of a request that may grant a lock.
+type granting struct{}
+
+func asGrant(ctx context.Context) context.Context { return context.WithValue(ctx, granting{}, true) }
+
+func isGrant(ctx context.Context) bool { return ctx.Value(granting{}) != nil }
+
+// errOtherServer says that a request has changed nothing, and may be sent again after a look.
+var errOtherServer = errors.New("the connections lead to different servers")
+
+// admit returns the start of the server to which a request is bound, or 0 for none. It refuses a grant during a pause.
+func (db *database) admit(ctx context.Context, outdated bool) (started int64, err error) {
+	if db.quarantine.Length == 0 {
+		return 0, nil
+	}
+	s := db.timelines.current()
+	if outdated || s == nil || !s.suffices(db.quarantine, isGrant(ctx)) {
+		if s, err = db.look(ctx); err != nil {
+			return 0, err
+		}
+	}
+	switch pause := s.pause(db.quarantine); {
+	case s.blind(), !isGrant(ctx):
+	case s.failed != nil:
+		return 0, s.failed
+	case pause > 0:
+		return 0, db.explain(&quarantine.Error{Left: max(0, pause-time.Since(s.at)), Cause: "the server was promoted, or recovered from a backup"})
+	}
+	return s.Started, nil
+}
+
+// look finds the primary, and makes it the current server.
+func (db *database) look(ctx context.Context) (*sighting, error) {
+	for range 2 * (len(db.hosts) + 1) { // it takes one try to recognize a former primary, and one to leave it
+		s, err := db.lookOnce(ctx)
+		if err == nil && db.timelines.adopt(&s) {
+			return &s, nil
+		}
+		if err != nil && !errors.Is(err, errOtherServer) {
+			return nil, err
+		}
+	}
+	return nil, db.explain(errFormerPrimary)
+}
+
+// lookOnce settles for less if the tables are missing, or if the server does not tell its timeline.
+func (db *database) lookOnce(ctx context.Context) (sighting, error) {
+	from, used := db.timelines.origin()
+	// Holders go on for Length after the last reply there. The rest of the pause may be over by then.
+	earliest := time.Since(used).Seconds() + (db.quarantine.AfterPromotion() - db.quarantine.Length).Seconds()
+	s, err := one(sendTo[sighting](ctx, db, 0, lookSQL, []any{db.schema, from.Identifier, from.Timeline, earliest, isGrant(ctx)}))
+	if rolledBack(err) {
+		s.failed = err
+		if s.server, err = one(sendTo[server](ctx, db, 0, serverSQL, nil)); refusesToTell(err) {
+			err = nil
+		}
+	}
+	s.at = time.Now()
+	return s, err
+}
+
+// refusesToTell takes any error for a refusal that is not of a passing kind, since derived products have their own codes.
+func refusesToTell(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	passing := []string{"08", "40", "53", "57", "58"} // connection, rollback, resources, operator, system
+	return ok && rolledBack(err) && e.Code != "55P03" && !slices.Contains(passing, e.Code[:min(2, len(e.Code))])
+}
