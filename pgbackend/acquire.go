@@ -69,6 +69,7 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 		}
 	}
 
+	began := time.Now()
 	var errs []error   // one for each step that has begun; nil until it has failed
 	var pending []bool // whether it is running, for the first time or again
 	for ctx.Err() == nil {
@@ -84,6 +85,11 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 		case r := <-results:
 			if errs[r.step], pending[r.step] = r.err, false; r.err == nil {
 				db.latest.Store(steps[r.step])
+				for _, h := range steps[:r.step] {
+					if h.scout != nil {
+						h.scout.passOver(began)
+					}
+				}
 				return r.conn, nil
 			}
 		case <-time.After(headStart):

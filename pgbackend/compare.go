@@ -16,12 +16,11 @@ import (
 // asks the other hosts of its URL for their timelines. A busy Client does that in the background. An idle one waits for the
 // answers, but not for long, since a standby that is down must not stop the locks.
 
-const (
-	compareTimeout = time.Second // how long requests wait for an answer
-	silenceCounts  = time.Minute // for so long, they do not wait again for a host that has not answered
-)
+// compareTimeout is how long requests wait for an answer.
+const compareTimeout = time.Second
 
-// maxAge is how old an answer may be. It leaves the former primary's holders time to stop within the pause.
+// maxAge is how old an answer may be. A host's silence counts twice as long, so that a Client in use never waits for it
+// again. Even that leaves the former primary's holders time to stop within the pause.
 func (db *database) maxAge() time.Duration {
 	return min(10*time.Second, db.quarantine.AfterPromotion()/5)
 }
@@ -55,7 +54,7 @@ func (db *database) awaitComparison(ctx context.Context, since time.Time) {
 	for _, s := range db.others() {
 		for {
 			last, next := s.ask(since)
-			if !last.sent.Before(since) || last.silent && time.Since(last.sent) < silenceCounts ||
+			if !last.sent.Before(since) || last.silent && time.Since(last.sent) < 2*db.maxAge() ||
 				!await(ctx, next.done, min(patience-time.Since(began), compareTimeout-time.Since(next.sent))) {
 				break
 			}
@@ -86,6 +85,7 @@ func (db *database) checkRelated(primary server) error {
 }
 
 // A scout asks one host for its timeline. It has a connection of its own, since the host's pool takes none to a standby.
+// It gives that up when the host becomes the primary, whose places the pools of a fleet then need.
 type scout struct {
 	db   *database
 	pool *pgxpool.Pool
@@ -122,6 +122,15 @@ func (s *scout) ask(since time.Time) (last, next question) {
 	return s.last, s.next
 }
 
+// passOver counts a login that was refused, or is still hanging, as a question. Otherwise a request would wait twice.
+func (s *scout) passOver(sent time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.last.sent.Before(sent) {
+		s.last = question{sent: sent, silent: time.Since(sent) >= compareTimeout}
+	}
+}
+
 func (s *scout) run(q question) {
 	defer close(q.done)
 	ctx, cancel := context.WithTimeout(context.WithValue(s.db.open, connecting{}, true), s.db.config.ConnConfig.ConnectTimeout)
@@ -133,6 +142,9 @@ func (s *scout) run(q question) {
 	}
 	q.silent = err != nil && time.Since(q.sent) >= compareTimeout
 	s.db.timelines.meet(q.server)
+	if q.Timeline != 0 && s.db.timelines.current() == nil {
+		s.pool.Reset()
+	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -52,9 +52,10 @@ func TestFormerPrimary(t *testing.T) {
 	promote(t, s.server)
 	wantPause(t, "a new Client", cycle(ctx, client(t, both)), 50*time.Second)
 
-	newer.Delay(20 * time.Millisecond) // or its answer could come first by chance
+	idle.db.hosts[1].scout.last.silent = true // too long ago to count
+	newer.Delay(20 * time.Millisecond)        // or its answer could come first by chance
 	for name, b := range map[string]*backend{"an idle Client": idle, "an idle Client behind a pooler": pooled} {
-		dateAnswers(b, time.Now().Add(-time.Hour))
+		dateAnswers(b, time.Now().Add(-21*time.Second))
 		wantPause(t, name, acquire(ctx, newLock(b, "x")), 50*time.Second)
 	}
 
@@ -96,11 +97,32 @@ func TestSilentHostIsAwaitedOnce(t *testing.T) {
 	silent.Cut()
 	b := driverFor(t, s.via(s.server.Addr(), silent.Addr()))
 	scout := b.db.hosts[1].scout
-	dateAnswers(b, time.Now().Add(-30*time.Second))
+	dateAnswers(b, time.Now().Add(-15*time.Second))
 	s.take(b, "x")
 	if last, next := scout.ask(time.Time{}); !last.silent || time.Since(next.sent) >= compareTimeout {
 		t.Errorf("the grant has waited for the question of %v ago; the last one was %+v", time.Since(next.sent), last)
 	}
+
+	b = driverFor(t, s.via(silent.Addr(), s.server.Addr()))
+	if _, next := b.db.hosts[0].scout.ask(time.Time{}); next.done != nil {
+		t.Error("the Client has waited for the first host twice")
+	}
+}
+
+// The standby must have room for the fleet when it is promoted.
+func TestFailoverAtTheLimitOfConnections(t *testing.T) {
+	t.Parallel()
+	old := newStore(t, testbed.Own())
+	old.driver()
+	role, url := old.newRole()
+	old.exec("GRANT pg_read_all_data, pg_write_all_data TO " + role + "; ALTER ROLE " + role + " CONNECTION LIMIT 1")
+	s := old.standby()
+	b := driverFor(t, strings.Replace(url, old.server.Addr(), old.server.Addr()+","+s.server.Addr(), 1)+"&quarantine=1s")
+	l, _ := old.take(b, "x")
+	eventually(t, "the standby has the lock", func() bool { return s.exec("SELECT FROM public.distlock_locks") == 1 })
+	old.server.Kill(t)
+	promote(t, s.server)
+	eventually(t, "a renewal succeeds", func() bool { return l.Renew(t.Context()) == nil })
 }
 
 func TestSeparateServersAreRefused(t *testing.T) {

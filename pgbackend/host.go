@@ -213,4 +213,7 @@ func (l *login) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) 
 	if latest := &l.host.db.latest; latest.Load().conns() == 0 { // the request may have left
 		latest.Store(l.host)
 	}
+	if scout := l.host.scout; scout != nil {
+		scout.pool.Reset()
+	}
 }

@@ -30,8 +30,11 @@ const (
 			CASE WHEN ` + readOnlySQL + ` THEN 0 ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint END AS timeline
 		FROM pg_control_system()`
 
-	// lookSQL returns a sighting, and updates the record. $2 and $3 are the identifier and timeline that the Client comes
-	// from, and $4 says how many seconds ago the pause must have begun at the earliest, for the sake of holders there.
+	// lookSQL returns a sighting, and updates the record. That is the bucket -1, which has the identifier and the timeline
+	// in aborted, and the start of the pause in number.
+	//
+	// $2 and $3 are the identifier and timeline that the Client has used before. If it comes from another timeline, holders
+	// may still be working there even if the record is old. So the start of the pause moves up to $4 seconds ago.
 	//
 	// A first record begins no pause. It is written only if $5 says that a grant follows, since those who only read
 	// must leave unused tables empty.
@@ -56,7 +59,7 @@ const (
 	FROM here, due, (` + accessSQL + `) access`
 )
 
-// A sighting is what the driver has learnt by a look at a server.
+// A sighting is what the driver has learnt by a look at a server and its record.
 type sighting struct {
 	server
 	access
@@ -64,7 +67,7 @@ type sighting struct {
 	Age      float64 // seconds since its pause has begun
 
 	at     time.Time
-	failed error // why there is only the server
+	failed error // why the record could not be read
 }
 
 // blind reports whether the server refuses to tell its timeline. It then has no pause, and requests are not bound to it.
@@ -132,12 +135,12 @@ func (db *database) look(ctx context.Context) (*sighting, error) {
 	return nil, db.explain(errFormerPrimary)
 }
 
-// lookOnce settles for less if the tables are missing, or if the server does not tell its timeline.
+// lookOnce returns only the server if the tables are missing, and not even that if it refuses to tell its timeline.
 func (db *database) lookOnce(ctx context.Context) (sighting, error) {
 	from, used := db.timelines.origin()
 	// Holders go on for Length after the last reply there. The rest of the pause may be over by then.
-	earliest := time.Since(used).Seconds() + (db.quarantine.AfterPromotion() - db.quarantine.Length).Seconds()
-	s, err := one(sendTo[sighting](ctx, db, 0, lookSQL, []any{db.schema, from.Identifier, from.Timeline, earliest, isGrant(ctx)}))
+	ago := time.Since(used).Seconds() + (db.quarantine.AfterPromotion() - db.quarantine.Length).Seconds()
+	s, err := one(sendTo[sighting](ctx, db, 0, lookSQL, []any{db.schema, from.Identifier, from.Timeline, ago, isGrant(ctx)}))
 	if rolledBack(err) {
 		s.failed = err
 		if s.server, err = one(sendTo[server](ctx, db, 0, serverSQL, nil)); refusesToTell(err) {

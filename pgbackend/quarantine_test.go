@@ -63,11 +63,11 @@ func TestPromotionBeginsAPause(t *testing.T) {
 	old.server.Kill(t)
 	promote(t, s.server)
 
+	wantPause(t, "a new Client with another prefix", cycle(ctx, client(t, s.url()+"&prefix=other")), 50*time.Second)
 	eventually(t, "the rival finds the new primary", func() bool { return rival.Ping(ctx) == nil })
 	_, err := rival.TryLock(ctx, "lost")
 	wantPause(t, "a Client in use", err, 50*time.Second)
 	want(t, "TryLock", err, distlock.ErrUnavailable)
-	wantPause(t, "a new Client with another prefix", cycle(ctx, client(t, s.url()+"&prefix=other")), 50*time.Second)
 	wantPause(t, "a chosen length", cycle(ctx, client(t, s.url()+"&quarantine=2%20min")), 2*time.Minute)
 
 	kept.b = s.driver()

@@ -17,7 +17,7 @@ const (
 	readCommitted = "SET transaction_isolation = 'read committed'" // at a stricter level, requests fail under contention
 	settingsSQL   = `
 		SELECT current_setting('transaction_read_only') = 'on', ` + sessionSQL + `, ARRAY[
-			CASE WHEN $1::bigint NOT IN (0, ` + startedSQL + `) THEN set_config('transaction_read_only', 'on', true) END, -- errOtherServer
+			CASE WHEN $1::bigint NOT IN (0, ` + startedSQL + `) THEN set_config('transaction_read_only', 'on', true) END, -- no write on another server
 			set_config('synchronous_commit', 'on', true), set_config('lock_timeout', '5s', true),
 			set_config('tcp_keepalives_idle', '5', true), set_config('tcp_keepalives_interval', '1', true), -- if the last bytes never arrive
 			set_config('client_min_messages', 'warning', true), -- for errUnconfirmed
