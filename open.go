@@ -37,9 +37,8 @@ import (
 //
 // Open also takes valkey in place of redis, Azure's connection strings, and the usual parameters of
 // other Redis clients, such as ssl=true. It takes PostgreSQL's key=value strings too, as in
-// "host=db dbname=shop prefix=billing". For other forms, the error says what to write. If a prefix
-// looks like a slip, such as an empty one or one in quotes, it counts as written, and the Client logs
-// a warning.
+// "host=db dbname=shop prefix=billing". For other forms, the error says what to write. Open refuses
+// a slip that would choose other locks, such as an empty prefix or one in quotes.
 //
 // Open does not wait for the servers, so a program can start while they are down, and the first
 // call reports a wrong password or TLS setting. The exception is etcd with a password, where Open

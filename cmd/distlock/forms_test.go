@@ -169,39 +169,11 @@ func TestCommandsOnSocket(t *testing.T) {
 	showsNoPassword(t, do(exitOK, `"server": "unix://`+socket+`"`, "check", "-json"))
 }
 
-// A wrong prefix must keep its meaning, and cause a warning.
-func TestSlipsInPrefix(t *testing.T) {
-	t.Parallel()
-	for query, says := range map[string]string{
-		"prefix=":                "prefix is empty",
-		`prefix="billing"`:       "includes quotes",
-		"prefix=billing,ttl=10s": "looks like a parameter",
-		"prefix=billing,password=" + passwordWith(" "): "looks like a parameter",
-	} {
-		server := redisURL(t) + "?" + query
-		var log strings.Builder
-		c, err := distlock.Open(t.Context(), server, distlock.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if c.Close(); !strings.Contains(log.String(), says) {
-			t.Errorf("%s: the log is %q, want %q", query, &log, says)
-		}
-		for _, args := range [][]string{{"list"}, {"inspect", "job"}, {"check", "-json"}} {
-			_, out, errs := program(t.Context(), append(args, "-server", server)...)
-			if showsNoPassword(t, log.String()+out+errs); strings.Count(errs, says) != 1 {
-				t.Errorf("%s: %s says %q, want %q", query, args, errs, says)
-			}
-		}
-	}
-	startRun(t, redisURL(t)+"?prefix=", testbed.Name(t), "--", "true").exits(exitOK, "prefix is empty")
-}
-
 // The warning comes first, since it may explain why the servers cannot be used.
 func TestBenchWarnsOfURL(t *testing.T) {
 	t.Parallel()
-	_, _, errs := program(t.Context(), "bench", "-server", "unix://"+t.TempDir()+"/none?prefix=", "-out", t.TempDir())
-	if strings.Count(errs, "prefix is empty") != 1 {
+	_, _, errs := program(t.Context(), "bench", "-server", "unix://"+t.TempDir()+"/none?ttl=30000", "-out", t.TempDir())
+	if strings.Count(errs, "is read as") != 1 {
 		t.Errorf("want one warning:\n%s", errs)
 	}
 }

@@ -52,7 +52,7 @@ looks like milliseconds, as in ttl=30000.
 
   skip_verify            Redis, Redlock: true accepts any certificate, so whoever can intercept the
                          connection gets the password; prefer ca_file
-  db                     Redis, Sentinel, Redlock: the database, in place of the path's
+  db                     Redis, Sentinel, Redlock: the database, if the path has none
   quarantine             Redis, Redlock: the pause in new locks after a restart or failover, and the
                          longest time that a holder goes on without the server (default 30s, and a
                          pause of 50s after a failover); 0 turns it off, which can give two holders

@@ -39,10 +39,12 @@ var refused = map[string]string{
 	"skip_verify ssl_cert_reqs":      "give the authority of the certificate as ca_file",
 }
 
+func (s *Scheme) isRedis() bool { return slices.Contains(s.Params, "skip_verify") }
+
 // ownName returns the name under which the scheme takes a parameter.
 func (s *Scheme) ownName(name string) (own string, ok bool) {
 	known := s.known()
-	if !slices.Contains(known, "skip_verify") { // not Redis
+	if !s.isRedis() {
 		return name, slices.Contains(known, name)
 	}
 	if synonym, ok := synonyms[name]; ok {
@@ -67,15 +69,6 @@ func (s *Scheme) unknownParam(name, before string) error {
 		return fmt.Errorf("unknown parameter; %s", fix)
 	}
 	return fmt.Errorf("unknown parameter %.40q; %s", name, fix)
-}
-
-// twoDatabases reports whether the path and the parameter db name different databases.
-func (u *URL) twoDatabases() bool {
-	db := u.Path
-	if u.Scheme.Name == "redis+sentinel" {
-		_, db, _ = strings.Cut(db, "/")
-	}
-	return db != "" && u.Param("db") != "" && db != u.Param("db")
 }
 
 // setForeign applies and removes the translated and the ignored parameters.

@@ -13,6 +13,7 @@ import (
 // postgres:// URL, where it means the same. So drivers and tools see only URLs.
 
 const (
+	keywordKeys  = `host|port|dbname|database|user|service|sslmode`                     // a key=value string has at least one of these
 	keywordValue = `(?:'((?:[^'\\]|\\.)*)'|((?:[^'\s\v\\]|\\.?)(?:[^\s\v\\]|\\.?)*)|$)` // quoted, bare or missing
 	keywordPair  = `(?s)^([\w.-]+)([\s\v]*=[\s\v]*)` + keywordValue + `[\s\v]*`
 
@@ -21,7 +22,7 @@ const (
 
 // isKeywords reports whether text is meant as a key=value string. It is false for the assignment of one to a variable.
 func isKeywords(text string) bool {
-	const key = `(?-i:host|port|dbname|database|user|service|sslmode)\s*=`
+	const key = `(?-i:` + keywordKeys + `)\s*=`
 	first, _, ok := strings.Cut(text, "=")
 	assigned := matches(`^\w+\s*=\s*["']?`+key, text) && !matches(`^(?-i:[a-z_]+)=\s+`+key, text) // the latter lacks a value
 	return ok && !strings.Contains(first, ":") && matches(`^([\w.-]+\s*=.*\s)?`+key, text) && !assigned
@@ -72,6 +73,11 @@ func splitKeywords(text string) (query string, values map[string]string, err err
 			return "", nil, errors.New("a host has an @; give the login with the keys user and password")
 		case key == "user" && value == "": // pgx then takes the default, but not in a URL
 			continue
+		}
+		if paramName(key) == "prefix" { // the query has it with escapes, so parseURL sees no slip
+			if odd, ok := errors.AsType[*oddName](checkName(key, escaped.ReplaceAllString(quoted+bare, "."))); ok {
+				return "", nil, odd.advise("", func(r rune) string { return `\` + string(r) })
+			}
 		}
 		values[key] = value
 		params = append(params, key+"="+strings.ReplaceAll(url.QueryEscape(value), "+", "%20")) // for pgx, + is no space

@@ -1,6 +1,7 @@
 package serverurl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,14 +103,13 @@ func (u *URL) parseOpaque(rest string) error {
 	if err := u.setOpaqueHosts(hosts); err != nil {
 		return err
 	}
-	empty, err := u.setParams(ours)
-	if err != nil {
+	if err := cmp.Or(u.setParams(ours), u.Scheme.checkPath(path)); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(tlsParams, func(name string) bool { return u.Param(name) != "" }) {
 		u.TLS = newTLS()
 	}
-	u.warnOfSlips(empty, "")
+	u.warnOfPlaceholder()
 	return u.checkParams()
 }
 

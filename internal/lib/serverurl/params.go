@@ -1,6 +1,7 @@
 package serverurl
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -44,13 +45,14 @@ func (s *Scheme) hidesParam(text string) bool {
 
 func paramName(text string) string { return strings.ReplaceAll(strings.ToLower(trim(text)), "-", "_") }
 
-// setParams parses the query that follows u.Path. It returns the names of the parameters that have no value.
+// setParams parses the query that follows u.Path.
 //
-// If one of our parameters is repeated, the last value counts, and db overrides the path, as in go-redis. Other
-// clients differ in both, so their parameters must not contradict anything.
-func (u *URL) setParams(query string) (empty map[string]bool, err error) {
-	u.params, empty = map[string]string{}, map[string]bool{}
-	before, foreign := u.Path, map[string]bool{}
+// If one of our parameters is repeated, the last value counts, as in go-redis, unless it chooses the locks. Other
+// clients differ in that, so their parameters must not contradict anything.
+func (u *URL) setParams(query string) (err error) {
+	u.params = map[string]string{}
+	before, foreign, values := u.Path, map[string]bool{}, map[string][]string{}
+	var odd error
 	for pair := range strings.SplitSeq(query, "&") {
 		if trim(pair) == "" {
 			continue
@@ -58,30 +60,28 @@ func (u *URL) setParams(query string) (empty map[string]bool, err error) {
 		written, value, _ := strings.Cut(pair, "=")
 		name, ok := u.Scheme.ownName(paramName(written))
 		if !ok {
-			return nil, u.Scheme.unknownParam(paramName(written), before)
+			return u.Scheme.unknownParam(paramName(written), before)
 		}
 		before += "&" + pair
 		if u.Scheme.hidesParam(value) || slices.Contains(translated, name) && matches(`[,;?]\s*(ssl|tls|prefix|db)=`, value) {
-			return nil, errSeparator
+			return errSeparator
 		}
+		odd = cmp.Or(odd, checkValue(name, value))
 		if value, err = url.QueryUnescape(trim(value)); err != nil {
-			return nil, errSpecial
+			return errSpecial
 		}
 		if value == "" && strings.HasPrefix(name, "ssl") || trim(value) == "" && slices.Contains(safetyParams, name) {
-			return nil, fmt.Errorf("%s has no value", name) // the default might be less safe than what was meant
+			return fmt.Errorf("%s has no value", name) // the default might be less safe than what was meant
 		}
 		foreign[name] = foreign[name] || !slices.Contains(u.Scheme.known(), paramName(written))
-		if _, repeated := empty[name]; repeated && foreign[name] && value != u.params[name] {
-			return nil, fmt.Errorf("has two values for %s, perhaps under different names; remove one", name)
+		if len(values[name]) > 0 && foreign[name] && value != u.params[name] {
+			return fmt.Errorf("has two values for %s, perhaps under different names; remove one", name)
 		}
-		if u.params[name], empty[name] = value, value == ""; value == "" {
+		if u.params[name], values[name] = value, append(values[name], value); value == "" {
 			delete(u.params, name)
 		}
 	}
-	if foreign["db"] && u.twoDatabases() {
-		return nil, errors.New("has two databases, in the path and in a parameter; remove one")
-	}
-	return empty, nil
+	return cmp.Or(checkPlace("prefix", values["prefix"]), checkPlace("db", values["db"]), u.checkDatabase(), odd)
 }
 
 // checkParams checks the parameters that all schemes take, and sets the TTL.

@@ -29,8 +29,13 @@ func fromOptionList(text string) (string, error) {
 	return "redis://" + host + "?" + strings.Join(options, "&"), nil
 }
 
-// variable matches what a shell, Kubernetes, Helm, Windows or the reader of a manual should have replaced.
-const variable = `(\$[a-z_]\w*|\$\{.*\}|\$\(\w+\)|\{\{.*\}\}|%[a-z_]\w+%|<[\w -]+>)`
+const (
+	// placeholder matches what a shell, Kubernetes, Helm or the reader of a manual should have replaced.
+	placeholder = `\$[a-z_]\w*|\$\{.*\}|\$\(\w+\)|\{\{.*\}\}|<[\w -]+>`
+
+	// variable adds the form of Windows, which looks like the escapes in a path or parameter.
+	variable = `(` + placeholder + `|%[a-z_]\w+%)`
+)
 
 const etcdFix = "for etcd, write etcds://host1,host2 in place of https://host1,https://host2, and etcd:// in place of http://"
 
@@ -38,7 +43,8 @@ const etcdFix = "for etcd, write etcds://host1,host2 in place of https://host1,h
 // since a wrong guess would choose the backend, TLS or the database for the user.
 var pasted = []struct{ pattern, fix string }{
 	{`^(host|hostaddr|dbname|user)\s*=\S*[\s;]+\w+\s*=|^jdbc:postgres|^postgres(ql)?\+\w+://`, "for PostgreSQL, write a URL such as postgres://host:5432/database?sslmode=require, with the credentials before the host"},
-	{`^(export\s+)?[a-z_]\w*\s*(=|:\s)`, "begins with the name of a variable; give only its value"},
+	{`^export\s+\w+=|^[a-z_]\w*\s*(=|:\s)\s*["']?([\w+-]+://[^;]*$|(?-i:` + keywordKeys + `)\s*=)`, "begins with the name of a variable; give only its value"},
+	{`^[\w ]+=[^;]*;\s*[\w ]+=`, "has settings with semicolons between them; write a URL instead, such as postgres://host:5432/database or redis://host:6379"},
 	{`^` + variable + `|^[\w+]+://([^/?#]*@)?([^/?#@]*[,:.])?` + variable + `[^@]*$`, "has a variable or placeholder that was not replaced; put its value there"},
 	{`^(\S*/)?(redis|valkey)-cli\s.*\s--tls\b|^(\S*/)?(redis|valkey)-cli\s+--tls\b`, "is a command; give only a URL with its host and credentials, and begin it with rediss:// because of --tls"},
 	{`^(\S*/)?(redis|valkey)-cli\s`, "is a command; give only the URL that follows -u, or make one that begins with redis://"},

@@ -1,55 +1,149 @@
 package serverurl
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 )
 
-// This file is about URLs that are valid, but probably not what the user has meant. They must keep
-// their meaning, since running programs share locks through them. No warning repeats a value, which
+// This file refuses the slips that would silently choose other locks than the user has meant. Programs may be running
+// with such a URL, and the corrected one would not exclude them. So each error also says how to keep their locks.
+//
+// The checks read the text as it is written, so an escaped character is never a slip. No error repeats a value, which
 // may have a password after such a slip.
 
-const otherLocks = "this client can hold a lock at the same time as clients with the correct URL"
-
-// warnOfSlips reports what would silently choose other locks or another password. empty has the
-// parameters without a value, and fragment is what follows a #.
-func (u *URL) warnOfSlips(empty map[string]bool, fragment string) {
-	warn := func(format string, args ...any) { u.Warn(fmt.Errorf(format, args...)) }
-	for _, name := range []string{"prefix", "db"} {
-		if empty[name] {
-			warn("%s is empty and has no effect; if a variable is not set, %s", name, otherLocks)
-		}
-	}
-	if u.twoDatabases() {
-		warn("has two databases, and db overrides the path; if that is a slip, %s", otherLocks)
-	}
-	for _, part := range [][2]string{{"prefix", u.Param("prefix")}, {"path", u.Path}} {
-		if slip := slipIn(part[1]); slip != "" {
-			warn("the %s %s; if that is a slip, %s", part[0], slip, otherLocks)
-		}
-	}
-	if fragment != "" && (len(u.params) > 0 || strings.Contains(fragment, "=")) {
-		warn("all that follows # is ignored; in a password or prefix, write # as %%23")
-	}
-	for _, password := range []string{u.password, u.Param("sentinel_password")} {
-		if strings.ContainsAny(password, "${<") && matches(`^(?-i:\$[A-Z_]+|\$\{.*\}|\$\(\w+\)|\{\{.*\}\}|<[A-Za-z_ -]+>)$`, password) {
-			warn("a password looks like a variable or placeholder that was not replaced")
-		}
-	}
+// slip returns the error for a slip. keep is the change that makes the URL valid, and leaves its meaning as it is.
+func slip(cause, keep string) error {
+	return fmt.Errorf("%s; a correction may lead to other locks, so to keep the present ones, %s", cause, keep)
 }
 
-// slipIn describes what is odd about a prefix or path, or returns "".
-func slipIn(value string) string {
+// checkPlace checks all values that a URL has for one of the parameters that choose the locks. The last one counts.
+func checkPlace(name string, values []string) error {
 	switch {
-	case strings.ContainsAny(value, "\"'`“”‘’"):
-		return "includes quotes"
-	case strings.Contains(value, "=") && matches(`[,;?&\s]\s*[\w-]+\s*=`, value):
-		return "includes what looks like a parameter, but only ? begins the parameters, and only & separates them"
-	case strings.ContainsAny(value, "${%<") && matches(variable, value):
-		return "includes a variable or placeholder that was not replaced"
-	case strings.ContainsFunc(value, unicode.IsControl), strings.HasSuffix(value, ","), strings.HasSuffix(value, ";"):
-		return "includes a stray separator or control character"
+	case len(values) == 0:
+		return nil
+	case values[len(values)-1] == "":
+		return slip(name+" is empty, as if a variable were not set", "remove every "+name+" parameter")
+	case len(slices.Compact(slices.Clone(values))) > 1:
+		return slip("has two values for "+name, "remove all but the last")
 	}
-	return ""
+	return nil
+}
+
+var (
+	errTwoDatabases = slip("has two databases, in the path and in a parameter", "remove the one in the path")
+	errFragment     = slip("has text after a #, which would be ignored (in a value, write + and # as %2B and %23)", "remove the # and all that follows")
+)
+
+// checkDatabase checks the database of a Redis URL.
+func (u *URL) checkDatabase() error {
+	if !u.Scheme.isRedis() {
+		return nil
+	}
+	path := u.Path
+	if u.Scheme.Name == "redis+sentinel" {
+		_, path, _ = strings.Cut(path, "/")
+	}
+	// The backend refuses what is no number.
+	inPath, noPath := strconv.Atoi(strings.Trim(path, "/"))
+	inParam, noParam := strconv.Atoi(u.Param("db"))
+	switch {
+	case noPath == nil && noParam == nil && inPath != inParam:
+		return errTwoDatabases
+	case inPath < 0 || inParam < 0:
+		return slip("the database is negative", "write 0 for it")
+	}
+	return nil
+}
+
+// checkFragment checks what follows a #. That passes for a comment, unless it may have or continue a parameter or a name.
+func (u *URL) checkFragment(fragment string) error {
+	if fragment != "" && (len(u.params) > 0 || strings.Contains(fragment, "=") || strings.Trim(u.Path, digits) != "") {
+		return errFragment
+	}
+	return nil
+}
+
+// oddities are the slips within a name. Escaping their characters makes them a part of it.
+var oddities = []struct{ characters, pattern, cause string }{
+	{"\"'`“”‘’", ``, "quotes"},
+	{"=", `[,;?&\s]\s*[\w-]+\s*=`, "what looks like a parameter, but only ? begins the parameters, and only & separates them"},
+	{"${<", placeholder, "a variable or placeholder that was not replaced"},
+	{",;", `[,;]$`, "a stray separator"},
+}
+
+// An oddName is the error for a slip within a prefix or a path.
+type oddName struct {
+	cause      string
+	characters []rune // to be escaped
+}
+
+// checkName returns an *oddName if written has a slip. part says where in the URL it is.
+func checkName(part, written string) error {
+	var e oddName
+	add := func(cause string, odd func(rune) bool) {
+		for _, r := range written {
+			if odd(r) && !slices.Contains(e.characters, r) {
+				e.cause, e.characters = cmp.Or(e.cause, "the "+part+" includes "+cause), append(e.characters, r)
+			}
+		}
+	}
+	for _, o := range oddities {
+		if strings.ContainsAny(written, o.characters) && matches(o.pattern, written) {
+			add(o.cause, func(r rune) bool { return strings.ContainsRune(o.characters, r) })
+		}
+	}
+	if add("a control character", unicode.IsControl); e.cause == "" {
+		return nil
+	}
+	return &e
+}
+
+// checkValue is checkName for a parameter. Besides the prefix, only client_name takes any text, and so can swallow it.
+func checkValue(name, written string) error {
+	written = strings.ReplaceAll(trim(written), "+", " ")
+	if name == "prefix" || name == "client_name" && matches(`[,\s](prefix|db)\s*=`, written) {
+		return checkName(name, written)
+	}
+	return nil
+}
+
+// checkPath is checkName for a path. Other schemes take no name there, and their backends say so.
+func (s *Scheme) checkPath(written string) error {
+	if s.Opaque || s.Name == "zookeeper" || s.Name == "redis+sentinel" {
+		return checkName("path", strings.Trim(trim(written), "/"))
+	}
+	return nil
+}
+
+func (e *oddName) Error() string { return e.advise("", percentEncoded).Error() }
+
+// advise returns the slip for a syntax in which escape gives the escaped form of a character.
+func (e *oddName) advise(first string, escape func(rune) string) error {
+	var steps []string
+	for _, r := range e.characters {
+		steps = append(steps, visible(string(r))+" as "+visible(escape(r)))
+	}
+	return slip(e.cause, first+"write its "+strings.Join(steps, " and "))
+}
+
+func percentEncoded(r rune) string { return url.QueryEscape(string(r)) }
+
+// visible replaces control characters with their names, such as <U+0009>.
+func visible(text string) string {
+	return compiled(`\p{Cc}`).ReplaceAllStringFunc(text, func(c string) string { return fmt.Sprintf("<%U>", []rune(c)[0]) })
+}
+
+// warnOfPlaceholder only warns, since a real password may look like one, and a wrong one chooses no other locks.
+func (u *URL) warnOfPlaceholder() {
+	for _, password := range []string{u.password, u.Param("sentinel_password")} {
+		if strings.ContainsAny(password, "${<") && matches(`^(?-i:\$[A-Z_]+|\$\{.*\}|\$\(\w+\)|\{\{.*\}\}|<[A-Za-z_ -]+>)$`, password) {
+			u.Warn(errors.New("a password looks like a variable or placeholder that was not replaced"))
+		}
+	}
 }

@@ -87,13 +87,16 @@ func parse(text string) (*URL, error) {
 	if text = unquote(trim(text)); isKeywords(text) {
 		return parseKeywords(text)
 	}
-	text, err := fromOptionList(text)
+	asURL, err := fromOptionList(text)
 	if err != nil {
 		return nil, err
 	}
-	u, err := parseURL(text)
+	u, err := parseURL(asURL)
+	if odd, ok := errors.AsType[*oddName](err); ok && asURL != text { // an option list has no escapes
+		return nil, odd.advise("use a URL with the same settings, and ", percentEncoded)
+	}
 	if err != nil {
-		return nil, withFix(text, err)
+		return nil, withFix(asURL, err)
 	}
 	return u, nil
 }
@@ -156,17 +159,17 @@ func parseURL(text string) (*URL, error) {
 		}
 		u.Hosts, u.Path = []string{"/" + u.Path}, ""
 	}
-	empty, err := u.setParams(query)
-	switch {
-	case err != nil:
-		return nil, err
-	case cut && u.Param("password") != "": // the rest of the password is lost, and so are the parameters after it
+	err = u.setParams(query)
+	if cut && u.Param("password") != "" { // the rest of the password is lost, and so are the parameters after it
 		return nil, errSpecial
 	}
-	if err := cmp.Or(u.setForeign(), u.checkParams()); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	u.warnOfSlips(empty, fragment)
+	if err := cmp.Or(u.setForeign(), u.checkParams(), u.checkFragment(fragment), scheme.checkPath(path)); err != nil {
+		return nil, err
+	}
+	u.warnOfPlaceholder()
 	return u, nil
 }
 
