@@ -41,8 +41,8 @@ func runBench(ctx context.Context, env env, args []string) error {
 	flags.Func("server", "`URL` of running servers, such as redis://host; see distlock help urls. Repeat it for more\n"+
 		"columns. Other users can see arguments, so put a password into a file: redis://host?password_file=path\n"+
 		"(default: start servers; $"+serverVariable+" is ignored)", func(url string) error {
-		cfg.Servers = append(cfg.Servers, url) // Run checks it: an error from here would repeat the password
-		return nil
+		cfg.Servers = append(cfg.Servers, url) // Run checks the rest: an error from here would repeat the password
+		return new(textFlag).Set(url)
 	})
 	var workloads strings.Builder
 	for _, w := range bench.Workloads {
@@ -54,7 +54,7 @@ func runBench(ctx context.Context, env env, args []string) error {
 	duration.Var(flags, &cfg.TTL, "ttl", 10*time.Second, duration.Lease, "`TTL` of the locks, except where -crash-ttl applies")
 	duration.Var(flags, &cfg.CrashTTL, "crash-ttl", 3*time.Second, duration.Lease, "`TTL` of the locks in the workloads crash, partition, failover and restart")
 	flags.IntVar(&cfg.Crashes, "crashes", 5, "`number` of holders to kill and to cut off, for each backend")
-	flags.StringVar(&cfg.Provider, "provider", "", "how to run the servers: auto, containers, processes or external\n(default $DISTLOCK_TESTBED, or auto). Set the host:port of external servers in\n"+
+	flags.Var((*textFlag)(&cfg.Provider), "provider", "`how` to run the servers: auto, containers, processes or external\n(default $DISTLOCK_TESTBED, or auto). Set the host:port of external servers in\n"+
 		"DISTLOCK_TESTBED_REDIS, DISTLOCK_TESTBED_ZOOKEEPER and DISTLOCK_TESTBED_ETCD, or use -server")
 	var (
 		short  = flags.Bool("short", false, "run a quick benchmark: -duration 1s -warmup 2s -crash-ttl 2s -crashes 1,\nunless you set these flags")

@@ -51,7 +51,8 @@ func runCheck(ctx context.Context, env env, args []string) error {
 		fmt.Fprint(flags.Output(), checkUsage)
 		flags.PrintDefaults()
 	}
-	server := flags.String("server", "", serverUsage)
+	var server string
+	flags.Var((*textFlag)(&server), "server", serverUsage)
 	asJSON := flags.Bool("json", false, "print JSON: server, ttl_seconds, verdict (fit, unusable or dangerous) and findings. A finding\nhas topic, level, text, and sometimes fix and servers")
 	conformance := flags.Bool("conformance", false, "also run the cases of the conformance suite that are safe on a server in use. They have\ntheir own prefix, and their data is removed or expires. That takes some minutes, and adds\nload. On PostgreSQL and Redis, they take at most half of the connections that the server\nreports as free. On ZooKeeper and etcd, they take about 30")
 	var ttl time.Duration
@@ -65,7 +66,7 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	if ttl == 0 && givenFlags(flags)["ttl"] {
 		return usageError("-ttl must be more than 0")
 	}
-	u, err := parseServer(*server)
+	u, err := parseServer(server)
 	if err != nil {
 		return &statusError{exitUsage, err}
 	}

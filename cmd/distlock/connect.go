@@ -37,7 +37,7 @@ type silent struct{}
 
 func (silent) Printf(context.Context, string, ...any) {}
 
-// parseServer parses the value of -server, or DISTLOCK_SERVER if that is empty. Its error matches
+// parseServer parses the value of -server, or DISTLOCK_SERVER without one. Its error matches
 // ErrInvalid. Call it only once, since a file that the URL names may be a pipe.
 func parseServer(flag string) (*serverurl.URL, error) {
 	text := cmp.Or(strings.TrimSpace(flag), strings.TrimSpace(os.Getenv(serverVariable)))
@@ -54,7 +54,7 @@ func parseServer(flag string) (*serverurl.URL, error) {
 	return u, nil
 }
 
-// warnOfConfig treats the warning of pgbackend about a search_path like the other slips in a URL, which the commands
+// warnOfConfig treats the warning of pgbackend about a search_path like the warnings about a URL, which the commands
 // print even if they discard the Client's log. That driver reports it only in its first OnWarning.
 func warnOfConfig(u *serverurl.URL, d driver.Driver) {
 	if w, ok := d.(driver.Warner); ok && isPostgres(u) {

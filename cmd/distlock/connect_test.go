@@ -181,6 +181,8 @@ func TestRunTakesTTLFromURL(t *testing.T) {
 
 func TestServerMissing(t *testing.T) {
 	t.Setenv(serverVariable, "\n")
-	operator(t, "")(exitUsage, "set -server or DISTLOCK_SERVER", "list")
+	if code, _, errs := program(t.Context(), "list"); code != exitUsage || !strings.Contains(errs, "set -server or DISTLOCK_SERVER") {
+		t.Errorf("exit code %d, want %d and the fix\n%s", code, exitUsage, errs)
+	}
 	operator(t, "memory://")(exitUsage, "one process", "list")
 }

@@ -23,12 +23,12 @@ func runDemo(ctx context.Context, env env, args []string) error {
 			"The exit code is 1 if a scene does not happen as told, 2 for wrong arguments, and 130 after\nCtrl-C, or 0 with -web.\n\n")
 		flags.PrintDefaults()
 	}
-	var cfg demo.Config
+	cfg := demo.Config{Provider: "processes"}
 	flags.Func("backends", "play only the scenes on this `list` of backends, from redis,redlock,zookeeper,etcd", list(&cfg.Backends))
 	flags.Func("redis", "`host:port` of your Redis, or a list of five for Redlock.\nWith one, Redlock uses its databases 0 to 4", list(&cfg.Redis))
 	flags.Func("zookeeper", "`host:port` of your ZooKeeper, or a list", list(&cfg.ZooKeeper))
 	flags.Func("etcd", "`host:port` of your etcd, or a list", list(&cfg.Etcd))
-	flags.StringVar(&cfg.Provider, "provider", "processes", "`how` to start servers: processes or containers")
+	flags.Var((*textFlag)(&cfg.Provider), "provider", "`how` to start servers: processes or containers")
 	web := flags.Bool("web", false, "serve a page on 127.0.0.1 that animates evolution, watchdog, redlock and the five attacks,\nand has a playground where you cause the faults")
 	port := flags.Int("port", 0, "`number` of the port for -web (default: any free port)")
 	if strayURL(args) { // other errors would repeat it

@@ -194,3 +194,16 @@ func parseFlags(env env, flags *flag.FlagSet, args []string) error {
 	}
 	return err
 }
+
+// A textFlag is a string that must not be given empty. Otherwise an unset variable would silently choose the default.
+type textFlag string
+
+func (f *textFlag) String() string { return string(*f) }
+
+func (f *textFlag) Set(text string) error {
+	if strings.TrimSpace(text) == "" {
+		return errors.New("it is empty, as if a variable were not set; to keep the default, leave the flag out")
+	}
+	*f = textFlag(text)
+	return nil
+}

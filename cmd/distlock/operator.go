@@ -37,7 +37,7 @@ func newOperatorArgs(command, help, exitCodes string) *operatorArgs {
 		a.flags.PrintDefaults()
 		fmt.Fprintf(a.flags.Output(), "\nThe exit code is\n  0  success\n  1  the lock server has refused the request, or has not answered within 4 s\n  2  the arguments are invalid\n%s", exitCodes)
 	}
-	a.flags.StringVar(&a.server, "server", "", serverUsage)
+	a.flags.Var((*textFlag)(&a.server), "server", serverUsage)
 	a.flags.BoolVar(&a.json, "json", false, "print JSON")
 	return a
 }

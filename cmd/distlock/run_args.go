@@ -74,7 +74,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		flags.PrintDefaults()
 		fmt.Fprint(flags.Output(), runExitCodes)
 	}
-	flags.StringVar(&a.server, "server", "", serverUsage)
+	flags.Var((*textFlag)(&a.server), "server", serverUsage)
 	duration.Var(flags, &a.wait, "wait", 0, duration.Lease, "wait up to this `time` for the lock, and fail if it is still taken")
 	duration.Var(flags, &a.once, "once", 0, duration.Mark, "run the command only once for this name, and remember for this `time` that it is done.\nOther machines wait meanwhile, and one of them takes over if the command fails")
 	duration.Var(flags, &a.ttl, "ttl", defaultTTL, duration.Lease, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
@@ -111,6 +111,8 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	given := givenFlags(flags)
 	a.hasTTL, a.hasGrace = given["ttl"], given["grace"]
 	switch {
+	case a.once == 0 && given["once"]:
+		return nil, usageError("-once 0 would never mark the job as done; give the time for which it counts as done, as in -once 1d, or leave -once out to run it every time")
 	case a.once != 0 && a.once < time.Second:
 		return nil, usageError("-once must be at least 1s, got %v", a.once)
 	case a.ttl < time.Second:
@@ -119,8 +121,6 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		return nil, usageError("-shared means no limit, so give either -shared or -limit")
 	case a.shares() && a.once > 0:
 		return nil, usageError("-once needs the lock alone, so it does not go with -shared or -limit")
-	case a.once == 0 && given["once"]:
-		env.warn("run", errors.New("-once 0 has no effect, so the command can run again; give the time for which it counts as done, as in -once 1d"))
 	}
 	return a, nil
 }

@@ -38,6 +38,7 @@ func TestRunMistakes(t *testing.T) {
 		"-ttl soon job -- x":               "such as 30s, 5m",
 		"-ttl 0.5 job -- x":                "-ttl must be at least 1s",
 		"-once 1ms job -- x":               "-once must be at least 1s",
+		"-once 0 job -- x":                 "leave -once out",
 		"-wait -1s job -- x":               "must not be negative",
 		"job -wait -- x":                   "needs an argument: -wait",
 		"-skip-code 256 job -- x":          "between 0 and 255",

@@ -94,9 +94,6 @@ func TestRunOnce(t *testing.T) {
 	startRun(t, server, "-once", "1m", "-skip-code", "9", name, "--", "echo").exits(9, "")
 	startRun(t, server, "-once", "200w", "-wait", "60", name, "--", "false").exits(0, "")
 	startRun(t, server, "-once", "9000w", name, "--", "echo").exits(exitUsage, "-once must be between")
-	if out := startRun(t, server, "-once", "0", name, "--", "echo", "sent").exits(0, "-once 0 has no effect"); out != "sent\n" {
-		t.Errorf("output %q", out)
-	}
 }
 
 // A command that ends with 0 after a signal has probably not finished its work.
