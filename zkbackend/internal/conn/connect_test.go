@@ -52,8 +52,8 @@ func TestWhoMayDenySession(t *testing.T) {
 		"down:1 former:2 silent:3 denies:4":        errExpired,
 		"former:1 silent:2 grants:3":               nil,
 		"former:1 former:2 down:3 down:4 grants:5": nil,
-		"former:1":               io.EOF,
-		"former:1 down:2 down:3": io.EOF,
+		"former:1":               errHungUp,
+		"former:1 down:2 down:3": errHungUp,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var dials sync.Map // the addresses that have denied the session, and are next asked for a new one

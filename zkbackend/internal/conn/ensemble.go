@@ -3,8 +3,6 @@ package conn
 import (
 	"context"
 	"crypto/tls"
-	"errors"
-	"io"
 	"net"
 	"slices"
 	"sync"
@@ -148,15 +146,21 @@ func (e *Ensemble) measure(addr Address, ttl time.Duration) {
 
 // DialAddress returns a network connection to a server, with TLS if that is configured.
 func (e *Ensemble) DialAddress(ctx context.Context, addr Address) (net.Conn, error) {
-	tcp, err := e.Dial(ctx, "tcp", addr.HostPort)
-	if err != nil {
+	conn, err := e.Dial(ctx, "tcp", addr.HostPort)
+	if err != nil && !hungUp(err) {
 		return nil, err
 	}
-	conn, err := serverurl.Handshake(ctx, tcp, e.TLS(), addr.Host)
-	if errors.Is(err, io.EOF) {
-		err = errors.New("server closed the connection during the TLS handshake; this may not be its secureClientPort")
+	config := e.TLS()
+	if err == nil {
+		conn, err = serverurl.Handshake(ctx, conn, config, addr.Host)
 	}
-	return conn, err
+	switch {
+	case !hungUp(err):
+		return conn, err
+	case config != nil:
+		return nil, errHungUpInTLS
+	}
+	return nil, errHungUp
 }
 
 // nextServer selects the server after this one, unless another goroutine has already done so.

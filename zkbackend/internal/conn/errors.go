@@ -4,9 +4,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/go-zookeeper/zk"
 
@@ -23,7 +25,14 @@ var (
 
 	errExpired      = fmt.Errorf("%w: %w", driver.ErrNotHeld, zk.ErrSessionExpired)
 	errInvalidReply = errors.New("invalid reply from the server")
+	errHungUp       = errors.New("server closed the connection; perhaps it is not ready to serve requests, has reached maxClientCnxns, or expects TLS")
+	errHungUpInTLS  = errors.New("server closed the connection during the TLS handshake; perhaps it has reached maxClientCnxns, or this is not its secureClientPort")
 )
+
+// hungUp reports whether the server has closed a connection. Chance decides which of these errors the client sees.
+func hungUp(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+}
 
 // classify explains err, the error of a request for path. The result matches
 // ErrDisconnected if the server has not replied: then the request may have succeeded. It

@@ -112,7 +112,7 @@ func (e *Ensemble) probe(ctx context.Context, addr Address, ttl time.Duration) e
 // greet is the handshake that opens the session, or resumes it if it is already open.
 func (s *Session) greet(tcp net.Conn) (connectResponse, error) {
 	req := s.connectRequest()
-	if err := binary.Write(tcp, binary.BigEndian, req); err != nil {
+	if err := sendRequest(tcp, req); err != nil {
 		return connectResponse{}, err
 	}
 	return readResponse(tcp, req)
@@ -122,13 +122,21 @@ func (s *Session) connectRequest() connectRequest {
 	return connectRequest{Length: 44, Timeout: int32(s.ttl.Milliseconds()), Session: s.id, PasswdSize: 16, Passwd: s.passwd}
 }
 
+func sendRequest(tcp net.Conn, req connectRequest) error {
+	err := binary.Write(tcp, binary.BigEndian, req)
+	if hungUp(err) {
+		return errHungUp
+	}
+	return err
+}
+
 // readResponse reads and checks the response to req.
 func readResponse(tcp net.Conn, req connectRequest) (r connectResponse, err error) {
 	err = binary.Read(tcp, binary.BigEndian, &r)
 	const size = 36 // of the response; newer servers may append fields
 	switch {
-	case errors.Is(err, io.EOF):
-		err = errors.New("server closed the connection; perhaps it is not ready to serve requests, has reached maxClientCnxns, or expects TLS")
+	case hungUp(err):
+		err = errHungUp
 	case err == nil && (r.Length < size || r.Length > 256 || r.PasswdSize != 16):
 		err = errors.New("not a ZooKeeper server")
 	case err == nil && !r.answers(req):
@@ -148,7 +156,7 @@ func readResponse(tcp net.Conn, req connectRequest) (r connectResponse, err erro
 // refuses the session with a request unread may reset the connection and so destroy its answer.
 func (s *Session) greetAndEnd(tcp net.Conn) (connectResponse, error) {
 	req := s.connectRequest()
-	if err := binary.Write(tcp, binary.BigEndian, req); err != nil {
+	if err := sendRequest(tcp, req); err != nil {
 		return connectResponse{}, err
 	}
 	end := sync.OnceFunc(func() { // if a write fails, no confirmation arrives
