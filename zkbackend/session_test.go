@@ -350,6 +350,7 @@ func TestFormerLeaderDeniesSession(t *testing.T) {
 	t.Parallel()
 	ensemble := testbed.ZooKeeper(t, 3, testbed.Own(), testbed.ZooKeeperConfig("localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"))
 	former := ensemble.Leader(t)
+	mustAccept(t, ensemble.Addrs())
 	former.Pause(t)
 	var wake atomic.Bool
 	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
