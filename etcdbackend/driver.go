@@ -29,11 +29,10 @@ type backend struct {
 	visitor bool           // Check does not write the version
 	conn    *conn.Conn
 
-	warn      func(error)
-	numbers   rollback.Detector
-	namespace string // of cli when New was called
-	started   sync.Once
-	aborting  chan struct{} // see maxAborting
+	warn     func(error)
+	numbers  rollback.Detector
+	started  sync.Once
+	aborting chan struct{} // see maxAborting
 }
 
 var (
@@ -50,13 +49,18 @@ func newBackend(cli *clientv3.Client, o *Options) (*backend, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The backend bypasses the namespace. If it began to use it, running processes would not exclude new ones.
+	if ns := conn.Namespace(cli.KV); (o == nil || o.Prefix == "") && !strings.HasPrefix(l.prefix, ns) {
+		return nil, fmt.Errorf("%w: the etcd client has the namespace %.200q, which does not apply to locks, so all namespaces would share them; "+
+			"set Options.Prefix to %q to keep the present locks, or to %.220q in all processes at once to separate them",
+			distlock.ErrInvalid, ns, l.prefix, ns+l.prefix)
+	}
 	return backendOn(conn.New(cli, l.prefix), cli, l), nil
 }
 
 func backendOn(c *conn.Conn, cli *clientv3.Client, l layout) *backend {
 	return &backend{
-		layout: l, cli: cli, conn: c, warn: func(error) {}, namespace: conn.Namespace(cli.KV),
-		aborting: make(chan struct{}, maxAborting),
+		layout: l, cli: cli, conn: c, warn: func(error) {}, aborting: make(chan struct{}, maxAborting),
 	}
 }
 
@@ -96,19 +100,19 @@ func (b *backend) MayRecover(err error) bool {
 // OnWarning implements driver.Warner.
 func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 
-// Check checks the server's version and the layout version of the keys. If the cluster has
-// no layout version yet, Check writes it.
+// Check checks the server's version, that the endpoints are one cluster, and the layout version of the keys. If
+// the cluster has no layout version yet, Check writes it.
 func (b *backend) Check(ctx context.Context) error {
-	b.started.Do(func() {
-		go b.conn.StayConnected()
-		b.checkNamespace()
-	})
+	b.started.Do(func() { go b.conn.StayConnected() })
 	server, err := b.conn.Version(ctx)
 	if err != nil {
 		return err
 	}
 	if server.TooOld() {
 		return &driver.PermanentError{Err: fmt.Errorf("etcd server has version %.40s, but 3.5.13 or later is required", server)}
+	}
+	if err := b.conn.CompareEndpoints(ctx); err != nil {
+		return err
 	}
 	version, err := b.layoutVersion(ctx)
 	if err != nil {
@@ -141,16 +145,6 @@ func (b *backend) layoutVersion(ctx context.Context) (string, error) {
 		return layoutVersion, cmp.Or(full, err)
 	}
 	return string(r.Kvs[0].Value), nil
-}
-
-// checkNamespace warns if the prefix is outside the client's namespace. The backend bypasses that, so programs in
-// different namespaces share their locks and marks. It cannot begin to use the namespace: running processes would
-// no longer exclude new ones.
-func (b *backend) checkNamespace() {
-	if !strings.HasPrefix(b.prefix, b.namespace) {
-		b.warn(fmt.Errorf("the etcd client has the namespace %.200q, but locks and marks are outside it, under %q, and are shared with other namespaces: "+
-			"to separate them, set Options.Prefix to %.800q, in all processes at once", b.namespace, b.prefix, b.namespace+b.prefix))
-	}
 }
 
 // Close stops all streams, and the goroutines that send requests.

@@ -1,10 +1,9 @@
 package etcdbackend
 
 import (
-	"context"
+	"cmp"
 	"crypto/rand"
 	"errors"
-	"log/slog"
 	"strings"
 	"testing"
 
@@ -66,38 +65,44 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-func TestNamespaceWarning(t *testing.T) {
+func TestNamespaceNeedsPrefix(t *testing.T) {
 	t.Parallel()
 	type traced struct{ clientv3.KV }
+	staging := func(kv clientv3.KV) clientv3.KV { return namespace.NewKV(kv, "staging/") }
 	for _, tt := range []struct {
-		name, prefix string
-		wrap         func(clientv3.KV) clientv3.KV
-		want         string // in the warning; "" if there is none
+		name    string
+		options *Options
+		wrap    func(clientv3.KV) clientv3.KV
+		want    string // in the error; "" if there is none
 	}{
-		{"no wrapper", "locks", func(kv clientv3.KV) clientv3.KV { return kv }, ""},
-		{"nil", "locks", func(clientv3.KV) clientv3.KV { return nil }, ""},
-		{"another wrapper", "locks", func(kv clientv3.KV) clientv3.KV { return traced{kv} }, ""},
-		{"namespace", "locks", func(kv clientv3.KV) clientv3.KV { return namespace.NewKV(kv, "staging/") }, `Options.Prefix to "staging/locks/"`},
-		{"prefix in the namespace", "staging/locks", func(kv clientv3.KV) clientv3.KV { return namespace.NewKV(kv, "staging/") }, ""},
-		{"nested", "locks", func(kv clientv3.KV) clientv3.KV {
+		{"no wrapper", nil, func(kv clientv3.KV) clientv3.KV { return kv }, ""},
+		{"nil", nil, func(clientv3.KV) clientv3.KV { return nil }, ""},
+		{"another wrapper", nil, func(kv clientv3.KV) clientv3.KV { return traced{kv} }, ""},
+		{"namespace", nil, staging, `"distlock/" to keep the present locks, or to "staging/distlock/"`},
+		{"empty options", &Options{}, staging, `"staging/distlock/"`},
+		{"the present locks", &Options{Prefix: "distlock/"}, staging, ""},
+		{"separate locks", &Options{Prefix: "staging/distlock/"}, staging, ""},
+		{"nested", nil, func(kv clientv3.KV) clientv3.KV {
 			return &traced{namespace.NewKV(namespace.NewKV(kv, "a/"), "b/")}
-		}, `Options.Prefix to "a/b/locks/"`},
+		}, `"a/b/distlock/"`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			plain := newDriver(t, testbed.Etcd(t, 1).Addrs(), tt.prefix)
+			plain := newDriver(t, testbed.Etcd(t, 1).Addrs(), cmp.Or(tt.options, &Options{}).Prefix)
 			cli := connect(t, plain.cli.Endpoints(), nil)
 			cli.KV = tt.wrap(cli.KV)
-			warnings := make(chan error, 10)
-			c, err := New(cli, &Options{Prefix: tt.prefix}, distlock.WithLogger(slog.New(slog.DiscardHandler)),
-				distlock.WithObserver(func(_ context.Context, e distlock.Event) {
-					if e.Kind == distlock.EventWarning {
-						warnings <- e.Err
-					}
-				}))
+			c, err := New(cli, tt.options)
+			if err == nil {
+				defer c.Close()
+			}
+			if tt.want != "" {
+				if !errors.Is(err, distlock.ErrInvalid) || !strings.Contains(err.Error(), tt.want) {
+					t.Errorf("got %v, want ErrInvalid and %s", err, tt.want)
+				}
+				return
+			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer c.Close()
 			name := rand.Text()
 			lock, err := c.TryLock(bounded(t), name)
 			if err != nil {
@@ -106,14 +111,6 @@ func TestNamespaceWarning(t *testing.T) {
 			defer lock.Unlock()
 			if keys := plain.entries(name); len(keys) != 1 {
 				t.Errorf("keys under the prefix: %q, want one", keys)
-			}
-			if want := min(len(tt.want), 1); len(warnings) != want {
-				t.Fatalf("%d warnings, want %d", len(warnings), want)
-			}
-			if tt.want != "" {
-				if err := <-warnings; !strings.Contains(err.Error(), tt.want) {
-					t.Errorf("%v: want %s in the warning", err, tt.want)
-				}
 			}
 		})
 	}

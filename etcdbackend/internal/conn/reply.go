@@ -32,6 +32,8 @@ func answers(req, reply any) bool {
 		return r.ID == req.(*pb.LeaseTimeToLiveRequest).ID
 	case *pb.AuthenticateResponse:
 		return r.Token != ""
+	case *pb.MemberListResponse:
+		return len(r.Members) > 0
 	case *pb.StatusResponse:
 		return r.Version != ""
 	}

@@ -18,6 +18,7 @@ const (
 	rpcKeepAlive    rpc[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]   = "/etcdserverpb.Lease/LeaseKeepAlive"
 	rpcTimeToLive   rpc[pb.LeaseTimeToLiveRequest, pb.LeaseTimeToLiveResponse] = "/etcdserverpb.Lease/LeaseTimeToLive"
 	rpcRevoke       rpc[pb.LeaseRevokeRequest, pb.LeaseRevokeResponse]         = "/etcdserverpb.Lease/LeaseRevoke"
+	rpcMemberList   rpc[pb.MemberListRequest, pb.MemberListResponse]           = "/etcdserverpb.Cluster/MemberList"
 	rpcStatus       rpc[pb.StatusRequest, pb.StatusResponse]                   = "/etcdserverpb.Maintenance/Status"
 	rpcAuthenticate rpc[pb.AuthenticateRequest, pb.AuthenticateResponse]       = "/etcdserverpb.Auth/Authenticate"
 )

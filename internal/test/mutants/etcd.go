@@ -251,4 +251,24 @@ var etcd = []mutant{
 			new:  `max(before, after)`,
 		}},
 	},
+	{
+		name: "etcd/separate-clusters",
+		bug:  "An endpoint that does not know the lease passes for a member of the cluster.",
+		pkg:  "./etcdbackend", test: "TestSeparateClustersAreRefused",
+		edits: []edit{{
+			file: "etcdbackend/internal/conn/compare.go",
+			old:  `case reply.TTL == -1:`,
+			new:  `case reply.TTL == -2:`,
+		}},
+	},
+	{
+		name: "etcd/namespace-ignored",
+		bug:  "Clients in different namespaces silently share their locks and marks.",
+		pkg:  "./etcdbackend", test: "TestNamespaceNeedsPrefix/namespace",
+		edits: []edit{{
+			file: "etcdbackend/driver.go",
+			old:  `!strings.HasPrefix(l.prefix, ns)`,
+			new:  `!strings.HasPrefix(l.prefix, ns[:0])`,
+		}},
+	},
 }
