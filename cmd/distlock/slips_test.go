@@ -54,13 +54,18 @@ func TestSlipsInURLs(t *testing.T) {
 		{"?db=-1", "write 0", "?db=0", ""},
 	}
 	urls := serverURLs(t)
-	postgres, _, _ := strings.Cut(testbed.Postgres(t).PostgresURL(), "?")
+	postgres, _, _ := strings.Cut(testbed.Postgres(t).PostgresURL(), "/postgres?") // the database has the user's name
 	for server, own := range map[string][]slip{
-		urls[0]:  databases,
-		urls[1]:  databases,
-		urls[2]:  {fragment, {"/app,prefix=b", "looks like a parameter", "/app,prefix%3Db", "?prefix=app%2Cprefix%3Db/distlock"}, {`/"app"`, "includes quotes", "", "?prefix=%22app%22/distlock"}},
-		urls[3]:  {fragment, {"?prefix=${APP}", "not replaced", "", "?prefix=%24%7BAPP%7D"}},
-		postgres: nil,
+		urls[0]: databases,
+		urls[1]: databases,
+		urls[2]: {fragment, {"/app,prefix=b", "looks like a parameter", "/app,prefix%3Db", "?prefix=app%2Cprefix%3Db/distlock"}, {`/"app"`, "includes quotes", "", "?prefix=%22app%22/distlock"}},
+		urls[3]: {fragment, {"?prefix=${APP}", "not replaced", "", "?prefix=%24%7BAPP%7D"}},
+		postgres: {
+			{"/other?dbname=postgres", "remove the one in the path", "/?dbname=postgres", "/postgres"},
+			{"/?dbname=other&database=postgres", "remove all but the last", "/?database=postgres", "/postgres"},
+			{"/other?dbname=", "the name of the user", "/postgres", ""},
+			{"?schema=other&schema=public", "remove all but the last", "?schema=public", ""},
+		},
 	} {
 		for _, s := range append(own, everywhere...) {
 			_, err := distlock.Open(t.Context(), server+s.tail)

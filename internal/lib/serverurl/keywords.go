@@ -74,7 +74,7 @@ func splitKeywords(text string) (query string, values map[string]string, err err
 		case key == "user" && value == "": // pgx then takes the default, but not in a URL
 			continue
 		}
-		if paramName(key) == "prefix" { // the query has it with escapes, so parseURL sees no slip
+		if paramName(key) == "prefix" || key == "dbname" || key == "schema" { // the query has it with escapes, so parseURL sees no slip
 			if odd, ok := errors.AsType[*oddName](checkName(key, escaped.ReplaceAllString(quoted+bare, "."))); ok {
 				return "", nil, odd.advise("", func(r rune) string { return `\` + string(r) })
 			}

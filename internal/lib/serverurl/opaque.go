@@ -94,6 +94,9 @@ func (u *URL) parseOpaque(rest string) error {
 		return err
 	}
 	if opaquePackages[u.Scheme.Name] == "pgbackend" {
+		if err := u.checkPostgres(theirs); err != nil {
+			return err
+		}
 		theirs = u.normalizePgxTimes(theirs)
 	}
 	if theirs != "" {

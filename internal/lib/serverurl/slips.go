@@ -61,6 +61,32 @@ func (u *URL) checkDatabase() error {
 	return nil
 }
 
+// checkPostgres checks the database and the schema in the parameters that pgbackend gets.
+func (u *URL) checkPostgres(query string) (odd error) {
+	values := map[string][]string{}
+	for pair := range strings.SplitSeq(query, "&") {
+		name, written, _ := strings.Cut(pair, "=")
+		if name = trim(name); name == "database" {
+			name = "dbname"
+		}
+		value, err := url.PathUnescape(trim(written))
+		if err != nil || name == "schema" && (value == "" || value[0] == '"') { // the backend refuses these
+			continue
+		}
+		if values[name] = append(values[name], value); name == "dbname" || name == "schema" {
+			odd = cmp.Or(odd, checkName(name, trim(written)))
+		}
+	}
+	switch last := len(values["dbname"]) - 1; {
+	case last < 0:
+	case values["dbname"][last] == "": // it overrides the path and PGDATABASE, and the server then takes the user's name
+		return slip("dbname is empty, as if a variable were not set", "give the name of the user as the only database")
+	case u.Path != "" && u.Path != values["dbname"][last]:
+		return errTwoDatabases
+	}
+	return cmp.Or(checkPlace("dbname", values["dbname"]), checkPlace("schema", values["schema"]), odd)
+}
+
 // checkFragment checks what follows a #. That passes for a comment, unless it may have or continue a parameter or a name.
 func (u *URL) checkFragment(fragment string) error {
 	if fragment != "" && (len(u.params) > 0 || strings.Contains(fragment, "=") || strings.Trim(u.Path, digits) != "") {
