@@ -39,7 +39,7 @@ func TestAdviceOnLogin(t *testing.T) {
 	group, groupURL := s.newRole()
 	s.exec("ALTER ROLE " + group + " NOLOGIN")
 	wantAdvice(t, map[string]string{
-		url + "&dbname=absent":                    "check the name of the database",
+		inDatabase(url, "absent"):                 "check the name of the database",
 		url + "&default_transaction_read_only=on": "locks need the primary",
 		limitedURL: "pool_max_conns",
 		groupURL:   "LOGIN",
@@ -144,3 +144,6 @@ func TestParameterFollowsPassword(t *testing.T) {
 		}
 	}
 }
+
+// inDatabase returns a URL of the testbed with another database.
+func inDatabase(url, name string) string { return strings.Replace(url, "/postgres?", "/"+name+"?", 1) }

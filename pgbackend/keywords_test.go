@@ -35,7 +35,7 @@ func TestKeywordsMeanWhatTheyDoInPgx(t *testing.T) {
 	for text, shown := range map[string]string{
 		"dbname=shop":                                             "postgres:///shop",
 		"host=a,b user='' sslmode=disable":                        "postgres://a,b",
-		"host=a,::1 port=1 dbname=x database=y":                   "postgres://a:1,[::1]:1/y",
+		"host=a,::1 port=1 database=y":                            "postgres://a:1,[::1]:1/y",
 		"host=a,b port=1,2 password=":                             "postgres://a:1,b:2",
 		"host=/run/postgresql user=me@corp dbname='a/b c'":        "postgres://%2Frun%2Fpostgresql/a/b%20c",
 		"TimeZone=Asia/Tokyo\n\thost = a\vpassword = YQ==":        "postgres://a",

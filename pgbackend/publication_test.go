@@ -15,7 +15,7 @@ import (
 func (s *store) newDatabase() (url string, exec func(sql string) int) {
 	name := newName()
 	s.exec("CREATE DATABASE " + name)
-	url = s.server.PostgresURL() + "&dbname=" + name
+	url = inDatabase(s.server.PostgresURL(), name)
 	conn, err := pgx.Connect(s.t.Context(), url+"&search_path=public&synchronous_commit=local")
 	must(s.t, err)
 	s.t.Cleanup(func() { conn.Close(context.Background()) })

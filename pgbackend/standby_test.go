@@ -30,7 +30,7 @@ func TestLeadOutlastsEmptyServer(t *testing.T) {
 	s.exec("GRANT ALL ON SCHEMA " + s.schema + " TO " + role)
 	database := newName()
 	s.exec("CREATE DATABASE " + database)
-	noTables, noDatabase := s.lead(url), s.lead(s.server.PostgresURL()+"&dbname="+database)
+	noTables, noDatabase := s.lead(url), s.lead(inDatabase(s.server.PostgresURL(), database))
 	advises := func(c *backendtest.Candidate, advice string) {
 		t.Helper()
 		for err := c.KeepsTrying(); !strings.Contains(err.Error(), advice); err = c.KeepsTrying() {

@@ -54,15 +54,6 @@ func parseServer(flag string) (*serverurl.URL, error) {
 	return u, nil
 }
 
-// warnOfConfig treats the warning of pgbackend about a search_path like the warnings about a URL, which the commands
-// print even if they discard the Client's log. That driver reports it only in its first OnWarning.
-func warnOfConfig(u *serverurl.URL, d driver.Driver) {
-	if w, ok := d.(driver.Warner); ok && isPostgres(u) {
-		w.OnWarning(u.Warn)
-		w.OnWarning(func(error) {})
-	}
-}
-
 // answerTimeout limits the first call, so that a command reports a dead server and ends within 5 s.
 const answerTimeout = 4 * time.Second
 
@@ -87,7 +78,6 @@ func explain(ctx context.Context, u *serverurl.URL, err error) error {
 func connectOperator(ctx context.Context, u *serverurl.URL, opts ...distlock.Option) (client *distlock.Client, d driver.Driver, err error) {
 	err = u.Open(ctx, func(opened driver.Driver) (err error) {
 		d = opened
-		warnOfConfig(u, d)
 		if pg, ok := d.(postgresDriver); ok && u.Visitor {
 			d = &postgresVisitor{postgresDriver: pg}
 		}

@@ -12,12 +12,12 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 )
 
-func TestCommandsWarnOfASearchPath(t *testing.T) {
+func TestCommandsRefuseASearchPath(t *testing.T) {
 	t.Parallel()
-	const server, warning = "postgres://app@127.0.0.1:1/shop?search_path=staging&ttl=1s", "ignores the search_path"
-	operator(t, server)(exitError, warning, "list")
-	operator(t, server)(exitError, warning, "check")
-	startRun(t, server, "job", "--", "true").exits(exitServer, warning)
+	const server, fix = "postgres://app@127.0.0.1:1/shop?search_path=staging", "add schema=public"
+	operator(t, server)(exitUsage, fix, "list")
+	operator(t, server)(exitUsage, fix, "check")
+	startRun(t, server, "job", "--", "true").exits(exitUsage, fix)
 }
 
 func TestKeywordsAndDroppedTables(t *testing.T) {

@@ -53,16 +53,18 @@ looks like milliseconds, as in ttl=30000.
   skip_verify            Redis, Redlock: true accepts any certificate, so whoever can intercept the
                          connection gets the password; prefer ca_file
   db                     Redis, Sentinel, Redlock: the database, if the path has none
-  quarantine             Redis, Redlock: the pause in new locks after a restart or failover, and the
-                         longest time that a holder goes on without the server (default 30s, and a
-                         pause of 50s after a failover); 0 turns it off, which can give two holders
+  quarantine             Redis, Redlock, PostgreSQL: the pause in new locks when a server may have lost
+                         some, and the longest time that a holder goes on without the server (default
+                         30s, and a pause of 50s after a failover); 0 turns it off, which can give two
+                         holders
   replica_ack            Redis, Sentinel: number of replicas that must confirm each lock
   replica_ack_timeout    time for that
   sentinel_user, sentinel_password, sentinel_password_file
                          credentials for the Sentinels themselves
   node_timeout           Redlock: how long an attempt waits for a node
   acl                    ZooKeeper: ACL of new nodes, such as world:anyone:cdrwa
-  schema                 PostgreSQL: the schema of the tables, whatever the search_path (default public)
+  schema                 PostgreSQL: the schema of the tables, whatever the search_path (default public,
+                         but required if the search_path begins with another)
   allow_publication      PostgreSQL: true creates the tables even if a publication will cover them;
                          a subscriber that lacks them then stops replicating
   pool_max_conns         PostgreSQL: most connections to one host; at least 2 (default 4)

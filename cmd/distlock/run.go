@@ -118,7 +118,6 @@ func (j *job) connect(ctx context.Context) (client *distlock.Client, err error) 
 		logger = slog.New(slog.NewTextHandler(j.env.stderr, &slog.HandlerOptions{Level: slog.LevelWarn, ReplaceAttr: hidePasswordsInLog}))
 	}
 	err = j.url.Open(ctx, func(d driver.Driver) (err error) {
-		warnOfConfig(j.url, d)
 		j.quarantine = optional.QuarantineOf(d)
 		if err := j.checkGrace(); err != nil {
 			return err

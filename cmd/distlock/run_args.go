@@ -79,7 +79,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	duration.Var(flags, &a.once, "once", 0, duration.Mark, "run the command only once for this name, and remember for this `time` that it is done.\nOther machines wait meanwhile, and one of them takes over if the command fails")
 	duration.Var(flags, &a.ttl, "ttl", defaultTTL, duration.Lease, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
 	duration.Var(flags, &a.maxTime, "max-time", 0, duration.Job, "stop the command after this `time`")
-	duration.Var(flags, &a.grace, "grace", 0, duration.Lease, "`time` between SIGTERM and SIGKILL when the command is stopped. 0 kills it at once.\nAfter a lost lock, the time is at most a sixth of -ttl, and of the URL's quarantine\n(30s by default on Redis and Redlock). A shorter time lets the command survive\nlonger outages of the lock server (default: a sixth of -ttl)")
+	duration.Var(flags, &a.grace, "grace", 0, duration.Lease, "`time` between SIGTERM and SIGKILL when the command is stopped. 0 kills it at once.\nAfter a lost lock, the time is at most a sixth of -ttl, and of the URL's quarantine\n(30s by default, if the backend has one). A shorter time lets the command survive\nlonger outages of the lock server (default: a sixth of -ttl)")
 	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0)", func(text string) error {
 		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
 		if err != nil {
