@@ -18,8 +18,8 @@ import (
 	"example.com/distlock/internal/test/expect"
 )
 
-// The URL lists machines that the Cluster has long replaced, and that drop all packets. Since 9.24, go-redis
-// joins concurrent lookups of the slots, so a Client gets past such a machine only when its dial has timed out.
+// The URL lists machines that the Cluster has long replaced, and that drop all packets. go-redis asks one node at
+// a time for the slots, so a Client gets past such a machine only when its dial has timed out.
 func TestNewClientsPassOverDeadNodes(t *testing.T) {
 	t.Parallel()
 	const dead1, dead2 = "127.0.0.1:1", "127.0.0.1:2" // the dialer keeps requests from them
@@ -28,7 +28,6 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 	url := fmt.Sprintf("redis+cluster://%s,%s,%s?dial_timeout=1h", dead1, dead2, k.addrs[0])
 	ctx, cancel := context.WithTimeout(t.Context(), maxWait)
 	defer cancel()
-	joined := !strings.HasPrefix(redis.Version(), "9.23.")
 	silence, timeOutDials := context.WithCancel(ctx)
 	defer timeOutDials()
 	var clients sync.WaitGroup
@@ -38,7 +37,7 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 		u, err := serverurl.Parse(url)
 		expect.NoError(t, err)
 		u.Dial = func(dial context.Context, network, addr string) (net.Conn, error) {
-			if joined && dropped.Load() > 0 && silence.Err() == nil {
+			if dropped.Load() > 0 && silence.Err() == nil {
 				t.Errorf("go-redis %s asks a second node while the first is silent: the documented limit is gone", redis.Version())
 			}
 			if addr != dead1 && addr != dead2 {
@@ -71,9 +70,7 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 			}
 		})
 	}
-	if joined {
-		time.AfterFunc(time.Second, timeOutDials) // several lookups have begun by then
-	}
+	time.AfterFunc(time.Second, timeOutDials) // by then, a Client could have asked other nodes
 }
 
 func TestCheckNeedsOnlyShardOfVersionKey(t *testing.T) {

@@ -372,8 +372,7 @@ func TestClusterPrimaryFails(t *testing.T) {
 			t.Parallel()
 			set := testbed.RedisCluster(t, 1, testbed.DetectionTime(time.Second))
 			client := func() *node {
-				deadlines := !strings.HasPrefix(redis.Version(), "9.23.") // later versions need them; see docs/deploying/redis-replicas.md
-				c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: set.Addrs(), ReadTimeout: time.Hour, ContextTimeoutEnabled: deadlines})
+				c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: set.Addrs(), ReadTimeout: time.Hour, ContextTimeoutEnabled: true})
 				t.Cleanup(func() { _ = c.Close() })
 				return (&cluster{t: t}).openWith(c, "c")
 			}

@@ -17,7 +17,7 @@ import (
 	"example.com/distlock/internal/test/expect"
 )
 
-// A client for Sentinels is a copy from WithTimeout, which in go-redis 9.23 has no hooks.
+// A client for Sentinels is a copy from WithTimeout, and needs the same hooks as any other.
 func TestPoolBehindSentinels(t *testing.T) {
 	t.Parallel()
 	ctx, set := t.Context(), testbed.RedisSentinel(t, testbed.Own())

@@ -77,7 +77,7 @@ func (s redisSetup) deploy(servers []*testbed.Server, connect func(*redis.Univer
 		d.user = appUser
 	}
 	d.newClient = func(t testing.TB, o redis.UniversalOptions, prefix string, opts []distlock.Option) (*distlock.Client, error) {
-		o.RouteRandomly = s.routed // RouteByLatency gives the same client, but has a data race in go-redis 9.23
+		o.RouteRandomly = s.routed
 		c := connect(&o)
 		t.Cleanup(func() { _ = c.Close() })
 		return redisbackend.New(c, &redisbackend.Options{Prefix: prefix, ReplicaAck: redisbackend.ReplicaAck{N: s.replicaAck}, NoQuarantine: !d.quarantined()}, opts...)

@@ -48,7 +48,7 @@ const (
 	// maxReloadPause is how late a request may learn of a new primary.
 	maxReloadPause = time.Second
 
-	// reloadTimeout is short, since go-redis 9.24 lets all looks wait for one that has asked a silent node.
+	// reloadTimeout is short, since go-redis lets all looks wait for one that has asked a silent node.
 	reloadTimeout = 2 * time.Second
 )
 
@@ -189,5 +189,5 @@ func (s *shards) primary(ctx context.Context, key string) *redis.Client {
 }
 
 // reload makes go-redis ask for the primaries, in the background. ReloadState is not enough: it
-// asks one random node at a time, so a silent node would hold it up for the whole ReadTimeout.
+// has no deadline, so a silent node would hold it up for the whole ReadTimeout.
 func (s *shards) reload() <-chan struct{} { return s.reloads.start(s.closed) }
