@@ -86,3 +86,8 @@ func TestClientInUseKeepsListening(t *testing.T) {
 		}
 	}
 }
+
+func TestMultiDBClientIsRefused(t *testing.T) {
+	t.Parallel()
+	redistest.MultiDBClientIsRefused(t, func(c redis.UniversalClient) (*distlock.Client, error) { return New(c, nil) })
+}

@@ -94,3 +94,8 @@ func TestIdleClientsAreCollected(t *testing.T) {
 	nodes := []redis.UniversalClient{r.raw[0], r.raw[1], r.raw[2]}
 	redistest.IdleClientsAreCollected(t, func(opts ...distlock.Option) (*distlock.Client, error) { return New(nodes, &r.opt, opts...) }, nodes...)
 }
+
+func TestMultiDBClientIsRefused(t *testing.T) {
+	t.Parallel()
+	redistest.MultiDBClientIsRefused(t, func(c redis.UniversalClient) (*distlock.Client, error) { return New([]redis.UniversalClient{c}, nil) })
+}

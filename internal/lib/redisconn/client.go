@@ -22,10 +22,10 @@ func CheckClient(c redis.UniversalClient) error {
 		missing = c == nil
 	case *redis.Ring:
 		return errRing
+	case *redis.MultiDBClient:
+		return errMultiDB
 	default:
-		if wrapsRing(c) {
-			return errRing
-		}
+		return checkWrapped(c)
 	}
 	if missing {
 		return errors.New("must not be nil")
@@ -33,17 +33,33 @@ func CheckClient(c redis.UniversalClient) error {
 	return nil
 }
 
-var errRing = errors.New("must not be a Ring: when a server does not answer, a Ring moves its locks to another server, and two clients can hold the same lock")
+var (
+	errRing = errors.New("must not be a Ring: when a server does not answer, a Ring moves its locks to another server, and two clients can hold the same lock")
 
-// wrapsRing reports whether c passes its calls to a Ring. A wrapper hides the type, but only a
-// Ring refuses a subscription without channels. The other clients do not even connect for one.
+	errMultiDB = errors.New("must not be a MultiDBClient: it can switch to a database that lacks the held locks, and two clients can then hold the same lock; " +
+		"to keep the present locks, give every program a client for only the database that is active now, as from redis.NewClient")
+)
+
+// checkWrapped returns an error if c passes its calls to a Ring or a MultiDBClient. A wrapper hides the type, but a
+// subscription without channels shows it: only a Ring refuses one, and only a MultiDBClient prepares it for several
+// databases. No client connects for it.
 //
-// Up to go-redis 9.23 the refusal is a panic. Later it is an error in a private field. The methods that
-// return this error would make the other clients connect.
-func wrapsRing(c redis.UniversalClient) (ring bool) {
-	defer func() { ring = recover() == "at least one channel is required" || ring }()
+// Both signs are in private fields. The methods that return the refusal would make the other clients connect.
+func checkWrapped(c redis.UniversalClient) error {
 	ps := c.Subscribe(context.Background())
+	if ps == nil {
+		return nil
+	}
 	defer ps.Close()
-	refusal := reflect.ValueOf(ps).Elem().FieldByName("stickyErr")
-	return refusal.IsValid() && !refusal.IsZero()
+	has := func(name string) bool {
+		field := reflect.ValueOf(ps).Elem().FieldByName(name)
+		return field.IsValid() && !field.IsZero()
+	}
+	switch {
+	case has("processorFor"):
+		return errMultiDB
+	case has("stickyErr"):
+		return errRing
+	}
+	return nil
 }
