@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
+	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
@@ -43,6 +44,31 @@ func TestRenewalPassesDeadConnections(t *testing.T) {
 func TestRenewalPassesDeadConnectionsOfAShard(t *testing.T) {
 	t.Parallel()
 	redistest.RenewalPassesDeadConnections(t, "redis+cluster://"+testbed.RedisCluster(t, 0).Addrs()[0])
+}
+
+func TestCallPassesResetConnections(t *testing.T) {
+	t.Parallel()
+	for name, url := range map[string]func(*testing.T) string{
+		"one server": func(t *testing.T) string { return "redis://" + testbed.Redis(t, testbed.Own()).Addr() },
+		"Cluster":    func(t *testing.T) string { return "redis+cluster://" + testbed.RedisCluster(t, 0).Addrs()[0] },
+		"Sentinel": func(t *testing.T) string {
+			set := testbed.RedisSentinel(t)
+			return "redis+sentinel://" + strings.Join(set.Addrs(), ",") + "/" + set.MasterName()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			redistest.CallPassesResetConnections(t, url(t), func(u *serverurl.URL) (driver.Driver, []*redis.Client) {
+				b, err := driverFor(u)
+				expect.NoError(t, err)
+				primary, single := b.conn.Client.(*redis.Client)
+				if !single {
+					primary = b.conn.Primary(t.Context(), b.layout.Lock("n"))
+				}
+				return b, []*redis.Client{primary}
+			})
+		})
+	}
 }
 
 // Close reports the releases that it could not make.

@@ -13,22 +13,44 @@ import (
 	"example.com/distlock/internal/test/expect"
 )
 
-// A server at maxclients and a balancer without a server both hang up at once.
-func TestRefusedHandshakeIsNotRepeated(t *testing.T) {
-	t.Parallel()
+// hangUp returns an address that closes each connection at once, as a server at maxclients and a balancer without a
+// server do.
+func hangUp(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	expect.NoError(t, err)
-	defer l.Close()
+	t.Cleanup(func() { l.Close() })
 	go func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
 			conn.Close()
 		}
 	}()
-	o := &redis.Options{Addr: l.Addr().String(), TLSConfig: &tls.Config{}, MaxRetries: 1, DialerRetries: 1, DialTimeout: time.Minute}
+	return l.Addr().String()
+}
+
+func TestRefusedHelloIsNotRepeated(t *testing.T) {
+	t.Parallel()
+	c, err := NewClient(&serverurl.URL{}, hangUp(t))
+	expect.NoError(t, err)
+	defer c.Close()
+	requests := 0
+	SkipClosed(c, func() error {
+		requests++
+		err = c.Ping(t.Context()).Err()
+		return err
+	})
+	if requests != 1 || !Disconnected(err) {
+		t.Errorf("%d requests and the error %v, want one request on a closed connection", requests, err)
+	}
+}
+
+func TestRefusedHandshakeIsNotRepeated(t *testing.T) {
+	t.Parallel()
+	o := &redis.Options{Addr: hangUp(t), TLSConfig: &tls.Config{}, MaxRetries: 1, DialerRetries: 1, DialTimeout: time.Minute}
 	o.Dialer = newDialer(serverurl.URL{}, o, new(dialLimit))
 	c := redis.NewClient(o)
 	defer c.Close()
 
+	var err error
 	requests := 0
 	SkipClosed(c, func() error {
 		requests++

@@ -14,7 +14,8 @@ var errMaxClients = errors.New("ERR max number of clients reached: raise the ser
 var errNoHandshake = errors.New("closed before the TLS handshake, as by a server at maxclients, or by a proxy without a server")
 
 // nameMaxClients keeps the reason that a server at its maxclients gives without TLS. go-redis would repeat HELLO on the
-// closed connection, or take the reason for the reply of an old server, and report only its next failure.
+// closed connection, or take the reason for the reply of an old server, and report only its next failure. If a server
+// hangs up without a reason, the error tells SkipClosed that the connection was new.
 func nameMaxClients(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook) error {
 	if cmd.Name() != "hello" {
 		return next(ctx, cmd)
@@ -22,6 +23,9 @@ func nameMaxClients(ctx context.Context, cmd redis.Cmder, next redis.ProcessHook
 	err := next(ctx, sentOnce{cmd})
 	if redis.HasErrorPrefix(err, "max number of clients") {
 		return errMaxClients
+	}
+	if Disconnected(err) {
+		return closedAtHello{err}
 	}
 	return err
 }

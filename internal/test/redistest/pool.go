@@ -14,14 +14,11 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
+	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
-	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
 )
-
-// Tests cannot wait for minutes until spare connections are closed.
-func init() { redisconn.TrimPeriod = 3 * time.Second }
 
 // FewConnections checks that c has at most four connections to each server soon after a burst, while a waiter
 // is subscribed. Its URL has client_name=burst. rival is another Client, and the servers are the primaries.
@@ -136,4 +133,31 @@ func RenewalPassesDeadConnections(t *testing.T, url string) {
 		expect.NoError(t, lock.Err())
 	}
 	old.Reset() // so that Close need not wait
+}
+
+// CallPassesResetConnections checks that TryLock succeeds if a gateway has forgotten more idle connections than go-redis
+// has retries, and resets each one when it is used. url has no parameters. open returns its driver, and the clients
+// of the servers that have the lock "n".
+func CallPassesResetConnections(t *testing.T, url string, open func(*serverurl.URL) (driver.Driver, []*redis.Client)) {
+	u, err := serverurl.Parse(url + "?quarantine=0&pool_size=30&pipeline_pool_size=-1") // so that no trimmer helps
+	expect.NoError(t, err)
+	gateway := faultproxy.NewDialer()
+	defer gateway.Close()
+	u.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := gateway.Dial(ctx, network, address)
+		return struct{ net.Conn }{conn}, err // so go-redis cannot see the reset before it writes
+	}
+	d, servers := open(u)
+	c, err := distlock.New(d)
+	expect.NoError(t, err)
+	defer c.Close()
+	expect.NoError(t, distlock.Do(t.Context(), c, "n", func(context.Context, *distlock.Lock) error { return nil }))
+
+	for _, s := range servers {
+		FillPool(t, s, 12)
+	}
+	gateway.Reset()
+	lock, err := c.TryLock(t.Context(), "n")
+	expect.NoError(t, err)
+	expect.NoError(t, lock.Unlock())
 }
