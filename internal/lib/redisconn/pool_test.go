@@ -40,14 +40,13 @@ func TestTrimmer(t *testing.T) {
 			admin.LPush(ctx, "list", "x")
 		}
 		requests.Wait()
-		trim.peak = min(trim.peak, n) // a handshake counts too
 		trim.endPeriod()
 		if got := c.PoolStats().TotalConns; got != want {
 			t.Fatalf("%s: %d connections, want %d", what, got, want)
 		}
 	}
 	period("a burst", 10, 10)
-	period("less", 4, 4)
+	period("less", 4, 6)
 	period("no load", 0, keptConns)
 	eventually(t, "the server has only these and the admin's", func() bool {
 		return strings.Count(admin.ClientList(ctx).Val(), "\n") == keptConns+1
@@ -55,8 +54,33 @@ func TestTrimmer(t *testing.T) {
 	if opened := c.PoolStats().Misses; opened != 10 {
 		t.Errorf("%d connections were opened, want 10", opened)
 	}
-	if period("still no load", 0, keptConns); trim.running {
+	period("a second burst", 8, 8)
+	period("the lull after it", 0, 8)
+	for range 2 * knownPeriods { // closing a connection is a request too
+		trim.endPeriod()
+	}
+	if period("no load for long", 0, keptConns); trim.running {
 		t.Error("an idle client keeps its timer")
+	}
+}
+
+func TestNeededConns(t *testing.T) {
+	for _, test := range []struct {
+		load  string
+		peaks []int // the latest comes first
+		want  int
+	}{
+		{"none", []int{0, 0, 0}, keptConns},
+		{"a burst", []int{0, 20, 0, 0}, keptConns},
+		{"a long burst", []int{0, 18, 15, 20, 16, 0}, keptConns},
+		{"a burst among single calls", []int{1, 1, 20, 1, 0, 2}, keptConns},
+		{"a burst in a steady load", []int{4, 20, 4, 5}, 6},
+		{"two waves", []int{0, 0, 9, 0, 1, 8, 0}, 8},
+		{"a burst after a smaller wave", []int{0, 20, 0, 4}, 4},
+	} {
+		if got := neededConns(test.peaks); got != test.want {
+			t.Errorf("%s: %d connections, want %d", test.load, got, test.want)
+		}
 	}
 }
 
