@@ -24,6 +24,9 @@ var script = redis.NewScript(source)
 // Fence fences data in Redis. The zero value is ready to use. It keeps a key for each lock
 // name, without an expiry. If Redis evicts that key, or loses it in a failover, the latest claim
 // is forgotten. Package fence says when you can delete a key.
+//
+// Do not use a redis.Ring or a redis.MultiDBClient. They can turn to a server that lacks the
+// latest claim, and Claim cannot tell which client has made its transaction.
 type Fence struct {
 	Prefix     string // the first part of the keys. Default: distlock-fence
 	Generation uint32 // see package fence. Default: 0
