@@ -63,8 +63,7 @@ func TestNewClientsAskNoNameServer(t *testing.T) {
 	}
 }
 
-// go-redis 9.23 could give a connection to two requests after a handoff, but only once in thousands of them. So
-// this test mainly shows that a client still moves although it names no kind of address.
+// A client that asks for no new address must move all the same, and each caller must get its own reply.
 func TestMaintenanceHandoff(t *testing.T) {
 	t.Parallel()
 	var moves atomic.Int32
@@ -106,6 +105,7 @@ func maintain(t *testing.T, target string, moves *atomic.Int32) string {
 	var notifications atomic.Int32
 	relay := func(client net.Conn) {
 		defer client.Close()
+		context.AfterFunc(t.Context(), func() { client.Close() }) // go-redis may leave one open that was moving at its Close
 		server, err := net.Dial("tcp", target)
 		if err != nil {
 			return
