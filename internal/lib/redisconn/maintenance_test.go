@@ -28,7 +28,7 @@ func init() {
 		nameQueries.Add(1)
 		return nil, errors.New("there is no name server")
 	}}
-	serverurl.Register(serverurl.Scheme{Name: "maintained", Port: "1"})
+	serverurl.Register(serverurl.Scheme{Name: "maintained", Port: "1", Params: ServerParams})
 }
 
 // Open must not wait, and a name server may be silent.
@@ -67,7 +67,7 @@ func TestNewClientsAskNoNameServer(t *testing.T) {
 func TestMaintenanceHandoff(t *testing.T) {
 	t.Parallel()
 	var moves atomic.Int32
-	u, err := serverurl.Parse("maintained://" + maintain(t, testbed.Redis(t).Addr(), &moves))
+	u, err := serverurl.Parse("maintained://" + maintain(t, testbed.Redis(t).Addr(), &moves) + "?pool_fifo=true") // so all stay in use
 	expect.NoError(t, err)
 	c, err := NewClient(u, u.Hosts[0])
 	expect.NoError(t, err)
@@ -89,11 +89,13 @@ func TestMaintenanceHandoff(t *testing.T) {
 			}
 		})
 	}
-	expect.Within(20*time.Second, time.Millisecond)(t, "connections have moved", func() bool { return moves.Load() >= 50 })
+	expect.Within(20*time.Second, time.Millisecond)(t, "all connections have moved", func() bool { return moves.Load() == handoffs })
 }
 
-// maintain returns the address of a proxy that acts like Redis Cloud during maintenance. It tells each connection that
-// listens to move to the same address, and counts those that leave.
+const handoffs = 50
+
+// maintain returns the address of a proxy that acts like Redis Cloud during maintenance. It tells the first
+// connections to move to the same address, and counts those that leave.
 func maintain(t *testing.T, target string, moves *atomic.Int32) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	expect.NoError(t, err)
@@ -123,8 +125,10 @@ func maintain(t *testing.T, target string, moves *atomic.Int32) string {
 				continue
 			}
 			if listens && !told && bytes.Contains(request, []byte("evalsha")) {
-				told = true
-				fmt.Fprintf(client, ">4\r\n+MOVING\r\n:%d\r\n:0\r\n_\r\n", notifications.Add(1))
+				if id := notifications.Add(1); id <= handoffs {
+					told = true
+					fmt.Fprintf(client, ">4\r\n+MOVING\r\n:%d\r\n:0\r\n_\r\n", id)
+				}
 			}
 			_, _ = server.Write(request) // after a failure, the request gets no reply
 		}
