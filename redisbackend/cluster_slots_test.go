@@ -9,17 +9,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/redistools"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
 )
 
-// The URL lists machines that the Cluster has long replaced, and that drop all packets. go-redis asks one node at
-// a time for the slots, so a Client gets past such a machine only when its dial has timed out.
+// The URL lists machines that the Cluster has long replaced, and that drop all packets.
 func TestNewClientsPassOverDeadNodes(t *testing.T) {
 	t.Parallel()
 	const dead1, dead2 = "127.0.0.1:1", "127.0.0.1:2" // the dialer keeps requests from them
@@ -28,8 +24,6 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 	url := fmt.Sprintf("redis+cluster://%s,%s,%s?dial_timeout=1h", dead1, dead2, k.addrs[0])
 	ctx, cancel := context.WithTimeout(t.Context(), maxWait)
 	defer cancel()
-	silence, timeOutDials := context.WithCancel(ctx)
-	defer timeOutDials()
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	for i := range 30 {
@@ -37,14 +31,11 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 		u, err := serverurl.Parse(url)
 		expect.NoError(t, err)
 		u.Dial = func(dial context.Context, network, addr string) (net.Conn, error) {
-			if dropped.Load() > 0 && silence.Err() == nil {
-				t.Errorf("go-redis %s asks a second node while the first is silent: the documented limit is gone", redis.Version())
-			}
 			if addr != dead1 && addr != dead2 {
 				return new(net.Dialer).DialContext(dial, network, addr)
 			}
 			dropped.Add(1)
-			<-silence.Done()
+			<-ctx.Done()
 			return nil, &net.OpError{Op: "dial", Net: network, Err: os.ErrDeadlineExceeded}
 		}
 		b, err := driverFor(u)
@@ -70,7 +61,6 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 			}
 		})
 	}
-	time.AfterFunc(time.Second, timeOutDials) // by then, a Client could have asked other nodes
 }
 
 func TestCheckNeedsOnlyShardOfVersionKey(t *testing.T) {
