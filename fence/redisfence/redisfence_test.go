@@ -89,8 +89,8 @@ func (s *store) Update(ctx context.Context, name string, c claim.Claim, change f
 
 func (s *store) Prune(ctx context.Context, generation uint32) (deleted int, err error) {
 	keys := s.Scan(ctx, 0, s.prefix+":{*", 0).Iterator()
-	for keys.Next(ctx) {
-		n, err := s.Eval(ctx, fencetest.Recipe("lua"), []string{keys.Val()}, fmt.Sprintf("%010d", generation)).Int()
+	for key := range keys.Vals(ctx) {
+		n, err := s.Eval(ctx, fencetest.Recipe("lua"), []string{key}, fmt.Sprintf("%010d", generation)).Int()
 		if err != nil {
 			return 0, err
 		}
