@@ -215,7 +215,7 @@ func TestOnlyStandbysShouldConfirm(t *testing.T) {
 	} {
 		r := decode[replication](t, fmt.Sprintf(`{"names": %q, "receivers": [
 			{"name": %q, "standby": true}, {"name": %[2]q, "standby": true}, {"name": "debezium", "state": %q}]}`, c.setting, c.standby, c.state))
-		if f := r.judge("replicas"); f.Level != admin.Warning || !strings.Contains(f.Fix, c.fix) {
+		if f := r.judge("replicas", "the URL has quarantine=0"); f.Level != admin.Warning || !strings.Contains(f.Fix, c.fix) {
 			t.Errorf("%+v: %+v", c, f)
 		}
 	}
