@@ -23,6 +23,9 @@
 // servers. The old primary may also crash, and boot after the promotion with its data or without. It then acts as a
 // primary until it is demoted.
 //
+// Clients that know the Sentinels also follow the rule in sentinels.go. They know of both replicas and of all three
+// Sentinels, and can tell which primary has answered.
+//
 // All clients have the same TTL. Only its owner writes and removes the record of a lease. The scripts do more, since
 // clients without a quarantine keep no records: a waiter records the holder, and a grant removes the records
 // that are left over. They also ask for no proof on a server that has had no replica.

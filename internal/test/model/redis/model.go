@@ -9,6 +9,7 @@ type deployment struct {
 	fixed   bool // holders read their leases instead of renewing them
 	policy
 	replicaAck int
+	check      primaryCheck
 	without    safeguard
 
 	detection ticks // the least time from the loss of the replicas to the promotion
@@ -54,6 +55,8 @@ type state struct {
 	replicas [2]replica
 	promoted bool
 	age      ticks // of the promotion
+	informed int8  // Sentinels that name the new primary
+	trust    ticks // for this long, the evidence for the old primary counts
 	life     life
 	back     ticks                // how long ago the old primary has returned
 	marked   [newPrimary + 1]bool // on each primary
@@ -124,6 +127,7 @@ func (d deployment) steps() (steps []step[state]) {
 	add("time passes", d.tick)
 	add("replica 1 catches up", replicate)
 	add("replica 1 is promoted", d.promote)
+	steps = append(steps, d.checkSteps()...)
 	if d.joins {
 		add("replica 1 connects", func(s *state) bool { s.replicas[0] = replica{}; return !s.promoted && s.life == running })
 	}
@@ -167,6 +171,10 @@ func (d deployment) steps() (steps []step[state]) {
 }
 
 func (d deployment) tick(s *state) bool {
+	if d.newsIsDue(s) {
+		return false
+	}
+	s.trust.fall()
 	for c := range d.clients {
 		if s.records[c].expires == 1 {
 			s.replicas[0].confirmed, s.replicas[1].confirmed = false, false
@@ -181,7 +189,7 @@ func (d deployment) tick(s *state) bool {
 	for i := range s.replicas {
 		if r := &s.replicas[i]; r.link != following {
 			r.gone.rise(d.detection)
-			r.lag.rise(1, d.maxLag+1)
+			r.lag.rise(1, d.maxLag+1, d.check.patience+1)
 		}
 	}
 	if s.promoted {
@@ -211,7 +219,9 @@ func (r *replica) leave(how link) bool {
 // promote is the moment from which clients can use the new primary.
 func (d deployment) promote(s *state) bool {
 	left := func(r replica) bool { return r.link != following && r.gone >= d.detection }
-	s.promoted = true
+	if s.promoted = true; d.check.on {
+		s.informed = max(s.informed, 1)
+	}
 	return left(s.replicas[0]) && (left(s.replicas[1]) || d.straggler) && (!d.reboots || s.life == crashed)
 }
 
@@ -293,7 +303,7 @@ func (d deployment) renew(s *state, c int, q quorum) bool {
 func (d deployment) read(s *state, c int, q quorum) bool {
 	left := d.ttl
 	for _, server := range q.servers {
-		if d.without != readsNeedWrites && (!d.writable(s, server) || server == oldPrimary && !d.wait(s)) {
+		if d.without != readsNeedWrites && (!d.writable(s, server) || server == oldPrimary && !d.wait(s) || !d.trusts(s, server)) {
 			return false
 		}
 		if server == oldPrimary && !d.posesAsPrimary(s) || server == newPrimary && !s.promoted {
@@ -327,7 +337,7 @@ func (d deployment) recordLease(s *state, c int) {
 	s.records[c] = leaseRecord{expires: d.ttl, void: min(d.ttl+overlap, kept)}
 }
 
-// extend writes a lease of one TTL. The client counts it only if enough replicas confirm it.
+// extend writes a lease of one TTL. The client counts it only if enough replicas confirm it, and if it trusts the server.
 func (d deployment) extend(s *state, c int, q quorum) bool {
 	confirmed := true
 	for _, server := range q.servers {
@@ -339,6 +349,7 @@ func (d deployment) extend(s *state, c int, q quorum) bool {
 			d.recordLease(s, c)
 			confirmed = d.wait(s)
 		}
+		confirmed = confirmed && d.trusts(s, server)
 	}
 	s.clients[c].acquired = true
 	if confirmed {
@@ -410,7 +421,7 @@ func (d deployment) forget(s *state) {
 	}
 	if d.demoted(s) {
 		s.emptyOldPrimary()
-		s.replicas = [2]replica{{link: closed}, {link: closed}}
+		s.replicas, s.trust = [2]replica{{link: closed}, {link: closed}}, 0
 	}
 }
 

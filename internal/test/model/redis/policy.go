@@ -20,6 +20,8 @@ const (
 	holderLimit     // a holder stops after the length, even if its TTL is longer
 	readsNeedWrites // a read confirms a fixed lease only where a renewal would count
 	lastingRecords  // a record is renewed without a replica too, and kept for two pauses; either would suffice
+	everyReplica    // one replica that follows does not vouch for a primary
+	allSentinels    // the majority is that of all Sentinels, and not of those in the URL
 
 	// These belong to the model of the look.
 	promotionCase    // a promotion begins a pause
