@@ -51,7 +51,7 @@ type backend struct {
 
 	// These are set only if a URL has opened the driver.
 	ownsClient bool           // Close closes the client
-	sentinels  *serverurl.URL // for Audit; nil without Sentinels
+	sentinels  *serverurl.URL // nil without Sentinels
 	scoped     bool           // Wipe is allowed
 }
 
@@ -102,6 +102,9 @@ var queueCommands = []string{"ZADD 0 x", "ZRANGE 0 0", "ZREM x", "HSET x x", "HG
 
 // Check implements driver.Driver.
 func (b *backend) Check(ctx context.Context) error {
+	if b.sentinels != nil && b.guard.Policy.Length > 0 && !b.layout.Visitor {
+		b.conn.PrepareCheck(b.sentinels, b.guard.Policy.Length, b.warn)
+	}
 	var report redisnode.Report
 	err := b.conn.Do(func() (err error) {
 		report, err = b.guard.Probe(ctx, formatVersion, queueCommands...)
@@ -112,6 +115,9 @@ func (b *backend) Check(ctx context.Context) error {
 	})
 	if err != nil {
 		return err
+	}
+	if report.ReplicationID == "" { // without INFO, all replicas would seem silent, and no pause follows a promotion anyway
+		b.conn.DropCheck()
 	}
 	for _, w := range report.Warnings {
 		b.warn(errors.New(w))

@@ -35,6 +35,7 @@ type lock struct {
 
 	polls         int  // calls of Poll
 	waiting       bool // the owner has polled, and knows of no grant
+	doubted       bool // its last poll may have reached a primary that has been replaced
 	late          bool // a request of an earlier Acquire or Poll may still reach the server
 	tried         bool // the owner has called Acquire or Poll
 	maybeWritten  bool // one of their requests was sent, and not refused by a server that takes no writes

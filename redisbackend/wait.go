@@ -48,8 +48,9 @@ func (l *lock) Poll(ctx context.Context) (uint64, error) {
 	}
 	life = strconv.AppendInt(life, 3*heartbeat(l.TTL).Milliseconds(), 10)
 	number, err := l.acquire(ctx, string(life)+" "+strconv.Itoa(l.polls)+" "+l.b.id)
-	l.waiting = err != nil
-	if held, ok := errors.AsType[*driver.HeldError](err); ok {
+	held, refused := errors.AsType[*driver.HeldError](err)
+	l.waiting, l.doubted = err != nil, !refused && l.b.conn.ChecksPrimary()
+	if refused {
 		pause := l.pace.pause(l.TTL)
 		held.Remaining = min(cmp.Or(held.Remaining, pause), pause)
 	}
@@ -65,7 +66,7 @@ func (b *backend) Subscribe(ctx context.Context, name string) (<-chan struct{}, 
 // One for an earlier poll does not count: it may have expired before the latest poll.
 func (l *lock) Granted() (number uint64, ok bool) {
 	// The lease counts from the last poll, since the waiter cannot know how long the message took.
-	if !l.waiting || l.b.opt.ReplicaAck.N > 0 || l.shared() { // only a poll waits for the replicas, or wakes other sharers
+	if !l.waiting || l.doubted || l.b.opt.ReplicaAck.N > 0 || l.shared() { // only a poll waits for the replicas, or wakes other sharers
 		return 0, false
 	}
 	poll := l.Owner + "." + strconv.Itoa(l.polls)

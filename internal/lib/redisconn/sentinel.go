@@ -44,10 +44,40 @@ func shareLookups(failover, dial dialer, lim *dialLimit, timeout time.Duration) 
 		return cmp.Or(err, failure)
 	}
 	return func(ctx context.Context, network, _ string) (net.Conn, error) {
+		if network == lookupNetwork {
+			return lookupResult{address: &lim.address}, nil
+		}
 		if err := lim.locate(ctx); err != nil {
 			return nil, err
 		}
-		return dial(ctx, network, lim.address.Load().(string))
+		address := lim.address.Load().(string)
+		conn, err := dial(ctx, network, address)
+		if conn != nil && lim.address.Load() != address { // go-redis has closed the other connections to that server
+			conn.Close()
+			return nil, errSwitched
+		}
+		return conn, err
+	}
+}
+
+var errSwitched = errors.New("the Sentinels have named another primary meanwhile")
+
+// lookupNetwork makes the dialer of shareLookups return a lookupResult. A client has no other place for data of ours.
+const lookupNetwork = "lookup"
+
+type lookupResult struct {
+	net.Conn // nil
+	address  *atomic.Value
+}
+
+// NamedPrimary returns a function that tells to which primary the connections of c lead, without a request. c must be
+// from NewSentinelClient.
+func NamedPrimary(c redis.UniversalClient) func() string {
+	conn, _ := c.(*redis.Client).Options().Dialer(context.Background(), lookupNetwork, "")
+	result := conn.(lookupResult)
+	return func() string {
+		address, _ := result.address.Load().(string) // empty before the first dial
+		return address
 	}
 }
 

@@ -38,6 +38,8 @@ type Conn struct {
 	plain      *lane       // not used with shards, which has one for each primary
 	confirmed  *lane       // for the calls that replicas must confirm
 	asking     atomic.Bool // see AskReplicas
+
+	check atomic.Pointer[primaryCheck] // nil unless PrepareCheck was called
 }
 
 // An Ack says that N replicas must confirm a write within Timeout. With a ClusterClient, N must be 0.
@@ -110,11 +112,23 @@ func (c *Conn) Run(ctx context.Context, calls ...redisconn.Call) []redisconn.Rep
 
 // RunConfirmed is like Run, but also waits for the replicas. If too few confirm the writes, each Reply
 // has both a Value and an Err. That error is never permanent, since the caller may have to undo a write.
-func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
-	replies := c.await(ctx, calls, true)
+// The same goes for a primary that may have been replaced; see primaryCheck.
+func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) (replies []redisconn.Reply) {
+	err := c.checked(ctx, func() bool {
+		replies = c.await(ctx, calls, true)
+		return slices.ContainsFunc(replies, succeeded)
+	})
+	if replies == nil {
+		replies = make([]redisconn.Reply, len(calls))
+	}
+	for i, r := range replies {
+		replies[i].Err = cmp.Or(r.Err, err)
+	}
 	c.noticeWrites(replies...)
 	return replies
 }
+
+func succeeded(r redisconn.Reply) bool { return r.Err == nil }
 
 // await lets the caller leave a request that lingers.
 func (c *Conn) await(ctx context.Context, calls []redisconn.Call, confirm bool) []redisconn.Reply {
@@ -134,18 +148,15 @@ func (c *Conn) await(ctx context.Context, calls []redisconn.Call, confirm bool) 
 func (c *Conn) run(ctx context.Context, calls []redisconn.Call, confirm bool) (replies []redisconn.Reply) {
 	done := c.discovery.watch()
 	var waits []redisconn.Reply
-	switch {
+	switch check := c.check.Load(); {
 	case c.shards != nil:
 		replies = c.shards.run(ctx, calls)
-	case !confirm || c.ack.N == 0:
+	case confirm && check.due():
+		replies, waits = c.runAndReport(ctx, check, calls)
+	case confirm && c.ack.N > 0:
+		replies, waits = redisconn.RunAll(redisconn.Linger(ctx, c.Client), c.Client, calls, func(p redis.Pipeliner) *redis.Cmd { return c.wait(ctx, p) })
+	default:
 		replies, _ = redisconn.RunAll(redisconn.Linger(ctx, c.Client), c.Client, calls, nil)
-	default: // WAIT covers only the writes of its own connection
-		replies, waits = redisconn.RunAll(redisconn.Linger(ctx, c.Client), c.Client, calls, func(p redis.Pipeliner) *redis.Cmd {
-			// On newer servers, WAIT returns at once after a script that has changed nothing. A message goes to
-			// the replicas too, even from a full server.
-			p.Do(ctx, "PUBLISH", c.ack.Channel, "")
-			return p.Do(ctx, "WAIT", c.ack.N, c.ack.Timeout.Milliseconds())
-		})
 	}
 	var unconfirmed, failed error
 	for _, wait := range waits {
@@ -160,6 +171,33 @@ func (c *Conn) run(ctx context.Context, calls []redisconn.Call, confirm bool) (r
 	}
 	done(failed)
 	return replies
+}
+
+// wait appends WAIT to a pipeline, since it covers only the writes of its own connection.
+func (c *Conn) wait(ctx context.Context, p redis.Pipeliner) *redis.Cmd {
+	// On newer servers, WAIT returns at once after a script that has changed nothing. A message goes to
+	// the replicas too, even from a full server.
+	p.Do(ctx, "PUBLISH", c.ack.Channel, "")
+	return p.Do(ctx, "WAIT", c.ack.N, c.ack.Timeout.Milliseconds())
+}
+
+// runAndReport makes calls that the replicas may have to confirm, and gets the report for check in the same round trip.
+func (c *Conn) runAndReport(ctx context.Context, check *primaryCheck, calls []redisconn.Call) (replies, waits []redisconn.Reply) {
+	var info *redis.Cmd
+	sent := sighting{check.primary(), time.Now()}
+	replies, waits = redisconn.RunAll(redisconn.Linger(ctx, c.Client), c.Client, calls, func(p redis.Pipeliner) *redis.Cmd {
+		if info = p.Do(ctx, "INFO", "replication"); c.ack.N > 0 {
+			return c.wait(ctx, p)
+		}
+		return info
+	})
+	if text, err := info.Text(); err == nil || redisconn.Refused(err) {
+		check.record(sent, text)
+	}
+	if c.ack.N == 0 {
+		return replies, nil
+	}
+	return replies, waits
 }
 
 // AskReplicas makes the replicas acknowledge at once, in the background. WAIT does that after a write on

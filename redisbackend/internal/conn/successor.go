@@ -33,7 +33,7 @@ func (c *Conn) findSuccessor(ctx context.Context) {
 
 // noticeWrites takes the replies of scripts that succeed only on a primary that takes writes.
 func (c *Conn) noticeWrites(replies ...redisconn.Reply) {
-	if slices.ContainsFunc(replies, func(r redisconn.Reply) bool { return r.Err == nil }) {
+	if slices.ContainsFunc(replies, succeeded) {
 		c.successor.reset()
 	}
 }
