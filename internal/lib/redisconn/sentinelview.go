@@ -22,37 +22,46 @@ type SentinelView struct {
 // ErrNoLists is the error of a Sentinel that tells only the primary's address.
 var ErrNoLists = errors.New("the user may not list the replicas and the other Sentinels")
 
-// ViewOf asks the Sentinel at addr about the primary of u, on a connection of its own. It needs only the commands
-// of the documented ACL rules.
-func ViewOf(ctx context.Context, u *serverurl.URL, addr string) (v SentinelView, _ error) {
+// A SentinelConn is one connection to a Sentinel. Close it after an error.
+type SentinelConn struct {
+	conn   net.Conn
+	client *redis.Client // a SentinelClient has no pipelines
+	name   string        // of the primary
+}
+
+// DialSentinel connects to the Sentinel at addr, with the settings of u.
+func DialSentinel(ctx context.Context, u *serverurl.URL, addr string) (*SentinelConn, error) {
 	o, err := serverOptions(u, "")
 	if err != nil {
-		return v, err
+		return nil, err
 	}
 	conn, err := o.Dialer(ctx, "tcp", addr) // go-redis would log a failure, and dial on after the end of ctx
 	if err != nil {
-		return v, err
+		return nil, err
 	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-
 	var login redis.FailoverOptions
 	logInToSentinels(&login, u)
-	c := redis.NewClient(&redis.Options{ // a SentinelClient has no pipelines
+	name, _, _ := strings.Cut(u.Path, "/")
+	return &SentinelConn{conn: conn, name: name, client: redis.NewClient(&redis.Options{
 		Addr: addr, Dialer: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
 		Username: login.SentinelUsername, Password: login.SentinelPassword, OnConnect: login.OnConnect,
 		Protocol: 2, DisableIdentity: true, MaxRetries: -1, PipelinePoolSize: -1, ContextTimeoutEnabled: true,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-	})
-	defer c.Close()
+	})}, nil
+}
 
-	name, _, _ := strings.Cut(u.Path, "/")
-	primary := redis.NewStringSliceCmd(ctx, "sentinel", "get-master-addr-by-name", name)
-	replicas := redis.NewMapStringStringSliceCmd(ctx, "sentinel", "replicas", name)
-	peers := redis.NewMapStringStringSliceCmd(ctx, "sentinel", "sentinels", name)
-	p := c.Pipeline()
+// Close closes the connection.
+func (c *SentinelConn) Close() { _, _ = c.client.Close(), c.conn.Close() }
+
+// View asks the Sentinel, in one round trip. It needs only the commands of the documented ACL rules.
+func (c *SentinelConn) View(ctx context.Context) (v SentinelView, _ error) {
+	defer context.AfterFunc(ctx, func() { c.conn.Close() })() // go-redis heeds only a deadline
+	primary := redis.NewStringSliceCmd(ctx, "sentinel", "get-master-addr-by-name", c.name)
+	replicas := redis.NewMapStringStringSliceCmd(ctx, "sentinel", "replicas", c.name)
+	peers := redis.NewMapStringStringSliceCmd(ctx, "sentinel", "sentinels", c.name)
+	p := c.client.Pipeline()
 	_ = p.BatchProcess(ctx, primary, replicas, peers) // this only queues them
-	_, err = p.Exec(ctx)
+	_, err := p.Exec(ctx)
 	switch named := len(primary.Val()) == 2; {
 	case errors.Is(err, redis.Nil):
 		return v, errors.New("no primary has this name")

@@ -14,7 +14,7 @@ import (
 )
 
 // A sentinelPoll has the latest answer of each Sentinel. It asks each on its own, so a silent one delays no other.
-// Its methods need mu.
+// Its methods need mu, except for request and view.
 type sentinelPoll struct {
 	ctx  context.Context // canceled by Conn.Close
 	url  *serverurl.URL
@@ -32,10 +32,16 @@ type sentinel struct {
 	asked  time.Time // when the latest request began
 	asking bool
 	err    error // of the latest request that has ended
+
+	idle *redisconn.SentinelConn // kept for the next vote
+	keep func() bool             // stops the closing of idle, unless it is too late
 }
 
 const (
 	askTimeout = 3 * time.Second
+
+	// keepIdle spares the Sentinels a login for each vote, also of a Client that only renews a lock.
+	keepIdle = 15 * time.Second
 
 	// While a primary is in doubt, the pause between two requests to a Sentinel is a quarter of that time, within these limits.
 	minAskPause, maxAskPause = 100 * time.Millisecond, 4 * time.Second
@@ -47,23 +53,26 @@ const (
 	forgetAfter = time.Minute
 )
 
-// ask sends a request to each of these Sentinels, unless one is running or has begun within pause.
-func (p *sentinelPoll) ask(addrs []string, pause time.Duration) {
+// list asks the Sentinels of the URL for their lists, unless it has done so within pause.
+func (p *sentinelPoll) list(pause time.Duration) { p.ask(p.url.Hosts, pause, 0) }
+
+// callVote is like list, but asks all Sentinels, and keeps the connections for a while.
+func (p *sentinelPoll) callVote(pause time.Duration) { p.ask(p.addresses(), pause, keepIdle) }
+
+func (p *sentinelPoll) ask(addrs []string, pause, keep time.Duration) {
 	for _, addr := range addrs {
 		if p.known[addr] == nil {
 			p.known[addr] = new(sentinel)
 		}
 		if s := p.known[addr]; !s.asking && time.Since(s.asked) >= pause && p.ctx.Err() == nil {
 			s.asked, s.asking = time.Now(), true
-			go p.request(s, addr)
+			go p.request(s, addr, keep)
 		}
 	}
 }
 
-func (p *sentinelPoll) request(s *sentinel, addr string) {
-	ctx, cancel := context.WithTimeout(p.ctx, askTimeout)
-	defer cancel()
-	view, err := redisconn.ViewOf(ctx, p.url, addr)
+func (p *sentinelPoll) request(s *sentinel, addr string, keep time.Duration) {
+	view, err := p.view(s, addr, keep)
 
 	p.mu.Lock()
 	if s.asking, s.err = false, err; err == nil {
@@ -80,6 +89,30 @@ func (p *sentinelPoll) request(s *sentinel, addr string) {
 		p.warn(fmt.Errorf("on the Sentinel %s, %w, so a primary that is cut off may go on granting locks; "+
 			"give sentinel_user the ACL rules +sentinel|replicas +sentinel|sentinels", addr, err))
 	}
+}
+
+// view asks one Sentinel. It needs no lock, since only a running request uses the connection of s.
+func (p *sentinelPoll) view(s *sentinel, addr string, keep time.Duration) (redisconn.SentinelView, error) {
+	ctx, cancel := context.WithTimeout(p.ctx, askTimeout)
+	defer cancel()
+	conn, reused := s.idle, s.idle != nil && s.keep()
+	if s.idle = nil; !reused {
+		var err error
+		if conn, err = redisconn.DialSentinel(ctx, p.url, addr); err != nil {
+			return redisconn.SentinelView{}, err
+		}
+	}
+	view, err := conn.View(ctx)
+	if err != nil {
+		if conn.Close(); reused && ctx.Err() == nil && !redisconn.TimedOut(err) { // the Sentinel may have been restarted
+			return p.view(s, addr, keep)
+		}
+		return view, err
+	}
+	idle, end := context.WithTimeout(p.ctx, keep)
+	stop := context.AfterFunc(idle, conn.Close)
+	s.idle, s.keep = conn, func() bool { defer end(); return stop() }
+	return view, nil
 }
 
 // forget drops what only the Sentinels that are gone have said.
@@ -102,7 +135,7 @@ func (p *sentinelPoll) refresh(connected map[string]time.Time) {
 			pause = listSoon
 		}
 	}
-	p.ask(p.url.Hosts, pause)
+	p.list(pause)
 }
 
 // await releases mu until a request ends, or for at most pause. It returns false if none is running, or if ctx has ended.

@@ -66,7 +66,7 @@ func (c *Conn) PrepareCheck(u *serverurl.URL, quarantine time.Duration, warn fun
 	p = c.check.Load()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.sentinels.ask(u.Hosts, 0)
+	p.sentinels.list(0)
 }
 
 // DropCheck undoes PrepareCheck.
@@ -131,7 +131,7 @@ func (p *primaryCheck) await(ctx context.Context, primary string) error {
 		doubt := time.Since(later(evidence.at.Add(p.fresh()), p.switched))
 		pause := min(max(doubt/4, minAskPause), maxAskPause)
 		if !evidence.within(p.fresh(), primary) {
-			p.sentinels.ask(p.sentinels.addresses(), pause)
+			p.sentinels.callVote(pause)
 		}
 		if evidence.within(p.patience, primary) {
 			p.vouched.Store(evidence)
