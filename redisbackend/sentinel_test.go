@@ -10,6 +10,7 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/test/expect"
 )
 
 // A client needs a new connection while its Sentinel is frozen. make test-deployments adds a failover.
@@ -54,4 +55,24 @@ func TestDroppedSentinelIsNoClosedClient(t *testing.T) {
 	wantTransient(t, acquire())
 	_ = n.conn.Client.Close()
 	wantPermanent(t, acquire())
+}
+
+// A Client's own work in the background can make a single caller need a second connection.
+func TestSecondConnectionNeedsNoSentinel(t *testing.T) {
+	t.Parallel()
+	s := startWatchedSet(t)
+	w := s.open(t, s.Addrs(), "")
+	held := w.acquire(request("held"))
+	for _, sentinel := range s.Sentinels() {
+		sentinel.Pause(t)
+		defer sentinel.Resume(t)
+	}
+	for range w.conn.Client.PoolStats().IdleConns {
+		taken := w.conn.Client.(*redis.Client).Conn()
+		defer taken.Close()
+		expect.NoError(t, taken.Info(t.Context(), "replication").Err())
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	expect.NoError(t, held.Renew(ctx))
 }

@@ -47,7 +47,7 @@ func shareLookups(failover, dial dialer, lim *dialLimit, timeout time.Duration) 
 		if network == lookupNetwork {
 			return lookupResult{address: &lim.address}, nil
 		}
-		if err := lim.locate(ctx); err != nil {
+		if err := locateUnlessInUse(ctx, lim); err != nil {
 			return nil, err
 		}
 		address := lim.address.Load().(string)
@@ -58,6 +58,25 @@ func shareLookups(failover, dial dialer, lim *dialLimit, timeout time.Duration) 
 		}
 		return conn, err
 	}
+}
+
+// locateUnlessInUse looks up the primary for a dial. If the Sentinels fail or are slow, it settles for the present one,
+// provided that this has just answered on another connection. One more connection to it adds no risk.
+func locateUnlessInUse(ctx context.Context, lim *dialLimit) error {
+	const justNow, slow = 250 * time.Millisecond, 500 * time.Millisecond
+	since := time.Now().Add(-justNow).UnixNano()
+	inUse := func() bool { return lim.answeredAt.Load() > since }
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer time.AfterFunc(slow, func() {
+		if inUse() {
+			cancel()
+		}
+	}).Stop()
+	if err := lim.locate(ctx); err != nil && !inUse() {
+		return err
+	}
+	return nil
 }
 
 var errSwitched = errors.New("the Sentinels have named another primary meanwhile")
