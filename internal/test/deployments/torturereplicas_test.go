@@ -3,11 +3,9 @@
 package deployments
 
 import (
-	"fmt"
 	"math"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -33,8 +31,11 @@ type replicaFaults struct {
 	// names returns the names that a primary has now. It is nil if there is only one primary.
 	names func(t testing.TB, primary *testbed.Server) func(name string) bool
 
-	// writesAlone is how long a primary accepts writes after it is cut off, according to docs/deploying/redis-replicas.md.
+	// writesAlone is how long the writes of a primary count after it is cut off, according to docs/deploying/redis-replicas.md.
 	writesAlone time.Duration
+
+	// shortestCut makes a cut outlast the pause of the new primary.
+	shortestCut time.Duration
 }
 
 // forever is the writesAlone of a primary that nothing stops.
@@ -104,6 +105,7 @@ func (d replicaFaults) cutZone() torture.Fault {
 		began := time.Now()
 		healServers, healWorkers := d.set.Cut(s.T, zone...), s.Split(testbed.Addrs(zone))
 		s.Wait()
+		time.Sleep(d.shortestCut - time.Since(began))
 		healServers()
 		healWorkers()
 		if replaced() {
@@ -141,7 +143,7 @@ func (d redisDeployment) withRole(t testing.TB, role string) []*testbed.Server {
 
 func (d sentinelDeployment) target(t *testing.T) torture.Target {
 	replicas := replicaFaults{
-		redisDeployment: d.redisDeployment, set: d.set, writesAlone: d.writesAlone(t),
+		redisDeployment: d.redisDeployment, set: d.set, writesAlone: d.writesAlone(),
 		primary: func(t testing.TB, _ string) *testbed.Server { return d.set.Primary(t) },
 	}
 	faults := append(replicas.all(),
@@ -158,20 +160,19 @@ func (d sentinelDeployment) target(t *testing.T) torture.Target {
 			restartServer(s, torture.Pick(s.Rand, d.sentinels), true)
 			d.set.Heal(s.T)
 		}})
-	if d.quarantine().Chosen {
+	if q := d.quarantine(); q.Chosen {
+		replicas.shortestCut = detectionTime + q.Length + d.ttl()
 		faults = favor(replicas.cutZone(), faults)
 	}
 	return d.newTarget(t, faults...)
 }
 
-func (d sentinelDeployment) writesAlone(t *testing.T) time.Duration {
-	config, err := admin(t, d.servers[0]).ConfigGet(t.Context(), "min-replicas-*").Result()
-	if must(t, err); config["min-replicas-to-write"] == "0" {
+// writesAlone returns how long Clients rely on a primary that has lost its replicas and most Sentinels.
+func (d sentinelDeployment) writesAlone() time.Duration {
+	if !d.quarantined() {
 		return forever
 	}
-	lag, err := strconv.Atoi(config["min-replicas-max-lag"])
-	must(t, err)
-	return time.Duration(lag+2) * time.Second
+	return min(max(d.quarantine().Length/3, replicaPatience/2), replicaPatience)
 }
 
 func (d clusterDeployment) target(t *testing.T) torture.Target {
@@ -251,14 +252,12 @@ func withoutQuarantine(start func(*testing.T, ...testbed.Option) deployment) fun
 	}
 }
 
-// quarantinedSentinel is the recipe of docs/deploying/redis-replicas.md#sentinel in about half the time. Held locks outlast a failover,
-// and their keys expire on an old primary while it still accepts writes.
+// quarantinedSentinel has no min-replicas-to-write, so an old primary accepts writes until a partition ends. Its quarantine is
+// half the default, and held locks outlast a failover.
 func quarantinedSentinel(t *testing.T, opts ...testbed.Option) deployment {
-	const maxLag = 7 * time.Second
-	opts = append(opts, testbed.RedisArgs("--min-replicas-to-write", "1", "--min-replicas-max-lag", fmt.Sprint(maxLag.Seconds())))
 	d := sentinel(redisSetup{acl: "redis"})(t, opts...).(sentinelDeployment)
 	d.address.params.Set("ttl", outlastingTTL.String())
-	d.address.params.Set("quarantine", (outlastingTTL + maxLag + 2*time.Second).String())
+	d.address.params.Set("quarantine", (usualPause / 2).String())
 	return d
 }
 

@@ -53,7 +53,8 @@
 // Except on PostgreSQL and behind HAProxy, each deployment with several servers is also split into two zones. One to
 // three workers stay with a primary and perhaps a Sentinel, with a leader or follower, or with a minority of Redlock's
 // nodes. The other workers reach only the other servers. No replica stays with its primary, and Redlock's nodes have no
-// replicas, since exclusion is not promised then.
+// replicas, since exclusion is not promised then. On sentinel-quarantine, the old primary accepts writes throughout, and
+// the split outlasts the pause of the new one.
 //
 // # Checks
 //
