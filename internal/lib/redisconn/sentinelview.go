@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/redis/go-redis/v9"
-	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -43,10 +42,10 @@ func DialSentinel(ctx context.Context, u *serverurl.URL, addr string) (*Sentinel
 	logInToSentinels(&login, u)
 	name, _, _ := strings.Cut(u.Path, "/")
 	return &SentinelConn{conn: conn, name: name, client: redis.NewClient(&redis.Options{
-		Addr: addr, Dialer: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
+		Addr:     conn.RemoteAddr().String(), // NewClient would look up a name
+		Dialer:   func(context.Context, string, string) (net.Conn, error) { return conn, nil },
 		Username: login.SentinelUsername, Password: login.SentinelPassword, OnConnect: login.OnConnect,
 		Protocol: 2, DisableIdentity: true, MaxRetries: -1, PipelinePoolSize: -1, ContextTimeoutEnabled: true,
-		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 	})}, nil
 }
 
