@@ -44,10 +44,59 @@ func shareLookups(failover, dial dialer, lim *dialLimit, timeout time.Duration) 
 		return cmp.Or(err, failure)
 	}
 	return func(ctx context.Context, network, _ string) (net.Conn, error) {
-		if err := lim.locate(ctx); err != nil {
+		if network == lookupNetwork {
+			return lookupResult{address: &lim.address}, nil
+		}
+		if err := locateUnlessInUse(ctx, lim); err != nil {
 			return nil, err
 		}
-		return dial(ctx, network, lim.address.Load().(string))
+		address := lim.address.Load().(string)
+		conn, err := dial(ctx, network, address)
+		if conn != nil && lim.address.Load() != address { // go-redis has closed the other connections to that server
+			conn.Close()
+			return nil, errSwitched
+		}
+		return conn, err
+	}
+}
+
+// locateUnlessInUse looks up the primary for a dial. If the Sentinels fail or are slow, it settles for the present one,
+// provided that this has just answered on another connection. One more connection to it adds no risk.
+func locateUnlessInUse(ctx context.Context, lim *dialLimit) error {
+	const justNow, slow = 250 * time.Millisecond, 500 * time.Millisecond
+	since := time.Now().Add(-justNow).UnixNano()
+	inUse := func() bool { return lim.answeredAt.Load() > since }
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer time.AfterFunc(slow, func() {
+		if inUse() {
+			cancel()
+		}
+	}).Stop()
+	if err := lim.locate(ctx); err != nil && !inUse() {
+		return err
+	}
+	return nil
+}
+
+var errSwitched = errors.New("the Sentinels have named another primary meanwhile")
+
+// lookupNetwork makes the dialer of shareLookups return a lookupResult. A client has no other place for data of ours.
+const lookupNetwork = "lookup"
+
+type lookupResult struct {
+	net.Conn // nil
+	address  *atomic.Value
+}
+
+// NamedPrimary returns a function that tells to which primary the connections of c lead, without a request. c must be
+// from NewSentinelClient.
+func NamedPrimary(c redis.UniversalClient) func() string {
+	conn, _ := c.(*redis.Client).Options().Dialer(context.Background(), lookupNetwork, "")
+	result := conn.(lookupResult)
+	return func() string {
+		address, _ := result.address.Load().(string) // empty before the first dial
+		return address
 	}
 }
 
