@@ -25,8 +25,11 @@ func sentinelAllowance(sentinels int, in incident) demand {
 	if in.change != failover { // a planned one leaves no request unanswered
 		a.connections = requests * dials
 	}
-	if in.change == switchOff { // go-redis asks all other Sentinels, and then subscribes at one
-		a.connections += float64(sentinels-1) + 1
+	switch in.change { // while the old primary does not follow the new one, each Sentinel must vote
+	case failover:
+		a.connections += float64(sentinels)
+	case switchOff: // go-redis also asks all other Sentinels, and then subscribes at one
+		a.connections += 2*float64(sentinels-1) + 1
 	}
 	a.logins = a.connections
 	return a

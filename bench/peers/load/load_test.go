@@ -148,9 +148,9 @@ func TestAllowedLoad(t *testing.T) {
 // These are the limits that docs/reference/capacity.md states for three servers.
 func TestAllowances(t *testing.T) {
 	for name, tt := range map[string]struct{ got, want demand }{
-		"Sentinel, failover":       {sentinelAllowance(3, incident{change: failover}), usual},
+		"Sentinel, failover":       {sentinelAllowance(3, incident{change: failover}), demand{3, 6, 6, 0}},
 		"Sentinel, pause":          {sentinelAllowance(3, incident{change: pause}), demand{3, 6, 6, 0}},
-		"Sentinel, switch-off":     {sentinelAllowance(3, incident{change: switchOff}), demand{3, 9, 9, 0}},
+		"Sentinel, switch-off":     {sentinelAllowance(3, incident{change: switchOff}), demand{3, 11, 11, 0}},
 		"ZooKeeper, pause":         {zooKeeperAllowance(3, incident{change: pause}), usual},
 		"ZooKeeper, failover":      {zooKeeperAllowance(3, incident{failover, time.Second, false}), demand{3, 3, 6, 3}},
 		"ZooKeeper, loss of power": {zooKeeperAllowance(3, incident{switchOff, 9 * time.Second, true}), demand{3, 3, 10, 0}},

@@ -99,9 +99,9 @@ func (d *discovery) run() {
 	}
 }
 
-// tryOrAbandon asks once, but does not wait for a try that hangs. The TLS handshake of go-redis ignores its
-// context, and has no limit unless the user sets DialTimeout. So a frozen primary would prevent all later
-// discoveries. The goroutine ends with its connection.
+// tryOrAbandon asks once, but does not wait for a try that hangs. A program's own Dialer may ignore its
+// context in a TLS handshake. A frozen primary would then prevent all later discoveries. The goroutine ends
+// with its connection.
 func (d *discovery) tryOrAbandon(limit time.Duration) error {
 	result := make(chan error, 1)
 	go func() { result <- redisconn.AskSentinels(d.ctx, d.ask, sentinelTimeout, limit) }()
