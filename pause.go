@@ -53,7 +53,7 @@ func (a *acquisition) awaitsPause(err error) bool {
 	return true
 }
 
-// A usage remembers when the server has last granted or refused a lock.
+// A usage remembers when the server has last granted or refused a lock, or a Client in use has last been called.
 type usage struct {
 	origin time.Time
 	until  atomic.Int64 // after origin: the end of quarantine.Recently

@@ -189,6 +189,14 @@ func TestTryDoOfAClientInUseFailsAtOnce(t *testing.T) {
 			e.Unlock(e.Lock(l, "other"))
 			time.Sleep(quarantine.Recently - time.Second)
 		},
+		"has been failing since": func(e *env, l *distlock.Client) {
+			e.Unlock(e.Lock(l, "other"))
+			for range 3 {
+				time.Sleep(quarantine.Recently / 2)
+				e.Pause(longPause, false)
+				refusedAtOnce(e, tryLockOn(bg, l, "other"))
+			}
+		},
 		"was refused one": func(e *env, l *distlock.Client) {
 			e.Lock(e.Locker("b"), "other")
 			e.Is(tryLockOn(bg, l, "other")(), distlock.ErrHeld)

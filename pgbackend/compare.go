@@ -19,8 +19,8 @@ import (
 // compareTimeout is how long requests wait for an answer.
 const compareTimeout = time.Second
 
-// maxAge is how old an answer may be. A host's silence counts twice as long, so that a Client in use never waits for it
-// again. Even that leaves the former primary's holders time to stop within the pause.
+// maxAge is how old an answer may be. A host's silence counts twice as long, and is checked again meanwhile, so that no
+// request waits for that host again. Even that leaves the former primary's holders time to stop within the pause.
 func (db *database) maxAge() time.Duration {
 	return min(10*time.Second, db.quarantine.AfterPromotion()/5)
 }
@@ -45,7 +45,7 @@ func (db *database) beginComparison(since time.Time) {
 	}
 }
 
-// awaitComparison waits for answers to questions that were sent since then. It leaves the request half of its time.
+// awaitComparison waits for answers to questions that were sent since then. It leaves a renewal half of its time.
 func (db *database) awaitComparison(ctx context.Context, since time.Time) {
 	began, patience := time.Now(), compareTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -127,7 +127,7 @@ func (s *scout) passOver(sent time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.last.sent.Before(sent) {
-		s.last = question{sent: sent, silent: time.Since(sent) >= compareTimeout}
+		s.record(question{sent: sent, silent: time.Since(sent) >= compareTimeout})
 	}
 }
 
@@ -148,7 +148,15 @@ func (s *scout) run(q question) {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.last, s.next = q, question{}
+	s.next = question{}
+	s.record(q)
+}
+
+// record keeps asking a silent host, even for an idle Client. Otherwise each of its calls would wait, and short ones fail.
+func (s *scout) record(q question) {
+	if s.last = q; q.silent {
+		time.AfterFunc(s.db.maxAge()-time.Since(q.sent), func() { s.ask(time.Now().Add(-s.db.maxAge() / 2)) })
+	}
 }
 
 func (s *scout) query(ctx context.Context) (found server, err error) {

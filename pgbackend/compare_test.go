@@ -103,6 +103,10 @@ func TestSilentHostIsAwaitedOnce(t *testing.T) {
 		t.Errorf("the grant has waited for the question of %v ago; the last one was %+v", time.Since(next.sent), last)
 	}
 
+	idle := driverFor(t, s.via(s.server.Addr(), silent.Addr())+"&quarantine=1s&connect_timeout=1").db.hosts[1].scout
+	rested := time.Now()
+	eventually(t, "an idle Client asks again", func() bool { _, next := idle.ask(time.Time{}); return next.sent.After(rested) })
+
 	b = driverFor(t, s.via(silent.Addr(), s.server.Addr()))
 	if _, next := b.db.hosts[0].scout.ask(time.Time{}); next.done != nil {
 		t.Error("the Client has waited for the first host twice")

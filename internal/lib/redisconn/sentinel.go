@@ -65,7 +65,7 @@ func shareLookups(failover, dial dialer, lim *dialLimit, timeout time.Duration) 
 func locateUnlessInUse(ctx context.Context, lim *dialLimit) error {
 	const justNow, slow = 250 * time.Millisecond, 500 * time.Millisecond
 	since := time.Now().Add(-justNow).UnixNano()
-	inUse := func() bool { return lim.answeredAt.Load() > since }
+	inUse := func() bool { return lim.address.Load() != nil && lim.answeredAt.Load() > since } // a Sentinel's error is an answer too
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer time.AfterFunc(slow, func() {

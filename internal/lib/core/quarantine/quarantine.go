@@ -22,6 +22,7 @@ const (
 	Overlap = 20 * time.Second
 
 	// Recently is how long a Client counts as in use after a server has granted or refused it a lock.
+	// Each call within that time begins it again.
 	Recently = time.Minute
 )
 
