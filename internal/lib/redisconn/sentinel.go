@@ -52,16 +52,15 @@ func shareLookups(failover, dial dialer, lim *dialLimit, timeout time.Duration) 
 		}
 		address := lim.address.Load().(string)
 		conn, err := dial(ctx, network, address)
-		if conn != nil && lim.address.Load() != address { // go-redis has closed the other connections to that server
-			conn.Close()
-			return nil, errSwitched
+		if conn == nil { // after an error, or on NoNetwork
+			return nil, err
 		}
-		return conn, err
+		return whileNamed(conn, address, &lim.address), err
 	}
 }
 
 // locateUnlessInUse looks up the primary for a dial. If the Sentinels fail or are slow, it settles for the present one,
-// provided that this has just answered on another connection. One more connection to it adds no risk.
+// provided that this has just answered on another connection. If the lookup then names another, see primaryConn.
 func locateUnlessInUse(ctx context.Context, lim *dialLimit) error {
 	const justNow, slow = 250 * time.Millisecond, 500 * time.Millisecond
 	since := time.Now().Add(-justNow).UnixNano()
@@ -78,8 +77,6 @@ func locateUnlessInUse(ctx context.Context, lim *dialLimit) error {
 	}
 	return nil
 }
-
-var errSwitched = errors.New("the Sentinels have named another primary meanwhile")
 
 // lookupNetwork makes the dialer of shareLookups return a lookupResult. A client has no other place for data of ours.
 const lookupNetwork = "lookup"
