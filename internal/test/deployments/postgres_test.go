@@ -182,6 +182,9 @@ func (d *postgresDeployment) failovers() []failover {
 	if d.bouncer != nil { // after a failed login, it waits for server_login_retry
 		restart.firstCall, restart.hotPause = quick.firstCall+serverLoginRetry, quick.hotPause+serverLoginRetry
 	}
+	if d.standby != nil { // commits wait for it, and it connects again only after wal_retrieve_retry_interval, 5 s by default
+		restart.firstCall, restart.hotPause = 6*time.Second, 6*time.Second
+	}
 	// The clients can go on when fault returns.
 	event := func(name string, l limits, fault func(testing.TB)) failover {
 		return failover{
