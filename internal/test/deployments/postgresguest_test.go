@@ -154,6 +154,7 @@ func TestPostgresCloseAfterALostReply(t *testing.T) {
 		d := startPostgres(t, setup)
 		proxy := d.entrances[0].Proxy(t)
 		c := openURL(t, strings.Replace(d.url(t), proxy.Target(), proxy.Addr(), 1)+"&pool_max_conns=2")
+		checkAtOnce(t, d.open(t), "first") // writes the record of the quarantine
 		must(t, c.Ping(t.Context()))
 		held := func() (held bool) {
 			d.scan(t, "SELECT EXISTS (SELECT FROM distlock_locks)", &held)
