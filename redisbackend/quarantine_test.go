@@ -192,6 +192,10 @@ func TestQuarantineBeginsWhileLockIsHeld(t *testing.T) {
 
 func TestQuarantineBeginsWhileWaiting(t *testing.T) {
 	n := openTrusted(t, testbed.Redis(t).Addr())
+	// Otherwise the grant would start a look in the background, which might come before the poll.
+	if err := n.guard.Look(t.Context(), "n"); err != nil {
+		t.Fatal(err)
+	}
 	n.acquire(request("n"))
 	waiter := n.join(request("n"), fresh)
 	n.raw.Del(t.Context(), n.guard.Record("n"))
