@@ -153,7 +153,7 @@ func TestCheckDeployedPostgresAdviceKeepsWrites(t *testing.T) {
 	t.Parallel()
 	s, exec, server := ownPostgres(t)
 	standby := testbed.PostgresStandby(t, s)
-	fixes, _ := wantCheck(t, server, exitDangerous, "warning replicas").fixes()
+	fixes, _ := wantCheck(t, server+"&quarantine=0", exitDangerous, "warning replicas").fixes()
 	exec(fixes...)
 	awaitFinding(t, s.PostgresURL(), "note replicas", "1 of the synchronous standbys")
 	client := dial(t, server+"&ttl=3s")
