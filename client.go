@@ -3,9 +3,6 @@ package distlock
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -35,7 +32,7 @@ type Client struct {
 	// The Client has no mutex. Each of these parts owns its state; see docs/internals/design.md.
 	clock         *clock.Clock
 	tasks         *task.Group
-	visits        *task.Group // of Repeat, which Close ends before the other work
+	records       *task.Group // the visits of Repeat and the marks of Once, which Close ends before the other work
 	check         serverCheck
 	queues        queue.Table[*holder]
 	throttle      throttle.Throttle // see throttleFor
@@ -74,7 +71,7 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 			limit, cfg.margin.For(limit), quarantine.Lengthen)
 	}
 	c.tasks, c.outbox.c, c.logLimit.c, c.usage.origin = task.NewGroup(c.clock, d), c, c, time.Now()
-	c.visits, c.background = task.NewGroup(clock.New(), d), throttle.NewBackground()
+	c.records, c.background = task.NewGroup(clock.New(), d), throttle.NewBackground()
 	c.check = serverCheck{check: d.Check, tasks: c.tasks}
 	c.cleanups = cleanup.NewSet(c.clock, c.tasks, cfg.releaseTimeout, c.caps.Prompt)
 	notifier, _ := d.(driver.Notifier)
@@ -134,74 +131,4 @@ func (c *Client) throttleFor(ctx context.Context, name string) *throttle.Throttl
 		return cmp.Or(d.ShardThrottle(ctx, name), &c.throttle)
 	}
 	return &c.throttle
-}
-
-// Close ends the Client. Holders lose their locks with ReasonClosed. Calls that wait for a
-// lock return ErrClosed, and so do later ones.
-//
-// Close gives the holders time to stop: until they have called Unlock, or the time of
-// [WithSafetyMargin] is over. Then it releases the locks, which takes at most as long as
-// [WithReleaseTimeout] says. After that it returns an error, and the server frees the remaining
-// locks after their TTL. The same goes for the places of waiters in the server's queues.
-//
-// Before all this, Close stops the runs of [Repeat], and records that they have not crashed. That
-// takes at most 2 s, which count towards the time for the releases.
-func (c *Client) Close() error {
-	if c.closing.CompareAndSwap(false, true) {
-		defer close(c.closed)
-		c.closeErr = c.shutDown()
-	} else {
-		<-c.closed
-	}
-	return c.closeErr
-}
-
-func (c *Client) shutDown() error {
-	defer c.logLimit.endPeriod()
-	began := time.Now()
-	c.visits.BeginClose()
-	c.visits.Wait(began.Add(min(c.cfg.releaseTimeout, defaultReleaseTimeout) / 5 * 2))
-	left := c.cfg.releaseTimeout - time.Since(began)
-
-	c.tasks.BeginClose() // all leases are lost, and their holders are told
-	_, stopped, _ := c.cleanups.Pending()
-	end := stopped.Add(left)
-	c.outbox.flush()
-	c.tasks.Wait(end.Add(-c.cfg.releaseTimeout / 5)) // the rest is for closing the driver
-	c.outbox.flush()
-	unconfirmed := c.unconfirmed()
-	c.tasks.EndClose() // send no more requests while the driver closes
-
-	ctx, cancel := context.WithDeadline(context.Background(), end)
-	defer cancel()
-	_, err := c.tasks.Call(ctx, c.d.Close)
-	if err = errors.Join(unconfirmed, err); err != nil {
-		return &Error{Op: "close", Backend: c.caps.Backend, Err: classify(err)}
-	}
-	return nil
-}
-
-// unconfirmed returns an error that names the locks whose release the server has not
-// confirmed, or nil if there are none.
-func (c *Client) unconfirmed() error {
-	// A release whose first try fails moves from its queue to the cleanups. Read the queues first, or
-	// one that moves just now would be missed.
-	var firstTries []string
-	c.queues.Each(func(name string, releasing bool) {
-		if releasing {
-			firstTries = append(firstTries, name)
-		}
-	})
-	names, _, err := c.cleanups.Pending()
-	names = append(names, firstTries...)
-	if len(names) == 0 {
-		return nil
-	}
-	slices.Sort(names)
-	names = slices.Compact(names)
-	const some = 5
-	if n := len(names); n > some {
-		return fmt.Errorf("release of %d locks not confirmed, including %q: %w", n, names[:some], err)
-	}
-	return fmt.Errorf("release of %q not confirmed: %w", names, err)
 }

@@ -14,7 +14,7 @@ import (
 // A handle is what a holder knows of one Lock.
 type handle struct {
 	lost   atomic.Pointer[chan struct{}] // nil until somebody asks for it, or the lock is lost
-	scoped atomic.Bool                   // the function of Do or the like has begun; see overrun
+	scoped atomic.Bool                   // the function of Do or the like has begun; see beginScope
 
 	// Only the holder uses these, and calls end and keep. It does so under its mutex.
 	unlocked  bool                 // Unlock was called

@@ -96,23 +96,25 @@ func (h *holder) reportLoss(send func(context.Context, Event)) {
 	send(h.ctx, Event{Kind: EventLost, Name: lost.Name, Token: h.token, At: lost.At, Held: lost.At.Sub(h.since), Err: lost})
 }
 
-// cleanUp does the bookkeeping for a loss. The lock is released when its holders have stopped, or had time to.
+// cleanUp does the bookkeeping for a loss. The lock is released when its holders have stopped, or had time to. Close
+// has no reason to hurry a function that is known to be running, so that one keeps its lock.
 func (h *holder) cleanUp() {
 	defer h.releasing.Done()
 	var grace time.Duration // none if the server has taken the lock away
 	_, remains := errors.AsType[lease.RemainsError](h.loss.Err)
 	if margin := h.c.cfg.margin; h.loss.Reason != ReasonRevoked || remains {
 		// The margin for a long TTL is long, but stopping takes no longer because of it.
-		grace = max(time.Duration(margin), min(margin.For(h.c.attempts.Leases.Limited(h.attempt.TTL())), time.Second))
+		grace = max(time.Duration(margin), min(margin.For(h.c.attempts.Leases.Limited(h.attempt.TTL())), stopTime))
 	}
-	h.release = h.attempt.ReleaseAfter(grace)
-	h.queue.Pass()
-
 	h.mu.Lock()
-	if h.inUseLocked() {
+	kept := h.loss.Reason == ReasonClosed && h.workingLocked()
+	if h.inUseLocked() && !kept {
 		h.checkOverrunLocked(max(grace, firstOverrun))
 	}
 	h.mu.Unlock()
+	h.release = h.attempt.ReleaseAfter(grace, kept)
+	h.queue.Pass()
+
 	if h.loss.reporter == byCleanUp {
 		h.posting.Lock()
 		defer h.posting.Unlock()
@@ -132,13 +134,16 @@ func (h *holder) isLost() bool {
 // it then lets the release begin.
 func (h *holder) releaseLost() {
 	h.mu.Lock()
-	lost, inUse := h.loss != nil, h.inUseLocked()
+	lost, inUse, working := h.loss != nil, h.inUseLocked(), h.workingLocked()
 	h.mu.Unlock()
 	if !lost {
 		return
 	}
-	if u := h.awaitRelease(); !inUse {
+	switch u := h.awaitRelease(); {
+	case !inUse:
 		u.HoldersStopped()
+	case !working:
+		u.WorkEnded()
 	}
 }
 

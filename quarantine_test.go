@@ -54,7 +54,6 @@ func warningsIn(events *coretest.Events) (found []distlock.Event) {
 }
 
 func TestCallsWaitForTheEndOfAPause(t *testing.T) {
-	type work = func(context.Context, *distlock.Lock) error
 	for name, call := range map[string]func(context.Context, distlock.Locker, work) error{
 		"Do":   func(ctx context.Context, l distlock.Locker, fn work) error { return distlock.Do(ctx, l, "x", fn) },
 		"Lead": func(ctx context.Context, l distlock.Locker, fn work) error { return distlock.Lead(ctx, l, "x", fn) },
@@ -80,7 +79,7 @@ func TestCallsWaitForTheEndOfAPause(t *testing.T) {
 					ran := false
 					e.Is(call(ctx, e.Locker("a", distlock.WithObserver(events.Observe)), func(context.Context, *distlock.Lock) error {
 						ran = true
-						cancel()
+						time.AfterFunc(time.Millisecond, cancel)
 						return nil
 					}), nil)
 					waits := 0

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,6 +28,12 @@ func closing() []Case {
 					e.unlock(e.lock(b, name))
 				}
 			},
+		},
+		{
+			Name:  "close/running-work",
+			Rule:  "Close frees no lock while a function of Do runs under it. It waits 5 s for the function. If that goes on, Close returns an error, and leaves only its lock to expire.",
+			waits: true,
+			run:   (*env).closeDuringWork,
 		},
 		{
 			Name: "close/reason",
@@ -195,6 +202,66 @@ func closing() []Case {
 			},
 		},
 	}
+}
+
+// closeDuringWork closes a Client that has a waiter, a bare lock, a function that stops, and one that does not.
+func (e *env) closeDuringWork() {
+	a, b := e.locker(), e.locker()
+	stops, hangs := e.startWork(a, e.name("stops")), e.startWork(a, e.name("hangs"))
+	bare, theirs := e.take(a, e.name("bare")), e.take(b, e.name("theirs"))
+	waiter := e.wait(e.ctx, a, theirs.Name())
+	stillTaken := func(w *work) {
+		e.Helper()
+		if lk, err := e.try(e.ctx, b, w.lock.Name()); time.Now().Before(w.validUntil) {
+			e.wantRefusal(w.lock.Name(), lk, err)
+		}
+	}
+
+	var err error
+	closed := make(chan struct{})
+	go func() { defer close(closed); err = a.Close() }()
+	e.await(stops.ctx.Done(), "the context of the work to end")
+	e.unlock(e.lock(b, bare.Name())) // so the safety margin is over
+	stillTaken(stops)
+	stops.finish()
+	e.unlock(e.lock(b, stops.lock.Name()))
+
+	e.await(closed, "Close to end")
+	if err == nil || !strings.Contains(err.Error(), hangs.lock.Name()) {
+		e.unlessStalled().Errorf("Close: %v, want an error that names %q", err, hangs.lock.Name())
+	}
+	stillTaken(hangs)
+	_ = waiter.failed()
+	e.unlock(theirs)
+	e.unlock(e.lock(e.locker(), theirs.Name()))
+}
+
+// work is a function of Do that runs until finish is called, or the case ends.
+type work struct {
+	ctx        context.Context
+	lock       *distlock.Lock
+	validUntil time.Time
+	finish     func()
+}
+
+func (e *env) startWork(l distlock.Locker, name string) *work {
+	e.Helper()
+	began, finished, returned := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	w := &work{finish: sync.OnceFunc(func() { close(finished) })}
+	e.Cleanup(func() { w.finish(); <-returned })
+	ctx, cancel := context.WithCancel(e.ctx)
+	e.Cleanup(cancel)
+	go func() {
+		defer close(returned)
+		_ = distlock.Do(ctx, l, name, func(ctx context.Context, lock *distlock.Lock) error { // Close makes it fail
+			w.ctx, w.lock, w.validUntil = ctx, lock, lock.ValidUntil()
+			close(began)
+			<-finished
+			return nil
+		})
+	}()
+	e.await(began, "Do(%q) to call its function", name)
+	return w
 }
 
 // close closes l and checks that Close returns no error.

@@ -11,6 +11,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/exclusion"
+	"example.com/distlock/internal/lib/repeat"
 )
 
 func once() []Case {
@@ -90,6 +91,12 @@ func once() []Case {
 			},
 		},
 		{
+			Name:  "once/interrupted",
+			Rule:  "A job of Once or Repeat that returns nil after its context has ended is not marked as done, and runs again.",
+			needs: all(marks),
+			run:   (*env).interruptJobs,
+		},
+		{
 			Name:  "once/forgets",
 			Rule:  "When the time to keep the mark is over, Once runs the job again.",
 			needs: all(marks),
@@ -131,6 +138,12 @@ func once() []Case {
 			Rule:  "The attempts of Repeat are counted across Clients, and a period that has used up those of WithMaxAttempts is reported as skipped.",
 			needs: all(marks, lists),
 			run:   (*env).shareAttempts,
+		},
+		{
+			Name:  "once/wrong-clock",
+			Rule:  "A period that Repeat has run too early stays done. One that it has skipped too early still runs, once.",
+			needs: all(marks, lists),
+			run:   (*env).repeatWithAWrongClock,
 		},
 	}
 }
@@ -222,12 +235,76 @@ func (s times) Next(t time.Time) time.Time {
 	return time.Time{}
 }
 
+// dueJob returns a schedule whose last period has begun. It marks the period before as done, so the job is not new.
+func (e *env) dueJob(name string) times {
+	now := time.Now().UTC()
+	schedule := times{now.Add(-time.Hour), now.Add(-time.Minute)}
+	e.once(e.locker(), name+"/"+schedule[0].Format(time.RFC3339Nano), time.Hour)
+	return schedule
+}
+
+// runsOf calls Repeat with a new Client until it has done what is due, and returns the periods that it has run. With
+// interrupt, the context ends in the first run.
+func (e *env) runsOf(name string, s distlock.Schedule, interrupt bool) (runs []time.Time) {
+	ctx, stop := e.withTimeout()
+	defer stop()
+	var failed atomic.Bool // so Repeat will take its lock again
+	l := e.locker(distlock.WithObserver(func(_ context.Context, ev distlock.Event) {
+		if ev.Kind == distlock.EventStopped && ev.Err != nil {
+			failed.Store(true)
+		} else if ev.Kind == distlock.EventReleased && ev.Name == name && !failed.Swap(false) {
+			stop()
+		}
+	}))
+	err := distlock.Repeat(ctx, l, name, s, func(_ context.Context, _ *distlock.Lock, due time.Time) error {
+		if runs = append(runs, due); interrupt {
+			stop()
+		}
+		return nil
+	})
+	if err != nil {
+		e.Errorf("Repeat: %v", err)
+	}
+	return runs
+}
+
+func (e *env) interruptJobs() {
+	name := e.name("single")
+	ctx, stop := e.withTimeout()
+	ran, err := distlock.Once(ctx, e.locker(), name, time.Minute, func(context.Context, *distlock.Lock) error { stop(); return nil })
+	if stop(); !ran || !errors.Is(err, context.Canceled) {
+		e.unlessStalled().Errorf("Once of a job whose context ends: %v, %v; want true and context.Canceled", ran, err)
+	}
+	if !e.once(e.locker(), name, time.Minute) {
+		e.Error("the job of Once counts as done")
+	}
+
+	name = e.name("periodic")
+	schedule := e.dueJob(name)
+	if runs := append(e.runsOf(name, schedule, true), e.runsOf(name, schedule, false)...); len(runs) != 2 {
+		e.unlessStalledInWait().Errorf("Repeat has run %v, want the interrupted period twice", runs)
+	}
+}
+
+func (e *env) repeatWithAWrongClock() {
+	name := e.name("job")
+	schedule := e.dueJob(name)
+	present, future := schedule[1], schedule[1].Add(time.Hour)
+	ahead := repeat.WithClock{Schedule: append(schedule, future), Now: func() time.Time { return time.Now().Add(2 * time.Hour) }}
+	var runs []time.Time
+	for _, s := range []distlock.Schedule{ahead, ahead.Schedule, ahead.Schedule, ahead} {
+		runs = append(runs, e.runsOf(name, s, false)...)
+	}
+	if want := []time.Time{future, present}; !slices.EqualFunc(runs, want, time.Time.Equal) {
+		e.unlessStalledInWait().Errorf("Repeat has run %v, want %v", runs, want)
+	}
+}
+
 // shareAttempts starts one Client after the other. Each shuts down during its attempt, after which there is no pause.
 func (e *env) shareAttempts() {
 	const limit = 2
-	name, now := e.name("job"), time.Now().UTC()
-	schedule := times{now.Add(-time.Hour), now.Add(-time.Minute)}
-	e.once(e.locker(), name+"/"+schedule[0].Format(time.RFC3339Nano), time.Hour) // so the job is not new
+	name := e.name("job")
+	schedule := e.dueJob(name)
 	var skipped atomic.Bool
 	observer := distlock.WithObserver(func(_ context.Context, ev distlock.Event) {
 		if ev.Kind == distlock.EventSkipped {

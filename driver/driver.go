@@ -191,6 +191,9 @@ type Driver interface {
 
 	// Close stops everything that the driver runs in the background. After Close, distlock
 	// calls only the stop functions of subscriptions.
+	//
+	// Close must release no lock, and leave a session to expire unless its End was called: work
+	// may still be running under such a lock.
 	Close(ctx context.Context) error
 }
 

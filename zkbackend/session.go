@@ -38,6 +38,7 @@ type session struct {
 // OpenSession implements driver.SessionDriver.
 func (b *backend) OpenSession(ctx context.Context, ttl time.Duration) (driver.Session, driver.Expiry, error) {
 	s := b.newSession(b.ensemble, ttl)
+	s.HasLocks = true
 	if err := s.Open(ctx); err != nil {
 		return nil, driver.Expiry{}, err
 	}

@@ -59,7 +59,24 @@ type Result struct {
 	Period time.Time `json:"period"`
 	At     time.Time `json:"at"`
 	By     string    `json:"by"`
-	Error  string    `json:"error,omitzero"`
+	Error  string    `json:"error,omitzero"` // see Reason
+}
+
+// The reasons for a failure.
+const (
+	Failed      = "the log of that replica has the error"
+	Interrupted = "interrupted by a shutdown"
+	NoResult    = "no result: its process has panicked, died or lost the lock"
+	GivenUp     = "the period is given up because of WithMaxAttempts"
+)
+
+// Reason returns what a record stores for the text of an error. That text may have secrets, as when net/http quotes a URL.
+func Reason(text string) string {
+	switch text {
+	case Interrupted, NoResult, GivenUp:
+		return text
+	}
+	return Failed
 }
 
 // Latest returns the latest record among the copies of a mark, or the zero Record if there is none.

@@ -120,8 +120,8 @@ func (d *memDriver) Remove(ctx context.Context, name string, number uint64) erro
 func (d *memDriver) Close(context.Context) error {
 	d.s.locked(func() {
 		for ss := range d.s.sessions {
-			if ss.d == d && ss.returned && !ss.ended {
-				d.s.breach("%s: Close before End of a session", d.opts.Name)
+			if ss.d == d && ss.returned && !ss.ended && !ss.over && len(ss.locks) == 0 { // a lock may be left to expire
+				d.s.breach("%s: Close before End of an empty session", d.opts.Name)
 			}
 		}
 		d.closed = true

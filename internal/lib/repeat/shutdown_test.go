@@ -65,7 +65,7 @@ func (s *service) start() (stop func()) {
 	}()
 	wait := func() { <-returned }
 	s.Cleanup(func() { cancel(); wait() })
-	return func() { shutdowns[s.shutdown](cancel, wait, func() { s.Is(c.Close(), nil) }) }
+	return func() { shutdowns[s.shutdown](cancel, wait, func() { _ = c.Close() }) } // it reports a job that stops too slowly
 }
 
 // deploy replaces a replica every 30 s during the run, and waits until the run can be over.
@@ -86,21 +86,26 @@ func (s *service) deploy(order []int) {
 // The run moves to the replica that has waited longest, which is another old one.
 func TestRollingDeploys(t *testing.T) {
 	names := slices.Sorted(maps.Keys(shutdowns))
-	for seed := range max(*deploySeeds, 8) {
+	for seed := range max(*deploySeeds, 12) {
 		coretest.Bubble(t, kind{}, func(e *env) {
 			dice := rand.New(rand.NewPCG(seed, 0))
 			replicas := 3 + dice.IntN(8)
-			s := &service{env: e, takes: 7 * time.Minute, shutdown: names[seed%4], stopsIn: time.Duration(seed/4%2) * 20 * time.Second}
+			s := &service{env: e, takes: 7 * time.Minute, shutdown: names[seed%4], stopsIn: []time.Duration{0, 4 * time.Second, 20 * time.Second}[seed/4%3]}
 			s.opts = []distlock.LockOption{distlock.WithMaxAttempts(replicas + 1)}
 			s.deploy(dice.Perm(replicas))
 
 			story := fmt.Sprintf("seed %d: %d replicas, main %s, the job stops in %v", seed, replicas, s.shutdown, s.stopsIn)
-			if len(s.events.Of(distlock.EventDone)) != 1 || len(s.pauses) == 0 || slices.Max(s.pauses) > s.stopsIn+soon {
+			left := s.stopsIn > 7*time.Second && s.shutdown != "waits for Repeat" // Close leaves the lock to expire
+			longest := s.stopsIn + soon
+			if left {
+				longest = 33 * time.Second
+			}
+			if len(s.events.Of(distlock.EventDone)) != 1 || len(s.pauses) == 0 || slices.Min(s.pauses) < s.stopsIn || slices.Max(s.pauses) > longest {
 				e.Errorf("%s: %d runs are done, after pauses of %v", story, len(s.events.Of(distlock.EventDone)), s.pauses)
 			}
 			warnings := slices.DeleteFunc(s.events.All(), func(ev distlock.Event) bool {
-				slow := s.stopsIn > 0 && (ev.Kind == distlock.EventLost || ev.Kind == distlock.EventOverrun)
-				return ev.Level() < slog.LevelWarn || slow
+				slow := s.stopsIn > 0 && ev.Kind == distlock.EventLost
+				return ev.Level() < slog.LevelWarn || slow || left && ev.Kind == distlock.EventWarning && ev.Name == ""
 			})
 			if len(warnings) != 1 { // that the job is new
 				e.Errorf("%s: the warnings are %v", story, warnings)
@@ -109,7 +114,6 @@ func TestRollingDeploys(t *testing.T) {
 	}
 }
 
-// A function may return nil when its context ends, and rely on Close to keep the period open.
 func TestRunThatCloseInterruptsIsNotDone(t *testing.T) {
 	coretest.Bubble(t, kind{}, func(e *env) {
 		c := e.Locker("a")
@@ -147,7 +151,7 @@ func TestErrorAtAShutdownCausesNoPause(t *testing.T) {
 	})
 }
 
-func TestRunDoesNotProlongClose(t *testing.T) {
+func TestRunProlongsCloseOnlyByItsTimeToStop(t *testing.T) {
 	coretest.Bubble(t, kind{}, func(e *env) {
 		s := &service{env: e, takes: time.Hour, stopsIn: time.Minute}
 		c := e.Locker("a", coretest.ShortReleaseTimeout())
@@ -157,7 +161,9 @@ func TestRunDoesNotProlongClose(t *testing.T) {
 		time.Sleep(70 * time.Second)
 		defer e.Store.Partition("a")()
 		began := time.Now()
-		e.Is(c.Close(), distlock.ErrUnavailable)
-		e.Took(began, 0, coretest.ShortTimeout+ttl/50)
+		if c.Close() == nil {
+			e.Error("Close has not reported the run")
+		}
+		e.Took(began, 5*time.Second, 5*time.Second+coretest.ShortTimeout)
 	})
 }

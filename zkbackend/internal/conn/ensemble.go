@@ -3,6 +3,7 @@ package conn
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -61,10 +62,13 @@ func (e *Ensemble) Context() context.Context { return e.ctx }
 // Go runs f in a goroutine that Close waits for. It may be called during Close.
 func (e *Ensemble) Go(f func()) { e.running.Go(f) }
 
-// Close ends the sessions that are still open. If their server does not answer, Close gives
+// errClosed is the cause of the sessions that Close has stopped.
+var errClosed = fmt.Errorf("%w by Close", ErrEnded)
+
+// Close ends the sessions that are still open, except those with HasLocks. If their server does not answer, Close gives
 // up after a second, or after the timeout of a request if a session is reconnecting.
 func (e *Ensemble) Close() {
-	e.cancel(ErrEnded)
+	e.cancel(errClosed)
 	e.running.Wait()
 }
 

@@ -31,6 +31,9 @@ type Handler interface {
 
 // A Session is one ZooKeeper session. It outlives its connections.
 type Session struct {
+	// HasLocks keeps Ensemble.Close from ending the session, which then expires. Set it before Open.
+	HasLocks bool
+
 	ensemble *Ensemble
 	handler  Handler
 	ctx      context.Context
@@ -139,7 +142,7 @@ func (s *Session) Connected() bool {
 	return s.ctx.Err() == nil && s.conn.Err() == nil
 }
 
-// run keeps the session connected. When s.ctx ends, run asks the server to end the session.
+// run keeps the session connected. When s.ctx ends, run asks the server to end the session, or only disconnects.
 func (s *Session) run() {
 	defer close(s.done)
 	outage := time.Now()
@@ -147,7 +150,11 @@ func (s *Session) run() {
 		select {
 		case <-s.conn.down:
 		case <-s.ctx.Done():
-			s.ended = s.conn.endSession()
+			if s.HasLocks && errors.Is(context.Cause(s.ctx), errClosed) {
+				s.conn.Close()
+			} else {
+				s.ended = s.conn.endSession()
+			}
 			return
 		}
 		s.ensemble.nextServer(s.conn.server)

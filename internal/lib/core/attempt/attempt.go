@@ -333,11 +333,13 @@ func (a *Attempt) Release() *cleanup.Cleanup {
 	return a.src.Cleanups.Release(l)
 }
 
-// ReleaseAfter releases a lost lock in the background, when its holders have had time to stop.
-func (a *Attempt) ReleaseAfter(grace time.Duration) *cleanup.Cleanup {
+// ReleaseAfter releases a lost lock in the background, when its holders have had time to stop. working is
+// cleanup.Lock.Working.
+func (a *Attempt) ReleaseAfter(grace time.Duration, working bool) *cleanup.Cleanup {
 	defer a.leave() // not earlier: a session that is lost meanwhile must wait for the holders
 	l := a.remains()
 	l.SessionLost = a.session != nil && a.lease.Check() != nil
+	l.Working = working
 	return a.src.Cleanups.Start(l, grace)
 }
 

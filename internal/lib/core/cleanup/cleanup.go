@@ -35,6 +35,7 @@ type Set struct {
 	silent  atomic.Bool   // a request has timed out, so fewRunning applies
 	pending atomic.Int64  // how many Cleanups byName has
 	retries task.Breaker
+	work    task.Tracker // the Cleanups in the state working
 
 	mu      sync.Mutex // also guards the Cleanups and Sessions
 	byName  map[string][]*Cleanup
@@ -56,12 +57,14 @@ type Lock struct {
 	Session     *Session     // nil if the lock has a lease of its own
 	Doubtful    bool         // the server has never answered a request for it
 	SessionLost bool         // Session.End was or will be called
+	Working     bool         // a function runs under it, so it is not released before that ends; needs a grace
 	Late        <-chan error // of a call of Handle that has not returned; nil if there is none
 }
 
 // A Cleanup is a release that the server has not confirmed at once. Its fields encode these states:
 //
 //	state     shown by        waits for                         next
+//	working   lock.Working    WorkEnded or HoldersStopped       stopping; done without a release, by AwaitWork
 //	stopping  stopping        the time at, or HoldersStopped    due; ending, if the session is lost
 //	due       being in due    room for another request          trying, blocked or ending; pausing, by the breaker
 //	trying    trying          the reply                         done, pausing or blocked
@@ -78,7 +81,8 @@ type Cleanup struct {
 	timer clock.Timer
 	at    time.Time // of the next step; zero if none is planned
 
-	stopping bool      // the former holders have time to stop, until at
+	stopBy   time.Time // the end of the grace
+	stopping bool      // the former holders have time to stop
 	trying   bool      // a request is running
 	blocked  bool      // a call has not returned in time, so Release must wait
 	done     time.Time // zero until the lock is gone
@@ -117,9 +121,13 @@ func (s *Set) Start(l Lock, grace time.Duration) *Cleanup {
 	u := s.add(l, time.Now())
 	switch session := u.lock.Session; {
 	case grace > 0:
-		u.stopping = true
+		u.stopping, u.stopBy = true, time.Now().Add(grace)
 		session.stopping++
-		u.plan(time.Now().Add(grace))
+		if l.Working {
+			u.beginWork()
+		} else {
+			u.plan(u.stopBy)
+		}
 	case !l.SessionLost || session.stopping > 0 || session.ending: // otherwise the session is about to end
 		u.start()
 	}
@@ -196,7 +204,7 @@ func (u *Cleanup) Wake() {
 		return
 	}
 	// The holders of a lost session stop together, and then one request releases all their locks.
-	together := u.stopping && u.lock.Session.lost
+	together := u.stopping && u.lock.Session.lost && u.lock.Session.working == 0
 	u.stopped()
 	if !together {
 		u.start()
@@ -358,6 +366,7 @@ func (u *Cleanup) HoldersStopped() {
 	if !u.stopping {
 		return
 	}
+	u.endWork()
 	until := time.Now().Add(u.set.timeout)
 	if u.set.clock.Remaining(u.lock.Valid) <= 0 && u.at.Before(until) {
 		until = u.at // by then the lease has expired at the server too, unless a quarantine has ended it early

@@ -21,6 +21,7 @@ type Session struct {
 	cleanups map[*Cleanup]struct{} // those of the Set that are for its locks
 
 	stopping int       // Cleanups whose former holders have time to stop
+	working  int       // those of them that are in the state working, or were left in it
 	lost     bool      // End was called
 	ending   bool      // the server was asked to end the session
 	gone     time.Time // from then on, the server has none of the locks; zero if unknown
@@ -44,7 +45,7 @@ func (s *Session) End(ttl time.Duration) {
 	var stopping []*Cleanup
 	var last time.Time
 	for u := range s.cleanups {
-		if u.stopping {
+		if u.stopping && !u.lock.Working {
 			stopping = append(stopping, u)
 			if u.at.After(last) {
 				last = u.at
