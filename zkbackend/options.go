@@ -54,7 +54,12 @@ type Auth struct {
 	Credentials []byte // such as "user:password"
 }
 
-const defaultRoot = "/distlock"
+const (
+	defaultRoot = "/distlock"
+
+	// defaultTTL is the most that servers with the usual settings grant. It outlasts their frozen leader.
+	defaultTTL = 40 * time.Second
+)
 
 // New returns a Client for a ZooKeeper ensemble. New does not connect to the servers: the
 // first lock does. If an argument is invalid, the error matches distlock.ErrInvalid.
@@ -67,14 +72,14 @@ const defaultRoot = "/distlock"
 // A DNS name may have the addresses of several servers, unless Options.Dial is set. The Client
 // looks it up again each time it connects.
 //
-// distlock.WithTTL requests the session timeout. The servers may grant a different one: by
-// default, between 2 and 20 ticks. Each Client has its own sessions, so create one and share it.
+// distlock.WithTTL requests the session timeout, which is 40 s without it. The servers may grant a different
+// one: by default, between 2 and 20 ticks. Each Client has its own sessions, so create one and share it.
 func New(servers []string, o *Options, opts ...distlock.Option) (*distlock.Client, error) {
 	d, err := newBackend(servers, o)
 	if err != nil {
 		return nil, err
 	}
-	return distlock.New(d, opts...)
+	return distlock.New(d, append([]distlock.Option{distlock.WithTTL(defaultTTL)}, opts...)...)
 }
 
 func newBackend(list []string, opts *Options) (*backend, error) {

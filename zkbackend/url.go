@@ -16,7 +16,7 @@ import (
 )
 
 func init() {
-	serverurl.Register(serverurl.Scheme{Name: "zookeeper", Port: "2181", Params: []string{"acl"}, Open: openURL})
+	serverurl.Register(serverurl.Scheme{Name: "zookeeper", Port: "2181", Params: []string{"acl"}, TTL: defaultTTL, Open: openURL})
 }
 
 // A digest is not checked by the server, but is the identity in the nodes' ACLs. With another password, a Client would be

@@ -56,7 +56,7 @@ func runCheck(ctx context.Context, env env, args []string) error {
 	asJSON := flags.Bool("json", false, "print JSON: server, ttl_seconds, verdict (fit, unusable or dangerous) and findings. A finding\nhas topic, level, text, and sometimes fix and servers")
 	conformance := flags.Bool("conformance", false, "also run the cases of the conformance suite that are safe on a server in use. They have\ntheir own prefix, and their data is removed or expires. That takes some minutes, and adds\nload. On PostgreSQL and Redis, they take at most half of the connections that the server\nreports as free. On ZooKeeper and etcd, they take about 30")
 	var ttl time.Duration
-	duration.Var(flags, &ttl, "ttl", 0, duration.Lease, "judge the settings for locks with this `TTL` (default: the URL's ttl, or 30s)")
+	duration.Var(flags, &ttl, "ttl", 0, duration.Lease, "judge the settings for locks with this `TTL` (default: the URL's ttl, or 30s, or 40s on ZooKeeper)")
 	if err := parse(env, flags, args); err != nil {
 		if !errors.Is(err, flag.ErrHelp) && strayURL(args) {
 			return usageError("the URL must follow -server; see -h")

@@ -95,6 +95,7 @@ func (u *URL) checkParams() (err error) {
 	if u.TTL, err = u.Duration("ttl"); err == nil && u.TTL == 0 && u.Param("ttl") != "" {
 		return errors.New("ttl must be more than 0")
 	}
+	u.TTL = cmp.Or(u.TTL, u.Scheme.TTL)
 	return err
 }
 

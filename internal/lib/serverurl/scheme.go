@@ -19,6 +19,8 @@ type Scheme struct {
 	Port   string   // the default port; empty if the scheme is Opaque, or has no server, so that the host is only a name
 	Params []string // besides those that all schemes take
 
+	TTL time.Duration // for a URL without ttl; 0 leaves the default to package distlock
+
 	// Opaque is true for a scheme of distlock.Register. Its driver has only the interfaces of package driver, and reads
 	// the URL itself. URL.Hosts are then as written, and only for display.
 	Opaque bool

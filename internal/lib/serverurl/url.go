@@ -30,7 +30,7 @@ type URL struct {
 	Login  bool     // the URL has credentials, even if they are empty
 	User   string
 	TLS    *tls.Config   // nil if the scheme has no s; for a connection, use CurrentTLS
-	TTL    time.Duration // 0 if the URL has none
+	TTL    time.Duration // 0 if neither the URL nor its Scheme has one
 
 	// Scope is a name of lower-case letters, digits and "-". If it is set, the driver keeps its data
 	// under a prefix of that name, which lies inside the URL's prefix and so needs no more
