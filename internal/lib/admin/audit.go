@@ -126,11 +126,11 @@ func Majority(topic, noun string, n int) Finding {
 // Seconds rounds d up to whole seconds, for a setting that a fix proposes.
 func Seconds(d time.Duration) time.Duration { return (d + time.Second - 1).Truncate(time.Second) }
 
-// ForJobs returns a remark if ttl is too short for distlock run, whose default safety margin is a third of the TTL.
-// needed is the TTL with which other holders outlast the outage.
+// ForJobs returns a remark if ttl is less than the TTL that distlock run needs, whose default safety margin is up to a
+// third of the TTL.
 func ForJobs(ttl, needed time.Duration) string {
-	if ttl >= 3*needed {
+	if ttl >= needed {
 		return ""
 	}
-	return fmt.Sprintf("; those of `distlock run` need a TTL of %v, or less with a shorter -grace", 3*needed)
+	return fmt.Sprintf("; those of `distlock run` need a TTL of %v, or less with a shorter -grace", needed)
 }

@@ -225,14 +225,15 @@ const electionTime = 4 * time.Second
 // frozenLeader judges whether locks outlast the syncLimit ticks for which followers wait for a leader.
 func (m *member) frozenLeader(tick time.Duration) admin.Finding {
 	const topic = "failover"
-	longest := m.granted/2 - electionTime
+	longest := m.granted/2 - m.granted/10 - electionTime // the tenth is the safety margin
 	limit, known := m.number("syncLimit")
 	wait := time.Duration(limit) * tick
-	needed := 2 * (wait + electionTime)
+	outage := wait + electionTime
+	needed := admin.Seconds(outage * 5 / 2)
 	switch {
 	case longest <= 0 && !known && m.srvr["Mode"] != "":
 		return admin.Warning.Finding(topic, "a session of %v can end before a new leader is elected", m.granted).
-			WithFix("put `ttl=30s` in the URL, with a maxSessionTimeout that allows it")
+			WithFix("put `ttl=40s` in the URL, with a maxSessionTimeout that allows it")
 	case !known || tick == 0:
 		return admin.Unknown.Finding(topic, "held locks outlast a frozen leader only if syncLimit × tickTime is at most %v", max(longest, 0)).
 			WithFix("look in zoo.cfg, " + allowConf)
@@ -240,7 +241,7 @@ func (m *member) frozenLeader(tick time.Duration) admin.Finding {
 		return admin.Warning.Finding(topic, "syncLimit × tickTime is %v, so held locks can expire before a frozen leader is replaced", wait).
 			WithFix("put `ttl=%v` in the URL, with a maxSessionTimeout of at least %d; or lower syncLimit", needed, needed.Milliseconds())
 	}
-	return admin.OK.Finding(topic, "syncLimit × tickTime is %v, so held locks outlast a frozen leader%s", wait, admin.ForJobs(m.granted, needed))
+	return admin.OK.Finding(topic, "syncLimit × tickTime is %v, so held locks outlast a frozen leader%s", wait, admin.ForJobs(m.granted, 6*outage))
 }
 
 func (m *member) connections() admin.Finding {

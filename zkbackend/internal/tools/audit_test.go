@@ -23,11 +23,11 @@ func TestAuditLevels(t *testing.T) {
 	}
 	mute := &member{granted: 30 * second}
 	for level, findings := range map[admin.Level][]admin.Finding{
-		admin.OK:      {grants(28 * second).frozenLeader(tick), mute.sessionTimeout(30*second, 0)},
+		admin.OK:      {grants(35 * second).frozenLeader(tick), mute.sessionTimeout(30*second, 0)},
 		admin.Note:    {grants(4*second).sessionTimeout(second, tick)},
 		admin.Unknown: {mute.version(), mute.frozenLeader(0), mute.connections(), auditEnsemble([]*member{mute}, 0)[0]},
 		admin.Warning: {
-			grants(27 * second).frozenLeader(tick), grants(3*second).sessionTimeout(3*second, tick),
+			grants(34 * second).frozenLeader(tick), grants(3*second).sessionTimeout(3*second, tick),
 			auditSameTimeouts([]*member{mute, grants(20 * second)})[0],
 		},
 		admin.Failure: {auditEnsemble([]*member{mute, {foreign: true}}, 0)[0]},
@@ -53,7 +53,7 @@ func TestAuditIgnoresOtherFamily(t *testing.T) {
 
 func TestAuditNamesTheTTLOfJobs(t *testing.T) {
 	t.Parallel()
-	m := &member{granted: 30 * time.Second, conf: map[string]string{"syncLimit": "5"}}
+	m := &member{granted: 40 * time.Second, conf: map[string]string{"syncLimit": "5"}}
 	if f := m.frozenLeader(2 * time.Second); !strings.HasSuffix(f.Text, "a TTL of 1m24s, or less with a shorter -grace") {
 		t.Errorf("with the usual settings: %+v", f)
 	}
@@ -93,7 +93,7 @@ func FuzzFourLetterWords(f *testing.F) {
 				}})
 				return Auditor{Ensemble: e}.command(t.Context(), conn.Address{}, "word", separator)
 			}
-			m := &member{granted: 30 * time.Second, srvr: ask(srvr, ": "), conf: ask(conf, "=")}
+			m := &member{granted: 40 * time.Second, srvr: ask(srvr, ": "), conf: ask(conf, "=")}
 			return slices.Concat([]admin.Finding{m.version()}, m.settings(m.granted), auditEnsemble([]*member{m}, 0))
 		}
 		wholeLines := func(s string) string { return s[:strings.LastIndexByte(s, '\n')+1] }

@@ -33,15 +33,15 @@ func TestAuditNodeTimeout(t *testing.T) {
 		terms   terms
 		fix     string // empty if there is no need for one
 	}{
-		{15 * s, terms{30 * s, byDefault}, "5000` on all nodes; or put `ttl=39s&quarantine=59s` in the URL of all clients"},
-		{15 * s, terms{time.Hour, byDefault}, "`ttl=39s&quarantine=59s`"},
-		{15 * s, terms{39 * s, chosen(59 * s)}, ""},
-		{15 * s, terms{30 * s, chosen(120 * s)}, "`ttl=39s&quarantine=2m0s`"},
-		{15 * s, terms{30 * s, off}, "`ttl=39s`"},
-		{15 * s, terms{39 * s, off}, ""},
-		{60 * s, terms{30 * s, byDefault}, "`ttl=2m20s&quarantine=3m20s`"},
-		{5 * s, terms{9 * s, byDefault}, "timeout 2000` on all nodes; or put `ttl=16s`"},
-		{2 * s, terms{9 * s, byDefault}, ""},
+		{15 * s, terms{30 * s, byDefault}, "5000` on all nodes; or put `ttl=46s&quarantine=1m6s` in the URL of all clients"},
+		{15 * s, terms{time.Hour, byDefault}, "`ttl=46s&quarantine=1m6s`"},
+		{15 * s, terms{46 * s, chosen(66 * s)}, ""},
+		{15 * s, terms{30 * s, chosen(120 * s)}, "`ttl=46s&quarantine=2m0s`"},
+		{15 * s, terms{30 * s, off}, "`ttl=46s`"},
+		{15 * s, terms{46 * s, off}, ""},
+		{60 * s, terms{30 * s, byDefault}, "`ttl=2m48s&quarantine=3m48s`"},
+		{5 * s, terms{12 * s, byDefault}, "timeout 2533` on all nodes; or put `ttl=19s`"},
+		{2533 * time.Millisecond, terms{12 * s, byDefault}, ""},
 	} {
 		if f := nodeTimeout.audit(c.timeout, c.terms); (f.Level == admin.OK) != (c.fix == "") || !strings.Contains(f.Fix, c.fix) {
 			t.Errorf("%v with %+v: %+v, want the fix %q", c.timeout, c.terms, f, c.fix)

@@ -19,10 +19,13 @@ type detector struct {
 	stopsPrimary     bool    // a primary that is cut off goes on for the time of the setting
 }
 
-// longest returns the longest setting with which held locks survive. A holder renews after a third of
-// its lease, so it may have only the rest.
+// outlasts returns the longest outage that held locks survive. A holder renews after a third of its lease, and gives up
+// the last tenth as its safety margin.
+func outlasts(lease time.Duration) time.Duration { return lease - lease/3 - lease/10 }
+
+// longest returns the longest setting with which held locks survive.
 func (d detector) longest(lease time.Duration) time.Duration {
-	return time.Duration(float64(max(lease*2/3-promotionTime, 0)) / d.factor).Truncate(time.Millisecond)
+	return time.Duration(float64(max(outlasts(lease)-promotionTime, 0)) / d.factor).Truncate(time.Millisecond)
 }
 
 // outage returns how long a failover can take with a value of the setting.
@@ -34,16 +37,15 @@ func (d detector) outage(value time.Duration) time.Duration {
 func (d detector) audit(value time.Duration, t terms) admin.Finding {
 	const topic = "failover"
 	longest, outage := d.longest(t.lease()), d.outage(value)
-	enough := admin.Seconds(outage * 3 / 2)
 	if value <= longest {
-		return admin.OK.Finding(topic, "%s is %v, so held locks outlast a failover%s", d.setting, value, t.forJobs(enough))
+		return admin.OK.Finding(topic, "%s is %v, so held locks outlast a failover%s", d.setting, value, t.forJobs(outage))
 	}
 	f := admin.Warning.Finding(topic, "%s is %v, so a failover can take %v, and held locks can expire meanwhile", d.setting, value, admin.Seconds(outage))
 	var overlap time.Duration
 	if d.stopsPrimary {
 		overlap = value
 	}
-	longer := t.lengthen(enough, overlap)
+	longer := t.lengthen(admin.Seconds(outage*9/5), overlap) // the factor of docs/deploying/choosing.md
 	if longest < time.Second { // a busy server would be taken for dead
 		return f.WithFix("%s", longer)
 	}
@@ -85,7 +87,7 @@ func (dep *deployment) auditSyncDelay(lease time.Duration) []admin.Finding {
 		case !known:
 			return []admin.Finding{admin.Unknown.Finding(topic, "renewals may need a replica, and the server does not say how long it keeps one waiting after a failover").
 				WithFix("as an administrator, check that `CONFIG GET repl-diskless-sync-delay` says 0")}
-		case delay > 0 && dep.outage+delay > lease*2/3:
+		case delay > 0 && dep.outage+delay > outlasts(lease):
 			return []admin.Finding{admin.Warning.Finding(topic, "renewals need a replica, which the new primary may keep waiting for %v; "+
 				"held locks can expire meanwhile", delay).WithFix("set `repl-diskless-sync-delay 0` on all servers")}
 		}

@@ -28,8 +28,9 @@ func (t terms) lengthen(lease, overlap time.Duration) string {
 	return fmt.Sprintf("put `ttl=%v&quarantine=%v` in the URL of all clients", lease, pause)
 }
 
-// forJobs returns a remark if distlock run needs more than these terms, where a program needs this lease.
-func (t terms) forJobs(lease time.Duration) string {
+// forJobs returns a remark if distlock run needs more than these terms to outlast an outage.
+func (t terms) forJobs(outage time.Duration) string {
+	lease := admin.Seconds(outage * 9 / 2)
 	remark := admin.ForJobs(t.lease(), lease)
 	if limit := t.quarantine.Length; limit > 0 && admin.ForJobs(limit, lease) != "" {
 		remark += fmt.Sprintf("; a TTL counts only up to the quarantine, which is %v", limit)
