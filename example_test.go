@@ -509,12 +509,13 @@ func ExampleWithTTL() {
 	client, _ := membackend.New(membackend.NewStore(), distlock.WithTTL(time.Hour))
 	defer client.Close()
 	long, _ := client.Lock(ctx, "long")
-	short, _ := client.Lock(ctx, "short", distlock.WithTTL(time.Minute))
+	short, _ := client.Lock(ctx, "short", distlock.WithTTL(10*time.Minute))
+	// A tenth of each TTL is the safety margin.
 	fmt.Println(time.Until(long.ValidUntil()).Round(time.Minute))
 	fmt.Println(time.Until(short.ValidUntil()).Round(time.Minute))
 	// Output:
-	// 59m0s
-	// 1m0s
+	// 54m0s
+	// 9m0s
 }
 
 func ExampleWithFixedLease() {

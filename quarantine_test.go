@@ -346,7 +346,7 @@ func TestNoHandOffJustBeforeTheHoldersLimit(t *testing.T) {
 		first := e.Lock(l, "x")
 		second := nextHolder(e, l, first)
 		waiter := e.LockInBackground(bg, l, "x")
-		l.SetWallSkew(ttl * 9 / 10)
+		l.SetWallSkew(ttl*9/10 - margin)
 		e.Unlock(second)
 		third := (<-waiter).Lock
 		if n := coretest.Number(first.Token()); coretest.Number(second.Token()) != n || coretest.Number(third.Token()) == n {

@@ -215,8 +215,8 @@ func ttl() []Case {
 				}
 				// If a session carries the lock, distlock ends the lease at the deadline of
 				// the holder. That is earlier than the TTL by the safety margin of
-				// TTL/100 + 2 ms.
-				if held := now.Sub(before); held < d-d/100-3*time.Millisecond {
+				// TTL/10 + 2 ms.
+				if held := now.Sub(before); held < d-d/10-3*time.Millisecond {
 					e.unlessStalled().Errorf("another Client got the lock after %v, although the lease is %v", held, d)
 				}
 			},

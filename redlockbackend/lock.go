@@ -166,7 +166,7 @@ func (l *lock) undo(ctx context.Context) {
 func (l *lock) timeout() time.Duration { return min(l.b.group.MajorityTimeout(), l.req.TTL/4) }
 
 // drift returns the margin for clocks that run at different speeds, and for Redis, which
-// rounds expiry times to milliseconds.
+// rounds expiry times to milliseconds. The holder's deadline has the Client's safety margin, which is larger.
 func drift(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
 
 // validity returns how long a lock may still be used. elapsed is the time since the client

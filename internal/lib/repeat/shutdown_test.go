@@ -158,6 +158,6 @@ func TestRunDoesNotProlongClose(t *testing.T) {
 		defer e.Store.Partition("a")()
 		began := time.Now()
 		e.Is(c.Close(), distlock.ErrUnavailable)
-		e.Took(began, 0, coretest.ShortTimeout+ttl/50)
+		e.Took(began, 0, coretest.Margin+coretest.ShortTimeout)
 	})
 }

@@ -59,7 +59,7 @@ func TestEtcdShortTTLWithFrozenLeader(t *testing.T) {
 	n, outage := lost(), stop()
 	t.Logf("the election has taken %v and all outages %v, and %d of %d Clients have lost their locks", election, outage, n, clients)
 	// This is the rule of docs/deploying/choosing.md. A split vote or a busy machine can take longer than it allows.
-	const margin = ttl/100 + 2*time.Millisecond
+	const margin = ttl/10 + 2*time.Millisecond
 	if n > 0 && (outage+time.Second+margin)*3/2 < ttl {
 		t.Error("want no loss")
 	}

@@ -51,7 +51,7 @@ func TestEtcdFleetWithPasswords(t *testing.T) {
 			t.Errorf("a pause of %v has multiplied the load", pause)
 		}
 	}
-	f.held.checkRenewed(t, "after the pauses")
+	f.held.checkRenewed(t, defaultTTL, "after the pauses")
 
 	// The locks outlast this only if the members have the CPU time for all hashes within half the TTL.
 	l := during("all tokens revoked", func() {
@@ -61,7 +61,7 @@ func TestEtcdFleetWithPasswords(t *testing.T) {
 	if l.logins > 3*fleetSize {
 		t.Errorf("%d logins of %d Clients", l.logins, fleetSize)
 	}
-	f.held.checkRenewed(t, "after the logins")
+	f.held.checkRenewed(t, defaultTTL, "after the logins")
 }
 
 // In an etcdFleet, each Client holds one lock, and takes another about every two seconds. Half of them come from a URL.

@@ -130,7 +130,7 @@ func testFailover(t *testing.T, d deployment, f failover, m *measurement) {
 			t.Errorf("the hot name stalled for %v after the promotion; want at most %v; last error: %v", m.hotPause, f.limits.hotPause, hot.lastError())
 		}
 	})
-	checks.Go(func() { others.checkRenewed(t, "after the failover") })
+	checks.Go(func() { others.checkRenewed(t, ttlOf(t, d), "after the failover") })
 	observer := d.open(t)
 	for range f.limits.failedStarts {
 		if observer.Ping(t.Context()) == nil {

@@ -3,16 +3,28 @@
 package deployments
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
-// defaultTTL is the TTL of Clients without options.
-const defaultTTL = 30 * time.Second
+// These are the TTLs of Clients without options.
+const (
+	defaultTTL   = 30 * time.Second
+	zooKeeperTTL = 40 * time.Second
+)
+
+// ttlOf returns the TTL that the Clients of d get from its URL.
+func ttlOf(t testing.TB, d deployment) time.Duration {
+	u, err := serverurl.Parse(d.url(t))
+	must(t, err)
+	return cmp.Or(u.TTL, defaultTTL)
+}
 
 // holders are locks of different Clients, which do nothing but keep them.
 type holders []*distlock.Lock
@@ -29,15 +41,15 @@ func hold(t *testing.T, d deployment, base string, n int, spread time.Duration) 
 	}
 	if spread > 0 {
 		// A new ZooKeeper session has more time left than it will ever have again.
-		h.checkRenewed(t, "before the failover")
+		h.checkRenewed(t, ttlOf(t, d), "before the failover")
 	}
 	return h
 }
 
 // checkRenewed waits until each lock outlasts every renewal that was sent so far. It does not call
 // Renew, since the Clients must manage without help.
-func (h holders) checkRenewed(t *testing.T, when string) {
-	horizon := time.Now().Add(defaultTTL)
+func (h holders) checkRenewed(t *testing.T, ttl time.Duration, when string) {
+	horizon := time.Now().Add(ttl - ttl/10)
 	undecided := func(l *distlock.Lock) bool { return l.Err() == nil && l.ValidUntil().Before(horizon) }
 	if !within(patience, func() bool { return !slices.ContainsFunc(h, undecided) }) {
 		t.Errorf("%s, a lock was neither renewed nor lost within %v", when, patience)

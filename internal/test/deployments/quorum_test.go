@@ -3,6 +3,7 @@
 package deployments
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -18,6 +19,7 @@ import (
 type quorum struct {
 	caps    driver.Capabilities
 	cluster *testbed.Cluster
+	ttl     time.Duration // of the Clients; default: defaultTTL
 
 	// These are nil unless clients come through a load balancer.
 	balancer *testbed.Server
@@ -122,7 +124,7 @@ func (q quorum) follower(t testing.TB) *testbed.Server {
 func (q quorum) disturb(name string, l limits, victim func(testing.TB) *testbed.Server, fault func(testing.TB, *testbed.Server) (undo func())) failover {
 	renewals := max(3, q.caps.RenewalsPerTTL)
 	return failover{
-		name: name, limits: l, load: load{exclusive: true, holders: 16, spread: defaultTTL / time.Duration(renewals)},
+		name: name, limits: l, load: load{exclusive: true, holders: 16, spread: cmp.Or(q.ttl, defaultTTL) / time.Duration(renewals)},
 		begin: func(t testing.TB, _ string) progress {
 			s := victim(t)
 			undo := fault(t, s)

@@ -27,7 +27,7 @@ func TestHoldersLeavePrimaryWithoutReplicas(t *testing.T) {
 			return admin(t, set.Sentinels()[0]).Do(t.Context(), "SENTINEL", "FAILOVER", set.MasterName()).Err() == nil
 		})
 		eventually(t, "the old primary stops", func() bool { return redisconn.WritesStopped(old.Del(t.Context(), "probe").Err()) })
-		h.checkRenewed(t, "after the failover")
+		h.checkRenewed(t, defaultTTL, "after the failover")
 	}
 	t.Run("HAProxy", func(t *testing.T) {
 		t.Parallel()

@@ -49,7 +49,7 @@ func zooKeeper(setup zooKeeperSetup) func(*testing.T, ...testbed.Option) deploym
 		if setup.balanced {
 			opts = append(opts, testbed.Zones())
 		}
-		d.quorum = quorum{caps: capabilities(t, "zookeeper"), cluster: testbed.ZooKeeper(t, members, quorumOptions(opts, more)...)}
+		d.quorum = quorum{caps: capabilities(t, "zookeeper"), ttl: zooKeeperTTL, cluster: testbed.ZooKeeper(t, members, quorumOptions(opts, more)...)}
 		if setup.balanced {
 			d.addBalancer(t)
 		}

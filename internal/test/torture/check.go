@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/core/lease"
 )
 
 // A finding is a broken promise.
@@ -139,14 +138,15 @@ func (h *history) checkOverlap(end instant) (findings []finding) {
 	return findings
 }
 
-// checkUsualSignal returns a finding if most contexts have outlived their deadlines by more than the safety
-// margin. A busy machine can do that to a few, so a single context has until overdueLimit.
+// checkUsualSignal returns a finding if most contexts have outlived their deadlines by more than a hundredth of the
+// TTL. A slewed clock leaves little more of the safety margin. A busy machine can do that to a few, so a single
+// context has until overdueLimit.
 func (h *history) checkUsualSignal(ttl time.Duration, end instant) []finding {
 	const enough = 30 // more than one worker loses at once
-	margin, late, all := lease.Margin(0).For(ttl), 0, 0
+	limit, late, all := ttl/100+2*time.Millisecond, 0, 0
 	for _, h := range h.holds {
 		if h.timedOut() {
-			if all++; h.Overdue > margin {
+			if all++; h.Overdue > limit {
 				late++
 			}
 		}
@@ -154,7 +154,7 @@ func (h *history) checkUsualSignal(ttl time.Duration, end instant) []finding {
 	if late < enough || late <= all/2 {
 		return nil
 	}
-	return []finding{{at: end, kind: lateSignal, detail: fmt.Sprintf("%d of %d, by more than the safety margin of %v", late, all, margin)}}
+	return []finding{{at: end, kind: lateSignal, detail: fmt.Sprintf("%d of %d, by more than %v", late, all, limit)}}
 }
 
 func (c *checker) report(at instant, kind string, cause *fault, format string, args ...any) {

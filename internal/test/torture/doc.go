@@ -67,7 +67,7 @@
 //
 // The context of a lock must also end at its deadline, without a call that makes the lock read the clock. Only
 // the time in which the worker runs counts, so neither a freeze nor a busy machine makes a context late. No
-// context may be 200 ms late, and most must end within the safety margin.
+// context may be 200 ms late, and most must end within a hundredth of the TTL.
 //
 // A fault can void some [Promises], but only for the names on the shard that it hits, and only for the locks
 // that are requested or held while it lasts. A conflict with such a lock must begin within a TTL after the

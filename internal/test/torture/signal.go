@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// overdueLimit is how long a single context may outlive its deadline. It is longer than the safety margin,
+	// overdueLimit is how long a single context may outlive its deadline. It is generous,
 	// since a busy machine can keep the library's thread waiting while another thread runs.
 	overdueLimit = 200 * time.Millisecond
 

@@ -33,10 +33,6 @@ type role struct {
 const (
 	longTTL  = 30 * time.Second // distlock's default
 	shortTTL = 3 * time.Second  // for scenes that wait until a lease expires
-
-	// timeToStop is the safety margin in scenes that time the loss signal. The default for shortTTL
-	// is 32 ms, and a busy machine delays timers by more.
-	timeToStop = 300 * time.Millisecond
 )
 
 // An actor is a process that does what the scene tells it.

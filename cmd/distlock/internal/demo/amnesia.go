@@ -123,9 +123,9 @@ func followerForgets(s *stage) string {
 }
 
 func delayedRestart(s *stage) string {
-	s.note("The TTL, the length of a lease, is %s here. A has asked for its loss signal %s before the end.", short(shortTTL), short(timeToStop))
+	s.note("The TTL, the length of a lease, is %s here. A gets its loss signal a tenth of that before the end.", short(shortTTL))
 	s.startServers(redlockNodes)
-	a, b := s.actor("A", role{TTL: shortTTL, Margin: timeToStop, Cuttable: true}), s.actor("B", role{NodeTimeout: nodeTimeout})
+	a, b := s.actor("A", role{TTL: shortTTL, Cuttable: true}), s.actor("B", role{NodeTimeout: nodeTimeout})
 	a.beginDepositOnThree()
 	s.killServer(2)
 	a.say("cannot renew: it reaches only 2 of 5 nodes")

@@ -63,21 +63,22 @@ var clock = story{
 			return "A lost its majority at once, and could not know."
 		}},
 		{title: "Clocks step back", on: []backend{onRedis, onRedlock, onZooKeeper}, holders: one, play: stepBack},
-		{title: "Clocks slew by 0.05 %", on: bothRedis, holders: one, play: func(s *stage) string {
-			s.note("The time service ntpd corrects a clock at most this fast. A gives up the last 1 %% of its lease: that is its safety margin.")
-			return slewSafely(s, 0.0005, role{})
+		{title: "Clocks slew by 8.3 %", on: bothRedis, holders: one, play: func(s *stage) string {
+			s.note("The time service chrony corrects a clock up to this fast by default, and ntpd by 0.05 %%. " +
+				"A gives up the last 10 %% of its lease: that is its safety margin.")
+			return slewSafely(s, chronyRate, role{})
 		}},
-		{title: "Clocks slew by 8.3 %", on: bothRedis, holders: two, play: func(s *stage) string {
-			s.note("The time service chrony corrects a clock up to this fast by default. A's safety margin is still 1 %%.")
-			a, b, lead := slew(s, chronyRate, role{})
+		{title: "Clocks slew by 25 %", on: bothRedis, holders: two, play: func(s *stage) string {
+			s.note("That is three times as fast. A's safety margin is still 10 %%.")
+			a, b, lead := slew(s, excessiveRate, role{})
 			s.expect(lead < 0, "B got the lock only after A's lease")
 			b.deposit()
 			s.lateWrite(a, b)
 			return fmt.Sprintf("B got the lock while A counted on %s more. Slewing is safe only if the margin covers it.", short(-lead))
 		}},
-		{title: "Clocks slew by 8.3 %; safety margin of 10 %", on: bothRedis, holders: one, play: func(s *stage) string {
-			s.note("With WithSafetyMargin, A gives up the last 10 %% of its lease.")
-			return slewSafely(s, chronyRate, role{Margin: slewLease / 10})
+		{title: "Clocks slew by 25 %; safety margin of 25 %", on: bothRedis, holders: one, play: func(s *stage) string {
+			s.note("With WithSafetyMargin, A gives up the last 25 %% of its lease.")
+			return slewSafely(s, excessiveRate, role{Margin: slewLease / 4})
 		}},
 	},
 	answer: "On Redis and Redlock, a clock that steps forward or slews faster than the safety margin can lead to two holders, " +
@@ -85,8 +86,9 @@ var clock = story{
 }
 
 const (
-	chronyRate = 1.0 / 12
-	slewLease  = 3 * time.Second
+	chronyRate    = 1.0 / 12
+	excessiveRate = 3 * chronyRate
+	slewLease     = 3 * time.Second
 )
 
 // withClocks starts servers whose clocks can be set, A in this role, and B.

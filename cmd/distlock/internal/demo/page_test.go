@@ -64,7 +64,7 @@ var moments = []struct {
 	{"redlock/2", [3]moment{
 		{"asks all nodes", shows{".key": "^(X’s key ){2}(no key ?){3}$", ".count": "^0 said yes"}},
 		{"gets the lock", shows{".count": "^3 said yes, 3 needed"}},
-		{"Acquired", shows{".key": "^(X’s key ){2}(A’s key ?){3}$", ".sum": `30,000.0 ms − elapsed \S+ ms − drift 302.0 ms = usable 29,`}},
+		{"Acquired", shows{".key": "^(X’s key ){2}(A’s key ?){3}$", ".sum": `30,000.0 ms − elapsed \S+ ms − drift 3,002.0 ms = usable 26,`}},
 	}},
 	{"redlock/6", [3]moment{
 		{"do not arrive", shows{"#links text": `^\? \? \?$`}},

@@ -5,7 +5,7 @@ var partition = story{
 	question: "What if the network cuts the holder off?",
 	setting: `This is Kleppmann's third attack on Redlock. The holder still reaches the database, but no
 		lock server: its renewals vanish without an error. distlock watches the lease of 3 s on the
-		holder's own clock, and warns the holder shortly before the end: here 0.3 s (WithSafetyMargin).` + account,
+		holder's own clock, and warns the holder shortly before the end: by a tenth of the TTL, here 0.3 s.` + account,
 	scenes: []scene{
 		{title: "The holder is cut off", on: everyBackend, holders: one, play: func(s *stage) string {
 			a, b := isolatedHolder(s)
@@ -22,7 +22,7 @@ var partition = story{
 }
 
 func isolatedHolder(s *stage) (a, b *actor) {
-	a, b = s.actor("A", role{TTL: shortTTL, Margin: timeToStop, Cuttable: true}), s.actor("B", role{TTL: shortTTL})
+	a, b = s.actor("A", role{TTL: shortTTL, Cuttable: true}), s.actor("B", role{TTL: shortTTL})
 	a.beginDeposit()
 	a.cutOff()
 	return a, b

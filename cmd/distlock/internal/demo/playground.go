@@ -60,7 +60,7 @@ func playFreely(s *stage) string {
 	s.startServers(usualSize[s.backend])
 	players := make(map[string]*player)
 	for i, name := range []string{"A", "B"} {
-		p := &player{actor: s.actor(name, role{TTL: shortTTL, Margin: timeToStop, NodeTimeout: 200 * time.Millisecond, Cuttable: true})}
+		p := &player{actor: s.actor(name, role{TTL: shortTTL, NodeTimeout: 200 * time.Millisecond, Cuttable: true})}
 		p.next, p.due = p.ask, time.Now().Add(time.Duration(i)*restTime)
 		p.amount = []int{depositOfA, depositOfB}[i]
 		players[name] = p

@@ -3,7 +3,7 @@ package demo
 import "strings"
 
 // quarantined is the role of actors in the scenes about the quarantine. The default length would make them slow.
-var quarantined = role{TTL: shortTTL, Margin: timeToStop, Quarantine: shortTTL}
+var quarantined = role{TTL: shortTTL, Quarantine: shortTTL}
 
 const quarantineNote = "The quarantine is on by default: a server that may have lost locks grants none for 30 s, or for 50 s after a failover. " +
 	"This scene shortens it with quarantine=3s, to the length of its leases. With a length that you choose, a new server waits too."

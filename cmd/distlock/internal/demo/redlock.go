@@ -21,7 +21,8 @@ var redlock = story{
 		two may fail. Process A asks all nodes at once for the lock's key, and
 		waits at most 50 ms. It has the lock as soon as a majority, 3 of 5, has granted it. The keys
 		expire after a TTL of 30 s. A may use the lock for less: it subtracts the time that it took to
-		ask, and 1 % + 2 ms for drift: no two clocks run at quite the same speed.`,
+		ask, and a margin for drift, since no two clocks run at quite the same speed. The algorithm
+		suggests 1 % + 2 ms; distlock takes 10 % + 2 ms.`,
 	scenes: []scene{
 		{title: "All nodes are free", on: onlyRedlock, play: func(s *stage) string {
 			a := voter(s)
@@ -73,7 +74,7 @@ func voter(s *stage) *actor {
 
 // winVote acquires the lock, and shows how long it is valid.
 func (a *actor) winVote() {
-	const drift = longTTL/100 + 2*time.Millisecond
+	const drift = longTTL/10 + 2*time.Millisecond
 	a.beginWaiting("asks all nodes")
 	r := a.must(request{Op: opLock, Wait: patience})
 	valid := r.ValidUntil.Sub(r.End)

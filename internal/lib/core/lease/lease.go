@@ -55,9 +55,10 @@ type Listener interface {
 // A Margin is the safety margin that the user has chosen, or 0.
 type Margin time.Duration
 
-// For returns the margin for a lease of ttl: at least the Redlock article's allowance for clock drift.
+// For returns the margin for a lease of ttl. A tenth covers a clock that chrony slews at its default limit, a twelfth.
+// The 2 ms are for servers that round times to milliseconds.
 func (m Margin) For(ttl time.Duration) time.Duration {
-	return max(time.Duration(m), ttl/100+2*time.Millisecond)
+	return max(time.Duration(m), ttl/10+2*time.Millisecond)
 }
 
 // Among returns the margin for a lease of ttl in a Client with this many holders. They are told one after
@@ -282,7 +283,7 @@ func (l *Lease) CanHandOff() bool {
 }
 
 // short reports whether l lives, but has too little time left for a new holder. With a TTL of 30 s and the
-// default safety margin, a renewal is valid for 29.7 s, so l is short in its last 29.7/2 - 30/4 = 7.35 s. With the
+// default safety margin, a renewal is valid for 27 s, so l is short in its last 27/2 - 30/4 = 6 s. With the
 // largest margin, that is 20/2 - 30/4 = 2.5 s. While the server responds, more is left on every backend.
 func (l *Lease) short() bool {
 	valid := l.valid()

@@ -9,6 +9,9 @@ import (
 
 // This file has the first rule of package quarantine. The server keeps a lease for its whole TTL, but may lose it, and
 // then pauses only for the length of the quarantine. So a longer lease also ends when its last confirmation is that old.
+//
+// Each of the two ends has the margin for its own length. A read shows that the server still has a fixed lease, but not
+// for how much longer, and a fast clock gains on the holder's for the whole TTL.
 
 // A confirmation is the last reply that has shown a lease at the server.
 type confirmation struct {

@@ -96,7 +96,7 @@ func TestValidUntilOfALongLease(t *testing.T) {
 
 func TestLongFixedLeaseKeepsItsEnd(t *testing.T) {
 	coretest.Bubble(t, kind{Quarantine: ttl}, func(e *env) {
-		const valid = long - long/100 - 2*time.Millisecond
+		const valid = long - long/10 - 2*time.Millisecond
 		lk := e.Lock(e.Locker("a"), "x", longLeases["fixed"])
 		end := time.Now().Add(valid)
 		if e.NeverLost(lk, ttl); !lk.ValidUntil().Equal(end) {

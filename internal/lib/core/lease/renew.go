@@ -50,10 +50,11 @@ func (k *Keeper) interval(ttl time.Duration) time.Duration {
 	return k.Limited(ttl) / time.Duration(k.perTTL)
 }
 
-// retryPause returns the pause after a failed renewal. It allows several retries before the deadline.
+// retryPause returns the pause after a failed renewal. It allows several retries before the deadline, and a third try
+// even if two have used up their timeouts.
 func (k *Keeper) retryPause(ttl time.Duration) time.Duration {
 	ttl = k.Limited(ttl)
-	return min(ttl/20+rand.N(ttl/20+1), k.interval(ttl))
+	return min(ttl/20+rand.N(ttl/40+1), k.interval(ttl))
 }
 
 // renewalAt returns the time of the next renewal after one that was sent at from. It rounds

@@ -203,7 +203,7 @@ func TestWatchdogSurvivesRequestsThatVanish(t *testing.T) {
 		for range 20 { // since the pauses are random
 			f := e.Inject(memserver.Fault{Op: memserver.Renew, Times: -1, Kind: memserver.HangRequest})
 			<-f.Reached()
-			time.Sleep(ttl * 10 / 17)
+			time.Sleep(ttl * 10 / 19)
 			f.Remove()
 			e.NeverLost(lk, ttl)
 		}
@@ -678,7 +678,7 @@ func TestOneSessionForEachTTL(t *testing.T) {
 		l := e.Locker("a")
 		start := time.Now()
 		short, long := e.Lock(l, "short"), e.Lock(l, "long", distlock.WithTTL(10*ttl))
-		if until := long.ValidUntil().Sub(start); until < 9*ttl {
+		if until := long.ValidUntil().Sub(start); until < 9*ttl-soon {
 			e.Errorf("valid for %v", until)
 		}
 		heal := e.Store.Partition("a")
