@@ -14,8 +14,9 @@ import (
 func closing() []Case {
 	return []Case{
 		{
-			Name: "close/releases",
-			Rule: "Close releases all locks. Other Clients can acquire them at once, before the TTL expires.",
+			Name:  "close/releases",
+			Rule:  "Close releases all locks. Other Clients can acquire them at once, before the TTL expires.",
+			waits: true,
 			run: func(e *env) {
 				a, b := e.locker(), e.locker()
 				var names []string
@@ -36,8 +37,9 @@ func closing() []Case {
 			run:   (*env).closeDuringWork,
 		},
 		{
-			Name: "close/reason",
-			Rule: "Locks that are held when Close is called are lost with ReasonClosed, and their Unlock returns ErrLost.",
+			Name:  "close/reason",
+			Rule:  "Locks that are held when Close is called are lost with ReasonClosed, and their Unlock returns ErrLost.",
+			waits: true,
 			run: func(e *env) {
 				a, name := e.locker(), e.name("x")
 				lk := e.take(a, name)
@@ -107,8 +109,9 @@ func closing() []Case {
 			},
 		},
 		{
-			Name: "close/repeated",
-			Rule: "Close can be called more than once and by several goroutines. Each call returns when the Client is closed.",
+			Name:  "close/repeated",
+			Rule:  "Close can be called more than once and by several goroutines. Each call returns when the Client is closed.",
+			waits: true,
 			run: func(e *env) {
 				a, b, name := e.locker(), e.locker(), e.name("x")
 				e.take(a, name)
@@ -127,8 +130,9 @@ func closing() []Case {
 			},
 		},
 		{
-			Name: "close/other-clients-unaffected",
-			Rule: "Close does not affect the locks of other Clients.",
+			Name:  "close/other-clients-unaffected",
+			Rule:  "Close does not affect the locks of other Clients.",
+			waits: true,
 			run: func(e *env) {
 				a, b, c := e.locker(), e.locker(), e.locker()
 				e.take(a, e.name("a"))

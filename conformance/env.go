@@ -38,6 +38,8 @@ type env struct {
 	mu      sync.Mutex
 	events  map[distlock.Locker]*eventCounter
 	holders map[string][]holder // the latest of each name, or all if shared is set
+	taken   []*distlock.Lock    // all that the case has acquired
+	unlocks sync.WaitGroup      // of unlockAll
 }
 
 func newEnv(ctx context.Context, t *trial, h Harness, name string) *env {
@@ -55,6 +57,7 @@ func newEnv(ctx context.Context, t *trial, h Harness, name string) *env {
 		e.ttl, e.long = min(e.ttl, caps.MaxTTL), min(e.long, caps.MaxTTL)
 	}
 	e.dependOn(e.long)
+	e.Cleanup(e.unlocks.Wait) // after the Clients are closed, which ends them
 	e.base = name + "/" + rand.Text()[:8]
 	return e
 }
@@ -152,6 +155,7 @@ func (e *env) openWith(newClient func(testing.TB, ...distlock.Option) *distlock.
 	e.events[l] = events
 	e.mu.Unlock()
 	e.Cleanup(func() {
+		e.unlockAll()
 		closed := make(chan struct{})
 		go func() {
 			defer close(closed)

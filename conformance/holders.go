@@ -23,10 +23,21 @@ func (e *env) acquired(lk *distlock.Lock) {
 	h := holder{lk, lk.ValidUntil()}
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.taken = append(e.taken, lk)
 	if !e.shared {
 		delete(e.holders, lk.Name())
 	}
 	e.holders[lk.Name()] = append(e.holders[lk.Name()], h)
+}
+
+// unlockAll begins to release the locks that the case has kept. Otherwise each Close would give their holders time to stop.
+func (e *env) unlockAll() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, lk := range e.taken {
+		e.unlocks.Go(func() { _ = lk.Unlock() }) // the case may have cut the Client off
+	}
+	e.taken = nil
 }
 
 // mayHaveExpired returns nil if the holders of name certainly still have the lock. Holders that
