@@ -25,6 +25,11 @@
 // [Do] passes to its function ends, and so does [Lock.Context]. Stop the work when its
 // context ends.
 //
+// # Shutdown
+//
+// [Client.Close] ends the contexts of the work, and waits for the functions of Do and the like
+// before it frees their locks. A job of [Once] or [Repeat] that it interrupts runs again.
+//
 // # Fencing tokens
 //
 // A process that was paused, by garbage collection or because its machine was suspended,

@@ -20,6 +20,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/jobrecord"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -129,14 +130,14 @@ func TestInspectPeriodicJob(t *testing.T) {
 		err = errors.Join(err, distlock.Repeat(t.Context(), c, "job", twoPeriods(time.Date(2020, 12, 17, 3, 0, 0, 0, time.UTC)),
 			func(context.Context, *distlock.Lock, time.Time) error {
 				do(exitOK, "attempt 1     running", "inspect", "job")
-				return errors.New("\x1b[2J postgres://app:secret@db")
+				return errors.New("api_key=secret")
 			}, distlock.WithMetadata("web-7"), distlock.WithMaxAttempts(1)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		do(exitOK, "period 2020-12-17T02:00:00Z, by web-3\nlast failure", "inspect", "job")
 		job := decode[struct{ Job jobJSON }](t, do(exitOK, "", "inspect", "-json", "job")).Job
-		if !strings.HasSuffix(job.Failure.Error, "WithMaxAttempts; the last error was: \x1b[2J postgres://...@db") || job.Failure.By != "web-7" || job.Attempt.Number != 0 {
+		if job.Failure.Error != jobrecord.GivenUp || job.Failure.By != "web-7" || job.Attempt.Number != 0 {
 			t.Errorf("inspect -json: %+v", job)
 		}
 		do(exitOK, "skipped or given up", "inspect", "job/2020-12-17T03:00:00Z")
