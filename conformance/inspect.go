@@ -176,7 +176,9 @@ func inspection() []Case {
 						}
 						return errors.Is(err, distlock.ErrNotHeld)
 					})
-					if _, err := b.TryLock(e.ctx, name); err != nil && !errors.Is(err, distlock.ErrHeld) {
+					if lk, err := b.TryLock(e.ctx, name); err == nil {
+						e.acquired(lk)
+					} else if !errors.Is(err, distlock.ErrHeld) {
 						e.Errorf("TryLock: %v", err)
 					}
 				}

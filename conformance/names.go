@@ -15,7 +15,7 @@ func names() []Case {
 			Rule: "Any valid UTF-8 string of 1 to 512 bytes can be the name of a lock, and Name returns it unchanged.",
 			run: func(e *env) {
 				a, b := e.locker(), e.locker()
-				defer freeNames(a, b)
+				defer e.freeNames(a, b)
 				for _, name := range oddNames() {
 					lk := e.take(a, name)
 					if lk.Name() != name {
@@ -32,7 +32,7 @@ func names() []Case {
 			Rule: "Different names are different locks, even if they are similar or look like escaped forms of each other.",
 			run: func(e *env) {
 				a, b := e.locker(), e.locker()
-				defer freeNames(a, b)
+				defer e.freeNames(a, b)
 				var lks []*distlock.Lock
 				for i, name := range oddNames() {
 					l := a
@@ -52,7 +52,7 @@ func names() []Case {
 			Rule: "Locks whose names have a common prefix do not affect each other.",
 			run: func(e *env) {
 				a, b := e.locker(), e.locker()
-				defer freeNames(a, b)
+				defer e.freeNames(a, b)
 				family := []string{"job", "job1", "job/1", "jo", "job/"}
 				held := map[string]*distlock.Lock{}
 				for _, name := range family {
@@ -77,7 +77,7 @@ func names() []Case {
 			Rule: "A name may have 512 bytes. Two names of that length that differ only in the last byte are different locks.",
 			run: func(e *env) {
 				a, b := e.locker(), e.locker()
-				defer freeNames(a, b)
+				defer e.freeNames(a, b)
 				stem := strings.Repeat("n", 511)
 				x := e.take(a, stem+"x")
 				y := e.take(b, stem+"y")
@@ -119,7 +119,7 @@ func names() []Case {
 			Rule: "With Namespaced, two locks are the same only if both the namespace and the name are the same.",
 			run: func(e *env) {
 				a, b := e.locker(), e.locker()
-				defer freeNames(a, b)
+				defer e.freeNames(a, b)
 				pairs := [][2]string{
 					{"a__b", "c"},
 					{"a", "b__c"},
@@ -160,7 +160,7 @@ func names() []Case {
 			Rule: "Errors contain the lock's name exactly as the caller passed it.",
 			run: func(e *env) {
 				a, b := e.locker(), e.locker()
-				defer freeNames(a, b)
+				defer e.freeNames(a, b)
 				for _, name := range []string{"a/b", "a%2Fb", "ü ", strings.Repeat("n", 512)} {
 					e.take(a, name)
 					_, err := e.try(e.ctx, b, name)
@@ -198,7 +198,8 @@ func invalidNames() []string {
 
 // freeNames releases all locks of the Clients. It is for cases whose names do not come from env.name, and so are the
 // same if the case runs again.
-func freeNames(ls ...*distlock.Client) {
+func (e *env) freeNames(ls ...*distlock.Client) {
+	e.unlockAll()
 	for _, l := range ls {
 		_ = l.Close() // the cases in the "close" area check the error
 	}

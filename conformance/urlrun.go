@@ -207,7 +207,7 @@ func (r *urlRun) measure(ctx context.Context) error {
 // would then see each other's locks, and those of the server's users.
 func (r *urlRun) checkPrefixes(ctx context.Context, l *distlock.Client, scope string) error {
 	names := []string{probeName, "x" + probeName, "x/" + probeName, "x:" + probeName}
-	return distlock.DoAll(ctx, l, names, func(ctx context.Context, _ []*distlock.Lock) error {
+	return distlock.DoAll(ctx, l, names, func(ctx context.Context, locks []*distlock.Lock) (err error) {
 		for _, separator := range []string{"", "/", ":"} {
 			longer := *r.url
 			longer.Scope = scope + separator + "x"
@@ -220,7 +220,10 @@ func (r *urlRun) checkPrefixes(ctx context.Context, l *distlock.Client, scope st
 				return errors.New("a lock is also held under another prefix; the driver ignores driver.Config.Prefix, or just joins it to the name")
 			}
 		}
-		return nil
+		for _, lock := range locks { // DoAll would only log a release that the driver refuses
+			err = errors.Join(err, lock.Unlock())
+		}
+		return err
 	})
 }
 

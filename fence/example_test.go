@@ -49,6 +49,7 @@ func ExampleSQL_Do() {
 	paused, _ := client.Lock(ctx, "account/7")
 	store.Revoke("account/7")
 	next, _ := client.Lock(ctx, "account/7")
+	defer next.Unlock()
 
 	fmt.Println("next holder:", withdraw(next, 30))
 	fmt.Println("late write refused:", errors.Is(withdraw(paused, 30), fence.ErrStale))

@@ -35,7 +35,8 @@ func ExampleNew() {
 	theirs, _ := membackend.New(store, distlock.WithMetadata("web-2"))
 	defer theirs.Close()
 
-	_, _ = theirs.Lock(ctx, "report")
+	lock, _ := theirs.Lock(ctx, "report")
+	defer lock.Unlock()
 	_, err := ours.TryLock(ctx, "report")
 	fmt.Println(err)
 	// Output: memory trylock "report": distlock: lock is held by "web-2"
