@@ -38,7 +38,7 @@ func holdClients(ctx context.Context, t *target.Target, size Gauge, names []stri
 	if err != nil {
 		return cost, err
 	}
-	defer func() { // all at once, since each Close gives its holder 0.3 s to stop
+	defer func() { // all at once, since each Close gives its holder time to stop
 		var wg sync.WaitGroup
 		for _, c := range conns {
 			wg.Go(func() { _ = c.Close() }) // Many checks Close
