@@ -18,7 +18,7 @@ import (
 	"example.com/distlock/internal/lib/memserver"
 )
 
-const ttl, margin = 3 * time.Second, 350 * ms
+const ttl, margin = 3 * time.Second, 320 * ms
 
 var (
 	// spans lie around the library's time limits.
