@@ -33,7 +33,7 @@
 // Redis and Redlock renew each lock every 10 s, 100 in a round trip, and Close releases 64 at a time. go-redis
 // opens a second connection to each server for pipelines. ZooKeeper renews only the session; taking the locks is
 // slow because each new name needs a directory. etcd renews a lease for each 256 locks, with five more requests
-// that check its keys and the Raft term. Close first gives the holders 0.3 s to stop.
+// that check its keys and the Raft term. Close first gives the holders time to stop.
 package main
 
 import (
