@@ -7,7 +7,7 @@
 //
 // To start one replica:
 //
-//	DISTLOCK_SERVER='redis://localhost?ttl=5s' go run . -listen localhost:8081
+//	DISTLOCK_SERVER='redis://localhost?ttl=5s' go run . -db trial.db -listen localhost:8081
 //	curl -i -X POST localhost:8081/orders/7/pay
 //
 // To make this your program, copy the folder, adjust the replace line in go.mod, and put your
@@ -25,6 +25,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -55,7 +56,7 @@ type service struct {
 
 func main() {
 	listen := flag.String("listen", "localhost:8080", "`address` of the HTTP server")
-	source := flag.String("db", "service.db", "the `database` that all replicas share: a postgres:// URL, or an SQLite file for a trial")
+	source := flag.String("db", "", "the `database` that all replicas share (required): a postgres:// URL, or an SQLite file for a trial")
 	if flag.Parse(); flag.NArg() > 0 {
 		slog.Error("unexpected argument; give the database with -db, and the lock server in DISTLOCK_SERVER")
 		os.Exit(2)
@@ -71,6 +72,9 @@ func main() {
 
 // run returns when ctx has ended or a part of the service has failed, and all work has stopped.
 func run(ctx context.Context, listen, source string) error {
+	if strings.TrimSpace(source) == "" { // with a database each, two replicas could charge for the same order
+		return errors.New("give the database that all replicas share with -db: a postgres:// URL, or an SQLite file for a trial")
+	}
 	env, err := readEnvironment()
 	if err != nil {
 		return err
@@ -87,7 +91,7 @@ func run(ctx context.Context, listen, source string) error {
 	if err != nil {
 		return fmt.Errorf("DISTLOCK_SERVER: %w", err)
 	}
-	defer s.client.Close() // comes last, since it takes the locks from running work
+	defer s.client.Close()
 	if s.db, err = openDatabase(start, source); err != nil {
 		return fmt.Errorf("database: %w", err)
 	}

@@ -201,6 +201,8 @@ func TestBadSettings(t *testing.T) {
 		{"memory://", " 1\n", "mysql://user:secret@127.0.0.1", "-db"},
 		{"memory://", "", "postgres://app:p@secret@127.0.0.1/shop", "-db"},
 		{"memory://", "", "postgres://127.0.0.1:1/secret@127.0.0.1/shop", "-db"},
+		{"memory://", "", "", "share with -db"},
+		{"memory://", "", " ", "share with -db"},
 		{"memory://", "", "app:secret@127.0.0.1/shop", "-db"},
 		{"memory://", "", "user=app password=secret", "-db"},
 		{"memory://", "", "postgres://user:secret@127.0.0.1:port", "database"},

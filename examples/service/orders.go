@@ -75,7 +75,7 @@ func (s *service) pay(ctx context.Context, id int64) error {
 		return err
 	}, distlock.WithWait(maxWait))
 	if paid {
-		return nil // Do also returns a loss or a failed release, but neither undoes the commit
+		return nil // Do also returns a loss, but that does not undo the commit
 	}
 	return err
 }

@@ -18,9 +18,9 @@ func chargeCard(ctx context.Context, id int64) error {
 	return pretendToWork(ctx)
 }
 
-// sendReport must return an error if it stops early, or the period counts as done. A replica can die between
-// the last step and the mark that the period is done, so a second run must do no harm. Use due as an
-// idempotency key, and fence database writes with lock.Token.
+// sendReport is the periodic job. A replica can die between the last step and the mark that the period is
+// done, so a second run must do no harm. Use due as an idempotency key, and fence database writes with
+// lock.Token.
 func sendReport(ctx context.Context, lock *distlock.Lock, due time.Time) error {
 	if err := pretendToWork(ctx); err != nil {
 		return err
