@@ -140,7 +140,8 @@ func (c *Conn) probe(ctx context.Context, r *route) bool {
 // firstLoginTimeout limits FirstLogin.
 const firstLoginTimeout = 4 * time.Second
 
-// FirstLogin gets a token for a Conn from Open, if that has a password.
+// FirstLogin gets a token for a Conn from Open, if that has a password and has not logged in yet. Without a token, a
+// server would take the client for the user that its certificate names.
 func (c *Conn) FirstLogin(ctx context.Context) error {
 	if c.account == nil {
 		return nil
@@ -149,7 +150,7 @@ func (c *Conn) FirstLogin(ctx context.Context) error {
 	defer cancel()
 	var reason error
 	for {
-		switch err := c.logIn(ctx, time.Now()); {
+		switch err := c.logIn(ctx, time.Time{}); {
 		case err != nil && ctx.Err() != nil:
 			return fmt.Errorf("no answer to the login: %w", withReason(ctx.Err(), reason))
 		case Unanswered(err):
