@@ -35,7 +35,8 @@ postgresql for postgres, and redis+unix for unix. Azure's connection string for 
 it is: host:6380,password=key,ssl=True,abortConnect=False.
 
 Credentials go before the hosts: redis://user:password@host, or redis://:password@host. Write / ? # %
-in them as %2F %3F %23 %25. Everybody can see the arguments of a process, so put such a URL into
+in them as %2F %3F %23 %25. distlock hides the password of -server from the process list once it
+has started, but a shell or sudo that calls it may still show it. So put such a URL into
 ` + serverVariable + `, or use password_file.
 
 Parameters follow the hosts, as in 'redis://host?prefix=billing&ttl=10s'. Quote the URL in a shell.

@@ -51,6 +51,8 @@ var commands = []command{
 }
 
 func main() {
+	hidePasswords()
+
 	// The first signal stops the command cleanly. A second one kills the program.
 	ctx, stop := signal.NotifyContext(context.Background(), notIgnored(os.Interrupt, syscall.SIGTERM)...)
 	context.AfterFunc(ctx, stop)
@@ -169,12 +171,19 @@ func givenFlags(flags *flag.FlagSet) map[string]bool {
 	return given
 }
 
+// serverValue returns the part of args[i] that is the value of -server, if there is one.
+func serverValue(args []string, i int) (string, bool) {
+	isServer := func(arg string) bool { return arg == "-server" || arg == "--server" }
+	if name, value, _ := strings.Cut(args[i], "="); isServer(name) {
+		return value, true
+	}
+	return args[i], i > 0 && isServer(args[i-1])
+}
+
 // strayURL reports whether args has a URL that is not the value of -server.
 func strayURL(args []string) bool {
-	isServer := func(arg string) bool { return arg == "-server" || arg == "--server" }
 	for i, arg := range args {
-		name, _, _ := strings.Cut(arg, "=")
-		if strings.Contains(arg, "://") && !isServer(name) && (i == 0 || !isServer(args[i-1])) {
+		if _, ok := serverValue(args, i); !ok && strings.Contains(arg, "://") {
 			return true
 		}
 	}

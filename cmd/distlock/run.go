@@ -23,10 +23,6 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
-// A skipped command is a quiet success. Cron mails all output, and systemd reports each exit code but 0,
-// so both would complain about an entry that works as planned. With -wait, the user expects the command
-// to run, so a lock that is still taken is an error.
-
 // Exit codes of distlock run. All others are those of the command. As env and timeout do,
 // run uses numbers for its own failures that few commands use.
 const (
@@ -48,6 +44,8 @@ type job struct {
 	ran    bool
 	result supervise.Result
 	paused atomic.Bool // the wait for the lock has met a quarantine
+
+	releaseErr atomic.Pointer[error] // if the server has not confirmed the release
 }
 
 func runRun(ctx context.Context, env env, args []string) error {
@@ -122,7 +120,8 @@ func (j *job) connect(ctx context.Context) (client *distlock.Client, err error) 
 		if err := j.checkGrace(); err != nil {
 			return err
 		}
-		client, err = distlock.New(d, distlock.WithTTL(j.ttl), distlock.WithSafetyMargin(j.margin()), distlock.WithLogger(logger), distlock.WithObserver(j.notePause))
+		client, err = distlock.New(d, distlock.WithTTL(j.ttl), distlock.WithSafetyMargin(j.margin()), distlock.WithLogger(logger),
+			distlock.WithObserver(j.notePause), distlock.WithObserver(j.noteRelease))
 		return err
 	})
 	return client, err
@@ -135,6 +134,13 @@ func (j *job) notePause(_ context.Context, ev distlock.Event) {
 	}
 }
 
+// noteRelease keeps the error of the release, which is none of the work and so not in the result of Do.
+func (j *job) noteRelease(_ context.Context, ev distlock.Event) {
+	if ev.Kind == distlock.EventReleased && ev.Err != nil {
+		j.releaseErr.Store(&ev.Err)
+	}
+}
+
 // lockAndRun runs the command under the lock, or skips it.
 func (j *job) lockAndRun(ctx context.Context) (err error) {
 	client, err := j.connect(ctx)
@@ -142,8 +148,12 @@ func (j *job) lockAndRun(ctx context.Context) (err error) {
 		return withCode(err, exitServer)
 	}
 	defer func() {
-		if closeErr := client.Close(); closeErr != nil && j.omitsServer(ctx, err) {
-			j.warn(fmt.Errorf("the lock may stay held until its TTL is over: %w", closeErr))
+		failure := client.Close()
+		if release := j.releaseErr.Load(); failure == nil && release != nil && err == nil {
+			failure = *release
+		}
+		if failure != nil && j.omitsServer(ctx, err) {
+			j.warn(fmt.Errorf("cannot unlock, so the lock may stay held until its TTL is over: %w", failure))
 		}
 	}()
 
@@ -184,77 +194,26 @@ func (j *job) lockAndRun(ctx context.Context) (err error) {
 	case j.ran:
 		return nil
 	case nested:
-		return &statusError{j.skipCode, fmt.Errorf("skipped: %w", j.nestedError(info))}
-	case j.verbose:
-		return &statusError{j.skipCode, j.whySkipped(ctx, client)}
+		return j.badSkip(j.nestedError(info))
 	}
-	return &statusError{code: j.skipCode}
+	return j.skip(ctx, client)
 }
 
-// omitsServer reports whether err is only about a signal or the command, and so hides that the server has failed too.
+// omitsServer reports whether err is nil or only about a signal or the command, and so hides that the server has failed.
 func (j *job) omitsServer(ctx context.Context, err error) bool {
 	if !j.ran {
 		return ctx.Err() != nil
 	}
 	status, ok := errors.AsType[*statusError](err)
-	return ok && status.code != exitOK && !j.result.Expired
-}
-
-// checkNested decides what happens if a run around this one holds the lock, which info describes. It
-// returns nil if this run should ask for the lock.
-func (j *job) checkNested(info distlock.Info) error {
-	joins := j.shares() && info.Sharers > 0 // as one more holder
-	switch {
-	case joins && (j.wait == 0 || j.limit != info.Limit): // the server answers at once
-	case joins && info.Waiters == 0 && info.Sharers != info.Limit: // there is room
-	case j.wait > 0: // in the background, this one can outlive the other
-		j.warn(fmt.Errorf("waiting: %w", j.nestedError(info)))
-	case j.once > 0:
-		return &statusError{exitHeld, j.nestedError(info)}
-	default:
-		return &statusError{j.skipCode, fmt.Errorf("skipped: %w", j.nestedError(info))}
-	}
-	return nil
-}
-
-func (j *job) nestedError(info distlock.Info) error {
-	holder := "the distlock run around this one"
-	if info.Sharers > 0 {
-		holder = holderOf(info) + "; one holder is " + holder
-	}
-	return fmt.Errorf("lock %q is held by %s; give one of them another name", j.name, holder)
-}
-
-func (j *job) whySkipped(ctx context.Context, client *distlock.Client) error {
-	if j.once > 0 {
-		return fmt.Errorf("skipped: %q is done", j.name)
-	}
-	info, _ := client.Inspect(ctx, j.name) // only for the text
-	return fmt.Errorf("skipped: lock %q is held by %s", j.name, holderOf(info))
-}
-
-func holderOf(info distlock.Info) string {
-	switch {
-	case info.Sharers > 0 && info.Waiters > 0: // they keep a reader out too
-		return sharersOf(info) + ", and has " + count(info.Waiters, "waiter")
-	case info.Sharers > 0:
-		return sharersOf(info)
-	case info.Metadata == "":
-		return "somebody else"
-	}
-	return fmt.Sprintf("%.1024q", info.Metadata)
+	return err == nil || ok && status.code != exitOK && !j.result.Expired
 }
 
 // run runs the command until it has ended. Unless the command succeeds, run returns a statusError.
 func (j *job) run(_ context.Context, lock *distlock.Lock) error {
 	j.ran = true
-	grace := j.ttl / 6
-	if j.hasGrace {
-		grace = j.grace
-	}
 	r, err := j.runner.Run(supervise.Job{
 		Args: j.command, Env: commandEnv(lock),
-		MaxTime: j.maxTime, Grace: grace, Overrun: j.overrun(), Strict: j.once > 0,
+		MaxTime: j.maxTime, Grace: j.gracePeriod(), Overrun: j.overrun(), Strict: j.once > 0, LeaveBackground: j.leaveBackground,
 	}, lock)
 	j.result = r
 	switch {

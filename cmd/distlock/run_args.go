@@ -29,6 +29,8 @@ runs it at a time. If somebody else has the lock, it skips the command. In a cro
   */5 * * * *  /usr/local/bin/distlock run -max-time 1h backup -- /usr/local/bin/backup --full
   0 3 * * *    /usr/local/bin/distlock run -max-time 1h -once 48h invoices/$(date +\%F) -- /usr/local/bin/invoices
 
+The lock lasts until the command and its background steps have ended. Only a daemon, which begins
+a session of its own, runs on without it.
 With -shared or -limit, several runs hold the lock together. A run without them holds it alone.
 With -once or -wait, distlock also waits while the lock server is down. With -v, it warns of that.
 It always waits for a server in quarantine, as after a restart of Redis, but not longer than -wait.
@@ -43,7 +45,8 @@ The exit code is that of the command, 128+n if signal n ended it, or
     2  the arguments are invalid, or -shared or -limit disagrees with other runs
   122  the command was stopped after the time of -max-time
   123  the lock was lost while the command ran or, with -once, before the job was marked as done
-  124  somebody else still had the lock after the time of -wait
+  124  somebody else still had the lock after the time of -wait. Or the command was skipped, and
+       the holder is a run around this one, or is older than -max-time allows
   125  the lock server cannot be reached, or has refused the request
   126  the command cannot be run
   127  the command was not found
@@ -56,12 +59,12 @@ type runArgs struct {
 	name    string
 	command []string
 
-	server                          string
-	wait, once, ttl, maxTime, grace time.Duration
-	hasTTL, hasGrace                bool
-	skipCode                        int
-	limit                           int // 0 without -limit
-	shared, verbose                 bool
+	server                           string
+	wait, once, ttl, maxTime, grace  time.Duration
+	hasTTL, hasGrace, hasSkipCode    bool
+	skipCode                         int
+	limit                            int // 0 without -limit
+	shared, verbose, leaveBackground bool
 
 	quarantine quarantine.Policy // of the server, once its driver is open
 }
@@ -78,9 +81,9 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	duration.Var(flags, &a.wait, "wait", 0, duration.Lease, "wait up to this `time` for the lock, and fail if it is still taken")
 	duration.Var(flags, &a.once, "once", 0, duration.Mark, "run the command only once for this name, and remember for this `time` that it is done.\nOther machines wait meanwhile, and one of them takes over if the command fails")
 	duration.Var(flags, &a.ttl, "ttl", defaultTTL, duration.Lease, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
-	duration.Var(flags, &a.maxTime, "max-time", 0, duration.Job, "stop the command after this `time`")
+	duration.Var(flags, &a.maxTime, "max-time", 0, duration.Job, "stop the command after this `time`. A run that is skipped fails if the holder is older than that")
 	duration.Var(flags, &a.grace, "grace", 0, duration.Lease, "`time` between SIGTERM and SIGKILL when the command is stopped. 0 kills it at once.\nAfter a lost lock, the time is at most a sixth of -ttl, and of the URL's quarantine\n(30s by default, if the backend has one). A shorter time lets the command survive\nlonger outages of the lock server (default: a sixth of -ttl)")
-	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0)", func(text string) error {
+	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0, or 124 as below)", func(text string) error {
 		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
 		if err != nil {
 			return errors.New("want a number between 0 and 255")
@@ -95,6 +98,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		}
 		return nil
 	})
+	flags.BoolVar(&a.leaveBackground, "leave-background", false, "release the lock when the command exits, and let its background processes run on without it")
 	flags.BoolVar(&a.verbose, "v", false, "say when the command is skipped, and warn of trouble with the lock server")
 	if err := a.split(env, flags, args); err != nil {
 		return nil, err
@@ -109,7 +113,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	duration.Warn(flags, func(err error) { env.warn("run", err) })
 
 	given := givenFlags(flags)
-	a.hasTTL, a.hasGrace = given["ttl"], given["grace"]
+	a.hasTTL, a.hasGrace, a.hasSkipCode = given["ttl"], given["grace"], given["skip-code"]
 	switch {
 	case a.once == 0 && given["once"]:
 		return nil, usageError("-once 0 would never mark the job as done; give the time for which it counts as done, as in -once 1d, or leave -once out to run it every time")
@@ -207,6 +211,14 @@ func (a *runArgs) checkGrace() error {
 	return nil
 }
 
+// gracePeriod returns the time between SIGTERM and SIGKILL while the lock is held.
+func (a *runArgs) gracePeriod() time.Duration {
+	if a.hasGrace {
+		return a.grace
+	}
+	return a.ttl / 6
+}
+
 // overrun returns how long the command may go on after a loss.
 func (a *runArgs) overrun() time.Duration {
 	if a.hasGrace {
@@ -217,9 +229,10 @@ func (a *runArgs) overrun() time.Duration {
 
 // margin returns the safety margin, in which nobody else gets the lock. After the overrun, it has as much
 // again to kill the command on a busy machine. However short the overrun, that reserve covers killTime and
-// a clock drift of 1 %, unless the margin would exceed the largest that a Client allows.
+// a clock drift of a tenth, unless the margin would exceed the largest that a Client allows. Even then,
+// a fifteenth of the lease is left after the overrun and the drift.
 func (a *runArgs) margin() time.Duration {
-	const killTime = 3 * time.Second
-	reserve := max(a.overrun(), killTime+a.lease()/100)
+	const killTime = 2 * time.Second
+	reserve := max(a.overrun(), killTime+a.lease()/10)
 	return min(a.overrun()+reserve, a.lease()/3)
 }

@@ -58,7 +58,8 @@ var dialogues = []dialogue{
 	{name: "limits", script: `umask 027; ulimit -Sn 200; nice -n 19 $W sh -c 'say $(umask) $(ulimit -n) $(nice)'`, steps: []string{"0027 200 19"}},
 	{name: "open files", script: `$W sh -c 'say $(cat <&3) $(cat <&4) $(cat $0)' <(echo c) 3<<<a 4<<<b`, steps: []string{"a b c"}},
 	{name: "unread input", script: `printf 'a\nb\n' | { $W sh -c 'read x; say $x'; read y; say $y; }`, steps: []string{"a", "b"}},
-	{name: "background process", script: `$W sh -c '(read x </dev/tty; say $x) &'; say $?; wait; sleep 100`, steps: []string{"0", "> alive\n", "alive"}},
+	{name: "background process", script: `$W sh -c '(read x </dev/tty; say $x) &'; sleep 100`, steps: []string{"> alive\n", "alive"}},
+	{name: "daemon", script: `mkfifo f; $W setsid -f sh -c 'read x <f; say $x'; say $?; echo alive >f; sleep 100`, steps: []string{"0", "alive"}},
 
 	{name: "typed input", script: `$W sh -c 'read x; say $x'; read y; say $y`, steps: []string{"> a\n", "a", "> b\n", "b"}},
 	{name: "password prompt", script: `echo data | $W sh -c 'stty -echo </dev/tty; read x </dev/tty; say $x $(cat)'`, steps: []string{"> a\n", "a data"}},

@@ -263,16 +263,46 @@ func TestRunNested(t *testing.T) {
 		return startRun(t, server, slices.Concat([]string{name, "--", os.Args[0], "run"}, args, []string{"--", "printenv", nameVariable})...)
 	}
 	const says = "is held by the distlock run around this one"
-	nested(name).exits(0, says)
+	nested(name).exits(exitHeld, says)
+	nested("-skip-code", "0", name).exits(0, says)
 	nested("-skip-code", "3", name).exits(3, says)
 	nested("-once", "1m", name).exits(exitHeld, says)
 	afterShortWait(func(wait string) *running { return nested("-wait", wait, name) }).exits(exitHeld, says)
-	nested(name+"/between", "--", os.Args[0], "run", name).exits(0, says)
+	nested(name+"/between", "--", os.Args[0], "run", name).exits(exitHeld, says)
 	if out := nested(name+"/inner").exits(0, ""); out != name+"/inner\n" {
 		t.Errorf("another name: output %q", out)
 	}
 	if out := nested("-server", server+"/2", name).exits(0, ""); out != name+"\n" {
 		t.Errorf("another database: output %q", out)
+	}
+}
+
+func TestRunBehindHungHolder(t *testing.T) {
+	t.Parallel()
+	server, name := redisURL(t), testbed.Name(t)
+	mustLock(t, dial(t, server), name)
+	skipped := func(flags string) *running {
+		return startRun(t, server, append(strings.Fields(flags), name, "--", "false")...)
+	}
+	const says = "longer than -max-time 1ms allows"
+	skipped("-max-time 1ms -grace 0").exits(exitHeld, says)
+	skipped("-max-time 1ms -grace 0 -shared").exits(exitHeld, says)
+	skipped("-max-time 1ms -grace 0 -skip-code 0").exits(0, says)
+	skipped("-max-time 1ms -ttl 1h").exits(0, "") // the holder may be in its grace period
+	skipped("-max-time 1h").exits(0, "")
+	skipped("").exits(0, "")
+}
+
+func TestRunWaitsForEtcdWithPassword(t *testing.T) {
+	t.Parallel()
+	proxy := testbed.Etcd(t, 1).Servers()[0].Proxy(t)
+	proxy.Refuse()
+	r := newRun(t, "etcd://app:made-up@"+proxy.Addr(), "-v", "-wait", "1m", testbed.Name(t), "--", "echo", "ran")
+	r.Stderr = r.Stdout
+	t.Log(r.start().ready()) // the first attempt has failed
+	proxy.Heal()
+	if out := r.exits(0, ""); !strings.Contains(out, "ran\n") {
+		t.Errorf("output %q", out)
 	}
 }
 

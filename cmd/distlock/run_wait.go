@@ -15,7 +15,7 @@ import (
 // waitAndRun waits up to the time of -wait for the lock.
 func (j *job) waitAndRun(ctx context.Context, client *distlock.Client) (err error) {
 	if j.once > 0 {
-		_, err = distlock.Once(ctx, client, j.name, j.once, j.run, distlock.WithWait(j.wait))
+		err = j.callOnce(ctx, client, j.run, distlock.WithWait(j.wait))
 	} else {
 		err = distlock.Do(ctx, client, j.name, j.run, distlock.WithWait(j.wait), j.sharing())
 	}
@@ -52,7 +52,7 @@ func (j *job) runOnce(ctx context.Context, client *distlock.Client) error {
 			giveUp()
 		}
 	}()
-	_, err := distlock.Once(wait, client, j.name, j.once, func(ctx context.Context, lock *distlock.Lock) error {
+	err := j.callOnce(wait, client, func(ctx context.Context, lock *distlock.Lock) error {
 		stopWatching()
 		return j.run(ctx, lock)
 	})
@@ -68,6 +68,21 @@ func (j *job) runOnce(ctx context.Context, client *distlock.Client) error {
 		return &statusError{exitServer, fmt.Errorf("gave up on the lock server after %v: %w", j.patience(), down)}
 	}
 	return j.url.Explain(err, 0) // not a timeout
+}
+
+// callOnce calls Once, but ctx ends only the wait. After that, run alone knows whether the job has finished.
+func (j *job) callOnce(ctx context.Context, client *distlock.Client, run func(context.Context, *distlock.Lock) error, opts ...distlock.LockOption) error {
+	wait, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer cancel(nil)
+	detach := context.AfterFunc(ctx, func() { cancel(context.Cause(ctx)) })
+	defer detach()
+	_, err := distlock.Once(wait, client, j.name, j.once, func(work context.Context, lock *distlock.Lock) error {
+		if !detach() {
+			return ctx.Err()
+		}
+		return run(work, lock)
+	}, opts...)
+	return err
 }
 
 // patience is two TTLs. If the server turns out to be in quarantine, in which nobody has the lock, it grows by the

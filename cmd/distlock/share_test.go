@@ -81,10 +81,10 @@ func TestRunNestedSharers(t *testing.T) {
 		code         int
 		says         string
 	}{
-		{0, "", "-shared", 0, around},
+		{0, "", "-shared", exitHeld, around},
 		{3, "-limit 3", "-limit 3 -wait 1m", 7, ""},
 		{3, "-limit 3", "-once 1m", exitHeld, around},
-		{2, "-limit 2", "-limit 2", 0, around},
+		{2, "-limit 2", "-limit 2", exitHeld, around},
 		{2, "-limit 2", "-limit 3", exitUsage, "others have a limit of 2"},
 	} {
 		t.Run(c.outer+" then "+c.inner, func(t *testing.T) {

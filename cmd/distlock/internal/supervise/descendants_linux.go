@@ -22,7 +22,7 @@ func startTree(job Job) (int, tree, error) {
 		return startGroup(job)
 	}
 	pid, err := startCommand(job, dieWithParent())
-	return pid, descendants{}, err
+	return pid, descendants{sessions: []int{sessionID(0), pid}}, err
 }
 
 // orphansOf returns the processes that a dead supervisor, not reaped yet, has left to this process.
@@ -35,7 +35,8 @@ func orphansOf(supervisor, command int) tree {
 
 // descendants is the tree of all processes below this one, which is a child subreaper.
 type descendants struct {
-	since process // children that are older than this one do not count
+	since    process // children that are older than this one do not count
+	sessions []int   // of the job's steps: the caller's, and the one that the command may begin
 }
 
 // signal walks the tree from the top: a shell that saw its child end first would start its next step.
@@ -78,7 +79,20 @@ func (d descendants) includes(child int) bool {
 }
 
 // empty asks the kernel, which cannot miss a process as a walk of /proc can.
-func (descendants) empty() bool { return !hasChildren() }
+func (descendants) empty() bool {
+	_, exist := peekChildren()
+	return !exist
+}
+
+// hasSteps looks only at the children: a step is one of them, or is below one that is a step too. None is
+// reaped meanwhile, so a step that forks and exits cannot hide.
+func (d descendants) hasSteps() bool {
+	children := childLister()(os.Getpid())
+	if len(children) == 0 {
+		return !d.empty() // /proc may hide them
+	}
+	return slices.ContainsFunc(children, func(pid int) bool { return slices.Contains(d.sessions, sessionID(pid)) })
+}
 
 // detach starts a new session. A parent in another group of the same session would change what the
 // terminal does with the command's group: it would no longer count as orphaned.

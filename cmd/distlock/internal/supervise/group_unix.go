@@ -55,6 +55,9 @@ func (g *group) signal(in func(group int) bool, signals ...syscall.Signal) []int
 
 func (g *group) empty() bool { return syscall.Kill(-g.id, 0) != nil }
 
+// hasSteps needs no more than empty, since a daemon has left the group.
+func (g *group) hasSteps() bool { return !g.empty() }
+
 // detach stays in the session, in order to give the terminal back.
 func (g *group) detach() { _ = syscall.Setpgid(0, 0) }
 

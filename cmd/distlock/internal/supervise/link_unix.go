@@ -40,15 +40,15 @@ func receive[M order | report](l link, read func(io.Reader) (M, error)) <-chan M
 }
 
 // The job is not in the supervisor's arguments, where pkill -f would find it.
-const jobFormat = "%q %q %d %d %d %t\n"
+const jobFormat = "%q %q %d %d %d %t %t\n"
 
 func (j Job) write(w io.Writer) {
-	fmt.Fprintf(w, jobFormat, strings.Join(j.Args, "\x00"), strings.Join(j.Env, "\x00"), j.MaxTime, j.Grace, j.Overrun, j.Strict)
+	fmt.Fprintf(w, jobFormat, strings.Join(j.Args, "\x00"), strings.Join(j.Env, "\x00"), j.MaxTime, j.Grace, j.Overrun, j.Strict, j.LeaveBackground)
 }
 
 func readJob(r io.Reader) (j Job, err error) {
 	var args, env string
-	_, err = fmt.Fscanf(r, jobFormat, &args, &env, &j.MaxTime, &j.Grace, &j.Overrun, &j.Strict)
+	_, err = fmt.Fscanf(r, jobFormat, &args, &env, &j.MaxTime, &j.Grace, &j.Overrun, &j.Strict, &j.LeaveBackground)
 	j.Args = strings.Split(args, "\x00")
 	j.Env = strings.FieldsFunc(env, func(r rune) bool { return r == 0 })
 	return j, err

@@ -18,6 +18,7 @@ type Runner struct {
 	witness    *witness
 	supervisor int
 	link       link
+	stopReaper func()
 }
 
 // Open starts the processes of the program's Runner. Call it once, before acquiring the lease. warn
@@ -31,6 +32,7 @@ func Open(warn func(error)) (*Runner, error) {
 	if r.supervisor, r.link, err = startSupervisor(); err != nil {
 		return nil, fmt.Errorf("start the supervisor process: %w", err)
 	}
+	r.stopReaper = startReaper(r.supervisor)
 	signal.Notify(r.signals, others()...)
 	r.witness.await()
 	signal.Notify(r.signals, Terminating()...)
@@ -40,6 +42,7 @@ func Open(warn func(error)) (*Runner, error) {
 // Close ends the Runner's processes, and the job if a panic has ended Run. It leaves the signals
 // caught.
 func (r *Runner) Close() {
+	r.stopReaper()
 	r.link.Close() // so that both end at the same time
 	r.witness.close()
 	endHelper(r.supervisor, r.link)
@@ -98,6 +101,7 @@ func (r *Runner) Run(job Job, lease Lease) (Result, error) {
 			case ended:
 				return rep.Result, nil
 			default: // the connection has ended
+				r.stopReaper() // killOrphans counts on zombies
 				killOrphans(r.supervisor, command, r.stuck)
 				if command == 0 && interrupt != 0 { // it came before the supervisor could catch it
 					return Result{Signal: interrupt, Interrupted: true}, nil

@@ -51,7 +51,7 @@ type Job struct {
 	Args []string // as for execvp
 	Env  []string // in the form of os.Environ, without duplicates
 
-	// MaxTime limits how long the command runs. 0 means no limit.
+	// MaxTime limits how long the job runs. 0 means no limit.
 	MaxTime time.Duration
 
 	// Grace is the time between SIGTERM and SIGKILL.
@@ -63,6 +63,10 @@ type Job struct {
 	// Strict makes sure that Result.Interrupted is set even if the command reacts to a signal faster
 	// than the program does. It delays the result by a tenth of a second.
 	Strict bool
+
+	// LeaveBackground ends the job when the command exits. Otherwise it lasts until the command's steps have
+	// ended too. Those are all its descendants but daemons, which have begun a session of their own.
+	LeaveBackground bool
 }
 
 // A Lease is the right to run a job. *distlock.Lock implements it.
@@ -73,10 +77,10 @@ type Lease interface {
 }
 
 // A Result says how a job has ended. If Signal or any of the flags is set, no process of the job is
-// left. Otherwise the command may have left some in the background.
+// left. Otherwise the command may have left daemons or, with LeaveBackground, any processes.
 type Result struct {
 	Code   int            // the command's exit code, if Signal is 0
-	Signal syscall.Signal // that ended the command
+	Signal syscall.Signal // that ended the command, or its steps after it had succeeded
 
 	Interrupted bool // the program got one of the Terminating signals
 	TimedOut    bool // MaxTime was over

@@ -27,6 +27,7 @@ type supervisor struct {
 	toldAll bool         // all groups have
 	toldAt  instant      // the time of the last such signal
 	settled bool         // see order
+	lingers bool         // the command has exited by itself, and the job waits for its steps
 
 	// These are never until they are set, and after they have had their effect.
 	deadline instant // the end of the lease
@@ -129,6 +130,9 @@ func (s *supervisor) caught(sig syscall.Signal, t instant) {
 func (s *supervisor) notice(n notice) {
 	if n.By != byWitness && terminates(n.Signal) {
 		s.result.Interrupted = true
+		if s.lingers && s.result.Code == 0 { // the command's success must not hide that its steps are cut short
+			s.result.Signal = n.Signal
+		}
 	}
 	s.relay.add(n)
 }
@@ -155,6 +159,10 @@ func (s *supervisor) step(t instant) (next instant, done bool) {
 		s.killAt = min(s.killAt, s.deadline.add(s.job.Overrun))
 		s.deadline, s.timeout, s.result.Expired = never, never, true
 	}
+	working := s.command != 0 || !disturbed && !s.job.LeaveBackground && s.tree.hasSteps()
+	if !working {
+		s.timeout = never
+	}
 	if t >= s.timeout {
 		s.terminate(t, everyGroup)
 		s.timeout, s.result.TimedOut = never, true
@@ -162,20 +170,22 @@ func (s *supervisor) step(t instant) (next instant, done bool) {
 	for t >= s.relay.due() {
 		s.passOn(s.relay.take())
 	}
-	if s.settled && s.killAt == never {
-		if !disturbed {
-			return never, true
-		}
+	switch {
+	case !s.settled, s.killAt != never:
+	case working:
+		s.lingers = true
+	case !disturbed:
+		return never, true
+	case s.relay.due() == never:
 		// A shell often ends before the programs that it runs. Those that are cleaning up after a
 		// signal must not get a second one.
-		for s.relay.due() != never {
-			s.passOn(s.relay.take())
-		}
 		s.terminate(t, func(group int) bool { return !s.toldAll && !s.told[group] })
 	}
 
 	next = min(s.deadline, s.timeout, s.relay.due())
 	switch {
+	case s.killAt == never && s.lingers: // no SIGCHLD announces that a step has become a daemon
+		next = min(next, t.add(spread))
 	case s.killAt == never:
 	case empty:
 		return never, true
@@ -192,7 +202,7 @@ func (s *supervisor) reaped(pid int, status syscall.WaitStatus) {
 	if pid != s.command {
 		return
 	}
-	s.command, s.timeout = 0, never
+	s.command = 0
 	if status.Signaled() {
 		s.result.Signal = status.Signal()
 	} else {

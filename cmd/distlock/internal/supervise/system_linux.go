@@ -43,12 +43,18 @@ func becomeSubreaper() bool {
 	return errno == 0
 }
 
-// hasChildren reports whether this process has children, dead or alive.
-func hasChildren() bool {
+// peekChildren returns a child that has ended, or 0, without reaping it. It also reports whether this
+// process has any children, dead or alive.
+func peekChildren() (ended int, exist bool) {
 	const all, options = 0, syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT | syscall.WALL
-	var info [128]byte
+	var info struct { // siginfo_t
+		_   [3]int32
+		_   [0]uintptr // aligns the union
+		pid int32
+		_   [112]byte
+	}
 	_, _, errno := syscall.RawSyscall6(syscall.SYS_WAITID, all, 0, uintptr(unsafe.Pointer(&info)), options, 0, 0)
-	return errno != syscall.ECHILD
+	return int(info.pid), errno != syscall.ECHILD
 }
 
 // dieWithParent returns the attributes of a process that is killed when the calling thread ends.
@@ -65,6 +71,12 @@ func systemSignals() []os.Signal {
 
 // groupID returns the process group of pid, or of this process if pid is 0.
 func groupID(pid int) (int, error) { return syscall.Getpgid(pid) }
+
+// sessionID returns the session of a child that was not reaped, or of this process if pid is 0.
+func sessionID(pid int) int {
+	id, _, _ := syscall.RawSyscall(syscall.SYS_GETSID, uintptr(pid), 0, 0)
+	return int(id)
+}
 
 // foreground returns the process group that has the terminal at stdin.
 func foreground() (int, error) {

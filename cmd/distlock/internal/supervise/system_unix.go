@@ -30,6 +30,7 @@ func systemSignals() []os.Signal           { return nil }
 func canTrackDescendants() bool            { return false }
 func startTree(job Job) (int, tree, error) { return startGroup(job) }
 func orphansOf(_, command int) tree        { return groupOf(command) }
+func startReaper(int) (stop func())        { return func() {} }
 
 type alarm struct{}
 

@@ -16,6 +16,9 @@ type tree interface {
 	// empty reports whether all processes have ended and were reaped.
 	empty() bool
 
+	// hasSteps reports whether a process is left that is no daemon. The command must have been reaped.
+	hasSteps() bool
+
 	// detach takes the calling process out of its process group.
 	detach()
 
