@@ -80,7 +80,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 	flags.Var((*textFlag)(&a.server), "server", serverUsage)
 	duration.Var(flags, &a.wait, "wait", 0, duration.Lease, "wait up to this `time` for the lock, and fail if it is still taken")
 	duration.Var(flags, &a.once, "once", 0, duration.Mark, "run the command only once for this name, and remember for this `time` that it is done.\nOther machines wait meanwhile, and one of them takes over if the command fails")
-	duration.Var(flags, &a.ttl, "ttl", defaultTTL, duration.Lease, "`time` for which a crashed machine keeps the lock; overrides the URL's ttl")
+	duration.Var(flags, &a.ttl, "ttl", 0, duration.Lease, "`time` for which a crashed machine keeps the lock (default: the URL's ttl, or 30s, or 40s on ZooKeeper)")
 	duration.Var(flags, &a.maxTime, "max-time", 0, duration.Job, "stop the command after this `time`. A run that is skipped fails if the holder is older than that")
 	duration.Var(flags, &a.grace, "grace", 0, duration.Lease, "`time` between SIGTERM and SIGKILL when the command is stopped. 0 kills it at once.\nAfter a lost lock, the time is at most a sixth of -ttl, and of the URL's quarantine\n(30s by default, if the backend has one). A shorter time lets the command survive\nlonger outages of the lock server (default: a sixth of -ttl)")
 	flags.Func("skip-code", "exit with this `code` if the command is skipped (default 0, or 124 as below)", func(text string) error {
@@ -114,6 +114,9 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 
 	given := givenFlags(flags)
 	a.hasTTL, a.hasGrace, a.hasSkipCode = given["ttl"], given["grace"], given["skip-code"]
+	if !a.hasTTL {
+		a.ttl = defaultTTL
+	}
 	switch {
 	case a.once == 0 && given["once"]:
 		return nil, usageError("-once 0 would never mark the job as done; give the time for which it counts as done, as in -once 1d, or leave -once out to run it every time")
@@ -228,11 +231,10 @@ func (a *runArgs) overrun() time.Duration {
 }
 
 // margin returns the safety margin, in which nobody else gets the lock. After the overrun, it has as much
-// again to kill the command on a busy machine. However short the overrun, that reserve covers killTime and
-// a clock drift of a tenth, unless the margin would exceed the largest that a Client allows. Even then,
-// a fifteenth of the lease is left after the overrun and the drift.
+// again to kill the command on a busy machine. However short the overrun, that reserve is at least killTime,
+// and more than the tenth that a Client allows for clock drift. But a Client takes no margin above a third.
 func (a *runArgs) margin() time.Duration {
-	const killTime = 2 * time.Second
-	reserve := max(a.overrun(), killTime+a.lease()/10)
+	const killTime = 3 * time.Second
+	reserve := max(a.overrun(), killTime, a.lease()/8)
 	return min(a.overrun()+reserve, a.lease()/3)
 }

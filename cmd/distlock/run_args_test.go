@@ -85,10 +85,10 @@ func TestRunMargin(t *testing.T) {
 		"-grace 5s":           {5000 * ms, 10000 * ms},
 		"-grace 1h":           {5000 * ms, 10000 * ms},
 		"-ttl 6m":             {time.Minute, 2 * time.Minute},
-		"-ttl 6m -grace 10s":  {10000 * ms, 48000 * ms},
-		"-ttl 40s -grace 1s":  {1000 * ms, 7000 * ms},
-		"-ttl 40s -grace 0":   {0, 6000 * ms}, // docs/deploying/zookeeper.md allows 6 s for a frozen leader
-		"-ttl 1h -grace 20s":  {20000 * ms, 382000 * ms},
+		"-ttl 6m -grace 10s":  {10000 * ms, 55000 * ms},
+		"-ttl 40s -grace 1s":  {1000 * ms, 6000 * ms}, // docs/deploying/zookeeper.md allows 6 s for a frozen leader
+		"-ttl 40s -grace 0":   {0, 5000 * ms},
+		"-ttl 1h -grace 20s":  {20000 * ms, 470000 * ms},
 		"-ttl 3s -grace 0":    {0, 1000 * ms},
 		"-ttl 3s -grace 0.25": {250 * ms, 1000 * ms},
 	} {
@@ -97,13 +97,13 @@ func TestRunMargin(t *testing.T) {
 		}
 	}
 
-	// Whatever the flags, a Client accepts the margin, and time is left to kill the job if the clocks drift by a tenth.
+	// Whatever the flags, a Client accepts the margin, and time is left to kill the job, also if the clocks drift by a tenth.
 	durations := []string{"1s", "7s", "9s", "20s", "40s", "10m", "1d", "15000w"}
 	for _, ttl := range durations {
 		for _, grace := range append(durations, "0", "1ms") {
 			flags := "-ttl " + ttl + " -grace " + grace
 			ttl, overrun, margin := times(flags)
-			if left := margin - overrun - ttl/10; margin > ttl/3 || left < min(2*time.Second, ttl/16) {
+			if left := margin - overrun; margin > ttl/3 || left < min(3*time.Second, ttl/7) || left <= ttl/10 {
 				t.Errorf("%q: a margin of %v leaves %v to kill the job", flags, margin, left)
 			}
 		}
@@ -121,7 +121,7 @@ func TestRunMarginInAQuarantine(t *testing.T) {
 		"-ttl 6s":            {1000 * ms, 2000 * ms, ""},
 		"-ttl 1h":            {5000 * ms, 10000 * ms, ""},
 		"-ttl 1h -grace 5s":  {5000 * ms, 10000 * ms, ""},
-		"-ttl 1h -grace 0":   {0, 5000 * ms, ""},
+		"-ttl 1h -grace 0":   {0, 3750 * ms, ""},
 		"-ttl 1h -grace 20s": {5000 * ms, 10000 * ms, "quarantine=2m0s"},
 		"-ttl 40s -grace 1h": {5000 * ms, 10000 * ms, "quarantine=40s"},
 	} {

@@ -29,7 +29,7 @@ func TestRunDeployedFrozenLeader(t *testing.T) {
 	// whose deadline is further ahead.
 	var runs []*running
 	for i := range jobs {
-		r := startRun(t, server, append([]string{"-ttl", ttl.String(), "-grace", "0", "-wait", "1m", fmt.Sprint("job", i)}, holding...)...)
+		r := startRun(t, server, append([]string{"-grace", "1s", "-wait", "1m", fmt.Sprint("job", i)}, holding...)...)
 		runs = append(runs, r)
 		time.Sleep(ttl / 6 / jobs)
 	}

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	ttl            = 30 * time.Second             // the default
+	ttl            = 30 * time.Second            // the default
 	minMargin      = ttl/10 + 2*time.Millisecond // see distlock.WithSafetyMargin
-	maxOnZooKeeper = 25000                        // locks of a client, which take two sessions
+	maxOnZooKeeper = 25000                       // locks of a client, which take two sessions
 	rivals         = 200
 )
 

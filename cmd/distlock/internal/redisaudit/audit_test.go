@@ -77,8 +77,8 @@ func TestAuditFailoverWithReplicaAck(t *testing.T) {
 func TestAuditNamesTheTTLOfJobs(t *testing.T) {
 	t.Parallel()
 	for given, want := range map[terms]string{
-		{26 * time.Second, byDefault}:         "a TTL of 27s, or less with a shorter -grace",
-		{27 * time.Second, byDefault}:         "outlast a failover",
+		{29 * time.Second, byDefault}:         "a TTL of 30s, or less with a shorter -grace",
+		{30 * time.Second, byDefault}:         "outlast a failover",
 		{time.Hour, chosen(26 * time.Second)}: "a TTL counts only up to the quarantine, which is 26s",
 	} {
 		if f := nodeTimeout.audit(2*time.Second, given); f.Level != admin.OK || !strings.HasSuffix(f.Text, want) {

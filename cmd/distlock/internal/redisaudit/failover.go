@@ -46,7 +46,7 @@ func (d detector) audit(value time.Duration, t terms) admin.Finding {
 		overlap = value
 	}
 	longer := t.lengthen(admin.Seconds(outage*9/5), overlap) // the factor of docs/deploying/choosing.md
-	if longest < time.Second { // a busy server would be taken for dead
+	if longest < time.Second {                               // a busy server would be taken for dead
 		return f.WithFix("%s", longer)
 	}
 	return f.WithFix("run `%s %s %d` on all %s; or %s; with the shorter timeout, any pause of that length causes a failover", d.command, d.setting, min(longest, 5*time.Second).Milliseconds(), d.servers, longer)

@@ -30,7 +30,7 @@ func (t terms) lengthen(lease, overlap time.Duration) string {
 
 // forJobs returns a remark if distlock run needs more than these terms to outlast an outage.
 func (t terms) forJobs(outage time.Duration) string {
-	lease := admin.Seconds(outage * 9 / 2)
+	lease := admin.Seconds(5 * outage)
 	remark := admin.ForJobs(t.lease(), lease)
 	if limit := t.quarantine.Length; limit > 0 && admin.ForJobs(limit, lease) != "" {
 		remark += fmt.Sprintf("; a TTL counts only up to the quarantine, which is %v", limit)
