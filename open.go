@@ -41,8 +41,7 @@ import (
 // a slip that would choose other locks, such as an empty prefix or one in quotes.
 //
 // Open does not wait for the servers, so a program can start while they are down, and the first
-// call reports a wrong password or TLS setting. The exception is etcd with a password, where Open
-// logs in. ctx limits only that.
+// call reports a wrong password or TLS setting. ctx is for the schemes of [Register].
 //
 // [Client.Close] closes the connections. If the URL is invalid, the error matches ErrInvalid. No
 // error contains the password.

@@ -31,6 +31,9 @@ func (b *backend) Audit(ctx context.Context, _ time.Duration) []admin.Finding {
 // Count implements admin.Counter. It sees neither leases without keys, which have no prefix, nor old revisions,
 // which stay until the operator compacts them.
 func (b *backend) Count(ctx context.Context) (n admin.Count, err error) {
+	if err := b.logIn(ctx); err != nil {
+		return n, err
+	}
 	// With KeysOnly, the reply may lack the leases.
 	r, err := b.conn.Range(ctx, &pb.RangeRequest{Key: []byte(b.prefix), RangeEnd: conn.EndOf(b.prefix)})
 	if err != nil {
@@ -71,6 +74,9 @@ func (b *backend) Find(ctx context.Context, name string) (found admin.Found, err
 func (b *backend) Wipe(ctx context.Context) error {
 	if !b.scoped {
 		return admin.ErrNoScope
+	}
+	if err := b.logIn(ctx); err != nil {
+		return err
 	}
 	return tools.Wipe(ctx, b.conn, b.prefix)
 }

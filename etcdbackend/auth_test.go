@@ -28,9 +28,9 @@ func withAuth(t *testing.T, opts ...testbed.Option) (c *testbed.Cluster, root *c
 
 var quickLogins = testbed.EtcdArgs("--bcrypt-cost=4")
 
-func enableAuth(t *testing.T, c *testbed.Cluster) {
+func enableAuth(t *testing.T, c *testbed.Cluster, configure ...func(*clientv3.Config)) {
 	t.Helper()
-	plain := connect(t, c.Addrs(), nil)
+	plain := connect(t, c.Addrs(), nil, configure...)
 	ctx := t.Context()
 	must := func(_ any, err error) {
 		t.Helper()
@@ -145,8 +145,38 @@ func TestOpenWithPasswordConnectsOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = d.Close(t.Context()) }()
+	if err := d.Check(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
 	if state := d.(*backend).cli.ActiveConnection().GetState(); state != connectivity.Ready || px.Stats().Conns != 1 {
 		t.Errorf("the client is %v, and there are %d connections; want only its own", state, px.Stats().Conns)
+	}
+}
+
+// Before the login, the server would take a client for the user of its certificate, who has no permissions here.
+func TestPasswordBesideCertificate(t *testing.T) {
+	t.Parallel()
+	c := testbed.Etcd(t, 1, testbed.Own(), quickLogins, testbed.EtcdMutualTLS())
+	s := c.Servers()[0]
+	enableAuth(t, c, func(cfg *clientv3.Config) { cfg.TLS = s.TLSConfig() })
+	u, err := serverurl.Parse("etcds://u:pw@" + s.Addr() + "?prefix=x&" + s.TLSParams(t, "nobody").Encode())
+	if err != nil {
+		t.Fatal(err)
+	}
+	u.Scope = "run"
+	for name, first := range map[string]func(*backend, context.Context) error{
+		"Check": (*backend).Check,
+		"Wipe":  (*backend).Wipe,
+		"Count": func(b *backend, ctx context.Context) error { _, err := b.Count(ctx); return err },
+	} {
+		d, err := openURL(bounded(t), u)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := first(d.(*backend), bounded(t)); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		_ = d.Close(t.Context())
 	}
 }
 

@@ -104,10 +104,8 @@ func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 // the cluster has no layout version yet, Check writes it.
 func (b *backend) Check(ctx context.Context) error {
 	b.started.Do(func() { go b.conn.StayConnected() })
-	if b.url != nil { // a client that is passed to New has logged in
-		if err := b.conn.FirstLogin(ctx); err != nil {
-			return b.conn.Wrap(err)
-		}
+	if err := b.logIn(ctx); err != nil {
+		return err
 	}
 	server, err := b.conn.Version(ctx)
 	if err != nil {

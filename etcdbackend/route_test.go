@@ -93,7 +93,7 @@ func TestAuditOfOneAddress(t *testing.T) {
 }
 
 // A program's first connection may already be a bad one.
-func TestOpenLogsInOnAnotherConnection(t *testing.T) {
+func TestFirstLoginOnAnotherConnection(t *testing.T) {
 	t.Parallel()
 	c, _ := withAuth(t)
 	px := c.Servers()[0].Proxy(t)
@@ -101,6 +101,9 @@ func TestOpenLogsInOnAnotherConnection(t *testing.T) {
 	client, err := distlock.Open(bounded(t), "etcd://u:pw@"+px.Addr()+"?prefix=x")
 	if err != nil {
 		t.Fatal(err)
+	}
+	if err := client.Ping(bounded(t)); err != nil {
+		t.Error(err)
 	}
 	client.Close()
 	eventually(t, soon, "all connections are closed", func() bool { return px.Stats().Open == 0 })

@@ -29,3 +29,14 @@ func openURL(_ context.Context, u *serverurl.URL) (driver.Driver, error) {
 	b.url, b.scoped, b.visitor = u, u.Scoped(), u.Visitor
 	return b, nil
 }
+
+// logIn must precede the first request of a driver from a URL. A client that is passed to New has logged in.
+func (b *backend) logIn(ctx context.Context) error {
+	if b.url == nil {
+		return nil
+	}
+	if err := b.conn.FirstLogin(ctx); err != nil {
+		return b.conn.Wrap(err)
+	}
+	return nil
+}

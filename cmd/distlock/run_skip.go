@@ -18,7 +18,7 @@ func (j *job) skip(ctx context.Context, client *distlock.Client) error {
 	if j.once == 0 && (j.verbose || j.maxTime > 0) {
 		info, _ := client.Inspect(ctx, j.name) // after an error, the next run will look again
 		if j.overdue(info.Requested) {
-			return j.badSkip(fmt.Errorf("lock %q is held by %s, which asked for it %s; that is longer than -max-time %v allows, so it may hang",
+			return j.badSkip(fmt.Errorf("lock %q is held by %s, which asked for it %s; that is longer than -max-time %v allows, so it hangs or has waited long",
 				j.name, holderOf(info), relative(info.Requested, time.Now()), j.maxTime))
 		}
 		why = fmt.Errorf("skipped: lock %q is held by %s", j.name, holderOf(info))

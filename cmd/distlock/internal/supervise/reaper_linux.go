@@ -19,7 +19,7 @@ func startReaper(supervisor int) (stop func()) {
 	reaper.Go(func() {
 		for open := true; open; _, open = <-wake {
 			for pid, _ := peekChildren(); pid != 0 && pid != supervisor; pid, _ = peekChildren() {
-				_, _ = syscall.Wait4(pid, nil, syscall.WNOHANG|syscall.WALL, nil) // cannot fail for a child that has ended
+				_, _ = syscall.Wait4(pid, nil, syscall.WNOHANG, nil) // cannot fail for a child that has ended
 			}
 		}
 	})

@@ -46,7 +46,7 @@ func becomeSubreaper() bool {
 // peekChildren returns a child that has ended, or 0, without reaping it. It also reports whether this
 // process has any children, dead or alive.
 func peekChildren() (ended int, exist bool) {
-	const all, options = 0, syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT | syscall.WALL
+	const all, options = 0, syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT // waitid takes no WALL before Linux 4.7
 	var info struct { // siginfo_t
 		_   [3]int32
 		_   [0]uintptr // aligns the union
