@@ -3,6 +3,7 @@ package distlock_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -69,6 +70,11 @@ func TestCloseWaitsForWork(t *testing.T) {
 				e.Is(l.Close(), nil)
 				if overruns := events.Of(distlock.EventOverrun); len(overruns) > 0 {
 					e.Errorf("work that keeps its lock is reported: %v", overruns)
+				}
+				for _, lost := range events.Of(distlock.EventLost) {
+					if lost.Level() != slog.LevelInfo {
+						e.Errorf("an orderly shutdown is logged as %v", lost.Level())
+					}
 				}
 			})
 		})

@@ -613,5 +613,5 @@ func ExampleWithLogger() {
 	client, _ := membackend.New(membackend.NewStore(), distlock.WithLogger(slog.New(handler)))
 	_, _ = client.Lock(context.Background(), "report")
 	_ = client.Close()
-	// Output: level=WARN msg="distlock: lost" backend=memory name=report token=32 error="distlock: lock \"report\" lost: closed"
+	// Output: level=INFO msg="distlock: lost" backend=memory name=report token=32 error="distlock: lock \"report\" lost: closed"
 }

@@ -25,13 +25,15 @@ groups:
           summary: "A job in the group {{ $labels.distlock_group }} has skipped a period."
           description: "The log of {{ $labels.instance }} names the period. Find out whether the job failed, took too long or had no replica, and make up for the work if it is needed."
 
-      # The last two lines find a loss before the first sample. Like the rule above, this one misses an event if a restarted
-      # instance has its old count again by then, and repeats one after a gap of more than an hour in the samples.
+      # A loss by Close is part of a shutdown. The last lines find a loss before the first sample. Like the rule above, this
+      # one misses an event if a restarted instance has its old count again by then, and repeats one after a gap of more
+      # than an hour in the samples.
       - alert: DistlockLockLost
         expr: |
-          increase(distlock_losses_total[15m]) > 0
-          or (max_over_time(distlock_losses_total[15m]) > 0
-            unless max_over_time(distlock_losses_total[15m]) == last_over_time(distlock_losses_total[1h] offset 15m))
+          increase(distlock_losses_total{error_type!="closed"}[15m]) > 0
+          or (max_over_time(distlock_losses_total{error_type!="closed"}[15m]) > 0
+            unless max_over_time(distlock_losses_total{error_type!="closed"}[15m])
+              == last_over_time(distlock_losses_total{error_type!="closed"}[1h] offset 15m))
         labels:
           severity: warning
         annotations:
