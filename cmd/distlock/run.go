@@ -141,6 +141,13 @@ func (j *job) noteRelease(_ context.Context, ev distlock.Event) {
 	}
 }
 
+// noteLinger tells the user why the run outlasts its command.
+func (j *job) noteLinger() {
+	if j.verbose {
+		j.warn(errors.New("the command has exited, but its background steps keep the lock; -leave-background would release it"))
+	}
+}
+
 // lockAndRun runs the command under the lock, or skips it.
 func (j *job) lockAndRun(ctx context.Context) (err error) {
 	client, err := j.connect(ctx)
@@ -213,7 +220,8 @@ func (j *job) run(_ context.Context, lock *distlock.Lock) error {
 	j.ran = true
 	r, err := j.runner.Run(supervise.Job{
 		Args: j.command, Env: commandEnv(lock),
-		MaxTime: j.maxTime, Grace: j.gracePeriod(), Overrun: j.overrun(), Strict: j.once > 0, LeaveBackground: j.leaveBackground,
+		MaxTime: j.maxTime, Grace: j.gracePeriod(), Overrun: j.overrun(), Strict: j.once > 0,
+		LeaveBackground: j.leaveBackground, OnLinger: j.noteLinger,
 	}, lock)
 	j.result = r
 	switch {

@@ -29,8 +29,8 @@ runs it at a time. If somebody else has the lock, it skips the command. In a cro
   */5 * * * *  /usr/local/bin/distlock run -max-time 1h backup -- /usr/local/bin/backup --full
   0 3 * * *    /usr/local/bin/distlock run -max-time 1h -once 48h invoices/$(date +\%F) -- /usr/local/bin/invoices
 
-The lock lasts until the command and its background steps have ended. Only a daemon, which begins
-a session of its own, runs on without it.
+The lock lasts until the command and its background steps have ended, but only the command's exit code
+counts. A process in a session of its own, such as a daemon or a step behind su -c, is not waited for.
 With -shared or -limit, several runs hold the lock together. A run without them holds it alone.
 With -once or -wait, distlock also waits while the lock server is down. With -v, it warns of that.
 It always waits for a server in quarantine, as after a restart of Redis, but not longer than -wait.
@@ -99,7 +99,7 @@ func parseRunArgs(env env, args []string) (*runArgs, error) {
 		return nil
 	})
 	flags.BoolVar(&a.leaveBackground, "leave-background", false, "release the lock when the command exits, and let its background processes run on without it")
-	flags.BoolVar(&a.verbose, "v", false, "say when the command is skipped, and warn of trouble with the lock server")
+	flags.BoolVar(&a.verbose, "v", false, "say when the command is skipped or leaves steps behind, and warn of trouble with the lock server")
 	if err := a.split(env, flags, args); err != nil {
 		return nil, err
 	}

@@ -66,6 +66,14 @@ func TestRunEndsWithSteps(t *testing.T) {
 	r.exits(0, "")
 	startRun(t, server, "-once", "1m", name, "--", "false").exits(0, "")
 
+	r = newBackgroundRun(t, server, name, "-v", "read line <&3 &")
+	r.Stderr = r.Stdout
+	if line := r.start().ready(); !strings.Contains(line, "-leave-background") {
+		t.Errorf("with -v, a run that waits for a step says %q", line)
+	}
+	r.stdin.Close()
+	r.exits(0, "")
+
 	r, name = start("-ttl 3s", plainStep)
 	if err := c.ForceUnlock(t.Context(), name, holder(name).Token); err != nil {
 		t.Fatal(err)

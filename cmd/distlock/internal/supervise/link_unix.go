@@ -86,6 +86,7 @@ const (
 	failed  event = "failed"  // to start the command, with Errno
 	started event = "started" // the command, as Pid
 	exited  event = "exited"  // the command has, and the rest depends on whether a signal caused that
+	lingers event = "lingers" // the job, since the command has left steps behind
 	stuck   event = "stuck"   // SIGKILL has not ended Pid
 	ended   event = "ended"   // with Result
 )

@@ -94,6 +94,10 @@ func (r *Runner) Run(job Job, lease Lease) (Result, error) {
 				command = rep.Pid
 			case exited:
 				settled = afterRunning(spread)
+			case lingers:
+				if job.OnLinger != nil {
+					job.OnLinger()
+				}
 			case stuck:
 				r.stuck(rep.Pid)
 			case failed:

@@ -67,6 +67,9 @@ type Job struct {
 	// LeaveBackground ends the job when the command exits. Otherwise it lasts until the command's steps have
 	// ended too. Those are all its descendants but daemons, which have begun a session of their own.
 	LeaveBackground bool
+
+	// OnLinger, if set, is called when the command has exited and the job goes on for its steps.
+	OnLinger func()
 }
 
 // A Lease is the right to run a job. *distlock.Lock implements it.

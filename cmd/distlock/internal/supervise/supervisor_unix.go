@@ -173,7 +173,10 @@ func (s *supervisor) step(t instant) (next instant, done bool) {
 	switch {
 	case !s.settled, s.killAt != never:
 	case working:
-		s.lingers = true
+		if !s.lingers {
+			s.lingers = true
+			report{Event: lingers}.write(s.link)
+		}
 	case !disturbed:
 		return never, true
 	case s.relay.due() == never:

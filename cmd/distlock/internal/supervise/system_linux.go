@@ -46,7 +46,8 @@ func becomeSubreaper() bool {
 // peekChildren returns a child that has ended, or 0, without reaping it. It also reports whether this
 // process has any children, dead or alive.
 func peekChildren() (ended int, exist bool) {
-	const all, options = 0, syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT // waitid takes no WALL before Linux 4.7
+	// WALL is not needed for orphans, and waitid refuses it before Linux 4.7.
+	const all, options = 0, syscall.WEXITED | syscall.WNOHANG | syscall.WNOWAIT
 	var info struct { // siginfo_t
 		_   [3]int32
 		_   [0]uintptr // aligns the union
