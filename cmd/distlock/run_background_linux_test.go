@@ -115,7 +115,7 @@ func TestRunHidesPassword(t *testing.T) {
 	for _, flag := range [][]string{
 		{"-server", "redis://:" + password + "@" + addr + "?quarantine=0"},
 		{"--server=redis://" + addr + "?quarantine=0&password=" + password},
-		{"-server", addr + ",password=" + password},
+		{"-server", addr + ",password=" + password + ",ssl=False"},
 	} {
 		r := newRun(t, "", append(flag, testbed.Name(t), "--", "sh", "-c", show)...)
 		if out := r.start().exits(0, anything); strings.Contains(out, password) || !strings.Contains(out, os.Args[0]) || !strings.Contains(out, addr) {

@@ -26,7 +26,7 @@ func TestMessagesSurviveTheLink(t *testing.T) {
 	}
 	flip := func() bool { return random.IntN(2) == 0 }
 	for range 500 {
-		job := Job{words(0), words(1), time.Duration(random.Int64()), time.Second, time.Minute, flip()}
+		job := Job{words(0), words(1), time.Duration(random.Int64()), time.Second, time.Minute, flip(), flip(), nil}
 		o := order{never, flip(), notice{syscall.SIGTERM, now(), byWitness}}
 		rep := report{ended, 7, syscall.ENOENT, Result{3, syscall.SIGKILL, flip(), flip(), flip()}}
 		var wire bytes.Buffer
