@@ -16,7 +16,7 @@ func TestCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		err := CutOff(t.Context(), &out, []string{"memory"}, 1000)
-		if want := "312ms over the end of its TTL, and 312ms over a rival"; err != nil || !strings.Contains(out.String(), want) {
+		if want := "3.012s over the end of its TTL, and 3.012s over a rival"; err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("got %q and %v, want %q", &out, err, want)
 		}
 	})
