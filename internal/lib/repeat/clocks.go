@@ -12,10 +12,13 @@ import (
 // No replica can tell whose clock is right. So one that is behind also runs a period that has really ended, if nobody
 // has tried it. The skip of a period that was tried is final. Otherwise each clock would get its own count of attempts.
 
-// mayRun reports whether a period has not ended by this replica's clock, or has an attempt without a successor.
+// mayRun reports whether a period has not ended by this replica's clock, or has an attempt without a successor. The
+// periods on record end it too, since they can be those of another schedule.
 func (v *visit) mayRun(due time.Time) bool {
-	end, ok := nextPeriod(v.schedule, due)
-	return !ok || end.After(v.began) || due.Equal(v.record.Attempt.Period)
+	next, _ := nextPeriod(v.schedule, due)
+	ends := func(start time.Time) bool { return start.After(due) && !start.After(v.began) }
+	r := &v.record
+	return due.Equal(r.Attempt.Period) || !slices.ContainsFunc([]time.Time{next, r.Attempt.Period, r.Success.Period, r.Failure.Period}, ends)
 }
 
 // skipIsFinal reports whether a period that is marked as skipped had been tried before that. The record shows this only
