@@ -134,9 +134,12 @@ func loss() []Case {
 				})
 				stop()
 				e.partition(a)
+				deadline := lk.ValidUntil()
 				e.lock(b, name)
 				if err := lk.Err(); !errors.Is(err, distlock.ErrLost) {
 					e.Errorf("two holders at once: a rival got the lock while the holder's Err() was %v", err)
+				} else if lead, margin := time.Since(deadline), e.ttl/10; lead < margin-e.ttl/100 { // the margin would hide the delay
+					e.Errorf("a rival got the lock %v after the holder's deadline, within the safety margin of %v", lead, margin)
 				}
 			},
 		},
