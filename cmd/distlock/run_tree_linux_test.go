@@ -144,6 +144,9 @@ func testWorkEndsFirst(t *testing.T, scheme string, servers []*testbed.Server, k
 	s.running = newRun(t, scheme+"://"+strings.Join(proxied, ","),
 		slices.Concat(strings.Fields("-ttl 9s -wait 1m "+ending.flags), []string{name, "--", "sh", "-c", "echo $$; " + script + "wait"})...)
 	s.Dir = dir
+	if way == "crash" { // Go's runtime can fault again while it prints the stack of a goroutine that is still running
+		s.Env = append(s.Env, "GOTRACEBACK=none")
+	}
 	withoutRoot(s.Cmd)
 	s.start()
 	s.command = s.readyPid()
