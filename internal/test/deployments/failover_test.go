@@ -42,6 +42,9 @@ func TestFailover(t *testing.T) {
 		case sentinelDeployment, haproxyDeployment, clusterDeployment, *postgresDeployment:
 			d.(quarantiner).turnQuarantineOff() // the pause after a promotion would hide how soon the Clients recover
 		}
+		if d, ok := d.(*postgresDeployment); ok {
+			d.outlastLoginRetry()
+		}
 		test(t, r, d)
 	})
 }

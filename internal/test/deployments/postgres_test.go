@@ -35,7 +35,7 @@ type postgresDeployment struct {
 	entrances []*testbed.Server
 	promoted  bool // since the last heal
 
-	quarantine string // for the URL; empty means the default
+	ttl, quarantine string // for the URL; empty means the default
 }
 
 func postgres(setup postgresSetup) func(*testing.T, ...testbed.Option) deployment {
@@ -147,6 +147,9 @@ func (d *postgresDeployment) url(t testing.TB) string {
 	u, err := url.Parse(d.entrances[0].PostgresURL())
 	must(t, err)
 	u.User, u.Host = url.UserPassword(appUser.name, appUser.password), strings.Join(testbed.Addrs(d.entrances), ",")
+	if d.ttl != "" {
+		u.RawQuery += "&ttl=" + d.ttl
+	}
 	if d.quarantine != "" {
 		u.RawQuery += "&quarantine=" + d.quarantine
 	}
@@ -157,6 +160,13 @@ func (d *postgresDeployment) url(t testing.TB) string {
 func (d *postgresDeployment) turnQuarantineOff() {
 	if d.standby != nil {
 		d.quarantine = "0"
+	}
+}
+
+// outlastLoginRetry is what the manual advises for PgBouncer's defaults. It affects the Clients that are opened afterwards.
+func (d *postgresDeployment) outlastLoginRetry() {
+	if d.bouncer != nil {
+		d.ttl, d.quarantine = "35s", "55s"
 	}
 }
 
