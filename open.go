@@ -41,7 +41,8 @@ import (
 // a slip that would choose other locks, such as an empty prefix or one in quotes.
 //
 // Open does not wait for the servers, so a program can start while they are down, and the first
-// call reports a wrong password or TLS setting. ctx is for the schemes of [Register].
+// call reports a wrong password or TLS setting. The exception is etcd with a password, where Open
+// tries for up to 4 s to log in, and fails if a server refuses that. ctx limits only this wait.
 //
 // [Client.Close] closes the connections. If the URL is invalid, the error matches ErrInvalid. No
 // error contains the password.

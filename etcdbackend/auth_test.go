@@ -2,6 +2,7 @@ package etcdbackend
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
+	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/serverurl"
 )
@@ -145,21 +147,27 @@ func TestOpenWithPasswordConnectsOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = d.Close(t.Context()) }()
-	if err := d.Check(bounded(t)); err != nil {
-		t.Fatal(err)
-	}
 	if state := d.(*backend).cli.ActiveConnection().GetState(); state != connectivity.Ready || px.Stats().Conns != 1 {
 		t.Errorf("the client is %v, and there are %d connections; want only its own", state, px.Stats().Conns)
 	}
 }
 
-// Before the login, the server would take a client for the user of its certificate, who has no permissions here.
+func TestOpenReportsWrongPassword(t *testing.T) {
+	t.Parallel()
+	c, _ := withAuth(t)
+	if _, err := distlock.Open(bounded(t), "etcd://u:wrong@"+c.Addrs()[0]); !errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, distlock.ErrUnavailable) {
+		t.Errorf("got %v, want the server's refusal", err)
+	}
+}
+
+// The server is down at Open. Before the login, it would take a client for the user of its certificate, who has no permissions here.
 func TestPasswordBesideCertificate(t *testing.T) {
 	t.Parallel()
 	c := testbed.Etcd(t, 1, testbed.Own(), quickLogins, testbed.EtcdMutualTLS())
 	s := c.Servers()[0]
 	enableAuth(t, c, func(cfg *clientv3.Config) { cfg.TLS = s.TLSConfig() })
-	u, err := serverurl.Parse("etcds://u:pw@" + s.Addr() + "?prefix=x&" + s.TLSParams(t, "nobody").Encode())
+	px := s.Proxy(t)
+	u, err := serverurl.Parse("etcds://u:pw@" + px.Addr() + "?prefix=x&" + s.TLSParams(t, "nobody").Encode())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -169,10 +177,12 @@ func TestPasswordBesideCertificate(t *testing.T) {
 		"Wipe":  (*backend).Wipe,
 		"Count": func(b *backend, ctx context.Context) error { _, err := b.Count(ctx); return err },
 	} {
+		px.Refuse()
 		d, err := openURL(bounded(t), u)
 		if err != nil {
 			t.Fatal(err)
 		}
+		px.Heal()
 		if err := first(d.(*backend), bounded(t)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}

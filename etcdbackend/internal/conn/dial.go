@@ -15,8 +15,8 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
-// Open returns a Conn for u, and the client that it uses. It sends no request, and leaves the login to FirstLogin,
-// which can get around a member that is frozen or cut off.
+// Open returns a Conn for u, and the client that it uses. It sends no request, and leaves the login to TryLogin and
+// FirstLogin, which can get around a member that is frozen or cut off.
 func Open(u *serverurl.URL, prefix string) (*Conn, *clientv3.Client, error) {
 	config := Config(u)
 	if config.Password == "" {

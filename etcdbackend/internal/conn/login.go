@@ -137,8 +137,21 @@ func (c *Conn) probe(ctx context.Context, r *route) bool {
 	return c.works(ctx, r)
 }
 
-// firstLoginTimeout limits FirstLogin.
+// firstLoginTimeout limits TryLogin and FirstLogin.
 const firstLoginTimeout = 4 * time.Second
+
+// TryLogin makes one attempt at the first login of a Conn from Open. It fails only if a server refuses that.
+func (c *Conn) TryLogin(ctx context.Context) error {
+	if c.account == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, firstLoginTimeout)
+	defer cancel()
+	if err := c.logIn(ctx, time.Time{}); err != nil && ctx.Err() == nil && !Unanswered(err) {
+		return c.Wrap(err)
+	}
+	return nil
+}
 
 // FirstLogin gets a token for a Conn from Open, if that has a password and has not logged in yet. Without a token, a
 // server would take the client for the user that its certificate names.
