@@ -24,15 +24,10 @@ func checkRepeat(t *testing.T, first, second *process) {
 	t.Log("a period that is done does not run again")
 	first.expect(none, "%s", in(1))
 
-	t.Log("one that was skipped without an attempt runs once, in the current version, if its clock is behind")
+	t.Log("nor does one that was skipped and has ended, in a replica whose schedule has no later one")
 	first.expect("[3]", "%s", in(3))
-	for _, p := range []*process{second, first} {
-		if p.version != releaseName {
-			p.expect("[2]", "%s", in(2))
-		}
-		p.expect(none, "%s", in(2))
-		p.expect(none, "%s", in(3))
-	}
+	second.expect(none, "%s", in(2))
+	second.expect(none, "%s", in(3))
 
 	t.Log("a run waits for the job's lock")
 	first.ask("lock %q", name)
