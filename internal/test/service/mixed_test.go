@@ -138,7 +138,7 @@ func (w *world) randomCall(client *distlock.Client) *call {
 		}
 	}
 	if r.IntN(5) == 0 {
-		c.opts = append(c.opts, distlock.WithFixedLease(pick(r, spans[4:])))
+		c.opts = append(c.opts, distlock.WithFixedLease(pick(r, spans[6:]))) // at least three margins
 	}
 	if r.IntN(4) == 0 {
 		c.maxHold = pick(r, spans)
