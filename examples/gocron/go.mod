@@ -1,6 +1,6 @@
 module example.com/distlock/examples/gocron
 
-go 1.26.0
+go 1.27.0
 
 require (
 	example.com/distlock v0.0.0
@@ -14,8 +14,8 @@ require (
 	github.com/redis/go-redis/v9 v9.24.1 // indirect
 	github.com/robfig/cron/v3 v3.0.1 // indirect
 	go.uber.org/atomic v1.12.0 // indirect
-	golang.org/x/sys v0.50.0 // indirect
-	golang.org/x/text v0.44.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 )
 
 replace example.com/distlock => ../..
