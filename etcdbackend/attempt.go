@@ -92,7 +92,7 @@ func (l *lock) leave(ctx context.Context, why error) error {
 
 // owns reports whether kv is the key that this attempt is known to have put. kv may be nil.
 func (l *lock) owns(kv *mvccpb.KeyValue) bool {
-	return kv != nil && string(kv.Key) == l.key && kv.CreateRevision == l.revision
+	return string(kv.GetKey()) == l.key && kv.CreateRevision == l.revision
 }
 
 func (l *lock) abortKey() string { return l.b.abort(l.lease.id, bucketOf(l.req.Name)) }
@@ -112,12 +112,12 @@ func (l *lock) send(ctx context.Context, txn *pb.TxnRequest, late *conn.Straggle
 // putRefused handles a put whose conditions were not met. found has a read for each condition: the key, the abort key,
 // and the first key of the queue if the lock had to be free. Unless the put must be sent again, err is its result.
 func (l *lock) putRefused(ctx context.Context, found []*pb.ResponseOp, lastAbort int64) (again bool, err error) {
-	own, abort := conn.FirstKey(found[0]), cmp.Or(conn.FirstKey(found[1]), &mvccpb.KeyValue{})
+	own, abort := conn.FirstKey(found[0]), conn.FirstKey(found[1])
 	switch {
 	case own != nil:
 		return l.keyExists(ctx, own)
-	case abort.ModRevision != lastAbort: // another attempt has written the abort key
-		l.abortRevision().Store(abort.ModRevision)
+	case abort.GetModRevision() != lastAbort: // another attempt has written the abort key
+		l.abortRevision().Store(abort.GetModRevision())
 		return true, nil
 	case len(found) == 2 || conn.FirstKey(found[2]) == nil: // then all conditions were met
 		return false, l.putFailed(l.b.conn.Wrap(conn.ErrReply))

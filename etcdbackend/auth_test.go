@@ -9,7 +9,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
@@ -133,7 +132,6 @@ func TestRenewDoesNotLogIn(t *testing.T) {
 	t.Log(r.tap.counts())
 }
 
-// etcd's client 3.6 connects as soon as it is made, so a client that only kept the password would double the connections.
 func TestOpenWithPasswordConnectsOnce(t *testing.T) {
 	t.Parallel()
 	c, _ := withAuth(t)
@@ -187,28 +185,6 @@ func TestPasswordBesideCertificate(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		_ = d.Close(t.Context())
-	}
-}
-
-// etcd's client 3.6 heeds grpc.WithBlock, also for the connections that New opens.
-func TestNewWithBlockingDialDuringOutage(t *testing.T) {
-	t.Parallel()
-	c, _ := withAuth(t)
-	px := c.Servers()[0].Proxy(t)
-	cli := connect(t, []string{px.Addr()}, nil, as("u"), func(cfg *clientv3.Config) {
-		cfg.DialTimeout, cfg.DialOptions = 0, append(cfg.DialOptions, grpc.WithBlock()) //nolint:staticcheck // programs still use it
-	})
-	px.Refuse()
-	ctx := bounded(t)
-	defer context.AfterFunc(ctx, func() { cli.Close() })() // ends a New that hangs
-	client, err := New(cli, &Options{Prefix: "x"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	px.Heal()
-	if err := client.Ping(ctx); err != nil {
-		t.Error(err)
 	}
 }
 

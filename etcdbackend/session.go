@@ -112,7 +112,7 @@ func (s *session) checkLocks(ctx context.Context) error {
 		return err
 	}
 	for i, l := range held {
-		if kvs[i] != nil && kvs[i].CreateRevision == l.revision {
+		if kvs[i].GetCreateRevision() == l.revision {
 			continue
 		}
 		if _, stillHeld := s.held.LoadAndDelete(l); stillHeld {

@@ -54,7 +54,7 @@ func (l *lock) Wait(ctx context.Context) (_ uint64, err error) {
 		watched := string(l.predecessor.Key)
 		err = l.b.conn.Watch(ctx, watched, func(_ bool, revision int64) (gone bool, err error) {
 			err = l.findPredecessor(ctx, revision)
-			return l.predecessor == nil || string(l.predecessor.Key) != watched, err
+			return string(l.predecessor.GetKey()) != watched, err
 		}, l.stillBehind, clientv3.WithFilterPut())
 	}
 	if err != nil {

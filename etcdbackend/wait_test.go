@@ -320,7 +320,7 @@ func TestFindPredecessorInLongQueue(t *testing.T) {
 	release(t, queue[18])
 	keys.Store(0)
 	l := queue[19]
-	if err := l.findPredecessor(bounded(t), 0); err != nil || l.predecessor == nil || string(l.predecessor.Key) != queue[17].key || keys.Load() > 3 {
+	if err := l.findPredecessor(bounded(t), 0); err != nil || string(l.predecessor.GetKey()) != queue[17].key || keys.Load() > 3 {
 		t.Errorf("found %v and %v with %d keys, want %s with at most 3", l.predecessor, err, keys.Load(), queue[17].key)
 	}
 }

@@ -94,8 +94,8 @@ func raise(ctx context.Context, kv clientv3.KV, key string, ours claim.Claim) (c
 	if stored && op.GetResponsePut() != nil {
 		return ours, nil
 	}
-	if found := op.GetResponseRange().GetKvs(); !stored && len(found) == 1 && found[0] != nil {
-		latest, err := claim.Parse(string(found[0].Value))
+	if found := op.GetResponseRange().GetKvs(); !stored && len(found) == 1 {
+		latest, err := claim.Parse(string(found[0].GetValue()))
 		if err != nil || latest.After(ours) {
 			return latest, err
 		}

@@ -53,7 +53,7 @@ func (c *Conn) BatchTxn(ctx context.Context, group string, req *pb.TxnRequest, l
 				return cmp.Or(err, got.err)
 			}
 		}
-		r, err = rpcTxn.send(ctx, c.transport, req, kvOptions...)
+		r, err = c.kv.Txn(ctx, req, kvOptions...)
 		return err
 	})
 	if err != nil {
@@ -89,7 +89,7 @@ func (c *Conn) sendBatch(ctx context.Context, calls []call) []result {
 // sendTogether nests the calls with these indexes in one transaction, and sets their results.
 func (c *Conn) sendTogether(ctx context.Context, indexes []int, calls []call, results []result) {
 	if len(indexes) == 1 {
-		r, err := rpcTxn.send(ctx, c.transport, calls[indexes[0]].req, kvOptions...)
+		r, err := c.kv.Txn(ctx, calls[indexes[0]].req, kvOptions...)
 		results[indexes[0]] = result{reply: r, err: err}
 		return
 	}
@@ -98,7 +98,7 @@ func (c *Conn) sendTogether(ctx context.Context, indexes []int, calls []call, re
 		req.Success = append(req.Success, OpTxn(calls[i].req))
 	}
 	req.Failure = quotaCheck(req.Success)
-	r, err := rpcTxn.send(ctx, c.transport, req, kvOptions...)
+	r, err := c.kv.Txn(ctx, req, kvOptions...)
 	for n, i := range indexes {
 		if results[i] = (result{err: err, batched: true}); err == nil {
 			results[i].reply = r.Responses[n].GetResponseTxn()

@@ -59,7 +59,8 @@ func (c *Conn) CompareEndpoints(ctx context.Context) error {
 func (c *Conn) alone(ctx context.Context, r *route) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout())
 	defer cancel()
-	list, err := rpcMemberList.sendOn(ctx, c.transport, r, &pb.MemberListRequest{})
+	list := new(pb.MemberListResponse)
+	err := c.transport.invoke(ctx, r, pb.Cluster_MemberList_FullMethodName, &pb.MemberListRequest{}, list)
 	return err == nil && len(list.Members) == 1
 }
 
@@ -72,7 +73,7 @@ func (c *Conn) findLease(ctx context.Context, endpoints []string, id int64) (hom
 	}
 	results := make(chan result, len(endpoints))
 	for _, endpoint := range endpoints {
-		go func() { // dialEndpoint may wait for a frozen member
+		go func() {
 			cc, err := dialEndpoint(c.cli, endpoint)
 			if err != nil {
 				results <- result{}
@@ -115,7 +116,8 @@ const (
 )
 
 func (c *Conn) askForLease(ctx context.Context, r *route, id int64) leaseAnswer {
-	switch reply, err := rpcTimeToLive.sendOn(ctx, c.transport, r, &pb.LeaseTimeToLiveRequest{ID: id}); {
+	reply := new(pb.LeaseTimeToLiveResponse)
+	switch err := c.transport.invoke(ctx, r, pb.Lease_LeaseTimeToLive_FullMethodName, &pb.LeaseTimeToLiveRequest{ID: id}, reply); {
 	case err != nil:
 		return noAnswer
 	case reply.GrantedTTL > 0:

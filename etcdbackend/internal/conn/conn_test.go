@@ -113,7 +113,7 @@ func TestClientLibraryDoesNotRetry(t *testing.T) {
 	go func() { _ = s.Serve(ln) }()
 	t.Cleanup(s.Stop)
 	c := open(t, ln.Addr().String())
-	if _, err := rpcTxn.send(bounded(t), c.transport, &pb.TxnRequest{}); status.Code(err) != codes.Canceled || p.n.Load() != 1 {
+	if _, err := c.kv.Txn(bounded(t), &pb.TxnRequest{}); status.Code(err) != codes.Canceled || p.n.Load() != 1 {
 		t.Errorf("%v after %d requests, want Canceled after one", err, p.n.Load())
 	}
 }

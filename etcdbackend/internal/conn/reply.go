@@ -72,7 +72,7 @@ func AnswersRange(req *pb.RangeRequest, r *pb.RangeResponse) bool {
 		return bytes.Equal(key, req.Key) || bytes.Compare(req.Key, key) < 0 && bytes.Compare(key, req.RangeEnd) < 0
 	}
 	for _, kv := range r.Kvs {
-		if kv == nil || kv.CreateRevision <= 0 || !matches(kv.Key) {
+		if kv.GetCreateRevision() <= 0 || !matches(kv.Key) {
 			return false
 		}
 	}
@@ -111,7 +111,7 @@ func (s checkedStream) RecvMsg(m any) error {
 		switch {
 		case err != nil, !ok:
 			return err
-		case r.Header == nil, slices.ContainsFunc(r.Events, func(e *mvccpb.Event) bool { return e == nil || e.Kv == nil }):
+		case r.Header == nil, slices.ContainsFunc(r.Events, func(e *mvccpb.Event) bool { return e.GetKv() == nil }):
 			return ErrReply
 		case r.Created && (r.Canceled || r.WatchId == clientv3.InvalidWatchID):
 			return errWatchRefused

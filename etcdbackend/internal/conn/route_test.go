@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -100,20 +99,6 @@ func TestSearchPrefersAnotherMember(t *testing.T) {
 	}
 	if len(first) != 2 {
 		t.Errorf("all searches begin with %v", first)
-	}
-}
-
-// With grpc.WithBlock, etcd's client 3.6 returns from Dial only when the member has answered.
-func TestBlockingDialDoesNotDelaySearch(t *testing.T) {
-	server := testbed.Etcd(t, 1).Servers()[0]
-	healthy, frozen := server.Proxy(t), server.Proxy(t)
-	frozen.Cut()
-	c := open(t, healthy.Addr(), grpc.WithBlock()) //nolint:staticcheck // programs still use it
-	c.cli.SetEndpoints(healthy.Addr(), frozen.Addr())
-	r, began := c.transport.route.Load(), time.Now()
-	r.endpoint = healthy.Addr() // so that the search tries it last
-	if replaced(t, c, r); time.Since(began) >= maxBlockingDial {
-		t.Errorf("the search has taken %v", time.Since(began))
 	}
 }
 
@@ -267,16 +252,12 @@ type greeting struct {
 	tls  bool
 }
 
-// greeter returns a client whose endpoint has changed from first to later, and the greeting of its first connection
-// to another address than first. etcd's client 3.6 connects to first at once.
+// greeter returns a client whose endpoint has changed from first to later, and the greeting of its first connection.
 func greeter(t *testing.T, first, later string, config *tls.Config) (*clientv3.Client, <-chan greeting) {
 	t.Helper()
 	greetings := make(chan greeting, 1)
 	var once sync.Once
 	dial := grpc.WithContextDialer(func(_ context.Context, addr string) (net.Conn, error) {
-		if strings.HasSuffix(first, addr) {
-			return nil, errNotConnected
-		}
 		client, server := net.Pipe()
 		go func() {
 			defer server.Close()

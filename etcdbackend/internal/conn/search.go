@@ -4,7 +4,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -79,22 +78,18 @@ func (c *Conn) search(r *route, keep bool) {
 
 // tryEndpoints begins one detour after the other, until trial ends.
 func (c *Conn) tryEndpoints(trial context.Context, old *route, gap time.Duration) {
-	var previous atomic.Pointer[grpc.ClientConn]
-	for i, endpoint := range c.candidates(old) {
-		if i > 0 && task.Sleep(trial, task.Jitter(gap)) {
-			if cc := previous.Swap(nil); cc != nil && cc.GetState() == connectivity.Ready {
-				task.Sleep(trial, task.Jitter(searchPause)) // that member is alive, and probably waits for an election
-			}
+	var previous *grpc.ClientConn
+	for _, endpoint := range c.candidates(old) {
+		if previous != nil && task.Sleep(trial, task.Jitter(gap)) && previous.GetState() == connectivity.Ready {
+			task.Sleep(trial, task.Jitter(searchPause)) // that member is alive, and probably waits for an election
 		}
 		if trial.Err() != nil || c.cli.Ctx().Err() != nil || old.ctx.Err() != nil {
 			return // even a canceled request makes gRPC connect
 		}
-		go func() { // dialEndpoint may wait for a frozen member
-			if cc, err := dialEndpoint(c.cli, endpoint, c.nextAddress(endpoint)...); err == nil {
-				previous.Store(cc)
-				c.detour(trial, old, endpoint, cc)
-			}
-		}()
+		if cc, err := dialEndpoint(c.cli, endpoint, c.nextAddress(endpoint)...); err == nil {
+			previous = cc
+			go c.detour(trial, old, endpoint, cc)
+		}
 	}
 }
 

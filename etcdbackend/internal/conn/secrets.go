@@ -31,7 +31,7 @@ func (c currentTLS) Clone() credentials.TransportCredentials { return c }
 // currentPassword puts the user and the current password into each login.
 func currentPassword(u *serverurl.URL) grpc.UnaryClientInterceptor {
 	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		if method != string(rpcAuthenticate) {
+		if method != pb.Auth_Authenticate_FullMethodName {
 			return invoke(ctx, method, req, reply, cc, opts...)
 		}
 		try := func(password string) error {

@@ -3,10 +3,10 @@ package conn
 import (
 	"context"
 	"errors"
-	"path"
 	"slices"
 	"sync/atomic"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -18,7 +18,7 @@ import (
 type transport struct {
 	route    *atomic.Pointer[route] // shared by the transports of a Conn
 	password bool                   // the Conn can log in
-	opening  atomic.Int32           // number of running calls of newStream
+	opening  atomic.Int32           // number of running calls of NewStream
 
 	// tokenWorked says that a request for keys has succeeded since the last login. Some servers take any token for
 	// other requests.
@@ -29,19 +29,23 @@ type transport struct {
 // for a login, and log it.
 var requireLeader = metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 
-// invoke sends a request. A member that has no leader refuses it at once. A reply that does not
+// Invoke sends a request. A member that has no leader refuses it at once. A reply that does not
 // answer the request becomes ErrReply.
 //
-// invoke cancels the request's context to keep the library from doing two things:
+// Invoke cancels the request's context to keep the library from doing two things:
 //
 //   - It would repeat the request without reporting it, after the errors Canceled and
 //     DeadlineExceeded, which a gRPC proxy may return.
 //   - It would repeat a request whose token the server has refused. retry logs in first.
+func (t *transport) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
+	return t.invoke(ctx, t.route.Load(), method, args, reply, opts...)
+}
+
 func (t *transport) invoke(ctx context.Context, r *route, method string, args, reply any, opts ...grpc.CallOption) error {
 	ctx, cancel := bind(metadata.NewOutgoingContext(ctx, requireLeader), r.ctx)
 	defer cancel()
 	var tokenErr atomic.Pointer[error]
-	err := r.cc.Invoke(ctx, method, args, reply, append(slices.Clip(opts), grpc.StaticMethod(), grpc.OnFinish(func(err error) {
+	err := r.cc.Invoke(ctx, method, args, reply, append(slices.Clip(opts), grpc.OnFinish(func(err error) {
 		if t.needsLogin(err) {
 			tokenErr.Store(new(err))
 			cancel()
@@ -52,7 +56,7 @@ func (t *transport) invoke(ctx context.Context, r *route, method string, args, r
 	switch {
 	case err == nil && !answers(args, reply):
 		return ErrReply
-	case err == nil && (method == string(rpcTxn) || method == string(rpcRange)):
+	case err == nil && (method == pb.KV_Txn_FullMethodName || method == pb.KV_Range_FullMethodName):
 		t.tokenWorked.Store(true)
 	case err != nil && tokenErr.Load() != nil:
 		return *tokenErr.Load()
@@ -66,14 +70,13 @@ func (t *transport) needsLogin(err error) bool {
 	return t.password && (errors.Is(err, rpctypes.ErrInvalidAuthToken) || errors.Is(err, rpctypes.ErrAuthOldRevision) || errors.Is(err, rpctypes.ErrUserEmpty))
 }
 
-// newStream opens a checkedStream.
-func (t *transport) newStream(ctx context.Context, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+// NewStream opens a checkedStream.
+func (t *transport) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	t.opening.Add(1)
 	defer t.opening.Add(-1)
 	r := t.route.Load()
 	ctx, cancel := bind(ctx, r.ctx)
-	desc := &grpc.StreamDesc{StreamName: path.Base(method), ClientStreams: true, ServerStreams: true}
-	s, err := r.cc.NewStream(ctx, desc, method, append(slices.Clip(opts), grpc.StaticMethod(), grpc.OnFinish(func(error) { cancel() }))...)
+	s, err := r.cc.NewStream(ctx, desc, method, append(slices.Clip(opts), grpc.OnFinish(func(error) { cancel() }))...)
 	if err == nil {
 		return checkedStream{s, make(map[int64]bool)}, nil
 	}

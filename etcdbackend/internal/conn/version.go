@@ -31,7 +31,7 @@ func (v Version) TooOld() bool { return v.Before(3, 5, 13) }
 // Version returns the version of one member, or "" if it tells only root. Such a server is not TooOld.
 func (c *Conn) Version(ctx context.Context) (v Version, err error) {
 	err = c.retry(ctx, func(ctx context.Context) error {
-		r, err := rpcStatus.send(ctx, c.transport, &pb.StatusRequest{})
+		r, err := pb.NewMaintenanceClient(c.transport).Status(ctx, &pb.StatusRequest{})
 		if errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) ||
 			status.Convert(err).Message() == "auth: permission denied" { // the server's own error, if it was not converted for gRPC
 			return nil

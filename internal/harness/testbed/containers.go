@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log"
 	"maps"
 	"net"
 	"os"
@@ -19,7 +18,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/client"
 	"github.com/testcontainers/testcontainers-go"
-	tclog "github.com/testcontainers/testcontainers-go/log"
+	"github.com/testcontainers/testcontainers-go/log"
 )
 
 // reachTimeout is the time in which a server that listens in a container must respond.
@@ -39,7 +38,7 @@ type containers struct {
 // be available. Containers are removed by this package, by the janitor, or by the next
 // Bed that uses the slot.
 var prepareLibrary = sync.OnceValue(func() error {
-	tclog.SetDefault(log.New(io.Discard, "", 0))
+	log.SetDefault(log.NewNoopLogger())
 	return os.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true")
 })
 
