@@ -8,12 +8,11 @@ import (
 
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/memserver"
 )
 
 var (
-	prompt       = kind{Options: memserver.Options{Prompt: true}}
-	promptPolled = kind{Options: memserver.Options{Prompt: true, PolledQueue: true}}
+	prompt       = kind{Prompt: true}
+	promptPolled = kind{Prompt: true, PolledQueue: true}
 )
 
 // A call is a call of a driver's method. A hook may change its arguments before send, and its results afterwards.

@@ -94,8 +94,7 @@ func TestLastSuccessComesFromTheServer(t *testing.T) {
 func TestReplicaThatFindsAMarkReportsNothing(t *testing.T) {
 	bubble(t, nil, func(e *env) {
 		stop := e.repeat(e.rival, succeed)
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		stop()
 		time.Sleep(3 * time.Second)
 		defer e.repeat(e.rival, succeed)() // skips two periods and runs the third

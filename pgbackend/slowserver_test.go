@@ -54,7 +54,7 @@ func (s *slowServer) database(t *testing.T) *database {
 	if s.configure != nil {
 		s.configure(config)
 	}
-	db, err := newDatabase(config, settings{Options: Options{MaxConns: cmp.Or(s.maxConns, 4)}})
+	db, err := newDatabase(config, settings{MaxConns: cmp.Or(s.maxConns, 4)})
 	must(t, err)
 	config.ConnConfig.ValidateConnect = nil
 	t.Cleanup(db.close)

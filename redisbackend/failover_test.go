@@ -233,7 +233,7 @@ func TestRepairDuringRelease(t *testing.T) {
 func TestLedgerIsBounded(t *testing.T) {
 	g := ledger{wake: func() {}}
 	for i := range 2 * maxReleases {
-		l := &lock{Request: driver.Request{Name: fmt.Sprint(i), TTL: time.Millisecond}}
+		l := &lock{Name: fmt.Sprint(i), TTL: time.Millisecond}
 		g.hold(l)
 		g.forget(l)
 		g.release(l)
@@ -242,7 +242,7 @@ func TestLedgerIsBounded(t *testing.T) {
 	if len(g.held) != 0 || len(g.released) != maxReleases {
 		t.Errorf("%d locks and %d releases, want 0 and %d", len(g.held), len(g.released), maxReleases)
 	}
-	g.hold(&lock{Request: driver.Request{Name: "never released", TTL: time.Millisecond}})
+	g.hold(&lock{Name: "never released", TTL: time.Millisecond})
 	eventually(t, "the entries have expired", func() bool { return len(g.buckets()) == 0 })
 }
 

@@ -64,7 +64,7 @@ func FuzzMajorityOfValues(f *testing.F) {
 		const n, majority = 5, 3
 		var items []redisnode.Item
 		for pair := range slices.Chunk(data[:min(len(data)/2, n)*2], 2) {
-			items = append(items, redisnode.Item{Value: redisnode.Value{Owner: string(pair[:1]), Number: uint64(pair[1])}})
+			items = append(items, redisnode.Item{Owner: string(pair[:1]), Number: uint64(pair[1])})
 		}
 		var v redisnode.Value
 		if most := mostCommon(items); len(most) >= majority {

@@ -69,15 +69,15 @@ func parseACL(text string) (acl []zk.ACL, ok bool) {
 	perms := map[rune]int32{'c': zk.PermCreate, 'd': zk.PermDelete, 'r': zk.PermRead, 'w': zk.PermWrite, 'a': zk.PermAdmin}
 	for entry := range strings.SplitSeq(text, ",") {
 		scheme, rest, _ := strings.Cut(strings.TrimSpace(entry), ":")
-		i := strings.LastIndex(rest, ":")
-		if scheme == "" || i < 0 || i == len(rest)-1 {
+		id, letters, _ := strings.CutLast(rest, ":")
+		if scheme == "" || letters == "" {
 			return nil, false
 		}
-		a := zk.ACL{Scheme: strings.ToLower(scheme), ID: rest[:i]}
+		a := zk.ACL{Scheme: strings.ToLower(scheme), ID: id}
 		if a.Scheme == "digest" { // the hash is in base64, and a URL's query turns + into a space
 			a.ID = strings.ReplaceAll(a.ID, " ", "+")
 		}
-		for _, letter := range strings.ToLower(rest[i+1:]) {
+		for _, letter := range strings.ToLower(letters) {
 			if perms[letter] == 0 {
 				return nil, false
 			}

@@ -185,7 +185,7 @@ func TestRenderService(t *testing.T) {
 }
 
 func TestPriceOfFairness(t *testing.T) {
-	text := render([]result{{row: row{workload: clients}, scores: []*score{
+	text := render([]result{{workload: clients, scores: []*score{
 		{contestant: "other", turns: []turn{{cycles: 800, passed: 0.07}}},
 		{contestant: unfairName, turns: []turn{{cycles: 1000}}},
 		{contestant: distlockName, turns: []turn{{cycles: 600}}},

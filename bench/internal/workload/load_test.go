@@ -110,7 +110,7 @@ func TestLoad(t *testing.T) {
 
 func TestShareOutOfTurn(t *testing.T) {
 	sum := newTally()
-	early, late := sample{release: 1, grant: grant{outOfTurn: true}}, sample{release: 1, grant: grant{overtaken: true}}
+	early, late := sample{release: 1, outOfTurn: true}, sample{release: 1, overtaken: true}
 	sum.addSamples([]sample{early, early, early, late, {acquire: 1}}) // the last one got no grant
 	sum.addRound(load{contenders: 1}, measurement{elapsed: time.Second}, []*contender{{cycles: 4}})
 	if got := sum.result(); got.OutOfTurn != 0.75 || got.Overtaken != 0.25 {

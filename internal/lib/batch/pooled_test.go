@@ -80,8 +80,7 @@ func TestPooledCallPassesManyDeadRequests(t *testing.T) {
 		defer b.Close()
 		for i := range 100 {
 			_ = b.Go(time.Time{}, i, func(int) {})
-			time.Sleep(maxSlow)
-			synctest.Wait()
+			synctest.Sleep(maxSlow)
 			if n := int(sent.Load()); n != i+1 {
 				t.Fatalf("%d of %d calls were sent", n, i+1)
 			}

@@ -43,7 +43,7 @@ func TestAuditWithQuarantine(t *testing.T) {
 		info := redisnode.Info{"redis_version": "6.0.16", "run_id": "1", "aof_enabled": "0", "maxmemory": "100", "maxmemory_policy": policy}
 		return &Server{info: info, Limits: limits}
 	}
-	withoutInfo := &Server{config: map[string]string{"appendfsync": "everysec"}, Limits: Limits{Blind: true}}
+	withoutInfo := &Server{config: map[string]string{"appendfsync": "everysec"}, Blind: true}
 	for _, c := range []struct {
 		server *Server
 		q      quarantine.Policy

@@ -77,12 +77,12 @@ func (u *URL) parseOpaque(rest string) error {
 
 	u.forDriver = u.Scheme.Name + "://"
 	hosts := authority
-	if i := strings.LastIndex(authority, "@"); i >= 0 {
-		if err := u.setUser(authority[:i]); err != nil {
+	if login, rest, ok := strings.CutLast(authority, "@"); ok {
+		if err := u.setUser(login); err != nil {
 			return err
 		}
-		u.forDriver += escapeLogin.Replace(trim(authority[:i])) + "@"
-		hosts = authority[i+1:]
+		u.forDriver += escapeLogin.Replace(trim(login)) + "@"
+		hosts = rest
 	}
 	u.forDriver += hosts
 	if hasPath {

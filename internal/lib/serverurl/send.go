@@ -23,7 +23,7 @@ func (u *URL) Send(w io.Writer) error { return json.NewEncoder(w).Encode(message
 
 // Receive reads the URL that Send has written. It may read beyond it.
 func Receive(r io.Reader) (*URL, error) {
-	m := message{source: source{Files: map[string][]byte{}}}
+	m := message{Files: map[string][]byte{}}
 	if json.NewDecoder(r).Decode(&m) != nil || m.Files == nil { // the error might quote a secret
 		return nil, errors.New("server URL: none was received")
 	}

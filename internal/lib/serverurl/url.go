@@ -132,11 +132,11 @@ func parseURL(text string) (*URL, error) {
 	case strings.HasSuffix(hosts, ":") && strings.HasPrefix(tail, "//"):
 		return nil, fmt.Errorf("must have only one scheme, as in %s://host1,host2", name)
 	}
-	if i := strings.LastIndex(hosts, "@"); i >= 0 {
-		if err := u.setUser(hosts[:i]); err != nil {
+	if login, rest, ok := strings.CutLast(hosts, "@"); ok {
+		if err := u.setUser(login); err != nil {
 			return nil, err
 		}
-		hosts = hosts[i+1:]
+		hosts = rest
 	}
 	socket := slices.Contains(socketSchemes, name)
 	if !socket {

@@ -48,7 +48,7 @@ func (s etcdSetup) start(t *testing.T, more ...testbed.Option) etcdDeployment {
 	if s.balanced {
 		opts = append(opts, testbed.Zones())
 	}
-	d := etcdDeployment{quorum: quorum{caps: capabilities(t, "etcd"), cluster: testbed.Etcd(t, members, quorumOptions(opts, more)...)}, login: s.login}
+	d := etcdDeployment{caps: capabilities(t, "etcd"), cluster: testbed.Etcd(t, members, quorumOptions(opts, more)...), login: s.login}
 	if s.login != anonymous {
 		d.enableAuth(t)
 	}

@@ -7,13 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
 // viewOf returns a Sentinel that has just named primary. Its peers' IDs are also their addresses.
 func viewOf(primary string, peers ...string) *sentinel {
-	s := &sentinel{SentinelView: redisconn.SentinelView{Primary: primary, Peers: map[string]string{}}, viewed: time.Now()}
+	s := &sentinel{Primary: primary, Peers: map[string]string{}, viewed: time.Now()}
 	for _, id := range peers {
 		s.Peers[id] = id
 	}

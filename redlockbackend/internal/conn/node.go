@@ -80,7 +80,7 @@ func (n *Node) sendBatch(ctx context.Context, calls []func(*Node) redisconn.Call
 		return nil
 	})
 	if err != nil {
-		replies = slices.Repeat([]signedReply{{Reply: redisconn.Reply{Err: err}}}, len(calls))
+		replies = slices.Repeat([]signedReply{{Err: err}}, len(calls))
 	}
 	err = replies[len(replies)-1].Err
 	n.silent.Store(!answered(err))

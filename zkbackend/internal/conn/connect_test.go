@@ -123,8 +123,7 @@ func elect(t *testing.T, ttl, age, election time.Duration) (dials float64, late 
 			s.from = time.Now().Add(-age)
 			s.conn.Close()
 		}
-		time.Sleep(election)
-		synctest.Wait()
+		synctest.Sleep(election)
 		electing.Store(false)
 		elected := time.Now()
 		for _, s := range sessions {

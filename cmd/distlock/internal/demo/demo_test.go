@@ -176,11 +176,11 @@ func TestSabotage(t *testing.T) {
 }
 
 func TestFenceThatForgets(t *testing.T) {
-	timeline, err := playTake(t, testPool(t, Config{}), take{backend: onRedis, scene: scene{holders: two, play: func(s *stage) string {
+	timeline, err := playTake(t, testPool(t, Config{}), take{backend: onRedis, holders: two, play: func(s *stage) string {
 		_, err := s.db.Exec(`CREATE TRIGGER forget AFTER INSERT ON distlock_fence BEGIN DELETE FROM distlock_fence; END`)
 		s.must(err)
 		return failover.scenes[0].play(s)
-	}}}, nil)
+	}}, nil)
 	if err == nil || !strings.Contains(err.Error(), "a later holder") || strings.Contains(timeline, "REFUSES") {
 		t.Errorf("got error %v, want one about the fence\n%s", err, timeline)
 	}

@@ -51,7 +51,7 @@ func (s *stage) setServer(i int, st state) {
 		if v.probe != nil {
 			v.probe.stop()
 		}
-		*v = serverView{Name: v.Name, State: st, reading: reading{Silent: true, at: time.Now()}}
+		*v = serverView{Name: v.Name, State: st, Silent: true, at: time.Now()}
 	})
 	if st != running || s.page == nil {
 		return

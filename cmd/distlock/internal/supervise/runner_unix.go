@@ -85,9 +85,9 @@ func (r *Runner) Run(job Job, lease Lease) (Result, error) {
 		case <-settled:
 			send(order{Settled: true})
 		case s := <-r.signals:
-			send(order{notice: notice{Signal: s.(syscall.Signal), At: now()}})
+			send(order{Signal: s.(syscall.Signal), At: now()})
 		case s := <-echoes:
-			send(order{notice: notice{Signal: s, At: now(), By: byWitness}})
+			send(order{Signal: s, At: now(), By: byWitness})
 		case rep := <-reports:
 			switch rep.Event {
 			case started:

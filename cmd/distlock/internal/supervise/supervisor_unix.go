@@ -50,7 +50,7 @@ func supervise(l link) {
 	}
 	s := &supervisor{job: job, link: l, told: map[int]bool{}, deadline: first.Deadline, timeout: never, killAt: never}
 	if s.deadline <= now() {
-		report{Event: ended, Result: Result{Expired: true}}.write(l)
+		report{Event: ended, Expired: true}.write(l)
 		return
 	}
 	alarm := newAlarm()

@@ -73,8 +73,7 @@ func TestEarlyWakesKeepTheTimer(t *testing.T) {
 		defer c.Close()
 		after := func(what string, d time.Duration, want int) {
 			t.Helper()
-			time.Sleep(d)
-			synctest.Wait()
+			synctest.Sleep(d)
 			running.mu.Lock()
 			defer running.mu.Unlock()
 			if running.wakes != want || stopped.wakes != 0 {

@@ -173,8 +173,7 @@ func TestTimeToStopFollowsTheLimit(t *testing.T) {
 	coretest.Bubble(t, kind{Quarantine: ttl}, func(e *env) {
 		lk := e.Lock(e.Locker("a", distlock.WithTTL(long), distlock.WithMaxHold(time.Second)), "x")
 		<-lk.Context(bg).Done()
-		time.Sleep(margin)
-		synctest.Wait()
+		synctest.Sleep(margin)
 		e.Free()
 	})
 }

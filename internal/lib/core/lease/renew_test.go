@@ -137,12 +137,10 @@ func TestManyLocksAreRenewedAFewBatchesAtATime(t *testing.T) {
 		}
 		f := e.Inject(memserver.Fault{Op: memserver.Renew, Times: -1, Kind: memserver.SlowReply, Delay: ttl / 100})
 		n := f.Hits()
-		time.Sleep(ttl / 3)
-		synctest.Wait()
+		synctest.Sleep(ttl / 3)
 		for range 100 {
 			before := f.Hits()
-			time.Sleep(ttl / 100)
-			synctest.Wait()
+			synctest.Sleep(ttl / 100)
 			if now := f.Hits(); now-before > 8 {
 				e.Fatalf("%d renewals at once", now-before)
 			}
@@ -289,8 +287,7 @@ func TestRenewFailsIfItsReplyIsLate(t *testing.T) {
 		if until := lk.ValidUntil(); until.After(deadline) {
 			e.Errorf("the deadline has moved by %v", until.Sub(deadline))
 		}
-		time.Sleep(time.Until(deadline))
-		synctest.Wait()
+		synctest.Sleep(time.Until(deadline))
 		select {
 		case <-lk.Lost():
 		default:
@@ -369,8 +366,7 @@ func TestHeldLocksCostNoGoroutine(t *testing.T) {
 		for i := range 1000 {
 			e.Lock(l, fmt.Sprint(i))
 		}
-		time.Sleep(2*ttl + time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(2*ttl + time.Millisecond)
 		if after := runtime.NumGoroutine(); after > before+5 {
 			e.Errorf("%d goroutines for 1000 locks", after-before)
 		}
@@ -489,8 +485,7 @@ func TestExpiredSessionLosesAllLocksAndIsEnded(t *testing.T) {
 			e.Lost(lk, ttl, distlock.ReasonExpired)
 		}
 		e.Took(start, ttl-margin, ttl-margin)
-		time.Sleep(margin)
-		synctest.Wait()
+		synctest.Sleep(margin)
 		select {
 		case <-end.Reached():
 		default:

@@ -148,7 +148,7 @@ func (t site) steps() (steps []step[scene]) {
 	})
 	add("the address moves back", func(s *scene) bool {
 		r := record{exists: true, valid: true, sameRun: true}
-		return t.gap == moveBack && t.move(s, server{data: data{version: true, record: r}, uptime: lookLength})
+		return t.gap == moveBack && t.move(s, server{version: true, record: r, uptime: lookLength})
 	})
 	return steps
 }
