@@ -47,13 +47,15 @@ type Config struct {
 	Log io.Writer
 
 	// Only tests set these.
-	network     string // replaces the host's network
+	network     string // replaces the value of networkVar
+	hostNetwork string // replaces the host's network
 	imagePrefix string // starts the names of built images
 	registry    string // starts the names of pulled images
 }
 
 func (cfg Config) withDefaults() Config {
 	cfg.Provider = cmp.Or(cfg.Provider, os.Getenv("DISTLOCK_TESTBED"), "auto")
+	cfg.network = cmp.Or(cfg.network, strings.ToLower(strings.TrimSpace(os.Getenv(networkVar))))
 	cfg.imagePrefix = cmp.Or(cfg.imagePrefix, "distlock-")
 	if cfg.Log == nil {
 		cfg.Log = os.Stderr
@@ -117,6 +119,9 @@ func (b *Bed) choose(ctx context.Context) (describe string, err error) {
 			Help: "set DISTLOCK_TESTBED=external and the addresses of running servers",
 		}
 	}
+	if !slices.Contains([]string{"", "host", "published"}, b.cfg.network) {
+		return "", fmt.Errorf("testbed: %s=%.40q: choose host or published, or leave it empty", networkVar, b.cfg.network)
+	}
 	s, err := takeSlot()
 	if err != nil {
 		return "", err
@@ -131,7 +136,7 @@ func (b *Bed) choose(ctx context.Context) (describe string, err error) {
 	}
 	switch b.cfg.Provider {
 	case "processes":
-		b.provider = &processes{slot: s, log: b.cfg.Log}
+		b.provider = newProcesses(s, b.cfg.Log)
 	case "containers", "auto":
 		p, err := newContainers(ctx, s, b.cfg)
 		missing, isMissing := errors.AsType[*MissingError](err)
@@ -140,13 +145,13 @@ func (b *Bed) choose(ctx context.Context) (describe string, err error) {
 			b.name, b.provider = "containers", p
 		case ctx.Err() != nil:
 			return "", ctx.Err()
-		case b.cfg.Provider == "containers":
+		case b.cfg.Provider == "containers" || b.cfg.network != "":
 			if isMissing {
 				missing.Help += ", or set DISTLOCK_TESTBED=processes"
 			}
 			return "", err
 		default:
-			b.name, b.provider = "processes", &processes{slot: s, log: b.cfg.Log}
+			b.name, b.provider = "processes", newProcesses(s, b.cfg.Log)
 			describe = strings.TrimPrefix(err.Error(), "testbed: ")
 			if isMissing {
 				describe = missing.Why
@@ -265,10 +270,37 @@ func (b *Bed) serial() int {
 // group contains servers that are started and stopped together.
 type group struct {
 	servers []*Server
-	links   []io.Closer // proxies between the servers
+	links   []io.Closer // proxies between the servers, and their gateway
 	ports   []int
 	cluster *Cluster // nil for Redis
 	close   func() error
+}
+
+// launch starts the servers. It does not wait until they respond.
+func (g *group) launch(ctx context.Context, p provider) error {
+	err := p.connect(ctx, g)
+	for _, s := range g.servers {
+		if err = cmp.Or(err, ctx.Err()); err == nil {
+			s.inst, err = p.launch(ctx, s.spec)
+		}
+	}
+	return err
+}
+
+// remove undoes launch, also one that has failed.
+func (g *group) remove() error {
+	var errs []error
+	for _, s := range g.servers {
+		if s.inst != nil {
+			ctx, cancel := uninterrupted(context.Background())
+			errs = append(errs, s.inst.remove(ctx))
+			cancel()
+		}
+	}
+	for _, l := range g.links {
+		errs = append(errs, l.Close())
+	}
+	return errors.Join(errs...)
 }
 
 // start starts a group of servers and waits until each responds. plan defines the
@@ -291,32 +323,21 @@ func (b *Bed) start(ctx context.Context, ports int, plan func(ports []int) ([]*S
 	const attempts = 3
 	for try := 1; ; try++ {
 		g, err := b.tryStart(ctx, ports, plan)
-		portTaken := errors.Is(err, ErrExited) || errors.Is(err, syscall.EADDRINUSE)
+		portTaken := errors.Is(err, ErrExited) || errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, errPublish)
 		if !portTaken || try == attempts {
 			return g, err
 		}
 	}
 }
 
-func (b *Bed) tryStart(ctx context.Context, ports int, plan func([]int) ([]*Server, []io.Closer, error)) (g *group, err error) {
-	g = &group{}
+func (b *Bed) tryStart(ctx context.Context, ports int, plan func([]int) ([]*Server, []io.Closer, error)) (_ *group, err error) {
+	g := &group{}
 	if g.ports, err = b.slot.ports(ports); err != nil {
 		return nil, err
 	}
 	undo := func() error {
-		var errs []error
-		for _, s := range g.servers {
-			if s.inst != nil {
-				ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
-				errs = append(errs, s.inst.remove(ctx))
-				cancel()
-			}
-		}
-		for _, l := range g.links {
-			errs = append(errs, l.Close())
-		}
-		b.slot.free(g.ports...)
-		return errors.Join(errs...)
+		defer b.slot.free(g.ports...)
+		return g.remove()
 	}
 	if g.servers, g.links, err = plan(g.ports); err != nil {
 		return nil, errors.Join(err, undo())
@@ -328,9 +349,9 @@ func (b *Bed) tryStart(ctx context.Context, ports int, plan func([]int) ([]*Serv
 				return nil, errors.Join(err, undo())
 			}
 		}
-		if s.inst, err = b.provider.launch(ctx, s.spec); err != nil {
-			return nil, errors.Join(err, undo())
-		}
+	}
+	if err := g.launch(ctx, b.provider); err != nil {
+		return nil, errors.Join(err, undo())
 	}
 	for _, s := range g.servers {
 		if err := s.waitReady(ctx); err != nil {

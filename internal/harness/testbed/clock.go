@@ -35,7 +35,7 @@ func (s *spec) clockEnv(dir string) map[string]string {
 func (b *Bed) buildClockShim() error {
 	const what = "server with a clock of its own"
 	if runtime.GOOS != "linux" {
-		return &MissingError{What: what, Why: "it needs LD_PRELOAD", Help: "use Linux"}
+		return fmt.Errorf("testbed: a %s uses LD_PRELOAD, %w", what, errNeedsLinux)
 	}
 	if err := os.MkdirAll(b.slot.clockDir(), 0o755); err != nil {
 		return err

@@ -23,7 +23,7 @@ type Cluster struct {
 
 var (
 	errNotMember   = errors.New("testbed: the server is not a member of this cluster")
-	errNotCuttable = fmt.Errorf("testbed: there are no proxies between the members; use the option testbed.Own() or testbed.Cuttable(): %w", errors.ErrUnsupported)
+	errNotCuttable = fmt.Errorf("testbed: there are no proxies between the members; they need the option testbed.Own() or testbed.Cuttable(), and no published ports: %w", errors.ErrUnsupported)
 )
 
 // Servers returns the members.
@@ -97,8 +97,8 @@ func (c *Cluster) Cut(t testing.TB, s *Server) (heal func()) {
 }
 
 // Delay delays all data between the members by d, in each direction. It does not delay
-// their clients. Delay(0) ends the delay. For external servers and without the option
-// [Cuttable], the error matches [errors.ErrUnsupported].
+// their clients. Delay(0) ends the delay. For external servers, without the option
+// [Cuttable], and if ports are [Bed.Published], the error matches [errors.ErrUnsupported].
 func (c *Cluster) Delay(d time.Duration) error {
 	switch {
 	case c.cut == nil:

@@ -7,59 +7,31 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"os"
 	"path"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/client"
 	"github.com/testcontainers/testcontainers-go"
-	"github.com/testcontainers/testcontainers-go/log"
 )
 
-// reachTimeout is the time in which a server that listens in a container must respond.
-const reachTimeout = 3 * time.Second
-
-// containers runs servers in containers. The containers share the host's network, so that
-// all servers have the same loopback addresses as local processes would have.
+// containers runs servers in containers. They share the host's network if the engine allows that, and otherwise
+// publish their ports. Either way, all servers have the same loopback addresses as local processes would have.
 type containers struct {
-	slot    *slot
-	docker  *testcontainers.DockerClient
-	lib     *testcontainers.DockerProvider // uses docker
-	images  map[kind]string
-	network container.NetworkMode
-}
-
-// prepareLibrary disables the log of testcontainers, and its reaper, whose image may not
-// be available. Containers are removed by this package, by the janitor, or by the next
-// Bed that uses the slot.
-var prepareLibrary = sync.OnceValue(func() error {
-	log.SetDefault(log.NewNoopLogger())
-	return os.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true")
-})
-
-// connect returns a client of the container engine, or a *MissingError.
-func connect(ctx context.Context) (*testcontainers.DockerClient, error) {
-	if err := prepareLibrary(); err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	docker, err := testcontainers.NewDockerClientWithOpts(ctx)
-	if err != nil {
-		return nil, &MissingError{What: "containers", Why: "cannot connect to a container engine", Err: err, Help: "start one"}
-	}
-	return docker, nil
+	slot        *slot
+	docker      *testcontainers.DockerClient
+	lib         *testcontainers.DockerProvider // uses docker
+	images      map[kind]string
+	hostNetwork string
+	bridge      string // the network of the gateways; empty unless ports are published
 }
 
 // newContainers returns a *MissingError if there is no container engine, an image is
 // missing and can be neither pulled nor built, or containers cannot be reached.
 func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err error) {
-	docker, err := connect(ctx)
+	docker, err := connectEngine(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -85,23 +57,28 @@ func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err
 	lib.SetClient(docker)
 	c := &containers{
 		slot: s, docker: docker, lib: lib, images: make(map[kind]string),
-		network: container.NetworkMode(cmp.Or(cfg.network, "host")),
+		hostNetwork: cmp.Or(cfg.hostNetwork, "host"),
 	}
 	// Remove the containers of an earlier Bed that was killed and whose janitor could not
 	// remove them.
 	if err := c.removeAll(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.watchContainers(); err != nil {
+	if err := s.watchContainers(docker.DaemonHost()); err != nil {
 		return nil, err
 	}
+	defer func() {
+		if err != nil {
+			_ = c.cleanUp() // after an error, the janitor tries again
+		}
+	}()
 	store := &imageStore{docker: docker.Client, cfg: cfg}
 	for _, k := range kinds {
 		if c.images[k], err = store.get(ctx, k); err != nil {
 			return nil, err
 		}
 		if k == kindRedis { // before the other images are pulled or built in vain
-			if err := c.probe(ctx); err != nil {
+			if err := c.chooseNetwork(ctx, cfg.network); err != nil {
 				return nil, err
 			}
 		}
@@ -109,87 +86,44 @@ func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err
 	return c, nil
 }
 
-// probe checks that a server in a container shares 127.0.0.1 with this process. For Docker Desktop,
-// Colima and rootless engines, the "host" may be a virtual machine or another network namespace.
-func (c *containers) probe(ctx context.Context) (err error) {
-	port, err := c.slot.port()
-	if err != nil {
-		return err
-	}
-	defer c.slot.free(port)
-	s := newRedisServer("probe", port, options{})
-	s.inst, err = c.launch(ctx, s.spec)
-	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), startTimeout)
-		defer cancel()
-		err = errors.Join(err, s.inst.remove(ctx))
-	}()
-	if err != nil {
-		return err
-	}
-
-	// Only the log tells a server that is slow to start from one that cannot be reached.
-	s.ready = func(ctx context.Context, _ string) error {
-		if !strings.Contains(s.inst.logs(ctx), "Ready to accept connections") {
-			return redisReady(ctx, s.addr)
-		}
-		return nil
-	}
-	if err := s.waitReady(ctx); err != nil {
-		return err
-	}
-	s.ready = redisReady
-	soon, cancel := context.WithTimeout(ctx, reachTimeout)
-	defer cancel()
-	why := "containers cannot be reached at 127.0.0.1 (Docker Desktop? rootless?)"
-	if err = s.waitReady(soon); err == nil {
-		why = "containers cannot reach this machine at 127.0.0.1 (Colima?)"
-		err = callBack(ctx, s.addr)
-	}
-	if err == nil || ctx.Err() != nil {
-		return err
-	}
-	return &MissingError{What: "containers", Why: why, Help: "use an engine with host networking"}
-}
-
-// callBack checks that the Redis server at addr can connect to this process, as servers do to fault
-// proxies. It makes the server a replica.
-func callBack(ctx context.Context, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
-	defer cancel()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return err
-	}
-	context.AfterFunc(ctx, func() { _ = ln.Close() })
-	if err := tell(ctx, addr, fmt.Sprintf("REPLICAOF 127.0.0.1 %d\r\n", ln.Addr().(*net.TCPAddr).Port)); err != nil {
-		return err
-	}
-	conn, err := ln.Accept()
-	if err != nil {
-		return err
-	}
-	return conn.Close()
-}
-
 func (c *containers) describe() string {
-	return fmt.Sprintf("%s, %s, %s", c.images[kindRedis], c.images[kindZooKeeper], c.images[kindEtcd])
+	text := fmt.Sprintf("%s, %s, %s", c.images[kindRedis], c.images[kindZooKeeper], c.images[kindEtcd])
+	if c.bridge != "" {
+		text += "\ntestbed: the containers publish their ports on 127.0.0.1"
+	}
+	return text
 }
 
-func (c *containers) close() error { return c.docker.Close() }
+func (c *containers) labels() map[string]string { return map[string]string{labelKey: c.slot.dir} }
 
-// removeAll removes all containers with the slot's label.
+func (c *containers) close() error { return errors.Join(c.cleanUp(), c.docker.Close()) }
+
+// cleanUp leaves the janitor nothing to remove from the engine.
+func (c *containers) cleanUp() error {
+	ctx, cancel := uninterrupted(context.Background())
+	defer cancel()
+	if err := c.removeAll(ctx); err != nil {
+		return err
+	}
+	return c.slot.watchContainers("")
+}
+
+// removeAll removes all containers and networks with the slot's label.
 func (c *containers) removeAll(ctx context.Context) error {
-	list, err := c.docker.ContainerList(ctx, client.ContainerListOptions{
-		All:     true,
-		Filters: make(client.Filters).Add("label", c.slot.label()),
-	})
+	ours := make(client.Filters).Add("label", c.slot.label())
+	list, err := c.docker.ContainerList(ctx, client.ContainerListOptions{All: true, Filters: ours})
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, ctr := range list.Items {
 		_, err := c.docker.ContainerRemove(ctx, ctr.ID, client.ContainerRemoveOptions{Force: true, RemoveVolumes: true})
+		errs = append(errs, err)
+	}
+	networks, err := c.docker.NetworkList(ctx, client.NetworkListOptions{Filters: ours})
+	errs = append(errs, err)
+	for _, n := range networks.Items {
+		_, err := c.docker.NetworkRemove(ctx, n.ID, client.NetworkRemoveOptions{})
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
@@ -241,11 +175,14 @@ func (c *ctr) run(ctx context.Context) error {
 	req := testcontainers.ContainerRequest{
 		Image:          c.c.images[c.spec.kind],
 		Name:           fmt.Sprintf("distlock-%d-%s", c.spec.port, c.spec.name),
-		Labels:         map[string]string{labelKey: c.c.slot.dir},
+		Labels:         c.c.labels(),
 		Env:            map[string]string{"JVMFLAGS": c.spec.jvm},
 		ConfigModifier: func(c *container.Config) { c.WorkingDir = "/data" },
 		HostConfigModifier: func(h *container.HostConfig) {
-			h.NetworkMode = c.c.network
+			h.NetworkMode = container.NetworkMode(c.c.hostNetwork)
+			if c.spec.gateway != "" {
+				h.NetworkMode = container.NetworkMode("container:" + c.spec.gateway)
+			}
 			// Writes to the container's own file system can be several times slower.
 			h.Mounts = []mount.Mount{{Type: mount.TypeVolume, Target: "/data"}}
 			if c.spec.ownClock {
@@ -275,6 +212,8 @@ func (c *ctr) run(ctx context.Context) error {
 			})
 		}
 	}
+	ctx, cancel := uninterrupted(ctx)
+	defer cancel()
 	made, err := c.c.lib.CreateContainer(ctx, req)
 	if made != nil {
 		c.id = made.GetContainerID()
@@ -285,13 +224,19 @@ func (c *ctr) run(ctx context.Context) error {
 	return made.Start(ctx)
 }
 
+// pause sends a signal. The engine's own pause needs control groups, which a rootless engine may lack.
 func (c *ctr) pause(ctx context.Context) error {
-	_, err := c.c.docker.ContainerPause(ctx, c.id, client.ContainerPauseOptions{})
+	err := c.signal(ctx, "SIGSTOP")
+	if err == nil {
+		awaitStop(c.process)
+	}
 	return err
 }
 
-func (c *ctr) resume(ctx context.Context) error {
-	_, err := c.c.docker.ContainerUnpause(ctx, c.id, client.ContainerUnpauseOptions{})
+func (c *ctr) resume(ctx context.Context) error { return c.signal(ctx, "SIGCONT") }
+
+func (c *ctr) signal(ctx context.Context, name string) error {
+	_, err := c.c.docker.ContainerKill(ctx, c.id, client.ContainerKillOptions{Signal: name})
 	return err
 }
 
@@ -304,7 +249,7 @@ func (c *ctr) end(ctx context.Context, signal string) error {
 		return nil
 	}
 	wait := c.c.docker.ContainerWait(ctx, c.id, client.ContainerWaitOptions{Condition: container.WaitConditionNotRunning})
-	if _, err := c.c.docker.ContainerKill(ctx, c.id, client.ContainerKillOptions{Signal: signal}); err != nil && !c.exited(ctx) {
+	if err := c.signal(ctx, signal); err != nil && !c.exited(ctx) {
 		return err
 	}
 	select {

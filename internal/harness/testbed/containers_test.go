@@ -48,7 +48,7 @@ func TestContainersUnreachable(t *testing.T) {
 	t.Run("auto", func(t *testing.T) {
 		t.Parallel()
 		var log strings.Builder
-		b, err := Open(t.Context(), Config{Provider: "auto", Log: &log, network: "none"})
+		b, err := Open(t.Context(), Config{Provider: "auto", Log: &log, network: "host", hostNetwork: "none"})
 		check(t, err)
 		defer b.Close()
 		if b.Provider() != "processes" || !strings.Contains(log.String(), says) {
@@ -58,7 +58,7 @@ func TestContainersUnreachable(t *testing.T) {
 	})
 	t.Run("containers", func(t *testing.T) {
 		t.Parallel()
-		b, err := Open(t.Context(), Config{Provider: "containers", network: "none"})
+		b, err := Open(t.Context(), Config{Provider: "containers", network: "host", hostNetwork: "none"})
 		if err == nil {
 			defer b.Close()
 		}

@@ -35,3 +35,16 @@ func ProcessCPU(pid int) (sum time.Duration) {
 	}
 	return sum
 }
+
+// awaitStop waits until a process that got SIGSTOP has stopped, if it is visible in /proc. On a busy machine, its
+// other threads go on answering requests until the main one has taken the signal.
+func awaitStop(pid int) {
+	for began := time.Now(); stillRuns(pid) && time.Since(began) < 5*time.Second; {
+		time.Sleep(100 * time.Microsecond)
+	}
+}
+
+func stillRuns(pid int) bool {
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	return err == nil && !bytes.Contains(stat, []byte(") T "))
+}

@@ -47,6 +47,7 @@ func (b *Bed) etcd(ctx context.Context, n int, o options) (*group, error) {
 		g.cluster = &Cluster{servers: g.servers, leads: probe.leads}
 		return g, nil
 	}
+	o.cut = o.cut && !b.Published()
 	var e *etcdCluster
 	g, err := b.start(ctx, 2*n, func(ports []int) (servers []*Server, links []io.Closer, err error) {
 		e = &etcdCluster{o: o, client: ports[:n], peer: ports[n:]}
@@ -170,10 +171,8 @@ func (b *Bed) etcdServer(e *etcdCluster, i int) *Server {
 		"--initial-cluster-token", fmt.Sprintf("distlock-%d", e.peer[0]),
 	}
 	probe := etcdProbe{e.o.etcdTLS}
-	client := probe.url(loopback(e.client[i]))
 	args := []string{
-		"--listen-client-urls", client,
-		"--advertise-client-urls", client,
+		"--advertise-client-urls", probe.url(loopback(e.client[i])),
 		"--listen-peer-urls", "http://" + loopback(e.peer[i]),
 		"--log-level", "warn",
 	}
@@ -188,9 +187,11 @@ func (b *Bed) etcdServer(e *etcdCluster, i int) *Server {
 		program:      e.o.etcdProgram,
 		etcdIdentity: identity,
 		files:        func(string) map[string]string { return e.o.etcdTLS.files() },
-		args: func(dir string) []string {
-			return slices.Concat([]string{"--data-dir", dir + "/data"}, identity, etcdTLSArgs(e.o.etcdTLS, dir), args)
-		},
+		durable:      e.o.durable,
+	}
+	s.args = func(dir string) []string {
+		listen := probe.url(fmt.Sprintf("%s:%d", s.listenHost(), s.port))
+		return slices.Concat([]string{"--data-dir", dir + "/data", "--listen-client-urls", listen}, identity, etcdTLSArgs(e.o.etcdTLS, dir), args)
 	}
 	return &Server{kind: kindEtcd, addr: loopback(e.client[i]), spec: s, tls: e.o.etcdTLS, ready: probe.ready}
 }

@@ -33,7 +33,7 @@ const buildTimeout = 15 * time.Minute
 // BuildImages builds the images that the container engine lacks, without a registry. With
 // rebuild, it builds all of them again. See [Config.BuildImages] for what it needs.
 func BuildImages(ctx context.Context, cfg Config, rebuild bool) error {
-	docker, err := connect(ctx)
+	docker, err := connectEngine(ctx)
 	if err != nil {
 		return err
 	}

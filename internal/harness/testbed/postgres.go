@@ -194,6 +194,7 @@ func (b *Bed) postgresServer(port int, o options) *Server {
 		port:     port,
 		program:  o.postgresProgram,
 		settings: o.postgresSettings,
+		durable:  o.durable,
 		args: func(dir string) []string {
 			return []string{"-D", dir + "/data", "-c", "config_file=" + dir + "/" + postgresFile}
 		},

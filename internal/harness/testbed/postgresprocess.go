@@ -2,7 +2,6 @@ package testbed
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -140,14 +139,15 @@ func (p *postgresProcess) command(name string) []string {
 }
 
 // makeDir creates the server's files. The user nobody can enter neither the slot nor a private
-// TMPDIR. So root uses a directory in /tmp, which the janitor finds through a link in the slot.
+// TMPDIR. So root uses a directory in /var/tmp.
 func (p *postgresProcess) makeDir() error {
 	if p.asUser == nil {
+		if err := p.chooseDisk(); err != nil {
+			return err
+		}
 		return p.writeFiles()
 	}
-	link := p.dir
-	p.dir = "/tmp/distlock-" + p.spec.name + "-" + rand.Text()
-	if err := os.Symlink(p.dir, link); err != nil {
+	if err := p.moveOutside("/var/tmp"); err != nil {
 		return err
 	}
 	if err := os.Mkdir(p.dir, 0o700); err != nil {
@@ -171,10 +171,6 @@ func (p *postgresProcess) handOver(path string) error {
 		return nil
 	}
 	return os.Lchown(path, nobody, nobody)
-}
-
-func (p *postgresProcess) removeDir() error {
-	return errors.Join(os.RemoveAll(p.dir), os.RemoveAll(filepath.Join(p.slot.dir, p.spec.name)))
 }
 
 func (p *postgresProcess) start(ctx context.Context) error {

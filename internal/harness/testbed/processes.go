@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 )
 
@@ -18,7 +19,14 @@ import (
 type processes struct {
 	slot *slot
 	log  io.Writer
+	java func() (string, error) // calls findJava once
 }
+
+func newProcesses(s *slot, log io.Writer) *processes {
+	return &processes{slot: s, log: log, java: sync.OnceValues(findJava)}
+}
+
+func (p *processes) connect(context.Context, *group) error { return nil }
 
 func (p *processes) describe() string { return "local processes" }
 
@@ -40,6 +48,9 @@ func (p *processes) launch(ctx context.Context, s *spec) (instance, error) {
 	}
 	var err error
 	if pr.program, err = p.program(ctx, s); err != nil {
+		return nil, err
+	}
+	if err := pr.chooseDisk(); err != nil {
 		return nil, err
 	}
 	if err := pr.writeFiles(); err != nil {
@@ -64,9 +75,9 @@ func (p *processes) program(ctx context.Context, s *spec) ([]string, error) {
 		}
 		return []string{path}, nil
 	case kindZooKeeper:
-		java, err := findJava()
+		java, err := p.java()
 		if err != nil {
-			return nil, missingServer("ZooKeeper", "java is not in PATH")
+			return nil, err
 		}
 		cp, err := zooKeeperClassPath(s.classPath)
 		if err != nil {
@@ -74,7 +85,7 @@ func (p *processes) program(ctx context.Context, s *spec) ([]string, error) {
 		}
 		argv := append([]string{java}, strings.Fields(s.jvm)...)
 		return append(argv,
-			"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+			"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dlogback.configurationFile="+logbackFile,
 			"-cp", cp, zooKeeperMain), nil
 	case kindEtcd:
 		path, err := EtcdBinary(ctx, p.log)
@@ -104,15 +115,6 @@ func aptGet(packages string) string {
 	return "on Debian and Ubuntu, run `sudo apt-get install " + packages + "`"
 }
 
-func findJava() (string, error) {
-	if home := os.Getenv("JAVA_HOME"); home != "" {
-		if path, err := exec.LookPath(filepath.Join(home, "bin", "java")); err == nil {
-			return path, nil
-		}
-	}
-	return exec.LookPath("java")
-}
-
 func exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
@@ -122,6 +124,7 @@ func exists(path string) bool {
 type process struct {
 	spec    *spec
 	dir     string
+	link    string // leads from the slot to dir, if that is outside
 	pids    string
 	program []string
 	env     []string // added to the environment
@@ -224,8 +227,10 @@ func (p *process) wipe(context.Context) error {
 
 func (p *process) remove(ctx context.Context) error {
 	err := p.kill(ctx)
-	return errors.Join(err, os.RemoveAll(p.dir))
+	return errors.Join(err, p.removeDir())
 }
+
+func (p *process) removeDir() error { return errors.Join(os.RemoveAll(p.dir), os.RemoveAll(p.link)) }
 
 func (p *process) logs(context.Context) string {
 	text, err := os.ReadFile(p.logFile())

@@ -38,6 +38,8 @@ type spec struct {
 	program   string // see RedisProgram, EtcdProgram and PostgresProgram
 	classPath string // see ZooKeeperClassPath
 	ownClock  bool   // see OwnClock
+	durable   bool   // see Durable
+	gateway   string // the container whose network the server joins; empty unless its port is published
 
 	etcdIdentity []string // the arguments that name the member and its cluster; a restore needs them too
 
@@ -51,6 +53,8 @@ type spec struct {
 type provider interface {
 	// describe returns a short description for the log.
 	describe() string
+	// connect prepares the network for the servers of g. It adds what must be closed to g.links.
+	connect(ctx context.Context, g *group) error
 	// launch starts a server. It does not wait until the server responds.
 	launch(ctx context.Context, s *spec) (instance, error)
 	close() error

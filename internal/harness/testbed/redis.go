@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,7 +36,7 @@ func (b *Bed) RedisNodes(ctx context.Context, n int, opts ...Option) ([]*Server,
 }
 
 // RedisPair starts a Redis server and a replica of it, and waits until the
-// replica is in sync. The replication goes through the replica's Link.
+// replica is in sync. The replication goes through the replica's Link, unless ports are [Bed.Published].
 func (b *Bed) RedisPair(ctx context.Context, opts ...Option) (primary, replica *Server, err error) {
 	g, err := b.redisPair(ctx, b.options(opts))
 	if err != nil {
@@ -74,21 +75,22 @@ func (b *Bed) redisPair(ctx context.Context, o options) (*group, error) {
 	if b.provider == nil {
 		g, err = b.external(ctx, kindRedis, "DISTLOCK_TESTBED_REDIS_PAIR", 2, redisReady)
 	} else {
-		g, err = b.start(ctx, 2, func(ports []int) ([]*Server, []io.Closer, error) {
-			link, err := faultproxy.New(loopback(ports[0]))
-			if err != nil {
-				return nil, nil, err
+		g, err = b.start(ctx, 2, func(ports []int) (_ []*Server, links []io.Closer, err error) {
+			var link *faultproxy.Proxy
+			source := loopback(ports[0])
+			if !b.Published() {
+				if link, err = faultproxy.New(source); err != nil {
+					return nil, nil, err
+				}
+				source, links = link.Addr(), []io.Closer{link}
 			}
-			host, port, err := net.SplitHostPort(link.Addr())
-			if err != nil {
-				return nil, []io.Closer{link}, err
-			}
+			host, port, _ := net.SplitHostPort(source) // cannot fail: the address is our own
 			primary := b.redisServer(ports[0], o)
 			o := o
 			o.redisArgs = append([]string{"--replicaof", host, port}, o.redisArgs...)
 			replica := b.redisServer(ports[1], o)
 			replica.link = link
-			return []*Server{primary, replica}, []io.Closer{link}, nil
+			return []*Server{primary, replica}, links, nil
 		})
 	}
 	if err != nil {
@@ -107,7 +109,9 @@ func (b *Bed) redisPair(ctx context.Context, o options) (*group, error) {
 // forRedis returns the Bed that can apply the options to Redis.
 func (b *Bed) forRedis(ctx context.Context, o options) (*Bed, error) {
 	switch {
-	case o.process || o.redisProgram != "":
+	case o.zones && runtime.GOOS != "linux":
+		return nil, fmt.Errorf("testbed: Redis in zones has addresses such as 127.0.0.2, %w", errNeedsLinux)
+	case o.process || o.redisProgram != "" || b.Published() && (o.zones || o.ownClock):
 		return b.forProcesses(ctx, "Redis as a local process")
 	case b.provider == nil && (o.redisPassword != "" || o.redisUsers != nil || o.redisTLS != noTLS):
 		return nil, notExternal("Redis with a password, users or TLS")
@@ -154,14 +158,18 @@ func newRedisProcess(name string, port int, o options, more []string) *Server {
 		port:     port,
 		program:  o.redisProgram,
 		ownClock: o.ownClock,
+		durable:  o.durable,
 		files:    func(string) map[string]string { return login.tls.files() },
-		args: func(dir string) []string {
-			args := []string{"--dir", dir + "/data", "--bind", "127.0.0.1", "--daemonize", "no"}
-			if login.password != "" {
-				args = append(args, "--requirepass", login.password)
-			}
-			return slices.Concat(args, redisListenArgs(login.tls, dir, port), more)
-		},
+	}
+	s.args = func(dir string) []string {
+		args := []string{"--dir", dir + "/data", "--bind", s.listenHost(), "--daemonize", "no"}
+		if s.gateway != "" { // the engine forwards connections from another address than loopback
+			args = append(args, "--protected-mode", "no")
+		}
+		if login.password != "" {
+			args = append(args, "--requirepass", login.password)
+		}
+		return slices.Concat(args, redisListenArgs(login.tls, dir, port), more)
 	}
 	return &Server{kind: kindRedis, addr: loopback(port), spec: s, login: login, tls: login.tls, ready: login.ready}
 }

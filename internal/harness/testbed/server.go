@@ -57,7 +57,7 @@ func (s *Server) Ping(ctx context.Context) error {
 }
 
 // Link returns the proxy between a Redis replica or a [PostgresStandby] and its primary. Cut it to
-// stop the replication. Link returns nil for all other servers and for external replicas.
+// stop the replication. Link returns nil for all other servers, for external replicas, and if ports are [Bed.Published].
 func (s *Server) Link() *faultproxy.Proxy { return s.link }
 
 // Fault returns the faults of the server, for use without a testing.TB.
@@ -195,6 +195,13 @@ func (f Fault) Promote(ctx context.Context) error {
 			return poll(ctx, "the promotion", func() error { return f.s.confirm(ctx, "SELECT NOT pg_is_in_recovery()") })
 		}
 		return f.s.order(ctx, "REPLICAOF", "NO", "ONE")
+	})
+}
+
+// StopFollowing makes a Redis replica miss all later writes of its primary. It stays a replica, and keeps its data.
+func (f Fault) StopFollowing(ctx context.Context) error {
+	return f.do(ctx, "stop the replication of", func(ctx context.Context) error {
+		return f.s.order(ctx, "REPLICAOF", "127.0.0.1", 0) // nothing can listen on this port
 	})
 }
 

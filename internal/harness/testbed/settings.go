@@ -42,7 +42,7 @@ type setting struct{ name, text string }
 // server is and what it is called.
 var omitted = map[kind]*regexp.Regexp{
 	kindRedis: regexp.MustCompile(`pass$|auth$|user$|^rename-command$|` +
-		`^bind|port$|-ip$|^(replica|slave)of$|^unixsocket|dir$|dirname$|file$|filename$|^include$|^loadmodule$|^loglevel$`),
+		`^bind|^protected-mode$|port$|-ip$|^(replica|slave)of$|^unixsocket|dir$|dirname$|file$|filename$|^include$|^loadmodule$|^loglevel$`),
 	kindZooKeeper: regexp.MustCompile(`^dataDir$|^(secureC|c)lientPort|^server\.|\.location$`),
 	kindPostgres:  regexp.MustCompile(`_(file|directory|directories|conninfo)$`),
 	kindEtcd:      regexp.MustCompile(`^--(name|data-dir|log-level|initial-cluster.*|.*-urls|.*-file)$`),

@@ -47,14 +47,15 @@ type slot struct {
 	overflow *slot // lends its ports when all of these are used; nil until then
 }
 
-// janitorScript gets the slot's directory as its argument, and reads the label of its
-// containers, if any. Each server's process ID is the name of a file in the directory
+// janitorScript gets the slot's directory as its argument, and reads the address of the engine and the
+// label of its containers, if any. It looks for those twice, since the engine may still be creating one.
+// Each server's process ID is the name of a file in the directory
 // pids. The file is created before the server starts, so no server can start after the
 // directory was removed. The directory tools lists programs such as initdb in the same way,
 // which must clean up after themselves. A link leads to a server's directory outside the slot.
 const janitorScript = familyFunctions + `
-label=
-while read -r line; do label=$line; done
+engine=
+while read -r first && read -r second; do engine=$first label=$second; done
 for f in "$1"/pids/*; do
 	if [ -e "$f" ]; then kill_family "${f##*/}"; fi
 done
@@ -65,9 +66,15 @@ for dir in "$1"/*; do
 	free_memory "$dir"
 	if [ -L "$dir" ]; then rm -rf -- "$(readlink "$dir")"; fi
 done
-if [ -n "$label" ] && command -v docker >/dev/null; then
-	ids=$(docker ps -aq --filter "label=$label")
-	if [ -n "$ids" ]; then docker rm -f -v $ids; fi
+remove_containers() {
+	ids=$(docker -H "$engine" ps -aq --filter "label=$label")
+	if [ -n "$ids" ]; then docker -H "$engine" rm -f -v $ids; fi
+}
+if [ -n "$engine" ] && command -v docker >/dev/null; then
+	remove_containers
+	sleep 2
+	remove_containers
+	docker -H "$engine" network prune -f --filter "label=$label"
 fi
 rm -rf -- "$1"
 `
@@ -137,9 +144,9 @@ func (s *slot) watch() error {
 	return nil
 }
 
-// watchContainers tells the janitor to remove the slot's containers, too.
-func (s *slot) watchContainers() error {
-	_, err := fmt.Fprintln(s.janitorIn, s.label())
+// watchContainers tells the janitor to remove the slot's containers from an engine, too. "" takes that back.
+func (s *slot) watchContainers(engine string) error {
+	_, err := fmt.Fprintf(s.janitorIn, "%s\n%s\n", engine, s.label())
 	return err
 }
 

@@ -3,12 +3,9 @@
 package testbed
 
 import (
-	"bytes"
-	"fmt"
 	"os"
 	"os/exec"
 	"syscall"
-	"time"
 )
 
 const supported = true
@@ -36,21 +33,12 @@ func detach(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 }
 
-// pauseProcess stops a process, and on Linux waits until it has stopped. On a busy machine, its other threads go on
-// answering requests until the main one has taken the signal.
 func pauseProcess(p *os.Process) error {
-	if err := p.Signal(syscall.SIGSTOP); err != nil {
-		return err
+	err := p.Signal(syscall.SIGSTOP)
+	if err == nil {
+		awaitStop(p.Pid)
 	}
-	for began := time.Now(); stillRuns(p.Pid) && time.Since(began) < 5*time.Second; {
-		time.Sleep(100 * time.Microsecond)
-	}
-	return nil
-}
-
-func stillRuns(pid int) bool {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	return err == nil && !bytes.Contains(stat, []byte(") T "))
+	return err
 }
 
 func resumeProcess(p *os.Process) error { return p.Signal(syscall.SIGCONT) }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
+	"runtime"
 	"slices"
 	"sync"
 	"syscall"
@@ -52,6 +53,7 @@ func RedisNodes(t testing.TB, n int, opts ...Option) []*Server {
 func RedisPair(t testing.TB, opts ...Option) (primary, replica *Server) {
 	t.Helper()
 	g := serve(t, "redis pair", opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
+		o.process = o.process || b.Published() // for the replica's Link
 		return b.redisPair(ctx, o)
 	})
 	return g.servers[0], g.servers[1]
@@ -89,7 +91,7 @@ func RedisCluster(t testing.TB, replicasPerPrimary int, opts ...Option) *ShardSe
 func ZooKeeper(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	return serve(t, fmt.Sprintf("zookeeper %d", n), opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
-		g, err := b.zooKeeper(ctx, n, o)
+		g, err := b.zooKeeper(ctx, n, b.keepProxies(n, o))
 		if err == nil && o.zones {
 			for _, p := range g.cluster.links {
 				p.Redial(2 * time.Second)
@@ -103,8 +105,14 @@ func ZooKeeper(t testing.TB, n int, opts ...Option) *Cluster {
 func Etcd(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	return serve(t, fmt.Sprintf("etcd %d", n), opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
-		return b.etcd(ctx, n, o)
+		return b.etcd(ctx, n, b.keepProxies(n, o))
 	}).cluster
+}
+
+// keepProxies asks for processes if containers could not have the proxies between n members.
+func (b *Bed) keepProxies(n int, o options) options {
+	o.process = o.process || b.Published() && o.cut && n > 1
+	return o
 }
 
 // Name returns a lock name that no other test, run or binary uses.
@@ -122,6 +130,17 @@ func SkipIfShort(t testing.TB) {
 		t.Skip("-short: needs servers")
 	}
 }
+
+// NeedsLinux skips the test on other systems, even with DISTLOCK_REQUIRE_SERVERS=1, since no installation would help.
+// why says what the test uses, such as "it reads /proc".
+func NeedsLinux(t testing.TB, why string) {
+	t.Helper()
+	if runtime.GOOS != "linux" {
+		t.Skipf("%s, %v", why, errNeedsLinux)
+	}
+}
+
+var errNeedsLinux = errors.New("which needs Linux")
 
 // errShort is not a MissingError, so that it fails the test.
 var errShort = errors.New("testbed: no servers under go test -short; call testbed.SkipIfShort first")
@@ -244,6 +263,9 @@ func startOwn(ctx context.Context, b *Bed, o options, start func(context.Context
 // giveUp ends a test that cannot get its servers.
 func giveUp(t testing.TB, err error) {
 	t.Helper()
+	if errors.Is(err, errNeedsLinux) {
+		t.Skip(err)
+	}
 	if _, missing := errors.AsType[*MissingError](err); missing {
 		Missing(t, err.Error())
 	}

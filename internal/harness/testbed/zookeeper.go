@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"runtime"
 	"strings"
 	"time"
 
@@ -26,9 +27,12 @@ func (b *Bed) ZooKeeper(ctx context.Context, n int, opts ...Option) (*Cluster, e
 // forZooKeeper returns the Bed that can apply the options to ZooKeeper.
 func (b *Bed) forZooKeeper(ctx context.Context, o options) (*Bed, error) {
 	switch {
+	case o.zkOnePort && runtime.GOOS != "linux":
+		return nil, fmt.Errorf("testbed: ZooKeeper on one port has addresses such as 127.0.0.2, %w", errNeedsLinux)
 	// The image lacks the jars for TLS. In a container, root would own the directory of a snapshot,
 	// and the server could not write there.
-	case o.process || o.zkClassPath != "" || o.zkTLS != noTLS || o.zkSnapshot != "":
+	case o.process || o.zkClassPath != "" || o.zkTLS != noTLS || o.zkSnapshot != "",
+		b.Published() && (o.zkOnePort || o.ownClock):
 		return b.forProcesses(ctx, "ZooKeeper as a local process")
 	case b.cfg.Provider == "auto" && b.name != "processes" && os.Getenv(zooKeeperClassPathVar) != "":
 		return nil, fmt.Errorf("testbed: containers would ignore %s; set DISTLOCK_TESTBED to processes or containers", zooKeeperClassPathVar)
@@ -51,6 +55,7 @@ func (b *Bed) zooKeeper(ctx context.Context, n int, o options) (*group, error) {
 		g.cluster = &Cluster{servers: g.servers, leads: zooKeeperProbe{}.leads}
 		return g, nil
 	}
+	o.cut = o.cut && !b.Published()
 	var ens *zkEnsemble
 	g, err := b.start(ctx, 3*n, func(ports []int) (servers []*Server, links []io.Closer, err error) {
 		ens = &zkEnsemble{n: n, o: o, client: ports[:n], quorum: ports[n : 2*n], election: ports[2*n:]}
@@ -158,8 +163,8 @@ func (e *zkEnsemble) clientAddr(i int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, host}), uint16(port))
 }
 
-// conf returns the configuration file of one member.
-func (e *zkEnsemble) conf(i int, dir string) string {
+// conf returns the configuration file of one member. host is its spec.listenHost.
+func (e *zkEnsemble) conf(i int, dir, host string) string {
 	var c strings.Builder
 	data := dir + "/data"
 	if dir == "" {
@@ -168,10 +173,14 @@ func (e *zkEnsemble) conf(i int, dir string) string {
 		data = "./." // ZooKeeper 3.8 fails on a path of one character
 	}
 	fmt.Fprintf(&c, "dataDir=%s\n", data)
-	if addr := e.clientAddr(i); e.o.zkTLS == noTLS {
-		fmt.Fprintf(&c, "clientPort=%d\nclientPortAddress=%s\n", addr.Port(), addr.Addr())
+	addr := e.clientAddr(i)
+	if e.o.zkOnePort {
+		host = addr.Addr().String()
+	}
+	if e.o.zkTLS == noTLS {
+		fmt.Fprintf(&c, "clientPort=%d\nclientPortAddress=%s\n", addr.Port(), host)
 	} else {
-		fmt.Fprintf(&c, "secureClientPort=%d\nsecureClientPortAddress=%s\n", addr.Port(), addr.Addr())
+		fmt.Fprintf(&c, "secureClientPort=%d\nsecureClientPortAddress=%s\n", addr.Port(), host)
 		c.WriteString("serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n")
 		if e.o.zkTLS == serverTLS {
 			c.WriteString("ssl.clientAuth=none\n")
@@ -207,6 +216,18 @@ func (e *zkEnsemble) conf(i int, dir string) string {
 	return c.String()
 }
 
+// Apache's releases log with Logback, which writes each request unless it finds a configuration.
+const (
+	logbackFile   = "conf/logback.xml"
+	logbackConfig = `<configuration>
+	<appender name="console" class="ch.qos.logback.core.ConsoleAppender">
+		<encoder><pattern>%d %level %logger{0} %msg%n</pattern></encoder>
+	</appender>
+	<root level="WARN"><appender-ref ref="console"/></root>
+</configuration>
+`
+)
+
 func (b *Bed) zooKeeperServer(e *zkEnsemble, i int) *Server {
 	jvm := "-Xmx192m -XX:+UseSerialGC -XX:-UsePerfData -Xshare:auto"
 	if !e.o.durable || e.o.quickJIT {
@@ -222,16 +243,18 @@ func (b *Bed) zooKeeperServer(e *zkEnsemble, i int) *Server {
 		jvm:       jvm,
 		classPath: e.o.zkClassPath,
 		ownClock:  e.o.ownClock,
+		durable:   e.o.durable,
 		args:      func(dir string) []string { return []string{dir + "/conf/zoo.cfg"} },
-		files: func(dir string) map[string]string {
-			files := e.o.zkTLS.files()
-			files["conf/zoo.cfg"] = e.conf(i, dir) + strings.Join(e.o.zkConfig, "\n")
-			files["data/myid"] = fmt.Sprintln(i + 1)
-			if e.o.zkSnapshot != "" {
-				files["data/version-2/snapshot.0"] = e.o.zkSnapshot
-			}
-			return files
-		},
+	}
+	s.files = func(dir string) map[string]string {
+		files := e.o.zkTLS.files()
+		files["conf/zoo.cfg"] = e.conf(i, dir, s.listenHost()) + strings.Join(e.o.zkConfig, "\n")
+		files[logbackFile] = logbackConfig
+		files["data/myid"] = fmt.Sprintln(i + 1)
+		if e.o.zkSnapshot != "" {
+			files["data/version-2/snapshot.0"] = e.o.zkSnapshot
+		}
+		return files
 	}
 	return &Server{kind: kindZooKeeper, addr: e.clientAddr(i).String(), spec: s, tls: e.o.zkTLS, ready: zooKeeperProbe{e.o.zkTLS}.ready}
 }

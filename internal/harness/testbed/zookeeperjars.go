@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 const (
 	zooKeeperClassPathVar = "DISTLOCK_ZOOKEEPER_CLASSPATH"
 	zooKeeperMain         = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+	zooKeeperSince35      = "org.apache.zookeeper.server.ContainerManager" // a class that older versions lack
 )
 
 // zooKeeperClassPath returns the class path that the test or the user has chosen. Otherwise it looks for
@@ -27,27 +29,51 @@ func zooKeeperClassPath(chosen string) (string, error) {
 		return cp, checkClassPath(zooKeeperClassPathVar, cp)
 	}
 	const debian = "/usr/share/java/"
-	if exists(debian + "zookeeper.jar") {
-		jars := []string{"zookeeper.jar", "slf4j-simple.jar", "netty-codec.jar", "netty-resolver.jar", "netty-transport-native-unix-common.jar"}
-		return debian + strings.Join(jars, ":"+debian), nil
+	installed := []string{
+		debian + strings.Join([]string{
+			"zookeeper.jar", "slf4j-simple.jar", "netty-codec.jar", "netty-resolver.jar", "netty-transport-native-unix-common.jar",
+		}, ":"+debian),
+		os.Getenv("ZOOKEEPER_HOME") + "/lib/*",
+		"/opt/homebrew/opt/zookeeper/libexec/lib/*",
+		"/usr/local/opt/zookeeper/libexec/lib/*",
+		"/opt/zookeeper/lib/*",
 	}
-	for _, dir := range []string{
-		os.Getenv("ZOOKEEPER_HOME") + "/lib",
-		"/opt/homebrew/opt/zookeeper/libexec/lib",
-		"/usr/local/opt/zookeeper/libexec/lib",
-		"/opt/zookeeper/lib",
-	} {
-		if jars, _ := filepath.Glob(filepath.Join(dir, "zookeeper-*.jar")); len(jars) > 0 {
-			return filepath.Join(dir, "*"), nil
+	return firstUsable(installed)
+}
+
+// firstUsable returns the first class path that has ZooKeeper 3.5 or newer.
+func firstUsable(classPaths []string) (string, error) {
+	err := missingServer("ZooKeeper", "its jars were not found")
+	for _, cp := range classPaths {
+		switch {
+		case hasClass(cp, zooKeeperSince35):
+			return cp, nil
+		case hasClass(cp, zooKeeperMain):
+			err = &MissingError{
+				What: "ZooKeeper", Why: "the one in " + filepath.Dir(filepath.SplitList(cp)[0]) + " is older than 3.5",
+				Help: "start Docker, or unpack a release of Apache ZooKeeper and set ZOOKEEPER_HOME to its folder",
+			}
 		}
 	}
-	return "", missingServer("ZooKeeper", "its jars were not found")
+	return "", err
 }
 
 // checkClassPath returns an error unless cp has ZooKeeper's server. That is no MissingError, since a
-// typing error must not skip the tests. Like Java, it ignores entries that do not exist. Relative ones
-// do not count, since each server runs in its own directory.
+// typing error must not skip the tests.
 func checkClassPath(setting, cp string) error {
+	switch {
+	case !hasClass(cp, zooKeeperMain):
+		return fmt.Errorf("testbed: %s=%s: no absolute path in it has the class %s; want a value such as /opt/zookeeper/lib/*",
+			setting, cp, zooKeeperMain)
+	case !hasClass(cp, zooKeeperSince35):
+		return fmt.Errorf("testbed: %s=%s: this ZooKeeper is older than 3.5; choose a newer one", setting, cp)
+	}
+	return nil
+}
+
+// hasClass reports whether a class path has a class. Like Java, it ignores entries that do not exist. Relative ones
+// do not count, since each server runs in its own directory.
+func hasClass(cp, class string) bool {
 	for _, entry := range filepath.SplitList(cp) {
 		places := []string{entry}
 		if dir, name := filepath.Split(entry); name == "*" {
@@ -56,21 +82,43 @@ func checkClassPath(setting, cp string) error {
 				places[i] = dir + jar
 			}
 		}
-		if filepath.IsAbs(entry) && slices.ContainsFunc(places, hasZooKeeperMain) {
-			return nil
+		if filepath.IsAbs(entry) && slices.ContainsFunc(places, func(place string) bool { return placeHas(place, class) }) {
+			return true
 		}
 	}
-	return fmt.Errorf("testbed: %s=%s: no absolute path in it has the class %s; want a value such as /opt/zookeeper/lib/*",
-		setting, cp, zooKeeperMain)
+	return false
 }
 
-// hasZooKeeperMain reports whether a jar or a directory has the server's main class.
-func hasZooKeeperMain(place string) bool {
+// placeHas reports whether a jar or a directory has a class.
+func placeHas(place, class string) bool {
 	classes := os.DirFS(place)
 	if jar, err := zip.OpenReader(place); err == nil {
 		defer jar.Close()
 		classes = jar
 	}
-	_, err := fs.Stat(classes, strings.ReplaceAll(zooKeeperMain, ".", "/")+".class")
+	_, err := fs.Stat(classes, strings.ReplaceAll(class, ".", "/")+".class")
 	return err == nil
+}
+
+// findJava returns the first java that runs. macOS always has one in PATH, which only says that there is none, and
+// Homebrew keeps its own out of PATH.
+func findJava() (string, error) {
+	why := "java is not in PATH"
+	names := []string{"java", "/opt/homebrew/opt/openjdk/bin/java", "/usr/local/opt/openjdk/bin/java"}
+	if home := os.Getenv("JAVA_HOME"); home != "" {
+		names = slices.Insert(names, 0, filepath.Join(home, "bin", "java"))
+	}
+	for _, name := range names {
+		path, err := exec.LookPath(name)
+		if err != nil {
+			continue
+		}
+		out, err := exec.Command(path, "-version").CombinedOutput()
+		if err == nil {
+			return path, nil
+		}
+		line, _, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
+		why = fmt.Sprintf("%s does not run Java: %q", path, line)
+	}
+	return "", missingServer("ZooKeeper", why)
 }

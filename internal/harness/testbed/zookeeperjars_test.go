@@ -11,7 +11,7 @@ import (
 
 func TestChosenZooKeeperClassPath(t *testing.T) {
 	dir := t.TempDir()
-	classes := fstest.MapFS{"org/apache/zookeeper/server/quorum/QuorumPeerMain.class": {}}
+	classes := fstest.MapFS{"org/apache/zookeeper/server/quorum/QuorumPeerMain.class": {}, "org/apache/zookeeper/server/ContainerManager.class": {}}
 	check(t, os.CopyFS(dir+"/classes", classes))
 	file, err := os.Create(dir + "/server.jar")
 	check(t, err)
