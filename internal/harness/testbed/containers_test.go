@@ -41,31 +41,18 @@ func TestCallBack(t *testing.T) {
 	}
 }
 
-// The network "none" gives a container another loopback interface, as Docker Desktop does.
+// If the user has chosen a network, auto uses neither the other one nor processes.
 func TestContainersUnreachable(t *testing.T) {
 	needContainers(t)
+	t.Parallel()
 	const says = "cannot be reached at 127.0.0.1"
-	t.Run("auto", func(t *testing.T) {
-		t.Parallel()
-		var log strings.Builder
-		b, err := Open(t.Context(), Config{Provider: "auto", Log: &log, network: "host", hostNetwork: "none"})
-		check(t, err)
+	b, err := Open(t.Context(), Config{Provider: "auto", network: "host", hostNetwork: "none"})
+	if err == nil {
 		defer b.Close()
-		if b.Provider() != "processes" || !strings.Contains(log.String(), says) {
-			t.Errorf("got %q, want processes and the reason", &log)
-		}
-		checkWidth(t, log.String())
-	})
-	t.Run("containers", func(t *testing.T) {
-		t.Parallel()
-		b, err := Open(t.Context(), Config{Provider: "containers", network: "host", hostNetwork: "none"})
-		if err == nil {
-			defer b.Close()
-		}
-		if !errors.As(err, new(*MissingError)) || !strings.Contains(err.Error(), says) {
-			t.Errorf("got %v, want %q", err, says)
-		}
-	})
+	}
+	if !errors.As(err, new(*MissingError)) || !strings.Contains(err.Error(), says) {
+		t.Errorf("got %v, want %q", err, says)
+	}
 }
 
 func TestContainersLeaveSomeServersToProcesses(t *testing.T) {

@@ -2,7 +2,7 @@ package testbed
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"os"
 	"os/exec"
 	"strings"
@@ -17,17 +17,17 @@ import (
 // a virtual machine may have to wake up first.
 const engineTimeout = 30 * time.Second
 
-// prepareLibrary disables the log of testcontainers, and its reaper, whose image may not
-// be available. Containers are removed by this package, by the janitor, or by the next
-// Bed that uses the slot.
+// prepareLibrary disables the log of testcontainers, and its reaper, whose image may not be available. Containers
+// are removed by this package, by the janitor, or by the next Bed that uses the slot.
+//
+// Only the reaper would use the socket's path. Without one, the library asks the engine, and panics at a timeout.
 var prepareLibrary = sync.OnceValue(func() error {
 	log.SetDefault(log.NewNoopLogger())
-	if host := contextHost(); host != "" {
-		if err := os.Setenv("DOCKER_HOST", host); err != nil {
-			return err
-		}
+	err := errors.Join(os.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true"), os.Setenv("TESTCONTAINERS_DOCKER_SOCKET_OVERRIDE", os.DevNull))
+	if host := contextHost(); host != "" && err == nil {
+		err = os.Setenv("DOCKER_HOST", host)
 	}
-	return os.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true")
+	return err
 })
 
 // contextHost returns the engine that the docker command uses, or "" if it does not tell. Colima and others announce
@@ -40,24 +40,23 @@ func contextHost() string {
 }
 
 // connectEngine returns a client of the container engine, or a *MissingError.
-func connectEngine(ctx context.Context) (docker *testcontainers.DockerClient, err error) {
+func connectEngine(ctx context.Context) (*testcontainers.DockerClient, error) {
 	if err := prepareLibrary(); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
-	defer func() {
-		if p := recover(); p != nil { // the library repeats a request, and panics if only a later copy fails
-			err = fmt.Errorf("%v", p)
+	docker, err := testcontainers.NewDockerClientWithOpts(ctx)
+	switch {
+	case ctx.Err() != nil:
+		if err == nil { // the library has fallen back to a client that it has not tried
+			_ = docker.Close()
 		}
-		switch {
-		case err != nil && ctx.Err() != nil:
-			err = &MissingError{What: "containers", Why: "the container engine does not answer in time", Err: err, Help: "restart it"}
-		case err != nil:
-			err = &MissingError{What: "containers", Why: "cannot connect to a container engine", Err: err, Help: "start one"}
-		}
-	}()
-	return testcontainers.NewDockerClientWithOpts(ctx)
+		return nil, &MissingError{What: "containers", Why: "the container engine does not answer in time", Help: "restart it"}
+	case err != nil:
+		return nil, &MissingError{What: "containers", Why: "cannot connect to a container engine", Err: err, Help: "start one"}
+	}
+	return docker, nil
 }
 
 // uninterrupted returns the context for a request that creates or removes something. The engine would complete
