@@ -9,9 +9,9 @@
 // servers:
 //
 //   - processes: redis-server, java with ZooKeeper's jars, and etcd run as local processes.
-//     They use free loopback ports and keep their data in a temporary directory. `make deps`
-//     installs missing programs.
-//   - containers: a container engine runs the servers on the host's network. The images come
+//     They use free loopback ports and keep their data in a temporary directory, or in [DiskDir]
+//     if they are [Durable]. `make deps` installs missing programs.
+//   - containers: a container engine runs the servers. The images come
 //     from a registry, from `make images` or from [Config.BuildImages], in the versions that
 //     images/versions names. DISTLOCK_IMAGE_REDIS, DISTLOCK_IMAGE_ZOOKEEPER and
 //     DISTLOCK_IMAGE_ETCD choose others.
@@ -20,12 +20,22 @@
 //     DISTLOCK_TESTBED_ZOOKEEPER and DISTLOCK_TESTBED_ETCD. Tests can put a fault proxy in
 //     front of these servers, but cannot pause, kill or restart them.
 //   - auto, the default: containers if there is a container engine that has or can get the
-//     images, and a trial container shares 127.0.0.1 with the caller. Otherwise processes.
+//     images, and a trial container can be reached at 127.0.0.1. Otherwise processes.
 //     A test's [Own] servers are processes if their programs are installed and no image is chosen,
 //     since processes start much sooner.
 //
 // With the provider containers, the servers that cannot run in one are local processes: Sentinel, proxies,
 // and those with the option [Process] or one that implies it. So no test is skipped for containers.
+//
+// # Networks
+//
+// Containers use the host's network if that shares 127.0.0.1 with the caller in both directions. Otherwise, as with
+// Docker Desktop, Colima and rootless engines, they publish their ports on 127.0.0.1; see [Bed.Published]. Only then
+// does a server listen on all addresses, inside a network that the Bed has created. The servers of a test are processes
+// there if they need proxies between them, other loopback addresses or [OwnClock].
+//
+// DISTLOCK_TESTBED_NETWORK=host or published chooses one way, and keeps auto from falling back to processes. The engine is
+// that of DOCKER_HOST, or of the docker command's current context. It must have a Unix socket.
 //
 // # Images
 //
@@ -77,6 +87,6 @@
 //
 // A program calls [Open], and Close at its end. The servers also stop if the program is
 // killed: a small shell process, the janitor, then stops them and removes their files. It
-// needs the docker command to remove containers. Without that command, containers stay
+// needs the docker command to remove containers and their network. Without that command, they stay
 // until a later Bed uses the same directory.
 package testbed

@@ -24,10 +24,13 @@ const engineTimeout = 30 * time.Second
 var prepareLibrary = sync.OnceValue(func() error {
 	log.SetDefault(log.NewNoopLogger())
 	err := errors.Join(os.Setenv("TESTCONTAINERS_RYUK_DISABLED", "true"), os.Setenv("TESTCONTAINERS_DOCKER_SOCKET_OVERRIDE", os.DevNull))
-	if host := contextHost(); host != "" && err == nil {
-		err = os.Setenv("DOCKER_HOST", host)
+	if err != nil || os.Getenv("DOCKER_HOST") != "" {
+		return err
 	}
-	return err
+	if host := contextHost(); strings.HasPrefix(host, "unix:") { // others may be on another machine
+		return os.Setenv("DOCKER_HOST", host)
+	}
+	return nil
 })
 
 // contextHost returns the engine that the docker command uses, or "" if it does not tell. Colima and others announce
