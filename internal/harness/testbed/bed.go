@@ -63,6 +63,8 @@ func (cfg Config) withDefaults() Config {
 	return cfg
 }
 
+func (cfg Config) mayUseProcesses() bool { return cfg.Provider == "auto" && cfg.network == "" }
+
 // Bed starts servers, and stops all of them in Close. Its methods are safe for concurrent
 // use.
 type Bed struct {
@@ -145,7 +147,7 @@ func (b *Bed) choose(ctx context.Context) (describe string, err error) {
 			b.name, b.provider = "containers", p
 		case ctx.Err() != nil:
 			return "", ctx.Err()
-		case b.cfg.Provider == "containers" || b.cfg.network != "":
+		case !b.cfg.mayUseProcesses():
 			if isMissing {
 				missing.Help += ", or set DISTLOCK_TESTBED=processes"
 			}

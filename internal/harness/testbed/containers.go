@@ -9,7 +9,9 @@ import (
 	"maps"
 	"os"
 	"path"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
@@ -26,7 +28,13 @@ type containers struct {
 	images      map[kind]string
 	hostNetwork string
 	bridge      string // the network of the gateways; empty unless ports are published
+
+	creating sync.RWMutex // read-locked while a server's container is made, which a restart may do during close
+	closed   bool
 }
+
+// noGrace keeps Podman from waiting 10 s for a container that is to be removed.
+var noGrace = new(0)
 
 // newContainers returns a *MissingError if there is no container engine, an image is
 // missing and can be neither pulled nor built, or containers cannot be reached.
@@ -78,7 +86,7 @@ func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err
 			return nil, err
 		}
 		if k == kindRedis { // before the other images are pulled or built in vain
-			if err := c.chooseNetwork(ctx, cfg.network); err != nil {
+			if err := c.chooseNetwork(ctx, cfg); err != nil {
 				return nil, err
 			}
 		}
@@ -100,6 +108,9 @@ func (c *containers) close() error { return errors.Join(c.cleanUp(), c.docker.Cl
 
 // cleanUp leaves the janitor nothing to remove from the engine.
 func (c *containers) cleanUp() error {
+	c.creating.Lock()
+	defer c.creating.Unlock()
+	c.closed = true
 	ctx, cancel := uninterrupted(context.Background())
 	defer cancel()
 	if err := c.removeAll(ctx); err != nil {
@@ -115,6 +126,8 @@ func (c *containers) removeAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Podman refuses to remove a gateway before its servers.
+	slices.SortFunc(list.Items, func(a, b container.Summary) int { return cmp.Compare(a.Labels[gatewayLabel], b.Labels[gatewayLabel]) })
 	var errs []error
 	for _, ctr := range list.Items {
 		_, err := c.docker.ContainerRemove(ctx, ctr.ID, client.ContainerRemoveOptions{Force: true, RemoveVolumes: true})
@@ -172,13 +185,19 @@ func (c *ctr) run(ctx context.Context) error {
 		_, err := c.c.docker.ContainerStart(ctx, c.id, client.ContainerStartOptions{})
 		return err
 	}
+	c.c.creating.RLock()
+	defer c.c.creating.RUnlock()
+	if c.c.closed {
+		return errClosed
+	}
 	req := testcontainers.ContainerRequest{
 		Image:          c.c.images[c.spec.kind],
 		Name:           fmt.Sprintf("distlock-%d-%s", c.spec.port, c.spec.name),
 		Labels:         c.c.labels(),
 		Env:            map[string]string{"JVMFLAGS": c.spec.jvm},
-		ConfigModifier: func(c *container.Config) { c.WorkingDir = "/data" },
+		ConfigModifier: func(c *container.Config) { c.WorkingDir, c.StopTimeout = "/data", noGrace },
 		HostConfigModifier: func(h *container.HostConfig) {
+			h.Init = new(false) // the signals of pause must reach the server itself
 			h.NetworkMode = container.NetworkMode(c.c.hostNetwork)
 			if c.spec.gateway != "" {
 				h.NetworkMode = container.NetworkMode("container:" + c.spec.gateway)

@@ -32,7 +32,7 @@ func checkWidth(t *testing.T, log string) {
 // A server that refuses REPLICAOF stands in for one whose ports are forwarded only inwards.
 func TestCallBack(t *testing.T) {
 	t.Parallel()
-	addr := Redis(t, Own()).Addr()
+	addr := Redis(t, Own(), Process()).Addr()
 	check(t, callBack(t.Context(), addr))
 	err := tell(t.Context(), addr, "ACL SETUSER default -replicaof\r\n")
 	check(t, err)

@@ -34,8 +34,11 @@
 // does a server listen on all addresses, inside a network that the Bed has created. The servers of a test are processes
 // there if they need proxies between them, other loopback addresses or [OwnClock].
 //
-// DISTLOCK_TESTBED_NETWORK=host or published chooses one way, and keeps auto from falling back to processes. The engine is
-// that of DOCKER_HOST, or of the docker command's current context. It must have a Unix socket.
+// DISTLOCK_TESTBED_NETWORK=host or published chooses one way, and keeps auto from falling back to processes. Do not choose
+// published on an untrusted network if Docker runs as root on Linux and is older than 28: it lets the neighbors reach
+// ports that are published on 127.0.0.1.
+//
+// The engine is that of DOCKER_HOST, or of the docker command's current context. It must have a Unix socket.
 //
 // # Images
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -66,4 +67,27 @@ func connectEngine(ctx context.Context) (*testcontainers.DockerClient, error) {
 // it anyway, and what appears after the cleanup would stay.
 func uninterrupted(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), startTimeout)
+}
+
+// retryAfter is how long a failure that took long is remembered. Otherwise every test binary would wait for it.
+const retryAfter = 30 * time.Minute
+
+// unlessFailedLately calls try. If processes may take the place of containers, it returns again instead after a
+// recent failure, which a file of this name records.
+func unlessFailedLately(ctx context.Context, cfg Config, name string, again error, try func() error) error {
+	dir, err := os.UserCacheDir()
+	if err != nil {
+		dir = os.TempDir()
+	}
+	stamp := filepath.Join(dir, "distlock", name)
+	if info, err := os.Stat(stamp); cfg.mayUseProcesses() && err == nil && time.Since(info.ModTime()) < retryAfter {
+		return again
+	}
+	// Ignore the errors of the stamp: without it, the next test binary only wastes time.
+	if err = try(); err == nil {
+		_ = os.Remove(stamp)
+	} else if ctx.Err() == nil && os.MkdirAll(filepath.Dir(stamp), 0o755) == nil {
+		_ = os.WriteFile(stamp, nil, 0o644)
+	}
+	return err
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -46,9 +45,6 @@ const (
 	// cannot be reached, often no error is reported.
 	registryTimeout = 15 * time.Second
 	pullTimeout     = 5 * time.Minute
-	// pullRetryAfter is how long the provider "auto" waits after a failed pull before it
-	// tries again. Otherwise every test binary would wait for the registry.
-	pullRetryAfter = 30 * time.Minute
 )
 
 // imageStore finds, pulls and builds images.
@@ -92,27 +88,11 @@ func (s *imageStore) get(ctx context.Context, k kind) (string, error) {
 	return "", &MissingError{What: "containers", Why: "cannot find or pull the image " + name, Err: err, Help: help}
 }
 
-// tryPull pulls an image. For the provider "auto", it fails at once after a recent failure.
 func (s *imageStore) tryPull(ctx context.Context, name string) error {
-	stamp := pullStamp()
-	if info, err := os.Stat(stamp); s.cfg.Provider == "auto" && err == nil && time.Since(info.ModTime()) < pullRetryAfter {
-		return errors.New("a recent attempt failed")
-	}
-	s.say("pulling the image %s", name)
-	err := s.pull(ctx, name)
-	// Ignore errors: without the stamp, the next test binary only wastes time.
-	if err != nil && ctx.Err() == nil && os.MkdirAll(filepath.Dir(stamp), 0o755) == nil {
-		_ = os.WriteFile(stamp, nil, 0o644)
-	}
-	return err
-}
-
-func pullStamp() string {
-	dir, err := os.UserCacheDir()
-	if err != nil {
-		dir = os.TempDir()
-	}
-	return filepath.Join(dir, "distlock", "registry-does-not-answer")
+	return unlessFailedLately(ctx, s.cfg, "registry-does-not-answer", errors.New("a recent attempt failed"), func() error {
+		s.say("pulling the image %s", name)
+		return s.pull(ctx, name)
+	})
 }
 
 func (s *imageStore) has(ctx context.Context, name string) bool {

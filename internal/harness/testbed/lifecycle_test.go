@@ -210,8 +210,7 @@ func TestBedClose(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if c, err := net.Dial("tcp", s.Addr()); err == nil {
-		c.Close()
+	if s.Ping(t.Context()) == nil {
 		t.Error("the server still runs after Close")
 	}
 	if _, err := b.Redis(t.Context()); err == nil {

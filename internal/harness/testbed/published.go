@@ -20,6 +20,8 @@ import (
 // each other at 127.0.0.1, and the gateway publishes each port for clients under the same number. So all addresses are
 // the same as with processes, and they outlast a server's restart. But no server can connect to this machine.
 
+const gatewayLabel = labelKey + ".gateway"
+
 // errPublish is usually caused by a port that another program has just taken.
 var errPublish = errors.New("testbed: the container engine cannot publish the ports")
 
@@ -66,7 +68,8 @@ func (c *containers) connect(ctx context.Context, g *group) error {
 	made, err := c.docker.ContainerCreate(ctx, client.ContainerCreateOptions{
 		Name: fmt.Sprintf("distlock-%d-gateway", g.servers[0].spec.port),
 		Config: &container.Config{
-			Image: c.images[kindRedis], Entrypoint: []string{"sleep", "infinity"}, Labels: c.labels(), ExposedPorts: exposed,
+			Image: c.images[kindRedis], Entrypoint: []string{"sleep", "infinity"}, StopTimeout: noGrace, ExposedPorts: exposed,
+			Labels: map[string]string{labelKey: c.slot.dir, gatewayLabel: "true"},
 		},
 		HostConfig: &container.HostConfig{NetworkMode: container.NetworkMode(c.bridge), PortBindings: bindings},
 	})

@@ -23,9 +23,20 @@ import (
 	"example.com/distlock/internal/test/expect"
 )
 
+// needPublished keeps a test from publishing ports unless the user or the engine wants that; see the package's
+// documentation for the risk.
+func needPublished(t *testing.T) {
+	t.Helper()
+	needContainers(t)
+	if b, _ := sharedBed(t); !b.Published() {
+		t.Skip("needs " + networkVar + "=published")
+	}
+}
+
 // The network "none" gives a container another loopback interface, as Docker Desktop does.
 func TestContainersPublishPortsIfTheyMust(t *testing.T) {
-	needContainers(t)
+	needPublished(t)
+	t.Setenv("XDG_CACHE_HOME", t.TempDir()) // no failure is on record there
 	t.Setenv(networkVar, "")
 	ctx := t.Context()
 	b, err := Open(ctx, Config{Provider: "auto", Log: io.Discard, hostNetwork: "none"})
@@ -74,6 +85,9 @@ func TestContainersPublishPortsIfTheyMust(t *testing.T) {
 	primary.Restart(t, false)
 
 	check(t, b.Close())
+	if err := primary.Fault().Restart(ctx, false); !errors.Is(err, errClosed) {
+		t.Errorf("a restart after Close: %v", err)
+	}
 	if left := leftInEngine(t, c.slot.label()); len(left.containers)+len(left.networks) > 0 {
 		t.Errorf("Close has left %+v", left)
 	}
@@ -107,7 +121,7 @@ func TestContainersWithPublishedPortsEndWithProgram(t *testing.T) {
 		fmt.Println(b.slot.label())
 		check(t, syscall.Kill(os.Getpid(), syscall.SIGKILL))
 	}
-	needContainers(t)
+	needPublished(t)
 	if _, err := exec.LookPath("docker"); err != nil {
 		t.Skip("the janitor needs the docker command")
 	}

@@ -21,19 +21,23 @@ const (
 )
 
 // chooseNetwork prefers the host's network, where requests pass no forwarder and servers can reach fault proxies.
-// want is the value of networkVar.
-func (c *containers) chooseNetwork(ctx context.Context, want string) error {
-	if want != "published" {
+func (c *containers) chooseNetwork(ctx context.Context, cfg Config) error {
+	if cfg.network != "published" {
 		err := c.probe(ctx)
-		if _, unreachable := errors.AsType[*MissingError](err); !unreachable || want == "host" {
+		if _, unreachable := errors.AsType[*MissingError](err); !unreachable || cfg.network == "host" {
 			return err
 		}
 	}
-	if err := c.usePublishedPorts(ctx); err != nil {
-		return err
-	}
-	return c.probe(ctx)
+	// Neither way works from within a container that has only the engine's socket.
+	return unlessFailedLately(ctx, cfg, "ports-cannot-be-reached", errUnreachable, func() error {
+		if err := c.usePublishedPorts(ctx); err != nil {
+			return err
+		}
+		return c.probe(ctx)
+	})
 }
+
+var errUnreachable = &MissingError{What: "containers", Why: "containers could not be reached at 127.0.0.1 a short while ago"}
 
 // probe starts a server in a container, and returns a *MissingError if it cannot be reached at 127.0.0.1. For Docker
 // Desktop, Colima and rootless engines, the "host" may be a virtual machine or another network namespace.

@@ -175,12 +175,10 @@ func (s *slot) port() (int, error) {
 		if s.used[p] {
 			continue
 		}
-		// Try to listen on all addresses, to detect servers that listen on 0.0.0.0.
-		ln, err := net.Listen("tcp", ":"+strconv.Itoa(p))
-		if err != nil {
+		// On macOS, a server on all addresses and one on 127.0.0.1 can have the same port.
+		if !canListen(":"+strconv.Itoa(p)) || !canListen(loopback(p)) {
 			continue
 		}
-		_ = ln.Close()
 		s.used[p] = true
 		return p, nil
 	}
@@ -191,6 +189,11 @@ func (s *slot) port() (int, error) {
 		}
 	}
 	return s.overflow.port()
+}
+
+func canListen(addr string) bool {
+	ln, err := net.Listen("tcp", addr)
+	return err == nil && ln.Close() == nil
 }
 
 func (s *slot) ports(n int) ([]int, error) {

@@ -3,7 +3,6 @@ package testbed_test
 import (
 	"context"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -168,9 +167,8 @@ func TestRedisFaults(t *testing.T) {
 	}
 
 	s.Kill(t)
-	if conn, err := net.Dial("tcp", s.Addr()); err == nil {
-		conn.Close()
-		t.Error("a killed server accepts connections")
+	if s.Ping(t.Context()) == nil {
+		t.Error("a killed server responds")
 	}
 	s.Restart(t, true)
 	if got, err := c.Get(ctx, "k").Result(); got != "v" {
