@@ -108,6 +108,7 @@ func withoutImages(t *testing.T, log io.Writer) Config {
 }
 
 func TestContainersWithoutImages(t *testing.T) {
+	t.Setenv(networkVar, "") // a chosen network would rule out processes
 	needContainers(t)
 	const built, notBuilt = "the build has started", "cannot find or pull the image"
 	for name, c := range map[string]struct {
