@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/internal/harness/testbed"
@@ -37,6 +38,16 @@ func (s *Servers) Close() error {
 	return s.Bed.Close()
 }
 
+// UsualTimeouts returns the options with which ZooKeeper notices and replaces a failed leader as late as with its
+// zoo_sample.cfg. Only the tick is shorter, and the limits have more ticks in return. With the usual tick of 2 s, no
+// session could be as short as the leases of the other backends in the crash workload.
+func UsualTimeouts() []testbed.Option {
+	return []testbed.Option{
+		testbed.ZooKeeperSample(), testbed.Tick(500 * time.Millisecond),
+		testbed.ZooKeeperConfig("initLimit=40", "syncLimit=20", "maxSessionTimeout=40000", "maxClientCnxns=0"),
+	}
+}
+
 // Start starts the servers of one backend. Unless opts say otherwise, Redis runs without persistence, as
 // it often does. ZooKeeper and etcd write to disk before they reply, since their guarantees depend on it.
 func (s *Servers) Start(ctx context.Context, backend string, opts ...testbed.Option) (t *Target, err error) {
@@ -48,6 +59,9 @@ func (s *Servers) Start(ctx context.Context, backend string, opts ...testbed.Opt
 		if err != nil {
 			return nil, err
 		}
+	}
+	if s.Bed.Provider() == "external" {
+		opts = nil // their settings cannot be chosen
 	}
 	var list []*testbed.Server
 	var cluster *testbed.Cluster

@@ -21,7 +21,7 @@ type job struct {
 var expected = map[string]struct{ start, warmup, recovery time.Duration }{
 	"redis":     {2 * time.Second, 4 * time.Second, time.Second},
 	"redlock":   {2 * time.Second, 4 * time.Second, time.Second},
-	"zookeeper": {6 * time.Second, 40 * time.Second, 8 * time.Second},
+	"zookeeper": {6 * time.Second, 40 * time.Second, 13 * time.Second},
 	"etcd":      {4 * time.Second, 7 * time.Second, 5 * time.Second},
 }
 

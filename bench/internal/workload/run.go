@@ -149,7 +149,7 @@ func newSubject(backend string) *subject {
 func (r *runner) prepare(ctx context.Context, s *subject) {
 	var err error
 	if !s.res.Given() {
-		s.Target, err = r.servers.Start(ctx, s.res.Backend)
+		s.Target, err = r.servers.Start(ctx, s.res.Backend, target.UsualTimeouts()...)
 	}
 	if err == nil && s.URL != nil && s.Fault == nil {
 		s.URL.Scope = cmp.Or(s.URL.Scope, admin.NewScope("bench"))

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -448,6 +449,33 @@ func TestRecovery(t *testing.T) {
 			t.Errorf("pausing the only server: %v, want errOnlyServer", err)
 		}
 	})
+}
+
+// The usual settings are those of zoo_sample.cfg. A paused leader would take too long for a test.
+func TestZooKeeperHasTheUsualTimeouts(t *testing.T) {
+	t.Parallel()
+	testbed.ZooKeeper(t, 3, testbed.Durable()) // ends the test if ZooKeeper is missing; other tests share it
+	r, s := quick(t, &target.Target{Backend: "zookeeper"})
+	r.servers = &target.Servers{Log: t.Output()}
+	defer r.servers.Close()
+	if r.prepare(t.Context(), s); s.res.Failure != "" {
+		t.Fatal(s.res.Failure)
+	} else if s.Fault == nil {
+		t.Skip(errExternal)
+	}
+	set := map[string]int{}
+	for _, setting := range s.res.Settings {
+		name, value, _ := strings.Cut(setting, "=")
+		set[name], _ = strconv.Atoi(value)
+	}
+	if tick := set["tickTime"]; tick*set["syncLimit"] != 10_000 || tick*set["initLimit"] != 20_000 || set["cnxTimeout"] != 0 {
+		t.Errorf("settings: %q", s.res.Settings)
+	}
+	for _, ttl := range []time.Duration{3 * time.Second, 40 * time.Second} {
+		if got, err := s.Granted(t.Context(), ttl); got != ttl || err != nil {
+			t.Errorf("asked for a TTL of %v, and got %v, %v", ttl, got, err)
+		}
+	}
 }
 
 func TestRecoveryCountsFromTheServersDeath(t *testing.T) {
