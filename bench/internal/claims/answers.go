@@ -20,6 +20,7 @@ func Answers(r *results.Report) []Answer {
 		return []Answer{{"Invalid", violated}}
 	}
 	return slices.DeleteFunc([]Answer{
+		{"Warning", r.Setup.Disturbed},
 		{"Speed", fastest(r.Results)},
 		{"Rough figures", notWarm(r.Results)},
 		{"Safe", exclusive(r.Results)},
@@ -44,7 +45,7 @@ func BriefAnswers(r *results.Report) []string {
 	if len(r.Violations) > 0 {
 		return []string{violated}
 	}
-	return sentences(fastest(r.Results), afterCrash(r.Results), exclusive(r.Results), notExclusive(r.Results), errata(r.Table))
+	return sentences(r.Setup.Disturbed, fastest(r.Results), afterCrash(r.Results), exclusive(r.Results), notExclusive(r.Results), errata(r.Table))
 }
 
 const violated = "A lock had two holders, or its token did not grow, where distlock promises otherwise. Draw no conclusions from this run."

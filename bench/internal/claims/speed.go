@@ -146,10 +146,8 @@ func bound(c results.Cores, backend string, cores int) string {
 		return ""
 	case c.Client >= full*float64(cores):
 		return clientCPU
-	case c.Servers == 0:
+	case c.Servers == 0, busy && used < float64(cores)/2: // the rest may be a port forwarder, or other programs
 		return ""
-	case busy && used < float64(cores)/2:
-		return "other processes"
 	case busy && c.Client > c.Servers:
 		return clientCPU
 	case busy, results.OnRedis(backend) && c.Busiest >= full: // Redis runs commands on one core

@@ -247,8 +247,8 @@ func TestBound(t *testing.T) {
 		{"etcd", results.Cores{Client: 0.4, Servers: 1.3, Busiest: 0.5, Idle: 0.2}, 2, "server CPU"},
 		{"etcd", results.Cores{Client: 0.1, Servers: 0.3, Busiest: 0.1, Idle: 1.6, Disk: 0.9}, 2, "disk"},
 		{"etcd", results.Cores{Client: 0.1, Servers: 0.3, Busiest: 0.1, Idle: 1.6}, 2, "round trips"},
-		{"etcd", results.Cores{Client: 0.1, Servers: 0.3, Busiest: 0.1}, 2, "other processes"},
-		{"etcd", results.Cores{Client: 0.1, Idle: 1.9}, 2, ""}, // external servers
+		{"etcd", results.Cores{Client: 0.1, Servers: 0.3, Busiest: 0.1}, 2, ""}, // perhaps a port forwarder
+		{"etcd", results.Cores{Client: 0.1, Idle: 1.9}, 2, ""},                  // external servers
 		{"etcd", results.Cores{}, 2, ""},
 	} {
 		if got := bound(c.used, c.backend, c.cores); got != c.want {

@@ -110,9 +110,6 @@ func (r view) problems() (lines []string) {
 }
 
 func (r view) remarks() (lines []string) {
-	if s := r.Setup; s.Busy > float64(s.Cores)/4 {
-		lines = append(lines, fmt.Sprintf("Other programs used %.1f cores before the run. On an idle machine, the results may be better.", s.Busy))
-	}
 	var grants int64
 	for _, res := range r.Results {
 		if res.Leftovers != "" {

@@ -46,6 +46,7 @@ func (r *runner) openRoundsTime(s *subject) time.Duration {
 func (r *runner) round(ctx context.Context, s *subject, round int) {
 	for _, l := range results.ClosedLoops {
 		if out := l.Outcome(s.res); r.cfg.runs(l.Workload) && l.Applies(s.res) && out.Failure == "" {
+			r.rest(ctx)
 			measure(ctx, r, s, out, func() (results.Load, error) { return r.addRound(ctx, s, l, round) })
 		}
 	}
@@ -149,6 +150,7 @@ func (r *runner) openRounds(ctx context.Context, s *subject, t *target.Target, o
 		if out.Failure != "" {
 			return
 		}
+		r.rest(ctx)
 		measure(ctx, r, s, out, func() (results.Latency, error) {
 			l := out.Value
 			lockers, closeAll, err := r.open(ctx, t, with, openLockers, round)

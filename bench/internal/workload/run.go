@@ -40,7 +40,7 @@ const defaultCallLimit = 10 * time.Second
 // Run starts servers, runs the workloads and stops the servers, as bench.Run describes. The Table of
 // the report is empty.
 func Run(ctx context.Context, cfg Config) (*results.Report, error) {
-	r := &runner{cfg: cfg, callLimit: defaultCallLimit}
+	r := &runner{cfg: cfg, callLimit: defaultCallLimit, busyCores: setup.BusyCores}
 	if err := r.chooseSubjects(ctx); err != nil {
 		return nil, err
 	}
@@ -62,6 +62,7 @@ func Run(ctx context.Context, cfg Config) (*results.Report, error) {
 		if ctx.Err() != nil {
 			break
 		}
+		r.rest(ctx)
 		r.progress.next()
 		j.run(ctx)
 	}
@@ -103,6 +104,9 @@ type runner struct {
 	progress  *progress
 	report    *results.Report
 	subjects  []*subject
+
+	busyCores func() float64 // watches the machine for a moment; if it is nil, there are no rests
+	rested    time.Time
 
 	pauses     []*pause
 	background sync.WaitGroup // of the pauses

@@ -29,6 +29,7 @@ func quick(t *testing.T, on *target.Target, workloads ...string) (*runner, *subj
 		cfg:       Config{Workloads: workloads, Duration: 150 * time.Millisecond, Warmup: time.Millisecond, TTL: 10 * time.Second},
 		callLimit: 20 * time.Second,
 		progress:  newProgress(nil, nil),
+		report:    &results.Report{},
 	}
 	t.Cleanup(r.progress.stop)
 	s := newSubject(on.Backend)
