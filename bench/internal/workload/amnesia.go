@@ -25,7 +25,7 @@ const longestPause = quarantine.Default + quarantine.Overlap
 // An amnesia is a fault in which Redis servers forget locks that are still held.
 type amnesia struct {
 	servers *target.Target
-	begin   func()                      // called before the locks are taken; may be nil
+	begin   func(context.Context) error // called before the locks are taken; may be nil
 	strike  func(context.Context) error // called while they are held
 
 	// route returns where a connection to addr goes, or "" if it fails. A client follows the fault once
@@ -44,7 +44,7 @@ func failover(ctx context.Context, primary, replica *testbed.Server) (amnesia, e
 	}
 	return amnesia{
 		servers: t,
-		begin:   replica.Link().Cut,
+		begin:   replica.Fault().StopFollowing,
 		strike: func(ctx context.Context) error {
 			return errors.Join(primary.Fault().Kill(ctx), replica.Fault().Promote(ctx))
 		},
@@ -107,7 +107,9 @@ func (a amnesia) run(ctx context.Context, ttl time.Duration, n int) (res forgott
 		_ = target.AllAtOnce(len(tr.closers), func(i int) error { return tr.closers[i]() }) // some cannot reach a server
 	}()
 	if a.begin != nil {
-		a.begin()
+		if err := a.begin(ctx); err != nil {
+			return res, err
+		}
 	}
 
 	for i, name := range Numbered("amnesia", 2*n) {
