@@ -25,6 +25,7 @@ func Answers(r *results.Report) []Answer {
 		{"Rough figures", notWarm(r.Results)},
 		{"Safe", exclusive(r.Results)},
 		{"Not safe without a quarantine", notExclusive(r.Results) + quarantine(r.Results)},
+		{"Left out", leftOut(r)},
 	}, func(a Answer) bool { return a.Text == "" })
 }
 
@@ -45,13 +46,28 @@ func BriefAnswers(r *results.Report) []string {
 	if len(r.Violations) > 0 {
 		return []string{violated}
 	}
-	return sentences(r.Setup.Disturbed, fastest(r.Results), afterCrash(r.Results), exclusive(r.Results), notExclusive(r.Results), errata(r.Table))
+	omitted := leftOut(r)
+	if omitted != "" {
+		omitted = "Left out: " + omitted
+	}
+	return sentences(r.Setup.Disturbed, omitted, fastest(r.Results), afterCrash(r.Results), exclusive(r.Results), notExclusive(r.Results), errata(r.Table))
 }
 
 const violated = "A lock had two holders, or its token did not grow, where distlock promises otherwise. Draw no conclusions from this run."
 
 func sentences(all ...string) []string {
 	return slices.DeleteFunc(all, func(s string) bool { return s == "" })
+}
+
+func leftOut(r *results.Report) string {
+	if len(r.Setup.LeftOut) == 0 {
+		return ""
+	}
+	var parts []string
+	for _, o := range r.Setup.LeftOut {
+		parts = append(parts, o.Figures+" ("+o.Reason+")")
+	}
+	return strings.Join(parts, "; ") + "."
 }
 
 func notWarm(columns []*results.Result) string {
@@ -67,7 +83,11 @@ func clientLimit(r *results.Report) string {
 	if len(columns) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(`On %s, the clients' CPU limits the fleet even without distlock, so its rate is not the most that a server can do. To size servers, use the row "server cost".`, columnList(columns))
+	text := fmt.Sprintf("On %s, the clients' CPU limits the fleet even without distlock, so its rate is not the most that a server can do.", columnList(columns))
+	if ServerCPU(columns[0].Fleet.Value) != unknown {
+		text += ` To size servers, use the row "server cost".`
+	}
+	return text
 }
 
 // where returns the columns for which ok returns true.

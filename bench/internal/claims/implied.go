@@ -102,7 +102,7 @@ var impliedRows = []dimension{
 				case c.Client == 0:
 					return "unknown on this system"
 				case c.Servers == 0:
-					return fmt.Sprintf("client %.2f, idle %.2f", c.Client, c.Idle)
+					return fmt.Sprintf("client %.2f, servers unknown, idle %.2f", c.Client, c.Idle)
 				}
 				return format.WithDetails(fmt.Sprintf("client %.2f, servers %.2f", c.Client, c.Servers),
 					fmt.Sprintf("idle %.2f (disk %.2f); %s of server CPU and %.1f requests per lock", c.Idle, c.Disk, ServerCPU(l), l.RequestsPerCycle))

@@ -103,7 +103,7 @@ func (r view) htmlSetup() string {
 	case slices.ContainsFunc(r.Results, func(res *results.Result) bool { return res.Servers > 0 && !res.Loopback }):
 		parts = append(parts, "servers over the network")
 	case slices.ContainsFunc(r.Results, func(res *results.Result) bool { return res.Servers > 0 }):
-		parts = append(parts, "clients and servers on one machine")
+		parts = append(parts, "clients and servers on one machine", "servers: "+s.Servers())
 	}
 	if s.Fsync > 0 {
 		parts = append(parts, "fsync "+format.Duration(s.Fsync))

@@ -45,7 +45,11 @@ func (r view) intro() []string {
 	lines := []string{
 		fmt.Sprintf("distlock %s, measured %s, took %v", cmp.Or(s.Revision, "of unknown revision"), s.Date.Format("2006-01-02 15:04 MST"), s.Took),
 		fmt.Sprintf("%s, %d cores %s, %s, %s", s.CPU, s.Cores, cores, s.OS, s.Go),
-		fmt.Sprintf("load average before the run: %s; servers run as: %s", s.Load, s.Provider),
+		fmt.Sprintf("load average before the run: %s; servers run as: %s", s.Load, s.Servers()),
+	}
+	if s.Published {
+		lines = append(lines, "all rates and latencies include the engine's port forwarder; if the engine runs in a virtual machine, the servers have only its cores and its disk")
+		distance = "and only on Redis and Redlock, whose servers do not talk to each other"
 	}
 	for _, res := range r.Results {
 		if res.Servers > 0 || res.Given() {
@@ -57,7 +61,7 @@ func (r view) intro() []string {
 		clients = append(clients, path+" "+s.Clients[path])
 	}
 	if s.Fsync > 0 {
-		lines = append(lines, fmt.Sprintf("writing 4 KiB to the temporary directory with fsync takes %s (median)", format.Duration(s.Fsync)))
+		lines = append(lines, fmt.Sprintf("writing 4 KiB to a file with fsync takes %s (median)", format.Duration(s.Fsync)))
 	}
 	if len(clients) > 0 {
 		lines = append(lines, "client libraries: "+strings.Join(clients, ", "))

@@ -53,7 +53,7 @@ func Summary(w io.Writer, report *results.Report) error {
 // summaryHead returns the title and the set-up.
 func (r view) summaryHead() string {
 	s := r.Setup
-	machine := fmt.Sprintf("servers: %s, %d shared cores of %s", s.Provider, s.Cores, s.CPU)
+	machine := fmt.Sprintf("servers: %s, %d shared cores of %s", s.Servers(), s.Cores, s.CPU)
 	if r.Given() {
 		machine = fmt.Sprintf("clients on %d cores of %s", s.Cores, s.CPU)
 	} else if s.Fsync > 0 {

@@ -200,6 +200,7 @@ func (r *runner) distance(ctx context.Context, s *subject) {
 	err := r.atDistances(ctx, s)
 	if why := whySkipped(err); why != "" {
 		s.res.Latency.Near.Skipped, s.res.Latency.Far.Skipped = why, why
+		s.res.Plain.Latency.Near.Skipped, s.res.Plain.Latency.Far.Skipped = why, why
 	} else if err != nil && ctx.Err() == nil {
 		r.progress.say("%s: %v", s.res.Label(), err)
 		for _, d := range distances {
@@ -217,6 +218,10 @@ func (r *runner) atDistances(ctx context.Context, s *subject) error {
 		return err
 	}
 	second := t.Cluster != nil
+	if second && r.report.Setup.Published {
+		r.report.Setup.LeaveOut("clusters at +1/5 ms", errNoMemberDelay.Error())
+		return errNoMemberDelay
+	}
 	if second {
 		// Proxies between the members would slow down all other loads, so this one gets a
 		// cluster of its own.

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -81,14 +80,7 @@ func Run(ctx context.Context, cfg Config) (*results.Report, error) {
 	if len(cfg.Servers) > 0 {
 		r.report.Setup.Provider = "external"
 	}
-	// Processes keep their data in os.TempDir. The volumes of containers are usually on the same disk.
-	if p := r.report.Setup.Provider; p == "processes" || p == "containers" {
-		// Measure this after the workloads, when the servers no longer write to the disk.
-		var err error
-		if r.report.Setup.Fsync, err = setup.FsyncTime(os.TempDir()); err != nil {
-			r.progress.say("fsync: %v", err)
-		}
-	}
+	r.measureFsync()
 	if err := r.servers.Close(); err != nil {
 		r.progress.say("stopping the servers: %v", err)
 	}
@@ -154,6 +146,7 @@ func (r *runner) prepare(ctx context.Context, s *subject) {
 	var err error
 	if !s.res.Given() {
 		s.Target, err = r.servers.Start(ctx, s.res.Backend, target.UsualTimeouts()...)
+		r.report.Setup.Published = r.servers.Bed != nil && r.servers.Bed.Published()
 	}
 	if err == nil && s.URL != nil && s.Fault == nil {
 		s.URL.Scope = cmp.Or(s.URL.Scope, admin.NewScope("bench"))
@@ -171,6 +164,7 @@ func (r *runner) prepare(ctx context.Context, s *subject) {
 	if s.URL == nil {
 		return
 	}
+	r.noteUnknownCosts(s.Servers)
 	s.res.Servers, s.res.Loopback = len(s.URL.Hosts), s.URL.Socket() || onLoopback(s.URL.Hosts)
 	if d := s.Capabilities; s.URL.Scheme.Opaque {
 		s.res.Loopback, s.res.Lacks = s.DialedLoopback(), results.Lacks{Fencing: !d.Fencing, FIFO: !d.FIFO}
@@ -247,7 +241,7 @@ func measure[T any](ctx context.Context, r *runner, s *subject, out *results.Out
 
 // whySkipped returns the reason if err says that a workload cannot run here, and "" for a failure or nil.
 func whySkipped(err error) string {
-	for _, why := range []error{errExternal, results.ErrOnlyServer, errSlowFault, errNoDial, errOneProcess, errNoHolder} {
+	for _, why := range []error{errExternal, results.ErrOnlyServer, errSlowFault, errNoDial, errOneProcess, errNoHolder, errNoMemberDelay} {
 		if errors.Is(err, why) {
 			return why.Error()
 		}
