@@ -184,6 +184,16 @@ func TestRenderService(t *testing.T) {
 	}
 }
 
+func TestServiceWithoutServerCPU(t *testing.T) {
+	text := render([]result{{backend: "Redis", row: serviceRow(service, goal{cpu: 1.15}), scores: []*score{
+		{contestant: "other", turns: []turn{{clientCPU: 2 * ms, p50: ms}}},
+		{contestant: distlockName, turns: []turn{{clientCPU: ms, p50: ms}}},
+	}}})
+	if strings.Contains(text, " 0 µs") || strings.Contains(text, "0.50") || strings.Contains(text, "yes") || !strings.Contains(text, "cannot be read") {
+		t.Error(text)
+	}
+}
+
 func TestPriceOfFairness(t *testing.T) {
 	text := render([]result{{workload: clients, scores: []*score{
 		{contestant: "other", turns: []turn{{cycles: 800, passed: 0.07}}},

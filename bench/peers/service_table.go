@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"example.com/distlock/bench/internal/markdown"
@@ -11,7 +12,8 @@ const serviceIntro = `
 A service has four processes. Its calls arrive at random, lock a new name, and work for 2 ms. CPU: time per call of
 these processes, and of all servers together. It includes what the service costs with no lock. ratio: the CPU time of
 distlock divided by that of the other contestant in the same round. latency: time to lock and unlock. All values are
-medians of the rounds.
+medians of the rounds. Figures that need the servers' CPU time are left out if it cannot be read: on other systems than
+Linux, and if the container engine is rootless or in a virtual machine.
 
 `
 
@@ -24,6 +26,11 @@ func (r result) cheapest(choose func(contestant string) bool) *score {
 	return r.best(func(t turn) float64 { return -cpu(t) }, choose)
 }
 
+// knowsServerCPU reports whether the CPU time of the servers could be read.
+func (s *score) knowsServerCPU() bool {
+	return slices.ContainsFunc(s.turns, func(t turn) bool { return t.serverCPU > 0 })
+}
+
 func micros(d time.Duration) string { return number(d.Seconds()*1e6) + " µs" }
 
 func renderServices(results []result) string {
@@ -32,15 +39,18 @@ func renderServices(results []result) string {
 	for _, r := range results {
 		goals = append(goals, r.serviceSummary())
 		own := r.cheapest(isDistlock)
+		known := own != nil && own.knowsServerCPU()
 		for _, s := range r.scores {
 			cells := []string{title(r.backend, r.row), s.contestant, "failed", none, none, none, none, none, none}
 			if s.err == nil {
 				cells[2], cells[6], cells[7] = number(s.cycles()), micros(s.p50()), short(s.p99())
 				cells[3] = micros(s.time(func(t turn) time.Duration { return t.clientCPU }))
-				cells[4] = micros(s.time(func(t turn) time.Duration { return t.serverCPU }))
 				cells[8] = number(median(s.all(func(t turn) float64 { return t.allocs })))
 			}
-			if s.err == nil && own != nil && own != s {
+			if s.err == nil && (known || s.knowsServerCPU()) {
+				cells[4] = micros(s.time(func(t turn) time.Duration { return t.serverCPU }))
+			}
+			if s.err == nil && known && own != s {
 				cells[5] = withRange(own.ratios(s, cpu))
 			}
 			details = append(details, cells)
@@ -53,7 +63,7 @@ func renderServices(results []result) string {
 func (r result) serviceSummary() []string {
 	cells := []string{title(r.backend, r.row), none, none, none, none, none, none, none, none}
 	own, peer := r.cheapest(isDistlock), r.cheapest(isOtherLibrary)
-	if own == nil || peer == nil {
+	if own == nil || peer == nil || !own.knowsServerCPU() {
 		return cells
 	}
 	ratio := median(own.ratios(peer, cpu))
