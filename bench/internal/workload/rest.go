@@ -11,7 +11,7 @@ import (
 // engine's port forwarder. But all that belongs to the benchmark becomes idle when its clients rest.
 const (
 	restInterval = 3 * time.Second
-	restLimit    = 2 * time.Second // a JVM goes on compiling for a moment after a load
+	restLimit    = 3 * time.Second // a JVM goes on compiling for a moment after a load
 )
 
 // rest waits until the machine is quiet, unless it was so a short time ago. If the machine stays busy, the report
@@ -21,7 +21,7 @@ func (r *runner) rest(ctx context.Context) {
 		return
 	}
 	cores := runtime.NumCPU()
-	quiet := max(0.5, float64(cores)/4) // idle servers and a desktop need some
+	quiet := max(0.75, float64(cores)/4) // a desktop needs some, and so does ZooKeeper's cleanup
 	began, least := time.Now(), r.busyCores()
 	for least > quiet && ctx.Err() == nil {
 		if time.Since(began) >= restLimit {

@@ -16,8 +16,8 @@ func TestRest(t *testing.T) {
 		disturbed bool
 	}{
 		"idle machine":                 {},
-		"server finishes after a load": {30 * time.Second, 31500 * time.Millisecond, false},
-		"build during the run":         {30 * time.Second, 37 * time.Second, true},
+		"server finishes after a load": {30 * time.Second, 32500 * time.Millisecond, false},
+		"build during the run":         {30 * time.Second, 38 * time.Second, true},
 		"busy throughout":              {0, time.Hour, true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -30,13 +30,13 @@ func TestRest(t *testing.T) {
 					if now := time.Since(start); now > c.from && now <= c.to {
 						return float64(runtime.NumCPU())
 					}
-					return 0.3
+					return 0.5
 				}
 				for range 60 {
 					r.rest(t.Context())
 					time.Sleep(time.Second) // a load
 				}
-				if got := r.report.Setup.Disturbed; (got != "") != c.disturbed || resting > 4*time.Second {
+				if got := r.report.Setup.Disturbed; (got != "") != c.disturbed || resting > 5*time.Second {
 					t.Errorf("after rests of %v, the report says %q", resting, got)
 				}
 			})
