@@ -159,7 +159,7 @@ var backends = []backend{
 	{
 		name: "PostgreSQL",
 		start: func(ctx context.Context, bed *testbed.Bed) ([]*testbed.Server, error) {
-			s, err := bed.Postgres(ctx)
+			s, err := bed.Postgres(ctx, testbed.Durable())
 			return []*testbed.Server{s}, err
 		},
 		contestants: postgresContestants,

@@ -158,12 +158,12 @@ func quorum(scheme string, c *testbed.Cluster, allowance func(servers int, in in
 }
 
 func deployPostgres(ctx context.Context, bed *testbed.Bed) (*deployment, error) {
-	primary, err := bed.Postgres(ctx, testbed.PostgresTLS(),
+	primary, err := bed.Postgres(ctx, testbed.Durable(), testbed.PostgresTLS(),
 		testbed.PostgresSettings("max_connections=1000", "synchronous_standby_names="+testbed.StandbyName))
 	if err != nil {
 		return nil, err
 	}
-	standby, err := bed.PostgresStandby(ctx, primary)
+	standby, err := bed.PostgresStandby(ctx, primary, testbed.Durable())
 	if err != nil {
 		return nil, err
 	}
