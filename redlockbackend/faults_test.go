@@ -36,7 +36,7 @@ func openProxied(t testing.TB, n int, o *Options, tweak ...func(*redis.Options))
 
 // deadAddr returns the i-th of several addresses without a server. The port is fixed: another
 // test may start a server on a port that was free a moment ago.
-func deadAddr(i int) string { return fmt.Sprintf("127.0.0.%d:1", i+1) }
+func deadAddr(i int) string { return fmt.Sprintf("127.0.0.1:%d", i+1) }
 
 // Two of four nodes can say that a lock is free, but cannot grant it.
 func TestPingNeedsAMajority(t *testing.T) {

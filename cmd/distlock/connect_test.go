@@ -114,7 +114,7 @@ func TestURLCredentials(t *testing.T) {
 	do := func(params, says string) {
 		operator(t, "rediss://:s%2Fcret@"+url+params)(exitError, says, "inspect", "a")
 	}
-	do("&ca_file=", "unknown authority")
+	do("&ca_file=", "give the server's authority as ca_file") // macOS has other words for the cause
 	do("&server_name=other", "other")
 }
 
