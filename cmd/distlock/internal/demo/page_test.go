@@ -221,6 +221,7 @@ func startBrowser(t *testing.T) context.Context {
 	}
 	ctx, cancel := chromedp.NewExecAllocator(context.WithoutCancel(t.Context()), append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(names[i]), chromedp.DisableGPU,
+		chromedp.NoSandbox, // Ubuntu 24.04 denies it the user namespaces for that, and it opens only the tests' own pages
 		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"),
 		chromedp.Flag("force-prefers-reduced-motion", true), // transitions take CPU time from the scenes
 	)...)
