@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -127,6 +128,7 @@ func TestIgnoredSignals(t *testing.T) {
 func TestMissingProgram(t *testing.T) {
 	testbed.SkipIfShort(t)
 	t.Setenv("PATH", t.TempDir())
+	t.Setenv("JAVA_HOME", "")
 	b, err := testbed.Open(t.Context(), testbed.Config{Provider: "processes", Log: io.Discard})
 	if err != nil {
 		t.Fatal(err)
@@ -141,6 +143,9 @@ func TestMissingProgram(t *testing.T) {
 		"java":         func(ctx context.Context) error { _, err := b.ZooKeeper(ctx, 1); return err },
 	} {
 		err := start(t.Context())
+		if what == "java" && err == nil && runtime.GOOS == "darwin" {
+			continue // the testbed finds Homebrew's without PATH
+		}
 		var missing *testbed.MissingError
 		if !errors.As(err, &missing) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), "install redis") {
 			t.Errorf("%s: %v", what, err)
