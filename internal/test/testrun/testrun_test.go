@@ -41,3 +41,17 @@ func TestOneFailureIsRed(t *testing.T) {
 		})
 	}
 }
+
+func TestCountsTestsThatNeedLinux(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short: needs bash")
+	}
+	for system, want := range map[string]bool{"linux": false, "darwin": true} {
+		cmd := exec.CommandContext(t.Context(), "./test.sh", "./testdata/linuxonly")
+		cmd.Env = append(os.Environ(), "GOOS="+system, "GOTESTSUM=true")
+		out, _ := cmd.CombinedOutput() // red, since no test runs
+		if strings.Contains(string(out), "DONE 1 more tests skipped") != want {
+			t.Errorf("%s: want a count: %t\n%s", system, want, out)
+		}
+	}
+}

@@ -1,0 +1,5 @@
+package linuxonly
+
+import "testing"
+
+func TestOnlyOnLinux(t *testing.T) {}
