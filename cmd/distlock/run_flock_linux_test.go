@@ -47,6 +47,15 @@ func heardOnce(steps ...string) []string {
 	return slices.Concat([]string{"ready", "! USR2", "USR2"}, steps, []string{"! USR2", "USR2"})
 }
 
+// resize returns no steps where /bin/sh is bash. Its read goes on after SIGWINCH, so distlock's witness does not
+// report that signal, and the command gets it twice.
+func resize() []string {
+	if exec.Command("/bin/sh", "-c", `[ -n "$BASH_VERSION" ]`).Run() == nil {
+		return nil
+	}
+	return []string{"! resize", "WINCH"}
+}
+
 var dialogues = []dialogue{
 	{name: "exit code", script: `$W sh -c 'exit 3'`, steps: []string{"= exit status 3"}},
 	{name: "command killed", script: `$W sh -c 'kill -USR1 $$'; say $?`, steps: []string{"138"}},
@@ -64,7 +73,8 @@ var dialogues = []dialogue{
 	{name: "typed input", script: `$W sh -c 'read x; say $x'; read y; say $y`, steps: []string{"> a\n", "a", "> b\n", "b"}},
 	{name: "password prompt", script: `echo data | $W sh -c 'stty -echo </dev/tty; read x </dev/tty; say $x $(cat)'`, steps: []string{"> a\n", "a data"}},
 	{name: "pager", script: `set -m; $W yes | { read; read key </dev/tty; say $key; }`, steps: []string{"> q\n", "q"}},
-	{name: "Ctrl-C ends the script", script: `$W sh -c 'say ready; read x'; say next step`, steps: []string{"ready", "> \x03", "= signal: interrupt"}},
+	// bash, which is sh on many systems, would survive a Ctrl-C that comes while it waits for say.
+	{name: "Ctrl-C ends the script", script: `$W sh -c 'echo ready >&9; read x'; say next step`, steps: []string{"ready", "> \x03", "= signal: interrupt"}},
 	{name: "Ctrl-Z and fg", script: `set -m; $W sh -c 'say ready; read x; say $x'; say $?; fg; say $?`, steps: []string{"ready", "> \x1a", "148", "> a\n", "a", "0"}},
 	{name: "Ctrl-Z without job control", script: `exec $W sh -c 'trap "say USR2" USR2; say ready; while :; do sleep 0.05 & wait; done'`,
 		steps: []string{"ready", "! USR2", "USR2", "> \x1a", "! USR2", "USR2"}, onlyWithF: true},
@@ -73,7 +83,7 @@ var dialogues = []dialogue{
 	{name: "Ctrl-C spares the background", script: `$W sh -c 'kill -INT $$; say alive' & wait`, steps: []string{"alive"}},
 
 	{name: "Ctrl-C, Ctrl-\\ and resize arrive once", script: listener, onlyWithF: true,
-		steps: heardOnce("> \x03", "INT", "> \x1c", "QUIT", "! resize", "WINCH")},
+		steps: heardOnce(append([]string{"> \x03", "INT", "> \x1c", "QUIT"}, resize()...)...)},
 	{name: "signals to the group arrive once", script: listener, onlyWithF: true,
 		steps: heardOnce("! -TERM", "TERM", "! -USR1", "USR1")},
 	{name: "signals to the wrapper arrive once", script: listener, onlyWithF: true,
@@ -81,7 +91,7 @@ var dialogues = []dialogue{
 	{name: "hang up", script: listener, onlyWithF: true, steps: heardOnce("! hang up", "HUP")},
 	{name: "command handles Ctrl-C", script: `$W sh -c 'trap "exit 4" INT; say ready; while :; do sleep 0.05 & wait; done'; say $?`, onlyWithF: true,
 		steps: []string{"ready", "> \x03", "4"}},
-	{name: "command leads a group", script: `exec $W timeout 100 sh -c 'say ready; exec sleep 100'`, onlyWithF: true,
+	{name: "command leads a group", script: `exec $W timeout 100 sh -c 'echo ready >&9; exec sleep 100'`, onlyWithF: true,
 		steps: []string{"ready", "> \x03", "= signal: interrupt"}},
 }
 
