@@ -148,7 +148,7 @@ func TestImagesFromNothing(t *testing.T) {
 	keepGoCache(t)
 	cfg := withoutImages(t, &log)
 	t.Chdir(t.TempDir())
-	docker, err := connect(t.Context())
+	docker, err := connectEngine(t.Context())
 	check(t, err)
 	defer docker.Close()
 	defer func() {
