@@ -11,7 +11,7 @@ func TestDurableServersAreOnDisk(t *testing.T) {
 	if !inMemory("/dev/shm") || inMemory("/var/tmp") {
 		t.Skip("needs /dev/shm in memory, and /var/tmp on a disk")
 	}
-	memory, err := os.MkdirTemp("/dev/shm", "distlock-")
+	memory, err := os.MkdirTemp("/dev/shm", "distlock-") //nolint:usetesting // it must be in memory
 	check(t, err)
 	defer os.RemoveAll(memory)
 	t.Setenv("TMPDIR", memory)

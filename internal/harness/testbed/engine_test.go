@@ -33,7 +33,7 @@ func TestSlowEngine(t *testing.T) {
 }
 
 func connectToSlowEngine(t *testing.T, answers int) {
-	dir, err := os.MkdirTemp("/tmp", "distlock-") // the path of a socket must be short
+	dir, err := os.MkdirTemp("/tmp", "distlock-") //nolint:usetesting // the path of a socket must be short
 	check(t, err)
 	defer os.RemoveAll(dir)
 	socket := filepath.Join(dir, "engine")

@@ -70,7 +70,7 @@ func (s madeUpSystem) installDeps(t *testing.T, names string, env ...string) (ou
 		check(t, os.Symlink(path, filepath.Join(root, "bin", name)))
 	}
 	cmd := exec.CommandContext(t.Context(), "bash", append([]string{"script"}, strings.Fields(names)...)...)
-	cmd.Dir, cmd.Env = root, append(env, "PATH="+root+"/bin")
+	cmd.Dir, cmd.Env = root, append([]string{"PATH=" + root + "/bin"}, env...)
 	text, err := cmd.CombinedOutput()
 	called, _ := os.ReadFile(filepath.Join(root, "calls")) // missing if there were none
 	return string(text), string(called), err == nil
