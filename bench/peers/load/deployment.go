@@ -163,7 +163,7 @@ func deployPostgres(ctx context.Context, bed *testbed.Bed) (*deployment, error) 
 	if err != nil {
 		return nil, err
 	}
-	standby, err := bed.PostgresStandby(ctx, primary, testbed.Durable())
+	standby, err := bed.PostgresStandby(ctx, primary)
 	if err != nil {
 		return nil, err
 	}

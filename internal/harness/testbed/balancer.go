@@ -93,7 +93,7 @@ func findProxy(what, program string) ([]string, error) {
 			return []string{path}, nil
 		}
 	}
-	return nil, &MissingError{What: what, Why: program + " is not in PATH", Help: aptGet(program)}
+	return nil, &MissingError{What: what, Why: program + " is not in PATH", Help: installAdvice(program, program)}
 }
 
 func accepts(ctx context.Context, addr string) error {

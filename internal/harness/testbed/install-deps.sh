@@ -117,6 +117,10 @@ check() {
 			has mariadbd || has mysqld ||
 				need 'MariaDB: mariadbd is not in PATH' mariadb-server-core mariadb mariadb-server mariadb mariadb
 			;;
+		logback)
+			# Elsewhere, ZooKeeper is a release of Apache, which includes it.
+			((column != 1)) || [ -e "$root/usr/share/java/logback-classic.jar" ] || need 'Logback: its jars were not found' liblogback-java
+			;;
 		browser)
 			# Only Linux runs the tests of the demo's page.
 			[ "$(uname)" != Linux ] || has chromium || has chromium-browser || has google-chrome ||
@@ -124,7 +128,7 @@ check() {
 			;;
 		haproxy | nutcracker | debootstrap) has "$name" || need "$name is not in PATH" "$name" "$name" "$name" "$name" "$name" ;;
 		*)
-			say "want servers, redis, zookeeper, postgres, mariadb, haproxy, nutcracker, cc, browser or debootstrap" >&2
+			say "want servers, redis, zookeeper, postgres, mariadb, logback, haproxy, nutcracker, cc, browser or debootstrap" >&2
 			exit 2
 			;;
 		esac

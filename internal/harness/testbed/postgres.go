@@ -77,7 +77,9 @@ func (b *Bed) Postgres(ctx context.Context, opts ...Option) (*Server, error) {
 
 // PostgresStandby starts a [PostgresStandby] of a server of [Bed.Postgres].
 func (b *Bed) PostgresStandby(ctx context.Context, primary *Server) (*Server, error) {
-	g, err := primary.bed.postgresStandby(ctx, primary, b.options(nil))
+	o := b.options(nil)
+	o.durable = primary.spec.durable
+	g, err := primary.bed.postgresStandby(ctx, primary, o)
 	if err != nil {
 		return nil, err
 	}

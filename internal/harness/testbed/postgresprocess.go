@@ -106,7 +106,7 @@ func (p *postgresProcess) findPrograms() error {
 		initdb, err = debian[len(debian)-1], nil
 	}
 	if err != nil {
-		return &MissingError{What: "PostgreSQL", Why: "initdb is neither in PATH nor in /usr/lib/postgresql", Help: aptGet("postgresql")}
+		return &MissingError{What: "PostgreSQL", Why: "initdb is neither in PATH nor in /usr/lib/postgresql", Help: installAdvice("postgresql", "postgresql@18 && brew link --force postgresql@18")}
 	}
 	if initdb, err = filepath.EvalSymlinks(initdb); err != nil {
 		return err

@@ -103,11 +103,15 @@ func (p *processes) program(ctx context.Context, s *spec) ([]string, error) {
 
 // missingServer names the packages of all servers, so that one command is enough.
 func missingServer(what, why string) error {
-	help := aptGet("redis-server libzookeeper-java default-jre-headless")
+	return &MissingError{What: what, Why: why, Help: installAdvice("redis-server libzookeeper-java default-jre-headless", "redis zookeeper")}
+}
+
+// installAdvice is aptGet, but names Homebrew's packages on macOS.
+func installAdvice(apt, brew string) string {
 	if runtime.GOOS == "darwin" {
-		help = "run `brew install redis zookeeper`"
+		return "run `brew install " + brew + "`"
 	}
-	return &MissingError{What: what, Why: why, Help: help}
+	return aptGet(apt)
 }
 
 // aptGet returns advice that also works for an installed command, which has no Makefile.
