@@ -19,7 +19,7 @@ func (s *Server) Settings() []string {
 	case kindRedis:
 		all = redisSettings(s.spec.args(""))
 	case kindZooKeeper:
-		all = assignments(strings.Fields(s.spec.files("")["conf/zoo.cfg"] + s.spec.jvm))
+		all = assignments(strings.Fields(s.spec.files("")["conf/zoo.cfg"] + " " + s.spec.jvm))
 	case kindEtcd:
 		all = etcdSettings(s.spec.args(""))
 	case kindPostgres:

@@ -46,6 +46,7 @@ func TestSettings(t *testing.T) {
 			zooKeeper(3, Durable(), ZooKeeperSample(), ZooKeeperOnePort()),
 			"tickTime=2000, initLimit=10, syncLimit=5, admin.enableServer=false, " + jvm,
 		},
+		"added line":    {zooKeeper(1, Durable(), Tick(3*time.Second), ZooKeeperConfig("a=1")), conf + "a=1, " + jvm},
 		"etcd with TLS": {etcd(Durable(), EtcdMutualTLS()), "--client-cert-auth"},
 		"etcd":          {etcd(), "--unsafe-no-fsync"},
 		"durable etcd":  {etcd(Durable()), ""},
