@@ -231,7 +231,7 @@ var impliedRows = []dimension{
 	},
 	{
 		name: "server paused",
-		how:  "as above, but the server is paused: its connections stay open, but it does not reply, as if its machine had lost power or its network. " +
+		how: "as above, but the server is paused: its connections stay open, but it does not reply, as if its machine had lost power or its network. " +
 			"ZooKeeper waits 10 s for a silent leader, and loses the locks whose TTL is no longer; distlock's default TTL there is 40 s",
 		cell: func(r *results.Result, _ *comparison) results.Cell {
 			if r.Servers == 1 && !r.Given() {
