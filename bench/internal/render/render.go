@@ -122,7 +122,7 @@ func (r view) remarks() (lines []string) {
 		if ttl := cmp.Or(res.Crash.Value.TTL, res.Partition.Value.TTL); ttl > 0 && r.Setup.CrashTTL > 0 && ttl != r.Setup.CrashTTL {
 			lines = append(lines, fmt.Sprintf("%s allowed a TTL of %v instead of %v for crashes and partitions.", res.Column(), ttl, r.Setup.CrashTTL))
 		}
-		lines = append(lines, remarksOn(res)...)
+		lines = append(lines, remarksOn(res, r.Setup.LeftOut)...)
 		grants += res.ContendedGrants()
 	}
 	if len(r.Violations) == 0 && grants > 0 {
@@ -159,9 +159,11 @@ func verdict(c results.Cell, row results.Row, n *notes) string {
 }
 
 // remarksOn lists skipped checks, a warm-up that was too short, lost locks and repeated calls of Unlock.
-func remarksOn(r *results.Result) (all []string) {
+// It does not repeat what is known to be left out.
+func remarksOn(r *results.Result, leftOut []results.Omission) (all []string) {
 	for _, why := range slices.Compact([]string{r.Crash.Skipped, r.Partition.Skipped, r.Latency.Far.Skipped}) {
-		if why != "" && r.Failure == "" && r.Missing == "" {
+		said := slices.ContainsFunc(leftOut, func(o results.Omission) bool { return o.Reason == why })
+		if why != "" && !said && r.Failure == "" && r.Missing == "" {
 			all = append(all, fmt.Sprintf("%s lacks some figures, because %s.", r.Column(), why))
 		}
 	}
