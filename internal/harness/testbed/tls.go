@@ -115,6 +115,9 @@ type certificateSet struct{ authority, server, client tls.Certificate }
 
 // certificates are made once per process, so that one configuration fits all servers.
 var certificates = sync.OnceValue(func() certificateSet {
+	// Go reads the system's authorities in the first handshake that needs them. On a busy machine, that could use up
+	// the time of a test's call. If it fails, so will that handshake.
+	_, _ = x509.SystemCertPool()
 	authority := newAuthority("distlock testbed authority")
 	return certificateSet{authority, issueServer(authority), issueClient("distlock testbed client", authority)}
 })
