@@ -20,6 +20,7 @@ type Info struct {
 	Token     Token     // of the holder; after hand-offs, of the first one (see WithHandOff)
 	Metadata  string    // of the holder; see WithMetadata
 	Requested time.Time // when the holder asked for the lock; it may have waited since then
+	Expires   time.Time // roughly, unless the lock is renewed or extended; zero on ZooKeeper, and on etcd except for a hold
 	Waiters   int       // in the server's queue, where goroutines of one Client may count as one; 0 on Redlock
 	Sharers   int       // holders with Shared or WithLimit; 0 if the lock is exclusive or free
 	Limit     int       // of these holders; 0 with Shared
@@ -34,7 +35,7 @@ func infoOf(i driver.Info) Info {
 	}
 	return Info{
 		Held: true, Token: Token(i.Number << reservedBits), Metadata: i.Metadata, Requested: i.Requested,
-		Waiters: i.Waiters, Sharers: i.Sharers, Limit: i.Limit,
+		Expires: i.Expires, Waiters: i.Waiters, Sharers: i.Sharers, Limit: i.Limit,
 	}
 }
 
@@ -48,7 +49,7 @@ func (c *Client) Inspect(ctx context.Context, name string) (Info, error) {
 }
 
 // Holders is like [Client.Inspect], but returns an Info for each holder of a shared lock, with its
-// Token, Metadata and Requested. The smallest token comes first. A free lock has no holders.
+// Token, Metadata, Requested and Expires. The smallest token comes first. A free lock has no holders.
 func (c *Client) Holders(ctx context.Context, name string) ([]Info, error) {
 	all, err := inspect(ctx, c, "inspect", name, checkName("Name", name), func(ctx context.Context, d driver.Inspector) ([]driver.Info, error) {
 		return lease.Holders(ctx, d, name)
@@ -63,7 +64,8 @@ func (c *Client) Holders(ctx context.Context, name string) ([]Info, error) {
 }
 
 // ForceUnlock takes the lock called name away from the holder with this token, in whichever
-// process it runs. The next waiter then gets the lock. [Client.Inspect] returns the token.
+// process it runs. That is also how a hold is released; see [Lock.Detach]. The next waiter then gets
+// the lock. [Client.Inspect] returns the token.
 // If that holder no longer has the lock, the error matches ErrNotHeld. The low five bits of the
 // token do not matter; see [WithHandOff]. The other holders of a shared lock keep it.
 //
@@ -85,8 +87,8 @@ func (c *Client) ForceUnlock(ctx context.Context, name string, token Token) erro
 }
 
 // inspect checks the server if that has not been done yet, and then calls f once with the
-// driver, which must be a D. badName is what is wrong with name, if anything.
-func inspect[D driver.Driver, T any](ctx context.Context, c *Client, op, name string, badName error, f func(context.Context, D) (T, error)) (T, error) {
+// driver, which must be a D. badArgument is what is wrong with the arguments, if anything.
+func inspect[D driver.Driver, T any](ctx context.Context, c *Client, op, name string, badArgument error, f func(context.Context, D) (T, error)) (T, error) {
 	v, err := func() (none T, err error) {
 		c.tasks.Add()
 		defer c.tasks.Done()
@@ -94,8 +96,8 @@ func inspect[D driver.Driver, T any](ctx context.Context, c *Client, op, name st
 		switch {
 		case c.tasks.Closing():
 			return none, ErrClosed
-		case badName != nil:
-			return none, badName
+		case badArgument != nil:
+			return none, badArgument
 		case !ok:
 			return none, ErrUnsupported
 		case ctx.Err() != nil:

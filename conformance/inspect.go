@@ -12,7 +12,7 @@ func inspection() []Case {
 	return []Case{
 		{
 			Name:  "inspect/holder",
-			Rule:  "Inspect returns the token and metadata of the holder, and the time at which it asked for the lock. For a free lock, it returns the zero Info.",
+			Rule:  "Inspect returns the token and metadata of the holder, the time at which it asked for the lock, and perhaps that of its expiry. For a free lock, it returns the zero Info.",
 			needs: all(inspects),
 			run: func(e *env) {
 				a, b, name := e.locker(), e.locker(), e.name("x")
@@ -22,14 +22,15 @@ func inspection() []Case {
 				before := time.Now()
 				lk := e.take(a, name, distlock.WithMetadata("the holder, größer 7"))
 				info := e.inspect(b, name)
-				requested := info.Requested
-				info.Requested = time.Time{}
+				requested, expires := info.Requested, info.Expires
+				info.Requested, info.Expires = time.Time{}, time.Time{}
 				if want := (distlock.Info{Held: true, Token: lk.Token(), Metadata: "the holder, größer 7"}); info != want {
 					e.Errorf("Inspect of a held lock: %+v, want %+v", info, want)
 				}
 				if clocks := time.Minute; requested.Before(before.Add(-clocks)) || requested.After(time.Now().Add(clocks)) {
 					e.Errorf("Requested is %v, want about %v", requested, before)
 				}
+				e.wantExpiry(expires, before)
 				e.unlock(lk)
 				if info := e.inspect(b, name); info != (distlock.Info{}) {
 					e.Errorf("Inspect of a released lock: %+v", info)
@@ -118,44 +119,12 @@ func inspection() []Case {
 			},
 		},
 		{
-			Name:  "inspect/detach",
-			Rule:  "A detached lock outlives its Client, until ForceUnlock with its token frees it for any Client. With SharedSession, Detach returns ErrUnsupported and keeps the lock.",
+			Name: "inspect/detach",
+			Rule: "A detached lock outlives its Client, until ForceUnlock with its token frees it for any Client. With an Extender, any Client can make it last longer, " +
+				"but not after its end, and Inspect shows that end. With SharedSession and no Extender, Detach returns ErrUnsupported and keeps the lock.",
 			needs: all(inspects),
-			run: func(e *env) {
-				a, b, c, name, fixed := e.locker(), e.locker(), e.locker(), e.name("x"), distlock.WithFixedLease(e.long)
-				first := e.take(a, name, fixed)
-				if e.caps.SharedSession {
-					e.wantErr("Detach on a session", first.Detach(), distlock.ErrUnsupported)
-					e.held(first)
-					return
-				}
-				detach := func(lk *distlock.Lock) {
-					if err := lk.Detach(); err != nil {
-						e.unlessStalled().Fatalf("Detach: %v", err)
-					}
-				}
-				detach(first)
-				e.wantErr("Unlock after Detach", first.Unlock(), distlock.ErrNotHeld)
-				e.close(a)
-				e.refused(b, name)
-				e.forceUnlock(b, name, first.Token())
-
-				second := e.take(c, name, fixed)
-				e.follows(second, first)
-				detach(second)
-				e.eventually("ForceUnlock with the old token returns ErrNotHeld", func() bool {
-					return errors.Is(b.ForceUnlock(e.ctx, name, first.Token()), distlock.ErrNotHeld)
-				})
-				e.refused(c, name)
-				e.forceUnlock(b, name, second.Token())
-				e.follows(e.take(c, name), second) // its own Client does not remember it either
-
-				if e.caps.Sharing {
-					reader := e.take(c, e.name("shared"), fixed, distlock.Shared())
-					e.wantErr("Detach of a shared lock", reader.Detach(), distlock.ErrInvalid)
-					e.held(reader)
-				}
-			},
+			waits: true,
+			run:   (*env).holds,
 		},
 		{
 			Name:  "inspect/force-unlock-checks-the-token",
@@ -212,4 +181,12 @@ func (e *env) forceUnlock(l *distlock.Client, name string, token distlock.Token)
 		failed = err != nil
 		return err == nil || errors.Is(err, distlock.ErrNotHeld)
 	})
+}
+
+// wantExpiry checks the Expires of a lock from e.locker, which was taken after the time began.
+func (e *env) wantExpiry(expires, began time.Time) {
+	e.Helper()
+	if slack := e.long / 10; !expires.IsZero() && (expires.Before(began.Add(e.long-slack)) || time.Until(expires) > e.long+slack) {
+		e.Errorf("Expires is %v, want zero or about %v", expires, began.Add(e.long))
+	}
 }

@@ -128,6 +128,12 @@ var planted = slices.Concat([]plantedFault{
 	{"Remove does nothing", "inspect/force-unlock", brokenDriver(queueing, func(d driver.Driver) driver.Driver {
 		return removeNothing{d.(driver.Inspector)}
 	})},
+	{"Extend does nothing", "inspect/detach", brokenDriver(queueing, func(d driver.Driver) driver.Driver {
+		return extendNothing{d.(driver.Extender)}
+	})},
+	{"Extend ignores the number", "inspect/detach", brokenDriver(queueing, func(d driver.Driver) driver.Driver {
+		return extendAny{d.(driver.Extender)}
+	})},
 
 	{"marks are forgotten", "once/one-run", broken(func(f *faults) {
 		f.marked = func(context.Context, *faultyLock) (bool, error) { return false, nil }
@@ -725,6 +731,24 @@ func (d removeAny) Remove(ctx context.Context, name string, _ uint64) error {
 		return err
 	}
 	return d.Inspector.Remove(ctx, name, info.Number)
+}
+
+// extendAny extends the lock, whatever its number is.
+type extendAny struct{ driver.Extender }
+
+func (d extendAny) Extend(ctx context.Context, name string, _ uint64, ttl time.Duration) error {
+	info, err := d.Inspect(ctx, name)
+	if err != nil {
+		return err
+	}
+	return d.Extender.Extend(ctx, name, info.Number, ttl)
+}
+
+// extendNothing gives the right answer, but leaves the lease as it is.
+type extendNothing struct{ driver.Extender }
+
+func (d extendNothing) Extend(ctx context.Context, name string, number uint64, _ time.Duration) error {
+	return d.Extender.Extend(ctx, name, number, time.Millisecond)
 }
 
 // findsNothing never finds a holder.

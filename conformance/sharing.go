@@ -344,11 +344,15 @@ func (e *env) wantSharers(l *distlock.Client, want distlock.Info, sharers map[*d
 	first := slices.MinFunc(slices.Collect(maps.Keys(sharers)), func(x, y *distlock.Lock) int { return cmp.Compare(x.Token(), y.Token()) })
 	got := e.inspect(l, first.Name())
 	want.Held, want.Token, want.Metadata, want.Sharers = true, first.Token(), sharers[first], len(sharers)
-	want.Requested = got.Requested
+	want.Requested, want.Expires = got.Requested, got.Expires
 	if got != want {
 		e.unlessStalled().Fatalf("Inspect of a shared lock: %+v, want %+v", got, want)
 	}
 	holders, err := l.Holders(e.ctx, first.Name())
+	for i := range holders {
+		e.wantExpiry(holders[i].Expires, e.began)
+		holders[i].Expires = got.Expires // each read gives a slightly different time
+	}
 	if err != nil || len(holders) != len(sharers) || holders[0] != got {
 		e.unlessStalled().Fatalf("Holders: %+v, %v; want %d, beginning with %+v", holders, err, len(sharers), got)
 	}

@@ -39,6 +39,7 @@
 //   - [Sharer], if the queue can let several owners hold a lock
 //   - [Marker], if the server can store that a job is done
 //   - [Inspector], to show operators who holds a lock
+//   - [Extender], if any client can lengthen a lock
 //   - [Lister], to show them all locks and marks
 //   - [Warner], to report dangerous settings of the server
 //
@@ -378,11 +379,25 @@ type Inspector interface {
 	Remove(ctx context.Context, name string, number uint64) error
 }
 
+// An Extender is an Inspector that can lengthen a lock whose owner has gone, for distlock.Client.Extend. Its Inspect
+// sets Info.Expires for such a lock.
+type Extender interface {
+	Inspector
+
+	// Extend makes the server keep an exclusive lock for at least ttl from the start of the call, if the owner
+	// with this number holds it. Otherwise it returns ErrNotHeld. Both answers need the same proof as those of
+	// Lock.Renew. Extend never shortens a lock, even if its request arrives late, and never changes its number.
+	//
+	// ttl is a positive multiple of TTLQuantum, and at most MaxTTL. It may be below MinTTL.
+	Extend(ctx context.Context, name string, number uint64, ttl time.Duration) error
+}
+
 // Info describes a lock at the server.
 type Info struct {
 	Number    uint64    // of the holder, or the smallest of several; 0 if the lock is free
 	Metadata  string    // Request.Metadata of the holder
 	Requested time.Time // when the holder asked for the lock; zero if unknown
+	Expires   time.Time // roughly, unless the holder's lock is renewed or extended; zero if unknown
 	Waiters   int       // length of the queue; 0 if there is none
 	Sharers   int       // number of holders from Sharer.NewSharedLock
 	Limit     int       // that of the sharers; 0 if there are none

@@ -29,7 +29,7 @@ type Sharer interface {
 	// Notifier, and all ask again after a notification. distlock does not use them as Markers.
 	NewSharedLock(r Request, limit int) Lock
 
-	// Holders returns what Inspector.Inspect does, once for each holder, with its Number, Metadata and
-	// Requested. The smallest number comes first. It returns none if the lock is free.
+	// Holders returns what Inspector.Inspect does, once for each holder, with its Number, Metadata,
+	// Requested and Expires. The smallest number comes first. It returns none if the lock is free.
 	Holders(ctx context.Context, name string) ([]Info, error)
 }

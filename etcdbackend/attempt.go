@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
@@ -124,7 +125,7 @@ func (l *lock) putRefused(ctx context.Context, found []*pb.ResponseOp, lastAbort
 	}
 	held := &driver.HeldError{}
 	if first := conn.FirstKey(found[2]); first.Lease != 0 {
-		_, held.Metadata = parseValue(first.Value)
+		_, held.Metadata = parseEntry(first)
 	}
 	if l.maybePut { // an earlier request could still acquire the lock
 		return false, l.leave(ctx, held)
@@ -144,7 +145,7 @@ func (l *lock) keyExists(ctx context.Context, own *mvccpb.KeyValue) (again bool,
 		return false, l.catchUp(ctx)
 	}
 	// The key is an orphan of an earlier attempt. Its revision may be lower than those of later holders.
-	if err := l.b.deleteOrphans(ctx, own); err != nil {
+	if err := l.b.deleteOrphans(ctx, clientv3.LeaseID(own.Lease), own); err != nil {
 		return false, l.putFailed(err)
 	}
 	return true, nil

@@ -23,5 +23,6 @@
 // Client writes an abort key, which makes the late request fail. A lease has at most 64
 // abort keys, and they are deleted with it.
 //
-// lock.go has the recipe, and wait.go and shared.go the waiting. docs/wire.md describes the keys and values.
+// lock.go has the recipe, wait.go and shared.go the waiting, and hold.go the detached locks. docs/wire.md describes
+// the keys and values.
 package etcdbackend

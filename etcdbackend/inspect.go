@@ -36,10 +36,25 @@ func holdersOf(queue []*mvccpb.KeyValue) (holders []driver.Info) {
 	share.Describe(&info, limitsOf(queue))
 	for _, kv := range queue[:len(queue)-info.Waiters] {
 		info.Number = uint64(kv.CreateRevision)
-		info.Requested, info.Metadata = parseValue(kv.Value)
+		info.Requested, info.Metadata = parseEntry(kv)
+		h, _ := parseHold(kv)
+		info.Expires = h.expires
 		holders = append(holders, info)
 	}
 	return holders
+}
+
+// holderKey returns the key of the holder with this number, or ErrNotHeld.
+func (b *backend) holderKey(ctx context.Context, name string, number uint64) (*mvccpb.KeyValue, error) {
+	queue, err := b.readQueue(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(holdersOf(queue), func(holder driver.Info) bool { return holder.Number == number })
+	if i < 0 {
+		return nil, driver.ErrNotHeld
+	}
+	return queue[i], nil
 }
 
 // Remove reads the queue, and deletes the holder's key whose create revision is number. A
@@ -53,28 +68,27 @@ func holdersOf(queue []*mvccpb.KeyValue) (holders []driver.Info) {
 //
 // A full server takes no abort key, and a lease that has ended needs none; see Release.
 func (b *backend) Remove(ctx context.Context, name string, number uint64) error {
-	queue, err := b.readQueue(ctx, name)
+	kv, err := b.holderKey(ctx, name, number)
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(holdersOf(queue), func(holder driver.Info) bool { return holder.Number == number })
-	if i < 0 {
-		return driver.ErrNotHeld
-	}
-	key := string(queue[i].Key)
+	key := string(kv.Key)
 	ops := conn.Ops{conn.OpDelete(key)}
 	if lease := b.leaseOf(key); lease != clientv3.NoLease {
 		ops = append(ops, conn.OpPut(b.abort(lease, bucketOf(name)), "", lease))
 	}
-	same := conn.CreatedAt(key, queue[i].CreateRevision)
+	same := conn.CreatedAt(key, kv.CreateRevision)
 	r, unanswered, err := b.conn.Txn(ctx, conn.If(same, ops...))
 	if conn.OutOfSpace(err) || errors.Is(err, driver.ErrNotHeld) {
 		earlier := unanswered
 		r, unanswered, err = b.conn.Txn(ctx, conn.If(same, ops[0]))
 		unanswered = unanswered || earlier
 	}
-	if err == nil && !r.Succeeded {
-		err = driver.ErrNotHeld
+	if err == nil {
+		b.dropLeaseOf(ctx, kv)
+		if !r.Succeeded {
+			err = driver.ErrNotHeld
+		}
 	}
 	if unanswered && errors.Is(err, driver.ErrNotHeld) {
 		return nil // an earlier copy of this request may have deleted the key

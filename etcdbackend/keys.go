@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"sync"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"example.com/distlock/internal/lib/share"
 )
 
@@ -20,9 +22,10 @@ import (
 type keys struct {
 	mu       sync.Mutex
 	reserved map[string]bool
-	first    int   // keys with lower numbers are not used any more
-	last     int   // highest number so far
-	revision int64 // highest revision in a reply to a request that could put a key
+	leases   map[string][]clientv3.LeaseID // to which a Detach may have moved reserved keys
+	first    int                           // keys with lower numbers are not used any more
+	last     int                           // highest number so far
+	revision int64                         // highest revision in a reply to a request that could put a key
 }
 
 // reserve returns a key that begins with prefix, shows the limit, and that no other attempt has.
@@ -57,6 +60,25 @@ func (k *keys) isReserved(key string) bool {
 	return k.reserved[key]
 }
 
+// addLease records that key may move to a lease, until the key is freed.
+func (k *keys) addLease(key string, id clientv3.LeaseID) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.leases == nil {
+		k.leases = map[string][]clientv3.LeaseID{}
+	}
+	if k.reserved[key] {
+		k.leases[key] = append(k.leases[key], id)
+	}
+}
+
+// addedLeases returns the leases from addLease.
+func (k *keys) addedLeases() []clientv3.LeaseID {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Concat(slices.Collect(maps.Values(k.leases))...)
+}
+
 // observe records the revision in the reply to a request that could put a key.
 func (k *keys) observe(revision int64) {
 	k.mu.Lock()
@@ -77,6 +99,7 @@ func (k *keys) free(key string, reusable bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	delete(k.reserved, key)
+	delete(k.leases, key)
 	if !reusable {
 		k.first = k.last + 1
 	}

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/internal/lib/pathname"
 	"example.com/distlock/internal/lib/share"
 )
@@ -100,8 +101,11 @@ func (l layout) done(name string) string { return l.marks() + pathname.Escape(na
 // markValue is the value of a mark: that of an attempt, and a line with the time when the mark
 // expires and the Raft term in which its lease began.
 func markValue(at time.Time, metadata string, keep time.Duration, term uint64) string {
-	expires := at.Add(keep + time.Millisecond) // the format rounds down
-	return fmt.Sprintf("%s\nexpires=%s term=%d", entryValue(at, metadata), expires.UTC().Format(timeFormat), term)
+	return entryValue(at, metadata) + expiryLine(at.Add(keep+time.Millisecond), term) // the format rounds down
+}
+
+func expiryLine(expires time.Time, term uint64) string {
+	return fmt.Sprintf("\nexpires=%s term=%d", expires.UTC().Format(timeFormat), term)
 }
 
 // parseMark parses the last line of a mark's value. ok is false if the mark has no such line.
@@ -115,6 +119,38 @@ func parseMark(value []byte) (expires time.Time, term uint64, ok bool) {
 	}
 	expires, err = time.Parse(time.RFC3339, at)
 	return expires, term, err == nil
+}
+
+// A hold is what the value of a detached key says; see hold.go.
+type hold struct {
+	entry   []byte    // the value before Detach
+	expires time.Time // by the clock of the client that has granted the lease
+	term    uint64    // the lease is from this Raft term or a later one
+}
+
+// holdValue returns the value of kv as a hold on a new lease. Its last line is that of a mark, followed by the lease.
+// So no metadata can pass for that line.
+func holdValue(kv *mvccpb.KeyValue, granted conn.Lease) string {
+	h, _ := parseHold(kv)
+	return string(h.entry) + expiryLine(granted.From.Add(granted.TTL), granted.MinTerm) + leaseField(int64(granted.ID))
+}
+
+func leaseField(id int64) string { return fmt.Sprintf(" lease=%016x", id) }
+
+// parseHold reports whether a contender is a hold. If not, it sets only the field entry.
+func parseHold(kv *mvccpb.KeyValue) (hold, bool) {
+	if rest, ok := bytes.CutSuffix(kv.Value, []byte(leaseField(kv.Lease))); ok {
+		if expires, term, ok := parseMark(rest); ok {
+			return hold{rest[:bytes.LastIndexByte(rest, '\n')], expires, term}, true
+		}
+	}
+	return hold{entry: kv.Value}, false
+}
+
+// parseEntry is parseValue for a contender, which may be a hold.
+func parseEntry(kv *mvccpb.KeyValue) (at time.Time, metadata string) {
+	h, _ := parseHold(kv)
+	return parseValue(h.entry)
 }
 
 // buckets is the maximum number of abort keys of a lease. An abort key cannot be deleted

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/etcdbackend/internal/conn"
 )
@@ -32,18 +33,20 @@ func (s *session) sweep() {
 		return
 	}
 	// An attempt reserves its key before it puts it. So if a key is not reserved after
-	// the read, the attempt that put it has ended.
+	// the read, the attempt that put it has ended, or was detached and has left the lease.
 	orphans := slices.DeleteFunc(kvs, func(kv *mvccpb.KeyValue) bool { return kv == nil || s.keys.isReserved(string(kv.Key)) })
-	_ = s.b.deleteOrphans(s.ctx, orphans...)
+	_ = s.b.deleteOrphans(s.ctx, current.id, orphans...)
 }
 
-// deleteOrphans deletes each key that still has its create revision. So a late copy of the
-// request does not harm an attempt that uses the key again.
-func (b *backend) deleteOrphans(ctx context.Context, orphans ...*mvccpb.KeyValue) error {
+// deleteOrphans deletes each key that still has its create revision, and is attached to lease. So the
+// request harms neither a hold nor, if it arrives late, an attempt that uses the key again.
+func (b *backend) deleteOrphans(ctx context.Context, lease clientv3.LeaseID, orphans ...*mvccpb.KeyValue) error {
 	var ops conn.Ops
 	for _, kv := range orphans {
 		key := string(kv.Key)
-		ops = append(ops, conn.OpTxn(conn.If(conn.CreatedAt(key, kv.CreateRevision), conn.OpDelete(key))))
+		txn := conn.If(conn.CreatedAt(key, kv.CreateRevision), conn.OpDelete(key))
+		txn.Compare = append(txn.Compare, conn.OnLease(key, lease))
+		ops = append(ops, conn.OpTxn(txn))
 	}
 	_, err := b.conn.Do(ctx, ops...)
 	return err

@@ -75,7 +75,7 @@ func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 func (s *session) End(ctx context.Context) error {
 	s.cancel()
 	var errs []error
-	for _, id := range s.leasesInUse() {
+	for _, id := range append(s.leasesInUse(), s.keys.addedLeases()...) {
 		if err := s.b.conn.Revoke(ctx, id); err != nil {
 			s.b.conn.RevokeLater(id)
 			errs = append(errs, err)

@@ -73,7 +73,7 @@ func (s *sharedLock) preview(ctx context.Context) ([]*mvccpb.KeyValue, error) {
 func heldBy(queue []*mvccpb.KeyValue) error {
 	held := &driver.HeldError{}
 	if len(queue) > 0 {
-		_, held.Metadata = parseValue(queue[0].Value)
+		_, held.Metadata = parseEntry(queue[0])
 	}
 	return held
 }

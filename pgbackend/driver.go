@@ -24,7 +24,7 @@ type backend struct {
 
 var (
 	_ driver.BatchRenewer = (*backend)(nil)
-	_ driver.Inspector    = (*backend)(nil)
+	_ driver.Extender     = (*backend)(nil)
 	_ driver.Lister       = (*backend)(nil)
 	_ driver.Warner       = (*backend)(nil)
 	_ driver.Marker       = (*lock)(nil)

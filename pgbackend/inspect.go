@@ -2,6 +2,7 @@ package pgbackend
 
 import (
 	"context"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgtype"
 
@@ -13,16 +14,21 @@ type lockState struct {
 	Number   uint64
 	Metadata []byte
 	Acquired pgtype.Timestamptz
+	Seconds  pgtype.Float8 // until the lock expires
 	Waiters  int
 }
 
 func (s lockState) info() driver.Info {
-	return driver.Info{Number: s.Number, Metadata: string(s.Metadata), Requested: s.Acquired.Time, Waiters: s.Waiters}
+	info := driver.Info{Number: s.Number, Metadata: string(s.Metadata), Requested: s.Acquired.Time, Waiters: s.Waiters}
+	if s.Seconds.Valid { // the server's clock may show another time than the caller's
+		info.Expires = time.Now().Add(time.Duration(s.Seconds.Float64 * float64(time.Second)))
+	}
+	return info
 }
 
 // inspectSQL also counts the waiters between two holders.
 const inspectSQL = `
-	SELECT coalesce(number, 0), metadata, acquired, (SELECT count(*) ` + fromPlacesSQL + ` AND expires > now())
+	SELECT coalesce(number, 0), metadata, acquired, ` + secondsLeftSQL + `, (SELECT count(*) ` + fromPlacesSQL + ` AND expires > now())
 	FROM (SELECT) one LEFT JOIN public.distlock_locks ON prefix = $1 AND name = $2 AND expires > clock_timestamp()`
 
 // Inspect waits for no standby, so that operators can use it while one is away.

@@ -15,7 +15,8 @@ const (
 )
 
 var holdersSQL = `
-	SELECT name, number, metadata, acquired, (SELECT count(*) ` + strings.ReplaceAll(fromPlacesSQL, "$2", "l.name") + ` AND expires > now())
+	SELECT name, number, metadata, acquired, ` + secondsLeftSQL + `,
+		(SELECT count(*) ` + strings.ReplaceAll(fromPlacesSQL, "$2", "l.name") + ` AND expires > now())
 	FROM public.distlock_locks l
 	WHERE prefix = $1 AND expires > clock_timestamp() AND `
 

@@ -11,7 +11,7 @@ import (
 )
 
 // A lock is held while its row exists and has not expired. Statements read the time with clock_timestamp(), since
-// now() is from before they have waited for a row.
+// now() is from before they have waited for a row. None shortens a lock, since it may arrive after an Extend.
 type lock struct {
 	b        *backend
 	name     []byte
@@ -27,8 +27,10 @@ type lock struct {
 	pace        pace
 }
 
+const secondsLeftSQL = "extract(epoch FROM expires - clock_timestamp())::float8"
+
 const rivalSQL = `found AS (
-		SELECT owner, metadata, extract(epoch FROM expires - clock_timestamp())::float8 AS seconds
+		SELECT owner, metadata, ` + secondsLeftSQL + ` AS seconds
 		FROM public.distlock_locks WHERE prefix = $1 AND name = $2
 	), holder AS (
 		SELECT FROM found WHERE seconds > 0
@@ -55,7 +57,7 @@ func grantIf(condition string) string {
 		SELECT $1, $2, $3, number, $5, clock_timestamp(), clock_timestamp() + $6::interval FROM drawn
 		ON CONFLICT (prefix, name) DO UPDATE
 		SET owner = excluded.owner, metadata = excluded.metadata, acquired = excluded.acquired,
-			expires = clock_timestamp() + $6::interval, -- excluded.expires is from before the wait for this row
+			expires = greatest(l.expires, clock_timestamp() + $6::interval), -- excluded.expires is from before the wait for this row
 			number = CASE l.owner WHEN excluded.owner THEN l.number ELSE excluded.number END
 		WHERE l.owner = excluded.owner OR l.expires <= clock_timestamp()
 		RETURNING number
@@ -122,7 +124,7 @@ const (
 		SELECT name, owner FROM public.distlock_locks
 		WHERE prefix = $1 AND name = ANY ($2) AND owner = ANY ($3) AND expires > clock_timestamp()
 	), renewed AS (
-		UPDATE public.distlock_locks SET expires = clock_timestamp() + ($4::interval[])[array_position($3, owner)]
+		UPDATE public.distlock_locks SET expires = greatest(expires, clock_timestamp() + ($4::interval[])[array_position($3, owner)])
 		WHERE prefix = $1 AND name = ANY (ARRAY(
 			SELECT name FROM public.distlock_locks
 			WHERE prefix = $1 AND name = ANY ($2) AND owner = ANY ($3) AND expires > clock_timestamp()

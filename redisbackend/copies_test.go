@@ -327,3 +327,20 @@ func TestCopiesStayInUse(t *testing.T) {
 		return n.raw.InfoMap(t.Context(), "commandstats").Item("Commandstats", "cmdstat_hget") != ""
 	})
 }
+
+// The extending client has last looked before the server began to evict.
+func TestExtendOfAnEvictedHold(t *testing.T) {
+	t.Parallel()
+	s := evicting(t, "noeviction")
+	extender := s.open(Options{})
+	expect.NoError(t, extender.raw.ConfigSet(t.Context(), "maxmemory-policy", "volatile-lru").Err())
+	n := s.open(Options{Prefix: extender.opt.Prefix})
+	hold := n.acquire(request("n"))
+	expect.NoError(t, hold.Renew(t.Context()))
+	n.evict()
+	expect.NoError(t, extender.Extend(t.Context(), "n", hold.Number, time.Hour))
+	n.evict()
+	if info, err := n.Inspect(t.Context(), "n"); time.Until(info.Expires) < 50*time.Minute {
+		t.Errorf("after another eviction: %+v, %v", info, err)
+	}
+}

@@ -42,7 +42,7 @@ func TestEachRequestNeedsWritablePrimary(t *testing.T) {
 		wantTransient(t, err)
 	})
 	t.Run("page of a list", func(t *testing.T) {
-		_, err := redisnode.Items(n.conn.Run(ctx, n.layout.Marks("").Reads(n.guard, []string{"n"})...))
+		_, err := redisnode.Values(n.conn.Run(ctx, n.layout.Marks("").Reads(n.guard, []string{"n"})...))
 		wantTransient(t, err)
 	})
 	t.Run("list of a ClusterClient", func(t *testing.T) {

@@ -59,7 +59,7 @@ var (
 	_ driver.BatchRenewer  = (*backend)(nil)
 	_ driver.Notifier      = (*backend)(nil)
 	_ driver.Warner        = (*backend)(nil)
-	_ driver.Inspector     = (*backend)(nil)
+	_ driver.Extender      = (*backend)(nil)
 	_ optional.Detacher    = (*lock)(nil)
 	_ optional.Guesser     = (*backend)(nil)
 	_ optional.Pinger      = (*backend)(nil)

@@ -62,6 +62,11 @@ func (b *backend) Remove(ctx context.Context, name string, number uint64) error 
 	return cmp.Or(err, driver.ErrNotHeld)
 }
 
+// Extend implements driver.Extender. It renews the lock as its holder would.
+func (b *backend) Extend(ctx context.Context, name string, number uint64, ttl time.Duration) error {
+	return b.lockOf(name, redisnode.ByNumber(number), ttl).Renew(ctx)
+}
+
 // readHolders returns the holders of a lock, ordered by their numbers.
 func (b *backend) readHolders(ctx context.Context, name string) ([]redisnode.Value, error) {
 	v, err := b.read(ctx, name, b.layout.Lock(name))
@@ -75,11 +80,11 @@ func (b *backend) readHolders(ctx context.Context, name string) ([]redisnode.Val
 	return all[0], nil
 }
 
-// lockOf returns a handle that can remove the lock or the place of an owner. Its tombstone lasts
+// lockOf returns a handle that can renew or remove the lock or the place of an owner. Its tombstone lasts
 // for ttl at most.
 func (b *backend) lockOf(name, owner string, ttl time.Duration) *lock {
 	l := b.NewLock(driver.Request{Name: name, Owner: owner, TTL: ttl}).(*lock)
-	l.late = true // a request of the holder may still reach the server
+	l.foreign, l.late = true, true // a request of the holder may still reach the server
 	return l
 }
 

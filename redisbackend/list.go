@@ -20,13 +20,9 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 			calls = append(calls, b.countWaiters(name))
 		}
 		replies := b.conn.Run(ctx, calls...)
-		items, err := redisnode.Items(replies[:len(names)])
+		values, err := redisnode.Values(replies[:len(names)])
 		if err != nil {
 			return nil, err
-		}
-		values := make([]redisnode.Value, len(items))
-		for i, item := range items {
-			values[i] = item.Value
 		}
 		holders, err := b.holders(ctx, names, values)
 		if err != nil {
@@ -49,7 +45,7 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
 	keys := b.layout.Marks(prefix)
 	return pages(b, keys, func(ctx context.Context, names []string) (page []driver.Mark, err error) {
-		marks, err := redisnode.Items(b.conn.Run(ctx, keys.Reads(b.guard, names)...))
+		marks, err := redisnode.Values(b.conn.Run(ctx, keys.Reads(b.guard, names)...))
 		for i, m := range marks {
 			if m.Owner != "" {
 				page = append(page, driver.Mark{Name: names[i], Metadata: m.Metadata, Expires: m.Expires})

@@ -32,6 +32,7 @@ import (
 type lock struct {
 	b *backend
 	driver.Request
+	foreign bool // the lock is from lockOf
 
 	polls         int  // calls of Poll
 	waiting       bool // the owner has polled, and knows of no grant

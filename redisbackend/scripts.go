@@ -83,10 +83,10 @@ func (l *lock) acquireCall(waiter string) *conn.Call {
 
 func (l *lock) releaseCall() *conn.Call {
 	c, guard := l.newCall(releaseScript), l.b.guard
-	if l.tried {
-		c.Keys = guard.AppendCopies(c.Keys, l.Name)
-	} else { // another owner's lock
+	if l.foreign {
 		c.Keys = guard.AppendAnyCopies(c.Keys, l.Name)
+	} else {
+		c.Keys = guard.AppendCopies(c.Keys, l.Name)
 	}
 	c.Args = guard.AppendTerms(append(c.Args, l.Owner, &c.Sends, l.b.conn.ShardedChannels()))
 	if l.shared() {
@@ -97,6 +97,9 @@ func (l *lock) releaseCall() *conn.Call {
 
 // extendCall returns the call that renews l. See redisnode.Guard.Extend.
 func (l *lock) extendCall(ttl time.Duration, asksPolicy bool) redisconn.Call {
+	if l.foreign {
+		return l.b.guard.ExtendForeign(l.Name, l.Owner, ttl, asksPolicy)
+	}
 	return l.forKind(l.b.guard.Extend(l.Name, l.Owner, ttl, asksPolicy))
 }
 

@@ -99,9 +99,8 @@ func parseHolders(r redisconn.Reply) (holders []redisnode.Value, _ error) {
 		return nil, cmp.Or(r.Err, redisconn.Unexpected(r.Value))
 	}
 	for _, record := range list[1:] {
-		text, _ := record.(string)
-		v, err := redisnode.ParseValue(text)
-		if err != nil {
+		v, err := redisnode.ParseTimed(record)
+		if err != nil || v.Owner == "" {
 			return nil, redisconn.Unexpected(record)
 		}
 		holders = append(holders, v)

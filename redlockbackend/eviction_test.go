@@ -97,7 +97,7 @@ func TestEvictedLock(t *testing.T) {
 			r.wantCopies(h.keys.lock, 3)
 		},
 		"refill of a rival": func(t *testing.T, r *testDriver, h heldLock) {
-			call := r.lock(request("n")).refillCall(r.nodes[0], time.Now())
+			call := r.lock(request("n")).refillCall(r.nodes[0], time.Now().Add(ttl))
 			if n, err := r.nodes[0].Run(t.Context(), call)[0].Count(); n != 0 || err != nil {
 				t.Errorf("the refill has replaced the lock: %v, %v", n, err)
 			}
@@ -115,6 +115,14 @@ func TestEvictedLock(t *testing.T) {
 			}
 			if !slices.Equal(names, []string{"n"}) {
 				t.Errorf("Locks: %q", names)
+			}
+		},
+		"Extend": func(t *testing.T, r *testDriver, h heldLock) {
+			r.raw[0].HDel(t.Context(), r.layout.Copies(0), h.keys.lock) // needs a refill
+			expect.NoError(t, r.peer().Extend(t.Context(), "n", h.Number, 2*ttl))
+			r.wantCopies(h.keys.lock, 3)
+			if left := r.timeLeft("n"); left <= ttl {
+				t.Errorf("the copy lasts %v, want about %v", left, 2*ttl)
 			}
 		},
 		"ForceUnlock": func(t *testing.T, r *testDriver, h heldLock) {

@@ -26,7 +26,7 @@ func (b *backend) refill(ctx context.Context, renewed time.Time, locks []*lock, 
 	}
 	var voters conn.Voters
 	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
-		_, err := runForEach(ctx, &voters, n, byNode[n], func(l *lock) redisconn.Call { return l.refillCall(n, renewed) })
+		_, err := runForEach(ctx, &voters, n, byNode[n], func(l *lock) redisconn.Call { return l.refillCall(n, renewed.Add(l.req.TTL)) })
 		return true, err
 	})
 	round.Nodes, round.Timeout = slices.Collect(maps.Keys(byNode)), b.group.MajorityTimeout()

@@ -65,7 +65,7 @@ func TestRefillAfterRelease(t *testing.T) {
 	if !l.mayRefill(r.nodes[4]) {
 		t.Fatal("mayRefill returned false for a held lock")
 	}
-	late := l.refillCall(r.nodes[4], time.Now())
+	late := l.refillCall(r.nodes[4], time.Now().Add(ttl))
 	r.mustRelease(l)
 	if l.mayRefill(r.nodes[3]) {
 		t.Error("mayRefill returned true for a released lock")

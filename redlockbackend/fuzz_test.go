@@ -62,9 +62,9 @@ func FuzzMajorityOfValues(f *testing.F) {
 	f.Add([]byte("a7a8a9a6a5"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		const n, majority = 5, 3
-		var items []redisnode.Item
+		var items []redisnode.Value
 		for pair := range slices.Chunk(data[:min(len(data)/2, n)*2], 2) {
-			items = append(items, redisnode.Item{Owner: string(pair[:1]), Number: uint64(pair[1])})
+			items = append(items, redisnode.Value{Owner: string(pair[:1]), Number: uint64(pair[1])})
 		}
 		var v redisnode.Value
 		if most := mostCommon(items); len(most) >= majority {
@@ -73,8 +73,8 @@ func FuzzMajorityOfValues(f *testing.F) {
 		copies := make(map[redisnode.Value]int)
 		others := 0 // the owner's nodes with another number
 		for _, item := range items {
-			if copies[item.Value]++; copies[item.Value] == majority && item.Number != 0 && v.Number < item.Number {
-				t.Errorf("a majority has %+v, but the result is %+v", item.Value, v)
+			if copies[item]++; copies[item] == majority && item.Number != 0 && v.Number < item.Number {
+				t.Errorf("a majority has %+v, but the result is %+v", item, v)
 			}
 			if item.Owner == v.Owner && item.Number != v.Number {
 				others++

@@ -55,7 +55,7 @@ func TestInspectWithDeadNodes(t *testing.T) {
 			since := time.UnixMilli(1781234567890)
 			for i := range c.has {
 				v := redisnode.Value{Owner: "o.1", Number: 7, Since: since.Add(time.Duration(i) * time.Hour), TTL: ttl, Metadata: "m"}
-				if err := r.raw[i].Set(t.Context(), r.layout.Lock("n"), v.String(), ttl).Err(); err != nil {
+				if err := r.raw[i].Set(t.Context(), r.layout.Lock("n"), v.String(), time.Duration(i+1)*time.Hour).Err(); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -73,7 +73,10 @@ func TestInspectWithDeadNodes(t *testing.T) {
 			}
 			var want driver.Info
 			if c.want == held {
-				want = driver.Info{Number: 7, Metadata: "m", Requested: since}
+				want = driver.Info{Number: 7, Metadata: "m", Requested: since, Expires: info.Expires}
+				if left, hours := time.Until(info.Expires).Round(time.Hour), time.Duration(c.has-2)*time.Hour; left != hours {
+					t.Errorf("the lock expires in %v, but its majority ends in %v", left, hours)
+				}
 			}
 			if err != nil || info != want {
 				t.Errorf("Inspect: %+v, %v; want %+v", info, err, want)

@@ -26,8 +26,8 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 			}
 		}
 		if l.more() {
-			err = l.next(ctx, func(name string, items []redisnode.Item) {
-				switch most := mostCommon(items); {
+			err = l.next(ctx, func(name string, values []redisnode.Value) {
+				switch most := mostCommon(values); {
 				case len(most) >= b.quorum:
 					add(name, merge(most, len(b.group.Nodes), b.quorum))
 				case len(most)+len(l.failed) >= b.quorum:
@@ -50,8 +50,8 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
 	l := b.newListing(b.layout.Marks(prefix))
 	return func(ctx context.Context) (page []driver.Mark, more bool, err error) {
-		err = l.next(ctx, func(name string, items []redisnode.Item) {
-			last := slices.MaxFunc(items, func(x, y redisnode.Item) int { return x.Expires.Compare(y.Expires) })
+		err = l.next(ctx, func(name string, values []redisnode.Value) {
+			last := slices.MaxFunc(values, func(x, y redisnode.Value) int { return x.Expires.Compare(y.Expires) })
 			page = append(page, driver.Mark{Name: name, Metadata: last.Metadata, Expires: last.Expires})
 		})
 		return page, l.more(), err
@@ -105,23 +105,23 @@ func (b *backend) newListing(keys *redisnode.Selection) *listing {
 func (l *listing) more() bool { return len(l.open) > 0 || len(l.names) > 0 }
 
 // next either scans or reads, so that a page waits for silent nodes only once. It calls found for each
-// name that it has read, with the items of the nodes that have the key.
-func (l *listing) next(ctx context.Context, found func(name string, items []redisnode.Item)) error {
+// name that it has read, with the values of the nodes that have the key.
+func (l *listing) next(ctx context.Context, found func(name string, values []redisnode.Value)) error {
 	if len(l.names) == 0 {
 		return l.scan(ctx)
 	}
 	const pageSize = 500
 	names := l.names[:min(len(l.names), pageSize)]
 	l.names = l.names[len(names):]
-	items := make([][]redisnode.Item, len(names))
-	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) ([]redisnode.Item, error) {
-		return redisnode.Items(l.voters.Run(ctx, n, l.keys.Reads(l.b.guards[n.Index], names)...))
+	values := make([][]redisnode.Value, len(names))
+	round := conn.Ask(ctx, l.b.group, func(ctx context.Context, n *conn.Node) ([]redisnode.Value, error) {
+		return redisnode.Values(l.voters.Run(ctx, n, l.keys.Reads(l.b.guards[n.Index], names)...))
 	})
 	round.Nodes, round.All = l.live, true
 	for _, ofNode := range round.Answers(ctx) {
-		for i, item := range ofNode {
-			if item.Owner != "" {
-				items[i] = append(items[i], item)
+		for i, v := range ofNode {
+			if v.Owner != "" {
+				values[i] = append(values[i], v)
 			}
 		}
 	}
@@ -129,8 +129,8 @@ func (l *listing) next(ctx context.Context, found func(name string, items []redi
 		return err
 	}
 	for i, name := range names {
-		if len(items[i]) > 0 {
-			found(name, items[i])
+		if len(values[i]) > 0 {
+			found(name, values[i])
 		}
 	}
 	return nil

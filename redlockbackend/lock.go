@@ -33,13 +33,13 @@ import (
 // lock implements driver.Lock. One call of Acquire may need several tries. The nodes treat
 // each try as a separate owner, so a late request of one try cannot affect the next.
 type lock struct {
-	b      *backend
-	req    driver.Request
-	keys   keys
-	try    uint64 // the latest try
-	number uint64 // the number that a majority has accepted
-	waiter waiter
-	forced bool // the lock is another client's, and only to be released
+	b       *backend
+	req     driver.Request
+	keys    keys
+	try     uint64 // the latest try
+	number  uint64 // the number that a majority has accepted
+	waiter  waiter
+	foreign bool // the lock is another client's; see lockOf
 
 	sightings sightings
 
@@ -303,7 +303,7 @@ func (l *lock) precheck(ctx context.Context) error {
 	}
 	ctx, cancel := redisnode.PrecheckContext(ctx)
 	defer cancel()
-	round := conn.NewRound(b.group, send(func(n *conn.Node) redisconn.Call { return l.extendCall(n, redisnode.PrecheckTTL, false) }, redisnode.Owned))
+	round := l.precheckRound()
 	round.All = true // a node whose connection was closed counts as silent, but its answer may decide
 	has := count(ctx, round, b.decided)
 	l.lost = b.lost(has)
@@ -313,4 +313,9 @@ func (l *lock) precheck(ctx context.Context) error {
 		return b.noQuorum("release", has)
 	}
 	return nil
+}
+
+// precheckRound returns the round that asks whether the nodes have the lock.
+func (l *lock) precheckRound() *conn.Round[bool] {
+	return conn.NewRound(l.b.group, send(func(n *conn.Node) redisconn.Call { return l.extendCall(n, redisnode.PrecheckTTL, false) }, redisnode.Owned))
 }

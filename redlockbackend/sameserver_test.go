@@ -68,7 +68,7 @@ func TestServerHasOneVote(t *testing.T) {
 		{"Forget", func() error { _, err := r.Forget(ctx, "held"); return err }},
 		{"Inspect", func() error { _, err := r.Inspect(ctx, "free"); return err }},
 		{"Ping", func() error { return r.Ping(ctx) }},
-		{"a page of a list", func() error { return listing.next(ctx, func(string, []redisnode.Item) {}) }},
+		{"a page of a list", func() error { return listing.next(ctx, func(string, []redisnode.Value) {}) }},
 		{"an empty list", func() error { _, _, err := r.Marks("none")(ctx); return err }},
 		{"Release", func() error { return held.Release(ctx) }},
 	} {

@@ -80,37 +80,43 @@ func (l *lock) releaseRequest(try uint64) conn.StartFunc[bool] {
 }
 
 func (l *lock) releaseCall(n *conn.Node, try uint64, rel nodeRelease) redisconn.Call {
-	guard, keys := l.b.guards[n.Index], []string{l.keys.lock, l.keys.dead, l.keys.queue}
-	if l.forced {
-		keys = guard.AppendAnyCopies(keys, l.req.Name)
-	} else {
-		keys = guard.AppendCopies(keys, l.req.Name)
-	}
 	args := []any{l.req.Owner, try, l.req.Name, l.keys.hints, rel.sends, rel.gateSuffix}
 	if rel.leavesQueue || rel.wakesOne {
 		args = append(args, l.b.inboxes(l.req.Name), rel.wakesOne)
 	}
-	return redisconn.Call{Script: releaseScript, Keys: keys, Args: args}
+	return redisconn.Call{Script: releaseScript, Keys: l.withCopies(n, l.keys.lock, l.keys.dead, l.keys.queue), Args: args}
+}
+
+// withCopies appends the keys for the copies on n, if the lock may have one.
+func (l *lock) withCopies(n *conn.Node, keys ...string) []string {
+	if l.foreign {
+		return l.b.guards[n.Index].AppendAnyCopies(keys, l.req.Name)
+	}
+	return l.b.guards[n.Index].AppendCopies(keys, l.req.Name)
 }
 
 func (l *lock) acceptCall(n *conn.Node, try, number uint64) redisconn.Call {
 	return redisconn.Call{
 		Script: acceptScript,
-		Keys:   l.b.guards[n.Index].AppendCopies([]string{l.keys.lock, l.keys.clock}, l.req.Name),
+		Keys:   l.withCopies(n, l.keys.lock, l.keys.clock),
 		Args:   []any{l.req.Owner, try, number},
 	}
 }
 
 // extendCall returns the call that renews the lock on n. See redisnode.Guard.Extend.
 func (l *lock) extendCall(n *conn.Node, ttl time.Duration, asksPolicy bool) redisconn.Call {
+	if l.foreign {
+		return l.b.guards[n.Index].ExtendForeign(l.req.Name, storedOwner(l.req.Owner, l.try), ttl, asksPolicy)
+	}
 	return l.b.guards[n.Index].Extend(l.req.Name, storedOwner(l.req.Owner, l.try), ttl, asksPolicy)
 }
 
-func (l *lock) refillCall(n *conn.Node, renewed time.Time) redisconn.Call {
-	left := max(validity(l.req.TTL, time.Since(renewed)), time.Millisecond)
+// refillCall returns the call that gives the lock to n. A majority must have it until the given time.
+func (l *lock) refillCall(n *conn.Node, until time.Time) redisconn.Call {
+	left := max(validity(time.Until(until), 0), time.Millisecond)
 	return redisconn.Call{
 		Script: refillScript,
-		Keys:   l.b.guards[n.Index].AppendCopies([]string{l.keys.lock, l.keys.clock, l.keys.dead}, l.req.Name),
+		Keys:   l.withCopies(n, l.keys.lock, l.keys.clock, l.keys.dead),
 		Args:   []any{l.req.Owner, l.try, l.number, l.req.TTL.Milliseconds(), l.req.Metadata, left.Milliseconds()},
 	}
 }

@@ -18,13 +18,14 @@ import (
 const inspectHelp = `usage: distlock inspect [flags] name
 
 distlock inspect shows who holds a lock, since when, with which token, and how many clients wait.
+It also shows when the lock expires, except on ZooKeeper, and on etcd only for a detached lock.
 For a shared lock, it shows the limit and all holders. If the name is a job that is marked as done,
 it shows who did it and when the mark expires. For a periodic job of Repeat, it shows the last
 success, the present attempt and the last failure. It warns if no client has ever used the URL's
 prefix. On PostgreSQL, it warns only if the tables are missing.
 
--json prints name, held, holder, since, token and waiters. A shared lock also has sharers (the
-number of holders), limit if it has one, and others (holder, since and token of each further holder).
+-json prints name, held, holder, since, token, expires and waiters. A shared lock also has sharers
+(the number of holders), limit if it has one, and others (holder, since, token and expires of each).
 A job that is done has mark, with the fields of list -marks. An unused prefix adds unused_prefix.
 A periodic job has job, with last_success, attempt, last_failure and next_period.
 Tokens are strings, and times are in the format of RFC 3339. Unknown values are left out,
@@ -56,7 +57,7 @@ func runInspect(ctx context.Context, env env, args []string) error {
 			out.Mark.Name = out.Name
 		}
 		for _, h := range holders[1:] {
-			out.Others = append(out.Others, holderJSON{h.Metadata, jsonTime(h.Requested), h.Token})
+			out.Others = append(out.Others, holderToJSON(h))
 		}
 		return writeJSON(env.stdout, out)
 	}
@@ -136,12 +137,23 @@ func (a *operatorArgs) waiters(info distlock.Info) string {
 	return strconv.Itoa(info.Waiters)
 }
 
+// overdueAfter is more than a server needs to remove a lock that has expired.
+const overdueAfter = 2 * time.Second
+
 func describeHolder(info distlock.Info) string {
 	since := "unknown"
 	if t := info.Requested; !t.IsZero() {
 		since = moment(t)
 	}
-	return fmt.Sprintf("holder   %s\nsince    %s\ntoken    %v\n", cell(info.Metadata), since, info.Token)
+	text := fmt.Sprintf("holder   %s\nsince    %s\ntoken    %v\n", cell(info.Metadata), since, info.Token)
+	switch t := info.Expires; {
+	case t.IsZero():
+		return text
+	case time.Since(t) > overdueAfter:
+		return text + fmt.Sprintf("expires  overdue since %s; on etcd, an election lengthens a hold\n", moment(t))
+	default:
+		return text + fmt.Sprintf("expires  %s, unless it is renewed or extended\n", moment(t))
+	}
 }
 
 // sharersOf describes the holders of a shared lock.
@@ -153,9 +165,14 @@ func sharersOf(info distlock.Info) string {
 }
 
 type holderJSON struct {
-	Holder string         `json:"holder,omitzero"`
-	Since  time.Time      `json:"since,omitzero"`
-	Token  distlock.Token `json:"token,omitzero"`
+	Holder  string         `json:"holder,omitzero"`
+	Since   time.Time      `json:"since,omitzero"`
+	Token   distlock.Token `json:"token,omitzero"`
+	Expires time.Time      `json:"expires,omitzero"`
+}
+
+func holderToJSON(info distlock.Info) holderJSON {
+	return holderJSON{info.Metadata, jsonTime(info.Requested), info.Token, jsonTime(info.Expires)}
 }
 
 type lockJSON struct {
@@ -168,5 +185,5 @@ type lockJSON struct {
 }
 
 func lockToJSON(name string, info distlock.Info) lockJSON {
-	return lockJSON{name, info.Held, holderJSON{info.Metadata, jsonTime(info.Requested), info.Token}, info.Waiters, info.Sharers, info.Limit}
+	return lockJSON{name, info.Held, holderToJSON(info), info.Waiters, info.Sharers, info.Limit}
 }

@@ -73,13 +73,13 @@ func runList(ctx context.Context, env env, args []string) error {
 		name:   func(e distlock.Entry) string { return e.Name },
 		shrink: func(e *distlock.Entry) { e.Metadata = unique.Make(e.Metadata).Value() },
 		json:   func(e distlock.Entry) lockJSON { return lockToJSON(e.Name, e.Info) },
-		titles: []string{"NAME", "SINCE", "WAITERS", "TOKEN", "HOLDER"},
+		titles: []string{"NAME", "SINCE", "WAITERS", "TOKEN", "EXPIRES", "HOLDER"},
 		row: func(e distlock.Entry) []string {
 			holder := cell(e.Metadata)
-			if e.Sharers > 0 { // a new column would move the fields of exclusive locks
+			if e.Sharers > 0 {
 				holder += "  (shared: " + sharersOf(e.Info) + ")"
 			}
-			return []string{nameCell(e.Name), relative(e.Requested, now), a.waiters(e.Info), e.Token.String(), holder}
+			return []string{nameCell(e.Name), relative(e.Requested, now), a.waiters(e.Info), e.Token.String(), relative(e.Expires, now), holder}
 		},
 		command: "list",
 		none:    "no lock" + under + " is held" + where + "\n-marks lists the jobs that are done.",

@@ -34,6 +34,11 @@ func ModifiedAt(key string, revision int64) *pb.Compare {
 	return &pb.Compare{Key: []byte(key), Target: pb.Compare_MOD, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}
 }
 
+// OnLease is the condition that key is attached to this lease.
+func OnLease(key string, lease clientv3.LeaseID) *pb.Compare {
+	return &pb.Compare{Key: []byte(key), Target: pb.Compare_LEASE, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_Lease{Lease: int64(lease)}}
+}
+
 // NoLeaseIn is the condition that no key in dir has a lease.
 func NoLeaseIn(dir string) *pb.Compare { return NoLeaseBetween([]byte(dir), EndOf(dir)) }
 

@@ -29,6 +29,7 @@ const (
 	Subscribe   Op = "subscribe"    // subscribes a polling waiter to releases
 	Inspect     Op = "inspect"
 	Remove      Op = "remove" // ForceUnlock
+	Extend      Op = "extend"
 	Marked      Op = "marked" // Once: is the name done?
 	Mark        Op = "mark"   // Once: the name is done
 	List        Op = "list"   // Locks and Marks

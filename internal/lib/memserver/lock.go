@@ -8,6 +8,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/lib/share"
 )
 
 type state uint8
@@ -199,7 +200,23 @@ func (l *lock) plain() *lock { return l }
 // leases is the driver for locks that each have their own TTL.
 type leases struct{ *memDriver }
 
-var _ driver.BatchRenewer = leases{}
+var (
+	_ driver.BatchRenewer = leases{}
+	_ driver.Extender     = leases{}
+)
+
+// Extend implements driver.Extender.
+func (d leases) Extend(ctx context.Context, name string, number uint64, ttl time.Duration) error {
+	return d.do(ctx, call{op: Extend, lock: name}, func() error {
+		for _, l := range d.s.find(name).holders.all() {
+			if l.number == number && l.limit == share.Exclusive {
+				d.s.keep(l, ttl)
+				return nil
+			}
+		}
+		return driver.ErrNotHeld
+	})
+}
 
 // RenewAll implements driver.BatchRenewer. A Fault can make the whole request fail, or the
 // renewal of single locks.

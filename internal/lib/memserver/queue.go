@@ -31,6 +31,9 @@ func (q *queue) checkLimit(l *lock) error {
 // info describes a lock by one of its holders.
 func (q *queue) info(l *lock) driver.Info {
 	info := driver.Info{Number: l.number, Metadata: l.r.Metadata, Requested: l.requested, Waiters: q.waiters.Len()}
+	if l.session == nil {
+		info.Expires = l.expires
+	}
 	if l.limit != share.Exclusive {
 		info.Sharers, info.Limit = q.holders.Len(), l.limit
 	}

@@ -182,14 +182,18 @@ func (s *Store) grant(q *queue, l *lock) {
 }
 
 // extend gives l its full TTL again.
-func (s *Store) extend(l *lock) {
-	l.expires = time.Now().Add(l.r.TTL)
+func (s *Store) extend(l *lock) { s.keep(l, l.r.TTL) }
+
+// keep makes l last for at least ttl.
+func (s *Store) keep(l *lock, ttl time.Duration) {
+	ttl = max(ttl, time.Until(l.expires))
+	l.expires = time.Now().Add(ttl)
 	switch {
 	case l.state != held:
 	case l.timer != nil:
-		l.timer.Reset(l.r.TTL)
+		l.timer.Reset(ttl)
 	default:
-		l.timer = time.AfterFunc(l.r.TTL, func() { s.locked(func() { s.alive(l) }) })
+		l.timer = time.AfterFunc(ttl, func() { s.locked(func() { s.alive(l) }) })
 	}
 }
 

@@ -5,6 +5,7 @@ package optional
 
 import (
 	"context"
+	"time"
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/quarantine"
@@ -63,6 +64,16 @@ type Guesser interface {
 type Detacher interface {
 	// Detach says that no Release will follow. It sends no request.
 	Detach()
+}
+
+// A DetachPreparer is a driver.Lock that needs requests before it can do without its Client. A lock on a session must be
+// one to be detached.
+type DetachPreparer interface {
+	// PrepareDetach makes the server keep the lock for the time left, whatever becomes of the Client. It returns soon
+	// after ctx is done, and may overlap with Release.
+	//
+	// After ErrNotHeld or a lease.RemainsError, the lock counts as lost. After any other error, it must be as it was.
+	PrepareDetach(ctx context.Context, left time.Duration) error
 }
 
 // A BoundedSession is a driver.Session whose room for locks depends on their names.

@@ -60,7 +60,10 @@ func FuzzValueRoundTrip(f *testing.F) {
 		if !owners.MatchString(owner) {
 			t.Skip()
 		}
-		v := Value{owner, number % (1 << 58), time.UnixMilli(int64(since % (1 << 53))), time.Duration(ttl%(1<<43)) * time.Millisecond, metadata}
+		v := Value{
+			Owner: owner, Number: number % (1 << 58), Since: time.UnixMilli(int64(since % (1 << 53))),
+			TTL: time.Duration(ttl%(1<<43)) * time.Millisecond, Metadata: metadata,
+		}
 		if got, err := ParseValue(v.String()); got != v || err != nil {
 			t.Errorf("%q was read as %+v, %v", v, got, err)
 		}
@@ -71,7 +74,7 @@ func FuzzValueRoundTrip(f *testing.F) {
 func FuzzReply(f *testing.F) {
 	for _, seed := range []string{
 		`0`, `1`, `2`, `-1`, `1.0`, `"1"`, `true`, `null`, `[]`, `"` + replytest.Long + `"`,
-		`"dl1 o 1 2 3 m"`, `["dl1 o 1 2 3 m", 500]`, `["dl1 o 1 2 3 m", -1]`, `["dl1 o 1 2 3 m", 9223372036855]`, `["", -2]`,
+		`"dl1 o 1 2 3 m"`, `["dl1 o 1 2 3 m", 500]`, `["dl1 o 1 2 3 m", -1]`, `["dl1 o 1 2 3 m", 9223372036855]`, `["", -2]`, `["", -1]`,
 		`["17", ["distlock:{988}:lock:job"]]`, `["0", []]`, `["0", [1]]`,
 		`["quarantine", 30000, "grace"]`, `["quarantine", -1, "started"]`, `["quarantine", 9223372036855, "flushed"]`,
 	} {
@@ -99,20 +102,19 @@ func FuzzReply(f *testing.F) {
 		n, err := r.Count()
 		check("Count", err, func() bool { return n >= 0 && r.Value == int64(n) })
 
+		began := time.Now()
 		v, err := Content(r, "key")
 		check("Content", err, func() bool {
-			stored, _ := r.Value.(string)
-			return r.Value == int64(0) && v == Value{} || v.Owner != "" && strings.HasPrefix(stored, "dl1 "+v.Owner+" ")
-		})
-
-		began := time.Now()
-		item, err := parseItem(r)
-		check("item", err, func() bool {
-			want, _ := ParseValue(list[0].(string))
-			if ms := list[1].(int64); ms >= 0 && want.Owner != "" {
-				return item.Value == want && item.Expires.Sub(began).Milliseconds() >= min(ms, math.MaxInt32)
+			stored, ms := list[0].(string), list[1].(int64)
+			switch {
+			case v == Value{}:
+				return stored == "" && ms == -2
+			case !strings.HasPrefix(stored, "dl1 "+v.Owner+" "):
+				return false
+			case ms < 0:
+				return v.Expires.IsZero()
 			}
-			return item == Item{Value: want}
+			return v.Expires.Sub(began).Milliseconds() >= min(ms, math.MaxInt32)
 		})
 
 		keys, cursor, err := parseScan(r)

@@ -162,13 +162,15 @@ type Value struct {
 	Since    time.Time
 	TTL      time.Duration
 	Metadata string
+
+	Expires time.Time // of the key, by the local clock; zero if it is unknown, or the key does not expire
 }
 
 const valueTag = "dl1"
 
 // Info returns the description of the holder that a driver.Inspector needs.
 func (v Value) Info() driver.Info {
-	return driver.Info{Number: v.Number, Metadata: v.Metadata, Requested: v.Since}
+	return driver.Info{Number: v.Number, Metadata: v.Metadata, Requested: v.Since, Expires: v.Expires}
 }
 
 // String encodes v.
@@ -189,7 +191,7 @@ func ParseValue(s string) (Value, error) {
 	if err1 != nil || err2 != nil || err3 != nil {
 		return Value{}, errNoValue
 	}
-	return Value{f[1], n, time.UnixMilli(int64(since)), time.Duration(ttl) * time.Millisecond, f[5]}, nil
+	return Value{Owner: f[1], Number: n, Since: time.UnixMilli(int64(since)), TTL: time.Duration(ttl) * time.Millisecond, Metadata: f[5]}, nil
 }
 
 var errNoValue = errors.New("not a lock value")

@@ -3,7 +3,6 @@ package redisnode
 import (
 	"crypto/sha256"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"example.com/distlock/internal/lib/redisconn"
@@ -54,54 +53,11 @@ func (s *Selection) Names(keys []string) (names []string) {
 	return names
 }
 
-// Reads returns a call for each name that reads its key on the server of g. Items reads the replies.
+// Reads returns a call for each name that reads its key on the server of g. Values reads the replies.
 func (s *Selection) Reads(g *Guard, names []string) []redisconn.Call {
 	calls := make([]redisconn.Call, len(names))
 	for i, name := range names {
-		calls[i] = redisconn.Call{Script: listScript, Keys: g.AppendAnyCopies([]string{s.key(name)}, name)}
+		calls[i] = g.Read(name, s.key(name))
 	}
 	return calls
-}
-
-// An Item is a lock or a mark on one server. It is zero if the key is gone or has foreign data.
-type Item struct {
-	Value
-	Expires time.Time // by the local clock; zero if the key does not expire
-}
-
-// Items reads the replies to the calls of Selection.Reads.
-func Items(replies []redisconn.Reply) ([]Item, error) {
-	items := make([]Item, len(replies))
-	for i, r := range replies {
-		var err error
-		if items[i], err = parseItem(r); err != nil {
-			return nil, err
-		}
-	}
-	return items, nil
-}
-
-func parseItem(r redisconn.Reply) (Item, error) {
-	if r.Err != nil {
-		if redisconn.WrongType(r.Err) {
-			return Item{}, nil
-		}
-		return Item{}, r.Err
-	}
-	fields, _ := r.Value.([]any)
-	if len(fields) != 2 {
-		return Item{}, redisconn.Unexpected(r.Value)
-	}
-	text, isText := fields[0].(string)
-	ms, isNumber := fields[1].(int64)
-	if !isText || !isNumber {
-		return Item{}, redisconn.Unexpected(r.Value)
-	}
-	var item Item
-	if v, err := ParseValue(text); err == nil {
-		if item.Value = v; ms >= 0 {
-			item.Expires = time.Now().Add(redisconn.TimeLeft(ms))
-		}
-	}
-	return item, nil
 }

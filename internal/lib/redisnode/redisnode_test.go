@@ -18,7 +18,7 @@ import (
 func TestMain(m *testing.M) { testbed.Main(m) }
 
 func TestValueRoundTrip(t *testing.T) {
-	v := Value{"AAAAAAAAAAAAAAAAAAAAAA", 178123456789012, time.UnixMilli(1781234567890), 30 * time.Second, "host 7, x\n\x00 ü"}
+	v := Value{Owner: "AAAAAAAAAAAAAAAAAAAAAA", Number: 178123456789012, Since: time.UnixMilli(1781234567890), TTL: 30 * time.Second, Metadata: "host 7, x\n\x00 ü"}
 	got, err := ParseValue(v.String())
 	if err != nil || got != v {
 		t.Errorf("ParseValue(%q) = %+v, %v; want %+v", v.String(), got, err, v)

@@ -4,6 +4,7 @@ import (
 	"embed"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -32,17 +33,28 @@ var (
 	ExtendScript = redisconn.NewScript(library + lua("leases.lua", "renewal.lua", "extend.lua"))
 	markScript   = redisconn.NewScript(library + lua("mark.lua"))
 	forgetScript = redisconn.NewScript(library + lua("forget.lua"))
-	listScript   = redisconn.NewScript(library + lua("list.lua"))
-	// ReadScript reads a key.
+	// ReadScript reads a key. Content, Values and Exists read its reply.
 	ReadScript = redisconn.NewScript(library + lua("read.lua"))
 )
 
 // Extend returns the call that renews an exclusive lock. If asksPolicy is true, pass its reply to Renewed.
 func (g *Guard) Extend(name, owner string, ttl time.Duration, asksPolicy bool) redisconn.Call {
+	return g.extend(name, owner, ttl, asksPolicy, g.AppendCopies)
+}
+
+// ExtendForeign is Extend for a lock of another client, which may have a copy that this client knows nothing of.
+func (g *Guard) ExtendForeign(name, owner string, ttl time.Duration, asksPolicy bool) redisconn.Call {
+	return g.extend(name, owner, ttl, asksPolicy, g.AppendAnyCopies)
+}
+
+// ByNumber stands for the owner of the exclusive lock with this number, in a call of ExtendScript.
+func ByNumber(number uint64) string { return "#" + strconv.FormatUint(number, 10) }
+
+func (g *Guard) extend(name, owner string, ttl time.Duration, asksPolicy bool, appendCopies func([]string, string) []string) redisconn.Call {
 	t := g.traits.Load()
 	call := redisconn.Call{Script: ExtendScript, Keys: []string{g.layout.Lock(name)}, Args: []any{owner, ttl.Milliseconds()}}
 	if !t.off {
-		call.Keys = g.AppendCopies(call.Keys, name)
+		call.Keys = appendCopies(call.Keys, name)
 		call.Args = g.AppendTerms(append(call.Args, asksPolicy && !t.blind && !t.bare))
 	}
 	if g.Takeovers && !t.off && !t.blind {
@@ -82,25 +94,68 @@ var ErrMarksEvicted = errors.New("the server may have evicted the marks of finis
 
 // Content returns the Value that a call of ReadScript has found in key, or the zero Value if the key does not exist.
 func Content(r redisconn.Reply, key string) (Value, error) {
-	text, ok := r.Value.(string)
+	v, err := parseRead(r)
+	if errors.Is(err, errNoValue) {
+		return Value{}, Conflict(key)
+	}
+	return v, err
+}
+
+// Values is Content for the calls of a list, which takes a key with foreign data for a missing one.
+func Values(replies []redisconn.Reply) ([]Value, error) {
+	values := make([]Value, len(replies))
+	for i, r := range replies {
+		var err error
+		if values[i], err = parseRead(r); err != nil && !errors.Is(err, errNoValue) {
+			return nil, err
+		}
+	}
+	return values, nil
+}
+
+// Exists reports whether a call of ReadScript has found its key, with whatever content.
+func Exists(r redisconn.Reply) (bool, error) {
+	v, err := parseRead(r)
+	if errors.Is(err, errNoValue) {
+		return true, nil
+	}
+	return v.Owner != "", err
+}
+
+// parseRead reads a reply of ReadScript. The error is errNoValue for foreign data.
+func parseRead(r redisconn.Reply) (Value, error) {
 	switch {
 	case redisconn.WrongType(r.Err):
-		return Value{}, Conflict(key)
+		return Value{}, errNoValue
 	case r.Err != nil:
 		if _, policy, evicted := strings.Cut(r.Err.Error(), "EVICTED "); evicted {
 			return Value{}, redisconn.Permanentf("%w: its maxmemory-policy is %.40s; set volatile-lru or noeviction, or accept the risk with quarantine=0", ErrMarksEvicted, policy)
 		}
 		return Value{}, r.Err
-	case r.Value == int64(0):
+	}
+	return ParseTimed(r.Value)
+}
+
+// ParseTimed decodes a pair of a key's content and its PTTL. It returns the zero Value if the key does not exist.
+func ParseTimed(reply any) (Value, error) {
+	const missing = -2 // the PTTL
+	pair, _ := reply.([]any)
+	if len(pair) != 2 {
+		return Value{}, redisconn.Unexpected(reply)
+	}
+	text, isText := pair[0].(string)
+	ms, isNumber := pair[1].(int64)
+	switch {
+	case !isText, !isNumber:
+		return Value{}, redisconn.Unexpected(reply)
+	case ms == missing && text == "":
 		return Value{}, nil
-	case !ok:
-		return Value{}, redisconn.Unexpected(r.Value)
 	}
 	v, err := ParseValue(text)
-	if err != nil {
-		return Value{}, Conflict(key)
+	if err == nil && ms >= 0 {
+		v.Expires = time.Now().Add(redisconn.TimeLeft(ms))
 	}
-	return v, nil
+	return v, err
 }
 
 // needsCopy is the reply to a renewal that has succeeded on a server that may evict the lock; see renewal.lua.

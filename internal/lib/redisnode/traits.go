@@ -100,11 +100,12 @@ func (g *Guard) begin(ctx context.Context, t *traits, r Report) error {
 	e := idle
 	if record == "" && r.inUse {
 		// A flush may have come between the two reads. It would have removed the version key too.
-		v := g.run(ctx, redisconn.Call{Script: ReadScript, Keys: []string{g.layout.Version()}})[0]
-		if _, stays := v.Value.(string); stays {
+		stays, err := Exists(g.run(ctx, redisconn.Call{Script: ReadScript, Keys: []string{g.layout.Version()}})[0])
+		if err != nil {
+			return err
+		}
+		if stays {
 			e = upgrade
-		} else if v.Err != nil {
-			return v.Err
 		}
 	}
 	if e == upgrade && t.record == "" {

@@ -22,11 +22,13 @@ const wipeBatch = 1000
 func Find(ctx context.Context, c redis.UniversalClient, g *redisnode.Guard, l redisnode.Layout, name string) (found admin.Found, err error) {
 	version := redisconn.Call{Script: redisnode.ReadScript, Keys: []string{l.Version()}}
 	replies, _ := redisconn.RunAll(ctx, c, append(l.Marks(name).Reads(g, []string{name}), version), nil)
-	marks, err := redisnode.Items(replies[:1])
-	if err = cmp.Or(err, replies[1].Err); err != nil {
+	marks, err := redisnode.Values(replies[:1])
+	if err == nil {
+		found.Used, err = redisnode.Exists(replies[1])
+	}
+	if err != nil {
 		return found, err
 	}
-	found.Used = replies[1].Value != int64(0)
 	if m := marks[0]; m.Owner != "" {
 		found.Mark = &driver.Mark{Name: name, Metadata: m.Metadata, Expires: m.Expires}
 	}

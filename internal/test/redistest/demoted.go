@@ -60,6 +60,7 @@ func NoAnswers(t *testing.T, d driver.Driver, texts ...string) {
 		_, err = d.(driver.Inspector).Inspect(ctx, name)
 		want("Inspect of "+name, err)
 		want("Remove of "+name, d.(driver.Inspector).Remove(ctx, name, 1))
+		want("Extend of "+name, d.(driver.Extender).Extend(ctx, name, 1, time.Minute))
 		_, _, err = d.(driver.Lister).Locks(name)(ctx)
 		want("Locks of "+name, err)
 	}

@@ -18,7 +18,7 @@ import (
 // A Driver keeps each lock on a majority of its servers.
 type Driver interface {
 	driver.BatchRenewer
-	driver.Inspector
+	driver.Extender
 	driver.Lister
 }
 
@@ -36,7 +36,7 @@ func SpoilReplies(t *testing.T, addrs []string, open func(clients []redis.Univer
 		clients, servers = append(clients, c), append(servers, server{connect(t, &redis.Options{Addr: addr}), s})
 	}
 	for name, property := range map[string]func(*trial){
-		"check": check, "acquire": acquire, "renew": renew, "release": release, "mark": mark, "read": read,
+		"check": check, "acquire": acquire, "renew": renew, "extend": extend, "release": release, "mark": mark, "read": read,
 	} {
 		t.Run(name, rapid.MakeCheck(func(t *rapid.T) {
 			layout := redisnode.Layout{Prefix: "t-" + rand.Text()}
@@ -94,6 +94,20 @@ func renew(r *trial) {
 		}
 		r.judge("RenewAll", err, extended > len(r.servers)/2, locks[i].taken)
 	}
+}
+
+func extend(r *trial) {
+	locks := r.locks(true)
+	r.spoil()
+	together(locks, func(l *lock) {
+		err, extended := r.d.Extend(r.ctx, l.name, l.number, 2*ttl), 0
+		for _, s := range r.servers {
+			if s.TTL(r.ctx, l.key).Val() > ttl {
+				extended++
+			}
+		}
+		r.judge("Extend", err, extended > len(r.servers)/2 && r.majority(l.key, l.owner), l.taken)
+	})
 }
 
 func release(r *trial) {

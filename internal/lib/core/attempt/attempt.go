@@ -343,12 +343,26 @@ func (a *Attempt) ReleaseAfter(grace time.Duration, working bool) *cleanup.Clean
 	return a.src.Cleanups.Start(l, grace)
 }
 
+// CanDetach reports whether the lock can outlive its Client.
+func (a *Attempt) CanDetach() bool {
+	_, prepares := a.lock.(optional.DetachPreparer)
+	return a.session == nil || prepares
+}
+
+// PrepareDetach calls the optional.DetachPreparer, if the lock is one. It may overlap with the other methods.
+func (a *Attempt) PrepareDetach(ctx context.Context, left time.Duration) error {
+	if l, ok := a.lock.(optional.DetachPreparer); ok {
+		return l.PrepareDetach(ctx, left)
+	}
+	return nil
+}
+
 // Detach leaves a granted lock at the server for the rest of its lease.
 func (a *Attempt) Detach() {
-	a.leave()
 	if l, ok := a.lock.(optional.Detacher); ok {
 		l.Detach()
 	}
+	a.leave() // not earlier, since the session may then end
 }
 
 // Abandon removes in the background what the attempt may have left at the server, unless it is Over.

@@ -2,6 +2,7 @@
 --
 -- hash, due  optional: the keys of copies.lua
 -- leases     optional, with or without these: the key of takeover.lua
+-- me         the owner, or "#" and the number of an exclusive lock
 -- ttl        in milliseconds
 --
 -- reply  1  renewed
@@ -14,7 +15,8 @@
 local lock, me, ttl = KEYS[1], ARGV[1], tonumber(ARGV[2])
 local renewal = Renewal(1, 2)
 local copies = restored(lock, renewal.hash, renewal.due)
-if string.match(redis.call('GET', lock) or '', '^dl1 (%S+) ') ~= me then
+local owner, number = string.match(redis.call('GET', lock) or '', '^dl1 (%S+) (%d*)')
+if owner ~= me and not (owner and me == '#' .. number and not string.find(owner, '~', 1, true)) then
   return onReplica(lock) or 0
 end
 local left = redis.call('PTTL', lock)
@@ -22,4 +24,4 @@ redis.call('PEXPIRE', lock, math.max(ttl, left)) -- a full server allows this fi
 if copies then
   copies.save(lock, math.max(ttl, left))
 end
-return renewal.finish(me, ttl >= left and ttl, copies)
+return renewal.finish(owner, ttl >= left and ttl, copies)

@@ -4,7 +4,7 @@
 -- record     given with these if the caller would run a job that has no mark
 -- anyServer  1 if only a missing key needs a primary that takes writes
 --
--- reply  the content of the key, or 0, so that an empty reply does not look like a missing key
+-- reply  {the content of the key, or '' if it does not exist; its PTTL}
 local key, hash, due, record, anyServer = KEYS[1], KEYS[2], KEYS[3], KEYS[4], ARGV[1] == '1'
 local refusal = not (anyServer and redis.call('GET', key)) and onReplica(key)
 if refusal then
@@ -23,4 +23,4 @@ if not value and record then
     return redis.error_reply('ERR the server has just lost keys, perhaps the mark too')
   end
 end
-return value or 0
+return {value or '', redis.call('PTTL', key)}

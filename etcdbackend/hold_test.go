@@ -1,0 +1,249 @@
+package etcdbackend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"example.com/distlock"
+	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/testbed"
+	corelease "example.com/distlock/internal/lib/core/lease"
+	"example.com/distlock/internal/test/expect"
+)
+
+// detach makes l a hold that lasts for long.
+func (r *rig) detach(l *lock) *lock {
+	r.t.Helper()
+	expect.NoError(r.t, l.PrepareDetach(bounded(r.t), long))
+	l.Detach()
+	return l
+}
+
+func (r *rig) extend(l *lock, ttl time.Duration) error {
+	return r.Extend(bounded(r.t), l.req.Name, uint64(l.revision), ttl)
+}
+
+// grantedTTL returns the TTL of a lease, or 0 if it has ended.
+func (r *rig) grantedTTL(id int64) time.Duration {
+	r.t.Helper()
+	reply, err := r.cli.TimeToLive(bounded(r.t), clientv3.LeaseID(id))
+	expect.NoError(r.t, err)
+	return time.Duration(reply.GrantedTTL) * time.Second
+}
+
+// onPut applies f to the next transaction that begins with a put.
+func (r *rig) onPut(f fault) {
+	r.tap.set(func(_ string, req any) fault {
+		if txn, ok := req.(*pb.TxnRequest); !ok || len(txn.Success) == 0 || txn.Success[0].GetRequestPut() == nil {
+			return fault{}
+		}
+		r.tap.hook = nil
+		return f
+	})
+}
+
+func TestHoldKeepsItsPlace(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	p := r.peer()
+	l := r.take("a")
+	w := p.queue("a")
+	r.detach(l)
+	r.refused("a") // with another key
+	r.changeLease()
+	expect.NoError(t, r.End(bounded(t)))
+	first := p.stored(l.key).Lease
+	expect.NoError(t, p.extend(l, 2*long))
+	p.checkHolds(l)
+	waiting(t, w)
+
+	second := p.stored(l.key).Lease
+	expect.NoError(t, p.Remove(bounded(t), "a", uint64(l.revision)))
+	granted(t, w, soon)
+	if p.grantedTTL(first) != 0 || p.grantedTTL(second) != 0 {
+		t.Error("a lease of the released hold is left")
+	}
+}
+
+// The lock is detached just before one of the requests of a sweep, which has already seen its key on the lease.
+func TestSweepSparesHold(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []faultKind{slowRequest, slowReply} {
+		r := newRig(t)
+		l := r.take("a")
+		r.tap.once("LeaseTimeToLive", fault{kind: kind, between: func() { r.detach(l) }})
+		r.sweep()
+		r.checkHolds(l)
+	}
+}
+
+func TestExtendRefusesLockOnASession(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	hold := r.detach(r.take("hold"))
+	l := r.lock("a")
+	l.req.Metadata = string(r.stored(hold.key).Value) // ends as the value of a hold does
+	acquire(t, l)
+	for range 2 {
+		wantErr(t, "Extend", r.extend(l, 2*long), distlock.ErrInvalid)
+		if info, err := r.Inspect(bounded(t), "a"); info.Metadata != l.req.Metadata || !info.Expires.IsZero() {
+			t.Errorf("Inspect: %+v, %v", info, err)
+		}
+		r.changeLease() // the key is then named for another lease, as that of a hold is
+	}
+}
+
+func TestFailedDetach(t *testing.T) {
+	t.Parallel()
+	t.Run("before the move", func(t *testing.T) {
+		r := newRig(t)
+		l := r.take("a")
+		r.tap.once("LeaseGrant", fault{kind: loseReply})
+		err := l.PrepareDetach(bounded(t), long)
+		if err == nil || errors.As(err, new(corelease.RemainsError)) || r.stored(l.key).Lease != int64(r.leaseID()) {
+			t.Errorf("PrepareDetach: %v, want an error that leaves the key on its session", err)
+		}
+	})
+	t.Run("key is gone", func(t *testing.T) {
+		r := newRig(t)
+		l := r.take("a")
+		r.onPut(fault{kind: slowRequest, between: func() { r.remove(l.key) }})
+		wantErr(t, "PrepareDetach", l.PrepareDetach(bounded(t), long), driver.ErrNotHeld)
+		r.take("a")
+	})
+	for name, cleanUp := range map[string]func(*lock, context.Context) error{
+		"Release": (*lock).Release,
+		"End":     func(l *lock, ctx context.Context) error { return l.session.End(ctx) },
+	} {
+		t.Run("reply lost, and then "+name, func(t *testing.T) {
+			r := newRig(t)
+			l := r.take("a")
+			r.onPut(fault{kind: loseReply})
+			if err := l.PrepareDetach(bounded(t), long); !errors.As(err, new(corelease.RemainsError)) {
+				t.Fatalf("PrepareDetach: %v, want the loss of the lock", err)
+			}
+			expect.NoError(t, cleanUp(l, bounded(t)))
+			r.peer().take("a")
+		})
+	}
+}
+
+func TestRepeatedMoveOfAHold(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	l := r.take("a")
+	r.onPut(fault{kind: loseReply, err: status.Error(codes.Unavailable, "lost by the test")})
+	r.detach(l)
+	r.checkHolds(l)
+}
+
+func TestLateExtensionShortensNothing(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	l := r.detach(r.take("a"))
+	wait, done := make(chan struct{}), make(chan struct{})
+	r.onPut(fault{kind: lateRequest, wait: wait, done: done})
+	if r.extend(l, 2*long) == nil {
+		t.Error("Extend has succeeded without a reply")
+	}
+	expect.NoError(t, r.extend(l, 3*long))
+	close(wait)
+	<-done
+	if ttl := r.grantedTTL(r.stored(l.key).Lease); ttl < 3*long {
+		t.Errorf("the hold has a lease of %v, want %v", ttl, 3*long)
+	}
+}
+
+// Another client moves the key, and revokes its former lease, before one of the requests of an extension.
+func TestOvertakenExtension(t *testing.T) {
+	t.Parallel()
+	for _, method := range []string{"LeaseTimeToLive", "LeaseGrant", "Txn"} {
+		for _, theirs := range []time.Duration{2 * long, 4 * long} {
+			r := newRig(t)
+			l, p := r.detach(r.take("a")), r.peer()
+			r.tap.once(method, fault{kind: slowRequest, between: func() { expect.NoError(t, p.extend(l, theirs)) }})
+			expect.NoError(t, r.extend(l, 3*long))
+			if ttl := r.grantedTTL(r.stored(l.key).Lease); ttl < max(theirs, 3*long) {
+				t.Errorf("overtaken before %s by %v: the hold has a lease of %v", method, theirs, ttl)
+			}
+		}
+	}
+}
+
+func TestSimultaneousExtensionsShareAMove(t *testing.T) {
+	t.Parallel()
+	const callers = 200
+	r := newRig(t)
+	l := r.detach(r.take("a"))
+	before := r.stored(l.key).Version
+	var reading, calls sync.WaitGroup
+	reading.Add(callers)
+	arrived := 0
+	r.conn.MinTimeout = soon
+	r.tap.set(func(method string, _ any) fault {
+		if method != "Range" || arrived == callers {
+			return fault{}
+		}
+		arrived++
+		return fault{kind: slowReply, between: func() { reading.Done(); reading.Wait() }}
+	})
+	for range callers {
+		calls.Go(func() {
+			if err := r.extend(l, 2*long); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	calls.Wait()
+	if moves := r.stored(l.key).Version - before; moves != 1 {
+		t.Errorf("the key has moved %d times", moves)
+	}
+}
+
+// A new leader starts the lease again, but the former one may revoke it at its first end.
+func TestExtensionAfterAnElection(t *testing.T) {
+	t.Parallel()
+	c := testbed.Etcd(t, 3, testbed.Own())
+	r := newRigOn(t, c.Addrs(), "x/")
+	l := r.detach(r.take("a"))
+	first := r.stored(l.key).Lease
+	if expect.NoError(t, r.extend(l, short)); r.stored(l.key).Lease != first {
+		t.Error("a short extension has moved the key")
+	}
+	moveLeader(t, c)
+	eventually(t, soon, "an extension after the election", func() bool { return r.extend(l, short) == nil })
+	now := r.stored(l.key).Lease
+	if ttl := r.grantedTTL(now); now == first || ttl < long-soon {
+		t.Errorf("the hold has the lease %x with %v, want another than %x with about %v", now, ttl, first, long)
+	}
+	r.checkHolds(l)
+}
+
+func TestHoldValue(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	l := r.take("a")
+	entry := string(r.stored(l.key).Value)
+	r.detach(l)
+	expect.NoError(t, r.extend(l, 2*long))
+	kv := r.stored(l.key)
+	info, err := r.Inspect(bounded(t), "a")
+	expect.NoError(t, err)
+	want := fmt.Sprintf("%s\nexpires=%s term=%d lease=%016x", entry, info.Expires.Format("2006-01-02T15:04:05.000Z"), r.lease.Load().maxTerm, kv.Lease)
+	if string(kv.Value) != want {
+		t.Errorf("the hold has the value %q, want %q", kv.Value, want)
+	}
+	_, err = r.lock("a").Acquire(bounded(t))
+	if held, _ := errors.AsType[*driver.HeldError](err); held == nil || held.Metadata != "test" {
+		t.Errorf("Acquire: %v, want a refusal with the metadata alone", err)
+	}
+}
