@@ -90,7 +90,7 @@ func ExampleSQL_Claim() {
 	fmt.Println(read(32)) // an earlier holder
 	// Output:
 	// 100 <nil>
-	// 0 fence: a later holder has claimed the data: lock "account/7", our token 32, latest token 64
+	// 0 fence: a later holder has claimed the data: lock "account/7", our token 32, latest token 64; if new holders are refused too, as after a change of backend or a restore, raise the fence's generation
 }
 
 // MySQL has the same methods as SQL. Open db with the driver github.com/go-sql-driver/mysql.
@@ -127,5 +127,5 @@ func ExampleGuard() {
 	fmt.Println(withdraw("account/7", 32, 30)) // from an earlier holder
 	// Output:
 	// <nil>
-	// fence: a later holder has claimed the data: lock "account/7", our token 32, latest token 64
+	// fence: a later holder has claimed the data: lock "account/7", our token 32, latest token 64; if new holders are refused too, as after a change of backend or a restore, raise the fence's generation
 }

@@ -58,13 +58,13 @@ type StaleError struct {
 }
 
 func (e *StaleError) Error() string {
-	ours, latest := "", ""
-	if e.Generation != e.LatestGeneration {
-		ours = fmt.Sprintf(" of generation %d", e.Generation)
-		latest = fmt.Sprintf(" of generation %d", e.LatestGeneration)
+	if e.Generation != e.LatestGeneration { // no advice: a process of the old generation must stay refused
+		return fmt.Sprintf("%v: lock %q, our token %v of generation %d, latest token %v of generation %d",
+			ErrStale, e.Name, e.Token, e.Generation, e.LatestToken, e.LatestGeneration)
 	}
-	return fmt.Sprintf("%v: lock %q, our token %v%s, latest token %v%s",
-		ErrStale, e.Name, e.Token, ours, e.LatestToken, latest)
+	return fmt.Sprintf("%v: lock %q, our token %v, latest token %v; "+
+		"if new holders are refused too, as after a change of backend or a restore, raise the fence's generation",
+		ErrStale, e.Name, e.Token, e.LatestToken)
 }
 
 // Is reports whether target is ErrStale.

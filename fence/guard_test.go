@@ -56,10 +56,10 @@ func TestGuardRunsOneFunctionAtATime(t *testing.T) {
 	}
 }
 
-func TestStaleErrorNamesGenerationsIfTheyDiffer(t *testing.T) {
+func TestStaleErrorText(t *testing.T) {
 	for want, e := range map[string]fence.StaleError{
-		`fence: a later holder has claimed the data: lock "n", our token 32, latest token 64`:                                 {Name: "n", Token: 32, LatestToken: 64, Generation: 1, LatestGeneration: 1},
-		`fence: a later holder has claimed the data: lock "n", our token 64 of generation 0, latest token 32 of generation 1`: {Name: "n", Token: 64, LatestToken: 32, LatestGeneration: 1},
+		`fence: a later holder has claimed the data: lock "n", our token 32, latest token 64; if new holders are refused too, as after a change of backend or a restore, raise the fence's generation`: {Name: "n", Token: 32, LatestToken: 64, Generation: 1, LatestGeneration: 1},
+		`fence: a later holder has claimed the data: lock "n", our token 64 of generation 0, latest token 32 of generation 1`:                                                                          {Name: "n", Token: 64, LatestToken: 32, LatestGeneration: 1},
 	} {
 		if got := e.Error(); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
