@@ -327,3 +327,54 @@ func TestTryLockRetriesIfNobodyHasAMajority(t *testing.T) {
 	}))
 	r.mustAcquire(request(name))
 }
+
+// A waiter gives up while its first poll has no answer. Its place would hold up later waiters for 3 s.
+func TestUnansweredPollLeavesNoPlace(t *testing.T) {
+	for what, pollFirst := range map[string]bool{"the reply is late": true, "the release overtakes the poll": false} {
+		t.Run(what, func(t *testing.T) {
+			r, name := openWithScripts(t, 1), testbed.Name(t)
+			r.occupy(0, name)
+			ctx, giveUp := context.WithCancel(t.Context())
+			defer giveUp()
+			released := make(chan struct{})
+			r.nodes[0].Client.AddHook(scriptHook(func(keys int, send func() error) error {
+				if keys != acquireKeys {
+					return send()
+				}
+				if send = sync.OnceValue(send); pollFirst {
+					_ = send() // the second call returns the error
+				}
+				giveUp()
+				<-released
+				return send()
+			}))
+			l := r.lock(waiting(name))
+			if _, err := l.Poll(ctx); !errors.Is(err, context.Canceled) {
+				t.Errorf("Poll: %v", err)
+			}
+			if err := l.Release(t.Context()); err != nil && !errors.Is(err, driver.ErrNotHeld) {
+				t.Errorf("Release: %v", err)
+			}
+			close(released)
+			r.group.Wait()
+			if got := r.queue(0, name); got != nil {
+				t.Errorf("%q are left in the queue", got)
+			}
+		})
+	}
+}
+
+// A holder keeps its place until the release, and never sends that if it has detached the lock.
+func TestRemoveLeavesNoPlace(t *testing.T) {
+	holder, waiters := lineUp(t, 1)
+	r, w := holder.r, waiters[0]
+	holder.leave()
+	w.r.mustPoll(w.lock)
+	if err := r.Remove(t.Context(), w.req.Name, w.number); err != nil {
+		t.Fatal(err)
+	}
+	r.group.Wait()
+	if got := r.queue(0, w.req.Name); got != nil {
+		t.Errorf("%q are left in the queue", got)
+	}
+}
