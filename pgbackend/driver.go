@@ -2,6 +2,7 @@ package pgbackend
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,8 +19,12 @@ type backend struct {
 	loginHook        bool // the program supplies the credentials of each connection
 	allowPublication bool
 
-	nextSweep atomic.Int64 // in seconds since 1970
-	polls     pollLimit
+	nextSweep atomic.Int64  // in seconds since 1970
+	sweeping  sync.Mutex    // held by the goroutine of sweepSoon
+	closing   chan struct{} // closed by endSweeps
+	closeOnce sync.Once
+
+	polls pollLimit
 }
 
 var (
@@ -67,6 +72,7 @@ func (b *backend) Close(ctx context.Context) error {
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
+		b.closeOnce.Do(func() { b.endSweeps(ctx) })
 		b.db.close()
 	}()
 	select {

@@ -98,6 +98,9 @@ func (l *lock) accept(ctx context.Context, reply verdict, err error) (uint64, er
 	if err == nil && reply.Seconds < 0 {
 		err = l.b.db.checkTakeover(ctx, reply.Started, time.Now().Add(time.Duration(reply.Seconds*float64(time.Second))))
 	}
+	if err == nil {
+		l.b.sweepSoon()
+	}
 	return reply.Number, err
 }
 

@@ -101,5 +101,8 @@ func newBackend(config *pgxpool.Config, o settings) (_ *backend, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return &backend{db: db, prefix: []byte(o.Prefix), warn: func(error) {}, loginHook: o.loginHook, allowPublication: o.AllowPublication}, nil
+	return &backend{
+		db: db, prefix: []byte(o.Prefix), warn: func(error) {}, closing: make(chan struct{}),
+		loginHook: o.loginHook, allowPublication: o.AllowPublication,
+	}, nil
 }

@@ -25,19 +25,48 @@ const sweepSQL = `
 	)
 	SELECT (SELECT count(*) FROM locks) = 1000 OR (SELECT count(*) FROM marks) = 1000`
 
-// sweepIfDue sweeps at a driver's first release, and then once a minute unless rows are left. So a client that only
-// lives for one job does its share, and an idle one sends nothing.
-func (b *backend) sweepIfDue(ctx context.Context) {
+// sweepIfDue sweeps at its first call, and then once a minute unless rows are left, which it reports. Releases and
+// grants lead to it. So a client that only lives for one job does its share, and an idle one sends nothing.
+func (b *backend) sweepIfDue(ctx context.Context) (rowsLeft bool) {
 	now, due := time.Now().Unix(), b.nextSweep.Load()
 	if now < due || !b.nextSweep.CompareAndSwap(due, now+60) {
-		return
+		return false
 	}
-	brief, cancel := context.WithTimeout(ctx, 2*time.Second) // Unlock is waiting
+	brief, cancel := context.WithTimeout(ctx, 2*time.Second) // Unlock may be waiting
 	defer cancel()
-	switch more, err := queryRow[yes](brief, b.db, sweepSQL); {
+	more, err := queryRow[yes](brief, b.db, sweepSQL)
+	switch {
 	case more.Yes:
 		b.nextSweep.Store(0)
 	case err != nil && ctx.Err() == nil:
 		b.warn(fmt.Errorf("cannot delete expired rows: %w", err))
 	}
+	return more.Yes
+}
+
+// sweepSoon follows each grant, since the lock may never be released: its holder may detach it, or crash.
+//
+// The sweep reads the whole table, so it runs in the background. It first waits for a second, or until Close. Otherwise
+// a short job would need a second connection for its next request.
+func (b *backend) sweepSoon() {
+	if time.Now().Unix() < b.nextSweep.Load() || !b.sweeping.TryLock() {
+		return
+	}
+	go func() {
+		defer b.sweeping.Unlock()
+		await(b.db.open, b.closing, time.Second)
+		for b.sweepIfDue(b.db.open) {
+		}
+	}()
+}
+
+// endSweeps lets a pending sweep run now, and interrupts it after a second, or half the time that ctx has left.
+func (b *backend) endSweeps(ctx context.Context) {
+	close(b.closing)
+	patience := time.Second
+	if end, ok := ctx.Deadline(); ok {
+		patience = min(patience, time.Until(end)/2)
+	}
+	defer time.AfterFunc(patience, b.db.stop).Stop()
+	b.sweeping.Lock() // for good, so that a late grant starts none
 }

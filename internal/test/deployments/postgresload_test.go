@@ -54,8 +54,18 @@ func (d *postgresDeployment) tables(t *testing.T) (s postgresTables) {
 	return s
 }
 
+// detach acquires a lock that nobody will release.
+func detach(ctx context.Context, c *distlock.Client, name string, lease time.Duration) error {
+	lock, err := c.Lock(ctx, name, distlock.WithFixedLease(lease))
+	if err != nil {
+		return err
+	}
+	return lock.Detach()
+}
+
 // Four Clients lock up to 1,000 new names a second on a default server, for at least five minutes. One name in ten is
-// a job, whose mark expires. Every 20 s, a Client is killed while it holds 100 locks, and replaced.
+// a job, whose mark expires, and one is a detached lock that runs out. Every 20 s, a Client is killed while it holds 100
+// locks, and replaced. At the end, nobody releases anything.
 func TestPostgresGrowth(t *testing.T) {
 	if *growthNames == 0 {
 		t.Skip("make growth-postgres runs this test")
@@ -79,9 +89,12 @@ func TestPostgresGrowth(t *testing.T) {
 				time.Sleep(time.Until(began.Add(time.Duration(n) * interval)))
 				c, name := clients[caller%len(clients)].Load().Client, fmt.Sprint("order-", n)
 				var ran bool
-				if n%10 == 0 { // only the calls of a killed Client fail
+				switch n % 10 { // only the calls of a killed Client fail
+				case 0:
 					ran, _ = distlock.Once(t.Context(), c, name, keep, doNothing)
-				} else {
+				case 1:
+					ran = detach(t.Context(), c, name, keep) == nil
+				default:
 					ran, _ = distlock.TryDo(t.Context(), c, name, doNothing)
 				}
 				if ran {
@@ -122,16 +135,16 @@ func TestPostgresGrowth(t *testing.T) {
 	}
 	calls.Wait()
 
-	// Only a release starts a sweep.
+	// An idle Client does not sweep.
 	var last postgresTables
 	emptied := within(defaultTTL+sweepEvery+patience, func() bool {
 		<-tick.C
-		must(t, distlock.Do(t.Context(), clients[0].Load().Client, "last", doNothing))
+		must(t, detach(t.Context(), clients[0].Load().Client, "last", time.Second/2))
 		last = d.tables(t)
-		return last.rows == 0
+		return last.rows == 1
 	})
 	if show(last); !emptied {
-		t.Errorf("%d rows are left", last.rows)
+		t.Errorf("%d rows are left, want only the last lock", last.rows)
 	}
 	if most.overdue > 2*sweepEvery {
 		t.Errorf("a row has stayed for %v after its expiry", most.overdue)
