@@ -122,7 +122,7 @@ func (l *lock) beginRelease(n *conn.Node, try uint64) nodeRelease {
 		s.removed = max(s.removed, try)
 	}
 	if l.released { // otherwise a try has failed, and the owner still waits
-		mayHavePolled := l.waiter.polls > 0 || l.forced
+		mayHavePolled := l.waiter.polls > 0 || l.foreign
 		rel.leavesQueue = mayHavePolled && (s.refused || s.unresolved > 0) // the refusal may be on its way
 		rel.wakesOne = l.gate != nil
 	}
