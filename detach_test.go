@@ -85,8 +85,11 @@ func TestLostLockCannotBeDetached(t *testing.T) {
 }
 
 func TestExtendChecksItsArguments(t *testing.T) {
-	coretest.Where(t, coretest.OwnTTL, func(e *env) {
-		a, began := e.Locker("a"), time.Now()
+	coretest.Bubble(t, kind{}, func(e *env) {
+		a, err := memserver.New(e.Store, nil)
+		e.Is(err, nil)
+		defer a.Close()
+		began := time.Now()
 		e.Is(a.Extend(bg, "", 32, ttl), distlock.ErrInvalid)
 		e.Is(a.Extend(bg, "n", 32, 0), distlock.ErrInvalid)
 		e.Is(a.Extend(bg, "n", 32, -ttl), distlock.ErrInvalid)

@@ -41,6 +41,11 @@
 // [DoAll] holds several names at once. With [Shared], readers hold a lock together, and with
 // [WithLimit], up to a given number of callers.
 //
+// # Holds
+//
+// [Lock.Detach] lets a lock outlive its process, as a shop needs it for a reserved seat. Any replica
+// can then lengthen it with [Client.Extend], and release it with [Client.ForceUnlock].
+//
 // # Re-entry
 //
 // Go has no goroutine IDs, so a context carries the lock: [Lock.Context], and the context

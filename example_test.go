@@ -169,6 +169,27 @@ func ExampleLock_Detach() {
 	// true
 }
 
+// One replica reserves a seat, and another one gives the customer more time.
+func ExampleClient_Extend() {
+	ctx, store := context.Background(), membackend.NewStore()
+	first, _ := membackend.New(store)
+	lock, _ := first.TryLock(ctx, "seat/7", distlock.WithFixedLease(10*time.Minute))
+	if err := lock.Detach(); err != nil {
+		panic(err)
+	}
+	token := lock.Token() // store it with the customer's cart
+	first.Close()
+
+	second, _ := membackend.New(store)
+	defer second.Close()
+	fmt.Println(second.Extend(ctx, "seat/7", token, 30*time.Minute))
+	info, _ := second.Inspect(ctx, "seat/7")
+	fmt.Println(info.Token == token, time.Until(info.Expires).Round(time.Minute))
+	// Output:
+	// <nil>
+	// true 30m0s
+}
+
 // Ping serves a readiness probe.
 func ExampleClient_Ping() {
 	ctx, store := context.Background(), membackend.NewStore()
