@@ -190,3 +190,12 @@ func (e *env) wantExpiry(expires, began time.Time) {
 		e.Errorf("Expires is %v, want zero or about %v", expires, began.Add(e.long))
 	}
 }
+
+// alignExpiry gives got the Expires of want, if both are plausible for a lock from e.locker. Each read gives a slightly
+// different time, and a renewal may have come between them.
+func (e *env) alignExpiry(got *distlock.Info, want distlock.Info) {
+	e.Helper()
+	if e.wantExpiry(got.Expires, e.began); got.Expires.IsZero() == want.Expires.IsZero() {
+		got.Expires = want.Expires
+	}
+}

@@ -29,11 +29,7 @@ func listing() []Case {
 					if got.Requested.Sub(want.Requested).Abs() < time.Second { // several servers may have several times
 						got.Requested = want.Requested
 					}
-					if got.Expires.IsZero() == want.Expires.IsZero() { // a renewal may have come between
-						e.wantExpiry(got.Expires, e.began)
-						got.Expires = want.Expires
-					}
-					if got.Info != want {
+					if e.alignExpiry(&got.Info, want); got.Info != want {
 						e.Errorf("Locks has %+v, but Inspect returns %+v", got, want)
 					}
 				}

@@ -24,8 +24,8 @@ it shows who did it and when the mark expires. For a periodic job of Repeat, it 
 success, the present attempt and the last failure. It warns if no client has ever used the URL's
 prefix. On PostgreSQL, it warns only if the tables are missing.
 
--json prints name, held, holder, since, token, expires and waiters. A shared lock also has sharers
-(the number of holders), limit if it has one, and others (holder, since, token and expires of each).
+-json prints name, held, holder, since, expires, token and waiters. A shared lock also has sharers
+(the number of holders), limit if it has one, and others (holder, since, expires and token of each).
 A job that is done has mark, with the fields of list -marks. An unused prefix adds unused_prefix.
 A periodic job has job, with last_success, attempt, last_failure and next_period.
 Tokens are strings, and times are in the format of RFC 3339. Unknown values are left out,
@@ -167,12 +167,12 @@ func sharersOf(info distlock.Info) string {
 type holderJSON struct {
 	Holder  string         `json:"holder,omitzero"`
 	Since   time.Time      `json:"since,omitzero"`
-	Token   distlock.Token `json:"token,omitzero"`
 	Expires time.Time      `json:"expires,omitzero"`
+	Token   distlock.Token `json:"token,omitzero"`
 }
 
 func holderToJSON(info distlock.Info) holderJSON {
-	return holderJSON{info.Metadata, jsonTime(info.Requested), info.Token, jsonTime(info.Expires)}
+	return holderJSON{info.Metadata, jsonTime(info.Requested), jsonTime(info.Expires.Truncate(time.Millisecond)), info.Token}
 }
 
 type lockJSON struct {

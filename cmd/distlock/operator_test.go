@@ -62,6 +62,31 @@ func decode[T any](t *testing.T, text string) (v T) {
 	return v
 }
 
+func TestHoldShowsItsEnd(t *testing.T) {
+	t.Parallel()
+	together(t, serverURLs(t), schemeOf, func(t *testing.T, url string) {
+		server := ownURL(t, url)
+		do, lock := operator(t, server), mustLock(t, dial(t, server), "seat", distlock.WithFixedLease(50*time.Hour-time.Minute))
+		if err := lock.Detach(); schemeOf(url) == "zookeeper" {
+			if out := do(exitOK, "", "inspect", "seat") + do(exitOK, "", "list", "-json"); strings.Contains(out, "expires") {
+				t.Errorf("a lock on a session has an expiry: %s", out)
+			}
+			return
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		do(exitOK, ", in 2d1h, unless it is renewed or extended\n", "inspect", "seat")
+		do(exitOK, "  in 2d1h  ", "list")
+		if left := time.Until(decode[lockJSON](t, do(exitOK, "", "inspect", "-json", "seat")).Expires); left.Round(time.Hour) != 50*time.Hour {
+			t.Errorf("inspect -json: %v are left", left)
+		}
+		do(exitOK, "removed this holder", "unlock", "-yes", "seat")
+	})
+	if text := describeHolder(distlock.Info{Expires: time.Now().Add(-time.Minute)}); !strings.Contains(text, "expires  overdue since") {
+		t.Errorf("a hold that an election has lengthened: %s", text)
+	}
+}
+
 func TestFreeStuckLockAndRunJobAgain(t *testing.T) {
 	t.Parallel()
 	together(t, serverURLs(t), schemeOf, func(t *testing.T, url string) {
@@ -80,6 +105,9 @@ func TestFreeStuckLockAndRunJobAgain(t *testing.T) {
 		inspected := decode[lockJSON](t, do(exitOK, "", "inspect", name, "-json"))
 		if len(listed) == 1 && schemeOf(url) == "redlock" && inspected.Since.Sub(listed[0].Since).Abs() < time.Minute {
 			inspected.Since = listed[0].Since // each node has its own time, and inspect waits only for a majority
+		}
+		if len(listed) == 1 && inspected.Expires.Sub(listed[0].Expires).Abs() < time.Minute {
+			inspected.Expires = listed[0].Expires // it is computed from the time left
 		}
 		if len(listed) != 1 || listed[0].Token != token || listed[0] != inspected {
 			t.Errorf("list -json: %+v\ninspect -json: %+v", listed, inspected)
