@@ -220,7 +220,10 @@ func TestExtensionAfterAnElection(t *testing.T) {
 		t.Error("a short extension has moved the key")
 	}
 	moveLeader(t, c)
-	eventually(t, soon, "an extension after the election", func() bool { return r.extend(l, short) == nil })
+	eventually(t, soon, "an extension of a lease that seems long enough", func() bool {
+		left, err := r.conn.TimeLeft(bounded(t), clientv3.LeaseID(first))
+		return (left.AtLeast > short || errors.Is(err, driver.ErrNotHeld)) && r.extend(l, short) == nil
+	})
 	now := r.stored(l.key).Lease
 	if ttl := r.grantedTTL(now); now == first || ttl < long-soon {
 		t.Errorf("the hold has the lease %x with %v, want another than %x with about %v", now, ttl, first, long)

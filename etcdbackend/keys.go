@@ -64,12 +64,13 @@ func (k *keys) isReserved(key string) bool {
 func (k *keys) addLease(key string, id clientv3.LeaseID) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if !k.reserved[key] { // an Unlock has come first
+		return
+	}
 	if k.leases == nil {
 		k.leases = map[string][]clientv3.LeaseID{}
 	}
-	if k.reserved[key] {
-		k.leases[key] = append(k.leases[key], id)
-	}
+	k.leases[key] = append(k.leases[key], id)
 }
 
 // addedLeases returns the leases from addLease.

@@ -151,6 +151,11 @@ func TestLeasesAreRecorded(t *testing.T) {
 	for name, hold := range map[string]func(*node) *lock{
 		"renewal":             renewed(request("n")),
 		"renewal of a sharer": renewed(sharerOf(2)),
+		"Extend": func(n *node) *lock {
+			held := n.acquire(request("n"))
+			expect.NoError(n.t, n.Extend(n.t.Context(), "n", held.Number, 10*ttl))
+			return held.lock
+		},
 		"repeated acquire": func(n *node) *lock {
 			held := n.acquire(request("n"))
 			held.TTL = 10 * ttl

@@ -54,14 +54,11 @@ func (b *backend) Extend(ctx context.Context, name string, number uint64, ttl ti
 	return err
 }
 
-// maxRefillPause ends the tries of spread after half a second and ten round trips.
-const maxRefillPause = 256 * time.Millisecond
-
 // spread runs a round that asks whether the nodes have the lock. If a majority has, the others get it until the given
-// time. The key of a rival that has lost the vote may be in the way, so spread gives that rival time to remove it.
+// time. The caller does not wait for those that have not answered, which may be distant, just restarted, or dead.
 func (l *lock) spread(ctx context.Context, round *conn.Round[bool], until time.Time) error {
 	var has tally
-	var missing []*conn.Node
+	var missing, unheard []*conn.Node
 	round.Undecided = func() bool { return !l.b.decided(has) }
 	for n, yes := range round.Answers(ctx) {
 		if has.add(yes); !yes {
@@ -72,22 +69,31 @@ func (l *lock) spread(ctx context.Context, round *conn.Round[bool], until time.T
 	if err := l.b.outcome("extend", has); err != nil {
 		return err
 	}
-	for pause := time.Millisecond; ; pause *= 2 {
-		missing = l.offer(ctx, missing, until)
-		if len(missing) == 0 || pause > maxRefillPause || !task.Sleep(ctx, pause) {
-			return nil
-		}
+	for _, f := range has.failed {
+		unheard = append(unheard, f.Node)
 	}
+	l.b.group.CloseWaitsForAll() // a short job may not have reached a distant node yet
+	l.b.group.Go(func() { l.offer(context.WithoutCancel(ctx), unheard, until) })
+	l.offer(ctx, missing, until)
+	return nil
 }
 
-// offer refills some nodes once, and returns those that have refused.
-func (l *lock) offer(ctx context.Context, nodes []*conn.Node, until time.Time) (refused []*conn.Node) {
-	round := conn.NewRound(l.b.group, send(func(n *conn.Node) redisconn.Call { return l.refillCall(n, until) }, redisnode.Owned))
-	round.Nodes = slices.DeleteFunc(nodes, func(n *conn.Node) bool { return !l.mayRefill(n) })
-	for n, has := range round.Answers(ctx) {
-		if !has {
-			refused = append(refused, n)
+// maxRefillPause ends the tries of offer after half a second and ten round trips.
+const maxRefillPause = 256 * time.Millisecond
+
+// offer refills some nodes. The key of a rival that has lost the vote may be in the way, so offer gives that rival time
+// to remove it.
+func (l *lock) offer(ctx context.Context, nodes []*conn.Node, until time.Time) {
+	for pause := time.Millisecond; len(nodes) > 0; pause *= 2 {
+		round := conn.NewRound(l.b.group, send(func(n *conn.Node) redisconn.Call { return l.refillCall(n, until) }, redisnode.Owned))
+		round.Nodes, nodes = slices.DeleteFunc(nodes, func(n *conn.Node) bool { return !l.mayRefill(n) }), nil
+		for n, has := range round.Answers(ctx) {
+			if !has {
+				nodes = append(nodes, n)
+			}
+		}
+		if len(nodes) == 0 || pause > maxRefillPause || !task.Sleep(ctx, pause) {
+			return
 		}
 	}
-	return refused
 }

@@ -12,6 +12,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 // afterScripts calls f after the nth script that node i has run from now on.
@@ -41,7 +42,7 @@ func (r *testDriver) pttl(i int, name string) time.Duration {
 // A rival has won the third node, and gives it up only after the first refill has failed.
 func TestHoldSurvivesANode(t *testing.T) {
 	t.Parallel()
-	r, proxies := openProxied(t, 3, nil)
+	r, proxies := openProxied(t, 3, nil, readTimeout(3*time.Second))
 	r.warmUp()
 	r.occupy(2, "n")
 	h := r.mustAcquire(request("n"))
@@ -59,7 +60,7 @@ func TestHoldSurvivesANode(t *testing.T) {
 
 func TestDetachWithoutAllNodes(t *testing.T) {
 	t.Parallel()
-	r, proxies := openProxied(t, 3, nil, noRetries)
+	r, proxies := openProxied(t, 3, nil, readTimeout(3*time.Second))
 	r.warmUp()
 	r.occupy(2, "n")
 	h := r.mustAcquire(request("n"))
@@ -94,6 +95,46 @@ func TestExtendRefills(t *testing.T) {
 			t.Errorf("after an extension by %v, the node has %+v for %v", d, v, left)
 		}
 	}
+}
+
+// The third node answers long after the others, and has lost its data.
+func TestDistantNodeIsRefilled(t *testing.T) {
+	t.Parallel()
+	for name, refill := range map[string]func(*testing.T, *testDriver, heldLock) error{
+		"Renew":  func(t *testing.T, _ *testDriver, h heldLock) error { return h.Renew(t.Context()) },
+		"Detach": func(t *testing.T, _ *testDriver, h heldLock) error { return h.PrepareDetach(t.Context(), ttl) },
+		"Extend": func(t *testing.T, r *testDriver, h heldLock) error { return r.Extend(t.Context(), "n", h.Number, ttl) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r, proxies := openProxied(t, 3, &Options{NodeTimeout: defaultTimeouts}, readTimeout(3*time.Second))
+			r.warmUp()
+			h := r.mustAcquireOnAll("n")
+			proxies[2].Delay(2 * conn.SlowAnswer)
+			expect.NoError(t, h.Renew(t.Context())) // shows that the node is slow
+			r.group.Wait()
+			r.deleteKey(2, "n")
+			expect.NoError(t, refill(t, r, h))
+			if r.group.Wait(); r.countNodes("n", h.req.Owner) != 3 {
+				t.Error("the distant node has not got the lock back")
+			}
+		})
+	}
+}
+
+// A job extends a hold and ends, before its first request has reached the third node.
+func TestCloseWaitsForExtend(t *testing.T) {
+	t.Parallel()
+	r, proxies := openProxied(t, 3, nil, readTimeout(3*time.Second))
+	r.warmUp()
+	h := r.mustAcquireOnAll("n")
+	job := open(t, nil, []string{proxies[0].Addr(), proxies[1].Addr(), proxies[2].Addr()}, &Options{Prefix: r.opt.Prefix, NodeTimeout: defaultTimeouts})
+	release := make(chan struct{})
+	job.nodes[2].Client.AddHook(redistest.BeforeEach(func(redis.Cmder) { <-release }))
+	expect.NoError(t, job.Extend(t.Context(), "n", h.Number, time.Hour))
+	time.AfterFunc(conn.SlowAnswer, func() { close(release) })
+	expect.NoError(t, job.Close(t.Context()))
+	eventually(t, "the third node has the extension", func() bool { return r.pttl(2, "n") > ttl })
 }
 
 // The hold expires on a majority between the two rounds. The third node must not keep it for an hour.

@@ -208,7 +208,7 @@ func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []err
 		return b.extend(ctx, &voters, n, locks)
 	})
 	round.Timeout = timeout
-	round.Undecided = func() bool { return !all(extended, b.decided) }
+	round.Undecided = func() bool { return true } // a slow node may need a refill, and the caller does not wait for that
 	round.Urgent = slices.ContainsFunc(locks, func(l *lock) bool { return l.endangered.Load() })
 
 	report := sync.OnceFunc(func() {
@@ -229,7 +229,7 @@ func (b *backend) renew(ctx context.Context, locks []*lock, results chan<- []err
 				missing[i] = append(missing[i], n)
 			}
 		}
-		if all(extended, b.won) {
+		if all(extended, b.decided) {
 			report()
 		}
 	}

@@ -95,7 +95,7 @@ var postgres = []mutant{
 		name: "postgres/late-copy-shortens",
 		bug:  "A late copy of Acquire takes back a renewal.",
 		pkg:  "./pgbackend", test: "TestLateCopyKeepsARenewal",
-		edits: []edit{{file: "pgbackend/lock.go", old: `expires = clock_timestamp() + $6::interval`, new: `expires = excluded.expires`}},
+		edits: []edit{{file: "pgbackend/lock.go", old: `expires = greatest(l.expires, clock_timestamp() + $6::interval)`, new: `expires = excluded.expires`}},
 	},
 	{
 		name: "postgres/newcomers-overtake",
