@@ -25,8 +25,9 @@ import (
 // The lock must be exclusive, have [WithFixedLease] but not [WithMaxHold], and not be re-entered. Otherwise
 // the error matches ErrInvalid. On ZooKeeper, where a lock ends with its Client's session, it matches ErrUnsupported.
 //
-// Detach may need the server, and takes at most 5 s. After an error, the lock is still held, unless the error matches
-// ErrNotHeld: then it was lost or released. Call Unlock in either case.
+// On etcd, Detach needs the server. On Redlock, it gives the lock to all nodes that answer. It takes at most 5 s. After
+// an error, the lock is still held, unless the error matches ErrNotHeld: then it was lost or released. Call Unlock in
+// either case.
 func (l *Lock) Detach() error {
 	if l.isZero() {
 		return ErrNotHeld
