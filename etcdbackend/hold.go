@@ -139,9 +139,11 @@ func (b *backend) dropLeaseOf(ctx context.Context, kv *mvccpb.KeyValue) {
 	}
 }
 
-// dropLease revokes a lease without keys, so that long ones do not pile up. After an error, the lease expires.
+// dropLease revokes a lease without keys, so that long ones do not pile up. The caller waits for a second at most.
 func (b *backend) dropLease(ctx context.Context, id clientv3.LeaseID) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = b.conn.Revoke(ctx, id)
+	if b.conn.Revoke(ctx, id) != nil {
+		b.conn.RevokeLater(id)
+	}
 }

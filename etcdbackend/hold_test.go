@@ -62,6 +62,7 @@ func TestHoldKeepsItsPlace(t *testing.T) {
 	r.changeLease()
 	expect.NoError(t, r.End(bounded(t)))
 	first := p.stored(l.key).Lease
+	p.tap.once("LeaseRevoke", fault{kind: loseRequest})
 	expect.NoError(t, p.extend(l, 2*long))
 	p.checkHolds(l)
 	waiting(t, w)
@@ -69,9 +70,7 @@ func TestHoldKeepsItsPlace(t *testing.T) {
 	second := p.stored(l.key).Lease
 	expect.NoError(t, p.Remove(bounded(t), "a", uint64(l.revision)))
 	granted(t, w, soon)
-	if p.grantedTTL(first) != 0 || p.grantedTTL(second) != 0 {
-		t.Error("a lease of the released hold is left")
-	}
+	eventually(t, soon, "no lease of the hold is left", func() bool { return p.grantedTTL(first) == 0 && p.grantedTTL(second) == 0 })
 }
 
 // The lock is detached just before one of the requests of a sweep, which has already seen its key on the lease.
