@@ -46,6 +46,13 @@ func (v version) open(t *testing.T, url string) *process {
 
 func (p *process) String() string { return "version " + p.version }
 
+// close makes the worker close its Client, and waits for its exit.
+func (p *process) close() {
+	p.t.Helper()
+	must(p.t, p.worker.Stdin().Close())
+	must(p.t, p.worker.Wait())
+}
+
 func (p *process) send(format string, args ...any) {
 	p.t.Helper()
 	must(p.t, p.worker.Send(fmt.Sprintf(format, args...)))
