@@ -46,7 +46,7 @@ func (d zooKeeperDeployment) target(t *testing.T) torture.Target {
 	target := torture.Target{
 		URL: d.url(t), Servers: testbed.Addrs(d.entrances()), TTL: 4 * time.Second, Faults: d.memberFaults(),
 		Recovery: 2 * time.Second, // sessions end at a tick
-		Age:      d.describeAge, Leftovers: d.leftovers,
+		Age:      d.describeAge, Leftovers: d.leftovers, NoDetach: true,
 	}
 	if d.setup.oneName {
 		target.NameServer = nameServer.Load().Addr()

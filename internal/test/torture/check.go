@@ -188,11 +188,22 @@ func (c *checker) crowdCause(holders []*hold, room int, h *hold) (cause *fault) 
 	for _, other := range holders {
 		if f := c.conflictCause(Exclusion, other, h); f != nil {
 			cause = f
+		} else if f := c.revivalCause(other, h); f != nil {
+			cause = f
 		} else if room--; room < 0 {
 			return nil
 		}
 	}
 	return cause
+}
+
+// revivalCause returns a fault that explains why a detached lock was extended after its ForceUnlock had let h in,
+// or nil. A server that loses both writes has the detached lock again.
+func (c *checker) revivalCause(detached, h *hold) *fault {
+	if detached.Forced == 0 || h.From < detached.Forced {
+		return nil
+	}
+	return c.cause(func(f *fault) bool { return f.voids(Data, h.Name) && f.during(detached.Forced, detached.Until) })
 }
 
 func (c *checker) refusal(r *refusal) {

@@ -33,6 +33,8 @@ func slowReply(h *hold) { h.Called = 0 }
 func otherName(h *hold) { h.Name = "other" }
 func reader(h *hold)    { h.Limit = share.Unlimited }
 func oneOfTwo(h *hold)  { h.Limit = 2 }
+func kept(h *hold)      { h.Keeper = "w2" }
+func forcedAt5(h *hold) { h.Keeper, h.Forced = "w2", 5 }
 
 func voids(p Promises, from, until instant) entry {
 	return entry{Fault: &fault{Kind: "fault", From: from, Until: until, Voids: p}}
@@ -80,6 +82,12 @@ func TestCheck(t *testing.T) {
 		{"overlap with a reply from a fault", []entry{held("a", 1, 21, 99), held("b", 2, 22, 23, slowReply), voids(Exclusion, 10, 20)}, nil},
 		{"overlap with a hand-off from a fault", []entry{held("a", 1, 21, 99, handedOff), held("b", 2, 22, 23), voids(Exclusion, 10, 20)}, nil},
 		{"overlap behind an explained one", []entry{held("a", 1, 1, 99), held("b", 2, 21, 99), held("c", 3, 22, 23), voids(Exclusion, 10, 20)}, []string{twoHolders}},
+
+		{"overlap with an extension", []entry{held("a", 1, 1, 2), held("b", 2, 3, 4), held("a", 1, 1, 9, kept), voids(Data, 0, 9)}, []string{twoHolders}},
+		{"the keeper's version counts", []entry{held("a", 1, 1, 5, forcedAt5), held("a", 1, 1, 9), held("b", 2, 6, 7)}, nil},
+		{"extended after its release", []entry{held("a", 1, 1, 9, forcedAt5), held("b", 2, 6, 7), voids(Data, 2, 4)}, []string{twoHolders}},
+		{"extended after a lost release", []entry{held("a", 1, 1, 9, forcedAt5), held("b", 2, 6, 7), voids(Data, 7, 8)}, nil},
+		{"overlap before a lost release", []entry{held("a", 1, 1, 9, forcedAt5), held("b", 2, 3, 4), voids(Data, 7, 8)}, []string{twoHolders}},
 
 		{"smaller token", []entry{held("a", 2, 1, 2), held("b", 1, 3, 4)}, []string{disorder}},
 		{"same token", []entry{held("a", 1, 1, 2), held("b", 1, 3, 4, slowReply), voids(Exclusion, 0, 9)}, []string{tokenRepeated}},

@@ -26,11 +26,15 @@
 // read-write lock and a semaphore, and calls DoAll. Each exclusive holder reads a fenced register, works, and
 // writes it, even up to a TTL after a loss.
 //
+// Except on ZooKeeper, the workers also compete for eight names whose locks they detach. Another worker then calls
+// Extend a few times, also around the lock's end and after it. It releases the lock with ForceUnlock, or lets it run
+// out. No lease or extension is longer than the TTL, so a quarantine must protect these locks like all others.
+//
 // # Rounds
 //
 //  1. For six TTLs, overlapping faults hit the workers, their links and the servers. Half of them are shorter
 //     than the TTL, and half up to three times as long.
-//  2. All faults end. Each worker, each hot or shared name, DoAll and Once must make progress.
+//  2. All faults end. Each worker, each hot or shared name, DoAll, Once and Extend must make progress.
 //  3. The workers cancel their calls. All calls must return, and no lock may be left.
 //
 // Steps 2 and 3 may each take two TTLs and 15 s. The quarantine comes on top, or a TTL on etcd, or a tick on
@@ -65,6 +69,9 @@
 // drops early, a call that gives up although it may wait, a register that is not linearizable, and sharers that
 // never overlap although they had time to. The order of waiters is left to the conformance suite.
 //
+// A detached lock counts from its grant to the latest end that ValidUntil or a successful Extend has promised, or to
+// the call of ForceUnlock. So an Extend that succeeds with the token of an earlier holder shows as two holders.
+//
 // The context of a lock must also end at its deadline, without a call that makes the lock read the clock. Only
 // the time in which the worker runs counts, so neither a freeze nor a busy machine makes a context late. No
 // context may be 200 ms late, and most must end within a hundredth of the TTL.
@@ -75,7 +82,8 @@
 //
 //   - exclusion and tokens, if a former Redis primary can answer for longer than the pause minus the TTL
 //   - exclusion, if a primary is killed with quarantine=0; tokens then only for a late reply or a hand-off
-//   - marks and early drops, if a Redis loses data, or a former PostgreSQL primary still answers
+//   - marks, early drops and the finality of ForceUnlock, if a Redis loses data, or a former PostgreSQL primary
+//     still answers
 //   - retries, if credentials are changed
 //
 // A failover that an overloaded machine has caused is no such fault, so it can fail the test.
@@ -87,7 +95,7 @@
 //   - timeline.txt, with a command that repeats the run, and the rounds, faults and losses in seconds. FOUND marks
 //     an unexplained finding, and w4.1.27 is the 27th grant of the first process of worker 4;
 //   - history.jsonl, with the entries of history.go, in nanoseconds. A later line with the same ID replaces an
-//     earlier one;
+//     earlier one, unless only the earlier one has a Keeper;
 //   - each worker's log, and a picture of each register that is not linearizable.
 //
 // The seed and the deployment's name fix the faults, but not the timing of processes. So a failure may take

@@ -55,6 +55,12 @@ type hold struct {
 
 	Finished bool `json:",omitempty"` // the job of Once has returned nil
 	Marked   bool `json:",omitempty"` // and so has Once
+
+	// A detached lock passes to another worker, which writes the later versions. Extend keeps the token only if
+	// nobody has held the lock in between, so each success moves Until, even one that comes after it.
+	Keeper   string  `json:",omitempty"`
+	Extended instant `json:",omitempty"` // the last call of Extend that has succeeded
+	Forced   instant `json:",omitempty"` // the call of ForceUnlock
 }
 
 // valid reports whether the worker has seen the lock held. It may have been frozen until the loss.
@@ -94,6 +100,12 @@ func (h *hold) String() string {
 	text := fmt.Sprintf("%s (%s of %s at %v, token %v, held from %v to %v", h.ID, h.Call, h.Name, h.Called, h.Token, h.From, h.Until)
 	if h.shared() {
 		text += ", " + h.mode()
+	}
+	if h.Forced != 0 {
+		text += fmt.Sprintf(", released by %s at %v", h.Keeper, h.Forced)
+	}
+	if h.Extended != 0 {
+		text += fmt.Sprintf(", last extended by %s at %v", h.Keeper, h.Extended)
 	}
 	if h.Loss != "" {
 		text += ", lost: " + h.Loss
@@ -183,7 +195,10 @@ func (h *history) add(e entry) {
 		if h.holds == nil {
 			h.holds = map[string]*hold{}
 		}
-		h.holds[e.Hold.ID] = e.Hold
+		// The entries of a keeper can overtake those of the worker that has detached the lock.
+		if old := h.holds[e.Hold.ID]; old == nil || old.Keeper == "" || e.Hold.Keeper != "" {
+			h.holds[e.Hold.ID] = e.Hold
+		}
 	case e.Skip != nil:
 		h.skips = append(h.skips, e.Skip)
 	case e.Refusal != nil:

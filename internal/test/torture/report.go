@@ -18,6 +18,7 @@ type Report struct {
 	slowest      string        // its deployment and round
 	overdue      time.Duration // the longest
 
+	extended, forced                              int // of the detached locks
 	handOffs, refusedWrites, marks, skips         int
 	calls, losses, faults, explained, unexplained tally
 
@@ -50,6 +51,12 @@ func (r *Report) add(h *history, findings []finding, elapsed time.Duration) {
 		} else if h.Update == nil || h.Update.Refused {
 			r.refusedWrites++
 		}
+		if h.Extended != 0 {
+			r.extended++
+		}
+		if h.Forced != 0 {
+			r.forced++
+		}
 		if h.Marked {
 			r.marks++
 		}
@@ -76,6 +83,7 @@ func (r *Report) String() string {
   grants       %v
   shared       %v; most at once: %s
   hand-offs    %d
+  detached     %d extended, %d released
   jobs         %d marked, %d found done
   losses       %v
   loss signal  at most %v of running time after the deadline
@@ -85,7 +93,7 @@ func (r *Report) String() string {
   explained    %v
   unexplained  %v
 `, r.runs, r.rounds, r.elapsed.Round(time.Second), r.calls, r.shared, cmp.Or(r.mostSharers.list(), "none"),
-		r.handOffs, r.marks, r.skips, r.losses, r.overdue, r.refusedWrites, r.faults, r.recovery.Seconds(), cmp.Or(r.slowest, "no round"), r.explained, r.unexplained)
+		r.handOffs, r.extended, r.forced, r.marks, r.skips, r.losses, r.overdue, r.refusedWrites, r.faults, r.recovery.Seconds(), cmp.Or(r.slowest, "no round"), r.explained, r.unexplained)
 }
 
 // A tally counts things by kind. The zero value is empty.

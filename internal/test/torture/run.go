@@ -26,6 +26,7 @@ type Target struct {
 	NameServer string   // the UDP address for the URL's host names, if it has any
 	TTL        time.Duration
 	Faults     []Fault // of the servers
+	NoDetach   bool    // the backend lacks Detach and Extend
 
 	// Recovery is how long the deployment may need after its last fault, besides two TTLs.
 	Recovery time.Duration
@@ -87,7 +88,7 @@ func Run(t *testing.T, target Target, o Options, report *Report) {
 	d := newDice(o.Seed, name.Sum64())
 	store := serveStore(t)
 	for i := range Workers {
-		s := settings{Name: workerName(i), Seed: d.Uint64(), Clock: r.clock, URL: r.URL, NameServer: r.NameServer, Store: store, TTL: r.TTL, HandOff: i%2 == 0, Sharing: r.sharing}
+		s := settings{Name: workerName(i), Seed: d.Uint64(), Clock: r.clock, URL: r.URL, NameServer: r.NameServer, Store: store, TTL: r.TTL, HandOff: i%2 == 0, Sharing: r.sharing, NoDetach: r.NoDetach}
 		if r.OwnURLs != nil {
 			s.URL = r.OwnURLs[i]
 		}
@@ -189,10 +190,14 @@ func (r *run) follow(t *testing.T, round int, lane []planned, end time.Time) {
 }
 
 // awaitGrants waits until each worker has had a hot lock and has renewed a lock, each hot lock has had
-// a holder, a job was marked, DoAll has run, and each shared name has had a sharer and an exclusive holder.
+// a holder, a job was marked, DoAll has run, a detached lock was extended, and each shared name has had a sharer
+// and an exclusive holder.
 func (r *run) awaitGrants(t *testing.T, round int) {
 	since, hot := r.clock.now(), HotNames(round)
 	wanted := slices.Concat(r.names(), hot, []string{leaderName, "a job", "DoAll"})
+	if !r.NoDetach {
+		wanted = append(wanted, "Extend")
+	}
 	if r.sharing {
 		for _, name := range SharedNames(round) {
 			wanted = append(wanted, "a sharer of "+name, "an exclusive holder of "+name)
@@ -206,7 +211,10 @@ func (r *run) awaitGrants(t *testing.T, round int) {
 		if h == nil || !h.valid() || h.Until < since {
 			return nil
 		}
-		if h.Until > h.From.add(r.TTL) && h.Until > r.clock.now() {
+		if h.Extended > since {
+			return []string{"Extend"}
+		}
+		if h.Keeper == "" && h.Until > h.From.add(r.TTL) && h.Until > r.clock.now() {
 			keys = append(keys, "a renewal of "+h.Worker)
 		}
 		if h.From > since {

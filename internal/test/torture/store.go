@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/rpc"
+	"slices"
 	"sync"
 	"testing"
 
@@ -14,9 +15,13 @@ import (
 )
 
 // A store is the database that the locks protect. It has registers behind a fence, and suffers no faults.
+// It also passes detached locks from one worker to another.
 type store struct {
 	guard  fence.Guard
 	values map[string]string
+
+	mu       sync.Mutex
+	detached []Transfer
 }
 
 // An Access reads a register, or writes it if Value is not empty. Package rpc needs it exported.
@@ -32,8 +37,6 @@ type Answer struct {
 	Refused bool // by the fence
 }
 
-const storeMethod = "store.Do"
-
 func (s *store) Do(a Access, answer *Answer) error {
 	err := s.guard.Do(a.Register, a.Token, func() error {
 		if a.Value != "" {
@@ -46,6 +49,34 @@ func (s *store) Do(a Access, answer *Answer) error {
 		return nil
 	}
 	return err
+}
+
+// A Transfer is a detached lock that a worker leaves, or a worker's request for one.
+type Transfer struct {
+	Round  int
+	Worker string
+	Hold   *hold
+}
+
+// Leave keeps a detached lock for Collect.
+func (s *store) Leave(left Transfer, _ *bool) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.detached = append(s.detached, left)
+	return nil
+}
+
+// Collect removes and returns the newest lock that another worker has left in the same round, if there is one.
+func (s *store) Collect(request Transfer, found *Transfer) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, left := range slices.Backward(s.detached) {
+		if left.Round == request.Round && left.Worker != request.Worker {
+			*found, s.detached = left, slices.Delete(s.detached, i, i+1)
+			break
+		}
+	}
+	return nil
 }
 
 // serveStore serves a store until the end of the test, and returns its address.

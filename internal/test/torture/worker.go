@@ -39,6 +39,7 @@ type (
 		TTL        time.Duration
 		HandOff    bool
 		Sharing    bool // the backend has shared locks
+		NoDetach   bool
 	}
 
 	// A command has one field set.
@@ -174,11 +175,14 @@ func (w *workerState) record(e entry) {
 	}
 }
 
-func (w *workerState) access(a Access) (answer Answer) {
-	if err := w.store.Call(storeMethod, a, &answer); err != nil {
+func (w *workerState) access(a Access) Answer { return w.ask[Answer]("Do", a) }
+
+// ask calls a method of the store.
+func (w *workerState) ask[Reply any](method string, request any) (reply Reply) {
+	if err := w.store.Call("store."+method, request, &reply); err != nil {
 		fatal(err)
 	}
-	return answer
+	return reply
 }
 
 // checkLeaks waits until the Client's goroutines have ended. A client library may still be waiting

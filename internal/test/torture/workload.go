@@ -18,6 +18,7 @@ import (
 var tasks = []func(task, context.Context){
 	task.takeHot, task.takeHot, task.takeHot, task.takeCold, task.takeCold, task.hoard, task.hoard, task.lead, task.runJob,
 	task.takeShared, task.takeShared, task.takeShared, task.takeShared, task.takeAll, task.standBy, task.standBy,
+	task.detach, task.detach, task.detach, task.detach, task.keep, task.keep, task.keep, task.keep,
 }
 
 type task struct {
@@ -42,9 +43,10 @@ func NewNames(round int) []string {
 }
 
 const (
-	leaderName = "leader"
-	coldNames  = 96
-	jobPeriod  = 200 * time.Millisecond
+	leaderName    = "leader"
+	coldNames     = 96
+	detachedNames = 8
+	jobPeriod     = 200 * time.Millisecond
 )
 
 func coldName(i int) string { return fmt.Sprint("cold/", i) }
@@ -191,6 +193,79 @@ func (t task) hoard(ctx context.Context) {
 		})
 	}
 	holding.Wait()
+}
+
+// detach takes a fixed lease, and leaves it to another worker. Sometimes it takes an ordinary lock instead. Either
+// way, it is the rival that waits for the end of a detached lock.
+func (t task) detach(ctx context.Context) {
+	if t.NoDetach {
+		return
+	}
+	name := fmt.Sprint("detached/", t.IntN(detachedNames))
+	if t.oneIn(3) {
+		t.take(ctx, name, 0, 2*t.TTL, t.upTo(t.TTL/10))
+		return
+	}
+	wait, cancel := t.impatient(ctx, 2*t.TTL)
+	defer cancel()
+	h := t.call("Lock", name)
+	lock, err := t.client.Lock(wait, name, distlock.WithFixedLease(t.lease()))
+	if t.checkWaited(wait, h, err); err != nil {
+		return
+	}
+	t.use(ctx, h, lock, t.moment())
+	valid := lock.ValidUntil()
+	if lock.Detach() != nil {
+		_ = lock.Unlock()
+		return
+	}
+	h.Until = t.Clock.at(valid)
+	t.record(entry{Hold: h})
+	t.ask[bool]("Leave", Transfer{t.round, t.Name, h})
+}
+
+// lease returns a time for a detached lock. It is at most the TTL, so that the quarantine covers it if a server loses data.
+func (t task) lease() time.Duration { return t.TTL - t.upTo(t.TTL*5/6) }
+
+// keep extends a lock that another worker has detached, also around its end and after ForceUnlock.
+func (t task) keep(ctx context.Context) {
+	h := t.ask[Transfer]("Collect", Transfer{Round: t.round, Worker: t.Name}).Hold
+	if h == nil {
+		return
+	}
+	h.Keeper = t.Name
+	for range 1 + t.IntN(6) {
+		pause := max(time.Duration(h.Until-t.Clock.now()), time.Millisecond)
+		if t.oneIn(4) {
+			pause += t.duration(t.TTL/100, t.TTL) // the server keeps the lock a little beyond Until
+		} else {
+			pause = t.upTo(pause)
+		}
+		if !sleep(ctx, pause) {
+			return
+		}
+		if h.Forced == 0 && t.oneIn(6) {
+			h.Forced = t.Clock.now()
+			h.Until = min(h.Until, h.Forced)
+			t.record(entry{Hold: h})
+			if t.client.ForceUnlock(ctx, h.Name, h.Token) != nil {
+				return // the request may still arrive, and undo an extension
+			}
+			sleep(ctx, t.duration(time.Millisecond, t.TTL/10))
+		}
+		d, called := t.lease(), t.Clock.now()
+		switch err := t.client.Extend(ctx, h.Name, h.Token, d); {
+		case err == nil:
+			h.Extended, h.Until = called, max(h.Until, called.add(d-d/10))
+			t.record(entry{Hold: h})
+		case errors.Is(err, distlock.ErrNotHeld):
+			if t.Clock.now() < h.Until {
+				h.Loss = distlock.ReasonRevoked.String()
+				t.record(entry{Hold: h})
+			}
+			return
+		}
+	}
 }
 
 // lead stands for election for some time.
