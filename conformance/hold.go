@@ -79,10 +79,10 @@ func (e *env) raceWithExpiry(l, rival *distlock.Client, length time.Duration) {
 		extended bool
 	}
 	var races []*race
-	for i, ms := range []time.Duration{-100, -2, -1, 0, 1, 100, 700} { // etcd looks for expired leases twice a second
+	for i, ms := range []int{-100, -2, -1, 0, 1, 100, 700} { // etcd looks for expired leases twice a second
 		hold := e.take(l, e.name(strconv.Itoa(i)), distlock.WithFixedLease(length))
 		e.detach(hold)
-		at := e.inspect(l, hold.Name()).Expires.Add(ms * time.Millisecond)
+		at := e.inspect(l, hold.Name()).Expires.Add(time.Duration(ms) * time.Millisecond)
 		races = append(races, &race{hold: hold, at: at, rival: e.start(e.ctx, rival, hold.Name())})
 	}
 	for _, r := range races {
