@@ -27,5 +27,5 @@
 // The fencing token is made from the server's clock, in units of 10 µs, or from the last
 // number + 1 if that is larger.
 //
-// docs/internals/backends.md shows the steps, and docs/wire.md describes the keys and values.
+// docs/internals/redis.md shows the steps, and docs/wire.md describes the keys and values.
 package redisbackend
