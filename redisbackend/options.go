@@ -69,8 +69,21 @@ type ReplicaAck struct {
 const defaultPrefix = "distlock"
 
 // New returns a [distlock.Client] that keeps its locks on the server of c. New sends no
-// request: the Client checks the server before the first lock. docs/deploying/redis.md recommends
-// settings for c.
+// request: the Client checks the server before the first lock.
+//
+// A URL sets up go-redis by itself. For c, these settings are best:
+//
+//   - ContextTimeoutEnabled, so that distlock decides when a request ends, and a DialTimeout well
+//     below the TTL, such as 2 s. Leave retries on: a repeated request acquires the lock only once.
+//   - ConnMaxIdleTime, if a firewall drops idle connections.
+//   - With Sentinel, a ReadTimeout of half the DialTimeout, to leave a silent Sentinel sooner. ReadOnly
+//     and ReplicaOnly must be off. The Client cannot ask the Sentinels of c whether the primary has been
+//     replaced, so the servers need docs/deploying/redis-replicas.md#where-the-primary-must-stop-itself.
+//   - With a Cluster, a ReadTimeout well below the TTL, DisableRoutingPolicies, a DialerRetries of 1,
+//     and neither ReadOnly nor routing options. Otherwise a dead node holds up calls.
+//
+// A type that wraps a *redis.Client should embed it, or the Client cannot see its address and may stay at
+// a silent Sentinel. Hooks do not always see the values of a caller's context, since calls share requests.
 //
 // Create one Client and share it: each new one checks the server again, and needs its own connection to wait.
 // Keep c open until you have closed the Client. Closing the Client does not close c.

@@ -92,7 +92,7 @@ func Classify(err error) error {
 		err = fmt.Errorf("%w; check that the client has a certificate that the server accepts", err)
 	case crossSlot(err):
 		err = fmt.Errorf(`%w; the server or proxy does not hash keys by their first {tag}: on Redis Cloud and Redis Software, `+
-			`use the standard hashing policy, and a name without "}"`, err)
+			`use the Redis hashing policy, or the standard one and a name without "}"`, err)
 	}
 	if says(err, loginTexts) {
 		err = &task.LoginError{Err: err}

@@ -46,7 +46,7 @@ func parsePrimaryInfo(ctx context.Context, c redis.Cmdable, l Layout, text strin
 	field, err := ParseInfo(text)
 	if field["role"] == "slave" {
 		c.Del(ctx, l.Probe()) // go-redis gives up a connection to a replica only after a refused write
-		return nil, fmt.Errorf("the server is a replica of %.255s:%.10s: locks need the primary", field["master_host"], field["master_port"])
+		return nil, fmt.Errorf("the server is a replica of %.255s:%.10s: locks need the primary, so unless a failover is under way, use an address that follows it", field["master_host"], field["master_port"])
 	}
 	return field, err
 }
@@ -120,6 +120,6 @@ func (field Info) Eviction(copies bool) admin.Finding {
 			"with their copies, so that all locks pause, and Once and Repeat fail", policy).WithFix("set `maxmemory-policy volatile-lru` or `noeviction`")
 	default:
 		return admin.Warning.Finding(topic, "maxmemory-policy is %.40s: when memory runs out, the server may evict held locks "+
-			"and the marks of Once, so that a lock gets two holders or a job runs again", policy).WithFix(fix)
+			"and the marks of finished jobs, so that a lock gets two holders or a job runs again", policy).WithFix(fix)
 	}
 }

@@ -215,13 +215,13 @@ func (s *Server) persistence(q quarantine.Policy) admin.Finding {
 	default:
 		text := "the server does not say whether each write goes to disk"
 		if unprotected == "" {
-			text += "; with the quarantine, only the marks of Once depend on that"
+			text += "; with the quarantine, only holds and the marks of finished jobs depend on that"
 		}
 		return admin.Unknown.Finding(topic, "%s", text).
 			WithFix("as an administrator, check that `CONFIG GET append*` says appendonly yes and appendfsync always")
 	}
 	if unprotected == "" {
-		return admin.Note.Finding(topic, "%.80s can lose the marks of Once; the quarantine protects locks", cause).WithFix("set %s; %s", fix, price)
+		return admin.Note.Finding(topic, "%.80s can lose holds and the marks of finished jobs; the quarantine protects other locks", cause).WithFix("set %s; %s", fix, price)
 	}
 	return admin.Warning.Finding(topic, "%.80s can lose held locks, which then get a second holder", cause).
 		WithFix("%s, or set %s; %s", unprotected, fix, price)

@@ -19,7 +19,7 @@ import (
 
 // slip returns the error for a slip. keep is the change that makes the URL valid, and leaves its meaning as it is.
 func slip(cause, keep string) error {
-	return fmt.Errorf("%s; a correction may lead to other locks, so to keep the present ones, %s", cause, keep)
+	return fmt.Errorf("%s; a correction may lead to other locks, and to two holders in a rolling deploy, so to keep the present ones, %s", cause, keep)
 }
 
 // checkPlace checks all values that a URL has for one of the parameters that choose the locks. The last one counts.

@@ -162,7 +162,7 @@ func (c *Conn) run(ctx context.Context, calls []redisconn.Call, confirm bool) (r
 	for _, wait := range waits {
 		n, err := wait.Count()
 		if err == nil && n < c.ack.N {
-			err = fmt.Errorf("%d of %d replicas confirmed the write within %v", n, c.ack.N, c.ack.Timeout)
+			err = fmt.Errorf("%d of %d replicas confirmed the write within %v; bring them back, and demand fewer only if no other server was promoted", n, c.ack.N, c.ack.Timeout)
 		}
 		unconfirmed = errors.Join(unconfirmed, err)
 	}

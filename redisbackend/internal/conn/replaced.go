@@ -23,6 +23,6 @@ func (e *replacedError) Error() string {
 	}
 	return fmt.Sprintf("the primary %s may have been replaced: %s does not follow it, and only %d of %d Sentinels name it (%s); "+
 		"bring that replica back, or let this client reach most Sentinels, and list them all in the URL; "+
-		"if servers or Sentinels are gone for good, run SENTINEL RESET on the remaining Sentinels",
+		"if servers or Sentinels are gone for good, run SENTINEL RESET on the remaining Sentinels, but never during a partition",
 		e.primary, e.silent, e.vote.naming, e.vote.total, failure)
 }
