@@ -90,7 +90,8 @@ func fixFor(err error, wasReady bool) string {
 		// The Client does not create its tables again. Former holders work until their deadlines, which it cannot know. And
 		// it may have reached the wrong server, while other Clients still use the right one.
 		return "the lock tables are gone: check that this is the right server, wait for the longest TTL so that all " +
-			"holders have stopped, and then restore the database, or create the tables with distlock check or pgbackend.CreateSQL"
+			"holders have stopped, and then restore the database, or create the tables with distlock check or pgbackend.CreateSQL; " +
+			"restart no process before that, since it would create them"
 	case wasReady && lacksRights(err):
 		return "the role has lost a right: distlock check prints the GRANT statements for the tables"
 	case serverFull(err):

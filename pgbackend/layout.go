@@ -152,7 +152,7 @@ func (db *database) setUp(ctx context.Context, allowPublication bool) error {
 			"otherwise let an administrator run:\n"+
 			"/* First on each subscriber, and then in this database: */\n%s/* Only in this database: */\n%s", a.Database, notCreated, create, grant)
 	case misconfigured(notCreated):
-		err = fmt.Errorf("cannot create the tables in the database %q: %w; let an administrator run:\n%s%s", a.Database, notCreated, create, grant)
+		err = fmt.Errorf("cannot create the tables in the database %q: %w; if the database and the schema are the right ones, let an administrator run:\n%s%s", a.Database, notCreated, create, grant)
 	default:
 		return cmp.Or(notCreated, errors.New("the tables were dropped just after they were created"))
 	}

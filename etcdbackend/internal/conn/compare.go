@@ -50,7 +50,7 @@ func (c *Conn) CompareEndpoints(ctx context.Context) error {
 		c.askForLease(confirm, home, int64(lease.ID)) == leaseKnown {
 		return &driver.PermanentError{Err: fmt.Errorf("etcd at %s and %s belong to different clusters, so a lock could have a holder in each; "+
 			"list only the members of one cluster, in all clients at once: the present locks and marks may be in either, "+
-			"and distlock list shows those of each", home.endpoint, stranger.endpoint)}
+			"and distlock list shows those of each; a server runs alone if it was started without --initial-cluster", home.endpoint, stranger.endpoint)}
 	}
 	return ctx.Err()
 }

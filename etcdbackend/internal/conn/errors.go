@@ -53,7 +53,8 @@ func (c *Conn) Wrap(err error) error {
 		err = &task.LoginError{Err: err}
 	}
 	if OutOfSpace(err) {
-		err = fmt.Errorf("%w: compact and defragment the cluster, then disarm its alarm", err)
+		err = fmt.Errorf("%w: compact and defragment the cluster, then disarm its alarm; "+
+			"restart no member before that, since an election would end the locks that are held", err)
 	}
 	if slices.ContainsFunc(permanent, func(p error) bool { return errors.Is(err, p) }) {
 		return &driver.PermanentError{Err: err}

@@ -69,7 +69,8 @@ func (s *Session) EndAndCompare(ctx context.Context) error {
 		return fmt.Errorf("zookeeper: cannot tell whether %s and %s belong to one ensemble: %s", home.addr, stranger, err.Error())
 	}
 	return Permanent("%s and %s do not belong to one ensemble, so a lock could have a holder on each; list only the servers of one ensemble, "+
-		"in all clients at once: the present locks and marks may be on either, and distlock list shows those of each", home.addr, stranger)
+		"in all clients at once: the present locks and marks may be on either, and distlock list shows those of each; "+
+		"a server runs alone if its zoo.cfg lacks the server.N lines", home.addr, stranger)
 }
 
 // deniedAt reports whether a server with a quorum says that s does not exist.

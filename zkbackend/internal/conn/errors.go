@@ -25,7 +25,7 @@ var (
 
 	errExpired      = fmt.Errorf("%w: %w", driver.ErrNotHeld, zk.ErrSessionExpired)
 	errInvalidReply = errors.New("invalid reply from the server")
-	errHungUp       = errors.New("server closed the connection; perhaps it is not ready to serve requests, has reached maxClientCnxns, or expects TLS")
+	errHungUp       = errors.New("server closed the connection; perhaps it is starting, has no majority, has reached maxClientCnxns, or expects TLS")
 	errHungUpInTLS  = errors.New("server closed the connection during the TLS handshake; perhaps it has reached maxClientCnxns, or this is not its secureClientPort")
 )
 
@@ -45,7 +45,7 @@ func classify(err error, path string) error {
 		errors.Is(err, zk.ErrSessionExpired), errors.Is(err, zk.ErrSessionMoved): // reconnecting shows whether the session still exists
 		return fmt.Errorf("%w: %w", ErrDisconnected, err)
 	case errors.Is(err, zk.ErrNoAuth):
-		return Permanent("no permission on %s; check the credentials and the ACL: %w", Shorten(path), err)
+		return Permanent("no permission on %s; check the credentials and the ACL (ZooKeeper accepts any password at the login): %w", Shorten(path), err)
 	case errors.Is(err, zk.ErrInvalidACL):
 		return Permanent("server rejected the ACL for %s (an ACL with scheme auth needs credentials): %w", Shorten(path), err)
 	case errors.Is(err, zk.ErrAuthFailed):

@@ -248,10 +248,10 @@ func (m *member) connections() admin.Finding {
 	const topic = "connections"
 	switch limit, known := m.number("maxClientCnxns"); {
 	case !known:
-		return admin.Unknown.Finding(topic, "a Client needs up to 2, and by default each IP address may have 60").
+		return admin.Unknown.Finding(topic, "a Client usually needs up to 2, and by default each IP address may have 60").
 			WithFix("look for maxClientCnxns in zoo.cfg, " + allowConf)
 	case limit > 0:
-		return admin.Note.Finding(topic, "a Client needs up to 2, and each IP address may have %d", limit).
+		return admin.Note.Finding(topic, "a Client usually needs up to 2, and each IP address may have %d", limit).
 			WithFix("raise maxClientCnxns if many Clients share an address, as behind NAT")
 	}
 	return admin.OK.Finding(topic, "no limit for each IP address")
