@@ -58,8 +58,9 @@ type settings struct {
 // first lock, the Client creates its tables if they are missing. Create one Client and share it.
 //
 // The Client opens a small pool of its own, so that the program's queries cannot hold up its renewals. To give
-// it the settings and hooks of your pool, pass pool.Config(), unless the pool is from pgxpool.New2. Closing the Client
-// closes its connections.
+// it the settings and hooks of your pool, pass pool.Config(), unless the pool is from pgxpool.New2. It connects only to a
+// host that accepts writes, whatever target_session_attrs says. Closing the Client closes its connections, and can take
+// a second to delete expired rows.
 //
 // If an argument is invalid, the error matches distlock.ErrInvalid.
 func New(config *pgxpool.Config, o *Options, opts ...distlock.Option) (*distlock.Client, error) {

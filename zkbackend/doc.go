@@ -32,5 +32,5 @@
 // The directory of a lock is a container node, which ZooKeeper removes some time after its last child.
 // If names come faster than it can do that, Clients help; see docs/deploying/zookeeper.md#a-name-for-each-order.
 // When a directory returns, some servers can hide its nodes after a restart. So each node but the first has a twin
-// that they cannot hide; see docs/deploying/zookeeper.md#hidden-nodes.
+// that they cannot hide; see docs/internals/zookeeper.md#how-a-node-gets-hidden.
 package zkbackend

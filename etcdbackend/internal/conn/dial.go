@@ -34,7 +34,7 @@ func Open(u *serverurl.URL, prefix string) (*Conn, *clientv3.Client, error) {
 	return newConn(cli, &account{original: cli, passwordless: cli, token: token}, prefix), cli, nil
 }
 
-// Config returns the settings that docs/deploying/etcd.md recommends.
+// Config returns the settings of a client for u. Its keepalives drop a dead connection within seconds instead of minutes.
 func Config(u *serverurl.URL) clientv3.Config {
 	options := []grpc.DialOption{grpc.WithChainUnaryInterceptor(currentPassword(u))}
 	if u.TLS != nil {
