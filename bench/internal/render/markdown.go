@@ -14,34 +14,48 @@ import (
 func Markdown(w io.Writer, report *results.Report) error {
 	r := view{report}
 	var b strings.Builder
-	b.WriteString("# " + claims.Title + "\n\n")
-	for _, a := range r.answers() {
-		fmt.Fprintf(&b, "- **%s:** %s\n", a.Topic, escape(a.Text))
-	}
-	for _, line := range claims.Findings(report) {
-		fmt.Fprintf(&b, "\n%s\n", escape(line))
-	}
 	var n notes
+	r.markdownAnswers(&b)
 	textbook, more := claims.Split(r.Table)
 	fmt.Fprintf(&b, "\n## The textbook's table\n\n%s\n\n%s\n\n%s", claims.Textbook, terms, r.markdownTable(textbook, &n))
 	fmt.Fprintf(&b, "\n## More results\n\n%s", r.markdownTable(more, &n))
+	markdownLegend(&b, r.Table, n)
+	r.markdownSetup(&b)
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// markdownAnswers writes the title and the main findings.
+func (r view) markdownAnswers(b *strings.Builder) {
+	b.WriteString("# " + claims.Title + "\n\n")
+	for _, a := range r.answers() {
+		fmt.Fprintf(b, "- **%s:** %s\n", a.Topic, escape(a.Text))
+	}
+	for _, line := range claims.Findings(r.Report) {
+		fmt.Fprintf(b, "\n%s\n", escape(line))
+	}
+}
+
+// markdownLegend explains rows and their verdicts.
+func markdownLegend(b *strings.Builder, rows []results.Row, n notes) {
 	b.WriteString("\n## What the rows show\n\n")
-	for _, row := range r.Table {
-		fmt.Fprintf(&b, "- **%s**: %s\n", escape(row.Dimension), escape(how(row)))
+	for _, row := range rows {
+		fmt.Fprintf(b, "- **%s**: %s\n", escape(row.Dimension), escape(how(row)))
 	}
 	b.WriteString("\n## Notes\n\n")
 	for i, reason := range n.list {
-		fmt.Fprintf(&b, "%d. %s\n", i+1, escape(reason))
+		fmt.Fprintf(b, "%d. %s\n", i+1, escape(reason))
 	}
+}
+
+func (r view) markdownSetup(b *strings.Builder) {
 	b.WriteString("\n## Set-up and method\n\n")
 	for _, line := range r.intro() {
-		fmt.Fprintf(&b, "- %s\n", escape(line))
+		fmt.Fprintf(b, "- %s\n", escape(line))
 	}
 	for _, line := range r.closing() {
-		fmt.Fprintf(&b, "\n%s\n", escape(line))
+		fmt.Fprintf(b, "\n%s\n", escape(line))
 	}
-	_, err := io.WriteString(w, b.String())
-	return err
 }
 
 // markdownTable returns rows as a table, and adds the reasons of their verdicts to n.
