@@ -68,7 +68,7 @@ func (c *Client) awaitWork() error {
 	if len(names) == 0 {
 		return nil
 	}
-	err := fmt.Errorf("work has not stopped within %v, so Close leaves %s to expire", limit, listLocks(names))
+	err := fmt.Errorf("work has not stopped within %v, so Close leaves %s to expire; if the work needs longer, raise WithSafetyMargin", limit, listLocks(names))
 	c.warn(context.Background(), err) // few programs look at the error of a deferred Close
 	return err
 }

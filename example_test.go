@@ -546,7 +546,7 @@ func ExampleWithFixedLease() {
 	lock, _ := client.Lock(ctx, "once", distlock.WithFixedLease(50*time.Millisecond))
 	<-lock.Lost()
 	fmt.Println(lock.Err())
-	// Output: distlock: lock "once" lost: expired
+	// Output: distlock: lock "once" lost: expired, probably because the process was paused or a fixed lease is over
 }
 
 func ExampleWithMaxHold() {

@@ -68,6 +68,7 @@ func (c *Client) Holders(ctx context.Context, name string) ([]Info, error) {
 // the lock. [Client.Inspect] returns the token.
 // If that holder no longer has the lock, the error matches ErrNotHeld. The low five bits of the
 // token do not matter; see [WithHandOff]. The other holders of a shared lock keep it.
+// ForceUnlock does not retry. If you repeat it, ErrNotHeld can mean that the first call took effect.
 //
 // The holder may not notice the loss for a third of its TTL or fixed lease,
 // when somebody else may already have the lock. So first make sure that the holder has
@@ -149,6 +150,9 @@ type Mark struct {
 //
 // Locks reads a page at a time, as the loop goes on, so the list is not a snapshot. It has every lock
 // that is held all the while, and no name twice. Each page takes at most 5 s. An error ends the list.
+//
+// On Redis and Redlock, Locks walks through all keys of the server. It can miss locks without an error if a slot
+// leaves and returns meanwhile, or if a server that refuses INFO is replaced.
 func (c *Client) Locks(ctx context.Context, prefix string) iter.Seq2[Entry, error] {
 	return paged(ctx, c, prefix, driver.Lister.Locks, func(e driver.Entry) Entry { return Entry{e.Name, infoOf(e.Info)} })
 }

@@ -171,7 +171,7 @@ func (h *holder) reportOverrun() {
 		return
 	}
 	lost := &h.loss.LostError
-	err := fmt.Errorf("%v ago: %w", time.Since(lost.At).Round(time.Second), lost)
+	err := fmt.Errorf("%v ago: %w; if the work does not stop, restart the process", time.Since(lost.At).Round(time.Second), lost)
 	h.c.outbox.post(h.ctx, Event{Kind: EventOverrun, Name: lost.Name, Token: h.token, At: time.Now(), Err: err})
 	h.checkOverrunLocked(nextOverrun)
 }

@@ -14,9 +14,9 @@ const reservedBits = 5
 // Token is a fencing token: a number that increases from holder to holder of a lock, so
 // that a database can refuse the late write of an earlier holder. See [Lock.Token].
 //
-// Tokens of different backends cannot be compared. Tokens from before and after a server
-// lost its data cannot be compared either. As text and in JSON a token is a decimal string,
-// since some JSON readers lose digits of large numbers.
+// Tokens of different backends cannot be compared. If a server loses its data, its tokens can start again on ZooKeeper
+// and etcd. The other backends make them from the server's clock, so theirs normally keep growing.
+// As text and in JSON a token is a decimal string, since some JSON readers lose digits of large numbers.
 type Token uint64
 
 // number returns the backend's number from which t was made.

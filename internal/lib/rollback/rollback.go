@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-var errFallen = errors.New("new tokens are smaller than earlier ones, so the server has lost data or was restored: " +
+var errFallen = errors.New("new tokens are smaller than earlier ones, so the server has lost data or was restored, and finished jobs may run again: " +
 	"deploy your fences with a larger Generation; see docs/using/fencing.md#generations")
 
 // A Detector compares the numbers of a driver's writes. It misses a counter that has caught up again.

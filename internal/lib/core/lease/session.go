@@ -164,7 +164,8 @@ func (p *Pool) add(server driver.Session, e driver.Expiry, ttl time.Duration) (e
 type shortTTLError struct{ granted, margin time.Duration }
 
 func (e shortTTLError) Error() string {
-	return fmt.Sprintf("distlock: the server granted a TTL of %v, which is less than three times the safety margin of %v", e.granted, e.margin)
+	return fmt.Sprintf("distlock: the server granted a TTL of %v, which is less than three times the safety margin of %v; "+
+		"lower the margin, or raise the TTL, and on ZooKeeper the servers' maxSessionTimeout", e.granted, e.margin)
 }
 
 // GrantedTTL lets distlock run try again with a TTL that the server allows.
