@@ -77,7 +77,8 @@ func openDatabase(ctx context.Context, source string) (*database, error) {
 }
 
 // transact calls fn in a transaction, and commits it if fn returns nil. The transaction fails after
-// maxTransaction, or after 5 s without a statement.
+// maxTransaction, or after 5 s without a statement. So make no slow calls in it. Keep its results small too, since
+// a replica that is paused while it receives a large one does not count as idle.
 func (db *database) transact(ctx context.Context, fn func(context.Context, *sql.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, maxTransaction)
 	defer cancel()
