@@ -220,7 +220,7 @@ func (r replication) judge(topic, unprotected string) admin.Finding {
 			others = append(others, name+" (asynchronous)")
 		}
 	}
-	const safe = "a failover is safe only if it promotes a standby that has confirmed the last commit, and stops the old primary"
+	const safe = "a failover keeps all locks and marks only if it promotes a standby that has confirmed the last commit, and stops the old primary"
 	var lagging string
 	if others != nil {
 		lagging = "; do not promote " + strings.Join(others, " or ")
@@ -233,7 +233,7 @@ func (r replication) judge(topic, unprotected string) admin.Finding {
 		if unprotected != "" {
 			level, locks = admin.Warning, "locks can get a second holder, since "+unprotected
 		}
-		return level.Finding(topic, "replication to %s is asynchronous, so a failover can lose the latest marks, and their jobs run again; %s",
+		return level.Finding(topic, "replication to %s is asynchronous, so a failover can lose the latest holds and marks, and finished jobs run again; %s",
 			count(len(others), "standby server"), locks).
 			WithFix("a synchronous standby has a price: all writes on this server, your application's too, wait for it and hang while it is away; "+
 				"to spare them, first run `ALTER SYSTEM SET synchronous_commit = local` (unless it is off) and %s, and check that no role, database or session turns it on; "+
@@ -241,7 +241,7 @@ func (r replication) judge(topic, unprotected string) admin.Finding {
 				"distlock turns synchronous_commit on for itself, so only locks stop while no standby is connected", reloadSettings, r.standbyNames())
 	case connected < needed:
 		return admin.Failure.Finding(topic, "synchronous_standby_names is '%s', so %d must confirm each commit, but %d can; no lock is granted or renewed", r.Names, needed, connected).
-			WithFix("connect the missing standbys under these names, or change synchronous_standby_names")
+			WithFix("connect the missing standbys under these names; or make sure that none of them has been promoted, and then change synchronous_standby_names")
 	case nonStandbys != nil:
 		return admin.Warning.Finding(topic, "synchronous_standby_names is '%s', so a receiver that is no standby (%s) can confirm commits; "+
 			"a promoted standby may then lack the latest locks and marks", r.Names, strings.Join(nonStandbys, ", ")).
@@ -308,7 +308,7 @@ func (h horizon) judge(topic string) admin.Finding {
 	case h.Age >= 1_000_000:
 		level = admin.Warning
 	}
-	return level.Finding(topic, "%s keeps the dead rows of the last %d transactions, so locks on busy names get ever slower", h.Holder, h.Age).
+	return level.Finding(topic, "%s keeps the dead rows of the last %d transactions, so busy locks get ever slower", h.Holder, h.Age).
 		WithFix("%s", h.Fix)
 }
 

@@ -54,7 +54,7 @@ func (w writers) judge(topic string) admin.Finding {
 		return admin.Note.Finding(topic, "the right to change the tables is also granted to %s", joinNames("", w.Others)).
 			WithFix("revoke it from roles that take no locks")
 	}
-	return admin.OK.Finding(topic, "no grant opens the tables to others than their owner, this role and its groups")
+	return admin.OK.Finding(topic, "no grant opens the tables to others than their owner, this role and its groups; grants on columns and the members of pg_write_all_data were not checked")
 }
 
 const publicationsSQL = `

@@ -19,6 +19,7 @@ func runDemo(ctx context.Context, env env, args []string) error {
 		demo.List(flags.Output())
 		fmt.Fprint(flags.Output(), "  all        all stories and a summary, in about four minutes\n\n"+
 			"It starts the servers, which `make deps` installs, or uses yours (without password and TLS).\n"+
+			"Its keys there begin with distlock-demo. On ZooKeeper and etcd, distlock-demo/version stays.\n"+
 			"clock, failover and amnesia harm servers, so they always start their own.\n"+
 			"The exit code is 1 if a scene does not happen as told, 2 for wrong arguments, and 130 after\nCtrl-C, or 0 with -web.\n\n")
 		flags.PrintDefaults()

@@ -19,12 +19,17 @@ func TestCommandsPage(t *testing.T) {
 		}
 		fmt.Fprintf(&page, "\n## %s\n\n```\n%s\n```\n", topic, strings.TrimSpace(out))
 	}
+	var others strings.Builder
 	for _, c := range commands {
-		if c.summary != "" {
+		switch {
+		case c.name == "bench", c.name == "demo", c.name == "version":
+			fmt.Fprintf(&others, "- `distlock %s`: %s.\n", c.name, c.summary)
+		case c.summary != "":
 			section(c.name)
 		}
 	}
 	section("urls")
+	fmt.Fprintf(&page, "\n## Other commands\n\n`distlock help <command>` explains these:\n\n%s", &others)
 	if os.Getenv("DISTLOCK_UPDATE") != "" {
 		if err := os.WriteFile(path, []byte(page.String()), 0o644); err != nil {
 			t.Fatal(err)

@@ -28,6 +28,7 @@ it shows the jobs that are done: distlock run -once skips them until their marks
 
 There are no wildcards. Names with unusual characters are shown in quotes, with escapes, and the
 other commands accept them in that form. After --, a name is taken as it is.
+On Redis and Redlock, a list walks through all keys of the server, and needs the ACL rule +scan.
 
 -json prints an array. Its objects have the same fields as in distlock inspect, except for the
 field "others". With -marks, the fields are name, done_by and expires. The table leaves out

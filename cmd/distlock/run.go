@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"runtime/debug"
 	"strings"
 	"sync/atomic"
@@ -254,6 +255,9 @@ func withNotFoundHint(err error, command string) error {
 	}
 	if strings.ContainsAny(command, " =|;&") {
 		return fmt.Errorf("%w; for a line of shell code, write: -- sh -c 'line'", err)
+	}
+	if filepath.Base(command) == command {
+		return fmt.Errorf("%w; give its full path, since cron has a short PATH", err)
 	}
 	return err
 }

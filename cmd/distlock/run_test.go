@@ -45,7 +45,7 @@ func TestRunCommand(t *testing.T) {
 	r.start().exits(exitNotFound, "no such file")
 	startRun(t, server, name, "--", "echo hi").exits(exitNotFound, "sh -c")
 	startRun(t, server, name, "--", writeFile(t, t.TempDir(), "crlf", "#!/bin/sh\r\n")).exits(exitNotFound, "Windows line end")
-	startRun(t, server, name, "--", "no-such-command").exits(exitNotFound, `"no-such-command": no such file`)
+	startRun(t, server, name, "--", "no-such-command").exits(exitNotFound, `"no-such-command": no such file or directory; give its full path`)
 	startRun(t, server, name, "--", writeFile(t, t.TempDir(), "foreign", "\x7fELF\x00")).exits(exitCannotRun, "exec format error")
 }
 

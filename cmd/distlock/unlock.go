@@ -22,7 +22,7 @@ the lock has a new holder by then, nothing is removed. In a script there is no t
 so give -token or -yes.
 
 It removes only one holder of a shared lock: the one with the smallest token, or the one that -token
-names. The others keep the lock.
+names. A loop over unlock -yes would also remove the waiters that get the lock next.
 
 Stop the holder first, if you can. It may take a third of its TTL to notice the loss, and until then
 it works at the same time as the next holder. A crashed holder's lock is free after its TTL anyway.

@@ -76,7 +76,7 @@ func (a *Auditor) auditReplicaAck(dep deployment) []admin.Finding {
 	return admin.Merge(dep.primaries, func(s *redistools.Server) []admin.Finding {
 		if n, known := s.Replicas(); known && n < a.ReplicaAck {
 			return []admin.Finding{admin.Failure.Finding("replicas", "replica_ack is %d, but the number of connected replicas is %d, so no lock is granted", a.ReplicaAck, n).
-				WithFix("connect more replicas, or lower replica_ack in the URL")}
+				WithFix("connect more replicas; or make sure that no other server has been promoted, and then lower replica_ack in the URL")}
 		}
 		return nil
 	})
