@@ -124,6 +124,7 @@ type Options struct {
 	// name, since names often contain IDs. Locks after the first 100 groups are in the group
 	// "other", and the first of them causes a warning in [slog.Default]. Group must be safe for concurrent
 	// use. Default: the name up to the first "/", which suits neither "order:7" nor [distlock.Namespaced].
+	// Group also gets the names of a job's periods, such as "invoices/2026-12-17T03:00:00Z".
 	Group func(name string) string
 }
 
