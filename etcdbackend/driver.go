@@ -15,6 +15,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/optional"
 	"example.com/distlock/internal/lib/rollback"
 	"example.com/distlock/internal/lib/serverurl"
@@ -33,6 +34,7 @@ type backend struct {
 	numbers  rollback.Detector
 	started  sync.Once
 	aborting chan struct{} // see maxAborting
+	drops    task.Tracker  // of the leases that extensions have left behind
 }
 
 var (
@@ -150,8 +152,12 @@ func (b *backend) layoutVersion(ctx context.Context) (string, error) {
 	return string(r.Kvs[0].Value), nil
 }
 
-// Close stops all streams, and the goroutines that send requests.
-func (b *backend) Close(context.Context) error {
+// Close stops all streams, and the goroutines that send requests. It first waits for dropLease, a second at most.
+func (b *backend) Close(ctx context.Context) error {
+	select {
+	case <-b.drops.Idle():
+	case <-ctx.Done():
+	}
 	err := b.conn.Close()
 	if b.url != nil {
 		b.cli.Close() // it returns context.Canceled if all is well

@@ -104,7 +104,7 @@ func (b *backend) keep(ctx context.Context, kv *mvccpb.KeyValue, until time.Time
 		case err != nil:
 			return isHold || unanswered, err
 		case r.Succeeded, conn.FirstKey(r.Responses[0]).GetLease() == int64(granted.ID): // by an earlier copy
-			b.dropLeaseOf(ctx, kv)
+			b.drops.Go(func() { b.dropLeaseOf(context.WithoutCancel(ctx), kv) })
 			return true, nil
 		}
 		b.dropLease(ctx, granted.ID)
