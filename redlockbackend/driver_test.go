@@ -28,9 +28,8 @@ func TestNewRefuses(t *testing.T) {
 	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"127.0.0.1:1"}})
 	other := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", DB: 1})
 	sentinel := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "a", SentinelAddrs: []string{"127.0.0.1:1"}})
-	sentinel2 := redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "b", SentinelAddrs: []string{"127.0.0.1:1"}})
 	t.Cleanup(func() {
-		for _, c := range []redis.UniversalClient{a, b, ring, cluster, other, sentinel, sentinel2} {
+		for _, c := range []redis.UniversalClient{a, b, ring, cluster, other, sentinel} {
 			_ = c.Close()
 		}
 	})
@@ -45,7 +44,7 @@ func TestNewRefuses(t *testing.T) {
 		"nil pointer":     {list{a, (*redis.Client)(nil)}, nil, false},
 		"same twice":      {list{a, b, a}, nil, false},
 		"same address":    {list{a, b, other}, nil, false},
-		"Sentinel":        {list{sentinel, sentinel2}, nil, true},
+		"Sentinel":        {list{a, sentinel}, nil, false},
 		"ring":            {list{a, ring}, nil, false},
 		"cluster":         {list{a, cluster}, nil, false},
 		"braces":          {list{a}, &Options{Prefix: "a{b}"}, false},

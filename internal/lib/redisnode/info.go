@@ -70,6 +70,12 @@ func (field Info) Check(c redis.UniversalClient) (r Report, err error) {
 	if field["redis_mode"] == "sentinel" || field["server_mode"] == "sentinel" { // the second is Valkey's
 		return r, redisconn.Permanentf("the server is a Sentinel: use a URL such as redis+sentinel://host/mymaster, with TLS rediss+sentinel://, or redis.NewFailoverClient")
 	}
+	if field["garnet_version"] != "" {
+		return r, redisconn.Permanentf("the server is Garnet, whose scripts are not atomic by default, so a lock could get two holders: use Redis or Valkey")
+	}
+	if field["role"] == "active-replica" {
+		return r, redisconn.Permanentf("the server is an active replica of KeyDB, and each of these would grant a lock on its own: set `active-replica no`, and use the primary")
+	}
 	if err := r.Version.Check(); err != nil {
 		return r, err
 	}
@@ -90,13 +96,7 @@ func (field Info) Flaws() (findings []admin.Finding) {
 	if field["min_slaves_good_slaves"] != "" && field.Version().ScriptsIgnoreMinReplicas() {
 		warn("version", "before Redis 6.0.17 and from 6.2.0 to 6.2.6, scripts ignore min-replicas-to-write, so that setting does not stop a primary that is cut off from granting locks", "update the server")
 	}
-	if field["garnet_version"] != "" {
-		warn("version", "the server is Garnet, whose scripts are not atomic by default, so a lock can get two holders", "use Redis or Valkey")
-	}
-	switch {
-	case field["role"] == "active-replica":
-		warn("replicas", "the server is an active replica of KeyDB: each of these grants locks on its own, so a lock can get two holders", "set `active-replica no`, and use the primary")
-	case field["slave_read_only"] == "0":
+	if field["slave_read_only"] == "0" {
 		warn("replicas", "replicas accept writes, so a primary that was demoted goes on renewing locks", "set `replica-read-only yes` on all servers")
 	}
 	return findings

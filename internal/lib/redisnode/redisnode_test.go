@@ -81,7 +81,9 @@ func TestCheckInfo(t *testing.T) {
 		{"redis_version:7.0.7\r\ncluster_enabled:1\r\n", false, "pass a *redis.ClusterClient"},
 		{"role:master\r\n", false, ""},
 		{"redis_version:x.y\r\n", false, ""},
-		{"redis_version:7.0.0\r\nrole:active-replica\r\n", false, "warn:KeyDB"},
+		{"redis_version:7.0.0\r\nrole:active-replica\r\n", false, "KeyDB"},
+		{"redis_version:7.4.3\r\ngarnet_version:1.0.50\r\n", false, "Garnet"},
+		{"redis_version:7.0.15\r\nslave_read_only:0\r\n", false, "warn:replica-read-only"},
 	} {
 		field, err := ParseInfo("# Server\r\n" + test.info)
 		if err != nil {

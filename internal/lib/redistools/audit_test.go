@@ -70,7 +70,7 @@ func TestAuditWithQuarantine(t *testing.T) {
 	}
 }
 
-// Debian has none of the first three servers, so these are only the fields by which they differ.
+// Debian lacks most of these versions, so these are only the fields by which they differ.
 func TestFlaws(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -78,8 +78,6 @@ func TestFlaws(t *testing.T) {
 		want string // in the warning; empty for none
 	}{
 		{redisnode.Info{"redis_version": "6.2.6", "min_slaves_good_slaves": "2"}, "scripts ignore"},
-		{redisnode.Info{"redis_version": "6.3.4", "role": "active-replica", "slave_read_only": "0"}, "KeyDB"},
-		{redisnode.Info{"redis_version": "7.4.3", "garnet_version": "1.0.50"}, "Garnet"},
 		{redisnode.Info{"redis_version": "7.0.15", "slave_read_only": "0"}, "replica-read-only"},
 		{redisnode.Info{"redis_version": "6.0.16", "min_slaves_good_slaves": "2"}, "scripts ignore"},
 		{redisnode.Info{"redis_version": "6.0.17", "min_slaves_good_slaves": "2"}, ""},
