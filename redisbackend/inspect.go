@@ -48,7 +48,7 @@ func (b *backend) Ping(ctx context.Context) error {
 
 // countWaiters returns a call whose reply is the number of waiters.
 func (b *backend) countWaiters(name string) redisconn.Call {
-	return redisconn.Call{Script: waitersScript, Keys: []string{b.layout.Places(name)}}
+	return redisconn.Call{Script: waitersScript, Keys: []string{b.layout.Places(name), b.layout.Lock(name)}, Mergeable: true}
 }
 
 // Remove implements driver.Inspector. It releases the lock as its holder would.

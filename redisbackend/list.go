@@ -19,7 +19,7 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 		for _, name := range names {
 			calls = append(calls, b.countWaiters(name))
 		}
-		replies := b.conn.Run(ctx, calls...)
+		replies := b.conn.RunMerged(ctx, calls...)
 		values, err := redisnode.Values(replies[:len(names)])
 		if err != nil {
 			return nil, err
@@ -45,7 +45,7 @@ func (b *backend) Locks(prefix string) driver.Pager[driver.Entry] {
 func (b *backend) Marks(prefix string) driver.Pager[driver.Mark] {
 	keys := b.layout.Marks(prefix)
 	return pages(b, keys, func(ctx context.Context, names []string) (page []driver.Mark, err error) {
-		marks, err := redisnode.Values(b.conn.Run(ctx, keys.Reads(b.guard, names)...))
+		marks, err := redisnode.Values(b.conn.RunMerged(ctx, keys.Reads(b.guard, names)...))
 		for i, m := range marks {
 			if m.Owner != "" {
 				page = append(page, driver.Mark{Name: names[i], Metadata: m.Metadata, Expires: m.Expires})

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend/internal/conn"
 )
@@ -215,8 +216,8 @@ func TestMergedCallsBehindShardingProxy(t *testing.T) {
 	other := redis.NewClient(&redis.Options{Addr: addr, DB: 1})
 	defer other.Close()
 	locks := append(n.merging("here"), n.locks("there")...)
-	n.conn.Client.AddHook(route(func(key string) *redis.Client {
-		if key == n.layout.Places("there") {
+	n.conn.Client.AddHook(redistest.Route(func(key string) *redis.Client {
+		if strings.HasSuffix(key, ":there") {
 			return other
 		}
 		return n.raw
@@ -225,20 +226,12 @@ func TestMergedCallsBehindShardingProxy(t *testing.T) {
 	if errs := n.acquireTogether(locks...); errs[0] != nil || !errors.Is(errs[1], driver.ErrHeld) {
 		t.Fatalf("two holders at once, or none: %v", errs)
 	}
-	wantErrors(t, n.releaseTogether(locks[0], rival.lock), "", "")
-}
-
-// route returns a hook that sends each script to the client for its first key.
-func route(to func(key string) *redis.Client) redis.Hook {
-	forward := func(ctx context.Context, cmd redis.Cmder, _ func() error) error {
-		return to(cmd.Args()[3].(string)).Process(ctx, cmd)
+	names := []string{"here", "there"}
+	listed, err := redisnode.Values(n.conn.RunMerged(t.Context(), n.layout.Locks("").Reads(n.guard, names)...))
+	if err != nil || listed[0].Owner != locks[0].Owner || listed[1].Owner != rival.Owner {
+		t.Errorf("a list reads %+v, %v; want both holders", listed, err)
 	}
-	return redistest.Hook{Command: forward, Pipeline: func(ctx context.Context, cmds []redis.Cmder, _ func() error) (err error) {
-		for _, cmd := range cmds {
-			err = errors.Join(err, forward(ctx, cmd, nil))
-		}
-		return err
-	}}
+	wantErrors(t, n.releaseTogether(locks[0], rival.lock), "", "")
 }
 
 // A server that refuses INFO may be a proxy. So may one whose INFO lacks some fields, as that of Predixy does.

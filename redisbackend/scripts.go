@@ -22,9 +22,9 @@ var (
 	library = redisnode.GuardSource + lua("guard.lua", "queue.lua", "refuse.lua", "lock.lua")
 	sharing = redisconn.ReplicaSource + library + lua("sharers.lua")
 
-	acquireScript = quickFirst("acquire")
-	releaseScript = quickFirst("release")
-	waitersScript = redisconn.NewScript(library + lua("waiters.lua"))
+	acquireScript = quickFirst("acquire", redisnode.LengthsSource+redisnode.QuickSource+lua("quick_acquire.lua"))
+	releaseScript = quickFirst("release", lua("quick_release.lua"))
+	waitersScript = redisconn.Mergeable(library+lua("waiters.lua"), "waiters")
 	ownersScript  = redisconn.NewScript(lua("owners.lua"))
 
 	sharedAcquireScript = redisconn.NewScript(sharing + lua("shared_acquire.lua"))
@@ -33,10 +33,10 @@ var (
 	sharedReadScript    = redisconn.NewScript(sharing + lua("shared_read.lua"))
 )
 
-// quickFirst returns the script for a function of lock.lua. Lua creates functions anew in each run of a script, which costs
-// as much as seven commands. So a function for the usual case comes first, and the library only if that has no answer.
-func quickFirst(function string) *redisconn.Script {
-	return conn.Mergeable(redisnode.LengthsSource+lua("quick_"+function+".lua")+`local full
+// quickFirst returns the script for a function of lock.lua. It creates the library only if the function quick, which is
+// for the usual case, has no answer; see redisnode.QuickSource.
+func quickFirst(function, quick string) *redisconn.Script {
+	return redisconn.Mergeable(quick+`local full
 local function either(KEYS, ARGV, merged)
   local reply = quick(KEYS, ARGV, merged)
   if reply then

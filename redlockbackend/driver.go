@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -54,6 +55,8 @@ type backend struct {
 	prechecks     redisnode.Prechecks
 	orphans       []orphans          // by the index of the node
 	guards        []*redisnode.Guard // likewise
+
+	granted [redisnode.Buckets]atomic.Bool // the nodes have granted a lock in this bucket, and so have its clock
 }
 
 var (
@@ -120,7 +123,7 @@ func (b *backend) probe(ctx context.Context, n *conn.Node) (conn.Server, error) 
 	if err != nil {
 		return conn.Server{}, err
 	}
-	if report.HasReplicas || n.Addr == redisconn.FailoverAddr {
+	if report.HasReplicas {
 		report.Warnings = append(report.Warnings, replicaWarning)
 	}
 	for _, w := range report.Warnings {

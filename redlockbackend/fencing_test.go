@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -359,17 +359,17 @@ func TestChaosDataLoss(t *testing.T) {
 // the other tests prove nothing.
 func TestChaosFindsBugs(t *testing.T) {
 	for what, m := range map[string]struct{ from, to string }{
-		"nodes accept any number":       {"proposed > counter and", "true and"},
-		"grant counts as accepted":      {"return {'granted',", "return {'accepted',"},
-		"nodes do not store the number": {"redis.call('SET', clockKey, proposal)", ""},
+		"nodes accept any number":       {`proposed > (tonumber\(counter\)|counter) and`, "true and"},
+		"grant counts as accepted":      {`return \{'granted',`, "return {'accepted',"},
+		"nodes do not store the number": {`(redis\.)?call\('SET', clockKey, proposal\)`, ""},
 	} {
 		t.Run(what, func(t *testing.T) {
-			if strings.Count(acquireScript.Source, m.from) != 1 {
-				t.Fatalf("the script must contain %q exactly once", m.from)
-			}
 			good := acquireScript
-			acquireScript = redisconn.NewScript(strings.Replace(good.Source, m.from, m.to, 1))
+			acquireScript = redisconn.NewScript(regexp.MustCompile(m.from).ReplaceAllString(good.Source, m.to))
 			defer func() { acquireScript = good }()
+			if acquireScript.Source == good.Source {
+				t.Fatalf("the script has nothing like %q", m.from)
+			}
 			for range 60 { // one run is enough, unless the machine is very busy
 				c := newChaos(t)
 				c.run(500*time.Millisecond, skews, c.dropKey)

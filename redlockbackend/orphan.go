@@ -103,6 +103,7 @@ func (l *lock) afterAcquire(n *conn.Node, release func()) {
 type nodeRelease struct {
 	sends       *redisconn.Sends
 	needed      bool   // the node may have the lock
+	granted     bool   // the node has granted it
 	repeated    bool   // an earlier release has removed the lock, or may have removed it
 	leavesQueue bool   // the owner may have a place there
 	wakesOne    bool   // it is enough to wake the first waiter
@@ -116,7 +117,7 @@ func (l *lock) beginRelease(n *conn.Node, try uint64) nodeRelease {
 	s := &l.nodes[n.Index]
 	rel := nodeRelease{
 		sends:  &redisconn.Sends{TTL: l.req.TTL, Before: s.unresolved > 0},
-		needed: s.mayHave(), repeated: s.removed == try,
+		needed: s.mayHave(), granted: s.has, repeated: s.removed == try,
 	}
 	if rel.needed {
 		s.removed = max(s.removed, try)

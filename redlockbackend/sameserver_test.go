@@ -2,6 +2,7 @@ package redlockbackend
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -21,11 +22,11 @@ import (
 )
 
 // openMovable returns a driver on three nodes. After move, the address of node i leads to server j.
-func openMovable(t *testing.T) (r *testDriver, move func(i, j int)) {
+func openMovable(t *testing.T, o *Options) (r *testDriver, move func(i, j int)) {
 	servers := testbed.RedisNodes(t, 3)
 	var targets [3]atomic.Int32
 	var resets []func()
-	r = open(t, servers, testbed.Addrs(servers), nil, func(o *redis.Options) {
+	r = open(t, servers, testbed.Addrs(servers), o, func(o *redis.Options) {
 		i := len(resets)
 		targets[i].Store(int32(i))
 		p := faultproxy.NewDialer()
@@ -45,7 +46,7 @@ func openMovable(t *testing.T) (r *testDriver, move func(i, j int)) {
 
 // All addresses lead to the first server, long after the check.
 func TestServerHasOneVote(t *testing.T) {
-	r, move := openMovable(t)
+	r, move := openMovable(t, nil)
 	held, other, ctx := r.mustAcquireOnAll("held"), r.mustAcquireOnAll("other"), t.Context()
 	listing := r.newListing(r.layout.Locks(""))
 	listing.names = []string{"held"} // as after a scan
@@ -82,9 +83,20 @@ func TestServerHasOneVote(t *testing.T) {
 	}
 }
 
+// The grant of a free lock takes the run_id from the record of the quarantine, and the replies that follow from INFO.
+func TestRecordNamesTheServer(t *testing.T) {
+	r, move := openMovable(t, &Options{Quarantine: defaultQuarantine})
+	eventually(t, "the quarantine is over", func() bool { _, err := r.lock(request(rand.Text())).Acquire(t.Context()); return err == nil })
+	move(1, 0)
+	move(2, 0)
+	if _, err := r.lock(request("free")).Acquire(t.Context()); !errors.Is(err, conn.ErrSameServer) {
+		t.Errorf("Acquire: %v, want an error that says that the nodes are one server", err)
+	}
+}
+
 // Locks work as long as the addresses lead to a majority of the servers.
 func TestAddressesMayMove(t *testing.T) {
-	r, move := openMovable(t)
+	r, move := openMovable(t, nil)
 	move(1, 0)
 	r.useOnce("twice the first server")
 	move(0, 1)

@@ -21,30 +21,45 @@ var (
 
 	library = redisnode.NodeSource + lua("format.lua")
 
-	acquireScript = redisconn.NewScript(library + lua("queue.lua", "acquire.lua"))
+	acquireScript = mergeable(redisnode.QuickSource, lua("quick_acquire.lua")+library+lua("queue.lua", "acquire.lua"))
 	acceptScript  = redisconn.NewScript(library + lua("accept.lua"))
-	releaseScript = redisconn.NewScript(library + lua("queue.lua", "release.lua"))
+	releaseScript = mergeable(redisnode.CopiesSource+lua("queue.lua"), lua("release.lua"))
 	refillScript  = redisconn.NewScript(library + lua("refill.lua"))
 )
 
-// acquireRequest returns the request of the first round.
-func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFunc[vote] {
+// mergeable returns a script that runs shared once, and body for each call. See redisconn.Mergeable for the variable merged.
+func mergeable(shared, body string) *redisconn.Script {
+	return redisconn.Mergeable(shared+"local function body(KEYS, ARGV, merged)\n"+body+"end\n", "body")
+}
+
+// acquireArgs returns the arguments of acquire.lua that are the same for all nodes.
+func (l *lock) acquireArgs(try, proposal uint64, mode queueMode) []any {
 	client := ""
 	if mode.queues {
 		client = l.b.id
 	}
-	keys := []string{l.keys.lock, l.keys.clock, l.keys.dead, l.keys.queue}
-	args := []any{l.req.Owner, try, proposal, l.req.TTL.Milliseconds(), l.req.Metadata, client, l.waiter.ticket, mode.yields}
+	return []any{l.req.Owner, try, proposal, l.req.TTL.Milliseconds(), l.req.Metadata, client, l.waiter.ticket, mode.yields}
+}
+
+func (l *lock) acquireCall(n *conn.Node, args []any, sends *redisconn.Sends) redisconn.Call {
+	guard := l.b.guards[n.Index]
+	keys := append(make([]string, 0, 5), l.keys.lock, l.keys.clock, l.keys.dead, l.keys.queue)
+	if guard.On() {
+		keys = guard.AppendCopies(append(keys, guard.Record(l.req.Name)), l.req.Name)
+	}
+	return redisconn.Call{
+		Script: acquireScript, Keys: keys, Args: guard.AppendTerms(slices.Concat(args, []any{sends})),
+		Mergeable: l.b.granted[redisnode.Bucket(l.req.Name)].Load(), // without a clock, a merged call must be repeated
+	}
+}
+
+// acquireRequest returns the request of the first round.
+func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFunc[vote] {
+	args := l.acquireArgs(try, proposal, mode)
 	var voters conn.Voters
 	return func(n *conn.Node, deadline time.Time, done func(vote, error)) {
 		guard, sends := l.b.guards[n.Index], l.beginAcquire(n, try)
-		call := func(*conn.Node) redisconn.Call {
-			c := redisconn.Call{Script: acquireScript, Keys: keys, Args: guard.AppendTerms(slices.Concat(args, []any{sends}))}
-			if guard.On() {
-				c.Keys = guard.AppendCopies(append(c.Keys, guard.Record(l.req.Name)), l.req.Name)
-			}
-			return c
-		}
+		call := func(n *conn.Node) redisconn.Call { return l.acquireCall(n, args, sends) }
 		voters.Send(n, deadline, call, func(r redisconn.Reply) {
 			if redisconn.WrongType(r.Err) {
 				r.Err = redisnode.Conflict(l.keys.lock)
@@ -84,7 +99,7 @@ func (l *lock) releaseCall(n *conn.Node, try uint64, rel nodeRelease) redisconn.
 	if rel.leavesQueue || rel.wakesOne {
 		args = append(args, l.b.inboxes(l.req.Name), rel.wakesOne)
 	}
-	return redisconn.Call{Script: releaseScript, Keys: l.withCopies(n, l.keys.lock, l.keys.dead, l.keys.queue), Args: args}
+	return redisconn.Call{Script: releaseScript, Keys: l.withCopies(n, l.keys.lock, l.keys.dead, l.keys.queue), Args: args, Mergeable: rel.granted}
 }
 
 // withCopies appends the keys for the copies on n, if the lock may have one.

@@ -4,7 +4,7 @@
 --
 -- layout.go describes the keys. order is that of the queue. leases and record are given only with a quarantine,
 -- and hash and due only if locks need copies. The last arguments are the terms of quarantine.lua.
--- merged says that other calls share this run of the script; see conn.Mergeable.
+-- merged says that other calls share this run of the script; see redisconn.Mergeable.
 
 -- nextToken returns the number for a fencing token, and a value for the lock key that has this number.
 -- It returns nil if the clock key has foreign data. last is the content of that key, if the caller has read it.

@@ -1,6 +1,6 @@
 -- quick grants a lock in the usual case: nobody holds it or waits for it, and the server is open.
 -- It does what acquire in lock.lua would do then. In any other case it writes nothing, and returns nil.
-local clock, info, open -- merged calls share these
+local clock -- merged calls share this
 local function quick(KEYS, ARGV, merged)
   local call, find, sub = redis.call, string.find, string.sub
   local order, lock, counter, tombstone, leases = KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6]
@@ -15,25 +15,19 @@ local function quick(KEYS, ARGV, merged)
   end
   local since = sub(clock, 1, -3)
 
-  if record and open ~= record then -- see quarantine.lua
-    info = info or call('INFO', 'replication')
-    local content = call('GET', record) or ''
-    local _, _, opens, seen = find(content, hash and '^ (%d+) (%d+) 1' or '^ (%d+) (%d+) 0', 41)
-    if not seen or since - (chosen and seen + chosen or opens) < 0 or since - seen < 0
-      or not find(info, 'master_replid:' .. sub(content, 1, 40), 1, true) or not find(info, 'role:master', 1, true) then
+  local open, info
+  if record then
+    open, info = isOpen(record, since, chosen, hash)
+    if not open then
       return nil
     end
-    open = record
   end
   local recordsLease = record and (chosen or find(info, 'backlog_active:1', 1, true)) -- see leases.lua
   if recordsLease and (call('PTTL', leases) ~= -2 or not chosen and find(info, 'connected_slaves:0', 1, true)) then
     return nil
   end
-  if hash then -- see copies.lua
-    local policy, soonest = call('HGET', hash, ''), call('ZRANGE', due, '0', '0', 'WITHSCORES')[2]
-    if not policy or find(policy, 'noeviction', 1, true) or soonest and since - soonest >= 0 or call('HGET', hash, lock) then
-      return nil
-    end
+  if hash and not copyIsNew(hash, due, lock, since) then
+    return nil
   end
   local last = call('GET', counter) or not merged and '0' -- see nextToken
   if not (last and find(last, '^%d+$')) or last - clock >= 0 then

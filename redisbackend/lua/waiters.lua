@@ -1,9 +1,15 @@
--- Returns the number of waiters whose places have not expired.
-local places = KEYS[1]
-local queue, count = Queue(places), 0
-for _, place in ipairs(redis.call('HVALS', places)) do
-  if queue.parse(nil, place) then
-    count = count + 1
+-- waiters returns the number of waiters whose places have not expired.
+local function waiters(KEYS, _, merged)
+  local places, lock = KEYS[1], KEYS[2]
+  if merged and redis.call('PTTL', lock) == -2 then -- the lock may be on another server
+    return nil
   end
+  local all, count = redis.call('HVALS', places), 0
+  local queue = all[1] and Queue(places)
+  for _, place in ipairs(all) do
+    if queue.parse(nil, place) then
+      count = count + 1
+    end
+  end
+  return count
 end
-return count

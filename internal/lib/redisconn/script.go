@@ -57,6 +57,8 @@ type Call struct {
 	Script *Script
 	Keys   []string
 	Args   []any
+
+	Mergeable bool // a Merger may let it share a run of its script, which is from Mergeable
 }
 
 // A Runner makes calls, and returns their replies in the same order.

@@ -58,6 +58,7 @@ func (s *Selection) Reads(g *Guard, names []string) []redisconn.Call {
 	calls := make([]redisconn.Call, len(names))
 	for i, name := range names {
 		calls[i] = g.Read(name, s.key(name))
+		calls[i].Mergeable = true
 	}
 	return calls
 }

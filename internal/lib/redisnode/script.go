@@ -20,8 +20,13 @@ var (
 
 	// LengthsSource defines the Lua constants of the default quarantine.
 	LengthsSource = fmt.Sprintf("local defaultLength, overlap = %d, %d\n", quarantine.Default.Milliseconds(), quarantine.Overlap.Milliseconds())
-	// NodeSource defines the Lua functions that read the clock, check the quarantine, and protect keys from eviction.
-	NodeSource = LengthsSource + lua("time.lua", "quarantine.lua", "copies.lua")
+	// QuickSource defines the checks for the grant of a free lock. Lua creates functions anew in each run of a script, which
+	// costs as much as several commands. So that usual case comes before all other functions.
+	QuickSource = lua("quick.lua")
+	// CopiesSource defines the Lua functions that read the clock, and protect keys from eviction.
+	CopiesSource = lua("time.lua", "copies.lua")
+	// NodeSource also has those that check the quarantine.
+	NodeSource = LengthsSource + CopiesSource + lua("quarantine.lua")
 	// GuardSource also has those with which an old primary keeps expired locks closed.
 	GuardSource = NodeSource + lua("leases.lua", "takeover.lua")
 	// RenewalSource defines the part that all renewals have in common. It needs GuardSource.
@@ -34,7 +39,7 @@ var (
 	markScript   = redisconn.NewScript(library + lua("mark.lua"))
 	forgetScript = redisconn.NewScript(library + lua("forget.lua"))
 	// ReadScript reads a key. Content, Values and Exists read its reply.
-	ReadScript = redisconn.NewScript(library + lua("read.lua"))
+	ReadScript = redisconn.Mergeable(library+lua("read.lua"), "read")
 )
 
 // Extend returns the call that renews an exclusive lock. If asksPolicy is true, pass its reply to Renewed.

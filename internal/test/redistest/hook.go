@@ -2,6 +2,7 @@ package redistest
 
 import (
 	"context"
+	"errors"
 	"net"
 
 	"github.com/redis/go-redis/v9"
@@ -52,4 +53,21 @@ func HideSocket(o *redis.Options) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 		return struct{ net.Conn }{conn}, err
 	}
+}
+
+// Route returns a hook that sends each script to the client for its first key.
+func Route(to func(key string) *redis.Client) redis.Hook {
+	forward := func(ctx context.Context, cmd redis.Cmder, _ func() error) error {
+		key := ""
+		if args := cmd.Args(); len(args) > 3 {
+			key = args[3].(string)
+		}
+		return to(key).Process(ctx, cmd)
+	}
+	return Hook{Command: forward, Pipeline: func(ctx context.Context, cmds []redis.Cmder, _ func() error) (err error) {
+		for _, cmd := range cmds {
+			err = errors.Join(err, forward(ctx, cmd, nil))
+		}
+		return err
+	}}
 }

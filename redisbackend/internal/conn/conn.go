@@ -34,7 +34,8 @@ type Conn struct {
 	discovery  *discovery // nil unless Client uses Sentinels
 	successor  *search    // for that of a primary that refuses writes
 	subscriber *subscriber
-	merger     merger
+	merger     redisconn.Merger
+	single     atomic.Bool // see Topology
 	plain      *lane       // not used with shards, which has one for each primary
 	confirmed  *lane       // for the calls that replicas must confirm
 	asking     atomic.Bool // see AskReplicas
@@ -77,7 +78,7 @@ func (c *Conn) SetTopology(t Topology) {
 		c.shards.standalone.Store(t.Standalone)
 		c.shards.plainChannels.Store(t.PlainChannels)
 	}
-	c.merger.single.Store(t.Single)
+	c.single.Store(t.Single)
 }
 
 // Sharded reports whether the servers are a Cluster.

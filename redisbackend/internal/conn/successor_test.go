@@ -75,10 +75,10 @@ func TestRefusedBatchKeepsBackoff(t *testing.T) {
 	c.SetTopology(Topology{Single: true})
 	c.successor.backoff = task.Backoff{First: time.Hour, Max: time.Hour}
 	expect.NoError(t, c.Client.ConfigSet(t.Context(), "min-replicas-to-write", "1").Err())
-	script := Mergeable("local function remove(keys) return redis.call('DEL', keys[1]) end\n", "remove")
-	write := redisconn.Call{Script: script, Keys: []string{"key"}}
+	script := redisconn.Mergeable("local function remove(keys) return redis.call('DEL', keys[1]) end\n", "remove")
+	write := redisconn.Call{Script: script, Keys: []string{"key"}, Mergeable: true}
 	for range 2 {
-		calls := []*Call{{Call: write, Confirm: true, Mergeable: true}, {Call: write, Confirm: true, Mergeable: true}}
+		calls := []*Call{{Call: write, Confirm: true}, {Call: write, Confirm: true}}
 		if err := c.SendBatch(t.Context(), calls)[0].Err; !redisconn.WritesStopped(err) {
 			t.Fatalf("the call has the error %v", err)
 		}

@@ -25,6 +25,7 @@ type Node struct {
 
 	group    *Group
 	calls    *batch.Batcher[func(*Node) redisconn.Call, signedReply]
+	merger   redisconn.Merger
 	listener listener
 	silent   atomic.Bool  // see Silent
 	slow     atomic.Bool  // it has answered its latest pipeline, but late

@@ -20,10 +20,12 @@ type signedReply struct {
 }
 
 // runIDSource surrounds a script. It replies {the script's reply, run_id}, or with the script's error. The run_id
-// is empty if scripts may not use INFO.
-const runIDSource = `local reply = (function() %s
+// is empty if scripts may not use INFO. A script that has learnt the run_id returns it after its reply, which saves INFO.
+const runIDSource = `local reply, runID = (function() %s
 end)()
-if type(reply) == 'table' and reply.err then
+if runID then
+  return {reply, runID}
+elseif type(reply) == 'table' and reply.err then
   return reply
 end
 local info = redis.pcall('INFO', 'server')
@@ -70,7 +72,12 @@ func (n *Node) runSigned(ctx context.Context, calls []redisconn.Call) []signedRe
 	case plain && server.Single && len(calls) > 1:
 		// INFO costs a server about as much as a call. One for each pipeline is enough, since a redis.Client sends a
 		// pipeline on one connection, and repeats it only as a whole.
-		replies, proofs := n.run(ctx, calls, func(p redis.Pipeliner) *redis.Cmd { return onlyRunID.Eval(ctx, p, nil) })
+		var proofs []redisconn.Reply
+		replies := n.merger.Send(ctx, func(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
+			replies, more := n.run(ctx, calls, func(p redis.Pipeliner) *redis.Cmd { return onlyRunID.Eval(ctx, p, nil) })
+			proofs = append(proofs, more...)
+			return replies
+		}, calls)
 		runID, err := soleRunID(proofs)
 		for i, r := range replies {
 			if r.Err == nil && err != nil {
@@ -90,7 +97,7 @@ func (n *Node) runSigned(ctx context.Context, calls []redisconn.Call) []signedRe
 	return signed
 }
 
-// soleRunID returns the run_id that all proofs name. There are two if the server did not know a script.
+// soleRunID returns the run_id that all proofs name. There is one for each pipeline, and some calls need a second.
 func soleRunID(proofs []redisconn.Reply) (runID string, err error) {
 	for i, reply := range proofs {
 		switch proof := parseSigned(reply); {

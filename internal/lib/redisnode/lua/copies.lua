@@ -114,7 +114,7 @@ end
 
 -- restored is Copies for a script that needs this key.
 local function restored(key, hash, due)
-  local copies = Copies(hash, due)
+  local copies = hash and Copies(hash, due)
   if copies then
     copies.restore(key)
   end

@@ -24,6 +24,6 @@ for i = 0, calls - 1 do
     args[a] = ARGV[2 + i * argsPerCall + a]
   end
   local ok, reply = pcall(call, keys, args, true)
-  replies[i + 2] = ok and reply or 'alone'
+  replies[i + 2] = ok and not (type(reply) == 'table' and reply.err) and reply or 'alone'
 end
 return replies

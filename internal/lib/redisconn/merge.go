@@ -1,16 +1,13 @@
-package conn
+package redisconn
 
 import (
 	"cmp"
 	"context"
 	_ "embed"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"example.com/distlock/internal/lib/redisconn"
 )
 
 //go:embed merge.lua
@@ -19,16 +16,15 @@ var mergeSource string
 // Mergeable returns a script that calls function(KEYS, ARGV, merged) of source. A proxy may choose the
 // server by the first key only. So if merged is true, the function must return nil unless it finds proof
 // that its keys belong on this server.
-func Mergeable(source, function string) *redisconn.Script {
-	return redisconn.NewScript(source + "local call = " + function + "\n" + mergeSource)
+func Mergeable(source, function string) *Script {
+	return NewScript(source + "local call = " + function + "\n" + mergeSource)
 }
 
-// A merger turns the calls of a request into few runs of their scripts; see merge.lua. For both
+// A Merger turns the calls of a request into few runs of their scripts; see merge.lua. For both
 // client and server, starting a script costs about as much as the work for one call.
 //
-// The keys of a merged call are in different slots, so that needs a server that has them all.
-type merger struct {
-	single      atomic.Bool // see Topology
+// The keys of a merged call are in different slots, so use it only for a server that says that it has them all.
+type Merger struct {
 	pausedUntil atomic.Pointer[time.Time]
 }
 
@@ -41,24 +37,24 @@ const (
 	mergePause = 10 * time.Second
 )
 
-// send makes calls in one request, and returns their replies. It repeats some calls in a second one,
+// Send makes calls in one request, and returns their replies. It repeats some calls in a second one,
 // so that each gets the reply that it would have got alone.
-func (m *merger) send(ctx context.Context, run redisconn.Runner, calls []*Call) []redisconn.Reply {
-	if until := m.pausedUntil.Load(); len(calls) == 1 || !m.single.Load() || until != nil && time.Now().Before(*until) {
-		return run(ctx, apart(calls)...)
+func (m *Merger) Send(ctx context.Context, run Runner, calls []Call) []Reply {
+	if until := m.pausedUntil.Load(); len(calls) == 1 || until != nil && time.Now().Before(*until) {
+		return run(ctx, calls...)
 	}
 	groups := groupCalls(calls)
-	runs := make([]redisconn.Call, len(groups))
+	runs := make([]Call, len(groups))
 	for i, g := range groups {
 		runs[i] = g.merge(calls)
 	}
-	replies := make([]redisconn.Reply, len(calls))
+	replies := make([]Reply, len(calls))
 	var again []int
-	var repeated []redisconn.Call
+	var repeated []Call
 	for k, r := range run(ctx, runs...) {
 		g := groups[k]
 		// A busy server would refuse each call alone, too.
-		refused := len(g) > 1 && r.Value == nil && redisconn.IsAnswer(r.Err) && !redis.HasErrorPrefix(r.Err, "BUSY ")
+		refused := len(g) > 1 && r.Value == nil && IsAnswer(r.Err) && !redis.HasErrorPrefix(r.Err, "BUSY ")
 		if refused {
 			m.pausedUntil.Store(new(time.Now().Add(mergePause)))
 		}
@@ -66,10 +62,10 @@ func (m *merger) send(ctx context.Context, run redisconn.Runner, calls []*Call) 
 			if replies[i] = g.reply(r, j); !refused && replies[i].Value != "alone" {
 				continue
 			}
-			if !refused || redisconn.NotStarted(r.Err) { // after other errors of a proxy, the script may have run
-				calls[i].Sends.Forget()
+			if !refused || NotStarted(r.Err) { // after other errors of a proxy, the script may have run
+				forgetSend(calls[i].Args)
 			}
-			again, repeated = append(again, i), append(repeated, calls[i].Call)
+			again, repeated = append(again, i), append(repeated, calls[i])
 		}
 	}
 	if len(again) > 0 {
@@ -83,24 +79,33 @@ func (m *merger) send(ctx context.Context, run redisconn.Runner, calls []*Call) 
 // A group has the indexes of calls that can be merged.
 type group []int
 
-func groupCalls(calls []*Call) (groups []group) {
+// groupCalls keeps the order of calls with the same first key, such as a release and the next request for its lock.
+func groupCalls(calls []Call) (groups []group) {
+	latest := make(map[string]int, len(calls)) // the group of each first key
 	for i, c := range calls {
-		k := slices.IndexFunc(groups, func(g group) bool { return len(g) < maxMerged && c.mergesWith(calls[g[0]]) })
-		if k < 0 {
-			k, groups = len(groups), append(groups, make(group, 0, min(len(calls)-i, maxMerged)))
+		k := len(groups)
+		if c.Mergeable {
+			for k = latest[c.Keys[0]]; k < len(groups) && !groups[k].takes(c, calls); {
+				k++
+			}
 		}
-		groups[k] = append(groups[k], i)
+		if k == len(groups) {
+			groups = append(groups, nil)
+		}
+		groups[k], latest[c.Keys[0]] = append(groups[k], i), k
 	}
 	return groups
 }
 
-func (c *Call) mergesWith(o *Call) bool {
-	return c.Mergeable && o.Mergeable && c.Script == o.Script && len(c.Keys) == len(o.Keys) && len(c.Args) == len(o.Args)
+// takes reports whether g has room for c, which is Mergeable.
+func (g group) takes(c Call, calls []Call) bool {
+	first := calls[g[0]]
+	return len(g) < maxMerged && first.Mergeable && c.Script == first.Script && len(c.Keys) == len(first.Keys) && len(c.Args) == len(first.Args)
 }
 
 // merge returns a run of the script that makes all calls of g.
-func (g group) merge(calls []*Call) redisconn.Call {
-	run := calls[g[0]].Call
+func (g group) merge(calls []Call) Call {
+	run := calls[g[0]]
 	if len(g) == 1 {
 		return run
 	}
@@ -113,12 +118,12 @@ func (g group) merge(calls []*Call) redisconn.Call {
 }
 
 // reply returns the part of r that belongs to call j of g.
-func (g group) reply(r redisconn.Reply, j int) redisconn.Reply {
+func (g group) reply(r Reply, j int) Reply {
 	if len(g) == 1 {
 		return r
 	}
 	if list, _ := r.Value.([]any); len(list) == 1+len(g) && list[0] == "merged" {
-		return redisconn.Reply{Value: list[1+j], Err: r.Err} // see Conn.RunConfirmed
+		return Reply{Value: list[1+j], Err: r.Err} // with an error if too few replicas have confirmed it
 	}
-	return redisconn.Reply{Err: cmp.Or(r.Err, redisconn.Unexpected(r.Value))}
+	return Reply{Err: cmp.Or(r.Err, Unexpected(r.Value))}
 }
