@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // remote hides that a server is on loopback.
@@ -334,6 +335,23 @@ func TestOneSweepForAnUpgrade(t *testing.T) {
 	if sweeps := calls / redisnode.Buckets; sweeps > 2*(1+int(time.Since(began).Seconds())) {
 		t.Errorf("%d clients have sent %d sweeps in %v", clients, sweeps, time.Since(began))
 	}
+}
+
+// If a client dies during the sweep of an upgrade, the next one must find no first record, and so sweep again.
+func TestUpgradeEndsWithFirstRecord(t *testing.T) {
+	t.Parallel()
+	s := &site{Server: testbed.Redis(t, testbed.Own()), t: t, editor: noInfoInScripts}
+	old := s.open(Options{NoQuarantine: true})
+	n := openExactly(t, s.Addr(), &Options{Prefix: defaultPrefix})
+	n.conn.Client.AddHook(s.editor())
+	n.conn.Client.AddHook(redistest.Hook{Pipeline: func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+		if len(cmds) > redisnode.Buckets/2 && old.exists(old.layout.History(0)) {
+			t.Error("the first bucket has its record before the others")
+		}
+		return send()
+	}})
+	expect.NoError(t, n.check())
+	eventually(t, "the sweep is over", func() bool { return old.exists(old.layout.History(1)) })
 }
 
 func TestSingleServerHasOneRecord(t *testing.T) {

@@ -82,7 +82,10 @@ func (g *Guard) claim(ctx context.Context, buckets []int, id string) bool {
 // sweepUpgrade returns when all buckets have their first records. A later look could not tell that it is an upgrade.
 func (g *Guard) sweepUpgrade(ctx context.Context, buckets []int) {
 	last := redisconn.Call{Script: ReadScript, Keys: []string{g.layout.History(buckets[0])}}
-	for g.run(ctx, last)[0].Value == int64(0) {
+	for {
+		if done, err := Exists(g.run(ctx, last)[0]); done || err != nil {
+			return
+		}
 		if g.claim(ctx, buckets, string(upgrade)) {
 			if args, err := g.lookArgs(ctx, buckets[0], upgrade); err == nil {
 				g.sweep(ctx, buckets, args)
