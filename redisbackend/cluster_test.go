@@ -259,6 +259,9 @@ func TestClusterSlotMoves(t *testing.T) {
 	host, port, _ := net.SplitHostPort(k.addrs[to])
 	k.do(from, "MIGRATE", host, port, key, 0, 5000)
 	renew("after the key has moved, but not the slot")
+	if _, err := d.conn.Run(ctx, d.countWaiters(name))[0].Count(); err != nil {
+		t.Errorf("counting the waiters while the slot moves: %v", err)
+	}
 	// Acquire uses several keys. While only some of them have moved, the server refuses the
 	// request with a temporary error.
 	_, err := waiter.lock(request(name)).Acquire(ctx)

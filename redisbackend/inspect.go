@@ -48,7 +48,11 @@ func (b *backend) Ping(ctx context.Context) error {
 
 // countWaiters returns a call whose reply is the number of waiters.
 func (b *backend) countWaiters(name string) redisconn.Call {
-	return redisconn.Call{Script: waitersScript, Keys: []string{b.layout.Places(name), b.layout.Lock(name)}, Mergeable: true}
+	call := redisconn.Call{Script: waitersScript, Keys: []string{b.layout.Places(name)}}
+	if !b.conn.Sharded() { // while a slot moves, a Cluster refuses a script if only some of its keys exist
+		call.Keys, call.Mergeable = append(call.Keys, b.layout.Lock(name)), true
+	}
+	return call
 }
 
 // Remove implements driver.Inspector. It releases the lock as its holder would.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -55,8 +54,7 @@ type backend struct {
 	prechecks     redisnode.Prechecks
 	orphans       []orphans          // by the index of the node
 	guards        []*redisnode.Guard // likewise
-
-	granted [redisnode.Buckets]atomic.Bool // the nodes have granted a lock in this bucket, and so have its clock
+	clocks        []clocks           // likewise
 }
 
 var (

@@ -45,6 +45,7 @@ func TestNewRefuses(t *testing.T) {
 		"same twice":      {list{a, b, a}, nil, false},
 		"same address":    {list{a, b, other}, nil, false},
 		"Sentinel":        {list{a, sentinel}, nil, false},
+		"in a wrapper":    {list{a, struct{ *redis.Client }{sentinel}}, nil, false},
 		"ring":            {list{a, ring}, nil, false},
 		"cluster":         {list{a, cluster}, nil, false},
 		"braces":          {list{a}, &Options{Prefix: "a{b}"}, false},

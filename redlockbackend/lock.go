@@ -90,7 +90,6 @@ func (l *lock) acquire(ctx context.Context, mode queueMode) (uint64, error) {
 		next, err := l.decide(ctx, &votes, proposal, start)
 		if err == nil {
 			l.acquired = start
-			l.b.granted[redisnode.Bucket(l.req.Name)].Store(true)
 			l.chooseGate(votes.granted)
 			return l.number, nil
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -61,7 +62,7 @@ func (r *testDriver) wantReleased(locks []*lock, want ...string) {
 // merging returns a lock for each name, whose calls may be merged.
 func (r *testDriver) merging(names ...string) (locks []*lock) {
 	for _, name := range names {
-		r.granted[redisnode.Bucket(name)].Store(true)
+		r.clocks[0][redisnode.Bucket(name)].Store(true)
 		locks = append(locks, r.lock(request(name)))
 	}
 	return locks
@@ -91,6 +92,24 @@ func TestMergedCallsKeepTheirResults(t *testing.T) {
 
 	expect.NoError(t, r.raw[0].ConfigSet(ctx, "maxmemory", "1").Err())
 	r.wantAcquired(locks[:2], "OOM", "OOM")
+}
+
+// Each merged call would cost its whole request another round trip.
+func TestCallsToEmptiedNodeStayApart(t *testing.T) {
+	t.Parallel()
+	s := testbed.RedisNodes(t, 1, testbed.Own())
+	r := open(t, s, testbed.Addrs(s), &Options{Quarantine: time.Hour})
+	expect.NoError(t, redistest.EndQuarantine(t.Context(), r.raw[0], r.opt.Prefix))
+	merges := func(name string) bool { return r.lock(request(name)).acquireCall(r.nodes[0], nil, nil).Mergeable }
+	r.mustAcquire(request("a"))
+	r.mustAcquire(request("b"))
+	if !merges("b") || merges("new") {
+		t.Errorf("calls are merged in a used bucket: %t, and in a new one: %t", merges("b"), merges("new"))
+	}
+	expect.NoError(t, r.raw[0].FlushAll(t.Context()).Err())
+	if _, err := r.lock(request("a")).Acquire(t.Context()); err == nil || merges("b") {
+		t.Errorf("after a flush, Acquire returns %v, and calls are merged: %t", err, merges("b"))
+	}
 }
 
 // Some proxies send a script to the server of its first key, and do not look at the others. Two

@@ -6,8 +6,10 @@ import (
 	"embed"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
@@ -32,6 +34,21 @@ func mergeable(shared, body string) *redisconn.Script {
 	return redisconn.Mergeable(shared+"local function body(KEYS, ARGV, merged)\n"+body+"end\n", "body")
 }
 
+// clocks are the buckets whose clock key a node is known to have. In any other, a merged acquire would have to be repeated.
+type clocks [redisnode.Buckets]atomic.Bool
+
+// learn takes the node's reply to an acquire.
+func (c *clocks) learn(name string, v vote, err error) {
+	switch known := &c[redisnode.Bucket(name)]; {
+	case v.verdict == "accepted":
+		known.Store(true)
+	case quarantine.In(err) != nil && known.Load(): // the node may have lost them all
+		for i := range c {
+			c[i].Store(false)
+		}
+	}
+}
+
 // acquireArgs returns the arguments of acquire.lua that are the same for all nodes.
 func (l *lock) acquireArgs(try, proposal uint64, mode queueMode) []any {
 	client := ""
@@ -49,7 +66,7 @@ func (l *lock) acquireCall(n *conn.Node, args []any, sends *redisconn.Sends) red
 	}
 	return redisconn.Call{
 		Script: acquireScript, Keys: keys, Args: guard.AppendTerms(slices.Concat(args, []any{sends})),
-		Mergeable: l.b.granted[redisnode.Bucket(l.req.Name)].Load(), // without a clock, a merged call must be repeated
+		Mergeable: l.b.clocks[n.Index][redisnode.Bucket(l.req.Name)].Load(),
 	}
 }
 
@@ -69,6 +86,7 @@ func (l *lock) acquireRequest(try, proposal uint64, mode queueMode) conn.StartFu
 				err = cmp.Or(guard.Refusal(fields), err)
 			}
 			answered := r.Err == nil && !errors.Is(err, redisconn.ErrUnexpected)
+			l.b.clocks[n.Index].learn(l.req.Name, v, err)
 			l.endAcquire(n, try, sends, answered, v.granted())
 			l.settle(guard, deadline, v, err, done)
 		})

@@ -1,4 +1,4 @@
--- waiters returns the number of waiters whose places have not expired.
+-- waiters returns the number of waiters whose places have not expired. Only a merged call needs lock.
 local function waiters(KEYS, _, merged)
   local places, lock = KEYS[1], KEYS[2]
   if merged and redis.call('PTTL', lock) == -2 then -- the lock may be on another server

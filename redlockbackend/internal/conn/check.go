@@ -18,7 +18,7 @@ const CheckTimeout, staleCheck = 5 * time.Second, 1500 * time.Millisecond
 var ErrSameServer = errors.New("each node must be a separate server")
 
 func sameServer(other *Node, runID string) error {
-	return fmt.Errorf("%w, but %s has the same run_id, %.40s", ErrSameServer, other.Name, runID)
+	return fmt.Errorf("%w, but %s has the same run_id, %.40s; correct the URL, DNS entry or proxy, and restart the program", ErrSameServer, other.Name, runID)
 }
 
 // A Server is what Config.Probe has learnt about a node.
