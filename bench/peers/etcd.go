@@ -25,7 +25,7 @@ var etcdContestants = []contestant{
 	}},
 }
 
-// newEtcd returns a client with the settings that docs/deploying/etcd.md recommends.
+// newEtcd returns a client with the settings that etcdbackend.New recommends.
 func newEtcd(addrs []string) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{
 		Endpoints:            addrs,

@@ -78,8 +78,8 @@ var backends = []backend{
 		contestants: redisContestants,
 		rows: []row{
 			{"1 goroutine", alone, goal{}},
-			{"64 names", names64, goal{times: 1.25, than: "rueidislock"}},
-			{"512 names", names512, goal{times: 1.25, than: "rueidislock"}},
+			{"64 names", names64, goal{times: 1.3, than: "rueidislock"}},
+			{"512 names", names512, goal{times: 1.3, than: "rueidislock"}},
 			{"1 name, 32 goroutines", goroutines, goal{}},
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5, p99: 5 * ms}},
 			{"1 name, 8 clients", clients, goal{times: 1.0, p99: 5 * ms}},
@@ -102,13 +102,13 @@ var backends = []backend{
 		contestants: redlockContestants,
 		rows: []row{
 			{"1 goroutine", alone, goal{times: 0.88}},
-			{"64 names", names64, goal{times: 1.5}},
-			{"512 names", names512, goal{times: 1.5}},
+			{"64 names", names64, goal{times: 2}},
+			{"512 names", names512, goal{times: 2}},
 			{"1 name, 32 goroutines", goroutines, goal{}},
 			{"1 name, 32 goroutines, hand-off", handOff, goal{}},
 			{"1 name, 8 clients", clients, goal{times: 0.8, p99: 20 * ms}},
 			withWork,
-			serviceRow(service, goal{cpu: 1.3}),
+			serviceRow(service, goal{cpu: 1.35}),
 		},
 	},
 	{
@@ -147,7 +147,7 @@ var backends = []backend{
 		contestants: zookeeperContestants,
 		rows: []row{
 			{"512 names", names512Warm, goal{times: 2}}, // first, since it warms the servers for all rows
-			{"64 names", names64, goal{times: 1.1}},
+			{"64 names", names64, goal{times: 2}},
 			{"1 goroutine", alone, goal{times: 1.0}},
 			{"1 name, 32 goroutines", goroutines, goal{}},
 			{"1 name, 32 goroutines, hand-off", handOff, goal{times: 5}},

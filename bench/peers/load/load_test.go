@@ -145,7 +145,7 @@ func TestAllowedLoad(t *testing.T) {
 	}
 }
 
-// These are the limits that docs/reference/capacity.md states for three servers.
+// These are the limits that docs/internals/testing.md#loads states for three servers.
 func TestAllowances(t *testing.T) {
 	for name, tt := range map[string]struct{ got, want demand }{
 		"Sentinel, failover":       {sentinelAllowance(3, incident{change: failover}), demand{3, 6, 6, 0}},
