@@ -44,7 +44,7 @@ import (
 
 // ErrStale means that a later holder of the lock has claimed the data. Stop the work: its
 // lock is lost. The error is a [*StaleError]. Log it: if new holders get it too, the tokens have
-// started again, and the fence needs a larger Generation.
+// started again, and the fence needs a larger Generation. The holders of a shared lock get it from each other.
 var ErrStale = errors.New("fence: a later holder has claimed the data")
 
 // StaleError says which claim was refused, and which later one stands. It matches ErrStale.

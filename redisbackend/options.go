@@ -88,7 +88,8 @@ const defaultPrefix = "distlock"
 // Create one Client and share it: each new one checks the server again, and needs its own connection to wait.
 // Keep c open until you have closed the Client. Closing the Client does not close c.
 //
-// If an argument is invalid, the error matches distlock.ErrInvalid.
+// If an argument is invalid, the error matches distlock.ErrInvalid. That includes a Ring and a MultiDBClient, which can
+// send the requests for one lock to different servers.
 func New(c redis.UniversalClient, o *Options, opts ...distlock.Option) (*distlock.Client, error) {
 	b, err := newBackend(c, o)
 	if err != nil {
