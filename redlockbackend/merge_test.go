@@ -94,6 +94,18 @@ func TestMergedCallsKeepTheirResults(t *testing.T) {
 	r.wantAcquired(locks[:2], "OOM", "OOM")
 }
 
+// The request is valid in every other way: the lock is free, and the number is new.
+func TestRequestAfterItsReleaseIsDead(t *testing.T) {
+	t.Parallel()
+	r := openNodes(t, 1)
+	r.warmUp()
+	locks := r.merging("late")
+	r.together(locks, func(l *lock) redisconn.Call {
+		return l.releaseCall(r.nodes[0], 1, nodeRelease{sends: &redisconn.Sends{TTL: ttl, Before: true}})
+	})
+	r.wantAcquired(locks, "dead")
+}
+
 // Each merged call would cost its whole request another round trip.
 func TestCallsToEmptiedNodeStayApart(t *testing.T) {
 	t.Parallel()
