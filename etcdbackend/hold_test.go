@@ -73,6 +73,21 @@ func TestHoldKeepsItsPlace(t *testing.T) {
 	eventually(t, soon, "no lease of the hold is left", func() bool { return p.grantedTTL(first) == 0 && p.grantedTTL(second) == 0 })
 }
 
+// A program may exit right after an extension.
+func TestCloseRevokesFormerLease(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	p := r.peer()
+	l := r.detach(r.take("a"))
+	first := r.stored(l.key).Lease
+	p.tap.once("LeaseRevoke", fault{kind: slowRequest, between: func() { time.Sleep(50 * time.Millisecond) }}) // a distant server
+	expect.NoError(t, p.extend(l, 2*long))
+	expect.NoError(t, p.Close(bounded(t)))
+	if ttl := r.grantedTTL(first); ttl != 0 {
+		t.Errorf("the former lease is left with a TTL of %v", ttl)
+	}
+}
+
 // The lock is detached just before one of the requests of a sweep, which has already seen its key on the lease.
 func TestSweepSparesHold(t *testing.T) {
 	t.Parallel()

@@ -22,22 +22,20 @@
 //
 // # What bounds each figure
 //
-// Redis with one goroutine: two round trips, whose system calls take half of the client's CPU time. distlock needs
-// 10 µs more of the server than redislock, for the token, the queue and the tombstone, and 15 µs more of the client.
-// Scripts with only the bare commands for these would save the server 5 µs.
+// Redis with one goroutine: two round trips, whose system calls take half of the client's CPU time. distlock needs more
+// of the server than redislock, for the token, the queue, the tombstone and the quarantine.
 //
 // Redis in a service: the longer scripts, and on the client's side many small things. The largest is that the stack of a
 // new goroutine grows once more.
 //
-// Redis with many names: the server's one thread, at 10 to 12 µs for a cycle or 16 µs in a Cluster, and the
-// client's 14 to 21 µs. With 8 clients on one name, a cycle takes two requests and a message. The libraries that poll
-// are faster there, since nearly all their grants go to the last holder. With hand-off, 32 holders share one cycle at
-// the server.
+// Redis with many names: the server's one thread, and the client, which needs about as much CPU time. With 8 clients on
+// one name, a cycle takes two requests and a message. The libraries that poll are faster there, since nearly all their
+// grants go to the last holder. With hand-off, 32 holders share one cycle at the server.
 //
-// Redlock: ten round trips. The nodes need about twice the CPU time that they need with redsync, which locks without a
-// script. A quarter of the difference is for the run_id in each reply, and most of the rest for the token. With 8
-// clients on one name, a cycle takes eleven requests and a message. A waiter that is not woken within 50 ms queues on
-// all nodes, so with 64 clients it takes about 22 requests.
+// Redlock: ten round trips. In a service, the nodes need about twice the CPU time that they need with redsync, which
+// locks without a script. Each request also reads INFO, for the quarantine or the run_id. With 8 clients on one name, a
+// cycle takes eleven requests and a message. A waiter that is not woken within 50 ms queues on all nodes, so with 64
+// clients it takes about 22 requests.
 //
 // etcd and ZooKeeper with 8 clients on one name: a write to a majority, its event, and a read, one after the other.
 // The read proves that the waiter is first, and takes 30 % of the time. On ZooKeeper, a waiter also writes a twin
