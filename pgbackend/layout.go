@@ -42,8 +42,9 @@ CREATE TABLE IF NOT EXISTS public.distlock_marks (
 CREATE INDEX IF NOT EXISTS distlock_marks_expires ON public.distlock_marks (expires);
 `
 
-// privateSQL runs the statements in place of %s. Default privileges may open new tables to all roles, or to those of an
-// HTTP API, as on Supabase. It takes those rights away, but only from the tables that it has created.
+// privateSQL runs the statements in place of the first %s, for the schema in the second.
+// Default privileges may open new tables to all roles, or to those of an HTTP API, as on Supabase. It takes those
+// rights away, but only from the tables that it has created.
 const privateSQL = `
 DECLARE
 	old oid[] := ARRAY(SELECT oid FROM pg_class WHERE relname IN ('distlock_locks', 'distlock_buckets', 'distlock_marks'));
@@ -54,7 +55,7 @@ FOR revocation IN
 	SELECT DISTINCT format('REVOKE ALL ON %%s FROM %%s', c.oid::regclass, coalesce(rolname, 'PUBLIC'))
 	FROM pg_class c, aclexplode(relacl) a LEFT JOIN pg_roles r ON r.oid = grantee
 	WHERE relname IN ('distlock_locks', 'distlock_buckets', 'distlock_marks') AND c.oid <> ALL (old)
-		AND grantee <> relowner AND (grantee = 0 OR rolname IN ('anon', 'authenticated'))
+		AND relnamespace = E'%s'::regnamespace AND grantee <> relowner AND (grantee = 0 OR rolname IN ('anon', 'authenticated'))
 LOOP EXECUTE revocation; END LOOP;
 END `
 
@@ -64,7 +65,8 @@ func createIn(schema string) string {
 	for strings.Contains(schema, tag) {
 		tag = "$x" + tag[1:]
 	}
-	return "DO " + tag + fmt.Sprintf(privateSQL, strings.TrimSpace(inSchema(createSQL, schema))) + tag + ";\n"
+	escaped := strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(schema)
+	return "DO " + tag + fmt.Sprintf(privateSQL, strings.TrimSpace(inSchema(createSQL, schema)), escaped) + tag + ";\n"
 }
 
 // CreateSQL returns the statement that creates the tables in a schema, or in public if that is empty. Put it into a

@@ -89,6 +89,19 @@ func TestNewTablesArePrivate(t *testing.T) {
 	}
 }
 
+// The trigger stands for another client, which creates its tables at the same moment.
+func TestCreateLeavesOtherSchemasAlone(t *testing.T) {
+	t.Parallel()
+	url, exec := newStore(t).newDatabase()
+	exec(`CREATE SCHEMA other;
+		CREATE FUNCTION rival() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+			IF to_regclass('other.distlock_locks') IS NULL THEN CREATE TABLE other.distlock_locks (); GRANT SELECT ON other.distlock_locks TO PUBLIC; END IF;
+		END $$;
+		CREATE EVENT TRIGGER rival ON ddl_command_end WHEN TAG IN ('CREATE TABLE') EXECUTE FUNCTION rival()`)
+	must(t, client(t, url).Ping(t.Context()))
+	exec(`DO $$ BEGIN ASSERT has_table_privilege('public', 'other.distlock_locks', 'SELECT'); END $$`)
+}
+
 func TestCreateHasALockTimeout(t *testing.T) {
 	t.Parallel()
 	url, exec := newStore(t).newDatabase()
