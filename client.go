@@ -44,6 +44,7 @@ type Client struct {
 	outbox        outbox
 	logLimit      logLimit
 	usage         usage
+	stopping      atomic.Int64 // holders that have lost their lock, and may still be at work
 
 	closing  atomic.Bool
 	closed   chan struct{} // closed when Close is done

@@ -1,6 +1,7 @@
 package distlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ type loss struct {
 
 	overrun clock.Timer // guarded by the holder's mutex
 	checkAt time.Time   // of that timer
+	stopped bool        // the holder no longer counts in Client.stopping; likewise guarded
 }
 
 // A reporter is who sends the events of a loss. A call of the user that notices a loss reports it itself, since the
@@ -83,6 +85,7 @@ func (h *holder) revoke(err error) {
 func (h *holder) loseLocked(reason Reason, details lease.Loss, r reporter) {
 	lost := LostError{Name: h.attempt.Name(), Token: h.token, Reason: reason, At: time.Now(), Err: details.Err, limit: details.Limit}
 	h.loss = &loss{LostError: lost, refused: details.Refused, reporter: r}
+	h.c.stopping.Add(1)
 	h.endLocked(&h.loss.LostError)
 	h.releasing.Add(1)
 	h.c.clock.Soon(h.cleanUp)
@@ -109,7 +112,7 @@ func (h *holder) cleanUp() {
 	h.mu.Lock()
 	kept := h.loss.Reason == ReasonClosed && h.workingLocked()
 	if h.inUseLocked() && !kept {
-		h.checkOverrunLocked(max(grace, firstOverrun))
+		h.planCheckLocked(cmp.Or(grace, firstOverrun))
 	}
 	h.mu.Unlock()
 	h.release = h.attempt.ReleaseAfter(grace, kept)
@@ -147,33 +150,48 @@ func (h *holder) releaseLost() {
 	}
 }
 
+// stoppedLocked records that the work has ended after a loss: each handle is unlocked, or checkOverrun finds no
+// function running.
+func (h *holder) stoppedLocked() {
+	if !h.loss.stopped {
+		h.loss.stopped = true
+		h.c.stopping.Add(-1)
+	}
+}
+
 const (
 	firstOverrun = time.Second     // after the loss
 	nextOverrun  = 5 * time.Second // after the last report
 )
 
-// An overrun is a holder as the clock.Sleeper that reports work which goes on after the loss. It watches only
-// the functions of Do and the like. A caller of Lock may have stopped its work without calling Unlock.
+// An overrun is a holder as the clock.Sleeper that checks whether work goes on after the loss. It can see only the
+// functions of Do and the like. A caller of Lock may have stopped its work without calling Unlock, and so counts as
+// stopped from the first check.
 type overrun holder
 
 // Wake implements clock.Sleeper.
-func (o *overrun) Wake() { (*holder)(o).reportOverrun() }
+func (o *overrun) Wake() { (*holder)(o).checkOverrun() }
 
-func (h *holder) checkOverrunLocked(after time.Duration) {
+func (h *holder) planCheckLocked(after time.Duration) {
 	h.loss.checkAt = time.Now().Add(after)
 	h.c.clock.Set(&h.loss.overrun, (*overrun)(h), h.loss.checkAt)
 }
 
-func (h *holder) reportOverrun() {
+func (h *holder) checkOverrun() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !clock.Passed(h.loss.checkAt) || !h.workingLocked() {
-		return
-	}
 	lost := &h.loss.LostError
-	err := fmt.Errorf("%v ago: %w; if the work does not stop, restart the process", time.Since(lost.At).Round(time.Second), lost)
-	h.c.outbox.post(h.ctx, Event{Kind: EventOverrun, Name: lost.Name, Token: h.token, At: time.Now(), Err: err})
-	h.checkOverrunLocked(nextOverrun)
+	switch since := time.Since(lost.At); {
+	case !clock.Passed(h.loss.checkAt):
+	case !h.workingLocked():
+		h.stoppedLocked()
+	case since < firstOverrun:
+		h.planCheckLocked(firstOverrun - since)
+	default:
+		err := fmt.Errorf("%v ago: %w; if the work does not stop, restart the process", since.Round(time.Second), lost)
+		h.c.outbox.post(h.ctx, Event{Kind: EventOverrun, Name: lost.Name, Token: h.token, At: time.Now(), Err: err})
+		h.planCheckLocked(nextOverrun)
+	}
 }
 
 func (h *holder) workingLocked() bool {

@@ -61,7 +61,8 @@ type usage struct {
 
 func (u *usage) record() { u.until.Store(int64(time.Since(u.origin) + quarantine.Recently)) }
 
-func (c *Client) holding() bool { return c.attempts.Leases.Holders.Load() > 0 }
+// holding includes the holders that are stopping, since the pause is for them.
+func (c *Client) holding() bool { return c.attempts.Leases.Holders.Load() > 0 || c.stopping.Load() > 0 }
 
 // inUse tells a busy service, whose calls must not pile up during a pause, from a job that runs now and then.
 func (c *Client) inUse() bool {

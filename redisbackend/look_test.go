@@ -13,6 +13,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisconn"
@@ -258,6 +259,27 @@ func TestHolderEndsGrace(t *testing.T) {
 		t.Fatal("there is no grace")
 	}
 	eventually(t, "the holder shows itself", func() bool { return !wantQuarantine(t, rival.lock(request("job")).Acquire).Brief })
+}
+
+// A renewal can find the lock gone before the holder has shown itself.
+func TestHolderShowsItselfWhileItStops(t *testing.T) {
+	t.Parallel()
+	s := &site{Server: testbed.Redis(t, testbed.Own()), t: t}
+	rival := s.open(Options{})
+	err := distlock.Do(t.Context(), clientFromURL(t, "redis://"+s.Addr()), "job", func(ctx context.Context, lk *distlock.Lock) error {
+		s.do("FLUSHALL")
+		if err := lk.Renew(ctx); !errors.Is(err, distlock.ErrLost) {
+			t.Fatalf("Renew after a flush: %v", err)
+		}
+		eventually(t, "the holder shows itself", func() bool { return rival.raw.Exists(t.Context(), "distlock:{0}:history").Val() == 1 })
+		if pause := wantQuarantine(t, rival.lock(request("job")).Acquire); pause.Brief {
+			t.Errorf("the rival only waits for the grace: %v", pause)
+		}
+		return nil
+	})
+	if !errors.Is(err, distlock.ErrLost) {
+		t.Errorf("Do: %v", err)
+	}
 }
 
 func TestWithoutInfo(t *testing.T) {

@@ -35,7 +35,8 @@ type Quarantiner interface {
 	// Quarantine returns the same value each time. It sends no request.
 	Quarantine() quarantine.Policy
 
-	// OnHolding is called once, before Check. holding reports whether the Client holds any lock.
+	// OnHolding is called once, before Check. holding reports whether the Client holds any lock, or has lost one whose
+	// holder may still be at work.
 	OnHolding(holding func() bool)
 }
 

@@ -25,7 +25,7 @@ import (
 type Guard struct {
 	Policy    quarantine.Policy
 	Takeovers bool        // renewals record their leases; see takeover.lua
-	Holding   func() bool // whether the Client holds a lock; set both before the first call
+	Holding   func() bool // see optional.Quarantiner; set both before the first call
 
 	client redis.UniversalClient
 	run    redisconn.Runner

@@ -15,7 +15,8 @@ import (
 //
 //   - The server is on loopback, and the Client holds a lock. A new client cannot tell a new server from one that has
 //     lost everything, which would hold up each first program and each test suite. But on loopback, holders can hardly
-//     be cut off. So they show themselves, and a server that no holder has claimed within a short grace counts as new.
+//     be cut off. So they show themselves, also while they stop after a loss, and a server that no holder has claimed
+//     within a short grace counts as new.
 //   - The server may evict any key. The reads keep the record and the copies among its most recently used keys.
 //     Otherwise a full cache would drop them between two locks, and each lock would begin with a pause.
 const (

@@ -1,6 +1,7 @@
 package lease_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -130,11 +131,15 @@ func (announcer) AnnouncesLosses()                {}
 func (announcer) Quarantine() quarantine.Policy   { return quarantine.Policy{Length: ttl} }
 func (d announcer) OnHolding(holding func() bool) { *d.holding = holding }
 
+func newAnnouncer(e *env, opts ...distlock.Option) (l *distlock.Client, holding func() bool) {
+	l, err := distlock.New(announcer{e.Driver("a").(driver.Inspector), &holding}, opts...)
+	e.Is(err, nil)
+	return l, holding
+}
+
 func TestAnnouncerConfirmsItsLongFixedLeases(t *testing.T) {
 	coretest.Bubble(t, kind{}, func(e *env) {
-		var holding func() bool
-		l, err := distlock.New(announcer{e.Driver("a").(driver.Inspector), &holding})
-		e.Is(err, nil)
+		l, holding := newAnnouncer(e)
 		defer l.Close()
 		before := holding()
 		lk := e.Lock(l, "x", longLeases["fixed"])
@@ -144,6 +149,53 @@ func TestAnnouncerConfirmsItsLongFixedLeases(t *testing.T) {
 			e.Errorf("holding reports %v, %v and %v before, during and after a hold", before, during, holding())
 		}
 	})
+}
+
+func TestHoldingLastsUntilTheFunctionReturns(t *testing.T) {
+	coretest.Bubble(t, kind{}, func(e *env) {
+		l, holding := newAnnouncer(e)
+		defer l.Close()
+		for round := range 2 { // the second shows that the first has left no trace
+			e.Is(distlock.Do(bg, l, "x", func(ctx context.Context, _ *distlock.Lock) error {
+				e.Store.Expire("x")
+				<-ctx.Done()
+				if time.Sleep(ttl); !holding() {
+					e.Errorf("round %d: a function that outlasts its lock does not count as a holder", round)
+				}
+				return nil
+			}), distlock.ErrLost)
+			if holding() {
+				e.Errorf("round %d: the function counts after it has returned", round)
+			}
+			time.Sleep(long)
+		}
+	})
+}
+
+// A caller of Lock may stop its work without an Unlock.
+func TestHoldingEndsWithoutUnlock(t *testing.T) {
+	const margin = ttl / 4
+	for reason, c := range map[distlock.Reason]struct {
+		lose  func(*env)
+		lasts time.Duration
+	}{
+		distlock.ReasonExpired: {func(e *env) { e.Store.Partition("a") }, margin},
+		distlock.ReasonRevoked: {func(e *env) { e.Store.Expire("x") }, time.Second},
+	} {
+		coretest.Bubble(t, kind{}, func(e *env) {
+			l, holding := newAnnouncer(e, distlock.WithSafetyMargin(margin))
+			defer l.Close()
+			lk := e.Lock(l, "x")
+			c.lose(e)
+			e.Lost(lk, ttl, reason)
+			time.Sleep(c.lasts - time.Millisecond)
+			before := holding()
+			time.Sleep(2 * time.Millisecond)
+			if after := holding(); !before || after {
+				e.Errorf("%v: holding reports %v just before %v have passed, and %v just after", reason, before, c.lasts, after)
+			}
+		})
+	}
 }
 
 func TestLossWithinTheQuarantineDoesNotNameIt(t *testing.T) {
