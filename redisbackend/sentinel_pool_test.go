@@ -40,7 +40,8 @@ func TestPoolBehindSentinels(t *testing.T) {
 		burst.Go(func() { c.Do(ctx, "BLPOP", "list", 0.2) })
 	}
 	burst.Wait()
-	eventually(t, "two connections are left", func() bool { return c.PoolStats().TotalConns <= 2 })
+	// That takes seconds, or two minutes if a busy machine has made a login slow.
+	expect.Within(3*time.Minute, 10*time.Millisecond)(t, "two connections are left", func() bool { return c.PoolStats().TotalConns <= 2 })
 }
 
 // Each further connection to a distant Sentinel would take several round trips before its dial could begin.

@@ -22,7 +22,7 @@ func TestTrimmer(t *testing.T) {
 	defer admin.Close()
 	c := redis.NewClient(&redis.Options{Addr: addr, PoolSize: 20, ReadTimeout: time.Minute})
 	defer c.Close()
-	trim := &trimmer{c: c, period: time.Hour, running: true}
+	trim := &trimmer{c: c, period: time.Hour, slowLogin: time.Hour, running: true}
 	c.AddHook(hook(trim.watch))
 	eventually := expect.Within(30*time.Second, time.Millisecond)
 
@@ -56,12 +56,24 @@ func TestTrimmer(t *testing.T) {
 	}
 	period("a second burst", 8, 8)
 	period("the lull after it", 0, 8)
-	for range 2 * knownPeriods { // closing a connection is a request too
-		trim.endPeriod()
+	forget := func() {
+		t.Helper()
+		for range 2 * knownPeriods { // closing a connection is a request too
+			trim.endPeriod()
+		}
+		if period("no load for long", 0, keptConns); trim.running {
+			t.Error("an idle client keeps its timer")
+		}
 	}
-	if period("no load for long", 0, keptConns); trim.running {
-		t.Error("an idle client keeps its timer")
-	}
+	forget()
+
+	trim.slowLogin = 0
+	period("a burst with slow logins", 10, 10)
+	period("the lull after slow logins", 0, 10)
+	forget()
+	trim.slowLogin = time.Hour
+	period("a burst with quick logins again", 10, 10)
+	period("the lull after quick logins", 0, keptConns)
 }
 
 func TestNeededConns(t *testing.T) {

@@ -38,6 +38,7 @@ func FewConnections(t *testing.T, c, rival *distlock.Client, servers ...*redis.C
 	}
 	_, err := rival.Lock(ctx, "busy")
 	expect.NoError(t, err)
+	began := time.Now()
 	waiter.Go(func() { _, _ = c.Lock(ctx, "busy") })
 	eventually(t, "the waiter subscribes", func() bool { return most("TYPE", "pubsub") > 0 })
 
@@ -63,6 +64,9 @@ func FewConnections(t *testing.T, c, rival *distlock.Client, servers ...*redis.C
 	eventually(t, "calls that hang do not keep others from connecting", func() bool { return most() > 10 })
 	onAll("CLIENT", "UNPAUSE")
 	burst.Wait()
+	if time.Since(began) >= 250*time.Millisecond { // a login may have been so slow that c keeps its connections
+		eventually = expect.Within(3*time.Minute, 10*time.Millisecond)
+	}
 	eventually(t, "at most four connections are left", func() bool { return most() <= 4 })
 }
 
