@@ -24,16 +24,16 @@
 // one core. Heap and goroutines include the client library and its connections.
 //
 // Server memory is the mean growth of one server. On Redis it is used_memory, where a client's buffers varied from
-// 14 to 25 kB. On ZooKeeper it is the live objects after a full collection, which needs jcmd, and on etcd also the
+// 13 to 25 kB. On ZooKeeper it is the live objects after a full collection, which needs jcmd, and on etcd also the
 // stacks. A process needs more, for garbage and socket buffers. Released names are measured right after Close.
 // The memory of containers is unknown, so set DISTLOCK_TESTBED=processes.
 //
 // # What the figures consist of
 //
-// Redis and Redlock renew each lock every 10 s, 100 in a round trip, and Close releases 64 at a time. go-redis
-// opens a second connection to each server for pipelines. ZooKeeper renews only the session; taking the locks is
-// slow because each new name needs a directory. etcd renews a lease for each 256 locks, with five more requests
-// that check its keys and the Raft term. Close first gives the holders time to stop.
+// Redis and Redlock renew each lock every 10 s, 100 in a round trip, and Close releases 64 at a time. ZooKeeper
+// renews only the session; taking the locks is slow because each new name needs a directory. etcd renews a lease for
+// each 256 locks, with five more requests that check its keys and the Raft term. Close first gives the holders time
+// to stop.
 package main
 
 import (

@@ -19,40 +19,44 @@ import (
 )
 
 // Run implements bench.Held, which describes it.
+//
+// The two measurements do not share servers, since the cleanup after the first would hide memory that the second needs.
+// All backends have the first before any has the second. Closed clients of Redis stay in memory for two minutes, and
+// hundreds of them would distort the heap and the CPU time of the next backend.
 func Run(ctx context.Context, w io.Writer, backends []string, n int, d time.Duration) error {
-	var costs []Cost
+	wait := func(d time.Duration) func() error { return func() error { return workload.Sleep(ctx, d) } }
+	names := workload.Numbered("held-"+rand.Text()[:8], n)
 	var failures error
-	for _, backend := range backends {
-		cost, err := onBackend(ctx, backend, n, d)
+	passes := func(backend string, f func(*target.Target) error) bool {
+		err := onServers(ctx, backend, f)
 		if err != nil {
 			failures = errors.Join(failures, fmt.Errorf("%s: %w", results.Title(backend), err))
-			continue
 		}
-		costs = append(costs, cost)
+		return err == nil
+	}
+
+	var begun, costs []Cost
+	for _, backend := range backends {
+		var cost Cost
+		if passes(backend, func(t *target.Target) (err error) {
+			cost, err = Many(ctx, t, t.Size, names, wait(d))
+			return err
+		}) {
+			begun = append(begun, cost)
+		}
+	}
+	for _, cost := range begun {
+		if passes(cost.backend, func(t *target.Target) (err error) {
+			cost.clients, err = holdClients(ctx, t, t.Size, names[:min(n, maxClients)], wait(min(d, idleTime)), wait(min(d, clientsTime)))
+			return err
+		}) {
+			costs = append(costs, cost)
+		}
 	}
 	if len(costs) == 0 {
 		return failures
 	}
 	return errors.Join(failures, writeTable(w, costs))
-}
-
-// onBackend makes both measurements. They do not share servers, since the cleanup after the first
-// would hide memory that the second needs.
-func onBackend(ctx context.Context, backend string, n int, d time.Duration) (cost Cost, err error) {
-	wait := func(d time.Duration) func() error { return func() error { return workload.Sleep(ctx, d) } }
-	names := workload.Numbered("held-"+rand.Text()[:8], n)
-	err = onServers(ctx, backend, func(t *target.Target) (err error) {
-		cost, err = Many(ctx, t, t.Size, names, wait(d))
-		return err
-	})
-	if err != nil {
-		return cost, err
-	}
-	err = onServers(ctx, backend, func(t *target.Target) (err error) {
-		cost.clients, err = holdClients(ctx, t, t.Size, names[:min(n, maxClients)], wait(min(d, idleTime)), wait(min(d, clientsTime)))
-		return err
-	})
-	return cost, err
 }
 
 // onServers starts the servers of a backend, calls f, and stops them.
