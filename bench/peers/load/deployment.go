@@ -50,7 +50,7 @@ var deployments = map[string]func(context.Context, *testbed.Bed) (*deployment, e
 
 const (
 	defaultTTL         = 30 * time.Second                        // of distlock.Open
-	pauseAfterFailover = quarantine.Default + quarantine.Overlap // on Redis
+	pauseAfterFailover = quarantine.Default + quarantine.Overlap // on Redis and PostgreSQL
 )
 
 var password = rand.Text()
@@ -175,6 +175,7 @@ func deployPostgres(ctx context.Context, bed *testbed.Bed) (*deployment, error) 
 		url:        strings.Replace(primary.PostgresURL(), primary.Addr(), primary.Addr()+","+standby.Addr(), 1),
 		busyParams: "&pool_max_conns=32", // each request occupies a connection for a round trip
 		shards:     [][]*testbed.Server{{primary, standby}},
+		downtime:   pauseAfterFailover,
 		leader:     func(context.Context, []*testbed.Server) (*testbed.Server, error) { return primary, nil },
 		promote:    promote,
 		allowance:  func(incident) demand { return postgresAllowance(2) },

@@ -63,6 +63,8 @@ func plainRedis(u *serverurl.URL) lockFunc {
 		nodes = append(nodes, goredis.NewPool(redis.NewUniversalClient(&redis.UniversalOptions{
 			Addrs: addrs, MasterName: u.Path, Password: password, SentinelPassword: password,
 			Dialer: func(ctx context.Context, _, addr string) (net.Conn, error) { return dialTLS(ctx, u, addr) },
+			// Only this tells a Cluster's client to use the TLS ports in the reply to CLUSTER SHARDS.
+			TLSConfig: u.TLS,
 			// The default of ten for each core is too small for a slow network, and its failures would excuse distlock's.
 			PoolSize: 2 * serviceRate,
 		})))
