@@ -193,6 +193,7 @@ func TestOvertakenExtension(t *testing.T) {
 	}
 }
 
+// The server rounds the time left down to seconds. So a call that asks more than a second after a move may need another.
 func TestSimultaneousExtensionsShareAMove(t *testing.T) {
 	t.Parallel()
 	const callers = 200
@@ -210,16 +211,18 @@ func TestSimultaneousExtensionsShareAMove(t *testing.T) {
 		arrived++
 		return fault{kind: slowReply, between: func() { reading.Done(); reading.Wait() }}
 	})
+	began := time.Now()
 	for range callers {
 		calls.Go(func() {
-			if err := r.extend(l, 2*long); err != nil {
+			if err := r.extend(l, 2*long-time.Since(began)); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	calls.Wait()
-	if moves := r.stored(l.key).Version - before; moves != 1 {
-		t.Errorf("the key has moved %d times", moves)
+	took := time.Since(began)
+	if moves := r.stored(l.key).Version - before; moves < 1 || moves > 1+int64(took/time.Second) {
+		t.Errorf("the key has moved %d times in %v", moves, took)
 	}
 }
 

@@ -118,10 +118,11 @@ func TestFailedAttemptsLeakNothing(t *testing.T) {
 		if _, _, err := l.Enqueue(bounded(t)); err != nil {
 			t.Fatal(err)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		// A deadline would go to the server, and etcd 3.5 may report its end first, as an unknown error.
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Millisecond, cancel)
 		_, err := l.Wait(ctx)
-		cancel()
-		wantErr(t, "Wait", err, context.DeadlineExceeded)
+		wantErr(t, "Wait", err, context.Canceled)
 		release(t, l)
 		p.refused("a")
 	}

@@ -107,21 +107,15 @@ func TestTLSMismatch(t *testing.T) {
 		_, port := frontsOnOnePort(t, single(t), config, "127.0.0.1")
 		return net.JoinHostPort("127.0.0.1", port)
 	}
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	closed.Close()
 	for says, server := range map[string]*tls.Config{"RootCAs": unknown, "client has a certificate": mutual, "TLS versions": old} {
 		for _, o := range []*Options{{TLS: trusting}, {Dial: (&tls.Dialer{Config: trusting}).DialContext}} {
-			b := newTestBackend(t, o, front(server), closed.Addr().String()) // the same host
+			b := newTestBackend(t, o, front(server), "127.0.0.1:1") // the same host
 			if err := refusalOf(t, b); !task.IsPermanent(err) || !mentions(err, says) {
 				t.Errorf("%s: %v", says, err)
 			}
 		}
 	}
-	_, port, _ := net.SplitHostPort(closed.Addr().String())
-	restarting := newTestBackend(t, &Options{TLS: trusting}, front(unknown), "127.0.0.2:"+port)
+	restarting := newTestBackend(t, &Options{TLS: trusting}, front(unknown), "127.0.0.2:1")
 	if err := restarting.Check(soon(t)); err == nil || task.IsPermanent(err) {
 		t.Errorf("another server may come back: %v", err)
 	}

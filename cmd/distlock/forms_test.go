@@ -35,10 +35,13 @@ type form struct {
 	fix  string // a part of the error; empty if the form works
 }
 
+// getsNoReply reports whether the server takes the form's TLS handshake for the start of a command, and waits for the rest.
+func (f form) getsNoReply() bool { return strings.Contains(f.fix, "no TLS there") }
+
 // try uses the form in the library and in the command.
 func (f form) try(t *testing.T) {
 	limit := time.Minute
-	if strings.Contains(f.fix, "no TLS there") { // the server waits for the rest of a command
+	if f.getsNoReply() {
 		limit = 2 * time.Second
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -111,15 +114,11 @@ func TestForms(t *testing.T) {
 		{"redis-sentinel://PW@PLAIN/0#mymaster", "redis+sentinel://"},
 		{"http://ETCD,http://ETCD", "etcd://"},
 	}
-	var groups [][]form // they run at the same time, since errors take a while
-	for _, f := range forms {
-		groups = append(groups, []form{f})
-	}
 
 	// Each special character either works as it is, or the error has its escape.
 	passwords := []any{"acl", "setuser", "default", ">" + passwordWith(punctuation)}
 	escaped := strings.ReplaceAll(url.QueryEscape(passwordWith(punctuation)), "+", "%20")
-	forms = []form{{"redis://:" + escaped + "@PLAIN", ""}, {"unix://SOCKET?password=" + escaped, ""}}
+	forms = append(forms, form{"redis://:" + escaped + "@PLAIN", ""}, form{"unix://SOCKET?password=" + escaped, ""})
 	for _, r := range punctuation {
 		password := passwordWith(fmt.Sprintf("%cx%d", r, r)) // no other password is a misreading of it
 		passwords = append(passwords, ">"+password)
@@ -143,9 +142,19 @@ func TestForms(t *testing.T) {
 		"PW", passwordWith(""), "PLAIN", plain.Addr(), "SECURE", secure.Addr(), "SOCKET", socket, "=CA", "="+secure.TLSParams(t, "").Get("ca_file"),
 		"ZOOKEEPER", zooKeeperAddr(t), "ETCD", etcdAddr(t),
 	)
-	together(t, append(groups, forms), func([]form) string { return "form" }, func(t *testing.T, g []form) {
+	// The forms take turns, since a burst of handshakes could use up TryDo's 5 s on a busy machine. Only those that
+	// wait for a timeout run beside them.
+	var inTurn []form
+	var groups [][]form
+	for _, f := range forms {
+		if f.text = values.Replace(f.text); f.getsNoReply() {
+			groups = append(groups, []form{f})
+		} else {
+			inTurn = append(inTurn, f)
+		}
+	}
+	together(t, append(groups, inTurn), func([]form) string { return "form" }, func(t *testing.T, g []form) {
 		for _, f := range g {
-			f.text = values.Replace(f.text)
 			f.try(t)
 		}
 	})

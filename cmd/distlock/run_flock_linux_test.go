@@ -91,7 +91,10 @@ var dialogues = []dialogue{
 	{name: "hang up", script: listener, onlyWithF: true, steps: heardOnce("! hang up", "HUP")},
 	{name: "command handles Ctrl-C", script: `$W sh -c 'trap "exit 4" INT; say ready; while :; do sleep 0.05 & wait; done'; say $?`, onlyWithF: true,
 		steps: []string{"ready", "> \x03", "4"}},
-	{name: "command leads a group", script: `exec $W timeout 100 sh -c 'echo ready >&9; exec sleep 100'`, onlyWithF: true,
+	// timeout exits with 130 if the signal comes before its fork has returned. So the child waits until timeout sleeps.
+	{name: "command leads a group", onlyWithF: true,
+		script: `exec $W timeout 100 sh -c 'until grep -q "^State:.S" /proc/$PPID/status; do sleep 0.01; done
+			echo ready >&9; exec sleep 100'`,
 		steps: []string{"ready", "> \x03", "= signal: interrupt"}},
 }
 

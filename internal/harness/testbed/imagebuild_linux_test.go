@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -97,13 +96,10 @@ func withoutImages(t *testing.T, log io.Writer) Config {
 	for _, image := range images {
 		t.Setenv(image.variable, "")
 	}
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
-	check(t, closed.Close())
 	return Config{
 		Provider: "auto", BuildImages: true, Log: log,
 		imagePrefix: "test-" + strings.ToLower(rand.Text()[:4]) + "-",
-		registry:    closed.Addr().String() + "/",
+		registry:    "127.0.0.1:1/",
 	}
 }
 

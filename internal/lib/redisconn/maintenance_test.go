@@ -94,8 +94,9 @@ func TestMaintenanceHandoff(t *testing.T) {
 
 const handoffs = 50
 
-// maintain returns the address of a proxy that acts like Redis Cloud during maintenance. It tells the first
-// connections to move to the same address, and counts those that leave.
+// maintain returns the address of a proxy that acts like Redis Cloud during maintenance. It tells connections
+// to move to the same address, and counts those that leave. Each move begins when the previous one has ended: go-redis
+// can forget a notification that arrives on a new connection before it has closed the old one.
 func maintain(t *testing.T, target string, moves *atomic.Int32) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	expect.NoError(t, err)
@@ -125,9 +126,9 @@ func maintain(t *testing.T, target string, moves *atomic.Int32) string {
 				continue
 			}
 			if listens && !told && bytes.Contains(request, []byte("evalsha")) {
-				if id := notifications.Add(1); id <= handoffs {
+				if n := moves.Load(); n < handoffs && notifications.CompareAndSwap(n, n+1) {
 					told = true
-					fmt.Fprintf(client, ">4\r\n+MOVING\r\n:%d\r\n:0\r\n_\r\n", id)
+					fmt.Fprintf(client, ">4\r\n+MOVING\r\n:%d\r\n:0\r\n_\r\n", n+1)
 				}
 			}
 			_, _ = server.Write(request) // after a failure, the request gets no reply
