@@ -89,9 +89,7 @@ func startEtcdFleet(t *testing.T) *etcdFleet {
 		} else {
 			clients[i] = openEtcd(t, config, silent)
 		}
-		lock, err := clients[i].Lock(t.Context(), fmt.Sprint("held-", i), distlock.WithWait(patience))
-		must(t, err)
-		f.held = append(f.held, lock)
+		f.held = append(f.held, keep(t, clients[i], fmt.Sprint("held-", i)))
 	}
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)

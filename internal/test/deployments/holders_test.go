@@ -35,15 +35,21 @@ func hold(t *testing.T, d deployment, base string, n int, spread time.Duration) 
 	for i := range n {
 		c := d.open(t)
 		time.Sleep(time.Until(began.Add(spread * time.Duration(i) / time.Duration(n))))
-		lock, err := c.Lock(t.Context(), fmt.Sprint(base, "-", i), distlock.WithWait(patience))
-		must(t, err)
-		h = append(h, lock)
+		h = append(h, keep(t, c, fmt.Sprint(base, "-", i)))
 	}
 	if spread > 0 {
 		// A new ZooKeeper session has more time left than it will ever have again.
 		h.checkRenewed(t, ttlOf(t, d), "before the failover")
 	}
 	return h
+}
+
+// keep takes a lock until the end of the test. Without its Unlock, each Client in turn would wait for its holder in Close.
+func keep(t *testing.T, c *distlock.Client, name string) *distlock.Lock {
+	lock, err := c.Lock(t.Context(), name, distlock.WithWait(patience))
+	must(t, err)
+	t.Cleanup(func() { _ = lock.Unlock() })
+	return lock
 }
 
 // checkRenewed waits until each lock outlasts every renewal that was sent so far. It does not call
