@@ -20,7 +20,7 @@ func TestWireDoc(t *testing.T) {
 func TestClientsCreateTheTablesAtOnce(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	s.schema = `Public."; $$ $x$ %s --` + newName()
+	s.schema = `Public."; '\ $$ $x$ %s --` + newName()
 	s.exec("CREATE SCHEMA " + quote(s.schema))
 	s.exec("GRANT ALL ON SCHEMA " + quote(s.schema) + " TO PUBLIC")
 	var checks []<-chan error
