@@ -146,7 +146,8 @@ type (
 
 	// Restarter restarts the backend without losing its data. It returns when the backend
 	// can be used again. Since other cases run at the same time, the Harness needs its
-	// own server.
+	// own server. Locks with a TTL of 30 s must outlast the restart, so the server must
+	// grant that TTL.
 	Restarter interface{ Restart(t testing.TB) }
 
 	// Spawner returns a command that starts a worker process. The suite starts it, and
