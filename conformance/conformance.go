@@ -146,8 +146,8 @@ type (
 
 	// Restarter restarts the backend without losing its data. It returns when the backend
 	// can be used again. Since other cases run at the same time, the Harness needs its
-	// own server. Locks with a TTL of 30 s must outlast the restart, so the server must
-	// grant that TTL.
+	// own server. The cases hold locks through the restart, usually with a TTL of 30 s.
+	// The server must grant that TTL, and be back well within it.
 	Restarter interface{ Restart(t testing.TB) }
 
 	// Spawner returns a command that starts a worker process. The suite starts it, and
