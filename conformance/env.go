@@ -193,11 +193,11 @@ func (e *env) withTimeout() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(e.ctx, e.stretch(waitTimeout))
 }
 
-// unlessStalledInWait is for the end of a context from withTimeout. Short stalls leave enough time
-// between them, so only one that took most of the wait explains that.
+// unlessStalledInWait is for the end of a context from withTimeout. Stalls explain that only if they
+// have taken most of the wait. Many short ones count too, since they delay each round trip.
 func (e *env) unlessStalledInWait() testing.TB {
 	timeout := e.stretch(waitTimeout)
-	return excusable{e.trial, []stallLimit{{meter: stallMeter{time.Now().Add(-timeout)}, tolerance: timeout / 2}}}
+	return e.unlessStalledSince(time.Now().Add(-timeout), timeout/2)
 }
 
 // lock calls Lock, and fails if it does not acquire the lock in time.

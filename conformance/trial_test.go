@@ -24,6 +24,16 @@ func blockMeters(d time.Duration) {
 	time.Sleep(d)
 }
 
+// fakeShortStalls makes the meters see a stall of this length in each second of a wait that has just timed out.
+func fakeShortStalls(length time.Duration) {
+	stalls.mu.Lock()
+	defer stalls.mu.Unlock()
+	stalls.list = nil
+	for ago := waitTimeout - time.Second; ago >= 0; ago -= time.Second {
+		stalls.list = append(stalls.list, stall{time.Now().Add(-ago), length})
+	}
+}
+
 // secondHolder stalls, and returns a call that has got a lock before the deadline of its holder.
 func secondHolder(e *env) *pending {
 	name := e.name("x")
@@ -92,6 +102,16 @@ func TestTrials(t *testing.T) {
 				e.unlessStalledSince(due, 5*time.Millisecond).Error("late")
 			}
 		}, 2, false},
+		{"short stalls that take most of a wait", func(e *env, trial int) {
+			if trial == 1 {
+				fakeShortStalls(800 * time.Millisecond)
+				e.unlessStalledInWait().Error("timed out")
+			}
+		}, 2, false},
+		{"short stalls that leave most of a wait", func(e *env, _ int) {
+			fakeShortStalls(400 * time.Millisecond)
+			e.unlessStalledInWait().Error("timed out")
+		}, 1, true},
 		{"a waiter gets a held lock after a stall", func(e *env, _ int) { secondHolder(e).mustWait("it is held") }, 1, true},
 		{"a waiter that should fail gets a held lock after a stall", func(e *env, _ int) { _ = secondHolder(e).failed() }, 1, true},
 		{"failure in a spoiled trial", func(e *env, _ int) {
