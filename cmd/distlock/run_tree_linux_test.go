@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -42,6 +43,21 @@ type scene struct {
 	*running
 	proxies []*faultproxy.Proxy
 	command int
+}
+
+// starting lets the jobs start one by one. Together they have hundreds of processes, which would starve
+// the holders of this test and of other packages.
+var starting sync.Mutex
+
+// startInTurn returns when each child has written to its output.
+func (s *scene) startInTurn(outputs []output) {
+	starting.Lock()
+	defer starting.Unlock()
+	s.start()
+	s.command = s.readyPid()
+	for _, o := range outputs {
+		eventually(s.t, "each child writes", func() bool { n, _ := o.read(); return n > 0 })
+	}
 }
 
 func (s *scene) signal(pid int, sig syscall.Signal) {
@@ -140,7 +156,7 @@ func testWorkEndsFirst(t *testing.T, scheme string, servers []*testbed.Server, k
 		outputs = append(outputs, newOutput(t, filepath.Join(dir, fmt.Sprint("out", i))))
 		script += fmt.Sprintf("sh child%d out%d &\n", i, i)
 	}
-	// All endings start at once. Without -wait, one slow reply would end the run.
+	// Without -wait, one slow reply would end the run.
 	s.running = newRun(t, scheme+"://"+strings.Join(proxied, ","),
 		slices.Concat(strings.Fields("-ttl 9s -wait 1m "+ending.flags), []string{name, "--", "sh", "-c", "echo $$; " + script + "wait"})...)
 	s.Dir = dir
@@ -148,11 +164,7 @@ func testWorkEndsFirst(t *testing.T, scheme string, servers []*testbed.Server, k
 		s.Env = append(s.Env, "GOTRACEBACK=none")
 	}
 	withoutRoot(s.Cmd)
-	s.start()
-	s.command = s.readyPid()
-	for _, o := range outputs {
-		eventually(t, "each child writes", func() bool { n, _ := o.read(); return n > 0 })
-	}
+	s.startInTurn(outputs)
 
 	next := dial(t, scheme+"://"+strings.Join(direct, ","))
 	ending.end(s)
