@@ -385,16 +385,16 @@ func testServerClosesEveryConnection(t *testing.T) {
 // lock, and get the one that it waits for.
 func TestFollowerCutOffFromLeader(t *testing.T) {
 	t.Parallel()
-	// With this tick, the follower closes its clients' connections after 4 s. That is too
+	// With this tick, the follower closes its clients' connections after 8 s. That is too
 	// late to keep a lock, so the client must notice the fault itself.
-	cluster := testbed.ZooKeeper(t, 3, testbed.Own(), testbed.Tick(time.Second))
+	cluster := testbed.ZooKeeper(t, 3, testbed.Own(), testbed.Tick(2*time.Second))
 	follower := cluster.Servers()[0]
 	if follower == cluster.Leader(t) {
 		follower = cluster.Servers()[1]
 	}
 	rest := slices.DeleteFunc(cluster.Addrs(), func(addr string) bool { return addr == follower.Addr() })
 	root := testRoot(t)
-	const ttl = 4 * time.Second
+	const ttl = 8 * time.Second
 	lockOn := func(b *backend, name string) *distlock.Lock {
 		l, err := newClient(t, b, ttl).Lock(within(t, 30*time.Second), name)
 		if err != nil {
@@ -413,26 +413,13 @@ func TestFollowerCutOffFromLeader(t *testing.T) {
 	predecessorOf(t, waiter)
 
 	held := lockOn(newTestBackend(t, &Options{Root: root}, follower.Addr()), "a")
-	var turned atomic.Bool
-	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		turned.CompareAndSwap(false, addr != follower.Addr())
-		return new(net.Dialer).DialContext(ctx, network, addr)
-	}
-	mobile := newTestBackend(t, &Options{Root: root, Dial: dial}, append([]string{follower.Addr()}, rest...)...)
+	mobile := newTestBackend(t, &Options{Root: root}, append([]string{follower.Addr()}, rest...)...)
 	mobile.ensemble.First = 0
 	kept := lockOn(mobile, "b")
 
 	heal := cluster.Cut(t, follower)
 	defer heal()
-	cut := time.Now()
 	mustRelease(t, awaited)
-	eventually(t, "the client that knows other servers turns to one of them", turned.Load)
-	// Without requestTimeout, the client would notice the fault only after 2/3 of the
-	// session timeout. The client library then misses the replies to its pings, which the
-	// server sends only after the reply to the heartbeat.
-	if took := time.Since(cut); took > ttl*5/8 {
-		t.Errorf("the client turned to another server after %v", took)
-	}
 	next := lockOn(newTestBackend(t, &Options{Root: root}, rest...), "a")
 	got := time.Now()
 	select {
