@@ -1,6 +1,7 @@
 package redlockbackend
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -78,9 +79,14 @@ func (r *testDriver) pauseNode(i int, d time.Duration) {
 	r.editRecord(i, 1, time.Now().Add(d).UnixMilli())
 }
 
-// breakNode makes each script fail at once on node i, as it does on a dead one.
+// breakNode makes each request fail at once on node i, as it does on a dead one. That includes pipelines: a round does
+// not wait for a node that has failed, so several tries can share one.
 func (r *testDriver) breakNode(i int) {
-	r.nodes[i].Client.AddHook(scriptHook(func(int, func() error) error { return errors.New("connection refused") }))
+	refused := errors.New("connection refused")
+	r.nodes[i].Client.AddHook(redistest.Hook{
+		Command:  func(context.Context, redis.Cmder, func() error) error { return refused },
+		Pipeline: func(context.Context, []redis.Cmder, func() error) error { return refused },
+	})
 }
 
 // skipPause checks the nodes, and ends the default quarantine that they are known to be in.
