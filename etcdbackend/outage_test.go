@@ -309,7 +309,10 @@ func TestWaiterAfterLongOutage(t *testing.T) {
 	r := newRigOn(t, p.cli.Endpoints(), p.prefix, func(cfg *clientv3.Config) {
 		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			if !outage.Load() {
-				return invoke(ctx, method, req, reply, cc, opts...)
+				// A read that is in flight when the outage begins could see the release, so it loses its reply.
+				if err := invoke(ctx, method, req, reply, cc, opts...); !outage.Load() {
+					return err
+				}
 			}
 			if time.Since(time.Unix(0, began.Load())) > 20*time.Second && outage.CompareAndSwap(true, false) {
 				healed <- time.Now()
@@ -323,9 +326,11 @@ func TestWaiterAfterLongOutage(t *testing.T) {
 	began.Store(time.Now().UnixNano())
 	outage.Store(true)
 	release(t, l)
-	at := <-healed
-	granted(t, w, time.Minute)
-	if d := time.Since(at); d > 6*time.Second { // the longest timeout is 5 s
+	granted(t, w, 20*time.Second+time.Minute)
+	if outage.Load() {
+		t.Fatal("the waiter got the lock during the outage")
+	}
+	if d := time.Since(<-healed); d > 6*time.Second { // the longest timeout is 5 s
 		t.Errorf("the waiter got the lock %v after the end of the outage", d)
 	}
 }
