@@ -29,8 +29,8 @@ func (r *urlRun) report(ctx context.Context, progress func(admin.ConformanceRepo
 	var mu sync.Mutex
 	report := admin.ConformanceReport{NotRun: len(Cases()), Planned: len(r.cases), Notes: r.notes}
 	progress(report)
-	notes, err := r.run(ctx, func(ctx context.Context, c Case, h Harness) (passed bool) {
-		failed, log := record(ctx, c, h)
+	notes, err := r.run(ctx, func(ctx context.Context, c Case, trials func(testing.TB)) (passed bool) {
+		failed, log := record(c.Name, trials)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -50,34 +50,27 @@ func (r *urlRun) report(ctx context.Context, progress func(admin.ConformanceRepo
 	return report, err
 }
 
-// record runs a case as a subtest would.
-func record(ctx context.Context, c Case, h Harness) (failed bool, log string) {
-	ctx, cancel := context.WithCancel(ctx)
-	t := &recorder{ctx: ctx, name: c.Name}
-	c.runUntil(ctx, t, h)
-	cancel()
-	for f := t.nextCleanup(); f != nil; f = t.nextCleanup() {
-		var wg sync.WaitGroup
-		wg.Go(f) // it may call Fatal
-		wg.Wait()
-	}
+// record calls trials as a subtest would.
+func record(name string, trials func(testing.TB)) (failed bool, log string) {
+	t := &recorder{ctx: context.Background(), name: name}
+	trials(t)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	const most = 2000 // a case that hangs logs all goroutines
 	return t.failed, fmt.Sprintf("%.*s", most, strings.Join(t.log, "\n"))
 }
 
-// A recorder is a testing.TB that needs no test binary. It lacks the methods that no case should
-// call, such as Skip, Setenv and TempDir.
+// A recorder is a testing.TB that needs no test binary. It leaves the methods that no case should
+// call, such as Skip, Setenv and TempDir, to its TB.
 type recorder struct {
-	testing.TB // nil; only so can a type implement the interface
+	testing.TB // nil outside of go test
 	ctx        context.Context
 	name       string
+	cleanups   cleanupStack
 
-	mu       sync.Mutex
-	failed   bool
-	log      []string
-	cleanups []func()
+	mu     sync.Mutex
+	failed bool
+	log    []string
 }
 
 func (t *recorder) Context() context.Context          { return t.ctx }
@@ -108,18 +101,4 @@ func (t *recorder) Failed() bool {
 	return t.failed
 }
 
-func (t *recorder) Cleanup(f func()) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.cleanups = append(t.cleanups, f)
-}
-
-// nextCleanup removes the latest cleanup function and returns it, or nil if there is none.
-func (t *recorder) nextCleanup() (f func()) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if n := len(t.cleanups); n > 0 {
-		f, t.cleanups = t.cleanups[n-1], t.cleanups[:n-1]
-	}
-	return f
-}
+func (t *recorder) Cleanup(f func()) { t.cleanups.push(f) }

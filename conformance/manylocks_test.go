@@ -3,6 +3,7 @@ package conformance_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"example.com/distlock/driver"
 )
@@ -11,7 +12,7 @@ import (
 func TestNeighborsMayLearnOfALossLate(t *testing.T) {
 	t.Parallel()
 	h := brokenDriver(sessions, func(d driver.Driver) driver.Driver { return uninformedNeighbors{d.(driver.SessionDriver)} })
-	runCase(t, "loss/shared-session-with-many-locks", h())
+	synctest.Test(t, func(t *testing.T) { runCase(t, "loss/shared-session-with-many-locks", h()) })
 }
 
 // uninformedNeighbors lets the neighbors of "second" find their loss at the next renewal.

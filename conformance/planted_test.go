@@ -255,8 +255,6 @@ const faultEnv = "DISTLOCK_CONFORMANCE_FAULT"
 
 // TestSuiteFindsFaults checks that the suite finds each planted fault. It runs each case in
 // a separate process, since the case must fail.
-//
-// It is not parallel: on a busy machine, its processes would starve the suites that must pass.
 func TestSuiteFindsFaults(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts a process for each fault")
@@ -282,7 +280,7 @@ func TestSuiteFindsFaults(t *testing.T) {
 }
 
 // TestNothingPlanted checks that the cases of TestSuiteFindsFaults fail because of their faults, and not because of
-// virtual time or a wrapper. It is not parallel, since all trials share a stall meter.
+// virtual time or a wrapper.
 func TestNothingPlanted(t *testing.T) {
 	for name, k := range map[string]struct {
 		harness func() conformance.Harness
@@ -300,24 +298,9 @@ func TestNothingPlanted(t *testing.T) {
 		for _, c := range conformance.CasesFor(k.harness()) {
 			if chosen.MatchString(c.Name) && slices.ContainsFunc(planted, func(p plantedFault) bool { return p.fails == c.Name }) {
 				t.Run(name+"/"+c.Name, func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) { c.Run(t, k.harness()) })
+					synctest.Test(t, func(t *testing.T) { c.RunOnce(t, k.harness()) })
 				})
 			}
-		}
-	}
-}
-
-// After a stall, a case runs again while the Clients of its first run still exist.
-func TestCasesWithFixedNamesCanRunAgain(t *testing.T) {
-	for _, c := range conformance.CasesFor(newMemory(queueing)) {
-		if c.Area() == "names" && !strings.Contains(c.Name, "growth") {
-			t.Run(c.Name, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					h := newMemory(queueing)
-					c.Run(t, h)
-					c.Run(t, h)
-				})
-			})
 		}
 	}
 }
@@ -360,7 +343,7 @@ func runCase(t *testing.T, name string, h conformance.Harness) {
 	t.Helper()
 	for _, c := range conformance.CasesFor(h) {
 		if c.Name == name {
-			c.Run(t, h)
+			c.RunOnce(t, h)
 			return
 		}
 	}

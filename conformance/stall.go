@@ -1,23 +1,16 @@
 package conformance
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
 
-// A stallMeter measures how long this process was stalled since the meter was started.
-type stallMeter struct{ began time.Time }
-
-// stalls has the delays of a timer that runs while there are meters. They share it, since
-// it takes CPU time.
-var stalls stallLog
-
+// A stallLog records when something that is done again and again has taken longer than usual.
 type stallLog struct {
 	mu     sync.Mutex
-	meters int
-	quit   chan struct{}
-	last   time.Time // when this process was last seen running
-	list   []stall
+	due    time.Time // when the present step should end; zero before the first
+	stalls []stall
 }
 
 type stall struct {
@@ -25,37 +18,35 @@ type stall struct {
 	length time.Duration
 }
 
-const stallStep, stallNoise = 2 * time.Millisecond, time.Millisecond
+// stallNoise is the length below which a delay is no stall.
+const stallNoise = time.Millisecond
 
-// startStallMeter returns a meter, which the caller must stop.
-func startStallMeter() stallMeter {
-	stalls.mu.Lock()
-	defer stalls.mu.Unlock()
-	if stalls.meters++; stalls.meters == 1 {
-		stalls.quit, stalls.last, stalls.list = make(chan struct{}), time.Now(), nil
-		go stalls.watch(stalls.quit)
-	}
-	return stallMeter{time.Now()}
+// expect ends the present step, and begins one that should take no longer than usual.
+func (l *stallLog) expect(usual time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.stalls = append(l.stalls, l.present()...)
+	l.due = time.Now().Add(usual)
 }
 
-func (stallMeter) stop() {
-	stalls.mu.Lock()
-	defer stalls.mu.Unlock()
-	if stalls.meters--; stalls.meters == 0 {
-		close(stalls.quit)
+// present returns the stall that is still going on, if there is one. The mutex is held.
+func (l *stallLog) present() []stall {
+	now := time.Now()
+	if late := now.Sub(l.due); !l.due.IsZero() && late >= stallNoise {
+		return []stall{{now, late}}
 	}
+	return nil
 }
 
-// worst returns the largest sum of stalls within any period of length span. With a span of
+// worst returns the largest sum of the stalls after since, within any period of length span. With a span of
 // 0, it returns the longest single stall.
-func (m stallMeter) worst(span time.Duration) (worst time.Duration) {
-	stalls.mu.Lock()
-	defer stalls.mu.Unlock()
-	stalls.note() // after a stall, the caller may run before watch does
+func (l *stallLog) worst(since time.Time, span time.Duration) (worst time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	var recent []stall
 	var sum time.Duration
-	for _, s := range stalls.list {
-		if s.length = min(s.length, s.end.Sub(m.began)); s.length <= 0 {
+	for _, s := range slices.Concat(l.stalls, l.present()) {
+		if s.length = min(s.length, s.end.Sub(since)); s.length <= 0 {
 			continue
 		}
 		recent = append(recent, s)
@@ -67,28 +58,4 @@ func (m stallMeter) worst(span time.Duration) (worst time.Duration) {
 		worst = max(worst, sum)
 	}
 	return worst
-}
-
-func (l *stallLog) watch(quit <-chan struct{}) {
-	tick := time.NewTicker(stallStep)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			l.mu.Lock()
-			l.note()
-			l.mu.Unlock()
-		case <-quit:
-			return
-		}
-	}
-}
-
-// note records that this process is running. The mutex is held.
-func (l *stallLog) note() {
-	now := time.Now()
-	if late := now.Sub(l.last) - stallStep; late >= stallNoise {
-		l.list = append(l.list, stall{now, late})
-	}
-	l.last = now
 }

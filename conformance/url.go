@@ -20,8 +20,8 @@ import (
 // connections. Make sure that they are free: only distlock check -conformance asks the server.
 //
 // On Redis, the URL's prefix may have at most 46 bytes, and the cleanup and each list or count walk through all keys.
-// If a list is refused or takes over 2 s, the cases that list or count do not run. On an overloaded machine, cases
-// can fail although the server is right.
+// If a list is refused or takes over 2 s, the cases that list or count do not run. A case that a stall has
+// spoiled runs again, as in [Run].
 //
 // On ZooKeeper, one case waits until the server removes empty directories, which it does once a minute by default.
 // If only these are left after 90 s, the case passes, and the log says that the server keeps them.
@@ -60,14 +60,14 @@ func RunURL(t *testing.T, url string, areas ...string) {
 	for _, note := range r.notes {
 		t.Log(note)
 	}
-	notes, err := r.run(ctx, func(ctx context.Context, c Case, h Harness) (passed bool) {
+	notes, err := r.run(ctx, func(ctx context.Context, c Case, trials func(testing.TB)) (passed bool) {
 		return t.Run(c.Name, func(t *testing.T) {
 			defer func() {
 				if ctx.Err() == nil { // otherwise a failure says nothing about the server
 					c.logRule(t)
 				}
 			}()
-			c.runUntil(ctx, t, h)
+			trials(t)
 		})
 	})
 	for _, note := range notes {

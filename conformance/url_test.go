@@ -216,8 +216,7 @@ func (g growing) Count(context.Context) (admin.Count, error) {
 	return *g.count, nil
 }
 
-// A server that keeps empty directories gets a note. They excuse no other keys. The test is not parallel,
-// since all trials share a stall meter, which must run in virtual time here.
+// A server that keeps empty directories gets a note. They excuse no other keys.
 func TestKeptDirectories(t *testing.T) {
 	for step, failed := range map[admin.Count]int{{Keys: 50, EmptyDirs: 50}: 0, {Keys: 50, EmptyDirs: 49}: 1} {
 		synctest.Test(t, func(t *testing.T) {

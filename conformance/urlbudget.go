@@ -53,17 +53,17 @@ func (b *budget) atOnce(wanted, connections int) int {
 
 // scheduleWithinBudget is like schedule, but a case that did not fit beside the others runs again alone.
 // It returns the cases that did not fit then either.
-func scheduleWithinBudget(cases []Case, w workers, run func(Case) (fitted bool)) []Case {
+func scheduleWithinBudget(cases []Case, w workers, run func(c Case, awaitQuiet func()) (fitted bool)) []Case {
 	var mu sync.Mutex
 	var again []Case
-	schedule(cases, w, func(c Case) {
-		if !run(c) {
+	schedule(cases, w, func(c Case, awaitQuiet func()) {
+		if !run(c, awaitQuiet) {
 			mu.Lock()
 			defer mu.Unlock()
 			again = append(again, c)
 		}
 	})
-	return slices.DeleteFunc(again, run)
+	return slices.DeleteFunc(again, func(c Case) bool { return run(c, alreadyQuiet) })
 }
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	"example.com/distlock"
@@ -267,9 +268,9 @@ func (r *urlRun) choose(areas []string) {
 	}
 }
 
-// run calls runCase for each case, and then removes their data. It stops early if ctx ends or the
+// run calls runCase for each case, which must call trials, and then removes their data. It stops early if ctx ends or the
 // server no longer answers. The notes are new ones.
-func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Harness) (passed bool)) (notes []string, err error) {
+func (r *urlRun) run(ctx context.Context, runCase func(ctx context.Context, c Case, trials func(testing.TB)) (passed bool)) (notes []string, err error) {
 	w := usualWorkers
 	switch s := r.url.Scheme; {
 	case s.Name == "zookeeper", s.Opaque: // by default, ZooKeeper allows 60 connections from a machine, and PostgreSQL 100 in all
@@ -280,34 +281,32 @@ func (r *urlRun) run(ctx context.Context, runCase func(context.Context, Case, Ha
 	w = workers{waiting: r.budget.atOnce(w.waiting, 4), busy: r.budget.atOnce(w.busy, 20)}
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	var failed atomic.Bool
-	meter := startStallMeter()
-	defer meter.stop()
-	tooLarge := scheduleWithinBudget(r.cases, w, func(c Case) (fitted bool) {
+	m := new(monitor)
+	defer m.watchProcess()()
+	stopWatching := m.watchServer(running, nil, r.harness(*r.newScope(), func(error) {}))
+	tooLarge := scheduleWithinBudget(r.cases, w, func(c Case, awaitQuiet func()) (fitted bool) {
 		ctx, stopCase := context.WithCancelCause(running)
 		defer stopCase(nil)
-		if running.Err() != nil || runCase(ctx, c, r.harness(*r.newScope(), stopCase)) || running.Err() != nil {
+		trials := func(t testing.TB) { c.runTrials(ctx, t, r.harness(*r.newScope(), stopCase), m, awaitQuiet) }
+		if running.Err() != nil || runCase(ctx, c, trials) || running.Err() != nil {
 			return true
 		}
 		if ctx.Err() != nil {
 			return false
 		}
-		failed.Store(true)
 		if err := persist(running, func() error { return r.probe(running, nil) }); err != nil {
 			stop(fmt.Errorf("%s no longer works: %w", r.url, err))
 		}
 		return true
 	})
+	stopWatching()
+	r.addLateNote(m.summary(len(r.cases) - len(tooLarge)))
 	if len(tooLarge) > 0 {
 		r.addLateNote(fmt.Sprintf("not run: %d that need more connections than %d", len(tooLarge), r.budget.size))
 	}
 	r.mu.Lock()
 	notes = r.lateNotes
 	r.mu.Unlock()
-	if stalled := meter.worst(r.ttl); failed.Load() && stalled > r.ttl/2 {
-		notes = append(notes, fmt.Sprintf("this process was stalled for %v within one TTL, so cases may have failed because its machine is overloaded",
-			stalled.Round(time.Millisecond)))
-	}
 	stopped, timeout := context.Cause(running), wipeTimeout
 	if stopped != nil && ctx.Err() == nil {
 		timeout = 4 * answerTimeout // the server may come back
