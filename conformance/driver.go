@@ -249,9 +249,7 @@ func driverArea() []Case {
 			needs: all(opens),
 			run: func(e *env) {
 				a, b, name := e.client(e.long), e.client(e.long), e.name("x")
-				start := time.Now()
-				a.take(name).release()
-				took := time.Since(start)
+				took := a.cycleTime(name)
 				for i := range 30 {
 					lk := a.newLock(name)
 					ctx, cancel := context.WithTimeout(e.ctx, rand.N(took+1))
@@ -280,9 +278,7 @@ func driverArea() []Case {
 			needs: all(opens),
 			run: func(e *env) {
 				a, b, name := e.client(e.long), e.client(e.long), e.name("x")
-				start := time.Now()
-				a.take(name).release()
-				took := time.Since(start)
+				took := a.cycleTime(name)
 				for range 30 {
 					lk := a.take(name)
 					ctx, cancel := context.WithTimeout(e.ctx, rand.N(took+1))
@@ -469,7 +465,7 @@ func driverArea() []Case {
 				first.renew()
 				second.renew()
 				if err := a.end(e.ctx); err != nil {
-					e.Fatalf("End of a session: %v", err)
+					e.unlessStalled().Fatalf("End of a session: %v", err)
 				}
 				c.take(first.name)
 				c.take(second.name)

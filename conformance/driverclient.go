@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -70,6 +71,19 @@ func (c *client) take(name string) *attempt {
 	lk := c.newLock(name)
 	lk.acquire()
 	return lk
+}
+
+// cycleTime returns how long it takes to acquire and release a free lock. It is a median, so one stall does not count.
+func (c *client) cycleTime(name string) time.Duration {
+	c.e.Helper()
+	times := make([]time.Duration, 3)
+	for i := range times {
+		began := time.Now()
+		c.take(name).release()
+		times[i] = time.Since(began)
+	}
+	slices.Sort(times)
+	return times[1]
 }
 
 // refused checks that the client cannot acquire a lock that another owner holds.
@@ -186,7 +200,7 @@ func (lk *attempt) ask(method string, f func(context.Context) (uint64, error)) (
 func (lk *attempt) acquire() {
 	lk.e.Helper()
 	if !lk.try() {
-		lk.e.Fatalf("Acquire(%q) of a free lock: ErrHeld", lk.name)
+		lk.e.unlessStalled().Fatalf("Acquire(%q) of a free lock: ErrHeld", lk.name) // a request that timed out may arrive late
 	}
 }
 

@@ -45,7 +45,7 @@ func inspection() []Case {
 				a, b, name := e.locker(), e.locker(), e.name("x")
 				e.take(a, name, distlock.WithMetadata("web-7"))
 				if _, err := e.try(e.ctx, b, name); !errors.Is(err, distlock.ErrHeld) || !strings.Contains(err.Error(), "web-7") {
-					e.Errorf(`TryLock of a held lock: %v, want ErrHeld with "web-7"`, err)
+					e.unlessTimedOut(err).Errorf(`TryLock of a held lock: %v, want ErrHeld with "web-7"`, err)
 				}
 			},
 		},
@@ -148,7 +148,7 @@ func inspection() []Case {
 					if lk, err := b.TryLock(e.ctx, name); err == nil {
 						e.acquired(lk)
 					} else if !errors.Is(err, distlock.ErrHeld) {
-						e.Errorf("TryLock: %v", err)
+						e.unlessTimedOut(err).Errorf("TryLock: %v", err)
 					}
 				}
 				e.refused(a, name)

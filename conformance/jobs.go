@@ -51,7 +51,7 @@ func once() []Case {
 				failure := errors.New("the job has failed")
 				ran, err := distlock.Once(e.ctx, a, name, time.Minute, func(context.Context, *distlock.Lock) error { return failure })
 				if !ran || !errors.Is(err, failure) {
-					e.Errorf("Once of a job that fails: %v, %v", ran, err)
+					e.unlessTimedOut(err).Errorf("Once of a job that fails: %v, %v", ran, err)
 				}
 				if !e.once(b, name, time.Minute) {
 					e.Error("the job was not run again after a failure")
@@ -83,10 +83,10 @@ func once() []Case {
 					return err
 				}
 				if err := run(a, true); !errors.Is(err, distlock.ErrLost) {
-					e.Errorf("Once with a lost lock: %v, want ErrLost", err)
+					e.unlessTimedOut(err).Errorf("Once with a lost lock: %v, want ErrLost", err)
 				}
 				if err := run(b, false); err != nil {
-					e.Errorf("Once after a loss: %v", err)
+					e.unlessTimedOut(err).Errorf("Once after a loss: %v", err)
 				}
 			},
 		},

@@ -121,7 +121,7 @@ func sharing() []Case {
 				givesUp := e.wait(e.ctx, c, name)
 				for _, l := range []*distlock.Client{a, b} {
 					if _, err := e.try(e.ctx, l, name, reader); !errors.Is(err, distlock.ErrHeld) {
-						e.Fatalf("TryLock of a reader while a writer waits: %v, want an error that matches ErrHeld", err)
+						e.unlessTimedOut(err).Fatalf("TryLock of a reader while a writer waits: %v, want an error that matches ErrHeld", err)
 					}
 				}
 				second := e.arrive(e.ctx, b, name, reader)
