@@ -53,7 +53,7 @@ func TestInstalledWalk(t *testing.T) {
 	}
 
 	m = newModule(t, server.Addr())
-	m.save(blocks(t, "README.md", "go")[0])
+	m.save(blocks(t, "README.md", "go")[1])
 	if out := m.shell(blocks(t, "README.md", "sh")[1]); strings.Count(out, "result: <nil>") != 2 {
 		t.Errorf("the README's program must succeed in memory and on Redis:\n%s", out)
 	}

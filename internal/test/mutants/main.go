@@ -11,8 +11,8 @@
 // in logins, dials, pools, pauses and the handling of overload are of that kind.
 //
 // To add a mutant, give it a name, a sentence, a quick test, and edits whose old text occurs once in its
-// file, which may be a Lua script. Check that the test fails because of that bug. `make test-short` checks that the
-// edits still apply. If they do not, put the same bug into the new code. Remove a mutant only if its bug can
+// file, which may be a Lua script. Check that the test fails because of that bug. This package's tests check that the
+// edits still apply, and that the test is not marked as slow. If they do not, put the same bug into the new code. Remove a mutant only if its bug can
 // no longer exist, or no longer does such harm.
 //
 // The command writes the overlay of one mutant, so that any test can be run against its bug:

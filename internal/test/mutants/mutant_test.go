@@ -24,8 +24,13 @@ func TestListFitsTheCode(t *testing.T) {
 		if _, ok := sources[m.pkg]; !ok {
 			sources[m.pkg] = readTests(t, m.pkg)
 		}
-		if test, _, _ := strings.Cut(m.test, "/"); !strings.Contains(sources[m.pkg], "\nfunc "+test+"(") {
+		test, _, _ := strings.Cut(m.test, "/")
+		_, body, found := strings.Cut(sources[m.pkg], "\nfunc "+test+"(t *testing.T) {")
+		if !found {
 			t.Errorf("%s: %s has no %s", m.name, m.pkg, test)
+		}
+		if strings.HasPrefix(strings.TrimSpace(body), "tier.Slow(") && test != "TestMySQL" {
+			t.Errorf("%s: %s is marked as slow, so .ci/run would miss this bug", m.name, test)
 		}
 	}
 }

@@ -15,7 +15,7 @@ func TestOneFailureIsRed(t *testing.T) {
 		t.Skip("-short: builds a test binary")
 	}
 	if os.Getenv("GOTESTSUM") == "" {
-		t.Skip("GOTESTSUM is not set: make test-extras does that")
+		t.Skip("GOTESTSUM is not set: make test-all does that")
 	}
 	const script, planted = "./test.sh", "./testdata/planted"
 	for _, file := range []string{script, planted + "/planted_test.go"} {
