@@ -271,7 +271,7 @@ func waiting() []Case {
 				a, b := e.locker(), e.locker()
 				lk := e.take(a, name)
 				var dead []*process
-				for range 3 {
+				for range 5 {
 					p := e.spawn(e.ttl)
 					p.send("lock", name, 0).waits()
 					dead = append(dead, p)
@@ -281,7 +281,11 @@ func waiting() []Case {
 					p.kill()
 				}
 				e.unlock(lk)
+				released := time.Now()
 				w.got()
+				if took := w.at.Sub(released); took > 4*e.ttl { // a server may look for expired sessions only now and then
+					e.unlessStalled().Errorf("%d killed waiters with a TTL of %v have blocked the next one for %v", len(dead), e.ttl, took)
+				}
 			},
 		},
 		{
