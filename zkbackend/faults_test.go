@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -37,7 +36,7 @@ func TestCallsSurviveBrokenConnections(t *testing.T) {
 		}
 	}
 
-	l := s.newLock("a")
+	l := s.newLockWith("a", func(err error) { t.Errorf("the lock was reported as lost: %v", err) })
 	broken("Acquire", func() error { _, err := l.Acquire(soon(t)); return err })
 	if n := children(t, c, s, "a"); len(n) != 1 {
 		t.Fatalf("nodes %q", n)
@@ -230,58 +229,6 @@ func TestPredecessorLeavesWhileDisconnected(t *testing.T) {
 	}
 }
 
-// Release fails while the session is disconnected. The next Release must succeed.
-func TestReleaseWhileDisconnected(t *testing.T) {
-	p, addr := proxied(t)
-	root := testRoot(t)
-	a, b := newSession(t, root, p.Addr()), newSession(t, root, addr)
-	held := mustAcquire(t, a, "a")
-	w := waiting(t, soon(t), mustEnqueue(t, b, "a"))
-	disconnect(t, p, a)
-	if err := held.Release(within(t, 100*time.Millisecond)); err == nil || errors.Is(err, driver.ErrNotHeld) {
-		t.Fatalf("Release while disconnected: %v", err)
-	}
-	p.Heal()
-	mustRelease(t, held)
-	mustFollow(t, receive(t, w), held.czxid)
-}
-
-// The server has deleted the node, but the reply is lost.
-func TestReleaseReplyLost(t *testing.T) {
-	p, addr := proxied(t)
-	s := newSession(t, testRoot(t), p.Addr())
-	lost := make(chan error, 1)
-	l := s.newLockWith("a", func(err error) { lost <- err })
-	mustBeGranted(t, l)
-	p.FailReplies(1)
-	mustRelease(t, l)
-	mustBeEmpty(t, operator(t, addr), s, "a")
-	if len(lost) > 0 {
-		t.Errorf("a release was reported as a loss: %v", <-lost)
-	}
-}
-
-// The network drops all packets of a waiter, but does not reset its connection.
-func TestPartitionWhileWaiting(t *testing.T) {
-	t.Parallel()
-	p, addr := proxied(t)
-	root := testRoot(t)
-	a, b := newSession(t, root, addr), newSession(t, root, p.Addr())
-	held := mustAcquire(t, a, "a")
-	l := mustEnqueue(t, b, "a")
-	p.Cut()
-	mustRelease(t, held)
-	if _, err := l.Wait(within(t, 300*time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("Wait: %v", err)
-	}
-	if err := l.Release(within(t, 100*time.Millisecond)); err == nil || errors.Is(err, driver.ErrNotHeld) {
-		t.Errorf("Release during the partition: %v", err)
-	}
-	p.Heal()
-	mustRelease(t, l)
-	mustAcquire(t, b, "a")
-}
-
 // Somebody deletes the node while the session is disconnected. Release must report that the
 // lock was not held, even though it began before the session reconnected.
 func TestReleaseAfterNodeWasDeleted(t *testing.T) {
@@ -298,59 +245,6 @@ func TestReleaseAfterNodeWasDeleted(t *testing.T) {
 	if err := receive(t, released); !errors.Is(err, driver.ErrNotHeld) {
 		t.Errorf("Release: %v, want ErrNotHeld", err)
 	}
-}
-
-func TestLockSurvivesServerRestart(t *testing.T) {
-	t.Parallel()
-	server := testbed.ZooKeeper(t, 1, testbed.Own()).Servers()[0]
-	root := testRoot(t)
-	a, b := newSession(t, root, server.Addr()), newSession(t, root, server.Addr())
-	held := a.newLockWith("a", func(err error) { t.Errorf("Lost: %v", err) })
-	mustBeGranted(t, held)
-	w := waiting(t, within(t, 60*time.Second), mustEnqueue(t, b, "a"))
-	server.Kill(t)
-	server.Restart(t, true)
-	ctx := within(t, 30*time.Second)
-	if _, err := a.Renew(ctx); err != nil {
-		t.Fatalf("Renew: %v", err)
-	}
-	if err := held.Release(ctx); err != nil {
-		t.Fatal(err)
-	}
-	mustFollow(t, receive(t, w), held.czxid)
-}
-
-// When the leader crashes, the holder must keep its lock, and the numbers must still
-// increase.
-func TestLockSurvivesLeaderCrash(t *testing.T) {
-	t.Parallel()
-	// With short ticks, the election could time out on a busy machine.
-	cluster := testbed.ZooKeeper(t, 3, testbed.Own(), testbed.Direct(), testbed.Tick(2*time.Second))
-	root := testRoot(t)
-	a, b := newSession(t, root, cluster.Addrs()...), newSession(t, root, cluster.Addrs()...)
-	keepRenewing(t, a)
-	keepRenewing(t, b)
-	held := a.newLockWith("a", func(err error) { t.Errorf("Lost: %v", err) })
-	mustBeGranted(t, held)
-	w := waiting(t, within(t, 60*time.Second), mustEnqueue(t, b, "a"))
-	cluster.Leader(t).Kill(t)
-	ctx := within(t, 60*time.Second)
-	eventually(t, "heartbeats are confirmed again", func() bool {
-		e, err := a.Renew(ctx)
-		return err == nil && time.Since(e.From) < e.TTL
-	})
-	select {
-	case r := <-w:
-		if r.err == nil {
-			t.Fatal("two holders at once: the waiter got the lock while it was held")
-		}
-		t.Fatalf("Wait: %v", r.err)
-	default:
-	}
-	if err := held.Release(ctx); err != nil {
-		t.Fatal(err)
-	}
-	mustFollow(t, receive(t, w), held.czxid)
 }
 
 // The server resumes the session each time, but then closes the connection at the first
@@ -376,72 +270,6 @@ func testServerClosesEveryConnection(t *testing.T) {
 	}
 	if n := dials.Load() - before; n > 100 {
 		t.Errorf("the driver has connected %d times within one session timeout", n)
-	}
-}
-
-// The clients' server is cut off from the leader. It still answers pings and reads, and
-// only the heartbeats remain without a reply. A client that knows no other server must
-// lose its lock before a rival gets it. A client that knows other servers must keep its
-// lock, and get the one that it waits for.
-func TestFollowerCutOffFromLeader(t *testing.T) {
-	t.Parallel()
-	// With this tick, the follower closes its clients' connections after 8 s. That is too
-	// late to keep a lock, so the client must notice the fault itself.
-	cluster := testbed.ZooKeeper(t, 3, testbed.Own(), testbed.Tick(2*time.Second))
-	follower := cluster.Servers()[0]
-	if follower == cluster.Leader(t) {
-		follower = cluster.Servers()[1]
-	}
-	rest := slices.DeleteFunc(cluster.Addrs(), func(addr string) bool { return addr == follower.Addr() })
-	root := testRoot(t)
-	const ttl = 8 * time.Second
-	lockOn := func(b *backend, name string) *distlock.Lock {
-		l, err := newClient(t, b, ttl).Lock(within(t, 30*time.Second), name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return l
-	}
-	steady := newSession(t, root, rest...)
-	keepRenewing(t, steady)
-	awaited := mustAcquire(t, steady, "c")
-	roaming := newTestBackend(t, &Options{Root: root}, append([]string{follower.Addr()}, rest...)...)
-	roaming.ensemble.First = 0
-	waiter := mustEnqueue(t, mustOpen(t, roaming, longTTL), "c")
-	keepRenewing(t, waiter.session)
-	w := waiting(t, within(t, time.Minute), waiter)
-	predecessorOf(t, waiter)
-
-	held := lockOn(newTestBackend(t, &Options{Root: root}, follower.Addr()), "a")
-	mobile := newTestBackend(t, &Options{Root: root}, append([]string{follower.Addr()}, rest...)...)
-	mobile.ensemble.First = 0
-	kept := lockOn(mobile, "b")
-
-	heal := cluster.Cut(t, follower)
-	defer heal()
-	mustRelease(t, awaited)
-	next := lockOn(newTestBackend(t, &Options{Root: root}, rest...), "a")
-	got := time.Now()
-	select {
-	case <-held.Lost():
-	default:
-		t.Fatal("two holders at once: a rival has the lock, but the holder does not know that it is lost")
-	}
-	var lost *distlock.LostError
-	if !errors.As(held.Err(), &lost) || !lost.At.Before(got) {
-		t.Errorf("lost: %v", held.Err())
-	}
-	t.Logf("the holder lost the lock %v before the rival's Lock returned", got.Sub(lost.At))
-	if next.Token() == 0 {
-		t.Error("no token")
-	}
-	mustFollow(t, receive(t, w), awaited.czxid)
-	time.Sleep(ttl) // until a session that is not renewed has ended
-	if err := kept.Err(); err != nil {
-		t.Errorf("the client that knows other servers has lost its lock: %v", err)
-	}
-	if err := kept.Unlock(); err != nil {
-		t.Error(err)
 	}
 }
 

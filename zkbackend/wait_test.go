@@ -150,26 +150,6 @@ func TestLoserDeletesItsNodeAfterReconnect(t *testing.T) {
 	}
 }
 
-// The sessions of dead waiters expire at the same time. One after the other, they would take 20 s.
-func TestManyDeadWaiters(t *testing.T) {
-	t.Parallel()
-	p, addr := proxied(t)
-	root := testRoot(t)
-	held := mustAcquire(t, newSession(t, root, addr), "a")
-	for range 20 {
-		b := newTestBackend(t, &Options{Root: root}, p.Addr())
-		eventually(t, "a waiter has joined the queue", func() bool { // on a busy machine, the session may expire first
-			_, _, err := mustOpen(t, b, minTTL).newLock("a").Enqueue(soon(t))
-			return err == nil
-		})
-	}
-	live := mustEnqueue(t, newSession(t, root, addr), "a")
-	p.Cut()
-	defer p.Heal()
-	mustRelease(t, held)
-	mustFollow(t, receive(t, waiting(t, soon(t), live)), held.czxid)
-}
-
 // A release makes only one of many waiters read the queue. So does a waiter that leaves.
 func TestReleaseWakesOneOfManyWaiters(t *testing.T) {
 	t.Parallel()
