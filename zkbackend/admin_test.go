@@ -9,6 +9,7 @@ import (
 
 	"example.com/distlock/conformance"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // urlAndNodes returns a URL with a new chroot that is prepared as an operator would, and a function
@@ -56,6 +57,7 @@ func TestWipeRemovesOnlyItsOwnParents(t *testing.T) {
 }
 
 func TestRunURLLeavesNothing(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url, keys := urlAndNodes(t)
 	backendtest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })

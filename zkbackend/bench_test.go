@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/harness/testbed"
 )
 
 // BenchmarkNewNames compares 64 callers that reuse their names with 64 of which some or all cycles have a
 // new name. The loads take turns, so that a server that is warming up favors none.
 func BenchmarkNewNames(b *testing.B) {
 	const callers, cycles = 64, 100
-	c := newClient(b, newTestBackend(b, &Options{Root: testRoot(b)}, single(b)), longTTL)
+	c := newClient(b, newHastyBackend(b, &Options{Root: testRoot(b)}, testbed.ZooKeeper(b, 1).Addrs()...), shortTTL)
 	var orders atomic.Int64
 	run := func(isNew func(cycle int) bool) time.Duration {
 		began := time.Now()

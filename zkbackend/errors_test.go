@@ -41,7 +41,7 @@ func TestErrorsShortenLongInputs(t *testing.T) {
 // strict returns a server that demands credentials of the scheme digest, and enforces quotas.
 func strict(t testing.TB) *testbed.Server {
 	t.Helper()
-	return testbed.ZooKeeper(t, 1, testbed.Tick(patientTTL/20),
+	return testbed.ZooKeeper(t, 1, grantsLongTTL,
 		testbed.ZooKeeperConfig("enforce.auth.enabled=true", "enforce.auth.schemes=digest", "enforceQuota=true")).Servers()[0]
 }
 
@@ -109,13 +109,13 @@ func TestTLSMismatch(t *testing.T) {
 	}
 	for says, server := range map[string]*tls.Config{"RootCAs": unknown, "client has a certificate": mutual, "TLS versions": old} {
 		for _, o := range []*Options{{TLS: trusting}, {Dial: (&tls.Dialer{Config: trusting}).DialContext}} {
-			b := newTestBackend(t, o, front(server), "127.0.0.1:1") // the same host
+			b := refuseDown(newTestBackend(t, o, front(server), downHere))
 			if err := refusalOf(t, b); !task.IsPermanent(err) || !mentions(err, says) {
 				t.Errorf("%s: %v", says, err)
 			}
 		}
 	}
-	restarting := newTestBackend(t, &Options{TLS: trusting}, front(unknown), "127.0.0.2:1")
+	restarting := refuseDown(newTestBackend(t, &Options{TLS: trusting}, front(unknown), downElsewhere))
 	if err := restarting.Check(soon(t)); err == nil || task.IsPermanent(err) {
 		t.Errorf("another server may come back: %v", err)
 	}

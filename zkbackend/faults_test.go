@@ -14,6 +14,8 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
@@ -69,19 +71,20 @@ func TestCallsSurviveBrokenConnections(t *testing.T) {
 // A server accepts requests but does not reply. After about a second the driver must turn
 // to another server, for each kind of request and even if the session timeout is long.
 func TestDriverLeavesSilentServer(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
-	const ttl = patientTTL
-	server := patient(t)
+	const ttl = longTTL
+	server := sharedServer(t).Servers()[0]
 	for _, call := range []string{"OpenSession", "Acquire", "Release", "Renew"} {
 		t.Run(call, func(t *testing.T) {
 			t.Parallel()
 			first, second := server.Proxy(t), server.Proxy(t)
-			b := newTestBackend(t, &Options{Root: testRoot(t)}, first.Addr(), second.Addr())
+			b := newHastyBackend(t, &Options{Root: testRoot(t)}, first.Addr(), second.Addr())
 			b.ensemble.First = 0
 			var s *session
 			var l *lock
 			if call != "OpenSession" {
-				s = mustOpen(t, b, ttl)
+				s = mustOpenHasty(t, b, ttl)
 				l = mustAcquire(t, s, "a")
 			}
 			first.Cut()
@@ -106,6 +109,7 @@ func TestDriverLeavesSilentServer(t *testing.T) {
 
 // These tests do little but wait. With t.Parallel, only one for each processor would run at a time.
 func TestBadNetwork(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	var wg sync.WaitGroup
 	for name, test := range map[string]func(*testing.T){
@@ -129,16 +133,17 @@ func testSlowServer(t *testing.T) {
 	root := testRoot(t)
 	newSession(t, root, addr)       // creates the root
 	p.Delay(600 * time.Millisecond) // a round trip takes longer than the initial timeout of one second
-	b := newTestBackend(t, &Options{Root: root}, p.Addr())
+	b := newHastyBackend(t, &Options{Root: root}, p.Addr())
 	var s driver.Session
 	eventually(t, "a session is open", func() (ok bool) {
 		var err error
-		s, _, err = b.OpenSession(soon(t), longTTL)
+		s, _, err = b.OpenSession(soon(t), shortTTL)
 		return err == nil
 	})
 	conns := p.Stats().Conns
 	for range 3 {
-		mustRenew(t, s.(*session))
+		_, err := s.Renew(soon(t))
+		expect.NoError(t, err)
 	}
 	if n := p.Stats().Conns - conns; n > 0 {
 		t.Errorf("the driver has reconnected %d times", n)
@@ -158,7 +163,7 @@ func testOnlyServerStalls(t *testing.T) {
 				requests.once(opCreate, func() error { stalled.Cut(); return nil })
 			}
 			var dials atomic.Int32
-			b := newTestBackend(t, &Options{Root: testRoot(t), Dial: func(ctx context.Context, network, direct string) (net.Conn, error) {
+			b := newHastyBackend(t, &Options{Root: testRoot(t), Dial: func(ctx context.Context, network, direct string) (net.Conn, error) {
 				if dials.Add(1) == 1 {
 					return requests.dial(ctx, network, stalled.Addr())
 				}
@@ -173,15 +178,16 @@ func testOnlyServerStalls(t *testing.T) {
 // The driver must reconnect soon after a short outage, such as the election of a leader.
 // So it must try often at the beginning of an outage.
 func TestDriverReconnectsOftenInShortOutage(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	p, _ := proxied(t)
-	s := newSession(t, testRoot(t), p.Addr())
-	time.Sleep(longTTL / 4) // the age of the session must not affect the pauses
+	s := mustOpen(t, newTestBackend(t, &Options{Root: testRoot(t)}, p.Addr()), shortTTL)
+	time.Sleep(shortTTL / 4) // the age of the session must not affect the pauses
 	disconnect(t, p, s)
 	before, began := p.Stats().Conns, time.Now()
 	const perAttempt = 3 // or more, since a single address is tried on three connections
 	eventually(t, "the driver has tried to connect a dozen times", func() bool { return p.Stats().Conns >= before+12*perAttempt })
-	if took := time.Since(began); took > longTTL/4 {
+	if took := time.Since(began); took > shortTTL/4 {
 		t.Errorf("a dozen attempts to connect took %v", took)
 	}
 }
@@ -254,7 +260,7 @@ func testServerClosesEveryConnection(t *testing.T) {
 	addr := single(t)
 	tp := new(tap)
 	var dials atomic.Int64
-	b := newTestBackend(t, &Options{Root: testRoot(t), Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+	b := newHastyBackend(t, &Options{Root: testRoot(t), Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 		dials.Add(1)
 		return tp.dial(ctx, network, addr)
 	}}, addr)
@@ -277,15 +283,15 @@ func testServerClosesEveryConnection(t *testing.T) {
 // session away from the one before. The session must settle on one server nevertheless. The same
 // goes for the three connections to a single address.
 func testOverlappingHandshakes(t *testing.T, addresses int) {
-	server := patient(t)
+	server := sharedServer(t).Servers()[0]
 	var addrs []string
 	var proxies []*faultproxy.Proxy
 	for range addresses {
 		p := server.Proxy(t)
 		addrs, proxies = append(addrs, p.Addr()), append(proxies, p)
 	}
-	b := newTestBackend(t, &Options{Root: testRoot(t)}, addrs...)
-	s := mustOpen(t, b, patientTTL)
+	b := newHastyBackend(t, &Options{Root: testRoot(t)}, addrs...)
+	s := mustOpenHasty(t, b, longTTL)
 	for _, p := range proxies {
 		p.Delay(550 * time.Millisecond) // a round trip takes longer than the head start
 	}
@@ -299,25 +305,27 @@ func testOverlappingHandshakes(t *testing.T, addresses int) {
 }
 
 func TestServersRefuseConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
-	backendtest.RunOutages(t, []*testbed.Server{patient(t)}, func(_ *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
+	backendtest.RunOutages(t, sharedServer(t).Servers(), func(_ *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
 		return New(addrs, &Options{Root: "/" + prefix}, opts...)
 	})
 }
 
 func TestServerWithoutItsDataCausesWarning(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server, warnings := testbed.ZooKeeper(t, 1, testbed.Own()).Servers()[0], make(chan error, 10)
 	b := newTestBackend(t, &Options{Root: testRoot(t)}, server.Addr())
 	b.OnWarning(func(err error) { warnings <- err })
-	s := mustOpen(t, b, longTTL)
+	s := mustOpen(t, b, shortTTL)
 	for range 20 {
 		mustRelease(t, mustAcquire(t, s, "a"))
 	}
 	_, lost := acquireWithMetadata(t, s, "a", "")
 	server.Restart(t, false)
 	receive(t, lost)
-	s = mustOpen(t, b, longTTL)
+	s = mustOpen(t, b, shortTTL)
 	mustAcquire(t, s, "a")
 	mustAcquire(t, s, "b")
 	if n := len(warnings); n != 1 || !mentions(<-warnings, "Generation") {

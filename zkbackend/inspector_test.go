@@ -15,7 +15,7 @@ import (
 
 func TestInspectsShareOneSession(t *testing.T) {
 	t.Parallel()
-	p := patient(t).Proxy(t)
+	p, _ := proxied(t)
 	b := newTestBackend(t, &Options{Root: testRoot(t)}, p.Addr())
 	var wg sync.WaitGroup
 	const calls = 100
@@ -79,7 +79,7 @@ func TestInspectAfterSessionHasExpired(t *testing.T) {
 func TestInspectsShareFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newTestBackend(t, &Options{Root: "/a", Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		b := newHastyBackend(t, &Options{Root: "/a", Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}}, "a:1")
@@ -101,7 +101,7 @@ func TestInspectsShareFailure(t *testing.T) {
 func TestInspectorPausesAfterFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := newTestBackend(t, &Options{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, errCut }}, "a:1")
+		b := newHastyBackend(t, &Options{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, errCut }}, "a:1")
 		began := time.Now()
 		for i := range 5 {
 			if _, err := b.Inspect(t.Context(), "a"); !errors.Is(err, errCut) || time.Since(began) != time.Duration(i)*openingGap {

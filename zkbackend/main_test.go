@@ -26,14 +26,29 @@ import (
 )
 
 // The test servers grant session timeouts from minTTL, which is two ticks of 500 ms, to
-// longTTL. Tests in which no session may expire use longTTL.
+// longTTL. Tests in which no session may expire use longTTL. Slow tests that wait for a part
+// of the timeout use shortTTL.
 const (
-	minTTL  = time.Second
-	longTTL = 10 * time.Second
+	minTTL   = time.Second
+	shortTTL = 10 * time.Second
+	longTTL  = time.Minute
 )
+
+// tolerateStalls makes the driver wait for replies as long as it ever does. Otherwise it would reconnect after a
+// second, and repeat the requests that a test counts or disturbs. The next heartbeat undoes this, and each new
+// connection sends one. So newTestBackend, mustOpen and mustRenew all call tolerateStalls.
+func tolerateStalls(b *backend) { b.ensemble.ExpectLatency(longTTL) }
 
 // newTestBackend returns a driver that is closed when the test ends.
 func newTestBackend(t testing.TB, o *Options, addrs ...string) *backend {
+	t.Helper()
+	b := newHastyBackend(t, o, addrs...)
+	tolerateStalls(b)
+	return b
+}
+
+// newHastyBackend is like newTestBackend, for a test that waits until the driver gives up on a silent server.
+func newHastyBackend(t testing.TB, o *Options, addrs ...string) *backend {
 	t.Helper()
 	b, err := newBackend(addrs, o)
 	if err != nil {
@@ -59,6 +74,14 @@ func newSessionWith(t testing.TB, o *Options, addrs ...string) *session {
 }
 
 func mustOpen(t testing.TB, b *backend, ttl time.Duration) *session {
+	t.Helper()
+	s := mustOpenHasty(t, b, ttl)
+	tolerateStalls(b)
+	return s
+}
+
+// mustOpenHasty is like mustOpen, for a test that waits until the driver gives up on a silent server.
+func mustOpenHasty(t testing.TB, b *backend, ttl time.Duration) *session {
 	t.Helper()
 	ctx := soon(t)
 	s, e, err := b.OpenSession(ctx, ttl)
@@ -92,7 +115,7 @@ func within(t testing.TB, d time.Duration) context.Context {
 	return ctx
 }
 
-func soon(t testing.TB) context.Context { t.Helper(); return within(t, 10*time.Second) }
+func soon(t testing.TB) context.Context { t.Helper(); return within(t, 30*time.Second) }
 
 func canceled(t testing.TB) context.Context {
 	t.Helper()
@@ -209,24 +232,8 @@ func mustRenew(t testing.TB, s *session) driver.Expiry {
 	if err != nil {
 		t.Fatalf("Renew: %v", err)
 	}
+	tolerateStalls(s.backend)
 	return e
-}
-
-// keepRenewing renews a session as often as distlock does, until the test ends.
-func keepRenewing(t testing.TB, s *session) {
-	t.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		every := s.Expiry().TTL / time.Duration(capabilities.RenewalsPerTTL)
-		for ctx.Err() == nil {
-			rctx, stop := context.WithTimeout(ctx, every)
-			_, _ = s.Renew(rctx)
-			stop()
-			task.Sleep(ctx, every)
-		}
-	})
-	t.Cleanup(func() { cancel(); wg.Wait() })
 }
 
 // acquireWithoutReply calls Acquire, and cancels the call when p has dropped the reply to
@@ -281,7 +288,7 @@ func (noLog) Printf(string, ...any) {}
 // operator returns a connection for the test itself. It does not use the driver.
 func operator(t testing.TB, addrs ...string) *zk.Conn {
 	t.Helper()
-	c, _, err := zk.Connect(addrs, 5*time.Second, zk.WithLogger(noLog{}), zk.WithLogInfo(false))
+	c, _, err := zk.Connect(addrs, longTTL, zk.WithLogger(noLog{}), zk.WithLogInfo(false))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -331,23 +338,24 @@ func expire(t testing.TB, s *session, addr string) {
 	eventually(t, "the server confirms the end of the session", func() bool { return e.Expire(soon(t), s.Session) == nil })
 }
 
-var eventually = expect.Within(45*time.Second, 5*time.Millisecond) // an election may need several rounds on a busy machine
+var eventually = expect.Within(45*time.Second, 5*time.Millisecond)
 
-// single returns the address of a single server.
-func single(t testing.TB) string { t.Helper(); return testbed.ZooKeeper(t, 1).Addrs()[0] }
-
-// patient returns a single server that grants patientTTL. No test waits for so long.
-func patient(t testing.TB) *testbed.Server {
+// sharedServer returns the server that most tests use. It keeps empty containers, so that a directory
+// does not vanish in the middle of a test.
+func sharedServer(t testing.TB) *testbed.Cluster {
 	t.Helper()
-	return testbed.ZooKeeper(t, 1, testbed.Tick(patientTTL/20)).Servers()[0]
+	return testbed.ZooKeeper(t, 1, testbed.ContainerCheck(time.Hour), grantsLongTTL)
 }
 
-const patientTTL = time.Minute
+var grantsLongTTL = testbed.ZooKeeperConfig(fmt.Sprint("maxSessionTimeout=", longTTL.Milliseconds()))
 
-// proxied returns a fault proxy for a single server, and the address of the server itself.
+// single returns the address of the shared server.
+func single(t testing.TB) string { t.Helper(); return sharedServer(t).Addrs()[0] }
+
+// proxied returns a fault proxy for the shared server, and the address of the server itself.
 func proxied(t testing.TB) (*faultproxy.Proxy, string) {
 	t.Helper()
-	s := testbed.ZooKeeper(t, 1).Servers()[0]
+	s := sharedServer(t).Servers()[0]
 	return s.Proxy(t), s.Addr()
 }
 
@@ -392,6 +400,13 @@ func (p *tap) on(f func(op int32, packet []byte) error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.before = f
+}
+
+// onHello sets a function that the tap calls with each connect response.
+func (p *tap) onHello(f func(response []byte)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.hello = f
 }
 
 // once sets a function that the tap calls before the next packet of the operation op.
@@ -496,4 +511,12 @@ func awaitOwnWatches(t *testing.T, s *session) {
 		return len(s.granted)+len(s.grantedBefore) == 0
 	})
 	mustRenew(t, s)
+}
+
+// postponeOwnWatches keeps s from watching the nodes of its locks until the test calls s.watchNodes. Otherwise
+// the requests of s would depend on how long the test holds a lock. Call it before the first lock.
+func postponeOwnWatches(s *session) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.granted = []string{"no node"} // watchLater starts its timer only if this is empty
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/test/expect"
 )
 
 // ZooKeeper does not delete marks by itself, so each Mark deletes the expired ones that it
@@ -20,17 +21,18 @@ func TestMarkDeletesExpiredMarks(t *testing.T) {
 	s, c := newSession(t, testRoot(t), addr), operator(t, addr)
 	const one, two = "job-88", "job-146" // their marks are in the same directory
 	first := mustAcquire(t, s, one)
-	if err := first.Mark(soon(t), time.Second); err != nil {
+	if err := first.Mark(soon(t), 10*time.Millisecond); err != nil {
 		t.Fatal(err)
 	}
 	dir := s.tree.marks(one)
 	if _, err := c.Create(dir+"/foreign", nil, zk.FlagPersistent, zk.WorldACL(zk.PermAll)); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(time.Second) // until the mark has expired
-	if done, err := first.Marked(soon(t)); done || err != nil {
-		t.Errorf("Marked after the mark has expired: %v, %v", done, err)
-	}
+	eventually(t, "the mark has expired", func() bool {
+		done, err := first.Marked(soon(t))
+		expect.NoError(t, err)
+		return !done
+	})
 	if err := mustAcquire(t, s, two).Mark(soon(t), time.Minute); err != nil {
 		t.Fatal(err)
 	}

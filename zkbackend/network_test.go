@@ -1,6 +1,7 @@
 package zkbackend
 
 import (
+	"context"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
@@ -8,6 +9,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -76,4 +78,22 @@ func certificate(t testing.TB, name string) (server, client *tls.Config) {
 	client = &tls.Config{RootCAs: x509.NewCertPool()}
 	client.RootCAs.AddCert(parsed)
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}}}, client
+}
+
+// These are the addresses of servers that are down, on the host of the test servers and on another one.
+const (
+	downHere      = "127.0.0.1:1"
+	downElsewhere = "127.0.0.2:1"
+)
+
+// refuseDown makes b's connections to downHere and downElsewhere fail, whatever listens there.
+func refuseDown(b *backend) *backend {
+	dial := b.ensemble.Dial
+	b.ensemble.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if addr == downHere || addr == downElsewhere {
+			return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
+		}
+		return dial(ctx, network, addr)
+	}
+	return b
 }

@@ -12,6 +12,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestInvalidArguments(t *testing.T) {
@@ -107,20 +109,22 @@ func TestChroot(t *testing.T) {
 // One name has the addresses of all servers. The client's server freezes, and later a new
 // one replaces them all.
 func TestOneNameForAllServers(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	serverTLS, clientTLS := certificate(t, "zk.test")
 	for name, c := range map[string]struct{ server, client *tls.Config }{"plain": {}, "TLS": {serverTLS, clientTLS}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			fronts, port := frontsOnOnePort(t, patient(t).Addr(), c.server, "127.0.0.1", "127.0.0.2", "127.0.0.3")
+			fronts, port := frontsOnOnePort(t, single(t), c.server, "127.0.0.1", "127.0.0.2", "127.0.0.3")
 			dns := testbed.DNS(t, "127.0.0.1", "127.0.0.2")
-			b := newTestBackend(t, &Options{Root: testRoot(t), TLS: c.client}, "zk.test.:"+port)
+			b := newHastyBackend(t, &Options{Root: testRoot(t), TLS: c.client}, "zk.test.:"+port)
 			b.ensemble.Resolver = dns.Resolver()
 			b.ensemble.First = 0
-			s := mustOpen(t, b, patientTTL)
+			s := mustOpenHasty(t, b, longTTL)
 			l := mustAcquire(t, s, "a")
 			fronts[0].Cut()
-			mustRenew(t, s)
+			_, err := s.Renew(soon(t))
+			expect.NoError(t, err)
 			dns.Set("127.0.0.3")
 			fronts[1].Cut()
 			mustRelease(t, l)

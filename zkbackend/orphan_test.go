@@ -64,11 +64,18 @@ func TestCreateReplyLost(t *testing.T) {
 func TestCreateArrivesLate(t *testing.T) {
 	t.Parallel()
 	p, addr := proxied(t)
-	s, c := newSession(t, testRoot(t), p.Addr()), operator(t, addr)
+	tp, c := new(tap), operator(t, addr)
+	s := mustOpenHasty(t, newTestBackend(t, &Options{Root: testRoot(t), Dial: tp.dial}, p.Addr()), longTTL)
 	createDir(t, s, "a")
-	p.CutRequests()
+	ctx, cancel := context.WithCancel(soon(t))
+	defer cancel()
+	tp.once(opMulti, func() error {
+		p.CutRequests()
+		cancel()
+		return nil
+	})
 	l := s.newLock("a")
-	if _, err := l.Acquire(within(t, 50*time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := l.Acquire(ctx); !errors.Is(err, context.Canceled) {
 		t.Fatalf("Acquire: %v", err)
 	}
 	if err := l.Release(within(t, 50*time.Millisecond)); err == nil || errors.Is(err, driver.ErrNotHeld) {

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/internal/lib/core/lease"
 	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 var spoilSeeds = flag.Uint64("spoil.seeds", uint64(expect.Rounds(2)), "how often TestSpoiledReplies tries each kind of reply")
@@ -145,6 +146,7 @@ func (t *trial) run(b *backend) {
 
 // Whatever a call reports must be true at the server, however the replies are spoiled.
 func TestSpoiledReplies(t *testing.T) {
+	tier.Slow(t)
 	addr := single(t)
 	server := operator(t, addr)
 	for seed := range *spoilSeeds {
@@ -153,7 +155,7 @@ func TestSpoiledReplies(t *testing.T) {
 			wg.Go(func() {
 				t.Run(fmt.Sprint(kind, "/", seed), func(t *testing.T) {
 					tr := &trial{T: t, rand: rand.New(rand.NewPCG(seed, uint64(i))), kind: kind, server: server}
-					tr.run(newTestBackend(t, &Options{
+					tr.run(newHastyBackend(t, &Options{
 						Root: testRoot(t), Dial: tr.dial, Auth: []Auth{{"digest", []byte("user:secret")}}, ACL: zk.WorldACL(zk.PermAll),
 					}, addr))
 				})

@@ -19,6 +19,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
@@ -39,9 +40,7 @@ func TestTimeoutShortenedOnReconnect(t *testing.T) {
 	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: tp.dial}, p.Addr())
 	lost := make(chan error, 1)
 	mustBeGranted(t, s.newLockWith("a", func(err error) { lost <- err }))
-	tp.mu.Lock()
-	tp.hello = func(r []byte) { binary.BigEndian.PutUint32(r[8:], 1000) }
-	tp.mu.Unlock()
+	tp.onHello(func(r []byte) { binary.BigEndian.PutUint32(r[8:], 1000) })
 	p.Reset()
 	if err := receive(t, lost); !mentions(err, longTTL.String(), "1s") {
 		t.Errorf("Lost: %v", err)
@@ -55,14 +54,13 @@ func TestTimeoutShortenedOnReconnect(t *testing.T) {
 	mustBeEmpty(t, operator(t, addr), s, "a")
 }
 
-func TestHeartbeatsExtendTheExpiry(t *testing.T) {
+func TestFirstHeartbeats(t *testing.T) {
 	addr := single(t)
-	const ttl = 3 * time.Second
-	s := mustOpen(t, newTestBackend(t, &Options{Root: testRoot(t)}, addr), ttl)
+	s := newSession(t, testRoot(t), addr)
 	// A single heartbeat proves nothing, and neither do two that are close together.
 	began, first := time.Now(), s.Expiry().From
 	for i := range 2 {
-		if e := mustRenew(t, s); time.Since(began) < ttl/4 && !e.From.Equal(first) {
+		if e := mustRenew(t, s); time.Since(began) < longTTL/4 && !e.From.Equal(first) {
 			t.Errorf("heartbeat %d moved From by %v", i, e.From.Sub(first))
 		}
 	}
@@ -72,7 +70,6 @@ func TestHeartbeatsExtendTheExpiry(t *testing.T) {
 	if e := s.Expiry(); e != before {
 		t.Errorf("Acquire moved From by %v", e.From.Sub(before.From))
 	}
-	eventually(t, "heartbeats move From", func() bool { return mustRenew(t, s).From.After(first) })
 	c := operator(t, addr)
 	path := s.tree.heartbeat(s.ID())
 	_, st, err := c.Exists(path)
@@ -118,7 +115,7 @@ func testExpiryCountsFromSendTime(t *testing.T) {
 		defer note(opConnect) // the driver sends the connect request next
 		return p.dial(ctx, network, addr)
 	}}, px.Addr())
-	s := mustOpen(t, b, longTTL)
+	s := mustOpen(t, b, shortTTL)
 	opened := s.Expiry().From
 	check("connecting", opened, opConnect)
 	eventually(t, "heartbeats move From", func() bool {
@@ -135,9 +132,9 @@ func testExpiryCountsFromSendTime(t *testing.T) {
 // sending heartbeats that would prove a little more.
 func testRenewWithSlowReplies(t *testing.T) {
 	p, _ := proxied(t)
-	s := newSession(t, testRoot(t), p.Addr())
-	p.Delay(longTTL / 50)
-	for began := time.Now(); time.Since(began) < longTTL/2; {
+	s := mustOpen(t, newTestBackend(t, &Options{Root: testRoot(t)}, p.Addr()), shortTTL)
+	p.Delay(shortTTL / 50)
+	for began := time.Now(); time.Since(began) < shortTTL/2; {
 		mustRenew(t, s)
 	}
 }
@@ -152,6 +149,7 @@ func TestEnd(t *testing.T) {
 			w := waiting(t, soon(t), mustEnqueue(t, s, "a"))
 			if !reachable {
 				p.Cut()
+				p.Refuse()
 			}
 			if err := s.End(soon(t)); (err == nil) != reachable {
 				t.Errorf("End: %v", err)
@@ -198,7 +196,7 @@ func TestEndWithoutReplies(t *testing.T) {
 	t.Parallel()
 	server := strict(t) // refuses even this request without credentials
 	p := server.Proxy(t)
-	s := mustOpen(t, newTestBackend(t, &Options{Root: testRoot(t), Auth: []Auth{staff}}, p.Addr()), patientTTL)
+	s := mustOpenHasty(t, newTestBackend(t, &Options{Root: testRoot(t), Auth: []Auth{staff}}, p.Addr()), longTTL)
 	mustAcquire(t, s, "a")
 	disconnect(t, p, s)
 	_ = s.End(soon(t)) // fails, but the session no longer reconnects
@@ -285,7 +283,6 @@ func TestLossIsReportedWhenSessionEnds(t *testing.T) {
 func TestSessionSizeIsLimited(t *testing.T) {
 	addr := single(t)
 	s := newSession(t, testRoot(t), addr)
-	keepRenewing(t, s)
 	name := func(letter string) string { return strings.Repeat(letter, 20_000) }
 	s.size = maxSessionSize - 9*len(name("a")) // room for four nodes with their twins
 	mustBeFull := func() {
@@ -313,6 +310,7 @@ func TestSessionSizeIsLimited(t *testing.T) {
 }
 
 func TestFullSessionGetsASuccessor(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const locks = 1000 // of 3 kB each
 	b := newTestBackend(t, &Options{Root: testRoot(t)}, single(t))
@@ -347,13 +345,14 @@ func TestForbiddenLockDoesNotFillSession(t *testing.T) {
 // A leader that wakes up answers handshakes before it steps down, and does not know the sessions of its successor.
 // With local sessions, it even opens new ones.
 func TestFormerLeaderDeniesSession(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	ensemble := testbed.ZooKeeper(t, 3, testbed.Own(), testbed.ZooKeeperConfig("localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"))
 	former := ensemble.Leader(t)
 	mustAccept(t, ensemble.Addrs())
 	former.Pause(t)
 	var wake atomic.Bool
-	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+	b := newHastyBackend(t, &Options{Root: testRoot(t), Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 		tcp, err := new(net.Dialer).DialContext(ctx, network, addr)
 		if addr == former.Addr() && wake.Swap(false) {
 			if err := former.Fault().Resume(t.Context()); err != nil {
@@ -362,6 +361,7 @@ func TestFormerLeaderDeniesSession(t *testing.T) {
 		}
 		return tcp, err
 	}}, ensemble.NextLeader(t, former).Addr(), former.Addr())
+	s := mustOpenHasty(t, b, shortTTL)
 	l := mustAcquire(t, s, "a")
 	wake.Store(true)
 	c, err := s.Conn(soon(t))

@@ -54,7 +54,7 @@ func semaphoreQueue(t *testing.T, s *session, limit, waiting int) (holders, wait
 func TestReleaseWakesFewOfManySharers(t *testing.T) {
 	t.Parallel()
 	p := new(tap)
-	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, patient(t).Addr())
+	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, single(t))
 	holders, waiters := semaphoreQueue(t, s, 20, 20)
 	var waits []<-chan waited
 	for _, l := range waiters {
@@ -87,14 +87,15 @@ func TestReleaseWakesFewOfManySharers(t *testing.T) {
 func TestSilentWaiterDoesNotHoldUpSemaphore(t *testing.T) {
 	t.Parallel()
 	p := new(tap)
-	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, patient(t).Addr())
+	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, single(t))
+	postponeOwnWatches(s)
 	holders, waiters := semaphoreQueue(t, s, 2, 2)
 	lists, reads := p.count(opGetChildren2), p.count(opGetData)
 	w := waiting(t, soon(t), waiters[1])
 	mustRelease(t, holders[1])
 	eventually(t, "the waiter has watched the silent one, and has checked for room", func() bool { return p.count(opGetData) >= reads+2 })
 	mustRenew(t, s)
-	if n := p.count(opGetChildren2) - lists; n > 3 || len(w) > 0 { // the watches on its own node and the holders'
+	if n := p.count(opGetChildren2) - lists; n > 1 || len(w) > 0 { // the watch on its own node
 		t.Fatalf("without room: %d lists, and granted is %t", n, len(w) > 0)
 	}
 	mustRelease(t, holders[0])

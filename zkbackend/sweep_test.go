@@ -16,6 +16,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // useDir locks a name once. Its directory is persistent, so that only a sweep removes it.
@@ -37,7 +38,7 @@ func dirsOf(t *testing.T, c *zk.Conn, s *session) []string {
 
 func TestSweepRemovesOnlyIdleDirectories(t *testing.T) {
 	t.Parallel()
-	addr, p := patient(t).Addr(), new(tap)
+	addr, p := single(t), new(tap)
 	s, c := newSession(t, testRoot(t), addr), operator(t, addr)
 	for _, name := range []string{"idle", "idle/2", "used-since", "released-since", "held", "used-during"} {
 		useDir(t, s, name)
@@ -121,6 +122,7 @@ func TestWhenSweepIsDue(t *testing.T) {
 
 // The parent's counter is exhausted on the way, as after 25 days with 1,000 new names a second.
 func TestNewNamesStartSweeps(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const root = "/sweep"
 	addr := testbed.ZooKeeper(t, 1, testbed.Own(), testbed.ZooKeeperCounters(map[string]int32{root + "/locks": math.MaxInt32 - 3})).Addrs()[0]
@@ -163,7 +165,7 @@ func TestSweepThatFailsWarns(t *testing.T) {
 
 // A server closes the connection if a request exceeds its jute.maxbuffer. A sweep must not repeat that for ever.
 func testSweepGivesUp(t *testing.T) {
-	addr, p := patient(t).Addr(), new(tap)
+	addr, p := single(t), new(tap)
 	s := newSession(t, testRoot(t), addr)
 	useDir(t, s, "old")
 	p.on(func(op int32, _ []byte) error {

@@ -46,7 +46,7 @@ func createDir(t *testing.T, s *session, name string) {
 func TestRequestsForNewAndUsedNames(t *testing.T) {
 	t.Parallel()
 	p := new(tap)
-	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, patient(t).Addr())
+	s := newSessionWith(t, &Options{Root: testRoot(t), Dial: p.dial}, single(t))
 	keepDir(t, s, "used")
 	names := 0
 	cost := func(isNew bool) (transactions, reads int) {

@@ -11,14 +11,17 @@ import (
 func TestDefaultTTL(t *testing.T) {
 	t.Parallel()
 	const explicit = 20 * time.Second
-	generous, strict := patient(t).Addr(), single(t)
-	byNew := func(addr string, opts ...distlock.Option) *distlock.Client {
-		c, err := New([]string{addr}, &Options{Root: testRoot(t)}, opts...)
+	const granted = 30 * time.Second
+	addr, grantsLess := single(t), new(tap)
+	grantsLess.onHello(func(r []byte) { copy(r[8:], int32s(int32(granted.Milliseconds()))) })
+	byNew := func(o Options, opts ...distlock.Option) *distlock.Client {
+		o.Root = testRoot(t)
+		c, err := New([]string{addr}, &o, opts...)
 		expect.NoError(t, err)
 		return c
 	}
 	byURL := func(params string, opts ...distlock.Option) *distlock.Client {
-		c, err := distlock.Open(t.Context(), "zookeeper://"+generous+"?prefix="+testRoot(t)+params, opts...)
+		c, err := distlock.Open(t.Context(), "zookeeper://"+addr+"?prefix="+testRoot(t)+params, opts...)
 		expect.NoError(t, err)
 		return c
 	}
@@ -26,15 +29,15 @@ func TestDefaultTTL(t *testing.T) {
 		client *distlock.Client
 		ttl    time.Duration
 	}{
-		"New":                {byNew(generous), 40 * time.Second},
-		"New with WithTTL":   {byNew(generous, distlock.WithTTL(explicit)), explicit},
+		"New":                {byNew(Options{}), 40 * time.Second},
+		"New with WithTTL":   {byNew(Options{}, distlock.WithTTL(explicit)), explicit},
 		"Open":               {byURL(""), 40 * time.Second},
 		"Open with ttl":      {byURL("&ttl=20s"), explicit},
 		"Open with WithTTL":  {byURL("", distlock.WithTTL(explicit)), explicit},
-		"server grants less": {byNew(strict), mustOpen(t, newTestBackend(t, nil, strict), time.Hour).Expiry().TTL},
+		"server grants less": {byNew(Options{Dial: grantsLess.dial}), granted},
 	} {
 		before := time.Now()
-		lock, err := c.client.TryLock(t.Context(), name)
+		lock, err := c.client.Lock(soon(t), name)
 		expect.NoError(t, err)
 		valid := c.ttl - c.ttl/10 - 2*time.Millisecond
 		if from := lock.ValidUntil().Add(-valid); from.Before(before) || from.After(time.Now()) {

@@ -122,10 +122,10 @@ func TestWaiterWithExpiredSessionIsNotGranted(t *testing.T) {
 // that the lock is held, and its node is deleted while the session goes on.
 func TestLoserDeletesItsNodeAfterReconnect(t *testing.T) {
 	t.Parallel()
-	addr, root, p := patient(t).Addr(), testRoot(t), new(tap)
-	holder, c := mustOpen(t, newTestBackend(t, &Options{Root: root}, addr), patientTTL), operator(t, addr)
+	addr, root, p := single(t), testRoot(t), new(tap)
+	holder, c := mustOpen(t, newTestBackend(t, &Options{Root: root}, addr), longTTL), operator(t, addr)
 	mustAcquire(t, holder, "a")
-	loser := newClient(t, newTestBackend(t, &Options{Root: root, Dial: p.dial}, addr), patientTTL)
+	loser := newClient(t, newTestBackend(t, &Options{Root: root, Dial: p.dial}, addr), longTTL)
 	other, err := loser.Lock(soon(t), "other") // keeps the session open
 	if err != nil {
 		t.Fatal(err)
@@ -168,6 +168,7 @@ func TestReleaseWakesOneOfManyWaiters(t *testing.T) {
 			return slices.Contains(s.waiters[predecessor.path], l)
 		}
 	}
+	lists := p.count(opGetChildren2)
 	first := waiting(t, soon(t), locks[0])
 	eventually(t, "the first waiter watches the holder", watches(locks[0], held))
 	for i := 1; i < n; i++ {
@@ -176,6 +177,7 @@ func TestReleaseWakesOneOfManyWaiters(t *testing.T) {
 			eventually(t, "a waiter watches its predecessor", watches(locks[i], locks[i-1]))
 		}
 	}
+	awaitWatches(t, p, s, lists+2*(n-1)) // each waiter watches its node and its predecessor
 
 	before := p.count(opGetChildren2)
 	mustRelease(t, locks[n/2])
