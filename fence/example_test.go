@@ -47,6 +47,7 @@ func ExampleSQL_Do() {
 	}
 	defer client.Close()
 	paused, _ := client.Lock(ctx, "account/7")
+	defer paused.Unlock()
 	store.Revoke("account/7")
 	next, _ := client.Lock(ctx, "account/7")
 	defer next.Unlock()

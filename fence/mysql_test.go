@@ -20,11 +20,13 @@ import (
 
 	"example.com/distlock/fence"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 var mysqld = flag.String("mysqld", "", "absolute `path` of the server for TestMySQL. Default: the installed mariadbd or mysqld")
 
 func TestMySQL(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := mysqlOrMariaDB(t)
 	tests := map[string]func(*testing.T){

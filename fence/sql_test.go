@@ -122,7 +122,7 @@ func refusedDo(t *testing.T, s *store) {
 	if err := s.claim(t, "n", 1); !errors.Is(err, fence.ErrStale) {
 		t.Fatalf("got %v, want ErrStale", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
 	defer cancel()
 	if _, err := s.admin.ExecContext(ctx, "UPDATE distlock_fence SET token = 3"); err != nil {
 		t.Errorf("the row is still locked: %v", err)

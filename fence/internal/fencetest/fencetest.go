@@ -37,7 +37,7 @@ type Locking interface {
 }
 
 // Run tests the store that open returns. The locks can be those of any backend.
-func Run(t *testing.T, locks distlock.Locker, open func(t *testing.T) Store) {
+func Run(t *testing.T, locks *distlock.Client, open func(t *testing.T) Store) {
 	t.Run("late write", func(t *testing.T) { lateWrite(t, locks, open) })
 	t.Run("late commit", func(t *testing.T) { lateCommit(t, open(t)) })
 	t.Run("concurrent holders", func(t *testing.T) { concurrent(t, open(t)) })
@@ -51,9 +51,9 @@ func token(n uint64) claim.Claim { return claim.Claim{Token: distlock.Token(n)} 
 
 func add(n int) func(int) int { return func(balance int) int { return balance + n } }
 
-// A holder reads the balance and is paused. Its lock expires, and the next holder writes.
+// A holder reads the balance and is paused. Its lock is taken away, and the next holder writes.
 // Then the first one goes on as if nothing had happened.
-func lateWrite(t *testing.T, locks distlock.Locker, open func(*testing.T) Store) {
+func lateWrite(t *testing.T, locks *distlock.Client, open func(*testing.T) Store) {
 	for _, fenced := range []bool{false, true} {
 		t.Run(fmt.Sprintf("fenced=%t", fenced), func(t *testing.T) {
 			ctx, s := bounded(t), open(t)
@@ -67,11 +67,12 @@ func lateWrite(t *testing.T, locks distlock.Locker, open func(*testing.T) Store)
 			}
 			must(t, s.Update(ctx, name, claim.Claim{}, add(100)))
 
-			late, err := locks.Lock(ctx, name, distlock.WithFixedLease(200*time.Millisecond))
+			late, err := locks.Lock(ctx, name)
 			must(t, err)
+			defer func() { _ = late.Unlock() }() // it reports the loss
 			read := 0
 			must(t, update(late, func(balance int) int { read = balance; return balance }))
-			<-late.Context(ctx).Done()
+			must(t, locks.ForceUnlock(ctx, name, late.Token()))
 
 			next, err := locks.Lock(ctx, name)
 			must(t, err)
