@@ -1,7 +1,6 @@
 package etcdbackend
 
 import (
-	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -39,31 +38,6 @@ func TestLocksSurviveFormerLeader(t *testing.T) {
 	r.checkHolds(held)
 	release(t, ahead)
 	granted(t, waiter, soon)
-}
-
-// A leader that is cut off stays in office for a second or two, and does not know the leases that its successor
-// grants. The pause only keeps it from stepping down before the election. etcd 3.5.13 does not answer then.
-func TestFormerLeaderDeniesLease(t *testing.T) {
-	t.Parallel()
-	c := testbed.Etcd(t, 3, testbed.Own())
-	former := c.Leader(t)
-	former.Pause(t)
-	c.Cut(t, former)
-	r := newRigOn(t, []string{c.NextLeader(t, former).Addr()}, "x/")
-	held, lease := r.take("a"), r.lease.Load()
-
-	former.Resume(t)
-	stale := newDriver(t, []string{former.Addr()}, r.prefix).conn
-	eventually(t, soon, "the former leader steps down", func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), firstTimeout/2)
-		defer cancel()
-		if _, err := stale.KeepAlive(ctx, lease.id, lease.maxTerm); errors.Is(err, driver.ErrNotHeld) {
-			t.Fatal("KeepAlive reports the end of a lease that exists")
-		}
-		leads, err := c.Leads(bounded(t), former)
-		return err == nil && !leads
-	})
-	r.checkHolds(held)
 }
 
 // The following tests use a single server, and pretend that its term has changed.

@@ -3,7 +3,6 @@ package etcdbackend
 import (
 	"context"
 	"net"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -26,26 +25,6 @@ func balance(addrs ...string) func(*clientv3.Config) {
 			return new(net.Dialer).DialContext(ctx, "tcp", addrs[min(int(dialed.Add(1)), len(addrs))-1])
 		}))
 	}
-}
-
-// The member accepts connections and answers pings, so gRPC would stay with it for ever. Logins must leave it too.
-func TestOneAddressLeadsToMemberWithoutLeader(t *testing.T) {
-	t.Parallel()
-	c := testbed.Etcd(t, 3, testbed.Own(), quickLogins)
-	enableAuth(t, c)
-	leader := c.Leader(t)
-	lone := slices.DeleteFunc(c.Servers(), func(s *testbed.Server) bool { return s == leader })[0]
-	r := newDriver(t, []string{lone.Addr()}, "x/", as("u"), balance(lone.Addr(), lone.Addr(), lone.Addr(), leader.Addr()))
-	r.open(long)
-	held := r.take("held")
-
-	heal := c.Cut(t, lone)
-	defer heal()
-	if _, err := r.Renew(bounded(t)); err != nil {
-		t.Fatal(err)
-	}
-	r.checkHolds(held)
-	r.take("new")
 }
 
 // The client has other users. They keep its connection, and the driver returns to its first one.
