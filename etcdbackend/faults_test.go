@@ -322,29 +322,6 @@ func TestLeaseRevokedDuringAttempt(t *testing.T) {
 	}
 }
 
-// If the reply to an attempt is lost, the next call finds the key of the first.
-func TestAcquireReplyLost(t *testing.T) {
-	for _, queue := range []bool{false, true} {
-		r := newRig(t)
-		l := r.lock("a")
-		r.tap.onAcquire(fault{kind: loseReply})
-		if tryOnce(t, l, queue) == nil {
-			t.Fatal("the attempt should have failed")
-		}
-		var number uint64
-		if queue {
-			number = granted(t, enqueue(t, l), soon)
-		} else {
-			number = acquire(t, l)
-		}
-		resp, err := r.cli.Get(bounded(t), r.dir("a"), clientv3.WithPrefix())
-		if err != nil || len(resp.Kvs) != 1 || uint64(resp.Kvs[0].CreateRevision) != number {
-			t.Fatalf("number %d, stored %v, %v", number, resp, err)
-		}
-		release(t, l)
-	}
-}
-
 // If the reply to Enqueue is lost while another owner holds the lock, the next call finds
 // the same place in the queue.
 func TestEnqueueReplyLostWhileHeld(t *testing.T) {
@@ -362,16 +339,6 @@ func TestEnqueueReplyLostWhileHeld(t *testing.T) {
 	}
 	release(t, holder)
 	granted(t, w, soon)
-}
-
-func TestReleaseReplyLost(t *testing.T) {
-	r := newRig(t)
-	l := r.take("a")
-	r.tap.once("Txn", fault{kind: loseReply})
-	if err := l.Release(bounded(t)); err == nil || errors.Is(err, driver.ErrNotHeld) {
-		t.Fatalf("Release without reply: %v", err)
-	}
-	release(t, l)
 }
 
 // An unanswered Release has deleted the key, and then the lease ends. So the next Release

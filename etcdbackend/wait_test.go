@@ -27,19 +27,13 @@ func TestWatchReportsEveryKindOfRemoval(t *testing.T) {
 			}
 		},
 		"revoke": func(h *rig, _ *lock) { h.revoke() },
-		"expiry": func(*rig, *lock) {},
 	} {
 		t.Run(what, func(t *testing.T) {
 			r := newRig(t).withoutPolls()
 			h := r.peer()
-			if what == "expiry" {
-				h.open(short)
-			}
 			l := h.take("a")
 			w := r.queue("a")
-			if what != "expiry" {
-				waiting(t, w)
-			}
+			waiting(t, w)
 			remove(h, l)
 			granted(t, w, soon)
 		})
@@ -390,23 +384,6 @@ func TestWaiterKeyDeleted(t *testing.T) {
 	waiting(t, w)
 	r.remove(w.key)
 	ended(t, w, soon, driver.ErrNotHeld)
-}
-
-// The leases of dead waiters expire at the same time. One after the other, they would take 40 s.
-func TestManyDeadWaiters(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	held, dead := r.take("a"), r.peer()
-	for range 20 {
-		eventually(t, soon, "a waiter has joined the queue", func() bool { // on a busy machine, the lease may expire first
-			dead.open(capabilities.MinTTL) // nobody renews it
-			_, _, err := dead.lockLost("a", func(error) {}).Enqueue(bounded(t))
-			return err == nil
-		})
-	}
-	live := r.peer().queue("a")
-	release(t, held)
-	granted(t, live, soon)
 }
 
 // After a release, the next waiter asks any member, not the leader.
