@@ -12,6 +12,7 @@ import (
 	"example.com/distlock/etcdbackend/internal/tools"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // urlAndKeys returns a URL with a new prefix, and a function that lists its keys.
@@ -84,6 +85,7 @@ func TestWipeSparesUnknownLease(t *testing.T) {
 }
 
 func TestRunURLLeavesNothing(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url, keys := urlAndKeys(t)
 	backendtest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })

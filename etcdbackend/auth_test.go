@@ -16,6 +16,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/test/tier"
 )
 
 // withAuth starts a server with authentication. User "u" with password "pw" may read and
@@ -160,6 +161,7 @@ func TestOpenReportsWrongPassword(t *testing.T) {
 
 // The server is down at Open. Before the login, it would take a client for the user of its certificate, who has no permissions here.
 func TestPasswordBesideCertificate(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := testbed.Etcd(t, 1, testbed.Own(), quickLogins, testbed.EtcdMutualTLS())
 	s := c.Servers()[0]
@@ -192,6 +194,7 @@ func TestPasswordBesideCertificate(t *testing.T) {
 // New watches fail on that stream. Later waiters must open a new stream, instead of
 // polling four times a second.
 func TestWatchAfterAuthTokenExpired(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, root := withAuth(t)
 	r, p := newRigOn(t, c.Addrs(), "x/", as("u")), newRigOn(t, c.Addrs(), "x/", as("root"))

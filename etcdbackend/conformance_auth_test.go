@@ -9,10 +9,12 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/test/tier"
 )
 
 // TestConformanceWithCredentials runs the cases that revoke credentials.
 func TestConformanceWithCredentials(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, c := range conformance.Cases() {
 		if slices.Contains(c.Missing(nil), "Revoker") {

@@ -14,6 +14,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestConformance(t *testing.T) {
@@ -22,6 +23,7 @@ func TestConformance(t *testing.T) {
 
 // TestConformanceOnCluster runs some cases on a cluster of three members.
 func TestConformanceOnCluster(t *testing.T) {
+	tier.Slow(t)
 	conformance.Run(t, func(t *testing.T) conformance.Harness { return newHarness(t, testbed.Etcd(t, 3)) },
 		"exclusion", "fairness", "fencing", "loss")
 }
@@ -56,6 +58,7 @@ func TestCount(t *testing.T) {
 // TestConformanceAcrossRestarts runs the cases that restart the server. Each case has its
 // own server.
 func TestConformanceAcrossRestarts(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	conformance.RunRestarts(t, capabilities, func(t *testing.T) conformance.Harness {
 		return &restartHarness{newHarness(t, testbed.Etcd(t, 1, testbed.Own()))}

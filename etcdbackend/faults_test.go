@@ -19,6 +19,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // isAcquire reports whether req contains a transaction of lock.put.
@@ -471,6 +472,7 @@ func TestExpiryCountsFromSendTime(t *testing.T) {
 // and their contexts end at random times. There must never be two holders, numbers must
 // grow from holder to holder, and no key may be left.
 func TestRandomFaults(t *testing.T) {
+	tier.Slow(t)
 	dice := expect.NewDice(t)
 	r := newRig(t)
 	var grants, abandons atomic.Int64

@@ -19,6 +19,7 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/test/tier"
 )
 
 // slowLogins delays the logins of a client, and no other requests.
@@ -41,6 +42,7 @@ func (s *slowLogins) unary(ctx context.Context, method string, req, reply any, c
 
 // A login takes longer than any caller waits, as when a fleet logs in at once.
 func TestSlowLogin(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const delay = 4 * firstTimeout
 	start := func(t *testing.T) (*rig, *slowLogins, *clientv3.Client) {
@@ -85,6 +87,7 @@ func TestSlowLogin(t *testing.T) {
 
 // While a fleet logs in, a new connection may answer a little sooner than the present one. A change would waste the hash.
 func TestSlowLoginKeepsRoute(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, root := withAuth(t)
 	var (
@@ -195,6 +198,7 @@ func TestLostLogin(t *testing.T) {
 }
 
 func TestRenewAfterTokenHasExpired(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, _ := withAuth(t, testbed.EtcdArgs("--auth-token", jwt+",ttl=2s"))
 	logins := &slowLogins{}
@@ -276,6 +280,7 @@ func TestPauseAfterTokenHasNeverWorked(t *testing.T) {
 
 // A server with a new Raft log does not answer requests with an old token. Nor does one that has paused.
 func TestLoginAfterRebuildButNotAfterPause(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, root := withAuth(t)
 	for range 50 { // so that the new log stays shorter
@@ -303,6 +308,7 @@ func TestLoginAfterRebuildButNotAfterPause(t *testing.T) {
 }
 
 func TestRebuildWithAnotherPasswordIsNoOutage(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, root := withAuth(t)
 	for range 50 { // so that the new log stays shorter

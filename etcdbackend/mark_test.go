@@ -13,6 +13,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // The server sets the mark, but the reply is lost. Then the owner loses the lock, so the repeated
@@ -44,6 +45,7 @@ func TestLeaseOfMarkEndsEarly(t *testing.T) {
 
 // A new leader starts the TTL of every lease again.
 func TestMarkExpiresAlthoughLeadersChange(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := testbed.Etcd(t, 3, testbed.Own())
 	r := newRigOn(t, c.Addrs(), "x/")

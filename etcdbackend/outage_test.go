@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // If the connection stops working without being closed, Wait goes on until its context
@@ -130,6 +131,7 @@ func TestNoServerAnswers(t *testing.T) {
 // If the server needs longer than the first timeout, requests still succeed. After the
 // first reply, the timeout is long enough, so each request is sent only once.
 func TestSlowServer(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r, _, px := proxied(t)
 	px.Delay(firstTimeout * 3 / 5) // each way
@@ -156,6 +158,7 @@ func TestSlowServer(t *testing.T) {
 // No server answers for 20 s. After that, the waiter gets the lock as soon as it repeats
 // its request, which takes at most 5 s.
 func TestWaiterAfterLongOutage(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	p := newRig(t)
 	l := p.take("a")
@@ -192,6 +195,7 @@ func TestWaiterAfterLongOutage(t *testing.T) {
 }
 
 func TestServersRefuseConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	backendtest.RunOutages(t, testbed.Etcd(t, 1).Servers(), func(t *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
 		return New(connect(t, addrs, nil), &Options{Prefix: prefix}, opts...)

@@ -17,6 +17,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/test/tier"
 )
 
 var firstSeed = flag.Uint64("seed", 0, "first seed of TestSpoiledReplies")
@@ -27,6 +28,7 @@ var firstSeed = flag.Uint64("seed", 0, "first seed of TestSpoiledReplies")
 // A seed fixes the stories and the sequence of faults. The stories run concurrently so that
 // they share requests, so the call that a fault hits can vary.
 func TestSpoiledReplies(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, _ := withAuth(t)
 	var batches atomic.Int64

@@ -13,6 +13,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/test/tier"
 )
 
 // balance makes a client's connections go to these addresses, one each, and all later ones to the last. It
@@ -29,6 +30,7 @@ func balance(addrs ...string) func(*clientv3.Config) {
 
 // The client has other users. They keep its connection, and the driver returns to its first one.
 func TestOneAddressFallsSilent(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, root := withAuth(t)
 	first, later := c.Servers()[0].Proxy(t), c.Servers()[0].Proxy(t)
@@ -73,6 +75,7 @@ func TestAuditOfOneAddress(t *testing.T) {
 
 // A program's first connection may already be a bad one.
 func TestFirstLoginOnAnotherConnection(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, _ := withAuth(t)
 	px := c.Servers()[0].Proxy(t)
@@ -91,6 +94,7 @@ func TestFirstLoginOnAnotherConnection(t *testing.T) {
 // gRPC would give the silent member every other request. TestEtcdShortTTLWithFrozenLeader in
 // internal/test/deployments shows what that costs.
 func TestSilentMemberIsAvoided(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	p := newRig(t)
 	silent := proxy(t, p.cli.Endpoints()[0])

@@ -17,6 +17,7 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // The members have paused for longer than the timeout of a request.
@@ -41,6 +42,7 @@ func TestRouteThatAnswersAgainIsKept(t *testing.T) {
 
 // Searches in a row would replace a route that works, and so fail the requests of other callers.
 func TestHangUpWithinTheUsualLatencyStartsNoSearch(t *testing.T) {
+	tier.Slow(t)
 	px := testbed.Etcd(t, 1).Servers()[0].Proxy(t)
 	c := open(t, px.Addr())
 	c.MinTimeout = 2 * time.Second
