@@ -28,7 +28,6 @@ func (r *rig) occupy(f fault) (free func()) {
 	block := make(chan struct{})
 	unblock := sync.OnceFunc(func() { close(block) })
 	r.t.Cleanup(unblock)
-	r.conn.MinTimeout = 2 * soon    // so that the driver does not repeat the requests
 	r.conn.Batcher.Slow = time.Hour // so that the requests count as in flight
 	r.tap.reset()
 	r.tap.set(func(_ string, req any) fault {

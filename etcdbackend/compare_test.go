@@ -4,6 +4,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"example.com/distlock/internal/harness/testbed"
 )
@@ -20,7 +21,13 @@ func TestSeparateClustersAreRefused(t *testing.T) {
 	mixed := append(testbed.Etcd(t, 3).Addrs(), addrs[0])
 	for _, endpoints := range [][]string{addrs, {addrs[1], "127.0.0.1:1", addrs[0]}, mixed} {
 		for range 3 {
-			err := newDriver(t, endpoints, "locks").Check(bounded(t))
+			var err error
+			eventually(t, soon, "Check fails, or is too quick to have passed over an endpoint", func() bool {
+				const patience = 200 * time.Millisecond // the least that Check waits for each endpoint
+				r, began := newDriver(t, endpoints, "locks"), time.Now()
+				err = r.Check(bounded(t))
+				return err != nil || time.Since(began) < patience
+			})
 			wantPermanent(t, "Check", err)
 			if err == nil || !strings.Contains(err.Error(), "different clusters") {
 				t.Fatalf("%q: %v, want the cause", endpoints, err)

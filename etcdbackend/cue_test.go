@@ -33,7 +33,7 @@ func (r *rig) counted() (*rig, *cost) {
 		func(cfg *clientv3.Config) {
 			cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(c.unary))
 		})
-	p.conn.PollInterval, p.conn.MinTimeout = r.conn.PollInterval, soon // no request is sent twice
+	p.conn.PollInterval = r.conn.PollInterval
 	return p, c
 }
 

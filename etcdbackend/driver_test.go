@@ -35,6 +35,7 @@ func TestNewChecksItsArguments(t *testing.T) {
 }
 
 func TestNamespaceWrappersHaveNoEffect(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	p := newDriver(t, r.cli.Endpoints(), r.prefix)
 	p.cli.KV = namespace.NewKV(p.cli.KV, "elsewhere/")
@@ -90,7 +91,7 @@ func TestNamespaceNeedsPrefix(t *testing.T) {
 			plain := newDriver(t, testbed.Etcd(t, 1).Addrs(), cmp.Or(tt.options, &Options{}).Prefix)
 			cli := connect(t, plain.cli.Endpoints(), nil)
 			cli.KV = tt.wrap(cli.KV)
-			c, err := New(cli, tt.options)
+			c, err := New(cli, tt.options, distlock.WithTTL(long))
 			if err == nil {
 				defer c.Close()
 			}

@@ -147,7 +147,6 @@ func TestErrorsShortenLongInputs(t *testing.T) {
 // A real cluster gives these errors only for a moment. TestEtcdLeaderHandsOver in internal/test/deployments meets the first.
 func TestErrorsOfChangingCluster(t *testing.T) {
 	r := newRig(t)
-	r.conn.MinTimeout = soon // no other request is sent twice
 	for err, mayBeApplied := range map[error]bool{
 		status.Error(codes.Unknown, "raft proposal dropped"): false,
 		status.Error(codes.Unknown, "not a primary lessor"):  false,

@@ -29,8 +29,8 @@ func TestLocksSurviveFormerLeader(t *testing.T) {
 	ahead := rival.take("awaited")
 	held, waiter, old := r.take("held"), r.queue("awaited"), r.leaseID()
 
+	elect(t, c, r)
 	eventually(t, soon, "a renewal after a change of the leader", func() bool {
-		moveLeader(t, c)
 		_, err := r.Renew(bounded(t))
 		return err == nil
 	})

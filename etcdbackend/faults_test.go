@@ -205,7 +205,7 @@ func TestLateCopyRestoresDeletedKey(t *testing.T) {
 	}
 	select {
 	case <-lost:
-	case <-time.After(2 * time.Second):
+	case <-time.After(soon):
 		t.Error("two holders at once: the loss of the first was not reported")
 	}
 }
@@ -326,6 +326,7 @@ func TestLeaseRevokedDuringAttempt(t *testing.T) {
 // If the reply to Enqueue is lost while another owner holds the lock, the next call finds
 // the same place in the queue.
 func TestEnqueueReplyLostWhileHeld(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	holder := r.peer().take("a")
 	l := r.lock("a")
@@ -396,19 +397,23 @@ func TestLeaseReplyLost(t *testing.T) {
 	}
 }
 
-// The session survives a keepalive that fails, because of a timeout or a broken
-// connection.
+// The session survives a keepalive that fails, because it gets no reply or its
+// connection breaks.
 func TestKeepaliveFails(t *testing.T) {
 	t.Parallel()
 	r, _, px := proxied(t)
 	px.CutReplies()
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	began := time.Now()
-	_, err := r.Renew(ctx)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	renewed := make(chan error, 1)
+	go func() {
+		_, err := r.Renew(ctx)
+		renewed <- err
+	}()
+	eventually(t, soon, "the keepalive is sent", func() bool { return r.tap.counts()["send LeaseKeepAliveRequest"] > 0 })
 	cancel()
-	if err == nil || errors.Is(err, driver.ErrNotHeld) || time.Since(began) > soon {
-		t.Errorf("Renew without a reply: %v after %v", err, time.Since(began))
-	}
+	eventually(t, soon, "Renew returns", func() bool { return len(renewed) > 0 })
+	wantErr(t, "Renew without a reply", <-renewed, context.Canceled)
 	px.Heal()
 	// The delayed answer arrives now. Renew must not use it for the next request.
 	before := time.Now()
@@ -474,7 +479,7 @@ func TestExpiryCountsFromSendTime(t *testing.T) {
 func TestRandomFaults(t *testing.T) {
 	tier.Slow(t)
 	dice := expect.NewDice(t)
-	r := newRig(t)
+	r := newRig(t).withTimeouts()
 	var grants, abandons atomic.Int64
 	var holders exclusion.Holders
 	var tokens exclusion.Tokens

@@ -201,7 +201,6 @@ func FuzzReply(f *testing.F) {
 			return errLost
 		}
 	})
-	b.conn.MinTimeout = time.Hour // no request is sent twice, even on a busy machine
 	f.Fuzz(func(t *testing.T, data []byte) {
 		reply, ctx := mem.BufferSlice{mem.SliceBuffer(data)}, t.Context()
 		txn, queue, grant := new(pb.TxnResponse), new(pb.RangeResponse), new(pb.LeaseGrantResponse)

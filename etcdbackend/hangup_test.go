@@ -11,10 +11,9 @@ import (
 	"example.com/distlock/internal/lib/share"
 )
 
-// distantRig returns a rig that has seen a slow reply. Its requests do not time out.
+// distantRig returns a rig that has seen a slow reply.
 func distantRig(t *testing.T) *rig {
 	r := newRig(t)
-	r.conn.MinTimeout = soon
 	r.tap.onAcquire(fault{kind: slowReply, between: func() { time.Sleep(50 * time.Millisecond) }})
 	release(t, r.take("warm-up"))
 	return r
@@ -56,7 +55,6 @@ func TestHangUpFreesTheNameBeforeTheReply(t *testing.T) {
 	r, reply := distantRig(t), make(chan struct{})
 	defer close(reply)
 	ctx, cancel := context.WithCancel(t.Context())
-	r.conn.MinTimeout = time.Hour
 	r.tap.onAcquire(fault{kind: slowReply, between: func() { cancel(); <-reply }})
 	l := r.lock("a")
 	_, err := l.Acquire(ctx)

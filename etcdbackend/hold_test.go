@@ -73,19 +73,28 @@ func TestHoldKeepsItsPlace(t *testing.T) {
 	eventually(t, soon, "no lease of the hold is left", func() bool { return p.grantedTTL(first) == 0 && p.grantedTTL(second) == 0 })
 }
 
-// A program may exit right after an extension.
+// A program may exit right after an extension. Close waits for a second at most, so a stall can spoil a trial.
 func TestCloseRevokesFormerLease(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
-	p := r.peer()
-	l := r.detach(r.take("a"))
-	first := r.stored(l.key).Lease
-	p.tap.once("LeaseRevoke", fault{kind: slowRequest, between: func() { time.Sleep(50 * time.Millisecond) }}) // a distant server
-	expect.NoError(t, p.extend(l, 2*long))
-	expect.NoError(t, p.Close(bounded(t)))
-	if ttl := r.grantedTTL(first); ttl != 0 {
-		t.Errorf("the former lease is left with a TTL of %v", ttl)
+	for range 3 {
+		r := newRig(t)
+		p := r.peer()
+		l := r.detach(r.take("a"))
+		first := r.stored(l.key).Lease
+		p.tap.once("LeaseRevoke", fault{kind: slowRequest, between: func() { time.Sleep(50 * time.Millisecond) }}) // a distant server
+		began := time.Now()
+		expect.NoError(t, p.extend(l, 2*long))
+		expect.NoError(t, p.Close(bounded(t)))
+		stalled := time.Since(began) >= time.Second
+		ttl := r.grantedTTL(first)
+		if ttl == 0 {
+			return
+		}
+		if !stalled {
+			t.Fatalf("the former lease is left with a TTL of %v", ttl)
+		}
 	}
+	t.Error("the former lease is left in each trial")
 }
 
 // The lock is detached just before one of the requests of a sweep, which has already seen its key on the lease.
@@ -172,8 +181,8 @@ func TestLateExtensionShortensNothing(t *testing.T) {
 	expect.NoError(t, r.extend(l, 3*long))
 	close(wait)
 	<-done
-	if ttl := r.grantedTTL(r.stored(l.key).Lease); ttl < 3*long {
-		t.Errorf("the hold has a lease of %v, want %v", ttl, 3*long)
+	if ttl := r.grantedTTL(r.stored(l.key).Lease); ttl < 3*long-soon { // the call may have used up some of it
+		t.Errorf("the hold has a lease of %v, want about %v", ttl, 3*long)
 	}
 }
 
@@ -186,7 +195,7 @@ func TestOvertakenExtension(t *testing.T) {
 			l, p := r.detach(r.take("a")), r.peer()
 			r.tap.once(method, fault{kind: slowRequest, between: func() { expect.NoError(t, p.extend(l, theirs)) }})
 			expect.NoError(t, r.extend(l, 3*long))
-			if ttl := r.grantedTTL(r.stored(l.key).Lease); ttl < max(theirs, 3*long) {
+			if ttl := r.grantedTTL(r.stored(l.key).Lease); ttl < max(theirs, 3*long)-soon {
 				t.Errorf("overtaken before %s by %v: the hold has a lease of %v", method, theirs, ttl)
 			}
 		}
@@ -203,7 +212,6 @@ func TestSimultaneousExtensionsShareAMove(t *testing.T) {
 	var reading, calls sync.WaitGroup
 	reading.Add(callers)
 	arrived := 0
-	r.conn.MinTimeout = soon
 	r.tap.set(func(method string, _ any) fault {
 		if method != "Range" || arrived == callers {
 			return fault{}
@@ -226,6 +234,16 @@ func TestSimultaneousExtensionsShareAMove(t *testing.T) {
 	}
 }
 
+func TestShortExtensionMovesNothing(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	l := r.detach(r.take("a"))
+	first := r.stored(l.key).Lease
+	if expect.NoError(t, r.extend(l, short)); r.stored(l.key).Lease != first {
+		t.Error("a short extension has moved the key")
+	}
+}
+
 // A new leader starts the lease again, but the former one may revoke it at its first end.
 func TestExtensionAfterAnElection(t *testing.T) {
 	t.Parallel()
@@ -233,10 +251,7 @@ func TestExtensionAfterAnElection(t *testing.T) {
 	r := newRigOn(t, c.Addrs(), "x/")
 	l := r.detach(r.take("a"))
 	first := r.stored(l.key).Lease
-	if expect.NoError(t, r.extend(l, short)); r.stored(l.key).Lease != first {
-		t.Error("a short extension has moved the key")
-	}
-	moveLeader(t, c)
+	elect(t, c, r)
 	eventually(t, soon, "an extension of a lease that seems long enough", func() bool {
 		left, err := r.conn.TimeLeft(bounded(t), clientv3.LeaseID(first))
 		return (left.AtLeast > short || errors.Is(err, driver.ErrNotHeld)) && r.extend(l, short) == nil

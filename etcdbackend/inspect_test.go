@@ -68,6 +68,7 @@ func TestInspect(t *testing.T) {
 }
 
 func TestRemove(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	p := r.peer()
 	remove := func(number uint64) error { return p.Remove(bounded(t), "a/b", number) }
@@ -173,6 +174,7 @@ func TestHeldErrorNamesHolder(t *testing.T) {
 // permissions than locks, even if the holder's lease has keys that this user may not
 // write.
 func TestHolderWithConcurrencyMutex(t *testing.T) {
+	t.Parallel()
 	c, root := withAuth(t)
 	r := newRigOn(t, c.Addrs(), "x/", as("u"))
 	s, err := concurrency.NewSession(root)

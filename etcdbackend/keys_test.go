@@ -32,6 +32,7 @@ func TestKeysAreUsedAgain(t *testing.T) {
 // Somebody writes to the key that the next attempt will use. The attempt must take another
 // one: the old key is older than the holder's.
 func TestForeignDataInOwnKey(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	put := func() {
 		l := r.take("a")

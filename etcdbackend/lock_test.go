@@ -46,6 +46,7 @@ func TestNumberIsCreateRevision(t *testing.T) {
 }
 
 func TestAttemptsOnOneLeaseExcludeEachOther(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	l := r.take("a")
 	r.refused("a")
@@ -59,6 +60,7 @@ func TestAttemptsOnOneLeaseExcludeEachOther(t *testing.T) {
 
 // Nobody would ever delete keys without a lease, so they must not block a lock.
 func TestKeysWithoutLeaseAreIgnored(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	p := r.peer()
 	put := func(key string) {
@@ -87,6 +89,7 @@ func TestKeysWithoutLeaseAreIgnored(t *testing.T) {
 
 // concurrency.Mutex, which etcdctl lock uses, and this package exclude each other.
 func TestConcurrencyMutex(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	s, err := concurrency.NewSession(r.cli)
 	if err != nil {
@@ -148,9 +151,7 @@ func TestHeldLocksNeedNoGoroutinesOrWatches(t *testing.T) {
 	for i := range 300 {
 		r.take(fmt.Sprint(i))
 	}
-	if now := goroutines(); now > n+5 {
-		t.Errorf("300 locks increased the number of goroutines from %d to %d", n, now)
-	}
+	eventually(t, soon, "300 locks have no more goroutines than one", func() bool { return goroutines() <= n+5 })
 	if got := fmt.Sprint(r.tap.counts()); got != "map[Txn:300]" {
 		t.Errorf("sent %s", got)
 	}

@@ -49,7 +49,7 @@ func TestSlowLogin(t *testing.T) {
 		t.Parallel()
 		c, root := withAuth(t)
 		logins := &slowLogins{}
-		r := newRigOn(t, c.Addrs(), "x/", as("u"), logins.install)
+		r := newRigOn(t, c.Addrs(), "x/", as("u"), logins.install).withTimeouts()
 		logins.delay.Store(int64(delay))
 		logins.count.Store(0)
 		return r, logins, root
@@ -114,7 +114,7 @@ func TestSlowLoginKeepsRoute(t *testing.T) {
 	}
 	r := newRigOn(t, c.Addrs(), "x/", as("u"), func(cfg *clientv3.Config) {
 		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(slow))
-	})
+	}).withTimeouts()
 	invalidateTokens(t, root)
 	revoked.Store(true)
 	r.tap.reset()
@@ -188,7 +188,7 @@ func TestLostLogin(t *testing.T) {
 	t.Parallel()
 	c, root := withAuth(t)
 	first := c.Servers()[0].Proxy(t)
-	r := newRigOn(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), first.Addr(), c.Addrs()[0]))
+	r := newRigOn(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), first.Addr(), c.Addrs()[0])).withTimeouts()
 	invalidateTokens(t, root)
 	r.tap.once("Authenticate", fault{kind: slowRequest, between: first.Cut})
 	defer first.Heal()
@@ -245,7 +245,7 @@ func TestNoPauseAfterTokenHasWorked(t *testing.T) {
 	t.Parallel()
 	c, root := withAuth(t, testbed.EtcdArgs("--auth-token", jwt))
 	r, ctx := newRigOn(t, c.Addrs(), "x/", as("u")), bounded(t)
-	for i := range 20 {
+	for i := range 30 {
 		if _, err := root.RoleAdd(ctx, fmt.Sprint("other", i)); err != nil {
 			t.Fatal(err)
 		}
@@ -286,7 +286,7 @@ func TestLoginAfterRebuildButNotAfterPause(t *testing.T) {
 	for range 50 { // so that the new log stays shorter
 		invalidateTokens(t, root)
 	}
-	r, server := newDriver(t, c.Addrs(), "x/", as("u")), c.Servers()[0]
+	r, server := newDriver(t, c.Addrs(), "x/", as("u")).withTimeouts(), c.Servers()[0]
 	if err := r.Check(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
@@ -314,7 +314,7 @@ func TestRebuildWithAnotherPasswordIsNoOutage(t *testing.T) {
 	for range 50 { // so that the new log stays shorter
 		invalidateTokens(t, root)
 	}
-	r := newDriver(t, c.Addrs(), "x/", as("u"))
+	r := newDriver(t, c.Addrs(), "x/", as("u")).withTimeouts()
 	if err := r.Check(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
@@ -358,7 +358,6 @@ func TestDriverFollowsClientWithPassword(t *testing.T) {
 	c, root := withAuth(t)
 	old := c.Servers()[0].Proxy(t)
 	r := newRigOn(t, []string{old.Addr()}, "x/", as("u"))
-	r.conn.MinTimeout = soon // no detours
 	refusal := r.conn.Wrap(rpctypes.ErrAuthFailed)
 	fixed := r.MayRecover(refusal)
 	r.cli.Auth = newPassword{r.cli.Auth}
@@ -397,7 +396,6 @@ func TestWrappedLoginAfterOutage(t *testing.T) {
 				return new(net.Dialer).DialContext(ctx, "tcp", addr)
 			}))
 	})
-	r.conn.MinTimeout = soon // no detours
 	r.cli.Auth = struct{ clientv3.Auth }{r.cli.Auth}
 	if err := r.Check(bounded(t)); err != nil {
 		t.Fatal(err)

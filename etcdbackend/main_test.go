@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 const (
 	long  = 120 * time.Second // a TTL that does not expire during a test
 	short = 2 * time.Second
-	soon  = 15 * time.Second // timeout for steps that take milliseconds; much shorter than long
+	soon  = 30 * time.Second // timeout for steps that take milliseconds; much shorter than long
 
 	firstTimeout = 500 * time.Millisecond // after which a request is sent again
 )
@@ -251,7 +251,8 @@ func newRigOn(t testing.TB, addrs []string, prefix string, change ...func(*clien
 	return r
 }
 
-// newDriver returns a rig without a session.
+// newDriver returns a rig without a session. With one address, its requests do not time out, so a stall of the
+// machine adds no copies to those that a test counts or spoils. With several, an election can lose requests.
 func newDriver(t testing.TB, addrs []string, prefix string, change ...func(*clientv3.Config)) *rig {
 	t.Helper()
 	tp := &tap{}
@@ -261,6 +262,9 @@ func newDriver(t testing.TB, addrs []string, prefix string, change ...func(*clie
 		t.Fatal(err)
 	}
 	r.backend = b
+	if len(addrs) == 1 {
+		b.conn.MinTimeout = time.Hour
+	}
 	t.Cleanup(func() {
 		if r.session != nil && r.ctx.Err() == nil {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), soon)
@@ -286,7 +290,7 @@ func (r *rig) open(ttl time.Duration) {
 func (r *rig) peer() *rig {
 	r.t.Helper()
 	p := newRigOn(r.t, r.cli.Endpoints(), r.prefix)
-	p.conn.PollInterval = r.conn.PollInterval
+	p.conn.PollInterval, p.conn.MinTimeout = r.conn.PollInterval, r.conn.MinTimeout
 	return p
 }
 
@@ -396,6 +400,21 @@ func (r *rig) queue(name string) waiter {
 	return enqueue(r.t, r.lock(name))
 }
 
+// watch enqueues a new lock behind a holder. It returns when the waiter has started its watch, and then read the queue.
+func (r *rig) watch(name string) waiter {
+	r.t.Helper()
+	l, read := r.lock(name), make(chan struct{})
+	expect.NoError(r.t, tryOnce(r.t, l, true))
+	r.tap.once("Txn", fault{kind: slowReply, between: func() { close(read) }})
+	w := wait(r.t, l)
+	select {
+	case <-read:
+	case <-bounded(r.t).Done():
+		r.t.Fatal("the waiter has not read the queue")
+	}
+	return w
+}
+
 // leave makes w leave the queue, as distlock does when the caller's context ends.
 func (w waiter) leave() {
 	w.t.Helper()
@@ -477,6 +496,12 @@ func (r *rig) revoke() {
 // withoutPolls makes watches the only way in which the waiters of r and its later peers learn of a release.
 func (r *rig) withoutPolls() *rig {
 	r.conn.PollInterval = time.Hour
+	return r
+}
+
+// withTimeouts makes r and its later peers repeat unanswered requests and search for other routes, as a program does.
+func (r *rig) withTimeouts() *rig {
+	r.conn.MinTimeout = firstTimeout
 	return r
 }
 

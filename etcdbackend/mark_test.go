@@ -1,6 +1,7 @@
 package etcdbackend
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -13,6 +14,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/tier"
 )
 
@@ -56,7 +58,7 @@ func TestMarkExpiresAlthoughLeadersChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, soon, "the mark has expired", func() bool {
-		moveLeader(t, c)
+		elect(t, c, r)
 		done, err := short.Marked(bounded(t))
 		return !done && err == nil
 	})
@@ -77,10 +79,12 @@ func TestMarkExpiresAlthoughLeadersChange(t *testing.T) {
 // moveLeader tries to make another member the leader.
 func moveLeader(t *testing.T, c *testbed.Cluster) {
 	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), soon/6) // a leader does not answer if its hand-over fails
+	defer cancel()
 	for _, addr := range c.Addrs() {
 		cli := connect(t, []string{addr}, nil)
 		defer cli.Close()
-		members, err := cli.MemberList(bounded(t))
+		members, err := cli.MemberList(ctx)
 		if err != nil {
 			continue
 		}
@@ -88,12 +92,23 @@ func moveLeader(t *testing.T, c *testbed.Cluster) {
 			if m.ID == members.Header.MemberId {
 				continue
 			}
-			if _, err := cli.MoveLeader(bounded(t), m.ID); err == nil {
-				time.Sleep(250 * time.Millisecond)
+			if _, err := cli.MoveLeader(ctx, m.ID); err == nil {
 				return
 			}
 		}
 	}
+}
+
+// elect returns when r has seen a new leader of c.
+func elect(t *testing.T, c *testbed.Cluster, r *rig) {
+	t.Helper()
+	before, err := r.conn.Term(bounded(t))
+	expect.NoError(t, err)
+	eventually(t, soon, "a new term has begun", func() bool {
+		moveLeader(t, c)
+		term, err := r.conn.Term(bounded(t))
+		return err == nil && term > before
+	})
 }
 
 // Clocks matter only for a mark that has its expiry, and whose lease may have started again.

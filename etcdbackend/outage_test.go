@@ -56,16 +56,14 @@ func TestLeaseExpiresWhileWaiting(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			r, p, px := proxied(t)
-			r.open(short)
 			l := p.take("a")
-			w := r.queue("a")
-			waiting(t, w)
+			w := r.watch("a")
 			cut(px)
-			eventually(t, 10*time.Second, "the waiter's lease has expired", func() bool { return len(p.entries("a")) == 1 })
+			p.revokeLease(r.leaseID()) // as the server does at the end of the TTL
 			release(t, l)
 			p.take("a")
 			px.Heal()
-			eventually(t, 2*soon, "Wait reports that the place in the queue is lost", func() bool {
+			eventually(t, soon, "Wait reports that the place in the queue is lost", func() bool {
 				select {
 				case res := <-w.result:
 					if res.err == nil {
@@ -86,26 +84,18 @@ func TestLeaseExpiresWhileWaiting(t *testing.T) {
 // If no server answers, every call returns when its context ends.
 func TestNoServerAnswers(t *testing.T) {
 	t.Parallel()
-	c := testbed.Etcd(t, 1, testbed.Own())
-	s := c.Servers()[0]
-	r := newRigOn(t, c.Addrs(), "test/")
+	r, p, px := proxied(t)
 	l := r.take("a")
-	p := r.peer()
-	w := p.queue("a")
-	waiting(t, w)
-	s.Pause(t) // connections stay open, but nobody answers
-	eventually(t, soon, "the server has stopped", func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		defer cancel()
-		return p.Check(ctx) != nil
-	})
+	p.take("awaited")
+	w := r.watch("awaited")
+	px.Cut() // connections stay open, but nobody answers
 	timed := func(what string, f func(context.Context) error) {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		began := time.Now()
 		err := f(ctx)
-		if !strings.Contains(fmt.Sprint(err), c.Addrs()[0]) || !errors.Is(err, context.DeadlineExceeded) {
+		if !strings.Contains(fmt.Sprint(err), px.Addr()) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%s: %v, want DeadlineExceeded and the address of the server", what, err)
 		}
 		if d := time.Since(began); err == nil || d > soon {
@@ -119,13 +109,11 @@ func TestNoServerAnswers(t *testing.T) {
 	timed("Renew", func(ctx context.Context) error { _, err := r.Renew(ctx); return err })
 	timed("Release", l.Release)
 	timed("End", r.End)
-	timed("End", p.End)
 	w.cancel()
 	ended(t, w, soon, context.Canceled)
-	if err := p.Close(bounded(t)); err != nil {
+	if err := r.Close(bounded(t)); err != nil {
 		t.Errorf("Close: %v", err)
 	}
-	s.Resume(t)
 }
 
 // If the server needs longer than the first timeout, requests still succeed. After the
@@ -134,6 +122,7 @@ func TestSlowServer(t *testing.T) {
 	tier.Slow(t)
 	t.Parallel()
 	r, _, px := proxied(t)
+	r.withTimeouts()
 	px.Delay(firstTimeout * 3 / 5) // each way
 	release(t, r.take("a"))
 	r.tap.reset()
@@ -179,7 +168,7 @@ func TestWaiterAfterLongOutage(t *testing.T) {
 			<-ctx.Done()
 			return status.FromContextError(ctx.Err()).Err()
 		}))
-	})
+	}).withTimeouts()
 	w := r.queue("a")
 	waiting(t, w)
 	began.Store(time.Now().UnixNano())

@@ -37,7 +37,7 @@ func TestSpoiledReplies(t *testing.T) {
 		t.Log("seed", seed)
 		var s spoiler
 		prefix := fmt.Sprintf("x/%d/", seed)
-		r, honest := newDriver(t, c.Addrs(), prefix, as("u"), s.install), newRigOn(t, c.Addrs(), prefix, as("root"))
+		r, honest := newDriver(t, c.Addrs(), prefix, as("u"), s.install).withTimeouts(), newRigOn(t, c.Addrs(), prefix, as("root"))
 		r.conn.Batcher.Slow = time.Hour // so that calls share requests on a busy machine too
 		r.tap.set(func(_ string, req any) fault {
 			if isAcquire(req) && len(req.(*etcdserverpb.TxnRequest).Compare) == 0 {
@@ -301,7 +301,7 @@ func TestQueueCutShort(t *testing.T) {
 func TestWatchRepliesWithoutID(t *testing.T) {
 	t.Parallel()
 	p := newRig(t)
-	r := newRigOn(t, p.cli.Endpoints(), p.prefix, editReplies(func(r *etcdserverpb.WatchResponse) { r.WatchId = 0 }))
+	r := newRigOn(t, p.cli.Endpoints(), p.prefix, editReplies(func(r *etcdserverpb.WatchResponse) { r.WatchId = 0 })).withTimeouts()
 	concurrently(t, 8, func(t *testing.T, n uint64) {
 		for range 5 {
 			l := p.take(fmt.Sprint(n))

@@ -34,7 +34,7 @@ func TestOneAddressFallsSilent(t *testing.T) {
 	t.Parallel()
 	c, root := withAuth(t)
 	first, later := c.Servers()[0].Proxy(t), c.Servers()[0].Proxy(t)
-	r := newDriver(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), first.Addr(), later.Addr())).withoutPolls()
+	r := newDriver(t, []string{first.Addr()}, "x/", as("u"), balance(first.Addr(), first.Addr(), later.Addr())).withoutPolls().withTimeouts()
 	r.conn.ReturnInterval = firstTimeout / 5
 	r.open(long)
 	ahead := newRigOn(t, c.Addrs(), "x/", as("u")).take("awaited")

@@ -24,7 +24,7 @@ func TestManyLocksHaveSeveralLeases(t *testing.T) {
 	t.Parallel()
 	c, root := withAuth(t)
 	logins := &slowLogins{}
-	client, err := New(connect(t, c.Addrs(), nil, as("u"), logins.install), &Options{Prefix: "x"})
+	client, err := New(connect(t, c.Addrs(), nil, as("u"), logins.install), &Options{Prefix: "x"}, distlock.WithTTL(long))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -210,7 +210,7 @@ func TestReleaseDuringCheckIsNotALoss(t *testing.T) {
 
 func TestRevokedLease(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newRig(t).withQuickPolls()
 	l := r.take("a")
 	r.peer().take("b")
 	w := r.queue("b")
@@ -232,18 +232,25 @@ func TestRevokedLease(t *testing.T) {
 }
 
 func TestEnd(t *testing.T) {
-	r := newRig(t)
+	t.Parallel()
+	r := newRig(t).withQuickPolls()
 	p := r.peer()
 	r.take("a")
 	p.take("b")
 	w := r.queue("b")
 	waiting(t, w)
-	// The request is lost, so the server keeps the lease.
-	r.tap.once("LeaseRevoke", fault{kind: loseRequest})
+	// The request is lost, and so are its repeats in the background. So the server keeps the lease.
+	r.tap.set(func(method string, _ any) fault {
+		if method == "LeaseRevoke" {
+			return fault{kind: loseRequest}
+		}
+		return fault{}
+	})
 	if err := r.End(bounded(t)); err == nil || errors.Is(err, driver.ErrNotHeld) {
 		t.Fatalf("End without a reply: %v", err)
 	}
 	p.refused("a")
+	r.tap.set(nil)
 	for range 2 {
 		if err := r.End(bounded(t)); err != nil {
 			t.Fatal(err)

@@ -2,13 +2,17 @@ package etcdbackend
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"example.com/distlock/driver"
@@ -32,7 +36,7 @@ func TestWatchReportsEveryKindOfRemoval(t *testing.T) {
 			r := newRig(t).withoutPolls()
 			h := r.peer()
 			l := h.take("a")
-			w := r.queue("a")
+			w := r.watch("a")
 			waiting(t, w)
 			remove(h, l)
 			granted(t, w, soon)
@@ -46,7 +50,6 @@ func TestReleaseWakesOneWaiter(t *testing.T) {
 	r := newRig(t).withoutPolls()
 	p := r.peer()
 	l := r.take("a")
-	p.conn.MinTimeout = soon // no request is sent twice
 	const n = 100
 	var ws []waiter
 	for range n {
@@ -120,9 +123,17 @@ func TestWaitersShareStream(t *testing.T) {
 		}
 		go func() { _, _ = l.Wait(ctx) }()
 	}
-	time.Sleep(500 * time.Millisecond)
+	eventually(t, soon, "all waiters watch their predecessors", func() bool { return r.tap.counts()["send WatchRequest"] >= 5 })
 	if n := r.tap.counts()["Watch"]; n > 1 {
 		t.Errorf("%d streams for 5 waiters of one client", n)
+	}
+}
+
+// compact makes the server forget its history before revision. Another test may have done that already.
+func (r *rig) compact(revision int64) {
+	r.t.Helper()
+	if _, err := r.cli.Compact(bounded(r.t), revision); err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
+		r.t.Fatal(err)
 	}
 }
 
@@ -133,8 +144,7 @@ func TestWatchInterrupted(t *testing.T) {
 	r, p, px := proxied(t)
 	r.withoutPolls()
 	l := p.take("a")
-	w := r.queue("a")
-	waiting(t, w)
+	w := r.watch("a")
 	px.Refuse()
 	px.Reset()
 	release(t, l)
@@ -142,11 +152,9 @@ func TestWatchInterrupted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.cli.Compact(bounded(t), resp.Header.Revision); err != nil {
-		t.Fatal(err)
-	}
+	p.compact(resp.Header.Revision)
 	px.Heal()
-	eventually(t, 2*soon, "the waiter gets the lock", func() bool {
+	eventually(t, soon, "the waiter gets the lock", func() bool {
 		select {
 		case res := <-w.result:
 			if res.err == nil {
@@ -163,8 +171,8 @@ func TestWatchInterrupted(t *testing.T) {
 // gets the reply.
 func TestPredecessorDeletedBeforeReply(t *testing.T) {
 	t.Parallel()
-	r := newRig(t).withoutPolls()
-	p := r.peer()
+	p := newRig(t).withoutPolls()
+	r, cost := p.counted()
 	for _, enqueue := range []bool{true, false} {
 		holder, l := p.take("a"), r.lock("a")
 		if !enqueue {
@@ -173,8 +181,11 @@ func TestPredecessorDeletedBeforeReply(t *testing.T) {
 			}
 		}
 		r.tap.once("Txn", fault{kind: slowReply, between: func() {
+			before := cost.events.Load()
 			release(t, holder)
-			time.Sleep(50 * time.Millisecond) // so that the watch reports it first
+			if !enqueue { // only Wait has a watch
+				eventually(t, soon, "the watch reports the deletion", func() bool { return cost.events.Load() > before })
+			}
 		}})
 		if enqueue {
 			if err := tryOnce(t, l, true); err != nil {
@@ -192,8 +203,7 @@ func TestReadFailsAfterRelease(t *testing.T) {
 	t.Parallel()
 	r := newRig(t).withoutPolls()
 	l := r.peer().take("a")
-	w := r.queue("a")
-	waiting(t, w)
+	w := r.watch("a")
 	r.tap.once("Txn", fault{kind: loseRequest})
 	release(t, l)
 	if res := <-w.result; res.err == nil {
@@ -209,7 +219,7 @@ func TestSilentWatch(t *testing.T) {
 	for _, mute := range []silence{noEvents, noReplies} {
 		t.Run(string(mute), func(t *testing.T) {
 			t.Parallel()
-			r := newRig(t)
+			r := newRig(t).withTimeouts()
 			l := r.peer().take("a")
 			r.tap.mute.Store(mute)
 			w := r.queue("a")
@@ -220,30 +230,35 @@ func TestSilentWatch(t *testing.T) {
 	}
 }
 
-// If a watch stream stops working, later waiters use a new one.
+// If a watch stream stops working, later waiters use a new one, although an earlier waiter keeps it open.
 func TestSilentStreamIsReplaced(t *testing.T) {
-	r := newRig(t)
-	p := r.peer()
-	handOver := func() time.Duration {
-		l := p.take("a")
-		w := r.queue("a")
-		time.Sleep(500 * time.Millisecond)
-		began := time.Now()
-		release(t, l)
-		granted(t, w, soon)
-		release(t, w.lock)
-		return time.Since(began)
+	t.Parallel()
+	p := newRig(t)
+	var opened, silenced atomic.Int32 // numbers of streams
+	mute := func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		n := opened.Add(1)
+		st, err := open(ctx, desc, cc, method, opts...)
+		return interceptedStream{st, func(_ any, get func() error) error {
+			for {
+				if err := get(); err != nil || n > silenced.Load() {
+					return err
+				}
+			}
+		}}, err
 	}
-	t.Log("working stream:", handOver())
-	r.tap.mute.Store(noReplies)
-	t.Log("silent stream:", handOver())
-	r.tap.mute.Store(silence("")) // new streams work
-	for range 4 {
-		if d := handOver(); d > time.Second {
-			t.Errorf("new streams work, but the waiter got the lock only after %v", d)
-		}
-	}
-	t.Log(r.tap.counts())
+	r := newRigOn(t, p.cli.Endpoints(), p.prefix, func(cfg *clientv3.Config) {
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainStreamInterceptor(mute))
+	}).withoutPolls().withTimeouts()
+	p.take("earlier")
+	r.watch("earlier")
+	silenced.Store(opened.Load())
+
+	l := p.take("a")
+	w := r.queue("a")
+	eventually(t, soon, "the waiter opens another stream", func() bool { return opened.Load() > silenced.Load() })
+	waiting(t, w)
+	release(t, l)
+	granted(t, w, soon)
 }
 
 // Exclusive waiters and readers share polls. A poll that finds a change harms none of the others in it.
@@ -326,12 +341,9 @@ func TestCompactionWhileWaiting(t *testing.T) {
 	r, p, px := proxied(t)
 	r.withoutPolls()
 	l := p.take("a")
-	w := r.queue("a")
-	waiting(t, w)
+	w := r.watch("a")
 	release(t, p.take("other"))
-	if _, err := p.cli.Compact(bounded(t), p.take("other").revision); err != nil {
-		t.Fatal(err)
-	}
+	p.compact(p.take("other").revision)
 	r.tap.reset()
 	px.Reset()
 	eventually(t, soon, "the waiter reads the queue again", func() bool { return r.tap.counts()["Txn"] > 0 })
@@ -347,7 +359,6 @@ func TestReleaseWakesNoWaiterOfSimilarName(t *testing.T) {
 	r := newRig(t).withoutPolls()
 	p := r.peer()
 	l := r.take("job")
-	p.conn.MinTimeout = soon // no request is sent twice
 	w := p.queue("job")
 	eventually(t, soon, "the waiter has read the queue", func() bool { return p.tap.counts()["Txn"] == 2 })
 	waiting(t, w)
@@ -365,6 +376,7 @@ func TestReleaseWakesNoWaiterOfSimilarName(t *testing.T) {
 
 // If a waiter leaves the middle of the queue, the next one does not get the lock yet.
 func TestWaiterLeavesMiddleOfQueue(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	l := r.take("a")
 	middle := r.queue("a")
@@ -378,7 +390,7 @@ func TestWaiterLeavesMiddleOfQueue(t *testing.T) {
 
 func TestWaiterKeyDeleted(t *testing.T) {
 	t.Parallel()
-	r := newRig(t)
+	r := newRig(t).withQuickPolls()
 	r.take("a")
 	w := r.peer().queue("a")
 	waiting(t, w)
@@ -391,23 +403,33 @@ func TestHandOverNeedsNoQuorumRead(t *testing.T) {
 	r := newRig(t).withoutPolls()
 	p := r.peer()
 	l := r.take("a")
-	ws := []waiter{p.queue("a"), p.queue("a")}
-	eventually(t, soon, "both waiters watch their predecessors", func() bool { return p.tap.counts()["send WatchRequest"] == 2 })
-	waiting(t, ws[0])
-	p.tap.set(func(_ string, req any) fault {
-		if tx, ok := req.(*etcdserverpb.TxnRequest); ok {
-			for _, op := range slices.Concat(tx.Success, tx.Failure) {
-				if read := op.GetRequestRange(); read != nil && !read.Serializable {
+	ws := []waiter{p.watch("a"), p.watch("a")}
+	// The server sends an event just before reads can see its revision. So reads wait for the reply to the release.
+	var releasing sync.RWMutex
+	p.tap.set(func(_ string, req any) (f fault) {
+		tx, _ := req.(*etcdserverpb.TxnRequest)
+		for _, op := range slices.Concat(tx.GetSuccess(), tx.GetFailure()) {
+			if read := op.GetRequestRange(); read != nil {
+				if !read.Serializable {
 					t.Errorf("quorum read: %v", tx)
 				}
+				f = fault{kind: slowRequest, between: func() {
+					releasing.RLock()
+					defer releasing.RUnlock()
+				}}
 			}
 		}
-		return fault{}
+		return f
 	})
-	release(t, l)
+	handOver := func(l *lock) {
+		releasing.Lock()
+		defer releasing.Unlock()
+		release(t, l)
+	}
 	for _, w := range ws {
+		handOver(l)
 		granted(t, w, soon)
-		release(t, w.lock)
+		l = w.lock
 	}
 }
 

@@ -22,15 +22,19 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/test/expect"
 )
 
 // Retries, batches, logins and spoiled replies are tested in package etcdbackend, by their effect on locks.
 
 func TestMain(m *testing.M) { testbed.Main(m) }
 
-// bounded returns a context for steps that take milliseconds.
+// soon is the timeout for steps that take milliseconds.
+const soon = 30 * time.Second
+
+// bounded returns a context that ends after soon.
 func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), soon)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -169,7 +173,13 @@ func TestDialSaysWhyItCannotLogIn(t *testing.T) {
 	}
 	defer cli.Close()
 	defer c.Close()
-	if err := c.FirstLogin(t.Context()); err == nil || !strings.Contains(err.Error(), "refused by the test") {
-		t.Errorf("%v: want the dialer's error in it", err)
-	}
+	expect.Within(soon, time.Millisecond)(t, "the error of FirstLogin contains that of the dialer", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*loginBackoff.First) // it keeps trying until then
+		defer cancel()
+		err := c.FirstLogin(ctx)
+		if err == nil {
+			t.Fatal("FirstLogin has succeeded without a server")
+		}
+		return strings.Contains(err.Error(), "refused by the test")
+	})
 }

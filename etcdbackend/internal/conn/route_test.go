@@ -121,7 +121,7 @@ func TestSearchesInARowSlowDown(t *testing.T) {
 	}
 	c.streakTime = time.Millisecond
 	replaced(t, c, c.transport.route.Load())
-	expect.Within(15*time.Second, time.Millisecond)(t, "the streak ends", func() bool { return c.streak.Load() == 0 })
+	expect.Within(soon, time.Millisecond)(t, "the streak ends", func() bool { return c.streak.Load() == 0 })
 }
 
 // awaitReady connects c. A request would not do: its answer can come before gRPC reports the state Ready, and its timeout
@@ -130,12 +130,12 @@ func awaitReady(t *testing.T, c *Conn) {
 	t.Helper()
 	cc := c.transport.route.Load().cc
 	cc.Connect()
-	expect.Within(15*time.Second, time.Millisecond)(t, "the connection is ready", func() bool { return cc.GetState() == connectivity.Ready })
+	expect.Within(soon, time.Millisecond)(t, "the connection is ready", func() bool { return cc.GetState() == connectivity.Ready })
 }
 
 func awaitSearch(t *testing.T, r *route) {
 	t.Helper()
-	expect.Within(15*time.Second, time.Millisecond)(t, "the search ends", func() bool { return !r.searching.Load() })
+	expect.Within(soon, time.Millisecond)(t, "the search ends", func() bool { return !r.searching.Load() })
 }
 
 // replaced returns the route that a search finds.
@@ -182,10 +182,14 @@ func TestLateDetourSendsNothing(t *testing.T) {
 
 // gRPC lets requests use a connection before it reports it as ready. The interceptor stands for an answer in between.
 func TestDetourWaitsUntilItIsReady(t *testing.T) {
-	var answered atomic.Bool
+	var answers atomic.Int32
+	trial, cancel := context.WithCancel(bounded(t))
+	defer cancel()
 	c := offline(t, grpc.WithChainUnaryInterceptor(func(_ context.Context, _ string, _, reply any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
 		reply.(*pb.RangeResponse).Header = &pb.ResponseHeader{Revision: 1}
-		answered.Store(true)
+		if answers.Add(1) == 2 { // the first was not enough
+			cancel()
+		}
 		return nil
 	}))
 	r := c.transport.route.Load()
@@ -193,10 +197,8 @@ func TestDetourWaitsUntilItIsReady(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	trial, cancel := context.WithTimeout(t.Context(), probePause)
-	defer cancel()
 	c.detour(trial, r, "127.0.0.1:1", cc)
-	if !answered.Load() {
+	if answers.Load() == 0 {
 		t.Fatal("no request was sent")
 	}
 	if r.ctx.Err() != nil {
