@@ -13,6 +13,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestNewChecksItsArguments(t *testing.T) {
@@ -118,6 +119,7 @@ func TestNamespaceNeedsPrefix(t *testing.T) {
 }
 
 func TestServerWithoutItsDataCausesWarning(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := testbed.Etcd(t, 1, testbed.Own()).Servers()[0]
 	r := newRigOn(t, []string{server.Addr()}, testbed.Name(t)+"/")

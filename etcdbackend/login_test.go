@@ -216,6 +216,7 @@ func TestRenewAfterTokenHasExpired(t *testing.T) {
 }
 
 func TestLoginWithOldPassword(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, root := withAuth(t)
 	r := newRigOn(t, c.Addrs(), "x/", as("u"))

@@ -16,11 +16,13 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // For each put of a user other than root, the server checks the permission for all keys of the
 // lease. So a lease must have few keys. But the leases must not need a login each.
 func TestManyLocksHaveSeveralLeases(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, root := withAuth(t)
 	logins := &slowLogins{}
