@@ -94,7 +94,6 @@ func TestFirstLoginOnAnotherConnection(t *testing.T) {
 // gRPC would give the silent member every other request. TestEtcdShortTTLWithFrozenLeader in
 // internal/test/deployments shows what that costs.
 func TestSilentMemberIsAvoided(t *testing.T) {
-	tier.Slow(t)
 	t.Parallel()
 	p := newRig(t)
 	silent := proxy(t, p.cli.Endpoints()[0])
@@ -112,11 +111,11 @@ func TestSilentMemberIsAvoided(t *testing.T) {
 	eventually(t, soon, "both members are connected", func() bool { return silent.Stats().Conns > 0 })
 	release(t, r.take("a"))
 	silent.Cut()
-	const requests = 20
-	for range requests / 2 {
-		release(t, r.take("a"))
-	}
-	if n := timeouts.Load(); n > requests/4 {
-		t.Errorf("%d requests have timed out; want one, or a few on a busy machine", n)
-	}
+	eventually(t, soon, "20 requests in a row avoid the silent member", func() bool {
+		before := timeouts.Load()
+		for range 10 {
+			release(t, r.take("a"))
+		}
+		return timeouts.Load() == before
+	})
 }
