@@ -10,18 +10,11 @@ import (
 	"testing"
 )
 
-// breaks lists what is gone on purpose.
+// breaks lists what the last release has, and is gone on purpose.
 var breaks = []struct {
 	gone string // as checkBreaks prints it; a field of JSON stands for its value and its own fields
 	step string // what users must do, in the words of the changelog
-}{
-	{"report.results[].code", "report.json no longer has `results[].code`. Remove that field from scripts that read it."},
-	{`distlock check -json on stock nodes: .findings[].level = "warning"`, stockRedisIsFit},
-	{`distlock check -json on stock nodes: .verdict = "dangerous"`, stockRedisIsFit},
-	{"distlock check -json on stock nodes: the exit code 3", stockRedisIsFit},
-}
-
-const stockRedisIsFit = "`distlock check` finds a stock Redis fit for locks."
+}{}
 
 // missing returns the items that only before has.
 func missing(t *testing.T, before, after []string) []string {
@@ -32,11 +25,16 @@ func missing(t *testing.T, before, after []string) []string {
 	return slices.DeleteFunc(before, func(item string) bool { return slices.Contains(after, item) })
 }
 
+// partOf returns a function that matches an item, and the value and fields of an item of JSON.
+func partOf(item string) func(string) bool {
+	return regexp.MustCompile(`^` + regexp.QuoteMeta(item) + `($|[ .:[])`).MatchString
+}
+
 // checkBreaks checks that exactly the items in breaks are gone, and that the changelog has their steps.
 func checkBreaks(t *testing.T, gone []string) {
 	changelog := strings.Join(strings.Fields(string(readFile(t, filepath.Join(root, "CHANGELOG.md")))), " ")
 	for _, b := range breaks {
-		listed := regexp.MustCompile(`^` + regexp.QuoteMeta(b.gone) + `($|[ .:[])`).MatchString
+		listed := partOf(b.gone)
 		if !slices.ContainsFunc(gone, listed) {
 			t.Errorf("%s is not gone; remove it from the table breaks", b.gone)
 		}

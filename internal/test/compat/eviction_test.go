@@ -8,16 +8,21 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 )
 
-// testEvictingServers lets both versions use servers on which only the working tree keeps copies of its locks. The release
-// does not remove a copy, so one that outlasts its lock would bring it back.
+// testEvictingServers lets both versions use servers on which they keep copies of their locks. A copy must bring
+// back a lock that was evicted, and must not bring back one that was released.
 func testEvictingServers(t *testing.T, backend string, released, current version) {
 	addrs := testbed.Addrs(testbed.RedisNodes(t, redisNodes[backend], testbed.Own(), testbed.RedisArgs("--maxmemory-policy", "volatile-lru")))
 	start := func(v version) *process { return v.start(t, "locks", backend, addrs) }
 	old, upgraded, next := start(released), start(current), start(current)
 	bothWays(t, old, upgraded, checkMark)
-	if len(admin(t, addrs[0]).Keys(t.Context(), "*:copies").Val()) == 0 {
-		t.Fatal("the server has no copies, so the test proves nothing")
-	}
+	bothWays(t, old, upgraded, func(t *testing.T, holder, rival *process, name string) {
+		holder.ask("lock %q", name)
+		for _, addr := range addrs {
+			must(t, admin(t, addr).Del(t.Context(), redisLayouts[backend].Lock(name)).Err())
+		}
+		refused(t, rival, name)
+		holder.expect("ok", "unlock %q", name)
+	})
 	checkGone := func(name string) {
 		t.Helper()
 		if queues(backend) {

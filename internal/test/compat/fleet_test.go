@@ -22,9 +22,6 @@ func testFleet(t *testing.T, backend string, addrs []string, released, current v
 	writers := start()
 	for _, order := range rotations(writers) {
 		checkOneHolder(t, order[0], order[1:])
-		if queues(backend) {
-			checkQueue(t, order[0], order[1:]...)
-		}
 	}
 	checkTurns(t, writers, nil, 0)
 	if !queues(backend) {

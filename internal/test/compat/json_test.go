@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"example.com/distlock/internal/harness/testbed"
 )
 
@@ -20,20 +18,25 @@ import (
 // prints. bench -json is left to missingInReport.
 func missingInOutput(t *testing.T, released, current version) (gone []string) {
 	addrs := testbed.Addrs(testbed.RedisNodes(t, 3, testbed.Own()))
-	url := serverURL("redis", addrs[0])
-	holder, waiter := released.open(t, url), released.open(t, url)
+	endQuarantine(t, "redis", addrs[:1]) // or check would print whether the pause has ended yet
+	endQuarantine(t, "redlock", addrs)
+	url := redisURL("redis", addrs[:1], "")
+	holder := released.open(t, url)
 	holder.ask("lock %q", "exclusive")
-	enqueue(t, waiter, "exclusive", holder, 1)
 	holder.expect("ran", "once %q", "done")
 	holder.expect("ok", "limit 3")
 	holder.ask("lock %q", "shared")
 	holder.ask("lock %q", "shared")
-	durable := redis.NewClient(&redis.Options{Addr: addrs[0]}) // check finds it fit, and without a quarantine warns of the others
-	defer durable.Close()
+	durable := admin(t, addrs[0]) // check finds it fit, and without a quarantine warns of the others
 	must(t, durable.ConfigSet(t.Context(), "appendfsync", "always").Err())
 
-	nodes := serverURL("redlock", addrs...) + "?node_timeout=5s"
-	const findings = "findings[].text findings[].fix"
+	// The waiter is on etcd, where it keeps its place even if it stalls.
+	etcd := serverURL("etcd", addresses(t, "etcd")...) + "?prefix=json"
+	first := released.open(t, etcd)
+	first.ask("lock %q", "wanted")
+	enqueue(t, released.open(t, etcd), "wanted", first, 1)
+
+	const findings, expiries = "findings[].text findings[].fix", "expires others[].expires"
 	for _, c := range []struct {
 		command, server string
 		label           string // sets a call apart from others of its command in the table breaks
@@ -42,18 +45,19 @@ func missingInOutput(t *testing.T, released, current version) (gone []string) {
 	}{
 		{command: "version", varying: "version go libraries"},
 		{command: "inspect free", server: url},
-		{command: "inspect exclusive", server: url},
-		{command: "inspect shared", server: url},
-		{command: "list", server: url},
+		{command: "inspect exclusive", server: url, varying: expiries},
+		{command: "inspect shared", server: url, varying: expiries},
+		{command: "inspect wanted", server: etcd, varying: expiries},
+		{command: "list", server: url, varying: expiries},
 		{command: "list nothing", server: url},
-		{command: "list -marks", server: url, varying: "expires"},
+		{command: "list -marks", server: url, varying: expiries},
 		{command: "unlock -yes free", server: url},
-		{command: "unlock -yes stuck", server: url, prepare: `lock "stuck"`, varying: "since token"},
+		{command: "unlock -yes stuck", server: url, prepare: `lock "stuck"`, varying: "since token expires"},
 		{command: "forget nothing", server: url},
 		{command: "forget job", server: url, prepare: `once "job"`},
 		{command: "check", server: url, varying: findings},
-		{command: "check", server: nodes, varying: findings, label: " on stock nodes"},
-		{command: "check", server: nodes + "&quarantine=0", varying: findings},
+		{command: "check", server: redisURL("redlock", addrs, ""), varying: findings, label: " on stock nodes"},
+		{command: "check", server: redisURL("redlock", addrs, "0"), varying: findings},
 		{command: "check", server: url + "/99", varying: findings}, // there is no such database
 	} {
 		t.Logf("distlock %s %s", c.command, c.server)

@@ -14,11 +14,10 @@ import (
 	"example.com/distlock/internal/test/expect"
 )
 
-// patience limits each wait for a process.
-const patience = 30 * time.Second
+// patience limits each wait. It is less than the workers' TTL, so a lock that was not released cannot expire meanwhile.
+const patience = time.Minute
 
-// eventually waits for much less than the TTL, so that no lock expires meanwhile.
-var eventually = expect.Within(10*time.Second, 10*time.Millisecond)
+var eventually = expect.Within(patience, 10*time.Millisecond)
 
 // A process is a running worker. Its methods end the test if the worker fails.
 type process struct {

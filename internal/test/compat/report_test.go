@@ -7,6 +7,7 @@ import (
 	"io"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,27 +16,32 @@ import (
 
 const publishedReport = "docs/reference/comparison.json"
 
-// publishers has the commits of the releases whose published reports must still open. Users keep reports for
-// longer than they run a release.
-var publishers = map[string]string{
-	"0.4.0":     "87d1214e708196a3e6002f02361c3a792a26a468",
-	releaseName: releaseCommit,
-}
+// droppedFields has the fields that only the reports of earlier releases have. Such a report opens without them.
+var droppedFields = []string{"report.results[].code"}
 
 // missingInReport lets both versions write a report that has all fields, and returns what the working tree
-// does not write, or loses when it opens that of the release.
+// does not write.
 func missingInReport(t *testing.T, released, current version) []string {
-	before, _ := run(t, ".", released.file("worker"), "report")
-	after, _ := run(t, ".", current.file("worker"), "report")
-	return append(missingFields(t, before, after), reopen(t, "the full report of "+released.name, before)...)
+	return missingFields(t, released.fullReport(t), current.fullReport(t))
 }
 
-// missingInPublishedReports returns what the working tree loses when it opens the published reports.
-func missingInPublishedReports(t *testing.T) (gone []string) {
-	for name, commit := range publishers {
-		needCommit(t, commit)
-		stored, _ := run(t, root, "git", "show", commit+":"+publishedReport)
-		gone = append(gone, reopen(t, "the published report of "+name, stored)...)
+func (v version) fullReport(t *testing.T) string {
+	report, _ := run(t, ".", v.file("worker"), "report")
+	return report
+}
+
+// missingInStoredReports returns what the working tree loses when it opens the reports of the releases: one that has
+// all fields, and the published one. Users keep reports for longer than they run a release.
+func missingInStoredReports(t *testing.T, releases []version) (gone []string) {
+	for _, v := range releases {
+		gone = append(gone, reopen(t, "the full report of "+v.name, v.fullReport(t))...)
+		if v.report != "" {
+			stored := readFile(t, filepath.Join(v.source, v.report))
+			gone = append(gone, reopen(t, "the published report of "+v.name, string(stored))...)
+		}
+	}
+	for _, field := range droppedFields {
+		gone = slices.DeleteFunc(gone, partOf(field))
 	}
 	return gone
 }

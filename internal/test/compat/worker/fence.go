@@ -74,7 +74,7 @@ func openFence(store string, addrs []string) (submit func(context.Context, claim
 			return pgxfence.Fence{Generation: c.generation}.Do(ctx, db, c.name, c.token, func(pgx.Tx) error { return nil })
 		}, err
 	case "redis":
-		server := redis.NewClient(&redis.Options{Addr: addrs[0]})
+		server := redisClient(addrs[0])
 		return func(ctx context.Context, c claim) error {
 			return server.Watch(ctx, func(tx *redis.Tx) error {
 				return redisfence.Fence{Generation: c.generation}.Claim(ctx, tx, c.name, c.token)
