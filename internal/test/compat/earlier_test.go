@@ -3,7 +3,9 @@
 package compat
 
 import (
+	"encoding/json"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -20,6 +22,7 @@ const (
 	pgxFences                // package pgxfence
 	postgres                 // as a backend
 	repeat
+	fullReports // a package bench that compiles with the dependencies of the last release
 )
 
 // An earlierRelease came before the last one. Its processes may no longer work beside the working tree's,
@@ -29,7 +32,7 @@ type earlierRelease struct {
 	worker       string    // the commit that has its worker, if that is not its own
 	tag          string    // the build tag that leaves out the files of that worker which it cannot compile
 	report       string    // the path of its published report, if it has one
-	lacks        []feature // what it cannot have stored
+	lacks        []feature // what its worker cannot store
 }
 
 const commit050 = "9a7120dc5f9e9df6de2a588fff043352f89c93bd"
@@ -42,7 +45,7 @@ var earlierReleases = []earlierRelease{
 	},
 	{
 		name: "0.2.0", commit: "a91e0076ae944f93092b3b82cc730599efdd0247", worker: commit050, tag: "release2",
-		report: "docs/comparison.json", lacks: []feature{postgres, repeat},
+		report: "docs/comparison.json", lacks: []feature{postgres, repeat, fullReports},
 	},
 	{name: "0.3.0", commit: "a75b09c460427ad3c543dc95e160c9850b7ee39e", worker: commit050, report: publishedReport},
 	{name: "0.4.0", commit: "87d1214e708196a3e6002f02361c3a792a26a468", worker: commit050, report: publishedReport},
@@ -61,6 +64,23 @@ func (r earlierRelease) checkOut(t *testing.T, last version) version {
 		v.workerSource = checkOut(t, r.worker)
 	}
 	return v
+}
+
+// withoutReports returns an overlay for the go command, with which the worker in dir does not import package bench.
+func withoutReports(t *testing.T, dir string) (overlay string) {
+	const source = `package main
+
+import "io"
+
+func fullReport() interface{ WriteJSON(io.Writer) error } { panic("this worker writes no report") }
+`
+	temp := t.TempDir()
+	stub, overlay := filepath.Join(temp, "report.go"), filepath.Join(temp, "overlay.json")
+	must(t, os.WriteFile(stub, []byte(source), 0o644))
+	text, err := json.Marshal(map[string]map[string]string{"Replace": {filepath.Join(dir, "report.go"): stub}})
+	must(t, err)
+	must(t, os.WriteFile(overlay, text, 0o644))
+	return overlay
 }
 
 func (v version) has(f feature) bool { return !slices.Contains(v.lacks, f) }

@@ -34,7 +34,9 @@ func (v version) fullReport(t *testing.T) string {
 // all fields, and the published one. Users keep reports for longer than they run a release.
 func missingInStoredReports(t *testing.T, releases []version) (gone []string) {
 	for _, v := range releases {
-		gone = append(gone, reopen(t, "the full report of "+v.name, v.fullReport(t))...)
+		if v.has(fullReports) {
+			gone = append(gone, reopen(t, "the full report of "+v.name, v.fullReport(t))...)
+		}
 		if v.report != "" {
 			stored := readFile(t, filepath.Join(v.source, v.report))
 			gone = append(gone, reopen(t, "the published report of "+v.name, string(stored))...)
