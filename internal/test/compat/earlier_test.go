@@ -54,9 +54,10 @@ var earlierReleases = []earlierRelease{
 
 // checkOut returns the release as a version. It is built with the dependencies of the last release, since
 // its own would take minutes to compile.
-func (r earlierRelease) checkOut(t *testing.T, last version) version {
+func (r earlierRelease) checkOut(t *testing.T, last version, out string) version {
+	must(t, os.Mkdir(out, 0o755))
 	v := version{
-		name: r.name, source: checkOut(t, r.commit), out: t.TempDir(),
+		name: r.name, source: checkOut(t, r.commit), out: out,
 		goMod: filepath.Join(last.source, "go.mod"), tag: r.tag, report: r.report, lacks: r.lacks,
 	}
 	v.workerSource = v.source
