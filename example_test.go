@@ -67,15 +67,13 @@ func ExampleLocker() {
 
 // WithWait limits the wait for the lock, but not the work.
 func ExampleWithWait() {
-	ctx, store := context.Background(), membackend.NewStore()
-	ours, _ := membackend.New(store)
-	defer ours.Close()
-	theirs, _ := membackend.New(store)
-	defer theirs.Close()
-	held, _ := theirs.Lock(ctx, "report")
+	ctx := context.Background()
+	client, _ := membackend.New(membackend.NewStore())
+	defer client.Close()
+	held, _ := client.Lock(ctx, "report") // usually in another goroutine or process
 	defer held.Unlock()
 
-	err := distlock.Do(ctx, ours, "report", func(context.Context, *distlock.Lock) error {
+	err := distlock.Do(ctx, client, "report", func(context.Context, *distlock.Lock) error {
 		return errors.New("not called")
 	}, distlock.WithWait(10*time.Millisecond))
 	fmt.Println("somebody else has it:", errors.Is(err, distlock.ErrHeld))
@@ -130,6 +128,7 @@ func ExampleClient_ForceUnlock() {
 	web, _ := membackend.New(store, distlock.WithMetadata("web-1"))
 	defer web.Close()
 	lock, _ := web.Lock(ctx, "report")
+	defer lock.Unlock()
 
 	client, _ := membackend.New(store)
 	defer client.Close()
@@ -185,9 +184,11 @@ func ExampleClient_Extend() {
 	fmt.Println(second.Extend(ctx, "seat/7", token, 30*time.Minute))
 	info, _ := second.Inspect(ctx, "seat/7")
 	fmt.Println(info.Token == token, time.Until(info.Expires).Round(time.Minute))
+	fmt.Println(second.ForceUnlock(ctx, "seat/7", token)) // the customer has paid
 	// Output:
 	// <nil>
 	// true 30m0s
+	// <nil>
 }
 
 // Ping serves a readiness probe.
@@ -205,11 +206,18 @@ func ExampleClient_Ping() {
 	// true memory ping: connection refused
 }
 
-// Close releases all locks.
+// Close tells the holders that their locks are lost, and gives them time to stop and unlock.
 func ExampleClient_Close() {
 	client, _ := membackend.New(membackend.NewStore())
 	lock, _ := client.Lock(context.Background(), "report")
+	var holder sync.WaitGroup
+	holder.Go(func() {
+		defer lock.Unlock()
+		<-lock.Lost() // work until the lock is lost
+	})
+
 	fmt.Println(client.Close())
+	holder.Wait()
 	fmt.Println(lock.Err())
 	_, err := client.Lock(context.Background(), "report")
 	fmt.Println(errors.Is(err, distlock.ErrClosed))
@@ -429,7 +437,8 @@ func ExampleClient_Watch() {
 	store := membackend.NewStore()
 	leader, _ := membackend.New(store, distlock.WithMetadata("http://10.0.0.7:8080"))
 	defer leader.Close()
-	_, _ = leader.Lock(context.Background(), "scheduler") // usually by Lead
+	lock, _ := leader.Lock(context.Background(), "scheduler") // usually by Lead
+	defer lock.Unlock()
 
 	client, _ := membackend.New(store)
 	defer client.Close()
@@ -461,8 +470,10 @@ func ExampleLock_Lost() {
 // before it reads them. It can write only as long as no later holder has claimed the data.
 func ExampleLock_Token() {
 	ctx, store := context.Background(), membackend.NewStore()
-	client, _ := membackend.New(store)
-	defer client.Close()
+	web1, _ := membackend.New(store)
+	defer web1.Close()
+	web2, _ := membackend.New(store)
+	defer web2.Close()
 
 	var fence distlock.Token // stored with the data
 	claim := func(token distlock.Token) bool {
@@ -474,16 +485,16 @@ func ExampleLock_Token() {
 	}
 	write := func(token distlock.Token) bool { return token == fence }
 
-	first, _ := client.Lock(ctx, "account")
+	first, _ := web1.Lock(ctx, "account")
+	defer first.Unlock()
 	fmt.Println("first claims:", claim(first.Token()))
 	store.Revoke("account") // while the first holder is paused
-	<-first.Lost()
 
-	second, _ := client.Lock(ctx, "account")
+	second, _ := web2.Lock(ctx, "account")
+	defer second.Unlock()
 	fmt.Println("second claims:", claim(second.Token()))
 	fmt.Println("first writes:", write(first.Token()))
 	fmt.Println("second writes:", write(second.Token()))
-	_ = second.Unlock()
 	// Output:
 	// first claims: true
 	// second claims: true
@@ -497,6 +508,7 @@ func ExampleLock_Renew() {
 	client, _ := membackend.New(membackend.NewStore())
 	defer client.Close()
 	lock, _ := client.Lock(ctx, "report", distlock.WithFixedLease(time.Minute))
+	defer lock.Unlock()
 	before := lock.ValidUntil()
 	if err := lock.Renew(ctx); err != nil {
 		panic(err)
@@ -530,7 +542,9 @@ func ExampleWithTTL() {
 	client, _ := membackend.New(membackend.NewStore(), distlock.WithTTL(time.Hour))
 	defer client.Close()
 	long, _ := client.Lock(ctx, "long")
+	defer long.Unlock()
 	short, _ := client.Lock(ctx, "short", distlock.WithTTL(10*time.Minute))
+	defer short.Unlock()
 	// A tenth of each TTL is the safety margin.
 	fmt.Println(time.Until(long.ValidUntil()).Round(time.Minute))
 	fmt.Println(time.Until(short.ValidUntil()).Round(time.Minute))
@@ -544,6 +558,7 @@ func ExampleWithFixedLease() {
 	client, _ := membackend.New(membackend.NewStore())
 	defer client.Close()
 	lock, _ := client.Lock(ctx, "once", distlock.WithFixedLease(50*time.Millisecond))
+	defer lock.Unlock()
 	<-lock.Lost()
 	fmt.Println(lock.Err())
 	// Output: distlock: lock "once" lost: expired, probably because the process was paused or a fixed lease is over
@@ -595,8 +610,10 @@ func ExampleNamespaced() {
 	defer client.Close()
 	billing := distlock.Namespaced(client, "billing")
 	lock, _ := billing.Lock(ctx, "report")
+	defer lock.Unlock()
 	fmt.Println(lock.Name())
-	_, err := client.TryLock(ctx, "report") // another lock
+	other, err := client.TryLock(ctx, "report") // another lock
+	defer other.Unlock()
 	fmt.Println(err)
 	// Output:
 	// billing/report
@@ -631,8 +648,13 @@ func ExampleWithLogger() {
 		}
 		return a
 	}})
-	client, _ := membackend.New(membackend.NewStore(), distlock.WithLogger(slog.New(handler)))
-	_, _ = client.Lock(context.Background(), "report")
-	_ = client.Close()
-	// Output: level=INFO msg="distlock: lost" backend=memory name=report token=32 error="distlock: lock \"report\" lost: closed"
+	store := membackend.NewStore()
+	client, _ := membackend.New(store, distlock.WithLogger(slog.New(handler)))
+	defer client.Close()
+	lock, _ := client.Lock(context.Background(), "report")
+	defer lock.Unlock()
+
+	store.Revoke("report") // the server takes the lock away
+	<-lock.Lost()
+	// Output: level=WARN msg="distlock: lost" backend=memory name=report token=32 error="distlock: lock \"report\" lost: revoked: memserver: lock removed from its holder"
 }

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"testing"
+	"testing/synctest"
 
 	"example.com/distlock"
 	"example.com/distlock/membackend"
@@ -56,21 +58,39 @@ func (b *byName) Unlock(name string) error {
 // A program that locks and unlocks by name can keep its interface. Its work then has no fencing token,
 // and does not learn of a loss while it runs.
 func Example() {
-	ctx, store := context.Background(), membackend.NewStore()
-	client, _ := membackend.New(store)
+	client, _ := membackend.New(membackend.NewStore())
 	defer client.Close()
 	var locker NameLocker = &byName{client: client, held: map[string][]*distlock.Lock{}}
 
-	fmt.Println("first:", locker.Lock(ctx, "report"))
-	store.Revoke("report") // the server takes the lock away
-	fmt.Println("second:", locker.Lock(ctx, "report"))
-	fmt.Println("first has lost it:", errors.Is(locker.Unlock("report"), distlock.ErrLost))
-	fmt.Println("second releases it:", locker.Unlock("report"))
+	fmt.Println(locker.Lock(context.Background(), "report"))
+	fmt.Println(locker.Unlock("report"))
 	fmt.Println(locker.Unlock("report"))
 	// Output:
-	// first: <nil>
-	// second: <nil>
-	// first has lost it: true
-	// second releases it: <nil>
+	// <nil>
+	// <nil>
 	// distlock: lock is not held
+}
+
+// The successor waits for the safety margin, since the first holder has not unlocked. So this runs in virtual time.
+func TestLateUnlockSparesTheSuccessor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := membackend.NewStore()
+		client, _ := membackend.New(store)
+		defer client.Close()
+		var locker NameLocker = &byName{client: client, held: map[string][]*distlock.Lock{}}
+
+		if err := locker.Lock(t.Context(), "report"); err != nil {
+			t.Fatal(err)
+		}
+		store.Revoke("report") // the server takes the lock away
+		if err := locker.Lock(t.Context(), "report"); err != nil {
+			t.Fatal(err)
+		}
+		if err := locker.Unlock("report"); !errors.Is(err, distlock.ErrLost) {
+			t.Errorf("the first holder got %v, want ErrLost", err)
+		}
+		if err := locker.Unlock("report"); err != nil {
+			t.Errorf("its successor got %v", err)
+		}
+	})
 }

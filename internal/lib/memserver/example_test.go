@@ -59,6 +59,7 @@ func ExampleStore_Partition() {
 	locker, _ := memserver.New(store, &memserver.Options{Name: "a"}, distlock.WithTTL(60*time.Millisecond))
 	defer locker.Close()
 	lock, _ := locker.Lock(context.Background(), "report")
+	defer lock.Unlock()
 	heal := store.Partition("a")
 	defer heal()
 	<-lock.Lost()
@@ -74,6 +75,7 @@ func ExampleStore_Inject() {
 	locker, _ := memserver.New(store, nil)
 	defer locker.Close()
 	lock, _ := locker.Lock(ctx, "report")
+	defer lock.Unlock()
 
 	store.Inject(memserver.Fault{Op: memserver.Renew, Kind: memserver.LoseReply})
 	err := lock.Renew(ctx)
