@@ -15,6 +15,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/memserver"
 	"example.com/distlock/internal/test/coretest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestDeadlineIsCountedFromTheSendNotTheReply(t *testing.T) {
@@ -95,7 +96,7 @@ func TestLossIsReportedBeforeNextHolderGetsLock(t *testing.T) {
 }
 
 func TestWatchdogKeepsALockForManyTTLs(t *testing.T) {
-	coretest.Slow(t)
+	tier.Slow(t)
 	coretest.Each(t, func(e *env) {
 		l := e.Locker("a")
 		locks := []*distlock.Lock{}
@@ -128,7 +129,7 @@ func TestWatchdogKeepsALockForManyTTLs(t *testing.T) {
 }
 
 func TestManyLocksAreRenewedAFewBatchesAtATime(t *testing.T) {
-	coretest.Slow(t)
+	tier.Slow(t)
 	coretest.Where(t, coretest.OwnTTL, func(e *env) {
 		l := e.Locker("a")
 		var locks []*distlock.Lock
