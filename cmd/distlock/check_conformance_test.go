@@ -14,6 +14,7 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // An interrupter cancels a context when the first cases are done.
@@ -30,6 +31,7 @@ func (i *interrupter) Write(line []byte) (int, error) {
 }
 
 func TestConformanceInterrupted(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	addr, prefix := testbed.Redis(t).Addr(), testbed.Name(t)
 	server := "redis://" + addr + "?prefix=" + prefix

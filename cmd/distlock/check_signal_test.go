@@ -15,9 +15,11 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestCheckAfterASignal(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	interrupt := func(t *testing.T, prepare func(*running)) *running {
 		proxy := testbed.Redis(t, testbed.Own()).Proxy(t)
@@ -45,6 +47,7 @@ func TestCheckAfterASignal(t *testing.T) {
 }
 
 func TestCleanupWithoutCtrlC(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	type ending struct {
 		name, args string
@@ -93,6 +96,7 @@ func TestCleanupWithoutCtrlC(t *testing.T) {
 }
 
 func TestOutputIntoAClosedPipe(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	reader, writer, err := os.Pipe()
 	expect.NoError(t, err)

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // checked is the output of distlock check -json.
@@ -109,6 +110,7 @@ func hostsOf(servers ...*testbed.Server) string {
 }
 
 func TestCheckRedisFixes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--appendonly", "no", "--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"))
 	server := "redis://" + s.Addr()
@@ -174,6 +176,7 @@ func silentServer(t *testing.T) string {
 }
 
 func TestCheckRedlock(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	primary, replica := testbed.RedisPair(t, testbed.Own(), testbed.Durable())
 	nodes := append(testbed.RedisNodes(t, 2, testbed.Own(), testbed.Durable()), primary)

@@ -20,6 +20,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/etcdbackend"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
 	"example.com/distlock/zkbackend"
@@ -104,6 +105,7 @@ func TestURLMatchesOptions(t *testing.T) {
 }
 
 func TestURLCredentials(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := testbed.Redis(t, testbed.Own(), testbed.RedisMutualTLS(), testbed.RedisPassword("s/cret"))
 	skipFirstPause(t, server)

@@ -13,9 +13,11 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestDemoCleansUpAfterClosedPipe(t *testing.T) {
+	tier.Slow(t)
 	server := redis.NewClient(&redis.Options{Addr: testbed.Redis(t, testbed.Own()).Addr()})
 	defer server.Close()
 	cmd := exec.Command(os.Args[0], "demo", "evolution", "-redis", server.Options().Addr)
@@ -42,6 +44,7 @@ func TestDemoCleansUpAfterClosedPipe(t *testing.T) {
 }
 
 func TestDemo(t *testing.T) {
+	tier.Slow(t)
 	t.Setenv(asProgram, "1") // for the actors
 	for _, c := range []struct {
 		args string

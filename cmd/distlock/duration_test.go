@@ -9,9 +9,11 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestTimesInURL(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	urls := []string{testbed.Postgres(t).PostgresURL()}
 	for _, url := range serverURLs(t) {
@@ -52,6 +54,7 @@ func TestTimesOfClientLibraries(t *testing.T) {
 }
 
 func TestTimesInFlags(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const says = "-ttl is read as 8h20m0s"
 	server := ownURL(t, redisURL(t))

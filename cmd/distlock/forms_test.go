@@ -18,6 +18,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // Package deployments has the forms that need Sentinel, Cluster, or TLS on ZooKeeper and etcd.
@@ -78,6 +79,7 @@ func socketServer(t *testing.T) (server *testbed.Server, socket string) {
 }
 
 func TestForms(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	plain, socket := socketServer(t)
 	secure := testbed.Redis(t, testbed.RedisTLS(), testbed.RedisPassword(passwordWith("")))
@@ -188,6 +190,7 @@ func TestBenchWarnsOfURL(t *testing.T) {
 }
 
 func TestRunNamesFixWhileWaiting(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := "rediss://" + testbed.Redis(t, testbed.RedisTLS(), testbed.RedisPassword(passwordWith(""))).Addr()
 	startRun(t, server, "-wait", "1m", "job", "--", "true").exits(exitServer, "ca_file")
@@ -196,6 +199,7 @@ func TestRunNamesFixWhileWaiting(t *testing.T) {
 
 // A server that answers has the right port and TLS, even if the wait for it times out.
 func TestRunBlamesNoURLThatWorks(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := "redis://" + testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--min-replicas-to-write", "1")).Addr()
 	r := startRun(t, server, "-wait", "2s", "job", "--", "true")
@@ -206,6 +210,7 @@ func TestRunBlamesNoURLThatWorks(t *testing.T) {
 }
 
 func TestInspectTellsWhyLockIsFree(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	together(t, serverURLs(t), schemeOf, func(t *testing.T, url string) {
 		const hint = "no trace of a client"

@@ -9,9 +9,11 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestCommandsOnFullRedis(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := testbed.Redis(t, testbed.Own())
 	skipFirstPause(t, s)

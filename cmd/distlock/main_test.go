@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"example.com/distlock/internal/test/tier"
 )
 
 // program runs the program with args.
@@ -18,9 +20,7 @@ func program(ctx context.Context, args ...string) (code int, stdout, stderr stri
 }
 
 func TestBench(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: measures in real time")
-	}
+	tier.Slow(t)
 	dir := filepath.Join(t.TempDir(), "results")
 	code, out, errs := program(t.Context(), "bench", "-backends", "memory", "-duration", "100ms", "-warmup", "1ms", "-out", dir)
 	if code != exitOK || !strings.Contains(out, "acquire latency") || !strings.Contains(errs, "] memory: warm up") {
@@ -37,9 +37,7 @@ func TestBench(t *testing.T) {
 }
 
 func TestBenchJSON(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: measures in real time")
-	}
+	tier.Slow(t)
 	code, out, errs := program(t.Context(), "bench", "-backends", "memory", "-workloads", "alone", "-duration", "100ms", "-warmup", "1ms", "-json", "-quiet", "-out", "")
 	if code != exitOK || !json.Valid([]byte(out)) || errs != "" {
 		t.Errorf("exit %d\n%s\n%s", code, out, errs)

@@ -5,9 +5,12 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestURLAsName(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const says = "give the server with -server"
 	server := ownURL(t, redisURL(t))
@@ -32,6 +35,7 @@ func TestURLAsName(t *testing.T) {
 }
 
 func TestPasswordInName(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := ownURL(t, redisURL(t))
 	for _, name := range []string{

@@ -22,6 +22,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/jobrecord"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // ownURL returns url with a prefix that no other test has.
@@ -63,6 +64,7 @@ func decode[T any](t *testing.T, text string) (v T) {
 }
 
 func TestHoldShowsItsEnd(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	together(t, serverURLs(t), schemeOf, func(t *testing.T, url string) {
 		server := ownURL(t, url)
@@ -88,6 +90,7 @@ func TestHoldShowsItsEnd(t *testing.T) {
 }
 
 func TestFreeStuckLockAndRunJobAgain(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	together(t, serverURLs(t), schemeOf, func(t *testing.T, url string) {
 		const name = "daily report/job[1]"
@@ -149,6 +152,7 @@ func (s twoPeriods) Next(t time.Time) time.Time {
 }
 
 func TestInspectPeriodicJob(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	together(t, serverURLs(t), schemeOf, func(t *testing.T, url string) {
 		server := ownURL(t, url)
@@ -238,6 +242,7 @@ func TestNamesStayText(t *testing.T) {
 
 // A mistyped prefix must leave nothing. On ZooKeeper, its root would be private to the operator.
 func TestOperatorSetsNothingUp(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	visit := func(server string) {
 		do := operator(t, server)
@@ -269,6 +274,7 @@ func TestOperatorSetsNothingUp(t *testing.T) {
 
 // An operator gets one line that names the cause, and not the password.
 func TestUnusableServer(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts no connection, but the kernel does
 	if err != nil {

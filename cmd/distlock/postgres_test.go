@@ -15,6 +15,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/test/tier"
 )
 
 // postgresSession connects, and returns a function that runs statements.
@@ -53,6 +54,7 @@ func newSchema() (schema, param string) {
 }
 
 func TestPostgresCommands(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := testbed.Postgres(t)
 	exec := postgresSession(t, s.PostgresURL())
@@ -99,6 +101,7 @@ func TestPostgresHasNoSharing(t *testing.T) {
 }
 
 func TestPostgresErrorsHaveRunnableSQL(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := testbed.Postgres(t)
 	exec := postgresSession(t, s.PostgresURL())
@@ -132,6 +135,7 @@ func TestPostgresErrorsHaveRunnableSQL(t *testing.T) {
 }
 
 func TestPostgresShowsNoPassword(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	addr := testbed.Postgres(t).Addr()
 	for _, server := range []string{
@@ -151,6 +155,7 @@ func TestPostgresShowsNoPassword(t *testing.T) {
 }
 
 func TestCheckPostgres(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := testbed.Postgres(t)
 	exec := postgresSession(t, s.PostgresURL())
@@ -222,6 +227,7 @@ func TestOnlyStandbysShouldConfirm(t *testing.T) {
 }
 
 func TestCheckPostgresAccess(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := testbed.Postgres(t)
 	exec := postgresSession(t, s.PostgresURL())
@@ -254,6 +260,7 @@ func TestCheckPostgresAccess(t *testing.T) {
 }
 
 func TestToolsRefuseWithFewConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := testbed.Postgres(t)
 	exec := postgresSession(t, s.PostgresURL())

@@ -8,6 +8,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // step says when the command, whose process ID is $0, has been reaped. It then runs until stdin is closed.
@@ -22,6 +23,7 @@ const plainStep = `sh -c "$1" $$ &`
 
 // Only a run that waits for the step can reach its -max-time.
 func TestRunWaitsForSteps(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := redisURL(t)
 	scripts := map[string]string{
@@ -47,6 +49,7 @@ func TestRunWaitsForSteps(t *testing.T) {
 }
 
 func TestRunEndsWithSteps(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := redisURL(t)
 	c := dial(t, server)
@@ -102,12 +105,13 @@ func TestRunEndsWithSteps(t *testing.T) {
 // The shell leaves a child to distlock, as a probe does that is started from outside the container.
 func TestRunReapsAsFirstProcess(t *testing.T) {
 	t.Parallel()
-	r := newRun(t, redisURL(t), "-max-time", "20s", testbed.Name(t), "--", "sh", "-c", `kill $ORPHAN; while [ -e /proc/$ORPHAN ]; do sleep 0.01; done`)
+	r := newRun(t, redisURL(t), "-max-time", "1m", testbed.Name(t), "--", "sh", "-c", `kill $ORPHAN; while [ -e /proc/$ORPHAN ]; do sleep 0.01; done`)
 	r.unshared("-rpf", "--kill-child", "--mount-proc", "sh", "-c", `sleep 100 & ORPHAN=$! exec "$@"`, "sh")
 	r.start().exits(0, "")
 }
 
 func TestRunHidesPassword(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const password = "made-up-secret"
 	addr := testbed.Redis(t, testbed.Own(), testbed.RedisPassword(password)).Addr()

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // A dialogue is a bash script that runs a command through the wrapper $W, in a terminal.
@@ -100,6 +101,7 @@ var dialogues = []dialogue{
 
 // Each dialogue goes the same way with flock(1) and with distlock run.
 func TestRunLikeFlock(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	if _, err := exec.LookPath("flock"); err != nil {
 		t.Skip("needs the command flock of util-linux")
@@ -141,6 +143,7 @@ func TestRunInTerminalWithoutProc(t *testing.T) {
 
 // A command that exits with 0 after Ctrl-C is not done, and the script must not go on.
 func TestRunOnceInTerminal(t *testing.T) {
+	tier.Slow(t)
 	dialogue{
 		script: `$W sh -c 'trap "exit 0" INT; say ready; while :; do sleep 0.05 & wait; done'; say next step`,
 		steps:  []string{"ready", "> \x03", "= signal: interrupt"},

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // childrenOf lists the children of a process.
@@ -35,6 +36,7 @@ func familyOf(pid int) []int {
 
 // However people pick the processes to signal, the command gets the signal once.
 func TestRunSignalsByOtherTools(t *testing.T) {
+	tier.Slow(t)
 	for tool, pick := range map[string]func(pid int) []int{
 		"systemd":           familyOf,
 		"pkill -P":          childrenOf,
@@ -59,6 +61,7 @@ func TestRunSignalsByOtherTools(t *testing.T) {
 
 // systemd has signalled the processes outside the command's group too.
 func TestRunStoppedBySystemd(t *testing.T) {
+	tier.Slow(t)
 	r := startRun(t, redisURL(t), testbed.Name(t), "--", "sh", "-c", `setsid sh $0 & wait`, writeFile(t, t.TempDir(), "step", slowStep))
 	r.ready()
 	for _, pid := range familyOf(r.Process.Pid) {
@@ -73,6 +76,7 @@ func TestRunStoppedBySystemd(t *testing.T) {
 const slowStep = `trap 'echo TERM; n=15' TERM; sleep 0.3; n=-1; echo ready; while [ $((n-=1)) != 0 ]; do sleep 0.05 & wait; done`
 
 func TestRunNestedSignalsOnce(t *testing.T) {
+	tier.Slow(t)
 	name := testbed.Name(t)
 	step := writeFile(t, t.TempDir(), "step", slowStep)
 	r := startRun(t, redisURL(t), name, "--", "sh", "-c", `"$@"; true`, "sh", os.Args[0], "run", name+"/inner", "--", "sh", step)

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // holding is a command that runs until its stdin is closed.
@@ -68,7 +69,7 @@ func TestRunDoesNotOverlap(t *testing.T) {
 				return startRun(t, server, "-wait", wait, "-skip-code", "75", name, "--", "echo")
 			}).exits(exitHeld, "held")
 
-			next := startRun(t, server, "-wait", "20s", name, "--", "echo", "next")
+			next := startRun(t, server, "-wait", "1m", name, "--", "echo", "next")
 			first.stdin.Close()
 			first.exits(0, "")
 			if out := next.exits(0, ""); out != "next\n" {
@@ -127,6 +128,7 @@ func TestRunOnceInterruptedFirst(t *testing.T) {
 
 // The next runs are skipped until the lock has expired, and nothing else tells the operator why.
 func TestRunReportsAFailedReleaseOnce(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for code, says := range map[int]string{0: "unlock", 7: "may stay held"} {
 		t.Run(strconv.Itoa(code), func(t *testing.T) {
@@ -145,6 +147,7 @@ func TestRunReportsAFailedReleaseOnce(t *testing.T) {
 
 // The server may still hand the lock to the waiter that has gone.
 func TestRunReportsAFailedReleaseAfterASignal(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server, name := testbed.Etcd(t, 1), testbed.Name(t)
 	holder, proxy := dial(t, "etcd://"+server.Addrs()[0]), server.Servers()[0].Proxy(t)
@@ -161,9 +164,11 @@ func TestRunReportsAFailedReleaseAfterASignal(t *testing.T) {
 	r.exits(exitInterrupted, "may stay held")
 }
 
+// On ZooKeeper, a holder watches its node. So it need not wait for a renewal to learn of the loss.
 func TestRunStopsAfterLoss(t *testing.T) {
-	server, name := redisURL(t), testbed.Name(t)
-	r := startRun(t, server, append([]string{"-ttl", "1s", name}, holding...)...)
+	t.Parallel()
+	server, name := "zookeeper://"+zooKeeperAddr(t), testbed.Name(t)
+	r := startRun(t, server, append([]string{"-wait", "1m", name}, holding...)...)
 	r.ready()
 	c := dial(t, server)
 	info, err := c.Inspect(t.Context(), name)
@@ -178,6 +183,7 @@ func TestRunStopsAfterLoss(t *testing.T) {
 
 // After a loss, the command gets SIGTERM and time to clean up.
 func TestRunWarnsBeforeKill(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	proxy := testbed.Redis(t).Proxy(t)
 	r := startRun(t, "redis://"+proxy.Addr(), "-ttl", "4s", "-wait", "1m", testbed.Name(t), "--", "sh", "-c", "trap 'echo warned' TERM; echo ready; while :; do sleep 0.05 & wait; done")
@@ -193,6 +199,7 @@ func TestRunWarnsBeforeKill(t *testing.T) {
 // The grace period may be much longer than the TTL, since the lock is renewed meanwhile. A command
 // that was stopped is not done, whatever its exit code.
 func TestRunMaxTime(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server, name := redisURL(t), testbed.Name(t)
 	r := startRun(t, server, "-ttl", "3s", "-once", "1m", "-max-time", "1s", "-grace", "1m", name, "--",
@@ -213,7 +220,7 @@ func TestRunSignalsLeftoversOnce(t *testing.T) {
 	if _, err := exec.LookPath("setsid"); err != nil || runtime.GOOS != "linux" {
 		t.Skip("needs Linux, and the command setsid")
 	}
-	step := writeFile(t, t.TempDir(), "step", `trap 'echo $1; n=$2' TERM; echo ready; n=-1; while [ $((n-=1)) != 0 ]; do sleep 0.05 & wait; done`)
+	step := writeFile(t, t.TempDir(), "step", `n=-1; trap 'echo $1; n=$2' TERM; echo ready; while [ $((n-=1)) != 0 ]; do sleep 0.05 & wait; done`)
 	r := startRun(t, redisURL(t), "-grace", "1m", testbed.Name(t), "--", "sh", "-c", `sh $0 inside 10 & setsid sh $0 outside 1 & wait`, step)
 	r.ready()
 	r.ready()
@@ -225,6 +232,7 @@ func TestRunSignalsLeftoversOnce(t *testing.T) {
 
 // distlock may be slow to notice a signal to its group, which the command has obeyed long before.
 func TestRunOnceInterruptedWhileStopped(t *testing.T) {
+	tier.Slow(t)
 	r := startRun(t, redisURL(t), "-once", "1m", testbed.Name(t), "--", "sh", "-c", "trap 'exit 0' TERM; echo $$; while :; do sleep 0.05 & wait; done")
 	pid := r.readyPid()
 	r.stop()
@@ -238,6 +246,7 @@ func TestRunOnceInterruptedWhileStopped(t *testing.T) {
 // distlock waits a moment for a signal that the command may have obeyed. Time in which it is stopped
 // must not count.
 func TestRunOnceStoppedAfterTheCommand(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	together(t, []int{1, 2, 3, 4, 5, 6}, strconv.Itoa, func(t *testing.T, _ int) {
 		r := startRun(t, redisURL(t), slices.Concat([]string{"-once", "1m", testbed.Name(t)}, holding)...)
@@ -257,6 +266,7 @@ func TestRunOnceStoppedAfterTheCommand(t *testing.T) {
 }
 
 func TestRunNested(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server, name := redisURL(t), testbed.Name(t)
 	nested := func(args ...string) *running {
@@ -278,6 +288,7 @@ func TestRunNested(t *testing.T) {
 }
 
 func TestRunBehindHungHolder(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server, name := redisURL(t), testbed.Name(t)
 	mustLock(t, dial(t, server), name)
@@ -294,6 +305,7 @@ func TestRunBehindHungHolder(t *testing.T) {
 }
 
 func TestRunWaitsForEtcdWithPassword(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	proxy := testbed.Etcd(t, 1).Servers()[0].Proxy(t)
 	proxy.Refuse()
@@ -307,6 +319,7 @@ func TestRunWaitsForEtcdWithPassword(t *testing.T) {
 }
 
 func TestRunQuotesMetadata(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server, name := redisURL(t), testbed.Name(t)
 	if _, err := dial(t, server).Lock(t.Context(), name, distlock.WithMetadata("\x1b[2J\nall is well")); err != nil {
@@ -320,7 +333,7 @@ func TestRunQuotesMetadata(t *testing.T) {
 func TestRunTTLLimits(t *testing.T) {
 	t.Parallel()
 	zookeeper := "zookeeper://" + testbed.ZooKeeper(t, 1).Addrs()[0]
-	if out := startRun(t, zookeeper, "-v", "-ttl", "60", testbed.Name(t), "--", "echo", "ran").exits(0, "using -ttl 10s"); out != "ran\n" {
+	if out := startRun(t, zookeeper, "-v", "-ttl", "60", "-wait", "1m", testbed.Name(t), "--", "echo", "ran").exits(0, "using -ttl 10s"); out != "ran\n" {
 		t.Errorf("output %q", out)
 	}
 	startRun(t, "etcd://"+testbed.Etcd(t, 1).Addrs()[0], "-ttl", "15000w", testbed.Name(t), "--", "true").exits(exitUsage, "-ttl must be at most")
@@ -328,6 +341,7 @@ func TestRunTTLLimits(t *testing.T) {
 
 // The shell ends at once. The program that it has started needs a moment.
 func TestRunPassesOnSignals(t *testing.T) {
+	tier.Slow(t)
 	server, name := redisURL(t), testbed.Name(t)
 	file := filepath.Join(t.TempDir(), "cleaned")
 	r := startRun(t, server, name, "--", "sh", "-c", `exec 2>&1
@@ -345,6 +359,7 @@ func TestRunPassesOnSignals(t *testing.T) {
 }
 
 func TestRunInterruptedWait(t *testing.T) {
+	tier.Slow(t)
 	server, name := "etcd://"+testbed.Etcd(t, 1).Addrs()[0], testbed.Name(t)
 	c := dial(t, server)
 	if _, err := c.Lock(t.Context(), name); err != nil {
@@ -369,6 +384,7 @@ func TestRunInterruptedWait(t *testing.T) {
 
 // A waiter stays as long as somebody holds the lock, but not if the server has gone away.
 func TestRunLosesServerDuringWait(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	servers := map[string]*testbed.Server{
 		"redis": testbed.Redis(t), "etcd": testbed.Etcd(t, 1).Servers()[0], "zookeeper": testbed.ZooKeeper(t, 1).Servers()[0],
@@ -395,6 +411,7 @@ func TestRunLosesServerDuringWait(t *testing.T) {
 }
 
 func TestRunOnceOutwaitsLongHolder(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server, name := redisURL(t), testbed.Name(t)
 	first := startRun(t, server, "-once", "1m", name, "--", "sh", "-c", "echo ready; sleep 5")
@@ -404,9 +421,7 @@ func TestRunOnceOutwaitsLongHolder(t *testing.T) {
 }
 
 func TestRunWithoutServer(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: waits in real time")
-	}
+	tier.Slow(t)
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -421,6 +436,7 @@ func TestRunWithoutServer(t *testing.T) {
 
 // Otherwise cron would start more and more processes that wait for the server.
 func TestRunOnceGivesUp(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, c := range []struct {
 		server, ttl, name string
@@ -442,6 +458,7 @@ func TestRunOnceGivesUp(t *testing.T) {
 
 // A new prefix begins with a chosen quarantine. This one is longer than answerTimeout, and than the patience of -once.
 func TestRunOutlastsQuarantine(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const says = "waiting: the lock server is in quarantine for another"
 	start := func(t *testing.T, flags string) *running {
@@ -459,6 +476,7 @@ func TestRunOutlastsQuarantine(t *testing.T) {
 }
 
 func TestRunWithALongTTL(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := ownURL(t, redisURL(t))
 	startRun(t, server, "-ttl", "1h", "job", "--", "true").exits(0, "")

@@ -20,6 +20,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 var allCells = flag.Bool("all-cells", false, "give each kind of child a job of its own, use all backends, and repeat the dialogues with -once")
@@ -121,6 +122,7 @@ var endings = map[string]struct {
 // Whatever a command starts, and however the job ends: when the next holder begins, no process is
 // left that could write.
 func TestRunWorkEndsFirst(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	backends := map[string]func() []*testbed.Server{"redis": func() []*testbed.Server { return []*testbed.Server{testbed.Redis(t)} }}
 	jobs := [][]string{slices.Sorted(maps.Keys(children))}
@@ -318,17 +320,13 @@ func (r *running) unshared(args ...string) {
 }
 
 // In a container, distlock is often the first process. It must not wait for dead processes that
-// nobody reaps, here for 20 s. With the /proc of another namespace, it cannot track descendants.
+// nobody reaps, here for an hour. With the /proc of another namespace, it cannot track descendants.
 func TestRunAsFirstProcess(t *testing.T) {
 	for _, args := range []string{"-rpf --kill-child --mount-proc", "-rpf --kill-child"} {
-		r := newRun(t, redisURL(t), "-ttl", "2m", testbed.Name(t), "--", "sh", "-c",
+		r := newRun(t, redisURL(t), "-grace", "1h", testbed.Name(t), "--", "sh", "-c",
 			`sh -c "trap 'sleep 0.2; echo cleaned >&2; exit' TERM; echo ready; while :; do sleep 0.01; done" | { read line; kill -TERM 1; }`)
 		r.unshared(strings.Fields(args)...)
-		start := time.Now()
-		r.start()
-		if r.exits(128+15, "cleaned"); time.Since(start) > 15*time.Second {
-			t.Errorf("%s: took %v", args, time.Since(start))
-		}
+		r.start().exits(128+15, "cleaned")
 	}
 }
 
@@ -350,6 +348,7 @@ func TestRunEndsHiddenProcesses(t *testing.T) {
 var withoutProc = []string{"-rm", "sh", "-c", `mount -t tmpfs none /proc && exec "$@"`, "sh"}
 
 func TestRunEndsGroupWithoutProc(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := redisURL(t)
 	together(t, []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL, syscall.SIGSTOP}, unix.SignalName, func(t *testing.T, sig syscall.Signal) {

@@ -12,6 +12,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func sharingURLs(t *testing.T) []string {
@@ -19,6 +20,7 @@ func sharingURLs(t *testing.T) []string {
 }
 
 func TestRunWithLimit(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server, name := redisURL(t), testbed.Name(t)
 	echo := func(flags string) *running {
@@ -50,6 +52,7 @@ func awaitWaiter(t *testing.T, c *distlock.Client, name string) {
 }
 
 func TestRunShared(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server, name := redisURL(t), testbed.Name(t)
 	c := dial(t, server)
@@ -72,6 +75,7 @@ func TestRunShared(t *testing.T) {
 }
 
 func TestRunNestedSharers(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := redisURL(t)
 	const around = "the distlock run around this one"
@@ -99,6 +103,7 @@ func TestRunNestedSharers(t *testing.T) {
 }
 
 func TestOperateSharedLock(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	together(t, sharingURLs(t), schemeOf, func(t *testing.T, url string) {
 		server := ownURL(t, url)

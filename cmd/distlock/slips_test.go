@@ -11,6 +11,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // followAdvice returns the tail of a URL after the escapes that err asks for.
@@ -30,6 +31,7 @@ func followAdvice(tail string, err error) string {
 
 // A slip is refused, and the error's advice leads to the locks that the URL names if it is taken literally.
 func TestSlipsInURLs(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	type slip struct {
 		tail, says string

@@ -17,6 +17,7 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/redisbackend"
 )
 
@@ -52,7 +53,6 @@ func quick(t take) bool {
 var allScenes = flag.Bool("all", false, "let TestQuickScenes and TestPage play the other scenes, too")
 
 func testPool(t *testing.T, cfg Config) *pool {
-	testbed.SkipIfShort(t)
 	p := newPool(cfg)
 	t.Cleanup(func() {
 		if err := p.close(); err != nil {
@@ -106,6 +106,7 @@ func checkFrames(tk take, frames []*frame) error {
 }
 
 func TestQuickScenes(t *testing.T) {
+	tier.Slow(t)
 	p := testPool(t, Config{ZooKeeper: testbed.ZooKeeper(t, 1).Addrs(), Etcd: testbed.Etcd(t, 1).Addrs()})
 	tests := newSideBySide()
 	defer tests.Wait()
@@ -139,6 +140,7 @@ func (s *sideBySide) run(t *testing.T, name string, f func(*testing.T)) {
 
 // A scene must not tell what has not happened.
 func TestSabotage(t *testing.T) {
+	tier.Slow(t)
 	var (
 		noExclusion  = func(su *setup) { su.Lock += su.Name }
 		noWait       = func(su *setup) { su.ReplicaAck = redisbackend.ReplicaAck{} }
@@ -176,6 +178,7 @@ func TestSabotage(t *testing.T) {
 }
 
 func TestFenceThatForgets(t *testing.T) {
+	tier.Slow(t)
 	timeline, err := playTake(t, testPool(t, Config{}), take{backend: onRedis, holders: two, play: func(s *stage) string {
 		_, err := s.db.Exec(`CREATE TRIGGER forget AFTER INSERT ON distlock_fence BEGIN DELETE FROM distlock_fence; END`)
 		s.must(err)
@@ -187,6 +190,7 @@ func TestFenceThatForgets(t *testing.T) {
 }
 
 func TestOneGivenRedis(t *testing.T) {
+	tier.Slow(t)
 	addr := testbed.Redis(t, testbed.Own()).Addr()
 	databases := dialRedis(slices.Repeat([]string{addr}, redlockNodes), true)
 	for _, db := range databases {

@@ -23,6 +23,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 var screenshots = flag.String("screenshots", "", "`directory` in which TestPage saves pictures")
@@ -101,6 +102,7 @@ var moments = []struct {
 var fenceHolds = shows{"#unfenced": "110 .*late write", "#fenced": `150 refused A.* B’s token …\d`}
 
 func TestPage(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	browser := startBrowser(t)
 	tests := newSideBySide()
@@ -211,13 +213,10 @@ func testOtherOrigin(p *tab) {
 }
 
 func startBrowser(t *testing.T) context.Context {
-	if testing.Short() {
-		t.Skip("-short: needs a browser")
-	}
 	names := []string{"chromium", "chromium-browser", "google-chrome"}
 	i := slices.IndexFunc(names, func(name string) bool { _, err := exec.LookPath(name); return err == nil })
 	if i < 0 {
-		testbed.Missing(t, "Chromium is missing: run make browser")
+		testbed.Missing(t, "Chromium is missing: run make deps")
 	}
 	ctx, cancel := chromedp.NewExecAllocator(context.WithoutCancel(t.Context()), append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(names[i]), chromedp.DisableGPU,

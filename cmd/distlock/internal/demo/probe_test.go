@@ -8,10 +8,12 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // The name of a twin ends with its random owner, which can sort before the number of any node.
 func TestTwinIsNotShownAsHolder(t *testing.T) {
+	tier.Slow(t)
 	conn, err := dialZooKeeper(testbed.ZooKeeper(t, 1).Addrs())
 	expect.NoError(t, err)
 	defer conn.Close()

@@ -20,6 +20,7 @@ import (
 
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // A testSite is a running Serve.
@@ -87,6 +88,7 @@ func readUntil(t *testing.T, reports *json.Decoder, what string, done func(repor
 }
 
 func TestRefusedRequests(t *testing.T) {
+	tier.Slow(t)
 	s := serve(t)
 	for _, header := range [][]string{
 		{"Sec-Fetch-Site", "cross-site"},
@@ -109,6 +111,7 @@ func TestRefusedRequests(t *testing.T) {
 }
 
 func TestForwardedPort(t *testing.T) {
+	tier.Slow(t)
 	s := serve(t)
 	forward, err := faultproxy.New(strings.TrimPrefix(s.url, "http://"))
 	if err != nil {
@@ -121,6 +124,7 @@ func TestForwardedPort(t *testing.T) {
 }
 
 func TestEndOfScene(t *testing.T) {
+	tier.Slow(t)
 	s := serve(t)
 	before := children()
 	left := func() []string {
@@ -163,6 +167,7 @@ func children() (pids []string) {
 }
 
 func TestControls(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := serve(t)
 	reports := json.NewDecoder(s.do(t, "POST /play/playground/2", "", http.StatusOK).Body) // Redlock
@@ -192,6 +197,7 @@ func TestControls(t *testing.T) {
 
 // No server of etcd answers until a second one runs, so a restart must not block the next control.
 func TestRestartOfAllServers(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := serve(t)
 	reports := json.NewDecoder(s.do(t, "POST /play/playground/4", "", http.StatusOK).Body)
