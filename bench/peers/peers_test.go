@@ -10,6 +10,7 @@ import (
 
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestMain(m *testing.M) {
@@ -19,6 +20,7 @@ func TestMain(m *testing.M) {
 
 // TestContestants runs a short turn of each contestant. It fails if a lock has two holders.
 func TestContestants(t *testing.T) {
+	tier.Slow(t)
 	servers := map[string]func(*testing.T) []*testbed.Server{
 		"Redis":      func(t *testing.T) []*testbed.Server { return testbed.RedisNodes(t, 1) },
 		"Redlock":    func(t *testing.T) []*testbed.Server { return testbed.RedisNodes(t, 5) },
@@ -139,6 +141,7 @@ func TestFleetLocksEachNameOnce(t *testing.T) {
 }
 
 func TestService(t *testing.T) {
+	tier.Slow(t)
 	s := testbed.Redis(t, testbed.Own())
 	run := func(contestant string) (turn, error) {
 		return runService(t.Context(), order{Backend: "Redis", Contestant: contestant, Rate: 100}, []*testbed.Server{s}, 300*ms)

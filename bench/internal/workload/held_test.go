@@ -15,11 +15,13 @@ import (
 	"example.com/distlock/bench/internal/target/targettest"
 	"example.com/distlock/bench/internal/workload"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // These tests of the packages held and target are here to share the servers of the other tests.
 
 func TestHoldMany(t *testing.T) {
+	tier.Slow(t)
 	targettest.OnServers(t, func(t *testing.T, s *target.Target) {
 		t.Parallel()
 		noSize := func(context.Context) (target.Size, error) { return target.Size{}, nil }
@@ -34,6 +36,7 @@ func TestHoldMany(t *testing.T) {
 }
 
 func TestHeldSize(t *testing.T) {
+	tier.Slow(t)
 	targettest.OnServers(t, func(t *testing.T, s *target.Target) {
 		t.Parallel()
 		s.Servers = s.Servers[:1] // each call of jcmd starts a JVM

@@ -11,9 +11,11 @@ import (
 	"example.com/distlock/bench/internal/target"
 	"example.com/distlock/bench/internal/target/targettest"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestPublishedPortsLeaveOutDistantClusters(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r, s := quick(t, targettest.Serve(t, "etcd"), "alone")
 	r.servers = &target.Servers{Provider: "none, since no server may start"}

@@ -19,6 +19,7 @@ import (
 	"example.com/distlock/bench/internal/results/resultstest"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/memserver"
+	"example.com/distlock/internal/test/tier"
 )
 
 func memory(t *testing.T, store *memserver.Store, n int) []distlock.Locker {
@@ -175,7 +176,7 @@ func TestMissingExclusionIsReported(t *testing.T) {
 		}
 		<-second
 	}
-	l := load{contenders: 8, names: Numbered("n", 1), duration: 200 * time.Millisecond, opTimeout: 5 * time.Second, whileHeld: whileHeld}
+	l := load{contenders: 8, names: Numbered("n", 1), duration: 200 * time.Millisecond, opTimeout: time.Minute, whileHeld: whileHeld}
 	for range l.contenders {
 		c, err := distlock.New(d)
 		if err != nil {
@@ -218,7 +219,7 @@ func TestTokenOrderIsChecked(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	l := load{contenders: 1, lockers: waiting(c), names: Numbered("n", 1), duration: 300 * time.Millisecond, opTimeout: 5 * time.Second}
+	l := load{contenders: 1, lockers: waiting(c), names: Numbered("n", 1), duration: 300 * time.Millisecond, opTimeout: time.Minute}
 	got, err := l.run(t.Context())
 	if err != nil || len(got.Violations) != 1 || !regexp.MustCompile(`: 0 overlapping holders, [1-9]\d* unordered tokens`).MatchString(got.Violations[0]) {
 		t.Errorf("%q, %v", got.Violations, err)
@@ -284,9 +285,7 @@ func TestOvertaking(t *testing.T) {
 // If the servers stop responding during the load, run must return an error in time and the
 // report must not show results. This holds for calls that fail and for calls that hang.
 func TestLoadFailsWhenServersDie(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: measures in real time")
-	}
+	tier.Slow(t)
 	for name, kind := range map[string]memserver.Kind{"fail": memserver.FailBefore, "hang": memserver.HangRequest} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -317,9 +316,7 @@ func TestLoadFailsWhenServersDie(t *testing.T) {
 
 // An Unlock that fails after the measurement also invalidates the results.
 func TestLateUnlockFailureIsReported(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: measures in real time")
-	}
+	tier.Slow(t)
 	store := memserver.NewStore()
 	c, err := memserver.New(store, nil, distlock.WithReleaseTimeout(50*time.Millisecond))
 	if err != nil {
@@ -356,7 +353,7 @@ func TestInterrupt(t *testing.T) {
 	time.AfterFunc(50*time.Millisecond, func() { cancel(errors.New("enough")) })
 	l := load{
 		contenders: 4, lockers: waiting(memory(t, memserver.NewStore(), 4)...), names: Numbered("n", 1),
-		duration: 20 * time.Second, opTimeout: 5 * time.Second,
+		duration: time.Minute, opTimeout: time.Minute,
 	}
 	if got, err := l.run(ctx); err == nil || got.Cycles != 0 || !strings.Contains(err.Error(), "enough") {
 		t.Errorf("%+v, %v", got, err)

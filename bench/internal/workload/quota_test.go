@@ -9,6 +9,7 @@ import (
 
 	"example.com/distlock/bench/internal/target"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestNearQuota(t *testing.T) {
@@ -24,6 +25,7 @@ func TestNearQuota(t *testing.T) {
 }
 
 func TestGivenEtcdKeepsItsSpace(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const quota = 4 << 20
 	servers := []string{"etcd://" + testbed.Etcd(t, 1, testbed.Own(), testbed.EtcdArgs("--quota-backend-bytes=4194304", "--backend-batch-limit=1")).Addrs()[0]}

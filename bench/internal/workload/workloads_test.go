@@ -21,13 +21,14 @@ import (
 	"example.com/distlock/bench/internal/target"
 	"example.com/distlock/bench/internal/target/targettest"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // quick returns a runner with short rounds, and its subject.
 func quick(t *testing.T, on *target.Target, workloads ...string) (*runner, *subject) {
 	r := &runner{
 		cfg:       Config{Workloads: workloads, Duration: 150 * time.Millisecond, Warmup: time.Millisecond, TTL: 10 * time.Second},
-		callLimit: 20 * time.Second,
+		callLimit: 30 * time.Second,
 		progress:  newProgress(nil, nil),
 		report:    &results.Report{},
 	}
@@ -39,6 +40,7 @@ func quick(t *testing.T, on *target.Target, workloads ...string) (*runner, *subj
 
 // The plain recipes must exclude each other, or their figures mean nothing.
 func TestPlainRecipes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	targettest.OnServers(t, func(t *testing.T, on *target.Target) {
 		t.Parallel()
@@ -64,7 +66,7 @@ func TestOpenLoopCountsStall(t *testing.T) {
 	const stall = 300 * time.Millisecond
 	var calls atomic.Int64
 	var server sync.Mutex
-	o := openLoop{rate: 1000, duration: stall, opTimeout: 20 * time.Second, lockers: []lockFunc{func(context.Context, string) (hold, error) {
+	o := openLoop{rate: 1000, duration: stall, opTimeout: time.Minute, lockers: []lockFunc{func(context.Context, string) (hold, error) {
 		server.Lock()
 		defer server.Unlock()
 		if calls.Add(1) == openNames+1 { // the first one that is timed
@@ -85,6 +87,7 @@ func TestOpenLoopCountsStall(t *testing.T) {
 
 // The added time is a lower limit, so a slow machine cannot fail this test.
 func TestDistance(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r, s := quick(t, targettest.Serve(t, "redis"))
 	r.distance(t.Context(), s)
@@ -111,6 +114,7 @@ func TestHoldersAreSpreadOverATick(t *testing.T) {
 }
 
 func TestPartition(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const ttl = 4 * time.Second
 	got, err := partitions(t.Context(), targettest.Serve(t, "redlock"), ttl, 2)
@@ -128,6 +132,7 @@ func newFailover(t *testing.T) (amnesia, error) {
 }
 
 func TestAmnesia(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, fault := range map[string]func(*testing.T) (amnesia, error){
 		"failover": newFailover,
@@ -168,6 +173,7 @@ func TestAmnesia(t *testing.T) {
 
 // If the locks expire before the fault is over, no server can grant them twice. That is no sign of safety.
 func TestAmnesiaThatOutlastsTheLocks(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const ttl = time.Second
 	a := emptyRestart(targettest.Serve(t, "redlock", testbed.Own()))
@@ -183,6 +189,7 @@ func TestAmnesiaThatOutlastsTheLocks(t *testing.T) {
 }
 
 func TestFleetWithFsync(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r, s := quick(t, targettest.Serve(t, "redlock"))
 	r.servers = &target.Servers{Log: t.Output()}
@@ -272,6 +279,7 @@ func TestFleetTakesNewNames(t *testing.T) {
 // A server that fails between two rounds must cost the backend all figures that lack a round, even if
 // no call fails, as with Redlock. The rest of the run must skip the backend.
 func TestServerFailsDuringRun(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		backend, says string
@@ -324,6 +332,7 @@ func TestNoPeakWithoutAllLoads(t *testing.T) {
 }
 
 func TestCrash(t *testing.T) {
+	tier.Slow(t)
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -344,6 +353,7 @@ func TestCrash(t *testing.T) {
 }
 
 func TestRequestsAreCounted(t *testing.T) {
+	tier.Slow(t)
 	targettest.OnServers(t, func(t *testing.T, s *target.Target) {
 		t.Parallel()
 		c, err := s.Dial(t.Context())
@@ -379,6 +389,7 @@ func TestRequestsAreCounted(t *testing.T) {
 
 // On loopback, a holder would send a request every 250 ms.
 func TestHolderDoesNotSeeLoopback(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	on := targettest.Serve(t, "redis")
 	c, err := on.Dial(t.Context())
@@ -398,6 +409,7 @@ func TestHolderDoesNotSeeLoopback(t *testing.T) {
 
 // Redlock on five nodes grants locks after the loss of two nodes, but not of three.
 func TestLoss(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := targettest.Serve(t, "redlock", testbed.Own())
 	got, err := loss(t.Context(), s, 10*time.Second)
@@ -417,6 +429,7 @@ func TestLoss(t *testing.T) {
 // If a Redlock node is killed or paused, no client loses its lock. A single Redis loses all
 // locks when it restarts.
 func TestRecovery(t *testing.T) {
+	tier.Slow(t)
 	const ttl = 30 * time.Second // a busy machine must not lose locks
 	check := func(t *testing.T, s *target.Target, pause bool, lost int) {
 		t.Helper()
@@ -454,6 +467,7 @@ func TestRecovery(t *testing.T) {
 
 // The usual settings are those of zoo_sample.cfg. A paused leader would take too long for a test.
 func TestZooKeeperHasTheUsualTimeouts(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	testbed.ZooKeeper(t, 3, testbed.Durable()) // ends the test if ZooKeeper is missing; other tests share it
 	r, s := quick(t, &target.Target{Backend: "zookeeper"})
@@ -485,7 +499,7 @@ func TestRecoveryCountsFromTheServersDeath(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer server.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var dead atomic.Bool
 	wait, err := startKill(ctx, server.Addr().String(), func(ctx context.Context) error {

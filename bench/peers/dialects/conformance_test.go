@@ -15,17 +15,21 @@ import (
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 var allAreas = os.Getenv("DISTLOCK_MINIREDIS") == "all"
 
 // scriptAreas have the cases that depend most on the scripts. All areas would keep a core busy for more than a
-// minute, since miniredis starts a new Lua for each script. `make test-miniredis` runs them.
+// minute, since miniredis starts a new Lua for each script. This runs them:
+//
+//	DISTLOCK_MINIREDIS=all go test -C bench/peers -run TestMiniredis ./dialects
 var scriptAreas = []string{"driver", "sharing"}
 
 // The harness is no Revoker, since miniredis has no ACL commands. That leaves out loss/credentials-revoked and
 // loss/credentials-revoked-with-many-locks.
 func TestMiniredisConformance(t *testing.T) {
+	tier.Slow(t)
 	areas := scriptAreas
 	if allAreas {
 		areas = nil

@@ -16,6 +16,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
 )
@@ -42,6 +43,7 @@ end}
 `
 
 func TestStrictLua(t *testing.T) {
+	tier.Slow(t)
 	var nodes []redis.UniversalClient
 	for _, server := range testbed.RedisNodes(t, 3) {
 		nodes = append(nodes, connect(t, server.Addr(), strictLua))

@@ -15,6 +15,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"
 )
@@ -136,6 +137,7 @@ var quiet = distlock.WithLogger(slog.New(slog.DiscardHandler))
 
 // TryLock would wait for the grace of a new server on loopback, which is 1.5 s.
 func TestMiniredisGrantsAtOnce(t *testing.T) {
+	tier.Slow(t)
 	eachBackend(t, func(t *testing.T, _ minis, open opener) {
 		ctx, cancel := context.WithTimeout(t.Context(), 1400*time.Millisecond)
 		defer cancel()

@@ -15,6 +15,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // A version of the program runs work under its locks.
@@ -157,6 +158,7 @@ func forEachMove(t *testing.T, test func(*testing.T, move)) {
 }
 
 func TestRollingDeployAndRollback(t *testing.T) {
+	tier.Slow(t)
 	forEachMove(t, func(t *testing.T, m move) {
 		made, missing := m.deploy(t, "ABCBA")
 		if missing != 0 {
@@ -168,6 +170,7 @@ func TestRollingDeployAndRollback(t *testing.T) {
 
 // The control: the same deploy must notice when version B is left out.
 func TestRollingDeployWithoutB(t *testing.T) {
+	tier.Slow(t)
 	forEachMove(t, func(t *testing.T, m move) {
 		eventually(t, "an update is missing", func() bool {
 			made, missing := m.deploy(t, "AC")

@@ -17,6 +17,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // These tests check what the page's functions add to each library: they end the work with the old lock, and leave
@@ -40,6 +41,7 @@ func outliveKey(t *testing.T, key string) Work {
 }
 
 func TestRedsyncExpires(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	name := testbed.Name(t)
 	m := redsync.New(goredis.NewPool(openRedis(t))).NewMutex(name, redsync.WithExpiry(shortTTL), redsync.WithTimeoutFactor(1))
@@ -47,6 +49,7 @@ func TestRedsyncExpires(t *testing.T) {
 }
 
 func TestRedislockExpires(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	name := testbed.Name(t)
 	err := withRedislock(t.Context(), redislock.New(openRedis(t)), name, shortTTL, nil, outliveKey(t, name))

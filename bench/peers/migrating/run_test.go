@@ -14,15 +14,20 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 var program = flag.String("distlock", "", "the absolute `path` of the distlock command, for TestNestedRun")
 
 // TestNestedRun runs the shell code of the page. Building the command would take longer than all
-// other tests together, so it needs the flag -distlock.
+// other tests together, so it needs the flag -distlock:
+//
+//	go build -o bin/distlock ./cmd/distlock
+//	go test -C bench/peers ./migrating -run TestNestedRun -distlock "$PWD/bin/distlock"
 func TestNestedRun(t *testing.T) {
+	tier.Slow(t)
 	if *program == "" {
-		t.Skip("needs -distlock; make test-run sets it")
+		t.Skip("needs -distlock, with the path of the command")
 	}
 	bin := t.TempDir()
 	must(t, os.Symlink(*program, filepath.Join(bin, "distlock")))

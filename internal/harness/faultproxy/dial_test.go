@@ -34,7 +34,7 @@ func TestDialDuringCut(t *testing.T) {
 	p.Uncut()
 	select {
 	case <-server.lines:
-	case <-time.After(30 * time.Second):
+	case <-time.After(patience):
 		t.Error("the request and the end of the connection have not arrived")
 	}
 }

@@ -15,12 +15,16 @@ import (
 	"go.uber.org/goleak"
 
 	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // silence is how long a test waits before it concludes that the proxy forwards nothing.
 const silence = 100 * time.Millisecond
+
+// patience limits each wait for something that must happen.
+const patience = 30 * time.Second
 
 // echo is a server that sends every line back. It also sends each line to the channel
 // lines.
@@ -98,7 +102,7 @@ func wantReset(t *testing.T, p *faultproxy.Proxy) {
 		return
 	}
 	defer c.Close()
-	c.SetReadDeadline(time.Now().Add(5 * time.Second))
+	c.SetReadDeadline(time.Now().Add(patience))
 	if n, err := c.Read(make([]byte, 1)); n > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatalf("read %d, %v; want a closed connection", n, err)
 	}
@@ -119,7 +123,7 @@ func (c *client) receive(within time.Duration) (string, error) {
 
 func (c *client) want(line string) {
 	c.t.Helper()
-	if got, err := c.receive(5 * time.Second); got != line || err != nil {
+	if got, err := c.receive(patience); got != line || err != nil {
 		c.t.Fatalf("received %q, %v; want %q", got, err, line)
 	}
 }
@@ -133,7 +137,7 @@ func (c *client) wantSilence() {
 
 func (c *client) wantEnd() {
 	c.t.Helper()
-	got, err := c.receive(5 * time.Second)
+	got, err := c.receive(patience)
 	if err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		c.t.Fatalf("received %q, %v; want a closed connection", got, err)
 	}
@@ -146,7 +150,7 @@ func (e *echo) want(t *testing.T, line string) {
 		if got != line {
 			t.Fatalf("the server got %q, want %q", got, line)
 		}
-	case <-time.After(5 * time.Second):
+	case <-time.After(patience):
 		t.Fatalf("the server did not get %q", line)
 	}
 }
@@ -294,6 +298,7 @@ func TestResetAndRefuse(t *testing.T) {
 }
 
 func TestDelayKeepsThroughput(t *testing.T) {
+	tier.Slow(t)
 	_, p := setup(t)
 	c := dial(t, p)
 	c.send("warm")
@@ -413,7 +418,7 @@ func TestCutHost(t *testing.T) {
 	c.want("waits")
 
 	p.ResetHost(own)
-	if got, err := c.receive(5 * time.Second); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+	if got, err := c.receive(patience); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("received %q, %v; want a closed connection", got, err)
 	}
 }

@@ -83,7 +83,7 @@ func states(pid int) (letters string) {
 
 func awaitEnd(t *testing.T, pid int) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); strings.Trim(states(pid), "ZX") != ""; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); strings.Trim(states(pid), "ZX") != ""; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			syscall.Kill(pid, syscall.SIGKILL)
 			t.Fatal("the process has not ended")

@@ -1,8 +1,8 @@
 // Package redis has two models of one lock on a Redis that loses writes. The tests explore all their states, and so
 // check the rules of package quarantine. They also take each safeguard away, and demand a second holder.
 //
-//	go test -v ./internal/test/model/redis   # prints the shortest way to each danger
-//	make model                               # all combinations instead of a sample
+//	go test -v ./internal/test/model/redis                   # prints the shortest way to each danger
+//	go test -v -timeout 0 ./internal/test/model/redis -all   # all combinations instead of a sample
 //
 // Time passes in ticks, and between two ticks anything can happen in any order. A request takes no time: a client
 // counts its lease from before the request, so a delay only makes it stop earlier. All clients have the same
