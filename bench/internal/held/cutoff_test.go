@@ -10,9 +10,6 @@ import (
 
 // In virtual time, telling the holders takes none of the safety margin.
 func TestCutOff(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: measures in real time")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		err := CutOff(t.Context(), &out, []string{"memory"}, 1000)

@@ -16,9 +16,6 @@ import (
 )
 
 func TestManyFails(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: measures in real time")
-	}
 	releasesFail := func(err error) func(*memserver.Store) {
 		return func(s *memserver.Store) {
 			s.Inject(memserver.Fault{Op: memserver.Release, Locker: "locker-1", Lock: "n-1", Times: -1, Kind: memserver.FailBefore, Err: err})
@@ -52,9 +49,6 @@ func TestManyFails(t *testing.T) {
 // In virtual time, 300 locks are renewed three times, 100 in each request. 300 clients need a
 // request each.
 func TestTable(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: measures in real time")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		var table strings.Builder
 		if err := Run(t.Context(), &table, []string{"memory"}, 300, 36*time.Second); err != nil {

@@ -52,12 +52,14 @@ func TestLostHolderReportedLateIsNotAViolation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer late.Unlock()
 	store.Expire("n")
 	<-late.Lost()
 	next, err := ls[1].Lock(ctx, "n")
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer next.Unlock()
 	w := newChecker(2)
 	w.acquired(1, next, time.Now())
 	w.acquired(0, late, time.Now())
@@ -235,6 +237,7 @@ func TestLostLockIsNotAViolation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer first.Unlock()
 	w.acquired(0, first, time.Now())
 	store.Expire("n")
 	<-first.Lost()
