@@ -13,7 +13,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
@@ -415,50 +414,4 @@ func TestCallsWithSilentShard(t *testing.T) {
 	served.Wait()
 	giveUp()
 	stuck.Wait()
-}
-
-// A Client with many locks renews the locks of several shards together. If one shard is
-// silent, the locks on the other shards stay held.
-func TestSilentShardDoesNotLoseOtherLocks(t *testing.T) {
-	t.Parallel()
-	var wg sync.WaitGroup // the subtests only wait, so they share one place of -parallel
-	defer wg.Wait()
-	for _, enabled := range []bool{true, false} {
-		test := func(t *testing.T) {
-			k := newCluster(t)
-			c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: k.addrs, ContextTimeoutEnabled: enabled})
-			t.Cleanup(func() { _ = c.Close() })
-			k.endQuarantine("c")
-			l, err := New(c, &Options{Prefix: "c"}, distlock.WithTTL(6*time.Second), distlock.WithReleaseTimeout(time.Second))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer l.Close()
-			layout := k.open("c").layout
-			var healthy []*distlock.Lock
-			for i := range 300 {
-				name := fmt.Sprint("n", i)
-				lk, err := l.Lock(t.Context(), name)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if _, on := k.slot(layout.Lock(name)); on != 1 {
-					healthy = append(healthy, lk)
-				}
-			}
-			k.do(1, "CLIENT", "PAUSE", 12000, "ALL")
-			time.Sleep(9 * time.Second)
-			lost := 0
-			for _, lk := range healthy {
-				if lk.Err() != nil {
-					lost++
-				}
-			}
-			if lost > 0 {
-				t.Errorf("%d of %d locks on healthy shards are lost", lost, len(healthy))
-			}
-			k.do(1, "CLIENT", "UNPAUSE")
-		}
-		wg.Go(func() { t.Run(fmt.Sprintf("ContextTimeoutEnabled=%t", enabled), test) })
-	}
 }

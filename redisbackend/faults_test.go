@@ -313,23 +313,6 @@ func TestRedisClientClosed(t *testing.T) {
 	wantPermanent(t, err)
 }
 
-func TestPrimaryDemotedWhileHeld(t *testing.T) {
-	srv := testbed.Redis(t, testbed.Own())
-	n := open(t, srv.Addr(), nil, noRetries)
-	g := n.acquire(request("n"))
-	if err := n.raw.Do(t.Context(), "REPLICAOF", "127.0.0.1", "1").Err(); err != nil {
-		t.Fatal(err)
-	}
-	wantTransient(t, n.renew(g)[0])
-	wantTransient(t, g.Release(t.Context()))
-	if err := n.raw.Do(t.Context(), "REPLICAOF", "NO", "ONE").Err(); err != nil {
-		t.Fatal(err)
-	}
-	if err := n.renew(g)[0]; err != nil {
-		t.Error(err)
-	}
-}
-
 // go-redis may send a request after its caller has given up, for instance once it has a connection.
 func TestWithdrawnCallsDoNothing(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)

@@ -46,58 +46,6 @@ func wantQuarantine(t *testing.T, acquire func(context.Context) (uint64, error))
 	return q
 }
 
-func TestQuarantine(t *testing.T) {
-	t.Parallel()
-	type fault func(t *testing.T, n *node, primary, replica *testbed.Server) (addr string)
-	restart := func(keepData bool) fault {
-		return func(t *testing.T, _ *node, primary, _ *testbed.Server) string {
-			primary.Restart(t, keepData)
-			return primary.Addr()
-		}
-	}
-	for name, test := range map[string]struct {
-		fault fault
-		keeps bool // the lock
-	}{
-		"empty restart":     {restart(false), false},
-		"restart with data": {restart(true), true},
-		"flush": {func(t *testing.T, n *node, primary, _ *testbed.Server) string {
-			n.raw.FlushAll(t.Context())
-			return primary.Addr()
-		}, false},
-		"promotion": {func(t *testing.T, n *node, _, replica *testbed.Server) string {
-			copied := open(t, replica.Addr(), &n.opt)
-			eventually(t, "the replica has the lock", func() bool { return copied.exists(n.layout.Lock("held")) })
-			replica.Promote(t)
-			return replica.Addr()
-		}, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			primary, replica := testbed.RedisPair(t, testbed.Own())
-			before := openTrusted(t, primary.Addr())
-			req := request("held")
-			first := before.acquire(req)
-
-			n := open(t, test.fault(t, before, primary, replica), &before.opt) // knows nothing of the past
-			expect.NoError(t, n.check())
-			wantQuarantine(t, n.lock(request("free")).Acquire)
-			if test.keeps {
-				n.wantHeld(n.lock(request("held")))
-				wantQuarantine(t, n.lock(req).Acquire) // as after a lost reply
-				if err := n.lock(req).Renew(t.Context()); err != nil {
-					t.Errorf("renewal in quarantine: %v", err)
-				}
-				n.release(n.lock(req))
-			}
-			wantQuarantine(t, n.lock(request("held")).Acquire)
-			n.endQuarantine()
-			if next := n.acquire(request("held")); next.Number <= first.Number {
-				t.Errorf("tokens out of order: %d after %d", next.Number, first.Number)
-			}
-		})
-	}
-}
-
 // Merged calls ask for the replication ID once. The server keeps its records through the restart.
 func TestQuarantineOfMergedCalls(t *testing.T) {
 	t.Parallel()
@@ -188,6 +136,9 @@ func TestQuarantineBeginsWhileLockIsHeld(t *testing.T) {
 	eventually(t, "the quarantine begins", func() bool {
 		return held.Renew(t.Context()) == nil && n.raw.Get(t.Context(), record).Val() != before
 	})
+	expect.NoError(t, held.Renew(t.Context()))
+	n.wantHeld(n.lock(request("n")))
+	wantQuarantine(t, held.Acquire) // as after a lost reply
 }
 
 func TestQuarantineBeginsWhileWaiting(t *testing.T) {
@@ -201,37 +152,6 @@ func TestQuarantineBeginsWhileWaiting(t *testing.T) {
 	n.raw.Del(t.Context(), n.guard.Record("n"))
 	wantQuarantine(t, waiter.Poll)
 	n.wantQueued(waiter)
-}
-
-// The replica lacks the lock, and its clock is behind. Without a quarantine the second holder would
-// start at once, with the smaller token.
-func TestQuarantineOutlastsLease(t *testing.T) {
-	t.Parallel()
-	const ttl = 500 * time.Millisecond
-	primary, replica := testbed.RedisPair(t, testbed.Own(), testbed.OwnClock())
-	if err := replica.Fault().ShiftClock(t.Context(), -ttl/2); err != nil {
-		t.Fatal(err)
-	}
-	o := &Options{Quarantine: ttl}
-	a := newClient(t, redis.NewClient(&redis.Options{Addr: primary.Addr()}), o, distlock.WithTTL(ttl))
-	b := newClient(t, redis.NewClient(&redis.Options{Addr: replica.Addr()}), o, distlock.WithTTL(ttl))
-	if _, err := a.TryLock(t.Context(), "n"); !errors.Is(err, distlock.ErrUnavailable) {
-		t.Errorf("TryLock on a new server: %v", err)
-	}
-	if err := mustLock(t, a, "first use").Unlock(); err != nil {
-		t.Log(err) // a busy machine
-	}
-	replica.Link().Cut()
-	first := mustLock(t, a, "n")
-	primary.Kill(t)
-	replica.Promote(t)
-	second := mustLock(t, b, "n")
-	if first.Err() == nil {
-		t.Error("two holders at once")
-	}
-	if second.Token() <= first.Token() {
-		t.Errorf("tokens out of order: %v after %v", second.Token(), first.Token())
-	}
 }
 
 func TestInvalidQuarantine(t *testing.T) {

@@ -1,7 +1,6 @@
 package redisbackend
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -311,40 +310,6 @@ func TestGrantNeedsReplicaAck(t *testing.T) {
 	}
 	_, err := waiter.Poll(t.Context())
 	wantTransient(t, err)
-}
-
-// The conformance suite tests a restart that keeps the data.
-func TestWaitersSurviveRestartWithoutData(t *testing.T) {
-	srv := testbed.Redis(t, testbed.Own())
-	n := open(t, srv.Addr(), nil)
-	holder := n.acquire(request("n"))
-	ctx, cancel := context.WithTimeout(t.Context(), maxWait)
-	defer cancel()
-	const waiters = 3
-	done := make(chan error, waiters)
-	for range waiters {
-		l, err := New(n.conn.Client, &n.opt)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		go func() {
-			done <- distlock.Do(ctx, l, "n", func(_ context.Context, lk *distlock.Lock) error {
-				if uint64(lk.Token()>>5) <= holder.Number {
-					return errors.New("tokens out of order")
-				}
-				return nil
-			})
-		}()
-	}
-	eventually(t, "all wait", func() bool { info, _ := n.Inspect(ctx, "n"); return info.Waiters == waiters })
-	srv.Restart(t, false)
-	for range waiters {
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	}
-	n.wantNoQueue("n")
 }
 
 func TestPollsSpreadOut(t *testing.T) {

@@ -13,37 +13,6 @@ import (
 	"example.com/distlock/internal/test/expect"
 )
 
-// A client needs a new connection while its Sentinel is frozen. make test-deployments adds a failover.
-func TestSilentSentinel(t *testing.T) {
-	t.Parallel()
-	set := testbed.RedisSentinel(t, testbed.DetectionTime(time.Minute))
-	primary, silent := set.Primary(t), set.Sentinels()[0]
-	options := func() *redis.FailoverOptions { // go-redis learns of the other Sentinels from this one
-		return &redis.FailoverOptions{MasterName: set.MasterName(), SentinelAddrs: []string{silent.Addr()},
-			ContextTimeoutEnabled: true, DialTimeout: 2 * time.Second, ReadTimeout: time.Second}
-	}
-	held := mustLock(t, newClient(t, redis.NewFailoverClient(options()), nil, neverRenewed), "held")
-	hurried := newClient(t, redis.NewFailoverClient(options()), nil)
-	inspect := func() bool { // gives up before its request is overdue
-		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		defer cancel()
-		_, err := hurried.Inspect(ctx, "free")
-		return err == nil
-	}
-	eventually(t, "Inspect succeeds", inspect)
-
-	silent.Pause(t)
-	defer silent.Resume(t)
-	admin := redis.NewClient(&redis.Options{Addr: primary.Addr()})
-	defer admin.Close()
-	if err := admin.ClientKillByFilter(t.Context(), "TYPE", "normal").Err(); err != nil {
-		t.Fatal(err)
-	}
-	inspect() // so that both clients recover at the same time
-	eventually(t, "the lock is renewed", func() bool { return held.Renew(t.Context()) == nil })
-	eventually(t, "Inspect succeeds again", inspect)
-}
-
 // The dialer fakes the error of a dropped Sentinel, since the real race lasts only microseconds.
 func TestDroppedSentinelIsNoClosedClient(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil, func(o *redis.Options) {

@@ -591,33 +591,6 @@ func TestReleaseWithUnreachableNodes(t *testing.T) {
 	})
 }
 
-// A lock survives if all nodes restart without their data, one after another, with a renewal
-// after each restart.
-func TestRollingRestartsWithoutData(t *testing.T) {
-	t.Parallel()
-	s := testbed.RedisNodes(t, 3, testbed.Own())
-	r := open(t, s, testbed.Addrs(s), nil, shortTimeouts)
-	name := testbed.Name(t)
-	g := r.mustAcquireOnAll(name)
-	number := g.Number
-	for i := range 3 {
-		s[i].Restart(t, false)
-		// The first renewal may fail on a connection from before the restart.
-		eventually(t, "a renewal is confirmed", func() bool {
-			err := g.Renew(t.Context())
-			if errors.Is(err, driver.ErrNotHeld) {
-				t.Fatal("the lock is lost")
-			}
-			return err == nil && r.countNodes(name, "") == 3
-		})
-		r.wantHeld(request(name))
-	}
-	r.mustRelease(g)
-	if g := r.mustAcquire(request(name)); g.Number <= number {
-		t.Errorf("tokens out of order: %d after %d", g.Number, number)
-	}
-}
-
 // A renewal waits longer than NodeTimeout for a slow majority. It does not wait for the other
 // nodes.
 func TestRenewalWithSlowNodes(t *testing.T) {

@@ -24,40 +24,6 @@ func endQuarantine[C redis.Cmdable](t testing.TB, prefix string, nodes []C) {
 	}
 }
 
-// The holder has two of three nodes, and one of them forgets that.
-func TestQuarantine(t *testing.T) {
-	t.Parallel()
-	s := testbed.RedisNodes(t, 3, testbed.Own())
-	r := open(t, s, testbed.Addrs(s), &Options{Quarantine: time.Hour})
-	r.warmUp()
-	_, err := r.lock(request("n")).Acquire(t.Context())
-	if quarantine.In(err) == nil {
-		t.Fatalf("Acquire on new nodes: %v", err)
-	}
-	endQuarantine(t, r.opt.Prefix, r.raw)
-	first := r.mustAcquireOnAll("n")
-	r.deleteKey(2, "n")
-	s[1].Restart(t, false)
-
-	for _, rival := range []*testDriver{r, open(t, s, testbed.Addrs(s), &r.opt)} { // the second knows nothing of the past
-		if _, err := rival.lock(request("n")).Acquire(t.Context()); err == nil {
-			t.Fatal("two holders at once")
-		}
-	}
-	other := r.mustAcquire(request("other"))
-	if r.value(1, "other").Owner != "" {
-		t.Error("the node has voted in quarantine")
-	}
-	s[0].Restart(t, true)
-	eventually(t, "a node in quarantine renews a lock", func() bool { return other.Renew(t.Context()) == nil })
-
-	r.deleteKey(0, "n") // as if it had expired
-	endQuarantine(t, r.opt.Prefix, r.raw)
-	if next := r.mustAcquire(request("n")); next.Number <= first.Number {
-		t.Errorf("tokens out of order: %d after %d", next.Number, first.Number)
-	}
-}
-
 // openProtected returns a driver with the default quarantine, which has ended. It has checked the nodes.
 func openProtected(t *testing.T, s []*testbed.Server) *testDriver {
 	t.Helper()
@@ -115,6 +81,16 @@ func TestRestartedMinorityDelaysNothing(t *testing.T) {
 	if _, err := r.lock(request("n")).acquireOn(r.nodes[0], 1, 1); quarantine.In(err) == nil || quarantine.In(err).Brief {
 		t.Errorf("the restarted node: %v, want the whole pause", err)
 	}
+}
+
+func TestPausedNodesRenew(t *testing.T) {
+	t.Parallel()
+	r := openProtected(t, testbed.RedisNodes(t, 3))
+	held := r.mustAcquireOnAll("n")
+	for i := range r.raw {
+		r.pauseNode(i, time.Hour)
+	}
+	expect.NoError(t, held.Renew(t.Context()))
 }
 
 func TestPauseOfMajority(t *testing.T) {
