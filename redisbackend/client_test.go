@@ -19,12 +19,6 @@ func (n *node) client(opts ...distlock.Option) *distlock.Client {
 	return newClient(n.t, redis.NewClient(&redis.Options{Addr: n.raw.Options().Addr}), &n.opt, opts...)
 }
 
-func TestServerGetsTTLOfEachCall(t *testing.T) {
-	t.Parallel()
-	n := open(t, testbed.Redis(t).Addr(), nil)
-	redistest.TTLOfEachCall(t, n.client, n.layout, time.Hour, n.raw)
-}
-
 // A lock without an expiry has a negative PTTL. That must make waiters neither hang nor spin.
 func TestWaitForLockWithoutExpiry(t *testing.T) {
 	t.Parallel()

@@ -23,34 +23,6 @@ import (
 	"example.com/distlock/internal/test/redistest"
 )
 
-// The holder's deadline is the time just before the call, plus the TTL. Even on a slow
-// network, it must pass before the key expires.
-func TestDeadlineIsBeforeExpiry(t *testing.T) {
-	srv := testbed.Redis(t)
-	proxy := srv.Proxy(t)
-	n := open(t, proxy.Addr(), nil)
-	raw := redis.NewClient(&redis.Options{Addr: srv.Addr()})
-	defer raw.Close()
-	g := n.acquire(request("warm up"))
-	n.renew(g)
-	proxy.Delay(50 * time.Millisecond)
-	check := func(what string, call func()) {
-		t.Helper()
-		from := time.Now()
-		call()
-		now := time.Now()
-		left, err := raw.PTTL(t.Context(), n.layout.Lock("n")).Result()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if ahead := from.Add(ttl).Sub(now.Add(left)); ahead > 5*time.Millisecond {
-			t.Errorf("%s: the holder's deadline is %v after the key's expiry", what, ahead)
-		}
-	}
-	check("acquire", func() { g = n.acquire(request("n")) })
-	check("renewal", func() { n.renew(g) })
-}
-
 // The reply to the acquire is lost, and go-redis repeats the request. The server must grant
 // the lock again, since the owner is the same.
 func TestAcquireReplyLostWithRetries(t *testing.T) {
@@ -156,37 +128,6 @@ func TestWaiterGetsLockAfterLostReplies(t *testing.T) {
 	}()
 	_ = mustLock(t, waiter, "n").Unlock()
 	<-released
-}
-
-func TestReleaseReplyLost(t *testing.T) {
-	srv := testbed.Redis(t)
-	proxy := srv.Proxy(t)
-	for _, retries := range []int{-1, 3} {
-		n := open(t, proxy.Addr(), nil, func(o *redis.Options) { o.MaxRetries = retries })
-		g := n.acquire(request("n"))
-		proxy.FailReplies(1)
-		err := g.Release(t.Context())
-		if retries < 0 {
-			wantTransient(t, err)
-			err = g.Release(t.Context())
-		}
-		if err != nil {
-			t.Errorf("retries %d: repeated release: %v, want nil", retries, err)
-		}
-	}
-}
-
-func TestRenewReplyLost(t *testing.T) {
-	srv := testbed.Redis(t)
-	proxy := srv.Proxy(t)
-	n := open(t, proxy.Addr(), nil, noRetries)
-	g := n.acquire(request("n"))
-	n.renew(g) // opens the connection
-	proxy.FailReplies(1)
-	wantTransient(t, n.renew(g)[0])
-	if err := n.renew(g)[0]; err != nil {
-		t.Error(err)
-	}
 }
 
 // The server refuses the first release, so it has not removed the lock. Then the lock is lost

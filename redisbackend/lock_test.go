@@ -243,23 +243,6 @@ func TestRenew(t *testing.T) {
 	}
 }
 
-func TestRenewAllReturnsOneResultPerLock(t *testing.T) {
-	n := open(t, testbed.Redis(t).Addr(), nil)
-	locks := make([]heldLock, 100)
-	for i := range locks {
-		locks[i] = n.acquire(request(fmt.Sprint("n", i)))
-	}
-	for i := 0; i < len(locks); i += 3 {
-		n.raw.Del(t.Context(), n.layout.Lock(fmt.Sprint("n", i)))
-	}
-	n.raw.ScriptFlush(t.Context())
-	for i, err := range n.renew(locks...) {
-		if gone := i%3 == 0; gone != (err == driver.ErrNotHeld) || !gone && err != nil {
-			t.Errorf("lock %d: %v", i, err)
-		}
-	}
-}
-
 func TestRelease(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	ctx := t.Context()

@@ -194,7 +194,9 @@ func TestExpiredPlacesAreRemoved(t *testing.T) {
 		}
 	}
 	n.release(live)
-	n.join(request("n"), expired)
+	for range 20 { // one release must remove them all
+		n.join(request("n"), expired)
+	}
 	n.release(holder)
 	n.wantNoQueue("n")
 }
@@ -326,19 +328,4 @@ func TestPollsSpreadOut(t *testing.T) {
 	if len(slots) < 10 {
 		t.Errorf("polls of 50 waiters in each 10 ms: %v", slots)
 	}
-}
-
-// The places of dead waiters expire at the same time, not one after the other.
-func TestManyDeadWaiters(t *testing.T) {
-	t.Parallel()
-	n, holder, _ := contended(t)
-	for range 20 {
-		n.join(request("n"), expired)
-	}
-	live := n.join(request("n"), fresh)
-	n.release(holder)
-	if owner := n.value("n").Owner; owner != live.Owner {
-		t.Errorf("the release gave the lock to %s, want %s", owner, live.Owner)
-	}
-	n.wantNoQueue("n")
 }

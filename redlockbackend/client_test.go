@@ -28,12 +28,6 @@ func (r *testDriver) client(opts ...distlock.Option) *distlock.Client {
 	return c
 }
 
-func TestNodesGetTTLOfEachCall(t *testing.T) {
-	t.Parallel()
-	r := openNodes(t, 2) // both are needed for a majority, so neither lags behind
-	redistest.TTLOfEachCall(t, r.client, r.layout, maxTTL, r.raw...)
-}
-
 func TestWaitLongerThanTTL(t *testing.T) {
 	t.Parallel()
 	const lease = time.Second

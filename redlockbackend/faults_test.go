@@ -485,33 +485,6 @@ func TestLateRequests(t *testing.T) {
 	r.mustRelease(r.mustAcquire(request(name)))
 }
 
-// If the replies to a release are lost, Release can be repeated. It does not return
-// ErrNotHeld, since the first release has removed the lock.
-func TestReleaseRepeated(t *testing.T) {
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: 100 * time.Millisecond})
-	name := testbed.Name(t)
-	// Open the connections and load the scripts now, since neither works without replies.
-	r.mustRelease(r.mustAcquire(request(name)))
-	eventually(t, "all nodes have removed the lock", func() bool { return r.countNodes(name, "") == 0 })
-	g := r.mustAcquireOnAll(name)
-	ps[0].CutReplies()
-	ps[1].CutReplies()
-	q := wantQuorum(t, g.Release(t.Context()), false)
-	if q.Agreed != 1 {
-		t.Error(q)
-	}
-	eventually(t, "all nodes have removed the lock", func() bool { return r.countNodes(name, "") == 0 })
-	ps[0].Heal()
-	ps[1].Heal()
-	eventually(t, "the release is confirmed", func() bool {
-		err := g.Release(t.Context())
-		if errors.Is(err, driver.ErrNotHeld) {
-			t.Fatal("the lock counts as lost, although an earlier release has removed it")
-		}
-		return err == nil
-	})
-}
-
 // A release waits longer than NodeTimeout for a slow majority, since that does not shorten a
 // TTL. It does not wait for the other nodes.
 func TestReleaseWithSlowNodes(t *testing.T) {

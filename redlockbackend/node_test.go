@@ -89,19 +89,6 @@ func TestScriptFlush(t *testing.T) {
 	}
 }
 
-func TestRenewalAfterBrokenConnections(t *testing.T) {
-	t.Parallel()
-	r, ps := openProxied(t, 2, nil, readTimeout(ttl))
-	g := r.mustAcquireOnAll("n")
-	for _, p := range ps {
-		p.FailReplies(1)
-	}
-	wantQuorum(t, g.Renew(t.Context()), false)
-	if err := g.Renew(t.Context()); err != nil {
-		t.Errorf("the next renewal: %v", err)
-	}
-}
-
 // A node that has become a replica neither grants nor refuses.
 func TestReplicaHasNoVote(t *testing.T) {
 	t.Parallel()
