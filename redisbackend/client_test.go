@@ -11,6 +11,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // client returns a Client with the server and the prefix of n.
@@ -57,6 +58,7 @@ func TestLockLeavesDataUnderItsNameAlone(t *testing.T) {
 }
 
 func TestIdleClientsAreCollected(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	redistest.IdleClientsAreCollected(t, func(opts ...distlock.Option) (*distlock.Client, error) { return New(n.raw, &n.opt, opts...) }, n.raw)

@@ -9,10 +9,12 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // The server's clock runs as fast as chrony lets it by default, so leases end there early.
 func TestOneHolderWhileTheServerClockSlews(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const ttl, rate = 6 * time.Second, 1.0 / 12
 	for name, c := range map[string]struct {

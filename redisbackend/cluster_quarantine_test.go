@@ -12,11 +12,13 @@ import (
 	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // A client such as a cron job makes one call, and is gone. Buckets whose quarantine it has not begun
 // would refuse later jobs, one after another. To the quarantine, a record with another ID is a failover.
 func TestShortLivedClientBeginsWholeQuarantine(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	k := newCluster(t)
 	ctx, admin, layout := t.Context(), k.client(), redisnode.Layout{Prefix: "c"}

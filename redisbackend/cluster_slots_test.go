@@ -13,10 +13,12 @@ import (
 	"example.com/distlock/internal/lib/redistools"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // The URL lists machines that the Cluster has long replaced, and that drop all packets.
 func TestNewClientsPassOverDeadNodes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const dead1, dead2 = "127.0.0.1:1", "127.0.0.1:2" // the dialer keeps requests from them
 	k := newCluster(t)
@@ -64,6 +66,7 @@ func TestNewClientsPassOverDeadNodes(t *testing.T) {
 }
 
 func TestCheckNeedsOnlyShardOfVersionKey(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	k := newCluster(t)
 	u, err := serverurl.Parse("redis+cluster://" + strings.Join(k.addrs, ",") + "?quarantine=1h")

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/redisbackend/internal/conn"
 )
 
@@ -106,6 +107,7 @@ func (k *cluster) nameOn(i int, l redisnode.Layout) string {
 }
 
 func TestCluster(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	k := newCluster(t)
 	d, waiter := k.open("c"), k.open("c")
@@ -154,6 +156,7 @@ func TestCluster(t *testing.T) {
 
 // TestClusterPermissions is like TestAdvisedPermissionsSuffice, but for a Cluster.
 func TestClusterPermissions(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	k := newCluster(t)
 	login := func(name string, rules ...string) *node {
@@ -195,6 +198,7 @@ func TestClusterPermissions(t *testing.T) {
 // The ACL rules in the error include COMMAND. Without this permission, go-redis would send
 // COMMAND to all nodes again before each request.
 func TestAdvisedRulesPermitCommand(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	k := newCluster(t)
 	login := func(rules ...string) *node {
@@ -229,6 +233,7 @@ func TestAdvisedRulesPermitCommand(t *testing.T) {
 
 // A slot moves to another shard while somebody holds a lock in it and somebody waits for it.
 func TestClusterSlotMoves(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	k := newCluster(t)
 	ctx := t.Context()
@@ -375,6 +380,7 @@ func TestRedirections(t *testing.T) {
 // If one shard of a Cluster is silent, RenewAll still reports the renewals on other shards, and
 // calls that share requests still get their replies.
 func TestCallsWithSilentShard(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	k := newCluster(t)
 	c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: k.addrs, ContextTimeoutEnabled: true})

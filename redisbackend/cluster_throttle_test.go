@@ -13,9 +13,11 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/lib/core/throttle"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestSilentShardHoldsBackOnlyItsOwnCalls(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const healthy, silent = 0, 1
 	k := newCluster(t)

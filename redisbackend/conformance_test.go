@@ -16,6 +16,7 @@ import (
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestConformance(t *testing.T) {
@@ -46,6 +47,7 @@ func TestCount(t *testing.T) {
 // TestConformanceAcrossRestarts runs the cases that restart the server. Each case has its
 // own server.
 func TestConformanceAcrossRestarts(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	conformance.RunRestarts(t, capabilities, func(t *testing.T) conformance.Harness {
 		return &restartHarness{newHarness(t, testbed.Redis(t, testbed.Own()))}
@@ -141,6 +143,7 @@ func (h *restartHarness) Restart(t testing.TB) {
 }
 
 func TestConformanceOnCluster(t *testing.T) {
+	tier.Slow(t)
 	k := newCluster(t)
 	conformance.Run(t, func(t *testing.T) conformance.Harness {
 		prefix := "c-" + rand.Text()

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // neverRenewed is so long that no lock is renewed or expires during a test.
@@ -69,6 +70,7 @@ func (a *alias) client() *redis.Client {
 // After SENTINEL FAILOVER the old primary goes on confirming writes, which are then lost. The
 // client makes no call until it has learnt of the loss.
 func TestPlannedSentinelFailover(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	set := testbed.RedisSentinel(t)
 	l := newClient(t, redis.NewFailoverClient(&redis.FailoverOptions{MasterName: set.MasterName(), SentinelAddrs: set.Addrs()}), nil, neverRenewed)
@@ -366,6 +368,7 @@ func TestClusterDownLooksForPrimary(t *testing.T) {
 
 // Nobody tells the client of the new primary. A frozen one does not even close its connections.
 func TestClusterPrimaryFails(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, fail := range map[string]func(*testbed.Server, testing.TB){"killed": (*testbed.Server).Kill, "frozen": (*testbed.Server).Pause} {
 		t.Run(name, func(t *testing.T) {

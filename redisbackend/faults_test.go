@@ -21,6 +21,7 @@ import (
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // The reply to the acquire is lost, and go-redis repeats the request. The server must grant
@@ -316,6 +317,7 @@ func hook(visit func(redis.Cmder)) redis.Hook {
 // lost or arrive late. There must never be two holders, numbers must grow from holder to
 // holder, and the lock must be free at the end.
 func TestRandomFaults(t *testing.T) {
+	tier.Slow(t)
 	dice := expect.NewDice(t)
 	srv, o := testbed.Redis(t), &Options{Prefix: "t-" + rand.Text()}
 	end := time.Now().Add(4 * time.Second)
@@ -390,6 +392,7 @@ func TestRandomFaults(t *testing.T) {
 }
 
 func TestServersRefuseConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	backendtest.RunOutages(t, []*testbed.Server{testbed.Redis(t)}, func(t *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
 		c := redis.NewClient(&redis.Options{Addr: addrs[0]})

@@ -17,6 +17,7 @@ import (
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // twoPages is a number of keys that one SCAN does not return.
@@ -160,6 +161,7 @@ func TestLateForgetLeavesNewerMark(t *testing.T) {
 
 // The keys of a slot move from a primary that the list has not reached to one that it has left.
 func TestListWhileSlotMoves(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	k := newCluster(t)
 	n := k.open("c")

@@ -14,6 +14,7 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func clientFromURL(t *testing.T, url string) *distlock.Client {
@@ -25,28 +26,33 @@ func clientFromURL(t *testing.T, url string) *distlock.Client {
 }
 
 func TestFewConnectionsAfterBurst(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	addr := testbed.Redis(t, testbed.Own()).Addr()
 	redistest.FewConnections(t, clientFromURL(t, "redis://"+addr+"?client_name=burst"), clientFromURL(t, "redis://"+addr), open(t, addr, nil).raw)
 }
 
 func TestConnectionOutlivesCaller(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	addr := testbed.Redis(t, testbed.Own()).Addr()
 	redistest.ConnectionOutlivesCaller(t, clientFromURL(t, "redis://"+addr+"?client_name=slow&pool_size=20"), open(t, addr, nil).raw)
 }
 
 func TestRenewalPassesDeadConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	redistest.RenewalPassesDeadConnections(t, "redis://"+testbed.Redis(t, testbed.Own()).Addr())
 }
 
 func TestRenewalPassesDeadConnectionsOfAShard(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	redistest.RenewalPassesDeadConnections(t, "redis+cluster://"+testbed.RedisCluster(t, 0).Addrs()[0])
 }
 
 func TestCallPassesResetConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, url := range map[string]func(*testing.T) string{
 		"one server": func(t *testing.T) string { return "redis://" + testbed.Redis(t, testbed.Own()).Addr() },
@@ -136,6 +142,7 @@ func TestIdleConnectionsAreNotUsedAgain(t *testing.T) {
 }
 
 func TestMaxClients(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		option testbed.Option

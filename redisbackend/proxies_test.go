@@ -15,6 +15,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func nothing(context.Context, *distlock.Lock) error { return nil }
@@ -90,6 +91,7 @@ func TestRedisCloudHashing(t *testing.T) {
 
 // go-redis cannot see that a TLS connection was closed, and tries only four for a request.
 func TestPoolOfClosedTLSConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const pooled = 10
 	server := testbed.Redis(t, testbed.RedisTLS())

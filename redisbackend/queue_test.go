@@ -12,6 +12,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // wantQueued polls, and expects that l has to wait. It returns the time until the next poll.
@@ -118,6 +119,7 @@ func TestReleaseGrantsTheLockWithTheWaitersTTL(t *testing.T) {
 // A waiter that may be dead does not get the lock, which it would block for a TTL. The others
 // wait until its place has expired.
 func TestDeadWaiter(t *testing.T) {
+	tier.Slow(t)
 	for name, join := range map[string]func(*node) *lock{
 		"orphan in a live process": func(n *node) *lock { return n.join(request("n"), stale) },
 		"killed just after a poll": func(n *node) *lock { return open(n.t, n.String(), &n.opt).join(request("n"), 0) },

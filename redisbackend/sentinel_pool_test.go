@@ -15,10 +15,12 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // A client for Sentinels is a copy from WithTimeout, and needs the same hooks as any other.
 func TestPoolBehindSentinels(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	ctx, set := t.Context(), testbed.RedisSentinel(t, testbed.Own())
 	u, err := serverurl.Parse("redis+sentinel://" + strings.Join(set.Addrs(), ",") + "/" + set.MasterName())
@@ -46,6 +48,7 @@ func TestPoolBehindSentinels(t *testing.T) {
 
 // Each further connection to a distant Sentinel would take several round trips before its dial could begin.
 func TestBurstNeedsNoConnectionsToSentinels(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	ctx, set := t.Context(), testbed.RedisSentinel(t)
 	u, err := serverurl.Parse("redis+sentinel://" + set.Addrs()[0] + "/" + set.MasterName())

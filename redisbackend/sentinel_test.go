@@ -11,6 +11,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // The dialer fakes the error of a dropped Sentinel, since the real race lasts only microseconds.
@@ -28,6 +29,7 @@ func TestDroppedSentinelIsNoClosedClient(t *testing.T) {
 
 // A Client's own work in the background can make a single caller need a second connection.
 func TestSecondConnectionNeedsNoSentinel(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := startWatchedSet(t)
 	w := s.open(t, s.Addrs(), "")

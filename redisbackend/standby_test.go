@@ -8,9 +8,11 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestLeadOutlastsLatePassword(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	redistest.LatePassword(t, "redis", testbed.Redis(t).Addr(), func(c redis.UniversalClient, opts ...distlock.Option) (*distlock.Client, error) {
 		return New(c, nil, opts...)

@@ -12,6 +12,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // expire lets a lock of n expire, after the shortest TTL.
@@ -123,6 +124,7 @@ func TestTakeoverWaitsForSilentReplica(t *testing.T) {
 
 // One call is enough, as TryLock makes it.
 func TestTakeoverFromCrashedHolder(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	primary, _ := testbed.RedisPair(t, testbed.Own())
 	withoutWait := open(t, primary.Addr(), &Options{Prefix: defaultPrefix, Quarantine: time.Hour},

@@ -19,6 +19,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func (n *node) mustSubscribe(name string) (released <-chan struct{}, stop func()) {
@@ -219,6 +220,7 @@ const maxConnections = 28
 
 // While the server refuses connections, the driver must pause between its tries.
 func TestReconnectRate(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	proxy := testbed.Redis(t).Proxy(t)
 	n := open(t, proxy.Addr(), nil)
@@ -235,6 +237,7 @@ func TestReconnectRate(t *testing.T) {
 
 // The same must hold if an administrator removes the permission to subscribe.
 func TestReconnectRateWithoutPermission(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	srv := testbed.Redis(t)
 	proxy := srv.Proxy(t)
@@ -253,6 +256,7 @@ func TestReconnectRateWithoutPermission(t *testing.T) {
 // If the server closes each connection soon, the driver must pause before the next one.
 // Otherwise waiters would be notified, and poll, all the time.
 func TestServerClosesSubscriptions(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	n := open(t, testbed.Redis(t, testbed.Own()).Addr(), nil)
 	released, stop := n.mustSubscribe("a")

@@ -12,6 +12,7 @@ import (
 	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestWipe(t *testing.T) {
@@ -23,6 +24,7 @@ func TestWipe(t *testing.T) {
 }
 
 func TestWipeCluster(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	addrs := newCluster(t).addrs
 	backendtest.Wipes(t, "redis+cluster://"+addrs[0]+"?quarantine=0", redistest.Keys(t, "*", addrs...))
@@ -43,6 +45,7 @@ func TestWipeWithoutScan(t *testing.T) {
 }
 
 func TestRunURLLeavesNothing(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	addr, prefix := testbed.Redis(t).Addr(), testbed.Name(t)
 	server := "redis://" + addr + "?prefix=" + prefix

@@ -9,6 +9,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // urlAndKeys returns a URL with a new prefix, and a function that lists its keys on all nodes. It
@@ -31,6 +32,7 @@ func TestWipe(t *testing.T) {
 }
 
 func TestRunURLLeavesNothing(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url, keys := urlAndKeys(t)
 	backendtest.Harmless(t, url, keys, func() { conformance.RunURL(t, url, "lead") })

@@ -11,6 +11,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // client returns a Client with the connections and the options of r.
@@ -29,6 +30,7 @@ func (r *testDriver) client(opts ...distlock.Option) *distlock.Client {
 }
 
 func TestWaitLongerThanTTL(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const lease = time.Second
 	r := openNodes(t, 3)
@@ -83,6 +85,7 @@ func TestLockLeavesDataUnderItsNameAlone(t *testing.T) {
 }
 
 func TestIdleClientsAreCollected(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r := openNodes(t, 3)
 	nodes := []redis.UniversalClient{r.raw[0], r.raw[1], r.raw[2]}

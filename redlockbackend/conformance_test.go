@@ -17,6 +17,7 @@ import (
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestMain(m *testing.M) {
@@ -59,6 +60,7 @@ func TestCount(t *testing.T) {
 // TestConformanceAcrossRestarts runs the cases that restart the servers. Each case has
 // separate servers.
 func TestConformanceAcrossRestarts(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	conformance.RunRestarts(t, capabilities, func(t *testing.T) conformance.Harness {
 		h := &restartHarness{newHarness(t, testbed.RedisNodes(t, 5, testbed.Own()))}
@@ -70,6 +72,7 @@ func TestConformanceAcrossRestarts(t *testing.T) {
 // TestConformanceWithDeadNodes runs some cases with two of five nodes dead: one refuses
 // connections, and the other does not answer.
 func TestConformanceWithDeadNodes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, c := range conformance.Cases() {
 		switch c.Name {

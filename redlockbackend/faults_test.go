@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // openProxied returns a driver that connects to each of n servers through a proxy.
@@ -333,6 +334,7 @@ func TestRenewalThatTimesOutIsNotCanceled(t *testing.T) {
 
 // The error is a timeout, whether the driver or go-redis gives up first.
 func TestSilenceIsTimeout(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	var wg sync.WaitGroup // the calls only wait
 	defer wg.Wait()
@@ -488,6 +490,7 @@ func TestLateRequests(t *testing.T) {
 // A release waits longer than NodeTimeout for a slow majority, since that does not shorten a
 // TTL. It does not wait for the other nodes.
 func TestReleaseWithSlowNodes(t *testing.T) {
+	tier.Slow(t)
 	const nodeTimeout = 100 * time.Millisecond
 	r, ps := openProxied(t, 5, &Options{NodeTimeout: nodeTimeout}, readTimeout(5*time.Second))
 	r.warmUp()
@@ -681,6 +684,7 @@ func TestCloseWaitsForRemove(t *testing.T) {
 }
 
 func TestServersRefuseConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	backendtest.RunOutages(t, testbed.RedisNodes(t, 3), func(t *testing.T, addrs []string, prefix string, opts ...distlock.Option) (*distlock.Client, error) {
 		clients := newClients(addrs)

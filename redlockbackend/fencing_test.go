@@ -22,6 +22,7 @@ import (
 	"example.com/distlock/internal/lib/duration"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/tier"
 )
 
 // A wrong clock of a client or of one node makes a second round necessary. But the numbers
@@ -315,6 +316,7 @@ func (c *chaos) dropKey(rng *rand.Rand, node *redis.Client) {
 // Numbers stay in order although clocks are wrong and keys disappear. DISTLOCK_CHAOS=1m makes
 // the test run for a minute.
 func TestChaosNumbers(t *testing.T) {
+	tier.Slow(t)
 	c := newChaos(t)
 	for i := 0; i < 10 && (len(c.grants) < 50 || c.overlaps.Load() == 0); i++ {
 		c.run(chaosTime(t), skews, c.dropKey)
@@ -329,6 +331,7 @@ func TestChaosNumbers(t *testing.T) {
 
 // Numbers stay in order if a node loses its data more than 4 s after the last grant.
 func TestChaosDataLoss(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newChaos(t)
 	layout := redisnode.Layout{Prefix: c.prefix}
@@ -358,6 +361,7 @@ func TestChaosDataLoss(t *testing.T) {
 // TestChaosFindsBugs puts bugs into the scripts. The numbers must then get out of order, or
 // the other tests prove nothing.
 func TestChaosFindsBugs(t *testing.T) {
+	tier.Slow(t)
 	for what, m := range map[string]struct{ from, to string }{
 		"nodes accept any number":       {`proposed > (tonumber\(counter\)|counter) and`, "true and"},
 		"grant counts as accepted":      {`return \{'granted',`, "return {'accepted',"},

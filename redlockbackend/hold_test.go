@@ -12,6 +12,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 
@@ -99,6 +100,7 @@ func TestExtendRefills(t *testing.T) {
 
 // The third node answers long after the others, and has lost its data.
 func TestDistantNodeIsRefilled(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, refill := range map[string]func(*testing.T, *testDriver, heldLock) error{
 		"Renew":  func(t *testing.T, _ *testDriver, h heldLock) error { return h.Renew(t.Context()) },

@@ -11,15 +11,18 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestRenewalPassesDeadConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	nodes := testbed.RedisNodes(t, 3, testbed.Own())
 	redistest.RenewalPassesDeadConnections(t, "redlock://"+strings.Join(testbed.Addrs(nodes), ","))
 }
 
 func TestCallPassesResetConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	url := "redlock://" + strings.Join(testbed.Addrs(testbed.RedisNodes(t, 3, testbed.Own())), ",")
 	redistest.CallPassesResetConnections(t, url, func(u *serverurl.URL) (_ driver.Driver, nodes []*redis.Client) {

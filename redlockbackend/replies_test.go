@@ -10,9 +10,11 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestSpoiledReplies(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	addrs := testbed.Addrs(testbed.RedisNodes(t, 3))
 	redistest.AwaitAge(t, addrs...)

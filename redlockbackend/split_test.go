@@ -20,6 +20,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 
@@ -146,6 +147,7 @@ func (f *fleet) wantWinners(rounds, clients, parallel int, prepare func(name str
 
 // Each caller gets the node of its own site first, so the vote is split.
 func TestSimultaneousTryLocks(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, c := range []struct {
 		sites, orphans int
@@ -165,6 +167,7 @@ func TestSimultaneousTryLocks(t *testing.T) {
 }
 
 func TestManySimultaneousTryLocks(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const sites = 3
 	f := newFleet(t, sites, 30*time.Millisecond)

@@ -11,6 +11,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // farAway is the round trip to a distant node.
@@ -49,6 +50,7 @@ func (r *testDriver) useOnce(name string) {
 }
 
 func TestDistantNodes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r, _ := openWithDefaults(t, 5)
 	if err := r.check(); err != nil {
@@ -61,6 +63,7 @@ func TestDistantNodes(t *testing.T) {
 
 // The three near nodes are a majority, but only two of them grant the lock.
 func TestDistantNodesDecide(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r, _ := openWithDefaults(t, 2)
 	r.warmUp()
@@ -72,6 +75,7 @@ func TestDistantNodesDecide(t *testing.T) {
 
 // The context ends long before the limit for a majority, and long after that for a minority.
 func TestDefaultsDoNotWaitForSilentMinority(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	r, proxies := openWithDefaults(t, 0)
 	r.warmUp()

@@ -10,6 +10,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // waiting returns the request of a caller that waits.
@@ -155,6 +156,7 @@ func TestGateRefuses(t *testing.T) {
 
 // Lock asks the gate first, and TryLock does not.
 func TestOnlyWaitersAskGate(t *testing.T) {
+	tier.Slow(t)
 	for _, waits := range []bool{false, true} {
 		r, name := openPatient(t), testbed.Name(t)
 		c, err := distlock.New(r.backend)

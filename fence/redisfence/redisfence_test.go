@@ -18,6 +18,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/redisbackend"
 )
 
@@ -156,6 +157,7 @@ func TestClaimForEachWrite(t *testing.T) {
 }
 
 func TestCluster(t *testing.T) {
+	tier.Slow(t)
 	ctx := t.Context()
 	node := testbed.Redis(t, testbed.Own(), testbed.RedisArgs("--cluster-enabled", "yes", "--appendonly", "no"))
 	c := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{node.Addr()}})
