@@ -40,7 +40,7 @@ func Example() {
 
 // If too few nodes agree, the error says which nodes have failed.
 func ExampleQuorumError() {
-	node := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", MaxRetries: -1}) // there is no server
+	node := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", MaxRetries: -1, DialerRetries: 1}) // there is no server
 	defer node.Close()
 
 	client, err := redlockbackend.New([]redis.UniversalClient{node}, nil)
@@ -49,7 +49,10 @@ func ExampleQuorumError() {
 	}
 	defer client.Close()
 
-	_, err = client.TryLock(context.Background(), "invoices/2024")
+	lock, err := client.TryLock(context.Background(), "invoices/2024")
+	if err == nil {
+		defer lock.Unlock()
+	}
 	if q, ok := errors.AsType[*redlockbackend.QuorumError](err); ok {
 		fmt.Printf("%d of %d nodes agreed, %d needed\n", q.Agreed, q.Nodes, q.Quorum)
 		for _, n := range q.Failed {
