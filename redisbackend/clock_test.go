@@ -29,7 +29,7 @@ func TestOneHolderWhileTheServerClockSlews(t *testing.T) {
 			t.Parallel()
 			server := testbed.Redis(t, testbed.Own(), testbed.OwnClock())
 			link := server.Proxy(t)
-			holder := newClient(t, redis.NewClient(&redis.Options{Addr: link.Addr()}), c.options)
+			holder := newClient(t, redis.NewClient(&redis.Options{Addr: link.Addr()}), c.options, distlock.WithReleaseTimeout(time.Second))
 			rival := newClient(t, redis.NewClient(&redis.Options{Addr: server.Addr()}), c.options)
 			lock := mustLock(t, holder, "n", c.lease)
 			if c.cutOff {

@@ -28,7 +28,8 @@ var neverRenewed = distlock.WithTTL(time.Hour)
 func newClient(t testing.TB, c redis.UniversalClient, o *Options, opts ...distlock.Option) *distlock.Client {
 	t.Helper()
 	t.Cleanup(func() { _ = c.Close() })
-	l, err := New(c, cmp.Or(o, &Options{NoQuarantine: true}), append(opts, distlock.WithReleaseTimeout(time.Second))...)
+	opts = append([]distlock.Option{distlock.WithReleaseTimeout(maxWait)}, opts...)
+	l, err := New(c, cmp.Or(o, &Options{NoQuarantine: true}), opts...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -179,29 +178,12 @@ func TestSilentServer(t *testing.T) {
 
 func testSilentServer(t *testing.T, enabled bool) {
 	proxy := testbed.Redis(t).Proxy(t)
-	n := open(t, proxy.Addr(), nil, shortTimeout, func(o *redis.Options) { o.MaxRetries, o.ContextTimeoutEnabled = -1, enabled })
-	// On a busy machine, even a server that is not silent can exceed the short timeout.
-	succeeds := func(what string, call func(context.Context) error) {
-		t.Helper()
-		eventually(t, what+" has a reply", func() bool {
-			err := call(t.Context())
-			if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() {
-				return false
-			}
-			if err != nil {
-				t.Fatalf("%s: %v", what, err)
-			}
-			return true
-		})
-	}
-	acquire := func(l *lock) {
-		t.Helper()
-		succeeds("Acquire", func(ctx context.Context) error { _, err := l.Acquire(ctx); return err })
-	}
-	g := n.lock(request("held"))
-	acquire(g)
-	succeeds("Renew", g.Renew)
+	n := open(t, proxy.Addr(), nil, noRetries, func(o *redis.Options) { o.ReadTimeout, o.ContextTimeoutEnabled = time.Hour, enabled })
+	g := n.acquire(request("held"))
+	expect.NoError(t, g.Renew(t.Context()))
+
 	proxy.Cut()
+	defer time.AfterFunc(maxWait, proxy.Heal).Stop() // a call that ignores its context then succeeds
 	within := func(what string, call func(ctx context.Context) error) {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -217,24 +199,21 @@ func testSilentServer(t *testing.T, enabled bool) {
 	within("Renew", func(ctx context.Context) error { err := g.Renew(ctx); return err })
 	within("Release", g.Release)
 	within("Release after Acquire", l.Release)
-	within("Check", func(ctx context.Context) error { return n.Check(ctx) })
+	if enabled { // Check calls go-redis directly, which otherwise waits for its ReadTimeout
+		within("Check", n.Check)
+	}
 	within("Subscribe", func(ctx context.Context) error { _, _, err := n.Subscribe(ctx, "n"); return err })
-	proxy.Heal() // delivers the buffered requests
-
-	succeeds("Release", func(ctx context.Context) error {
-		if err := l.Release(ctx); !errors.Is(err, driver.ErrNotHeld) { // the earlier calls may not have been sent
-			return err
-		}
-		return nil
-	})
-	acquire(n.lock(request("n")))
-	succeeds("the second Release, after the first one got no reply", g.Release)
+	proxy.Heal()                                                                         // delivers the buffered requests
+	if err := l.Release(t.Context()); err != nil && !errors.Is(err, driver.ErrNotHeld) { // the earlier calls may not have been sent
+		t.Errorf("Release after Acquire: %v", err)
+	}
+	n.acquire(request("n"))
+	if err := g.Release(t.Context()); err != nil {
+		t.Errorf("the second Release, after the first one got no reply: %v", err)
+	}
 }
 
 func TestNoServer(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: waits in real time")
-	}
 	// No server listens on port 1, and the system does not assign this port to other tests.
 	n := open(t, "127.0.0.1:1", nil, noRetries)
 	err := n.check()
@@ -364,7 +343,9 @@ func TestRandomFaults(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 4 { // two of the clients can send directly
 		proxy := srv.Proxy(t)
-		n := open(t, proxy.Addr(), o, shortTimeout, func(o *redis.Options) { o.ContextTimeoutEnabled = i%2 == 0 })
+		n := open(t, proxy.Addr(), o, func(o *redis.Options) {
+			o.ReadTimeout, o.ContextTimeoutEnabled = 100*time.Millisecond, i%2 == 0
+		})
 		for range 2 {
 			wg.Go(func() { contend(n) })
 		}

@@ -69,8 +69,9 @@ func TestOptionsAreChecked(t *testing.T) {
 func TestAcquire(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	req := request("a name: {with} anything\n")
+	began := time.Now()
 	g := n.acquire(req)
-	if left := n.pttl(n.layout.Lock(req.Name)); left > ttl || left < ttl-10*time.Second {
+	if left := n.pttl(n.layout.Lock(req.Name)); left > ttl || left < ttl-time.Since(began)-2*time.Millisecond {
 		t.Errorf("the server keeps the key for %v, want %v", left, ttl)
 	}
 	v := n.value(req.Name)
@@ -95,7 +96,7 @@ func TestAcquireCanBeRepeated(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
 	first := n.acquire(request("n"))
 	key := n.layout.Lock("n")
-	n.raw.PExpire(t.Context(), key, time.Second)
+	n.raw.PExpire(t.Context(), key, ttl/3)
 	if again := n.acquireLock(first.lock); again.Number != first.Number {
 		t.Errorf("number is %d, want that of the first grant, %d", again.Number, first.Number)
 	}
@@ -209,7 +210,7 @@ func TestRenew(t *testing.T) {
 	g := n.acquire(request("n"))
 	key := n.layout.Lock("n")
 
-	n.raw.PExpire(ctx, key, time.Second)
+	n.raw.PExpire(ctx, key, ttl/3)
 	if err := n.renew(g)[0]; err != nil {
 		t.Errorf("renewal: %v", err)
 	}
@@ -233,12 +234,12 @@ func TestRenew(t *testing.T) {
 	}
 
 	rival := request("n")
-	rival.TTL = time.Second
+	rival.TTL = ttl / 3
 	n.acquire(rival)
 	if err := n.renew(g)[0]; err != driver.ErrNotHeld {
 		t.Errorf("renewal of another owner's lock: %v, want ErrNotHeld", err)
 	}
-	if left := n.pttl(key); left > time.Second {
+	if left := n.pttl(key); left > rival.TTL {
 		t.Errorf("the rival's lock was extended to %v", left)
 	}
 }
@@ -316,18 +317,19 @@ func TestRefusalLeavesTombstone(t *testing.T) {
 
 func TestServerKeepsTTL(t *testing.T) {
 	n := open(t, testbed.Redis(t).Addr(), nil)
-	for i, d := range []time.Duration{12345 * time.Millisecond, 24 * time.Hour, capabilities.MaxTTL} {
+	for i, d := range []time.Duration{123456 * time.Millisecond, 24 * time.Hour, capabilities.MaxTTL} {
 		req := request(fmt.Sprint("n", i))
 		req.TTL = d
+		began := time.Now()
 		g := n.acquire(req)
 		key := n.layout.Lock(req.Name)
-		if left := n.pttl(key); left > d || left < d-5*time.Second {
+		if left := n.pttl(key); left > d || left < d-time.Since(began)-2*time.Millisecond {
 			t.Errorf("TTL %v: the server keeps %v", d, left)
 		}
 		if err := n.renew(g)[0]; err != nil {
 			t.Errorf("TTL %v: renewal: %v", d, err)
 		}
-		if left := n.pttl(key); left > d || left < d-5*time.Second {
+		if left := n.pttl(key); left > d || left < d-time.Since(began)-2*time.Millisecond {
 			t.Errorf("TTL %v: the server keeps %v after a renewal", d, left)
 		}
 		n.wantHeld(n.lock(request(req.Name)))
@@ -430,6 +432,7 @@ func TestRoundTrips(t *testing.T) {
 	n.conn.Client.AddHook(trips.hook())
 	a, b := n.acquire(request("a")), n.acquire(request("b"))
 	n.renew(a, b)
+	a.acquired, b.acquired = 0, 0 // the release of an old lock would begin with a precheck
 	_ = a.Release(t.Context())
 	_ = b.Release(t.Context())
 	if want := (roundTrips{commands: 4, pipelines: 1}); !reflect.DeepEqual(trips, want) {

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding"
 	"errors"
+	"fmt"
 	"strconv"
 	"sync"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend/internal/conn"
 )
@@ -97,28 +99,38 @@ func TestLossIsReportedAfterIdleTimeout(t *testing.T) {
 			want      error
 			loseReply bool
 		}{{nil, false}, {nil, true}, {driver.ErrNotHeld, false}, {driver.ErrNotHeld, true}} {
-			for _, l := range []driver.Lock{n.NewLock(request("exclusive")), n.NewSharedLock(request("shared"), 2)} {
-				h := n.acquireOld(l)
-				if c.want != nil {
-					direct.raw.Del(t.Context(), h.key())
-				}
-				proxy.Reset()
-				loseReply = c.loseReply
-				if err := releaseUntilAnswered(t, h); !errors.Is(err, c.want) || direct.exists(h.key()) {
-					t.Errorf("%s lock, %d retries, reply lost: %t: Release = %v, want %v and no key", h.Name, retries, c.loseReply, err, c.want)
-				}
+			for _, newLock := range []func() driver.Lock{
+				func() driver.Lock { return n.NewLock(request("exclusive")) },
+				func() driver.Lock { return n.NewSharedLock(request("shared"), 2) },
+			} {
+				redistest.InTime(t, time.Second, func() error { // the limit of a precheck
+					h := n.acquireOld(newLock())
+					if c.want != nil {
+						direct.raw.Del(t.Context(), h.key())
+					}
+					proxy.Reset()
+					loseReply = c.loseReply
+					if err := releaseUntilAnswered(t, h); !errors.Is(err, c.want) || direct.exists(h.key()) {
+						return fmt.Errorf("%s lock, %d retries, reply lost: %t: Release = %v, want %v and no key", h.Name, retries, c.loseReply, err, c.want)
+					}
+					return nil
+				})
 			}
 		}
 	}
 }
 
 func TestReleaseFollowsUnansweredPrecheck(t *testing.T) {
-	proxy := testbed.Redis(t).Proxy(t)
-	n := open(t, proxy.Addr(), nil)
+	t.Parallel()
+	n := open(t, testbed.Redis(t).Addr(), nil)
 	h := n.acquireOld(n.NewLock(request("n")))
-	proxy.SwallowReplies(1)
-	defer proxy.Reset()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	precheck := h.extendCall(redisnode.PrecheckTTL, false).Script.Hash()
+	n.conn.Client.AddHook(redistest.BeforeEach(func(cmd redis.Cmder) {
+		if cmd.Name() == "evalsha" && cmd.Args()[1] == precheck {
+			<-t.Context().Done()
+		}
+	}))
+	ctx, cancel := context.WithTimeout(t.Context(), maxWait)
 	defer cancel()
 	if err := h.Release(ctx); err != nil || n.exists(h.key()) {
 		t.Errorf("Release = %v, want nil and no key", err)

@@ -61,7 +61,7 @@ func openDefault(t testing.TB, addr, prefix string, tweak ...func(*redis.Options
 
 func openExactly(t testing.TB, addr string, o *Options, tweak ...func(*redis.Options)) *node {
 	t.Helper()
-	opt := &redis.Options{Addr: addr}
+	opt := &redis.Options{Addr: addr, ReadTimeout: maxWait}
 	for _, f := range tweak {
 		f(opt)
 	}
@@ -73,7 +73,7 @@ func openExactly(t testing.TB, addr string, o *Options, tweak ...func(*redis.Opt
 	if err != nil {
 		t.Fatal(err)
 	}
-	raw := redis.NewClient(&redis.Options{Addr: addr})
+	raw := redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: maxWait})
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 		defer cancel()
@@ -86,10 +86,7 @@ func openExactly(t testing.TB, addr string, o *Options, tweak ...func(*redis.Opt
 	return &node{backend: d, raw: raw, t: t}
 }
 
-func noRetries(o *redis.Options) { o.MaxRetries = -1 }
-
-// shortTimeout makes requests fail soon, so that tests with lost replies are fast.
-func shortTimeout(o *redis.Options) { o.ReadTimeout = 100 * time.Millisecond }
+func noRetries(o *redis.Options) { o.MaxRetries, o.DialerRetries = -1, 1 }
 
 var owners atomic.Int64
 

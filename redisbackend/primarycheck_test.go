@@ -3,6 +3,7 @@ package redisbackend
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -20,6 +21,9 @@ import (
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 )
+
+// sentinelLimit is how long a request may take before the driver turns to the Sentinels. Their own timeouts are longer.
+const sentinelLimit = 500 * time.Millisecond
 
 // A watchedSet has Sentinels that start no failover, so a test decides alone what a client can reach.
 type watchedSet struct {
@@ -76,8 +80,24 @@ func (s watchedSet) open(t *testing.T, hosts []string, params string, blocked ..
 	t.Cleanup(func() { _ = b.Close(context.Background()) })
 	w.node = &node{backend: b, raw: s.primary, t: t}
 	b.OnWarning(func(err error) { w.warned <- err })
-	expect.NoError(t, b.Check(t.Context()))
+	redistest.InTime(t, sentinelLimit, func() error { return b.Check(t.Context()) })
 	return w
+}
+
+// acquire repeats a request that has failed because a Sentinel was too slow.
+func (w *watcher) acquire(req driver.Request) heldLock {
+	w.t.Helper()
+	return w.acquireLock(w.lock(req))
+}
+
+func (w *watcher) acquireLock(l *lock) heldLock {
+	w.t.Helper()
+	held := heldLock{lock: l}
+	redistest.InTime(w.t, sentinelLimit, func() (err error) {
+		held.Number, err = l.Acquire(w.t.Context())
+		return err
+	})
+	return held
 }
 
 func wantReplaced(t *testing.T, what string, err error) {
@@ -95,13 +115,18 @@ func TestPrimaryWithoutReplica(t *testing.T) {
 	t.Run("before, the Sentinels need not vote", func(t *testing.T) {
 		w := s.open(t, s.Addrs()[:1], "", s.Addrs()[1:]...)
 		held := w.acquire(request("first"))
-		w.dials.Store(0)
-		for range 20 {
-			expect.NoError(t, held.Renew(t.Context()))
-		}
-		if n := w.dials.Load(); n > 0 {
-			t.Errorf("%d further connections to Sentinels", n)
-		}
+		redistest.InTime(t, sentinelLimit, func() error {
+			w.dials.Store(0)
+			for range 20 {
+				if err := held.Renew(t.Context()); err != nil {
+					return err
+				}
+			}
+			if n := w.dials.Load(); n > 0 {
+				return fmt.Errorf("%d further connections to Sentinels", n)
+			}
+			return nil
+		})
 	})
 
 	lost, all := s.loseReplica(t), s.Addrs()
@@ -123,19 +148,23 @@ func TestPrimaryWithoutReplica(t *testing.T) {
 		"one Sentinel, and replica_ack":   {hosts: all[:1], blocked: all[1:], params: "replica_ack=1", refused: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := s.open(t, c.hosts, c.params, c.blocked...)
 			if !c.refused {
-				expect.NoError(t, w.acquire(request(name)).Renew(t.Context()))
+				expect.NoError(t, s.open(t, c.hosts, c.params, c.blocked...).acquire(request(name)).Renew(t.Context()))
 				return
 			}
-			_, err := w.lock(request(name)).Acquire(t.Context())
-			wantReplaced(t, "Acquire", err)
-			for _, text := range []string{lost, "only 1 of 3", "no route", "SENTINEL RESET"} {
-				if !strings.Contains(err.Error(), text) {
-					t.Errorf("the error lacks %q: %v", text, err)
+			var w *watcher
+			redistest.InTime(t, sentinelLimit, func() error {
+				w = s.open(t, c.hosts, c.params, c.blocked...)
+				_, err := w.lock(request(testbed.Name(t))).Acquire(t.Context())
+				wantReplaced(t, "Acquire", err)
+				for _, text := range []string{lost, "only 1 of 3", "no route", "SENTINEL RESET"} {
+					if !strings.Contains(err.Error(), text) {
+						return fmt.Errorf("the error lacks %q: %v", text, err)
+					}
 				}
-			}
-			_, err = w.lock(request(name + " again")).Acquire(t.Context())
+				return nil
+			})
+			_, err := w.lock(request(name + " again")).Acquire(t.Context())
 			if wantReplaced(t, "another Acquire", err); w.exists(w.layout.Lock(name + " again")) {
 				t.Error("a client that knows better has left a lock")
 			}

@@ -146,6 +146,7 @@ func TestClusterClientWithClosedTLSConnections(t *testing.T) {
 
 // The WAIT of a pipeline that went to closed connections must not spoil the confirmation of the next one.
 func TestReplicaAckAfterClosedTLSConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const pooled = 10
 	primary, _ := testbed.RedisPair(t, testbed.RedisTLS())

@@ -17,7 +17,7 @@ func TestReplicaAck(t *testing.T) {
 	t.Parallel()
 	primary, replica := testbed.RedisPair(t, testbed.Own())
 	ctx := t.Context()
-	n := open(t, primary.Addr(), &Options{ReplicaAck: ReplicaAck{N: 1, Timeout: 4 * time.Second}})
+	n := open(t, primary.Addr(), &Options{ReplicaAck: ReplicaAck{N: 1, Timeout: maxWait / 2}})
 	g := n.acquire(request("n"))
 	if err := n.renew(g)[0]; err != nil {
 		t.Fatal(err)

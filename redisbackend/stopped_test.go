@@ -3,8 +3,10 @@ package redisbackend
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -32,17 +34,20 @@ func TestStoppedPrimaryGetsEachScriptOnce(t *testing.T) {
 	expect.NoError(t, admin.ConfigSet(ctx, "min-replicas-to-write", "1").Err())
 	wantTransient(t, first.Renew(ctx))
 
-	expect.NoError(t, admin.ConfigResetStat(ctx).Err())
-	wantTransient(t, n.renew(first, second)[1])
-	l := n.lock(request("n"))
-	_, err = l.Acquire(ctx)
-	wantTransient(t, err)
-	if err := l.Release(ctx); !errors.Is(err, driver.ErrNotHeld) {
-		t.Errorf("Release = %v, want ErrNotHeld", err)
-	}
-	if stats := admin.InfoMap(ctx, "commandstats").Item("Commandstats", "cmdstat_evalsha"); !strings.HasPrefix(stats, "calls=3,") {
-		t.Errorf("want two renewals and one acquire, got %s", stats)
-	}
+	redistest.InTime(t, 250*time.Millisecond, func() error { // a direct call that takes longer is sent again
+		expect.NoError(t, admin.ConfigResetStat(ctx).Err())
+		wantTransient(t, n.renew(first, second)[1])
+		l := n.lock(request("n"))
+		_, err = l.Acquire(ctx)
+		wantTransient(t, err)
+		if err := l.Release(ctx); !errors.Is(err, driver.ErrNotHeld) {
+			return fmt.Errorf("Release = %v, want ErrNotHeld", err)
+		}
+		if stats := admin.InfoMap(ctx, "commandstats").Item("Commandstats", "cmdstat_evalsha"); !strings.HasPrefix(stats, "calls=3,") {
+			return fmt.Errorf("want two renewals and one acquire, got %s", stats)
+		}
+		return nil
+	})
 }
 
 func TestRetriesReturnAfterStoppedWrites(t *testing.T) {

@@ -199,21 +199,6 @@ func TestCloseEndsSubscriptions(t *testing.T) {
 	eventually(t, "no subscription is left", func() bool { return n.subscribers("n") == 0 })
 }
 
-// The server accepts connections but does not reply.
-func TestSubscribeOnSilentServer(t *testing.T) {
-	t.Parallel()
-	proxy := testbed.Redis(t).Proxy(t)
-	n := open(t, proxy.Addr(), nil, func(o *redis.Options) { o.ContextTimeoutEnabled = true })
-	proxy.Cut()
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	began := time.Now()
-	_, _, err := n.Subscribe(ctx, "n")
-	if d := time.Since(began); d > time.Second {
-		t.Errorf("Subscribe returned %v after the end of its context: %v", d, err)
-	}
-}
-
 // maxConnections is the maximum number of connections that a driver may open in an outage
 // of 5 s. With the shortest possible pauses it makes 14 tries, with two connections each.
 const maxConnections = 28

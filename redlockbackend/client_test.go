@@ -73,7 +73,7 @@ func TestWaiterSendsFewRequests(t *testing.T) {
 				requests.Add(1)
 				return send()
 			}))
-			redistest.WaiterSendsFewRequests(t, r.client(), &requests, limit, 10*time.Second)
+			redistest.WaiterSendsFewRequests(t, r.client(), &requests, limit, maxWait)
 		})
 	}
 }

@@ -208,7 +208,7 @@ func TestUserWithoutCopies(t *testing.T) {
 	t.Parallel()
 	s, prefix := evictingNodes(t, 3, "volatile-lru"), testbed.Name(t)
 	openAs := func(user, rules string) *testDriver {
-		opt := &Options{Prefix: prefix, Quarantine: defaultQuarantine, NodeTimeout: ttl}
+		opt := &Options{Prefix: prefix, Quarantine: defaultQuarantine}
 		r := open(t, s, testbed.Addrs(s), opt, func(o *redis.Options) { o.Username, o.Password = user, "pw" })
 		for _, admin := range r.raw {
 			expect.NoError(t, admin.ACLSetUser(t.Context(), user, strings.Fields("on >pw "+rules)...).Err())

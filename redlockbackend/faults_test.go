@@ -9,6 +9,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -18,7 +19,10 @@ import (
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/internal/test/tier"
+	"example.com/distlock/redlockbackend/internal/conn"
 )
 
 // openProxied returns a driver that connects to each of n servers through a proxy.
@@ -26,7 +30,7 @@ func openProxied(t testing.TB, n int, o *Options, tweak ...func(*redis.Options))
 	t.Helper()
 	s := testbed.RedisNodes(t, n)
 	ps, through := backendtest.Proxies(t, s)
-	r := open(t, s, through, o, append([]func(*redis.Options){shortTimeouts, noRetries}, tweak...)...)
+	r := open(t, s, through, o, append([]func(*redis.Options){noRetries}, tweak...)...)
 	t.Cleanup(func() { // so that Close does not wait for nodes
 		for _, p := range ps {
 			p.Heal()
@@ -63,7 +67,7 @@ func TestDeadNode(t *testing.T) {
 	for what, addr := range map[string]string{"refuses": deadAddr(0), "has no address": unknownHost} {
 		t.Run(what, func(t *testing.T) {
 			s := testbed.RedisNodes(t, 2)
-			r := open(t, s, []string{addr, s[0].Addr(), s[1].Addr()}, nil)
+			r := open(t, s, []string{addr, s[0].Addr(), s[1].Addr()}, nil, noRetries)
 			if err := r.check(); err != nil {
 				t.Fatal(err)
 			}
@@ -79,27 +83,33 @@ func TestDeadNode(t *testing.T) {
 	}
 }
 
-// Check waits only briefly for a silent node if the others have failed.
+// Check waits only briefly for a silent node if the others have failed. The clock of this test is virtual, and hooks
+// stand for the nodes.
 func TestCheckWithoutMajority(t *testing.T) {
-	r, ps := openProxied(t, 3, nil)
-	ps[0].Refuse()
-	ps[1].Refuse()
-	ps[2].Cut()
-	began := time.Now()
-	err := r.check()
-	took := time.Since(began)
-	if q := wantQuorum(t, err, false); len(q.Failed) != 3 || took >= 5*time.Second {
-		t.Errorf("Check: %v after %v", err, took)
-	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("%v is a timeout, although an answer of the silent node would not have helped", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		r := open(t, nil, []string{deadAddr(0), deadAddr(1), deadAddr(2)}, &Options{NodeTimeout: defaultTimeouts})
+		r.breakNode(0)
+		r.breakNode(1)
+		silent := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+		r.nodes[2].Client.AddHook(redistest.Hook{
+			Command:  func(ctx context.Context, _ redis.Cmder, _ func() error) error { return silent(ctx) },
+			Pipeline: func(ctx context.Context, _ []redis.Cmder, _ func() error) error { return silent(ctx) },
+		})
+		began := time.Now()
+		err := r.check()
+		if q, took := wantQuorum(t, err, false), time.Since(began); len(q.Failed) != 3 || took != conn.SlowAnswer {
+			t.Errorf("Check: %v after %v", err, took)
+		}
+		if errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%v is a timeout, although an answer of the silent node would not have helped", err)
+		}
+	})
 }
 
 // A node counts as silent from its first request without an answer until it answers again. A
 // node that answers with an error is not silent.
 func TestSilentNode(t *testing.T) {
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: 10 * time.Second}) // live nodes answer in time
+	r, ps := openProxied(t, 3, nil)
 	r.warmUp()
 	name := testbed.Name(t)
 	if err := r.raw[1].Set(t.Context(), r.layout.Lock(name), "data", 0).Err(); err != nil {
@@ -124,23 +134,21 @@ func TestSilentNode(t *testing.T) {
 // Three of five nodes have the lock, and one of them dies. Release succeeds when the other two
 // have removed the lock, since no majority has it any more.
 func TestReleaseAfterDeathOfANode(t *testing.T) {
-	for fault, kill := range map[string]func(*faultproxy.Proxy){
-		"refuses": func(p *faultproxy.Proxy) { p.Refuse(); p.Reset() },
-		"silent":  (*faultproxy.Proxy).Cut,
+	for fault, kill := range map[string]func(*testDriver, []*faultproxy.Proxy){
+		"refuses": func(_ *testDriver, ps []*faultproxy.Proxy) { ps[2].Refuse(); ps[2].Reset() },
+		"silent":  func(r *testDriver, ps []*faultproxy.Proxy) { r.cut(2, ps) },
 	} {
 		t.Run(fault, func(t *testing.T) {
-			r, ps := openProxied(t, 5, nil)
+			r, ps := openProxied(t, 5, &Options{NodeTimeout: forever}, readTimeout(forever))
 			r.warmUp()
 			req := request(testbed.Name(t))
 			r.occupy(0, req.Name)
 			r.occupy(1, req.Name)
 			l := r.mustAcquire(req)
-			kill(ps[2])
-			ctx, cancel := context.WithTimeout(t.Context(), ttl/2)
-			defer cancel()
-			if err := l.Release(ctx); err != nil || ctx.Err() != nil {
-				t.Errorf("Release: %v (%v)", err, ctx.Err())
-			}
+			r.group.Wait()
+			l.acquired = time.Time{} // a precheck would wait for the silent node
+			kill(r, ps)
+			expect.NoError(t, wantNoWait(t, l.Release))
 		})
 	}
 }
@@ -148,11 +156,11 @@ func TestReleaseAfterDeathOfANode(t *testing.T) {
 // If two of five nodes are dead and the others split the vote, a waiter that loses gets ErrHeld and
 // not a QuorumError. So it waits for the release instead of retrying after an error.
 func TestSplitVoteWithDeadNodes(t *testing.T) {
-	r, ps := openProxied(t, 5, &Options{NodeTimeout: 500 * time.Millisecond})
+	r, ps := openProxied(t, 5, nil)
 	r.warmUp()
 	ps[0].Refuse()
 	ps[0].Reset()
-	ps[1].Cut()
+	r.cut(1, ps)
 	name := testbed.Name(t)
 	r.occupy(2, name)
 	for rivals := 2; rivals <= 3; rivals++ {
@@ -172,20 +180,14 @@ func TestSplitVoteWithDeadNodes(t *testing.T) {
 // After a split vote, an attempt does not wait for silent nodes. Otherwise it would block its
 // own nodes for the other contenders.
 func TestSplitVoteDoesNotWaitForSilentNodes(t *testing.T) {
-	r, ps := openProxied(t, 5, &Options{NodeTimeout: 5 * time.Second}, readTimeout(10*time.Second))
+	t.Parallel()
+	r, ps := openProxied(t, 5, &Options{NodeTimeout: forever}, readTimeout(forever))
 	r.warmUp()
-	name := testbed.Name(t)
-	r.occupy(0, name)
-	for i := 3; i < 5; i++ {
-		ps[i].Cut()
-		r.silence(i)
-	}
-	start := time.Now()
-	_, err := r.lock(request(name)).Acquire(t.Context())
+	r.occupy(0, "n")
+	r.cut(3, ps)
+	r.cut(4, ps)
+	_, err := r.acquireWithoutWait()
 	wantQuorum(t, err, false)
-	if took := time.Since(start); took > 4*time.Second {
-		t.Errorf("a split vote took %v", took)
-	}
 }
 
 // If too many nodes are dead, Check and Acquire return a QuorumError that names them.
@@ -231,49 +233,45 @@ func TestNoQuorum(t *testing.T) {
 	}
 }
 
-// A node that never answers does not slow down the others. When it answers again, it takes
-// part again.
+// A node that does not answer does not slow down the others, whether it has ever answered or not. When it answers
+// again, it takes part again.
 func TestSilentNodeDelaysNothing(t *testing.T) {
-	r, ps := openProxied(t, 5, &Options{NodeTimeout: time.Second}, readTimeout(time.Second))
-	ps[0].Cut()
-	start := time.Now()
-	const rounds = 50
-	for range rounds {
-		g := r.mustAcquire(request(testbed.Name(t)))
-		if err := g.Renew(t.Context()); err != nil {
-			t.Fatal(err)
+	for _, hasAnswered := range []bool{false, true} {
+		r, ps := openProxied(t, 5, &Options{NodeTimeout: forever}, readTimeout(forever))
+		if hasAnswered {
+			r.warmUp()
 		}
-		r.mustRelease(g)
+		ps[0].Cut()
+		r.useWithoutWait()
+		ps[0].Heal()
+		r.mustAcquireOnAll("later")
 	}
-	// If each round waited for the dead node once, the rounds would take 50 s.
-	if took := time.Since(start); took > 10*time.Second {
-		t.Errorf("%d rounds took %v", rounds, took)
+}
+
+// useWithoutWait acquires, renews and releases a lock several times; see wantNoWait.
+func (r *testDriver) useWithoutWait() {
+	r.t.Helper()
+	for range 10 {
+		l, err := r.acquireWithoutWait()
+		expect.NoError(r.t, err)
+		expect.NoError(r.t, wantNoWait(r.t, l.Renew))
+		expect.NoError(r.t, wantNoWait(r.t, l.Release))
 	}
-	ps[0].Heal()
-	eventually(t, "the node takes part again", func() bool {
-		g := r.mustAcquire(request(testbed.Name(t)))
-		defer r.mustRelease(g)
-		eventually(t, "all nodes have answered or failed", func() bool { return g.grants() >= 4 })
-		return r.value(0, g.req.Name).Owner != ""
-	})
 }
 
 // If it is unknown whether one lock of a batch still exists, the others are renewed.
 func TestRenewAllWithUnknownOutcome(t *testing.T) {
-	r, ps := openProxied(t, 5, &Options{NodeTimeout: time.Second}, readTimeout(10*time.Second))
+	r, ps := openProxied(t, 5, nil)
 	intact, damaged := request(testbed.Name(t)+"-1"), request(testbed.Name(t)+"-2")
 	locks := []driver.Lock{r.mustAcquire(intact).lock, r.mustAcquire(damaged).lock}
 	eventually(t, "all nodes have both locks", func() bool { return r.countNodes(intact.Name, "")+r.countNodes(damaged.Name, "") == 10 })
-	ps[3].Cut()
-	ps[4].Cut()
+	for _, p := range ps[3:] {
+		p.Refuse()
+		p.Reset()
+	}
 	r.deleteKey(0, damaged.Name)
 	r.occupy(0, damaged.Name)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-	defer cancel()
-	errs := r.RenewAll(ctx, locks)
-	if ctx.Err() != nil {
-		t.Error("RenewAll returned only when its context had ended")
-	}
+	errs := r.RenewAll(t.Context(), locks)
 	if errs[0] != nil {
 		t.Errorf("renewal of the intact lock: %v", errs[0])
 	}
@@ -286,22 +284,18 @@ func TestRenewAllWithUnknownOutcome(t *testing.T) {
 // If a majority of the nodes is silent, Acquire and Release fail after their timeouts, and
 // Acquire fails at once if its context has ended.
 func TestMajoritySilent(t *testing.T) {
-	r, ps := openProxied(t, 5, &Options{NodeTimeout: 50 * time.Millisecond})
+	t.Parallel()
+	r, ps := openProxied(t, 5, &Options{NodeTimeout: 50 * time.Millisecond}, readTimeout(forever))
 	r.warmUp()
 	g := r.mustAcquire(request(testbed.Name(t)))
 	for _, p := range ps[:3] {
 		p.Cut()
 	}
-	start := time.Now()
-	_, err := r.NewLock(request(testbed.Name(t))).Acquire(t.Context())
-	q := wantQuorum(t, err, false)
-	if len(q.Failed) != 3 {
+	_, err := r.acquireWithoutWait()
+	if q := wantQuorum(t, err, false); len(q.Failed) < 3 || q.Failed[2].Index != 2 { // the others may be late, too
 		t.Error(q)
 	}
-	wantQuorum(t, g.Release(t.Context()), false)
-	if took := time.Since(start); took > 3*time.Second {
-		t.Errorf("two operations took %v", took)
-	}
+	wantQuorum(t, wantNoWait(t, g.Release), false)
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cause := errors.New("canceled by the test")
 	cancel(cause)
@@ -318,7 +312,7 @@ func TestMajoritySilent(t *testing.T) {
 
 // The error becomes part of a loss, and programs tend to ignore errors that match context.Canceled.
 func TestRenewalThatTimesOutIsNotCanceled(t *testing.T) {
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: 10 * time.Second})
+	r, ps := openProxied(t, 3, nil)
 	r.warmUp()
 	g := r.mustAcquire(request(testbed.Name(t)))
 	for _, p := range ps {
@@ -339,7 +333,7 @@ func TestSilenceIsTimeout(t *testing.T) {
 	var wg sync.WaitGroup // the calls only wait
 	defer wg.Wait()
 	for _, limit := range []time.Duration{300 * time.Millisecond, ttl} {
-		r, ps := openProxied(t, 3, nil, readTimeout(limit))
+		r, ps := openProxied(t, 3, &Options{NodeTimeout: patientTimeout}, readTimeout(limit))
 		c, ctx := r.client(distlock.WithReleaseTimeout(time.Second)), t.Context()
 		lock := func(name string, opts ...distlock.LockOption) *distlock.Lock {
 			l, err := c.Lock(ctx, name, opts...)
@@ -387,12 +381,12 @@ func lastError[T any](list iter.Seq2[T, error]) (last error) {
 
 // If the replies to an acquire are lost, the lock is removed from these nodes.
 func TestLostReplies(t *testing.T) {
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: 100 * time.Millisecond})
-	r.warmUp()
+	r, ps := openProxied(t, 3, nil)
+	r.mustAcquireOnAll("loads the script")
 	name := testbed.Name(t)
 	r.occupy(0, name)
-	ps[1].SwallowReplies(1)
-	ps[2].SwallowReplies(1)
+	ps[1].FailReplies(1)
+	ps[2].FailReplies(1)
 	req := request(name)
 	_, err := r.NewLock(req).Acquire(t.Context())
 	q := wantQuorum(t, err, false)
@@ -407,18 +401,20 @@ func TestLostReplies(t *testing.T) {
 
 // Acquire returns ErrHeld for a lock that is held, even if the cleanup of the attempt fails.
 func TestErrHeldAfterFailedCleanup(t *testing.T) {
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: 100 * time.Millisecond})
+	r, ps := openProxied(t, 3, nil)
 	r.warmUp()
 	name := testbed.Name(t)
 	r.occupy(0, name)
 	r.occupy(1, name)
 	ps[2].CutReplies()
+	r.silence(2)
 	req := request(name)
 	for range 3 {
 		req.Owner = newOwner()
 		r.wantHeld(req)
 	}
 	ps[2].Heal()
+	r.group.Wait()
 	eventually(t, "no node has our lock", func() bool { return r.countNodes(name, "") == 2 })
 }
 
@@ -430,7 +426,7 @@ func TestLibraryRetries(t *testing.T) {
 	r := open(t, s, through, nil) // openProxied would disable retries
 	name := testbed.Name(t)
 	r.mustRelease(r.mustAcquire(request(name))) // loads the scripts
-	eventually(t, "no node has the lock", func() bool { return r.countNodes(name, "") == 0 })
+	r.group.Wait()
 	for _, p := range ps {
 		p.FailReplies(1)
 	}
@@ -440,6 +436,7 @@ func TestLibraryRetries(t *testing.T) {
 		t.Errorf("%d nodes have the lock", n)
 	}
 	r.mustRelease(g)
+	r.group.Wait()
 	dead := 0
 	for _, c := range r.raw {
 		dead += int(c.Exists(t.Context(), r.layout.Dead(name, req.Owner)).Val())
@@ -459,6 +456,7 @@ func TestLibraryRetries(t *testing.T) {
 
 // Requests that are delayed until after Release do not acquire the lock.
 func TestLateRequests(t *testing.T) {
+	t.Parallel()
 	r, ps := openProxied(t, 5, &Options{NodeTimeout: 50 * time.Millisecond})
 	r.warmUp()
 	name := testbed.Name(t)
@@ -545,10 +543,9 @@ func TestReleaseWithSlowNodes(t *testing.T) {
 // A node that cannot be reached during a release removes the lock when it answers again, and
 // not only when the TTL has passed.
 func TestReleaseWithUnreachableNodes(t *testing.T) {
-	r, ps := openProxied(t, 5, &Options{NodeTimeout: 100 * time.Millisecond})
+	r, ps := openProxied(t, 5, nil)
 	name := testbed.Name(t)
-	g := r.mustAcquire(request(name))
-	eventually(t, "all nodes have the lock", func() bool { return r.countNodes(name, "") == 5 })
+	g := r.mustAcquireOnAll(name)
 	for _, p := range ps[:2] {
 		p.Refuse()
 		p.Reset()
@@ -571,43 +568,24 @@ func TestReleaseWithUnreachableNodes(t *testing.T) {
 // nodes.
 func TestRenewalWithSlowNodes(t *testing.T) {
 	const nodeTimeout = 50 * time.Millisecond
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: nodeTimeout}, readTimeout(5*time.Second))
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: nodeTimeout}, readTimeout(forever))
 	r.warmUp()
 	g := r.mustAcquireOnAll(testbed.Name(t))
+	g.req.TTL = forever
 	ps[0].Cut()
 	for _, p := range ps[1:] {
 		p.Delay(nodeTimeout)
 	}
-	start := time.Now()
-	if err := g.Renew(t.Context()); err != nil {
+	if err := wantNoWait(t, g.Renew); err != nil {
 		t.Errorf("renewal by a slow majority: %v", err)
 	}
-	if took := time.Since(start); took > ttl/16 {
-		t.Errorf("it took %v", took)
-	}
-}
-
-// A renewal that a majority has confirmed does not wait for a node that has just fallen silent.
-func TestRenewalDoesNotWaitForSilentNode(t *testing.T) {
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: 10 * time.Second}, readTimeout(30*time.Second))
-	g := r.mustAcquireOnAll(testbed.Name(t))
-	ps[0].Cut()
-	start := time.Now()
-	if err := g.Renew(t.Context()); err != nil {
-		t.Error(err)
-	}
-	if took := time.Since(start); took > 5*time.Second {
-		t.Errorf("it took %v", took)
-	}
-	ps[0].Heal()
-	r.mustRelease(g)
 }
 
 // Two of three nodes have the lock, but the node without it answers first. So the renewal must
 // wait for the slowest node.
 func TestRenewalWaitsForSlowestNode(t *testing.T) {
 	const nodeTimeout = 50 * time.Millisecond
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: nodeTimeout}, readTimeout(5*time.Second))
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: nodeTimeout})
 	r.warmUp()
 	g := r.mustAcquireOnAll(testbed.Name(t))
 	ps[1].Delay(nodeTimeout * 2 / 5) // each way
@@ -615,41 +593,29 @@ func TestRenewalWaitsForSlowestNode(t *testing.T) {
 	r.deleteKey(0, g.req.Name)
 	eventually(t, "a renewal is confirmed", func() bool { return g.Renew(t.Context()) == nil })
 	eventually(t, "the first node has the lock again", func() bool { return r.value(0, g.req.Name).Owner != "" })
-	r.mustRelease(g)
 }
 
 // Close does not wait until the Redis client gives up on a silent node.
 func TestCloseWithSilentNode(t *testing.T) {
-	r, ps := openProxied(t, 5, nil, readTimeout(10*time.Second))
+	t.Parallel()
+	r, ps := openProxied(t, 5, &Options{NodeTimeout: defaultTimeouts}, readTimeout(forever))
 	r.warmUp()
-	g := r.mustAcquireOnAll(testbed.Name(t))
+	g := r.mustAcquireOnAll("renewed")
+	g.req.TTL = forever
 	ps[0].Cut()
-	if err := g.Renew(t.Context()); err != nil {
-		t.Error(err)
-	}
-	r.wantHeld(request(g.req.Name))
-	r.mustRelease(g)
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
-	defer cancel()
-	start := time.Now()
-	if err := r.Close(ctx); err != nil {
-		t.Error(err)
-	}
-	if took := time.Since(start); took > 4*time.Second {
-		t.Errorf("Close took %v", took)
-	}
+	expect.NoError(t, g.Renew(t.Context()))
+	r.mustAcquire(request("acquired"))
+	expect.NoError(t, wantNoWait(t, r.Close))
 }
 
 // A node that has never passed the check has no lock of this client. It gets none after Close either.
 func TestCloseSkipsNodeThatNeverAnswered(t *testing.T) {
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: ttl}, readTimeout(ttl))
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: forever}, readTimeout(forever))
 	ps[0].Cut()
 	name := testbed.Name(t)
-	g := r.mustAcquire(request(name))
+	g := r.mustAcquire(lasting(name))
 	r.mustRelease(g)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-	defer cancel()
-	if err := r.Close(ctx); err != nil {
+	if err := wantNoWait(t, r.Close); err != nil {
 		t.Fatalf("Close: %v", err)
 	}
 	ps[0].Heal()
@@ -665,11 +631,10 @@ func TestCloseSkipsNodeThatNeverAnswered(t *testing.T) {
 
 // Such a node may have the lock of another client, though.
 func TestCloseWaitsForRemove(t *testing.T) {
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: ttl}, readTimeout(ttl))
+	r, ps := openProxied(t, 3, nil)
 	name := testbed.Name(t)
 	g := r.peer().mustAcquireOnAll(name)
-	ps[0].Cut()
-	r.silence(0)
+	r.cut(0, ps)
 	if err := r.Remove(t.Context(), name, g.Number); err != nil {
 		t.Fatal(err)
 	}

@@ -22,6 +22,7 @@ import (
 	"example.com/distlock/internal/lib/duration"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/internal/test/tier"
 )
 
@@ -97,8 +98,9 @@ func TestSecondRound(t *testing.T) {
 		name := testbed.Name(t)
 		l := r.lock(request(name))
 		try := l.unansweredTry()
-		v, err := l.acquireOn(r.nodes[0], try, now()-minute)
-		if err != nil || v.verdict != "granted" || v.counter < now()-300_000 {
+		before := now()
+		v, err := l.acquireOn(r.nodes[0], try, before-minute)
+		if err != nil || v.verdict != "granted" || v.counter < before-300_000 {
 			t.Errorf("first proposal a minute behind: %+v, %v; want the verdict granted and a counter near the node's time", v, err)
 		}
 		_ = l.Release(t.Context())
@@ -112,7 +114,7 @@ func TestNodeVotes(t *testing.T) {
 	now := func() uint64 { return uint64(time.Now().UnixMicro() / 10) }
 	const second = 100_000
 	const accepted, granted = "accepted", "granted"
-	for i, c := range []struct {
+	for _, c := range []struct {
 		counter int64 // relative to now; 0 if the node has no counter
 		number  int64 // first proposal, relative to now
 		want    string
@@ -129,40 +131,41 @@ func TestNodeVotes(t *testing.T) {
 		{3600 * second, 3600*second + 1, accepted}, // far ahead, but the counter + 1
 		{3600 * second, 3600*second + 2, granted},
 	} {
-		name := fmt.Sprintf("%s-%d", testbed.Name(t), i)
-		at := now()
-		// Another name in the same bucket may have set the counter.
-		if err := r.raw[0].Del(t.Context(), r.layout.Clock(name)).Err(); err != nil {
-			t.Fatal(err)
-		}
-		if c.counter != 0 {
-			if err := r.raw[0].Set(t.Context(), r.layout.Clock(name), at+uint64(c.counter), 0).Err(); err != nil {
+		redistest.InTime(t, time.Second, func() error { // the proposals are a second from the node's limits
+			name, at := testbed.Name(t), now()
+			// Another name in the same bucket may have set the counter.
+			if err := r.raw[0].Del(t.Context(), r.layout.Clock(name)).Err(); err != nil {
 				t.Fatal(err)
 			}
-		}
-		l := r.lock(request(name))
-		number := at + uint64(c.number)
-		v, err := l.acquireOn(n, 1, number)
-		if err != nil || v.verdict != c.want {
-			t.Errorf("counter now%+d, proposal now%+d: %v, %v; want %v", c.counter, c.number, v.verdict, err, c.want)
-			continue
-		}
-		// If the node has not accepted the number, it accepts its counter + 1 in the second
-		// round.
-		if v.verdict == granted {
-			if w, err := l.acceptOn(n, 1, v.counter+1); err != nil || w.verdict != accepted {
-				t.Errorf("second round with %d + 1: %v, %v", v.counter, w.verdict, err)
+			if c.counter != 0 {
+				if err := r.raw[0].Set(t.Context(), r.layout.Clock(name), at+uint64(c.counter), 0).Err(); err != nil {
+					t.Fatal(err)
+				}
 			}
-			if w, err := l.acceptOn(n, 1, v.counter+1); err != nil || w.verdict != accepted {
-				t.Errorf("the same request again: %v, %v", w.verdict, err)
+			l := r.lock(request(name))
+			number := at + uint64(c.number)
+			v, err := l.acquireOn(n, 1, number)
+			if err != nil || v.verdict != c.want {
+				return fmt.Errorf("counter now%+d, proposal now%+d: %v, %v; want %v", c.counter, c.number, v.verdict, err, c.want)
 			}
-			if w, err := l.acceptOn(n, 1, v.counter); err != nil || w.verdict != "behind" {
-				t.Errorf("second round with the counter itself: %v, %v", w.verdict, err)
+			// If the node has not accepted the number, it accepts its counter + 1 in the second
+			// round.
+			if v.verdict == granted {
+				if w, err := l.acceptOn(n, 1, v.counter+1); err != nil || w.verdict != accepted {
+					t.Errorf("second round with %d + 1: %v, %v", v.counter, w.verdict, err)
+				}
+				if w, err := l.acceptOn(n, 1, v.counter+1); err != nil || w.verdict != accepted {
+					t.Errorf("the same request again: %v, %v", w.verdict, err)
+				}
+				if w, err := l.acceptOn(n, 1, v.counter); err != nil || w.verdict != "behind" {
+					t.Errorf("second round with the counter itself: %v, %v", w.verdict, err)
+				}
 			}
-		}
-		if w, err := r.lock(request(name)).acceptOn(n, 1, at+7200*second); err != nil || w.verdict != "lost" {
-			t.Errorf("second round of an owner without the lock: %v, %v", w.verdict, err)
-		}
+			if w, err := r.lock(request(name)).acceptOn(n, 1, at+7200*second); err != nil || w.verdict != "lost" {
+				t.Errorf("second round of an owner without the lock: %v, %v", w.verdict, err)
+			}
+			return nil
+		})
 	}
 }
 

@@ -43,7 +43,7 @@ func (r *testDriver) pttl(i int, name string) time.Duration {
 // A rival has won the third node, and gives it up only after the first refill has failed.
 func TestHoldSurvivesANode(t *testing.T) {
 	t.Parallel()
-	r, proxies := openProxied(t, 3, nil, readTimeout(3*time.Second))
+	r, proxies := openProxied(t, 3, nil)
 	r.warmUp()
 	r.occupy(2, "n")
 	h := r.mustAcquire(request("n"))
@@ -61,7 +61,7 @@ func TestHoldSurvivesANode(t *testing.T) {
 
 func TestDetachWithoutAllNodes(t *testing.T) {
 	t.Parallel()
-	r, proxies := openProxied(t, 3, nil, readTimeout(3*time.Second))
+	r, proxies := openProxied(t, 3, nil)
 	r.warmUp()
 	r.occupy(2, "n")
 	h := r.mustAcquire(request("n"))
@@ -109,7 +109,7 @@ func TestDistantNodeIsRefilled(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r, proxies := openProxied(t, 3, &Options{NodeTimeout: defaultTimeouts}, readTimeout(3*time.Second))
+			r, proxies := openProxied(t, 3, &Options{NodeTimeout: defaultTimeouts})
 			r.warmUp()
 			h := r.mustAcquireOnAll("n")
 			proxies[2].Delay(2 * conn.SlowAnswer)
@@ -127,12 +127,13 @@ func TestDistantNodeIsRefilled(t *testing.T) {
 // A job extends a hold and ends, before its first request has reached the third node.
 func TestCloseWaitsForExtend(t *testing.T) {
 	t.Parallel()
-	r, proxies := openProxied(t, 3, nil, readTimeout(3*time.Second))
+	r, proxies := openProxied(t, 3, nil)
 	r.warmUp()
 	h := r.mustAcquireOnAll("n")
-	job := open(t, nil, []string{proxies[0].Addr(), proxies[1].Addr(), proxies[2].Addr()}, &Options{Prefix: r.opt.Prefix, NodeTimeout: defaultTimeouts})
+	job := open(t, nil, []string{proxies[0].Addr(), proxies[1].Addr(), proxies[2].Addr()}, &Options{Prefix: r.opt.Prefix})
 	release := make(chan struct{})
 	job.nodes[2].Client.AddHook(redistest.BeforeEach(func(redis.Cmder) { <-release }))
+	job.silence(2)
 	expect.NoError(t, job.Extend(t.Context(), "n", h.Number, time.Hour))
 	time.AfterFunc(conn.SlowAnswer, func() { close(release) })
 	expect.NoError(t, job.Close(t.Context()))

@@ -10,6 +10,8 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 
@@ -98,7 +100,7 @@ func setNumbers(t *testing.T, r *testDriver, owner string, numbers ...uint64) {
 
 // The first majority agrees on the owner, but leaves the number open.
 func TestInspectWaitsForTheNumber(t *testing.T) {
-	r, ps := openProxied(t, 5, nil, readTimeout(ttl))
+	r, ps := openProxied(t, 5, nil)
 	r.warmUp()
 	setNumbers(t, r, "o.1", 9, 7, 7, 7, 9)
 	for i := 3; i < 5; i++ {
@@ -113,40 +115,42 @@ func TestInspectWaitsForTheNumber(t *testing.T) {
 
 // The nodes that could settle the number are dead.
 func TestFixedLeaseSurvivesOpenNumber(t *testing.T) {
-	r, ps := openProxied(t, 5, nil)
-	r.warmUp()
-	c, err := distlock.New(r.backend)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	lk, err := c.Lock(t.Context(), "n", distlock.WithFixedLease(time.Second))
-	if err != nil {
-		t.Fatal(err)
-	}
-	v, err := r.holder(t.Context(), "n")
-	if err != nil {
-		t.Fatal(err)
-	}
-	setNumbers(t, r, v.Owner, v.Number+2, v.Number, v.Number, v.Number, v.Number+2)
-	for _, p := range ps[3:] {
-		p.Refuse()
-		p.Reset()
-		defer p.Heal()
-	}
-	if info, err := c.Inspect(t.Context(), "n"); err != nil || !info.Held {
-		t.Errorf("Inspect: %+v, %v; want a holder", info, err)
-	}
-	<-lk.Lost()
-	if lost, ok := errors.AsType[*distlock.LostError](lk.Err()); !ok || lost.Reason != distlock.ReasonExpired {
-		t.Errorf("the lease did not last until it expired: %v", lk.Err())
-	}
+	t.Parallel()
+	const lease = time.Second
+	redistest.InTime(t, lease*3/4, func() error { // the Client reads the lock after about a third of the lease
+		r, ps := openProxied(t, 5, nil)
+		r.warmUp()
+		c, err := distlock.New(r.backend)
+		expect.NoError(t, err)
+		defer c.Close()
+		lk, err := c.Lock(t.Context(), "n", distlock.WithFixedLease(lease))
+		expect.NoError(t, err)
+		v, err := r.holder(t.Context(), "n")
+		expect.NoError(t, err)
+		if v.Owner == "" {
+			return errors.New("the lock has no holder")
+		}
+		setNumbers(t, r, v.Owner, v.Number+2, v.Number, v.Number, v.Number, v.Number+2)
+		for _, p := range ps[3:] {
+			p.Refuse()
+			p.Reset()
+			defer p.Heal()
+		}
+		if info, err := c.Inspect(t.Context(), "n"); err != nil || !info.Held {
+			return fmt.Errorf("Inspect: %+v, %v; want a holder", info, err)
+		}
+		<-lk.Lost()
+		if lost, ok := errors.AsType[*distlock.LostError](lk.Err()); !ok || lost.Reason != distlock.ReasonExpired {
+			return fmt.Errorf("the lease did not last until it expired: %v", lk.Err())
+		}
+		return nil
+	})
 }
 
 // Remove succeeds although one node is dead. That node releases the lock when it answers
 // again.
 func TestRemoveWithDeadNode(t *testing.T) {
-	r, ps := openProxied(t, 5, &Options{NodeTimeout: 100 * time.Millisecond})
+	r, ps := openProxied(t, 5, nil)
 	holder, name := r.peer(), testbed.Name(t)
 	g := holder.mustAcquireOnAll(name)
 	r.warmUp()
@@ -204,7 +208,7 @@ func TestLateRequestsAfterRemove(t *testing.T) {
 
 // The dead nodes would tell that 7 is the holder's number. So Remove must not say that it is not.
 func TestRemoveWithOpenNumber(t *testing.T) {
-	r, ps := openProxied(t, 5, nil, readTimeout(ttl))
+	r, ps := openProxied(t, 5, nil)
 	r.warmUp()
 	setNumbers(t, r, "o.1", 9, 0, 7, 7, 7)
 	for _, p := range ps[3:] {

@@ -7,6 +7,7 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 )
 
@@ -85,7 +86,8 @@ func TestWrittenValues(t *testing.T) {
 	}
 
 	want.Owner = req.Owner + ".2"
-	number := uint64(time.Now().UnixMicro() / 10)
+	number := now + 3600*second // a node accepts its counter + 1 at any time
+	expect.NoError(t, r.raw[0].Set(t.Context(), r.layout.Clock(name), number-1, 0).Err())
 	if _, err := l.acquireOn(r.nodes[0], 2, number); err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ func (r *testDriver) plant(key string, number uint64, nodes ...int) {
 
 func TestListNeedsMajorities(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, nil, readTimeout(5*time.Second))
+	r, ps := openProxied(t, 3, nil)
 	r.plant(r.layout.Lock("all"), 7, 0, 1, 2)
 	r.plant(r.layout.Lock("majority"), 7, 1, 2)
 	r.plant(r.layout.Lock("orphan"), 7, 0)
@@ -56,7 +56,7 @@ func TestListNeedsMajorities(t *testing.T) {
 
 func TestListOutlivesANode(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, nil, readTimeout(5*time.Second))
+	r, ps := openProxied(t, 3, nil)
 	var names []string
 	for i := range 600 { // more than one page
 		names = append(names, fmt.Sprint(i))
@@ -82,8 +82,7 @@ func TestListOutlivesANode(t *testing.T) {
 
 func TestForgetNeedsAllNodes(t *testing.T) {
 	t.Parallel()
-	const timeout = 10 * time.Second // the node that comes back needs a dozen round trips, with its first check
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: timeout}, readTimeout(timeout))
+	r, ps := openProxied(t, 3, nil)
 	r.plant(r.layout.Done("job"), 7, 0, 1, 2)
 	ps[0].Refuse()
 	_, err := r.Forget(t.Context(), "job")

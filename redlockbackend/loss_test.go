@@ -3,6 +3,7 @@ package redlockbackend
 import (
 	"encoding"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -43,32 +44,35 @@ func TestLossIsReportedIfOthersMarshal(t *testing.T) {
 func TestLossIsReportedAfterIdleTimeout(t *testing.T) {
 	for _, retries := range []int{-1, 3} {
 		for lost, want := range []error{nil, nil, driver.ErrNotHeld, driver.ErrNotHeld} {
-			r, proxies := openProxied(t, 3, nil, redistest.HideSocket, readTimeout(ttl), func(o *redis.Options) {
-				o.MaxRetries, o.PoolSize, o.PipelinePoolSize = retries, 1, -1
-			})
-			name := testbed.Name(t)
-			h := r.mustAcquireOnAll(name)
-			h.acquired = h.acquired.Add(-time.Second)
-			for i, proxy := range proxies {
-				if i < lost {
-					r.deleteKey(i, name)
-				}
-				var failed atomic.Bool
-				r.nodes[i].Client.AddHook(argHook(func(arg any) {
-					if arg == h.keys.hints && !failed.Swap(true) { // only a release names the channel
-						proxy.FailReplies(1)
+			redistest.InTime(t, time.Second, func() error { // the limit of a precheck
+				r, proxies := openProxied(t, 3, nil, redistest.HideSocket, func(o *redis.Options) {
+					o.MaxRetries, o.PoolSize, o.PipelinePoolSize = retries, 1, -1
+				})
+				name := testbed.Name(t)
+				h := r.mustAcquireOnAll(name)
+				h.acquired = h.acquired.Add(-time.Second)
+				for i, proxy := range proxies {
+					if i < lost {
+						r.deleteKey(i, name)
 					}
-				}))
-				proxy.Reset()
-			}
-			var err error
-			eventually(t, "the release is answered", func() bool {
-				err = h.Release(t.Context())
-				return err == nil || errors.Is(err, driver.ErrNotHeld)
+					var failed atomic.Bool
+					r.nodes[i].Client.AddHook(argHook(func(arg any) {
+						if arg == h.keys.hints && !failed.Swap(true) { // only a release names the channel
+							proxy.FailReplies(1)
+						}
+					}))
+					proxy.Reset()
+				}
+				var err error
+				eventually(t, "the release is answered", func() bool {
+					err = h.Release(t.Context())
+					return err == nil || errors.Is(err, driver.ErrNotHeld)
+				})
+				if left := r.countNodes(name, ""); !errors.Is(err, want) || left > 1 {
+					return fmt.Errorf("%d retries, lost on %d nodes: Release = %v, want %v; %d nodes have the lock", retries, lost, err, want, left)
+				}
+				return nil
 			})
-			if left := r.countNodes(name, ""); !errors.Is(err, want) || left > 1 {
-				t.Errorf("%d retries, lost on %d nodes: Release = %v, want %v; %d nodes have the lock", retries, lost, err, want, left)
-			}
 		}
 	}
 }

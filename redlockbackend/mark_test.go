@@ -11,7 +11,7 @@ import (
 // Three of five nodes have the mark, and one of them loses its data. While the other two
 // answer, the job must not run again, even if they are slower than the nodes without the mark.
 func TestMarkSurvivesLossOfANode(t *testing.T) {
-	r, ps := openProxied(t, 5, &Options{NodeTimeout: time.Second}, readTimeout(5*time.Second))
+	r, ps := openProxied(t, 5, nil)
 	r.warmUp()
 	l := r.mustAcquireOnAll(testbed.Name(t))
 	if err := l.Mark(t.Context(), time.Minute); err != nil {
@@ -32,7 +32,7 @@ func TestMarkSurvivesLossOfANode(t *testing.T) {
 
 // Nodes that are a little slower than the majority get the mark, too, before the lock is released.
 func TestMarkReachesSlowerNodes(t *testing.T) {
-	r, ps := openProxied(t, 5, &Options{NodeTimeout: time.Second}, readTimeout(5*time.Second))
+	r, ps := openProxied(t, 5, nil)
 	r.warmUp()
 	l := r.mustAcquireOnAll(testbed.Name(t))
 	ps[0].Delay(20 * time.Millisecond)
@@ -78,7 +78,7 @@ func TestMarkOfNodeThatRefusesWrites(t *testing.T) {
 
 // The only node that answers may have missed the latest mark.
 func TestMetadataOfMarkNeedsAMajority(t *testing.T) {
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: time.Second}, readTimeout(5*time.Second))
+	r, ps := openProxied(t, 3, nil)
 	r.warmUp()
 	l := r.mustAcquireOnAll(testbed.Name(t))
 	expect.NoError(t, l.Mark(t.Context(), time.Minute))

@@ -40,9 +40,11 @@ func (r *testDriver) together(locks []*lock, call func(*lock) redisconn.Call) (r
 
 func (r *testDriver) wantAcquired(locks []*lock, want ...string) {
 	r.t.Helper()
+	// A node accepts a number that is within 2 s of its time. One that is ahead allows for a longer delay.
+	proposal := func() uint64 { return uint64(time.Now().Add(1500*time.Millisecond).UnixMicro() / 10) }
 	got := r.together(locks, func(l *lock) redisconn.Call {
 		l.try++
-		return l.acquireCall(r.nodes[0], l.acquireArgs(l.try, uint64(r.clock().UnixMicro()/10), queueMode{}), &redisconn.Sends{})
+		return l.acquireCall(r.nodes[0], l.acquireArgs(l.try, proposal(), queueMode{}), &redisconn.Sends{})
 	})
 	if !slices.Equal(got, want) {
 		r.t.Fatalf("the node's votes are %q, want %q", got, want)

@@ -22,6 +22,7 @@ func TestFormerHolderChangesNothing(t *testing.T) {
 	t.Parallel()
 	r, ctx := openNodes(t, 2), t.Context()
 	former := r.mustAcquireOnAll("n")
+	former.acquired = time.Time{} // the release of an old lock would begin with a precheck
 	r.deleteKey(0, "n")
 	r.deleteKey(1, "n")
 	req := request("n")
@@ -126,25 +127,17 @@ func TestRetriesOfDeadNodeDelayNothing(t *testing.T) {
 	s := testbed.RedisNodes(t, 3)
 	dead := s[0].Proxy(t)
 	dead.Refuse()
-	r := open(t, s, []string{dead.Addr(), s[1].Addr(), s[2].Addr()}, nil, func(o *redis.Options) {
-		o.MinRetryBackoff, o.MaxRetryBackoff = time.Hour, time.Hour
+	r := open(t, s, []string{dead.Addr(), s[1].Addr(), s[2].Addr()}, &Options{NodeTimeout: forever}, func(o *redis.Options) {
+		o.MinRetryBackoff, o.MaxRetryBackoff = forever, forever
 	})
-	// If each round waited for the node once, the rounds would take 50 s.
-	ctx, cancel := context.WithTimeout(t.Context(), 20*patientTimeout)
-	defer cancel()
-	for range 50 {
-		g := r.mustAcquire(request("n"))
-		if err := errors.Join(g.Renew(ctx), g.Release(ctx)); err != nil {
-			t.Fatal(err)
-		}
-	}
+	r.useWithoutWait()
 }
 
 // A node without memory refuses SET NX even if the key exists.
 func TestFullNodeNamesTheHolder(t *testing.T) {
 	t.Parallel()
 	s := testbed.RedisNodes(t, 1, testbed.Own())
-	r := open(t, s, testbed.Addrs(s), &Options{NodeTimeout: ttl})
+	r := open(t, s, testbed.Addrs(s), nil)
 	r.mustAcquire(request("held"))
 	if err := r.raw[0].ConfigSet(t.Context(), "maxmemory", "1").Err(); err != nil {
 		t.Fatal(err)
@@ -159,7 +152,7 @@ func TestFullNodeNamesTheHolder(t *testing.T) {
 // The lock has a bare majority. One of its nodes returns, but the PING that would show that is lost.
 func TestRenewalReachesSuspendedNode(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, nil, readTimeout(ttl))
+	r, ps := openProxied(t, 3, nil)
 	var pinged atomic.Bool
 	r.nodes[2].Client.AddHook(redistest.BeforeEach(func(cmd redis.Cmder) {
 		if cmd.Name() == "ping" {

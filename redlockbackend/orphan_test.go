@@ -15,17 +15,34 @@ import (
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/test/redistest"
+	"example.com/distlock/internal/test/tier"
 )
 
-// scriptHook returns a hook that calls h for each script that a client is about to send. The number
-// of keys tells which script it is.
+// scriptHook returns a hook that calls h for each script with keys that a client is about to send. The number of keys
+// tells which script it is. In a pipeline, the calls of h are nested, and send sends all its commands.
 func scriptHook(h func(keys int, send func() error) error) redis.Hook {
-	return redistest.Hook{Command: func(_ context.Context, cmd redis.Cmder, send func() error) error {
-		if cmd.Name() == "evalsha" || cmd.Name() == "eval" {
-			return h(cmd.Args()[2].(int), send)
+	keysOf := func(cmd redis.Cmder) int {
+		if cmd.Name() != "evalsha" && cmd.Name() != "eval" {
+			return 0
+		}
+		return cmd.Args()[2].(int)
+	}
+	around := func(cmd redis.Cmder, send func() error) error {
+		if keys := keysOf(cmd); keys > 0 {
+			return h(keys, send)
 		}
 		return send()
-	}}
+	}
+	return redistest.Hook{
+		Command: func(_ context.Context, cmd redis.Cmder, send func() error) error { return around(cmd, send) },
+		Pipeline: func(_ context.Context, cmds []redis.Cmder, send func() error) error {
+			for _, cmd := range cmds {
+				inner := send
+				send = func() error { return around(cmd, inner) }
+			}
+			return send()
+		},
+	}
 }
 
 const (
@@ -38,10 +55,8 @@ func openWithScripts(t *testing.T, n int) *testDriver {
 	t.Helper()
 	r := openNodes(t, n)
 	r.warmUp()
-	g := r.mustAcquire(request(testbed.Name(t) + "-first"))
-	eventually(t, "all nodes have answered", func() bool { return g.grants() == n })
-	r.mustReleaseOnAll(g)
-	r.group.Wait() // so that no later call shares a pipeline, which a scriptHook would not see
+	r.mustRelease(r.mustAcquireOnAll(testbed.Name(t) + "-first"))
+	r.group.Wait() // so that later hooks see no request for that lock
 	return r
 }
 
@@ -188,8 +203,13 @@ func TestEarlierTryArrivesLate(t *testing.T) {
 func TestReleaseBeforeAllNodesHaveAnswered(t *testing.T) {
 	for _, closes := range []bool{false, true} {
 		t.Run(fmt.Sprint("closes=", closes), func(t *testing.T) {
+			nodeTimeout := maxWait
+			if closes { // the release waits for the answers for half of that time
+				tier.Slow(t)
+				nodeTimeout = 5 * time.Second
+			}
 			s := testbed.RedisNodes(t, 5)
-			r := open(t, s, testbed.Addrs(s), &Options{NodeTimeout: 5 * time.Second})
+			r := open(t, s, testbed.Addrs(s), &Options{NodeTimeout: nodeTimeout})
 			r.warmUp()
 			answer := make(chan struct{})
 			for _, n := range r.nodes[:2] {
@@ -289,7 +309,7 @@ func TestUnsentAcquireIsNoOrphan(t *testing.T) {
 	s := testbed.RedisNodes(t, 3)
 	through := testbed.Addrs(s)
 	through[2] = "127.0.0.1:1"
-	r := open(t, s, through, &Options{NodeTimeout: ttl}, noRetries)
+	r := open(t, s, through, nil, noRetries)
 	r.mustRelease(r.mustAcquire(request(testbed.Name(t))))
 	r.group.Wait()
 	if n := len(r.orphans[2].tries); n != 0 {
@@ -352,6 +372,7 @@ func TestUnansweredPollLeavesNoPlace(t *testing.T) {
 			if _, err := l.Poll(ctx); !errors.Is(err, context.Canceled) {
 				t.Errorf("Poll: %v", err)
 			}
+			l.stopAwaiting()
 			if err := l.Release(t.Context()); err != nil && !errors.Is(err, driver.ErrNotHeld) {
 				t.Errorf("Release: %v", err)
 			}

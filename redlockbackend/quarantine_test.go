@@ -27,7 +27,7 @@ func endQuarantine[C redis.Cmdable](t testing.TB, prefix string, nodes []C) {
 // openProtected returns a driver with the default quarantine, which has ended. It has checked the nodes.
 func openProtected(t *testing.T, s []*testbed.Server) *testDriver {
 	t.Helper()
-	r := open(t, s, testbed.Addrs(s), &Options{Quarantine: defaultQuarantine, NodeTimeout: ttl})
+	r := open(t, s, testbed.Addrs(s), &Options{Quarantine: defaultQuarantine})
 	r.skipPause()
 	return r
 }
@@ -137,16 +137,19 @@ func TestPauseOfMajority(t *testing.T) {
 // Two nodes fail at once, but only the third one can show that the pause is the obstacle.
 func TestPauseIsToldWithDistantNode(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, &Options{Quarantine: defaultQuarantine, NodeTimeout: defaultTimeouts}, readTimeout(ttl))
+	r, ps := openProxied(t, 3, &Options{Quarantine: defaultQuarantine, NodeTimeout: defaultTimeouts})
 	r.skipPause()
 	r.mustAcquireOnAll("loads the script")
 	r.pauseNode(0, time.Hour)
 	r.group.Wait()
 	r.breakNode(1)
 	ps[2].Delay(patience / 10) // each way
-	if _, err := r.lock(request("n")).Acquire(t.Context()); quarantine.In(err) == nil {
-		t.Errorf("Acquire: %v, want a pause", err)
-	}
+	redistest.InTime(t, patience, func() error {
+		if _, err := r.lock(request(testbed.Name(t))).Acquire(t.Context()); quarantine.In(err) == nil {
+			return fmt.Errorf("Acquire: %v, want a pause", err)
+		}
+		return nil
+	})
 }
 
 // A first replica or a backup changes the replication ID, but loses nothing.
@@ -174,7 +177,7 @@ func TestRequestBeforeCheck(t *testing.T) {
 func TestRestartOfNodeWithoutInfoInScripts(t *testing.T) {
 	t.Parallel()
 	s := testbed.RedisNodes(t, 1, testbed.Own())
-	r := open(t, s, testbed.Addrs(s), &Options{Quarantine: defaultQuarantine, NodeTimeout: ttl})
+	r := open(t, s, testbed.Addrs(s), &Options{Quarantine: defaultQuarantine})
 	r.nodes[0].Client.AddHook(redistest.BeforeEach(func(cmd redis.Cmder) {
 		if args := cmd.Args(); len(args) == 6 && args[3] == r.layout.Probe() && args[4] == r.layout.History(0) {
 			args[5] = false // the script that tries INFO does not

@@ -187,7 +187,7 @@ func TestNoErrHeldWithoutAMajority(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
-			r, ps := openProxied(t, len(keys), nil, readTimeout(ttl))
+			r, ps := openProxied(t, len(keys), nil)
 			r.warmUp()
 			for i, key := range keys {
 				switch key {
@@ -219,7 +219,7 @@ func TestNoErrHeldWithoutAMajority(t *testing.T) {
 
 // A TryLock on a lock that a majority shows as held asks once.
 func TestHeldLockNeedsOneTry(t *testing.T) {
-	r, ps := openProxied(t, 5, nil, readTimeout(ttl))
+	r, ps := openProxied(t, 5, nil)
 	r.warmUp()
 	r.peer().mustAcquireOnAll("n")
 	for _, p := range ps[:2] {
@@ -257,9 +257,7 @@ func TestLoserOnlyWatches(t *testing.T) {
 // A free majority is no reason to try while a contender is at work, since its requests may be on their way there.
 func TestLoserLeavesFreeNodesToAContender(t *testing.T) {
 	t.Parallel()
-	r, _ := openProxied(t, 3, &Options{NodeTimeout: ttl}, readTimeout(ttl)) // each round must hear the contender's node
-	r.mustRelease(r.mustAcquireOnAll("first"))
-	r.group.Wait()
+	r := openWithScripts(t, 3)
 	var tries atomic.Int32
 	r.nodes[0].Client.AddHook(redistest.BeforeEach(func(redis.Cmder) {
 		r.raw[0].Set(context.Background(), r.layout.Lock("n"), fmt.Sprintf("dl1 a.%d 0 0 1 ", tries.Add(1)), ttl)
@@ -305,7 +303,7 @@ func TestKeyIsAnOrphanAfterTwoRounds(t *testing.T) {
 // A holder's keys do not count as stuck while its release is on the way, however long it has held the lock.
 func TestReleaseOnTheWayIsNoError(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, nil, readTimeout(ttl))
+	r, ps := openProxied(t, 3, nil)
 	r.warmUp()
 	ps[2].Refuse()
 	ps[2].Reset()
@@ -325,29 +323,28 @@ func TestReleaseOnTheWayIsNoError(t *testing.T) {
 // The last node has been fast so far. Others may have seen that it completes the majority, and returned ErrHeld.
 func TestBlockedTryWaitsForLateNode(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: defaultTimeouts}, readTimeout(ttl))
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: defaultTimeouts})
 	r.mustRelease(r.mustAcquireOnAll("first"))
 	r.group.Wait()
-	r.occupy(0, "n")
 	ps[2].Delay(patience / 8) // each way
-	l := r.lock(request("n"))
-	l.sightings = sightings{"a-rival.1": time.Now().Add(-stuckAfter)}
-	if _, err := l.Acquire(t.Context()); err != nil {
-		t.Error(err)
-	}
+	redistest.InTime(t, patience, func() error {
+		l := r.lock(request(testbed.Name(t)))
+		r.occupy(0, l.req.Name)
+		l.sightings = sightings{"a-rival.1": time.Now().Add(-stuckAfter)}
+		_, err := l.Acquire(t.Context())
+		return err
+	})
 }
 
 // A distant node has died with a part of the holder's majority. TryLock does not wait for its timeout.
 func TestBlockedTryGivesUpSoon(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, &Options{NodeTimeout: defaultTimeouts}, readTimeout(ttl))
+	r, ps := openProxied(t, 3, &Options{NodeTimeout: forever}, readTimeout(forever))
 	r.warmUp()
 	ps[2].Delay(conn.SlowAnswer)
 	r.nodes[2].Run(t.Context(), r.guards[2].Read("n", r.layout.Lock("n")))
-	ps[2].Cut()
+	r.cut(2, ps)
 	r.occupy(0, "n")
-	ctx, cancel := context.WithTimeout(t.Context(), r.group.MajorityTimeout())
-	defer cancel()
-	_, err := r.lock(request("n")).Acquire(ctx)
+	_, err := r.acquireWithoutWait()
 	wantQuorum(t, err, false)
 }

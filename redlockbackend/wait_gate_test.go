@@ -66,12 +66,6 @@ func (r *testDriver) keepGate(name string) {
 	eventually(r.t, "the gate answers", func() bool { return r.check() == nil && !r.nodes[0].Silent() })
 }
 
-// openPatient returns a driver on three nodes that waits for the gate even on a busy machine.
-func openPatient(t *testing.T) *testDriver {
-	s := testbed.RedisNodes(t, 3)
-	return open(t, s, testbed.Addrs(s), &Options{NodeTimeout: ttl})
-}
-
 // Clients that list the nodes in different orders learn of the same gate. It is a node on which
 // the holder had the lock.
 func TestGateIsAgreed(t *testing.T) {
@@ -90,7 +84,7 @@ func TestGateIsAgreed(t *testing.T) {
 
 // A waiter that passes the gate gets the lock on all nodes.
 func TestGateGrants(t *testing.T) {
-	r, name := openPatient(t), testbed.Name(t)
+	r, name := openNodes(t, 3), testbed.Name(t)
 	r.subscribeWithGate(name)
 	l := r.mustPoll(r.lock(waiting(name)))
 	eventually(t, "all nodes have granted the lock once", func() bool { return l.grants() == 3 })
@@ -98,7 +92,7 @@ func TestGateGrants(t *testing.T) {
 
 // The gate answers first, but must not stay the gate: the client nearest to it would always win.
 func TestGateMoves(t *testing.T) {
-	r, name := openPatient(t), testbed.Name(t)
+	r, name := openNodes(t, 3), testbed.Name(t)
 	r.subscribeWithGate(name)
 	for range 40 {
 		l := r.mustPoll(r.lock(waiting(name)))
@@ -114,7 +108,7 @@ func TestGateMoves(t *testing.T) {
 
 // The gate costs a round trip, so it is not asked about a name that was free at the last try.
 func TestGateOnlyForBusyNames(t *testing.T) {
-	r, name := openPatient(t), testbed.Name(t)
+	r, name := openNodes(t, 3), testbed.Name(t)
 	r.subscribeWithGate(name)
 	r.mustRelease(r.mustPoll(r.lock(waiting(name))))
 	r.keepGate(name)
@@ -135,7 +129,7 @@ func TestGateOnlyForBusyNames(t *testing.T) {
 // A waiter that the gate refuses asks no other node. But a key that stays on the gate refuses it
 // only once.
 func TestGateRefuses(t *testing.T) {
-	r, name := openPatient(t), testbed.Name(t)
+	r, name := openNodes(t, 3), testbed.Name(t)
 	r.subscribeWithGate(name)
 	r.occupy(0, name)
 	l := r.lock(waiting(name))
@@ -158,7 +152,7 @@ func TestGateRefuses(t *testing.T) {
 func TestOnlyWaitersAskGate(t *testing.T) {
 	tier.Slow(t)
 	for _, waits := range []bool{false, true} {
-		r, name := openPatient(t), testbed.Name(t)
+		r, name := openNodes(t, 3), testbed.Name(t)
 		c, err := distlock.New(r.backend)
 		if err != nil {
 			t.Fatal(err)
@@ -181,7 +175,7 @@ func TestOnlyWaitersAskGate(t *testing.T) {
 
 // A repeated Poll does not stop at the gate, since it must release the keys of the earlier try.
 func TestGateAfterEarlierTry(t *testing.T) {
-	r, name := openPatient(t), testbed.Name(t)
+	r, name := openNodes(t, 3), testbed.Name(t)
 	r.subscribeWithGate(name)
 	l := r.mustPoll(r.lock(waiting(name)))
 	r.group.Wait()
@@ -201,21 +195,27 @@ func TestGateFails(t *testing.T) {
 		"answers late": (*faultproxy.Proxy).CutReplies,
 	} {
 		t.Run(fault, func(t *testing.T) {
-			r, ps := openProxied(t, 3, nil, readTimeout(ttl))
+			t.Parallel()
+			r, ps := openProxied(t, 3, nil)
 			name := testbed.Name(t)
 			r.subscribeWithGate(name)
 			kill(ps[0])
-			r.mustRelease(r.mustPoll(r.lock(waiting(name))))
+			req := waiting(name)
+			req.TTL = 8 * time.Second // the attempt waits for the gate for a sixteenth of that
+			r.mustRelease(r.mustPoll(r.lock(req)))
 			eventually(t, "the gate has moved", func() bool { return !r.hasGate(name, 0) })
 			ps[0].Heal()
-			eventually(t, "no node has the lock", func() bool { return r.countNodes(name, "") == 0 })
+			r.group.Wait()
+			if n := r.countNodes(name, ""); n > 0 {
+				t.Errorf("%d nodes have the released lock", n)
+			}
 		})
 	}
 }
 
 // A gate that did not answer the previous request is not asked first.
 func TestSilentGateIsSkipped(t *testing.T) {
-	r, name := openPatient(t), testbed.Name(t)
+	r, name := openNodes(t, 3), testbed.Name(t)
 	r.subscribeWithGate(name)
 	r.occupy(0, name)
 	r.silence(0)
@@ -224,7 +224,7 @@ func TestSilentGateIsSkipped(t *testing.T) {
 
 // After a release has woken all waiters, they ask the gate first. Otherwise they would split the vote.
 func TestAllWokenAskGate(t *testing.T) {
-	r, name := openPatient(t), testbed.Name(t)
+	r, name := openNodes(t, 3), testbed.Name(t)
 	released := r.subscribeWithGate(name)
 	r.occupy(0, name)
 	l := r.lock(waiting(name))
@@ -237,7 +237,7 @@ func TestAllWokenAskGate(t *testing.T) {
 
 // A gate that has become slow, or that some waiters do not know, does not stay for long.
 func TestOldGateIsReplaced(t *testing.T) {
-	r, name := openPatient(t), testbed.Name(t)
+	r, name := openNodes(t, 3), testbed.Name(t)
 	released := r.subscribeWithGate(name)
 	r.subscription(name, func(s *subscription) { s.gate.named = time.Now().Add(-gateLife) })
 	r.mustRelease(r.mustPoll(r.lock(waiting(name))))
@@ -246,7 +246,7 @@ func TestOldGateIsReplaced(t *testing.T) {
 
 // Waiters are notified again if the gate releases the lock after the majority.
 func TestLateGateNotifies(t *testing.T) {
-	r, name := openPatient(t), testbed.Name(t)
+	r, name := openNodes(t, 3), testbed.Name(t)
 	released := r.subscribeWithGate(name)
 	r.publish(1, name, "holder.1")
 	r.publish(2, name, "holder.1")

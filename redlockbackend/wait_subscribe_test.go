@@ -14,6 +14,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 
@@ -40,7 +41,7 @@ func wantNotified(t testing.TB, released <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-released:
-	case <-time.After(10 * time.Second):
+	case <-time.After(maxWait):
 		t.Fatal("no notification")
 	}
 }
@@ -88,7 +89,7 @@ func TestEveryReleaseNotifies(t *testing.T) {
 // Notifications arrive although a minority of the nodes is dead. Waiters are also notified
 // when a majority of the connections was replaced, since they may have missed a release.
 func TestNotificationsWithDeadNodes(t *testing.T) {
-	r, ps := openProxied(t, 5, &Options{NodeTimeout: 200 * time.Millisecond})
+	r, ps := openProxied(t, 5, nil)
 	name := testbed.Name(t)
 	ps[0].Refuse()
 	ps[1].Cut()
@@ -231,7 +232,7 @@ func TestAbandonedWaitsDuringOutageLeaveNoChannels(t *testing.T) {
 func TestOneCommandSubscribes(t *testing.T) {
 	t.Parallel()
 	s := testbed.RedisNodes(t, 1, testbed.Own())
-	r := open(t, s, testbed.Addrs(s), &Options{NodeTimeout: ttl})
+	r := open(t, s, testbed.Addrs(s), nil)
 	r.mustSubscribe("n")
 	eventually(t, "all channels are subscribed", func() bool { return len(r.raw[0].PubSubChannels(t.Context(), "*").Val()) == 3 })
 	if stats := r.raw[0].Info(t.Context(), "commandstats").Val(); !strings.Contains(stats, "cmdstat_subscribe:calls=1,") {
@@ -243,7 +244,7 @@ func TestOneCommandSubscribes(t *testing.T) {
 func TestSubscriptionsDoNotPileUpBehindADial(t *testing.T) {
 	s := testbed.RedisNodes(t, 3)
 	var off atomic.Bool
-	r := open(t, s, testbed.Addrs(s), nil, func(o *redis.Options) {
+	r := open(t, s, testbed.Addrs(s), &Options{NodeTimeout: patientTimeout}, func(o *redis.Options) {
 		o.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
 			if address == s[2].Addr() && off.Load() {
 				<-t.Context().Done()
@@ -253,13 +254,17 @@ func TestSubscriptionsDoNotPileUpBehindADial(t *testing.T) {
 	})
 	r.warmUp()
 	off.Store(true)
-	r.mustSubscribe("kept")
+	subscribe := func(name string) (stop func()) {
+		redistest.InTime(t, patientTimeout, func() (err error) {
+			_, stop, err = r.Subscribe(t.Context(), name)
+			return err
+		})
+		return stop
+	}
+	defer subscribe("kept")()
 	before := runtime.NumGoroutine()
 	for i := range 200 {
-		_, stop, err := r.Subscribe(t.Context(), strconv.Itoa(i))
-		if err != nil {
-			t.Fatal(err)
-		}
+		stop := subscribe(strconv.Itoa(i))
 		stop()
 	}
 	eventually(t, "the goroutines have ended", func() bool { return runtime.NumGoroutine() < before+20 })
@@ -267,8 +272,8 @@ func TestSubscriptionsDoNotPileUpBehindADial(t *testing.T) {
 
 func TestReturningNodeGetsMissedSubscriptions(t *testing.T) {
 	t.Parallel()
-	r, ps := openProxied(t, 3, nil, readTimeout(time.Second))
-	ps[2].Cut()
+	r, ps := openProxied(t, 3, nil)
+	ps[2].Refuse()
 	r.mustSubscribe("n")
 	r.group.Wait()
 	ps[2].Heal()

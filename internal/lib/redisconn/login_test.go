@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -33,9 +34,9 @@ func TestSentinelPasswordFileWithoutUser(t *testing.T) {
 		}
 		c, err := NewSentinelClient(u)
 		expect.NoError(t, err)
-		if err := c.Ping(t.Context()).Err(); err != nil {
-			t.Errorf("%s: %v", rule, err)
-		}
+		expect.Within(30*time.Second, 10*time.Millisecond)(t, "PING succeeds with the rule "+rule, func() bool {
+			return c.Ping(t.Context()).Err() == nil // the Sentinels have short timeouts
+		})
 		c.Close()
 	}
 }

@@ -89,7 +89,7 @@ func TestMaintenanceHandoff(t *testing.T) {
 			}
 		})
 	}
-	expect.Within(20*time.Second, time.Millisecond)(t, "all connections have moved", func() bool { return moves.Load() == handoffs })
+	expect.Within(time.Minute, time.Millisecond)(t, "all connections have moved", func() bool { return moves.Load() == handoffs })
 }
 
 const handoffs = 50

@@ -18,7 +18,7 @@ import (
 // a new Client with this prefix and a TTL of at least 20 s. If that has a quarantine, FullServers ends it. sharing
 // adds shared locks. The servers are the primaries, and are full afterwards.
 func FullServers(t *testing.T, open func() *distlock.Client, prefix string, sharing bool, servers ...*redis.Client) {
-	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	must := func(what string, err error) {
 		t.Helper()

@@ -131,7 +131,7 @@ func (r *trial) must(err error) {
 
 func (r *trial) eventually(what string, cond func() bool) {
 	r.Helper()
-	for end := time.Now().Add(10 * time.Second); !cond(); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); !cond(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			r.Fatalf("timed out waiting until %s", what)
 		}

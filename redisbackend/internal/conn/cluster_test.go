@@ -37,7 +37,7 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 		old = srv.Proxy(t)
 		var primary atomic.Value
 		primary.Store(old.Addr())
-		client := redis.NewClusterClient(&redis.ClusterOptions{ReadTimeout: maxWait, DialerRetries: 1, ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
+		client := redis.NewClusterClient(&redis.ClusterOptions{ReadTimeout: time.Hour, DialerRetries: 1, ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
 			return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{{Addr: primary.Load().(string)}}}}, nil
 		}})
 		c = open(t, client)
@@ -79,7 +79,7 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 		c, old, promote := start(t)
 		old.CutRequests()
 		promote()
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), maxWait)
 		defer cancel()
 		wantCopies(ctx, t, c, 2)
 	})
