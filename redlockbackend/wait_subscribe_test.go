@@ -276,6 +276,7 @@ func TestReturningNodeGetsMissedSubscriptions(t *testing.T) {
 	ps[2].Refuse()
 	r.mustSubscribe("n")
 	r.group.Wait()
+	time.Sleep(patientTimeout) // a shorter failure would not count as an outage
 	ps[2].Heal()
 	eventually(t, "the node has the subscription", func() bool {
 		return r.check() == nil && len(r.raw[2].PubSubChannels(t.Context(), r.layout.Prefix+":*").Val()) == 3
