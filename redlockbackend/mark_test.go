@@ -23,8 +23,8 @@ func TestMarkSurvivesLossOfANode(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ps[0].Delay(20 * time.Millisecond)
-	ps[1].Delay(20 * time.Millisecond)
+	ps[0].Delay(100 * time.Millisecond)
+	ps[1].Delay(100 * time.Millisecond)
 	if done, err := l.Marked(t.Context()); !done || err != nil {
 		t.Errorf("Marked: %v, %v", done, err)
 	}
@@ -35,8 +35,8 @@ func TestMarkReachesSlowerNodes(t *testing.T) {
 	r, ps := openProxied(t, 5, nil)
 	r.warmUp()
 	l := r.mustAcquireOnAll(testbed.Name(t))
-	ps[0].Delay(20 * time.Millisecond)
-	ps[1].Delay(20 * time.Millisecond)
+	ps[0].Delay(100 * time.Millisecond)
+	ps[1].Delay(100 * time.Millisecond)
 	if err := l.Mark(t.Context(), time.Minute); err != nil {
 		t.Fatal(err)
 	}

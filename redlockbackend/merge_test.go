@@ -40,8 +40,8 @@ func (r *testDriver) together(locks []*lock, call func(*lock) redisconn.Call) (r
 
 func (r *testDriver) wantAcquired(locks []*lock, want ...string) {
 	r.t.Helper()
-	// A node accepts a number that is within 2 s of its time. One that is ahead allows for a longer delay.
-	proposal := func() uint64 { return uint64(time.Now().Add(1500*time.Millisecond).UnixMicro() / 10) }
+	// A node accepts a number within 2 s of its time, and quick_acquire.lua one within 1 s. A lead allows for delays.
+	proposal := func() uint64 { return uint64(time.Now().Add(500*time.Millisecond).UnixMicro() / 10) }
 	got := r.together(locks, func(l *lock) redisconn.Call {
 		l.try++
 		return l.acquireCall(r.nodes[0], l.acquireArgs(l.try, proposal(), queueMode{}), &redisconn.Sends{})
