@@ -28,8 +28,7 @@ func Within(limit, pause time.Duration) func(t testing.TB, what string, ok func(
 	}
 }
 
-// Rounds returns n, or a third of n with the race detector, which makes each round several times as slow. Add the
-// test to the step all-rounds of .ci/run.
+// Rounds returns n, or a third of n with the race detector, which makes each round several times as slow.
 func Rounds(n int) int {
 	if RaceEnabled() {
 		return (n + 2) / 3

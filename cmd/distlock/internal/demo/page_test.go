@@ -216,7 +216,7 @@ func startBrowser(t *testing.T) context.Context {
 	names := []string{"chromium", "chromium-browser", "google-chrome"}
 	i := slices.IndexFunc(names, func(name string) bool { _, err := exec.LookPath(name); return err == nil })
 	if i < 0 {
-		testbed.Missing(t, "Chromium is missing: run make deps")
+		testbed.Missing(t, "Chromium is missing: run internal/harness/testbed/install-deps.sh browser")
 	}
 	ctx, cancel := chromedp.NewExecAllocator(context.WithoutCancel(t.Context()), append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(names[i]), chromedp.DisableGPU,
