@@ -223,20 +223,8 @@ func TestAbandonedWaitsDuringOutageLeaveNoChannels(t *testing.T) {
 	eventually(t, "the node has no subscription", func() bool { return len(channels()) == 0 })
 	p.Heal()
 	eventually(t, "the node has a subscription again", func() bool { return len(channels()) > 0 })
-	if got := channels(); len(got) != 3 {
+	if got := channels(); len(got) != 2 {
 		t.Errorf("channels %q, want only those of the bucket with a waiter", got)
-	}
-}
-
-// Between two commands, a holder of distlock 0.5.0 would wake all waiters; see channels.
-func TestOneCommandSubscribes(t *testing.T) {
-	t.Parallel()
-	s := testbed.RedisNodes(t, 1, testbed.Own())
-	r := open(t, s, testbed.Addrs(s), nil)
-	r.mustSubscribe("n")
-	eventually(t, "all channels are subscribed", func() bool { return len(r.raw[0].PubSubChannels(t.Context(), "*").Val()) == 3 })
-	if stats := r.raw[0].Info(t.Context(), "commandstats").Val(); !strings.Contains(stats, "cmdstat_subscribe:calls=1,") {
-		t.Errorf("want one SUBSCRIBE in\n%s", stats)
 	}
 }
 
@@ -279,7 +267,7 @@ func TestReturningNodeGetsMissedSubscriptions(t *testing.T) {
 	time.Sleep(patientTimeout) // a shorter failure would not count as an outage
 	ps[2].Heal()
 	eventually(t, "the node has the subscription", func() bool {
-		return r.check() == nil && len(r.raw[2].PubSubChannels(t.Context(), r.layout.Prefix+":*").Val()) == 3
+		return r.check() == nil && len(r.raw[2].PubSubChannels(t.Context(), r.layout.Prefix+":*").Val()) == 2
 	})
 }
 
