@@ -15,7 +15,7 @@ import (
 // for another health check. Balancer implies [Own] and [Process].
 func Balancer(t testing.TB, addrs []string, lines ...string) *Server {
 	t.Helper()
-	return serve(t, "balancer", []Option{Own()}, func(ctx context.Context, b *Bed, _ options) (*group, error) {
+	return mainBed.serve(t, "balancer", []Option{Own()}, func(ctx context.Context, b *Bed, _ options) (*group, error) {
 		b, err := b.forProcesses(ctx, "HAProxy")
 		if err != nil {
 			return nil, err
@@ -64,7 +64,7 @@ listen servers
 // Twemproxy returns twemproxy in front of the Redis server at addr. It implies [Own] and [Process].
 func Twemproxy(t testing.TB, addr string) *Server {
 	t.Helper()
-	return serve(t, "twemproxy", []Option{Own()}, func(ctx context.Context, b *Bed, _ options) (*group, error) {
+	return mainBed.serve(t, "twemproxy", []Option{Own()}, func(ctx context.Context, b *Bed, _ options) (*group, error) {
 		b, err := b.forProcesses(ctx, "twemproxy")
 		if err != nil {
 			return nil, err

@@ -38,6 +38,10 @@ type Config struct {
 	// installs no packages on this machine. If it fails, auto uses processes. Default: false.
 	BuildImages bool
 
+	// PostgresImage makes the providers auto and containers also need the image of PostgreSQL.
+	// Only [Postgres] runs it, so a program sets this to prepare for tests. Default: false.
+	PostgresImage bool
+
 	// PrepareBase is called before a build looks for debootstrap and sudo. It may install
 	// the one and ask for the password of the other. An error ends the build. Default: none.
 	PrepareBase func(context.Context) error
@@ -61,6 +65,14 @@ func (cfg Config) withDefaults() Config {
 		cfg.Log = os.Stderr
 	}
 	return cfg
+}
+
+// needs returns the kinds of servers whose images a Bed with containers needs.
+func (cfg Config) needs() []kind {
+	if cfg.PostgresImage {
+		return allKinds
+	}
+	return kinds
 }
 
 func (cfg Config) mayUseProcesses() bool { return cfg.Provider == "auto" && cfg.network == "" }
@@ -180,7 +192,7 @@ func (b *Bed) local(ctx context.Context) (_ *Bed, err error) {
 		return nil, errClosed
 	}
 	if b.localBed == nil {
-		b.localBed, err = openLocal(ctx)
+		b.localBed, err = Open(ctx, localConfig)
 	}
 	return b.localBed, err
 }
@@ -198,9 +210,7 @@ func notExternal(what string) error {
 	return &MissingError{What: what, Why: "the provider external cannot run it", Help: "set DISTLOCK_TESTBED=processes"}
 }
 
-func openLocal(ctx context.Context) (*Bed, error) {
-	return Open(ctx, Config{Provider: "processes", Log: io.Discard})
-}
+var localConfig = Config{Provider: "processes", Log: io.Discard}
 
 var errClosed = errors.New("testbed: the bed is closed")
 

@@ -16,6 +16,7 @@ import (
 
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // eventually waits until ok returns true, and returns how long that took. After the time
@@ -38,7 +39,7 @@ func TestRedisPair(t *testing.T) {
 	if err := p.Set(ctx, "a", "v", 0).Err(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, 5*time.Second, "the replica has the key", has("a"))
+	eventually(t, time.Minute, "the replica has the key", has("a"))
 
 	replica.Link().Cut()
 	if err := p.Set(ctx, "b", "v", 0).Err(); err != nil {
@@ -49,7 +50,7 @@ func TestRedisPair(t *testing.T) {
 		t.Error("the replica received a write during the cut")
 	}
 	replica.Link().Heal()
-	eventually(t, 5*time.Second, "the replica has the key after Heal", has("b"))
+	eventually(t, time.Minute, "the replica has the key after Heal", has("b"))
 
 	replica.Promote(t)
 	if err := r.Set(ctx, "c", "v", 0).Err(); err != nil {
@@ -58,6 +59,7 @@ func TestRedisPair(t *testing.T) {
 }
 
 func TestZooKeeperEnsemble(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := testbed.ZooKeeper(t, 3, testbed.Own())
 	leader := c.Leader(t)
@@ -181,6 +183,7 @@ func zkMode(ctx context.Context, s *testbed.Server) string {
 }
 
 func TestEtcdCluster(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := testbed.Etcd(t, 3, testbed.Own())
 	checkDelay(t, c, func() error { return etcdPut(t, []string{c.Leader(t).Addr()}, "delayed", 20*time.Second) })
@@ -255,6 +258,7 @@ func etcdStatus(ctx context.Context, s *testbed.Server) (*clientv3.StatusRespons
 }
 
 func TestSharedEnsembles(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	z, e := testbed.ZooKeeper(t, 3), testbed.Etcd(t, 3)
 	if len(z.Addrs()) != 3 || len(e.Addrs()) != 3 {

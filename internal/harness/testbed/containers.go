@@ -81,7 +81,7 @@ func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err
 		}
 	}()
 	store := &imageStore{docker: docker.Client, cfg: cfg}
-	for _, k := range kinds {
+	for _, k := range cfg.needs() {
 		if c.images[k], err = store.get(ctx, k); err != nil {
 			return nil, err
 		}
@@ -96,6 +96,9 @@ func newContainers(ctx context.Context, s *slot, cfg Config) (_ *containers, err
 
 func (c *containers) describe() string {
 	text := fmt.Sprintf("%s, %s, %s", c.images[kindRedis], c.images[kindZooKeeper], c.images[kindEtcd])
+	if image, ok := c.images[kindPostgres]; ok {
+		text = image // the Bed runs nothing else
+	}
 	if c.bridge != "" {
 		text += "\ntestbed: the containers publish their ports on 127.0.0.1"
 	}
@@ -190,12 +193,16 @@ func (c *ctr) run(ctx context.Context) error {
 	if c.c.closed {
 		return errClosed
 	}
+	dir, volume, user := "", "/data", ""
+	if c.spec.kind == kindPostgres { // it refuses to run as root, and its user may not write to /data
+		dir, volume, user = postgresHome, postgresHome, postgresUser
+	}
 	req := testcontainers.ContainerRequest{
 		Image:          c.c.images[c.spec.kind],
 		Name:           fmt.Sprintf("distlock-%d-%s", c.spec.port, c.spec.name),
 		Labels:         c.c.labels(),
 		Env:            map[string]string{"JVMFLAGS": c.spec.jvm},
-		ConfigModifier: func(c *container.Config) { c.WorkingDir, c.StopTimeout = "/data", noGrace },
+		ConfigModifier: func(c *container.Config) { c.WorkingDir, c.User, c.StopTimeout = volume, user, noGrace },
 		HostConfigModifier: func(h *container.HostConfig) {
 			h.Init = new(false) // the signals of pause must reach the server itself
 			h.NetworkMode = container.NetworkMode(c.c.hostNetwork)
@@ -203,7 +210,7 @@ func (c *ctr) run(ctx context.Context) error {
 				h.NetworkMode = container.NetworkMode("container:" + c.spec.gateway)
 			}
 			// Writes to the container's own file system can be several times slower.
-			h.Mounts = []mount.Mount{{Type: mount.TypeVolume, Target: "/data"}}
+			h.Mounts = []mount.Mount{{Type: mount.TypeVolume, Target: volume}}
 			if c.spec.ownClock {
 				h.Binds = []string{c.c.slot.clockDir() + ":/clock:ro"}
 			}
@@ -214,19 +221,23 @@ func (c *ctr) run(ctx context.Context) error {
 	}
 	switch c.spec.kind {
 	case kindRedis:
-		req.Cmd = append([]string{"redis-server"}, c.spec.args("")...)
+		req.Cmd = append([]string{"redis-server"}, c.spec.args(dir)...)
 	case kindEtcd:
-		req.Cmd = append([]string{"/usr/local/bin/etcd"}, c.spec.args("")...)
+		req.Cmd = append([]string{"/usr/local/bin/etcd"}, c.spec.args(dir)...)
 	case kindZooKeeper:
 		// The default command of the image starts ZooKeeper with /conf/zoo.cfg. In the
 		// official image, it would also open a JMX port on all addresses of this machine.
 		req.Env["JMXDISABLE"] = "true"
+	case kindPostgres:
+		// This bypasses the setup of the official image. No argument needs quotes.
+		setUp, serve := strings.Join(c.spec.setup(dir), " "), strings.Join(c.spec.args(dir), " ")
+		req.Cmd = []string{"/bin/sh", "-c", setUp + " && exec postgres " + serve}
 	}
 	if c.spec.files != nil {
-		for name, text := range c.spec.files("") {
+		for name, text := range c.spec.files(dir) {
 			req.Files = append(req.Files, testcontainers.ContainerFile{
 				Reader:            strings.NewReader(text),
-				ContainerFilePath: path.Join("/", name),
+				ContainerFilePath: path.Join("/", dir, name),
 				FileMode:          0o644,
 			})
 		}

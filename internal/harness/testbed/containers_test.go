@@ -7,15 +7,13 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"example.com/distlock/internal/test/tier"
 )
 
 func needContainers(t *testing.T) {
 	t.Helper()
-	b, err := sharedBed(t)
-	if err != nil {
-		giveUp(t, err)
-	}
-	if b.Provider() != "containers" {
+	if mainBed.open(t).Provider() != "containers" {
 		t.Skip("needs DISTLOCK_TESTBED=containers")
 	}
 }
@@ -43,6 +41,7 @@ func TestCallBack(t *testing.T) {
 
 // If the user has chosen a network, auto uses neither the other one nor processes.
 func TestContainersUnreachable(t *testing.T) {
+	tier.Slow(t)
 	needContainers(t)
 	t.Parallel()
 	const says = "cannot be reached at 127.0.0.1"
@@ -56,6 +55,7 @@ func TestContainersUnreachable(t *testing.T) {
 }
 
 func TestContainersLeaveSomeServersToProcesses(t *testing.T) {
+	tier.Slow(t)
 	needContainers(t)
 	for name, start := range map[string]func(*testing.T) *Server{
 		"Redis": func(t *testing.T) *Server { return Redis(t, Own(), Process()) },

@@ -13,8 +13,8 @@
 //     if they are [Durable]. `make deps` installs missing programs.
 //   - containers: a container engine runs the servers. The images come
 //     from a registry, from `make images` or from [Config.BuildImages], in the versions that
-//     images/versions names. DISTLOCK_IMAGE_REDIS, DISTLOCK_IMAGE_ZOOKEEPER and
-//     DISTLOCK_IMAGE_ETCD choose others.
+//     images/versions names. DISTLOCK_IMAGE_REDIS, DISTLOCK_IMAGE_ZOOKEEPER,
+//     DISTLOCK_IMAGE_ETCD and DISTLOCK_IMAGE_POSTGRES choose others.
 //   - external: the servers are already running, at the addresses in DISTLOCK_TESTBED_REDIS
 //     (one or more, separated by commas), DISTLOCK_TESTBED_REDIS_PAIR (primary,replica),
 //     DISTLOCK_TESTBED_ZOOKEEPER and DISTLOCK_TESTBED_ETCD. Tests can put a fault proxy in
@@ -43,11 +43,13 @@
 // # Images
 //
 // `make images`, `make bench` and "distlock bench" build the images that are missing, in about two minutes.
-// go test never does. A build needs Linux and a Debian base image, which debootstrap makes as root or through
+// Only `make images` and `make test` build that of PostgreSQL. go test builds none.
+//
+// A build needs Linux and a Debian base image, which debootstrap makes as root or through
 // sudo. DISTLOCK_IMAGE_BASE=debian:bookworm names an existing one instead. Only make installs debootstrap and
 // asks for a password; "distlock bench" falls back to processes.
 //
-// As a process, etcd has the version of the image, and is built from its Go module. Redis and ZooKeeper are
+// As a process, etcd has the version of the image, and is built from its Go module. The other servers are
 // those of the system. The package embeds all files that it needs, since the installed command has no repository.
 //
 // # Another ZooKeeper
@@ -61,8 +63,11 @@
 //
 // # PostgreSQL
 //
-// [Postgres], [PostgresStandby] and [PgBouncer] are local processes with every provider. They need
-// PostgreSQL 15 or newer and PgBouncer, which `make postgres` installs. Both refuse to run as root,
+// With containers, the server that the tests share through [Postgres] runs in one. The provider auto decides that
+// separately: if only PostgreSQL's image is missing, the other servers still run in containers.
+//
+// [Own] servers, those of [Bed.Postgres], [PostgresStandby] and [PgBouncer] are local processes with every provider.
+// They need PostgreSQL 15 or newer and PgBouncer, which `make postgres` installs. Both refuse to run as root,
 // so root runs them as the user nobody. Pause and Kill reach all processes of a server.
 // [PostgresProgram] runs another version.
 //

@@ -39,7 +39,7 @@ func BuildImages(ctx context.Context, cfg Config, rebuild bool) error {
 	}
 	defer docker.Close()
 	s := &imageStore{docker: docker.Client, cfg: cfg.withDefaults(), rebuild: rebuild}
-	for _, k := range kinds {
+	for _, k := range allKinds {
 		if rebuild || !s.has(ctx, s.local(k)) {
 			if err := s.build(ctx, k); err != nil {
 				return err
@@ -49,8 +49,8 @@ func BuildImages(ctx context.Context, cfg Config, rebuild bool) error {
 	return nil
 }
 
-// build builds the local image for k. Redis and ZooKeeper come from Debian's packages, and
-// etcd from its source.
+// build builds the local image for k. etcd comes from its source, and the other servers from
+// Debian's packages.
 func (s *imageStore) build(ctx context.Context, k kind) error {
 	if runtime.GOOS != "linux" {
 		return &MissingError{What: "containers", Why: "building the images needs Linux", Help: "pull them from a registry"}
@@ -77,6 +77,7 @@ func (s *imageStore) build(ctx context.Context, k kind) error {
 			return err
 		}
 		args["BASE"] = &base
+		args["VERSION"] = new(k.version())
 		for _, name := range []string{"http_proxy", "https_proxy", "no_proxy"} { // for apt-get
 			if value := os.Getenv(name); value != "" {
 				args[name] = &value

@@ -33,9 +33,10 @@ var images = map[kind]struct{ variable, registry string }{
 	kindRedis:     {"DISTLOCK_IMAGE_REDIS", "redis:"},
 	kindZooKeeper: {"DISTLOCK_IMAGE_ZOOKEEPER", "zookeeper:"},
 	kindEtcd:      {"DISTLOCK_IMAGE_ETCD", "quay.io/coreos/etcd:v"},
+	kindPostgres:  {"DISTLOCK_IMAGE_POSTGRES", "postgres:"},
 }
 
-// imageChosen reports whether the environment names an image.
+// imageChosen reports whether the environment names an image for one of kinds.
 func imageChosen() bool {
 	return slices.ContainsFunc(kinds, func(k kind) bool { return os.Getenv(images[k].variable) != "" })
 }
@@ -82,6 +83,8 @@ func (s *imageStore) get(ctx context.Context, k kind) (string, error) {
 	case chosen == "" && s.cfg.BuildImages:
 		s.say("cannot pull the image %s", name)
 		return s.local(k), s.build(ctx, k)
+	case chosen == "" && k == kindPostgres:
+		help = "build it with `make images`, or " + help
 	case chosen == "":
 		help = "build the images with `make images` or `distlock bench`, or " + help
 	}

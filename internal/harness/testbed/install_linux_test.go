@@ -152,7 +152,7 @@ func TestImagesFromNothing(t *testing.T) {
 	check(t, err)
 	defer docker.Close()
 	defer func() {
-		for _, name := range []string{"redis", "zookeeper", "etcd"} {
+		for _, name := range []string{"redis", "zookeeper", "etcd", "postgres"} {
 			docker.ImageRemove(context.Background(), cfg.imagePrefix+name+":"+version(name), client.ImageRemoveOptions{PruneChildren: true})
 		}
 		docker.ImageRemove(context.Background(), cfg.imagePrefix+"base:"+version("debian"), client.ImageRemoveOptions{PruneChildren: true})
@@ -172,6 +172,21 @@ func TestImagesFromNothing(t *testing.T) {
 	check(t, err)
 	_, err = b.Etcd(t.Context(), 1)
 	check(t, err)
+
+	if store := (&imageStore{docker: docker.Client, cfg: cfg}); store.has(t.Context(), store.local(kindPostgres)) {
+		t.Error("the image of PostgreSQL was built, although nothing needs it")
+	}
+
+	check(t, BuildImages(t.Context(), cfg, false))
+	cfg.PostgresImage = true
+	withPostgres, err := Open(t.Context(), cfg)
+	check(t, err)
+	defer withPostgres.Close()
+	g, err := withPostgres.postgres(t.Context(), options{})
+	check(t, err)
+	if _, ok := g.servers[0].inst.(*ctr); !ok {
+		t.Error("PostgreSQL does not run in a container")
+	}
 
 	log.Reset()
 	check(t, BuildImages(t.Context(), cfg, false))

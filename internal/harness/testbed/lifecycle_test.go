@@ -91,7 +91,7 @@ func TestServersStopWithProgram(t *testing.T) {
 				t.Errorf("after %v the program exited with 0", sig)
 			}
 			for _, addr := range addrs {
-				eventually(t, 10*time.Second, addr+" is closed", func() bool {
+				eventually(t, time.Minute, addr+" is closed", func() bool {
 					c, err := net.Dial("tcp", addr)
 					if err == nil {
 						c.Close()

@@ -184,8 +184,10 @@ func PostgresTLS() Option { return func(o *options) { o.postgresTLS = serverTLS 
 // replicas. With less than the default, a busy machine can cause failovers. Default: 2 s.
 func DetectionTime(d time.Duration) Option { return func(o *options) { o.detection = d } }
 
-func (b *Bed) options(opts []Option) options {
-	o := options{durable: b.cfg.Durable, tick: 500 * time.Millisecond, detection: 2 * time.Second}
+func (b *Bed) options(opts []Option) options { return b.cfg.options(opts) }
+
+func (cfg Config) options(opts []Option) options {
+	o := options{durable: cfg.Durable, tick: 500 * time.Millisecond, detection: 2 * time.Second}
 	for _, f := range opts {
 		f(&o)
 	}

@@ -25,7 +25,8 @@ import (
 const StandbyName = "testbed_standby"
 
 const (
-	postgresUser = "postgres" // also the name of the database
+	postgresUser = "postgres"            // also the name of the database, and the user in a container
+	postgresHome = "/var/lib/postgresql" // in a container
 
 	postgresFile = "conf/postgresql.conf"
 	hbaFile      = "conf/pg_hba.conf"
@@ -35,31 +36,48 @@ const (
 // postgresPassword is random, because a superuser can run programs as the owner of the server.
 var postgresPassword = sync.OnceValue(rand.Text)
 
-// Postgres returns a PostgreSQL server for the test. It is a local process with every provider.
+// Postgres returns a PostgreSQL server for the test. [Own], [PostgresTLS] and [PostgresProgram] imply [Process].
 func Postgres(t testing.TB, opts ...Option) *Server {
 	t.Helper()
-	return serveLocal(t, "postgres", opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
+	bed := postgresBed
+	if bed.cfg.options(opts).needPostgresProcess() {
+		bed = processBed
+	}
+	return bed.serve(t, "postgres", opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
+		if b.name == "external" { // that provider has no PostgreSQL
+			var err error
+			if b, err = b.local(ctx); err != nil {
+				return nil, err
+			}
+		}
 		return b.postgres(ctx, o)
-	})
+	}).servers[0]
+}
+
+// needPostgresProcess reports whether a container will not do. The signal of a fault would reach only the first of the
+// server's processes there, and a client with TLS reads one of the server's files.
+func (o options) needPostgresProcess() bool {
+	return o.process || o.own || o.postgresTLS != noTLS || o.postgresProgram != ""
 }
 
 // PostgresStandby returns a hot standby that streams from primary through its [Server.Link]. It
 // implies [Own]. The standby inherits the primary's options, except for synchronous_standby_names.
 // Replication is asynchronous until the test sets that to [StandbyName] on the primary.
+// The primary must be a [Process], since both need the same version.
 func PostgresStandby(t testing.TB, primary *Server, opts ...Option) *Server {
 	t.Helper()
-	return serveLocal(t, "postgres standby", append([]Option{Own()}, opts...), func(ctx context.Context, b *Bed, o options) (*group, error) {
+	return processBed.serve(t, "postgres standby", append([]Option{Own()}, opts...), func(ctx context.Context, b *Bed, o options) (*group, error) {
 		return b.postgresStandby(ctx, primary, o)
-	})
+	}).servers[0]
 }
 
 // PgBouncer returns PgBouncer in transaction mode, in front of a PostgreSQL server. It implies
 // [Own]. It admits 1000 clients, to all databases and as all roles that have a password.
 func PgBouncer(t testing.TB, server *Server, opts ...Option) *Server {
 	t.Helper()
-	return serveLocal(t, "pgbouncer", append([]Option{Own()}, opts...), func(ctx context.Context, b *Bed, o options) (*group, error) {
+	return processBed.serve(t, "pgbouncer", append([]Option{Own()}, opts...), func(ctx context.Context, b *Bed, o options) (*group, error) {
 		return b.pgBouncer(ctx, server, o)
-	})
+	}).servers[0]
 }
 
 // Postgres starts a PostgreSQL server. It is a local process with every provider.
@@ -116,6 +134,9 @@ func (b *Bed) postgres(ctx context.Context, o options) (*group, error) {
 func (b *Bed) postgresStandby(ctx context.Context, primary *Server, o options) (*group, error) {
 	if primary.kind != kindPostgres {
 		return nil, fmt.Errorf("testbed: a standby needs a PostgreSQL server, not %s", primary.kind)
+	}
+	if _, ok := primary.inst.(*postgresProcess); !ok {
+		return nil, errors.New("testbed: a standby needs a primary with the option testbed.Own() or testbed.Process()")
 	}
 	// A standby refuses to start with lower limits than its primary.
 	o.postgresSettings = slices.Concat(primary.spec.settings, o.postgresSettings)
@@ -200,23 +221,23 @@ func (b *Bed) postgresServer(port int, o options) *Server {
 		args: func(dir string) []string {
 			return []string{"-D", dir + "/data", "-c", "config_file=" + dir + "/" + postgresFile}
 		},
-		files: func(dir string) map[string]string {
-			settings := []string{
-				"listen_addresses=127.0.0.1", "port=" + strconv.Itoa(port), "unix_socket_directories=",
-				"hba_file=" + dir + "/" + hbaFile, "password_encryption=scram-sha-256",
-				"dynamic_shared_memory_type=mmap", // the default leaves files in /dev/shm after SIGKILL
-			}
-			connection := "host"
-			if o.postgresTLS != noTLS {
-				connection = "hostssl"
-				settings = append(settings, "ssl=on", "ssl_cert_file="+dir+"/"+certificateFile, "ssl_key_file="+dir+"/"+keyFile)
-			}
-			files := o.postgresTLS.files()
-			files[postgresFile] = settingLines(append(settings, o.postgresSettings...)...)
-			files[hbaFile] = fmt.Sprintf("%s all,replication all 127.0.0.0/8 scram-sha-256\n", connection)
-			files[passwordFile] = postgresPassword()
-			return files
-		},
+	}
+	s.files = func(dir string) map[string]string {
+		settings := []string{
+			"listen_addresses=" + s.listenHost(), "port=" + strconv.Itoa(port), "unix_socket_directories=",
+			"hba_file=" + dir + "/" + hbaFile, "password_encryption=scram-sha-256",
+			"dynamic_shared_memory_type=mmap", // the default leaves files in /dev/shm after SIGKILL
+		}
+		connection := "host"
+		if o.postgresTLS != noTLS {
+			connection = "hostssl"
+			settings = append(settings, "ssl=on", "ssl_cert_file="+dir+"/"+certificateFile, "ssl_key_file="+dir+"/"+keyFile)
+		}
+		files := o.postgresTLS.files()
+		files[postgresFile] = settingLines(append(settings, o.postgresSettings...)...)
+		files[hbaFile] = fmt.Sprintf("%s all,replication all all scram-sha-256\n", connection) // a published port changes the client's address
+		files[passwordFile] = postgresPassword()
+		return files
 	}
 	return &Server{kind: kindPostgres, addr: loopback(port), spec: s, tls: o.postgresTLS, ready: o.postgresTLS.postgresReady}
 }

@@ -3,6 +3,7 @@ package testbed
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"regexp"
 	"strings"
@@ -10,9 +11,58 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"example.com/distlock/internal/test/tier"
 )
 
+func TestContainersRunSharedPostgres(t *testing.T) {
+	tier.Slow(t)
+	if postgresBed.open(t).Provider() != "containers" {
+		t.Skip("needs DISTLOCK_TESTBED=containers")
+	}
+	t.Parallel()
+	s := Postgres(t, PostgresSettings("max_connections=120"))
+	if _, ok := s.inst.(*ctr); !ok {
+		t.Fatalf("the server is a %T, want a container", s.inst)
+	}
+	conn, err := pgx.Connect(t.Context(), s.PostgresURL())
+	check(t, err)
+	defer conn.Close(t.Context())
+	var limit, release string
+	check(t, conn.QueryRow(t.Context(), "SELECT current_setting('max_connections'), current_setting('server_version')").Scan(&limit, &release))
+	if limit != "120" {
+		t.Errorf("max_connections is %s, want 120", limit)
+	}
+	if os.Getenv(images[kindPostgres].variable) == "" && !strings.HasPrefix(release, kindPostgres.version()+".") {
+		t.Errorf("images/versions names PostgreSQL %s, but the server says %s", kindPostgres.version(), release)
+	}
+	_, err = pgx.Connect(t.Context(), strings.Replace(s.PostgresURL(), postgresPassword(), "wrong", 1))
+	if err == nil || !strings.Contains(err.Error(), "password authentication failed") {
+		t.Errorf("a login with a wrong password: %v", err)
+	}
+	if _, err := s.bed.PostgresStandby(t.Context(), s); err == nil || !strings.Contains(err.Error(), "testbed.Process()") {
+		t.Errorf("a standby: %v, want an error that names testbed.Process()", err)
+	}
+}
+
+func TestContainersWithoutThePostgresImage(t *testing.T) {
+	tier.Slow(t)
+	needContainers(t)
+	t.Setenv(networkVar, "")                // a chosen network would rule out processes
+	t.Setenv("XDG_CACHE_HOME", t.TempDir()) // keeps the failed pull from other programs
+	t.Setenv(images[kindPostgres].variable, "not a name")
+	for needed, want := range map[bool]string{false: "containers", true: "processes"} {
+		b, err := Open(t.Context(), Config{Provider: "auto", PostgresImage: needed, Log: io.Discard})
+		check(t, err)
+		check(t, b.Close())
+		if b.Provider() != want {
+			t.Errorf("with PostgresImage = %t, the provider is %s, want %s", needed, b.Provider(), want)
+		}
+	}
+}
+
 func TestPostgres(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	connect := func(url string) *pgx.Conn {
 		t.Helper()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // kind is a kind of server.
@@ -19,8 +20,13 @@ const (
 	kindPgBouncer kind = "pgbouncer"
 )
 
-// kinds have container images.
-var kinds = []kind{kindRedis, kindZooKeeper, kindEtcd}
+var (
+	// kinds are those whose images every Bed with containers needs. Redis comes first; see newContainers.
+	kinds = []kind{kindRedis, kindZooKeeper, kindEtcd}
+
+	// allKinds are those that have an image.
+	allKinds = append(slices.Clone(kinds), kindPostgres)
+)
 
 // spec describes how to start one server, for all providers.
 type spec struct {

@@ -21,6 +21,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // needPublished keeps a test from publishing ports unless the user or the engine wants that; see the package's
@@ -28,13 +29,14 @@ import (
 func needPublished(t *testing.T) {
 	t.Helper()
 	needContainers(t)
-	if b, _ := sharedBed(t); !b.Published() {
+	if !mainBed.open(t).Published() {
 		t.Skip("needs " + networkVar + "=published")
 	}
 }
 
 // The network "none" gives a container another loopback interface, as Docker Desktop does.
 func TestContainersPublishPortsIfTheyMust(t *testing.T) {
+	tier.Slow(t)
 	needPublished(t)
 	t.Setenv("XDG_CACHE_HOME", t.TempDir()) // no failure is on record there
 	t.Setenv(networkVar, "")
@@ -142,6 +144,7 @@ func TestContainersWithPublishedPortsEndWithProgram(t *testing.T) {
 
 // Whatever listens on all addresses of this machine also accepts connections at 127.0.0.2.
 func TestContainersAndProcessesStayOnLoopback(t *testing.T) {
+	tier.Slow(t)
 	NeedsLinux(t, "it dials 127.0.0.2")
 	t.Parallel()
 	for name, start := range map[string]func(context.Context, *Bed, options) (*group, error){
@@ -149,7 +152,7 @@ func TestContainersAndProcessesStayOnLoopback(t *testing.T) {
 		"zookeeper 3":   func(ctx context.Context, b *Bed, o options) (*group, error) { return b.zooKeeper(ctx, 3, o) },
 		"etcd 3":        func(ctx context.Context, b *Bed, o options) (*group, error) { return b.etcd(ctx, 3, o) },
 	} {
-		for _, port := range serve(t, name, nil, start).ports {
+		for _, port := range mainBed.serve(t, name, nil, start).ports {
 			if conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.2:", port)); err == nil {
 				conn.Close()
 				t.Errorf("%s: port %d is open on other addresses than 127.0.0.1", name, port)

@@ -14,6 +14,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestMain(m *testing.M) { testbed.Main(m) }
@@ -181,6 +182,7 @@ func TestRedisFaults(t *testing.T) {
 }
 
 func TestZooKeeperRestart(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := testbed.ZooKeeper(t, 1, testbed.Own())
 	s, path := c.Servers()[0], "/kept"
@@ -200,6 +202,7 @@ func TestZooKeeperRestart(t *testing.T) {
 }
 
 func TestEtcdRestart(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := testbed.Etcd(t, 1, testbed.Own())
 	s := c.Servers()[0]

@@ -20,13 +20,30 @@ import (
 	"go.uber.org/goleak"
 )
 
-// shared contains the Bed and the servers that all tests of this binary share.
+// shared contains the servers that all tests of this binary share.
 var shared struct {
-	mu     sync.Mutex
-	bed    *Bed
-	err    error
-	local  *Bed // see serveLocal
-	groups map[string]*sharedGroup
+	mu     sync.Mutex // also guards each lazyBed
+	groups map[groupKey]*sharedGroup
+}
+
+// A lazyBed is a Bed of this binary that the first test to need it opens.
+type lazyBed struct {
+	cfg Config
+	bed *Bed
+	err error
+}
+
+var (
+	mainBed = &lazyBed{}
+	// postgresBed chooses its provider separately, so that the other servers do not depend on PostgreSQL's image.
+	postgresBed = &lazyBed{cfg: Config{PostgresImage: true}}
+	// processBed is for servers that never run in a container. It pulls no images.
+	processBed = &lazyBed{cfg: localConfig}
+)
+
+type groupKey struct {
+	bed           *Bed
+	what, options string
 }
 
 type sharedGroup struct {
@@ -44,7 +61,7 @@ func Redis(t testing.TB, opts ...Option) *Server {
 // RedisNodes returns n independent Redis servers for the test.
 func RedisNodes(t testing.TB, n int, opts ...Option) []*Server {
 	t.Helper()
-	return serve(t, fmt.Sprintf("redis nodes=%d", n), opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
+	return mainBed.serve(t, fmt.Sprintf("redis nodes=%d", n), opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
 		return b.redisNodes(ctx, n, o)
 	}).servers
 }
@@ -52,7 +69,7 @@ func RedisNodes(t testing.TB, n int, opts ...Option) []*Server {
 // RedisPair returns a Redis server and its replica for the test.
 func RedisPair(t testing.TB, opts ...Option) (primary, replica *Server) {
 	t.Helper()
-	g := serve(t, "redis pair", opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
+	g := mainBed.serve(t, "redis pair", opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
 		o.process = o.process || b.Published() // for the replica's Link
 		return b.redisPair(ctx, o)
 	})
@@ -63,7 +80,7 @@ func RedisPair(t testing.TB, opts ...Option) (primary, replica *Server) {
 // implies [Own] and [Process].
 func RedisSentinel(t testing.TB, opts ...Option) *SentinelSet {
 	t.Helper()
-	g := serve(t, "redis sentinel", append([]Option{Own()}, opts...), func(ctx context.Context, b *Bed, o options) (*group, error) {
+	g := mainBed.serve(t, "redis sentinel", append([]Option{Own()}, opts...), func(ctx context.Context, b *Bed, o options) (*group, error) {
 		return b.redisSentinel(ctx, o)
 	})
 	s := &SentinelSet{servers: g.servers[:sentinelServers], sentinels: g.servers[sentinelServers:]}
@@ -78,7 +95,7 @@ func RedisCluster(t testing.TB, replicasPerPrimary int, opts ...Option) *ShardSe
 	if replicasPerPrimary != 0 && replicasPerPrimary != 1 {
 		t.Fatalf("testbed: replicasPerPrimary is %d; it must be 0 or 1", replicasPerPrimary)
 	}
-	g := serve(t, "redis cluster", append([]Option{Own()}, opts...), func(ctx context.Context, b *Bed, o options) (*group, error) {
+	g := mainBed.serve(t, "redis cluster", append([]Option{Own()}, opts...), func(ctx context.Context, b *Bed, o options) (*group, error) {
 		return b.redisCluster(ctx, replicasPerPrimary, o)
 	})
 	c := &ShardSet{servers: g.servers}
@@ -90,7 +107,7 @@ func RedisCluster(t testing.TB, replicasPerPrimary int, opts ...Option) *ShardSe
 // ZooKeeper returns one ZooKeeper server (n = 1) or an ensemble of n for the test.
 func ZooKeeper(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
-	return serve(t, fmt.Sprintf("zookeeper %d", n), opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
+	return mainBed.serve(t, fmt.Sprintf("zookeeper %d", n), opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
 		g, err := b.zooKeeper(ctx, n, b.keepProxies(n, o))
 		if err == nil && o.zones {
 			for _, p := range g.cluster.links {
@@ -104,7 +121,7 @@ func ZooKeeper(t testing.TB, n int, opts ...Option) *Cluster {
 // Etcd returns one etcd server (n = 1) or a cluster of n for the test.
 func Etcd(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
-	return serve(t, fmt.Sprintf("etcd %d", n), opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
+	return mainBed.serve(t, fmt.Sprintf("etcd %d", n), opts, func(ctx context.Context, b *Bed, o options) (*group, error) {
 		return b.etcd(ctx, n, b.keepProxies(n, o))
 	}).cluster
 }
@@ -148,43 +165,24 @@ var errShort = errors.New("testbed: no servers under go test -short; call testbe
 // inShortTest is like testing.Short, but does not panic outside of a test.
 func inShortTest() bool { return testing.Testing() && flag.Parsed() && testing.Short() }
 
-// sharedBed returns the shared Bed. The first call opens it.
-func sharedBed(t testing.TB) (*Bed, error) {
+// open returns the Bed, or ends the test.
+func (l *lazyBed) open(t testing.TB) *Bed {
 	t.Helper()
 	SkipIfShort(t)
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
-	if shared.bed == nil && shared.err == nil {
-		shared.bed, shared.err = Open(context.Background(), Config{})
+	if l.bed == nil && l.err == nil {
+		l.bed, l.err = Open(context.Background(), l.cfg)
 	}
-	return shared.bed, shared.err
+	if l.err != nil {
+		giveUp(t, l.err)
+	}
+	return l.bed
 }
 
-func serve(t testing.TB, what string, opts []Option, start func(context.Context, *Bed, options) (*group, error)) *group {
+func (l *lazyBed) serve(t testing.TB, what string, opts []Option, start func(context.Context, *Bed, options) (*group, error)) *group {
 	t.Helper()
-	b, err := sharedBed(t)
-	if err != nil {
-		giveUp(t, err)
-	}
-	return serveOn(t, b, what, opts, start)
-}
-
-// serveLocal is like serve, for one server that is always a local process. It avoids the shared
-// Bed, whose provider may pull the images of all other servers.
-func serveLocal(t testing.TB, what string, opts []Option, start func(context.Context, *Bed, options) (*group, error)) *Server {
-	t.Helper()
-	SkipIfShort(t)
-	var err error
-	shared.mu.Lock()
-	if shared.local == nil {
-		shared.local, err = openLocal(context.Background())
-	}
-	b := shared.local
-	shared.mu.Unlock()
-	if err != nil {
-		giveUp(t, err)
-	}
-	return serveOn(t, b, what, opts, start).servers[0]
+	return serveOn(t, l.open(t), what, opts, start)
 }
 
 func serveOn(t testing.TB, b *Bed, what string, opts []Option, start func(context.Context, *Bed, options) (*group, error)) *group {
@@ -218,10 +216,10 @@ func serveOn(t testing.TB, b *Bed, what string, opts []Option, start func(contex
 	if b.name == "processes" {
 		o.process = false // it changes nothing, so tests with and without it can share their servers
 	}
-	key := what + " " + o.key()
+	key := groupKey{b, what, o.key()}
 	shared.mu.Lock()
 	if shared.groups == nil {
-		shared.groups = make(map[string]*sharedGroup)
+		shared.groups = make(map[groupKey]*sharedGroup)
 	}
 	sg := shared.groups[key]
 	if sg == nil {
@@ -338,9 +336,9 @@ func closeShared() error {
 	shared.mu.Lock()
 	defer shared.mu.Unlock()
 	var errs []error
-	for _, b := range []*Bed{shared.bed, shared.local} {
-		if b != nil {
-			errs = append(errs, b.Close())
+	for _, l := range []*lazyBed{mainBed, postgresBed, processBed} {
+		if l.bed != nil {
+			errs = append(errs, l.bed.Close())
 		}
 	}
 	return errors.Join(errs...)

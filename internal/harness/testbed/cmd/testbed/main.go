@@ -3,6 +3,8 @@
 //	testbed etcd      build etcd if necessary, and print its path
 //	testbed images    build the missing container images, or all if REBUILD=1 is set
 //	testbed provider  print the provider that would run the servers, after building its images
+//	testbed provider postgres
+//	                  the same, but containers also need the image of PostgreSQL
 //	testbed check     start one server of each kind, and report missing programs
 //
 // The Makefile runs it in the root of the repository. A build installs debootstrap if it needs it.
@@ -15,6 +17,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -24,12 +27,9 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if len(os.Args) != 2 {
-		usage()
-	}
 	cfg := testbed.Config{BuildImages: true, PrepareBase: installDebootstrap}
 	var err error
-	switch os.Args[1] {
+	switch command := strings.Join(os.Args[1:], " "); command {
 	case "etcd":
 		var path string
 		if path, err = testbed.EtcdBinary(ctx, os.Stderr); err == nil {
@@ -37,7 +37,8 @@ func main() {
 		}
 	case "images":
 		err = testbed.BuildImages(ctx, cfg, os.Getenv("REBUILD") == "1")
-	case "provider":
+	case "provider", "provider postgres":
+		cfg.PostgresImage = command == "provider postgres"
 		var b *testbed.Bed
 		if b, err = testbed.Open(ctx, cfg); err == nil {
 			fmt.Println(b.Provider())
@@ -55,7 +56,7 @@ func main() {
 }
 
 func usage() {
-	fmt.Fprintln(os.Stderr, "usage: testbed etcd|images|provider|check")
+	fmt.Fprintln(os.Stderr, "usage: testbed etcd|images|provider [postgres]|check")
 	os.Exit(2)
 }
 
