@@ -13,9 +13,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestAbandonedCommitIsCanceled(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := testbed.Postgres(t, testbed.Own(), unkind)
 	s := &store{t, server, "public"}

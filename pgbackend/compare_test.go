@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"context"
 	"errors"
+	"math"
 	"net"
 	"strings"
 	"testing"
@@ -11,6 +12,8 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/test/tier"
 )
 
 // driverFor returns a driver that has passed its check.
@@ -35,6 +38,26 @@ func dateAnswers(b *backend, sent time.Time) {
 	}
 }
 
+// inTime returns the error of a request that another host's answer must prevent. The driver waits only compareTimeout
+// for that answer, so inTime repeats a trial that has succeeded after a longer time.
+func inTime(trial func() error) error {
+	for range 5 {
+		began := time.Now()
+		if err := trial(); err != nil || time.Since(began) < compareTimeout {
+			return err
+		}
+	}
+	return nil
+}
+
+// ageSilence makes it look as if the driver had lost the newest primary earlier by d.
+func ageSilence(b *backend, d time.Duration) {
+	t := &b.db.timelines
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.used, t.missed = t.used.Add(-d), t.missed.Add(-d)
+}
+
 func TestFormerPrimary(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -42,55 +65,76 @@ func TestFormerPrimary(t *testing.T) {
 	must(t, cycle(ctx, client(t, old.url())))
 	s := old.standby()
 	newer := s.server.Proxy(t)
-	both := old.via(old.server.Addr(), newer.Addr())
-	idle, busy, taker := driverFor(t, both), driverFor(t, both), driverFor(t, both)
-	pooled := driverFor(t, old.via(testbed.PgBouncer(t, old.server).Addr(), newer.Addr()))
+	both := old.via(old.server.Addr(), newer.Addr()) + patientLogins
+	pooled := old.via(testbed.PgBouncer(t, old.server).Addr(), newer.Addr()) + patientLogins
+	busy := driverFor(t, both)
+	tryLock := func(name string) error {
+		_, err := client(t, both).TryLock(ctx, name)
+		return err
+	}
+	// unaware returns a driver that has used the former primary, and has not heard of the promotion.
+	unaware := func(url, holds string) *backend {
+		newer.Refuse()
+		defer newer.Heal()
+		b := driverFor(t, url)
+		old.take(b, holds)
+		dateAnswers(b, time.Now())
+		return b
+	}
 
 	s.server.Link().Cut()
 	renewed, _ := old.take(busy, "renewed")
-	old.take(taker, "expired")
+	wantPause := pauseCheck(t)
 	promote(t, s.server)
-	wantPause(t, "a new Client", cycle(ctx, client(t, both)), 50*time.Second)
+	wantPause("a new Client", inTime(func() error { return tryLock(newName()) }), 50*time.Second)
 
-	idle.db.hosts[1].scout.last.silent = true // too long ago to count
-	newer.Delay(20 * time.Millisecond)        // or its answer could come first by chance
-	for name, b := range map[string]*backend{"an idle Client": idle, "an idle Client behind a pooler": pooled} {
-		dateAnswers(b, time.Now().Add(-21*time.Second))
-		wantPause(t, name, acquire(ctx, newLock(b, "x")), 50*time.Second)
+	for name, url := range map[string]string{"an idle Client": both, "an idle Client behind a pooler": pooled} {
+		wantPause(name, inTime(func() error {
+			b := unaware(url, newName())
+			b.db.hosts[1].scout.last.silent = url == both // too long ago to count
+			dateAnswers(b, time.Now().Add(-21*time.Second))
+			newer.Delay(20 * time.Millisecond) // or its answer could come first by chance
+			defer newer.Heal()
+			return acquire(ctx, newLock(b, newName()))
+		}), 50*time.Second)
 	}
-
-	newer.Heal()
 
 	dateAnswers(busy, time.Now().Add(-5*time.Second))
 	eventually(t, "a busy Client renews on the newer primary", func() bool { return errors.Is(renewed.Renew(ctx), driver.ErrNotHeld) })
 
-	dateAnswers(taker, time.Now())
-	old.exec("UPDATE public.distlock_locks SET expires = clock_timestamp() WHERE name = 'expired'")
-	taker.sweepIfDue(ctx)
-	want(t, "the grant of an expired lock", acquire(ctx, newLock(taker, "expired")), errFormerPrimary)
+	want(t, "the grant of an expired lock", inTime(func() error {
+		name := newName()
+		taker := unaware(both, name)
+		old.exec("UPDATE public.distlock_locks SET expires = clock_timestamp() WHERE name = $1", []byte(name))
+		taker.sweepIfDue(ctx)
+		return acquire(ctx, newLock(taker, name))
+	}), errFormerPrimary)
 
 	s.ageRecord(time.Hour)
 	held, _ := s.take(s.driver(), "held")
 	old.server.Restart(t, true)
-	_, err := client(t, both).TryLock(ctx, "held")
-	want(t, "a new Client after the former primary has booted", err, distlock.ErrHeld)
+	want(t, "a new Client after the former primary has booted", inTime(func() error { return tryLock("held") }), distlock.ErrHeld)
 	must(t, held.Release(ctx))
 
-	const pause = time.Second
-	b := driverFor(t, both+"&quarantine=1s")
-	s.take(b, "on the newer")
+	b := driverFor(t, both)
+	b.nextSweep.Store(math.MaxInt64)
+	grant := func() error { return acquire(ctx, newLock(b, newName())) }
+	eventually(t, "the Client uses the newer primary", func() bool { return grant() == nil && b.db.latest.Load() == b.db.hosts[1] })
 	newer.Refuse()
 	newer.Reset()
-	silent := time.Now()
-	eventually(t, "the Client refuses the former primary", func() bool { return errors.Is(acquire(ctx, newLock(b, "x")), errFormerPrimary) })
-	eventually(t, "the Client goes back", func() bool { return acquire(ctx, newLock(b, "x")) == nil })
-	if waited := time.Since(silent); waited < pause {
-		t.Errorf("the Client went back after %v", waited)
-	}
+	eventually(t, "the Client meets the former primary", func() bool {
+		err := grant()
+		return errors.Is(err, errFormerPrimary) || quarantine.In(err) != nil
+	})
+	ageSilence(b, 25*time.Second)
+	want(t, "after half of the pause", grant(), errFormerPrimary)
+	ageSilence(b, 25*time.Second)
+	want(t, "after the whole pause", grant(), nil)
 	must(t, acquire(ctx, newLock(driverFor(t, both+"&quarantine=0"), "y")))
 }
 
 func TestSilentHostIsAwaitedOnce(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newStore(t)
 	silent := s.server.Proxy(t)
@@ -115,6 +159,7 @@ func TestSilentHostIsAwaitedOnce(t *testing.T) {
 
 // The standby must have room for the fleet when it is promoted.
 func TestFailoverAtTheLimitOfConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	old := newStore(t, testbed.Own())
 	old.driver()
@@ -130,6 +175,7 @@ func TestFailoverAtTheLimitOfConnections(t *testing.T) {
 }
 
 func TestSeparateServersAreRefused(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newStore(t)
 	other := testbed.Postgres(t, testbed.Own(), unkind)

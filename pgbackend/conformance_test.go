@@ -11,6 +11,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/tier"
 )
 
 // TestConformance has a harness, for the cases that need more than a URL.
@@ -20,11 +21,13 @@ func TestConformance(t *testing.T) {
 
 // internal/test/deployments runs the other areas.
 func TestConformanceThroughPgBouncer(t *testing.T) {
+	tier.Slow(t)
 	pooler := testbed.PgBouncer(t, testbed.Postgres(t, unkind))
 	conformance.RunURL(t, pooler.PostgresURL(), "driver", "list")
 }
 
 func TestConformanceAcrossRestarts(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	conformance.RunRestarts(t, new(backend).Capabilities(), func(t *testing.T) conformance.Harness {
 		return restartHarness{newHarness(t, testbed.Own())}

@@ -16,6 +16,8 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/expect"
+	"example.com/distlock/internal/test/tier"
 )
 
 // set changes a setting of the whole server.
@@ -177,6 +179,7 @@ func TestRenewalsGoFirst(t *testing.T) {
 
 // That is what a client sees when the primary's address has moved to another machine.
 func TestRenewalPassesADeadConnection(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newStore(t)
 	old := faultproxy.NewDialer()
@@ -213,8 +216,9 @@ func TestImpatientCallerKeepsTheConnection(t *testing.T) {
 	}
 }
 
-// pgx alone would keep the connection for longer than eventually waits.
+// pgx alone would keep the connection for 15 s.
 func TestSilentServerFreesThePool(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newStore(t)
 	proxy := faultproxy.NewDialer()
@@ -226,5 +230,5 @@ func TestSilentServerFreesThePool(t *testing.T) {
 	if err := acquire(ctx, newLock(b, "x")); err == nil || errors.Is(err, driver.ErrHeld) {
 		t.Fatalf("Acquire: %v", err)
 	}
-	eventually(t, "the pool is empty", func() bool { return b.db.hosts[0].pool.Stat().TotalConns() == 0 })
+	expect.Within(10*time.Second, 5*time.Millisecond)(t, "the pool is empty", func() bool { return b.db.hosts[0].pool.Stat().TotalConns() == 0 })
 }

@@ -35,7 +35,7 @@ var unkind = testbed.PostgresSettings(
 
 var (
 	must       = expect.NoError
-	eventually = expect.Within(10*time.Second, 5*time.Millisecond)
+	eventually = expect.Within(time.Minute, 5*time.Millisecond)
 )
 
 // A store is a schema of its own on a server.

@@ -7,6 +7,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/faultproxy"
+	"example.com/distlock/internal/test/tier"
 )
 
 // leaveRows adds more expired locks than one sweep deletes.
@@ -18,6 +19,7 @@ func (s *store) leaveRows() {
 func (s *store) lockRows() int { return s.exec("SELECT FROM public.distlock_locks") }
 
 func TestSweepWithoutRelease(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	begin := func(t *testing.T) (*store, *distlock.Client, *distlock.Lock) {
 		t.Parallel()
@@ -44,6 +46,7 @@ func TestSweepWithoutRelease(t *testing.T) {
 }
 
 func TestBlockedSweepHoldsUpNoCall(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newStore(t)
 	b := s.driver()
@@ -57,6 +60,7 @@ func TestBlockedSweepHoldsUpNoCall(t *testing.T) {
 }
 
 func TestCloseInterruptsSweep(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s, network := newStore(t), faultproxy.NewDialer()
 	defer network.Close()

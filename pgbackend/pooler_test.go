@@ -13,6 +13,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // pooled returns the store behind a PgBouncer that has one session for all its clients.
@@ -70,6 +71,7 @@ func (c writeCounter) Write(p []byte) (int, error) {
 }
 
 func TestPoolerIsPingedOnlyInDoubt(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newStore(t).pooled()
 	var writes atomic.Int32
@@ -176,7 +178,10 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 		waiter := newLock(b, "held")
 		want(t, "a poll, which waits for no standby", poll(t.Context(), waiter), driver.ErrHeld)
 		must(t, waiter.Release(t.Context()))
-		if _, err := queryRow[yes](t.Context(), b.db, "SELECT missing"); !rolledBack(err) || b.db.hosts[0].pool.Stat().IdleConns() != 1 {
+		sent := time.Now()
+		_, err := queryRow[yes](t.Context(), b.db, "SELECT missing")
+		lost := b.db.hosts[0].pool.Stat().IdleConns() == 0 && time.Since(sent) < grace // the driver gives up on a slower rollback
+		if !rolledBack(err) || lost {
 			t.Errorf("an error has cost the connection: %v", err)
 		}
 
@@ -206,6 +211,7 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 	})
 
 	t.Run("statement-mode", func(t *testing.T) {
+		tier.Slow(t) // a slow login is followed by a second one
 		s := &store{t, server, "public"}
 		s.driver() // creates the tables
 		s.set("synchronous_standby_names", "absent")

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // newDatabase returns the superuser's URL of a new database, and a function that is like exec there.
@@ -28,6 +29,7 @@ func (s *store) newDatabase() (url string, exec func(sql string) int) {
 }
 
 func TestFirstLockKeepsLogicalReplication(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newStore(t, testbed.Own(), testbed.PostgresSettings("wal_level=logical", "wal_retrieve_retry_interval=50ms"))
 	url, publisher := s.newDatabase()

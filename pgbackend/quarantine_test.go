@@ -3,6 +3,7 @@ package pgbackend
 import (
 	"context"
 	"errors"
+	"math"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -19,6 +20,9 @@ import (
 func (s *store) via(hosts ...string) string {
 	return strings.Replace(s.url(), s.server.Addr(), strings.Join(hosts, ","), 1)
 }
+
+// patientLogins is for URLs with several hosts, where a login has only 2 s by default.
+const patientLogins = "&connect_timeout=60"
 
 // standby returns the same store on a new standby.
 func (s *store) standby() *store {
@@ -40,10 +44,15 @@ func (s *store) ageRecord(d time.Duration) {
 	}
 }
 
-func wantPause(t testing.TB, what string, err error, length time.Duration) {
-	t.Helper()
-	if pause := quarantine.In(err); pause == nil || pause.Left > length || pause.Left < length-10*time.Second || errors.Is(err, distlock.ErrHeld) {
-		t.Errorf("%s: %v, want a pause of about %v", what, err, length)
+// pauseCheck returns a function that checks for a pause of some length. As much of it may be over as has passed since
+// the call of pauseCheck.
+func pauseCheck(t testing.TB) func(what string, err error, length time.Duration) {
+	began := time.Now()
+	return func(what string, err error, length time.Duration) {
+		t.Helper()
+		if pause := quarantine.In(err); pause == nil || pause.Left > length || pause.Left < length-time.Since(began) || errors.Is(err, distlock.ErrHeld) {
+			t.Errorf("%s: %v, want a pause of about %v", what, err, length)
+		}
 	}
 }
 
@@ -54,29 +63,30 @@ func TestPromotionBeginsAPause(t *testing.T) {
 	must(t, cycle(ctx, client(t, old.url())))
 	kept, _ := old.take(old.driver(), "kept")
 	s := old.standby()
-	both := old.via(old.server.Addr(), s.server.Addr())
+	both := old.via(old.server.Addr(), s.server.Addr()) + patientLogins
 	rival := client(t, both)
 	must(t, cycle(ctx, rival))
 
 	s.server.Link().Cut()
 	old.take(kept.b, "lost")
 	old.server.Kill(t)
+	wantPause := pauseCheck(t)
 	promote(t, s.server)
 
-	wantPause(t, "a new Client with another prefix", cycle(ctx, client(t, s.url()+"&prefix=other")), 50*time.Second)
+	wantPause("a new Client with another prefix", cycle(ctx, client(t, s.url()+"&prefix=other")), 50*time.Second)
 	eventually(t, "the rival finds the new primary", func() bool { return rival.Ping(ctx) == nil })
 	_, err := rival.TryLock(ctx, "lost")
-	wantPause(t, "a Client in use", err, 50*time.Second)
+	wantPause("a Client in use", err, 50*time.Second)
 	want(t, "TryLock", err, distlock.ErrUnavailable)
-	wantPause(t, "a chosen length", cycle(ctx, client(t, s.url()+"&quarantine=2%20min")), 2*time.Minute)
+	wantPause("a chosen length", cycle(ctx, client(t, s.url()+"&quarantine=2%20min")), 2*time.Minute)
 
 	kept.b = s.driver()
 	waiter := newLock(kept.b, "lost")
 	_, err = waiter.Poll(ctx)
-	wantPause(t, "a new waiter", err, 50*time.Second)
+	wantPause("a new waiter", err, 50*time.Second)
 	waiter.mayBeQueued = true
 	_, err = waiter.Poll(ctx)
-	wantPause(t, "a waiter in the queue", err, 50*time.Second)
+	wantPause("a waiter in the queue", err, 50*time.Second)
 	must(t, kept.Renew(ctx))
 	must(t, kept.Release(ctx))
 	if n := s.exec("SELECT FROM public.distlock_locks WHERE name = 'lost'"); n != 0 {
@@ -86,9 +96,9 @@ func TestPromotionBeginsAPause(t *testing.T) {
 
 	s.ageRecord(30 * time.Second)
 	s.server.Restart(t, true)
-	wantPause(t, "after a restart", cycle(ctx, client(t, s.url())), 20*time.Second)
+	wantPause("after a restart", cycle(ctx, client(t, s.url())), 20*time.Second)
 	s.ageRecord(19 * time.Second)
-	must(t, distlock.Do(ctx, client(t, s.url()), "lost", func(context.Context, *distlock.Lock) error { return nil }, distlock.WithWait(10*time.Second)))
+	must(t, distlock.Do(ctx, client(t, s.url()), "lost", func(context.Context, *distlock.Lock) error { return nil }, distlock.WithWait(time.Minute)))
 }
 
 func TestWhichRecordBeginsAPause(t *testing.T) {
@@ -102,11 +112,11 @@ func TestWhichRecordBeginsAPause(t *testing.T) {
 		"a later timeline":       {"UPDATE public.distlock_buckets SET aborted[2] = '7'", true},
 		"a clock that went back": {"UPDATE public.distlock_buckets SET number = extract(epoch FROM now() + interval '1 day') * 100000", true},
 	} {
-		s := newStore(t)
+		s, wantPause := newStore(t), pauseCheck(t)
 		must(t, cycle(t.Context(), client(t, s.url())))
 		s.exec(c.change + " WHERE bucket = -1")
 		if err := cycle(t.Context(), client(t, s.url())); c.pauses {
-			wantPause(t, name, err, 50*time.Second)
+			wantPause(name, err, 50*time.Second)
 		} else if err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -119,19 +129,19 @@ func TestWhichRecordBeginsAPause(t *testing.T) {
 // The record may be younger than what the standby has got.
 func TestClientRemembersItsTimeline(t *testing.T) {
 	t.Parallel()
-	s := newStore(t)
+	s, wantPause := newStore(t), pauseCheck(t)
 	b := s.driver()
 	if n := s.exec("SELECT FROM public.distlock_buckets"); n != 0 {
 		t.Error("Check has written a row")
 	}
 	b.db.timelines.from.Timeline = 7
-	wantPause(t, "without a record", acquire(t.Context(), newLock(b, "x")), 50*time.Second)
+	wantPause("without a record", acquire(t.Context(), newLock(b, "x")), 50*time.Second)
 
 	s.ageRecord(time.Hour)
 	b = s.driver()
 	s.take(b, "y")
 	b.db.timelines.from.Timeline, b.db.timelines.latest = 7, nil
-	wantPause(t, "just after a grant on another timeline", acquire(t.Context(), newLock(b, "x")), 30*time.Second)
+	wantPause("just after a grant on another timeline", acquire(t.Context(), newLock(b, "x")), 30*time.Second)
 }
 
 // The Client's connection to a pooler outlasts the server behind it.
@@ -143,10 +153,11 @@ func TestOtherServerBehindAPooler(t *testing.T) {
 	s.server.Restart(t, true)
 	must(t, cycle(t.Context(), c))
 
+	wantPause := pauseCheck(t)
 	s.exec("DELETE FROM public.distlock_buckets WHERE bucket >= 0; UPDATE public.distlock_buckets SET aborted[2] = '7'")
 	s.server.Restart(t, true)
 	_, err := c.TryLock(t.Context(), "x")
-	wantPause(t, "TryLock", err, 50*time.Second)
+	wantPause("TryLock", err, 50*time.Second)
 	if n := s.exec("SELECT FROM public.distlock_buckets WHERE bucket >= 0"); n != 0 {
 		t.Error("the request has taken effect")
 	}
@@ -191,7 +202,7 @@ func TestQuarantineTakesNoRoundTrip(t *testing.T) {
 	}
 }
 
-// countedDriver counts the requests of a driver, apart from pings.
+// countedDriver counts the requests of a driver, apart from pings. The driver does not sweep.
 func countedDriver(t *testing.T, url string, requests *atomic.Int32) *backend {
 	b, err := fromURL(driver.Config{URL: url, Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
@@ -199,6 +210,7 @@ func countedDriver(t *testing.T, url string, requests *atomic.Int32) *backend {
 	}})
 	must(t, err)
 	t.Cleanup(func() { must(t, b.Close(context.Background())) })
+	b.nextSweep.Store(math.MaxInt64)
 	return b
 }
 

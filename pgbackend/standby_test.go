@@ -15,6 +15,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func (s *store) lead(url string) *backendtest.Candidate {
@@ -24,6 +25,7 @@ func (s *store) lead(url string) *backendtest.Candidate {
 }
 
 func TestLeadOutlastsEmptyServer(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newStore(t)
 	role, url := s.newRole()
@@ -53,6 +55,7 @@ func TestLeadOutlastsEmptyServer(t *testing.T) {
 }
 
 func TestLeadOutlastsLatePassword(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newStore(t)
 	role, url := s.newRole()

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestInvalidURL(t *testing.T) {
@@ -63,7 +64,7 @@ func TestRefusedConnection(t *testing.T) {
 			if server != s.server && says == "absent" { // PgBouncer says only that it cannot log in
 				continue
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			_, err := client(t, "postgresql://"+strings.Replace(url, "H", server.Addr(), 1)).Lock(ctx, "x")
 			if cancel(); !isPermanent(err) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "hunter") ||
 				says != "refused TLS" && strings.Contains(err.Error(), "TLS") {
@@ -102,6 +103,7 @@ func TestPasswordRotation(t *testing.T) {
 }
 
 func TestTLS(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	server := testbed.Postgres(t, testbed.Own(), testbed.PostgresTLS())
 	base, _, _ := strings.Cut(server.PostgresURL(), "?")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -105,24 +106,31 @@ func TestPlacesOfEarlierPeriods(t *testing.T) {
 	want(t, "behind a place that is too old to be read", poll(ctx, waiters[1]), nil)
 }
 
-// A distantConn delays each request.
-type distantConn struct{ net.Conn }
+// A distantConn delays each request while distant is set.
+type distantConn struct {
+	net.Conn
+	distant *atomic.Bool
+}
 
 const distance = 50 * time.Millisecond
 
 func (c distantConn) Write(p []byte) (int, error) {
-	time.Sleep(distance)
+	if c.distant.Load() {
+		time.Sleep(distance)
+	}
 	return c.Conn.Write(p)
 }
 
 func TestDistanceAddsNoPause(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
+	var distant atomic.Bool
 	b := s.driverWith(func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		return distantConn{conn}, err
+		return distantConn{conn, &distant}, err
 	})
 	s.take(b, "x")
+	distant.Store(true)
 	err := newLock(b, "x").stand(t.Context())
 	if held, ok := errors.AsType[*driver.HeldError](err); !ok || held.Remaining > distance {
 		t.Errorf("the first waiter has got %#v, want a short pause", err)
