@@ -75,6 +75,7 @@ func TestContainersLeaveSomeServersToProcesses(t *testing.T) {
 }
 
 func TestContainersForOwnServers(t *testing.T) {
+	tier.Slow(t)
 	needContainers(t)
 	for _, k := range kinds {
 		t.Setenv(images[k].variable, "")

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/test/tier"
 )
 
 // TestHelperProgram is not a test. Tests run this binary again with only this function,
@@ -66,6 +67,7 @@ func provider(t *testing.T) string {
 
 // The servers must stop when their program ends, even if it is killed.
 func TestServersStopWithProgram(t *testing.T) {
+	tier.Slow(t)
 	for _, sig := range []syscall.Signal{syscall.SIGKILL, syscall.SIGINT, syscall.SIGTERM} {
 		t.Run(sig.String(), func(t *testing.T) {
 			t.Parallel()
