@@ -3,7 +3,7 @@
 #
 #	unpack-server.sh trixie valkey 8.1 /absolute/path/of/the/target
 #
-# For redis, valkey, postgresql, pgbouncer and prometheus, the target is a script that runs the
+# For redis, valkey, postgresql and pgbouncer, the target is a script that runs the
 # server. For zookeeper, it is a directory, and the class path is target/lib/*:target/zookeeper.jar.
 #
 # It needs no root, installs nothing, and leaves the sources and package lists of this machine
@@ -109,11 +109,6 @@ unpack_pgbouncer() {
 	launcher usr/sbin/pgbouncer "PgBouncer $version."
 }
 
-unpack_prometheus() {
-	unpack prometheus
-	launcher usr/bin/prometheus "version $version."
-}
-
 # PostgreSQL's programs find each other and their data through the name under which they start.
 # So a script takes the place of each, and the target is a link to that of the server.
 unpack_postgresql() {
@@ -156,6 +151,6 @@ unpack_zookeeper() {
 
 case $name in
 redis | valkey) unpack_redis ;;
-pgbouncer | postgresql | prometheus | zookeeper) "unpack_$name" ;;
-*) fail "want redis, valkey, zookeeper, postgresql, pgbouncer or prometheus" ;;
+pgbouncer | postgresql | zookeeper) "unpack_$name" ;;
+*) fail "want redis, valkey, zookeeper, postgresql or pgbouncer" ;;
 esac
