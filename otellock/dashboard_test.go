@@ -9,10 +9,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"text/template"
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
+	"go.yaml.in/yaml/v3"
 
 	"example.com/distlock"
 )
@@ -57,9 +59,7 @@ var (
 	word     = regexp.MustCompile(`[a-z_]\w*`)
 	promql   = strings.Fields("and by histogram_quantile ignoring increase irate label_values last_over_time max max_over_time min_over_time on or rate sum time unless")
 
-	// A rule of alerts.yml, also one in a comment, has its keys in this order.
-	rule          = regexp.MustCompile(`(?s)^ (\w+)\n[ #]*expr:(.+?)\n(?: *for: \w+\n)?[ #]*labels:.+annotations:(.+summary:.+description:.+)`)
-	recording     = regexp.MustCompile(`- record: (\S+)\n *expr: (.+)`)
+	innermost     = regexp.MustCompile(`\([^(){}\[\]"]*\)|\{[^(){}\[\]"]*\}`)
 	templateLabel = regexp.MustCompile(`\$labels\.(\w+)`)
 	grouping      = regexp.MustCompile(`by \(([^)]*)\)`)
 )
@@ -103,38 +103,84 @@ func TestDashboardMatchesMetrics(t *testing.T) {
 	checkQueries(t, queries)
 }
 
-func TestAlertsMatchMetrics(t *testing.T) {
+// A rule has the keys that alerts.yml uses. Prometheus refuses a file with a key that it does not know.
+type rule struct {
+	Alert, Record, Expr string
+	For                 time.Duration
+	Labels              struct{ Severity string }
+	Annotations         struct{ Summary, Description string }
+}
+
+// readRules returns the rules of alerts.yml, with the template in its last comment.
+func readRules(t *testing.T) []rule {
 	text, err := os.ReadFile("alerts.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var queries []string
-	for _, alert := range strings.Split(string(text), "- alert:")[1:] {
-		parts := rule.FindStringSubmatch(alert)
-		if parts == nil {
-			t.Fatalf("want a name, expr, labels, and annotations with a summary and a description in:%s", alert)
+	const begin = "- alert:"
+	active, commented, found := strings.Cut(string(text), "# "+begin)
+	if !found {
+		t.Fatal("found no template")
+	}
+	var file struct {
+		Groups []struct {
+			Name     string
+			Interval time.Duration
+			Rules    []rule
 		}
-		name, query, annotations := parts[1], parts[2], parts[3]
-		for _, recorded := range recording.FindAllStringSubmatch(string(text), -1) {
-			query = strings.ReplaceAll(query, recorded[1], recorded[2])
+	}
+	decoder := yaml.NewDecoder(strings.NewReader(active + begin + strings.ReplaceAll(commented, "# ", "")))
+	decoder.KnownFields(true)
+	if err := decoder.Decode(&file); err != nil {
+		t.Fatal(err)
+	}
+	if len(file.Groups) != 1 || len(file.Groups[0].Rules) == 0 {
+		t.Fatalf("want one group of rules, got %+v", file.Groups)
+	}
+	return file.Groups[0].Rules
+}
+
+func TestAlertsMatchMetrics(t *testing.T) {
+	var queries []string
+	recorded := map[string]string{}
+	for _, r := range readRules(t) {
+		if r.Record != "" {
+			recorded[r.Record] = r.Expr
+			continue
+		}
+		if slices.Contains([]string{r.Alert, r.Expr, r.Labels.Severity, r.Annotations.Summary, r.Annotations.Description}, "") {
+			t.Errorf("want a name, a query, a severity, a summary and a description in %+v", r)
+		}
+		query, annotations := r.Expr, r.Annotations.Summary+r.Annotations.Description
+		for name, expr := range recorded {
+			query = strings.ReplaceAll(query, name, expr)
+		}
+		if _, err := template.New(r.Alert).Parse("{{ $labels := .Labels }}" + annotations); err != nil {
+			t.Error(err)
 		}
 		for _, label := range templateLabel.FindAllStringSubmatch(annotations, -1) {
 			for _, by := range grouping.FindAllStringSubmatch(query, -1) {
 				if !slices.Contains(word.FindAllString(by[1], -1), label[1]) {
-					t.Errorf("%s shows the label %s, which its query drops", name, label[1])
+					t.Errorf("%s shows the label %s, which its query drops", r.Alert, label[1])
 				}
 			}
 			query += " " + label[1] // so that checkQueries looks for it in the metrics of the query
 		}
 		queries = append(queries, query)
 	}
-	if len(queries) == 0 {
-		t.Fatal("found no rules")
-	}
 	checkQueries(t, queries)
 }
 
-// checkQueries checks that queries use only metrics and labels that a client really reports.
+// balanced reports whether all brackets and quotes of a query come in pairs. Strings must have been removed.
+func balanced(query string) bool {
+	for innermost.MatchString(query) {
+		query = innermost.ReplaceAllString(query, "")
+	}
+	return !strings.ContainsAny(query, `(){}[]"`)
+}
+
+// checkQueries checks that queries use only metrics and labels that a client really reports. Of their syntax, it
+// checks only the brackets and the names of functions.
 func checkQueries(t *testing.T, queries []string) {
 	bubble(t, nil, func(e *env) {
 		lock := e.lock(e.Context(), e.rival, "job")
@@ -147,6 +193,9 @@ func checkQueries(t *testing.T, queries []string) {
 		metrics := e.labels()
 		for _, query := range queries {
 			query = quoted.ReplaceAllString(query, "")
+			if !balanced(query) {
+				e.Errorf("unbalanced brackets or quotes in %s", query)
+			}
 			words, known := word.FindAllString(query, -1), slices.Clone(promql)
 			for _, w := range words {
 				if labels := metrics[w]; labels != nil {
