@@ -19,17 +19,20 @@ type finding struct {
 }
 
 const (
-	twoHolders    = "two holders at once"
-	disorder      = "tokens out of order"
-	lostUpdate    = "lost update"
-	overLimit     = "more holders than the limit"
-	tokenRepeated = "token repeated"
-	neverShared   = "sharers never overlapped"
-	takenAway     = "lock taken away before its deadline"
-	lateSignal    = "context outlived its deadline"
-	jobRepeated   = "job after its mark"
-	jobSkipped    = "job skipped without a mark"
-	gaveUp        = "call gave up"
+	twoHolders     = "two holders at once"
+	disorder       = "tokens out of order"
+	lostUpdate     = "lost update"
+	overLimit      = "more holders than the limit"
+	tokenRepeated  = "token repeated"
+	neverShared    = "sharers never overlapped"
+	takenAway      = "lock taken away before its deadline"
+	lateSignal     = "context outlived its deadline"
+	jobRepeated    = "job after its mark"
+	jobSkipped     = "job skipped without a mark"
+	periodMissed   = "period neither done nor reported"
+	periodNotRun   = "period done without a successful run"
+	periodRepeated = "period run after its mark"
+	gaveUp         = "call gave up"
 )
 
 func (f finding) String() string { return f.kind + ": " + f.detail }
@@ -46,7 +49,8 @@ type checker struct {
 func (h *history) check(ttl time.Duration) []finding {
 	c := &checker{history: h, ttl: ttl}
 	byName := h.byName()
-	for _, holds := range byName {
+	for name, holds := range byName {
+		c.periods(name, holds)
 		valid := validHolds(holds)
 		c.exclusion(valid)
 		c.tokens(valid)

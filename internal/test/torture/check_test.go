@@ -47,6 +47,30 @@ func voidsFor(name string, p Promises, from, until instant) entry {
 	return e
 }
 
+// ran returns a run of the period p, which takes from 100*p to 100*p+1.
+func ran(p period, changes ...func(*hold)) entry {
+	e := held(fmt.Sprint("run ", p), 2*int(p), instant(100*p), instant(100*p+1), changes...)
+	e.Hold.Period = p
+	return e
+}
+
+// again turns a run into the second one of its period, 50 later.
+func again(h *hold) {
+	h.ID += " again"
+	h.Token += 32
+	h.Called, h.From, h.Until = h.Called+50, h.From+50, h.Until+50
+}
+
+func frozen(h *hold) { h.Until = 0 }
+
+func done(p period) entry {
+	return entry{Outcome: &outcome{Name: "n", First: p, Last: p, Done: true, At: instant(100*p + 2)}}
+}
+
+func reported(job string, first, last period) entry {
+	return entry{Outcome: &outcome{Name: job, First: first, Last: last}}
+}
+
 func expired(overdue time.Duration) func(*hold) {
 	return func(h *hold) { h.Loss, h.Overdue = distlock.ReasonExpired.String(), overdue }
 }
@@ -61,6 +85,10 @@ func historyOf(entries []entry) *history {
 
 func TestCheck(t *testing.T) {
 	skipped, refused := entry{Skip: &skip{Name: "n", At: 50}}, entry{Refusal: &refusal{Called: 40, At: 50}}
+	// between adds that the periods 1 and 4 are done.
+	between := func(entries ...entry) []entry {
+		return append(entries, ran(4, finished), done(4), ran(1, finished), done(1))
+	}
 	for _, test := range []struct {
 		name        string
 		entries     []entry
@@ -128,6 +156,25 @@ func TestCheck(t *testing.T) {
 		{"skip after a job", []entry{held("a", 1, 1, 2, finished), skipped}, nil},
 		{"skip after a failed job", []entry{held("a", 1, 1, 2), skipped}, []string{jobSkipped}},
 		{"skip before the job", []entry{held("a", 1, 60, 61, marked), skipped}, []string{jobSkipped}},
+
+		{"periods done and reported", between(ran(2, finished), done(2), reported("n", 3, 3)), nil},
+		{"periods reported together", between(reported("n", 2, 3)), nil},
+		{"killed after the mark of a period", between(ran(2, finished), reported("n", 3, 3)), nil},
+		{"periods without a report", between(), []string{periodMissed, periodMissed}},
+		{"failed period without a report", between(reported("n", 2, 2), ran(3)), []string{periodMissed}},
+		{"period reported for another job", between(reported("other", 2, 2), reported("n", 3, 3)), []string{periodMissed}},
+		{"periods after the last mark", []entry{ran(1, finished), done(1), reported("n", 4, 4)}, nil},
+		{"no report after a loss of data", between(voidsFor("other", Data, 150, 160)), nil},
+		{"no report between losses of data", between(ran(2, finished), voids(Data, 0, 89), voids(Data, 403, 500)), []string{periodMissed}},
+		{"no report in another fault", between(ran(2, finished), voids(Tokens|Retries, 0, 500)), []string{periodMissed}},
+		{"failed period marked", []entry{ran(1), done(1), voids(Data|Exclusion, 0, 500)}, []string{periodNotRun}},
+		{"period again without a mark", []entry{ran(1, finished), ran(1, again)}, nil},
+		{"period again after its mark", []entry{ran(1, finished), done(1), ran(1, again)}, []string{periodRepeated}},
+		{"period again after a freeze", []entry{ran(1, finished), done(1), ran(1, again, frozen)}, nil},
+		{"period again after a lost mark", []entry{ran(1, finished), done(1), ran(1, again), voidsFor("n/1970-01-01T00:00:01Z", Data, 120, 130)}, nil},
+		{"period again without exclusion", []entry{ran(1, finished), done(1), ran(1, again), voidsFor("n", Exclusion, 80, 95)}, nil},
+		{"period again on another shard", []entry{ran(1, finished), done(1), ran(1, again), voidsFor("n", Data, 120, 130)}, []string{periodRepeated}},
+		{"period again long after a fault", []entry{ran(1, finished), done(1), ran(1, again), voids(Data|Exclusion, 0, 89)}, []string{periodRepeated}},
 
 		{"revoked", []entry{held("a", 1, 1, 2, revoked)}, []string{takenAway}},
 		{"revoked after a loss of data", []entry{held("a", 1, 1, 90, revoked), voids(Data, 5, 6)}, nil},

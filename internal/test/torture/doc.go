@@ -26,6 +26,9 @@
 // read-write lock and a semaphore, and calls DoAll. Each exclusive holder reads a fenced register, works, and
 // writes it, even up to a TTL after a loss.
 //
+// Each round also has a job of Repeat with a period of a second, whose replicas stop and start at random. Some of its
+// runs fail, and some take several periods.
+//
 // Except on ZooKeeper, the workers also compete for eight names whose locks they detach. Another worker then calls
 // Extend a few times, also around the lock's end and after it. It releases the lock with ForceUnlock, or lets it run
 // out. No lease or extension is longer than the TTL, so a quarantine must protect these locks like all others.
@@ -34,7 +37,7 @@
 //
 //  1. For six TTLs, overlapping faults hit the workers, their links and the servers. Half of them are shorter
 //     than the TTL, and half up to three times as long.
-//  2. All faults end. Each worker, each hot or shared name, DoAll, Once and Extend must make progress.
+//  2. All faults end. Each worker, each hot or shared name, DoAll, Once, Repeat and Extend must make progress.
 //  3. The workers cancel their calls. All calls must return, and no lock may be left.
 //
 // Steps 2 and 3 may each take two TTLs and 15 s. The quarantine comes on top, or a TTL on etcd, or a tick on
@@ -69,6 +72,9 @@
 // drops early, a call that gives up although it may wait, a register that is not linearizable, and sharers that
 // never overlap although they had time to. The order of waiters is left to the conformance suite.
 //
+// No period of Repeat may run after its mark, or be marked without a successful run. Between two marks, each period
+// must have a successful run, or be reported as skipped.
+//
 // A detached lock counts from its grant to the latest end that ValidUntil or a successful Extend has promised, or to
 // the call of ForceUnlock. So an Extend that succeeds with the token of an earlier holder shows as two holders.
 //
@@ -84,6 +90,7 @@
 //   - exclusion, if a primary is killed with quarantine=0; tokens then only for a late reply or a hand-off
 //   - marks, early drops and the finality of ForceUnlock, if a Redis loses data, or a former PostgreSQL primary
 //     still answers
+//   - the periods of Repeat, if marks or exclusion are void; a fault on any shard explains a period without a report
 //   - retries, if credentials are changed
 //
 // A failover that an overloaded machine has caused is no such fault, so it can fail the test.

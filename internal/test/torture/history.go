@@ -20,6 +20,7 @@ func (i instant) String() string { return fmt.Sprintf("%.6f", time.Duration(i).S
 type entry struct {
 	Hold    *hold    `json:",omitempty"`
 	Skip    *skip    `json:",omitempty"`
+	Outcome *outcome `json:",omitempty"`
 	Refusal *refusal `json:",omitempty"`
 	Fault   *fault   `json:",omitempty"`
 	Phase   *phase   `json:",omitempty"`
@@ -38,7 +39,7 @@ type phase struct {
 type hold struct {
 	ID     string
 	Worker string
-	Call   string // Lock, TryLock, DoAll, Once or Lead
+	Call   string // Lock, TryLock, DoAll, Once, Repeat or Lead
 	Name   string
 	Limit  int `json:",omitempty"` // of a sharer: that of WithLimit, or share.Unlimited for Shared
 	Token  distlock.Token
@@ -53,8 +54,9 @@ type hold struct {
 	Loss   string  `json:",omitempty"` // its distlock.Reason
 	Update *update `json:",omitempty"`
 
-	Finished bool `json:",omitempty"` // the job of Once has returned nil
-	Marked   bool `json:",omitempty"` // and so has Once
+	Finished bool   `json:",omitempty"` // the job of Once or Repeat has returned nil, under Repeat before its context ended
+	Marked   bool   `json:",omitempty"` // Once has returned nil too
+	Period   period `json:",omitempty"` // for which Repeat has called the job
 
 	// A detached lock passes to another worker, which writes the later versions. Extend keeps the token only if
 	// nobody has held the lock in between, so each success moves Until, even one that comes after it.
@@ -127,6 +129,22 @@ type skip struct {
 	At           instant
 }
 
+// A period of Repeat lasts a second, and is named by the Unix time of its start.
+type period int64
+
+func periodAt(t time.Time) period { return period(t.Unix()) }
+
+// String returns the end of the name of the period's mark.
+func (p period) String() string { return time.Unix(int64(p), 0).UTC().Format(time.RFC3339) }
+
+// An outcome is an event with which Repeat reports periods as done or as skipped.
+type outcome struct {
+	Worker, Name string // the name is that of the job
+	First, Last  period // they differ only for the skips after a long outage
+	Done         bool
+	At           instant
+}
+
 // A refusal is an error of a call that could still have waited.
 type refusal struct {
 	Worker, Name, Err string
@@ -184,6 +202,7 @@ func (p Promises) String() string {
 type history struct {
 	holds    map[string]*hold // by ID
 	skips    []*skip
+	outcomes []*outcome
 	refusals []*refusal
 	faults   []*fault
 	phases   []*phase
@@ -201,6 +220,8 @@ func (h *history) add(e entry) {
 		}
 	case e.Skip != nil:
 		h.skips = append(h.skips, e.Skip)
+	case e.Outcome != nil:
+		h.outcomes = append(h.outcomes, e.Outcome)
 	case e.Refusal != nil:
 		h.refusals = append(h.refusals, e.Refusal)
 	case e.Fault != nil:

@@ -23,6 +23,7 @@ type Report struct {
 	calls, losses, faults, explained, unexplained tally
 
 	shared, mostSharers tally // by mode
+	outcomes            tally // of Repeat
 }
 
 func (r *Report) addRound(deployment string, round int, recovery time.Duration) {
@@ -61,6 +62,13 @@ func (r *Report) add(h *history, findings []finding, elapsed time.Duration) {
 			r.marks++
 		}
 	}
+	for _, o := range h.outcomes {
+		if o.Done {
+			r.outcomes.add("done")
+		} else {
+			r.outcomes.add("skipped")
+		}
+	}
 	most := h.mostSharers()
 	for mode, n := range r.mostSharers {
 		most[mode] = max(most[mode], n)
@@ -85,6 +93,7 @@ func (r *Report) String() string {
   hand-offs    %d
   detached     %d extended, %d released
   jobs         %d marked, %d found done
+  periods      %v
   losses       %v
   loss signal  at most %v of running time after the deadline
   fence        %d updates refused
@@ -93,7 +102,7 @@ func (r *Report) String() string {
   explained    %v
   unexplained  %v
 `, r.runs, r.rounds, r.elapsed.Round(time.Second), r.calls, r.shared, cmp.Or(r.mostSharers.list(), "none"),
-		r.handOffs, r.extended, r.forced, r.marks, r.skips, r.losses, r.overdue, r.refusedWrites, r.faults, r.recovery.Seconds(), cmp.Or(r.slowest, "no round"), r.explained, r.unexplained)
+		r.handOffs, r.extended, r.forced, r.marks, r.skips, r.outcomes, r.losses, r.overdue, r.refusedWrites, r.faults, r.recovery.Seconds(), cmp.Or(r.slowest, "no round"), r.explained, r.unexplained)
 }
 
 // A tally counts things by kind. The zero value is empty.

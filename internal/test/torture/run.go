@@ -190,11 +190,11 @@ func (r *run) follow(t *testing.T, round int, lane []planned, end time.Time) {
 }
 
 // awaitGrants waits until each worker has had a hot lock and has renewed a lock, each hot lock has had
-// a holder, a job was marked, DoAll has run, a detached lock was extended, and each shared name has had a sharer
-// and an exclusive holder.
+// a holder, a job and a period were marked, DoAll has run, a detached lock was extended, and each shared name has had a
+// sharer and an exclusive holder.
 func (r *run) awaitGrants(t *testing.T, round int) {
 	since, hot := r.clock.now(), HotNames(round)
-	wanted := slices.Concat(r.names(), hot, []string{leaderName, "a job", "DoAll"})
+	wanted := slices.Concat(r.names(), hot, []string{leaderName, "a job", "a period", "DoAll"})
 	if !r.NoDetach {
 		wanted = append(wanted, "Extend")
 	}
@@ -207,6 +207,9 @@ func (r *run) awaitGrants(t *testing.T, round int) {
 		wanted = append(wanted, "a renewal of "+name)
 	}
 	r.journal.await(wanted, func(e entry) (keys []string) {
+		if o := e.Outcome; o != nil && o.Done && o.At > since {
+			return []string{"a period"}
+		}
 		h := e.Hold
 		if h == nil || !h.valid() || h.Until < since {
 			return nil

@@ -133,7 +133,10 @@ func (w *workerState) open() error {
 		}
 		return a
 	}}))
-	opts := []distlock.Option{distlock.WithTTL(w.TTL), distlock.WithLogger(log), distlock.WithMetadata(fmt.Sprint(w.Name, ".", w.Life))}
+	opts := []distlock.Option{
+		distlock.WithTTL(w.TTL), distlock.WithLogger(log), distlock.WithObserver(w.observe),
+		distlock.WithMetadata(fmt.Sprint(w.Name, ".", w.Life)),
+	}
 	if w.HandOff {
 		opts = append(opts, distlock.WithHandOff(50*time.Millisecond))
 	}

@@ -19,6 +19,7 @@ var tasks = []func(task, context.Context){
 	task.takeHot, task.takeHot, task.takeHot, task.takeCold, task.takeCold, task.hoard, task.hoard, task.lead, task.runJob,
 	task.takeShared, task.takeShared, task.takeShared, task.takeShared, task.takeAll, task.standBy, task.standBy,
 	task.detach, task.detach, task.detach, task.detach, task.keep, task.keep, task.keep, task.keep,
+	task.repeat,
 }
 
 type task struct {
@@ -43,6 +44,7 @@ func NewNames(round int) []string {
 }
 
 const (
+	repeatPrefix  = "periodic/"
 	leaderName    = "leader"
 	coldNames     = 96
 	detachedNames = 8
@@ -311,6 +313,45 @@ func (t task) runJob(ctx context.Context) {
 	default:
 		t.record(entry{Skip: &skip{t.Name, h.Name, t.Clock.now()}})
 	}
+}
+
+// repeat is a replica of the round's periodic job for some time. Some runs fail, and some take several periods.
+func (t task) repeat(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, t.upTo(2*stormLength*t.TTL))
+	defer cancel()
+	replica := t.call("Repeat", fmt.Sprint(repeatPrefix, t.round))
+	err := distlock.Repeat(ctx, t.client, replica.Name, distlock.Every(time.Second), func(ctx context.Context, lock *distlock.Lock, due time.Time) error {
+		run, work := *replica, t.upTo(800*time.Millisecond)
+		run.Period = periodAt(due)
+		if t.oneIn(30) {
+			work += 2 * time.Second
+		}
+		t.use(ctx, &run, lock, work)
+		if t.oneIn(8) {
+			return errJob
+		}
+		run.Finished = ctx.Err() == nil
+		t.record(entry{Hold: &run})
+		return nil
+	})
+	t.checkWaited(ctx, replica, err)
+}
+
+// observe records which periods Repeat reports as done or as skipped.
+func (w *workerState) observe(_ context.Context, ev distlock.Event) {
+	if ev.Kind != distlock.EventDone && ev.Kind != distlock.EventSkipped || !strings.HasPrefix(ev.Name, repeatPrefix) {
+		return
+	}
+	job, start, _ := strings.CutLast(ev.Name, "/")
+	due, err := time.Parse(time.RFC3339, start)
+	if err != nil {
+		fatal(err)
+	}
+	o := &outcome{Worker: w.Name, Name: job, First: periodAt(due), Last: periodAt(due), Done: ev.Kind == distlock.EventDone, At: w.Clock.now()}
+	if ev.Err != nil { // later periods were skipped too
+		o.Last = periodAt(ev.At)
+	}
+	w.record(entry{Outcome: o})
 }
 
 // call begins a hold, which use completes if the call succeeds.
