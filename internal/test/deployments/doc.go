@@ -26,8 +26,11 @@
 // Cluster run without it, except for one deployment of each. TestQuarantine waits for each pause. Its servers lose locks
 // in restarts, flushes, promotions and evictions, and only quarantine=0 may give two holders.
 //
+// TestFleet and TestLongOutage put the load of a service on real connections and logins. They need two idle cores, and
+// skip themselves under the race detector. docs/internals/testing.md#loads has their limits.
+//
 // RUN=Failover/cluster selects tests, and ARGS='-old-primaries 3' shortens the test of old primaries.
 //
 // `make torture` runs package torture on the rows. The files torture*_test.go have the faults of their servers.
-// `make growth` and `make growth-postgres` check that the servers do not grow with the number of names.
+// `make growth` checks that ZooKeeper and PostgreSQL do not grow with the number of names.
 package deployments

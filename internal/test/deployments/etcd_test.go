@@ -68,6 +68,7 @@ func (d etcdDeployment) config(u user) clientv3.Config {
 	switch d.login {
 	case byPassword:
 		config.Username, config.Password = u.name, u.password
+		config.TLS = d.cluster.Servers()[0].TLSConfig()
 	case byCertificate:
 		config.TLS = d.cluster.Servers()[0].UserTLSConfig(u.name)
 	}

@@ -68,7 +68,7 @@ func detach(ctx context.Context, c *distlock.Client, name string, lease time.Dur
 // locks, and replaced. At the end, nobody releases anything.
 func TestPostgresGrowth(t *testing.T) {
 	if *growthNames == 0 {
-		t.Skip("make growth-postgres runs this test")
+		t.Skip("make growth runs this test")
 	}
 	const callers, abandoned, keep, killEvery, sweepEvery = 12, 100, 20 * time.Second, 20, time.Minute
 	d := startPostgres(t, postgresSetup{})
@@ -163,7 +163,7 @@ func TestPostgresGrowth(t *testing.T) {
 // While a snapshot is open, the server keeps each dead row, and a statement must pass all those of its name.
 func TestPostgresOldSnapshot(t *testing.T) {
 	if *growthNames == 0 {
-		t.Skip("make growth-postgres runs this test")
+		t.Skip("make growth runs this test")
 	}
 	const ttl, sample = 3 * time.Second, 200
 	d := startPostgres(t, postgresSetup{})

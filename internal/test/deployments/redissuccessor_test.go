@@ -100,4 +100,13 @@ func TestNewRedisClientsWithOneMachineSilent(t *testing.T) {
 		d.set.Sentinels()[0].Pause(t)
 		firstCalls(t, d)
 	})
+	t.Run("Redlock", func(t *testing.T) {
+		d := secureRedlock(t)
+		_, err := timeLock(t.Context(), d.open(t), "first") // sets up the prefix on all nodes
+		must(t, err)
+		for _, s := range d.minority() {
+			s.Pause(t)
+		}
+		firstCalls(t, d)
+	})
 }

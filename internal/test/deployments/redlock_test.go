@@ -44,6 +44,15 @@ func redlock(programs ...program) func(*testing.T, ...testbed.Option) deployment
 	}
 }
 
+// secureRedlock starts five nodes with TLS and a password.
+func secureRedlock(t *testing.T) redlockDeployment {
+	login := user{"default", "default-password"}
+	start := redlock(slices.Repeat([]program{installedRedis}, 5)...)
+	d := start(t, testbed.RedisTLS(), testbed.RedisPassword(login.password)).(redlockDeployment)
+	d.user = login
+	return d
+}
+
 type redlockHarness struct{ *redisHarness }
 
 // TTL is long because nodes have to answer within a quarter of it, even on a busy machine.

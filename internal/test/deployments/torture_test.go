@@ -34,8 +34,9 @@ const tortureTTL = 3 * time.Second
 // outlastingTTL lets held locks outlast a failover or an election.
 const outlastingTTL = 8 * time.Second
 
-// tortureRows add the faults and promises that the other rows lack. Those of make torture-smoke need no
-// further programs, and have no default quarantine, whose pauses are longer than that test.
+// tortureRows add the faults and promises that the other rows lack. For a short run, choose
+// redis-durable, redlock-quarantine and those that end in "partitions". They need no further programs, and have no
+// default quarantine with its long pauses.
 var tortureRows = []row{
 	{"redis-default", singleRedis("")},
 	{"redis-evicting", singleRedis("", evicting())},

@@ -3,9 +3,11 @@
 package deployments
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/url"
 	"os"
@@ -15,7 +17,9 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/serverurl"
 )
 
 // An address has the parts of a URL that do not depend on the user.
@@ -48,6 +52,23 @@ func openURL(t testing.TB, url string, opts ...distlock.Option) *distlock.Client
 	t.Helper()
 	c, err := distlock.Open(t.Context(), url, opts...)
 	must(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// noLog is for Clients that would log thousands of failures.
+var noLog = distlock.WithLogger(slog.New(slog.DiscardHandler))
+
+// openAdjusted is like openURL, but lets adjust set what a URL cannot say, such as a dialer. The Client has no log.
+func openAdjusted(t testing.TB, url string, adjust func(*serverurl.URL)) (c *distlock.Client) {
+	t.Helper()
+	u, err := serverurl.Parse(url)
+	must(t, err)
+	adjust(u)
+	must(t, u.Open(t.Context(), func(d driver.Driver) (err error) {
+		c, err = distlock.New(d, distlock.WithTTL(cmp.Or(u.TTL, defaultTTL)), noLog)
+		return err
+	}))
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
