@@ -11,6 +11,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/lib/memserver"
+	"example.com/distlock/internal/test/coretest"
 )
 
 func TestTryDoOnANameHeldElsewhere(t *testing.T) {
@@ -52,6 +53,7 @@ func peak(clients []*distlock.Client, call func(*distlock.Client) error) float64
 }
 
 func TestTwiceTheCapacity(t *testing.T) {
+	coretest.Slow(t)
 	hot := func(n int) func(*world) []string {
 		return func(*world) []string { return []string{"a", "b", "c", "d", "e"}[:n] }
 	}
@@ -93,6 +95,7 @@ func TestTwiceTheCapacity(t *testing.T) {
 const backlog = 15 * time.Second
 
 func TestTenTimesTheCapacity(t *testing.T) {
+	coretest.Slow(t)
 	const capacity = 15 // calls a second, of two requests each
 	for _, patience := range []time.Duration{time.Second, 10 * time.Second} {
 		t.Run(patience.String(), func(t *testing.T) {
@@ -113,6 +116,7 @@ func TestTenTimesTheCapacity(t *testing.T) {
 // A renewal times out after 7.4 s. A lock survives if the first wave of a flood delays it that long, but not always if
 // the next wave does too.
 func TestFloodDoesNotComeBack(t *testing.T) {
+	coretest.Slow(t)
 	const capacity = 15 // calls a second, of two requests each
 	simulate(t, memserver.Speed(2*ms, time.Second/capacity/2), func(w *world) {
 		var probes sync.WaitGroup
