@@ -4,6 +4,7 @@ package deployments
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -101,7 +102,7 @@ func TestNewRedisClientsWithOneMachineSilent(t *testing.T) {
 		firstCalls(t, d)
 	})
 	t.Run("Redlock", func(t *testing.T) {
-		d := secureRedlock(t)
+		d := redlock(slices.Repeat([]program{installedRedis}, 5)...)(t).(redlockDeployment)
 		_, err := timeLock(t.Context(), d.open(t), "first") // sets up the prefix on all nodes
 		must(t, err)
 		for _, s := range d.minority() {
