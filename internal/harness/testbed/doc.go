@@ -67,7 +67,7 @@
 // separately: if only PostgreSQL's image is missing, the other servers still run in containers.
 //
 // [Own] servers, those of [Bed.Postgres], [PostgresStandby] and [PgBouncer] are local processes with every provider.
-// They need PostgreSQL 15 or newer and PgBouncer, which `make postgres` installs. Both refuse to run as root,
+// They need PostgreSQL 15 or newer and PgBouncer, which `make deps` installs. Both refuse to run as root,
 // so root runs them as the user nobody. Pause and Kill reach all processes of a server.
 // [PostgresProgram] runs another version.
 //

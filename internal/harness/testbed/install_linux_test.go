@@ -21,7 +21,7 @@ import (
 
 const module = "example.com/distlock"
 
-// The command must run the comparison without its source. `make test-install` runs this test.
+// The command must run the comparison without its source.
 func TestInstalledCommand(t *testing.T) {
 	for name, install := range map[string]func(*testing.T){"module zip": installFromZip, "git URL": installFromGit} {
 		t.Run(name, func(t *testing.T) {
@@ -142,7 +142,7 @@ func run(t *testing.T, dir, program string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// `make test-images` runs this test. It builds the images under other names, and removes them.
+// This test needs debootstrap. It builds the images under other names, and removes them.
 func TestImagesFromNothing(t *testing.T) {
 	var log strings.Builder
 	keepGoCache(t)
