@@ -80,9 +80,12 @@ func TestNewRedisClientsWithOneMachineSilent(t *testing.T) {
 		for i := range 50 {
 			c := d.open(t)
 			calls.Go(func() {
-				if _, err := c.TryLock(t.Context(), fmt.Sprint("job", i)); err != nil {
+				lock, err := c.TryLock(t.Context(), fmt.Sprint("job", i))
+				if err != nil {
 					t.Error(err)
+					return
 				}
+				_ = lock.Unlock() // or each Client in turn would wait for its holder in Close
 			})
 		}
 	}
@@ -107,6 +110,7 @@ func TestNewRedisClientsWithOneMachineSilent(t *testing.T) {
 		must(t, err)
 		for _, s := range d.minority() {
 			s.Pause(t)
+			defer s.Resume(t) // before the Clients close
 		}
 		firstCalls(t, d)
 	})
