@@ -69,14 +69,12 @@ type Proxy struct {
 	redial   time.Duration
 	delay    time.Duration
 	jitter   time.Duration
-	rate     int // of Throttle
 	swallow  int
 	fail     int
 	refuse   bool
 	closed   bool
 	conns    map[*conn]struct{}
 	stats    Stats
-	busyTill time.Time // when the last throttled request may pass
 
 	wg sync.WaitGroup
 }
@@ -141,7 +139,7 @@ func (p *Proxy) Redial(d time.Duration) { p.update(func() { p.redial = d }) }
 func (p *Proxy) Heal() {
 	p.update(func() {
 		p.cut = [2]bool{}
-		p.delay, p.jitter, p.rate, p.swallow, p.fail, p.refuse = 0, 0, 0, 0, 0, false
+		p.delay, p.jitter, p.swallow, p.fail, p.refuse = 0, 0, 0, 0, false
 		clear(p.cutTags)
 	})
 }
@@ -153,11 +151,6 @@ func (p *Proxy) Delay(d time.Duration) { p.update(func() { p.delay = d }) }
 
 // Jitter adds a random time of up to d to each delay. The data of a connection keeps its order.
 func (p *Proxy) Jitter(d time.Duration) { p.update(func() { p.jitter = d }) }
-
-// Throttle limits the requests of all connections together to a rate, so the server appears to
-// have that capacity. The connections take turns, each with the data of one read. Throttle(0) ends
-// the limit for data whose turn is not yet scheduled.
-func (p *Proxy) Throttle(bytesPerSecond int) { p.update(func() { p.rate = bytesPerSecond }) }
 
 // SwallowReplies drops the next n replies, and all later replies on their connections. The
 // server has applied the request, but the client waits for the reply until it gives up. The
@@ -426,25 +419,10 @@ func (c *conn) pump(dir direction, from, to net.Conn) {
 	}
 }
 
-// schedule returns when the chunk may pass, and charges it to the rate of Throttle.
-func (p *Proxy) schedule(dir direction, ch chunk) time.Time {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if dir != requests || p.rate <= 0 {
-		return ch.due
-	}
-	// Count from the chunk's arrival, not from now, so that late timers do not lower the rate.
-	if p.busyTill.Before(ch.due) {
-		p.busyTill = ch.due
-	}
-	p.busyTill = p.busyTill.Add(time.Duration(len(ch.data)) * time.Second / time.Duration(p.rate))
-	return p.busyTill
-}
-
 // pass waits until the chunk is due and its direction is not cut. It returns false if the
 // connection is reset during the wait.
 func (c *conn) pass(dir direction, ch chunk) bool {
-	due := c.p.schedule(dir, ch)
+	due := ch.due
 	if d := time.Until(due); d > precise.Window {
 		t := time.NewTimer(d - precise.Window)
 		defer t.Stop()

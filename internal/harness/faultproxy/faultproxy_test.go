@@ -439,23 +439,3 @@ func TestRedial(t *testing.T) {
 	defer late.Close()
 	c.want("early")
 }
-
-func TestConnectionsShareTheThrottle(t *testing.T) {
-	_, p := setup(t)
-	a, b := dial(t, p), dial(t, p)
-	p.Throttle(1000)
-	line := strings.Repeat("x", 99)
-	start := time.Now()
-	a.send(line)
-	b.send(line)
-	a.want(line)
-	b.want(line)
-	if took := time.Since(start); took < 200*time.Millisecond {
-		t.Errorf("200 bytes passed in %v at 1,000 bytes/s", took)
-	}
-
-	p.Throttle(1)
-	p.Heal()
-	a.send(line)
-	a.want(line)
-}

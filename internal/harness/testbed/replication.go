@@ -150,19 +150,6 @@ func poll(ctx context.Context, what string, pending func() error) error {
 	}
 }
 
-// FindPrimary waits until exactly one of these Redis servers acts as a primary, and returns it.
-func FindPrimary(ctx context.Context, servers []*Server) (primary *Server, err error) {
-	err = poll(ctx, "a primary", func() error {
-		primaries := slices.DeleteFunc(slices.Clone(servers), func(s *Server) bool { return promoted(ctx, s) != nil })
-		if len(primaries) != 1 {
-			return fmt.Errorf("the primaries are %v", Addrs(primaries))
-		}
-		primary = primaries[0]
-		return nil
-	})
-	return primary, err
-}
-
 // pollServer is poll for a test that waits for a server.
 func pollServer(t testing.TB, what string, find func(context.Context) (*Server, error)) (found *Server) {
 	t.Helper()

@@ -205,11 +205,6 @@ func (f Fault) StopFollowing(ctx context.Context) error {
 	})
 }
 
-// Fill makes a Redis server refuse writes for lack of memory.
-func (f Fault) Fill(ctx context.Context) error {
-	return f.do(ctx, "fill", func(ctx context.Context) error { return f.s.order(ctx, "CONFIG", "SET", "maxmemory", 1) })
-}
-
 // waitReady waits until the server responds.
 func (s *Server) waitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)

@@ -11,7 +11,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/lib/memserver"
-	"example.com/distlock/internal/test/coretest"
+	"example.com/distlock/internal/test/tier"
 )
 
 func TestTryDoOnANameHeldElsewhere(t *testing.T) {
@@ -53,7 +53,7 @@ func peak(clients []*distlock.Client, call func(*distlock.Client) error) float64
 }
 
 func TestTwiceTheCapacity(t *testing.T) {
-	coretest.Slow(t)
+	tier.Slow(t)
 	hot := func(n int) func(*world) []string {
 		return func(*world) []string { return []string{"a", "b", "c", "d", "e"}[:n] }
 	}
@@ -95,7 +95,7 @@ func TestTwiceTheCapacity(t *testing.T) {
 const backlog = 15 * time.Second
 
 func TestTenTimesTheCapacity(t *testing.T) {
-	coretest.Slow(t)
+	tier.Slow(t)
 	const capacity = 15 // calls a second, of two requests each
 	for _, patience := range []time.Duration{time.Second, 10 * time.Second} {
 		t.Run(patience.String(), func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestTenTimesTheCapacity(t *testing.T) {
 // A renewal times out after 7.4 s. A lock survives if the first wave of a flood delays it that long, but not always if
 // the next wave does too.
 func TestFloodDoesNotComeBack(t *testing.T) {
-	coretest.Slow(t)
+	tier.Slow(t)
 	const capacity = 15 // calls a second, of two requests each
 	simulate(t, memserver.Speed(2*ms, time.Second/capacity/2), func(w *world) {
 		var probes sync.WaitGroup
