@@ -1,5 +1,5 @@
 // Package faultproxy is a TCP proxy that simulates network faults. It can cut a connection
-// in one or both directions, delay or throttle data, lose replies and reset connections. The
+// in one or both directions, delay data, lose replies and reset connections. The
 // server behind it keeps running.
 //
 // A cut works like a network that loses packets: nothing arrives and nobody sees an
@@ -422,8 +422,7 @@ func (c *conn) pump(dir direction, from, to net.Conn) {
 // pass waits until the chunk is due and its direction is not cut. It returns false if the
 // connection is reset during the wait.
 func (c *conn) pass(dir direction, ch chunk) bool {
-	due := ch.due
-	if d := time.Until(due); d > precise.Window {
+	if d := time.Until(ch.due); d > precise.Window {
 		t := time.NewTimer(d - precise.Window)
 		defer t.Stop()
 		select {
@@ -432,7 +431,7 @@ func (c *conn) pass(dir direction, ch chunk) bool {
 			return false
 		}
 	}
-	precise.SleepUntil(due)
+	precise.SleepUntil(ch.due)
 	for {
 		c.p.mu.Lock()
 		cut := c.p.cut[dir] || c.p.cutTags[c.tag] || c.p.cutHosts[c.host]
