@@ -54,7 +54,7 @@ func (m *monitor) watchServer(ctx context.Context, t testing.TB, h Harness) (sto
 // askedTTL is the TTL of the monitor's Client. It is a little more than any trial needs, so that the monitor learns
 // whether the server grants that much.
 func askedTTL(h Harness) time.Duration {
-	return withinMaxTTL(h, renewable(shortTTL(h))*maxSlack*(longFactor+1))
+	return withinMaxTTL(h, ttlNeeded(h, maxDoublings)*5/4)
 }
 
 // takeTurns lets client lock and unlock a name again and again, until stop is called.
