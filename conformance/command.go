@@ -30,7 +30,7 @@ func (r *urlRun) report(ctx context.Context, progress func(admin.ConformanceRepo
 	report := admin.ConformanceReport{NotRun: len(Cases()), Planned: len(r.cases), Notes: r.notes}
 	progress(report)
 	notes, err := r.run(ctx, func(ctx context.Context, c Case, trials func(testing.TB)) (passed bool) {
-		failed, log := record(c.Name, trials)
+		failed, log := record(ctx, c.Name, trials)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -51,9 +51,12 @@ func (r *urlRun) report(ctx context.Context, progress func(admin.ConformanceRepo
 }
 
 // record calls trials as a subtest would.
-func record(name string, trials func(testing.TB)) (failed bool, log string) {
-	t := &recorder{ctx: context.Background(), name: name}
+func record(ctx context.Context, name string, trials func(testing.TB)) (failed bool, log string) {
+	ctx, cancel := context.WithCancel(ctx)
+	t := &recorder{ctx: ctx, name: name}
 	trials(t)
+	cancel()
+	t.cleanups.run()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	const most = 2000 // a case that hangs logs all goroutines

@@ -39,12 +39,14 @@ func (m *monitor) watchProcess() (stop func()) {
 func (m *monitor) watchServer(ctx context.Context, t testing.TB, h Harness) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	own := &recorder{TB: t, ctx: ctx, name: "monitor"}
-	var client *distlock.Client
-	isolate(func() { client = h.NewClient(own, quiet, distlock.WithTTL(askedTTL(h))) })
-	if client != nil {
+	started := make(chan struct{})
+	go func() {
+		defer close(started)
+		client := h.NewClient(own, quiet, distlock.WithTTL(askedTTL(h)))
 		own.Cleanup(func() { closeInTime(client) })
 		own.Cleanup(m.takeTurns(ctx, client))
-	}
+	}()
+	closedWithin(started, waitTimeout)
 	return func() {
 		cancel()
 		own.cleanups.run()

@@ -66,7 +66,7 @@ func recordOn(t *testing.T, c Case, wrap func(driver.Driver) driver.Driver) (fai
 		}
 		h, m := r.harness(*r.newScope(), nil), new(monitor)
 		defer m.watchServer(t.Context(), t, h)()
-		failed, log = record(c.Name, func(own testing.TB) { c.runTrials(t.Context(), own, h, m, alreadyQuiet) })
+		failed, log = record(t.Context(), c.Name, func(own testing.TB) { c.runTrials(t.Context(), own, h, m, alreadyQuiet) })
 	})
 	return failed, log
 }
@@ -342,10 +342,12 @@ func (d stingyDriver) OpenSession(ctx context.Context, ttl time.Duration) (drive
 	return d.SessionDriver.OpenSession(ctx, min(ttl, d.most))
 }
 
-func TestSpoiledTrialClosesItsClients(t *testing.T) {
+func TestSpoiledTrialClosesOnlyItsClients(t *testing.T) {
 	var first *distlock.Client
+	harnessClosed := false
 	failed, log := recordInMemory(t, func(e *env) {
 		if first == nil {
+			e.unlessStalled().Cleanup(func() { harnessClosed = true })
 			first = e.locker()
 			e.take(first, "fixed")
 			fakeStall(e)
@@ -354,10 +356,13 @@ func TestSpoiledTrialClosesItsClients(t *testing.T) {
 		if _, err := first.TryLock(e.ctx, "x"); !errors.Is(err, distlock.ErrClosed) {
 			e.Errorf("TryLock on a Client of the first trial: %v, want ErrClosed", err)
 		}
+		if harnessClosed {
+			e.Error("a cleanup of the harness has run before the last trial")
+		}
 		e.take(e.locker(), "fixed")
 	})
-	if failed {
-		t.Error(log)
+	if failed || !harnessClosed {
+		t.Errorf("the cleanup of the harness has run: %v\n%s", harnessClosed, log)
 	}
 }
 

@@ -57,7 +57,7 @@
 // DISTLOCK_ZOOKEEPER_CLASSPATH makes the provider processes run any version of ZooKeeper. It is a Java class
 // path with absolute paths. If it does not contain the server, tests fail. For an unpacked release:
 //
-//	DISTLOCK_TESTBED=processes DISTLOCK_ZOOKEEPER_CLASSPATH='/opt/zookeeper-3.9.5/lib/*' go test ./zkbackend
+//	DISTLOCK_SLOW=1 DISTLOCK_TESTBED=processes DISTLOCK_ZOOKEEPER_CLASSPATH='/opt/zookeeper-3.9.5/lib/*' go test ./zkbackend
 //
 // [ZooKeeperClassPath] does the same for one cluster.
 //

@@ -19,7 +19,7 @@
 // PostgreSQL runs alone with TLS, a role that may not create tables, and defaults that do not suit locks; behind PgBouncer
 // in transaction mode; and with a synchronous standby. It crashes, shuts down and terminates all connections. PgBouncer
 // restarts, and the standby replaces a frozen and a killed primary. Those two run without the quarantine. Further tests
-// promote an asynchronous standby, and leave a former primary running. RUN='Postgres|(Conformance|Failover)/postgres' selects all of these.
+// promote an asynchronous standby, and leave a former primary running. RUN='Postgres|(Conformance|Failover|Fleet)/postgres' selects all of these.
 // Root runs PostgreSQL as the user nobody, so the rows of PostgreSQL 18 then need a checkout that all users can read.
 //
 // Redis and Redlock have the default quarantine, but the tests skip its first pause. Only the failovers of Sentinel and
