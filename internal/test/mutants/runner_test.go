@@ -80,9 +80,9 @@ func (r *runner) checkOriginal(ctx context.Context, m mutant) error {
 	return err
 }
 
-// build compiles the tests of pkg. Without symbols, linking is faster.
+// build compiles the tests of pkg. That is faster without optimizations and symbols.
 func build(ctx context.Context, pkg, binary string, flags ...string) error {
-	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", binary)
+	cmd := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-gcflags=-N -l", "-ldflags=-s -w", "-o", binary)
 	cmd.Args = append(append(cmd.Args, flags...), pkg)
 	cmd.Dir = moduleRoot
 	if output, err := cmd.CombinedOutput(); err != nil {
