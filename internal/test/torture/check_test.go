@@ -171,7 +171,7 @@ func TestCheck(t *testing.T) {
 		{"period again without a mark", []entry{ran(1, finished), ran(1, again)}, nil},
 		{"period again after its mark", []entry{ran(1, finished), done(1), ran(1, again)}, []string{periodRepeated}},
 		{"period again after a freeze", []entry{ran(1, finished), done(1), ran(1, again, frozen)}, nil},
-		{"period again after a lost mark", []entry{ran(1, finished), done(1), ran(1, again), voidsFor("n/1970-01-01T00:00:01Z", Data, 120, 130)}, nil},
+		{"period again after a lost mark", []entry{ran(1, finished), done(1), ran(1, again), voidsFor("n/1970-01-01T00:00:03Z", Data, 120, 130)}, nil},
 		{"period again without exclusion", []entry{ran(1, finished), done(1), ran(1, again), voidsFor("n", Exclusion, 80, 95)}, nil},
 		{"period again on another shard", []entry{ran(1, finished), done(1), ran(1, again), voidsFor("n", Data, 120, 130)}, []string{periodRepeated}},
 		{"period again long after a fault", []entry{ran(1, finished), done(1), ran(1, again), voids(Data|Exclusion, 0, 89)}, []string{periodRepeated}},

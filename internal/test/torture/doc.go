@@ -26,7 +26,7 @@
 // read-write lock and a semaphore, and calls DoAll. Each exclusive holder reads a fenced register, works, and
 // writes it, even up to a TTL after a loss.
 //
-// Each round also has a job of Repeat with a period of a second, whose replicas stop and start at random. Some of its
+// Each round also has a job of Repeat with a period of 3 s, whose replicas stop and start at random. Some of its
 // runs fail, and some take several periods.
 //
 // Except on ZooKeeper, the workers also compete for eight names whose locks they detach. Another worker then calls

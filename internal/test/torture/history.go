@@ -129,13 +129,19 @@ type skip struct {
 	At           instant
 }
 
-// A period of Repeat lasts a second, and is named by the Unix time of its start.
+// periodLength is that of the job of Repeat. To skip a period takes several requests, so with a shorter one the job
+// would fall behind on a server that the workers keep busy.
+const periodLength = 3 * time.Second
+
+// A period of Repeat is named by its number since 1970.
 type period int64
 
-func periodAt(t time.Time) period { return period(t.Unix()) }
+func periodAt(t time.Time) period { return period(t.UnixNano() / periodLength.Nanoseconds()) }
 
 // String returns the end of the name of the period's mark.
-func (p period) String() string { return time.Unix(int64(p), 0).UTC().Format(time.RFC3339) }
+func (p period) String() string {
+	return time.Unix(0, int64(p)*periodLength.Nanoseconds()).UTC().Format(time.RFC3339)
+}
 
 // An outcome is an event with which Repeat reports periods as done or as skipped.
 type outcome struct {

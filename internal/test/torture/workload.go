@@ -320,11 +320,11 @@ func (t task) repeat(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, t.upTo(2*stormLength*t.TTL))
 	defer cancel()
 	replica := t.call("Repeat", fmt.Sprint(repeatPrefix, t.round))
-	err := distlock.Repeat(ctx, t.client, replica.Name, distlock.Every(time.Second), func(ctx context.Context, lock *distlock.Lock, due time.Time) error {
-		run, work := *replica, t.upTo(800*time.Millisecond)
+	err := distlock.Repeat(ctx, t.client, replica.Name, distlock.Every(periodLength), func(ctx context.Context, lock *distlock.Lock, due time.Time) error {
+		run, work := *replica, t.upTo(periodLength/3)
 		run.Period = periodAt(due)
 		if t.oneIn(30) {
-			work += 2 * time.Second
+			work += 2 * periodLength
 		}
 		t.use(ctx, &run, lock, work)
 		if t.oneIn(8) {
