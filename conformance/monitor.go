@@ -111,16 +111,17 @@ type stallLimit struct {
 
 // exceeded describes the stalls that exceed limit. It returns "" if there are none.
 func (m *monitor) exceeded(limit stallLimit) string {
-	if d := m.process.worst(limit.since, limit.span); d > limit.tolerance {
-		return fmt.Sprintf("this process was stalled for %v", d.Round(time.Millisecond))
+	var stalled []string
+	describe := func(what string, log *stallLog) {
+		if d := log.worst(limit.since, limit.span); d > limit.tolerance {
+			stalled = append(stalled, fmt.Sprintf("%s was stalled for %v", what, d.Round(time.Millisecond)))
+		}
 	}
-	if limit.onlyProcess || m.serverIsDown() {
-		return ""
+	describe("this process", &m.process)
+	if !limit.onlyProcess && !m.serverIsDown() {
+		describe("the server", &m.server)
 	}
-	if d := m.server.worst(limit.since, limit.span); d > limit.tolerance {
-		return fmt.Sprintf("the server was stalled for %v", d.Round(time.Millisecond))
-	}
-	return ""
+	return strings.Join(stalled, ", and ")
 }
 
 func (m *monitor) noteRunsAgain(name string) {

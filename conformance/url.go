@@ -11,7 +11,7 @@ import (
 
 // RunURL runs the cases as subtests on the servers that a URL names. [distlock.Open] describes the
 // URLs; the test must import the backend. If areas are given, RunURL runs only their cases. If the
-// servers cannot be used, it fails once, within seconds.
+// servers cannot be used at the start, it fails once, within seconds.
 //
 // The servers may be in production. The cases work under a random prefix inside the URL's, so they
 // need no more permissions than your locks, and cannot touch them. Partitions and delays happen
