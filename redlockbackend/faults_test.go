@@ -251,7 +251,15 @@ func TestSilentNodeDelaysNothing(t *testing.T) {
 // useWithoutWait acquires, renews and releases a lock several times; see wantNoWait.
 func (r *testDriver) useWithoutWait() {
 	r.t.Helper()
+	defer func() { r.clock = time.Now }()
 	for range 10 {
+		// After a stall, the nodes would reject the time as a number, and the round would rightly wait for the remaining
+		// node. Their counter + 1 they accept at any time.
+		ahead := time.Now().Add(time.Hour)
+		r.clock = func() time.Time { return ahead }
+		for _, node := range r.raw {
+			expect.NoError(r.t, node.Set(r.t.Context(), r.layout.Clock("n"), ahead.UnixMicro()/10-1, 0).Err())
+		}
 		l, err := r.acquireWithoutWait()
 		expect.NoError(r.t, err)
 		expect.NoError(r.t, wantNoWait(r.t, l.Renew))
@@ -611,7 +619,7 @@ func TestCloseWithSilentNode(t *testing.T) {
 // A node that has never passed the check has no lock of this client. It gets none after Close either.
 func TestCloseSkipsNodeThatNeverAnswered(t *testing.T) {
 	r, ps := openProxied(t, 3, &Options{NodeTimeout: forever}, readTimeout(forever))
-	ps[0].Cut()
+	r.cut(0, ps)
 	name := testbed.Name(t)
 	g := r.mustAcquire(lasting(name))
 	r.mustRelease(g)
