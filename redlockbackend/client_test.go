@@ -1,7 +1,6 @@
 package redlockbackend
 
 import (
-	"context"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -59,14 +58,10 @@ func TestWaiterSendsFewRequests(t *testing.T) {
 	for rule, limit := range map[string]int32{"+subscribe": 10, "-subscribe": 20} {
 		t.Run(rule, func(t *testing.T) {
 			t.Parallel()
-			user := testbed.Name(t)
-			r := open(t, s, testbed.Addrs(s), nil, func(o *redis.Options) { o.Username, o.Password = user, "pw" })
+			login := redistest.SetUser(t, testbed.Addrs(s), testbed.Name(t), "~*", "&*", "+@all", rule)
+			r := open(t, s, testbed.Addrs(s), nil, login)
 			var requests atomic.Int32
-			for i, admin := range r.raw {
-				if err := admin.ACLSetUser(t.Context(), user, "on", ">pw", "~*", "&*", "+@all", rule).Err(); err != nil {
-					t.Fatal(err)
-				}
-				t.Cleanup(func() { admin.ACLDelUser(context.Background(), user) })
+			for i := range r.raw {
 				r.occupy(i, "n")
 			}
 			r.nodes[0].Client.AddHook(scriptHook(func(_ int, send func() error) error {

@@ -150,25 +150,12 @@ func TestCheck(t *testing.T) {
 // majority, Check names the command and the necessary ACL rules, and leaves no keys behind.
 func TestCheckMissingPermission(t *testing.T) {
 	s := testbed.RedisNodes(t, 3)
-	admins := make([]*redis.Client, len(s))
-	for i, srv := range s {
-		admins[i] = redis.NewClient(&redis.Options{Addr: srv.Addr()})
-		defer admins[i].Close()
-		defer admins[i].Do(context.Background(), "ACL", "DELUSER", "lacking")
-	}
-	login := func(o *redis.Options) { o.Username, o.Password = "lacking", "pw" }
+	addrs := testbed.Addrs(s)
 	for _, command := range []string{"get", "set", "del", "pttl", "pexpire", "time", "publish"} {
 		for missing := 1; missing <= 2; missing++ { // number of nodes without the permission
-			for i, admin := range admins {
-				rules := []any{"ACL", "SETUSER", "lacking", "reset", "on", ">pw", "~*", "&*", "+@all", "-exists"}
-				if i < missing {
-					rules = append(rules, "-"+command)
-				}
-				if err := admin.Do(t.Context(), rules...).Err(); err != nil {
-					t.Fatal(err)
-				}
-			}
-			r := open(t, s, testbed.Addrs(s), nil, login)
+			login := redistest.SetUser(t, addrs[:missing], "lacking", "~*", "&*", "+@all", "-exists", "-"+command)
+			redistest.SetUser(t, addrs[missing:], "lacking", "~*", "&*", "+@all", "-exists")
+			r := open(t, s, addrs, nil, login)
 			err := r.check()
 			if missing == 1 {
 				if err != nil {
@@ -185,7 +172,7 @@ func TestCheckMissingPermission(t *testing.T) {
 				}
 			}
 			for i := range missing {
-				if left := admins[i].Keys(t.Context(), "*"+r.opt.Prefix+"*").Val(); len(left) != 0 {
+				if left := r.raw[i].Keys(t.Context(), "*"+r.opt.Prefix+"*").Val(); len(left) != 0 {
 					t.Errorf("keys %q are left", left)
 				}
 			}

@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
@@ -209,11 +207,8 @@ func TestUserWithoutCopies(t *testing.T) {
 	s, prefix := evictingNodes(t, 3, "volatile-lru"), testbed.Name(t)
 	openAs := func(user, rules string) *testDriver {
 		opt := &Options{Prefix: prefix, Quarantine: defaultQuarantine}
-		r := open(t, s, testbed.Addrs(s), opt, func(o *redis.Options) { o.Username, o.Password = user, "pw" })
-		for _, admin := range r.raw {
-			expect.NoError(t, admin.ACLSetUser(t.Context(), user, strings.Fields("on >pw "+rules)...).Err())
-			t.Cleanup(func() { admin.ACLDelUser(context.Background(), user) })
-		}
+		login := redistest.SetUser(t, testbed.Addrs(s), user, strings.Fields(rules)...)
+		r := open(t, s, testbed.Addrs(s), opt, login)
 		r.skipPause()
 		return r
 	}

@@ -7,11 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/backendtest"
+	"example.com/distlock/internal/test/redistest"
 )
 
 // plant writes a lock or a mark with this number to some nodes.
@@ -101,14 +100,9 @@ func TestForgetNeedsAllNodes(t *testing.T) {
 
 func TestListWithoutScan(t *testing.T) {
 	t.Parallel()
-	servers, user := testbed.RedisNodes(t, 3), rand.Text()
-	r := open(t, servers, testbed.Addrs(servers), nil, func(o *redis.Options) { o.Username, o.Password = user, "pw" })
-	for _, c := range r.raw {
-		if err := c.ACLSetUser(t.Context(), user, "on", ">pw", "~*", "&*", "+@all", "-scan").Err(); err != nil {
-			t.Fatal(err)
-		}
-		defer c.ACLDelUser(t.Context(), user)
-	}
+	servers := testbed.RedisNodes(t, 3)
+	login := redistest.SetUser(t, testbed.Addrs(servers), rand.Text(), "~*", "&*", "+@all", "-scan")
+	r := open(t, servers, testbed.Addrs(servers), nil, login)
 	_, err := backendtest.ReadList(t.Context(), r.Locks(""))
 	if wantQuorum(t, err, true); !strings.Contains(err.Error(), "+scan") {
 		t.Errorf("%v, want the missing rule in the error", err)

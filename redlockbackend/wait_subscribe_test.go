@@ -137,21 +137,11 @@ func TestSubscribeWithEndedContext(t *testing.T) {
 // If a majority of the nodes refuses SUBSCRIBE, Subscribe returns the errors of the servers.
 func TestSubscribeRefused(t *testing.T) {
 	s := testbed.RedisNodes(t, 3)
-	login := func(o *redis.Options) { o.Username, o.Password = "mute", "pw" }
+	addrs := testbed.Addrs(s)
 	for refusing := 1; refusing <= 2; refusing++ {
-		for i, srv := range s {
-			admin := redis.NewClient(&redis.Options{Addr: srv.Addr()})
-			defer admin.Close()
-			defer admin.Do(context.Background(), "ACL", "DELUSER", "mute")
-			rules := []any{"ACL", "SETUSER", "mute", "reset", "on", ">pw", "~*", "&*", "+@all"}
-			if i < refusing {
-				rules = append(rules, "-subscribe")
-			}
-			if err := admin.Do(t.Context(), rules...).Err(); err != nil {
-				t.Fatal(err)
-			}
-		}
-		r := open(t, s, testbed.Addrs(s), nil, login)
+		login := redistest.SetUser(t, addrs[:refusing], "mute", "~*", "&*", "+@all", "-subscribe")
+		redistest.SetUser(t, addrs[refusing:], "mute", "~*", "&*", "+@all")
+		r := open(t, s, addrs, nil, login)
 		name := testbed.Name(t)
 		if refusing == 1 {
 			released := r.mustSubscribe(name)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -31,4 +32,20 @@ func NewUser(t testing.TB, addrs ...string) (clients []redis.UniversalClient, re
 	}
 	t.Cleanup(revoke)
 	return clients, revoke
+}
+
+// SetUser gives a user exactly these ACL rules on each server, and deletes the user at the end of the test.
+// login makes a client log in as that user.
+func SetUser(t testing.TB, addrs []string, user string, rules ...string) (login func(*redis.Options)) {
+	t.Helper()
+	const password = "pw"
+	rules = append([]string{"reset", "on", ">" + password}, rules...)
+	for _, addr := range addrs {
+		admin := connect(t, &redis.Options{Addr: addr, ReadTimeout: 30 * time.Second}) // a busy machine can stall
+		if err := admin.ACLSetUser(t.Context(), user, rules...).Err(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { admin.ACLDelUser(context.Background(), user) })
+	}
+	return func(o *redis.Options) { o.Username, o.Password = user, password }
 }
