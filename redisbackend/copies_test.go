@@ -11,6 +11,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/redis/go-redis/v9"
+
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/quarantine"
@@ -277,7 +279,7 @@ func TestEvictedHashUnderAnyPolicy(t *testing.T) {
 func TestHiddenPolicy(t *testing.T) {
 	t.Parallel()
 	s := evicting(t, "volatile-lru")
-	s.editor = func() *scriptEditor {
+	s.editor = func() redis.Hook {
 		return editScripts("maxmemory_policy", "no_such_field", "info('stats', 'evicted_keys')", "'7'", "info('server', 'uptime_in_seconds')", "86400")
 	}
 	n := s.open(Options{})

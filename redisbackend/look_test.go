@@ -31,21 +31,22 @@ func remote(o *redis.Options) {
 	}
 }
 
-// A scriptEditor is a hook that changes the text of all scripts, to imitate another server.
+// A scriptEditor changes the text of all scripts, to imitate another server.
 type scriptEditor struct {
 	edit    *strings.Replacer
 	digests sync.Map // of the changed text, by that of the original
 }
 
-func editScripts(pairs ...string) *scriptEditor {
-	return &scriptEditor{edit: strings.NewReplacer(pairs...)}
+func editScripts(pairs ...string) redis.Hook {
+	e := &scriptEditor{edit: strings.NewReplacer(pairs...)}
+	return redistest.BeforeEach(e.change)
 }
 
 // noInfoInScripts imitates a service that has INFO only as a direct command.
-func noInfoInScripts() *scriptEditor { return editScripts("'INFO'", "'NOSUCH'") }
+func noInfoInScripts() redis.Hook { return editScripts("'INFO'", "'NOSUCH'") }
 
 // dayOld makes a server seem to have run for a day.
-func dayOld() *scriptEditor { return editScripts("info('server', 'uptime_in_seconds')", "86400") }
+func dayOld() redis.Hook { return editScripts("info('server', 'uptime_in_seconds')", "86400") }
 
 func (e *scriptEditor) change(cmd redis.Cmder) {
 	switch args := cmd.Args(); cmd.Name() {
@@ -59,30 +60,12 @@ func (e *scriptEditor) change(cmd redis.Cmder) {
 	}
 }
 
-func (e *scriptEditor) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (e *scriptEditor) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		e.change(cmd)
-		return next(ctx, cmd)
-	}
-}
-
-func (e *scriptEditor) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		for _, cmd := range cmds {
-			e.change(cmd)
-		}
-		return next(ctx, cmds)
-	}
-}
-
 // A site is a server of its own, and the way in which the clients of one prefix reach it.
 type site struct {
 	*testbed.Server
 	t      *testing.T
 	tweaks []func(*redis.Options)
-	editor func() *scriptEditor // may be nil
+	editor func() redis.Hook // may be nil
 }
 
 func (s *site) open(o Options) *node {
@@ -164,7 +147,7 @@ func TestLook(t *testing.T) {
 		"promotion":            {site{tweaks: far, editor: dayOld}, after(promote), promoted},
 		"promotion while used": {site{tweaks: far}, during(promote), promoted},
 		"backup":               {site{tweaks: far}, during(backup), 0},
-		"promotion without a trace": {site{tweaks: far, editor: func() *scriptEditor { return editScripts("second_repl_offset", "no_such_field") }},
+		"promotion without a trace": {site{tweaks: far, editor: func() redis.Hook { return editScripts("second_repl_offset", "no_such_field") }},
 			after(func(s *site) { s.Restart(s.t, true) }), promoted},
 		"upgrade": {site{tweaks: far, editor: dayOld}, upgrade(func(s *site) { promote(s); flush(s) }), 0},
 		"restart in a pause": {site{tweaks: far, editor: dayOld}, after(func(s *site) {
@@ -173,7 +156,7 @@ func TestLook(t *testing.T) {
 			s.Restart(s.t, true)
 		}), promoted},
 
-		"loopback, new":             {site{editor: func() *scriptEditor { return editScripts("< youngSeconds", "< 600") }}, newcomer, grace},
+		"loopback, new":             {site{editor: func() redis.Hook { return editScripts("< youngSeconds", "< 600") }}, newcomer, grace},
 		"loopback, old":             {site{editor: dayOld}, newcomer, 0},
 		"loopback, flush":           {site{editor: dayOld}, during(flush), grace},
 		"loopback, deleted keys":    {site{editor: dayOld}, during(func(s *site) { s.do("DEL", "distlock:{0}:history", "distlock:version") }), grace},
@@ -243,7 +226,7 @@ func TestUpgradeContinuesPause(t *testing.T) {
 // The grace is so long that a busy machine cannot miss it.
 func TestHolderEndsGrace(t *testing.T) {
 	t.Parallel()
-	s := &site{Server: testbed.Redis(t, testbed.Own()), t: t, editor: func() *scriptEditor { return editScripts("time + grace", "time + 20000") }}
+	s := &site{Server: testbed.Redis(t, testbed.Own()), t: t, editor: func() redis.Hook { return editScripts("time + grace", "time + 20000") }}
 	var holding sync.Mutex // locked while the holder is cut off
 	holder := openExactly(t, s.Addr(), &Options{Prefix: defaultPrefix})
 	holder.OnHolding(func() bool { holding.Lock(); defer holding.Unlock(); return true })

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -179,10 +180,16 @@ func (n *node) set(key, value string) {
 	}
 }
 
-func wantPermanent(t testing.TB, err error) {
+// wantPermanent expects a permanent error that contains all texts.
+func wantPermanent(t testing.TB, err error, texts ...string) {
 	t.Helper()
 	if _, ok := errors.AsType[*driver.PermanentError](err); !ok {
 		t.Fatalf("error is %v, want a PermanentError", err)
+	}
+	for _, text := range texts {
+		if !strings.Contains(err.Error(), text) {
+			t.Errorf("error %q does not contain %q", err, text)
+		}
 	}
 }
 

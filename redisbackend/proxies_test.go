@@ -55,13 +55,6 @@ func useConcurrently(t *testing.T, addr string, names ...string) *distlock.Clien
 	return last
 }
 
-func wantCause(t *testing.T, err error, text string) {
-	t.Helper()
-	if wantPermanent(t, err); !strings.Contains(err.Error(), text) {
-		t.Errorf("error is %v, want one with %q", err, text)
-	}
-}
-
 func TestOldEnvoy(t *testing.T) {
 	t.Parallel()
 	addr := redistest.Imitate(t, testbed.Redis(t).Addr(), redistest.OldEnvoy)
@@ -70,7 +63,7 @@ func TestOldEnvoy(t *testing.T) {
 		t.Fatalf("Check = %v with the warnings %q, want nil and one about INFO", err, n.warnings)
 	}
 	_, _, err := n.Locks("")(t.Context())
-	wantCause(t, err, "lists need SCAN")
+	wantPermanent(t, err, "lists need SCAN")
 	useConcurrently(t, addr, "a", "b", "user:{42}")
 }
 
@@ -85,7 +78,7 @@ func TestRedisCloudHashing(t *testing.T) {
 	c := useConcurrently(t, addr, "a", "b", "c", "user:{42")
 	for _, name := range []string{"user:{42}", "user:42}"} {
 		_, err := c.Lock(t.Context(), name, distlock.WithWait(maxWait))
-		wantCause(t, err, `without "}"`)
+		wantPermanent(t, err, `without "}"`)
 	}
 }
 
