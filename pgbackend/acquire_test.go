@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 func TestFullServerSharesTheConnection(t *testing.T) {
@@ -259,7 +260,7 @@ func TestMissingDatabaseEndsTheSearch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := &slowServer{next: new(slowServer)}
 		first.noDatabase.Store(true)
-		if err := borrow(t.Context(), first.database(t)); !isPermanent(err) || first.next.dials.Load() > 0 {
+		if err := borrow(t.Context(), first.database(t)); !task.IsPermanent(err) || first.next.dials.Load() > 0 {
 			t.Errorf("got %v, after %d logins at the second host", err, first.next.dials.Load())
 		}
 	})

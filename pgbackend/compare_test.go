@@ -13,6 +13,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/tier"
 )
 
@@ -179,7 +180,7 @@ func TestSeparateServersAreRefused(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	other := testbed.Postgres(t, testbed.Own(), unkind)
-	if err := cycle(t.Context(), client(t, s.via(s.server.Addr(), other.Addr()))); !isPermanent(err) || !strings.Contains(err.Error(), "separate servers") {
+	if err := cycle(t.Context(), client(t, s.via(s.server.Addr(), other.Addr()))); !task.IsPermanent(err) || !strings.Contains(err.Error(), "separate servers") {
 		t.Errorf("two servers: %v", err)
 	}
 	must(t, cycle(t.Context(), client(t, s.via(s.server.Addr(), s.server.Proxy(t).Addr()))))

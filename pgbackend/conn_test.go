@@ -16,6 +16,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/tier"
 )
@@ -100,7 +101,7 @@ func TestServerEvents(t *testing.T) {
 		b := s.driver()
 		s.set("default_transaction_read_only", "on")
 		for range 2 { // on the old connection, and on a new one
-			if _, err := b.Inspect(t.Context(), "x"); err == nil || isPermanent(err) {
+			if _, err := b.Inspect(t.Context(), "x"); err == nil || task.IsPermanent(err) {
 				t.Errorf("Inspect: %v, want an error that may pass", err)
 			}
 		}

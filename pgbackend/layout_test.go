@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/backendtest"
 )
 
@@ -57,7 +58,7 @@ func TestErrorHasTheSQL(t *testing.T) {
 		prepare(s, role)
 		c := client(t, url)
 		_, err := c.Lock(t.Context(), "x")
-		if !isPermanent(err) {
+		if !task.IsPermanent(err) {
 			t.Fatalf("%s: %v, want a permanent error", name, err)
 		}
 		_, sql, _ := strings.Cut(err.Error(), "run:")

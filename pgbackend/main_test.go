@@ -163,8 +163,3 @@ func want(t testing.TB, what string, err, target error) {
 		t.Errorf("%s: %v, want %v", what, err, target)
 	}
 }
-
-func isPermanent(err error) bool {
-	_, ok := errors.AsType[*driver.PermanentError](err)
-	return ok
-}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/tier"
 )
 
@@ -41,7 +42,7 @@ func TestFirstLockKeepsLogicalReplication(t *testing.T) {
 
 	c := client(t, url)
 	err := cycle(t.Context(), c)
-	if !isPermanent(err) || !strings.Contains(err.Error(), `"everything"`) || !strings.Contains(err.Error(), "allow_publication=true") {
+	if !task.IsPermanent(err) || !strings.Contains(err.Error(), `"everything"`) || !strings.Contains(err.Error(), "allow_publication=true") {
 		t.Fatalf("got %v, want a permanent error with the publication and the parameter", err)
 	}
 	if publisher("SELECT FROM pg_tables WHERE tablename LIKE 'distlock%'") > 0 {
@@ -66,7 +67,7 @@ func TestPublicationOfASchema(t *testing.T) {
 	s.exec("GRANT ALL ON SCHEMA " + s.schema + " TO " + role)
 	s.exec("CREATE PUBLICATION " + newName() + " FOR TABLES IN SCHEMA " + s.schema)
 	for _, url := range []string{url, url + "&allow_publication=false"} {
-		if err := cycle(t.Context(), client(t, url)); !isPermanent(err) || !strings.Contains(err.Error(), "each subscriber") {
+		if err := cycle(t.Context(), client(t, url)); !task.IsPermanent(err) || !strings.Contains(err.Error(), "each subscriber") {
 			t.Fatalf("got %v, want a refusal", err)
 		}
 	}

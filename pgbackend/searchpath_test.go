@@ -11,6 +11,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 func TestSearchPathInTheConfig(t *testing.T) {
@@ -85,7 +86,7 @@ func TestSearchPathAtTheServer(t *testing.T) {
 			for schema, refused := range map[string]bool{"": c.refused, "public": false} {
 				client, err := New(config, &Options{Schema: schema})
 				must(t, err)
-				if err := cycle(t.Context(), client); refused != (err != nil) || refused && !(isPermanent(err) && errors.Is(err, errSearchPath)) {
+				if err := cycle(t.Context(), client); refused != (err != nil) || refused && !(task.IsPermanent(err) && errors.Is(err, errSearchPath)) {
 					t.Errorf("%+v with the schema %q, pooled %t: %v", c, schema, server == pooler, err)
 				}
 				client.Close()

@@ -18,6 +18,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/tier"
 )
 
@@ -66,7 +67,7 @@ func TestRefusedConnection(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			_, err := client(t, "postgresql://"+strings.Replace(url, "H", server.Addr(), 1)).Lock(ctx, "x")
-			if cancel(); !isPermanent(err) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "hunter") ||
+			if cancel(); !task.IsPermanent(err) || !strings.Contains(err.Error(), says) || strings.Contains(err.Error(), "hunter") ||
 				says != "refused TLS" && strings.Contains(err.Error(), "TLS") {
 				t.Errorf("%s at %s: %v, want a permanent error with %q", url, server.Addr(), err, says)
 			}
@@ -111,7 +112,7 @@ func TestTLS(t *testing.T) {
 		must(t, cycle(t.Context(), client(t, url)))
 	}
 	for _, url := range []string{base + "?sslmode=require&server_name=127.0.0.1", base + "?server_name=other&" + server.TLSParams(t, "").Encode()} {
-		if err := cycle(t.Context(), client(t, url)); !isPermanent(err) || !strings.Contains(err.Error(), "certificate") {
+		if err := cycle(t.Context(), client(t, url)); !task.IsPermanent(err) || !strings.Contains(err.Error(), "certificate") {
 			t.Errorf("got %v, want a permanent error about the certificate", err)
 		}
 	}
@@ -140,7 +141,7 @@ func TestTLS(t *testing.T) {
 
 	// By default, pgx falls back to a connection without TLS.
 	plain, _, _ := strings.Cut(newStore(t).url(), "?")
-	if err := cycle(t.Context(), client(t, plain+"?server_name=localhost")); !isPermanent(err) {
+	if err := cycle(t.Context(), client(t, plain+"?server_name=localhost")); !task.IsPermanent(err) {
 		t.Errorf("on a server without TLS: %v", err)
 	}
 }

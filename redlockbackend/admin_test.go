@@ -15,10 +15,7 @@ import (
 // urlAndKeys returns a URL with a new prefix, and a function that lists its keys on all nodes. It
 // has only the keys of scopes, since those of a held lock may reach a node late.
 func urlAndKeys(t *testing.T) (url string, keys func() []string) {
-	var addrs []string
-	for _, s := range testbed.RedisNodes(t, 3) {
-		addrs = append(addrs, s.Addr())
-	}
+	addrs := testbed.Addrs(testbed.RedisNodes(t, 3))
 	prefix := testbed.Name(t)
 	url = "redlock://" + strings.Join(addrs, ",") + "?prefix=" + prefix
 	backendtest.FillScope(t, url, "other", time.Hour)

@@ -15,6 +15,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/redistest"
@@ -102,7 +103,7 @@ func TestCheck(t *testing.T) {
 		twice := []string{s[0].Addr(), s[1].Addr(), s[0].Proxy(t).Addr()}
 		r := open(t, s, twice, nil)
 		err := r.check()
-		if !permanent(err) {
+		if !task.IsPermanent(err) {
 			t.Fatalf("one server behind two clients: %v", err)
 		}
 		t.Log(err)
@@ -140,7 +141,7 @@ func TestCheck(t *testing.T) {
 		if err := r.raw[0].Set(t.Context(), r.layout.Version(), "redis 1", 0).Err(); err != nil {
 			t.Fatal(err)
 		}
-		if err := r.check(); !permanent(err) {
+		if err := r.check(); !task.IsPermanent(err) {
 			t.Error(err)
 		}
 	})
@@ -188,8 +189,8 @@ func TestPermanentQuorumError(t *testing.T) {
 		for j := range i {
 			failed[j].Err = redisconn.Permanentf("x")
 		}
-		if err := d.noQuorum("test", tally{failed: failed}); permanent(err) != (i > 2) {
-			t.Errorf("%d of 5 nodes have a permanent error: permanent is %v", i, permanent(err))
+		if err := d.noQuorum("test", tally{failed: failed}); task.IsPermanent(err) != (i > 2) {
+			t.Errorf("%d of 5 nodes have a permanent error: permanent is %v", i, task.IsPermanent(err))
 		}
 	}
 }

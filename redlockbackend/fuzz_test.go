@@ -12,6 +12,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/replytest"
@@ -154,7 +155,7 @@ func FuzzStoredLock(f *testing.F) {
 		}
 		err = r.Remove(ctx, "n", info.Number)
 		left := raw.Exists(ctx, l.keys.lock).Val() == 1
-		if isLock := errors.Is(refusal, driver.ErrHeld); left != (err != nil) || left && !permanent(err) || !isLock && !left {
+		if isLock := errors.Is(refusal, driver.ErrHeld); left != (err != nil) || left && !task.IsPermanent(err) || !isLock && !left {
 			t.Errorf("Remove of %q: %v, and the key exists: %v; Acquire: %v", stored, err, left, refusal)
 		}
 	})

@@ -13,6 +13,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/internal/test/tier"
@@ -184,7 +185,7 @@ func TestEarlierTryArrivesLate(t *testing.T) {
 					r.occupy(i, name)
 				}
 			}
-			if _, err := l.Acquire(t.Context()); foreign != permanent(err) || foreign == errors.Is(err, driver.ErrHeld) {
+			if _, err := l.Acquire(t.Context()); foreign != task.IsPermanent(err) || foreign == errors.Is(err, driver.ErrHeld) {
 				t.Fatalf("second try: %v", err)
 			}
 			for i, n := range r.nodes {

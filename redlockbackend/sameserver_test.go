@@ -16,6 +16,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/redlockbackend/internal/conn"
@@ -73,7 +74,7 @@ func TestServerHasOneVote(t *testing.T) {
 		{"an empty list", func() error { _, _, err := r.Marks("none")(ctx); return err }},
 		{"Release", func() error { return held.Release(ctx) }},
 	} {
-		if err := c.call(); !errors.Is(err, conn.ErrSameServer) || permanent(err) {
+		if err := c.call(); !errors.Is(err, conn.ErrSameServer) || task.IsPermanent(err) {
 			t.Errorf("%s: %v, want a temporary error that says that the nodes are one server", c.op, err)
 		}
 	}
