@@ -73,15 +73,14 @@ func (r *rig) checkHolds(l *lock) {
 
 // onMove applies f to the next transaction that moves keys.
 func (r *rig) onMove(f fault) {
-	r.tap.set(func(_ string, req any) fault {
+	r.tap.onNext(func(_ string, req any) bool {
 		txn, ok := req.(*etcdserverpb.TxnRequest)
-		if !ok || len(txn.Success) == 0 || len(txn.Success[0].GetRequestTxn().GetSuccess()) == 0 ||
-			txn.Success[0].GetRequestTxn().Success[0].GetRequestPut() == nil {
-			return fault{}
+		if !ok || len(txn.Success) == 0 {
+			return false
 		}
-		r.tap.hook = nil
-		return f
-	})
+		nested := txn.Success[0].GetRequestTxn().GetSuccess()
+		return len(nested) > 0 && nested[0].GetRequestPut() != nil
+	}, f)
 }
 
 // A former leader may have confirmed the renewal.
@@ -112,13 +111,10 @@ func TestKeyThatArrivesAfterTheMove(t *testing.T) {
 		l.begin()
 		old := r.changeLease()
 		if kind != pass {
-			r.tap.set(func(_ string, req any) fault {
-				if txn, ok := req.(*etcdserverpb.TxnRequest); ok && len(txn.Compare) > 0 {
-					r.tap.hook = nil
-					return fault{kind: kind}
-				}
-				return fault{}
-			})
+			r.tap.onNext(func(_ string, req any) bool {
+				txn, ok := req.(*etcdserverpb.TxnRequest)
+				return ok && len(txn.Compare) > 0
+			}, fault{kind: kind})
 			if _, err := l.Acquire(bounded(t)); err == nil {
 				t.Fatal("Acquire has succeeded without a reply")
 			}

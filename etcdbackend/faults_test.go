@@ -32,13 +32,7 @@ func isAcquire(req any) bool {
 
 // onAcquire applies f to the next acquire transaction.
 func (tp *tap) onAcquire(f fault) {
-	tp.set(func(_ string, req any) fault {
-		if !isAcquire(req) {
-			return fault{}
-		}
-		tp.hook = nil
-		return f
-	})
+	tp.onNext(func(_ string, req any) bool { return isAcquire(req) }, f)
 }
 
 // tryOnce calls Enqueue if queue is true, and Acquire otherwise.

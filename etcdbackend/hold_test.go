@@ -42,13 +42,10 @@ func (r *rig) grantedTTL(id int64) time.Duration {
 
 // onPut applies f to the next transaction that begins with a put.
 func (r *rig) onPut(f fault) {
-	r.tap.set(func(_ string, req any) fault {
-		if txn, ok := req.(*pb.TxnRequest); !ok || len(txn.Success) == 0 || txn.Success[0].GetRequestPut() == nil {
-			return fault{}
-		}
-		r.tap.hook = nil
-		return f
-	})
+	r.tap.onNext(func(_ string, req any) bool {
+		txn, ok := req.(*pb.TxnRequest)
+		return ok && len(txn.Success) > 0 && txn.Success[0].GetRequestPut() != nil
+	}, f)
 }
 
 func TestHoldKeepsItsPlace(t *testing.T) {

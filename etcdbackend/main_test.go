@@ -95,15 +95,20 @@ func (tp *tap) set(hook func(method string, req any) fault) {
 	tp.hook = hook
 }
 
-// once applies f to the next request of method.
-func (tp *tap) once(method string, f fault) {
-	tp.set(func(m string, _ any) fault {
-		if m != method {
+// onNext applies f to the next request that matches.
+func (tp *tap) onNext(matches func(method string, req any) bool, f fault) {
+	tp.set(func(method string, req any) fault {
+		if !matches(method, req) {
 			return fault{}
 		}
 		tp.hook = nil
 		return f
 	})
+}
+
+// once applies f to the next request of method.
+func (tp *tap) once(method string, f fault) {
+	tp.onNext(func(m string, _ any) bool { return m == method }, f)
 }
 
 func (tp *tap) reset() {

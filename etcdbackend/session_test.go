@@ -196,13 +196,11 @@ func TestReleaseDuringCheckIsNotALoss(t *testing.T) {
 	r := newRig(t)
 	l := r.take("a")
 	other := r.take("b") // fails the test if it is lost
-	r.tap.set(func(_ string, req any) fault {
-		if tx, ok := req.(*etcdserverpb.TxnRequest); !ok || tx.Success[0].GetRequestRange() == nil {
-			return fault{}
-		}
-		r.tap.hook = nil
-		return fault{kind: slowRequest, between: func() { release(t, l) }}
-	})
+	readsKeys := func(_ string, req any) bool {
+		tx, ok := req.(*etcdserverpb.TxnRequest)
+		return ok && tx.Success[0].GetRequestRange() != nil
+	}
+	r.tap.onNext(readsKeys, fault{kind: slowRequest, between: func() { release(t, l) }})
 	if err := r.checkLocks(bounded(t)); err != nil {
 		t.Fatal(err)
 	}

@@ -42,13 +42,8 @@ func (r *rig) joinShared(limit int) *sharedLock {
 // waitShared calls s.Wait in the background. It returns when the server has answered the next read of r.
 func (r *rig) waitShared(s *sharedLock) waiter {
 	read := make(chan struct{})
-	r.tap.set(func(_ string, req any) fault {
-		if isAnnouncement(req) {
-			return fault{}
-		}
-		r.tap.hook = nil
-		return fault{kind: slowReply, between: func() { close(read) }}
-	})
+	isRead := func(_ string, req any) bool { return !isAnnouncement(req) }
+	r.tap.onNext(isRead, fault{kind: slowReply, between: func() { close(read) }})
 	ctx, cancel := context.WithCancel(r.t.Context())
 	w, done := waiter{s.lock, r.t, cancel, make(chan result, 1)}, make(chan struct{})
 	go func() {
