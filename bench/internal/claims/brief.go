@@ -25,7 +25,7 @@ type SummaryLine struct {
 // Legend explains the rows of Summary.
 var Legend = []string{
 	"Claims: ✓ holds (figures within 2 ×), ✗ wrong, ≈ borderline, ↕ depends on the load, ? not judged.",
-	"They are judged without distlock, by the server's documented lock. A busy client batches calls.",
+	"They are judged without distlock. A busy client batches calls. A dash means not measured.",
 }
 
 // Summary judges the results of r, and returns the rows of the textbook's table in short.
