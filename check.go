@@ -12,9 +12,8 @@ import (
 // A serverCheck calls the driver's Check until it has succeeded once. It does not retry.
 type serverCheck struct {
 	check  func(context.Context) error
-	tasks  *task.Group
 	passed atomic.Bool
-	shared task.Shared
+	setup  *task.Setup
 	waited stopwatch
 
 	explain func(error, time.Duration) error // adds what to change in the URL of Open; nil without one
@@ -28,7 +27,7 @@ func (s *serverCheck) run(wait *task.Request, began time.Time) error {
 	}
 	s.waited.add(1)
 	defer s.waited.add(-1)
-	err := s.shared.Do(s.tasks, wait, func(ctx context.Context) error {
+	err := s.setup.Do(wait, func(ctx context.Context) error {
 		if s.passed.Load() {
 			return nil
 		}

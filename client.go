@@ -73,7 +73,7 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 	}
 	c.tasks, c.outbox.c, c.logLimit.c, c.usage.origin = task.NewGroup(c.clock, d), c, c, time.Now()
 	c.records, c.background = task.NewGroup(clock.New(), d), throttle.NewBackground()
-	c.check = serverCheck{check: d.Check, tasks: c.tasks}
+	c.check = serverCheck{check: d.Check, setup: c.tasks.NewSetup()}
 	c.cleanups = cleanup.NewSet(c.clock, c.tasks, cfg.releaseTimeout, c.caps.Prompt)
 	notifier, _ := d.(driver.Notifier)
 	c.subscriptions = notify.Set{Clock: c.clock, Tasks: c.tasks, Notifier: notifier, Warn: c.warn}

@@ -58,8 +58,8 @@ type Attempt struct {
 
 	next   step // nil when the attempt is over
 	number uint64
-	sent   time.Time    // start of the latest request for the lock
-	late   <-chan error // of a call that has not returned in time
+	sent   time.Time  // start of the latest request for the lock
+	late   *task.Late // of a call that has not returned in time
 
 	fixed     time.Duration // the length of a fixed lease, or 0
 	asked     bool          // the running Ask has sent a request

@@ -53,12 +53,12 @@ type Lock struct {
 	Name        string
 	TTL         time.Duration
 	Handle      driver.Lock
-	Valid       clock.Span   // until its end nobody else can have acquired the lock
-	Session     *Session     // nil if the lock has a lease of its own
-	Doubtful    bool         // the server has never answered a request for it
-	SessionLost bool         // Session.End was or will be called
-	Working     bool         // a function runs under it, so it is not released before that ends; needs a grace
-	Late        <-chan error // of a call of Handle that has not returned; nil if there is none
+	Valid       clock.Span // until its end nobody else can have acquired the lock
+	Session     *Session   // nil if the lock has a lease of its own
+	Doubtful    bool       // the server has never answered a request for it
+	SessionLost bool       // Session.End was or will be called
+	Working     bool       // a function runs under it, so it is not released before that ends; needs a grace
+	Late        *task.Late // of a call of Handle that has not returned; nil if there is none
 }
 
 // A Cleanup is a release that the server has not confirmed at once. Its fields encode these states:
@@ -147,7 +147,7 @@ func (s *Set) add(l Lock, since time.Time) *Cleanup {
 		l.Session.cleanups[u] = struct{}{}
 	}
 	s.tasks.Add()
-	u.await(l.Late, func(error) {})
+	u.blockDuring(l.Late, func(error) {})
 	return u
 }
 
@@ -183,7 +183,7 @@ func (s *Set) Pending() (names []string, stopped time.Time, why error) {
 func (s *Set) patience() time.Duration { return max(s.timeout, task.MaxCall) }
 
 // send calls Release once. The mutex is not held.
-func (s *Set) send(l *Lock, timeout time.Duration) (late <-chan error, err error) {
+func (s *Set) send(l *Lock, timeout time.Duration) (late *task.Late, err error) {
 	needed := context.Background()
 	if l.Session != nil && l.Session.alive != nil {
 		needed = l.Session.alive
@@ -286,19 +286,19 @@ func (s *Set) run() {
 }
 
 // returned handles the results of send.
-func (u *Cleanup) returned(late <-chan error, err error) {
+func (u *Cleanup) returned(late *task.Late, err error) {
 	u.set.retries.Record(u.tries > 0, err == nil || errors.Is(err, driver.ErrNotHeld))
 	u.tries++
-	u.await(late, u.answered)
+	u.blockDuring(late, u.answered)
 	u.answered(err)
 }
 
-// await blocks u until a late call has returned, and then passes its result to handle.
-func (u *Cleanup) await(late <-chan error, handle func(error)) {
+// blockDuring blocks u until a late call has returned, and then passes its result to handle.
+func (u *Cleanup) blockDuring(late *task.Late, handle func(error)) {
 	u.blocked = late != nil
 	if u.blocked {
 		u.set.tasks.Go(func() {
-			err := <-late
+			err := late.Err()
 			u.set.mu.Lock()
 			defer u.set.mu.Unlock()
 			u.blocked = false

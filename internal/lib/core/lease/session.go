@@ -24,15 +24,15 @@ type Pool struct {
 	limit    int // members of a session; 0 means no limit
 
 	mu       sync.Mutex
-	sessions map[time.Duration]*list.List   // of *Session, by requested TTL, newest first
-	opening  map[time.Duration]*task.Shared // until it has succeeded
+	sessions map[time.Duration]*list.List  // of *Session, by requested TTL, newest first
+	opening  map[time.Duration]*task.Setup // until it has succeeded
 }
 
 // NewPool returns a Pool without sessions.
 func NewPool(k *Keeper, d driver.SessionDriver, cleanups *cleanup.Set) *Pool {
 	return &Pool{
 		k: k, d: d, cleanups: cleanups, limit: d.Capabilities().LocksPerSession,
-		sessions: map[time.Duration]*list.List{}, opening: map[time.Duration]*task.Shared{},
+		sessions: map[time.Duration]*list.List{}, opening: map[time.Duration]*task.Setup{},
 	}
 }
 
@@ -61,7 +61,7 @@ func (p *Pool) Join(wait *task.Request, r driver.Request, limit int, m Listener)
 		if s != nil {
 			return s, nil
 		}
-		if err := opening.Do(p.k.tasks, wait, func(ctx context.Context) error { return p.open(ctx, ttl, opening) }); err != nil {
+		if err := opening.Do(wait, func(ctx context.Context) error { return p.open(ctx, ttl, opening) }); err != nil {
 			return nil, err
 		}
 	}
@@ -69,14 +69,14 @@ func (p *Pool) Join(wait *task.Request, r driver.Request, limit int, m Listener)
 
 // join returns the newest session that admits the caller, so that older ones become idle. Without such a
 // session, it returns the opening to wait for.
-func (p *Pool) join(ttl time.Duration, admit func(*Session) bool) (*Session, *task.Shared) {
+func (p *Pool) join(ttl time.Duration, admit func(*Session) bool) (*Session, *task.Setup) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s := p.newest(ttl, admit); s != nil {
 		return s, nil
 	}
 	if p.opening[ttl] == nil {
-		p.opening[ttl] = new(task.Shared)
+		p.opening[ttl] = p.k.tasks.NewSetup()
 	}
 	return nil, p.opening[ttl]
 }
@@ -110,7 +110,7 @@ func (s *Session) admit(r driver.Request, limit int, m Listener) bool {
 func (s *Session) alive() bool { return s.Lease.Check() == nil }
 
 // open opens a session, unless opening has just succeeded for other callers.
-func (p *Pool) open(ctx context.Context, ttl time.Duration, opening *task.Shared) error {
+func (p *Pool) open(ctx context.Context, ttl time.Duration, opening *task.Setup) error {
 	p.mu.Lock()
 	needed := p.opening[ttl] == opening
 	p.mu.Unlock()

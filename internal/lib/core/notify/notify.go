@@ -139,7 +139,7 @@ func (sub *subscription) subscribe(caller context.Context) {
 	if warn {
 		s.Warn(caller, fmt.Errorf("waiters poll, since the server refuses to notify them of releases: %w", err))
 	}
-	if late != nil && <-late == nil {
+	if late != nil && late.Err() == nil {
 		sub.stop()
 	}
 }

@@ -2,106 +2,118 @@ package task
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 )
 
-const (
-	// staleCall is the age of a shared call at which new callers make another. It may hang on a dead connection.
-	staleCall = 2 * time.Second
-	// retryGap is the least time from the start of a failed call to the next. Otherwise a stream of callers would
-	// flood a server that refuses connections.
-	retryGap = 50 * time.Millisecond
-)
+// Shared is work that many callers need at the same moment, such as a login or the search for a new primary. It makes one
+// attempt at a time, gives its result to all callers, and pauses before the next. So the load on a server that is in
+// trouble does not grow with the number of callers.
+//
+// An attempt runs in the background, and belongs to no caller. If it ended with its first caller, it would never finish
+// in a stream of callers that have little time left.
+//
+// The zero value makes no pauses. Set the fields before the first use.
+type Shared[T any] struct {
+	// PauseUntil returns the time at which the attempt after last may begin. It must not call methods of the Shared.
+	PauseUntil func(last *Attempt[T]) time.Time
 
-// Shared is work that several callers need once, such as opening a session. It has its own time limit. With
-// that of a caller, it would never finish in a stream of callers that have little time left. The zero Shared is ready.
-type Shared struct {
-	mu        sync.Mutex
-	call      *sharedCall // that new callers wait for; nil if there is none
-	lastErr   error
-	retryAt   time.Time
-	succeeded chan struct{} // closed when any call has; nil before the first
-	once      sync.Once     // closes succeeded
+	// Stale is the age at which an attempt no longer keeps the next from beginning, since it may hang on a dead
+	// connection. The default is no limit.
+	Stale time.Duration
+
+	// Go starts the goroutine of an attempt, if somebody must wait for it at Close.
+	Go func(func())
+
+	mu      sync.Mutex
+	running *Attempt[T] // the one that new callers join; nil if there is none
+	last    *Attempt[T] // the latest to end; nil before the first
 }
 
-type sharedCall struct {
-	request *Request
-	began   time.Time
-	waiters int
-	done    chan struct{}
-	err     error // valid once done is closed
+// An Attempt is one run of the work of a Shared.
+type Attempt[T any] struct {
+	Call[T]
+	Began time.Time // after its pause, so it may be in the future
+	Ended time.Time // valid once Done is closed
 }
 
-// Do calls f, which calls the driver, unless it is running already. It waits for the result, or the end of wait.
-func (s *Shared) Do(g *Group, wait *Request, f func(context.Context) error) error {
-	c := s.join(g, wait, f)
-	select {
-	case <-c.done:
-		return c.err
-	case <-s.succeeded:
-		return nil
-	case <-wait.Done():
-	}
-	switch canceled, lastErr := s.leave(c); {
-	case canceled:
-		<-c.done // within Grace
-		return c.err
-	case IsPermanent(lastErr):
-		return fmt.Errorf("%w; the last error was: %v", g.noAnswer(wait), lastErr) //nolint:errorlint // its cause may have been fixed
-	case lastErr != nil:
-		return fmt.Errorf("%w; the last error was: %w", g.noAnswer(wait), lastErr)
-	}
-	return g.noAnswer(wait)
+// Join returns the running attempt. If there is none, it begins one, which waits for the end of the pause and then calls
+// work. The end of ctx only cuts that pause short.
+func (s *Shared[T]) Join(ctx context.Context, work func() (T, error)) *Attempt[T] {
+	return s.JoinUnless(ctx, func(*Attempt[T]) bool { return false }, work)
 }
 
-func (s *Shared) join(g *Group, wait *Request, f func(context.Context) error) *sharedCall {
+// Try is like Join, but during a pause it begins nothing, and returns the last attempt.
+func (s *Shared[T]) Try(work func() (T, error)) *Attempt[T] {
+	pausing := func(*Attempt[T]) bool { return s.running == nil && s.restOfPause() > 0 }
+	return s.JoinUnless(context.Background(), pausing, work)
+}
+
+// JoinUnless is like Join, but returns the last attempt that has ended if that is good enough for the caller.
+// goodEnough must not call methods of s.
+func (s *Shared[T]) JoinUnless(ctx context.Context, goodEnough func(last *Attempt[T]) bool, work func() (T, error)) *Attempt[T] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.succeeded == nil {
-		s.succeeded = make(chan struct{})
+	if s.last != nil && goodEnough(s.last) {
+		return s.last
 	}
-	if now := time.Now(); s.call == nil || now.Sub(s.call.began) > staleCall {
-		began := now.Add(max(0, s.retryAt.Sub(now)))
-		c := &sharedCall{request: g.Request(wait.Values(), began.Add(MaxCall)), began: began, done: make(chan struct{})}
-		s.call = c
-		g.Go(func() {
-			Sleep(c.request, time.Until(began))
-			_, c.err = g.Call(c.request, f)
-			s.finish(c)
-		})
+	if s.running == nil || s.isStale(s.running) {
+		s.running = s.begin(ctx, work)
 	}
-	s.call.waiters++
-	return s.call
+	return s.running
 }
 
-// leave cancels c if nobody waits for it and no error is known yet. Some client libraries say why they
-// cannot connect only when they are canceled.
-func (s *Shared) leave(c *sharedCall) (canceled bool, lastErr error) {
+// Last returns the attempt that has ended last, or nil if none has.
+func (s *Shared[T]) Last() *Attempt[T] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.waiters--; c.waiters > 0 || s.lastErr != nil {
-		return false, s.lastErr
-	}
-	if s.call == c {
-		s.call = nil
-	}
-	c.request.Cancel()
-	return true, nil
+	return s.last
 }
 
-func (s *Shared) finish(c *sharedCall) {
-	c.request.Cancel()
+// abandon keeps new callers from joining a.
+func (s *Shared[T]) abandon(a *Attempt[T]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.lastErr = c.err; s.call == c {
-		s.call = nil
+	if s.running == a {
+		s.running = nil
 	}
-	if c.err == nil {
-		s.once.Do(func() { close(s.succeeded) })
-	} else if !IsPermanent(c.err) { // callers do not retry after a permanent error
-		s.retryAt = c.began.Add(retryGap)
+}
+
+func (s *Shared[T]) isStale(a *Attempt[T]) bool { return s.Stale > 0 && time.Since(a.Began) > s.Stale }
+
+func (s *Shared[T]) restOfPause() time.Duration {
+	if s.last == nil || s.PauseUntil == nil {
+		return 0
 	}
-	close(c.done)
+	return max(time.Until(s.PauseUntil(s.last)), 0)
+}
+
+func (s *Shared[T]) begin(ctx context.Context, work func() (T, error)) *Attempt[T] {
+	pause := s.restOfPause()
+	a := &Attempt[T]{Call: Call[T]{done: make(chan struct{})}, Began: time.Now().Add(pause)}
+	run := func() {
+		if pause > 0 {
+			Sleep(ctx, pause)
+		}
+		a.value, a.err = work()
+		s.finish(a)
+	}
+	if s.Go != nil {
+		s.Go(run)
+	} else {
+		go run()
+	}
+	return a
+}
+
+// finish wakes the callers of a only when it has become the last attempt. So one that tries again gets a new attempt.
+func (s *Shared[T]) finish(a *Attempt[T]) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	a.Ended = time.Now()
+	s.last = a
+	if s.running == a {
+		s.running = nil
+	}
+	close(a.done)
 }
