@@ -11,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 )
 
@@ -133,29 +134,32 @@ func (g *Guard) lookCall(bucket int, route string, args []any) redisconn.Call {
 // lookArgs returns the arguments of look.lua for the server that has a bucket.
 func (g *Guard) lookArgs(ctx context.Context, bucket int, e evidence) ([]any, error) {
 	t := g.traits.Load()
-	var told strings.Builder
+	var told string
 	if t.blind {
-		if err := await(ctx, func() error { return g.tell(ctx, bucket, &told) }); err != nil {
+		var err error
+		told, err = task.Await(ctx, func() (string, error) { return g.tell(ctx, bucket) }) // go-redis may ignore ctx
+		if err != nil {
 			return nil, redisconn.Classify(err)
 		}
 	}
-	return g.AppendTerms([]any{string(e), t.loopback, *cmp.Or(g.runID.Load(), new("")), told.String()}), nil
+	return g.AppendTerms([]any{string(e), t.loopback, *cmp.Or(g.runID.Load(), new("")), told}), nil
 }
 
-// tell writes the lines of INFO that look.lua needs, for a server whose scripts cannot ask.
-func (g *Guard) tell(ctx context.Context, bucket int, told *strings.Builder) error {
+// tell returns the lines of INFO that look.lua needs, for a server whose scripts cannot ask.
+func (g *Guard) tell(ctx context.Context, bucket int) (string, error) {
 	server := g.serverOf(ctx, bucket)
 	info, err := readInfo(ctx, server, *g.layout)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := info.checkID(); err != nil {
-		return err
+		return "", err
 	}
+	var told strings.Builder
 	told.WriteString("\nmaster_replid:" + info.id())
 	for _, name := range []string{"second_repl_offset", "run_id", "uptime_in_seconds", "maxmemory_policy", "evicted_keys"} {
 		if value, ok := info[name]; ok {
-			fmt.Fprintf(told, "\n%s:%.40s", name, value)
+			fmt.Fprintf(&told, "\n%s:%.40s", name, value)
 		}
 	}
 	stats, err := server.Info(ctx, "commandstats").Result()
@@ -164,31 +168,38 @@ func (g *Guard) tell(ctx context.Context, bucket int, told *strings.Builder) err
 			told.WriteString("\n" + command)
 		}
 	}
-	if redisconn.IsAnswer(err) { // not every service has that section
-		return nil
+	if err != nil && !redisconn.IsAnswer(err) { // not every service has that section
+		return "", err
 	}
-	return err
+	return told.String(), nil
 }
 
 // confirm does after a grant what the script could not do before it: it compares the record with the server's ID.
 func (g *Guard) confirm(ctx context.Context, name string) error {
-	calls := []redisconn.Call{{Script: openScript, Keys: []string{g.Record(name)}, Args: g.AppendTerms(nil)}}
-	var records, infos []redisconn.Reply
-	err := await(ctx, func() error {
-		records, infos = redisconn.RunAll(ctx, g.serverOf(ctx, g.bucket(name)), calls, func(p redis.Pipeliner) *redis.Cmd {
-			return p.Do(ctx, "INFO", g.traits.Load().idSection)
-		})
-		return infos[len(infos)-1].Err
-	})
+	current, err := task.Await(ctx, func() (bool, error) { return g.recordIsCurrent(ctx, name) }) // go-redis may ignore ctx
 	if err != nil {
 		return err // never permanent, since the caller must release the lock
 	}
-	record, _ := records[0].Value.(string)
-	text, _ := infos[len(infos)-1].Value.(string)
-	if info, _ := ParseInfo(text); strings.HasPrefix(record, info.id()+" ") {
+	if current {
 		return nil
 	}
 	return g.Look(ctx, name)
+}
+
+// recordIsCurrent reports whether the record for name has the present ID of its server.
+func (g *Guard) recordIsCurrent(ctx context.Context, name string) (bool, error) {
+	calls := []redisconn.Call{{Script: openScript, Keys: []string{g.Record(name)}, Args: g.AppendTerms(nil)}}
+	records, infos := redisconn.RunAll(ctx, g.serverOf(ctx, g.bucket(name)), calls, func(p redis.Pipeliner) *redis.Cmd {
+		return p.Do(ctx, "INFO", g.traits.Load().idSection)
+	})
+	latest := infos[len(infos)-1]
+	if latest.Err != nil {
+		return false, latest.Err
+	}
+	record, _ := records[0].Value.(string)
+	text, _ := latest.Value.(string)
+	info, _ := ParseInfo(text)
+	return strings.HasPrefix(record, info.id()+" "), nil
 }
 
 // lookSometimes starts a look in the background if the last one was long ago.

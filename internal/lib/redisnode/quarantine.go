@@ -11,6 +11,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 )
 
@@ -45,7 +46,7 @@ type Guard struct {
 
 	closed context.Context
 	cancel context.CancelFunc
-	sweeps sync.WaitGroup // Close waits for them
+	sweeps task.Tracker // Close waits for them
 
 	mu      sync.Mutex
 	closing bool // no further sweep may start
@@ -219,20 +220,11 @@ func (g *Guard) Close(ctx context.Context) {
 	g.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, sweepPatience)
 	defer cancel()
-	_ = await(ctx, func() error { g.sweeps.Wait(); return nil })
-	g.cancel()
-}
-
-// await returns the result of f, or the error of ctx if that ends first. go-redis may ignore a context.
-func await(ctx context.Context, f func() error) error {
-	done := make(chan error, 1)
-	go func() { done <- f() }()
 	select {
-	case err := <-done:
-		return err
+	case <-g.sweeps.Idle():
 	case <-ctx.Done():
-		return ctx.Err()
 	}
+	g.cancel()
 }
 
 // A moment is a time that goroutines share. The zero value is long ago.

@@ -137,40 +137,46 @@ func (s *shards) send(ctx context.Context, calls []redisconn.Call) []redisconn.R
 func (s *shards) try(ctx context.Context, calls []redisconn.Call) (replies []redisconn.Reply, ok bool) {
 	key := calls[0].Keys[0]
 	primary := s.primary(ctx, key)
+	replaced := func() bool { return s.primary(ctx, key) != primary }
 	unanswered := func(err error) []redisconn.Reply {
 		return slices.Repeat([]redisconn.Reply{{Err: noAnswer(primary, err)}}, len(calls))
 	}
 	if err := cmp.Or(ctx.Err(), context.Cause(s.closed)); err != nil {
 		return unanswered(err), true
 	}
-	request, cancel := batch.RequestContext(ctx.Deadline())
+	limits, cancel := batch.RequestContext(ctx.Deadline())
 	defer cancel()
-	answered := make(chan []redisconn.Reply, 1)
-	go func() {
-		replies, _ := redisconn.RunAll(redisconn.Linger(withValues{request, ctx}, primary), s.c, calls, nil)
-		answered <- replies
-	}()
-	var reloaded <-chan struct{}
+	request := task.Start(func() ([]redisconn.Reply, error) {
+		replies, _ := redisconn.RunAll(redisconn.Linger(withValues{limits, ctx}, primary), s.c, calls, nil)
+		return replies, nil
+	})
 	for pause := overdue; ; pause = overdue / 4 {
 		select {
-		case replies = <-answered:
-			if op, ok := errors.AsType[*net.OpError](replies[0].Err); !ok || op.Op != "dial" {
+		case <-request.Done():
+			replies, _ = request.Result()
+			if !dialFailed(replies[0].Err) {
 				return replies, true
 			}
-			if reloaded = s.reload(); reloaded == nil { // a quiet Client may have missed a failover
-				return replies, s.primary(ctx, key) == primary
+			select {
+			case <-s.reload(): // a quiet Client may have missed a failover
+				return replies, !replaced()
+			case <-ctx.Done():
+				return unanswered(ctx.Err()), true
 			}
-		case <-reloaded:
-			return replies, s.primary(ctx, key) == primary
 		case <-ctx.Done():
 			return unanswered(ctx.Err()), true
 		case <-time.After(pause):
-			if s.primary(ctx, key) != primary {
+			if replaced() {
 				return nil, false
 			}
 			s.reload()
 		}
 	}
+}
+
+func dialFailed(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "dial"
 }
 
 // noAnswer returns the error for a caller that has stopped waiting. primary may be nil.

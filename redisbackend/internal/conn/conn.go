@@ -15,6 +15,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/redisconn"
 )
 
@@ -108,7 +109,7 @@ func (c *Conn) Do(request func() error) error {
 
 // Run makes calls in one round trip of their own. It returns when ctx ends, at the latest.
 func (c *Conn) Run(ctx context.Context, calls ...redisconn.Call) []redisconn.Reply {
-	return c.await(ctx, calls, false)
+	return c.runOrLeave(ctx, calls, unconfirmed)
 }
 
 // RunConfirmed is like Run, but also waits for the replicas. If too few confirm the writes, each Reply
@@ -116,7 +117,7 @@ func (c *Conn) Run(ctx context.Context, calls ...redisconn.Call) []redisconn.Rep
 // The same goes for a primary that may have been replaced; see primaryCheck.
 func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) (replies []redisconn.Reply) {
 	err := c.checked(ctx, func() bool {
-		replies = c.await(ctx, calls, true)
+		replies = c.runOrLeave(ctx, calls, confirmed)
 		return slices.ContainsFunc(replies, succeeded)
 	})
 	if replies == nil {
@@ -131,47 +132,61 @@ func (c *Conn) RunConfirmed(ctx context.Context, calls ...redisconn.Call) (repli
 
 func succeeded(r redisconn.Reply) bool { return r.Err == nil }
 
-// await lets the caller leave a request that lingers.
-func (c *Conn) await(ctx context.Context, calls []redisconn.Call, confirm bool) []redisconn.Reply {
+// runOrLeave is like run, but lets the caller leave a request that lingers.
+func (c *Conn) runOrLeave(ctx context.Context, calls []redisconn.Call, mode writeMode) []redisconn.Reply {
 	if c.shards != nil { // shards.try does that, and keeps the replies of the other shards
-		return c.run(ctx, calls, confirm)
+		return c.run(ctx, calls, mode)
 	}
-	answered := make(chan []redisconn.Reply, 1)
-	go func() { answered <- c.run(ctx, calls, confirm) }()
-	select {
-	case replies := <-answered:
-		return replies
-	case <-ctx.Done():
-		return slices.Repeat([]redisconn.Reply{{Err: c.Failure(ctx.Err())}}, len(calls))
+	replies, err := task.Await(ctx, func() ([]redisconn.Reply, error) { return c.run(ctx, calls, mode), nil })
+	if err != nil {
+		return slices.Repeat([]redisconn.Reply{{Err: c.Failure(err)}}, len(calls))
 	}
+	return replies
 }
 
-func (c *Conn) run(ctx context.Context, calls []redisconn.Call, confirm bool) (replies []redisconn.Reply) {
+// A writeMode says whether the writes of a request must be confirmed; see RunConfirmed.
+type writeMode int
+
+const (
+	unconfirmed writeMode = iota
+	confirmed
+)
+
+// run makes calls in one round trip. If that gets no reply, c looks for a new primary.
+func (c *Conn) run(ctx context.Context, calls []redisconn.Call, mode writeMode) []redisconn.Reply {
 	done := c.discovery.watch()
-	var waits []redisconn.Reply
-	switch check := c.check.Load(); {
+	var replies, waits []redisconn.Reply
+	check := c.check.Load()
+	switch {
 	case c.shards != nil:
 		replies = c.shards.run(ctx, calls)
-	case confirm && check.due():
+	case mode == confirmed && check.due():
 		replies, waits = c.runAndReport(ctx, check, calls)
-	case confirm && c.ack.N > 0:
+	case mode == confirmed && c.ack.N > 0:
 		replies, waits = redisconn.RunAll(redisconn.Linger(ctx, c.Client), c.Client, calls, func(p redis.Pipeliner) *redis.Cmd { return c.wait(ctx, p) })
 	default:
 		replies, _ = redisconn.RunAll(redisconn.Linger(ctx, c.Client), c.Client, calls, nil)
 	}
-	var unconfirmed, failed error
-	for _, wait := range waits {
-		n, err := wait.Count()
-		if err == nil && n < c.ack.N {
-			err = fmt.Errorf("%d of %d replicas confirmed the write within %v; bring them back, and demand fewer only if no other server was promoted", n, c.ack.N, c.ack.Timeout)
-		}
-		unconfirmed = errors.Join(unconfirmed, err)
-	}
+	tooFewAcks := c.ack.check(waits)
+	var failed error
 	for i, r := range replies {
-		failed, replies[i].Err = cmp.Or(r.Err, failed), cmp.Or(c.Failure(r.Err), unconfirmed)
+		failed = cmp.Or(r.Err, failed)
+		replies[i].Err = cmp.Or(c.Failure(r.Err), tooFewAcks)
 	}
 	done(failed)
 	return replies
+}
+
+// check returns an error unless each of these replies to WAIT counts enough replicas.
+func (a Ack) check(waits []redisconn.Reply) (all error) {
+	for _, wait := range waits {
+		n, err := wait.Count()
+		if err == nil && n < a.N {
+			err = fmt.Errorf("%d of %d replicas confirmed the write within %v; bring them back, and demand fewer only if no other server was promoted", n, a.N, a.Timeout)
+		}
+		all = errors.Join(all, err)
+	}
+	return all
 }
 
 // wait appends WAIT to a pipeline, since it covers only the writes of its own connection.

@@ -82,7 +82,7 @@ func (c *Conn) checked(ctx context.Context, request func() (answered bool)) erro
 	}
 	if p.refusing.Load() {
 		if p.due() {
-			c.await(ctx, nil, true)
+			c.runOrLeave(ctx, nil, confirmed) // only for the report
 		}
 		if err := c.verdict(ctx, p, p.primary()); err != nil {
 			return err

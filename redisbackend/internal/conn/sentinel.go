@@ -103,14 +103,12 @@ func (d *discovery) run() {
 // context in a TLS handshake. A frozen primary would then prevent all later discoveries. The goroutine ends
 // with its connection.
 func (d *discovery) tryOrAbandon(limit time.Duration) error {
-	result := make(chan error, 1)
-	go func() { result <- redisconn.AskSentinels(d.ctx, d.ask, sentinelTimeout, limit) }()
-	select {
-	case err := <-result:
-		return err
-	case <-time.After(limit + hangTimeout):
-		return context.DeadlineExceeded
-	}
+	hung, cancel := context.WithTimeout(context.Background(), limit+hangTimeout)
+	defer cancel()
+	_, err := task.Await(hung, func() (struct{}, error) {
+		return struct{}{}, redisconn.AskSentinels(d.ctx, d.ask, sentinelTimeout, limit)
+	})
+	return err
 }
 
 var errSentinelDropped = errors.New("the connection to a Sentinel was closed")
