@@ -38,7 +38,8 @@ type monitor struct {
 type server struct {
 	c redis.UniversalClient
 
-	mu       sync.Mutex // held during a look
+	looks task.Shared[struct{}] // only the running one uses the fields below
+
 	pools    conn.Pools // before the last look
 	id       string     // its replication ID
 	repairs  int        // how many are still due
@@ -96,11 +97,11 @@ func (m *monitor) lookAround() {
 		if m.servers[primary] == nil && primary != nil {
 			m.servers[primary] = &server{c: primary, repairs: repairs} // it may have replaced another
 		}
-		if s := m.servers[primary]; s != nil && s.mu.TryLock() {
-			go func() {
-				defer s.mu.Unlock()
+		if s := m.servers[primary]; s != nil {
+			s.looks.Join(m.ctx, func() (struct{}, error) {
 				m.look(s, buckets)
-			}()
+				return struct{}{}, nil
+			})
 		}
 	}
 	if len(buckets) > 0 {

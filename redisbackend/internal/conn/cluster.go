@@ -29,7 +29,7 @@ type shards struct {
 	mu    sync.Mutex
 	lanes map[*redis.Client]shardLane // for each primary, so that a silent one delays no other
 
-	reloads search
+	reloads *search
 
 	standalone, plainChannels atomic.Bool // see Topology
 }
@@ -54,11 +54,8 @@ const (
 
 func newShards(closed context.Context, c *redis.ClusterClient, newLane func(*redis.Client) *lane) *shards {
 	s := &shards{c: c, newLane: newLane, closed: closed, lanes: make(map[*redis.Client]shardLane)}
-	s.reloads = search{
-		look:    func(ctx context.Context) { _, _ = redisconn.Primaries(ctx, c) },
-		timeout: reloadTimeout,
-		backoff: task.Backoff{First: overdue, Max: maxReloadPause, Factor: 3},
-	}
+	loadSlots := func(ctx context.Context) { _, _ = redisconn.Primaries(ctx, c) }
+	s.reloads = newSearch(loadSlots, reloadTimeout, task.Backoff{First: overdue, Max: maxReloadPause, Factor: 3})
 	return s
 }
 

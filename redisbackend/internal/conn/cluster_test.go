@@ -65,10 +65,8 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 	})
 	t.Run("while the Client is quiet", func(t *testing.T) {
 		c, old, promote := start(t)
-		c.shards.reloads.wait() // a slow start causes a reload, whose pause is over for a quiet Client
-		c.shards.reloads.mu.Lock()
-		c.shards.reloads.ended = time.Time{}
-		c.shards.reloads.mu.Unlock()
+		<-c.shards.reload()                               // as after a slow start
+		c.shards.reloads.looks.Last().Ended = time.Time{} // for a quiet Client, the pause is over
 		old.Close()
 		promote()
 		if _, err := send(t.Context(), c); err != nil {

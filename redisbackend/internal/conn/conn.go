@@ -39,7 +39,8 @@ type Conn struct {
 	single     atomic.Bool // see Topology
 	plain      *lane       // not used with shards, which has one for each primary
 	confirmed  *lane       // for the calls that replicas must confirm
-	asking     atomic.Bool // see AskReplicas
+
+	ackRequests task.Shared[[]redis.Cmder] // see AskReplicas
 
 	check atomic.Pointer[primaryCheck] // nil unless PrepareCheck was called
 }
@@ -55,7 +56,8 @@ type Ack struct {
 func New(client redis.UniversalClient, ack Ack) *Conn {
 	c := &Conn{Client: client, ack: ack}
 	c.closed, c.cancel = context.WithCancelCause(context.Background())
-	c.discovery, c.successor = c.newDiscovery(), c.newSuccessorSearch()
+	c.discovery = c.discoveryForClient()
+	c.successor = c.newSuccessorSearch()
 	if cluster, ok := client.(*redis.ClusterClient); ok {
 		c.shards = newShards(c.closed, cluster, c.newLane)
 	}
@@ -220,19 +222,16 @@ func (c *Conn) runAndReport(ctx context.Context, check *primaryCheck, calls []re
 // its connection, so AskReplicas sets the expiry of key. It only saves time. So there is one request at
 // a time, and none again if the user may not call WAIT.
 func (c *Conn) AskReplicas(ctx context.Context, key string, expiry time.Duration) {
-	if !c.asking.CompareAndSwap(false, true) {
-		return
-	}
-	go func() {
+	forbidden := func(last *task.Attempt[[]redis.Cmder]) bool { return redis.HasErrorPrefix(last.Err(), "NOPERM") }
+	c.ackRequests.JoinUnless(ctx, forbidden, func() ([]redis.Cmder, error) {
 		p := c.Client.Pipeline()
 		if primary := c.Primary(ctx, key); primary != nil {
 			p = primary.Pipeline()
 		}
 		p.PExpire(ctx, key, expiry)
 		p.Do(ctx, "WAIT", 1, 1)
-		_, err := p.Exec(ctx)
-		c.asking.Store(redis.HasErrorPrefix(err, "NOPERM"))
-	}()
+		return p.Exec(ctx)
+	})
 }
 
 // Pools changes when a client opens or closes a connection. go-redis does not report that, except to

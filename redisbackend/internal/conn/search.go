@@ -2,7 +2,6 @@ package conn
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,45 +13,48 @@ type search struct {
 	look    func(context.Context)
 	timeout time.Duration // of a look
 	backoff task.Backoff
-	looks   atomic.Int32 // during the present trouble
 
-	mu      sync.Mutex
-	running chan struct{} // closed after the present look; nil if there is none
-	ended   time.Time     // of the latest look
-	pause   time.Duration // after it
+	looks  task.Shared[time.Duration] // the result of a look is the pause after it
+	streak atomic.Int32               // the looks during the present trouble
+}
+
+func newSearch(look func(context.Context), timeout time.Duration, backoff task.Backoff) *search {
+	s := &search{look: look, timeout: timeout, backoff: backoff}
+	s.looks.PauseUntil = s.pauseUntil
+	return s
 }
 
 // start looks in the background, unless a look is running, or the pause after the latest one is not over. It returns a
-// channel that is closed after the look, or nil if there is none.
+// channel that is closed when no look is running.
 func (s *search) start(ctx context.Context) <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.looks.Load() == 0 { // this is new trouble
-		s.pause = min(s.pause, s.backoff.First)
+	if ctx.Err() != nil {
+		return ctx.Done()
 	}
-	switch since := time.Since(s.ended); {
-	case ctx.Err() != nil, s.running != nil, since < s.pause:
-		return s.running
-	case since > 2*s.backoff.Max:
+	return s.looks.Try(func() (time.Duration, error) { return s.lookOnce(ctx), nil }).Done()
+}
+
+func (s *search) lookOnce(ctx context.Context) (pause time.Duration) {
+	if last := s.looks.Last(); last != nil && time.Since(last.Ended) > 2*s.backoff.Max {
 		s.reset()
 	}
-	s.looks.Add(1)
-	s.running = make(chan struct{})
-	go func() {
-		ctx, cancel := context.WithTimeout(ctx, s.timeout)
-		defer cancel()
-		s.look(ctx)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		close(s.running)
-		s.running, s.ended, s.pause = nil, time.Now(), task.Jitter(s.backoff.Pause(int(s.looks.Load())-1))
-	}()
-	return s.running
+	s.streak.Add(1)
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	s.look(ctx)
+	return task.Jitter(s.backoff.Pause(int(s.streak.Load()) - 1))
+}
+
+func (s *search) pauseUntil(last *task.Attempt[time.Duration]) time.Time {
+	pause, _ := last.Result()
+	if s.streak.Load() == 0 { // this is new trouble
+		pause = min(pause, s.backoff.First)
+	}
+	return last.Ended.Add(pause)
 }
 
 // reset goes back to the first pause, since the trouble is over.
 func (s *search) reset() {
-	if s.looks.Load() != 0 { // most calls then write no shared memory
-		s.looks.Store(0)
+	if s.streak.Load() != 0 { // most calls then write no shared memory
+		s.streak.Store(0)
 	}
 }

@@ -3,7 +3,6 @@ package conn
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -20,9 +19,9 @@ import (
 // one by one. Then it asks the same silent Sentinel again and again; see redisconn.AskSentinels.
 type discovery struct {
 	ask         func(context.Context) error
-	dialTimeout time.Duration   // of the client
-	ctx         context.Context // canceled by Conn.Close
-	running     sync.Mutex
+	dialTimeout time.Duration              // of the client
+	ctx         context.Context            // canceled by Conn.Close
+	runs        task.Shared[time.Duration] // the result of a run is the pause after it
 }
 
 const (
@@ -35,19 +34,28 @@ const (
 // discoveryBackoff spares the Sentinels while the primary is only slow, or while they cannot name it.
 var discoveryBackoff = task.Backoff{First: time.Second, Max: 5 * time.Second, Factor: 3}
 
-// newDiscovery returns nil if the Client uses no Sentinels, or hides its options.
-func (c *Conn) newDiscovery() *discovery {
+func newDiscovery(ctx context.Context, dialTimeout time.Duration, ask func(context.Context) error) *discovery {
+	d := &discovery{ask: ask, dialTimeout: dialTimeout, ctx: ctx}
+	d.runs.PauseUntil = func(last *task.Attempt[time.Duration]) time.Time {
+		pause, _ := last.Result()
+		return last.Ended.Add(pause)
+	}
+	return d
+}
+
+// discoveryForClient returns nil if the Client uses no Sentinels, or hides its options.
+func (c *Conn) discoveryForClient() *discovery {
 	switch client := c.Client.(type) {
 	case interface{ Options() *redis.Options }:
 		if o := client.Options(); o.Addr == redisconn.FailoverAddr {
-			return &discovery{ctx: c.closed, dialTimeout: o.DialTimeout, ask: func(ctx context.Context) error { return c.askByDial(ctx, o) }}
+			return newDiscovery(c.closed, o.DialTimeout, func(ctx context.Context) error { return c.askByDial(ctx, o) })
 		}
 	case *redis.ClusterClient:
 		if o := client.Options(); o.ClusterSlots != nil { // as from redis.NewFailoverClusterClient
-			return &discovery{ctx: c.closed, dialTimeout: o.DialTimeout, ask: func(ctx context.Context) error {
+			return newDiscovery(c.closed, o.DialTimeout, func(ctx context.Context) error {
 				_, err := o.ClusterSlots(ctx)
 				return err
-			}}
+			})
 		}
 	}
 	return nil
@@ -73,7 +81,7 @@ func (d *discovery) watch() (done func(error)) {
 	if d == nil {
 		return func(error) {}
 	}
-	timer := time.AfterFunc(discoverAfter, d.run)
+	timer := time.AfterFunc(discoverAfter, func() { d.start() })
 	return func(err error) {
 		if err == nil || redisconn.IsAnswer(err) {
 			timer.Stop()
@@ -81,22 +89,26 @@ func (d *discovery) watch() (done func(error)) {
 	}
 }
 
-// run asks the Sentinels, unless another call is doing so or has just done it. It goes on until it succeeds:
-// after a failure, go-redis may listen to no Sentinel, and would miss a planned failover.
-func (d *discovery) run() {
-	if d.ctx.Err() != nil || !d.running.TryLock() {
-		return
-	}
-	defer d.running.Unlock()
-	for n, limit := 0, choiceTimeout; ; n, limit = n+1, max(limit, d.dialTimeout) {
-		err := d.tryOrAbandon(limit)
+// start asks the Sentinels in the background, unless that is being done or has just been done. It returns a channel that
+// is closed when no run is in progress.
+func (d *discovery) start() <-chan struct{} { return d.runs.Try(d.run).Done() }
+
+// run goes on until it succeeds: after a failure, go-redis may listen to no Sentinel, and would miss a planned failover.
+func (d *discovery) run() (pause time.Duration, err error) {
+	limit := choiceTimeout
+	for failures := 0; d.ctx.Err() == nil; failures++ {
+		err = d.tryOrAbandon(limit)
 		if err == nil {
-			n = 0
+			return task.Jitter(discoveryBackoff.First), nil
 		}
-		if !task.Sleep(d.ctx, task.Jitter(discoveryBackoff.Pause(n))) || err == nil || redisconn.Permanent(err) {
-			return // the requests report their own errors
+		pause = task.Jitter(discoveryBackoff.Pause(failures))
+		if redisconn.Permanent(err) { // the requests report it themselves
+			return pause, err
 		}
+		task.Sleep(d.ctx, pause)
+		limit = max(choiceTimeout, d.dialTimeout) // the Sentinels may be distant
 	}
+	return 0, d.ctx.Err()
 }
 
 // tryOrAbandon asks once, but does not wait for a try that hangs. A program's own Dialer may ignore its

@@ -25,11 +25,11 @@ func TestDiscoveryOnlyWithoutReply(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var asked atomic.Int32
-			d := &discovery{ctx: t.Context(), ask: func(ctx context.Context) error {
+			d := newDiscovery(t.Context(), 0, func(ctx context.Context) error {
 				asked.Add(1)
 				time.Sleep(2 * sentinelTimeout) // as if go-redis were choosing a Sentinel
 				return ctx.Err()
-			}}
+			})
 			for range 10 {
 				done := d.watch()
 				time.AfterFunc(test.took, func() { done(test.err) })
@@ -46,13 +46,13 @@ func TestDiscoveryOnlyWithoutReply(t *testing.T) {
 func TestDiscoveryOutlastsAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		over, chosen := time.Now().Add(time.Minute), false
-		d := &discovery{ctx: t.Context(), dialTimeout: 3 * choiceTimeout, ask: func(ctx context.Context) error {
+		d := newDiscovery(t.Context(), 3*choiceTimeout, func(ctx context.Context) error {
 			if chosen = time.Now().After(over) && task.Sleep(ctx, 2*choiceTimeout); !chosen { // a distant one
 				<-ctx.Done()
 			}
 			return ctx.Err()
-		}}
-		if d.run(); !chosen {
+		})
+		if <-d.start(); !chosen {
 			t.Error("the discovery has ended without a Sentinel")
 		}
 	})
@@ -62,15 +62,15 @@ func TestDiscoveryOutlastsAnOutage(t *testing.T) {
 func TestDiscoveryOutlastsAHangingDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int32
-		d := &discovery{ctx: t.Context(), ask: func(context.Context) error {
+		d := newDiscovery(t.Context(), 0, func(context.Context) error {
 			if asked.Add(1) == 1 {
 				<-t.Context().Done()
 			}
 			return nil
-		}}
-		go d.run()
+		})
+		d.start()
 		time.Sleep(time.Minute)
-		if d.run(); asked.Load() != 3 {
+		if <-d.start(); asked.Load() != 3 {
 			t.Errorf("the Sentinels were asked %d times, want twice by the first discovery and once by the second", asked.Load())
 		}
 	})

@@ -15,13 +15,13 @@ import (
 // that for no reason to leave. But the real primary says the same, perhaps for hours, if its replicas are down. So
 // the looks come after about 0, 1, 3, 10 and 30 s, and then every 45 s, until a write succeeds.
 func (c *Conn) newSuccessorSearch() *search {
-	return &search{look: c.findSuccessor, timeout: 5 * time.Second, backoff: task.Backoff{First: time.Second, Max: time.Minute, Factor: 3}}
+	return newSearch(c.findSuccessor, 5*time.Second, task.Backoff{First: time.Second, Max: time.Minute, Factor: 3})
 }
 
 // findSuccessor asks the Sentinels or the Cluster for the primary. Without them, it can only connect again.
 func (c *Conn) findSuccessor(ctx context.Context) {
 	if c.discovery != nil {
-		go c.discovery.run()
+		c.discovery.start()
 	}
 	if c.shards != nil {
 		c.shards.reload()

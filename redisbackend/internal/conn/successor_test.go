@@ -53,7 +53,7 @@ func TestPrimaryThatRefusesWrites(t *testing.T) {
 			var err error
 			for range 20 {
 				err = c.RunConfirmed(t.Context(), test.calls...)[0].Err
-				c.successor.wait()
+				c.successor.awaitFirstLook(t)
 			}
 			if test.found && err != nil || !test.found && !redisconn.WritesStopped(err) {
 				t.Errorf("the last call has the error %v", err)
@@ -61,7 +61,7 @@ func TestPrimaryThatRefusesWrites(t *testing.T) {
 			if got := dials.Load(); got != test.dials {
 				t.Errorf("%d new connections, want %d", got, test.dials)
 			}
-			if reset := c.successor.looks.Load() == 0; reset != test.found {
+			if reset := c.successor.streak.Load() == 0; reset != test.found {
 				t.Errorf("the backoff is reset: %t", reset)
 			}
 		})
@@ -82,18 +82,16 @@ func TestRefusedBatchKeepsBackoff(t *testing.T) {
 		if err := c.SendBatch(t.Context(), calls)[0].Err; !redisconn.WritesStopped(err) {
 			t.Fatalf("the call has the error %v", err)
 		}
+		c.successor.awaitFirstLook(t)
 	}
-	if c.successor.looks.Load() == 0 {
+	if c.successor.streak.Load() == 0 {
 		t.Error("the backoff is reset")
 	}
 }
 
 // wait returns when no look is running.
-func (s *search) wait() {
-	s.mu.Lock()
-	running := s.running
-	s.mu.Unlock()
-	if running != nil {
-		<-running
-	}
+
+func (s *search) awaitFirstLook(t *testing.T) {
+	t.Helper()
+	eventually(t, "a look has ended", func() bool { return s.looks.Last() != nil })
 }

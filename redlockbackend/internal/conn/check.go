@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"example.com/distlock/internal/lib/batch"
@@ -27,24 +26,16 @@ type Server struct {
 	Single bool   // it has all keys, and so is no proxy for several servers
 }
 
-// A check is one call of Config.Probe, or one PING.
-type check struct {
-	began time.Time
-	done  chan struct{}
-	err   error // valid once done is closed
-}
-
 // Check runs before each request, and waits for Config.Probe until that has succeeded once. Requests wait for
-// the same probe, since one for each would keep all connections to a distant node busy. Unlike a task.Shared,
-// it always goes on when they give up, since it takes longer than a request.
+// the same probe, since one for each would keep all connections to a distant node busy.
 func (n *Node) Check(ctx context.Context) error {
 	if n.server.Load() != nil {
 		return nil
 	}
-	c := n.share(&n.checking, staleCheck, max(CheckTimeout, n.group.config.NodeTimeout), n.identify)
+	check := n.checks.Join(n.abandoned, n.timed(max(CheckTimeout, n.group.config.NodeTimeout), n.identify))
 	select {
-	case <-c.done:
-		return c.err
+	case <-check.Done():
+		return check.Err()
 	case <-n.abandoned.Done():
 		return batch.ErrClosed
 	case <-ctx.Done():
@@ -52,24 +43,16 @@ func (n *Node) Check(ctx context.Context) error {
 	}
 }
 
-// share returns the running check, unless it is stale or there is none. Then it starts request in the background.
-func (n *Node) share(running *atomic.Pointer[check], stale, timeout time.Duration, request func(context.Context) error) *check {
-	n.group.mu.Lock()
-	defer n.group.mu.Unlock()
-	if c := running.Load(); c != nil && time.Since(c.began) < stale {
-		return c
-	}
-	c := &check{began: n.recordSend(), done: make(chan struct{})}
-	running.Store(c)
-	go func() {
-		defer close(c.done)
+// timed returns work for a task.Shared: it makes request within timeout, and records how soon n has answered.
+func (n *Node) timed(timeout time.Duration, request func(context.Context) error) func() (struct{}, error) {
+	return func() (struct{}, error) {
 		ctx, cancel := context.WithTimeout(n.abandoned, timeout)
 		defer cancel()
-		c.err = request(ctx)
-		n.recordSpeed(c.began, c.err)
-		running.CompareAndSwap(c, nil)
-	}()
-	return c
+		sent := n.recordSend()
+		err := request(ctx)
+		n.recordSpeed(sent, err)
+		return struct{}{}, err
+	}
 }
 
 // identify probes n, and opens it for requests unless another node has the same run_id.

@@ -36,18 +36,20 @@ type Node struct {
 	warned   atomic.Bool  // Config.Warn was called for it
 
 	unansweredSince atomic.Pointer[time.Time] // the first send after its latest answer; nil if there was none
-	pinging         atomic.Pointer[check]     // nil unless it is running
+	pings           task.Shared[struct{}]     // while it is suspended
 	turn            chan struct{}             // full during a request that has waited for its return
 
 	server    atomic.Pointer[Server] // nil until Check has succeeded
-	checking  atomic.Pointer[check]  // nil unless it is running
-	abandoned context.Context        // ends if Close does not wait for the node; then Check never succeeds
+	checks    task.Shared[struct{}]
+	abandoned context.Context // ends if Close does not wait for the node; then Check never succeeds
 	abandon   context.CancelFunc
 }
 
 func newNode(g *Group, i int, c redis.UniversalClient) *Node {
 	name := fmt.Sprintf("node %d", i+1)
 	n := &Node{Index: i, Name: name, Addr: name, Client: c, group: g, turn: make(chan struct{}, 1)}
+	n.checks.Stale = staleCheck
+	n.pings.Stale = pingTimeout // the user's client may ignore contexts, and have no ReadTimeout
 	n.listener.busy = make(chan struct{}, 1)
 	n.abandoned, n.abandon = context.WithCancel(context.Background())
 	if o, ok := c.(interface{ Options() *redis.Options }); ok {

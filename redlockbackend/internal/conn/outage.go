@@ -75,9 +75,9 @@ func (n *Node) whenReady(ctx context.Context, urgent bool, request func() error)
 func (n *Node) awaitReturn(ctx context.Context) (done func(), err error) {
 	review := time.NewTicker(reviewPause)
 	defer review.Stop()
-	// A PING can outlast its timeout, since the user's client may ignore contexts and have no ReadTimeout.
-	ping := n.share(&n.pinging, pingTimeout, pingTimeout, func(ctx context.Context) error { return n.Client.Ping(ctx).Err() })
-	for pinged := ping.done; n.dispensable(); {
+	ping := n.pings.Join(n.abandoned, n.timed(pingTimeout, func(ctx context.Context) error { return n.Client.Ping(ctx).Err() }))
+	pinged := ping.Done()
+	for n.dispensable() {
 		turn := n.turn
 		if n.suspended() {
 			turn = nil
@@ -86,9 +86,10 @@ func (n *Node) awaitReturn(ctx context.Context) (done func(), err error) {
 		case turn <- struct{}{}:
 			return func() { <-turn }, nil
 		case <-pinged:
-			if pinged = nil; !answered(ping.err) && n.overdue() {
-				return nil, ping.err
+			if !answered(ping.Err()) && n.overdue() {
+				return nil, ping.Err()
 			}
+			pinged = nil // the request now waits for its turn
 		case <-review.C:
 		case <-n.abandoned.Done():
 			return nil, batch.ErrClosed
