@@ -117,7 +117,7 @@ func TestIdleConnectionsAreNotUsedAgain(t *testing.T) {
 		for query, want := range map[string]time.Duration{"": 3 * time.Minute, "?conn_max_idle_time=1h": time.Hour} {
 			u, err := serverurl.Parse(url + query)
 			expect.NoError(t, err)
-			c, err := clientFor(u)
+			c, _, err := clientFor(u)
 			expect.NoError(t, err)
 			var got time.Duration
 			switch c := c.(type) {
@@ -170,7 +170,7 @@ func TestURLConfiguresPool(t *testing.T) {
 	for query, configures := range map[string]bool{"": false, "conn_max_idle_time=1m": false, "pool_size=7": true, "max_idle_conns=9": true} {
 		u, err := serverurl.Parse("redis://127.0.0.1:1?" + query)
 		expect.NoError(t, err)
-		c, err := clientFor(u)
+		c, _, err := clientFor(u)
 		expect.NoError(t, err)
 		if separate := c.PoolStats().PipelineStats != nil; separate != configures {
 			t.Errorf("%q: pipelines have their own pool: %t", query, separate)

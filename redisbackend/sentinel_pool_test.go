@@ -25,7 +25,7 @@ func TestPoolBehindSentinels(t *testing.T) {
 	ctx, set := t.Context(), testbed.RedisSentinel(t, testbed.Own())
 	u, err := serverurl.Parse("redis+sentinel://" + strings.Join(set.Addrs(), ",") + "/" + set.MasterName())
 	expect.NoError(t, err)
-	c, err := clientFor(u)
+	c, _, err := clientFor(u)
 	expect.NoError(t, err)
 	defer c.Close()
 
@@ -62,7 +62,7 @@ func TestBurstNeedsNoConnectionsToSentinels(t *testing.T) {
 		}
 		return network.Dial(ctx, kind, addr)
 	}
-	c, err := clientFor(u)
+	c, _, err := clientFor(u)
 	expect.NoError(t, err)
 	defer c.Close()
 	expect.NoError(t, c.Ping(ctx).Err())
@@ -85,7 +85,7 @@ func TestTimeoutsBehindSentinels(t *testing.T) {
 		timeouts := func(address string) [2]time.Duration {
 			u, err := serverurl.Parse(address + "?" + params)
 			expect.NoError(t, err)
-			c, err := clientFor(u)
+			c, _, err := clientFor(u)
 			expect.NoError(t, err)
 			defer c.Close()
 			o := c.(*redis.Client).Options()

@@ -43,7 +43,7 @@ func driverFor(u *serverurl.URL) (_ *backend, err error) {
 		return nil, err
 	}
 	dials := new(redisconn.Dials)
-	c, err := clientFor(dials.Watch(u))
+	c, locator, err := clientFor(dials.Watch(u))
 	if err != nil {
 		return nil, err
 	}
@@ -56,6 +56,7 @@ func driverFor(u *serverurl.URL) (_ *backend, err error) {
 		return nil, err
 	}
 	b.ownsClient, b.scoped, b.conn.Dials = true, u.Scoped(), dials
+	b.conn.Locator = locator
 	b.layout.Visitor, b.layout.Trial = u.Visitor, u.Trial
 	if u.Scheme.Name == "redis+sentinel" {
 		b.conn.Name = fmt.Sprintf("%.200q behind the Sentinels %s", u.Path, strings.Join(u.Hosts, ", "))
@@ -64,14 +65,17 @@ func driverFor(u *serverurl.URL) (_ *backend, err error) {
 	return b, nil
 }
 
-func clientFor(u *serverurl.URL) (redis.UniversalClient, error) {
+// clientFor returns the client for u. The Locator is nil unless u has Sentinels.
+func clientFor(u *serverurl.URL) (redis.UniversalClient, *redisconn.Locator, error) {
 	switch {
 	case u.Scheme.Name == "redis+sentinel":
 		return redisconn.NewSentinelClient(u)
 	case u.Scheme.Name == "redis+cluster":
-		return redisconn.NewClusterClient(u)
+		c, err := redisconn.NewClusterClient(u)
+		return c, nil, err
 	case len(u.Hosts) > 1:
-		return nil, errors.New("redis takes one host; for several independent servers, use redlock, and otherwise redis+sentinel or redis+cluster")
+		return nil, nil, errors.New("redis takes one host; for several independent servers, use redlock, and otherwise redis+sentinel or redis+cluster")
 	}
-	return redisconn.NewClient(u, u.Hosts[0])
+	c, err := redisconn.NewClient(u, u.Hosts[0])
+	return c, nil, err
 }

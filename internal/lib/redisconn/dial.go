@@ -12,8 +12,12 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
-// NoNetwork makes the dialer of a URL's Sentinel client only ask for the primary. It succeeds without a connection.
-const NoNetwork = "none"
+// A dialer is also the hook that makes a client use it.
+type dialer func(ctx context.Context, network, address string) (net.Conn, error)
+
+func (d dialer) DialHook(redis.DialHook) redis.DialHook                                  { return redis.DialHook(d) }
+func (dialer) ProcessHook(h redis.ProcessHook) redis.ProcessHook                         { return h }
+func (dialer) ProcessPipelineHook(h redis.ProcessPipelineHook) redis.ProcessPipelineHook { return h }
 
 // newDialer returns a dialer with the timeout and the TLS settings of o, and with the certificates that the files of u have
 // at each call.
@@ -23,12 +27,6 @@ func newDialer(u serverurl.URL, o *redis.Options, lim *dialLimit) dialer {
 		u.Dial, u.Tap = redis.NewDialer(&redis.Options{DialTimeout: timeout}), nil
 	}
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		if network == NoNetwork {
-			if lim.address.Swap(address) != address {
-				lim.slowAt.Store(0)
-			}
-			return nil, nil
-		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		conn, err := u.Dial(ctx, network, address)

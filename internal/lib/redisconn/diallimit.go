@@ -25,8 +25,8 @@ const (
 // A dialLimit keeps a fleet from burying a slow server in TLS handshakes, which cost it far more than requests. go-redis dials
 // for each request that finds no idle connection. While the limit is in force, requests wait for an idle one instead.
 type dialLimit struct {
-	address atomic.Value                // of the server; behind Sentinels, each dial on NoNetwork updates it
-	locate  func(context.Context) error // makes such a dial; nil without Sentinels
+	address atomic.Value                // of the server; behind Sentinels, each lookup updates it
+	locate  func(context.Context) error // makes such a lookup; nil without Sentinels
 
 	slowAt     atomic.Int64 // in Unix nanoseconds; 0 when a reply or a new primary has ended the limit
 	answeredAt atomic.Int64 // likewise, for the latest reply or handshake
@@ -36,6 +36,13 @@ type dialLimit struct {
 
 	poll     atomic.Pointer[chan struct{}] // closed when the running Poll returns; nil once a request has waited for it
 	courtesy Courtesy                      // of the polls
+}
+
+// aim records the address of the server. A new primary ends the limit.
+func (lim *dialLimit) aim(address string) {
+	if lim.address.Swap(address) != address {
+		lim.slowAt.Store(0)
+	}
 }
 
 type renewalKey struct{}

@@ -57,15 +57,15 @@ func TestHandshakeOutlivesItsDial(t *testing.T) {
 				t.Errorf("%s: the handshake ends after %v, want %v", what, took, limit)
 			}
 		}
-		s.dial(t.Context(), NoNetwork, oldPrimary)
+		s.aim(oldPrimary)
 		want(t.Context(), "the primary", oldPrimary, longHandshake)
 		want(t.Context(), "a Sentinel", "sentinel:1", dialTimeout)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
 		want(ctx, "a canceled dial", oldPrimary, time.Second)
 		synctest.Wait() // the earlier handshakes have read locate
-		s.locate = func(ctx context.Context) error {
-			s.dial(ctx, NoNetwork, newPrimary)
+		s.locate = func(context.Context) error {
+			s.aim(newPrimary)
 			return nil
 		}
 		want(t.Context(), "a replaced primary", oldPrimary, dialTimeout)
@@ -92,11 +92,11 @@ func TestDialLimit(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			defer time.Sleep(never)
 			ctx, s := t.Context(), new(stall)
-			s.dial(ctx, NoNetwork, oldPrimary)
+			s.aim(oldPrimary)
 			go s.request(ctx, c, "evalsha", test.reply)
 			go s.dial(ctx, "tcp", oldPrimary)
 			time.Sleep(later)
-			s.dial(ctx, NoNetwork, test.primary)
+			s.aim(test.primary)
 			if passed := later + s.request(ctx, c, test.command, 0); passed.Truncate(time.Second) != test.passes {
 				t.Errorf("%s: the request passes at %v, want %v", name, passed, test.passes)
 			}
@@ -126,7 +126,7 @@ func TestOneRenewalPassesDialLimit(t *testing.T) {
 					return ctx.Err()
 				})
 			}
-			s.dial(ctx, NoNetwork, oldPrimary)
+			s.aim(oldPrimary)
 			go s.request(ctx, c, "evalsha", reply)
 			go s.dial(ctx, "tcp", oldPrimary)
 			time.Sleep(1500 * time.Millisecond)
@@ -199,7 +199,7 @@ func TestSlowReplyEndsDialLimitForLongQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		defer time.Sleep(time.Minute)
 		ctx, s := t.Context(), new(stall)
-		s.dial(ctx, NoNetwork, oldPrimary)
+		s.aim(oldPrimary)
 		go s.request(ctx, c, "eval", 2*quickReply)
 		go s.dial(ctx, "tcp", oldPrimary)
 		time.Sleep(quickReply)

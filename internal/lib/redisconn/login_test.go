@@ -32,7 +32,7 @@ func TestSentinelPasswordFileWithoutUser(t *testing.T) {
 			expect.NoError(t, sentinel.ACLSetUser(t.Context(), "default", rule).Err())
 			sentinel.Close()
 		}
-		c, err := NewSentinelClient(u)
+		c, _, err := NewSentinelClient(u)
 		expect.NoError(t, err)
 		expect.Within(30*time.Second, 10*time.Millisecond)(t, "PING succeeds with the rule "+rule, func() bool {
 			return c.Ping(t.Context()).Err() == nil // the Sentinels have short timeouts

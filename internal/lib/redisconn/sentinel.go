@@ -1,101 +1,11 @@
 package redisconn
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"net"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
-
-	"github.com/redis/go-redis/v9"
-
-	"example.com/distlock/internal/lib/batch"
 )
-
-// A dialer is also the hook that makes a client use it.
-type dialer func(ctx context.Context, network, address string) (net.Conn, error)
-
-func (d dialer) DialHook(redis.DialHook) redis.DialHook                                  { return redis.DialHook(d) }
-func (dialer) ProcessHook(h redis.ProcessHook) redis.ProcessHook                         { return h }
-func (dialer) ProcessPipelineHook(h redis.ProcessPipelineHook) redis.ProcessPipelineHook { return h }
-
-// shareLookups returns a replacement for failover, the dialer of a Sentinel client. That one asks a Sentinel for each dial,
-// so a burst needs as many connections to the Sentinel, and a dial that runs out of time can make go-redis drop it for all.
-// Here one lookup runs at a time. It serves all dials that began before it, and goes on if they give up.
-func shareLookups(failover, dial dialer, lim *dialLimit, timeout time.Duration) dialer {
-	ask := func(ctx context.Context) error {
-		_, err := failover(ctx, NoNetwork, FailoverAddr)
-		return err
-	}
-	var patience atomic.Int64 // with the present Sentinel; 0 if go-redis has none
-	lookups := batch.New(1, 1<<10, func(_ context.Context, dials []struct{}) []error {
-		err := AskSentinels(context.Background(), ask, time.Duration(patience.Swap(0)), 2*timeout)
-		if err == nil || TimedOut(err) {
-			patience.Store(int64(dialTimeout)) // a quiet client must first connect to it again
-		}
-		return slices.Repeat([]error{err}, len(dials))
-	})
-	lookups.Slow = dialTimeout + 3*timeout // longer than any lookup
-	lim.locate = func(ctx context.Context) error {
-		failure, _, err := lookups.Do(ctx, struct{}{})
-		return cmp.Or(err, failure)
-	}
-	return func(ctx context.Context, network, _ string) (net.Conn, error) {
-		if network == lookupNetwork {
-			return lookupResult{address: &lim.address}, nil
-		}
-		if err := locateUnlessInUse(ctx, lim); err != nil {
-			return nil, err
-		}
-		address := lim.address.Load().(string)
-		conn, err := dial(ctx, network, address)
-		if conn == nil { // after an error, or on NoNetwork
-			return nil, err
-		}
-		return whileNamed(conn, address, &lim.address), err
-	}
-}
-
-// locateUnlessInUse looks up the primary for a dial. If the Sentinels fail or are slow, it settles for the present one,
-// provided that this has just answered on another connection. If the lookup then names another, see primaryConn.
-func locateUnlessInUse(ctx context.Context, lim *dialLimit) error {
-	const justNow, slow = 250 * time.Millisecond, 500 * time.Millisecond
-	since := time.Now().Add(-justNow).UnixNano()
-	inUse := func() bool { return lim.address.Load() != nil && lim.answeredAt.Load() > since } // a Sentinel's error is an answer too
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer time.AfterFunc(slow, func() {
-		if inUse() {
-			cancel()
-		}
-	}).Stop()
-	if err := lim.locate(ctx); err != nil && !inUse() {
-		return err
-	}
-	return nil
-}
-
-// lookupNetwork makes the dialer of shareLookups return a lookupResult. A client has no other place for data of ours.
-const lookupNetwork = "lookup"
-
-type lookupResult struct {
-	net.Conn // nil
-	address  *atomic.Value
-}
-
-// NamedPrimary returns a function that tells to which primary the connections of c lead, without a request. c must be
-// from NewSentinelClient.
-func NamedPrimary(c redis.UniversalClient) func() string {
-	conn, _ := c.(*redis.Client).Options().Dialer(context.Background(), lookupNetwork, "")
-	result := conn.(lookupResult)
-	return func() string {
-		address, _ := result.address.Load().(string) // empty before the first dial
-		return address
-	}
-}
 
 // AskSentinels calls ask, which makes go-redis ask for the primary. Its present Sentinel must answer within patience.
 // If that fails or patience is 0, another call gives go-redis limit to choose a Sentinel, and to subscribe there.

@@ -95,7 +95,7 @@ func TestURLTimeoutsWithSentinels(t *testing.T) {
 	set := testbed.RedisSentinel(t, testbed.RedisArgs("--min-replicas-to-write", "1")) // as own Sentinel clients need
 	u, err := serverurl.Parse("redis+sentinel://" + strings.Join(set.Addrs(), ",") + "/" + set.MasterName() + "?dial_timeout=4s")
 	must(t, err)
-	c, err := redisconn.NewSentinelClient(u)
+	c, _, err := redisconn.NewSentinelClient(u)
 	must(t, err)
 	defer c.Close()
 	o, usual := c.Options(), admin(t, set.Primary(t)).Options()

@@ -23,9 +23,10 @@ import (
 // driver.PermanentError if retrying cannot fix them.
 type Conn struct {
 	Client   redis.UniversalClient
-	Name     string           // of the server, if Client does not tell it; set it before the first call
-	Dials    *redisconn.Dials // of Client, if it is from a URL; likewise
-	ProbeKey string           // a key that the user may write; likewise
+	Name     string             // of the server, if Client does not tell it; set it before the first call
+	Dials    *redisconn.Dials   // of Client, if it is from a URL; likewise
+	Locator  *redisconn.Locator // of Client, if it is from a URL with Sentinels; likewise
+	ProbeKey string             // a key that the user may write; likewise
 
 	closed context.Context
 	cancel context.CancelCauseFunc

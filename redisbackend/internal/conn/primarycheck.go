@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -60,7 +59,7 @@ const (
 // PrepareCheck asks the Sentinels of u for their replicas, in the background. The Client must be that of u. Call it
 // before the first request, which then hides the time that this takes.
 func (c *Conn) PrepareCheck(u *serverurl.URL, quarantine time.Duration, warn func(error)) {
-	p := &primaryCheck{primary: redisconn.NamedPrimary(c.Client), patience: min(max(quarantine/3, minPatience), maxPatience)}
+	p := &primaryCheck{primary: c.Locator.Primary, patience: min(max(quarantine/3, minPatience), maxPatience)}
 	p.sentinels = sentinelPoll{ctx: c.closed, url: u, warn: warn, mu: &p.mu, known: map[string]*sentinel{}, changed: make(chan struct{})}
 	c.check.CompareAndSwap(nil, p)
 	p = c.check.Load()

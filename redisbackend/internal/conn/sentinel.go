@@ -48,7 +48,7 @@ func (c *Conn) discoveryForClient() *discovery {
 	switch client := c.Client.(type) {
 	case interface{ Options() *redis.Options }:
 		if o := client.Options(); o.Addr == redisconn.FailoverAddr {
-			return newDiscovery(c.closed, o.DialTimeout, func(ctx context.Context) error { return c.askByDial(ctx, o) })
+			return newDiscovery(c.closed, o.DialTimeout, func(ctx context.Context) error { return c.locate(ctx, o) })
 		}
 	case *redis.ClusterClient:
 		if o := client.Options(); o.ClusterSlots != nil { // as from redis.NewFailoverClusterClient
@@ -61,15 +61,14 @@ func (c *Conn) discoveryForClient() *discovery {
 	return nil
 }
 
-// askByDial calls the dialer of a Sentinel client, which asks for the primary, and closes the connections to a former
-// one. Only the client of a URL can stop before it connects.
-func (c *Conn) askByDial(ctx context.Context, o *redis.Options) error {
-	network := o.Network
-	if c.Dials != nil {
-		network = redisconn.NoNetwork
+// locate makes a Sentinel client with the options o ask for the primary, and close the connections to a former one.
+// A program's own client does that only when it dials.
+func (c *Conn) locate(ctx context.Context, o *redis.Options) error {
+	if c.Locator != nil {
+		return c.Locator.Locate(ctx)
 	}
-	conn, err := o.Dialer(ctx, network, o.Addr)
-	if err == nil && conn != nil {
+	conn, err := o.Dialer(ctx, o.Network, o.Addr)
+	if err == nil {
 		conn.Close()
 	}
 	return err
