@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/serverurl"
 )
 
@@ -57,41 +58,39 @@ type lookupCmd[T any] interface {
 
 // hedge gives cmd the first reply of any host, unless the node at addr has failed before. send asks that node.
 func hedge[T any, C lookupCmd[T]](ctx context.Context, u *serverurl.URL, addr string, cmd C, newCmd func(context.Context, ...any) C, send redis.ProcessHook) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	type result struct {
-		value T
-		err   error
-	}
-	results := make(chan result, 1+maxHedges)
-	ask := func(send redis.ProcessHook, counts func(error) bool) {
-		own := newCmd(ctx, cmd.Args()...) // its reply may come after hedge has returned
-		if err := send(ctx, own); counts(err) {
-			results <- result{own.Val(), err}
-		}
-	}
-	go ask(send, func(error) bool { return true })
-
-	others := slices.DeleteFunc(slices.Clone(u.Hosts), func(host string) bool { return host == addr })
-	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-	others = others[:min(len(others), maxHedges)]
-	for {
-		var overdue <-chan time.Time
-		if len(others) > 0 {
-			overdue = time.After(hedgeAfter)
-		}
-		select {
-		case r := <-results:
-			cmd.SetVal(r.value)
-			return r.err
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-overdue:
-			if c, err := NewClient(u, others[0]); err == nil { // u has made a client before
-				context.AfterFunc(ctx, func() { _ = c.Close() })
-				go ask(c.Process, func(err error) bool { return err == nil || IsAnswer(err) })
+	hosts := hedgeOrder(u, addr)
+	outcome := task.Race[T]{
+		Entrants:  len(hosts),
+		HeadStart: func(int) time.Duration { return hedgeAfter },
+		Final:     func(host int, err error) bool { return host == 0 || IsAnswer(err) },
+		Try: func(ctx context.Context, host int) (T, error) {
+			own := newCmd(ctx, cmd.Args()...) // its reply may come after hedge has returned
+			var err error
+			if host == 0 {
+				err = send(ctx, own)
+			} else {
+				err = sendTo(ctx, u, hosts[host], own)
 			}
-			others = others[1:]
-		}
+			return own.Val(), err
+		},
+	}.Run(ctx)
+	cmd.SetVal(outcome.Value)
+	return outcome.Err
+}
+
+// hedgeOrder returns first, followed by other hosts of u in random order.
+func hedgeOrder(u *serverurl.URL, first string) []string {
+	others := slices.DeleteFunc(slices.Clone(u.Hosts), func(host string) bool { return host == first })
+	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	return append([]string{first}, others[:min(len(others), maxHedges)]...)
+}
+
+// sendTo sends cmd to a host of u, through a client that is closed when ctx ends.
+func sendTo(ctx context.Context, u *serverurl.URL, host string, cmd redis.Cmder) error {
+	c, err := NewClient(u, host)
+	if err != nil {
+		return err
 	}
+	context.AfterFunc(ctx, func() { _ = c.Close() })
+	return c.Process(ctx, cmd)
 }
