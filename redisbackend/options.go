@@ -127,7 +127,7 @@ func newBackend(c redis.UniversalClient, o *Options) (*backend, error) {
 	b.guard = redisnode.NewGuard(policy, c, b.conn.Run, &b.layout)
 	b.guard.Takeovers = true
 	b.conn.ProbeKey = layout.Probe()
-	b.conn.KeepListening(func() bool { return b.ownsClient || b.ledger.inUse() })
+	b.conn.KeepListening = func() bool { return b.ownsClient || b.ledger.inUse() }
 	b.monitor = newMonitor(b)
 	b.ledger.wake = b.monitor.schedule
 	return b, nil

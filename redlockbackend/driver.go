@@ -140,7 +140,6 @@ func (b *backend) probe(ctx context.Context, n *conn.Node) (conn.Server, error) 
 
 // Close waits briefly for requests that are still running, such as a release on the slower nodes.
 func (b *backend) Close(ctx context.Context) error {
-	b.subscriptions.clear()
 	for _, g := range b.guards {
 		g.Close(ctx)
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/lib/redisconn"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 
@@ -35,7 +35,7 @@ import (
 // Poll is like Acquire, but the nodes that refuse the owner give it a place in their queues.
 func (l *lock) Poll(ctx context.Context) (uint64, error) {
 	woken, gate, free := notWoken, gate{}, false
-	l.b.subscriptions.visit(l.keys.hints, l.req.Name, func(s *subscription) {
+	l.b.subscriptions.visit(l.req.Name, func(s *subscription) {
 		woken, gate, free = s.woken, s.gate, s.free
 		s.woken, s.waiter = notWoken, l.req.Owner
 	})
@@ -45,7 +45,7 @@ func (l *lock) Poll(ctx context.Context) (uint64, error) {
 		mode.gate = nil
 	}
 	number, err := l.acquire(ctx, mode)
-	l.b.subscriptions.visit(l.keys.hints, l.req.Name, func(s *subscription) { s.free = err == nil && w.polls == 0 })
+	l.b.subscriptions.visit(l.req.Name, func(s *subscription) { s.free = err == nil && w.polls == 0 })
 	w.polls++
 	w.refused, w.stalled = errors.Is(err, driver.ErrHeld), w.rival == rival
 	if err == nil && gate.recent() {
@@ -169,108 +169,91 @@ func (l *lock) gateWorks() bool {
 
 // Subscribe listens for releases of name on all nodes, and returns when a majority has the subscription.
 func (b *backend) Subscribe(ctx context.Context, name string) (<-chan struct{}, func(), error) {
-	s := &subscription{name: name, channels: b.channels(name), released: make(chan struct{}, 1), published: make(map[string]int)}
-	remove := b.subscriptions.add(s)
-	stop := sync.OnceFunc(func() {
-		remove()
-		b.group.Unsubscribe()
-	})
-	round := conn.Ask(ctx, b.group, func(ctx context.Context, n *conn.Node) (bool, error) {
-		return true, n.Subscribe(ctx, s.channels...)
-	})
-	if listening := count(ctx, round, b.won); !b.won(listening) {
+	s := &subscription{name: name, hints: b.layout.Hints(name), released: make(chan struct{}, 1), published: make(map[string]int)}
+	b.subscriptions.add(s)
+	handlerFor := func(n *conn.Node) redisconn.Handler { return nodeHandler{b, s, n} }
+	onNodes := b.group.Subscribe(ctx, handlerFor, b.channels(name)...)
+	stop := func() {
+		onNodes.Stop()
+		b.subscriptions.remove(s)
+	}
+	if listening := count(ctx, onNodes.Confirmations(), b.won); !b.won(listening) {
 		stop()
 		return nil, nil, b.noQuorum("subscribe", listening)
 	}
 	return s.released, stop, nil
 }
 
-// subscriptions is the conn.Subscriber of a backend. It passes each message to the subscriptions of its name.
+// subscriptions lets a waiter find what its backend has heard of a name.
 type subscriptions struct {
-	layout redisnode.Layout
-	quorum int
-
-	mu        sync.Mutex                 // also guards each subscription
-	byChannel map[string][]*subscription // by the channel of hints, which all names in a bucket have in common
+	mu     sync.Mutex // also guards each subscription
+	byName map[string][]*subscription
 }
 
-func (s *subscriptions) add(sub *subscription) (remove func()) {
+func (s *subscriptions) add(sub *subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	hints := s.layout.Hints(sub.name)
-	s.byChannel[hints] = append(s.byChannel[hints], sub)
-	return func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.byChannel[hints] = slices.DeleteFunc(s.byChannel[hints], func(o *subscription) bool { return o == sub })
+	if s.byName == nil {
+		s.byName = make(map[string][]*subscription)
 	}
+	s.byName[sub.name] = append(s.byName[sub.name], sub)
 }
 
-func (s *subscriptions) clear() {
+func (s *subscriptions) remove(sub *subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	clear(s.byChannel)
+	s.byName[sub.name] = slices.DeleteFunc(s.byName[sub.name], func(other *subscription) bool { return other == sub })
+	if len(s.byName[sub.name]) == 0 {
+		delete(s.byName, sub.name)
+	}
 }
 
 // visit calls f for each subscription to name. Only names that had a waiter in the last seconds have one.
-func (s *subscriptions) visit(hints, name string, f func(*subscription)) {
+func (s *subscriptions) visit(name string, f func(*subscription)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, sub := range s.byChannel[hints] {
-		if sub.name == name {
-			f(sub)
-		}
+	for _, sub := range s.byName[name] {
+		f(sub)
 	}
 }
 
-func (s *subscriptions) Needs(channel string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.byChannel[channel]) > 0
+// A nodeHandler passes the messages of one node to a subscription.
+type nodeHandler struct {
+	b    *backend
+	sub  *subscription
+	node *conn.Node
 }
 
-func (s *subscriptions) Subscriptions() (channels [][]string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, subs := range s.byChannel {
-		if len(subs) > 0 {
-			channels = append(channels, subs[0].channels)
-		}
-	}
-	return channels
-}
-
-func (s *subscriptions) OnMessage(n *conn.Node, channel, message string) {
+func (h nodeHandler) OnMessage(channel, message string) {
 	owner, name, _ := strings.Cut(message, " ")
-	hints := s.layout.Hints(name)
-	s.visit(hints, name, func(sub *subscription) {
-		if channel == hints {
-			sub.onRelease(n, owner, s.quorum)
-		} else {
-			sub.onTurn(owner)
-		}
-	})
+	if name != h.sub.name { // all names in a bucket have the same channels
+		return
+	}
+	h.b.subscriptions.mu.Lock()
+	defer h.b.subscriptions.mu.Unlock()
+	if channel == h.sub.hints {
+		h.sub.onRelease(h.node, owner, h.b.quorum)
+	} else {
+		h.sub.onTurn(owner)
+	}
 }
 
-// OnSubscribed notifies waiters after a majority of confirmations, since they may have missed a release. If
-// other nodes are down, fewer new connections can be enough to miss one. Then the waiter's next poll finds it.
-func (s *subscriptions) OnSubscribed(channel string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, sub := range s.byChannel[channel] {
-		if sub.confirmed++; sub.confirmed%s.quorum == 0 {
-			sub.notify(notWoken)
-		}
+func (h nodeHandler) OnGap(channel string) {
+	if channel != h.sub.hints { // a node counts once, although it confirms two channels
+		return
 	}
+	h.b.subscriptions.mu.Lock()
+	defer h.b.subscriptions.mu.Unlock()
+	h.sub.onGap(h.b.quorum)
 }
 
 // A subscription is what a backend has heard of one name.
 type subscription struct {
 	name      string
-	channels  []string
+	hints     string // the channel of its releases
 	released  chan struct{}
 	published map[string]int // number of nodes that have published a release, by owner
-	confirmed int            // confirmations from nodes, including those after reconnections
+	gaps      int            // new connections of nodes
 	latest    string         // owner of the latest release that a majority has published
 	gate      gate
 	waiter    string // owner of the latest poll
@@ -302,6 +285,15 @@ func (s *subscription) onRelease(n *conn.Node, owner string, quorum int) {
 		clear(s.published) // older releases no longer matter
 		s.latest = owner
 		s.notify(wokenWithAll)
+	}
+}
+
+// onGap notifies the waiter after a majority of new connections, since it may have missed a release. If other nodes
+// are down, fewer can be enough to miss one. Then the waiter's next poll finds it.
+func (s *subscription) onGap(quorum int) {
+	s.gaps++
+	if s.gaps%quorum == 0 {
+		s.notify(notWoken)
 	}
 }
 

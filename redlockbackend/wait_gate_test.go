@@ -30,7 +30,7 @@ func (r *testDriver) publish(i int, name, owner string) {
 
 // subscription calls f with the subscription to name.
 func (r *testDriver) subscription(name string, f func(*subscription)) {
-	r.subscriptions.visit(r.layout.Hints(name), name, f)
+	r.subscriptions.visit(name, f)
 }
 
 func (r *testDriver) hasGate(name string, i int) (has bool) {
@@ -42,9 +42,7 @@ func (r *testDriver) hasGate(name string, i int) (has bool) {
 func (r *testDriver) subscribeOnAll(name string) <-chan struct{} {
 	r.t.Helper()
 	released := r.mustSubscribe(name)
-	for _, n := range r.nodes {
-		eventually(r.t, "the node has a subscriber", func() bool { return n.Subscribe(r.t.Context(), r.channels(name)...) == nil })
-	}
+	r.group.Wait() // for the confirmations of the slower nodes
 	return released
 }
 

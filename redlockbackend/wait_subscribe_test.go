@@ -189,27 +189,22 @@ func TestUnsubscribe(t *testing.T) {
 	}
 }
 
-// After a reconnect, go-redis subscribes even to the channels for which Subscribe has failed.
 func TestAbandonedWaitsDuringOutageLeaveNoChannels(t *testing.T) {
 	s := testbed.RedisNodes(t, 3)
 	p := s[2].Proxy(t)
 	r := open(t, s, []string{s[0].Addr(), s[1].Addr(), p.Addr()}, nil, noRetries)
-	n := r.nodes[2]
 	channels := func() []string { return r.raw[2].PubSubChannels(t.Context(), r.layout.Prefix+":*").Val() }
-	r.mustSubscribe("kept")
-	if err := n.Subscribe(t.Context(), r.channels("kept")...); err != nil { // Subscribe waits only for a majority
-		t.Fatal(err)
-	}
+	r.subscribeOnAll("kept")
 	p.Refuse()
 	p.Reset()
-	eventually(t, "the connection is gone", func() bool {
-		remove := r.subscriptions.add(&subscription{name: "abandoned", channels: r.channels("abandoned")})
-		err := n.Subscribe(t.Context(), r.channels("abandoned")...)
-		remove()
-		r.group.Unsubscribe()
-		r.group.Wait()
-		return err != nil
-	})
+	for range 10 {
+		_, stop, err := r.Subscribe(t.Context(), "abandoned")
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.group.Wait() // until the third node has failed
+		stop()
+	}
 	eventually(t, "the node has no subscription", func() bool { return len(channels()) == 0 })
 	p.Heal()
 	eventually(t, "the node has a subscription again", func() bool { return len(channels()) > 0 })

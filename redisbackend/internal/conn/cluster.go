@@ -62,9 +62,9 @@ func newShards(closed context.Context, c *redis.ClusterClient, newLane func(*red
 // sharded reports whether the servers are a Cluster. s may be nil.
 func (s *shards) sharded() bool { return s != nil && !s.standalone.Load() }
 
-// shardedChannels reports whether channels belong to slots. Before Redis 7.0 they do not, and a Cluster passes
+// ShardedChannels reports whether channels belong to slots. Before Redis 7.0 they do not, and a Cluster passes
 // each message to all its nodes. s may be nil.
-func (s *shards) shardedChannels() bool { return s.sharded() && !s.plainChannels.Load() }
+func (s *shards) ShardedChannels() bool { return s.sharded() && !s.plainChannels.Load() }
 
 // leadScript changes nothing, and fails only on a replica.
 var leadScript = redisconn.NewScript(redisconn.ReplicaSource + "return onReplica(KEYS[1]) or 0")
@@ -83,12 +83,12 @@ func (s *shards) sendBatch(ctx context.Context, calls []*Call) []redisconn.Reply
 // laneFor returns the lane to the primary that has key. When it sees a new primary, it forgets
 // the lanes to former ones.
 func (s *shards) laneFor(ctx context.Context, key string) *lane {
-	primary := s.primary(ctx, key)
+	primary := s.Primary(ctx, key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.lanes[primary]; !ok {
 		if primary != nil { // so go-redis knows the slots, and asks no server
-			maps.DeleteFunc(s.lanes, func(node *redis.Client, l shardLane) bool { return s.primary(ctx, l.key) != node })
+			maps.DeleteFunc(s.lanes, func(node *redis.Client, l shardLane) bool { return s.Primary(ctx, l.key) != node })
 		}
 		s.lanes[primary] = shardLane{s.newLane(primary), key}
 	}
@@ -100,7 +100,7 @@ func (s *shards) laneFor(ctx context.Context, key string) *lane {
 func (s *shards) run(ctx context.Context, calls []redisconn.Call) []redisconn.Reply {
 	indexes := make(map[*redis.Client][]int) // of each primary's calls
 	for i, c := range calls {
-		primary := s.primary(ctx, c.Keys[0])
+		primary := s.Primary(ctx, c.Keys[0])
 		indexes[primary] = append(indexes[primary], i)
 	}
 	replies := make([]redisconn.Reply, len(calls))
@@ -133,8 +133,8 @@ func (s *shards) send(ctx context.Context, calls []redisconn.Call) []redisconn.R
 // try sends calls to the present primary of their shard. It returns false if that is replaced before it answers.
 func (s *shards) try(ctx context.Context, calls []redisconn.Call) (replies []redisconn.Reply, ok bool) {
 	key := calls[0].Keys[0]
-	primary := s.primary(ctx, key)
-	replaced := func() bool { return s.primary(ctx, key) != primary }
+	primary := s.Primary(ctx, key)
+	replaced := func() bool { return s.Primary(ctx, key) != primary }
 	unanswered := func(err error) []redisconn.Reply {
 		return slices.Repeat([]redisconn.Reply{{Err: noAnswer(primary, err)}}, len(calls))
 	}
@@ -155,7 +155,7 @@ func (s *shards) try(ctx context.Context, calls []redisconn.Call) (replies []red
 				return replies, true
 			}
 			select {
-			case <-s.reload(): // a quiet Client may have missed a failover
+			case <-s.Reload(): // a quiet Client may have missed a failover
 				return replies, !replaced()
 			case <-ctx.Done():
 				return unanswered(ctx.Err()), true
@@ -166,7 +166,7 @@ func (s *shards) try(ctx context.Context, calls []redisconn.Call) (replies []red
 			if replaced() {
 				return nil, false
 			}
-			s.reload()
+			s.Reload()
 		}
 	}
 }
@@ -184,13 +184,13 @@ func noAnswer(primary *redis.Client, err error) error {
 	return fmt.Errorf("no answer from %s: %w", primary.Options().Addr, err)
 }
 
-// primary returns the node to which go-redis sends the requests for key, or nil if it knows none.
+// Primary returns the node to which go-redis sends the requests for key, or nil if it knows none.
 // Only the very first use of a ClusterClient asks a server.
-func (s *shards) primary(ctx context.Context, key string) *redis.Client {
+func (s *shards) Primary(ctx context.Context, key string) *redis.Client {
 	node, _ := s.c.MasterForKey(ctx, key)
 	return node
 }
 
-// reload makes go-redis ask for the primaries, in the background. ReloadState is not enough: it
+// Reload makes go-redis ask for the primaries, in the background. ReloadState is not enough: it
 // has no deadline, so a silent node would hold it up for the whole ReadTimeout.
-func (s *shards) reload() <-chan struct{} { return s.reloads.start(s.closed) }
+func (s *shards) Reload() <-chan struct{} { return s.reloads.start(s.closed) }

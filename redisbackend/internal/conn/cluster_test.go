@@ -46,12 +46,12 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 	}
 	t.Run("before the call is queued", func(t *testing.T) {
 		c, _, promote := start(t)
-		old := c.shards.primary(t.Context(), "key")
+		old := c.shards.Primary(t.Context(), "key")
 		ctx := watchedContext{t.Context(), sync.OnceFunc(func() { // Batcher.Do begins with Err
 			promote()
 			eventually(t, "go-redis knows the new primary", func() bool {
-				c.shards.reload()
-				return c.shards.primary(t.Context(), "key") != old
+				c.shards.Reload()
+				return c.shards.Primary(t.Context(), "key") != old
 			})
 			wantCopies(t.Context(), t, c, 1) // drops the lane to the old primary
 		})}
@@ -65,7 +65,7 @@ func TestBatchesFollowNewPrimary(t *testing.T) {
 	})
 	t.Run("while the Client is quiet", func(t *testing.T) {
 		c, old, promote := start(t)
-		<-c.shards.reload()                               // as after a slow start
+		<-c.shards.Reload()                               // as after a slow start
 		c.shards.reloads.looks.Last().Ended = time.Time{} // for a quiet Client, the pause is over
 		old.Close()
 		promote()

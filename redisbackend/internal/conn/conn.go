@@ -28,18 +28,24 @@ type Conn struct {
 	Locator  *redisconn.Locator // of Client, if it is from a URL with Sentinels; likewise
 	ProbeKey string             // a key that the user may write; likewise
 
+	// KeepListening reports whether a connection without subscriptions stays open for the next waiter. Set it before the
+	// first call.
+	KeepListening func() bool
+
 	closed context.Context
 	cancel context.CancelCauseFunc
 
-	ack        Ack
-	shards     *shards    // nil unless Client is a ClusterClient
-	discovery  *discovery // nil unless Client uses Sentinels
-	successor  *search    // for that of a primary that refuses writes
-	subscriber *subscriber
-	merger     redisconn.Merger
-	single     atomic.Bool // see Topology
-	plain      *lane       // not used with shards, which has one for each primary
-	confirmed  *lane       // for the calls that replicas must confirm
+	ack       Ack
+	shards    *shards    // nil unless Client is a ClusterClient
+	discovery *discovery // nil unless Client uses Sentinels
+	successor *search    // for that of a primary that refuses writes
+	merger    redisconn.Merger
+	single    atomic.Bool // see Topology
+	plain     *lane       // not used with shards, which has one for each primary
+	confirmed *lane       // for the calls that replicas must confirm
+
+	subscriber   *redisconn.Subscriber[*waiter]
+	unsubscribed atomic.Bool // see Unsubscribed
 
 	ackRequests task.Shared[[]redis.Cmder] // see AskReplicas
 
@@ -62,7 +68,7 @@ func New(client redis.UniversalClient, ack Ack) *Conn {
 	if cluster, ok := client.(*redis.ClusterClient); ok {
 		c.shards = newShards(c.closed, cluster, c.newLane)
 	}
-	c.subscriber = newSubscriber(client, c.shards)
+	c.subscriber = c.newSubscriber()
 	single, _ := client.(*redis.Client)
 	c.plain, c.confirmed = c.newLane(single), c.newLane(nil)
 	return c
@@ -89,7 +95,7 @@ func (c *Conn) SetTopology(t Topology) {
 func (c *Conn) Sharded() bool { return c.shards.sharded() }
 
 // ShardedChannels reports whether messages are sent with SPUBLISH.
-func (c *Conn) ShardedChannels() bool { return c.shards.shardedChannels() }
+func (c *Conn) ShardedChannels() bool { return c.shards.ShardedChannels() }
 
 // Routed reports whether the client chooses a primary for each key.
 func (c *Conn) Routed() bool { return c.shards != nil }
@@ -99,7 +105,7 @@ func (c *Conn) Primary(ctx context.Context, key string) *redis.Client {
 	if c.shards == nil {
 		return nil
 	}
-	return c.shards.primary(ctx, key)
+	return c.shards.Primary(ctx, key)
 }
 
 // Do runs request, which uses the Client itself. If that gets no reply, c looks for a new primary.
@@ -255,7 +261,7 @@ func PoolsOf(c redis.UniversalClient) (p Pools) {
 // Close ends the goroutines of c. It leaves the Client open.
 func (c *Conn) Close() {
 	c.cancel(batch.ErrClosed)
-	c.subscriber.close()
+	c.subscriber.Close()
 	c.plain.batcher.Close()
 	c.confirmed.batcher.Close()
 }

@@ -75,7 +75,7 @@ func (c *Conn) Failure(err error) error {
 	if redisconn.WritesStopped(err) {
 		c.successor.start(c.closed)
 	} else if c.shards != nil && !errors.Is(err, context.Canceled) && !redisconn.Permanent(err) {
-		c.shards.reload() // also after an answer: a primary that is cut off says CLUSTERDOWN
+		c.shards.Reload() // also after an answer: a primary that is cut off says CLUSTERDOWN
 	}
 	return redisconn.Classify(c.At(err))
 }

@@ -24,7 +24,7 @@ func (c *Conn) findSuccessor(ctx context.Context) {
 		c.discovery.start()
 	}
 	if c.shards != nil {
-		c.shards.reload()
+		c.shards.Reload()
 	}
 	if c.discovery == nil && c.shards == nil {
 		redisconn.Reconnect(ctx, c.Client, c.ProbeKey)

@@ -2,7 +2,6 @@ package conn
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -100,18 +99,6 @@ func TestSilentNodeGetsFewPipelines(t *testing.T) {
 			t.Error("a pipeline went on waiting after the node had answered")
 		}
 	})
-}
-
-// Only the error of go-redis tells listen that the connection was closed on purpose.
-func TestListenEndsAfterClose(t *testing.T) {
-	c := redis.NewClient(&redis.Options{Addr: neverDialed})
-	defer c.Close()
-	ps := c.Subscribe(t.Context())
-	_ = ps.Close()
-	if _, err := redisconn.Receive(t.Context(), ps, pingAfter); !errors.Is(err, redis.ErrClosed) {
-		t.Fatalf("Receive after Close: %v, want ErrClosed", err)
-	}
-	new(Node).listen(ps, nil)
 }
 
 // The last node has been fast so far, but now answers after the timeout for a minority.

@@ -21,7 +21,6 @@ import (
 // Config configures New. Only NodeTimeout is optional.
 type Config struct {
 	NodeTimeout time.Duration // replaces the default timeouts for a majority and a minority
-	Subscriber  Subscriber
 
 	// Probe fails if a node cannot be used. A node gets no other request until Probe has succeeded once.
 	Probe func(context.Context, *Node) (Server, error)
@@ -87,9 +86,9 @@ func (g *Group) CloseWaitsForAll() { g.waitForAll.Store(true) }
 // The requests to a node that has never passed the check fail at once, since they have nothing to undo there.
 // Any other node may be slow rather than dead.
 func (g *Group) Close(ctx context.Context) error {
-	g.Unsubscribe()
 	g.mu.Lock()
 	for _, n := range g.Nodes {
+		g.Go(n.subscriber.Close) // it waits for a dial that may hang
 		if n.server.Load() == nil && !g.waitForAll.Load() {
 			n.abandon()
 		}

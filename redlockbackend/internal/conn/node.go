@@ -23,17 +23,17 @@ type Node struct {
 	Client redis.UniversalClient
 	Dials  *redisconn.Dials // of Client, if they are known; set it before the first request
 
-	group    *Group
-	calls    *batch.Batcher[func(*Node) redisconn.Call, signedReply]
-	merger   redisconn.Merger
-	listener listener
-	silent   atomic.Bool  // see Silent
-	slow     atomic.Bool  // it has answered its latest pipeline, but late
-	down     atomic.Bool  // its latest pipeline has ended without an answer
-	trials   atomic.Int32 // calls of RunBulk in flight that were sent while it was silent
-	dialing  atomic.Int32 // batches in flight that have found no idle connection
-	refuses  atomic.Bool  // its latest batch has failed without an answer or a timeout
-	warned   atomic.Bool  // Config.Warn was called for it
+	group      *Group
+	calls      *batch.Batcher[func(*Node) redisconn.Call, signedReply]
+	merger     redisconn.Merger
+	subscriber *redisconn.Subscriber[redisconn.Handler]
+	silent     atomic.Bool  // see Silent
+	slow       atomic.Bool  // it has answered its latest pipeline, but late
+	down       atomic.Bool  // its latest pipeline has ended without an answer
+	trials     atomic.Int32 // calls of RunBulk in flight that were sent while it was silent
+	dialing    atomic.Int32 // batches in flight that have found no idle connection
+	refuses    atomic.Bool  // its latest batch has failed without an answer or a timeout
+	warned     atomic.Bool  // Config.Warn was called for it
 
 	unansweredSince atomic.Pointer[time.Time] // the first send after its latest answer; nil if there was none
 	pings           task.Shared[struct{}]     // while it is suspended
@@ -50,7 +50,7 @@ func newNode(g *Group, i int, c redis.UniversalClient) *Node {
 	n := &Node{Index: i, Name: name, Addr: name, Client: c, group: g, turn: make(chan struct{}, 1)}
 	n.checks.Stale = staleCheck
 	n.pings.Stale = pingTimeout // the user's client may ignore contexts, and have no ReadTimeout
-	n.listener.busy = make(chan struct{}, 1)
+	n.subscriber = n.newSubscriber()
 	n.abandoned, n.abandon = context.WithCancel(context.Background())
 	if o, ok := c.(interface{ Options() *redis.Options }); ok {
 		n.Addr = o.Options().Addr
@@ -145,7 +145,7 @@ func (n *Node) recordSpeed(sent time.Time, err error) {
 	n.slow.Store(answered(err) && time.Since(sent) > SlowAnswer)
 	n.down.Store(!answered(err))
 	if answered(err) {
-		n.recordAnswer()
+		n.unansweredSince.Store(nil) // ends an outage
 	}
 }
 

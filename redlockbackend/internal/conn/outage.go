@@ -25,14 +25,6 @@ func (n *Node) recordSend() time.Time {
 	return now
 }
 
-// recordAnswer ends the outage of n, if it has one.
-func (n *Node) recordAnswer() {
-	returned := n.overdue()
-	if n.unansweredSince.Store(nil); returned {
-		n.resubscribe()
-	}
-}
-
 // overdue reports whether n was asked a while ago, and has answered nothing since.
 func (n *Node) overdue() bool {
 	since := n.unansweredSince.Load()

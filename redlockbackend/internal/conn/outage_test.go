@@ -46,10 +46,6 @@ func (m *machine) serve(ctx context.Context, cmd redis.Cmder, _ func() error) er
 	return ctx.Err()
 }
 
-type noSubscriptions struct{ Subscriber }
-
-func (noSubscriptions) Subscriptions() [][]string { return nil }
-
 // withNodeOff runs test on three nodes, of which the first has been off for a while. ask runs a round, and
 // returns its number of answers.
 func withNodeOff(t *testing.T, test func(t *testing.T, m *[3]machine, ask func() int)) {
@@ -65,8 +61,8 @@ func withNodeOff(t *testing.T, test func(t *testing.T, m *[3]machine, ask func()
 				clients = append(clients, &m[i])
 			}
 			g := New(clients, Config{
-				Subscriber: noSubscriptions{}, OnSuccess: func(*Node) {},
-				Probe: func(ctx context.Context, n *Node) (Server, error) { return Server{}, n.Client.Info(ctx).Err() },
+				OnSuccess: func(*Node) {},
+				Probe:     func(ctx context.Context, n *Node) (Server, error) { return Server{}, n.Client.Info(ctx).Err() },
 			})
 			defer g.Close(t.Context())
 			defer g.Wait()
@@ -159,7 +155,7 @@ func TestStalledNodeGetsFewNewConnections(t *testing.T) {
 				return m.serve(ctx, cmds[0], nil)
 			}})
 			g := New([]redis.UniversalClient{&m}, Config{
-				Subscriber: noSubscriptions{}, Probe: func(context.Context, *Node) (Server, error) { return Server{}, nil },
+				Probe: func(context.Context, *Node) (Server, error) { return Server{}, nil },
 			})
 			defer g.Close(t.Context())
 			m.idle.Store(idle)
