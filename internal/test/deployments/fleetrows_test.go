@@ -46,8 +46,10 @@ func pauseFor(t *testing.T, s *testbed.Server, length time.Duration) {
 // connections first, and one that loses power does not. The servers take turns at the two ways.
 func (m *meter) switchOff(t *testing.T, servers ...*testbed.Server) (firstLostPower bool) {
 	first := expect.NewDice(t).IntN(2)
+	ended := make(chan struct{})
+	t.Cleanup(func() { close(ended) })
 	for i, s := range servers {
-		m.off.Store(s.Addr(), true)
+		m.off.Store(s.Addr(), ended)
 		if i%2 == first {
 			s.Kill(t)
 		} else {
