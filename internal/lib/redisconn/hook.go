@@ -26,8 +26,3 @@ func (h hook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessP
 		})
 	}
 }
-
-// sentOnce is a command that go-redis does not repeat, nor a pipeline that contains it.
-type sentOnce struct{ redis.Cmder }
-
-func (sentOnce) NoRetry() bool { return true }

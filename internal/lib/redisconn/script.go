@@ -40,7 +40,7 @@ type Script struct {
 func NewScript(src string) *Script { return &Script{redis.NewScript(src), src} }
 
 // Run is like redis.Script.Run, but also corrects the count of a Sends in args.
-func (s *Script) Run(ctx context.Context, c redis.Scripter, keys []string, args ...any) (r Reply) {
+func (s *Script) Run(ctx context.Context, c redis.Cmdable, keys []string, args ...any) (r Reply) {
 	SkipClosed(c, func() error {
 		r = ReplyTo(s.EvalSha(ctx, c, keys, args...))
 		return r.Err

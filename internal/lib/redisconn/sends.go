@@ -27,10 +27,12 @@ type Sends struct {
 
 // MarshalBinary returns the argument for the script. go-redis calls it for each copy. But hooks may
 // call it too, and an AutoPipeliner does so to measure the request. Only the caller tells these apart:
-// go-redis repeats requests below its hooks, and does not report that.
+// go-redis repeats requests below its hooks, and does not report that. retry.go says why its retries
+// stay on.
 func (s *Sends) MarshalBinary() ([]byte, error) {
 	var caller [1]uintptr
-	if runtime.Callers(2, caller[:]); isWriter(caller[0]) {
+	runtime.Callers(2, caller[:])
+	if isWriter(caller[0]) {
 		s.written.Add(1)
 	} else {
 		s.others.Add(1)
