@@ -85,7 +85,7 @@ func TestRenewalDeletesOrphans(t *testing.T) {
 		t.Fatal(err)
 	}
 	granted(t, w, soon)
-	eventually(t, soon, "the sweep has ended", func() bool { return !r.sweeping.Load() })
+	eventually(t, soon, "the sweep has ended", func() bool { return r.sweeps.Last() != nil })
 	lease, err := r.cli.TimeToLive(bounded(t), r.leaseID(), clientv3.WithAttachedKeys())
 	if err != nil {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 var errDeleted = errors.New("etcd: the lock's key was deleted")
@@ -26,7 +27,7 @@ type session struct {
 	keys      keys
 	held      sync.Map    // the set of held locks; its keys are of type *lock
 	unchecked atomic.Bool // checkLocks has not succeeded since the last renewal
-	sweeping  atomic.Bool // whether sweep is running
+	sweeps    task.Shared[struct{}]
 }
 
 // OpenSession implements driver.SessionDriver.
@@ -63,7 +64,7 @@ func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 	if err := s.ensureCheck(ctx); err != nil {
 		return driver.Expiry{}, err
 	}
-	go s.sweep()
+	s.startSweep()
 	expiry.TTL = min(expiry.TTL, s.ttl) // rely on no more than was granted
 	return expiry, nil
 }

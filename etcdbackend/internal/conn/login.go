@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -24,117 +23,126 @@ var loginBackoff = task.Backoff{First: 100 * time.Millisecond, Max: 4 * time.Sec
 // maxLoginTime ends a login that gets no answer although its route works.
 const maxLoginTime = 30 * time.Second
 
-// logins is the state of a Conn's logins.
-type logins struct {
-	mu      sync.Mutex
-	running *login // or nil
-	last    login  // that has ended
-}
-
+// A login has what the pause before the next one depends on. The token goes to the account.
 type login struct {
-	pause time.Duration // after the previous login, without jitter
-	done  chan struct{}
-
-	// These are valid once done is closed.
-	ended time.Time
-	err   error
-	free  bool // it has failed before a server could compute the hash
-}
-
-// nextPause returns the pause between l and a login that is needed now. worked says whether the token of l has worked.
-func (l login) nextPause(worked bool) time.Duration {
-	switch {
-	case l.err == nil && worked, time.Since(l.ended) > 2*loginBackoff.Max:
-		return 0
-	case l.free:
-		return max(l.pause, loginBackoff.First)
-	}
-	return loginBackoff.Next(l.pause)
+	pause time.Duration // before this login, without jitter
+	free  bool          // it has failed before a server could compute the hash
 }
 
 // logIn waits for a new token, unless one has arrived since the refused request was sent.
 func (c *Conn) logIn(ctx context.Context, sent time.Time) error {
-	c.logins.mu.Lock()
-	last := c.logins.last
-	if last.err == nil && last.ended.After(sent) {
-		c.logins.mu.Unlock()
-		return nil
+	hasNewToken := func(last *task.Attempt[login]) bool { return last.Err() == nil && last.Ended.After(sent) }
+	attempt := c.logins.JoinUnless(c.open, hasNewToken, c.runLogin)
+	_, err := attempt.Wait(ctx)
+	if !task.Interrupted(ctx, err) {
+		return err
 	}
-	if c.logins.running == nil {
-		c.logins.running = &login{pause: last.nextPause(c.transport.tokenWorked.Load()), done: make(chan struct{})}
-		go c.runLogin(c.logins.running, last.ended)
+	// The pause after a wrong password must not look like an outage.
+	last := c.logins.Last()
+	if isRecent(last, attempt.Began) && errors.Is(last.Err(), rpctypes.ErrAuthFailed) {
+		return last.Err()
 	}
-	l := c.logins.running
-	c.logins.mu.Unlock()
-
-	select {
-	case <-l.done:
-		return l.err
-	case <-ctx.Done():
-		if l.pause > 0 && errors.Is(last.err, rpctypes.ErrAuthFailed) {
-			return last.err // the pause must not make a wrong password look like an outage
-		}
-		return ctx.Err()
-	}
+	return err
 }
 
-func (c *Conn) runLogin(l *login, previous time.Time) {
-	defer close(l.done)
-	task.Sleep(c.open, task.Jitter(l.pause)-time.Since(previous))
+// isRecent reports whether last still matters to a login that begins at this time. last may be nil.
+func isRecent(last *task.Attempt[login], begin time.Time) bool {
+	return last != nil && begin.Sub(last.Ended) <= 2*loginBackoff.Max
+}
+
+// nextLogin returns the time at which the login after last may begin.
+func (c *Conn) nextLogin(last *task.Attempt[login]) time.Time {
+	return last.Ended.Add(task.Jitter(c.pauseAfter(last)))
+}
+
+// pauseAfter returns the pause between last and a login that is needed now. last may be nil.
+func (c *Conn) pauseAfter(last *task.Attempt[login]) time.Duration {
+	if !isRecent(last, time.Now()) {
+		return 0
+	}
+	previous, err := last.Result()
+	switch {
+	case err == nil && c.transport.tokenWorked.Load():
+		return 0 // each change of a role outdates all JWTs, so pauses would fail calls while an operator adds roles
+	case previous.free:
+		return max(previous.pause, loginBackoff.First) // a longer pause would only prolong the outage
+	}
+	return loginBackoff.Next(previous.pause)
+}
+
+// runLogin is one attempt of c.logins.
+func (c *Conn) runLogin() (login, error) {
+	pause := c.pauseAfter(c.logins.Last())
 	r := c.transport.route.Load()
 	err := c.sendLogin(r)
 	if Unanswered(err) {
-		c.search(r, true)
+		c.search(r, checkRoute)
 	}
-	c.logins.mu.Lock()
-	defer c.logins.mu.Unlock()
-	l.ended, l.err, l.free = time.Now(), err, declined(err) || c.unreachable()
-	c.logins.running, c.logins.last = nil, *l
 	c.transport.tokenWorked.Store(false)
+	return login{pause: pause, free: declined(err) || c.unreachable()}, err
 }
 
-// sendLogin sends one login on r, and stores the new token. A timeout cannot tell whether a login is slow or lost, but
-// the reads of a search can. If the search replaces r, the login fails.
+// sendLogin sends one login on r, and stores the new token.
 func (c *Conn) sendLogin(r *route) error {
 	ctx, cancel := context.WithTimeout(c.open, maxLoginTime)
 	defer cancel()
 	r.loggingIn.Store(true)
 	defer r.loggingIn.Store(false)
-	go func() {
-		for began := time.Now(); task.Sleep(ctx, max(c.timeout(), time.Since(began)/2)); {
-			c.search(r, true)
-		}
-	}()
+	go c.keepChecking(ctx, r)
 	reply, err := c.account.authenticate(ctx, c.transport, r)
-	if err = rpctypes.Error(err); err != nil && !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+	err = rpctypes.Error(err)
+	if err != nil && !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
 		return err
 	}
 	c.account.token.UpdateAuthToken(reply.GetToken())
 	return nil
 }
 
+// keepChecking starts searches with growing pauses, until ctx ends. A timeout cannot tell whether a login is slow or
+// lost, but the reads of a search can. If a search replaces r, the login fails.
+func (c *Conn) keepChecking(ctx context.Context, r *route) {
+	began := time.Now()
+	for task.Sleep(ctx, max(c.timeout(), time.Since(began)/2)) {
+		c.search(r, checkRoute)
+	}
+}
+
 // probe reports whether r works. It logs in if the token is what keeps r from answering.
-//
-// A simple token has the Raft index of its login, and a member waits until it has applied that. A restore begins a new
-// log, so the wait can be long. A server that has paused or is overloaded is silent too. But it does not answer
-// many later reads, which differ only in that they have no token.
 func (c *Conn) probe(ctx context.Context, r *route) bool {
 	if c.account == nil {
 		return c.works(ctx, r)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go func(sent time.Time) {
+	sent := time.Now()
+	go func() {
 		defer cancel() // the next probe has the new token
-		anonymous := context.WithValue(ctx, withoutToken{}, true)
-		overtaken := func() bool { // an overloaded cluster gets only the first read
-			return c.reachesLeader(anonymous, r) && c.keepsWorking(anonymous, r, probePause/2)
-		}
-		if task.Sleep(ctx, c.MinTimeout) && poll(ctx, overtaken) && errors.Is(c.logIn(ctx, sent), rpctypes.ErrAuthFailed) {
-			c.account.token.UpdateAuthToken("") // so that requests fail with that error, and no longer hang
-		}
-	}(time.Now())
+		c.replaceStuckToken(ctx, r, sent)
+	}()
 	return c.works(ctx, r)
+}
+
+// replaceStuckToken logs in if reads without a token keep overtaking a probe. It returns after that login, or when ctx
+// ends, as it does once the probe has its answer.
+//
+// A simple token has the Raft index of its login, and a member waits until it has applied that. A restore begins a new
+// log, so the wait can be long. A server that has paused or is overloaded is silent too. But it does not answer
+// many later reads, which differ only in that they have no token.
+func (c *Conn) replaceStuckToken(ctx context.Context, r *route, probeSent time.Time) {
+	if !task.Sleep(ctx, c.MinTimeout) {
+		return
+	}
+	anonymous := withoutToken(ctx)
+	overtaken := func() bool { // an overloaded cluster gets only the first read
+		return c.reachesLeader(anonymous, r) && c.keepsWorking(anonymous, r, probePause/2)
+	}
+	if !poll(ctx, overtaken) {
+		return
+	}
+	err := c.logIn(ctx, probeSent)
+	if errors.Is(err, rpctypes.ErrAuthFailed) {
+		c.account.token.UpdateAuthToken("") // so that requests fail with that error, and no longer hang
+	}
 }
 
 // firstLoginTimeout limits TryLogin and FirstLogin.
@@ -147,7 +155,9 @@ func (c *Conn) TryLogin(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, firstLoginTimeout)
 	defer cancel()
-	if err := c.logIn(ctx, time.Time{}); err != nil && ctx.Err() == nil && !Unanswered(err) {
+	err := c.logIn(ctx, time.Time{})
+	isRefusal := err != nil && ctx.Err() == nil && !Unanswered(err)
+	if isRefusal {
 		return c.Wrap(err)
 	}
 	return nil
@@ -163,7 +173,8 @@ func (c *Conn) FirstLogin(ctx context.Context) error {
 	defer cancel()
 	var reason error
 	for {
-		switch err := c.logIn(ctx, time.Time{}); {
+		err := c.logIn(ctx, time.Time{})
+		switch {
 		case err != nil && ctx.Err() != nil:
 			return fmt.Errorf("no answer to the login: %w", withReason(ctx.Err(), reason))
 		case Unanswered(err):

@@ -35,7 +35,7 @@ func TestRouteThatAnswersAgainIsKept(t *testing.T) {
 	if n := px.Stats().Conns; n != 1 || r.ctx.Err() != nil {
 		t.Errorf("%d connections, and the route has the error %v; want the first to be kept", n, r.ctx.Err())
 	}
-	if again, _ := r.fail(sent); again {
+	if r.fail(sent) != noRemedy {
 		t.Error("another request that has failed in the same pause causes another search")
 	}
 }
@@ -53,7 +53,7 @@ func TestHangUpWithinTheUsualLatencyStartsNoSearch(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), c.MinTimeout*11/20)
 		_, err := c.Term(ctx)
 		cancel()
-		if searching := c.transport.route.Load().searching.Load(); err == nil || searching != (latency == 0) {
+		if searching := isSearching(c.transport.route.Load()); err == nil || searching != (latency == 0) {
 			t.Errorf("at a latency of %v: got %v, and searching is %t", latency, err, searching)
 		}
 	}
@@ -79,7 +79,7 @@ func TestRelapses(t *testing.T) {
 		for range tc.checks {
 			r.pass()
 			for range 10 { // requests that fail together count once
-				_, keep = r.fail(r.checked.Add(tc.gap))
+				keep = r.fail(r.checked.Add(tc.gap)) != leaveRoute
 			}
 		}
 		if keep != tc.keep {
@@ -135,13 +135,24 @@ func awaitReady(t *testing.T, c *Conn) {
 
 func awaitSearch(t *testing.T, r *route) {
 	t.Helper()
-	expect.Within(soon, time.Millisecond)(t, "the search ends", func() bool { return !r.searching.Load() })
+	expect.Within(soon, time.Millisecond)(t, "the search ends", func() bool { return !isSearching(r) })
+}
+
+// isSearching offers r a search that does nothing. It gets an older one if that is still running.
+func isSearching(r *route) bool {
+	offered := time.Now()
+	search := r.searches.Try(func() (struct{}, error) { return struct{}{}, nil })
+	if search.Began.Before(offered) {
+		return true
+	}
+	<-search.Done()
+	return false
 }
 
 // replaced returns the route that a search finds.
 func replaced(t *testing.T, c *Conn, r *route) *route {
 	t.Helper()
-	c.search(r, false)
+	c.search(r, leaveRoute)
 	select {
 	case <-r.ctx.Done():
 	case <-bounded(t).Done():

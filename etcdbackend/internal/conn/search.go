@@ -34,29 +34,42 @@ const (
 	maxStreak = 3
 )
 
+// A remedy says what to do about a route on which a request has failed.
+type remedy int
+
+const (
+	noRemedy   remedy = iota // the route has passed a check since the request was sent
+	checkRoute               // search for another, but stop as soon as this one works
+	leaveRoute               // search for another, since this one passes its checks and fails all the same
+)
+
 // suspect starts a search, since a request that was sent on r at this time has failed.
 func (c *Conn) suspect(r *route, sent time.Time) {
-	if sinceCheck, keep := r.fail(sent); sinceCheck {
-		c.search(r, keep)
+	remedy := r.fail(sent)
+	if remedy != noRemedy {
+		c.search(r, remedy)
 	}
 }
 
-// search looks for a replacement for r in the background. If keep is true, it stops as soon as r works.
-func (c *Conn) search(r *route, keep bool) {
-	if r.ctx.Err() != nil || c.open.Err() != nil || r.searching.Swap(true) {
+// search looks for a replacement for r in the background, unless a search is running already.
+func (c *Conn) search(r *route, remedy remedy) {
+	if r.ctx.Err() != nil || c.open.Err() != nil {
 		return
 	}
+	r.searches.Try(func() (struct{}, error) {
+		c.runSearch(r, remedy)
+		return struct{}{}, nil
+	})
+}
+
+// runSearch returns when the next search may begin. Its checks and detours go on for searchOverlap.
+func (c *Conn) runSearch(r *route, remedy remedy) {
 	pause := time.Duration(len(c.cli.Endpoints())) * searchPause
 	next := time.Now().Add(pause)
-	var grace time.Duration // a short pause of the leader must cause no new connections
-	slowdown := 0
-	if r.cc.GetState() == connectivity.Ready {
-		slowdown = int(min(c.streak.Load(), maxStreak))
-		grace = min(max(c.timeout(), c.MinTimeout<<slowdown), c.MinTimeout<<maxStreak)
-	}
+	grace, gap := c.patience(r)
 	trial, stop := bind(c.open, r.ctx)
 	time.AfterFunc(grace+pause+searchOverlap, stop)
-	if keep {
+	if remedy == checkRoute {
 		go func() {
 			if poll(trial, func() bool { return c.probe(trial, r) }) {
 				r.pass()
@@ -64,16 +77,30 @@ func (c *Conn) search(r *route, keep bool) {
 			}
 		}()
 	}
-	go func() {
-		defer r.searching.Store(false)
-		if !task.Sleep(trial, grace) {
-			return
-		}
-		c.tryEndpoints(trial, r, headStart<<slowdown)
-		task.Sleep(trial, time.Until(next))
-		n := c.streak.Add(1)
-		time.AfterFunc(c.streakTime, func() { c.streak.CompareAndSwap(n, 0) })
-	}()
+	if !task.Sleep(trial, grace) {
+		return
+	}
+	c.tryEndpoints(trial, r, gap)
+	// The pause is part of the search, since it ends as soon as r works again or has been replaced.
+	task.Sleep(trial, time.Until(next))
+	c.extendStreak()
+}
+
+// patience returns how long a search waits before its first new connection, and the head start of each.
+func (c *Conn) patience(r *route) (grace, gap time.Duration) {
+	if r.cc.GetState() != connectivity.Ready {
+		return 0, headStart
+	}
+	// r is connected, so the leader may only have paused. That must cause no new connections.
+	doublings := min(c.streak.Load(), maxStreak)
+	grace = max(c.timeout(), c.MinTimeout<<doublings)
+	return min(grace, c.MinTimeout<<maxStreak), headStart << doublings
+}
+
+// extendStreak counts a search that has opened connections. The streak ends unless another follows in time.
+func (c *Conn) extendStreak() {
+	n := c.streak.Add(1)
+	time.AfterFunc(c.streakTime, func() { c.streak.CompareAndSwap(n, 0) })
 }
 
 // tryEndpoints begins one detour after the other, until trial ends.
