@@ -24,20 +24,22 @@ const openingGap = 50 * time.Millisecond
 // An inspector has the session of Inspect, Remove and the lists. It is not the session that carries the
 // locks, whose connection their requests could hold up or break. Pings keep it alive.
 type inspector struct {
-	maxIdle time.Duration // longer than the pauses of distlock.Client.Watch
+	maxIdle  time.Duration         // longer than the pauses of distlock.Client.Watch
+	openings task.Shared[*session] // even one that has failed returns its session
 
 	mu       sync.Mutex
-	latest   *opening  // nil before the first call
 	calls    int       // running ones
 	lastCall time.Time // when a call last began or returned
 }
 
-// An opening is an attempt to open the inspector's session. All callers that wait for it get its result.
-type opening struct {
-	session *session
-	begins  time.Time
-	done    chan struct{}
-	err     error // valid once done is closed
+// An opening is an attempt to open the inspector's session. It fails once every server has failed.
+type opening = task.Attempt[*session]
+
+func nextOpening(last *opening) time.Time { return last.Began.Add(openingGap) }
+
+func isConnected(o *opening) bool {
+	s, _ := o.Result()
+	return s.Connected()
 }
 
 // inspect runs f with session.Do, on a connection whose server knows all changes that were
@@ -47,83 +49,81 @@ func (b *backend) inspect(ctx context.Context, f func(*conn.Conn) error) error {
 	b.inspector.addCalls(1)
 	defer b.inspector.addCalls(-1)
 	for b.ensemble.Context().Err() == nil {
-		o, isNew := b.openInspector()
-		select {
-		case <-o.done:
-		case <-ctx.Done():
+		earlier := b.inspector.openings.Last()
+		// A session that is disconnected is replaced, so that the caller learns at once why no server can be used.
+		o := b.inspector.openings.JoinUnless(b.ensemble.Context(), isConnected, b.openInspector)
+		s, err := o.Wait(ctx)
+		switch {
+		case task.Interrupted(ctx, err):
 			return fmt.Errorf("zookeeper: %s: %w", b, context.Cause(ctx))
-		}
-		if errors.Is(o.err, errUnused) {
+		case errors.Is(err, errUnused):
 			return nil
-		}
-		if o.err != nil {
-			return o.err
-		}
-		err := o.session.Do(ctx, func(c *conn.Conn) error {
-			// A write makes the server catch up. A sync request would not do: a leader answers
-			// it without asking a quorum, even if it has been replaced.
-			if _, err := o.session.writeHeartbeat(c); err != nil {
-				return err
-			}
-			return f(c)
-		})
-		switch ended := context.Cause(o.session.Context()); {
-		case ended == nil || !errors.Is(err, ended):
+		case err != nil:
 			return err
-		case isNew && errors.Is(err, driver.ErrNotHeld):
+		}
+
+		err = s.doCaughtUp(ctx, f)
+		if !s.endedWith(err) {
+			return err
+		}
+		// An earlier session may have expired before the call. If a new one does, the next would fare no better.
+		isNew := o != earlier
+		if isNew && errors.Is(err, driver.ErrNotHeld) {
 			return zk.ErrSessionExpired // the caller would take ErrNotHeld as a statement about the lock
 		}
 	}
 	return conn.ErrEnded
 }
 
-// openInspector returns the latest opening, and reports whether it is still in progress. It replaces a session
-// that is disconnected, so that the caller learns at once why no server can be used. An opening runs in the
-// background, since it may take longer than any caller waits. It fails once every server has failed.
-func (b *backend) openInspector() (o *opening, isNew bool) {
-	i := &b.inspector
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	var pause time.Duration
-	if last := i.latest; last != nil {
-		select {
-		case <-last.done:
-		default:
-			return last, true
+// doCaughtUp is like Do, but first makes the server catch up with a write. A sync request would not do: a leader
+// answers it without asking a quorum, even if it has been replaced.
+func (s *session) doCaughtUp(ctx context.Context, f func(*conn.Conn) error) error {
+	return s.Do(ctx, func(c *conn.Conn) error {
+		if _, err := s.writeHeartbeat(c); err != nil {
+			return err
 		}
-		if last.session.Connected() {
-			return last, false
-		}
-		last.session.Stop(conn.ErrEnded)
-		pause = max(openingGap-time.Since(last.begins), 0)
+		return f(c)
+	})
+}
+
+// endedWith reports whether s has ended, and err says so.
+func (s *session) endedWith(err error) bool {
+	cause := context.Cause(s.Context())
+	return cause != nil && errors.Is(err, cause)
+}
+
+// openInspector stops the inspector's session, and opens another.
+func (b *backend) openInspector() (*session, error) {
+	if last := b.inspector.openings.Last(); last != nil {
+		old, _ := last.Result()
+		old.Stop(conn.ErrEnded)
 	}
 	s := b.newSession(b.ensemble, locklessTTL)
-	o = &opening{session: s, begins: time.Now().Add(pause), done: make(chan struct{})}
-	i.latest = o
-	b.ensemble.Go(func() {
-		task.Sleep(s.Context(), pause)
-		o.err = s.Open(s.Context())
-		close(o.done)
-		i.stopWhenIdle(s)
-	})
-	return o, true
+	if err := s.Open(s.Context()); err != nil {
+		return s, err
+	}
+	b.ensemble.Go(func() { b.inspector.stopWhenIdle(s) })
+	return s, nil
 }
 
 func (i *inspector) addCalls(n int) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.calls, i.lastCall = i.calls+n, time.Now()
+	i.calls += n
+	i.lastCall = time.Now()
 }
 
 // stopWhenIdle stops s once no call has run for maxIdle. It returns when s has stopped.
 func (i *inspector) stopWhenIdle(s *session) {
-	for left := i.maxIdle; task.Sleep(s.Context(), left); {
+	left := i.maxIdle
+	for task.Sleep(s.Context(), left) {
 		i.mu.Lock()
-		if left = i.maxIdle; i.calls == 0 {
+		left = i.maxIdle
+		if i.calls == 0 {
 			left -= time.Since(i.lastCall)
 		}
 		if left <= 0 {
-			s.Stop(conn.ErrEnded)
+			s.Stop(conn.ErrEnded) // with the mutex, so that no call has just begun to use s
 		}
 		i.mu.Unlock()
 	}

@@ -13,6 +13,12 @@ import (
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
+// inspectorSession returns the session that the inspector has opened last.
+func inspectorSession(b *backend) *session {
+	s, _ := b.inspector.openings.Last().Result()
+	return s
+}
+
 func TestInspectsShareOneSession(t *testing.T) {
 	t.Parallel()
 	p, _ := proxied(t)
@@ -57,7 +63,7 @@ func TestIdleInspectorEndsItsSession(t *testing.T) {
 	for range 2 {
 		mustInspect(t, b, "a")
 		eventually(t, "no connection is open", func() bool { return p.Stats().Open == 0 })
-		receive(t, b.inspector.latest.session.Context().Done())
+		receive(t, inspectorSession(b).Context().Done())
 	}
 }
 
@@ -68,9 +74,9 @@ func TestInspectAfterSessionHasExpired(t *testing.T) {
 	held := mustAcquire(t, mustOpen(t, newTestBackend(t, &Options{Root: root}, addr), longTTL), "a")
 	b := newTestBackend(t, &Options{Root: root, Dial: p.dial}, addr)
 	mustInspect(t, b, "a")
-	old := b.inspector.latest.session
+	old := inspectorSession(b)
 	p.once(opSetData, func() error { expire(t, old, addr); return errCut })
-	if info := mustInspect(t, b, "a"); info.Number != uint64(held.czxid) || b.inspector.latest.session == old {
+	if info := mustInspect(t, b, "a"); info.Number != uint64(held.czxid) || inspectorSession(b) == old {
 		t.Errorf("%+v, want number %d from a new session", info, held.czxid)
 	}
 }
@@ -117,7 +123,7 @@ func TestLongInspectKeepsItsSession(t *testing.T) {
 	b.inspector.maxIdle = 50 * time.Millisecond
 	err := b.inspect(soon(t), func(*conn.Conn) error {
 		select {
-		case <-b.inspector.latest.session.Context().Done():
+		case <-inspectorSession(b).Context().Done():
 			return errors.New("the session has ended during the call")
 		case <-time.After(5 * b.inspector.maxIdle):
 			return nil

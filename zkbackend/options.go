@@ -16,6 +16,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 
@@ -105,10 +106,10 @@ func newBackend(list []string, opts *Options) (*backend, error) {
 		}
 		config.Auth = append(config.Auth, conn.Auth(a))
 	}
-	return &backend{
-		ensemble: conn.NewEnsemble(config), tree: newTree(o), inspector: inspector{maxIdle: 10 * time.Second},
-		sweeper: sweeper{sweepRules: defaultSweepRules}, warn: func(error) {},
-	}, nil
+	b := &backend{ensemble: conn.NewEnsemble(config), tree: newTree(o), warn: func(error) {}}
+	b.inspector = inspector{maxIdle: 10 * time.Second, openings: task.Shared[*session]{PauseUntil: nextOpening, Go: b.ensemble.Go}}
+	b.sweeper = sweeper{sweepRules: defaultSweepRules, sweeps: task.Shared[struct{}]{Go: b.ensemble.Go}}
+	return b, nil
 }
 
 // parseServers returns a "host:port" for each server, and the chroot, which may be "". The

@@ -38,26 +38,30 @@ var defaultSweepRules = sweepRules{every: 128, backlog: 10_000, idle: time.Minut
 type sweeper struct {
 	sweepRules
 	created atomic.Int64 // directories; a client with few may end before it could finish a sweep
-	running atomic.Bool
+	sweeps  task.Shared[struct{}]
 }
 
 // dirCreated starts a sweep in the background if one is due. now is the time on the leader's clock.
 func (b *backend) dirCreated(c *conn.Conn, now time.Time) {
-	s := &b.sweeper
-	if s.created.Add(1)%s.every != 0 || !s.running.CompareAndSwap(false, true) {
+	created := b.sweeper.created.Add(1)
+	if created%b.sweeper.every != 0 {
 		return
 	}
-	b.ensemble.Go(func() {
-		defer s.running.Store(false)
-		idleSince, ok := s.takeTurn(c, b.tree.locks(), now)
-		if !ok {
-			return
-		}
-		ctx := b.ensemble.Context()
-		if err := b.sweep(ctx, idleSince); err != nil && ctx.Err() == nil {
-			b.warn(fmt.Errorf("the directories of old locks pile up in %s, and could not be removed: %w", b.tree.locks(), err))
-		}
+	b.sweeper.sweeps.Try(func() (struct{}, error) {
+		b.sweepIfDue(c, now)
+		return struct{}{}, nil
 	})
+}
+
+func (b *backend) sweepIfDue(c *conn.Conn, now time.Time) {
+	idleSince, ok := b.sweeper.takeTurn(c, b.tree.locks(), now)
+	if !ok {
+		return
+	}
+	ctx := b.ensemble.Context()
+	if err := b.sweep(ctx, idleSince); err != nil && ctx.Err() == nil {
+		b.warn(fmt.Errorf("the directories of old locks pile up in %s, and could not be removed: %w", b.tree.locks(), err))
+	}
 }
 
 // takeTurn reports whether this client sweeps now, and returns the transaction that began the last sweep. An

@@ -35,10 +35,10 @@ type Ensemble struct {
 	Config
 	ctx          context.Context
 	cancel       context.CancelCauseFunc
-	server       atomic.Uint32 // the address to try next, counted from First
-	measuring    atomic.Bool   // see measure
-	hasConnected atomic.Bool   // a session has been opened, so the TLS settings were right once
-	running      task.Tracker  // the goroutines of Go
+	server       atomic.Uint32         // the address to try next, counted from First
+	hasConnected atomic.Bool           // a session has been opened, so the TLS settings were right once
+	running      task.Tracker          // the goroutines of Go
+	measurements task.Shared[struct{}] // see measure
 
 	// The timeouts follow from these.
 	latency   atomic.Int64  // a time.Duration: of the last heartbeat, or of a slower handshake after it
@@ -52,6 +52,7 @@ func NewEnsemble(config Config) *Ensemble {
 		config.TLS = func() *tls.Config { return nil }
 	}
 	e := &Ensemble{Config: config}
+	e.measurements.Go = e.Go
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	return e
 }
@@ -137,14 +138,13 @@ func (e *Ensemble) withSpares(addrs []Address) []Address {
 // Nor do they time out, so measure counts all copies as if they had. Otherwise its probe would give up too soon.
 func (e *Ensemble) measure(addr Address, ttl time.Duration) {
 	e.timeouts.Add(copies)
-	if e.measuring.Swap(true) {
-		return
-	}
-	e.Go(func() {
-		defer e.measuring.Store(false)
-		if began := time.Now(); e.probe(e.ctx, addr, ttl) == nil {
+	e.measurements.Try(func() (struct{}, error) {
+		began := time.Now()
+		err := e.probe(e.ctx, addr, ttl)
+		if err == nil {
 			e.ExpectLatency(time.Since(began))
 		}
+		return struct{}{}, err
 	})
 }
 
