@@ -17,48 +17,72 @@ import (
 
 // connect tries each server at least once. outage is the time since which the session has had
 // no connection.
-func (s *Session) connect(ctx context.Context, outage time.Time) (c *Conn, err error) {
-	e := s.ensemble
-	addrs := e.LookUp(ctx, s.ttl)
-	for left := len(addrs); left > 0; left-- {
-		var g greeting
-		began := time.Now()
-		if g, err = e.reach(ctx, s, e.withSpares(addrs), outage, s.greet); err != nil {
-			if len(addrs) == 1 && s.id != 0 && time.Since(began) >= e.headStart(s.ttl) {
-				e.measure(addrs[0], s.ttl)
-			}
+func (s *Session) connect(ctx context.Context, outage time.Time) (*Conn, error) {
+	addrs := s.ensemble.LookUp(ctx, s.ttl)
+	for left := len(addrs); ; left-- {
+		g, err := s.findServer(ctx, addrs, outage)
+		if err != nil {
 			return nil, err
 		}
-		if g.overtaken && s.id != 0 {
-			// Ask this server again. Its head start now suffices, so no other one is asked. Otherwise
-			// handshakes on a slow network could displace each other for ever.
-			g.tcp.Close()
-			if g, err = e.reach(ctx, s, e.withSpares(addrs), outage, s.greet); err != nil {
-				return nil, err
-			}
+		c, err := s.establish(g)
+		if err == nil {
+			return c, nil
 		}
-		if c, err = s.adopt(g); err == nil {
-			if err = s.setUp(c); err == nil {
-				return c, nil
-			}
-			if s.conn == nil { // the session is new, so nobody relies on it
-				c.endSession()
-				s.id = 0
-			}
-			c.Close()
-		}
-		e.nextServer(g.server)
-		if errors.Is(err, driver.ErrNotHeld) || task.IsPermanent(err) || ctx.Err() != nil {
-			break
+		s.ensemble.nextServer(g.server)
+		isHopeless := errors.Is(err, driver.ErrNotHeld) || task.IsPermanent(err)
+		if isHopeless || left == 1 || ctx.Err() != nil {
+			return nil, err
 		}
 	}
-	return nil, err
+}
+
+// findServer returns a handshake that opens or resumes the session.
+//
+// Each handshake for an open session moves it to its server, and ends its earlier connection. The handshakes for a
+// new session cannot disturb each other.
+func (s *Session) findServer(ctx context.Context, addrs []Address, outage time.Time) (greeting, error) {
+	e := s.ensemble
+	resuming := s.id != 0
+	began := time.Now()
+	g, err := e.reach(ctx, s, e.withSpares(addrs), outage, s.greet)
+	if err != nil {
+		sparesMayHaveDisplaced := resuming && len(addrs) == 1 && time.Since(began) >= e.headStart(s.ttl)
+		if sparesMayHaveDisplaced {
+			e.measure(addrs[0], s.ttl)
+		}
+		return greeting{}, err
+	}
+	if resuming && g.overtaken {
+		// Ask this server again. Its head start now suffices, so no other one is asked. Otherwise
+		// handshakes on a slow network could displace each other for ever.
+		g.tcp.Close()
+		return e.reach(ctx, s, e.withSpares(addrs), outage, s.greet)
+	}
+	return g, nil
+}
+
+// establish makes a Conn of g that is ready for requests. If that fails, it closes g's network connection.
+func (s *Session) establish(g greeting) (*Conn, error) {
+	c, err := s.adopt(g)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.setUp(c); err != nil {
+		if s.conn == nil { // the session is new, so nobody relies on it
+			c.endSession()
+			s.id = 0
+		}
+		c.Close()
+		return nil, err
+	}
+	return c, nil
 }
 
 // adopt makes a Conn of g if its timeout suffices. Otherwise it closes g's network connection.
 func (s *Session) adopt(g greeting) (*Conn, error) {
 	r := g.response
-	switch ttl := time.Duration(r.Timeout) * time.Millisecond; {
+	ttl := time.Duration(r.Timeout) * time.Millisecond
+	switch {
 	case s.id == 0:
 		s.id, s.passwd, s.ttl = r.Session, r.Passwd, ttl
 	case ttl < s.ttl:
@@ -75,7 +99,9 @@ func (s *Session) adopt(g greeting) (*Conn, error) {
 func (s *Session) setUp(c *Conn) error {
 	for _, a := range s.ensemble.Auth {
 		c.begin()
-		if err := c.finish("credentials of scheme "+a.Scheme, c.zk.AddAuth(a.Scheme, a.Credentials)); err != nil {
+		err := c.zk.AddAuth(a.Scheme, a.Credentials)
+		err = c.finish("credentials of scheme "+a.Scheme, err)
+		if err != nil {
 			return err
 		}
 	}
@@ -85,86 +111,68 @@ func (s *Session) setUp(c *Conn) error {
 // reach returns the first handshake in which a server grants the session, or an error once each server has
 // failed. It returns errExpired as soon as one server has denied the session.
 //
-// It begins with Ensemble.server, and adds the next server when the last one has failed or has
-// had its head start. From then on each server is retried independently. A slow server needs
+// The servers race, beginning with Ensemble.server, and each is retried independently. A slow server needs
 // a long timeout, and a frozen one looks the same. If they took turns, a frozen leader would
 // keep the session waiting while the others have long elected a new one. By then, a session with the default
 // timeout may have only 3 s left.
 func (e *Ensemble) reach(ctx context.Context, s *Session, addrs []Address, outage time.Time, h handshake) (greeting, error) {
-	type result struct {
-		greeting
-		err error
-	}
+	first := e.server.Load()
+	server := func(entrant int) uint32 { return first + uint32(entrant) }
+	address := func(entrant int) Address { return addrs[(e.First+server(entrant))%uint32(len(addrs))] }
 	var (
-		results = make(chan result)
-		begun   atomic.Int64 // counts handshakes
-		wg      sync.WaitGroup
+		entrants   int          // that have begun
+		handshakes atomic.Int64 // that have begun
+		running    sync.WaitGroup
 	)
-	defer wg.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	address := func(server uint32) Address { return addrs[(e.First+server)%uint32(len(addrs))] }
-	keepTrying := func(server uint32) {
-		for {
-			n := begun.Add(1)
-			g, err := e.dial(ctx, address(server), s.ttl, h)
-			g.server, g.overtaken = server, begun.Load() > n
-			select {
-			case results <- result{g, err}:
-			case <-ctx.Done():
-				if err == nil {
-					g.tcp.Close()
-				}
-				return
+	defer running.Wait() // handshakes read the session's ID, which the caller may set
+	outcome := task.Race[greeting]{
+		Entrants:  len(addrs),
+		HeadStart: func(int) time.Duration { return e.headStart(s.ttl) },
+		Go: func(compete func()) {
+			e.server.Store(server(entrants)) // so that other sessions do not wait for the earlier servers too
+			entrants++
+			running.Go(compete)
+		},
+		Try: func(ctx context.Context, entrant int) (greeting, error) {
+			n := handshakes.Add(1)
+			g, err := e.dial(ctx, address(entrant), s.ttl, h)
+			g.server = server(entrant)
+			g.overtaken = handshakes.Load() > n
+			return g, err
+		},
+		Final: func(_ int, err error) bool { return errors.Is(err, errExpired) },
+		Retry: func(ctx context.Context, _ int, err error) bool {
+			if errors.Is(err, errExpired) || task.IsPermanent(err) {
+				return false
 			}
-			if err == nil || errors.Is(err, errExpired) || task.IsPermanent(err) || !task.Sleep(ctx, task.About(s.backoff(outage))) {
-				return
-			}
-		}
+			return task.Sleep(ctx, task.About(s.backoff(outage)))
+		},
+		Discard: func(g greeting) { g.tcp.Close() },
+	}.Run(ctx)
+
+	switch {
+	case outcome.Entrant < 0: // ctx has ended
+		silent := max(slices.Index(outcome.Failures, nil), 0)
+		return greeting{}, fmt.Errorf("zookeeper: %s: %w", address(silent), context.Cause(ctx))
+	case errors.Is(outcome.Err, errExpired):
+		return greeting{}, outcome.Err
+	case outcome.Err == nil:
+		e.server.Store(outcome.Value.server)
+		e.ExpectLatency(time.Since(outcome.Value.dialed))
+		return outcome.Value, nil
 	}
 
-	first := e.server.Load()
-	var failures []failure // of the servers that were added; err is nil during the first attempt
-	pending := func(f failure) bool { return f.err == nil }
-	next := time.NewTimer(0)
-	defer next.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			silent := address(first + uint32(max(slices.IndexFunc(failures, pending), 0)))
-			return greeting{}, fmt.Errorf("zookeeper: %s: %w", silent, context.Cause(ctx))
-		case <-next.C:
-			server := first + uint32(len(failures))
-			e.server.Store(server)
-			wg.Go(func() { keepTrying(server) })
-			failures = append(failures, failure{addr: address(server)})
-			if len(failures) < len(addrs) {
-				next.Reset(e.headStart(s.ttl))
-			}
-		case r := <-results:
-			if r.err == nil {
-				e.server.Store(r.server)
-				e.ExpectLatency(time.Since(r.dialed))
-				return r.greeting, nil
-			}
-			i := int(r.server - first)
-			failures[i].err = r.err
-			switch {
-			case errors.Is(r.err, errExpired):
-				return greeting{}, r.err
-			case len(failures) < len(addrs):
-				if i == len(failures)-1 {
-					next.Reset(0)
-				}
-			case !slices.ContainsFunc(failures, pending):
-				// Next time, do not give a head start to a server that is known to be silent.
-				if e.server.Store(r.server); errors.Is(r.err, ErrNoReply) {
-					e.nextServer(r.server)
-				}
-				return greeting{}, mostTelling(failures)
-			}
-		}
+	// Next time, begin with the server that has failed last. But give no head start to one that is known to be silent.
+	next := server(outcome.Entrant)
+	if errors.Is(outcome.Err, ErrNoReply) {
+		next++
 	}
+	e.server.Store(next)
+	var failures []failure
+	for entrant, err := range outcome.Failures {
+		failures = append(failures, failure{addr: address(entrant), err: err})
+	}
+	return greeting{}, mostTelling(failures)
 }
 
 const (

@@ -93,6 +93,42 @@ func TestWhoMayDenySession(t *testing.T) {
 	}
 }
 
+// The first server answers only after the second has been asked too. That handshake may still move the session, so
+// the session must not rely on the answer.
+func TestOvertakenHandshakeIsRepeated(t *testing.T) {
+	for delay, want := range map[time.Duration]string{
+		500 * time.Millisecond:  "slow:1",
+		1500 * time.Millisecond: "slow:1 silent:2 slow:1",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var mu sync.Mutex
+			var dialed []string
+			e := NewEnsemble(Config{Servers: []string{"slow:1", "silent:2"}, Dial: func(ctx context.Context, _, addr string) (net.Conn, error) {
+				mu.Lock()
+				dialed = append(dialed, addr)
+				mu.Unlock()
+				if addr == "silent:2" {
+					<-ctx.Done()
+					return nil, ctx.Err()
+				}
+				time.Sleep(delay)
+				return answering(granted, func(net.Conn) {}), nil
+			}})
+			defer e.Close()
+			s := e.NewSession(time.Minute, noHandler{})
+			s.id = 7
+			g, err := s.findServer(t.Context(), e.LookUp(t.Context(), s.ttl), time.Now())
+			if err != nil {
+				t.Fatal(err)
+			}
+			g.tcp.Close()
+			if got := strings.Join(dialed, " "); got != want {
+				t.Errorf("with an answer after %v, the session has dialed %q, want %q", delay, got, want)
+			}
+		})
+	}
+}
+
 // Pauses grow with an outage, but must not use up the time in which the session can be saved.
 func TestPausesShrinkBeforeExpiry(t *testing.T) {
 	s := &Session{ttl: 30 * time.Second, from: time.Now().Add(-26 * time.Second)}
