@@ -103,20 +103,34 @@ func (c *Conn) extendStreak() {
 	time.AfterFunc(c.streakTime, func() { c.streak.CompareAndSwap(n, 0) })
 }
 
-// tryEndpoints begins one detour after the other, until trial ends.
+// tryEndpoints begins one detour after the other, until trial ends. It does not wait for them.
+//
+// It is no task.Race, since the head start of a detour depends on how far that has come. In an election all members
+// accept connections, and none can answer. With a fixed head start, a whole fleet would connect to each of them.
 func (c *Conn) tryEndpoints(trial context.Context, old *route, gap time.Duration) {
 	var previous *grpc.ClientConn
 	for _, endpoint := range c.candidates(old) {
-		if previous != nil && task.Sleep(trial, task.Jitter(gap)) && previous.GetState() == connectivity.Ready {
-			task.Sleep(trial, task.Jitter(searchPause)) // that member is alive, and probably waits for an election
+		if previous != nil {
+			giveHeadStart(trial, previous, gap)
 		}
-		if trial.Err() != nil || c.cli.Ctx().Err() != nil || old.ctx.Err() != nil {
+		isOver := trial.Err() != nil || c.cli.Ctx().Err() != nil || old.ctx.Err() != nil
+		if isOver {
 			return // even a canceled request makes gRPC connect
 		}
-		if cc, err := dialEndpoint(c.cli, endpoint, c.nextAddress(endpoint)...); err == nil {
-			previous = cc
-			go c.detour(trial, old, endpoint, cc)
+		cc, err := dialEndpoint(c.cli, endpoint, c.nextAddress(endpoint)...)
+		if err != nil {
+			continue
 		}
+		previous = cc
+		go c.detour(trial, old, endpoint, cc)
+	}
+}
+
+// giveHeadStart waits for gap, and longer if cc has finished its handshake by then.
+func giveHeadStart(trial context.Context, cc *grpc.ClientConn, gap time.Duration) {
+	task.Sleep(trial, task.Jitter(gap))
+	if cc.GetState() == connectivity.Ready { // that member is alive, and probably waits for an election
+		task.Sleep(trial, task.Jitter(searchPause))
 	}
 }
 
@@ -135,8 +149,10 @@ func (c *Conn) candidates(r *route) []string {
 
 // poll calls ok with growing pauses until it returns true. It returns false if ctx ends first.
 func poll(ctx context.Context, ok func() bool) bool {
-	for began := time.Now(); !ok(); {
-		if !task.Sleep(ctx, task.Jitter(max(probePause, time.Since(began)/4))) {
+	began := time.Now()
+	for !ok() {
+		pause := max(probePause, time.Since(began)/4)
+		if !task.Sleep(ctx, task.Jitter(pause)) {
 			return false
 		}
 	}
