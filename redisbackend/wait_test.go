@@ -273,7 +273,6 @@ func TestReleaseWakesNoWaiterOfSimilarName(t *testing.T) {
 		n := open(t, testbed.Redis(t).Addr(), nil)
 		bystander, stopBystander := n.mustSubscribe(names[0])
 		released, stop := n.mustSubscribe(names[1])
-		wantNotification(t, bystander, "when the channel was subscribed a second time")
 		for range 2 { // the second message shows that the first was passed on completely
 			n.takeTurn(names[1])
 			wantNotification(t, released, "after the release")

@@ -16,8 +16,11 @@ func TestConnectionEndsWithItsPrimary(t *testing.T) {
 	}
 	defer old.Close()
 	lim, named := new(dialLimit), old.Addr().String()
-	lookUp := func(context.Context, string, string) (net.Conn, error) { lim.address.Store(named); return nil, nil }
-	conn, err := shareLookups(lookUp, new(net.Dialer).DialContext, lim, time.Second)(t.Context(), "tcp", FailoverAddr)
+	locator := newLocator(lim, new(net.Dialer).DialContext, time.Second)
+	locator.failover = func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return locator.connectOrRecord(ctx, network, named)
+	}
+	conn, err := locator.dialPrimary(t.Context(), "tcp", FailoverAddr)
 	if err != nil {
 		t.Fatal(err)
 	}
