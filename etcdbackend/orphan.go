@@ -14,14 +14,6 @@ import (
 // back. Each blocks its lock for as long as the session renews the lease, and only the
 // session can tell it from the key of a holder.
 
-// startSweep runs sweep in the background, unless the last one is still running.
-func (s *session) startSweep() {
-	s.sweeps.Try(func() (struct{}, error) {
-		s.sweep()
-		return struct{}{}, nil
-	})
-}
-
 // sweep deletes the orphans of the lease. It runs after each renewal, so after an error the
 // next renewal tries again. Without orphans, it usually costs one request.
 func (s *session) sweep() {

@@ -64,7 +64,7 @@ func (s *session) Renew(ctx context.Context) (driver.Expiry, error) {
 	if err := s.ensureCheck(ctx); err != nil {
 		return driver.Expiry{}, err
 	}
-	s.startSweep()
+	s.sweeps.Trigger(s.sweep)
 	expiry.TTL = min(expiry.TTL, s.ttl) // rely on no more than was granted
 	return expiry, nil
 }

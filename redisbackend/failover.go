@@ -98,10 +98,7 @@ func (m *monitor) lookAround() {
 			m.servers[primary] = &server{c: primary, repairs: repairs} // it may have replaced another
 		}
 		if s := m.servers[primary]; s != nil {
-			s.looks.Join(m.ctx, func() (struct{}, error) {
-				m.look(s, buckets)
-				return struct{}{}, nil
-			})
+			s.looks.Trigger(func() { m.look(s, buckets) })
 		}
 	}
 	if len(buckets) > 0 {

@@ -47,10 +47,7 @@ func (b *backend) dirCreated(c *conn.Conn, now time.Time) {
 	if created%b.sweeper.every != 0 {
 		return
 	}
-	b.sweeper.sweeps.Try(func() (struct{}, error) {
-		b.sweepIfDue(c, now)
-		return struct{}{}, nil
-	})
+	b.sweeper.sweeps.Trigger(func() { b.sweepIfDue(c, now) })
 }
 
 func (b *backend) sweepIfDue(c *conn.Conn, now time.Time) {

@@ -141,7 +141,7 @@ func awaitSearch(t *testing.T, r *route) {
 // isSearching offers r a search that does nothing. It gets an older one if that is still running.
 func isSearching(r *route) bool {
 	offered := time.Now()
-	search := r.searches.Try(func() (struct{}, error) { return struct{}{}, nil })
+	search := r.searches.Trigger(func() {})
 	if search.Began.Before(offered) {
 		return true
 	}

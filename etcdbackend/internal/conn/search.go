@@ -56,10 +56,7 @@ func (c *Conn) search(r *route, remedy remedy) {
 	if r.ctx.Err() != nil || c.open.Err() != nil {
 		return
 	}
-	r.searches.Try(func() (struct{}, error) {
-		c.runSearch(r, remedy)
-		return struct{}{}, nil
-	})
+	r.searches.Trigger(func() { c.runSearch(r, remedy) })
 }
 
 // runSearch returns when the next search may begin. Its checks and detours go on for searchOverlap.

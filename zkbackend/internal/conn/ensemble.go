@@ -138,13 +138,11 @@ func (e *Ensemble) withSpares(addrs []Address) []Address {
 // Nor do they time out, so measure counts all copies as if they had. Otherwise its probe would give up too soon.
 func (e *Ensemble) measure(addr Address, ttl time.Duration) {
 	e.timeouts.Add(copies)
-	e.measurements.Try(func() (struct{}, error) {
+	e.measurements.Trigger(func() {
 		began := time.Now()
-		err := e.probe(e.ctx, addr, ttl)
-		if err == nil {
+		if err := e.probe(e.ctx, addr, ttl); err == nil {
 			e.ExpectLatency(time.Since(began))
 		}
-		return struct{}{}, err
 	})
 }
 

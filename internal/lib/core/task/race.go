@@ -24,7 +24,8 @@ type Race[T any] struct {
 	Retry func(ctx context.Context, entrant int, err error) bool
 	// Discard gets each success that has come too late.
 	Discard func(T)
-	// Go starts the goroutine of an entrant, if somebody must wait for it. Run does not.
+	// Go starts the goroutine of an entrant, if somebody must wait for it: Run does not. It is called in Run's
+	// goroutine, in the order of the entrants.
 	Go func(func())
 }
 

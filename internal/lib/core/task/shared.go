@@ -49,6 +49,14 @@ func (s *Shared[T]) Try(work func() (T, error)) *Attempt[T] {
 	return s.JoinUnless(context.Background(), pausing, work)
 }
 
+// Trigger is like Try, for work that has no result.
+func (s *Shared[T]) Trigger(work func()) *Attempt[T] {
+	return s.Try(func() (none T, _ error) {
+		work()
+		return none, nil
+	})
+}
+
 // JoinUnless is like Join, but returns the last attempt that has ended if that is good enough for the caller.
 // goodEnough must not call methods of s.
 func (s *Shared[T]) JoinUnless(ctx context.Context, goodEnough func(last *Attempt[T]) bool, work func() (T, error)) *Attempt[T] {
