@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"example.com/distlock/conformance"
-	"example.com/distlock/internal/lib/memserver"
+	"example.com/distlock/internal/harness/memserver"
 )
 
 var stallsPerCase = flag.Int("stalls", 1, "how many stalls TestStalledServerBreaksNoRule tries in each case")

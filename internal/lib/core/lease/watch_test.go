@@ -10,9 +10,9 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/harness/memserver"
 	"example.com/distlock/internal/lib/core/quarantine"
 	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/memserver"
 	"example.com/distlock/internal/lib/optional"
 	"example.com/distlock/internal/test/coretest"
 )
