@@ -1,6 +1,6 @@
-// Package memserver is a lock server in memory, with a driver for it. It is the server of
-// package membackend. The tests of distlock and of the conformance suite use it directly,
-// since it can also simulate faults.
+// Package memserver simulates a lock server and its faults in memory, and has a driver for it.
+// The tests of distlock and of the conformance suite use it, and so does the benchmark.
+// Programs use package membackend instead.
 //
 // A [Store] is the server. The Clients that [New] creates with one Store contend for
 // locks like processes that share a server. They reach the Store only by requests.

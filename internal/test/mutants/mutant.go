@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-var all = slices.Concat(core, quarantineCore, doAll, work, redis, redlock, zookeeper, etcd, postgres, sharing, holds, fence)
+var all = slices.Concat(core, quarantineCore, doAll, work, redis, redlock, zookeeper, etcd, postgres, memory, sharing, holds, fence)
 
 // A mutant is a bug, and the test that must catch it.
 type mutant struct {
