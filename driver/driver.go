@@ -6,6 +6,9 @@
 //
 // # Writing a driver
 //
+// Read the source of package membackend first, beginning with driver.go and lock.go. It is a
+// small, complete driver, and its comments say which rule of this package each part meets.
+//
 // Implement [Driver] and [Lock]. They have seven short methods, and none needs more than
 // one request to the server. With a SQL table that has the columns name, owner, number and
 // expires:
@@ -19,8 +22,7 @@
 // deleted. Draw the number only while no other Acquire for the name can run. An INSERT alone does
 // not ensure that: it computes its values first, and a rival can acquire and release the lock
 // with a larger number before the row is written. SQLite has only one writer at a time, so
-// the example below is safe. Package pgbackend shows how to do it on PostgreSQL. It is a complete backend,
-// and the one to read first.
+// the example below is safe. Package pgbackend shows how to do it on PostgreSQL.
 //
 // Then create a Client from the driver:
 //
@@ -29,7 +31,7 @@
 //	}
 //
 // This backend is complete: waiters poll until the lock is free. Optional interfaces make
-// it better:
+// it better. membackend has all of them except Notifier, Poller, SessionDriver and Warner:
 //
 //   - [Notifier], if the server can announce releases
 //   - [Queuer] or [Poller], if the server can keep a queue of waiters
