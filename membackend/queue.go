@@ -22,8 +22,8 @@ type queue struct {
 
 // The reasons for which a holder loses its lock.
 var (
-	errExpired = errors.New("memserver: TTL expired without a renewal")
-	errRevoked = errors.New("memserver: lock removed from its holder")
+	errExpired = errors.New("membackend: TTL expired without a renewal")
+	errRevoked = errors.New("membackend: lock removed from its holder")
 )
 
 // queue returns the queue of l's name, or nil if the name is free.
