@@ -202,26 +202,6 @@ func TestChosenLengthCountsFromFirstSight(t *testing.T) {
 	}
 }
 
-// The record of 0.5.0 has the replication ID and the time of the first sight.
-func TestUpgradeContinuesPause(t *testing.T) {
-	t.Parallel()
-	for _, current := range []bool{true, false} {
-		s := &site{Server: testbed.Redis(t, testbed.Own()), t: t, editor: dayOld}
-		s.promote()
-		old, id := s.open(Options{NoQuarantine: true}), "former"
-		if current {
-			id, _ = redisnode.ReplicationID(t.Context(), old.raw, old.layout)
-		}
-		old.set(old.layout.Server(0), fmt.Sprint(id, " ", time.Now().Add(-time.Hour).UnixMilli()))
-		if got := s.open(Options{Quarantine: 2 * time.Hour}).pause("job"); (got <= time.Hour) != current || got < time.Hour-maxWait {
-			t.Errorf("current record: %t; the chosen pause lasts %v", current, got)
-		}
-		if got := s.open(Options{}).pause("job"); (got == 0) != current {
-			t.Errorf("current record: %t; the default pause lasts %v", current, got)
-		}
-	}
-}
-
 // No sweep arrives here, so each client is the first in its bucket.
 func TestOneSweepForAllClients(t *testing.T) {
 	t.Parallel()

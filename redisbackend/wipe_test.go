@@ -3,6 +3,7 @@ package redisbackend
 import (
 	"errors"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"example.com/distlock/conformance"
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/lib/redisnode"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/internal/test/tier"
@@ -41,6 +43,15 @@ func TestWipeWithoutScan(t *testing.T) {
 	}
 	if keys := redistest.Keys(t, "*", addr)(); len(keys) != 1 || !strings.HasSuffix(keys[0], ":done:job") {
 		t.Errorf("keys %q, want only the mark", keys)
+	}
+}
+
+// Releases before 0.6.0 have written this key without an expiry, so a Wipe without SCAN must know it.
+func TestLastingKeysIncludeThoseOfEarlierReleases(t *testing.T) {
+	t.Parallel()
+	const key = "distlock:{988}:server"
+	if layout := (redisnode.Layout{Prefix: defaultPrefix}); !slices.Contains(layout.Lasting(), key) {
+		t.Errorf("%s is not among the keys that never expire", key)
 	}
 }
 

@@ -152,7 +152,7 @@ func FuzzNames(f *testing.F) {
 		if valid(name) {
 			want = []string{name}
 		}
-		keys := []string{l.Done(name), l.Lock(name), l.Queue(name), l.Places(name), l.Clock(name), l.Dead(name, name), l.Server(Bucket(name)), l.Lock(name)}
+		keys := []string{l.Done(name), l.Lock(name), l.Queue(name), l.Places(name), l.Clock(name), l.Dead(name, name), l.History(Bucket(name)), l.Lock(name)}
 		for _, s := range []*Selection{l.Locks(start), l.Marks(start)} {
 			if got := s.Names(keys); !slices.Equal(got, want) {
 				t.Errorf("names of %q are %q, want %q", s.kind, got, want)

@@ -74,9 +74,6 @@ func (l Layout) Clock(name string) string { return l.key(name, "clock", "") }
 // History returns the record that says from when the server may grant locks; see Guard.
 func (l Layout) History(bucket int) string { return l.keyIn(bucket, "history", "") }
 
-// Server returns the key in which distlock 0.5.0 records the server for its quarantine.
-func (l Layout) Server(bucket int) string { return l.keyIn(bucket, "server", "") }
-
 // Claim returns the key with which a client claims the sweep of the primary whose first bucket this is.
 func (l Layout) Claim(bucket int) string { return l.keyIn(bucket, "claim", "") }
 
@@ -141,7 +138,8 @@ func (l Layout) Version() string { return l.Prefix + ":version" }
 func (l Layout) Lasting() []string {
 	keys := []string{l.Version()}
 	for bucket := range Buckets {
-		keys = append(keys, l.keyIn(bucket, "clock", ""), l.History(bucket), l.Server(bucket), l.Copies(bucket), l.Due(bucket))
+		keys = append(keys, l.keyIn(bucket, "clock", ""), l.History(bucket), l.Copies(bucket), l.Due(bucket))
+		keys = append(keys, l.keyIn(bucket, "server", "")) // releases before 0.6.0 may have left it
 	}
 	return keys
 }

@@ -128,7 +128,7 @@ func (g *Guard) learn(record string) {
 
 func (g *Guard) lookCall(bucket int, route string, args []any) redisconn.Call {
 	l := g.layout
-	return redisconn.Call{Script: lookScript, Keys: []string{route, l.History(bucket), l.Copies(bucket), l.Due(bucket), l.Server(bucket)}, Args: args}
+	return redisconn.Call{Script: lookScript, Keys: []string{route, l.History(bucket), l.Copies(bucket), l.Due(bucket)}, Args: args}
 }
 
 // lookArgs returns the arguments of look.lua for the server that has a bucket.

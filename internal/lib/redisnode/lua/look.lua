@@ -1,7 +1,6 @@
 -- Brings a record up to date. It decides whether the server may have lost a lock, and whether locks need copies.
 --
 -- KEYS[1]   not used; a proxy sends the script to the server that has this key
--- earlier   the record of distlock 0.5.0
 -- client    "holder" if it holds a lock, "recent" if it has used this address in the last minute, "upgrade" if it has
 --           found a prefix that only earlier releases have used, and otherwise "idle"
 -- loopback  1 if the server is on the client's machine, where holders show themselves several times a second
@@ -9,7 +8,7 @@
 -- told      lines of INFO, if the script may not ask for them
 --
 -- reply  the record, 1 if that is new, 1 if the server may evict the copies, and the result of quarantine, if it has one
-local record, hash, due, earlier = KEYS[2], KEYS[3], KEYS[4], KEYS[5]
+local record, hash, due = KEYS[2], KEYS[3], KEYS[4]
 local client, loopback, knownRun, told, terms = ARGV[1], ARGV[2] == '1', ARGV[3], ARGV[4], Terms(ARGV, 5)
 local time = ms()
 
@@ -35,8 +34,7 @@ end
 
 -- judge handles a server that is not the one in the record. The first case that matches counts.
 local function judge()
-  local earlierID, earlierSeen = string.match(client == 'upgrade' and redis.call('GET', earlier) or '', '^(%S+) (%d+)$')
-  local upgraded = client == 'upgrade' and not id and (earlierID or serverID) == serverID
+  local upgraded = client == 'upgrade' and not id
   local sameProcess = id and runID == info('server', 'run_id')
   local forkedAt = info('replication', 'second_repl_offset') -- a server that does not tell may have been promoted
   local promoted = not upgraded and (forkedAt and forkedAt ~= '-1' or not forkedAt and id and not sameProcess)
@@ -64,11 +62,6 @@ local function judge()
     closeUntil(math.min((math.floor(time / 1000) - uptime + 1) * 1000, time) + defaultLength, 'started')
   else
     closeUntil(upgraded and 0 or time + defaultLength, 'unknown')
-  end
-
-  if upgraded and earlierSeen then -- its quarantine goes on
-    seen = math.min(tonumber(earlierSeen), time)
-    closeUntil(seen + defaultLength, 'replaced')
   end
 end
 
