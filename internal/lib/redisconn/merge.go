@@ -17,7 +17,7 @@ var mergeSource string
 // server by the first key only. So if merged is true, the function must return nil unless it finds proof
 // that its keys belong on this server.
 func Mergeable(source, function string) *Script {
-	return NewScript(source + "local call = " + function + "\n" + mergeSource)
+	return NewScript(source + "local call = " + function + "\n" + withoutComments(mergeSource))
 }
 
 // A Merger turns the calls of a request into few runs of their scripts; see merge.lua. For both

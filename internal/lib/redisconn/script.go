@@ -10,12 +10,13 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// ReplicaSource defines the Lua function onReplica, for scripts that can answer without a write.
-//
 //go:embed replica.lua
-var ReplicaSource string
+var replicaFile string
 
-// LuaReader returns a function that joins files of the folder lua. A later one uses the functions of earlier ones.
+// ReplicaSource defines the Lua function onReplica, for scripts that can answer without a write.
+var ReplicaSource = withoutComments(replicaFile)
+
+// LuaReader returns a function that joins files of the folder lua. Each file lists at its top what it needs before it.
 func LuaReader(files embed.FS) func(names ...string) string {
 	return func(names ...string) string {
 		var source strings.Builder
@@ -24,10 +25,22 @@ func LuaReader(files embed.FS) func(names ...string) string {
 			if err != nil {
 				panic(err)
 			}
-			source.Write(text)
+			source.WriteString(withoutComments(string(text)))
 		}
 		return source.String()
 	}
+}
+
+// withoutComments removes the lines of a Lua file that have only a comment, so that explanations cost no traffic. It does
+// not parse Lua. So it keeps a comment that follows code, and the file must have no comment or string in long brackets.
+func withoutComments(file string) string {
+	var code strings.Builder
+	for line := range strings.Lines(file) {
+		if !strings.HasPrefix(strings.TrimSpace(line), "--") {
+			code.WriteString(line)
+		}
+	}
+	return code.String()
 }
 
 // A Script is a Lua script. Its text is sent only if the server does not know the script.
