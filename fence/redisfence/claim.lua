@@ -1,6 +1,7 @@
--- Raises the claim KEYS[1] to ARGV[1], unless it is higher. Claims have a fixed width, so
--- that they can be compared as text. As Lua numbers, large tokens would lose digits.
--- Foreign data stays, and the client reports it.
+-- Raises the claim KEYS[1] to ARGV[1], unless it is higher. Claims have a fixed width and
+-- are compared as text, since Lua numbers lose digits. Foreign data stays.
+--
+-- Needs nothing before it.
 local claim = '^' .. string.rep('%d', 10) .. '%-' .. string.rep('%d', 19) .. '$'
 local latest = redis.call('GET', KEYS[1])
 if not latest or string.find(latest, claim) and latest < ARGV[1] then

@@ -1,3 +1,12 @@
+-- Applies the quarantine, the check of a takeover and the copies to one lock.
+--
+-- Needs before it:
+--   redisnode/time.lua        ms
+--   redisnode/copies.lua      restored
+--   redisnode/quarantine.lua  quarantine
+--   redisnode/leases.lua      recordLease
+--   redisnode/takeover.lua    takeover
+
 -- Guard returns what protects one lock from a server that loses or evicts keys, or nil if the user has turned that off.
 -- quarantine.lua, takeover.lua and copies.lua in package redisnode have the rules. Guard restores the lock key.
 --

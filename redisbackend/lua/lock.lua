@@ -2,8 +2,15 @@
 -- the lock, its number is larger than those of all earlier owners, and the lock cannot pass to another owner
 -- between a comparison and a removal.
 --
+-- Needs before it:
+--   redisnode/time.lua        now
+--   redisnode/quarantine.lua  Terms
+--   redisbackend/guard.lua    Guard
+--   redisbackend/queue.lua    Queue
+--   redisbackend/refuse.lua   refuse
+--
 -- layout.go describes the keys. order is that of the queue. leases and record are given only with a quarantine,
--- and hash and due only if locks need copies. The last arguments are the terms of quarantine.lua.
+-- and hash and due only if locks need copies. terms are the arguments of Terms in quarantine.lua.
 -- merged says that other calls share this run of the script; see redisconn.Mergeable.
 
 -- nextToken returns the number for a fencing token, and a value for the lock key that has this number.
@@ -26,6 +33,9 @@ local function nextToken(clock, owner, ttl, metadata, last)
 end
 
 -- acquire takes a lock if it is free and no other waiter is first.
+--
+-- KEYS  places, order, lock, clock, tombstone, [leases, record, [hash, due]]
+-- ARGV  me, ttl, late, metadata, waiter, [unsubscribed, [terms]]
 --
 -- me            the owner
 -- ttl           in milliseconds
@@ -101,6 +111,9 @@ local function acquire(KEYS, ARGV, merged)
 end
 
 -- release removes an owner's lock or its place in the queue, and wakes the first waiter.
+--
+-- KEYS  those of acquire
+-- ARGV  me, late, sharded, [terms]
 --
 -- me       the owner
 -- late     lifetime of a tombstone in milliseconds; 0 if no other request of the owner can arrive later;

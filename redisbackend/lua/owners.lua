@@ -1,5 +1,7 @@
 -- Returns the owners of a lock and of the first places in its queue.
 --
+-- Needs nothing before it.
+--
 -- KEYS[1]  lock key
 -- KEYS[2]  queue
 -- KEYS[3]  expiries of the sharers

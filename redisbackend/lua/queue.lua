@@ -1,3 +1,8 @@
+-- The queue of a lock's waiters. wait.go describes how they get the lock.
+--
+-- Needs before it:
+--   redisnode/time.lua  now
+
 -- Queue returns the waiters of a lock. Lua creates functions anew in each run of a script, so they are
 -- inside Queue, where a lock without waiters does not pay for them.
 --

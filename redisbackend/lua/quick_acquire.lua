@@ -1,5 +1,12 @@
+-- The usual case of acquire in lock.lua, which then need not be created; see quickFirst in scripts.go.
+--
+-- Needs before it:
+--   redisnode/script.go  defaultLength, overlap
+--   redisnode/quick.lua  isOpen, copyIsNew
+
 -- quick grants a lock in the usual case: nobody holds it or waits for it, and the server is open.
 -- It does what acquire in lock.lua would do then. In any other case it writes nothing, and returns nil.
+-- Its keys, arguments and reply are those of acquire.
 local clock -- merged calls share this
 local function quick(KEYS, ARGV, merged)
   local call, find, sub = redis.call, string.find, string.sub

@@ -1,6 +1,12 @@
+-- The refusal that exclusive and shared locks have in common.
+--
+-- Needs nothing before it.
+
 -- refuse answers an owner that does not get the lock. A waiter joins the queue, or keeps its place there.
 -- The fields of r have the names that they have in lock.lua, and also:
 --
+-- queue    a result of Queue in queue.lua
+-- guard    a result of Guard in guard.lua
 -- value    of the lock key, if it exists
 -- shared   true if that is the record of a sharer, which has recorded its lease
 -- left     milliseconds until the obstacle expires: the lock, or the place of the first waiter

@@ -1,5 +1,14 @@
 -- Acquires a shared lock. After those for sharers.lua, the keys, arguments and replies are those of
 -- acquire in lock.lua. The further reply "limit, n" says that others share the lock with this other limit.
+--
+-- Needs before it:
+--   redisnode/quarantine.lua  Terms
+--   redisbackend/guard.lua    Guard
+--   redisbackend/refuse.lua   refuse
+--   redisbackend/sharers.lua  limitOf, Sharers
+--
+-- KEYS  records, expiries, places, order, lock, clock, tombstone, [leases, record, [hash, due]]
+-- ARGV  publish, me, ttl, late, metadata, waiter, [unsubscribed, [terms]]
 local records, expiries, publish = KEYS[1], KEYS[2], ARGV[1]
 local places, order, lock, clock, tombstone = KEYS[3], KEYS[4], KEYS[5], KEYS[6], KEYS[7]
 local me, ttl, late, metadata, waiter = ARGV[2], ARGV[3], ARGV[4], ARGV[5], ARGV[6]

@@ -1,5 +1,13 @@
 -- Reads the holders of a shared lock, and changes nothing unless keys were evicted. sharers.lua describes the keys.
 --
+-- Needs before it:
+--   redisconn/replica.lua     onReplica
+--   redisnode/copies.lua      restored
+--   redisbackend/sharers.lua  Sharers
+--
+-- KEYS  records, expiries, lock, [hash, due]
+-- ARGV  publish, which is not used
+--
 -- reply  the number of holders, and {record, milliseconds left} for each; the record is the lock key if the others are void
 local records, expiries, lock, hash, due = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5]
 local refusal = onReplica(lock)

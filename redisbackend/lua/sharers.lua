@@ -1,4 +1,11 @@
--- The holders of a shared lock. Its scripts get two more keys and an argument before the usual ones:
+-- The holders of a shared lock.
+--
+-- Needs before it:
+--   redisnode/time.lua      time, ms
+--   redisbackend/queue.lua  Queue
+--   redisbackend/lock.lua   nextToken
+--
+-- Their scripts get two more keys and an argument before the usual ones:
 --
 -- records   hash: owner -> its grant, in the format of the lock key
 -- expiries  sorted set of these owners, by the time at which their grants expire, in ms

@@ -1,3 +1,11 @@
+-- Counts the waiters of a lock.
+--
+-- Needs before it:
+--   redisbackend/queue.lua  Queue
+--
+-- KEYS  places, [lock]
+-- ARGV  none
+
 -- waiters returns the number of waiters whose places have not expired. Only a merged call needs lock.
 local function waiters(KEYS, _, merged)
   local places, lock = KEYS[1], KEYS[2]

@@ -1,5 +1,14 @@
 -- The second round on one node. It votes on a number that the client has computed from the counters of a
--- majority, and leaves the expiry of the lock as it is. It does not compare the number with the node's clock:
+-- majority, and leaves the expiry of the lock as it is.
+--
+-- Needs before it:
+--   redisnode/copies.lua       restored
+--   redlockbackend/format.lua  decimal, lockValue, readCounter
+--
+-- KEYS  lockKey, clockKey, [hash, due]
+-- ARGV  owner, try, number
+--
+-- hash and due are given only if locks need copies. The script does not compare the number with the node's clock:
 --
 --   - The number may be ahead of the clock, since it is the counter of some node + 1. If it were refused, one
 --     node whose counter is ahead would block the bucket.

@@ -1,9 +1,19 @@
 -- The first round on one node. It takes the lock if it is free, and votes on the number for its fencing token.
 -- Redis runs one script at a time. So a node grants a lock to one owner at a time, and each number that it
--- accepts is larger than all numbers before.
+-- accepts is larger than all numbers before. It runs only if quick_acquire.lua has not replied.
+--
+-- Needs before it:
+--   redisnode/time.lua         now, ms
+--   redisnode/copies.lua       restored
+--   redisnode/quarantine.lua   Terms, quarantine
+--   redlockbackend/format.lua  decimal, lockValue, readCounter
+--   redlockbackend/queue.lua   Queues
+--
+-- KEYS  lockKey, clockKey, tombstoneKey, queueKey, [record, [hash, due]]
+-- ARGV  owner, try, proposal, ttl, metadata, client, ticket, yields, tombstoneLife, [terms]
 --
 -- layout.go describes the keys. record is given only with a quarantine, and hash and due only if locks need copies.
--- The last arguments are the terms of quarantine.lua. Durations are in milliseconds.
+-- terms are the arguments of Terms in quarantine.lua. Durations are in milliseconds.
 -- Numbers stay text where they can, since formatting one costs as much as a command.
 --
 -- proposal       the number that the client proposes

@@ -1,4 +1,6 @@
--- The first part of the scripts that write a lock.
+-- The formats of numbers and values, for the scripts that write a lock.
+--
+-- Needs nothing before it.
 
 -- decimal returns the digits of a whole number. Lua's own conversion may give 1e+14 or 5.0.
 local function decimal(number)

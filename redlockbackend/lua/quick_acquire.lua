@@ -1,5 +1,10 @@
 -- The usual case of acquire.lua: the node is open, nobody holds the lock or waits for it, and the number is close to the
 -- node's time. This block does what that script would do then. In any other case it writes nothing, and that script follows.
+-- Its keys and arguments are those of acquire.lua. For merged, see redisconn.Mergeable.
+--
+-- Needs before it:
+--   redlockbackend/scripts.go  merged
+--   redisnode/quick.lua        isOpen, copyIsNew
 do
   local call = redis.call
   local lock, clockKey, tombstone, queue, record, hash, due = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[5], KEYS[6], KEYS[7]

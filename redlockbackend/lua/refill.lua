@@ -1,6 +1,14 @@
 -- Gives a lock back to this node, after a majority of the nodes has renewed it. Does nothing
 -- if another owner has the lock here. Replies 1 if the owner has the lock now, otherwise 0.
 --
+-- Needs before it:
+--   redisnode/time.lua         ms
+--   redisnode/copies.lua       restored
+--   redlockbackend/format.lua  decimal, lockValue, readCounter
+--
+-- KEYS  lockKey, clockKey, tombstoneKey, [hash, due]
+-- ARGV  owner, try, number, ttl, metadata, left
+--
 -- A refill that arrives late cannot bring a released lock back, since the release has left a
 -- tombstone. The script raises the bucket's clock to the lock's number, so that a node that
 -- has lost its data refuses older numbers.

@@ -1,4 +1,8 @@
--- The last part of a script from Mergeable. It makes one call, or several that merge.go has merged.
+-- The last part of a script from Mergeable. It makes one call, or several that merge.go has merged. call is the
+-- function that Mergeable was given.
+--
+-- Needs before it:
+--   redisconn/merge.go  call
 --
 -- KEYS   those of each call in turn
 -- ARGV   those of a single call; for several, "merged calls", their number, and those of each in turn

@@ -1,5 +1,7 @@
 -- The first part of the scripts that can answer without a write.
 --
+-- Needs nothing before it.
+--
 -- onReplica returns nil on a primary that takes writes. Any other server may have been replaced, so its data may
 -- be old, and its answer means nothing. onReplica then returns the server's error. A replica says READONLY, which
 -- makes go-redis connect anew. An old primary that is not yet demoted says NOREPLICAS, or MISCONF if its disk has

@@ -8,6 +8,7 @@
 //   - A page that a Go, Lua, shell or YAML file or a makefile mentions exists, with its anchor.
 //   - The messages on the page about troubleshooting occur in the source.
 //   - The code that the pages quote from examples/service is still there.
+//   - The header of each Lua file lists the names that it uses of other files, and these files define them.
 //
 // Package compat uses [TypeCheck] for the pages of the last release.
 //

@@ -1,3 +1,8 @@
+-- The copies that protect locks and marks from eviction.
+--
+-- Needs before it:
+--   redisnode/time.lua  ms
+
 -- Copies returns the copies of locks and marks on a server that may evict keys, or nil if it has none. Each script
 -- first restores a missing key from its copy, and then goes on as on any other server.
 --

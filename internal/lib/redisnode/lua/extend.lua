@@ -1,9 +1,19 @@
 -- Renews a lock if the owner still has it.
 --
--- hash, due  optional: the keys of copies.lua
--- leases     optional, with or without these: the key of takeover.lua
--- me         the owner, or "#" and the number of an exclusive lock
--- ttl        in milliseconds
+-- Needs before it:
+--   redisconn/replica.lua  onReplica
+--   redisnode/copies.lua   restored
+--   redisnode/renewal.lua  Renewal
+--
+-- KEYS  lock, [hash, due], [leases]
+-- ARGV  me, ttl, [asksPolicy, terms]
+--
+-- hash, due   the keys of copies.lua
+-- leases      the key of takeover.lua
+-- me          the owner, or "#" and the number of an exclusive lock
+-- ttl         in milliseconds
+-- asksPolicy  1 if the client wants the reply 2
+-- terms       the arguments of Terms in quarantine.lua
 --
 -- reply  1  renewed
 --        2  renewed, but the lock needs a copy; see renewal.lua

@@ -1,7 +1,14 @@
 -- Removes the mark of an owner. So a request that arrives late leaves a newer mark alone.
 --
+-- Needs before it:
+--   redisconn/replica.lua  onReplica
+--   redisnode/copies.lua   restored
+--
+-- KEYS  key, [hash, due]
+-- ARGV  owner
+--
 -- key        the done key
--- hash, due  optional: the keys of copies.lua
+-- hash, due  the keys of copies.lua
 -- reply      1  removed
 --            0  the key does not exist, or is not the owner's mark
 local key, hash, due, owner = KEYS[1], KEYS[2], KEYS[3], ARGV[1]

@@ -1,7 +1,14 @@
--- Adds the copies of other buckets to the first one; see gather.go, which also defines limit.
+-- Adds the copies of other buckets to the first one; see gather.go. One run visits at most limit copies.
+--
+-- Needs before it:
+--   redisnode/gather.go   limit
+--   redisnode/time.lua    ms
+--   redisnode/copies.lua  Copies
+--
+-- KEYS  hash, due, and then these two keys of each other bucket
+-- ARGV  tool, doomed, skipped
 --
 -- hash, due  the keys of copies.lua in the first bucket
--- KEYS[3…]   these two keys of each other bucket
 -- tool       1 for an operator's command
 -- doomed     a key whose original copy is to be deleted, or ''; there is then only one other bucket
 -- skipped    how many copies of the next bucket an earlier script has passed over

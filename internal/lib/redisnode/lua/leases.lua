@@ -1,3 +1,10 @@
+-- Records the holders of a lock beyond their expiry, in the sorted set leases. takeover.lua reads that set.
+-- terms is a result of Terms in quarantine.lua.
+--
+-- Needs before it:
+--   redisnode/script.go       defaultLength, overlap
+--   redisnode/quarantine.lua  replicationHas
+
 -- solitude returns nil if a replica is connected, and otherwise a member for leases that changes when one has come.
 local function solitude()
   local stats = replicationHas('connected_slaves:0') and redis.call('INFO', 'stats') or ''

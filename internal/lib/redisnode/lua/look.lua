@@ -1,11 +1,24 @@
 -- Brings a record up to date. It decides whether the server may have lost a lock, and whether locks need copies.
 --
--- KEYS[1]   not used; a proxy sends the script to the server that has this key
+-- Needs before it:
+--   redisnode/script.go       defaultLength, overlap
+--   redisnode/time.lua        ms
+--   redisnode/copies.lua      Copies
+--   redisnode/quarantine.lua  Terms, readRecord, quarantine
+--   redisnode/look.go         grace, youngSeconds
+--
+-- KEYS  route, record, hash, due
+-- ARGV  client, loopback, knownRun, told, [terms]
+--
+-- route     not used; a proxy sends the script to the server that has this key
+-- record    the key that quarantine.lua reads
+-- hash      with due, the keys of copies.lua
 -- client    "holder" if it holds a lock, "recent" if it has used this address in the last minute, "upgrade" if it has
 --           found a prefix that only earlier releases have used, and otherwise "idle"
 -- loopback  1 if the server is on the client's machine, where holders show themselves several times a second
 -- knownRun  the run ID at the client's last look, if any
 -- told      lines of INFO, if the script may not ask for them
+-- terms     the arguments of Terms in quarantine.lua
 --
 -- reply  the record, 1 if that is new, 1 if the server may evict the copies, and the result of quarantine, if it has one
 local record, hash, due = KEYS[2], KEYS[3], KEYS[4]

@@ -1,6 +1,13 @@
 -- Marks the name of a lock as done, if the owner still has the lock.
 --
--- hash, due  optional: the keys of copies.lua
+-- Needs before it:
+--   redisconn/replica.lua  onReplica
+--   redisnode/copies.lua   restored
+--
+-- KEYS  lock, done, [hash, due]
+-- ARGV  owner, keep
+--
+-- hash, due  the keys of copies.lua
 -- keep       how long to keep the mark, in milliseconds
 -- reply      1  marked
 --            0  the owner does not have the lock: the key does not exist, belongs to

@@ -1,5 +1,7 @@
 -- Tries the commands that the scripts need, and writes the version key if there is none.
 --
+-- Needs nothing before it.
+--
 -- KEYS[1]  version key
 -- KEYS[2]  a key that exists only during this script, and a channel without subscribers
 -- ARGV[1]  the client's wire version; if empty, the script does not write it

@@ -1,5 +1,8 @@
 -- The check that comes before each grant. look.lua writes the record that it reads, and quarantine.go gives the reasons.
 -- Times are in milliseconds.
+--
+-- Needs before it:
+--   redisnode/time.lua  ms
 
 -- Terms reads the arguments of Guard.AppendTerms, which begin at an index.
 local function Terms(args, at)

@@ -1,5 +1,7 @@
 -- The checks of a quick grant. They write nothing, and if one fails, the whole script decides. time is the server's, in
 -- milliseconds.
+--
+-- Needs nothing before it.
 
 -- isOpen is quarantine for a record that needs no look. If the server may grant locks, it returns the server's run ID
 -- and the reply to INFO replication. Only the process that had the record's replication ID has written its run ID.

@@ -1,6 +1,14 @@
 -- read reads a lock or a mark. It is a script, since a Cluster client may send a plain GET to a replica.
 --
--- hash, due  optional: the keys of copies.lua
+-- Needs before it:
+--   redisconn/replica.lua     onReplica
+--   redisnode/copies.lua      restored
+--   redisnode/quarantine.lua  readRecord
+--
+-- KEYS  key, [hash, due, [record]]
+-- ARGV  [anyServer]
+--
+-- hash, due  the keys of copies.lua
 -- record     given with these if the caller would run a job that has no mark
 -- anyServer  1 if only a missing key needs a primary that takes writes
 --

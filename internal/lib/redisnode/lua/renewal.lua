@@ -1,3 +1,10 @@
+-- The part that the renewals of exclusive and shared locks have in common. extend.lua describes the keys and arguments.
+--
+-- Needs before it:
+--   redisnode/time.lua        ms
+--   redisnode/quarantine.lua  Terms
+--   redisnode/leases.lua      recordLease
+
 -- Renewal reads what Guard.Extend has added after so many keys and arguments.
 local function Renewal(keys, args)
   local more, asksPolicy, terms = #KEYS - keys, ARGV[args + 1] == '1', Terms(ARGV, args + 2)

@@ -1,4 +1,10 @@
--- A part of the scripts that grant locks. redisbackend/takeover.go gives the reason.
+-- Keeps an expired lock closed on a primary that may have been replaced. redisbackend/takeover.go gives the reason.
+--
+-- Needs before it:
+--   redisnode/script.go       defaultLength, overlap
+--   redisnode/time.lua        ms
+--   redisnode/quarantine.lua  replication, replicationHas
+--   redisnode/leases.lua      solitude
 --
 -- leases  sorted set: the owners that have not released the lock, by the time at which they expire
 -- terms   see quarantine.lua

@@ -1,3 +1,7 @@
+-- The server's clock.
+--
+-- Needs nothing before it.
+
 -- now returns the server's time in microseconds, as text: Lua would print a number with too few digits.
 -- All calls in one run of a script get the same time.
 local time
