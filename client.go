@@ -99,12 +99,12 @@ func New(d driver.Driver, opts ...Option) (*Client, error) {
 
 // Lock waits until it has the lock. [Locker] has the details.
 func (c *Client) Lock(ctx context.Context, name string, opts ...LockOption) (*Lock, error) {
-	return c.acquire(ctx, "lock", name, opts)
+	return c.acquire(ctx, opLock, name, opts)
 }
 
 // TryLock acquires the lock if it is free. [Locker] has the details.
 func (c *Client) TryLock(ctx context.Context, name string, opts ...LockOption) (*Lock, error) {
-	return c.acquire(ctx, "trylock", name, opts)
+	return c.acquire(ctx, opTryLock, name, opts)
 }
 
 // Ping returns nil if the server answers, and accepts the Client's credentials. Use it in a readiness

@@ -37,8 +37,8 @@ var sharing = []mutant{
 		pkg:  ".", test: "TestSharersOfOneClientKeepTheOrderOfArrival",
 		edits: []edit{{
 			file: "acquire.go",
-			old:  ` || a.cfg.shared() ||`,
-			new:  ` ||`,
+			old:  `case a.cfg.shared():`,
+			new:  `case false:`,
 		}},
 	},
 	{
