@@ -34,18 +34,44 @@ type lock struct {
 	driver.Request
 	foreign bool // the lock is from lockOf
 
-	polls         int  // calls of Poll
-	waiting       bool // the owner has polled, and knows of no grant
-	doubted       bool // its last poll may have reached a primary that has been replaced
-	late          bool // a request of an earlier Acquire or Poll may still reach the server
-	tried         bool // the owner has called Acquire or Poll
-	maybeWritten  bool // one of their requests was sent, and not refused by a server that takes no writes
-	maybeReleased bool // a request of Release whose reply was lost may have removed the lock
-	lost          bool // a precheck has not found the lock
-	pace          pace
+	polls   int // calls of Poll
+	pace    pace
+	wait    waitState
+	left    footprint // of all calls of Acquire and Poll
+	late    bool      // a request of an earlier Acquire or Poll may still reach the server
+	removal removal
 
 	acquired time.Duration // since origin; 0 if the owner knows of no grant
 }
+
+// A footprint says what the requests for a lock may have left at the server. A later request can only raise it.
+type footprint uint8
+
+const (
+	neverAsked     footprint = iota // there was no request, but a lock from lockOf may exist all the same
+	nothingWritten                  // each request was unsent, or refused by a server that takes no writes
+	maybeWritten                    // the server may have the lock, or a place in the queue
+)
+
+// footprintOf returns what a call of acquire in lock.lua may have left.
+func footprintOf(call *conn.Call, reply redisconn.Reply) footprint {
+	// A refusal speaks only for the last copy of the request. An earlier one may have got the lock.
+	turnedAway := reply.Value == nil && redisconn.WritesStopped(reply.Err) && call.Sends.Count() == 1
+	sent := call.Sends.Count() > 0
+	if sent && !turnedAway {
+		return maybeWritten
+	}
+	return nothingWritten
+}
+
+// A removal says who may have removed a lock that a release does not find. A later request can only raise it.
+type removal uint8
+
+const (
+	notReleased   removal = iota // no request of the owner can have removed it
+	maybeReleased                // a request of Release whose reply was lost may have removed it
+	lostBefore                   // a precheck has not found it, so it was gone before any such request
+)
 
 // NewLock implements driver.Driver.
 func (b *backend) NewLock(r driver.Request) driver.Lock { return &lock{b: b, Request: r} }
@@ -79,9 +105,9 @@ func (l *lock) acquire(ctx context.Context, waiter string) (uint64, error) {
 		l.pace.observe(ahead)
 		unknown := reply.Err != nil || errors.Is(err, redisconn.ErrUnexpected)
 		l.late = call.Sends.MayArriveLate() || unknown && call.Sends.Count() > 0
-		turnedAway := reply.Value == nil && redisconn.WritesStopped(reply.Err) && call.Sends.Count() == 1
-		l.tried, l.maybeWritten = true, l.maybeWritten || call.Sends.Count() > 0 && !turnedAway
-		switch err = l.b.guard.Settle(ctx, l.Name, err); {
+		l.left = max(l.left, footprintOf(call, reply))
+		err = l.b.guard.Settle(ctx, l.Name, err)
+		switch {
 		case err == nil:
 			l.hold()
 			return number, nil
@@ -185,7 +211,7 @@ func isMoving(err error) bool {
 
 // Release implements driver.Lock.
 func (l *lock) Release(ctx context.Context) error {
-	if l.tried && !l.maybeWritten { // a needless release would be repeated for as long as the server fails
+	if l.left == nothingWritten { // a needless release would be repeated for as long as the server fails
 		return driver.ErrNotHeld
 	}
 	l.b.ledger.forget(l)
@@ -206,7 +232,12 @@ func (l *lock) Detach() { l.b.ledger.forget(l) }
 // precheck asks whether the owner still has the lock; see redisnode.Prechecks. Unless it returns an
 // error, the release must follow.
 func (l *lock) precheck(ctx context.Context) error {
-	if l.acquired == 0 || l.maybeReleased || l.lost || !l.b.prechecks.Admit(time.Since(origin)-l.acquired) {
+	believedHeld := l.acquired != 0 && l.removal == notReleased
+	if !believedHeld {
+		return nil
+	}
+	admitted := l.b.prechecks.Admit(time.Since(origin) - l.acquired)
+	if !admitted {
 		return nil
 	}
 	ctx, cancel := redisnode.PrecheckContext(ctx)
@@ -215,7 +246,9 @@ func (l *lock) precheck(ctx context.Context) error {
 	if redisconn.Disconnected(err) {
 		return err
 	}
-	l.lost = errors.Is(err, driver.ErrNotHeld)
+	if errors.Is(err, driver.ErrNotHeld) {
+		l.removal = lostBefore
+	}
 	return nil
 }
 
@@ -225,11 +258,14 @@ func (l *lock) remove(ctx context.Context) error {
 	call.Mergeable = call.Mergeable && l.acquired != 0 // a merged release that finds no lock must be repeated alone
 	removed, err := redisnode.Owned(l.b.conn.Send(ctx, call))
 	unanswered := err != nil && !redisconn.IsAnswer(err)
-	l.maybeReleased = l.maybeReleased || call.Sends.Count() > 1 || unanswered && call.Sends.Count() > 0
+	replyLost := call.Sends.Count() > 1 || unanswered && call.Sends.Count() > 0
+	if replyLost {
+		l.removal = max(l.removal, maybeReleased)
+	}
 	switch {
 	case err != nil:
 		return err
-	case removed, l.maybeReleased && !l.lost, l.waiting:
+	case removed, l.removal == maybeReleased, l.wait != notWaiting:
 		return nil
 	}
 	return driver.ErrNotHeld

@@ -37,9 +37,19 @@ import (
 // A lock is not a driver.Queuer, whose Wait would need a copy of the core's subscriptions, pauses and retries.
 var _ driver.Poller = (*lock)(nil)
 
+// A waitState says whether an owner waits for a lock, and whether a message may grant it.
+type waitState uint8
+
+const (
+	notWaiting     waitState = iota // the owner has not polled, or knows of its grant
+	waiting                         // it has polled, and knows of no grant
+	waitingInDoubt                  // the same, but its last poll may have reached a primary that has been replaced
+)
+
 // Poll implements driver.Poller. It is Acquire, but a refusal gives the owner a place in the queue.
 func (l *lock) Poll(ctx context.Context) (uint64, error) {
-	if l.polls++; l.polls > 1 {
+	l.polls++
+	if l.polls > 1 {
 		l.b.ledger.forget(l) // distlock does not use a grant that has come too late
 	}
 	life := make([]byte, 0, 5) // on the stack
@@ -49,7 +59,14 @@ func (l *lock) Poll(ctx context.Context) (uint64, error) {
 	life = strconv.AppendInt(life, 3*heartbeat(l.TTL).Milliseconds(), 10)
 	number, err := l.acquire(ctx, string(life)+" "+strconv.Itoa(l.polls)+" "+l.b.id)
 	held, refused := errors.AsType[*driver.HeldError](err)
-	l.waiting, l.doubted = err != nil, !refused && l.b.conn.ChecksPrimary()
+	switch {
+	case err == nil:
+		l.wait = notWaiting
+	case !refused && l.b.conn.ChecksPrimary():
+		l.wait = waitingInDoubt
+	default:
+		l.wait = waiting
+	}
 	if refused {
 		pause := l.pace.pause(l.TTL)
 		held.Remaining = min(cmp.Or(held.Remaining, pause), pause)
@@ -66,7 +83,8 @@ func (b *backend) Subscribe(ctx context.Context, name string) (<-chan struct{}, 
 // One for an earlier poll does not count: it may have expired before the latest poll.
 func (l *lock) Granted() (number uint64, ok bool) {
 	// The lease counts from the last poll, since the waiter cannot know how long the message took.
-	if !l.waiting || l.doubted || l.b.opt.ReplicaAck.N > 0 || l.shared() { // only a poll waits for the replicas, or wakes other sharers
+	needsPoll := l.b.opt.ReplicaAck.N > 0 || l.shared() // only a poll waits for the replicas, or wakes other sharers
+	if l.wait != waiting || needsPoll {
 		return 0, false
 	}
 	poll := l.Owner + "." + strconv.Itoa(l.polls)
@@ -75,10 +93,12 @@ func (l *lock) Granted() (number uint64, ok bool) {
 			number = m.number
 		}
 	})
-	if l.waiting = number == 0; !l.waiting {
-		l.hold()
+	if number == 0 {
+		return 0, false
 	}
-	return number, !l.waiting
+	l.wait = notWaiting
+	l.hold()
+	return number, true
 }
 
 // A message tells a waiter that its turn has come. A release sends it.
