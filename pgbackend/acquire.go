@@ -19,47 +19,37 @@ import (
 
 const headStart = time.Second
 
-// These are keys of contexts.
-type (
-	renewal    struct{} // the request goes before all others
-	freshSince struct{} // while a ping hangs, the pool closes idle connections from before this time
-	connecting struct{} // the driver itself dials; the cancel that pgx sends unasked lacks this key
-)
-
-func asRenewal(ctx context.Context) context.Context { return context.WithValue(ctx, renewal{}, true) }
-
-func isRenewal(ctx context.Context) bool { return ctx.Value(renewal{}) != nil }
-
 // acquire returns a connection that has recently reached the primary.
-func (db *database) acquire(ctx context.Context) (*pgxpool.Conn, error) {
+func (db *database) acquire(ctx context.Context, req request) (*pgxpool.Conn, error) {
 	latest, steps := db.latest.Load(), slices.Clone(db.hosts)
 	if latest.conns() == 0 {
-		return db.race(ctx, steps)
+		return db.race(ctx, req, steps)
 	}
 	if latest.pool.Stat().IdleConns() == 0 { // then the first step is already a login
 		steps = slices.DeleteFunc(steps, func(h *host) bool { return h == latest })
 	}
-	return db.race(ctx, slices.Insert(steps, 0, latest))
+	return db.race(ctx, req, slices.Insert(steps, 0, latest))
 }
 
 // race asks the hosts one after the other. It also takes a connection that another request releases meanwhile.
-func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, error) {
+func (db *database) race(ctx context.Context, req request, steps []*host) (*pgxpool.Conn, error) {
 	type result struct {
 		step int
 		conn *pgxpool.Conn
 		err  error
 	}
-	running, stop := context.WithCancel(context.WithValue(context.WithoutCancel(ctx), connecting{}, true))
+	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop() // the pool finishes a login or a ping all the same
 	results, released := make(chan result), db.toCalls
-	if isRenewal(ctx) {
+	if req.isRenewal() {
 		released = db.toRenewals
 	}
-	start := func(ctx context.Context, step int) {
+	start := func(req request, step int) {
+		var freshSince time.Time
 		if step > 0 {
-			ctx = context.WithValue(ctx, freshSince{}, time.Now())
+			freshSince = time.Now()
 		}
-		conn, err := steps[step].acquire(ctx)
+		conn, err := steps[step].acquire(running, req, freshSince)
 		select {
 		case results <- result{step, conn, err}:
 		case <-running.Done():
@@ -74,7 +64,7 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 	var pending []bool // whether it is running, for the first time or again
 	for ctx.Err() == nil {
 		if len(errs) < len(steps) && !slices.ContainsFunc(errs, endsSearch) {
-			go start(running, len(errs))
+			go start(req, len(errs))
 			errs, pending = append(errs, nil), append(pending, true)
 		} else if !slices.Contains(pending, true) {
 			return nil, db.explain(errors.Join(errs...))
@@ -101,7 +91,7 @@ func (db *database) race(ctx context.Context, steps []*host) (*pgxpool.Conn, err
 				retry := !pending[step] && !endsSearch(errs[step])
 				if retry || h.pool.Stat().IdleConns() > 0 && len(errs) == len(steps) {
 					pending[step] = true
-					go start(paced(running), step)
+					go start(req.paced(), step)
 				}
 			}
 		case <-ctx.Done():
@@ -126,7 +116,7 @@ func (db *database) search() {
 	defer db.searching.Unlock()
 	ctx, cancel := context.WithTimeout(db.open, time.Duration(len(db.hosts)+1)*headStart)
 	defer cancel()
-	if conn, err := db.acquire(paced(ctx)); err == nil {
+	if conn, err := db.acquire(ctx, request{}.paced()); err == nil {
 		db.release(conn)
 	}
 }
@@ -168,7 +158,7 @@ func (db *database) retire(old *pgxpool.Conn) {
 
 	ctx, cancel := context.WithTimeout(db.open, time.Duration(len(db.hosts)-1)*headStart+grace/4) // a slower login serves the next search
 	defer cancel()
-	if other, err := db.race(paced(asRenewal(ctx)), db.hosts); err == nil { // it may need the last place
+	if other, err := db.race(ctx, request{purpose: renewing}.paced(), db.hosts); err == nil { // it may need the last place
 		db.release(other)
 		_ = old.Conn().Close(ctx)
 	}

@@ -29,34 +29,41 @@ func (db *database) mayNeedBegin(conn *pgconn.PgConn) bool {
 
 // triesBegin reports whether a request through the pooler should start with BEGIN. In statement mode, the refusal costs the
 // connection. So it is left to a single call, not a renewal, to find out whether the mode has changed.
-func (p *pooler) triesBegin(ctx context.Context) bool {
+func (p *pooler) triesBegin(req request) bool {
 	if !p.synchronous.Load() {
 		return false
 	}
 	next := p.nextBegin.Load()
-	return next == nil || !isRenewal(ctx) && time.Now().After(*next) && p.nextBegin.CompareAndSwap(next, inAnHourOrTwo())
+	if next == nil {
+		return true
+	}
+	if req.isRenewal() || !time.Now().After(*next) {
+		return false
+	}
+	return p.nextBegin.CompareAndSwap(next, inAnHourOrTwo())
 }
 
 func inAnHourOrTwo() *time.Time { return new(time.Now().Add(time.Hour + rand.N(time.Hour))) }
 
 // begin returns a connection for one request. If that is inTransaction, the caller must commit.
-func (db *database) begin(ctx context.Context) (*pgxpool.Conn, error) {
-	conn, err := db.acquire(ctx)
+func (db *database) begin(ctx context.Context, req request) (*pgxpool.Conn, error) {
+	conn, err := db.acquire(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	pgConn := conn.Conn().PgConn()
-	if !stateOf(pgConn).pooled || !db.pooler.triesBegin(ctx) {
+	if !stateOf(pgConn).pooled || !db.pooler.triesBegin(req) {
 		return conn, nil
 	}
-	if err = pgConn.Exec(withGrace(ctx, pgConn), beginSQL).Close(); err == nil {
+	err = pgConn.Exec(withGrace(ctx, req, pgConn), beginSQL).Close()
+	if err == nil {
 		db.pooler.nextBegin.Store(nil)
 		return conn, nil
 	}
 	db.release(conn)
 	if fromPgBouncer(err, "transaction blocks not allowed") {
 		db.pooler.nextBegin.Store(inAnHourOrTwo())
-		return db.acquire(ctx)
+		return db.acquire(ctx, req)
 	}
 	return nil, db.explain(err)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
@@ -23,21 +22,20 @@ const (
 	lingerTime = 10 * time.Second
 )
 
-// keptOpen is the key of a context whose end must not break the connection.
-type keptOpen struct{}
-
-// use runs request on conn, and releases conn. If use returns an error, request may still be running.
-func (db *database) use(ctx context.Context, conn *pgxpool.Conn, request func(context.Context, *pgx.Conn) error) error {
+// use calls run, which sends a request on conn, and releases conn. If use returns an error, run may still be running.
+//
+// run must pass sending to the call of pgx that may commit. It decides when the end of ctx breaks the connection.
+func (db *database) use(ctx context.Context, req request, conn *pgxpool.Conn, run func(sending context.Context) error) error {
 	c := conn.Conn()
 	if !db.pooler.synchronous.Load() {
 		defer db.release(conn)
-		return request(ctx, c)
+		return run(withGrace(ctx, req, c.PgConn()))
 	}
-	delay, ended := graceOf(withGrace(ctx, c.PgConn())), make(chan struct{})
+	delay, ended := graceFor(req, c.PgConn()), make(chan struct{})
 	var err error
 	go func() {
 		defer close(ended)
-		err = request(context.WithValue(ctx, keptOpen{}, true), c)
+		err = run(context.WithoutCancel(ctx))
 	}()
 	select {
 	case <-ended:
@@ -75,7 +73,7 @@ func (db *database) abandon(conn *pgxpool.Conn, ended <-chan struct{}) {
 }
 
 func (db *database) cancelAndClose(conn *pgconn.PgConn, ended <-chan struct{}) {
-	lingering, leave := context.WithCancel(context.WithValue(context.Background(), connecting{}, true))
+	lingering, leave := context.WithCancel(context.Background())
 	defer leave()
 	ctx, stop := context.WithTimeout(lingering, cancelTime)
 	defer stop()
@@ -85,7 +83,7 @@ func (db *database) cancelAndClose(conn *pgconn.PgConn, ended <-chan struct{}) {
 		leave()
 	})
 	for pause := 100 * time.Millisecond; ctx.Err() == nil; pause *= 2 {
-		_ = conn.CancelRequest(lingering) // only the reply proves that it has worked
+		_ = conn.CancelRequest(withHookArgs(lingering, hookArgs{})) // it dials; only the reply proves that it has worked
 		if await(ctx, ended, pause) {
 			break
 		}

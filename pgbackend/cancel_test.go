@@ -10,8 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"example.com/distlock/internal/harness/testbed"
 	"example.com/distlock/internal/test/tier"
 )
@@ -114,11 +112,11 @@ func TestCancelsAreBounded(t *testing.T) {
 			db.pooler.synchronous.Store(tt.synchronous)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			conn, err := db.acquire(ctx)
+			conn, err := db.acquire(ctx, request{})
 			must(t, err)
 			pgConn := conn.Conn().PgConn()
 
-			err = db.use(ctx, conn, func(ctx context.Context, _ *pgx.Conn) error { return pgConn.Ping(withGrace(ctx, pgConn)) })
+			err = db.use(ctx, request{}, conn, pgConn.Ping)
 			if deadline, _ := ctx.Deadline(); time.Since(deadline) > grace || (err == nil) != (tt.reply < grace) {
 				t.Errorf("%s: got %v, %v after the deadline", name, err, time.Since(deadline))
 			}
@@ -139,7 +137,7 @@ func TestCancelWaitsForASilentPooler(t *testing.T) {
 	for closedAfter, want := range map[time.Duration]time.Duration{0: cancelTime, time.Hour: cancelTime + lingerTime} {
 		synctest.Test(t, func(t *testing.T) {
 			db := (&slowServer{cancel: time.Hour}).database(t)
-			conn, err := db.acquire(t.Context())
+			conn, err := db.acquire(t.Context(), request{})
 			must(t, err)
 			defer time.AfterFunc(closedAfter, db.stop).Stop()
 			began, ended := time.Now(), make(chan struct{})

@@ -136,7 +136,7 @@ func (s *scout) passOver(sent time.Time) {
 
 func (s *scout) run(q question) {
 	defer close(q.done)
-	ctx, cancel := context.WithTimeout(context.WithValue(s.db.open, connecting{}, true), s.db.config.ConnConfig.ConnectTimeout)
+	ctx, cancel := context.WithTimeout(s.db.open, s.db.config.ConnConfig.ConnectTimeout)
 	defer cancel()
 	var err error
 	idle := s.pool.Stat().IdleConns() > 0
@@ -182,5 +182,5 @@ func (s *scout) scan(ctx context.Context, sql string, into ...any) error {
 	batch := new(pgx.Batch)
 	batch.Queue(readCommitted) // a standby refuses a default of serializable
 	batch.Queue(sql).QueryRow(func(r pgx.Row) error { return r.Scan(into...) })
-	return s.pool.SendBatch(ctx, batch).Close()
+	return s.pool.SendBatch(withHookArgs(ctx, hookArgs{}), batch).Close() // it may dial
 }

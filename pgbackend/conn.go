@@ -130,7 +130,7 @@ func addressesOf(c *pgx.ConnConfig) (addresses []string) {
 
 // Borrow lends a connection to distlock check, which reads the server's settings. schema is quoted.
 func (b *backend) Borrow(ctx context.Context) (conn *pgxpool.Conn, schema string, err error) {
-	conn, err = b.db.acquire(ctx)
+	conn, err = b.db.acquire(ctx, request{})
 	return conn, b.db.schema, err
 }
 

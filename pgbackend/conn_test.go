@@ -121,7 +121,7 @@ func TestErrorAfterAnUnconfirmedCommit(t *testing.T) {
 		n.Routine = n.Message
 		onNotice(conn, n)
 	}
-	conn, err := pgx.ConnectConfig(context.WithValue(ctx, connecting{}, true), config) // or it would get the deadline of a cancel
+	conn, err := pgx.ConnectConfig(withHookArgs(ctx, hookArgs{}), config) // or it would get the deadline of a cancel
 	must(t, err)
 	defer conn.Close(ctx)
 
@@ -129,7 +129,7 @@ func TestErrorAfterAnUnconfirmedCommit(t *testing.T) {
 		routine    string
 		mayHaveRun bool
 	}{{"SyncRepWaitForLSN", true}, {"another", false}} {
-		_, err := sendOn[yes](ctx, db, conn, 0, "DO $$ BEGIN RAISE WARNING '"+c.routine+"'; RAISE query_canceled; END $$", nil)
+		_, err := sendOn[yes](ctx, ctx, db, conn, 0, "DO $$ BEGIN RAISE WARNING '"+c.routine+"'; RAISE query_canceled; END $$", nil)
 		if !hasCode(err, "57014") || mayHaveRun(err) != c.mayHaveRun {
 			t.Errorf("after a warning from %s: %v; may have run: %t, want %t", c.routine, err, mayHaveRun(err), c.mayHaveRun)
 		}

@@ -1,6 +1,7 @@
 package pgbackend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -24,26 +25,22 @@ const (
 	queuedGrace = 3500 * time.Millisecond
 )
 
-// queued is the key of a context that gets queuedGrace.
-type queued struct{}
-
-// withGrace returns the context for the next step on conn. A renewal keeps the short grace, since its retry may need
+// graceFor returns the grace of the next step of req on conn. A renewal keeps the short one, since its retry may need
 // its place in the pool.
-func withGrace(ctx context.Context, conn *pgconn.PgConn) context.Context {
-	if ctx.Value(keptOpen{}) != nil {
-		return context.WithoutCancel(ctx)
-	}
-	if !stateOf(conn).pooled || inTransaction(conn) || isRenewal(ctx) {
-		return ctx
-	}
-	return context.WithValue(ctx, queued{}, true)
-}
-
-func graceOf(ctx context.Context) time.Duration {
-	if ctx.Value(queued{}) != nil {
+func graceFor(req request, conn *pgconn.PgConn) time.Duration {
+	mayBeQueued := stateOf(conn).pooled && !inTransaction(conn)
+	if mayBeQueued && !req.isRenewal() {
 		return queuedGrace
 	}
 	return grace
+}
+
+// withGrace returns the context for that step. pgx hands it to the graceHandler when it ends.
+func withGrace(ctx context.Context, req request, conn *pgconn.PgConn) context.Context {
+	if d := graceFor(req, conn); d != grace {
+		return withHookArgs(ctx, hookArgs{grace: d})
+	}
+	return ctx
 }
 
 // A graceHandler breaks a connection after the grace time, or as soon as the database is closed. The process may be
@@ -55,7 +52,8 @@ type graceHandler struct {
 }
 
 func (h *graceHandler) HandleCancel(ctx context.Context) {
-	_ = h.conn.SetDeadline(time.Now().Add(graceOf(ctx))) // fails only if the connection is closed
+	delay := cmp.Or(hookArgsOf(ctx).grace, grace)
+	_ = h.conn.SetDeadline(time.Now().Add(delay)) // fails only if the connection is closed
 	h.stop = context.AfterFunc(h.open, func() { _ = h.conn.SetDeadline(time.Now()) })
 }
 
@@ -69,7 +67,7 @@ func (h *graceHandler) HandleUnwatchAfterCancel() {
 func (db *database) closeBrokenSoon(config *pgxpool.Config) {
 	dial, beforeClose := config.ConnConfig.DialFunc, config.BeforeClose
 	config.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-		if ctx.Value(connecting{}) != nil {
+		if isOwnDial(ctx) {
 			return dial(ctx, network, address)
 		}
 		return db.dialCancel(ctx, dial, network, address)

@@ -10,7 +10,7 @@ import (
 func TestCloseEndsTheGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := (&slowServer{ping: time.Hour}).database(t)
-		conn, err := db.acquire(t.Context())
+		conn, err := db.acquire(t.Context(), request{})
 		must(t, err)
 		defer conn.Release()
 		time.AfterFunc(grace/2, db.stop)

@@ -59,15 +59,15 @@ func refusalIn(err error) *pgconn.PgError {
 }
 
 // requireAurora is for a primary that has refused serverSQL. Its error is permanent if the server is not Aurora.
-func (db *database) requireAurora(ctx context.Context, refusal *pgconn.PgError) error {
-	aurora, err := one(sendTo[yes](ctx, db, 0, auroraSQL, nil))
+func (db *database) requireAurora(ctx context.Context, req request, refusal *pgconn.PgError) error {
+	aurora, err := one(sendTo[yes](ctx, db, req, 0, auroraSQL, nil))
 	if aurora.Yes {
 		return nil
 	}
 	if err != nil && refusalIn(err) == nil {
 		return err
 	}
-	h, err := one(sendTo[hider](ctx, db, 0, hiderSQL, nil))
+	h, err := one(sendTo[hider](ctx, db, req, 0, hiderSQL, nil))
 	if err != nil {
 		return err
 	}

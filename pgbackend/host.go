@@ -44,7 +44,8 @@ func newHost(db *database, address string, compares bool) (h *host, err error) {
 	h = &host{db: db, address: address}
 	config := *db.config
 	config.BeforeConnect, config.ShouldPing = h.beforeConnect, h.checkIdle
-	if h.pool, err = pgxpool.NewWithConfig(context.Background(), &config); err == nil && compares {
+	h.pool, err = pgxpool.NewWithConfig(context.Background(), &config)
+	if err == nil && compares {
 		h.scout, err = newScout(h)
 	}
 	return h, err
@@ -62,17 +63,25 @@ func (h *host) conns() int32 {
 	return s.TotalConns() - s.ConstructingConns()
 }
 
+func (h *host) hasIdleConn() bool { return h.pool.Stat().IdleConns() > 0 }
+
 // acquire returns a connection of the pool. A failed login is no error while others are in use: the server may be full.
-func (h *host) acquire(ctx context.Context) (*pgxpool.Conn, error) {
+// For freshSince, see hookArgs.
+func (h *host) acquire(ctx context.Context, req request, freshSince time.Time) (*pgxpool.Conn, error) {
 	for poll := 20 * time.Millisecond; ; poll = min(2*poll, minPause) {
-		conn, err := h.pool.Acquire(ctx)
-		_, refused := errors.AsType[*pgconn.ConnectError](err)
-		refused = refused || err != nil && ctx.Err() == nil && isRenewal(ctx) // perhaps by a hook
-		if shares := refused && h.conns() > 0; !shares && !errors.Is(err, errPaused) {
-			return conn, err
+		// The pool decides whether to ping or to log in, and then calls checkIdle or beforeConnect.
+		conn, err := h.pool.Acquire(withHookArgs(ctx, hookArgs{request: req, freshSince: freshSince}))
+		if err == nil {
+			return conn, nil
 		}
-		if ctx.Value(pacedSince{}) == nil {
-			ctx = paced(ctx) //nolint:fatcontext // only once
+		_, loginFailed := errors.AsType[*pgconn.ConnectError](err)
+		renewalRefused := req.isRenewal() && ctx.Err() == nil // perhaps by a hook
+		mayShare := (loginFailed || renewalRefused) && h.conns() > 0
+		if !mayShare && !errors.Is(err, errPaused) {
+			return nil, err
+		}
+		if !req.isPaced() {
+			req = req.paced()
 		}
 		await(ctx, nil, poll)
 	}
@@ -81,24 +90,28 @@ func (h *host) acquire(ctx context.Context) (*pgxpool.Conn, error) {
 // checkIdle is the pool's ShouldPing. It sends the ping itself, so that closing the database can end it. It returns true
 // only for a closed connection, which the pool then drops.
 func (h *host) checkIdle(ctx context.Context, p pgxpool.ShouldPingParams) bool {
-	db, conn := h.db, p.Conn.PgConn()
+	db, conn, args := h.db, p.Conn.PgConn(), hookArgsOf(ctx)
 	stale := p.IdleDuration > time.Second // as in pgx
-	due := stale && !db.pooler.sparesPing(ctx, conn, p.IdleDuration)
+	due := stale && !db.pooler.sparesPing(args.request, conn, p.IdleDuration)
 	if db.config.ShouldPing != nil {
 		due = db.config.ShouldPing(ctx, p)
 	}
 	if !due {
 		return conn.IsClosed() // a hook may have closed it
 	}
-	timeout, pings := defaultTimeout, h.pings.Add(1)
+
+	pings := h.pings.Add(1)
 	defer h.pings.Add(-1)
+	timeout := defaultTimeout
 	if pings > db.config.MaxConns-2 { // a login and a renewal may need the last two places
 		timeout = grace / 4
 	}
 	ping, cancel := context.WithTimeout(db.open, cmp.Or(db.config.PingTimeout, timeout))
 	defer cancel()
-	since, _ := ctx.Value(freshSince{}).(time.Time)
-	if stale && pings > 1 && stateOf(conn).loggedIn.Before(since) || conn.Ping(ping) != nil {
+
+	// If one connection has died, so have the others of its age, and each would cost another head start.
+	presumedDead := stale && pings > 1 && stateOf(conn).loggedIn.Before(args.freshSince)
+	if presumedDead || conn.Ping(ping) != nil {
 		_ = conn.Close(ping) // an error reply leaves it open
 	}
 	return conn.IsClosed()
@@ -106,16 +119,9 @@ func (h *host) checkIdle(ctx context.Context, p pgxpool.ShouldPingParams) bool {
 
 var errPaused = errors.New("no login may begin now")
 
-// pacedSince is the context key for the start of a request that waits for the pause after a failed login.
-type pacedSince struct{}
-
-func paced(ctx context.Context) context.Context {
-	return context.WithValue(ctx, pacedSince{}, time.Now())
-}
-
 // beforeConnect prepares c, which is a copy for one login.
 func (h *host) beforeConnect(ctx context.Context, c *pgx.ConnConfig) error {
-	l, err := h.beginLogin(ctx)
+	l, err := h.beginLogin(hookArgsOf(ctx).request)
 	if err != nil {
 		return err
 	}
@@ -145,30 +151,51 @@ func (h *host) aim(ctx context.Context, c *pgx.ConnConfig) error {
 	return nil
 }
 
-// beginLogin returns a login if one may begin. One that fails answers all calls that were waiting when it began.
-//
-// A server that a fleet keeps busy should finish one login for each Client, and no more. So one at a time is patient, if
-// the pool is empty or the usual timeout was too short.
-func (h *host) beginLogin(ctx context.Context) (*login, error) {
-	since, paced := ctx.Value(pacedSince{}).(time.Time)
+// beginLogin returns a login if one may begin.
+func (h *host) beginLogin(req request) (*login, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	l := &login{host: h, began: time.Now()}
-	switch s := h.pool.Stat(); {
-	case !paced:
-	case h.failed != nil && !h.failed.began.Before(since):
-		return nil, h.failed.err
-	case l.began.Before(h.next) && (h.failed != nil || h.conns() == 0):
-		return nil, errPaused
-	case s.TotalConns() == s.MaxConns() && !isRenewal(ctx): // the last place is for renewals
-		return nil, errPaused
+	if err := h.checkTurn(req); err != nil {
+		return nil, err
 	}
+	l := &login{host: h, began: time.Now()}
 	h.next = l.began.Add(defaultTimeout) // a login that hangs for longer holds up no other
-	timedOut := h.failed != nil && errors.Is(h.failed.err, context.DeadlineExceeded)
-	if h.conns() == 0 && !h.db.userTimeout || timedOut && h.pings.Load() == 0 {
-		l.patient, h.patient = !h.patient, true
+	if h.needsPatience() && !h.patient {
+		l.patient, h.patient = true, true
 	}
 	return l, nil
+}
+
+// checkTurn returns nil if req may log in now. A login that fails answers all calls that were waiting when it began.
+// The caller holds h.mu.
+func (h *host) checkTurn(req request) error {
+	if !req.isPaced() {
+		return nil
+	}
+	if h.failed != nil && !h.failed.began.Before(req.pacedSince) {
+		return h.failed.err
+	}
+	oneAtATime := h.failed != nil || h.conns() == 0
+	if oneAtATime && time.Now().Before(h.next) {
+		return errPaused
+	}
+	pool := h.pool.Stat()
+	takesLastPlace := pool.TotalConns() == pool.MaxConns() // the pool counts this login already
+	if takesLastPlace && !req.isRenewal() {
+		return errPaused
+	}
+	return nil
+}
+
+// needsPatience reports whether a login should get more time. A server that a fleet keeps busy should finish one login
+// for each Client, and no more. So one at a time is patient, if the pool is empty or the usual timeout was too short.
+// The caller holds h.mu.
+func (h *host) needsPatience() bool {
+	if h.conns() == 0 && !h.db.userTimeout {
+		return true
+	}
+	timedOut := h.failed != nil && errors.Is(h.failed.err, context.DeadlineExceeded)
+	return timedOut && h.pings.Load() == 0
 }
 
 // wasFull reports whether the last login has met a limit of connections, and was recent.
@@ -194,10 +221,15 @@ func (l *login) end(err error) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.failed, h.next, h.patient = nil, time.Time{}, h.patient && !l.patient
-	if l.err = err; err != nil {
-		h.failed, h.next = l, time.Now().Add(pause)
+	if l.patient {
+		h.patient = false
 	}
+	if err == nil {
+		h.failed, h.next = nil, time.Time{}
+		return
+	}
+	l.err = err
+	h.failed, h.next = l, time.Now().Add(pause)
 }
 
 func (*login) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartData) context.Context {
@@ -205,18 +237,26 @@ func (*login) TraceConnectStart(ctx context.Context, _ pgx.TraceConnectStartData
 }
 
 func (l *login) TraceConnectEnd(_ context.Context, end pgx.TraceConnectEndData) {
-	if l.end(end.Err); end.Err != nil {
-		return
+	l.end(end.Err)
+	if end.Err == nil {
+		l.host.loggedIn(end.Conn.PgConn())
 	}
-	state, life := stateOf(end.Conn.PgConn()), cmp.Or(max(l.host.db.config.MaxConnLifetime, 0), lifetime)
-	state.host, state.loggedIn, state.retireAt = l.host, time.Now(), time.Now().Add(life-rand.N(life/10+1))
-	if isRemote(end.Conn.PgConn().Conn()) {
-		l.host.db.remote.Store(true)
+}
+
+// loggedIn records a new connection to the primary.
+func (h *host) loggedIn(conn *pgconn.PgConn) {
+	db, state := h.db, stateOf(conn)
+	life := cmp.Or(max(db.config.MaxConnLifetime, 0), lifetime)
+	state.host = h
+	state.loggedIn = time.Now()
+	state.retireAt = state.loggedIn.Add(life - rand.N(life/10+1))
+	if isRemote(conn.Conn()) {
+		db.remote.Store(true)
 	}
-	if latest := &l.host.db.latest; latest.Load().conns() == 0 { // the request may have left
-		latest.Store(l.host)
+	if db.latest.Load().conns() == 0 { // the request may have left
+		db.latest.Store(h)
 	}
-	if scout := l.host.scout; scout != nil {
-		scout.pool.Reset()
+	if h.scout != nil {
+		h.scout.pool.Reset()
 	}
 }

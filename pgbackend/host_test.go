@@ -29,14 +29,14 @@ func TestHealthyLoginsAreNotPaced(t *testing.T) {
 		server.refuses.Store(true)
 		want(t, "an earlier login", borrow(t.Context(), db), net.ErrClosed)
 		server.refuses.Store(false)
-		conn, err := db.acquire(t.Context())
+		conn, err := db.acquire(t.Context(), request{})
 		must(t, err)
 		defer conn.Release()
 
 		var callers sync.WaitGroup
 		began := time.Now()
 		for range 30 {
-			callers.Go(func() { want(t, "a call", borrow(paced(t.Context()), db), nil) })
+			callers.Go(func() { want(t, "a call", borrowFor(t.Context(), db, request{}.paced()), nil) })
 		}
 		if callers.Wait(); time.Since(began) != server.login {
 			t.Errorf("30 logins of %v took %v", server.login, time.Since(began))
@@ -99,7 +99,7 @@ func TestOneLoginIsPatient(t *testing.T) {
 			}
 			patient := start(func() error { return borrow(t.Context(), db) })
 			time.Sleep(defaultTimeout)
-			want(t, "a call beside the patient login", borrow(paced(t.Context()), db), context.DeadlineExceeded)
+			want(t, "a call beside the patient login", borrowFor(t.Context(), db, request{}.paced()), context.DeadlineExceeded)
 			want(t, "the patient login", <-patient, nil)
 			if server.dials.Load() != 2 {
 				t.Errorf("%d logins, want 2", server.dials.Load())
@@ -113,7 +113,7 @@ func TestEmptyPoolBeginsWithOneLogin(t *testing.T) {
 		server := &slowServer{login: 4 * time.Second}
 		db := server.database(t)
 		for range 10 {
-			want(t, "a call", borrow(paced(brief(t)), db), context.DeadlineExceeded)
+			want(t, "a call", borrowFor(brief(t), db, request{}.paced()), context.DeadlineExceeded)
 		}
 		if server.dials.Load() != 1 {
 			t.Errorf("%d logins, want 1", server.dials.Load())

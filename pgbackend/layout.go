@@ -116,7 +116,7 @@ func (db *database) createTables(ctx context.Context, allowPublication bool) err
 // firstAccess saves a round trip, since a look is due anyway.
 func (db *database) firstAccess(ctx context.Context) (access, error) {
 	if db.quarantine.Length > 0 {
-		s, err := db.look(paced(ctx))
+		s, err := db.look(ctx, request{}.paced())
 		if err == nil {
 			err = db.checkRelated(s.server)
 		}

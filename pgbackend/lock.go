@@ -105,7 +105,7 @@ func (l *lock) accept(ctx context.Context, reply verdict, err error) (uint64, er
 }
 
 func (l *lock) Acquire(ctx context.Context) (uint64, error) {
-	reply, err := queryRow[verdict](asGrant(ctx), l.b.db, acquireSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl, l.waits)
+	reply, err := queryGrant[verdict](ctx, l.b.db, acquireSQL, l.b.prefix, l.name, l.owner, l.bucket(), l.metadata, l.ttl, l.waits)
 	if l.record(reply, err) {
 		return l.accept(ctx, reply, err)
 	}

@@ -59,15 +59,15 @@ func (p *pooler) answered(conn *pgconn.PgConn, s session) {
 // doubt is called when the pooler may be dead, or no longer lead to the primary.
 func (p *pooler) doubt() { p.address.Store(nil) }
 
-// vouchesFor reports whether the request of ctx may use conn unchecked.
-func (p *pooler) vouchesFor(ctx context.Context, conn *pgconn.PgConn) bool {
+// vouchesFor reports whether req may use conn unchecked.
+func (p *pooler) vouchesFor(req request, conn *pgconn.PgConn) bool {
 	address := p.address.Load()
-	return (isRenewal(ctx) || p.busy.Load()) && address != nil && *address == addressOf(conn)
+	return (req.isRenewal() || p.busy.Load()) && address != nil && *address == addressOf(conn)
 }
 
 // sparesPing is vouchesFor for an idle connection. After a minute, a firewall may have dropped that.
-func (p *pooler) sparesPing(ctx context.Context, conn *pgconn.PgConn, idle time.Duration) bool {
-	return stateOf(conn).pooled && idle < time.Minute && p.vouchesFor(ctx, conn) && isQuiet(conn)
+func (p *pooler) sparesPing(req request, conn *pgconn.PgConn, idle time.Duration) bool {
+	return stateOf(conn).pooled && idle < time.Minute && p.vouchesFor(req, conn) && isQuiet(conn)
 }
 
 const (
@@ -77,7 +77,7 @@ const (
 
 // requirePrimary makes pgx try the next host if this one is read-only, or a former primary. Each request checks that again.
 func (db *database) requirePrimary(ctx context.Context, conn *pgconn.PgConn) error {
-	if db.pooler.vouchesFor(ctx, conn) {
+	if db.pooler.vouchesFor(hookArgsOf(ctx).request, conn) {
 		stateOf(conn).pooled = true
 		return nil
 	}

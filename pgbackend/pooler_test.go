@@ -108,7 +108,7 @@ func TestPoolerIsPingedOnlyInDoubt(t *testing.T) {
 	idle()
 	want(t, "a renewal after the pooler has closed the connection", l.Renew(t.Context()), nil)
 
-	first, err := b.db.acquire(t.Context())
+	first, err := b.db.acquire(t.Context(), request{})
 	must(t, err)
 	must(t, borrow(t.Context(), b.db))
 	first.Release()
@@ -234,7 +234,7 @@ func TestServerEventsBehindAPooler(t *testing.T) {
 		b = s.pooled().driver()
 		b.db.pooler.nextBegin.Store(new(time.Time)) // as if the mode had changed
 		must(t, b.Check(t.Context()))
-		if !b.db.pooler.triesBegin(asRenewal(t.Context())) {
+		if !b.db.pooler.triesBegin(request{purpose: renewing}) {
 			t.Error("renewals still go without BEGIN")
 		}
 	})

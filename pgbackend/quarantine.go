@@ -104,41 +104,37 @@ func (s *sighting) suffices(q quarantine.Policy, grants bool) bool {
 	}
 }
 
-// granting is the context key of a request that may grant a lock.
-type granting struct{}
-
-func asGrant(ctx context.Context) context.Context { return context.WithValue(ctx, granting{}, true) }
-
-func isGrant(ctx context.Context) bool { return ctx.Value(granting{}) != nil }
-
 // errOtherServer says that a request has changed nothing, and may be sent again after a look.
 var errOtherServer = errors.New("the connections lead to different servers")
 
 // admit returns the start of the server to which a request is bound, or 0 for none. It refuses a grant during a pause.
-func (db *database) admit(ctx context.Context, outdated bool) (started int64, err error) {
+func (db *database) admit(ctx context.Context, req request, outdated bool) (started int64, err error) {
 	if db.quarantine.Length == 0 {
 		return 0, nil
 	}
 	s := db.timelines.current()
-	if outdated || s == nil || !s.suffices(db.quarantine, isGrant(ctx)) {
-		if s, err = db.look(ctx); err != nil {
+	if outdated || s == nil || !s.suffices(db.quarantine, req.isGrant()) {
+		s, err = db.look(ctx, req)
+		if err != nil {
 			return 0, err
 		}
 	}
-	switch pause := s.pause(db.quarantine); {
-	case s.aurora, !isGrant(ctx):
-	case s.failed != nil:
+	if s.aurora || !req.isGrant() {
+		return s.Started, nil
+	}
+	if s.failed != nil {
 		return 0, s.failed
-	case pause > 0:
+	}
+	if pause := s.pause(db.quarantine); pause > 0 {
 		return 0, db.explain(&quarantine.Error{Left: max(0, pause-time.Since(s.at)), Cause: s.cause()})
 	}
 	return s.Started, nil
 }
 
 // look finds the primary, and makes it the current server.
-func (db *database) look(ctx context.Context) (*sighting, error) {
+func (db *database) look(ctx context.Context, req request) (*sighting, error) {
 	for range 2 * (len(db.hosts) + 1) { // it takes one try to recognize a former primary, and one to leave it
-		s, err := db.lookOnce(ctx)
+		s, err := db.lookOnce(ctx, req)
 		if err == nil && db.timelines.adopt(&s) {
 			return &s, nil
 		}
@@ -150,19 +146,19 @@ func (db *database) look(ctx context.Context) (*sighting, error) {
 }
 
 // lookOnce returns only the server if the tables are missing, and not even that for an Aurora that hides its timeline.
-func (db *database) lookOnce(ctx context.Context) (sighting, error) {
+func (db *database) lookOnce(ctx context.Context, req request) (sighting, error) {
 	from, used := db.timelines.origin()
 	length, remote := db.quarantine.Length, db.remote.Load()
 	overlap := db.quarantine.AfterPromotion() - length
 	// Holders go on for Length after the last reply there. The rest of the pause may be over by then.
 	ago := time.Since(used).Seconds() + overlap.Seconds()
-	args := []any{db.schema, from.Identifier, from.Timeline, ago, isGrant(ctx), length.Seconds(), overlap.Seconds(), remote}
-	s, err := one(sendTo[sighting](ctx, db, 0, lookSQL, args))
+	args := []any{db.schema, from.Identifier, from.Timeline, ago, req.isGrant(), length.Seconds(), overlap.Seconds(), remote}
+	s, err := one(sendTo[sighting](ctx, db, req, 0, lookSQL, args))
 	if rolledBack(err) {
 		s.failed = err
-		s.server, err = one(sendTo[server](ctx, db, 0, serverSQL, nil))
+		s.server, err = one(sendTo[server](ctx, db, req, 0, serverSQL, nil))
 		if refusal := refusalIn(err); refusal != nil {
-			err = db.requireAurora(ctx, refusal)
+			err = db.requireAurora(ctx, req, refusal)
 			s.aurora = err == nil
 		}
 	}

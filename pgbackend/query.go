@@ -45,11 +45,21 @@ var (
 
 // query runs a statement, and returns its rows once they are committed. The fields of Row match the columns in order.
 func query[Row any](ctx context.Context, db *database, sql string, args ...any) ([]Row, error) {
-	ctx = paced(ctx)
+	return sendInTurn[Row](ctx, db, ordinary, sql, args)
+}
+
+// queryGrant is queryRow for a statement that may grant a lock.
+func queryGrant[Row any](ctx context.Context, db *database, sql string, args ...any) (Row, error) {
+	return one(sendInTurn[Row](ctx, db, granting, sql, args))
+}
+
+// sendInTurn waits for a slot, so that calls leave a connection for renewals.
+func sendInTurn[Row any](ctx context.Context, db *database, p purpose, sql string, args []any) ([]Row, error) {
+	req := request{purpose: p}.paced()
 	select {
 	case db.slots <- struct{}{}:
 		defer func() { <-db.slots }()
-		return send[Row](ctx, db, sql, args)
+		return send[Row](ctx, db, req, sql, args)
 	case <-ctx.Done():
 		return nil, db.explain(fmt.Errorf("all connections are busy: %w", ctx.Err()))
 	}
@@ -60,16 +70,19 @@ func queryFirst[Row any](ctx context.Context, db *database, sql string, args ...
 	if db.pooler.address.Load() != nil { // otherwise the checks themselves may use up the time
 		defer context.AfterFunc(ctx, db.pooler.doubt)() // the retry may begin before the grace is over
 	}
-	return send[Row](asRenewal(ctx), db, sql, args)
+	return send[Row](ctx, db, request{purpose: renewing}, sql, args)
 }
 
-func send[Row any](ctx context.Context, db *database, sql string, args []any) (rows []Row, err error) {
+// send binds a statement to the current server, and tries again if the connection has led to another.
+func send[Row any](ctx context.Context, db *database, req request, sql string, args []any) (rows []Row, err error) {
 	for try := range 3 {
 		var started int64
-		if started, err = db.admit(ctx, try > 0); err != nil {
+		started, err = db.admit(ctx, req, try > 0)
+		if err != nil {
 			return nil, err
 		}
-		if rows, err = sendTo[Row](ctx, db, started, sql, args); !errors.Is(err, errOtherServer) {
+		rows, err = sendTo[Row](ctx, db, req, started, sql, args)
+		if !errors.Is(err, errOtherServer) {
 			break
 		}
 	}
@@ -77,11 +90,11 @@ func send[Row any](ctx context.Context, db *database, sql string, args []any) (r
 }
 
 // sendTo runs a statement on the server that has started at this time, or on any primary if that is 0.
-func sendTo[Row any](ctx context.Context, db *database, started int64, sql string, args []any) ([]Row, error) {
+func sendTo[Row any](ctx context.Context, db *database, req request, started int64, sql string, args []any) ([]Row, error) {
 	began := time.Now()
-	rows, err := sendOnce[Row](ctx, db, started, sql, args)
+	rows, err := sendOnce[Row](ctx, db, req, started, sql, args)
 	if errors.Is(err, errNeedsBegin) {
-		rows, err = sendOnce[Row](ctx, db, started, sql, args)
+		rows, err = sendOnce[Row](ctx, db, req, started, sql, args)
 	}
 	if err == nil {
 		db.pooler.busy.Store(time.Since(began) > slowReply)
@@ -89,24 +102,27 @@ func sendTo[Row any](ctx context.Context, db *database, started int64, sql strin
 	return rows, err
 }
 
-func sendOnce[Row any](ctx context.Context, db *database, started int64, sql string, args []any) ([]Row, error) {
+func sendOnce[Row any](ctx context.Context, db *database, req request, started int64, sql string, args []any) ([]Row, error) {
 	db.beginComparison(time.Now().Add(-db.maxAge() / 2)) // it runs beside a ping or a login
-	conn, err := db.begin(ctx)
+	conn, err := db.begin(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	db.awaitComparison(ctx, time.Now().Add(-db.maxAge()))
 	var rows []Row
-	if err := db.use(ctx, conn, func(ctx context.Context, conn *pgx.Conn) (err error) {
-		rows, err = sendOn[Row](ctx, db, conn, started, sql, args)
+	c := conn.Conn()
+	err = db.use(ctx, req, conn, func(sending context.Context) (err error) {
+		rows, err = sendOn[Row](ctx, sending, db, c, started, sql, args)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return nil, err
 	}
 	return rows, nil
 }
 
-func sendOn[Row any](ctx context.Context, db *database, conn *pgx.Conn, started int64, sql string, args []any) (rows []Row, err error) {
+// sendOn runs a statement on conn. For sending, see use.
+func sendOn[Row any](ctx, sending context.Context, db *database, conn *pgx.Conn, started int64, sql string, args []any) (rows []Row, err error) {
 	pgConn := conn.PgConn()
 	state := stateOf(pgConn)
 	state.unconfirmed = false
@@ -121,14 +137,7 @@ func sendOn[Row any](ctx context.Context, db *database, conn *pgx.Conn, started 
 		batch.Queue("COMMIT")
 		defer rollBack(pgConn)
 	}
-	switch {
-	case db.timelines.isFormer(state.started):
-		db.leaveServer(ctx, pgConn)
-		return nil, db.explain(errOtherServer)
-	case started != 0 && started != state.started && (!state.pooled || db.timelines.isFormer(started)): // a pooler may lead anywhere
-		return nil, db.explain(errOtherServer)
-	}
-	if err := db.checkHiders(started); err != nil {
+	if err := db.checkServer(ctx, pgConn, started); err != nil {
 		return nil, err
 	}
 	// Preparing halves the server's work. But it fails behind a pooler, and its round trips would slow down a short job.
@@ -142,7 +151,7 @@ func sendOn[Row any](ctx context.Context, db *database, conn *pgx.Conn, started 
 	if err := ctx.Err(); err != nil { // nothing that could commit has been sent
 		return nil, db.explain(err)
 	}
-	err = conn.SendBatch(withGrace(ctx, pgConn), batch).Close()
+	err = conn.SendBatch(sending, batch).Close()
 	if state.unconfirmed {
 		err = cmp.Or(err, errUnconfirmed)
 	}
@@ -164,6 +173,20 @@ func sendOn[Row any](ctx context.Context, db *database, conn *pgx.Conn, started 
 		return nil, db.explain(err)
 	}
 	return nil, unknownOutcome{db.explain(err)}
+}
+
+// checkServer refuses conn if it is known not to lead to the server of a request, or if that may be a former primary.
+func (db *database) checkServer(ctx context.Context, conn *pgconn.PgConn, started int64) error {
+	state := stateOf(conn)
+	if db.timelines.isFormer(state.started) {
+		db.leaveServer(ctx, conn)
+		return db.explain(errOtherServer)
+	}
+	ledElsewhere := started != 0 && started != state.started
+	if ledElsewhere && (!state.pooled || db.timelines.isFormer(started)) { // a pooler may lead anywhere next time
+		return db.explain(errOtherServer)
+	}
+	return db.checkHiders(started)
 }
 
 // preamble returns the statements that precede a request on conn. Their reply fills in s.
@@ -198,18 +221,19 @@ func (db *database) leaveServer(ctx context.Context, conn *pgconn.PgConn) {
 
 // execScript runs several statements without parameters, as one transaction.
 func (db *database) execScript(ctx context.Context, sql string) error {
-	conn, err := db.acquire(ctx)
+	conn, err := db.acquire(ctx, request{})
 	if err != nil {
 		return err
 	}
-	if stateOf(conn.Conn().PgConn()).pooled {
+	pgConn := conn.Conn().PgConn()
+	if stateOf(pgConn).pooled {
 		sql = readWrite + ";" + db.resetSQL + ";" + sql
 	}
-	return db.use(ctx, conn, func(ctx context.Context, conn *pgx.Conn) error {
+	return db.use(ctx, request{}, conn, func(sending context.Context) error {
 		if err := ctx.Err(); err != nil {
 			return db.explain(err)
 		}
-		if err := conn.PgConn().Exec(withGrace(ctx, conn.PgConn()), readCommitted+";"+sql).Close(); err != nil {
+		if err := pgConn.Exec(sending, readCommitted+";"+sql).Close(); err != nil {
 			return db.explain(err)
 		}
 		return nil

@@ -94,8 +94,10 @@ func (s *slowServer) serve(ctx context.Context, conn net.Conn, dial int32) {
 	}
 }
 
-func borrow(ctx context.Context, db *database) error {
-	conn, err := db.acquire(ctx)
+func borrow(ctx context.Context, db *database) error { return borrowFor(ctx, db, request{}) }
+
+func borrowFor(ctx context.Context, db *database, req request) error {
+	conn, err := db.acquire(ctx, req)
 	if err == nil {
 		conn.Release()
 	}
@@ -107,7 +109,7 @@ func fill(t *testing.T, db *database, n int) {
 	t.Helper()
 	defer time.Sleep(2 * time.Second)
 	for range n {
-		conn, err := db.acquire(t.Context())
+		conn, err := db.acquire(t.Context(), request{})
 		must(t, err)
 		defer conn.Release()
 	}

@@ -143,7 +143,7 @@ var postgres = []mutant{
 		name: "postgres/waiter-ignores-the-pause",
 		bug:  "The first in the queue gets a lock during the pause.",
 		pkg:  "./pgbackend", test: "TestPromotionBeginsAPause",
-		edits: []edit{{file: "pgbackend/wait.go", old: `asGrant(ctx), l.b.db, turnSQL`, new: `ctx, l.b.db, turnSQL`}},
+		edits: []edit{{file: "pgbackend/wait.go", old: `queryGrant[pollReply]`, new: `queryRow[pollReply]`}},
 	},
 	{
 		name: "postgres/pause-after-pg-upgrade",
