@@ -6,6 +6,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A commit that waits for an absent standby ignores all timeouts, and does not notice that its client has gone. Only a
@@ -31,74 +33,74 @@ func (db *database) use(ctx context.Context, req request, conn *pgxpool.Conn, ru
 		defer db.release(conn)
 		return run(withGrace(ctx, req, c.PgConn()))
 	}
-	delay, ended := graceFor(req, c.PgConn()), make(chan struct{})
-	var err error
-	go func() {
-		defer close(ended)
-		err = run(context.WithoutCancel(ctx))
-	}()
-	select {
-	case <-ended:
-	case <-ctx.Done():
-		if !await(db.open, ended, delay) {
-			db.abandoned.Go(func() { db.abandon(conn, ended) })
-			return unknownOutcome{db.explain(ctx.Err())}
-		}
+	delay := graceFor(req, c.PgConn())
+	call := task.Start(func() (struct{}, error) { return struct{}{}, run(context.WithoutCancel(ctx)) })
+	if !db.endsInGrace(ctx, call, delay) {
+		db.abandoned.Go(func() { db.abandon(conn, call.Done()) })
+		return unknownOutcome{db.explain(ctx.Err())}
 	}
 	if c.IsClosed() && stateOf(c.PgConn()).pooled { // the pooler's end may still be open
-		db.abandoned.Go(func() { db.abandon(conn, ended) })
+		db.abandoned.Go(func() { db.abandon(conn, call.Done()) })
 	} else {
 		db.release(conn)
 	}
-	return err
+	return call.Err()
+}
+
+// endsInGrace waits for call until delay after the end of ctx. Closing the database cuts that delay short.
+func (db *database) endsInGrace(ctx context.Context, call *task.Call[struct{}], delay time.Duration) bool {
+	select {
+	case <-call.Done():
+		return true
+	case <-ctx.Done():
+	}
+	select {
+	case <-call.Done():
+		return true
+	case <-time.After(delay):
+	case <-db.open.Done():
+	}
+	return false
 }
 
 // abandon cancels the request on conn, and then closes conn. It must not be used again: a late cancel could hit the next
 // request, and its standby may have become the primary.
 func (db *database) abandon(conn *pgxpool.Conn, ended <-chan struct{}) {
-	c, closed := conn.Conn(), make(chan struct{})
-	go func() {
-		defer close(closed)
-		db.cancelAndClose(c.PgConn(), ended)
-	}()
+	c := conn.Conn()
+	closing := task.Start(func() (struct{}, error) { return struct{}{}, db.cancelAndClose(c.PgConn(), ended) })
 	select {
-	case <-closed:
+	case <-closing.Done():
 		conn.Release()
 	case <-time.After(grace):
 		conn.Hijack() // a renewal may need its place in the pool
-		<-closed
+		<-closing.Done()
 		db.config.BeforeClose(c)
 		<-c.PgConn().CleanupDone()
 	}
 }
 
-func (db *database) cancelAndClose(conn *pgconn.PgConn, ended <-chan struct{}) {
+// cancelAndClose sends cancels until the request has ended, but for no longer than cancelTime.
+func (db *database) cancelAndClose(conn *pgconn.PgConn, ended <-chan struct{}) error {
 	lingering, leave := context.WithCancel(context.Background())
 	defer leave()
-	ctx, stop := context.WithTimeout(lingering, cancelTime)
+	trying, stop := context.WithTimeout(lingering, cancelTime)
 	defer stop()
-	context.AfterFunc(ctx, func() {
+	context.AfterFunc(trying, func() {
 		conn.Conn().Close() // ends the request
-		await(db.open, lingering.Done(), lingerTime)
+		forget := context.AfterFunc(db.open, leave)
+		defer forget()
+		task.Sleep(lingering, lingerTime)
 		leave()
 	})
-	for pause := 100 * time.Millisecond; ctx.Err() == nil; pause *= 2 {
+	for pause := 100 * time.Millisecond; trying.Err() == nil; pause *= 2 {
 		_ = conn.CancelRequest(withHookArgs(lingering, hookArgs{})) // it dials; only the reply proves that it has worked
-		if await(ctx, ended, pause) {
-			break
+		select {
+		case <-ended:
+			return conn.Close(trying)
+		case <-time.After(pause):
+		case <-trying.Done():
 		}
 	}
 	<-ended
-	_ = conn.Close(ctx)
-}
-
-// await reports whether done is closed before d has passed and before ctx ends.
-func await(ctx context.Context, done <-chan struct{}, d time.Duration) bool {
-	select {
-	case <-done:
-		return true
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return false
+	return conn.Close(trying)
 }

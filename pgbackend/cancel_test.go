@@ -123,7 +123,13 @@ func TestCancelsAreBounded(t *testing.T) {
 			if time.Sleep(grace + 1); db.hosts[0].conns() != tt.conns {
 				t.Errorf("%s: the pool has %d connections, want %d", name, db.hosts[0].conns(), tt.conns)
 			}
-			if closed := await(t.Context(), pgConn.CleanupDone(), cancelTime); closed != (tt.conns == 0) {
+			closed := false
+			select {
+			case <-pgConn.CleanupDone():
+				closed = true
+			case <-time.After(cancelTime):
+			}
+			if closed != (tt.conns == 0) {
 				t.Errorf("%s: the connection is closed: %v", name, closed)
 			}
 			if got := server.dials.Load() - 1; got != tt.cancels {

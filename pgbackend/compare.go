@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A former primary that runs on, or boots again, does not know that it has been replaced. So while a Client is in use, it
@@ -48,18 +49,13 @@ func (db *database) beginComparison(since time.Time) {
 
 // awaitComparison waits for answers to questions that were sent since then. It leaves a renewal half of its time.
 func (db *database) awaitComparison(ctx context.Context, since time.Time) {
-	began, patience := time.Now(), compareTimeout
+	patience := compareTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		patience = min(patience, deadline.Sub(began)/2)
+		patience = min(patience, time.Until(deadline)/2)
 	}
+	until := time.Now().Add(patience)
 	for _, s := range db.others() {
-		for {
-			last, next := s.ask(since)
-			if !last.sent.Before(since) || last.silent && time.Since(last.sent) < 2*db.maxAge() ||
-				!await(ctx, next.done, min(patience-time.Since(began), compareTimeout-time.Since(next.sent))) {
-				break
-			}
-		}
+		s.awaitAnswer(ctx, since, until)
 	}
 }
 
@@ -98,7 +94,7 @@ type scout struct {
 
 type question struct {
 	sent   time.Time
-	done   chan struct{}
+	call   *task.Call[struct{}]
 	server        // the answer
 	hider  *hider // takes its place if the host has refused to tell
 	silent bool   // there was none, and not even a refusal in time
@@ -118,11 +114,28 @@ func newScout(h *host) (s *scout, err error) {
 func (s *scout) ask(since time.Time) (last, next question) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.last.sent.Before(since) && s.next.done == nil {
-		s.next = question{sent: time.Now(), done: make(chan struct{})}
-		go s.run(s.next)
+	if s.last.sent.Before(since) && s.next.call == nil {
+		sent := time.Now()
+		s.next = question{sent: sent, call: task.Start(func() (struct{}, error) { s.run(question{sent: sent}); return struct{}{}, nil })}
 	}
 	return s.last, s.next
+}
+
+// awaitAnswer waits for the answer to a question that was sent since then. An older one may have to end first.
+func (s *scout) awaitAnswer(ctx context.Context, since, until time.Time) {
+	for {
+		last, next := s.ask(since)
+		knownSilent := last.silent && time.Since(last.sent) < 2*s.db.maxAge()
+		if !last.sent.Before(since) || knownSilent {
+			return
+		}
+		waiting, cancel := context.WithTimeout(ctx, min(time.Until(until), compareTimeout-time.Since(next.sent)))
+		_, err := next.call.Wait(waiting)
+		cancel()
+		if err != nil {
+			return
+		}
+	}
 }
 
 // passOver counts a login that was refused, or is still hanging, as a question. Otherwise a request would wait twice.
@@ -135,7 +148,6 @@ func (s *scout) passOver(sent time.Time) {
 }
 
 func (s *scout) run(q question) {
-	defer close(q.done)
 	ctx, cancel := context.WithTimeout(s.db.open, s.db.config.ConnConfig.ConnectTimeout)
 	defer cancel()
 	var err error

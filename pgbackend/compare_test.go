@@ -35,8 +35,8 @@ func dialingDriver(t testing.TB, url string, dial func(context.Context, string, 
 // dateAnswers makes it look as if the driver had asked its other hosts at this time.
 func dateAnswers(b *backend, sent time.Time) {
 	for _, s := range b.db.others() {
-		if _, next := s.ask(time.Time{}); next.done != nil {
-			<-next.done
+		if _, next := s.ask(time.Time{}); next.call != nil {
+			<-next.call.Done()
 		}
 		s.mu.Lock()
 		s.last.sent = sent
@@ -158,7 +158,7 @@ func TestSilentHostIsAwaitedOnce(t *testing.T) {
 	eventually(t, "an idle Client asks again", func() bool { _, next := idle.ask(time.Time{}); return next.sent.After(rested) })
 
 	b = driverFor(t, s.via(silent.Addr(), s.server.Addr()))
-	if _, next := b.db.hosts[0].scout.ask(time.Time{}); next.done != nil {
+	if _, next := b.db.hosts[0].scout.ask(time.Time{}); next.call != nil {
 		t.Error("the Client has waited for the first host twice")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/lib/optional"
 )
 
@@ -19,10 +20,11 @@ type backend struct {
 	loginHook        bool // the program supplies the credentials of each connection
 	allowPublication bool
 
-	nextSweep atomic.Int64  // in seconds since 1970
-	sweeping  sync.Mutex    // held by the goroutine of sweepSoon
-	closing   chan struct{} // closed by endSweeps
-	closeOnce sync.Once
+	nextSweep  atomic.Int64    // in seconds since 1970
+	sweeping   sync.Mutex      // held by the goroutine of sweepSoon
+	closing    context.Context // ends when Close begins
+	beginClose context.CancelFunc
+	closeOnce  sync.Once
 
 	polls pollLimit
 }
@@ -69,16 +71,10 @@ func (b *backend) OnWarning(warn func(error)) { b.warn = warn }
 func (b *backend) String() string { return b.db.addresses }
 
 func (b *backend) Close(ctx context.Context) error {
-	closed := make(chan struct{})
-	go func() {
-		defer close(closed)
+	_, err := task.Await(ctx, func() (struct{}, error) {
 		b.closeOnce.Do(func() { b.endSweeps(ctx) })
 		b.db.close()
-	}()
-	select {
-	case <-closed:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+		return struct{}{}, nil
+	})
+	return err
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/multitracer"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A host is one server of the URL. Each has its own pool, so that a silent one cannot occupy the places of the others.
@@ -83,7 +85,7 @@ func (h *host) acquire(ctx context.Context, req request, freshSince time.Time) (
 		if !req.isPaced() {
 			req = req.paced()
 		}
-		await(ctx, nil, poll)
+		task.Sleep(ctx, poll)
 	}
 }
 

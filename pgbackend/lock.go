@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A lock is held while its row exists and has not expired. Statements read the time with clock_timestamp(), since
@@ -151,9 +152,7 @@ func (l *lock) Renew(ctx context.Context) error {
 		if !errors.Is(err, errRowLocked) || pause > time.Second {
 			return err
 		}
-		select {
-		case <-time.After(pause + rand.N(pause/2)):
-		case <-ctx.Done():
+		if !task.Sleep(ctx, pause+rand.N(pause/2)) {
 			return err
 		}
 	}

@@ -2,6 +2,7 @@ package pgbackend
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -106,8 +107,7 @@ func newBackend(config *pgxpool.Config, o settings) (_ *backend, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return &backend{
-		db: db, prefix: []byte(o.Prefix), warn: func(error) {}, closing: make(chan struct{}),
-		loginHook: o.loginHook, allowPublication: o.AllowPublication,
-	}, nil
+	b := &backend{db: db, prefix: []byte(o.Prefix), warn: func(error) {}, loginHook: o.loginHook, allowPublication: o.AllowPublication}
+	b.closing, b.beginClose = context.WithCancel(db.open)
+	return b, nil
 }

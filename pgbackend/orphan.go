@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // sweepSQL deletes a batch of the expired locks and marks of all prefixes, and lets buckets forget the owners that were
@@ -54,7 +56,7 @@ func (b *backend) sweepSoon() {
 	}
 	go func() {
 		defer b.sweeping.Unlock()
-		await(b.db.open, b.closing, time.Second)
+		task.Sleep(b.closing, time.Second)
 		for b.sweepIfDue(b.db.open) {
 		}
 	}()
@@ -62,7 +64,7 @@ func (b *backend) sweepSoon() {
 
 // endSweeps lets a pending sweep run now, and interrupts it after a second, or half the time that ctx has left.
 func (b *backend) endSweeps(ctx context.Context) {
-	close(b.closing)
+	b.beginClose()
 	patience := time.Second
 	if end, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(end)/2)

@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"example.com/distlock/internal/lib/core/task"
 )
 
 // A slowServer knows only logins, pings and cancels, so that their timeouts can pass in virtual time.
@@ -44,7 +46,7 @@ func (s *slowServer) database(t *testing.T) *database {
 		}
 		dial := s.dials.Add(1)
 		if s.refuses.Load() {
-			await(ctx, nil, s.refusal)
+			task.Sleep(ctx, s.refusal)
 			return nil, net.ErrClosed
 		}
 		client, server := net.Pipe()
@@ -76,7 +78,7 @@ func (s *slowServer) serve(ctx context.Context, conn net.Conn, dial int32) {
 		case *pgproto3.Query:
 			client.Send(new(pgproto3.EmptyQueryResponse))
 		case *pgproto3.CancelRequest:
-			await(ctx, nil, s.cancel)
+			task.Sleep(ctx, s.cancel)
 			return
 		default:
 			return
