@@ -73,7 +73,7 @@ func (db *database) checkTakeover(ctx context.Context, started int64, expired ti
 // checkRelated refuses hosts that accept writes, but have never been standbys of each other.
 func (db *database) checkRelated(primary server) error {
 	for _, s := range db.others() {
-		if other, _ := s.ask(time.Time{}); other.Timeline != 0 && other.Identifier != primary.Identifier {
+		if other := s.lastAnswer(); other.Timeline != 0 && other.Identifier != primary.Identifier {
 			return &driver.PermanentError{Err: fmt.Errorf("%s: the hosts are separate servers, so each could grant the same lock; list only one primary "+
 				"and its standbys; to keep the present locks, keep the first host that accepts writes", db.addresses)}
 		}
@@ -88,16 +88,17 @@ type scout struct {
 	address string
 	pool    *pgxpool.Pool
 
-	mu         sync.Mutex
-	last, next question // next is zero unless one is running
+	questions task.Shared[struct{}] // each ends by recording its answer
+
+	mu   sync.Mutex
+	last answer // to a question, or from passOver
 }
 
-type question struct {
-	sent   time.Time
-	call   *task.Call[struct{}]
-	server        // the answer
-	hider  *hider // takes its place if the host has refused to tell
-	silent bool   // there was none, and not even a refusal in time
+type answer struct {
+	sent   time.Time // of its question
+	server           // zero if the host has not told
+	hider  *hider    // takes its place if the host has refused to tell
+	silent bool      // there was no reply, and not even a refusal in time
 }
 
 func newScout(h *host) (s *scout, err error) {
@@ -110,27 +111,33 @@ func newScout(h *host) (s *scout, err error) {
 	return s, err
 }
 
-// ask returns the last question that has ended. If that was sent before since, it also returns one that is running.
-func (s *scout) ask(since time.Time) (last, next question) {
+func (s *scout) lastAnswer() answer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.last.sent.Before(since) && s.next.call == nil {
-		sent := time.Now()
-		s.next = question{sent: sent, call: task.Start(func() (struct{}, error) { s.run(question{sent: sent}); return struct{}{}, nil })}
-	}
-	return s.last, s.next
+	return s.last
 }
 
-// awaitAnswer waits for the answer to a question that was sent since then. An older one may have to end first.
+// ask returns nil if the last answer is to a question that was sent since then. Otherwise it returns the running question,
+// which may be an older one.
+func (s *scout) ask(since time.Time) *task.Attempt[struct{}] {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.last.sent.Before(since) {
+		return nil
+	}
+	return s.questions.Join(s.db.open, s.run)
+}
+
+// awaitAnswer waits for the answer to a question that was sent since then, unless the host is known to be silent.
 func (s *scout) awaitAnswer(ctx context.Context, since, until time.Time) {
 	for {
-		last, next := s.ask(since)
-		knownSilent := last.silent && time.Since(last.sent) < 2*s.db.maxAge()
-		if !last.sent.Before(since) || knownSilent {
+		question := s.ask(since)
+		if question == nil || s.isSilent() {
 			return
 		}
-		waiting, cancel := context.WithTimeout(ctx, min(time.Until(until), compareTimeout-time.Since(next.sent)))
-		_, err := next.call.Wait(waiting)
+		patience := min(time.Until(until), compareTimeout-time.Since(question.Began))
+		waiting, cancel := context.WithTimeout(ctx, patience)
+		_, err := question.Wait(waiting)
 		cancel()
 		if err != nil {
 			return
@@ -138,42 +145,65 @@ func (s *scout) awaitAnswer(ctx context.Context, since, until time.Time) {
 	}
 }
 
+func (s *scout) isSilent() bool {
+	last := s.lastAnswer()
+	return last.silent && time.Since(last.sent) < 2*s.db.maxAge()
+}
+
 // passOver counts a login that was refused, or is still hanging, as a question. Otherwise a request would wait twice.
 func (s *scout) passOver(sent time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.last.sent.Before(sent) {
-		s.record(question{sent: sent, silent: time.Since(sent) >= compareTimeout})
+		s.record(answer{sent: sent, silent: time.Since(sent) >= compareTimeout})
 	}
 }
 
-func (s *scout) run(q question) {
-	ctx, cancel := context.WithTimeout(s.db.open, s.db.config.ConnConfig.ConnectTimeout)
-	defer cancel()
-	var err error
-	idle := s.pool.Stat().IdleConns() > 0
-	if q.server, err = s.query(ctx); err != nil && idle { // the connection may be from before a restart
-		q.server, err = s.query(ctx)
-	}
-	if refusal := refusalIn(err); refusal != nil {
-		q.hider, err = s.queryHider(ctx, refusal)
-	}
-	q.silent = err != nil && time.Since(q.sent) >= compareTimeout
-	s.db.timelines.meet(q.server)
-	if q.Timeline != 0 && s.db.timelines.current() == nil {
+// run sends one question. It returns no error, since a failure is an answer too.
+func (s *scout) run() (struct{}, error) {
+	a := s.fetch()
+	s.db.timelines.meet(a.server)
+	mayGetRequests := a.Timeline != 0 && s.db.timelines.current() == nil
+	if mayGetRequests {
 		s.pool.Reset()
 	}
-
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.next = question{}
-	s.record(q)
+	s.record(a)
+	return struct{}{}, nil
+}
+
+func (s *scout) fetch() answer {
+	a := answer{sent: time.Now()}
+	ctx, cancel := context.WithTimeout(s.db.open, s.db.config.ConnConfig.ConnectTimeout)
+	defer cancel()
+	hadConn := s.pool.Stat().IdleConns() > 0
+	var err error
+	a.server, err = s.query(ctx)
+	if err != nil && hadConn { // it may be from before a restart
+		a.server, err = s.query(ctx)
+	}
+	if refusal := refusalIn(err); refusal != nil {
+		a.hider, err = s.queryHider(ctx, refusal)
+	}
+	a.silent = err != nil && time.Since(a.sent) >= compareTimeout
+	return a
 }
 
 // record keeps asking a silent host, even for an idle Client. Otherwise each of its calls would wait, and short ones fail.
-func (s *scout) record(q question) {
-	if s.last = q; q.silent {
-		time.AfterFunc(s.db.maxAge()-time.Since(q.sent), func() { s.ask(time.Now().Add(-s.db.maxAge() / 2)) })
+// The caller holds s.mu.
+func (s *scout) record(a answer) {
+	s.last = a
+	if a.silent {
+		time.AfterFunc(s.db.maxAge()-time.Since(a.sent), s.askAgain)
+	}
+}
+
+func (s *scout) askAgain() {
+	since := time.Now().Add(-s.db.maxAge() / 2)
+	if question := s.ask(since); question != nil && question.Began.Before(since) {
+		<-question.Done() // it may be the one that has set the timer
+		s.ask(since)
 	}
 }
 

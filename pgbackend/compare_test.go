@@ -35,9 +35,7 @@ func dialingDriver(t testing.TB, url string, dial func(context.Context, string, 
 // dateAnswers makes it look as if the driver had asked its other hosts at this time.
 func dateAnswers(b *backend, sent time.Time) {
 	for _, s := range b.db.others() {
-		if _, next := s.ask(time.Time{}); next.call != nil {
-			<-next.call.Done()
-		}
+		<-s.questions.Join(context.Background(), func() (struct{}, error) { return struct{}{}, nil }).Done() // a running one
 		s.mu.Lock()
 		s.last.sent = sent
 		s.mu.Unlock()
@@ -149,16 +147,18 @@ func TestSilentHostIsAwaitedOnce(t *testing.T) {
 	scout := b.db.hosts[1].scout
 	dateAnswers(b, time.Now().Add(-15*time.Second))
 	s.take(b, "x")
-	if last, next := scout.ask(time.Time{}); !last.silent || time.Since(next.sent) >= compareTimeout {
-		t.Errorf("the grant has waited for the question of %v ago; the last one was %+v", time.Since(next.sent), last)
+	granted := time.Now()
+	if last, next := scout.lastAnswer(), scout.ask(granted); !last.silent || !next.Began.Before(granted) || time.Since(next.Began) >= compareTimeout {
+		t.Errorf("the grant has waited for the question of %v ago, or has sent none; the last one was %+v", time.Since(next.Began), last)
 	}
 
 	idle := driverFor(t, s.via(s.server.Addr(), silent.Addr())+"&quarantine=1s&connect_timeout=1").db.hosts[1].scout
 	rested := time.Now()
-	eventually(t, "an idle Client asks again", func() bool { _, next := idle.ask(time.Time{}); return next.sent.After(rested) })
+	eventually(t, "an idle Client asks again", func() bool { return idle.lastAnswer().sent.After(rested) })
 
 	b = driverFor(t, s.via(silent.Addr(), s.server.Addr()))
-	if _, next := b.db.hosts[0].scout.ask(time.Time{}); next.call != nil {
+	checked := time.Now()
+	if next := b.db.hosts[0].scout.ask(checked); next.Began.Before(checked) {
 		t.Error("the Client has waited for the first host twice")
 	}
 }

@@ -2,7 +2,6 @@ package pgbackend
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,11 +19,10 @@ type backend struct {
 	loginHook        bool // the program supplies the credentials of each connection
 	allowPublication bool
 
-	nextSweep  atomic.Int64    // in seconds since 1970
-	sweeping   sync.Mutex      // held by the goroutine of sweepSoon
-	closing    context.Context // ends when Close begins
+	nextSweep  atomic.Int64          // in seconds since 1970
+	sweeps     task.Shared[struct{}] // those in the background
+	closing    context.Context       // ends when Close begins
 	beginClose context.CancelFunc
-	closeOnce  sync.Once
 
 	polls pollLimit
 }
@@ -72,7 +70,7 @@ func (b *backend) String() string { return b.db.addresses }
 
 func (b *backend) Close(ctx context.Context) error {
 	_, err := task.Await(ctx, func() (struct{}, error) {
-		b.closeOnce.Do(func() { b.endSweeps(ctx) })
+		b.endSweeps(ctx)
 		b.db.close()
 		return struct{}{}, nil
 	})

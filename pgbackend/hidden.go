@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -82,8 +81,7 @@ func (db *database) checkHiders(started int64) error {
 		return nil
 	}
 	for _, s := range db.others() {
-		last, _ := s.ask(time.Time{})
-		if h := last.hider; h != nil && !h.ReadOnly && h.Started != started {
+		if h := s.lastAnswer().hider; h != nil && !h.ReadOnly && h.Started != started {
 			return &driver.PermanentError{Err: fmt.Errorf("%s: two hosts accept writes, and the Client cannot tell which is the former primary, since %s %w",
 				db.addresses, s.address, h.explain())}
 		}

@@ -31,7 +31,11 @@ const sweepSQL = `
 // grants lead to it. So a client that only lives for one job does its share, and an idle one sends nothing.
 func (b *backend) sweepIfDue(ctx context.Context) (rowsLeft bool) {
 	now, due := time.Now().Unix(), b.nextSweep.Load()
-	if now < due || !b.nextSweep.CompareAndSwap(due, now+60) {
+	if now < due {
+		return false
+	}
+	claimed := b.nextSweep.CompareAndSwap(due, now+60)
+	if !claimed {
 		return false
 	}
 	brief, cancel := context.WithTimeout(ctx, 2*time.Second) // Unlock may be waiting
@@ -51,15 +55,18 @@ func (b *backend) sweepIfDue(ctx context.Context) (rowsLeft bool) {
 // The sweep reads the whole table, so it runs in the background. It first waits for a second, or until Close. Otherwise
 // a short job would need a second connection for its next request.
 func (b *backend) sweepSoon() {
-	if time.Now().Unix() < b.nextSweep.Load() || !b.sweeping.TryLock() {
-		return
+	isDue := time.Now().Unix() >= b.nextSweep.Load()
+	if isDue && b.closing.Err() == nil {
+		b.sweeps.Join(b.closing, b.sweepAll)
 	}
-	go func() {
-		defer b.sweeping.Unlock()
-		task.Sleep(b.closing, time.Second)
-		for b.sweepIfDue(b.db.open) {
-		}
-	}()
+}
+
+func (b *backend) sweepAll() (struct{}, error) {
+	task.Sleep(b.closing, time.Second)
+	for rowsLeft := true; rowsLeft; {
+		rowsLeft = b.sweepIfDue(b.db.open)
+	}
+	return struct{}{}, nil
 }
 
 // endSweeps lets a pending sweep run now, and interrupts it after a second, or half the time that ctx has left.
@@ -69,6 +76,8 @@ func (b *backend) endSweeps(ctx context.Context) {
 	if end, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(end)/2)
 	}
-	defer time.AfterFunc(patience, b.db.stop).Stop()
-	b.sweeping.Lock() // for good, so that a late grant starts none
+	interrupt := time.AfterFunc(patience, b.db.stop)
+	defer interrupt.Stop()
+	noSweep := func() (struct{}, error) { return struct{}{}, nil }
+	<-b.sweeps.Join(ctx, noSweep).Done()
 }
