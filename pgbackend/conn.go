@@ -35,7 +35,7 @@ type database struct {
 
 	toRenewals, toCalls chan *pgxpool.Conn // see release
 
-	searching sync.Mutex // held by search and retire
+	searching sync.Mutex // see trySearch
 
 	wasReady atomic.Bool // Check has found the tables
 

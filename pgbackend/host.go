@@ -22,7 +22,8 @@ import (
 //
 // A login costs the server a process, even if the client gives up. So while the pool is empty, and after a login has failed,
 // calls log in one at a time. A failure is followed by a random pause. A renewal's first login waits for neither, since its
-// locks may not have the time.
+// locks may not have the time. This is no task.Shared: the pool runs the logins, often several at once, and each connection
+// serves only one caller.
 type host struct {
 	db      *database
 	address string
