@@ -12,10 +12,4 @@
 //
 // The backend has exclusive locks, tokens, marks, Inspect and lists. It has no shared locks. Waiters poll, and are served
 // in about their order.
-//
-// # For authors of drivers
-//
-// Apart from its quarantine, the package uses only distlock's public API, so you can copy its shape. Read url.go and
-// driver.go first, and then lock.go. These are the required part. wait.go, mark.go, inspect.go and list.go each add an
-// optional interface. The other files deal with connections, failovers, set-up and errors.
 package pgbackend
