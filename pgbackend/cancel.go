@@ -93,7 +93,7 @@ func (db *database) cancelAndClose(conn *pgconn.PgConn, ended <-chan struct{}) e
 		leave()
 	})
 	for pause := 100 * time.Millisecond; trying.Err() == nil; pause *= 2 {
-		_ = conn.CancelRequest(withHookArgs(lingering, hookArgs{})) // it dials; only the reply proves that it has worked
+		_ = conn.CancelRequest(withHookArgs(lingering, new(hookArgs))) // it dials; only the reply proves that it has worked
 		select {
 		case <-ended:
 			return conn.Close(trying)

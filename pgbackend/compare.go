@@ -224,5 +224,5 @@ func (s *scout) scan(ctx context.Context, sql string, into ...any) error {
 	batch := new(pgx.Batch)
 	batch.Queue(readCommitted) // a standby refuses a default of serializable
 	batch.Queue(sql).QueryRow(func(r pgx.Row) error { return r.Scan(into...) })
-	return s.pool.SendBatch(withHookArgs(ctx, hookArgs{}), batch).Close() // it may dial
+	return s.pool.SendBatch(withHookArgs(ctx, new(hookArgs)), batch).Close() // it may dial
 }

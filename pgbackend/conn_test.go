@@ -121,7 +121,7 @@ func TestErrorAfterAnUnconfirmedCommit(t *testing.T) {
 		n.Routine = n.Message
 		onNotice(conn, n)
 	}
-	conn, err := pgx.ConnectConfig(withHookArgs(ctx, hookArgs{}), config) // or it would get the deadline of a cancel
+	conn, err := pgx.ConnectConfig(withHookArgs(ctx, new(hookArgs)), config) // or it would get the deadline of a cancel
 	must(t, err)
 	defer conn.Close(ctx)
 

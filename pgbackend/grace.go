@@ -38,7 +38,7 @@ func graceFor(req request, conn *pgconn.PgConn) time.Duration {
 // withGrace returns the context for that step. pgx hands it to the graceHandler when it ends.
 func withGrace(ctx context.Context, req request, conn *pgconn.PgConn) context.Context {
 	if d := graceFor(req, conn); d != grace {
-		return withHookArgs(ctx, hookArgs{grace: d})
+		return withHookArgs(ctx, &hookArgs{grace: d})
 	}
 	return ctx
 }

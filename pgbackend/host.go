@@ -73,7 +73,7 @@ func (h *host) hasIdleConn() bool { return h.pool.Stat().IdleConns() > 0 }
 func (h *host) acquire(ctx context.Context, req request, freshSince time.Time) (*pgxpool.Conn, error) {
 	for poll := 20 * time.Millisecond; ; poll = min(2*poll, minPause) {
 		// The pool decides whether to ping or to log in, and then calls checkIdle or beforeConnect.
-		conn, err := h.pool.Acquire(withHookArgs(ctx, hookArgs{request: req, freshSince: freshSince}))
+		conn, err := h.pool.Acquire(withHookArgs(ctx, &hookArgs{request: req, freshSince: freshSince}))
 		if err == nil {
 			return conn, nil
 		}
@@ -93,31 +93,40 @@ func (h *host) acquire(ctx context.Context, req request, freshSince time.Time) (
 // checkIdle is the pool's ShouldPing. It sends the ping itself, so that closing the database can end it. It returns true
 // only for a closed connection, which the pool then drops.
 func (h *host) checkIdle(ctx context.Context, p pgxpool.ShouldPingParams) bool {
-	db, conn, args := h.db, p.Conn.PgConn(), hookArgsOf(ctx)
-	stale := p.IdleDuration > time.Second // as in pgx
-	due := stale && !db.pooler.sparesPing(args.request, conn, p.IdleDuration)
-	if db.config.ShouldPing != nil {
-		due = db.config.ShouldPing(ctx, p)
+	if h.needsPing(ctx, p) {
+		h.ping(p, hookArgsOf(ctx).freshSince)
 	}
-	if !due {
-		return conn.IsClosed() // a hook may have closed it
-	}
+	return p.Conn.IsClosed() // a hook may have closed it too
+}
 
+func isStale(p pgxpool.ShouldPingParams) bool { return p.IdleDuration > time.Second } // as in pgx
+
+func (h *host) needsPing(ctx context.Context, p pgxpool.ShouldPingParams) bool {
+	// sparesPing goes first even with a hook, since it notices a connection that the pooler has closed.
+	due := isStale(p) && !h.db.pooler.sparesPing(hookArgsOf(ctx).request, p.Conn.PgConn(), p.IdleDuration)
+	if hook := h.db.config.ShouldPing; hook != nil {
+		return hook(ctx, p)
+	}
+	return due
+}
+
+// ping closes an idle connection unless it answers.
+func (h *host) ping(p pgxpool.ShouldPingParams, freshSince time.Time) {
+	db, conn := h.db, p.Conn.PgConn()
 	pings := h.pings.Add(1)
 	defer h.pings.Add(-1)
 	timeout := defaultTimeout
 	if pings > db.config.MaxConns-2 { // a login and a renewal may need the last two places
 		timeout = grace / 4
 	}
-	ping, cancel := context.WithTimeout(db.open, cmp.Or(db.config.PingTimeout, timeout))
+	ctx, cancel := context.WithTimeout(db.open, cmp.Or(db.config.PingTimeout, timeout))
 	defer cancel()
 
-	// If one connection has died, so have the others of its age, and each would cost another head start.
-	presumedDead := stale && pings > 1 && stateOf(conn).loggedIn.Before(args.freshSince)
-	if presumedDead || conn.Ping(ping) != nil {
-		_ = conn.Close(ping) // an error reply leaves it open
+	// If one connection has died, the others of its age probably have too, and each would cost another head start.
+	presumedDead := isStale(p) && pings > 1 && stateOf(conn).loggedIn.Before(freshSince)
+	if presumedDead || conn.Ping(ctx) != nil {
+		_ = conn.Close(ctx) // an error reply leaves it open
 	}
-	return conn.IsClosed()
 }
 
 var errPaused = errors.New("no login may begin now")

@@ -42,13 +42,15 @@ type hookArgs struct {
 type hookArgsKey struct{}
 
 // withHookArgs returns the context for one call of pgx. A call that may dial needs it even if args is empty: see isOwnDial.
-func withHookArgs(ctx context.Context, args hookArgs) context.Context {
+func withHookArgs(ctx context.Context, args *hookArgs) context.Context {
 	return context.WithValue(ctx, hookArgsKey{}, args)
 }
 
-func hookArgsOf(ctx context.Context) hookArgs {
-	args, _ := ctx.Value(hookArgsKey{}).(hookArgs)
-	return args
+func hookArgsOf(ctx context.Context) *hookArgs {
+	if args, ok := ctx.Value(hookArgsKey{}).(*hookArgs); ok {
+		return args
+	}
+	return new(hookArgs)
 }
 
 // isOwnDial reports whether the driver has asked for a dial. pgx also dials by itself, with a new context, to cancel the
