@@ -11,8 +11,7 @@ import (
 	"example.com/distlock/internal/lib/serverurl"
 )
 
-// Package pgbackend is the example for other people's drivers, which cannot use package admin. So the command itself
-// does that work for PostgreSQL.
+// For PostgreSQL, the command itself does the work of package admin, so that programs do not link it.
 
 func isPostgres(u *serverurl.URL) bool {
 	return u.Scheme.Name == "postgres" || u.Scheme.Name == "postgresql"
