@@ -7,16 +7,16 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/attempt"
-	"example.com/distlock/internal/lib/core/cleanup"
-	"example.com/distlock/internal/lib/core/clock"
-	"example.com/distlock/internal/lib/core/lease"
-	"example.com/distlock/internal/lib/core/notify"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/core/queue"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/core/throttle"
-	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/core/attempt"
+	"example.com/distlock/internal/core/cleanup"
+	"example.com/distlock/internal/core/clock"
+	"example.com/distlock/internal/core/lease"
+	"example.com/distlock/internal/core/notify"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/core/queue"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/core/throttle"
+	"example.com/distlock/internal/optional"
 )
 
 // Client acquires locks on one server or cluster. [Open] returns one, and so does the New

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/lease"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/lease"
+	"example.com/distlock/internal/core/task"
 )
 
 // Detach turns a lock into a hold, which outlives its Client and its process. The server keeps a hold until its fixed

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/lease"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/core/lease"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/share"
 )
 
 // Info describes a lock at the server. If the lock is shared, "the holder" is the one with the

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"example.com/distlock/internal/lib/core/clock"
-	"example.com/distlock/internal/lib/core/lease"
+	"example.com/distlock/internal/core/clock"
+	"example.com/distlock/internal/core/lease"
 )
 
 // A loss is how a holder has lost its lock. It ends the handles at once. Later, cleanUp passes the turn in the local

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // Open returns a Client for the servers that a URL names. Import the backends that the program

@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"example.com/distlock/internal/lib/core/clock"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/clock"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/core/task"
 )
 
 // This file decides what a call does while its server is in quarantine, and grants no locks. Lock waits with its turn in

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/optional"
 )
 
 // Repeat and Lead run in every replica, so an error that ends them stops the work for good. This file lets them

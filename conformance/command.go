@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/serverurl"
 )
 
 // This file runs the cases without go test, for the distlock command.

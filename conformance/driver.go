@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/optional"
 )
 
 // A markReader is a lock of a built-in driver, through which Repeat reads a job's record.

@@ -11,7 +11,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/exclusion"
-	"example.com/distlock/internal/lib/repeat"
+	"example.com/distlock/internal/repeat"
 )
 
 func once() []Case {

@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/optional"
 )
 
 // A driver may take another path for several locks than for one: a batch, a pipeline, a shared

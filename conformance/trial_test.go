@@ -12,9 +12,9 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/memserver"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // fakeStall stalls for longer than the case tolerates.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/optional"
 )
 
 func ttl() []Case {

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // RunURL runs the cases as subtests on the servers that a URL names. [distlock.Open] describes the

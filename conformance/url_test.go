@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/serverurl"
 	_ "example.com/distlock/membackend"
 )
 

@@ -11,9 +11,9 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/harness/faultproxy"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // A urlHarness is the Harness of a URL with a scope.

@@ -13,10 +13,10 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/core/quarantine"
 	"example.com/distlock/internal/harness/headroom"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // A urlRun is one run of the suite on the servers of a URL.

@@ -11,7 +11,7 @@ import (
 
 	"example.com/distlock/etcdbackend/internal/conn"
 	"example.com/distlock/etcdbackend/internal/tools"
-	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/admin"
 )
 
 var (

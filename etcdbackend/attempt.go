@@ -13,8 +13,8 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/share"
 )
 
 // An attempt is what a lock knows about its key at the server.

@@ -15,10 +15,10 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/optional"
-	"example.com/distlock/internal/lib/rollback"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/optional"
+	"example.com/distlock/internal/rollback"
+	"example.com/distlock/internal/serverurl"
 )
 
 // backend is the driver for one etcd cluster.

@@ -24,7 +24,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
-	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/internal/pathname"
 	"example.com/distlock/internal/test/backendtest"
 )
 

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 )
 
 // distantRig returns a rig that has seen a slow reply.

@@ -14,8 +14,8 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
-	corelease "example.com/distlock/internal/lib/core/lease"
-	"example.com/distlock/internal/lib/optional"
+	corelease "example.com/distlock/internal/core/lease"
+	"example.com/distlock/internal/optional"
 )
 
 // A hold is a holder's key that has moved from its session to a lease of its own. A put keeps the key's create

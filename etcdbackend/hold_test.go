@@ -15,8 +15,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	corelease "example.com/distlock/internal/core/lease"
 	"example.com/distlock/internal/harness/testbed"
-	corelease "example.com/distlock/internal/lib/core/lease"
 	"example.com/distlock/internal/test/expect"
 )
 

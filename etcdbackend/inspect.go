@@ -10,8 +10,8 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
-	"example.com/distlock/internal/lib/optional"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/optional"
+	"example.com/distlock/internal/share"
 )
 
 var (

@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/etcdbackend/internal/conn"
-	"example.com/distlock/internal/lib/pathname"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/pathname"
+	"example.com/distlock/internal/share"
 )
 
 // layoutVersion is the value of the version key. Change it if clients with the old layout

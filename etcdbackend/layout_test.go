@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 	"example.com/distlock/internal/test/backendtest"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
-	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/internal/pathname"
 )
 
 var _ driver.Lister = (*backend)(nil)

@@ -9,7 +9,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 )
 
 // The recipe. Each name has a directory, whose keys form a queue in the order of their create revisions.

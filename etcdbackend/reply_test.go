@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 	"example.com/distlock/internal/test/tier"
 )
 

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/test/tier"
 )
 

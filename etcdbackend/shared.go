@@ -13,7 +13,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 )
 
 // A sharedLock is a reader, or a contender for a semaphore. Its key is put and deleted like that

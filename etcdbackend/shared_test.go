@@ -12,7 +12,7 @@ import (
 
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 )
 
 // sharer returns a new attempt for the lock "a".

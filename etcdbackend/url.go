@@ -8,7 +8,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/etcdbackend/internal/conn"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 func init() { serverurl.Register(serverurl.Scheme{Name: "etcd", Port: "2379", Open: openURL}) }

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 )
 
 // The watch notifies the next waiter, however the holder's key was removed.

@@ -3,7 +3,7 @@ package membackend
 import (
 	"context"
 
-	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/admin"
 )
 
 // conformance.RunURL counts the data of distlock's own backends. A driver from distlock.Register needs no such method.

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 // A former primary that runs on, or boots again, does not know that it has been replaced. So while a Client is in use, it

@@ -11,9 +11,9 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/tier"
 )
 

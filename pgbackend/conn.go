@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/core/quarantine"
 )
 
 // A database sends statements. It knows nothing of locks.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/optional"
 )
 
 // backend implements driver.Driver.

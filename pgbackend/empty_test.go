@@ -11,10 +11,10 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/core/task"
 )
 
 // With longQuarantine in its URL, a Client takes every server of the tests for a young one.

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/core/quarantine"
 )
 
 // Without the timeline, a Client can notice neither a promotion nor a former primary. So it refuses a server that hides

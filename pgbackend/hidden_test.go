@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/tier"
 )
 

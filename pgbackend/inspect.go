@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/optional"
 )
 
 var _ optional.BatchReader = (*backend)(nil)

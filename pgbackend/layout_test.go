@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/test/backendtest"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 // A lock is held while its row exists and has not expired. Statements read the time with clock_timestamp(), since

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/core/quarantine"
 )
 
 // Options configure New. The zero value and nil mean the defaults.

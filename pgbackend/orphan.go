@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 // sweepSQL deletes a batch of the expired locks and marks of all prefixes, and lets buckets forget the owners that were

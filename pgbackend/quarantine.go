@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/core/quarantine"
 )
 
 // A promoted standby may lack locks whose holders are still working, so it grants none until those have stopped. Each

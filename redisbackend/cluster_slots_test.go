@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"example.com/distlock/internal/lib/redistools"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/redistools"
+	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/tier"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/core/throttle"
+	"example.com/distlock/internal/core/throttle"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/tier"
 )

@@ -12,7 +12,7 @@ import (
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"

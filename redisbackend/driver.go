@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/core/throttle"
-	"example.com/distlock/internal/lib/optional"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/core/throttle"
+	"example.com/distlock/internal/optional"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/redisbackend/internal/conn"
 )
 

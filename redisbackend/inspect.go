@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/optional"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/optional"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
 )
 
 // Inspect implements driver.Inspector.

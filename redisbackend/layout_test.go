@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 )

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 )
 
 // A ledger records what servers have confirmed to this client, and may lose in a failover: the

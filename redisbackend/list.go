@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
 )
 
 var _ driver.Lister = (*backend)(nil)

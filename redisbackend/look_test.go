@@ -13,10 +13,10 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/core/quarantine"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 )

@@ -16,7 +16,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend/internal/conn"
 )

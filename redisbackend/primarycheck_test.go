@@ -16,8 +16,8 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/serverurl"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/serverurl"
+	"example.com/distlock/internal/share"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 )

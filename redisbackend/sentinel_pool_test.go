@@ -13,7 +13,7 @@ import (
 
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/tier"
 )

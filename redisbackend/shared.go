@@ -8,9 +8,9 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/share"
 )
 
 // A shared lock differs from an exclusive one in its owner, which ends with the limit, and in its

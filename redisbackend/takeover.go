@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/redisconn"
 )
 
 // A quarantine keeps a new primary from granting a lock that is held on the old one. This file covers the

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"example.com/distlock/conformance"
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/internal/test/tier"

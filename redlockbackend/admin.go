@@ -11,8 +11,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redistools"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/redistools"
 	"example.com/distlock/redlockbackend/internal/conn"
 	"example.com/distlock/redlockbackend/internal/tools"
 )

@@ -11,10 +11,10 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/optional"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/optional"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 

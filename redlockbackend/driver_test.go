@@ -14,10 +14,10 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redlockbackend/internal/conn"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/redisconn"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 

@@ -17,11 +17,11 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/duration"
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/duration"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/internal/test/tier"
 )

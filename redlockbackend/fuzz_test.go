@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/replytest"
 	"example.com/distlock/redlockbackend/internal/conn"
 )

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/optional"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/optional"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 

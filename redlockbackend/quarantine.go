@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 

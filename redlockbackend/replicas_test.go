@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/test/redistest"
 )
 

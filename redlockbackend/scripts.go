@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 

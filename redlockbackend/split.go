@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 

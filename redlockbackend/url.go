@@ -10,8 +10,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/serverurl"
 )
 
 func init() {

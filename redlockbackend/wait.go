@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/redisconn"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 

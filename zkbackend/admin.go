@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/zkbackend/internal/conn"
 	"example.com/distlock/zkbackend/internal/tools"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/batch"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 

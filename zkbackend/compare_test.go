@@ -6,7 +6,7 @@ import (
 	"net"
 	"testing"
 
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 // checkFrom runs Check once for each address as the first.

@@ -7,7 +7,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 // The driver must send the credentials on each connection. If they are wrong, Check must

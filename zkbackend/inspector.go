@@ -10,7 +10,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"example.com/distlock/internal/lib/pathname"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/pathname"
+	"example.com/distlock/internal/share"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/internal/pathname"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 

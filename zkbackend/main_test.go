@@ -18,9 +18,9 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/zkbackend/internal/conn"
 )

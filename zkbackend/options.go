@@ -16,7 +16,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 

@@ -15,8 +15,8 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/lease"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/lease"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/tier"
 )

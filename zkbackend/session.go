@@ -11,8 +11,8 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/lease"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/core/lease"
+	"example.com/distlock/internal/share"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 

@@ -17,8 +17,8 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/tier"
 	"example.com/distlock/zkbackend/internal/conn"
 )

@@ -13,8 +13,8 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/share"
 )
 
 // newSharer returns a new attempt for the lock "a".

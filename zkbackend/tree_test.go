@@ -12,7 +12,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/test/expect"
 )
 

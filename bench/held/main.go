@@ -48,7 +48,7 @@ import (
 
 	"example.com/distlock/bench"
 	"example.com/distlock/bench/internal/held"
-	"example.com/distlock/internal/lib/duration"
+	"example.com/distlock/internal/duration"
 )
 
 func main() {

@@ -65,8 +65,8 @@ import (
 	"strings"
 	"time"
 
+	"example.com/distlock/internal/duration"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/duration"
 )
 
 func main() {

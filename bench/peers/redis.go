@@ -18,9 +18,9 @@ import (
 
 	"example.com/distlock"
 	recipes "example.com/distlock/bench/internal/workload"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/core/task"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend"
 	"example.com/distlock/redlockbackend"

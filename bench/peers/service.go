@@ -17,9 +17,9 @@ import (
 	"sync"
 	"time"
 
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/precise"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
 )
 
 // A service has several replicas, each a process with one client. Its calls arrive at random times, whether or not

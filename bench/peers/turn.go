@@ -16,10 +16,10 @@ import (
 	"syscall"
 	"time"
 
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/precise"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
 )
 
 // A turn is the result of one contestant in one round.

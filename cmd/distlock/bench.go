@@ -14,7 +14,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/bench"
-	"example.com/distlock/internal/lib/duration"
+	"example.com/distlock/internal/duration"
 )
 
 const (

@@ -11,10 +11,10 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/cmd/distlock/internal/redisaudit"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/duration"
-	"example.com/distlock/internal/lib/redistools"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/duration"
+	"example.com/distlock/internal/redistools"
+	"example.com/distlock/internal/serverurl"
 )
 
 // exitDangerous means that locks work, but check has warnings.

@@ -8,9 +8,9 @@ import (
 	"regexp"
 
 	_ "example.com/distlock/conformance" // sets admin.RunConformance
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/harness/headroom"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // A warning with conformanceTopic means that the suite is incomplete. It says nothing against the server.

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/internal/test/backendtest"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/internal/test/tier"

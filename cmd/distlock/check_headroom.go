@@ -7,10 +7,10 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/harness/headroom"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/serverurl"
 )
 
 func init() { headroom.Ask = askHeadroom }

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/optional"
 )
 
 // A postgresAudit judges a PostgreSQL server. Its queries need no rights.

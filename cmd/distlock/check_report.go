@@ -11,8 +11,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/serverurl"
 )
 
 // A checkReport is the result of distlock check. Its verdict follows from its findings.

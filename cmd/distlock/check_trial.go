@@ -9,9 +9,9 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/redisnode"
 )
 
 // A trial makes real calls, to find out what the user may do and how long it takes.

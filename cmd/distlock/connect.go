@@ -15,7 +15,7 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/driver"
 	_ "example.com/distlock/etcdbackend"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 	_ "example.com/distlock/membackend"
 	_ "example.com/distlock/pgbackend"
 	_ "example.com/distlock/redisbackend"

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 const forgetHelp = `usage: distlock forget [flags] name

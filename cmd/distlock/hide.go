@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unsafe"
 
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // hidePasswords takes the passwords of -server out of the process list, which all users can read. That

@@ -10,9 +10,9 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/jobrecord"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/jobrecord"
+	"example.com/distlock/internal/serverurl"
 )
 
 const inspectHelp = `usage: distlock inspect [flags] name

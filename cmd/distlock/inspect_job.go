@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/jobrecord"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/jobrecord"
 )
 
 // jobJSON is what inspect shows of a job of Repeat. It is zero for other names.

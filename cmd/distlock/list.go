@@ -14,8 +14,8 @@ import (
 	"unique"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/jobrecord"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/jobrecord"
+	"example.com/distlock/internal/serverurl"
 )
 
 const listHelp = `usage: distlock list [flags] [start of name]

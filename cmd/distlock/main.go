@@ -16,7 +16,7 @@ import (
 
 	"example.com/distlock/cmd/distlock/internal/demo"
 	"example.com/distlock/cmd/distlock/internal/supervise"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // A command is one subcommand.

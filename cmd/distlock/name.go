@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"strings"
 
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // This file is about names that were probably meant as a server or a pattern. A lock may really have such a name, so

@@ -12,7 +12,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // exitNothing is the exit code of unlock and forget if they have removed nothing.

@@ -20,7 +20,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/jobrecord"
+	"example.com/distlock/internal/jobrecord"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/internal/test/tier"
 )

@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/serverurl"
 )
 
 // For PostgreSQL, the command itself does the work of package admin, so that programs do not link it.

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/test/tier"
 )
 

@@ -19,9 +19,9 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/cmd/distlock/internal/supervise"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/optional"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/optional"
+	"example.com/distlock/internal/serverurl"
 )
 
 // Exit codes of distlock run. All others are those of the command. As env and timeout do,

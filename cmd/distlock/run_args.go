@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/duration"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/duration"
 )
 
 // maxLimit is the largest argument of distlock.WithLimit.

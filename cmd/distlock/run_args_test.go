@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/core/quarantine"
 )
 
 func TestRunArgs(t *testing.T) {

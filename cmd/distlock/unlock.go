@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 const unlockHelp = `usage: distlock unlock [flags] name

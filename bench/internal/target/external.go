@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/admin"
 )
 
 // AskEachServer returns an error unless each server accepts the credentials, and responds.

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"example.com/distlock/internal/harness/faultproxy"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // Proxies has a fault proxy for each address that clients have dialed. With Sentinel and Cluster,

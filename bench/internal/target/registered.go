@@ -5,7 +5,7 @@ import (
 	"net"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // This file is about the schemes of distlock.Register. Their protocol is unknown, and the hosts of their URLs may

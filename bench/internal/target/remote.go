@@ -9,7 +9,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/bench/internal/results"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // HideLoopback makes the clients of new Redis servers behave as in production. If they saw a loopback address, some

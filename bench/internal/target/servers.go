@@ -10,7 +10,7 @@ import (
 
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // Servers starts and stops the servers of all backends.

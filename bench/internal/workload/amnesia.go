@@ -13,10 +13,10 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/core/quarantine"
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // longestPause is how long the default quarantine lasts after a promotion.

@@ -13,7 +13,7 @@ import (
 
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/internal/harness/headroom"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // perClient is the size of a Client's default pool on PostgreSQL, and what it usually needs on Redis.

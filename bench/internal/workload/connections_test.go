@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"example.com/distlock/bench/internal/results"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 func TestConnectionsOfPlainRecipes(t *testing.T) {

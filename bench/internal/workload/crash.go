@@ -17,10 +17,10 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/bench/internal/target"
+	"example.com/distlock/internal/duration"
 	"example.com/distlock/internal/harness/exclusion"
 	"example.com/distlock/internal/harness/worker"
-	"example.com/distlock/internal/lib/duration"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // crashes kills n processes that each hold a different lock. The result depends on the

@@ -13,9 +13,9 @@ import (
 	"example.com/distlock/bench/internal/format"
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/bench/internal/target"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/serverurl"
 )
 
 // This file is about servers that the run has not started.

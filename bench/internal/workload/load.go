@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"example.com/distlock/bench/internal/results"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
 )
 
 // A load is one round of a closed loop: each contender locks, unlocks and starts over, so it

@@ -8,7 +8,7 @@ import (
 
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/bench/internal/target"
-	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/core/quarantine"
 )
 
 // A pause is a fault in which a Redis server loses its locks. The quarantine that follows lasts up to 50 s. So each

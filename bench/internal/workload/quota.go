@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"example.com/distlock/bench/internal/target"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/serverurl"
 )
 
 // Each lock and release adds to etcd's history. Once a member reaches its quota, the cluster refuses

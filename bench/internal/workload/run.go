@@ -18,7 +18,7 @@ import (
 	"example.com/distlock/bench/internal/results"
 	"example.com/distlock/bench/internal/setup"
 	"example.com/distlock/bench/internal/target"
-	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/admin"
 )
 
 // Config is bench.Config, after it has been checked and has got its defaults.

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // nextAddress returns the options with which a connection to the only endpoint begins with the next address of its name.

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/internal/test/expect"
 )
 

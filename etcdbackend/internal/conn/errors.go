@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 var (

@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 // This file decides when a Conn logs in.

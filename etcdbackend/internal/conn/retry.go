@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 // Retries are usually left to the core. But a Conn repeats requests within an attempt, since the

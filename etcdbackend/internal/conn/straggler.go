@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 // A Straggler lets the first copy of a request wait for its reply after the caller has left. Without the reply, the

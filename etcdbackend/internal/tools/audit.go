@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"example.com/distlock/etcdbackend/internal/conn"
-	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/admin"
 )
 
 // An endpoint is what one address of the client tells an audit. Depending on their version, servers

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // Connections is what a server says about its limit of connections.

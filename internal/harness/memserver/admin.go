@@ -3,7 +3,7 @@ package memserver
 import (
 	"context"
 
-	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/admin"
 )
 
 var _ admin.Counter = (*memDriver)(nil)

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 )
 
 // memDriver is the driver of one Client. It sends requests to the Store.

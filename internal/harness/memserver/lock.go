@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/optional"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/optional"
+	"example.com/distlock/internal/share"
 )
 
 type state uint8

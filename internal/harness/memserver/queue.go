@@ -4,7 +4,7 @@ import (
 	"container/list"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 )
 
 // queue has the holders and the waiters of one lock. All holders have the same limit, and the first waiter

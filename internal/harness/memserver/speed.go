@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 // Speed gives the Store a distance and a limited capacity. It works on one request at a time, in order of

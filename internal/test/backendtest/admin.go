@@ -9,8 +9,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/serverurl"
 )
 
 // Harmless runs tool while a neighbor holds a lock under the URL's prefix. The neighbor must keep its

@@ -13,9 +13,9 @@ import (
 	"example.com/distlock"
 	"example.com/distlock/conformance"
 	"example.com/distlock/driver"
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/admin"
 	"example.com/distlock/internal/test/expect"
 )
 

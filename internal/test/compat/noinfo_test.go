@@ -8,7 +8,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 	_ "example.com/distlock/redisbackend"
 	_ "example.com/distlock/redlockbackend"
 )

@@ -13,8 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
 )
 
 // After an election, a renewal needs about ten requests to move a full session to a new lease. A frozen leader

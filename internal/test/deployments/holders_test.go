@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // These are the TTLs of Clients without options.

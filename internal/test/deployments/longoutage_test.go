@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // A Client makes 200 calls a second while its network drops everything for a minute, so that even connecting hangs.

@@ -13,7 +13,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 )
 
 // chosenPause is much shorter than the TTL, so holders must stop before their leases end.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/core/quarantine"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/quarantine"
 )
 
 // loopbackCases use servers as a new user and a test suite do.

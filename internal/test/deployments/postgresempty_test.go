@@ -10,7 +10,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/faultproxy"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // TestPostgresComesBackEmpty starts a process after a server on another machine has lost its data.

@@ -21,7 +21,7 @@ import (
 	"example.com/distlock/driver"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/redisbackend"
 )

@@ -12,7 +12,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/redisconn"
 )
 
 // After a planned failover, the old primary says NOREPLICAS until it is demoted. Here it never is, so the holders

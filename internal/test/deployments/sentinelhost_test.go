@@ -15,8 +15,8 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/redisbackend"
 )
 

@@ -23,9 +23,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/faultproxy"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
 )
 
 const (

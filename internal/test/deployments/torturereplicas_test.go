@@ -13,7 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/torture"
 )
 
@@ -193,7 +193,7 @@ func (d clusterDeployment) names(t testing.TB, primary *testbed.Server) func(nam
 	spans := pipe.ClusterSlots(t.Context())
 	var slots [redisnode.Buckets]*redis.IntCmd
 	for bucket := range slots {
-		slots[bucket] = pipe.ClusterKeySlot(t.Context(), redisnode.Layout{Prefix: d.prefix}.Server(bucket))
+		slots[bucket] = pipe.ClusterKeySlot(t.Context(), redisnode.Layout{Prefix: d.prefix}.History(bucket))
 	}
 	_, err := pipe.Exec(t.Context())
 	must(t, err)

@@ -12,7 +12,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/pathname"
+	"example.com/distlock/internal/pathname"
 	"example.com/distlock/internal/test/torture"
 )
 

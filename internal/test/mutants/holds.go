@@ -6,7 +6,7 @@ var holds = []mutant{
 		bug:  "Extend on Redis lengthens the lock of whoever holds it.",
 		pkg:  "./redisbackend", test: "TestConformance/inspect/detach",
 		edits: []edit{{
-			file: "internal/lib/redisnode/lua/extend.lua",
+			file: "internal/redisnode/lua/extend.lua",
 			old:  `me == '#' .. number`,
 			new:  `string.sub(me, 1, 1) == '#'`,
 		}},
@@ -16,7 +16,7 @@ var holds = []mutant{
 		bug:  "Extend denies a hold that the server has evicted, unless its Client knows of the copies.",
 		pkg:  "./redisbackend", test: "TestExtendOfAnEvictedHold",
 		edits: []edit{{
-			file: "internal/lib/redisnode/script.go",
+			file: "internal/redisnode/script.go",
 			old:  `asksPolicy, g.AppendAnyCopies)`,
 			new:  `asksPolicy, g.AppendCopies)`,
 		}},

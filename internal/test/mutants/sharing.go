@@ -4,9 +4,9 @@ var sharing = []mutant{
 	{
 		name: "sharing/last-of-a-full-queue",
 		bug:  "A semaphore admits one holder too many.",
-		pkg:  "./internal/lib/share", test: "TestCuesFollowTheRule",
+		pkg:  "./internal/share", test: "TestCuesFollowTheRule",
 		edits: []edit{{
-			file: "internal/lib/share/cue.go",
+			file: "internal/share/cue.go",
 			old:  `alike < limit && alike ==`,
 			new:  `alike <= limit && alike ==`,
 		}},
@@ -16,7 +16,7 @@ var sharing = []mutant{
 		bug:  "A reader overtakes a writer that waits in the same Client.",
 		pkg:  ".", test: "TestReadersBehindALocalWriterThatGivesUp",
 		edits: []edit{{
-			file: "internal/lib/core/queue/queue.go",
+			file: "internal/core/queue/queue.go",
 			old:  `q.waiters.Len() == 0 && q.hasRoom(c.Limit)`,
 			new:  `q.hasRoom(c.Limit)`,
 		}},
@@ -44,9 +44,9 @@ var sharing = []mutant{
 	{
 		name: "sharing/one-is-notified",
 		bug:  "Only one of a Client's sharers learns of a release.",
-		pkg:  "./internal/lib/core/notify", test: "TestSharersUseOneSubscription",
+		pkg:  "./internal/core/notify", test: "TestSharersUseOneSubscription",
 		edits: []edit{{
-			file: "internal/lib/core/notify/notify.go",
+			file: "internal/core/notify/notify.go",
 			old:  `close(*last)`,
 			new:  `_ = last`,
 		}},

@@ -47,7 +47,7 @@ var work = []mutant{
 		bug:  "Close ends the session of a lock that it should leave to expire.",
 		pkg:  "./etcdbackend", test: "TestConformance/close/running-work",
 		edits: []edit{{
-			file: "internal/lib/core/cleanup/work.go",
+			file: "internal/core/cleanup/work.go",
 			old:  `u.lock.Working, u.stopping = false, false`,
 			new:  `u.lock.Working = false; u.stopped()`,
 		}},
@@ -67,7 +67,7 @@ var work = []mutant{
 		bug:  "The other locks of a session wait for its end, which never comes.",
 		pkg:  "./etcdbackend", test: "TestConformance/close/running-work",
 		edits: []edit{{
-			file: "internal/lib/core/cleanup/cleanup.go",
+			file: "internal/core/cleanup/cleanup.go",
 			old:  ` && u.lock.Session.working == 0`,
 			new:  ``,
 		}},
@@ -97,7 +97,7 @@ var work = []mutant{
 		bug:  "Repeat marks a run that has returned nil after its context has ended.",
 		pkg:  "./conformance", test: "TestMembackend/queueing/once/interrupted",
 		edits: []edit{{
-			file: "internal/lib/repeat/attempts.go",
+			file: "internal/repeat/attempts.go",
 			old:  `v.ctx.Err() != nil && v.lock.Err() == nil:`,
 			new:  `err != nil && v.ctx.Err() != nil && v.lock.Err() == nil:`,
 		}},
@@ -105,7 +105,7 @@ var work = []mutant{
 	{
 		name: "work/mark-needs-a-grant",
 		bug:  "Repeat takes the period's lock only after the run, so a run that ends during a quarantine runs again.",
-		pkg:  "./internal/lib/repeat", test: "TestRunIsMarkedDuringAPause",
+		pkg:  "./internal/repeat", test: "TestRunIsMarkedDuringAPause",
 		edits: []edit{{
 			file: "repeat.go",
 			old:  `if err := setMarkInBackground(ctx, r.lock, keep); !errors.Is(err, ErrLost) {`,
@@ -115,9 +115,9 @@ var work = []mutant{
 	{
 		name: "work/hung-run-keeps-its-period",
 		bug:  "A run that hangs keeps the lock of its period after it has lost that of the job.",
-		pkg:  "./internal/lib/repeat", test: "TestRunThatHangsLeavesItsPeriodToOthers",
+		pkg:  "./internal/repeat", test: "TestRunThatHangsLeavesItsPeriodToOthers",
 		edits: []edit{{
-			file: "internal/lib/repeat/attempts.go",
+			file: "internal/repeat/attempts.go",
 			old:  `context.AfterFunc(v.ctx, period.Release)`,
 			new:  `context.AfterFunc(v.ctx, func() {})`,
 		}},
@@ -125,9 +125,9 @@ var work = []mutant{
 	{
 		name: "work/gap-delays-the-run",
 		bug:  "Repeat reads the mark of each period of a gap, so replicas that live for seconds never run the job.",
-		pkg:  "./internal/lib/repeat", test: "TestPresentPeriodRunsSoonAfterAGap",
+		pkg:  "./internal/repeat", test: "TestPresentPeriodRunsSoonAfterAGap",
 		edits: []edit{{
-			file: "internal/lib/repeat/periods.go",
+			file: "internal/repeat/periods.go",
 			old:  `case i == 0, age <= 2,`,
 			new:  `case i >= 0, age <= 2,`,
 		}},
@@ -135,9 +135,9 @@ var work = []mutant{
 	{
 		name: "work/foreign-series-counts",
 		bug:  "The skipped periods of one schedule hide those of another.",
-		pkg:  "./internal/lib/repeat", test: "TestSeriesOfAnotherScheduleHidesNoSkip",
+		pkg:  "./internal/repeat", test: "TestSeriesOfAnotherScheduleHidesNoSkip",
 		edits: []edit{{
-			file: "internal/lib/repeat/periods.go",
+			file: "internal/repeat/periods.go",
 			old:  `len(own) == s.Count && `,
 			new:  ``,
 		}},
@@ -147,7 +147,7 @@ var work = []mutant{
 		bug:  "A period never runs if a clock that was ahead has skipped it.",
 		pkg:  "./conformance", test: "TestMembackend/queueing/once/wrong-clock",
 		edits: []edit{{
-			file: "internal/lib/repeat/marks.go",
+			file: "internal/repeat/marks.go",
 			old:  `isSkip(by) && v.mayRun(due)`,
 			new:  `false`,
 		}},
@@ -155,9 +155,9 @@ var work = []mutant{
 	{
 		name: "work/early-mark-expires",
 		bug:  "The mark of a period that was run far too early expires before that period.",
-		pkg:  "./internal/lib/repeat", test: "TestClockThatIsAheadForAWhile",
+		pkg:  "./internal/repeat", test: "TestClockThatIsAheadForAWhile",
 		edits: []edit{{
-			file: "internal/lib/repeat/clocks.go",
+			file: "internal/repeat/clocks.go",
 			old:  `return v.prolongMarks(last)`,
 			new:  `return nil`,
 		}},
@@ -165,9 +165,9 @@ var work = []mutant{
 	{
 		name: "work/no-skip-is-final",
 		bug:  "A replica whose clock is behind runs a period that was given up.",
-		pkg:  "./internal/lib/repeat", test: "TestClockThatIsBehindGetsNoFurtherAttempts",
+		pkg:  "./internal/repeat", test: "TestClockThatIsBehindGetsNoFurtherAttempts",
 		edits: []edit{{
-			file: "internal/lib/repeat/clocks.go",
+			file: "internal/repeat/clocks.go",
 			old:  `return v.hasFlag(due, endSuffix)`,
 			new:  `return false, nil`,
 		}},
@@ -175,9 +175,9 @@ var work = []mutant{
 	{
 		name: "work/error-on-record",
 		bug:  "The record of a job stores the text of its error.",
-		pkg:  "./internal/lib/repeat", test: "TestRecordKeepsNoTextOfAnError",
+		pkg:  "./internal/repeat", test: "TestRecordKeepsNoTextOfAnError",
 		edits: []edit{{
-			file: "internal/lib/jobrecord/record.go",
+			file: "internal/jobrecord/record.go",
 			old:  `return Failed`,
 			new:  `return text`,
 		}},

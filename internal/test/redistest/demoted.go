@@ -10,7 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/optional"
+	"example.com/distlock/internal/optional"
 )
 
 // OnlyPrimaryAnswers checks that d trusts no server whose data may be old. A proxy sends requests to a primary

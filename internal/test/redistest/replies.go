@@ -12,8 +12,8 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/optional"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/optional"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/backendtest"
 )
 

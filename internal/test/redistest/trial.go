@@ -14,7 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 )
 
 // A trial is one run of a property, with a new driver and prefix.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 	"example.com/distlock/internal/test/backendtest"
 )
 

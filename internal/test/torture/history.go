@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 )
 
 // An instant is the time since the start of a run, by the monotonic clock that all processes share.

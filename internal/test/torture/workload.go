@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"example.com/distlock"
-	"example.com/distlock/internal/lib/share"
+	"example.com/distlock/internal/share"
 )
 
 // tasks has the step that each goroutine of a worker repeats.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 func TestSlipsInKeywords(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/lib/batch"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/batch"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/redisconn"
 )
 
 // shards sends calls through a ClusterClient, and follows its failovers. go-redis learns of a new

@@ -8,7 +8,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/redisconn"
 	"example.com/distlock/internal/test/expect"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/redisconn"
 )
 
 // String returns the server's addresses. Errors begin with them, since the text of a go-redis

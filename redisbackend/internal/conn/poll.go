@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/serverurl"
 )
 
 // A sentinelPoll has the latest answer of each Sentinel. It asks each on its own, so a silent one delays no other.

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // A primaryCheck keeps a Client from relying on a primary that the Sentinels have replaced. In a partition, that primary

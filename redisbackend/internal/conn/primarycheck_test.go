@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/serverurl"
 )
 
 // viewOf returns a Sentinel that has just named primary. Its peers' IDs are also their addresses.

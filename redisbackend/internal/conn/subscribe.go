@@ -3,7 +3,7 @@ package conn
 import (
 	"context"
 
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/redisconn"
 )
 
 // A waiter turns the messages of a subscription into notifications.

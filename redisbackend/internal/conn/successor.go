@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/redisconn"
 )
 
 // newSuccessorSearch returns the search that follows a refusal of writes.

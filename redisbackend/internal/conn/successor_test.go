@@ -9,9 +9,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"example.com/distlock/internal/core/task"
 	"example.com/distlock/internal/harness/testbed"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/redisconn"
 	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/internal/test/redistest"
 )

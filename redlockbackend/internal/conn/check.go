@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"example.com/distlock/internal/lib/batch"
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/batch"
+	"example.com/distlock/internal/redisconn"
 )
 
 // CheckTimeout limits the check of a node. After staleCheck another may start, since its connection may be dead.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/lib/batch"
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/batch"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/redisconn"
 )
 
 // A Node is one of the servers.

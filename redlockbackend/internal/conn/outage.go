@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/batch"
 )
 
 // Each request to a node that does not answer costs a new connection, which go-redis keeps dialing after the request

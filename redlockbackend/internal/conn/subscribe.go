@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/redisconn"
 )
 
 // A Subscription listens to the same channels on all nodes. A node that is down gets it when it returns. Otherwise a name

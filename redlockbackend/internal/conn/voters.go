@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"example.com/distlock/internal/lib/redisconn"
+	"example.com/distlock/internal/redisconn"
 )
 
 // Voters gives each server one vote in a round. An address can come to lead to the server of another node, and

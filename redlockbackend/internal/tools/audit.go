@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/lib/redistools"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/redistools"
 	"example.com/distlock/redlockbackend/internal/conn"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"example.com/distlock/internal/lib/batch"
+	"example.com/distlock/internal/batch"
 )
 
 // A Conn connects a session to one server. Its methods send requests, and return when the reply has arrived

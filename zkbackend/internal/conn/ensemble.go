@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"example.com/distlock/internal/lib/core/task"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/core/task"
+	"example.com/distlock/internal/serverurl"
 )
 
 // Config says how to reach the servers. It must not change once a session has been opened.

@@ -13,7 +13,7 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"example.com/distlock/driver"
-	"example.com/distlock/internal/lib/core/task"
+	"example.com/distlock/internal/core/task"
 )
 
 // Errors of sessions and connections. A server's refusal matches an error of package zk instead.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/go-zookeeper/zk"
 
-	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 

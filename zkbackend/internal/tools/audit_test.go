@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/lib/admin"
+	"example.com/distlock/internal/admin"
 	"example.com/distlock/zkbackend/internal/conn"
 )
 

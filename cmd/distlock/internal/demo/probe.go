@@ -13,7 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 )
 
 // This file reads the servers and the database for the page. Without a page, it sends no requests.

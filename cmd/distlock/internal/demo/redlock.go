@@ -11,7 +11,7 @@ import (
 
 	"example.com/distlock"
 	"example.com/distlock/internal/harness/faultproxy"
-	"example.com/distlock/internal/lib/redisnode"
+	"example.com/distlock/internal/redisnode"
 )
 
 var redlock = story{

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/redistools"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/redistools"
 )
 
 // An Auditor judges the servers of a client with these settings.

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/core/quarantine"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/serverurl"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/core/quarantine"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/serverurl"
 	"example.com/distlock/internal/test/redistest"
 	"example.com/distlock/internal/test/replytest"
 )

@@ -8,10 +8,10 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redisconn"
-	"example.com/distlock/internal/lib/redisnode"
-	"example.com/distlock/internal/lib/redistools"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/redisconn"
+	"example.com/distlock/internal/redisnode"
+	"example.com/distlock/internal/redistools"
 )
 
 // examineCluster examines all primaries and replicas of a Cluster.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/redistools"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/redistools"
 )
 
 // promotionTime is about how long a failover takes once the failure has been detected.

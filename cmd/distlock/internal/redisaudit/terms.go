@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"example.com/distlock/internal/lib/admin"
-	"example.com/distlock/internal/lib/core/quarantine"
+	"example.com/distlock/internal/admin"
+	"example.com/distlock/internal/core/quarantine"
 )
 
 // terms are the settings of a client that decide which outages its locks outlast.
