@@ -24,6 +24,7 @@ type Subscriber[H Handler] struct {
 	mu            sync.Mutex
 	subscriptions map[string]map[*Subscription[H]]struct{} // by channel
 	listeners     map[string]*listener                     // by address of the shard; "" without a Cluster
+	stranded      map[string]struct{}                      // the channels of failed listeners; nil unless a retry is planned
 	failures      int                                      // of connections in a row
 }
 
@@ -248,50 +249,70 @@ func (s *Subscriber[H]) forget(l *listener) {
 	}
 }
 
-// run serves l until it ends or fails. After a pause, it then gives its channels to new listeners.
+// run serves l until it ends or fails.
 func (s *Subscriber[H]) run(l *listener) {
 	began := time.Now()
 	s.serve(l)
 	if retired := errors.Is(context.Cause(l.ctx), errUnsubscribed); retired || s.ctx.Err() != nil {
 		return
 	}
-	pause := s.fail(l, time.Since(began))
+	s.fail(l, time.Since(began))
 	if s.config.Shards != nil {
 		s.config.Shards.Reload() // the shard may have a new address
 	}
-	if !task.Sleep(s.ctx, task.About(pause)) {
-		return
-	}
-	for channel := range l.channels { // nobody changes a listener that is forgotten
-		s.listenAgain(channel)
-	}
 }
 
-// fail forgets l, and gives its error to the subscriptions that wait for it. It returns the pause before the next connection.
-func (s *Subscriber[H]) fail(l *listener, age time.Duration) (pause time.Duration) {
+// fail forgets l, gives its error to the subscriptions that wait for it, and plans a new connection for its channels.
+func (s *Subscriber[H]) fail(l *listener, age time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.forget(l)
-	if err := context.Cause(l.ctx); !errors.Is(err, errOldPrimary) { // the new primary will answer them
-		for channel := range l.channels {
-			for sub := range s.subscriptions[channel] {
-				sub.answer(err)
-			}
-		}
-	}
 	if age > steadyAge {
 		s.failures = 0
 	}
-	pause = reconnectBackoff.Pause(s.failures)
+	// The channels of all failed listeners wait for the same retry. If each had its own, a server that refuses
+	// connections at once would get one for each subscription, again and again.
+	if s.stranded == nil {
+		s.stranded = make(map[string]struct{})
+		pause := task.About(reconnectBackoff.Pause(s.failures))
+		s.listening.Go(func() { s.retryAfter(pause) })
+	}
 	s.failures++
-	return pause
+
+	err := context.Cause(l.ctx)
+	for channel := range l.channels {
+		s.stranded[channel] = struct{}{}
+		if errors.Is(err, errOldPrimary) { // the new primary will answer
+			continue
+		}
+		for sub := range s.subscriptions[channel] {
+			sub.answer(err)
+		}
+	}
 }
 
-func (s *Subscriber[H]) listenAgain(channel string) {
-	to := s.route(s.ctx, channel)
+// retryAfter pauses, and then gives the stranded channels to listeners.
+func (s *Subscriber[H]) retryAfter(pause time.Duration) {
+	if !task.Sleep(s.ctx, pause) {
+		return
+	}
+	routes := make(map[string]destination)
+	for channel := range s.takeStranded() {
+		routes[channel] = s.route(s.ctx, channel)
+	}
+	s.mu.Lock() // for all of them, so that they share a connection even if that fails at once
+	defer s.mu.Unlock()
+	for channel, to := range routes {
+		if s.subscriptions[channel] != nil && s.ctx.Err() == nil {
+			s.listenerAt(to).add(channel)
+		}
+	}
+}
+
+func (s *Subscriber[H]) takeStranded() map[string]struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.subscriptions[channel] != nil && s.ctx.Err() == nil {
-		s.listenerAt(to).add(channel)
-	}
+	stranded := s.stranded
+	s.stranded = nil
+	return stranded
 }

@@ -6,7 +6,9 @@ import (
 	"net"
 	"strconv"
 	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -182,4 +184,28 @@ func TestConnectionStaysOnlyWhileItIsWanted(t *testing.T) {
 	}
 	s.keep.Store(false)
 	soon(t, "the connection is closed", func() bool { return proxy.Stats().Open == 0 })
+}
+
+// Each subscription begins after the connection of the one before has failed.
+func TestFailedSubscriptionsShareTheirRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var dials atomic.Int32
+		client := redis.NewClient(&redis.Options{Dialer: func(context.Context, string, string) (net.Conn, error) {
+			dials.Add(1)
+			return nil, syscall.ECONNREFUSED
+		}})
+		defer client.Close()
+		s := redisconn.NewSubscriber[*recorder](redisconn.SubscriberConfig{Client: client})
+		defer s.Close()
+		for i := range 200 {
+			if err := s.Subscribe(t.Context(), new(recorder), strconv.Itoa(i)).Wait(t.Context()); err == nil {
+				t.Fatal("a subscription has succeeded without a server")
+			}
+		}
+		dials.Store(0)
+		time.Sleep(time.Minute)
+		if n := dials.Load(); n < 30 || n > 120 {
+			t.Errorf("%d dials in a minute, want about one a second", n)
+		}
+	})
 }

@@ -147,19 +147,19 @@ func (s *shards) try(ctx context.Context, calls []redisconn.Call) (replies []red
 		replies, _ := redisconn.RunAll(redisconn.Linger(withValues{limits, ctx}, primary), s.c, calls, nil)
 		return replies, nil
 	})
+	answered := request.Done()
+	var reloaded <-chan struct{}
 	for pause := overdue; ; pause = overdue / 4 {
 		select {
-		case <-request.Done():
+		case <-answered:
 			replies, _ = request.Result()
 			if !dialFailed(replies[0].Err) {
 				return replies, true
 			}
-			select {
-			case <-s.Reload(): // a quiet Client may have missed a failover
-				return replies, !replaced()
-			case <-ctx.Done():
-				return unanswered(ctx.Err()), true
-			}
+			answered = nil
+			reloaded = s.Reload() // a quiet Client may have missed a failover
+		case <-reloaded:
+			return replies, !replaced()
 		case <-ctx.Done():
 			return unanswered(ctx.Err()), true
 		case <-time.After(pause):
