@@ -9,7 +9,8 @@
 // refuses the holders of the next one as stale. Create both for each test, or share both.
 //
 // In a testing/synctest bubble the package uses virtual time, so a test does not really
-// wait when a TTL has to expire. Create the Store inside the bubble.
+// wait when a TTL has to expire. Create the Store inside the bubble, or give each bubble
+// its own name in the URL.
 //
 // # For authors of drivers
 //

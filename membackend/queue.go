@@ -178,15 +178,22 @@ func (l *lock) isOverdue() bool {
 // expire removes a lock that is overdue. The caller must call Store.advance.
 func (l *lock) expire() {
 	if l.state == holding {
-		l.request.Lost(errExpired)
+		l.reportLoss(errExpired)
 	}
 	l.leave(absent)
 }
 
 // revoke takes the name away from the holder l. The caller must call Store.advance.
 func (l *lock) revoke() {
-	l.request.Lost(errRevoked) // without this call, the holder would find out only at its next renewal
+	l.reportLoss(errRevoked) // without this call, the holder would find out only at its next renewal
 	l.leave(ended)
+}
+
+// reportLoss tells the holder's Client, unless that is closed. It may then belong to a synctest bubble that has ended.
+func (l *lock) reportLoss(reason error) {
+	if !l.backend.closed.Load() {
+		l.request.Lost(reason)
+	}
 }
 
 // A line is a list of locks, any of which can leave in constant time.

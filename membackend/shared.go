@@ -19,7 +19,7 @@ const (
 // NewSharedLock implements driver.Sharer. All kinds of locks wait in one queue, so readers cannot starve a
 // writer. queue.hasRoomFor has the rule by which they enter.
 func (b *backend) NewSharedLock(r driver.Request, limit int) driver.Lock {
-	return &lock{store: b.store, request: r, limit: limit}
+	return &lock{store: b.store, backend: b, request: r, limit: limit}
 }
 
 func (l *lock) isShared() bool { return l.limit != exclusive }

@@ -1,12 +1,14 @@
 package membackend_test
 
 import (
+	"crypto/rand"
 	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"example.com/distlock"
+	"example.com/distlock/internal/test/expect"
 	"example.com/distlock/membackend"
 )
 
@@ -53,4 +55,22 @@ func TestSetError(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// The store of a URL outlives a test. A call into the Client of a bubble that has ended would crash the program.
+func TestLockOfClosedClientEndsInAnotherBubble(t *testing.T) {
+	url := "memory://" + rand.Text()
+	for range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			c, err := distlock.Open(t.Context(), url)
+			expect.NoError(t, err)
+			defer c.Close()
+			if info, _ := c.Inspect(t.Context(), "n"); info.Held {
+				expect.NoError(t, c.ForceUnlock(t.Context(), "n", info.Token))
+			}
+			lock, err := c.TryLock(t.Context(), "n", distlock.WithFixedLease(time.Minute))
+			expect.NoError(t, err)
+			expect.NoError(t, lock.Detach())
+		})
+	}
 }

@@ -27,6 +27,9 @@ end
 -- Sharers removes the sharers that have expired, and returns an object for the others. Its field value
 -- is the content of the lock key. limit is that of the holders, or nil unless the lock is shared. opened
 -- says that this script has recorded the first of them.
+--
+-- The argument has the keys lock, records and expiries, and the keys places and order for Queue. Its field copies is a
+-- result of Copies in redisnode/copies.lua, or nil if the server does not evict keys.
 local function Sharers(of)
   local lock, records, expiries, places, order = of.lock, of.records, of.expiries, of.places, of.order
   local queue, copies = Queue(places, order), of.copies
@@ -175,7 +178,8 @@ local function Sharers(of)
 
   self.value = redis.call('GET', lock)
   local left = math.max(redis.call('PTTL', lock), 0)
-  time = nil -- the next ms() must come after that, so that their sum is not too small
+  -- ms keeps its result in time. It must read the clock again after PTTL, so that their sum is not too small.
+  time = nil
   local owner = string.match(self.value or '', '^dl1 (%S+) %d+ %d+ %d+ ') or ''
   local record = redis.call('HGET', records, owner) -- like the next call, it fails if the key has foreign data
   local last = redis.call('ZRANGE', expiries, '-1', '-1', 'WITHSCORES')[2]
