@@ -98,7 +98,7 @@ func (s *Shared[T]) restOfPause() time.Duration {
 
 func (s *Shared[T]) begin(ctx context.Context, work func() (T, error)) *Attempt[T] {
 	pause := s.restOfPause()
-	a := &Attempt[T]{Call: Call[T]{done: make(chan struct{})}, Began: time.Now().Add(pause)}
+	a := &Attempt[T]{done: make(chan struct{}), Began: time.Now().Add(pause)}
 	run := func() {
 		if pause > 0 {
 			Sleep(ctx, pause)
