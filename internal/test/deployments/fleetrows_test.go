@@ -133,7 +133,8 @@ func zooKeeperFleet(t *testing.T, m *meter) fleetSetup {
 	)
 	// One round comes when the followers hang up, and one after the election.
 	rounds := func(election, period time.Duration) float64 { return 2 + election.Seconds()/period.Seconds() }
-	d := zooKeeper(zooKeeperSetup{secure: true})(t).(zooKeeperDeployment)
+	oneHost := testbed.ZooKeeperConfig("maxClientCnxns=0") // all clients have the same address
+	d := zooKeeper(zooKeeperSetup{secure: true})(t, oneHost).(zooKeeperDeployment)
 	return fleetSetup{deployment: d, disturbances: []disturbance{
 		{"pause", func(t *testing.T) demand { pauseFor(t, d.cluster.Leader(t), longPause); return usual }},
 		{"restart", func(t *testing.T) demand {
