@@ -52,7 +52,13 @@ func (g *Guard) Probe(ctx context.Context, wire string, more ...string) (r Repor
 	if err != nil {
 		return r, err
 	}
-	if t.off = t.off || g.isMiniredis(ctx, r); t.off {
+	if !t.off {
+		t.off, err = g.isMiniredis(ctx, r)
+		if err != nil {
+			return r, err
+		}
+	}
+	if t.off {
 		g.traits.Store(t)
 	} else if err := g.begin(ctx, t, r); err != nil {
 		return r, err
@@ -77,8 +83,15 @@ func (g *Guard) Bare() bool { return g.traits.Load().bare }
 func (g *Guard) Blind() bool { return g.traits.Load().blind }
 
 // isMiniredis recognizes the server for unit tests, which lives and dies with its clients.
-func (g *Guard) isMiniredis(ctx context.Context, r Report) bool {
-	return r.info != nil && r.info["redis_version"] == "" && redis.HasErrorPrefix(g.client.Info(ctx, "replication").Err(), "section (replication) is not supported")
+func (g *Guard) isMiniredis(ctx context.Context, r Report) (bool, error) {
+	if r.info == nil || r.info["redis_version"] != "" {
+		return false, nil
+	}
+	err := g.client.Info(ctx, "replication").Err()
+	if err != nil && !redisconn.IsAnswer(err) { // a wrong "no" would refuse the server with a permanent error
+		return false, err
+	}
+	return redis.HasErrorPrefix(err, "section (replication) is not supported"), nil
 }
 
 // begin completes t, and takes the first look.
