@@ -192,7 +192,7 @@ func driverArea() []Case {
 				lk := a.take(e.name("x"))
 				took := time.Since(start)
 				if m, ok := lk.Lock.(driver.Marker); ok {
-					e.retry("Mark", func() error { return m.Mark(e.ctx, time.Minute) })
+					e.retry("Mark", func() error { return m.Mark(e.ctx, markKeep) })
 				}
 				for method, denies := range lk.denials() {
 					for _, timeout := range []time.Duration{0, rand.N(took + 1)} {
@@ -375,14 +375,14 @@ func driverArea() []Case {
 				old := a.take(name)
 				old.release()
 				next := b.take(name)
-				if err := old.Lock.(driver.Marker).Mark(e.ctx, time.Minute); !errors.Is(err, driver.ErrNotHeld) {
+				if err := old.Lock.(driver.Marker).Mark(e.ctx, markKeep); !errors.Is(err, driver.ErrNotHeld) {
 					e.Errorf("Mark by a former owner: %v, want ErrNotHeld", err)
 				}
 				if next.marked() {
 					e.Error("a former owner has marked the name")
 				}
 				for range 2 { // the first reply may have been lost
-					e.retry("Mark", func() error { return next.Lock.(driver.Marker).Mark(e.ctx, time.Minute) })
+					e.retry("Mark", func() error { return next.Lock.(driver.Marker).Mark(e.ctx, markKeep) })
 				}
 				next.release()
 				if last := a.take(name); !last.marked() {
@@ -514,7 +514,7 @@ func (lk *attempt) denials() map[string]func(context.Context) bool {
 		}
 	}
 	if m, ok := lk.Lock.(driver.Marker); ok {
-		calls["Mark"] = func(ctx context.Context) bool { return notHeld(m.Mark(ctx, time.Minute)) }
+		calls["Mark"] = func(ctx context.Context) bool { return notHeld(m.Mark(ctx, markKeep)) }
 		calls["Marked"] = func(ctx context.Context) bool {
 			done, err := m.Marked(ctx)
 			return !done && err == nil || notHeld(err)

@@ -27,14 +27,14 @@ func once() []Case {
 				var wg sync.WaitGroup
 				for _, l := range e.lockers(callers) {
 					wg.Go(func() {
-						if e.once(l, name, time.Minute) {
+						if e.once(l, name, markKeep) {
 							runs.Add(1)
 						}
 						e.close(l)
 					})
 				}
 				wg.Wait()
-				if e.once(e.locker(), name, time.Minute) {
+				if e.once(e.locker(), name, markKeep) {
 					runs.Add(1)
 				}
 				if runs.Load() != 1 {
@@ -49,11 +49,11 @@ func once() []Case {
 			run: func(e *env) {
 				a, b, name := e.locker(), e.locker(), e.name("job")
 				failure := errors.New("the job has failed")
-				ran, err := distlock.Once(e.ctx, a, name, time.Minute, func(context.Context, *distlock.Lock) error { return failure })
+				ran, err := distlock.Once(e.ctx, a, name, markKeep, func(context.Context, *distlock.Lock) error { return failure })
 				if !ran || !errors.Is(err, failure) {
 					e.unlessTimedOut(err).Errorf("Once of a job that fails: %v, %v", ran, err)
 				}
-				if !e.once(b, name, time.Minute) {
+				if !e.once(b, name, markKeep) {
 					e.Error("the job was not run again after a failure")
 				}
 			},
@@ -66,7 +66,7 @@ func once() []Case {
 				a, b, name := e.shortLocker(), e.locker(), e.name("job")
 				var f fence
 				run := func(l *distlock.Client, lose bool) error {
-					ran, err := distlock.Once(e.ctx, l, name, time.Minute, func(_ context.Context, lock *distlock.Lock) error {
+					ran, err := distlock.Once(e.ctx, l, name, markKeep, func(_ context.Context, lock *distlock.Lock) error {
 						if e.caps.Fencing {
 							f.next(e, lock.Token())
 						}
@@ -107,7 +107,7 @@ func once() []Case {
 				if !e.once(l, name, time.Second) {
 					e.Fatal("the job was not run")
 				}
-				e.eventually("the job runs again", func() bool { return e.once(l, name, time.Minute) })
+				e.eventually("the job runs again", func() bool { return e.once(l, name, markKeep) })
 				if took := time.Since(start); took < time.Second {
 					e.Errorf("the job ran again after %v, want at least 1s", took)
 				}
@@ -120,7 +120,7 @@ func once() []Case {
 			run: func(e *env) {
 				l := distlock.Namespaced(e.locker(), e.name("jobs"))
 				for _, name := range oddNames() {
-					if !e.once(l, name, time.Minute) {
+					if !e.once(l, name, markKeep) {
 						e.Errorf("the job %q is done because another one is", name)
 					}
 				}
@@ -239,7 +239,7 @@ func (s times) Next(t time.Time) time.Time {
 func (e *env) dueJob(name string) times {
 	now := time.Now().UTC()
 	schedule := times{now.Add(-time.Hour), now.Add(-time.Minute)}
-	e.once(e.locker(), name+"/"+schedule[0].Format(time.RFC3339Nano), time.Hour)
+	e.once(e.locker(), name+"/"+schedule[0].Format(time.RFC3339Nano), markKeep)
 	return schedule
 }
 
@@ -271,11 +271,11 @@ func (e *env) runsOf(name string, s distlock.Schedule, interrupt bool) (runs []t
 func (e *env) interruptJobs() {
 	name := e.name("single")
 	ctx, stop := e.withTimeout()
-	ran, err := distlock.Once(ctx, e.locker(), name, time.Minute, func(context.Context, *distlock.Lock) error { stop(); return nil })
+	ran, err := distlock.Once(ctx, e.locker(), name, markKeep, func(context.Context, *distlock.Lock) error { stop(); return nil })
 	if stop(); !ran || !errors.Is(err, context.Canceled) {
 		e.unlessStalled().Errorf("Once of a job whose context ends: %v, %v; want true and context.Canceled", ran, err)
 	}
-	if !e.once(e.locker(), name, time.Minute) {
+	if !e.once(e.locker(), name, markKeep) {
 		e.Error("the job of Once counts as done")
 	}
 

@@ -22,7 +22,7 @@ func listing() []Case {
 				e.take(a, e.name("wanted"))
 				e.wait(e.ctx, b, e.name("wanted"))
 				e.unlock(e.take(a, e.name("released")))
-				e.once(a, e.name("done"), time.Minute)
+				e.once(a, e.name("done"), markKeep)
 				e.wantLocks(b, e.name(""), e.name("quiet"), e.name("wanted"))
 				for _, got := range collect(e, b.Locks, e.name("")) {
 					want := e.inspect(b, got.Name)
@@ -44,7 +44,7 @@ func listing() []Case {
 				var names []string
 				for _, s := range []string{"a", "a*", "a?", "a/b", "a%2F", "a b/1", "a[1]", "a1", `a\`, `a\*`, "a{1}:lock:b", "a\x00b", "ä锁", "A"} {
 					names = append(names, e.name(s))
-					e.once(l, e.name(s), time.Minute)
+					e.once(l, e.name(s), markKeep)
 					e.take(l, e.name(s))
 				}
 				for _, s := range []string{"", "a", "a*", "a?", "a/", "a%", "a ", "a[1]", `a\`, "a{", "a\x00", "ä", "b"} {
@@ -81,8 +81,8 @@ func listing() []Case {
 			needs: all(lists),
 			run: func(e *env) {
 				a, b, name, other := e.locker(), e.locker(), e.name("job"), e.name("job1")
-				e.once(a, name, time.Minute)
-				e.once(a, other, time.Minute)
+				e.once(a, name, markKeep)
+				e.once(a, other, markKeep)
 				for _, want := range []bool{true, false} {
 					failed := false // a call that has failed may have removed the mark
 					e.retry("Forget", func() error {
@@ -94,7 +94,7 @@ func listing() []Case {
 					})
 				}
 				e.wantMarks(b, name, other)
-				if !e.once(a, name, time.Minute) {
+				if !e.once(a, name, markKeep) {
 					e.Error("the job was not run again after Forget")
 				}
 			},

@@ -33,6 +33,16 @@ func TestStalledServerBreaksNoRule(t *testing.T) {
 	}
 }
 
+// With replies this slow, the case needs most of the time that it has.
+func TestMarksOutlastASlowCase(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h := newMemory(queueing)
+		h.store.Inject(memserver.Fault{Kind: memserver.SlowReply, Delay: time.Second, Times: -1})
+		runCase(t, "list/prefix", h)
+	})
+}
+
 // A serverStall delays all requests or all replies.
 type serverStall struct {
 	kind   memserver.Kind
