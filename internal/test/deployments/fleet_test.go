@@ -19,7 +19,7 @@ import (
 	"example.com/distlock/internal/test/expect"
 )
 
-var fleetFlag = flag.Int("fleet", 0, "the number of Clients in TestFleet; 0 means 200, or as many as can log in to etcd in time")
+var fleetFlag = flag.Int("fleet", 0, "the number of Clients in TestFleet; 0 means 200, or as many as the machine can serve in time")
 
 const usualFleet = 200
 
@@ -36,9 +36,9 @@ type fleet struct {
 type fleetSetup struct {
 	deployment
 	disturbances []disturbance
+	size         int // 0 means usualFleet
 
 	// Only etcd sets these. Elsewhere each login needs a new connection.
-	size      int
 	logins    func(*testing.T) float64 // so far
 	ownClient func() *distlock.Client  // for the half of the Clients that have no URL
 }

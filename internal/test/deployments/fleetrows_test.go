@@ -4,6 +4,7 @@ package deployments
 
 import (
 	"runtime"
+	"sync"
 	"testing"
 	"time"
 
@@ -20,7 +21,8 @@ var fleetRows = []struct {
 	start func(*testing.T, *meter) fleetSetup
 }{
 	{"sentinel", sentinelFleet}, {"cluster", clusterFleet}, {"redlock", redlockFleet},
-	{"zookeeper", zooKeeperFleet}, {"etcd", etcdFleet}, {"postgres", postgresStandbyFleet},
+	{"zookeeper", zooKeeperFleet}, {"zookeeper-power-loss", zooKeeperPowerLossFleet},
+	{"etcd", etcdFleet}, {"postgres", postgresStandbyFleet},
 }
 
 // usual is what a disturbance may add for the average Client, unless its protocol needs more.
@@ -42,21 +44,34 @@ func pauseFor(t *testing.T, s *testbed.Server, length time.Duration) {
 	s.Resume(t)
 }
 
-// switchOff silences servers for good, so it must be the last disturbance. A machine that is shut down closes its
-// connections first, and one that loses power does not. The servers take turns at the two ways.
-func (m *meter) switchOff(t *testing.T, servers ...*testbed.Server) (firstLostPower bool) {
+// switchOff silences servers for good, so it must be the last disturbance. The servers take turns at the two ways.
+func (m *meter) switchOff(t *testing.T, servers ...*testbed.Server) {
 	first := expect.NewDice(t).IntN(2)
-	ended := make(chan struct{})
-	t.Cleanup(func() { close(ended) })
 	for i, s := range servers {
-		m.off.Store(s.Addr(), ended)
 		if i%2 == first {
-			s.Kill(t)
+			m.shutDown(t, s)
 		} else {
-			s.Pause(t)
+			m.cutPower(t, s)
 		}
 	}
-	return first != 0
+}
+
+// shutDown switches off a machine, which closes its connections first.
+func (m *meter) shutDown(t *testing.T, s *testbed.Server) {
+	m.hangDials(t, s)
+	s.Kill(t)
+}
+
+// cutPower switches off a machine without closing its connections.
+func (m *meter) cutPower(t *testing.T, s *testbed.Server) {
+	m.hangDials(t, s)
+	s.Pause(t)
+}
+
+func (m *meter) hangDials(t *testing.T, s *testbed.Server) {
+	ended := make(chan struct{})
+	t.Cleanup(func() { close(ended) })
+	m.off.Store(s.Addr(), ended)
 }
 
 // In the pool of go-redis, each unanswered request occupies a connection.
@@ -125,20 +140,24 @@ func (q quorum) restartLeader(t *testing.T) time.Duration {
 	return election
 }
 
-// A Client learns that an election is over only from rounds in which it tries each remaining server.
-func zooKeeperFleet(t *testing.T, m *meter) fleetSetup {
-	const (
-		backoff   = time.Second // the mean pause between two rounds
-		headStart = time.Second // a silent handshake is given up after one for each server
-	)
-	// One round comes when the followers hang up, and one after the election.
-	rounds := func(election, period time.Duration) float64 { return 2 + election.Seconds()/period.Seconds() }
+// zooKeeperRounds returns how often a Client tries each remaining server, since it learns only in that way that an
+// election is over. One round comes when the followers hang up, and one after the election.
+func zooKeeperRounds(election, period time.Duration) float64 {
+	return 2 + election.Seconds()/period.Seconds()
+}
+
+func zooKeeperForFleet(t *testing.T) zooKeeperDeployment {
 	oneHost := testbed.ZooKeeperConfig("maxClientCnxns=0") // all clients have the same address
-	d := zooKeeper(zooKeeperSetup{secure: true})(t, oneHost).(zooKeeperDeployment)
+	return zooKeeper(zooKeeperSetup{secure: true})(t, oneHost).(zooKeeperDeployment)
+}
+
+func zooKeeperFleet(t *testing.T, m *meter) fleetSetup {
+	const backoff = time.Second // the mean pause between two rounds
+	d := zooKeeperForFleet(t)
 	return fleetSetup{deployment: d, disturbances: []disturbance{
 		{"pause", func(t *testing.T) demand { pauseFor(t, d.cluster.Leader(t), longPause); return usual }},
 		{"restart", func(t *testing.T) demand {
-			n := rounds(d.restartLeader(t), backoff)
+			n := zooKeeperRounds(d.restartLeader(t), backoff)
 			each := usual.withConnections(n * (members - 1))
 			// On a small machine, the CPU time for handshakes limits the connections even without a backoff. Attempts
 			// at the stopped server cost none, so they show the number of rounds.
@@ -146,13 +165,60 @@ func zooKeeperFleet(t *testing.T, m *meter) fleetSetup {
 			return each
 		}},
 		{"switch-off", func(t *testing.T) demand {
-			old, period := d.cluster.Leader(t), backoff
-			if m.switchOff(t, old) { // the followers are silent too for most of the time
-				period = members * headStart
-			}
-			return usual.withConnections(rounds(d.awaitElection(t, old), period) * (members - 1))
+			old := d.cluster.Leader(t)
+			m.shutDown(t, old)
+			return usual.withConnections(zooKeeperRounds(d.awaitElection(t, old), backoff) * (members - 1))
 		}},
 	}}
+}
+
+// The followers wait 10 s for a leader that has lost power, and are silent too in that time.
+func zooKeeperPowerLossFleet(t *testing.T, m *meter) fleetSetup {
+	const headStart = time.Second // a silent handshake is given up after one for each server
+	d := zooKeeperForFleet(t)
+	return fleetSetup{deployment: d, size: d.affordableFleet(t), disturbances: []disturbance{
+		{"switch-off", func(t *testing.T) demand {
+			old := d.cluster.Leader(t)
+			m.cutPower(t, old)
+			return usual.withConnections(zooKeeperRounds(d.awaitElection(t, old), members*headStart) * (members - 1))
+		}},
+	}}
+}
+
+// affordableFleet returns how many Clients can keep their locks if the leader loses power. The manual allows
+// 4 s for the election and the TLS handshakes. Here the members and the Clients share the cores for them.
+func (d zooKeeperDeployment) affordableFleet(t *testing.T) int {
+	const (
+		budget = 4 * time.Second
+		// Two rounds, and one more handshake with the server that has won the second.
+		handshakes = 2*(members-1) + 1
+	)
+	handshake := patience
+	for range 6 { // the JVMs are slow at first
+		handshake = min(handshake, d.timeHandshake(t))
+	}
+	size := int(budget / (handshakes * handshake))
+	t.Logf("a handshake takes %v, which is fast enough for %d Clients", handshake, size)
+	return min(size, usualFleet)
+}
+
+// timeHandshake connects to all members at once, again and again. It returns the time divided by the connections.
+func (d zooKeeperDeployment) timeHandshake(t *testing.T) time.Duration {
+	const samples = 40 // for each member
+	began := time.Now()
+	var pinging sync.WaitGroup
+	for _, s := range d.cluster.Servers() {
+		pinging.Go(func() {
+			for range samples {
+				if err := s.Ping(t.Context()); err != nil { // makes a new connection
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	pinging.Wait()
+	return time.Since(began) / (samples * members)
 }
 
 // A pause of the leader must cause no login, since the hashes would keep the members from serving renewals.
