@@ -37,10 +37,12 @@
 //
 //  1. For six TTLs, overlapping faults hit the workers, their links and the servers. Half of them are shorter
 //     than the TTL, and half up to three times as long.
-//  2. All faults end. Each worker, each hot or shared name, DoAll, Once, Repeat and Extend must make progress.
-//  3. The workers cancel their calls. All calls must return, and no lock may be left.
+//  2. All faults end. Each worker, each hot or shared name, DoAll, Once and Extend must make progress.
+//  3. Unless Repeat has done a period by then, the other calls pause until it has. It needs a period of twenty round
+//     trips, which saturated servers do not give it.
+//  4. The workers cancel their calls. All calls must return, and no lock may be left.
 //
-// Steps 2 and 3 may each take two TTLs and 15 s. The quarantine comes on top, or a TTL on etcd, or a tick on
+// Steps 2 to 4 may each take two TTLs and 15 s. The quarantine comes on top, or a TTL on etcd, or a tick on
 // ZooKeeper. After the last round the Clients close. Then they must have no goroutines, and the servers no keys
 // or ephemeral nodes, except marks, tombstones that expire, expired rows, and permanent records.
 //

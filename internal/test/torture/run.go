@@ -193,8 +193,7 @@ func (r *run) follow(t *testing.T, round int, lane []planned, end time.Time) {
 // a holder, a job and a period were marked, DoAll has run, a detached lock was extended, and each shared name has had a
 // sharer and an exclusive holder.
 func (r *run) awaitGrants(t *testing.T, round int) {
-	since, hot := r.clock.now(), HotNames(round)
-	wanted := slices.Concat(r.names(), hot, []string{leaderName, "a job", "a period", "DoAll"})
+	wanted := slices.Concat(r.names(), HotNames(round), []string{leaderName, "a job", aPeriod, "DoAll"})
 	if !r.NoDetach {
 		wanted = append(wanted, "Extend")
 	}
@@ -206,9 +205,35 @@ func (r *run) awaitGrants(t *testing.T, round int) {
 	for _, name := range r.names() {
 		wanted = append(wanted, "a renewal of "+name)
 	}
-	r.journal.await(wanted, func(e entry) (keys []string) {
+	r.journal.await(wanted, r.progress(round))
+	r.wait(t, "no progress", func() []string {
+		return slices.DeleteFunc(r.journal.missing(), func(key string) bool { return key == aPeriod })
+	})
+	if len(r.journal.missing()) > 0 {
+		r.makeRoomForPeriod(t, round)
+	}
+}
+
+const aPeriod = "a period"
+
+// makeRoomForPeriod pauses all other calls until the journal has the period that it waits for. A new job makes about 80
+// requests until then, one after the other. On servers that the calls saturate, that takes longer than most replicas live.
+func (r *run) makeRoomForPeriod(t *testing.T, round int) {
+	r.sendAll(t, command{Calm: true})
+	r.wait(t, "no progress", r.journal.missing)
+
+	// The faults or the cancellation that follow must meet busy workers.
+	r.journal.await(r.names(), r.progress(round))
+	r.sendAll(t, command{Resume: true})
+	r.wait(t, "no progress", r.journal.missing)
+}
+
+// progress returns a function that says which kinds of progress an entry shows, counted from now.
+func (r *run) progress(round int) func(entry) []string {
+	since, hot := r.clock.now(), HotNames(round)
+	return func(e entry) (keys []string) {
 		if o := e.Outcome; o != nil && o.Done && o.At > since {
-			return []string{"a period"}
+			return []string{aPeriod}
 		}
 		h := e.Hold
 		if h == nil || !h.valid() || h.Until < since {
@@ -236,8 +261,7 @@ func (r *run) awaitGrants(t *testing.T, round int) {
 			return append(keys, h.Worker, h.Name)
 		}
 		return keys
-	})
-	r.wait(t, "no progress", r.journal.missing)
+	}
 }
 
 // wait ends the test unless pending returns nothing within the time for a recovery.

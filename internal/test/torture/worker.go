@@ -44,10 +44,12 @@ type (
 
 	// A command has one field set.
 	command struct {
-		Work  int  // begin this round
-		Rest  bool // cancel all calls, and report when they have returned
-		Close bool // close the Client under its callers, and exit
-		Leave bool // the same after Rest, but fail if the Client leaves anything behind
+		Work   int  // begin this round
+		Calm   bool // begin no further calls, except those of Repeat
+		Resume bool // undo Calm
+		Rest   bool // cancel all calls, and report when they have returned
+		Close  bool // close the Client under its callers, and exit
+		Leave  bool // the same after Rest, but fail if the Client leaves anything behind
 	}
 )
 
@@ -74,6 +76,7 @@ type workerState struct {
 	client *distlock.Client
 	store  *rpc.Client
 	holds  atomic.Int64
+	calm   atomic.Bool
 
 	mu  sync.Mutex
 	out *json.Encoder
@@ -100,6 +103,10 @@ func work(in *json.Decoder) (err error) {
 			return err
 		case c.Work > 0:
 			rest = w.begin(c.Work)
+		case c.Calm:
+			w.calm.Store(true)
+		case c.Resume:
+			w.calm.Store(false)
 		case c.Rest:
 			rest()
 			w.record(entry{Rested: w.Name})
@@ -156,7 +163,7 @@ func (w *workerState) open() error {
 func (w *workerState) begin(round int) (rest func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	for i, step := range tasks {
+	start := func(i int, step func(task, context.Context)) {
 		t := task{w, round, newDice(w.Seed, uint64(w.Life)<<32|uint64(round<<8|i))}
 		running.Go(func() {
 			for sleep(ctx, t.duration(100*time.Microsecond, 200*time.Millisecond)) {
@@ -164,6 +171,14 @@ func (w *workerState) begin(round int) (rest func()) {
 			}
 		})
 	}
+	for i, step := range tasks {
+		start(i, func(t task, ctx context.Context) {
+			if !w.calm.Load() {
+				step(t, ctx)
+			}
+		})
+	}
+	start(len(tasks), task.repeat)
 	return func() {
 		cancel()
 		running.Wait()

@@ -14,12 +14,11 @@ import (
 	"example.com/distlock/internal/share"
 )
 
-// tasks has the step that each goroutine of a worker repeats.
+// tasks has the step that each goroutine of a worker repeats. One more goroutine runs task.repeat.
 var tasks = []func(task, context.Context){
 	task.takeHot, task.takeHot, task.takeHot, task.takeCold, task.takeCold, task.hoard, task.hoard, task.lead, task.runJob,
 	task.takeShared, task.takeShared, task.takeShared, task.takeShared, task.takeAll, task.standBy, task.standBy,
 	task.detach, task.detach, task.detach, task.detach, task.keep, task.keep, task.keep, task.keep,
-	task.repeat,
 }
 
 type task struct {
