@@ -2,9 +2,10 @@
 // seeded schedule disturbs them, their network and their servers. They record all that they see, and
 // the checks compare that history with docs/reference/guarantees.md.
 //
-//	make torture DURATION=10m SEED=7                # 10 minutes for each backend, two at a time
+//	make torture DURATION=10m SEED=7                # 10 minutes for each backend, one after the other
 //	make torture DURATION=1m RUN='^sentinel-acl$'   # one deployment, with a new seed
-//	make torture ARGS='-race -parallel 1'           # needs two cores for one backend
+//	make torture ARGS='-parallel 2'                 # two backends at a time; each needs two cores
+//	make torture ARGS=-race
 //
 // It needs Debian and an idle machine. A backend's time is divided among its deployments, and each gets at
 // least one round. Rare bugs need more: the mutant redis/empty-reply-renews showed only after three minutes.
